@@ -3,6 +3,7 @@
 mod alter;
 mod index;
 mod keyspace;
+pub(crate) mod mode_change;
 mod user_type;
 mod v2;
 mod v3;
@@ -274,6 +275,11 @@ impl Ddl {
     /// Validates the statement and encodes it as a transaction body that every node of the cluster can execute.
     pub(crate) fn encode(&self, schema: &Schema, cluster: ClusterVersion) -> Result<Blob, Error> {
         self.validate(schema, cluster)?;
+        if cluster >= ClusterVersion::V3
+            && let Some(online) = self.with_online_mode()
+        {
+            return online.encode(schema, cluster);
+        }
         let feature = self.v3_feature(schema);
         let version = match self {
             // Both versions execute these alike.

@@ -70,6 +70,14 @@ pub mod by_timestamp {
     pub use crate::semantics::by_timestamp::{Executed, execute, rows_wanted, writes};
 }
 
+/// What the change of a table from `'off'` to `'full'` needs of the language. It requires cluster version 3.
+pub mod mode_change {
+    pub use crate::ddl::mode_change::{begins_change, step_body, with_warning};
+    pub use crate::row::{Batch, Converter};
+    pub use crate::schema::{Frozen, ModeChange};
+    pub use crate::template::plan_part;
+}
+
 /// Blob kind of a plan.
 pub const BLOB_PLAN: u8 = 1;
 
@@ -91,6 +99,9 @@ pub const BLOB_INDEXED: u8 = 6;
 
 /// Blob kind of the body of a range read for a vector search. It needs [`protocol::ClusterVersion::V3`].
 pub const BLOB_RANKED: u8 = 7;
+
+/// Blob kind of a [`mode_change::Batch`]. It needs [`protocol::ClusterVersion::V3`].
+pub const BLOB_COPY: u8 = 28;
 
 /// The first format version of every blob kind.
 pub const BLOB_VERSION: u8 = 1;

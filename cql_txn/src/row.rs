@@ -27,6 +27,7 @@
 
 pub(crate) mod by_timestamp;
 mod compose;
+mod convert;
 mod deletions;
 mod fetched;
 mod header;
@@ -38,6 +39,7 @@ mod view;
 mod write;
 
 pub(crate) use compose::{WrittenRow, compose, written_rows};
+pub use convert::{Batch, Converter};
 pub(crate) use deletions::{Deletions, Retention};
 pub(crate) use header::Header;
 pub(crate) use merge::{merge, merge_rows};

@@ -8,6 +8,7 @@ mod difference;
 mod dropped;
 mod index;
 mod log;
+mod mode_change;
 pub(crate) mod options;
 mod replication;
 mod types;
@@ -17,6 +18,7 @@ pub use dropped::DroppedColumn;
 pub use index::{Index, IndexTarget};
 pub(crate) use index::{SIMILARITY_FUNCTION, VECTOR_TUNING};
 pub use log::SchemaLog;
+pub use mode_change::{Frozen, ModeChange};
 pub use options::Setting;
 pub use replication::{Electorate, Layout, Replication};
 

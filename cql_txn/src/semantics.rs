@@ -5,6 +5,7 @@
 
 pub(crate) mod by_timestamp;
 mod collect;
+mod copy;
 mod execute;
 mod format;
 mod logic;
@@ -53,7 +54,7 @@ impl Semantics for CqlSemantics {
         match (body.kind, body.version) {
             (crate::BLOB_PLAN | crate::BLOB_ONCE | crate::BLOB_INDEXED, _) if is_known_plan => Ok(()),
             (crate::BLOB_DDL, version) if ddl::is_known(version) => Ok(()),
-            (crate::BLOB_ROLES, crate::BLOB_VERSION) => Ok(()),
+            (crate::BLOB_ROLES | crate::BLOB_COPY, crate::BLOB_VERSION) => Ok(()),
             (kind, version) => Err(UnknownFormat(format!("a transaction of kind {kind}, format version {version}"))),
         }
     }
@@ -61,6 +62,9 @@ impl Semantics for CqlSemantics {
     fn read(&self, body: &Blob, key: &Key, rows: &mut dyn PartitionReader, at: Timestamp) -> Vec<u8> {
         if let Some(bundle) = Bundle::open(body) {
             return bundle.reader(self, at)(key, rows);
+        }
+        if body.kind == crate::BLOB_COPY {
+            return copy::read(key, rows);
         }
         if key.table == SCHEMA_TABLE {
             return rows.get(SOLE_ENTRY).unwrap_or_default().to_vec();
@@ -105,6 +109,9 @@ impl Semantics for CqlSemantics {
         if body.kind == bundle::KIND {
             return bundle::LIMITS;
         }
+        if body.kind == crate::BLOB_COPY {
+            return SizeLimits::LARGE;
+        }
         let is_plan = matches!(body.kind, crate::BLOB_PLAN | crate::BLOB_ONCE | crate::BLOB_INDEXED);
         if is_plan && body.version & crate::PLAN_LARGE != 0 { SizeLimits::LARGE } else { SizeLimits::STANDARD }
     }
@@ -115,6 +122,9 @@ impl Semantics for CqlSemantics {
         }
         if body.kind == crate::BLOB_DDL {
             return execute_ddl(body, data);
+        }
+        if body.kind == crate::BLOB_COPY {
+            return copy::execute(body, data);
         }
         if body.kind == crate::BLOB_ROLES {
             return roles::command::execute(body, data).unwrap_or_else(|error| reject(&error));

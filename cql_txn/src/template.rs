@@ -5,6 +5,7 @@ mod expand;
 mod local;
 mod logic;
 mod page;
+mod part;
 mod scan;
 mod size;
 mod slices;
@@ -16,6 +17,7 @@ mod write;
 pub(crate) use condition::{AppliedUse, ConditionUse, Expectation, TestUse, compared_with_null};
 pub(crate) use logic::LogicUse;
 pub(crate) use page::PageRead;
+pub use part::plan_part;
 pub(crate) use scan::{FilterUse, IndexUse, ScanUse, TokenUse};
 pub(crate) use size::PLAN_BYTES_MAX;
 pub use source::Value;
@@ -27,7 +29,8 @@ use crate::ast::{Comparison, Function};
 use crate::encoding::put_count;
 use crate::error::{At, Error};
 use crate::plan::{
-    ColumnRef, Columns, Header, Item, Op, Part, PlanKey, PlanTable, PlanWrite, Read, ReadMode, Returning, Slices, Steps, WriteKind,
+    ColumnRef, Columns, Header, Item, Op, Part, PlanKey, PlanTable, PlanWrite, Read, ReadMode, Returning, Slices,
+    Steps, WriteKind,
 };
 use crate::projection::Shape;
 use crate::value::Type;
@@ -292,7 +295,7 @@ impl Template {
         if cluster < ClusterVersion::V3 || !is_replicated {
             return steps.version();
         }
-        steps.version() | crate::PLAN_LARGE | if steps.needs_metering() { crate::PLAN_METERED } else { 0 }
+        steps.replicated_version()
     }
 
     /// Whether the statement has writes but none of them selects a row.

@@ -79,7 +79,9 @@ fn without_the_option_a_late_copy_undoes_a_deletion() {
 fn an_element_that_is_removed_from_a_whole_value_stays_removed() {
     let assignment = format!("UPDATE t SET e = {{1, 2}} WHERE {ROW}");
     let removal = format!("UPDATE t SET e = e - {{1}} WHERE {ROW}");
-    for steps in [vec![assignment.clone(), removal.clone()], vec![format!("BEGIN BATCH {assignment}; {removal}; APPLY BATCH")]] {
+    for steps in
+        [vec![assignment.clone(), removal.clone()], vec![format!("BEGIN BATCH {assignment}; {removal}; APPLY BATCH")]]
+    {
         let mut world = world(true);
         for step in &steps {
             world.ok(step);

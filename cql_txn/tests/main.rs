@@ -11,6 +11,7 @@ mod golden;
 mod hostile;
 mod kept_deletions;
 mod language;
+mod mode_change;
 mod nulls;
 mod once;
 mod paging;

@@ -208,7 +208,7 @@ class Statements(ThreeNodes):
         self.session(1).execute(BatchStatement(consistency_level=ConsistencyLevel.ALL).add(put(1, 1, "b")))
         self.assertEqual(self.cql(2, "ONE", "SELECT writetime(v) FROM q.t WHERE p = 1"), [(77,), (77,)])
 
-    def test_only_an_empty_table_changes_its_mode(self) -> None:
+    def test_a_table_takes_transactions_once_it_has_changed_its_mode(self) -> None:
         self.begin()
         self.cql(1, "ONE", "CREATE TABLE q.accord (p int PRIMARY KEY)")
         alter = "ALTER TABLE q.t WITH transactional_mode = 'full'"
@@ -223,14 +223,8 @@ class Statements(ThreeNodes):
                 self.cql(1, "QUORUM", text)
         for text in (put(0, 0, "a"), "DELETE FROM q.t WHERE p = 0"):
             self.cql(1, "ALL", text)
-            with self.assertRaisesRegex(InvalidRequest, "TRUNCATE"):
-                self.cql(2, "ONE", alter)
-        self.cql(1, "ONE", "TRUNCATE q.t")
-        self.stop(3)
-        with self.assertRaises(Unavailable):
-            self.cql(1, "ONE", alter)
-        self.start(3)
-        self.cql(1, "ONE", alter)
+        self.cql(2, "ONE", alter)
+        self.wait_until("the change has ended", lambda: not self.cql(1, "ONE", "SELECT * FROM accord.mode_changes"))
         self.assertTrue(self.cql(1, "ONE", conditional)[0][0])
         self.assertEqual(self.cql(1, "ONE", get(0)), [(0, "b")])
 

@@ -14,7 +14,7 @@ use workload::simplebank;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-const TABLES: [&str; 14] = [
+const TABLES: [&str; 15] = [
     "auth_caches",
     "blocked_by",
     "caches",
@@ -23,6 +23,7 @@ const TABLES: [&str; 14] = [
     "journal",
     "memory",
     "metrics",
+    "mode_changes",
     "nodes",
     "peers",
     "settings",
@@ -84,7 +85,8 @@ async fn tables_are_described_and_read(connection: &Connection) {
         );
         let shown = rows(connection, &format!("SELECT * FROM accord.{table}")).await;
         assert_eq!(rows(connection, &columns).await.len(), shown.columns().len(), "{table}");
-        let may_be_empty = ["auth_caches", "blocked_by", "evidence", "health", "transactions"].contains(&table);
+        let may_be_empty =
+            ["auth_caches", "blocked_by", "evidence", "health", "mode_changes", "transactions"].contains(&table);
         assert!(may_be_empty || !shown.is_empty(), "{table} is empty");
     }
     assert_eq!(rows(connection, "SELECT node FROM accord.nodes").await.len(), 3);

@@ -344,7 +344,8 @@ impl Prepared {
         version: ClusterVersion,
         bytes_max: usize,
     ) -> Result<Bound, Error> {
-        let FilledPlan { keys, body, is_read_only, oldest_unguarded } = self.template.fill(values, found, version, bytes_max)?;
+        let FilledPlan { keys, body, is_read_only, oldest_unguarded } =
+            self.template.fill(values, found, version, bytes_max)?;
         let kind = if is_read_only { TxnKind::Read } else { TxnKind::Write };
         Ok(Bound { oldest_unguarded, ..self.bound(keys, body, kind) })
     }

@@ -13,6 +13,10 @@ impl Binder<'_> {
         let invalid = |message: String| Error::invalid(at, message);
         let (what, advice) = match storage {
             Storage::Hardened => (format!("table {name} is hardened"), String::new()),
+            _ if used.table.mode_change().is_some() => (
+                format!("table {name} is still changing to transactional_mode = 'full'"),
+                "; accord.mode_changes shows the progress".to_owned(),
+            ),
             _ => (
                 format!("table {name} has transactional_mode = 'off'"),
                 format!("; run ALTER TABLE {name} WITH transactional_mode = 'full'"),

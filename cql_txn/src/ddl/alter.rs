@@ -2,7 +2,7 @@
 
 use super::{Change, ChangeKind, exists, invalid};
 use crate::error::Error;
-use crate::schema::{Column, ColumnKind, Schema, Table, TransactionalMode};
+use crate::schema::{Column, ColumnKind, ModeChange, Schema, Table, TransactionalMode};
 use crate::value::{Type, UserType};
 use protocol::TableId;
 use serde::{Deserialize, Serialize};
@@ -63,6 +63,18 @@ pub enum TableChange {
         /// The text of the constraints, which may be empty.
         text: String,
     },
+    /// `WITH transactional_mode = 'full'`, since version 3. It begins the change of a quorum table.
+    BeginModeChange {
+        /// The text of the other options that the statement sets.
+        options: BTreeMap<String, String>,
+    },
+    /// The next step of that change, which a node takes. Since version 3.
+    ModeStep {
+        /// The id that the table must have.
+        table: TableId,
+        /// The new state.
+        next: ModeChange,
+    },
 }
 
 /// The maximum number of user types in a keyspace.
@@ -100,6 +112,8 @@ impl Schema {
         let mut next_id = id.0 + 1;
         let table = self.keyspace_mut(keyspace)?.tables.get_mut(name).ok_or_else(|| unknown(keyspace, name))?;
         table.id = id;
+        // There is nothing left to copy.
+        table.end_mode_change();
         table.renew_indexes(&mut next_id, |_| true);
         self.next_table = next_id;
         Ok(Change::of(ChangeKind::Updated, keyspace, name))
@@ -177,8 +191,18 @@ impl Table {
                 Ok(())
             }
             TableChange::With { mode, options } => {
+                // A coordinator that has yet to learn of cluster version 3 must not cut a change short.
+                let mode = mode.filter(|_| self.mode_change().is_none());
                 self.transactional_mode = mode.unwrap_or(self.transactional_mode);
                 self.options.extend(options.clone());
+                Ok(())
+            }
+            TableChange::BeginModeChange { options } => {
+                self.begin_mode_change(options);
+                Ok(())
+            }
+            TableChange::ModeStep { table, next } => {
+                self.take_mode_step(*table, *next);
                 Ok(())
             }
         }

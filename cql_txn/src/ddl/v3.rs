@@ -22,6 +22,9 @@ impl Ddl {
         if let Self::AlterTable { change: TableChange::DropRecorded { .. }, .. } = self {
             return Some("a record of dropped columns".to_owned());
         }
+        if self.changes_mode_online() {
+            return Some("changing the mode of a table with rows".to_owned());
+        }
         if let Self::CreateTable { table: Table { options, .. }, .. }
         | Self::AlterTable { change: TableChange::With { options, .. }, .. } = self
             && options.contains_key(KEEP_DELETIONS)

@@ -37,7 +37,7 @@ impl Ddl {
         }
     }
 
-    /// The id and replication group of the quorum table that the statement makes transactional. It must be empty.
+    /// The id and replication group of the quorum table that the statement makes transactional.
     pub fn leaves_quorum(&self, schema: &Schema) -> Option<(TableId, u8)> {
         let (keyspace, table) = self.target(schema).filter(|(_, table)| table.storage() == Storage::Quorum)?;
         (self.new_mode() == Some(TransactionalMode::Full)).then_some((table.id, keyspace.replication.group()))
@@ -59,6 +59,12 @@ impl Ddl {
         if let Some(table) = hardened.filter(is_hardened) {
             let message = format!("table {} is hardened; only `accordd hardened ddl` can change it", table.name);
             return Err(Error::new(Class::Unauthorized, At::NOWHERE, message));
+        }
+        if let Some((_, table)) = self.target(schema).filter(|(_, table)| table.mode_change().is_some())
+            && self.new_mode() == Some(TransactionalMode::Off)
+        {
+            let name = &table.name;
+            return Err(invalid(format!("table {name} is changing to 'full', and that cannot be cancelled")));
         }
         let is_transactional =
             self.target(schema).is_some_and(|(_, table)| table.storage() == Storage::Accord && !table.has_counters());

@@ -11,6 +11,11 @@ use crate::expr::Expr;
 const USES_MAX: usize = 32;
 
 impl Steps<'_> {
+    /// The version of the body with which Accord runs the plan from cluster version 3 on.
+    pub(crate) fn replicated_version(&self) -> u8 {
+        self.version() | crate::PLAN_LARGE | if self.needs_metering() { crate::PLAN_METERED } else { 0 }
+    }
+
     pub(crate) fn needs_metering(&self) -> bool {
         let returned = match &self.returning {
             Returning::Rows { items, filters, .. } => {

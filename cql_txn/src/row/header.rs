@@ -13,7 +13,7 @@
 
 use super::by_timestamp::{end_of, is_over};
 use super::deletions::{Deletions, Record, Retained};
-use super::{FORMAT, hlc_of, span_of};
+use super::{FORMAT, Version, hlc_of, span_of};
 use crate::encoding::{Reader, put_bytes};
 use protocol::{Bytes, Span};
 
@@ -32,6 +32,9 @@ pub(crate) struct Header<'a> {
 }
 
 type Segment<'a> = (&'a [u8], Deletions<'a>);
+
+/// The start, the end and the version.
+type DeletedRange<'a> = (&'a [u8], Option<&'a [u8]>, &'a Version);
 
 impl<'a> Header<'a> {
     /// An absent value is a header without tombstones. Returns `None` for an unknown format.
@@ -162,6 +165,12 @@ impl Header<'_> {
 
     pub(super) fn due_by_timestamp(&self) -> Option<u64> {
         self.decode()?.iter().filter_map(|(_, deletions)| end_of(deletions.plain?)).min()
+    }
+
+    pub(super) fn ranges_by_timestamp(&self) -> Vec<DeletedRange<'_>> {
+        let segments = self.decode().unwrap_or_default();
+        let ends = segments.iter().skip(1).map(|(start, _)| Some(*start)).chain([None]);
+        segments.iter().zip(ends).filter_map(|((start, of), end)| Some((*start, end, of.plain?))).collect()
     }
 
     pub(super) fn spans_by_timestamp(&self, horizon: u64) -> Vec<Span> {

@@ -103,7 +103,7 @@ impl Schema {
     /// For each index of a table in `storage`: its id, the table's id, and what [`protocol::RowFormat::indexer`] takes.
     pub fn index_definitions(&self, storage: super::Storage) -> Vec<(TableId, TableId, Bytes)> {
         let indexes =
-            self.keyspaces.values().flat_map(Keyspace::indexes).filter(|(table, _)| table.storage() == storage);
+            self.keyspaces.values().flat_map(Keyspace::indexes).filter(|(table, _)| table.is_stored_in(storage));
         indexes
             .filter_map(|(table, index)| Some((index.id, table.id, Definition::of(table, index)?.encode())))
             .collect()

@@ -95,7 +95,16 @@ impl WriteUse {
                     kind => kind,
                 };
                 let clustering = Cow::Owned(clustering.clone());
-                out.push(PlanWrite { key: *key, kind, clustering, shown, ttl, grace: None, keeps_deletions: false, assignments });
+                out.push(PlanWrite {
+                    key: *key,
+                    kind,
+                    clustering,
+                    shown,
+                    ttl,
+                    grace: None,
+                    keeps_deletions: false,
+                    assignments,
+                });
             }
         }
         Ok(())

@@ -52,6 +52,9 @@ fn later_feature(ddl: &Ddl) -> Option<&'static str> {
         Ddl::AlterTable { change: TableChange::AddChecked { .. } | TableChange::Check { .. }, .. } => {
             return Some("a CHECK constraint");
         }
+        Ddl::AlterTable { change: TableChange::BeginModeChange { .. } | TableChange::ModeStep { .. }, .. } => {
+            return Some("changing the mode of a table with rows");
+        }
         Ddl::AlterType { .. } => return Some("ALTER TYPE"),
         Ddl::CreateIndex { .. } | Ddl::DropIndex { .. } => return Some("an index"),
         Ddl::CreateTable { table: Table { columns, .. }, .. }

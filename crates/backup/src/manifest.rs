@@ -59,6 +59,11 @@ impl Stage {
         ["transactional", "quorum", "hardened"][self as usize]
     }
 
+    /// Whether the stage has rows of `table`. Two have while it changes its mode.
+    pub fn has(self, table: &cql_txn::Table) -> bool {
+        self == Self::of(table) || self == Self::Transactional && table.mode_change().is_some()
+    }
+
     /// The stage of a table.
     pub fn of(table: &cql_txn::Table) -> Self {
         match table.storage() {

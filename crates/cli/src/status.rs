@@ -64,6 +64,7 @@ struct Report {
     writes: Risk,
     problems: Vec<String>,
     caught_lying: Vec<Caught>,
+    mode_changes: Vec<query::ModeChange>,
     nodes: Vec<NodeStatus>,
 }
 
@@ -197,7 +198,10 @@ impl Report {
         let writes = risk(topology, &nodes);
         let level = if up == 0 { Level::Unreachable } else { Level::Well };
         let (down, caught_lying) = (nodes.len() - up, Caught::all(&nodes));
-        let mut report = Self { cluster, level, up, down, writes, problems: Vec::new(), caught_lying, nodes };
+        // The lowest node that is up copies, so it knows best what a change waits for.
+        let mode_changes = nodes.iter().find(|node| node.up).map(|node| node.mode_changes.clone()).unwrap_or_default();
+        let mut report =
+            Self { cluster, level, up, down, writes, problems: Vec::new(), caught_lying, mode_changes, nodes };
         report.problems = report.find_problems();
         if report.level == Level::Well && !report.problems.is_empty() {
             report.level = Level::Degraded;

@@ -26,7 +26,7 @@ pub struct NewTxn {
     pub wants_trace: bool,
     /// Present if the statement is on quorum or hardened tables, so that it does not go through Accord.
     pub quorum: Option<QuorumOptions>,
-    /// For DDL: the id and replication group of a quorum table that must be empty, because it becomes transactional.
+    /// For DDL: the id and replication group of the quorum table that it makes transactional.
     pub leaves_quorum: Option<(TableId, u8)>,
 }
 
@@ -191,6 +191,8 @@ pub enum VirtualTable {
     Evidence,
     /// The problems that this node knows of.
     Health,
+    /// The tables that are changing from `'off'` to `'full'`.
+    ModeChanges,
 }
 
 /// A value of a virtual table.

@@ -94,6 +94,7 @@ fn table_changes(
         match difference {
             DiffItem::Add(name, _) => made.push(SchemaChange::of_table(CREATED, now, name)),
             DiffItem::Remove(name, _) => dropped.push(SchemaChange::of_table(DROPPED, now, name)),
+            DiffItem::Update { old: (_, old), new: (_, new) } if old.differs_only_in_progress(new) => {}
             DiffItem::Update { old: (name, old), new: (_, new) } if old.id == new.id => {
                 made.push(SchemaChange::of_table(UPDATED, now, name));
             }

@@ -19,6 +19,7 @@ pub mod keys;
 mod lock;
 pub mod logging;
 pub mod memory;
+mod mode_change;
 mod observability;
 mod peers;
 mod quorum_service;

@@ -14,6 +14,7 @@ mod fingerprint;
 mod format;
 pub mod hardened;
 pub mod message;
+pub mod mode_change;
 mod node;
 mod query;
 mod run;

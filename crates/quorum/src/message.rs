@@ -1,6 +1,8 @@
 //! Messages between nodes, and between a verifying client and its proxy.
 
+use crate::Page;
 use crate::hardened::{Attestation, Order};
+use crate::mode_change::PageRequest;
 use protocol::message::{EntryPosition, KeysListed, ListKeys, RangeRead, ReadRange};
 use protocol::{Bytes, Entry, Key, NodeId, NodeSet};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -178,7 +180,7 @@ pub enum Message {
     SharedRead { id: u64, read: SharedRead, form: Form },
     /// A replica's reply.
     Response { id: u64, response: Response },
-    /// Lists partitions. With `is_fence`, the replica also refuses writes to the table for a while.
+    /// Lists partitions. With `is_fence`, which only cluster version 2 uses, the replica also refuses writes to the table for a while.
     List { id: u64, list: ListKeys, is_fence: bool },
     /// The reply to `List`.
     Listed { id: u64, keys: KeysListed },
@@ -202,6 +204,10 @@ pub enum Message {
     ReadRange { id: u64, read: Box<ReadRange> },
     /// The reply to `ReadRange`; `None` if the replica refuses.
     RangeRead { id: u64, found: Option<RangeRead> },
+    /// Reads a page of a table that is changing its mode. Requires cluster version 3.
+    FetchPage { id: u64, request: PageRequest },
+    /// The reply to `FetchPage`; `None` if the replica refuses.
+    Page { id: u64, page: Option<Page> },
 }
 
 impl Message {

@@ -3,11 +3,13 @@
 use auth::keygen::to_hex;
 use protocol::message::{EntryPosition, KeysListed, ListKeys, RangeDeps, RangePart, RangeRead, ReadRange};
 use protocol::{Blob, Bytes, Key, NodeId, NodeSet, Range, TableId, Token, Topology};
+use quorum::Page;
 use quorum::hardened::{Crypto, SharedAnswers};
 use quorum::message::{
     Auth, Digest, Form, Interval, Message, Read, RepairProgress, Reply, Request, Response, SharedRead, Source,
     Statement, Status, Write,
 };
+use quorum::mode_change::PageRequest;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::fmt::Debug;
@@ -101,6 +103,15 @@ fn range_reads_keep_their_bytes() {
     let lines =
         [Message::ReadRange { id: 7, read }, Message::RangeRead { id: 7, found }].map(|of| line_of("Message", of));
     assert!(lines.concat() == include_str!("range_messages.txt"), "the bytes are now:\n{}", lines.concat());
+}
+
+#[test]
+fn the_pages_of_a_change_of_mode_keep_their_bytes() {
+    let from = EntryPosition::start_of(Key::with_token(4, Token(-5), TableId(6), b"key"));
+    let page = Some(Page { entries: vec![(from.clone(), Bytes::copy_of(b"value"))], next: None });
+    let request = PageRequest { from, range: Range::whole(4), reshaped: protocol::Epoch(2), step: Some(3) };
+    let lines = [Message::FetchPage { id: 7, request }, Message::Page { id: 7, page }].map(|of| line_of("Message", of));
+    assert!(lines.concat() == include_str!("page_messages.txt"), "the bytes are now:\n{}", lines.concat());
 }
 
 #[test]

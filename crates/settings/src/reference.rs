@@ -77,7 +77,11 @@ const KEYS: &[Key] = &[
         "fence_after",
         "Least silence after which a node is fenced, once the journal of another is half full",
     ),
-    key("cluster", "stream_rate", "Maximum size of the rows that this node receives per second as a new replica"),
+    key(
+        "cluster",
+        "stream_rate",
+        "Maximum size of the rows that this node receives per second as a new replica, or copies when a table changes its mode",
+    ),
     optional(
         "cluster",
         "nodes",

@@ -154,7 +154,11 @@ impl<'t> Elements<'t> {
             let needs_tombstones =
                 self.is_retained && (winners.is_empty() || winners.iter().any(|of| of.write.value.is_none()));
             // Without USING TIMESTAMP, no stored element survives the statement that leaves a tombstone.
-            if !is_timed && !needs_tombstones && self.tombstone.is_some() && winners.iter().all(|of| of.write.expiry == expiry) {
+            if !is_timed
+                && !needs_tombstones
+                && self.tombstone.is_some()
+                && winners.iter().all(|of| of.write.expiry == expiry)
+            {
                 let elements = winners.iter().map(|of| (&*of.path, &*of.key, of.write.value.as_deref().unwrap_or(&[])));
                 let value = (!winners.is_empty()).then(|| self.ty.join(elements));
                 return vec![CellWrite { column, value, expiry, ..CellWrite::default() }];

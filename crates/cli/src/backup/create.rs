@@ -7,7 +7,7 @@ use super::parts::{Parts, Screen, schema_of};
 use super::point::{self, Point};
 use super::trust::Attested;
 use super::verify::summary;
-use super::{Location, Target};
+use super::{Location, Target, plain};
 use crate::say;
 use backup::wire::Request;
 use backup::{Coverage, Manifest, Stage};
@@ -77,6 +77,12 @@ pub(super) async fn run(args: &Args) -> Result<(), Error> {
     let nodes = Nodes::connect(&args.target).await?;
     // It fails now, and not after the other tables, if the administrator's key is missing.
     Attested::fetch(&nodes, &args.target).await?;
+    if let Some((keyspace, table, _)) = nodes.schema.mode_changes().next() {
+        return Err(Error::Failed(format!(
+            "no backup was taken: table {} is changing its mode; wait until accord.mode_changes is empty",
+            plain(format!("{}.{}", keyspace.name, table.name))
+        )));
+    }
     // The lock creates the directory. One that exists may hold an unfinished backup, which needs no new point.
     if args.location.is_missing_directory() {
         point::check_quorums(&nodes)?;
@@ -109,10 +115,23 @@ impl Creation<'_> {
             self.nodes.describe().await?;
             let coverage = Coverage::of_quorum_tables(&self.nodes.cluster, &schema);
             self.copy(&mut progress, &coverage, &schema, None).await?;
+            self.nodes.describe().await?;
+            if let Some(name) = self.changed_table(&schema) {
+                return Err(Error::Failed(format!(
+                    "the backup is incomplete: table {name} has changed its mode meanwhile; run the same command again"
+                )));
+            }
             self.advance(&mut progress, Stage::Hardened).await?;
         }
         self.copy_hardened(&mut progress).await?;
         Ok(progress.manifest)
+    }
+
+    /// A quorum table of the backup's `schema` that has become transactional, so that the nodes erase its quorum rows.
+    fn changed_table(&self, schema: &Schema) -> Option<String> {
+        let mut tables = schema.tables().filter(|(_, table)| Stage::of(table) == Stage::Quorum);
+        let (keyspace, table) = tables.find(|(_, table)| self.nodes.schema.is_transactional(table.id))?;
+        Some(plain(format!("{}.{}", keyspace.name, table.name)))
     }
 
     async fn save(&self, progress: &Progress) -> Result<(), Error> {
@@ -130,6 +149,13 @@ impl Creation<'_> {
         let cluster_id = self.nodes.descriptions.values().next().map_or("", |of| &of.cluster_id);
         let Some(mut progress) = self.writer.unfinished(cluster_id).await? else { return Ok(None) };
         let id = progress.manifest.id;
+        if progress.stage != Stage::Hardened
+            && let Some(name) = self.changed_table(&schema_of(&progress.manifest)?)
+        {
+            eprintln!("table {name} has changed its mode since the unfinished backup {id} began; starting again");
+            self.nodes.release(id).await;
+            return Ok(None);
+        }
         let renewed = self.nodes.try_each(progress.frozen.iter().map(|node| (node, Request::Renew(id)))).await;
         progress.frozen = renewed.into_iter().filter(|(_, result)| result.is_ok()).map(|(node, _)| node).collect();
         if progress.stage != Stage::Transactional || progress.coverage.check(&progress.frozen).is_ok() {

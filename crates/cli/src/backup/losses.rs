@@ -38,7 +38,7 @@ pub(super) fn statements(remnant: &Remnant) -> Vec<String> {
     let mut used_groups = BTreeSet::new();
     for stage in Stage::ALL {
         let Some((schema, topology)) = remnant.tables(stage) else { continue };
-        let tables = schema.tables().filter(|(_, table)| Stage::of(table) == stage);
+        let tables = schema.tables().filter(|(_, table)| stage.has(table));
         for (name, group) in BTreeSet::from_iter(tables.map(|(of, table)| (&of.name, of.group_of(table)))) {
             let state = if stage == Stage::Transactional {
                 used_groups.insert(group);

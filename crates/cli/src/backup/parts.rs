@@ -100,7 +100,7 @@ pub(super) struct Parts<'a> {
 impl<'a> Parts<'a> {
     pub(super) fn new(writer: &'a Writer, stage: Stage, schema: &Schema) -> Self {
         let mut names = BTreeMap::new();
-        for (keyspace, table) in schema.tables().filter(|(_, table)| Stage::of(table) == stage) {
+        for (keyspace, table) in schema.tables().filter(|(_, table)| stage.has(table)) {
             names.insert((table.id, keyspace.group_of(table)), plain(format!("{}.{}", keyspace.name, table.name)));
             if stage == Stage::Transactional {
                 names.insert((REQUESTS_TABLE, keyspace.group_of(table)), "request ids".to_owned());

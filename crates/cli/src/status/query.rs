@@ -64,6 +64,9 @@ pub(super) struct NodeStatus {
     pub(super) problems: Vec<Problem>,
     /// This node's view of the other nodes.
     pub(super) peers: Vec<Peer>,
+    /// The tables that are changing their mode.
+    #[serde(skip)]
+    pub(super) mode_changes: Vec<ModeChange>,
     /// The members that this node knows.
     #[serde(skip)]
     pub(super) members: Vec<Member>,
@@ -76,6 +79,16 @@ pub(super) struct NodeStatus {
     /// Whether it takes its timestamps from the cluster time.
     #[serde(skip)]
     pub(super) has_cluster_time: bool,
+}
+
+/// A row of `accord.mode_changes`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub(super) struct ModeChange {
+    pub(super) keyspace: String,
+    pub(super) table: String,
+    pub(super) percent: i32,
+    pub(super) rows: i64,
+    pub(super) waits_for: Option<String>,
 }
 
 /// A row of `accord.nodes`.
@@ -206,6 +219,11 @@ async fn read_status(target: &mut Target, timeout: Duration) -> Result<NodeStatu
         true => read_problems(&connection, *id, &samples).await?,
         false => problems::of_released_node(*id, &figures),
     };
+    let mode_changes = match samples.iter().any(|(name, _, count)| name == "accordd_mode_changes" && *count > 0) {
+        // A role that was granted each table by name lacks this one.
+        true => rows(&connection, MODE_CHANGES).await.map(|rows| rows.iter().filter_map(mode_change).collect()),
+        false => Ok(Vec::new()),
+    };
     let status = NodeStatus {
         id: *id,
         address: address.clone(),
@@ -218,6 +236,7 @@ async fn read_status(target: &mut Target, timeout: Duration) -> Result<NodeStatu
         reason: word(&own, 1)?,
         figures: Some(figures),
         problems,
+        mode_changes: mode_changes.unwrap_or_default(),
         critical: critical_nodes(&samples),
         has_cluster_time: samples
             .iter()
@@ -283,6 +302,7 @@ fn label<'l>(labels: &'l str, name: &str) -> Option<&'l str> {
 const HEALTH: &str = "SELECT condition, level, node, detail FROM accord.health";
 const KEYSPACES: &str = "SELECT keyspace_name, toJson(replication) FROM system_schema.keyspaces";
 const MEMBERS: &str = r#"SELECT node, client_address, "token" FROM accord.nodes"#;
+const MODE_CHANGES: &str = "SELECT keyspace_name, table_name, percent, rows, waits_for FROM accord.mode_changes";
 const PEERS: &str = "SELECT node, connected, clock_lead_us, queued_bytes, dropped_messages, failure FROM accord.peers";
 
 async fn rows(connection: &Connection, text: &str) -> Result<Rows, Failure> {
@@ -300,6 +320,16 @@ fn number(row: &Row<'_>, at: usize) -> Result<Option<i64>, String> {
 
 fn member(row: Row<'_>) -> Option<Member> {
     Some(Member { id: row.int(0).ok()??.try_into().ok()?, address: word(&row, 1).ok()??, token: number(&row, 2).ok()? })
+}
+
+fn mode_change(row: Row<'_>) -> Option<ModeChange> {
+    Some(ModeChange {
+        keyspace: word(&row, 0).ok()??,
+        table: word(&row, 1).ok()??,
+        percent: row.int(2).ok()??,
+        rows: number(&row, 3).ok()??,
+        waits_for: word(&row, 4).ok()?,
+    })
 }
 
 fn factor(row: Row<'_>) -> Option<usize> {

@@ -1,7 +1,7 @@
 //! Formats the status report as text.
 
 use super::Report;
-use super::query::{Metrics, NodeStatus};
+use super::query::{Metrics, ModeChange, NodeStatus};
 use std::fmt::Write;
 
 /// Length in seconds of the window of the last-minute counters.
@@ -11,6 +11,10 @@ pub(super) fn screen(report: &Report) -> String {
     let Report { cluster, nodes, up, down, level, .. } = report;
     let mut text = format!("cluster {cluster:?}: {up} up, {down} down; {}\n", level.name());
     let _ = writeln!(text, "writes: {}", report.writes.text);
+    for ModeChange { keyspace, table, percent, rows, waits_for } in &report.mode_changes {
+        let obstacle = waits_for.as_ref().map(|obstacle| format!("; it waits for {obstacle}")).unwrap_or_default();
+        let _ = writeln!(text, "{keyspace}.{table} is changing to 'full': {percent} %, {rows} rows{obstacle}");
+    }
     for problem in &report.problems {
         let _ = writeln!(text, "  ! {problem}");
     }

@@ -30,6 +30,7 @@ pub(super) static TABLES: &[SystemTable] = &[
     table("journal", VirtualTable::Journal, "the state of this node's journal", JOURNAL),
     table("memory", VirtualTable::Memory, "the memory of each part of this node, and its bound", MEMORY),
     table("metrics", VirtualTable::Metrics, "this node's metrics, as served at /metrics", METRICS),
+    table("mode_changes", VirtualTable::ModeChanges, "the tables that are becoming transactional", MODE_CHANGES),
     table("nodes", VirtualTable::Nodes, "all nodes, as this one sees them", NODES),
     SystemTable {
         keyspace: NODE_KEYSPACE,
@@ -123,6 +124,16 @@ const EVIDENCE: &[SystemColumn] =
 
 const HEALTH: &[SystemColumn] =
     &[partition("condition", T), clustering("detail", T), regular("level", T), regular("node", I)];
+
+const MODE_CHANGES: &[SystemColumn] = &[
+    partition("keyspace_name", T),
+    clustering("table_name", T),
+    regular("converted_through", L),
+    regular("frozen_through", L),
+    regular("percent", I),
+    regular("rows", L),
+    regular("waits_for", T),
+];
 
 const TABLE_READS: &[SystemColumn] = &[partition("keyspace_name", T), clustering("table_name", T), regular("reads", L)];
 

@@ -71,8 +71,7 @@ pub(super) async fn load(
     }
     let checked = off_thread(move || {
         let prefix = staging_prefix(id);
-        let staged =
-            schema.tables().filter(|(keyspace, table)| keyspace.name.starts_with(&prefix) && Stage::of(table) == stage);
+        let staged = schema.tables().filter(|(keyspace, table)| keyspace.name.starts_with(&prefix) && stage.has(table));
         let ids = staged.flat_map(|(keyspace, table)| {
             let requests = (stage == Stage::Transactional).then_some(REQUESTS_TABLE);
             requests.into_iter().chain([table.id]).map(|id| (id, keyspace.replication.group()))

@@ -214,7 +214,7 @@ impl Backend for NodeProxy {
         options: QuorumOptions,
         answer: Box<dyn FnOnce(Result<RangeRead, Error>)>,
     ) {
-        self.ask(move |node, tell| node.quorum.list(list, body, options, tell), answer);
+        self.ask(move |node, tell| node.worker.list_quorum_keys(list, body, options, tell), answer);
     }
 
     fn relay(&self, request: Vec<u8>, caller: Caller, answer: Relayed) {

@@ -28,6 +28,8 @@ pub(super) fn samples(snapshot: &Snapshot) -> List {
     add_journal(&mut list, snapshot);
     add_links(&mut list, snapshot);
     super::quorum::add_samples(&mut list, &snapshot.backend.quorum);
+    let changing = snapshot.backend.schema.current().mode_changes().count() as u64;
+    list.gauge("accordd_mode_changes", changing, "Tables that are changing from 'off' to 'full'");
     add_cluster(&mut list, snapshot);
     list
 }

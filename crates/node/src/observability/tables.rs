@@ -3,6 +3,7 @@
 use super::health::verdict::{Facts, Problem, Verdict};
 use super::metrics;
 use super::observer::{LIST_MAX, Snapshot};
+use crate::mode_change::Report;
 use cql_server::{Field, VirtualRow, VirtualTable};
 use protocol::{NodeId, TxnId, TxnKind};
 use settings::Config;
@@ -23,6 +24,10 @@ pub(crate) fn rows(snapshot: &Snapshot, table: VirtualTable) -> Vec<VirtualRow> 
         VirtualTable::TableReads => super::access::table_read_rows(snapshot),
         VirtualTable::Evidence => super::quorum::evidence_rows(&snapshot.backend.quorum),
         VirtualTable::Health => health_rows(&snapshot.facts()),
+        VirtualTable::ModeChanges => {
+            let reports = snapshot.backend.mode_changes.of(&snapshot.backend.schema.current());
+            reports.into_iter().map(mode_change).collect()
+        }
         VirtualTable::Peers => peers(snapshot),
         VirtualTable::Settings => settings(&snapshot.backend.view.config),
         VirtualTable::TableSizes => table_sizes(snapshot),
@@ -50,6 +55,18 @@ fn small(value: usize) -> Field {
 /// Builds a row, omitting null columns.
 pub(super) fn row<const N: usize>(columns: [(&'static str, Option<Field>); N]) -> VirtualRow {
     columns.into_iter().filter_map(|(name, field)| Some((name, field?))).collect()
+}
+
+fn mode_change(Report { keyspace, table, change, waits_for }: Report) -> VirtualRow {
+    row([
+        ("keyspace_name", Some(Field::Text(keyspace))),
+        ("table_name", Some(Field::Text(table))),
+        ("converted_through", change.converted.map(|token| Field::Bigint(token.0))),
+        ("frozen_through", change.frozen.map(|frozen| Field::Bigint(frozen.through.0))),
+        ("percent", Some(Field::Int(change.percent().into()))),
+        ("rows", Some(big(change.rows))),
+        ("waits_for", waits_for.map(Field::Text)),
+    ])
 }
 
 fn nodes(snapshot: &Snapshot) -> Vec<VirtualRow> {

@@ -64,7 +64,7 @@ impl FirstWorker {
         }
     }
 
-    /// Lets each store remove the rows of the tables that its schema has dropped.
+    /// Lets each store remove the rows of the tables that its schema has dropped or made transactional.
     pub(super) fn drop_tables(&self) {
         let schemas = [
             self.schema.as_ref().map(|schema| schema.load_full()),
@@ -73,7 +73,9 @@ impl FirstWorker {
         for (upkeep, schema) in self.upkeeps.iter().zip(schemas) {
             if let Some((Upkeep { store, .. }, schema)) = upkeep.as_ref().zip(schema) {
                 store.files.want_indexes(schema.index_definitions(Storage::Quorum));
-                store.files.drop_tables(Arc::new(move |table| schema.has_dropped(table)));
+                store
+                    .files
+                    .drop_tables(Arc::new(move |table| schema.has_dropped(table) || schema.is_transactional(table)));
             }
         }
     }

@@ -3,8 +3,9 @@
 use super::QuorumService;
 use cql_server::{Error, NewTxn, QuorumOptions, Shortfall};
 use protocol::message::{ListKeys, RangeRead};
-use protocol::{Blob, Epoch, Hlc, Range, TableId, Timestamp, Token, TxnKind};
-use quorum::{Consistency, Failure, Outcome, RangeRequest, Run, RunStep, Submission};
+use protocol::{Blob, Epoch, Hlc, NodeSet, Range, TableId, Timestamp, Token, TxnKind};
+use quorum::mode_change::PageRequest;
+use quorum::{Consistency, Failure, Outcome, Page, RangeRequest, Run, RunStep, Submission};
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -113,7 +114,19 @@ impl QuorumService {
         self.submit(submission, move |outcome| answer(listed(outcome, level)));
     }
 
-    /// Fails unless a quorum table is empty on every replica. If it is, they refuse writes to it for a while.
+    /// The merged pages of all `replicas`, for a change of mode.
+    pub(crate) async fn pages(&self, replicas: NodeSet, request: PageRequest) -> Result<Page, Error> {
+        let (sender, receiver) = oneshot::channel();
+        self.submit(Submission::Pages(replicas, request), |outcome| drop(sender.send(outcome)));
+        match receiver.await {
+            Ok(Outcome::Page(page)) => Ok(page),
+            Ok(Outcome::Failed(failure)) => Err(error_of(failure, Consistency::ALL, false)),
+            _ => Err(Error::Stopping("the node is stopping".to_owned())),
+        }
+    }
+
+    /// Fails unless a quorum table is empty on every replica. If it is, they refuse writes to it for a while. Only cluster
+    /// version 2 changes a table's mode like this.
     pub(crate) async fn fence_if_empty(&self, (table, group): (TableId, u8)) -> Result<(), Error> {
         let list = ListKeys {
             range: Range { group, start: None, end: Token(i64::MAX) },
@@ -129,8 +142,8 @@ impl QuorumService {
             let outcome = receiver.await.unwrap_or(Outcome::Failed(Failure::Overloaded));
             if !listed(outcome, Consistency::ALL)?.parts.is_empty() {
                 return Err(Error::Invalid(
-                    "the table has rows or tombstones, which transactions cannot order; TRUNCATE it first, or create a \
-                     table with transactional_mode = 'full' and copy the rows"
+                    "the table has rows or tombstones, and converting those requires cluster version 3; finish the \
+                     upgrade of all nodes, or TRUNCATE the table first"
                         .to_owned(),
                 ));
             }

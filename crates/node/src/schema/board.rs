@@ -87,10 +87,15 @@ impl SchemaBoard {
 
     /// Makes clients use `schema`, if it is newer.
     pub(crate) fn publish(&self, schema: Arc<Schema>) {
-        if schema.version <= self.current().version {
+        let old = self.current();
+        if schema.version <= old.version {
             return;
         }
-        info!(version = schema.version, "new schema");
+        // A change of mode takes several steps a second, and logs its own progress.
+        let changed = schema.changed_tables(&old);
+        if !matches!((&changed.old[..], &changed.new[..]), ([(_, was)], [now]) if was.differs_only_in_progress(now)) {
+            info!(version = schema.version, "new schema");
+        }
         self.current.store(schema);
         if let Some(clients) = self.clients.get() {
             clients.schema_changed();

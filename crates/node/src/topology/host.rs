@@ -108,7 +108,12 @@ impl Host {
         };
         let pressure = usage.pressure(&view.config.agent_config(view.node), time.now().wall);
         let version = *view.cluster_version.borrow();
-        let knows_all_tables = || topology.statuses().values().all(|status| status.schema <= schema.current().version);
+        let knows_all_tables = || {
+            // The schema must be on disk: a new replica that restarts with an older one would lift a range's fence.
+            let statuses = topology.statuses();
+            let persisted = statuses.get(&view.node).map_or(0, |own| own.schema);
+            statuses.values().all(|status| status.schema <= persisted.min(schema.current().version))
+        };
         let others_streamed = match quorum.streamed(schema.current().version) {
             Some(epoch) if knows_all_tables() => epoch,
             _ => Epoch::default(),

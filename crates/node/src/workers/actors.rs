@@ -107,6 +107,7 @@ impl Parts {
             view: Arc::clone(view),
             switch,
             quorum,
+            routes: Default::default(),
             request_queue,
             to_ports: Batcher::start(workers.handles.iter().map(|worker| worker.to_port.clone())),
             log: Arc::clone(&self.log),

@@ -6,6 +6,7 @@ use crate::clients::backend::NodeBackend;
 use crate::clients::{ClusterView, ToPort};
 use crate::clock::Clock;
 use crate::memory::RecentBlocks;
+use crate::mode_change::alter_mode;
 use crate::observability::counters::End;
 use crate::peers::admission::Admission;
 use crate::peers::switch::SharedSwitch;
@@ -13,14 +14,17 @@ use crate::quorum_service::QuorumService;
 use crate::storage::log::NodeLog;
 use command_store::actor::StoreReplies;
 use coordinator::actor::{RequestQueue, Submission, Submitted};
-use cql_server::{Answer, Caller, Listed, NewTxn, Reason, TxnOutcome};
+use cql_server::{Answer, Caller, Listed, NewTxn, QuorumOptions, Reason, TxnOutcome};
 use protocol::message::{ListKeys, RangeRead};
-use protocol::{NotApplied, TableId, Tell, TxnId, TxnKind, TxnTrace};
+use protocol::{NotApplied, Tell, TxnId, TxnKind, TxnTrace};
 use quorum::message::Request;
+use quorum::mode_change::Routes;
+use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::sync::oneshot;
 use tokio::task::spawn_local;
 
 /// Clients are refused when unsynced journal data exceeds `[journal] pending_max` divided by this.
@@ -53,6 +57,7 @@ pub(crate) struct Worker {
     pub(crate) view: Arc<ClusterView>,
     pub(crate) switch: SharedSwitch,
     pub(crate) quorum: Rc<QuorumService>,
+    pub(crate) routes: RefCell<Routes>,
     pub(crate) request_queue: Rc<RequestQueue>,
     pub(crate) to_ports: Rc<Batcher<ToPort>>,
     pub(super) log: Arc<NodeLog>,
@@ -83,11 +88,11 @@ impl Worker {
             for message in batch {
                 match (message, &node) {
                     (ToWorker::Submit(requester, txn @ NewTxn { quorum: Some(options), .. }), _) => {
-                        let pending = self.pending(requester);
-                        self.quorum.run(txn, options, |result| pending.send(Answer::Quorum(result), None));
+                        self.run_on_quorum_tables(txn, options, self.pending(requester));
                     }
                     (ToWorker::Submit(requester, txn @ NewTxn { leaves_quorum: Some(table), .. }), Some(node)) => {
-                        spawn_local(alter_mode(Rc::clone(node), table, txn, self.pending(requester)));
+                        let node = Rc::clone(node);
+                        self.pending(requester).send_later(async move { alter_mode(&node, table, txn).await });
                     }
                     (ToWorker::Submit(requester, txn), _) => {
                         let pending = self.pending(requester);
@@ -107,6 +112,29 @@ impl Worker {
                 }
             }
         }
+    }
+
+    fn run_on_quorum_tables(self: &Rc<Self>, txn: NewTxn, options: QuorumOptions, pending: PendingAnswer) {
+        if self.needs_routing(txn.keys.iter().map(|key| key.table)) {
+            let worker = Rc::clone(self);
+            return pending.send_later(async move { worker.route(txn, options).await });
+        }
+        self.quorum.run(txn, options, |result| pending.send(Answer::Quorum(result), None));
+    }
+
+    /// See [`cql_server::Backend::list_quorum_keys`].
+    pub(crate) fn list_quorum_keys(
+        self: &Rc<Self>,
+        list: ListKeys,
+        body: Option<protocol::Blob>,
+        options: QuorumOptions,
+        answer: Box<dyn FnOnce(Result<RangeRead, cql_server::Error>)>,
+    ) {
+        if !self.needs_routing(std::iter::once(list.table)) {
+            return self.quorum.list(list, body, options, answer);
+        }
+        let worker = Rc::clone(self);
+        spawn_local(async move { answer(worker.route_list(list, body, options).await) });
     }
 
     fn pending(&self, requester: Requester) -> PendingAnswer {
@@ -164,6 +192,13 @@ impl Worker {
         self.begin(txn, false, answer);
     }
 
+    /// Like [`Self::submit`]. Returns `None` if the node stops first.
+    pub(crate) async fn transact(&self, txn: NewTxn) -> Option<(Answer, Option<Box<TxnTrace>>)> {
+        let (sender, receiver) = oneshot::channel();
+        self.submit(txn, move |answer, txn_trace| drop(sender.send((answer, txn_trace))));
+        receiver.await.ok()
+    }
+
     /// `is_well` is a recent result of [`Self::is_well`].
     fn begin(&self, txn: NewTxn, is_well: bool, answer: impl FnOnce(Answer, Option<Box<TxnTrace>>) + 'static) {
         let began = self.time.now().mono;
@@ -211,17 +246,6 @@ impl Worker {
     }
 }
 
-/// Runs the DDL that makes a quorum table transactional, once that table is known to be and to stay empty.
-async fn alter_mode(node: Rc<NodeBackend>, table: (TableId, u8), txn: NewTxn, pending: PendingAnswer) {
-    match node.quorum.fence_if_empty(table).await {
-        Ok(()) => node.worker.submit(txn, move |answer, txn_trace| pending.send(answer, txn_trace)),
-        Err(error) => {
-            node.worker.handle().capacity.release();
-            pending.send(Answer::Quorum(Err(error)), None);
-        }
-    }
-}
-
 /// A pending answer. Dropping it tells the client port that no answer will come.
 struct PendingAnswer {
     requester: Requester,
@@ -229,6 +253,14 @@ struct PendingAnswer {
 }
 
 impl PendingAnswer {
+    fn send_later(self, answered: impl Future<Output = Option<(Answer, Option<Box<TxnTrace>>)>> + 'static) {
+        spawn_local(async move {
+            if let Some((answer, txn_trace)) = answered.await {
+                self.send(answer, txn_trace);
+            }
+        });
+    }
+
     fn send(mut self, answer: Answer, txn_trace: Option<Box<TxnTrace>>) {
         if let Some(to_ports) = self.to_ports.take() {
             to_ports.put(self.requester.0, ToPort::Answer(self.requester.1, answer, txn_trace));

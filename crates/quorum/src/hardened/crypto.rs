@@ -105,6 +105,22 @@ pub enum Mutant {
     CommitNotOverlaid,
     /// It takes rows that are newer than the commit that it has read.
     NewerRowsTaken,
+    /// A change of mode copies a range from a majority of its replicas.
+    CopyReadsMajority,
+    /// It reads a range before the replicas have persisted the freeze.
+    FenceNotPersisted,
+    /// A replica serves the page of a frozen range without fencing it.
+    PageNotFenced,
+    /// A replica does not fence the frozen ranges after a restart or a move.
+    FenceForgotten,
+    /// A transaction of an earlier step of the change passes the guard.
+    LateCopyApplies,
+    /// A step does not delete what an earlier one has copied.
+    EarlierCopyKept,
+    /// A step repeats a transaction whose outcome is unknown.
+    UnknownCopyRepeated,
+    /// No node thaws a range whose owner has failed.
+    AbandonedRangeStaysFrozen,
 }
 
 /// The purpose of a MAC. Each has its own key for each pair of a client and a node.

@@ -1,5 +1,6 @@
 //! What the parts of a node share: its view of the cluster, and the effects of the current step.
 
+use super::fence::Fences;
 use super::handover::Handover;
 use super::refill::Refills;
 use super::slices::{Content, Internal, Slices};
@@ -8,6 +9,7 @@ use super::{Config, Counts, Culprit, Effect, Evidence};
 use crate::hardened::{Crypto, Policy, Rules};
 use crate::message::{Interval, Message};
 use auth::ClusterId;
+use cql_txn::mode_change::ModeChange;
 use cql_txn::{Schema, Storage};
 use protocol::{Bytes, ClusterVersion, Micros, NodeId, NodeSet, Now, TableId, Topology};
 use std::collections::{BTreeMap, VecDeque};
@@ -28,6 +30,7 @@ pub(super) type Origin = (NodeId, u64);
 pub(super) struct Plain {
     pub(super) is_quorum: bool,
     pub(super) gc_grace: Micros,
+    pub(super) change: Option<ModeChange>,
 }
 
 pub(super) struct Context {
@@ -51,6 +54,7 @@ pub(super) struct Context {
     pub(super) policy: Option<Arc<Policy>>,
     pub(super) schema: Option<Arc<Schema>>,
     pub(super) tables: BTreeMap<TableId, Plain>,
+    pub(super) fences: Fences,
     pub(super) crypto: Crypto,
     pub(super) counts: Counts,
     pub(super) handover: Handover,
@@ -89,6 +93,7 @@ impl Context {
             policy: None,
             schema: None,
             tables: BTreeMap::new(),
+            fences: Fences::new(),
             counts: Counts::default(),
             handover: Handover::default(),
             merges: Merges::default(),
@@ -134,7 +139,9 @@ impl Context {
         let plain = |table: &cql_txn::Table| Plain {
             is_quorum: table.storage() == Storage::Quorum,
             gc_grace: Micros::from_secs(table.gc_grace().into()),
+            change: table.mode_change(),
         };
+        let is_starting = self.schema.is_none() || self.refills.is_unconfirmed(false);
         let old = self.schema.take().unwrap_or_else(|| Arc::new(Schema::new(schema.largest_group)));
         let changed = schema.changed_tables(&old);
         for (_, table) in changed.old {
@@ -142,6 +149,9 @@ impl Context {
         }
         self.tables.extend(changed.new.into_iter().map(|table| (table.id, plain(table))));
         self.schema = Some(schema);
+        if is_starting {
+            self.fence_frozen_ranges();
+        }
     }
 
     /// Advances the refills and the moves, and returns the comparisons that they need and that can start.

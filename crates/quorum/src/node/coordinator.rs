@@ -3,6 +3,7 @@
 use super::checking::Checked;
 use super::context::{Context, Origin};
 use super::hints::Hints;
+use super::pages::Pages;
 use super::quorums::{Quorums, Shortfall};
 use super::range::{RangeReadings, RangeRequest};
 use super::read::Reading;
@@ -64,6 +65,7 @@ pub(super) struct Coordinator {
     /// The operations and replicas whose responses the host is verifying.
     checking: BTreeSet<(u64, NodeId)>,
     pub(super) hints: Hints,
+    pub(super) pages: Pages,
 }
 
 /// The replicas that serve reads of `key`, and how many of them `consistency` requires.
@@ -101,7 +103,7 @@ pub(super) fn reply(context: &mut Context, ticket: u64, reply: &Reply) {
 
 impl Coordinator {
     pub(super) fn is_busy(&self) -> bool {
-        !self.operations.is_empty() || !self.ranges.is_empty()
+        !self.operations.is_empty() || !self.ranges.is_empty() || self.pages.is_busy()
     }
 
     /// Registers an operation under a new id, with its deadline.
@@ -170,6 +172,10 @@ impl Coordinator {
             Submission::ReadRange(request) => self.read_range(context, ticket, *request),
             Submission::Fence(list) => self.list(context, ticket, list, Consistency::ALL, None, true),
             Submission::Relay { .. } => Err(Failure::Invalid("a relayed request has no consistency level")),
+            Submission::Pages(replicas, request) => {
+                self.pages.collect(context, ticket, replicas, request);
+                Ok(())
+            }
         }
     }
 
@@ -317,6 +323,7 @@ impl Coordinator {
             self.advance(context, id, false);
         }
         self.expire_ranges(context);
+        self.pages.expire(context);
         self.expire(context);
     }
 

@@ -3,6 +3,7 @@
 use super::{Checked, Checking, Internal, Outgoing, Page, RangeRequest, Signing};
 use crate::hardened::{Audit, Audited, Policy};
 use crate::message::Message;
+use crate::mode_change::PageRequest;
 use crate::{Answer, Consistency, Forgery, Query};
 use auth::{AdminPublic, ClusterId, NodeSecrets};
 use cql_txn::Schema;
@@ -58,7 +59,7 @@ pub enum Submission {
     List(ListKeys, Consistency),
     /// Reads a range of a quorum table. The outcome may be a mere listing. Requires cluster version 3.
     ReadRange(Box<RangeRequest>),
-    /// Like `List` on all replicas, which then refuse writes to the table for 15 s.
+    /// Like `List` on all replicas, which then refuse writes to the table for 15 s. Only for cluster version 2.
     Fence(ListKeys),
     /// An encoded [`crate::message::Request`].
     Relay {
@@ -69,6 +70,8 @@ pub enum Submission {
         /// Identifies the client's connection. Each has its own budget for the signatures that it causes.
         connection: u64,
     },
+    /// Reads a page from each of these replicas, for a change of mode. Requires cluster version 3.
+    Pages(NodeSet, PageRequest),
 }
 
 /// Why a submission failed.
@@ -109,6 +112,8 @@ pub enum Outcome {
     Relayed(Vec<u8>),
     /// No result.
     Failed(Failure),
+    /// The merged pages, as far as all of them reach.
+    Page(Page),
 }
 
 /// The result of a storage effect.

@@ -9,6 +9,7 @@ use crate::message::Digest;
 use cql_txn::Storage;
 use protocol::message::{EntriesFetched, EntryPosition};
 use protocol::{Bytes, Hlc, RowFormat, TableId, invariant, paranoid};
+use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -17,7 +18,7 @@ pub(super) const LEAVES: usize = 256;
 pub(super) type PageEntry = (EntryPosition, Bytes);
 
 /// Consecutive entries of one table.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Page {
     /// In order.
     pub entries: Vec<(EntryPosition, Bytes)>,

@@ -3,10 +3,12 @@
 mod checking;
 mod context;
 mod coordinator;
+mod fence;
 mod handover;
 mod hints;
 mod interface;
 mod merkle;
+mod pages;
 mod peer_times;
 mod policy;
 mod quorums;
@@ -201,6 +203,9 @@ impl Node {
             Input::Forged(_) | Input::Signed(_) | Input::Checked(_) | Input::Internal(_) => false,
             _ => context.is_first(),
         };
+        if matches!(input, Input::Topology(..)) {
+            context.fence_frozen_ranges();
+        }
         match input {
             Input::Message(from, message) => {
                 // A refill relies on this: no reply counts after its deadline, even if the process was paused.
@@ -213,6 +218,9 @@ impl Node {
             Input::Submit(ticket, submission) => coordinator.submit(context, ticket, submission),
             Input::Done(ticket, done) if repair.waits_for(ticket) => repair.on_done(context, ticket, done),
             Input::Done(ticket, done) if self.shared.waits_for(ticket) => self.shared.on_done(context, ticket, done),
+            Input::Done(ticket, done) if replica.pages.waits_for(ticket) => {
+                replica.pages.on_done(context, ticket, done)
+            }
             Input::Done(ticket, done) => replica.on_done(context, ticket, done),
             Input::Forged(forgery) => replica.on_forged(context, &forgery),
             Input::Signed(outgoing) => replica.on_signed(context, outgoing),
@@ -282,6 +290,8 @@ impl Node {
             }
             Message::Epoch(epoch) => gossip.on_epoch(context, from, epoch),
             Message::Policy(signed) => gossip.on_policy(context, Sender::Peer(from), &signed),
+            Message::FetchPage { id, request } => replica.pages.serve(context, (from, id), request),
+            Message::Page { id, page } => coordinator.pages.on_page(context, (from, id), page),
         }
         for (node, interval) in std::mem::take(&mut context.to_challenge) {
             if context.is_first() {

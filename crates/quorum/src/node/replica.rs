@@ -1,6 +1,7 @@
 //! Serves reads and writes. For a hardened table, it checks each request itself and authenticates its answer.
 
 use super::context::{Budgets, Context, Origin};
+use super::fence::PageServer;
 use super::{Culprit, Done, Effect, Outgoing, Signing};
 use crate::codec::encoded;
 use crate::format::Format;
@@ -28,7 +29,7 @@ const FORGERY_COST: Micros = Micros::from_millis(100);
 
 const FORGED: &str = "sent a write with a valid MAC and a wrong signature";
 
-/// Longer than the deadline of the DDL statement that needs the fence.
+/// Longer than the deadline of the DDL statement with which cluster version 2 changes the mode of an empty table.
 const FENCE: Micros = Micros::from_secs(15);
 
 /// The client that a statement is for, and the digest of its request.
@@ -79,8 +80,9 @@ pub(super) struct Replica {
     /// The responses that the host is signing.
     signing: usize,
     budgets: Budgets<Culprit>,
-    /// Until when writes to a table are refused.
-    pub(super) fences: BTreeMap<TableId, Micros>,
+    /// Until when writes to a table are refused, at cluster version 2.
+    pub(super) kept_empty: BTreeMap<TableId, Micros>,
+    pub(super) pages: PageServer,
 }
 
 impl Replica {
@@ -89,7 +91,7 @@ impl Replica {
         let pending = Pending { audience: write.auth.as_ref().map(audience), ..Pending::new(origin, write.key.table) };
         let checked = match Storage::is_hardened(write.key.table) {
             true => self.check_signed(context, &pending, &write),
-            false if self.fences.get(&write.key.table).is_some_and(|until| context.now.mono < *until) => {
+            false if self.kept_empty.get(&write.key.table).is_some_and(|until| context.now.mono < *until) => {
                 Err(Status::Busy)
             }
             false => check_plain(context, &write.key, true).map(|()| None),
@@ -142,12 +144,12 @@ impl Replica {
     }
 
     pub(super) fn list(&mut self, context: &mut Context, origin: Origin, list: ListKeys, is_fence: bool) {
-        if !context.serves_plain(list.table) || context.refuses_reads(list.table) {
+        if !context.serves_plain(list.table) || context.refuses_reads(list.table) || context.fences_off(&list) {
             return;
         }
         if is_fence && context.tables.contains_key(&list.table) {
-            self.fences.retain(|_, until| context.now.mono < *until);
-            self.fences.insert(list.table, context.now.mono + FENCE);
+            self.kept_empty.retain(|_, until| context.now.mono < *until);
+            self.kept_empty.insert(list.table, context.now.mono + FENCE);
             context.has_new_view = true;
         }
         let pending = Pending::new(origin, list.table);
@@ -159,6 +161,7 @@ impl Replica {
         let mut shards = read.ranges.iter().flat_map(|range| context.config.topology.shards_in(*range));
         let is_served = context.serves_plain(table)
             && !context.refuses_reads(table)
+            && !context.fences_off(&read.list)
             && shards.all(|(_, shard)| shard.nodes().contains(context.config.id));
         drop(shards);
         let pending = Pending { is_range_read: true, ..Pending::new(origin, table) };
@@ -333,7 +336,7 @@ fn check_plain(context: &Context, key: &Key, is_write: bool) -> Result<(), Statu
     let own = context.config.id;
     let is_holder = || is_write && topology.shard_of(key.routing).is_some_and(|shard| shard.holders().contains(own));
     let is_served = context.serves_plain(key.table) && (topology.replicates(own, key) || is_holder());
-    if is_served { Ok(()) } else { Err(Status::Outdated) }
+    if is_served { context.check_fence(key.table, key.routing.token) } else { Err(Status::Outdated) }
 }
 
 /// A member may read without a client's MAC: it serves drivers that trust it.

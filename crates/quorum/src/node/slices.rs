@@ -6,6 +6,7 @@
 //! confirms, attests or announces it, and no request that follows one of those is served under an older view. For the
 //! same reason, the host must pass a listing, a range read or a scan through the queue of each slice that it reads.
 
+use super::fence::Fences;
 use super::handover::Handover;
 use super::refill::Refills;
 use super::shared_replica::Member;
@@ -46,7 +47,8 @@ pub(super) struct View {
     policy: Option<Arc<Policy>>,
     handover: Handover,
     refills: Refills,
-    fences: BTreeMap<TableId, Micros>,
+    kept_empty: BTreeMap<TableId, Micros>,
+    fences: Fences,
 }
 
 impl Slices {
@@ -149,7 +151,8 @@ impl Node {
             policy: context.policy.clone(),
             handover: context.handover.clone(),
             refills: context.refills.clone(),
-            fences: self.replica.fences.clone(),
+            kept_empty: self.replica.kept_empty.clone(),
+            fences: context.fences.clone(),
         });
         let saved = context.out[start..].iter().rposition(|effect| matches!(effect, Effect::SavePolicy(_)));
         let mut at = start + saved.map_or(0, |index| index + 1);
@@ -175,7 +178,8 @@ impl Node {
                 context.policy.clone_from(&view.policy);
                 context.handover.clone_from(&view.handover);
                 context.refills.clone_from(&view.refills);
-                replica.fences.clone_from(&view.fences);
+                replica.kept_empty.clone_from(&view.kept_empty);
+                context.add_fences(&view.fences);
             }
             // Reads and writes are not charged to their connection, and need no privilege.
             Content::Request(number, request) => self.relay(number, Some(request), false, super::Sender::Connection(0)),

@@ -76,6 +76,7 @@ conditions! {
     JournalNearlyFull = "journal_nearly_full", Degraded;
     TransactionBlocked = "transaction_blocked", Degraded;
     MoveStalled = "move_stalled", Degraded;
+    ModeChangeStalled = "mode_change_stalled", Degraded;
     HardenedMove = "hardened_move", Degraded;
     ClientFrozen = "client_frozen", Degraded;
     RestoreUnfinished = "restore_unfinished", Degraded;

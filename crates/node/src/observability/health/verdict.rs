@@ -89,6 +89,8 @@ pub struct Facts {
     pub move_idle: Micros,
     /// What that move waits for.
     pub move_waits_for: String,
+    /// If tables are changing their mode: the time since the last progress, and the state of one of them.
+    pub mode_change: Option<(Micros, String)>,
     /// The policy epoch that began an unfinished move of hardened tables.
     pub hardened_move: Option<u64>,
     /// The names of the clients of hardened tables whose revocation has not ended.
@@ -280,6 +282,10 @@ impl Verdict {
             let detail = format!("a move has made no progress for {idle} s: {}", facts.move_waits_for);
             self.report(Condition::MoveStalled, None, detail);
         }
+        if let Some((idle, state)) = facts.mode_change.as_ref().filter(|(idle, _)| *idle > stall_after(facts)) {
+            let detail = format!("a change of mode has made no progress for {} s: {state}", seconds(*idle));
+            self.report(Condition::ModeChangeStalled, None, detail);
+        }
         if let Some(epoch) = facts.hardened_move {
             let detail = format!(
                 "the move of hardened tables that began in policy epoch {epoch} has not ended: \
@@ -373,6 +379,7 @@ mod tests {
             Condition::JournalNearlyFull => facts.journal_bytes = 900,
             Condition::TransactionBlocked => facts.oldest_blocked = Micros::from_secs(11),
             Condition::MoveStalled => facts.move_idle = Micros::from_secs(45),
+            Condition::ModeChangeStalled => facts.mode_change = Some((Micros::from_secs(33), "state".to_owned())),
             Condition::HardenedMove => facts.hardened_move = Some(7),
             Condition::ClientFrozen => facts.frozen_clients = vec!["app".to_owned()],
             Condition::RestoreUnfinished => facts.unfinished_restore = Some(BackupId(7)),

@@ -1,0 +1,259 @@
+//! The language's part in a change of mode: the schema's steps, the conversion of entries, and routed plans.
+
+use crate::world::World;
+use cql_txn::mode_change::{Converter, Frozen, ModeChange, plan_part, step_body};
+use cql_txn::{Bound, ChangeKind, CqlSemantics, Outcome, Storage, Table, by_timestamp, decode_result, schema_key};
+use protocol::{Bytes, ClusterVersion, Epoch, Key, MemoryPartition, NodeId, Semantics, Timestamp, Token};
+use std::collections::BTreeMap;
+
+const TABLE: &str = "CREATE TABLE t (p int, c decimal, s int STATIC, v int, e set<int>, l list<int>, m map<int, int>, \
+    PRIMARY KEY (p, c)) WITH gc_grace_seconds = 100 AND transactional_mode = 'off'";
+const ALTER: &str = "ALTER TABLE t WITH transactional_mode = 'full'";
+
+/// Writes of every kind. Each goes to only one of two replicas.
+const WRITES: [&str; 16] = [
+    "INSERT INTO t (p, c, s, v, e, l, m) VALUES (1, 1.50, 1, 1, {1, 2}, [1, 2], {1: 1, 2: 2}) USING TIMESTAMP 10",
+    "UPDATE t USING TIMESTAMP 12 AND TTL 50 SET m[3] = 3, l = l + [3] WHERE p = 1 AND c = 1.50",
+    "UPDATE t USING TIMESTAMP 20 SET e = e - {1}, l = [0] + l WHERE p = 1 AND c = 1.50",
+    "DELETE m[2] FROM t USING TIMESTAMP 20 WHERE p = 1 AND c = 1.50",
+    "INSERT INTO t (p, c, v) VALUES (1, 2, 2) USING TIMESTAMP 10 AND TTL 500",
+    "DELETE v FROM t USING TIMESTAMP 20 WHERE p = 1 AND c = 2",
+    "INSERT INTO t (p, c, v) VALUES (1, 3, 3) USING TIMESTAMP 10",
+    "DELETE FROM t USING TIMESTAMP 20 WHERE p = 1 AND c = 3",
+    "INSERT INTO t (p, c, v) VALUES (1, 5, 5) USING TIMESTAMP 20",
+    "DELETE FROM t USING TIMESTAMP 20 WHERE p = 1 AND c > 4 AND c < 8",
+    "INSERT INTO t (p, c, v) VALUES (1, 6, 6) USING TIMESTAMP 21",
+    "UPDATE t USING TIMESTAMP 30 SET e = {7} WHERE p = 1 AND c = 6",
+    "INSERT INTO t (p, c, s, v) VALUES (2, 1, 1, 1) USING TIMESTAMP -5",
+    "DELETE FROM t USING TIMESTAMP 20 WHERE p = 2",
+    "INSERT INTO t (p, c) VALUES (2, 2) USING TIMESTAMP 25",
+    "INSERT INTO t (p, s) VALUES (3, 3) USING TIMESTAMP -5",
+];
+
+/// Each is older than a deletion, or just newer.
+const LATE_WRITES: [&str; 8] = [
+    "UPDATE t USING TIMESTAMP 15 SET e = e + {1, 9}, m[2] = 9, v = 9 WHERE p = 1 AND c = 1.50",
+    "UPDATE t USING TIMESTAMP 20 SET v = 9 WHERE p = 1 AND c = 2",
+    "INSERT INTO t (p, c, v) VALUES (1, 3, 9) USING TIMESTAMP 20",
+    "INSERT INTO t (p, c, v) VALUES (1, 7, 9) USING TIMESTAMP 20",
+    "INSERT INTO t (p, c, v) VALUES (1, 5, 9) USING TIMESTAMP 21",
+    "UPDATE t USING TIMESTAMP 29 SET e = e + {9} WHERE p = 1 AND c = 6",
+    "INSERT INTO t (p, c, s, v) VALUES (2, 1, 9, 9) USING TIMESTAMP 19",
+    "UPDATE t USING TIMESTAMP 40 SET l = l + [9] WHERE p = 1 AND c = 1.50",
+];
+
+const READ: &str = "SELECT p, c, s, writetime(s), v, writetime(v), ttl(v), e, writetime(e), l, m, writetime(m), ttl(m) \
+    FROM t WHERE p IN (1, 2, 3)";
+
+type Replica = BTreeMap<Key, MemoryPartition>;
+
+fn world() -> World {
+    let mut world = World::new();
+    world.wait(1000);
+    world.ok(TABLE);
+    world
+}
+
+fn table(world: &World) -> Table {
+    world.schema().table("bank", "t").unwrap().clone()
+}
+
+fn bind(world: &World, text: &str) -> Bound {
+    world.prepare(text).unwrap().bind(&[], &world.schema()).unwrap()
+}
+
+fn merge(replica: &mut Replica, key: &Key, name: &Bytes, value: &Bytes) {
+    let rows = &mut replica.entry(key.clone()).or_default().0;
+    let merged = rows.get(name).map(|old| by_timestamp::merge_entries(name, old, value).unwrap());
+    rows.insert(name.clone(), merged.unwrap_or_else(|| value.clone()));
+}
+
+/// Runs a statement on one replica of the quorum table.
+fn run_on(replica: &mut Replica, world: &World, bound: &Bound) -> Outcome {
+    let at = Timestamp::new(Epoch(0), world.now().hlc(), 0, NodeId(1));
+    let empty = MemoryPartition::default();
+    let read = |key: &Key| CqlSemantics.read(&bound.body, key, &mut replica.get(key).unwrap_or(&empty), at).into();
+    let data = Vec::from_iter(bound.keys.iter().map(|key| (key.clone(), read(key))));
+    let executed = by_timestamp::execute(&bound.body, at, at.hlc().0.cast_signed(), &data).unwrap();
+    for (index, change) in executed.changes {
+        for (name, value) in change.into_entries() {
+            merge(replica, &bound.keys[index], &name, &value);
+        }
+    }
+    let result = decode_result(&executed.result).unwrap();
+    bound.projection.clone().map_or(result.clone(), |projection| projection.apply(result)).outcome
+}
+
+/// Runs a statement that was bound for the quorum table as a transaction.
+fn run_routed(world: &mut World, mut bound: Bound) -> Outcome {
+    bound.body = plan_part(&bound.body, Storage::Accord, |_| true).unwrap();
+    world.run_projected(bound).unwrap().outcome
+}
+
+fn copy(world: &mut World, merged: &Replica, batch_bytes: usize) -> usize {
+    let mut converter = Converter::new(batch_bytes);
+    for (key, rows) in merged {
+        for (name, value) in &rows.0 {
+            converter.add(key, name, value);
+        }
+    }
+    let batches = Vec::from_iter(std::iter::from_fn(|| converter.pop()));
+    for batch in &batches {
+        let (keys, body) = batch.transaction(3, table(world).id, 1);
+        assert_eq!(decode_result(&world.run_body(&keys, &body)).unwrap().outcome, Outcome::Void);
+    }
+    batches.len()
+}
+
+#[test]
+fn converted_rows_read_and_resist_late_writes_as_they_did_under_quorums() {
+    for (batch_bytes, batches) in [(1 << 20, 1..2), (1, 30..100)] {
+        let mut world = world();
+        let mut replicas = [Replica::new(), Replica::new()];
+        for (number, text) in WRITES.iter().enumerate() {
+            world.wait(1);
+            run_on(&mut replicas[number % 2], &world, &bind(&world, text));
+        }
+        let [mut merged, other] = replicas;
+        for (key, rows) in &other {
+            for (name, value) in &rows.0 {
+                merge(&mut merged, key, name, value);
+            }
+        }
+        let count = copy(&mut world, &merged, batch_bytes);
+        assert!(batches.contains(&count), "{count}");
+        let read = bind(&world, READ);
+        let compare = |world: &mut World, merged: &mut Replica, after: &str| {
+            world.purge();
+            let expected = run_on(merged, world, &read);
+            assert!(matches!(&expected, Outcome::Rows(rows) if rows.len() >= 5), "{expected:?}");
+            assert_eq!(run_routed(world, read.clone()), expected, "after {after}");
+        };
+        compare(&mut world, &mut merged, "the copy");
+        for text in LATE_WRITES {
+            let bound = bind(&world, text);
+            run_on(&mut merged, &world, &bound);
+            assert_eq!(run_routed(&mut world, bound), Outcome::Void);
+            compare(&mut world, &mut merged, text);
+        }
+        world.wait(60);
+        compare(&mut world, &mut merged, "the TTL of 50 s");
+
+        // The deletions end when the quorum table would have purged them.
+        world.wait(40);
+        let late = bind(&world, LATE_WRITES[2]);
+        run_routed(&mut world, late);
+        let row = bind(&world, "SELECT v FROM t WHERE p = 1 AND c = 3");
+        assert_eq!(run_routed(&mut world, row), Outcome::Rows(vec![vec![Some(vec![0, 0, 0, 9])]]));
+    }
+}
+
+#[test]
+fn a_routed_plan_is_the_one_that_the_transactional_table_gets() {
+    let mut changed = world();
+    changed.ok(ALTER);
+    changed.ok("TRUNCATE t");
+    // The ids of the tables must be equal.
+    let mut world = world();
+    world.ok("TRUNCATE t");
+    let plain = [
+        "DELETE FROM t WHERE p = 1 AND c > 4",
+        "DELETE FROM t WHERE p = 1",
+        "UPDATE t SET l = l - [1], l[0] = 2, v = null WHERE p = 1 AND c = 1",
+    ];
+    for text in WRITES.iter().chain(&LATE_WRITES).chain(&plain) {
+        let quorum = bind(&world, text).body;
+        assert_eq!(plan_part(&quorum, Storage::Accord, |_| true), Some(bind(&changed, text).body), "{text}");
+        assert_eq!(plan_part(&quorum, Storage::Quorum, |_| true), Some(quorum), "{text}");
+    }
+}
+
+#[test]
+fn the_parts_of_a_batch_touch_only_their_own_partitions() {
+    let mut world = world();
+    let mut bound = bind(&world, "UPDATE t SET l = l - [1], v = 1 WHERE p IN (1, 2) AND c = 1");
+    let whole = bound.body.clone();
+    let mut replica = Replica::new();
+    bound.body = plan_part(&whole, Storage::Quorum, |index| index == 0).unwrap();
+    run_on(&mut replica, &world, &bound);
+    assert_eq!(Vec::from_iter(replica.into_keys()), bound.keys[..1]);
+    bound.body = plan_part(&whole, Storage::Accord, |index| index == 1).unwrap();
+    world.writes.clear();
+    world.run_bound(&bound).unwrap();
+    assert_eq!(Vec::from_iter(world.writes.into_iter().map(|(key, _)| key)), bound.keys[1..]);
+}
+
+/// Whether the step is stored.
+fn step(world: &mut World, of: &Table, next: ModeChange) -> bool {
+    let body = step_body(&world.schema(), "bank", of, next).unwrap();
+    match decode_result(&world.run_body(&[schema_key(3)], &body)).unwrap().outcome {
+        Outcome::Schema(change, _) => change.kind == ChangeKind::Updated,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn a_step_is_a_compare_and_set_and_the_last_one_changes_the_mode() {
+    let mut world = world();
+    world.ok("CREATE INDEX ON t (v)");
+    world.ok("ALTER TABLE t WITH transactional_mode = 'mixed_reads' AND comment = 'c'");
+    let begun = table(&world);
+    assert_eq!((begun.storage(), begun.mode_change()), (Storage::Quorum, Some(ModeChange::default())));
+    assert!([Storage::Accord, Storage::Quorum].iter().all(|of| world.schema().index_definitions(*of).len() == 1));
+    let frozen = Some(Frozen { through: Token(5), owner: NodeId(1) });
+    assert!(step(&mut world, &begun, ModeChange { step: 1, frozen, ..ModeChange::default() }));
+    assert!(!step(&mut world, &begun, ModeChange { step: 1, ..ModeChange::default() }));
+    assert!(step(&mut world, &begun, ModeChange { step: 2, converted: Some(Token(5)), ..ModeChange::default() }));
+    assert!(!step(&mut world, &begun, ModeChange { step: 3, converted: Some(Token(4)), ..ModeChange::default() }));
+    assert!(begun.differs_only_in_progress(&table(&world)));
+
+    let transaction = "BEGIN TRANSACTION DELETE FROM t WHERE p = 1; COMMIT TRANSACTION";
+    assert!(world.error(transaction).message.contains("is still changing"));
+    assert!(world.error("ALTER TABLE t WITH transactional_mode = 'off'").message.contains("cannot be cancelled"));
+    let before = table(&world);
+    world.ok(ALTER);
+    world.version = ClusterVersion::V2;
+    world.ok(ALTER);
+    world.version = ClusterVersion::V3;
+    assert_eq!(table(&world), before, "a repeated ALTER neither restarts nor ends the change");
+    world.ok("ALTER TABLE t ADD w int");
+    assert!(!world.schema().is_transactional(begun.id));
+
+    let last = ModeChange { step: 3, converted: Some(Token(i64::MAX)), ..ModeChange::default() };
+    assert!(step(&mut world, &begun, last));
+    let ended = table(&world);
+    assert_eq!((ended.id, ended.storage(), ended.mode_change()), (begun.id, Storage::Accord, None));
+    assert_eq!(ended.options["keep_deletions"], "true");
+    assert!(world.schema().is_transactional(ended.id) && world.schema().is_transactional(ended.indexes[0].id));
+    world.ok(transaction);
+}
+
+#[test]
+fn truncate_ends_a_change_and_a_step_misses_a_new_table_of_the_same_name() {
+    let first = ModeChange { step: 1, converted: Some(Token(0)), ..ModeChange::default() };
+    let mut world = world();
+    world.ok(ALTER);
+    let old = table(&world);
+    world.ok("TRUNCATE t");
+    assert_eq!((table(&world).storage(), table(&world).mode_change()), (Storage::Accord, None));
+    world.ok("DROP TABLE t");
+    assert!(!step(&mut world, &old, first));
+    world.ok(TABLE);
+    world.ok(ALTER);
+    assert!(!step(&mut world, &old, first));
+}
+
+#[test]
+fn the_statements_of_a_change_are_pinned() {
+    let world = world();
+    let begin = bind(&world, ALTER).body;
+    assert_eq!(
+        (begin.version, &*begin.bytes),
+        (0x83, &b"\x81\xaaAlterTable\x94\xa4bank\xa1t\xc2\x81\xafBeginModeChange\x91\x80"[..])
+    );
+    let frozen = Some(Frozen { through: Token(5), owner: NodeId(2) });
+    let next = ModeChange { step: 3, rows: 4, converted: Some(Token(-1)), frozen };
+    let step = step_body(&world.schema(), "bank", &table(&world), next).unwrap();
+    let pinned = b"\x81\xaaAlterTable\x94\xa4bank\xa1t\xc3\x81\xa8ModeStep\x92\x41\x94\x03\x04\xff\x92\x05\x02";
+    assert_eq!((step.version, &*step.bytes), (0x83, &pinned[..]));
+}

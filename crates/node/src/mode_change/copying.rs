@@ -1,0 +1,170 @@
+//! Performs the tasks of the node's [`Copier`], and reports the progress.
+
+use crate::clients::backend::NodeBackend;
+use cql_server::{Answer, NewTxn};
+use cql_txn::Schema;
+use cql_txn::mode_change::ModeChange;
+use protocol::message::KeysListed;
+use protocol::{Micros, TableId, TxnKind};
+use quorum::mode_change::{Copier, Task, TaskResult, View};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::oneshot;
+use tokio::time::sleep;
+use tracing::info;
+
+/// The pause between two polls of the copier, with and without a table that is changing.
+const BUSY_POLL: Duration = Duration::from_millis(5);
+const IDLE_POLL: Duration = Duration::from_millis(100);
+
+const REPORT_PERIOD: Micros = Micros::from_millis(100);
+const LOG_PERIOD: Micros = Micros::from_secs(5);
+
+/// The progress of one table, as this node sees it.
+#[derive(Clone, Debug)]
+pub(crate) struct Report {
+    pub(crate) keyspace: String,
+    pub(crate) table: String,
+    pub(crate) change: ModeChange,
+    pub(crate) waits_for: Option<String>,
+}
+
+impl std::fmt::Display for Report {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { keyspace, table, change, waits_for } = self;
+        write!(f, "{keyspace}.{table} is changing to 'full': {} %, {} rows", change.percent(), change.rows)?;
+        waits_for.as_ref().map_or(Ok(()), |obstacle| write!(f, "; it waits for {obstacle}"))
+    }
+}
+
+/// The progress of all tables.
+#[derive(Debug, Default)]
+pub(crate) struct Reports(RefCell<ReportsState>);
+
+#[derive(Debug, Default)]
+struct ReportsState {
+    tables: BTreeMap<TableId, Report>,
+    updated_at: Micros,
+    logged_at: Micros,
+    /// When a change last began, advanced or ended.
+    progressed_at: Micros,
+}
+
+impl Reports {
+    /// The changes in `schema`, which may be newer than the last update. A script waits until there is none.
+    pub(crate) fn of(&self, schema: &Schema) -> Vec<Report> {
+        let state = self.0.borrow();
+        let reports = schema.mode_changes().map(|(keyspace, table, change)| {
+            let waits_for = state.tables.get(&table.id).and_then(|known| known.waits_for.clone());
+            Report { keyspace: keyspace.name.clone(), table: table.name.clone(), change, waits_for }
+        });
+        reports.collect()
+    }
+
+    /// The time since the last progress of any change, and the first of them; `None` without a change.
+    pub(crate) fn idle(&self, now: Micros) -> Option<(Micros, String)> {
+        let state = self.0.borrow();
+        Some((now - state.progressed_at, state.tables.values().next()?.to_string()))
+    }
+
+    fn update(&self, now: Micros, copier: &Copier, view: &View) {
+        let state = &mut *self.0.borrow_mut();
+        if now < state.updated_at + REPORT_PERIOD || !copier.is_busy() && state.tables.is_empty() {
+            return;
+        }
+        state.updated_at = now;
+        let is_log_due = now >= state.logged_at + LOG_PERIOD;
+        if is_log_due {
+            state.logged_at = now;
+        }
+        let mut before = std::mem::take(&mut state.tables);
+        for (keyspace, table, change) in view.schema.mode_changes() {
+            let waits_for = copier.waits_for(view, table.id);
+            let report = Report { keyspace: keyspace.name.clone(), table: table.name.clone(), change, waits_for };
+            let known = before.remove(&table.id);
+            if known.is_none() || is_log_due {
+                info!("{report}");
+            }
+            if known.is_none_or(|known| known.change.converted != change.converted) {
+                state.progressed_at = now;
+            }
+            state.tables.insert(table.id, report);
+        }
+        for Report { keyspace, table, .. } in before.into_values() {
+            state.progressed_at = now;
+            if view.schema.table(&keyspace, &table).is_some() {
+                info!("{keyspace}.{table} has changed to 'full'");
+            }
+        }
+    }
+}
+
+fn view_of(node: &NodeBackend) -> View {
+    let statuses = node.topology.statuses();
+    let able = statuses.iter().filter(|(_, status)| status.is_able);
+    View {
+        schema: node.schema.current(),
+        topology: Arc::clone(&node.view.cluster.load().topology),
+        persisted: able.map(|(id, status)| (*id, status.schema)).collect(),
+    }
+}
+
+/// Runs until the task is cancelled.
+pub(crate) async fn run_copier(node: Rc<NodeBackend>) {
+    let now = || node.time.now().mono;
+    let mut copier = Copier::new(node.view.node, node.view.config.cluster.stream_rate, now());
+    loop {
+        let view = view_of(&node);
+        // A restore installs its tables before it has loaded their rows.
+        let may_copy = !node.is_stopping() && backup::unfinished_restore(&view.schema).is_none();
+        let task = if may_copy { copier.poll(now(), &view) } else { None };
+        node.mode_changes.update(now(), &copier, &view);
+        match task {
+            Some(task) => {
+                let result = perform(&node, task).await;
+                copier.on_result(now(), result);
+            }
+            None => sleep(if copier.is_busy() { BUSY_POLL } else { IDLE_POLL }).await,
+        }
+    }
+}
+
+async fn perform(node: &NodeBackend, task: Task) -> TaskResult {
+    match task {
+        Task::Pages(replicas, request) => match node.quorum.pages(replicas, request).await {
+            Ok(page) => TaskResult::Page(page),
+            Err(error) => TaskResult::Failed(error.to_string()),
+        },
+        Task::List(list) => {
+            let (sender, receiver) = oneshot::channel();
+            node.worker.list_keys(list, None, Box::new(move |listed| drop(sender.send(listed))));
+            match receiver.await {
+                Ok(Ok(read)) => {
+                    let keys = read.parts.into_iter().map(|part| part.last).collect();
+                    TaskResult::Listed(KeysListed { keys, is_all: read.through.is_none() })
+                }
+                Ok(Err((_, text))) => TaskResult::Failed(text),
+                Err(_) => TaskResult::Unknown,
+            }
+        }
+        Task::Transact(keys, body) => {
+            let txn = NewTxn {
+                kind: TxnKind::Write,
+                ephemeral_candidate: false,
+                keys,
+                body,
+                wants_trace: false,
+                quorum: None,
+                leaves_quorum: None,
+            };
+            match node.worker.transact(txn).await {
+                Some((Answer::Applied { result, .. }, _)) => TaskResult::Executed(result),
+                Some((Answer::NotApplied { text, .. }, _)) => TaskResult::Failed(text),
+                _ => TaskResult::Unknown,
+            }
+        }
+    }
+}
