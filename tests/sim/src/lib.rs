@@ -21,6 +21,7 @@ mod layout;
 mod links;
 mod list_append;
 mod lost_disk;
+pub mod mode_change;
 pub mod mutants;
 mod network;
 mod node;

@@ -10,6 +10,7 @@ mod directed;
 mod exhaustive;
 mod goal;
 mod hardened;
+mod mode_change;
 #[cfg(feature = "mutants")]
 mod mutants;
 mod run;
@@ -48,6 +49,8 @@ enum Action {
     Mutants(mutants::Args),
     /// Run quorum and hardened tables against lying nodes and clients. Exit code 3: a violation.
     Hardened(hardened::Args),
+    /// Change a quorum table into a transactional one under faults. Exit code 3: a violation.
+    ModeChange(mode_change::Args),
     /// Compare the checkers with a brute-force search on tiny histories.
     Selftest(SelftestArgs),
     /// Check the history of a real run. Exit code 2: it is not strictly serializable.
@@ -115,6 +118,7 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
         #[cfg(feature = "mutants")]
         Action::Mutants(args) => Ok(mutants::run(args)),
         Action::Hardened(args) => Ok(hardened::run(args)),
+        Action::ModeChange(args) => Ok(mode_change::run(args)),
         Action::Selftest(args) => Ok(selftest(args)),
         Action::Check(args) => check::run(args),
     }
