@@ -130,13 +130,16 @@ class Nodes:
 
 
 @contextmanager
-def three_nodes(binary: str, security: Security = Security.NONE, settings: str = "") -> Iterator[Nodes]:
+def three_nodes(
+    binary: str, security: Security = Security.NONE, settings: str = "", cluster_keys: str = ""
+) -> Iterator[Nodes]:
     """Yields a healthy cluster. After a failure, prints the end of each log and keeps the directory.
 
-    `settings` are further sections of the configuration.
+    `settings` are further sections of the configuration, and `cluster_keys` further lines of its `[cluster]`.
     """
     with reserved_ports() as ports:
         nodes = Nodes(binary, *ports, security, settings)
+        nodes.config.write_text(nodes.config.read_text().replace("[cluster]\n", "[cluster]\n" + cluster_keys))
         try:
             for node in (1, 2, 3):
                 nodes.start(node)

@@ -32,6 +32,12 @@ fn python_quorum_tables() {
 
 #[test]
 #[ignore = "needs tests/drivers/install python"]
+fn python_mode_change() {
+    run("test_mode_change.py", &[]);
+}
+
+#[test]
+#[ignore = "needs tests/drivers/install python"]
 fn python_default_retry_policy() {
     run("test_retries.py", &[]);
 }
