@@ -10,7 +10,7 @@ use protocol::message::{EntryPosition, ListKeys};
 use protocol::{Key, Micros, NodeSet, Range, Token};
 use std::collections::VecDeque;
 
-/// After this long, an attempt ends as soon as it has copied a partition.
+/// After this long, an attempt ends as soon as it has copied a partition, unless its first page was slow to come.
 const FREEZE_TIME: Micros = Micros::from_millis(500);
 
 /// For this long, an attempt also waits for the coordinators that are no replicas to learn of it.
@@ -63,6 +63,8 @@ pub(super) struct Attempt {
     /// The size of the entries that were read.
     pub(super) bytes: u64,
     pub(super) began: Micros,
+    /// When its time is up. The first page sets it.
+    due_at: Option<Micros>,
     progressed_at: Micros,
     /// The attempt ends if it fails or waits for this long, so that the range thaws.
     stall_max: Micros,
@@ -96,6 +98,7 @@ impl Attempt {
             has_advanced: false,
             bytes: 0,
             began: now,
+            due_at: None,
             progressed_at: now,
             stall_max,
             retry_at: now,
@@ -109,7 +112,7 @@ impl Attempt {
     }
 
     pub(super) fn is_late(&self, now: Micros) -> bool {
-        now >= self.began + FREEZE_TIME
+        self.due_at.is_some_and(|due_at| now >= due_at)
     }
 
     /// The last token up to which Accord has all rows, and how many of those the attempt has copied.
@@ -204,7 +207,7 @@ impl Attempt {
                     false => Stage::Wiping(listed.keys.last().cloned()),
                 };
             }
-            TaskResult::Page(page) => self.on_page(page),
+            TaskResult::Page(page) => self.on_page(now, page),
         }
         self.progressed_at = now;
     }
@@ -220,7 +223,10 @@ impl Attempt {
         }
     }
 
-    fn on_page(&mut self, page: Page) {
+    fn on_page(&mut self, now: Micros, page: Page) {
+        // It copies for at least as long as it has prepared. A slow cluster would otherwise convert one batch per step.
+        let prepared = now - self.began;
+        self.due_at.get_or_insert((self.began + FREEZE_TIME).max(now + prepared));
         for (at, value) in &page.entries {
             self.bytes += size_of_entry(at, value);
             let rows = u64::from(self.converter.add(&at.key, &at.name, value));

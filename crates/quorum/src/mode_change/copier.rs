@@ -328,7 +328,8 @@ impl Copier {
         invariant!(converted >= target.change.converted, "a converted range stays converted");
         invariant!(converted <= target.change.frozen.map(|frozen| frozen.through), "only a frozen range is converted");
         self.resume_at = attempt.began + Micros(attempt.bytes.saturating_mul(1_000_000) / self.rate);
-        self.resize(if attempt.is_late(now) { self.range_bytes / 2 } else { self.range_bytes * 2 });
+        let was_too_large = attempt.is_late(now) || attempt.failure.is_some();
+        self.resize(if was_too_large { self.range_bytes / 2 } else { self.range_bytes * 2 });
         match &attempt.failure {
             Some(why) => self.fail(now, target.table, why.clone()),
             None => {
@@ -376,4 +377,26 @@ fn end_of_range(range: Range, page: &Page, bytes: u64) -> Token {
     let pages = (bytes / found.max(1)).clamp(1, PAGES_MAX);
     let end = start + (i128::from(next.key.routing.token.0) - start) * i128::from(pages);
     i64::try_from(end).map_or(range.end, |end| Token(end).min(range.end))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// How many milliseconds an attempt may take if its first page comes after `millis`.
+    fn time_allowed(millis: u64) -> Option<u64> {
+        let frozen = Some(Frozen { through: Token(0), owner: NodeId(1) });
+        let change = ModeChange { step: 1, rows: 0, converted: None, frozen };
+        let target = Target { keyspace: "k".to_owned(), name: "t".to_owned(), table: TableId(64), group: 3, change };
+        let page = Page { entries: Vec::new(), next: Some(target.start()) };
+        let mut attempt = Attempt::new(Micros(0), target, 1, 1 << 20, STALL_MIN, None);
+        attempt.on_result(Micros::from_millis(millis), TaskResult::Page(page.clone()));
+        attempt.on_result(Micros::from_millis(millis + 100), TaskResult::Page(page));
+        (0..10_000).find(|millis| attempt.is_late(Micros::from_millis(*millis)))
+    }
+
+    #[test]
+    fn an_attempt_copies_for_at_least_as_long_as_it_has_prepared() {
+        assert_eq!([20, 250, 900].map(time_allowed), [Some(500), Some(500), Some(1800)]);
+    }
 }
