@@ -5,6 +5,7 @@ mod expand;
 mod local;
 mod logic;
 mod page;
+mod part;
 mod scan;
 mod size;
 mod slices;
@@ -16,6 +17,7 @@ mod write;
 pub(crate) use condition::{AppliedUse, ConditionUse, Expectation, TestUse, compared_with_null};
 pub(crate) use logic::LogicUse;
 pub(crate) use page::PageRead;
+pub use part::plan_part;
 pub(crate) use scan::{FilterUse, IndexUse, ScanUse, TokenUse};
 pub(crate) use size::PLAN_BYTES_MAX;
 pub use source::Value;
@@ -27,7 +29,8 @@ use crate::ast::{Comparison, Function};
 use crate::encoding::put_count;
 use crate::error::{At, Error};
 use crate::plan::{
-    ColumnRef, Columns, Header, Item, Op, Part, PlanKey, PlanTable, PlanWrite, Read, ReadMode, Returning, Slices, Steps,
+    ColumnRef, Columns, Header, Item, Op, Part, PlanKey, PlanTable, PlanWrite, Read, ReadMode, Returning, Slices,
+    Steps, WriteKind,
 };
 use crate::projection::Shape;
 use crate::value::Type;
@@ -76,6 +79,8 @@ pub(crate) struct FilledPlan {
     pub(crate) keys: Vec<Key>,
     pub(crate) body: Blob,
     pub(crate) is_read_only: bool,
+    /// See [`crate::Bound::oldest_unguarded`].
+    pub(crate) oldest_unguarded: Option<i64>,
 }
 
 /// The table metadata needed to build keys and to detect that the table was dropped.
@@ -95,6 +100,7 @@ pub(crate) struct TableUse {
     pub(crate) has_counters: bool,
     /// The table's `gc_grace_seconds`.
     pub(crate) gc_grace: u32,
+    pub(crate) keeps_deletions: bool,
 }
 
 /// The partitions that a statement names with `=` or IN. Without `parts`, a scan supplies them.
@@ -258,6 +264,7 @@ impl Template {
         if filling.is_v2 {
             stored::add_reads(&mut reads, &mut writes, |key| &self.tables[self.table_of(&keys[key])]);
         }
+        let oldest_unguarded = self.oldest_unguarded(&writes, &keys);
         let steps = Steps {
             logic: self.logic.fill(&filling, &statements)?,
             header,
@@ -270,7 +277,16 @@ impl Template {
         let bytes = steps.encode(&self.encoded_tables).into();
         let body = Blob { kind: crate::BLOB_PLAN, version: self.body_version(&steps, version), bytes };
         drop(steps);
-        Ok(FilledPlan { keys, body, is_read_only: self.writes.is_empty() })
+        Ok(FilledPlan { keys, body, is_read_only: self.writes.is_empty(), oldest_unguarded })
+    }
+
+    fn oldest_unguarded(&self, writes: &[PlanWrite<'_>], keys: &[Key]) -> Option<i64> {
+        let is_unguarded = |write: &&PlanWrite<'_>| {
+            let table = &self.tables[self.table_of(&keys[write.key])];
+            let adds_data = write.kind == WriteKind::Insert || write.assignments.iter().any(|of| of.op != Op::Delete);
+            adds_data && table.storage == crate::Storage::Accord && !table.keeps_deletions
+        };
+        writes.iter().filter(|write| write.shown.is_some()).filter(is_unguarded).filter_map(|write| write.shown).min()
     }
 
     /// Only Accord executes a plan on several nodes, or again after a restart.
@@ -279,7 +295,7 @@ impl Template {
         if cluster < ClusterVersion::V3 || !is_replicated {
             return steps.version();
         }
-        steps.version() | crate::PLAN_LARGE | if steps.needs_metering() { crate::PLAN_METERED } else { 0 }
+        steps.replicated_version()
     }
 
     /// Whether the statement has writes but none of them selects a row.

@@ -95,6 +95,7 @@ impl<'p> Building<'p> {
             time: write.shown.map_or_else(|| self.at.hlc().0.into(), Time::from),
             is_timed: write.shown.is_some(),
             expiry: write.expiry(self.slots.now),
+            is_retained: write.shown.is_some() || write.keeps_deletions,
             until: self.slots.now + u64::from(write.grace.unwrap_or(0)),
         }
     }
