@@ -538,7 +538,7 @@ pub struct Batch {
     pub at: At,
 }
 
-/// Kinds of batch. All are atomic and isolated.
+/// Kinds of batch. On transactional tables all are atomic and isolated.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum BatchKind {
     /// `BEGIN BATCH`

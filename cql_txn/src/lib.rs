@@ -25,6 +25,7 @@ mod parser;
 mod plan;
 mod print;
 mod projection;
+pub mod register;
 mod result;
 pub mod roles;
 mod row;
@@ -63,11 +64,12 @@ pub use value::{Type, UserType};
 /// Statements and rows of quorum and hardened tables, on which the write with the newest timestamp wins.
 pub mod by_timestamp {
     pub use crate::row::by_timestamp::{
-        CellChange, Grace, LIVENESS, PartitionChange, RangeChange, RowChange, entry_due, merge_entries, purge_entry,
-        spans_due,
+        CellChange, Grace, LIVENESS, PartitionChange, RangeChange, RowChange, entry_due, first_value, merge_entries,
+        newest_timestamp, purge_entry, spans_due,
     };
     pub use crate::row::clustering_of;
-    pub use crate::semantics::by_timestamp::{Executed, execute, rows_wanted, writes};
+    pub use crate::row::late::late_write;
+    pub use crate::semantics::by_timestamp::{Executed, execute, execute_conditional, rows_wanted, writes};
 }
 
 /// Blob kind of a plan.
@@ -91,6 +93,12 @@ pub const BLOB_INDEXED: u8 = 6;
 
 /// Blob kind of the body of a range read for a vector search. It needs [`protocol::ClusterVersion::V3`].
 pub const BLOB_RANKED: u8 = 7;
+
+/// Blob kind of a transaction on a [`register`], and of its result. It needs [`protocol::ClusterVersion::V3`].
+pub const BLOB_REGISTER: u8 = 8;
+
+/// Blob kind of a [`by_timestamp::late_write`]. It needs [`protocol::ClusterVersion::V3`].
+pub const BLOB_LATE_WRITE: u8 = 9;
 
 /// The first format version of every blob kind.
 pub const BLOB_VERSION: u8 = 1;

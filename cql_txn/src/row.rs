@@ -30,6 +30,7 @@ mod compose;
 mod deletions;
 mod fetched;
 mod header;
+pub(crate) mod late;
 mod merge;
 mod purge;
 #[cfg(test)]

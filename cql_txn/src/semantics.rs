@@ -27,8 +27,10 @@ use crate::error::{At, Error};
 use crate::index::RowTerm;
 use crate::once::{self, REQUESTS_TABLE};
 use crate::plan::{Plan, layout_of};
+use crate::register;
 use crate::result;
 use crate::roles::{self, ROLES_TABLE};
+use crate::row::late;
 use crate::schema::{SCHEMA_TABLE, Schema};
 use collect::Reads;
 use protocol::bundle::{self, Bundle, Bundling};
@@ -53,7 +55,7 @@ impl Semantics for CqlSemantics {
         match (body.kind, body.version) {
             (crate::BLOB_PLAN | crate::BLOB_ONCE | crate::BLOB_INDEXED, _) if is_known_plan => Ok(()),
             (crate::BLOB_DDL, version) if ddl::is_known(version) => Ok(()),
-            (crate::BLOB_ROLES, crate::BLOB_VERSION) => Ok(()),
+            (crate::BLOB_ROLES | crate::BLOB_REGISTER | crate::BLOB_LATE_WRITE, crate::BLOB_VERSION) => Ok(()),
             (kind, version) => Err(UnknownFormat(format!("a transaction of kind {kind}, format version {version}"))),
         }
     }
@@ -73,6 +75,8 @@ impl Semantics for CqlSemantics {
         }
         match reads_of(body) {
             Some(reads) => reads.collect(key, rows, at),
+            None if body.kind == crate::BLOB_REGISTER => register::read(&body.bytes, rows, at).unwrap_or_default(),
+            None if body.kind == crate::BLOB_LATE_WRITE => late::winners(&body.bytes, rows, at).unwrap_or_default(),
             None => Vec::new(),
         }
     }
@@ -105,6 +109,9 @@ impl Semantics for CqlSemantics {
         if body.kind == bundle::KIND {
             return bundle::LIMITS;
         }
+        if matches!(body.kind, crate::BLOB_REGISTER | crate::BLOB_LATE_WRITE) {
+            return SizeLimits::LARGE;
+        }
         let is_plan = matches!(body.kind, crate::BLOB_PLAN | crate::BLOB_ONCE | crate::BLOB_INDEXED);
         if is_plan && body.version & crate::PLAN_LARGE != 0 { SizeLimits::LARGE } else { SizeLimits::STANDARD }
     }
@@ -118,6 +125,15 @@ impl Semantics for CqlSemantics {
         }
         if body.kind == crate::BLOB_ROLES {
             return roles::command::execute(body, data).unwrap_or_else(|error| reject(&error));
+        }
+        if body.kind == crate::BLOB_REGISTER {
+            return register::execute(&body.bytes, data).unwrap_or_else(|| reject(&unreadable(body)));
+        }
+        if body.kind == crate::BLOB_LATE_WRITE {
+            return match data {
+                [(_, write)] if !write.is_empty() => Execution { writes: data.to_vec(), result: result::void(&[]) },
+                _ => reject(&unreadable(body)),
+            };
         }
         let run = |plan: &[u8], data: &[(Key, Bytes)]| {
             let Some(plan) = Plan::decode(plan, body.version) else { return Ok(reject(&unreadable(body))) };

@@ -59,6 +59,8 @@ pub(crate) struct Template {
     pub(crate) row_index: Option<IndexUse>,
     /// Unlike the statements of a transaction, those of a batch may assign the same cell.
     pub(crate) is_batch: bool,
+    /// Whether it is a batch without UNLOGGED or COUNTER.
+    pub(crate) is_logged: bool,
     /// How many entries of `partitions` and `reads` belong to LET and SELECT. The rest belong to the writes.
     pub(crate) own: (usize, usize),
     pub(crate) versions: Versions,

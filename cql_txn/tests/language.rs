@@ -253,7 +253,7 @@ fn binder_errors_have_a_class_and_position() {
         "SELECT sum(body) FROM notes WHERE id = 1".into(),
         "SELECT writetime(p) FROM grid WHERE p = 1".into(),
         "SELECT * FROM nowhere.grid WHERE p = 1".into(),
-        "UPDATE flat SET n = 1 WHERE id = 1 IF EXISTS".into(),
+        "UPDATE flat USING TIMESTAMP 1 SET n = 1 WHERE id = 1 IF EXISTS".into(),
         "BEGIN BATCH DELETE FROM flat WHERE id = 1; DELETE FROM notes WHERE id = 1; APPLY BATCH".into(),
         "USE nowhere".into(),
         "CREATE TABLE t (a int)".into(),

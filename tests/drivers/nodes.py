@@ -9,7 +9,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from enum import IntEnum
 from pathlib import Path
@@ -52,7 +52,13 @@ class Nodes:
     """The configuration, data directory and processes of one cluster."""
 
     def __init__(
-        self, binary: str, port: int, peer_port: int, security: Security = Security.NONE, settings: str = ""
+        self,
+        binary: str,
+        port: int,
+        peer_port: int,
+        security: Security = Security.NONE,
+        settings: str = "",
+        data_centres: Sequence[str] = (),
     ) -> None:
         self.binary = binary
         self.port = port
@@ -62,6 +68,8 @@ class Nodes:
         for index, host in enumerate(HOSTS):
             text = text.replace(f"127.0.0.1:{7401 + index}", f"{host}:{peer_port}")
             text = text.replace(f"127.0.0.1:{9042 + index}", f"{host}:{port}")
+        for node, name in enumerate(data_centres, 1):
+            text = text.replace(f"{{ id = {node},", f'{{ id = {node}, data_centre = "{name}",')
         self.config = self.dir / "config/three-node.toml"
         self.config.parent.mkdir()
         self.tls_files: dict[str, Path] = {}
@@ -130,13 +138,15 @@ class Nodes:
 
 
 @contextmanager
-def three_nodes(binary: str, security: Security = Security.NONE, settings: str = "") -> Iterator[Nodes]:
+def three_nodes(
+    binary: str, security: Security = Security.NONE, settings: str = "", data_centres: Sequence[str] = ()
+) -> Iterator[Nodes]:
     """Yields a healthy cluster. After a failure, prints the end of each log and keeps the directory.
 
     `settings` are further sections of the configuration.
     """
     with reserved_ports() as ports:
-        nodes = Nodes(binary, *ports, security, settings)
+        nodes = Nodes(binary, *ports, security, settings, data_centres)
         try:
             for node in (1, 2, 3):
                 nodes.start(node)

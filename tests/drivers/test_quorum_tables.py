@@ -42,9 +42,11 @@ def get(p: int, rest: str = "") -> str:
 
 class ThreeNodes(unittest.TestCase):
     binary = ""
+    # Of the nodes, if they differ.
+    data_centres: tuple[str, ...] = ()
 
     def begin(self, settings: str = PATIENT) -> None:
-        self.nodes = self.enterContext(three_nodes(self.binary, settings=settings))
+        self.nodes = self.enterContext(three_nodes(self.binary, settings=settings, data_centres=self.data_centres))
         self.sessions: dict[int, Session] = {}
         self.addCleanup(self.check_logs)
         for node in NODES:
@@ -149,9 +151,8 @@ class Statements(ThreeNodes):
             "THREE": 3,
             "ALL": 3,
         }
-        for level in ("ANY", "SERIAL", "LOCAL_SERIAL"):
-            with self.assertRaises(InvalidRequest):
-                self.cql(1, level, get(0))
+        with self.assertRaises(InvalidRequest):
+            self.cql(1, "ANY", get(0))
         for alive in (3, 2, 1):
             self.cql(1, "ANY", put(alive, -1, "ANY"))
             expected = [(-1, "ANY")]
@@ -214,7 +215,6 @@ class Statements(ThreeNodes):
         alter = "ALTER TABLE q.t WITH transactional_mode = 'full'"
         conditional = put(0, 0, "b", "IF NOT EXISTS")
         for text, message in [
-            (conditional, alter),
             (f"BEGIN TRANSACTION {put(0, 0, 'a')}; COMMIT TRANSACTION", alter),
             (f"BEGIN BATCH {put(0, 0, 'a')} INSERT INTO q.accord (p) VALUES (0) APPLY BATCH", "cannot share a batch"),
             ("ALTER TABLE q.accord WITH transactional_mode = 'off'", "cannot become a quorum table"),

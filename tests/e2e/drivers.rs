@@ -32,6 +32,12 @@ fn python_quorum_tables() {
 
 #[test]
 #[ignore = "needs tests/drivers/install python"]
+fn python_quorum_conditions() {
+    run("test_quorum_conditions.py", &[]);
+}
+
+#[test]
+#[ignore = "needs tests/drivers/install python"]
 fn python_default_retry_policy() {
     run("test_retries.py", &[]);
 }

@@ -328,8 +328,10 @@ impl Binder<'_> {
         if let (Type::Map(of), AssignmentOp::Subtract) = (&ty, of.op) {
             spec.ty = Type::Set(Box::new(of.0.clone()));
         }
+        // On a quorum table a null operand changes nothing, as in Cassandra.
+        let skips_null = ty.is_multi_cell_collection() || self.tables[table].table.storage() == crate::Storage::Quorum;
         let operand = match self.operand_of(spec, &of.operand)? {
-            OperandUse::Value(source) if ty.is_multi_cell_collection() => OperandUse::Elements(source),
+            OperandUse::Value(source) if skips_null => OperandUse::Elements(source),
             operand => operand,
         };
         if operand == OperandUse::Value(Source::Null) {

@@ -10,7 +10,7 @@ use crate::once::Once;
 use crate::projection::Projection;
 use crate::schema::{Schema, Storage, schema_key};
 use crate::semantics::CqlSemantics;
-use crate::template::{FilledPlan, KeyPart, PLAN_BYTES_MAX, PageRead, Template, Value};
+use crate::template::{FilledPlan, KeyPart, PLAN_BYTES_MAX, PageRead, ReturningUse, Template, Value};
 use crate::value::Type;
 use protocol::{Blob, ClusterVersion, Key, Semantics, Timestamp, TxnId, TxnKind};
 use std::cell::OnceCell;
@@ -211,6 +211,16 @@ impl Prepared {
     /// The protocol that runs the statement. DDL runs through Accord.
     pub fn storage(&self) -> Storage {
         self.template.tables.first().map_or(Storage::Accord, |table| table.storage)
+    }
+
+    /// Whether it is a write or a batch with IF.
+    pub fn is_conditional(&self) -> bool {
+        matches!(self.template.returning, ReturningUse::Applied(_))
+    }
+
+    /// Whether it is a batch without UNLOGGED or COUNTER.
+    pub fn is_logged_batch(&self) -> bool {
+        self.template.is_logged
     }
 
     /// Whether it is a SELECT that does not name its partitions.

@@ -3,7 +3,9 @@
 use super::names::Restricted;
 use super::part::Usage;
 use super::{Binder, ColumnSpec};
-use crate::ast::{Batch, Comparison, Mutation, RowCondition, RowConditionKind, RowTest, RowTestKind, Term, Using};
+use crate::ast::{
+    Batch, BatchKind, Comparison, Mutation, RowCondition, RowConditionKind, RowTest, RowTestKind, Term, Using,
+};
 use crate::error::{At, Error};
 use crate::plan::{Columns, ReadMode};
 use crate::template::{
@@ -25,6 +27,7 @@ impl Binder<'_> {
     /// Binds a batch. Returns the result columns if it has conditions.
     pub(super) fn batch(&mut self, of: &Batch) -> Result<Option<Vec<ColumnSpec>>, Error> {
         self.template.is_batch = true;
+        self.template.is_logged = of.kind == BatchKind::Logged;
         let Using { timestamp, ttl } = &of.using;
         if let Some(ttl) = ttl {
             return Err(Error::invalid(ttl.at, "USING TTL is not allowed on a batch; set it on each statement"));

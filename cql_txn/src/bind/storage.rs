@@ -23,9 +23,13 @@ impl Binder<'_> {
             let advice = "IF needs a table that was created with hardened_options = {'serial': 'true'}";
             return Err(invalid(format!("{what} and does not support IF; {advice}")));
         }
-        if self.in_transaction || self.is_conditional && !is_serial {
-            let construct = if self.in_transaction { "BEGIN TRANSACTION" } else { "IF" };
-            return Err(invalid(format!("{what} and does not support {construct}{advice}")));
+        if self.in_transaction {
+            return Err(invalid(format!("{what} and does not support BEGIN TRANSACTION{advice}")));
+        }
+        if self.is_conditional && storage == Storage::Quorum {
+            let message =
+                format!("{what} and supports IF only from cluster version 3; finish the upgrade of all nodes");
+            self.template.versions.error_before_v3 = Some(invalid(message));
         }
         if let Some(other) =
             self.tables.iter().find(|other| other.table.storage() != storage || other.table.is_serial() != is_serial)

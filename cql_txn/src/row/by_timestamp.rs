@@ -94,6 +94,10 @@ impl Grace {
     }
 }
 
+pub(super) fn timestamp_of(version: &Version) -> i64 {
+    super::hlc_of(version).cast_signed()
+}
+
 /// The lowest horizon at which data of this version can be purged.
 pub(super) fn end_of(version: &Version) -> Option<u64> {
     let until = version[15..].iter().fold(0, |until, byte| until << 8 | u64::from(*byte));
@@ -192,6 +196,22 @@ pub fn entry_due(name: &[u8], value: &[u8]) -> Option<u64> {
     }
     let row = StoredRow::open(value)?;
     row.live.into_iter().chain(row.cells).map(|cell| cell.version).chain(row.deletions.plain).filter_map(end_of).min()
+}
+
+/// The newest timestamp up to `limit` of the values and tombstones in an entry.
+pub fn newest_timestamp(name: &[u8], value: &[u8], limit: i64) -> Option<i64> {
+    let versions: Vec<&Version> = if name == HEADER {
+        Header::open(Some(value))?.ranges_by_timestamp()?.into_iter().map(|(.., version)| version).collect()
+    } else {
+        let row = StoredRow::open(value)?;
+        row.live.into_iter().chain(row.cells).map(|cell| cell.version).chain(row.deletions.plain).collect()
+    };
+    versions.into_iter().map(timestamp_of).filter(|timestamp| *timestamp <= limit).max()
+}
+
+/// The value of the first cell in a row's entry, unless that is a tombstone.
+pub fn first_value(entry: &[u8]) -> Option<&[u8]> {
+    StoredRow::open(entry)?.cells.next()?.value
 }
 
 /// The rows to purge before `header` is purged at `horizon`.

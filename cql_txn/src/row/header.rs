@@ -13,7 +13,7 @@
 
 use super::by_timestamp::{end_of, is_over};
 use super::deletions::{Deletions, Record, Retained};
-use super::{FORMAT, hlc_of, span_of};
+use super::{FORMAT, Version, hlc_of, span_of};
 use crate::encoding::{Reader, put_bytes};
 use protocol::{Bytes, Span};
 
@@ -32,6 +32,9 @@ pub(crate) struct Header<'a> {
 }
 
 type Segment<'a> = (&'a [u8], Deletions<'a>);
+
+/// The start, the end and the version of a deletion.
+type DeletedRange<'a> = (&'a [u8], Option<&'a [u8]>, &'a Version);
 
 impl<'a> Header<'a> {
     /// An absent value is a header without tombstones. Returns `None` for an unknown format.
@@ -145,7 +148,14 @@ impl<'a> Header<'a> {
 }
 
 /// For the versions of [`super::by_timestamp`]. Such a header has no retained tombstones, and `unswept` is zero.
-impl Header<'_> {
+impl<'a> Header<'a> {
+    /// `None` if the header is malformed.
+    pub(super) fn ranges_by_timestamp(&self) -> Option<Vec<DeletedRange<'a>>> {
+        let segments = self.decode()?;
+        let ends = segments.iter().skip(1).map(|(start, _)| Some(*start)).chain([None]);
+        Some(segments.iter().zip(ends).filter_map(|((start, of), end)| Some((*start, end, of.plain?))).collect())
+    }
+
     pub(super) fn of_range_by_timestamp(start: &[u8], end: Option<&[u8]>, deletions: Deletions<'_>) -> Vec<u8> {
         let mut header = Self::of_range(start, end, deletions);
         header[1..9].fill(0);

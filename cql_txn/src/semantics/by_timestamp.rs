@@ -1,17 +1,17 @@
 //! Executes a plan on a quorum or hardened table.
 //!
 //! Its writes do not depend on stored data, because replicas resolve them by timestamp. As in Cassandra, only list edits
-//! by index or value read first. Conditions occur only on serial tables, whose client gives the plan a stable state.
+//! by index or value read first. The caller of a plan with conditions orders it against the partition's other such plans.
 
 use super::returned;
 use super::slots::Slots;
 use crate::check::Checker;
 use crate::error::{At, Error};
-use crate::plan::{Assigned, Op, Part, Plan, PlanColumn, PlanWrite, ReadMode, Value, WriteKind, fetched_of};
+use crate::plan::{Assigned, ColumnRef, Op, Part, Plan, PlanColumn, PlanWrite, ReadMode, Value, WriteKind, fetched_of};
 use crate::row::Cell;
 use crate::row::by_timestamp::{CellChange, Grace, LIVENESS, PartitionChange, RangeChange};
-use crate::value::{ListPath, Type, entries};
-use protocol::{Blob, Bytes, Key, SizeLimits, Timestamp};
+use crate::value::{ListPath, Type, add, entries};
+use protocol::{Blob, Bytes, Hlc, Key, SizeLimits, Timestamp};
 use std::collections::BTreeMap;
 
 const MALFORMED: &str = "the value does not fit the type of the column";
@@ -28,9 +28,40 @@ pub struct Executed {
 /// Executes `body` on the `data` that [`protocol::Semantics::read`] returned for each of its keys. `timestamp` is the
 /// write time of statements without USING TIMESTAMP. `at` is the current time, and must be unique.
 pub fn execute(body: &Blob, at: Timestamp, timestamp: i64, data: &[(Key, Bytes)]) -> Result<Executed, Error> {
+    run(body, at, timestamp, data, false)
+}
+
+/// Like [`execute`], for a statement with IF on a quorum table. Its `timestamp` is above those of the partition's earlier
+/// ones whatever the clocks, so it also orders the list elements that the statement adds.
+pub fn execute_conditional(
+    body: &Blob,
+    at: Timestamp,
+    timestamp: i64,
+    data: &[(Key, Bytes)],
+) -> Result<Executed, Error> {
+    run(body, at, timestamp, data, true)
+}
+
+fn run(
+    body: &Blob,
+    at: Timestamp,
+    timestamp: i64,
+    data: &[(Key, Bytes)],
+    is_conditional: bool,
+) -> Result<Executed, Error> {
     let plan = Plan::decode(&body.bytes, body.version).ok_or_else(|| super::unreadable(body))?;
     let slots = Slots::open(&plan, data, at)?;
-    let mut builder = Builder { plan: &plan, slots: &slots, at, timestamp, added: 0, changes: BTreeMap::new() };
+    let mut builder = Builder {
+        plan: &plan,
+        slots: &slots,
+        // The flag keeps the paths of list elements apart from those of the node's other statements.
+        at: if is_conditional { Timestamp::new(at.epoch(), Hlc(timestamp.cast_unsigned()), 1, at.node()) } else { at },
+        timestamp,
+        is_conditional,
+        added: 0,
+        changes: BTreeMap::new(),
+        warnings: Vec::new(),
+    };
     let is_applied = super::execute::all_hold(&plan, &slots)?;
     if is_applied {
         let checker = Checker::of(&plan);
@@ -40,11 +71,11 @@ pub fn execute(body: &Blob, at: Timestamp, timestamp: i64, data: &[(Key, Bytes)]
                 let value = if let Value::Bytes(bytes) = &assigned.value { Some(&**bytes) } else { None };
                 checker.assigned(write.key, assigned, value)?;
             }
-            builder.write(write)?;
+            builder.write(write, &checker)?;
         }
     }
-    let result =
-        returned::result(&plan, &slots, is_applied, &[]).map_err(|failure| failure.into_error(SizeLimits::LARGE))?;
+    let result = returned::result(&plan, &slots, is_applied, &builder.warnings)
+        .map_err(|failure| failure.into_error(SizeLimits::LARGE))?;
     Ok(Executed { changes: builder.changes, result })
 }
 
@@ -63,9 +94,12 @@ struct Builder<'p> {
     slots: &'p Slots<'p>,
     at: Timestamp,
     timestamp: i64,
+    /// Whether it runs a statement with IF on a quorum table.
+    is_conditional: bool,
     /// The number of list elements that the plan has added.
     added: i32,
     changes: BTreeMap<usize, PartitionChange>,
+    warnings: Vec<String>,
 }
 
 /// The writes of one statement to one column.
@@ -95,10 +129,13 @@ impl<'p> Builder<'p> {
         self.changes.entry(write.key).or_insert_with(|| PartitionChange { grace, ..PartitionChange::default() })
     }
 
-    fn write(&mut self, write: &'p PlanWrite<'p>) -> Result<(), Error> {
+    fn write(&mut self, write: &'p PlanWrite<'p>, checker: &Checker<'_>) -> Result<(), Error> {
         let (plan, timestamp) = (self.plan, write.shown.unwrap_or(self.timestamp));
         let expiry = write.ttl.map(|ttl| self.slots.now + u64::from(ttl));
-        let range = |start: &[u8], end| RangeChange { start: start.to_vec(), end, timestamp };
+        // In a batch with IF, Cassandra dates partition and range deletions just before the batch's writes.
+        let is_clustered_row = write.kind == WriteKind::DeleteRow && !write.clustering.is_empty();
+        let deleted_at = timestamp - i64::from(self.is_conditional && !is_clustered_row);
+        let range = |start: &[u8], end| RangeChange { start: start.to_vec(), end, timestamp: deleted_at };
         match write.kind {
             WriteKind::Update => {}
             WriteKind::Insert => {
@@ -107,7 +144,7 @@ impl<'p> Builder<'p> {
             }
             WriteKind::DeleteRow => {
                 let row = self.change(write).row(&write.clustering);
-                row.deleted = row.deleted.max(Some(timestamp));
+                row.deleted = row.deleted.max(Some(deleted_at));
             }
             WriteKind::DeletePartition => self.change(write).ranges.push(range(&[], None)),
             WriteKind::DeleteFound(read) => {
@@ -121,15 +158,33 @@ impl<'p> Builder<'p> {
         let mut own: BTreeMap<usize, Vec<CellChange<'static>>> = BTreeMap::new();
         for assigned in &write.assignments {
             let column = &table.columns[assigned.column];
-            let cells = Cells { column: column.id, timestamp, expiry, out: own.entry(assigned.column).or_default() };
+            let mut cells =
+                Cells { column: column.id, timestamp, expiry, out: own.entry(assigned.column).or_default() };
             let failed = |why| Error::invalid(At::NOWHERE, format!("{}.{}: {why}", table.name, column.name));
-            self.assign(write, column, assigned, cells).map_err(failed)?;
+            if !self.is_conditional || column.ty.is_open() || !matches!(assigned.op, Op::Add | Op::Subtract) {
+                self.assign(write, column, assigned, cells).map_err(failed)?;
+            } else if let Some(sum) = self.sum(&column.ty, assigned).map_err(failed)? {
+                checker.assigned(write.key, assigned, Some(&sum))?;
+                cells.put(None, Some(sum));
+            } else {
+                let sign = if assigned.op == Op::Subtract { "-=" } else { "+=" };
+                let place = format!("{}.{}", table.name, column.name);
+                self.warnings.push(format!("{sign} on {place} wrote nothing: the row or its value does not exist"));
+            }
         }
         for (column, cells) in own.into_iter().filter(|(_, cells)| !cells.is_empty()) {
             let clustering = if table.columns[column].is_static { &[] } else { &*write.clustering };
             self.change(write).row(clustering).cells.extend(cells);
         }
         Ok(())
+    }
+
+    /// The result of `+=` or `-=` on a number or text; `None` if the stored value is null.
+    fn sum(&self, ty: &Type, assigned: &Assigned<'_>) -> Result<Option<Vec<u8>>, String> {
+        let column = |read| ColumnRef { read, column: Some(assigned.column), part: Part::Whole };
+        let old = assigned.read.and_then(|read| self.slots.operand(&column(read)));
+        let (Some(old), Value::Bytes(operand)) = (old, &assigned.value) else { return Ok(None) };
+        add(ty, &old, operand, assigned.op == Op::Subtract).map(Some)
     }
 
     fn assign(

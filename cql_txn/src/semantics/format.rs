@@ -1,8 +1,9 @@
-//! Implements the row store's [`RowFormat`] for user tables, the schema, the roles and the request ids.
+//! Implements the row store's [`RowFormat`] for user tables, the schema, the roles, request ids and registers.
 
 use super::CqlSemantics;
 use crate::index::Definition;
 use crate::once::{self, REQUESTS_TABLE};
+use crate::register::{self, REGISTERS_TABLE};
 use crate::roles::ROLES_TABLE;
 use crate::row::{self, Header};
 use crate::schema::{SCHEMA_TABLE, SchemaLog, stored_version};
@@ -18,6 +19,7 @@ impl RowFormat for CqlSemantics {
             SCHEMA_TABLE => SchemaLog::open(write).map(|_| vec![(Bytes::copy_of(SOLE_ENTRY), Bytes::copy_of(write))]),
             ROLES_TABLE => sole_entry(write),
             REQUESTS_TABLE => once::entries(write),
+            REGISTERS_TABLE => register::entries(write, at),
             _ => row::entries(write, &at.to_bytes()),
         };
         entries.ok_or_else(|| UnknownFormat(format!("the write at {at} to table {}", table.0)))
@@ -30,8 +32,7 @@ impl RowFormat for CqlSemantics {
         write: &[u8],
         list: &mut EntryList,
     ) -> Result<(), UnknownFormat> {
-        let is_rows = !matches!(table, SCHEMA_TABLE | ROLES_TABLE | REQUESTS_TABLE);
-        if !is_rows || row::list_entries(write, &at.to_bytes(), list).is_none() {
+        if !has_rows(table) || row::list_entries(write, &at.to_bytes(), list).is_none() {
             *list = self.entries(table, at, write)?.into();
         }
         Ok(())
@@ -51,6 +52,7 @@ impl RowFormat for CqlSemantics {
             SCHEMA_TABLE => SchemaLog::merge(one, other).map(Bytes::from),
             ROLES_TABLE => greater(one, other, stored_version),
             REQUESTS_TABLE => greater(one, other, once::expiry),
+            REGISTERS_TABLE => register::merge(one, other),
             _ => row::merge(name, one, other).map(Bytes::from),
         };
         merged.ok_or_else(|| UnknownFormat(format!("a stored row of table {}", table.0)))
@@ -64,7 +66,7 @@ impl RowFormat for CqlSemantics {
         scratch: &mut Vec<u8>,
     ) -> Result<(), UnknownFormat> {
         scratch.clear();
-        let is_row = !matches!(table, SCHEMA_TABLE | ROLES_TABLE | REQUESTS_TABLE) && **name != *HEADER;
+        let is_row = has_rows(table) && **name != *HEADER;
         if is_row && row::merge_rows(one, other, scratch).is_some() {
             one.overwrite(scratch);
         } else {
@@ -92,7 +94,7 @@ impl RowFormat for CqlSemantics {
         match header_of(table, header) {
             Some(header) => Box::new(move |name, value| row::purge(&header, name, value, horizon.0)),
             None => Box::new(move |_, value| {
-                let is_expired = table == REQUESTS_TABLE && once::expiry(value).is_some_and(|at| at <= horizon.0);
+                let is_expired = expiry(table, value).is_some_and(|at| at <= horizon.0);
                 (!is_expired).then(|| value.clone())
             }),
         }
@@ -106,16 +108,30 @@ impl RowFormat for CqlSemantics {
     fn purge_due(&self, table: TableId, name: &[u8], value: &[u8], purged: Hlc) -> Option<Hlc> {
         let due = match table {
             SCHEMA_TABLE | ROLES_TABLE => None,
-            REQUESTS_TABLE => once::expiry(value),
+            REQUESTS_TABLE | REGISTERS_TABLE => expiry(table, value),
             _ => row::purge_due(name, value),
         };
         due.map(|due| Hlc(due.max(purged.0.saturating_add(1))))
     }
 }
 
+/// Whether `table` is a user table.
+fn has_rows(table: TableId) -> bool {
+    !matches!(table, SCHEMA_TABLE | ROLES_TABLE | REQUESTS_TABLE | REGISTERS_TABLE)
+}
+
+/// When an entry of a reserved table expires.
+fn expiry(table: TableId, value: &[u8]) -> Option<u64> {
+    match table {
+        REQUESTS_TABLE => once::expiry(value),
+        REGISTERS_TABLE => register::expiry(value),
+        _ => None,
+    }
+}
+
 /// The header of a user table's partition; `None` for other tables, and if it has an unknown format.
 fn header_of(table: TableId, value: Option<&[u8]>) -> Option<Header<'_>> {
-    Header::open(value).filter(|_| !matches!(table, SCHEMA_TABLE | ROLES_TABLE | REQUESTS_TABLE))
+    Header::open(value).filter(|_| has_rows(table))
 }
 
 /// The encoded schema or roles as an entry; `None` if they have an unknown format.

@@ -14,11 +14,14 @@ pub(crate) struct Versions {
     pub(crate) error_at_v1: Option<Error>,
     /// Set if Cassandra refuses the statement. The first release executed it, so it runs until the upgrade is finished.
     pub(crate) error_from_v2: Option<Error>,
+    /// Set if the statement needs cluster version 3.
+    pub(crate) error_before_v3: Option<Error>,
 }
 
 impl Versions {
     pub(crate) fn check(&self, version: ClusterVersion) -> Result<(), Error> {
         let error = if version >= ClusterVersion::V2 { &self.error_from_v2 } else { &self.error_at_v1 };
-        error.clone().map_or(Ok(()), Err)
+        let too_early = self.error_before_v3.as_ref().filter(|_| version < ClusterVersion::V3);
+        error.as_ref().or(too_early).cloned().map_or(Ok(()), Err)
     }
 }

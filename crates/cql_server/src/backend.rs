@@ -37,6 +37,33 @@ pub struct QuorumOptions {
     pub consistency: u16,
     /// The write time of statements without USING TIMESTAMP.
     pub timestamp: Option<i64>,
+    /// The number of the serial consistency level, if the request has one.
+    pub serial: Option<u16>,
+    /// How a quorum table runs the statement.
+    pub form: Form,
+    /// Whether the local levels and EACH_QUORUM count per data centre, as they do from cluster version 3.
+    pub counts_data_centres: bool,
+}
+
+/// How a quorum table runs a statement.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Form {
+    /// Each partition is read or written by itself.
+    #[default]
+    Plain,
+    /// The writes of several partitions go through the batch log.
+    Logged,
+    /// A write with IF.
+    Conditional,
+    /// A read at SERIAL or LOCAL_SERIAL.
+    SerialRead,
+}
+
+impl QuorumOptions {
+    /// The number of the level at which a condition is decided.
+    pub fn serial_consistency(&self) -> u16 {
+        self.serial.unwrap_or(crate::error::CONSISTENCY_SERIAL)
+    }
 }
 
 impl NewTxn {

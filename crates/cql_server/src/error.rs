@@ -56,6 +56,20 @@ pub enum Error {
         /// Replicas that are connected, or that have answered.
         found: i32,
     },
+    /// Too few replicas of a quorum table have stored a write.
+    #[error("{message}")]
+    QuorumWriteTimeout {
+        /// The error message.
+        message: String,
+        /// What was written.
+        write_type: WriteType,
+        /// The number of the consistency level.
+        consistency: u16,
+        /// Replicas needed.
+        required: i32,
+        /// Replicas that have answered.
+        found: i32,
+    },
     /// The statement is not valid CQL.
     #[error("{0}")]
     Syntax(String),
@@ -107,7 +121,43 @@ pub enum Shortfall {
     ReadTimeout = 0x1200,
 }
 
-const CONSISTENCY_SERIAL: u16 = 8;
+/// The write type of [`Error::QuorumWriteTimeout`], by which a driver decides whether to retry.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum WriteType {
+    /// One partition.
+    Simple,
+    /// A logged batch, all of which will be applied.
+    Batch,
+    /// Several partitions, some of which may never be written.
+    UnloggedBatch,
+    /// The batch log.
+    BatchLog,
+    /// A write with IF.
+    Cas {
+        /// How often the statement has started again.
+        contentions: u16,
+    },
+}
+
+impl WriteType {
+    fn put(self, out: &mut Vec<u8>, version: u8) {
+        out.put_string(match self {
+            Self::Simple => "SIMPLE",
+            Self::Batch => "BATCH",
+            Self::UnloggedBatch => "UNLOGGED_BATCH",
+            Self::BatchLog => "BATCH_LOG",
+            Self::Cas { .. } => "CAS",
+        });
+        if let Self::Cas { contentions } = self
+            && version >= 5
+        {
+            out.put_u16(contentions);
+        }
+    }
+}
+
+pub(crate) const CONSISTENCY_SERIAL: u16 = 8;
+pub(crate) const CONSISTENCY_LOCAL_SERIAL: u16 = 9;
 
 impl Error {
     /// The code of the ERROR message.
@@ -119,7 +169,7 @@ impl Error {
             Self::Unavailable { .. } => 0x1000,
             Self::Overloaded(_) => 0x1001,
             Self::Stopping(_) => 0x1002,
-            Self::WriteTimeout(_) => 0x1100,
+            Self::WriteTimeout(_) | Self::QuorumWriteTimeout { .. } => 0x1100,
             Self::ReadTimeout(_) => 0x1200,
             Self::TooFewReplicas { kind, .. } => *kind as i32,
             Self::FunctionFailure { .. } => 0x1400,
@@ -151,10 +201,13 @@ impl Error {
                 out.put_u16(CONSISTENCY_SERIAL);
                 out.put_i32(0);
                 out.put_i32(1);
-                out.put_string("CAS");
-                if version >= 5 {
-                    out.put_u16(0);
-                }
+                WriteType::Cas { contentions: 0 }.put(out, version);
+            }
+            Self::QuorumWriteTimeout { write_type, consistency, required, found, .. } => {
+                out.put_u16(*consistency);
+                out.put_i32(*found);
+                out.put_i32(*required);
+                write_type.put(out, version);
             }
             // Default retry policies repeat a read once if enough replicas have answered, but none with the data.
             Self::ReadTimeout(_) => {
@@ -169,7 +222,7 @@ impl Error {
                 counts.into_iter().for_each(|count| out.put_i32(*count));
                 match kind {
                     Shortfall::Unavailable => {}
-                    Shortfall::WriteTimeout => out.put_string("SIMPLE"),
+                    Shortfall::WriteTimeout => WriteType::Simple.put(out, version),
                     Shortfall::ReadTimeout => out.push(0),
                 }
             }

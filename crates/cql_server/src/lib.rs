@@ -56,11 +56,11 @@ mod one_node;
 mod port_tests;
 
 pub use backend::{
-    Answer, Answered, Backend, Field, Listed, NewTxn, NodeInfo, QuorumOptions, Reason, TxnOutcome, VirtualRow,
+    Answer, Answered, Backend, Field, Form, Listed, NewTxn, NodeInfo, QuorumOptions, Reason, TxnOutcome, VirtualRow,
     VirtualTable,
 };
 pub use config::PortConfig;
-pub use error::{Error, Shortfall};
+pub use error::{Error, Shortfall, WriteType};
 pub use group::{PortGroup, PortMemory};
 pub use port::{ClientPort, PortHandle};
 pub use security::{Caller, Security};

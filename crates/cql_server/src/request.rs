@@ -133,7 +133,7 @@ impl<'a> Parameters<'a> {
             parameters.page.state = reader.bytes("paging state")?;
         }
         if flags & SERIAL_CONSISTENCY != 0 {
-            reader.u16("serial consistency")?;
+            parameters.quorum.serial = Some(reader.u16("serial consistency")?);
         }
         parameters.quorum.timestamp = (flags & TIMESTAMP != 0).then(|| reader.i64("timestamp")).transpose()?;
         if parameters.quorum.timestamp.is_some_and(|timestamp| timestamp < 0) {

@@ -1,4 +1,4 @@
-//! Cassandra's consistency levels. The local levels count the replicas of all data centres.
+//! Cassandra's consistency levels. `node/levels.rs` applies them to data centres.
 
 /// A consistency level, by its number in the native protocol.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -11,6 +11,28 @@ impl Consistency {
     pub const QUORUM: Self = Self(4);
     /// Every replica.
     pub const ALL: Self = Self(5);
+
+    /// A majority of the replicas in the coordinator's data centre.
+    pub const LOCAL_QUORUM: Self = Self(6);
+    /// A majority of the replicas in each data centre.
+    pub const EACH_QUORUM: Self = Self(7);
+    /// One replica in the coordinator's data centre.
+    pub const LOCAL_ONE: Self = Self(10);
+
+    /// Whether only the coordinator's data centre counts.
+    pub(crate) fn is_local(self) -> bool {
+        matches!(self, Self::LOCAL_ONE | Self::LOCAL_QUORUM)
+    }
+
+    /// The level with the same rule for the replicas of all data centres together.
+    #[must_use]
+    pub fn cluster_wide(self) -> Self {
+        match self {
+            Self::LOCAL_ONE => Self::ONE,
+            Self::LOCAL_QUORUM | Self::EACH_QUORUM => Self::QUORUM,
+            other => other,
+        }
+    }
 
     /// Whether one replica suffices whatever the replication factor.
     pub(crate) fn is_one(self) -> bool {
@@ -25,7 +47,9 @@ impl Consistency {
             2 | 3 => Ok(self.0.into()),
             4 | 6 | 7 => Ok(replicas / 2 + 1),
             5 => Ok(replicas),
-            _ => Err("the serial consistency levels need a table with transactional_mode = 'full'"),
+            _ => Err(
+                "a write cannot have the consistency level SERIAL or LOCAL_SERIAL; with IF, those are its serial level",
+            ),
         }
     }
 }

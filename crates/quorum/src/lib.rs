@@ -2,13 +2,15 @@
 //!
 //! Replicas store opaque entries and merge them by timestamp. A [`Run`] turns a CQL plan into queries and changes of
 //! single partitions. A [`Node`] coordinates those, serves them as a replica, and repairs its data. For a hardened
-//! table the client holds the `Run`, and a [`hardened::Verifier`] checks what the replicas say.
+//! table the client holds the `Run`, and a [`hardened::Verifier`] checks what the replicas say. [`conditions`] orders
+//! the statements with IF on quorum tables through Accord.
 //!
 //! The crate does no I/O. See `docs/quorum.md` and `docs/hardened.md`.
 #![deny(missing_docs)]
 
 mod backlog;
 mod codec;
+pub mod conditions;
 mod consistency;
 mod fingerprint;
 mod format;

@@ -18,12 +18,18 @@ const QUERIES_MAX: u32 = 64;
 const FIRST_LIMIT: u32 = 1024;
 const GROWTH: u32 = 8;
 
+/// A conditional write follows the writes that it has read if their timestamps are at most this far ahead, in
+/// microseconds. It loses to later ones, as in Cassandra, and so does not pass their timestamps on to other cells.
+const SKEW_MAX: i64 = 60_000_000;
+
 /// One statement.
 #[derive(Clone, Debug)]
 pub struct Run {
     body: Blob,
     at: Timestamp,
     timestamp: i64,
+    /// Whether it is a statement with IF on a quorum table.
+    is_conditional: bool,
     /// Each key, with the result of its read once that is complete.
     data: Vec<(Key, Bytes)>,
     /// The partitions whose reads are not complete, by the index of their key.
@@ -143,10 +149,21 @@ impl Run {
             body,
             at,
             timestamp,
+            is_conditional: false,
             data: keys.into_iter().map(|key| (key, Bytes::default())).collect(),
             open,
             checking: None,
         }
+    }
+
+    /// Starts a statement with IF on a quorum table. Its timestamp is at least `lowest`, and rises with what it reads.
+    pub(crate) fn conditional(body: Blob, keys: Vec<Key>, at: Timestamp, lowest: i64) -> Self {
+        Self { is_conditional: true, ..Self::new(body, keys, at, lowest) }
+    }
+
+    /// The write time of statements without USING TIMESTAMP.
+    pub(crate) fn timestamp(&self) -> i64 {
+        self.timestamp
     }
 
     /// The key with this index.
@@ -206,7 +223,8 @@ impl Run {
             return Ok(RunStep::Read(queries));
         }
         drop(reader);
-        let executed = by_timestamp::execute(&self.body, self.at, self.timestamp, &self.data)?;
+        let execute = if self.is_conditional { by_timestamp::execute_conditional } else { by_timestamp::execute };
+        let executed = execute(&self.body, self.at, self.timestamp, &self.data)?;
         let hardened = executed.changes.iter().filter(|(index, _)| Storage::is_hardened(self.key(**index).table));
         let partitions = hardened.filter_map(|(index, change)| Some((*index, Growth::of(change)?))).collect();
         self.check(Checking { executed, partitions, outcome: Ok(()) })
@@ -232,6 +250,10 @@ impl Run {
         let Some(known) = self.open.get_mut(&index) else { return };
         let is_hardened = Storage::is_hardened(self.data[index].0.table);
         for (name, value) in answer.entries {
+            if self.is_conditional {
+                let newest = by_timestamp::newest_timestamp(&name, &value, self.at.hlc().0.cast_signed() + SKEW_MAX);
+                self.timestamp = newest.map_or(self.timestamp, |newest| self.timestamp.max(newest + 1));
+            }
             let value = if is_hardened { envelope::as_row(&name, &value) } else { value };
             known.rows.0.insert(name, value);
         }

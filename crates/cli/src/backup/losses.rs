@@ -5,6 +5,7 @@ use super::{counted, date, plain};
 use backup::Stage;
 use backup::salvage::{Loss, LossKind, Remains};
 use cluster::{METADATA_TABLE, State};
+use cql_txn::register::REGISTERS_TABLE;
 use cql_txn::roles::ROLES_TABLE;
 use cql_txn::{REQUESTS_TABLE, SCHEMA_TABLE};
 use protocol::{Key, NodeId, Range, TableId};
@@ -134,6 +135,7 @@ fn transactions(remnant: &Remnant) -> impl Iterator<Item = String> {
         None if key.table == SCHEMA_TABLE => "the schema".to_owned(),
         None if key.table == ROLES_TABLE => "the roles".to_owned(),
         None if key.table == METADATA_TABLE => "the cluster's metadata".to_owned(),
+        None if key.table == REGISTERS_TABLE => "a condition on a quorum table".to_owned(),
         None if key.table == REQUESTS_TABLE => "a request id".to_owned(),
         None => format!("unknown table {}", key.table.0),
     };

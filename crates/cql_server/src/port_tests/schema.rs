@@ -75,14 +75,14 @@ fn a_write_is_unprepared_after_the_type_of_a_marker_changes() {
 }
 
 #[test]
-fn the_refusal_of_a_condition_on_an_off_table_names_an_alter_that_works() {
+fn the_refusal_of_a_transaction_on_an_off_table_names_an_alter_that_works() {
     let config = PortConfig { default_transactional_mode: TransactionalMode::Off, ..PortConfig::default() };
     with_port(config, async |port| {
         let mut client = Client::with_table(&port, 5).await;
         assert_eq!(client.query(STAR).await.kind(), 2);
         assert_eq!(client.query("CREATE TABLE k.\"U\" (a int PRIMARY KEY)").await.kind(), 5);
         let insert = "INSERT INTO k.\"U\" (a) VALUES (1)";
-        let (_, refusal) = client.query(&format!("{insert} IF NOT EXISTS")).await.error();
+        let (_, refusal) = client.query(&format!("BEGIN TRANSACTION {insert}; COMMIT TRANSACTION")).await.error();
         let alter = &refusal[refusal.find("ALTER").expect(&refusal)..];
         assert_eq!(client.query(alter).await.kind(), 5);
         assert_eq!(client.query(insert).await.kind(), 1);

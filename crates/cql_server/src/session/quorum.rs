@@ -1,19 +1,40 @@
 //! A session's requests to quorum and hardened tables.
 
 use super::{Session, Stage};
-use crate::backend::QuorumOptions;
+use crate::backend::{Form, QuorumOptions};
 use crate::envelope::{Prefix, opcode};
-use crate::error::Error;
+use crate::error::{CONSISTENCY_LOCAL_SERIAL, CONSISTENCY_SERIAL, Error};
 use crate::load::Weight;
 use crate::payload::RequestOptions;
 use crate::reply::Reply;
 use crate::request::Parameters;
 use crate::security::Caller;
 use cql_txn::{Prepared, Storage};
+use protocol::ClusterVersion;
 use std::rc::Rc;
 
 const UNVERIFIED: &str = "this answer from a hardened table is not verified: the driver trusted its coordinator; \
                           connect through `accordd gateway` to verify it";
+
+/// How a quorum table runs a statement with these options.
+fn form_of(prepared: &Prepared, options: QuorumOptions, is_version_3: bool) -> Result<Form, Error> {
+    let is_serial = |level| matches!(level, CONSISTENCY_SERIAL | CONSISTENCY_LOCAL_SERIAL);
+    if prepared.is_conditional() {
+        if !is_serial(options.serial_consistency()) {
+            let message = "the serial consistency level of a statement with IF must be SERIAL or LOCAL_SERIAL";
+            return Err(Error::Invalid(message.into()));
+        }
+        return Ok(Form::Conditional);
+    }
+    if is_serial(options.consistency) && !prepared.accesses().iter().any(|access| access.is_written) {
+        if !is_version_3 {
+            let message = "a serial read of a quorum table needs cluster version 3; finish the upgrade of all nodes";
+            return Err(Error::Invalid(message.into()));
+        }
+        return Ok(Form::SerialRead);
+    }
+    Ok(if prepared.is_logged_batch() && is_version_3 { Form::Logged } else { Form::Plain })
+}
 
 impl Session {
     /// Handles QUORUM.
@@ -66,7 +87,12 @@ impl Session {
                 let advice = "use `accordd gateway` or `accordd cql --key`, or restrict the partition key";
                 Err(Error::Invalid(format!("only a verifying client can scan a hardened table; {advice}")))
             }
-            _ => Ok(Some(parameters.quorum)),
+            Storage::Hardened => Ok(Some(parameters.quorum)),
+            Storage::Quorum => {
+                let is_version_3 = self.server.backend().cluster_version() >= ClusterVersion::V3;
+                let form = form_of(prepared, parameters.quorum, is_version_3)?;
+                Ok(Some(QuorumOptions { form, counts_data_centres: is_version_3, ..parameters.quorum }))
+            }
         }
     }
 
@@ -77,5 +103,47 @@ impl Session {
         }
         reply.quorum = quorum;
         reply
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cql_txn::{Action, Schema};
+
+    fn prepared(text: &str) -> Prepared {
+        let prepare = |text, schema: &Schema| cql_txn::prepare(&cql_txn::parse(text).unwrap(), schema, None).unwrap();
+        let mut schema = Schema::new(1);
+        for ddl in [
+            "CREATE KEYSPACE k WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 1}",
+            "CREATE TABLE k.t (p int PRIMARY KEY) WITH transactional_mode = 'off'",
+        ] {
+            let Action::Ddl(ddl) = prepare(ddl, &schema).action().clone() else { panic!("{ddl} is not DDL") };
+            schema = cql_txn::apply_ddl(&schema, &ddl).unwrap().0;
+        }
+        prepare(text, &schema)
+    }
+
+    #[test]
+    fn conditions_serial_reads_and_the_batch_log_need_cluster_version_3() {
+        let batch = prepared("BEGIN BATCH DELETE FROM k.t WHERE p = 1 APPLY BATCH");
+        let forms = [false, true].map(|is_version_3| form_of(&batch, QuorumOptions::default(), is_version_3));
+        assert_eq!(forms, [Ok(Form::Plain), Ok(Form::Logged)]);
+
+        let select = prepared("SELECT p FROM k.t WHERE p = 1");
+        let serial = QuorumOptions { consistency: CONSISTENCY_LOCAL_SERIAL, ..QuorumOptions::default() };
+        assert_eq!(form_of(&select, serial, true), Ok(Form::SerialRead));
+        assert!(form_of(&select, serial, false).unwrap_err().to_string().contains("cluster version 3"));
+
+        let conditional = prepared("DELETE FROM k.t WHERE p = 1 IF EXISTS");
+        assert_eq!(conditional.check_version(ClusterVersion::V3), Ok(()));
+        assert!(conditional.check_version(ClusterVersion::V2).unwrap_err().to_string().contains("cluster version 3"));
+    }
+
+    #[test]
+    fn the_serial_level_of_a_condition_is_serial() {
+        let conditional = prepared("DELETE FROM k.t WHERE p = 1 IF EXISTS");
+        let form = |serial| form_of(&conditional, QuorumOptions { serial, ..QuorumOptions::default() }, true).ok();
+        assert_eq!([None, Some(9), Some(4)].map(form), [Some(Form::Conditional), Some(Form::Conditional), None]);
     }
 }

@@ -48,6 +48,13 @@ pub(super) fn add_samples(list: &mut List, service: &QuorumService) {
             "Token ranges that replicas read for this node's scans",
         ),
         ("accordd_quorum_refusals_total", counts.refusals, "Requests that this replica refused"),
+        (
+            "accordd_quorum_conditional_writes_total",
+            counts.conditional_writes,
+            "Writes with IF to quorum tables that this node has decided",
+        ),
+        ("accordd_batches_logged_total", counts.batches_logged, "Batches that this node has sent to the batch log"),
+        ("accordd_batches_replayed_total", counts.batches_replayed, "Batches that this node has finished from its log"),
         ("accordd_hints_saved_total", counts.hints_saved, "Writes kept for a replica that missed them"),
         ("accordd_hints_delivered_total", counts.hints_delivered, "Hints that their replica has stored"),
         ("accordd_repaired_entries_total", counts.entries_repaired, "Entries that repair has fetched"),
@@ -76,6 +83,7 @@ pub(super) fn add_samples(list: &mut List, service: &QuorumService) {
         status.repair.remaining,
         "Pairs of a table and a peer that repair has yet to compare",
     );
+    list.gauge("accordd_batch_log_entries", counts.batches_held, "Unfinished batches in this node's batch log");
     list.gauge("accordd_hint_bytes", status.hint_bytes, "Size of the stored hints");
     list.gauge("accordd_quorum_file_bytes", status.file_bytes, "Size of the row files of quorum and hardened tables");
     list.gauge("accordd_hardened_policy_epoch", status.epoch, "Epoch of the policy of hardened tables; 0 without one");

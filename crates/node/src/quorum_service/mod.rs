@@ -11,6 +11,7 @@
 
 mod actor;
 pub(crate) mod completeness;
+mod conditions;
 mod first;
 mod gather;
 mod inbox;
@@ -36,7 +37,9 @@ use crate::Error;
 use crate::NodeSetup;
 use crate::clock::Clock;
 use crate::peers::links::Links;
+use crate::workers::Worker;
 use arc_swap::ArcSwap;
+use conditions::ConditionHost;
 use cql_server::Caller;
 use cql_txn::Schema;
 use inbox::Inboxes;
@@ -48,6 +51,7 @@ use settings::Config;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
+use std::rc::{Rc, Weak};
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -86,7 +90,6 @@ impl QuorumSetup {
         topology: Arc<protocol::Topology>,
         is_incomplete: [bool; 2],
     ) -> Result<quorum::Config, Error> {
-        let micros = |time: Duration| Micros(time.as_micros().try_into().unwrap_or(u64::MAX));
         let section = &self.config.quorum;
         Ok(quorum::Config {
             id: self.id,
@@ -100,6 +103,10 @@ impl QuorumSetup {
             is_incomplete,
         })
     }
+}
+
+fn micros(time: Duration) -> Micros {
+    Micros(time.as_micros().try_into().unwrap_or(u64::MAX))
 }
 
 /// What the metrics show.
@@ -132,6 +139,15 @@ fn abandoned(metadata: &cluster::Metadata) -> protocol::NodeSet {
     unwanted.filter(|node| metadata.map.fenced.contains(*node)).collect()
 }
 
+/// The members of each data centre.
+fn data_centres(metadata: &cluster::Metadata) -> Vec<protocol::NodeSet> {
+    let mut members: BTreeMap<&str, protocol::NodeSet> = BTreeMap::new();
+    for (node, member) in &metadata.members {
+        members.entry(&member.site.data_centre).or_default().insert(*node);
+    }
+    members.into_values().collect()
+}
+
 type Answered = Box<dyn FnOnce(Outcome)>;
 
 /// One worker's handle of the service. Each takes requests and messages; only the first has the state from `hardened` on.
@@ -146,6 +162,9 @@ pub(crate) struct QuorumService {
     last_number: Cell<u64>,
     /// The last time that a statement got on any worker, in microseconds.
     last_time: Arc<AtomicU64>,
+    /// Coordinates the transactions. A node that serves only hardened tables has none.
+    worker: OnceCell<Weak<Worker>>,
+    conditions: RefCell<ConditionHost>,
     hardened: Arc<ArcSwap<Schema>>,
     on_new_policy: OnceCell<Box<dyn Fn()>>,
     status: RefCell<QuorumStatus>,
@@ -173,6 +192,11 @@ impl QuorumService {
         self.on_new_policy.get_or_init(|| Box::new(changed));
     }
 
+    /// Sets the worker on this thread.
+    pub(crate) fn set_worker(&self, worker: &Rc<Worker>) {
+        self.worker.get_or_init(|| Rc::downgrade(worker));
+    }
+
     fn push(&self, input: Input) {
         self.inboxes.give(input);
     }
@@ -180,6 +204,7 @@ impl QuorumService {
     /// Places quorum tables by `cluster` from now on.
     pub(crate) fn adopt(&self, cluster: &cluster::Cluster) {
         self.push(Input::Abandoned(abandoned(&cluster.metadata)));
+        self.push(Input::DataCentres(data_centres(&cluster.metadata)));
         self.push(Input::Topology(Arc::clone(&cluster.topology), cluster.move_stage()));
     }
 

@@ -1,11 +1,12 @@
 //! Opens the stores and starts the actors.
 
 use super::actor::QuorumActor;
+use super::conditions::ConditionHost;
 use super::first::FirstWorker;
 use super::inbox::Inboxes;
 use super::roots::SharedRoots;
 use super::store::{DIRS, Stores};
-use super::{QuorumService, QuorumSetup, policy_file};
+use super::{QuorumService, QuorumSetup, micros, policy_file};
 use crate::peers::links::Links;
 use crate::{Error, Fatal};
 use actix::dev::channel::{AddressReceiver, channel};
@@ -13,7 +14,8 @@ use actix::{Addr, Context};
 use arc_swap::ArcSwap;
 use cql_txn::Schema;
 use protocol::Topology;
-use quorum::Node;
+use quorum::conditions::Conditions;
+use quorum::{Input, Node};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -84,6 +86,7 @@ impl QuorumService {
         let signed = policy.as_ref().map(|policy| &**policy.signed());
         let machine = new_machine(&stores.setup, &cluster.topology, is_incomplete, signed)?;
         let machines = machine.split(inboxes.slices, Some(Arc::new(SharedRoots::default())));
+        let may_have_batches = stores.get(0).is_some();
         let shared = Shared { stores, inboxes, links: links.clone(), schema, last_time: Arc::default() };
         let mut others = Vec::new();
         for (machine, mailbox) in machines.into_iter().zip(mailboxes) {
@@ -91,6 +94,9 @@ impl QuorumService {
         }
         let service = others.remove(0).run(Some(fatal));
         service.adopt(cluster);
+        if may_have_batches {
+            service.push(Input::ReplayBatchLog);
+        }
         Ok((service, others))
     }
 }
@@ -104,6 +110,7 @@ impl QuorumWorker {
     /// Only the first worker has `fatal`.
     fn run(self, fatal: Option<Fatal>) -> Rc<QuorumService> {
         let Shared { stores, inboxes, links, schema, last_time } = self.shared;
+        let conditions = Conditions::new(stores.setup.id, micros(stores.setup.config.quorum.timeout));
         let service = Rc::new(QuorumService {
             id: stores.setup.id,
             clock: stores.setup.clock,
@@ -113,6 +120,8 @@ impl QuorumWorker {
             waiting: RefCell::default(),
             last_number: Cell::new(0),
             last_time,
+            worker: OnceCell::new(),
+            conditions: RefCell::new(ConditionHost::new(conditions)),
             hardened: Arc::new(ArcSwap::from_pointee(Schema::hardened(1))),
             on_new_policy: OnceCell::new(),
             status: RefCell::default(),

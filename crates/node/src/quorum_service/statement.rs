@@ -1,7 +1,7 @@
 //! Runs the statements of this node's clients on quorum tables, and their unverified reads of hardened tables.
 
 use super::QuorumService;
-use cql_server::{Error, NewTxn, QuorumOptions, Shortfall};
+use cql_server::{Error, Form, NewTxn, QuorumOptions, Shortfall, WriteType};
 use protocol::message::{ListKeys, RangeRead};
 use protocol::{Blob, Epoch, Hlc, Range, TableId, Timestamp, Token, TxnKind};
 use quorum::{Consistency, Failure, Outcome, RangeRequest, Run, RunStep, Submission};
@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 struct Running {
     service: Rc<QuorumService>,
     run: Run,
-    consistency: Consistency,
+    options: QuorumOptions,
     is_write: bool,
     /// The reads or writes of the current step that have not ended.
     pending: usize,
@@ -22,8 +22,9 @@ struct Running {
     unavailable: Option<(usize, usize)>,
     /// Whether the write of some partition has succeeded.
     has_written: bool,
-    /// Present once the statement writes.
+    /// Both are present once the statement writes.
     result: Option<Blob>,
+    write_type: Option<WriteType>,
     /// Taken by the result or the first error.
     answer: Option<Answered>,
 }
@@ -31,10 +32,27 @@ struct Running {
 type Answered = Box<dyn FnOnce(Result<Blob, Error>)>;
 type Shared = Rc<RefCell<Running>>;
 
-fn error_of(failure: Failure, Consistency(consistency): Consistency, is_write: bool) -> Error {
+/// The level at which the replicas of a statement are counted. That of a serial read applies to its listings.
+pub(super) fn level_of(options: QuorumOptions) -> Consistency {
+    match options.form {
+        Form::SerialRead => Consistency::QUORUM,
+        _ if options.counts_data_centres => Consistency(options.consistency),
+        _ => Consistency(options.consistency).cluster_wide(),
+    }
+}
+
+/// The error for a request at the level `consistency`. A read has no `write_type`.
+pub(super) fn error_of(failure: Failure, consistency: u16, write_type: Option<WriteType>) -> Error {
     let shortfall = |kind, required: usize, found: usize, message| Error::TooFewReplicas {
         message,
         kind,
+        consistency,
+        required: required as i32,
+        found: found as i32,
+    };
+    let write_timeout = |write_type, required: usize, found: usize, message| Error::QuorumWriteTimeout {
+        message,
+        write_type,
         consistency,
         required: required as i32,
         found: found as i32,
@@ -44,26 +62,35 @@ fn error_of(failure: Failure, Consistency(consistency): Consistency, is_write: b
             let message = format!("{required} replicas are needed and {alive} are connected to this node");
             shortfall(Shortfall::Unavailable, required, alive, message)
         }
-        Failure::Timeout { required, received } if is_write => {
-            let message =
-                format!("outcome unknown: {received} of the {required} replicas needed have stored the write");
-            shortfall(Shortfall::WriteTimeout, required, received, message)
-        }
-        Failure::Timeout { required, received } => {
-            let message = format!("{received} of the {required} replicas needed have answered");
-            shortfall(Shortfall::ReadTimeout, required, received, message)
+        Failure::Timeout { required, received } | Failure::BelowLevel { required, received } => match write_type {
+            Some(write_type) => {
+                let message =
+                    format!("outcome unknown: {received} of the {required} replicas needed have stored the write");
+                write_timeout(write_type, required, received, message)
+            }
+            None => {
+                let message = format!("{received} of the {required} replicas needed have answered");
+                shortfall(Shortfall::ReadTimeout, required, received, message)
+            }
+        },
+        Failure::Unlogged { required, received } => {
+            let message = format!(
+                "outcome unknown: {received} of the {required} nodes needed have logged the batch, and the others are \
+                 slow or their batch logs are full; all of it will be applied, or none"
+            );
+            write_timeout(WriteType::BatchLog, required, received, message)
         }
         Failure::Overloaded => Error::Overloaded("too many requests to quorum tables are in flight".to_owned()),
         Failure::Invalid(why) => Error::Invalid(why.to_owned()),
     }
 }
 
-fn listed(outcome: Outcome, consistency: Consistency) -> Result<RangeRead, Error> {
+fn listed(outcome: Outcome, consistency: u16) -> Result<RangeRead, Error> {
     match outcome {
         Outcome::RangeRead(found) => Ok(found),
         Outcome::Listed(listed) if listed.is_all || !listed.keys.is_empty() => Ok(listed.into()),
-        Outcome::Listed(_) => Err(error_of(Failure::Overloaded, consistency, false)),
-        Outcome::Failed(failure) => Err(error_of(failure, consistency, false)),
+        Outcome::Listed(_) => Err(error_of(Failure::Overloaded, consistency, None)),
+        Outcome::Failed(failure) => Err(error_of(failure, consistency, None)),
         _ => Err(Error::Server("internal error: a listing has another outcome".to_owned())),
     }
 }
@@ -76,22 +103,25 @@ impl QuorumService {
         options: QuorumOptions,
         answer: impl FnOnce(Result<Blob, Error>) + 'static,
     ) {
+        if matches!(options.form, Form::Conditional | Form::SerialRead) {
+            return self.run_serial(txn, options, answer);
+        }
         self.last_time.fetch_max(self.clock.calendar().wall.0.saturating_sub(1), Relaxed);
         let at = Timestamp::new(Epoch(0), Hlc(self.last_time.fetch_add(1, Relaxed) + 1), 0, self.id);
         let run = Run::new(txn.body, txn.keys, at, options.timestamp.unwrap_or(at.hlc().0.cast_signed()));
         let service = Rc::clone(self);
-        let consistency = Consistency(options.consistency);
         let is_write = txn.kind == TxnKind::Write;
         let answer: Box<dyn FnOnce(_)> = Box::new(answer);
         advance(&Rc::new(RefCell::new(Running {
             service,
             run,
-            consistency,
+            options,
             is_write,
             pending: 0,
             unavailable: None,
             has_written: false,
             result: None,
+            write_type: None,
             answer: Some(answer),
         })));
     }
@@ -104,13 +134,14 @@ impl QuorumService {
         options: QuorumOptions,
         answer: Box<dyn FnOnce(Result<RangeRead, Error>)>,
     ) {
-        let level = Consistency(options.consistency);
+        let level = level_of(options);
         let at = Timestamp::new(Epoch(0), Hlc(self.clock.calendar().wall.0), 0, self.id);
-        let submission = match body {
+        // A serial scan only lists, so that each partition is read through its register.
+        let submission = match body.filter(|_| options.form != Form::SerialRead) {
             Some(body) => Submission::ReadRange(Box::new(RangeRequest { list, body, at, level })),
             None => Submission::List(list, level),
         };
-        self.submit(submission, move |outcome| answer(listed(outcome, level)));
+        self.submit(submission, move |outcome| answer(listed(outcome, options.consistency)));
     }
 
     /// Fails unless a quorum table is empty on every replica. If it is, they refuse writes to it for a while.
@@ -127,7 +158,7 @@ impl QuorumService {
             let (sender, receiver) = oneshot::channel();
             self.submit(submission, |outcome| drop(sender.send(outcome)));
             let outcome = receiver.await.unwrap_or(Outcome::Failed(Failure::Overloaded));
-            if !listed(outcome, Consistency::ALL)?.parts.is_empty() {
+            if !listed(outcome, Consistency::ALL.0)?.parts.is_empty() {
                 return Err(Error::Invalid(
                     "the table has rows or tombstones, which transactions cannot order; TRUNCATE it first, or create a \
                      table with transactional_mode = 'full' and copy the rows"
@@ -143,7 +174,7 @@ impl QuorumService {
 fn advance(shared: &Shared) {
     let running = &mut *shared.borrow_mut();
     let service = Rc::clone(&running.service);
-    let consistency = running.consistency;
+    let consistency = level_of(running.options);
     match running.result.is_none().then(|| running.run.step()) {
         Some(Err(error)) => return running.finish(Err(error.into())),
         Some(Ok(RunStep::Read(queries))) => {
@@ -162,8 +193,18 @@ fn advance(shared: &Shared) {
                 });
             }
         }
+        Some(Ok(RunStep::Done(executed))) if running.options.form == Form::Logged && executed.changes.len() > 1 => {
+            running.pending = 1;
+            running.result = Some(executed.result);
+            running.write_type = Some(WriteType::Batch);
+            let changes = executed.changes.into_iter();
+            let writes = changes.map(|(index, change)| (running.run.key(index).clone(), change.into_entries()));
+            let shared = Rc::clone(shared);
+            service.submit(Submission::Batch(writes.collect(), consistency), move |outcome| end_part(&shared, outcome));
+        }
         Some(Ok(RunStep::Done(executed))) => {
             running.pending = executed.changes.len();
+            running.write_type = Some(if running.pending > 1 { WriteType::UnloggedBatch } else { WriteType::Simple });
             running.result = Some(executed.result);
             for (index, change) in executed.changes {
                 let shared = Rc::clone(shared);
@@ -213,7 +254,7 @@ fn end_part(shared: &Shared, outcome: Outcome) {
 
 impl Running {
     fn fail(&mut self, failure: Failure) {
-        self.finish(Err(error_of(failure, self.consistency, self.result.is_some())));
+        self.finish(Err(error_of(failure, self.options.consistency, self.write_type)));
     }
 
     fn finish(&mut self, result: Result<Blob, Error>) {

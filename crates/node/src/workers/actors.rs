@@ -115,7 +115,9 @@ impl Parts {
             time: *time,
             _recent_blocks: RecentBlocks::keep(),
         };
-        (Rc::new(worker), mailboxes.worker, mailboxes.port)
+        let worker = Rc::new(worker);
+        worker.quorum.set_worker(&worker);
+        (worker, mailboxes.worker, mailboxes.port)
     }
 
     fn coordinator(

@@ -105,6 +105,28 @@ pub enum Mutant {
     CommitNotOverlaid,
     /// It takes rows that are newer than the commit that it has read.
     NewerRowsTaken,
+    /// A statement with IF, or a serial read, does not store the write that it finds in the register.
+    PendingWriteSkipped,
+    /// One that writes nothing does not check the register again after it has read the rows.
+    RowsUnconfirmed,
+    /// A conditional write takes no account of the timestamp in the register.
+    RegisterTimestampIgnored,
+    /// It takes no account of the timestamp that an expired register may have had.
+    ExpiredTimestampIgnored,
+    /// It takes a register that was absent twice for unchanged, however long ago the first time was.
+    AbsenceTrustedForEver,
+    /// It is acknowledged at its own level, without a majority.
+    CommitBelowMajority,
+    /// A logged batch is written once its coordinator alone has logged it.
+    BatchLoggedAlone,
+    /// A batch leaves the log as soon as its level is reached.
+    BatchRemovedEarly,
+    /// A replay skips the tables that have become transactional.
+    LateWriteSkipped,
+    /// A local level counts the replicas of all data centres, but needs only as many as the local one requires.
+    RemoteReplicaCounts,
+    /// A refill merges a majority of all replicas, but not of its own data centre.
+    RefillIgnoresDataCentre,
 }
 
 /// The purpose of a MAC. Each has its own key for each pair of a client and a node.

@@ -1,5 +1,6 @@
 //! What the parts of a node share: its view of the cluster, and the effects of the current step.
 
+use super::batch_log::BatchLog;
 use super::handover::Handover;
 use super::refill::Refills;
 use super::slices::{Content, Internal, Slices};
@@ -10,7 +11,7 @@ use crate::message::{Interval, Message};
 use auth::ClusterId;
 use cql_txn::{Schema, Storage};
 use protocol::{Bytes, ClusterVersion, Micros, NodeId, NodeSet, Now, TableId, Topology};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 pub(super) const NO_KEYS: &str =
@@ -51,6 +52,11 @@ pub(super) struct Context {
     pub(super) policy: Option<Arc<Policy>>,
     pub(super) schema: Option<Arc<Schema>>,
     pub(super) tables: BTreeMap<TableId, Plain>,
+    /// See [`super::Input::DataCentres`].
+    pub(super) data_centres: Vec<NodeSet>,
+    /// The replication groups of the keyspaces with NetworkTopologyStrategy.
+    pub(super) groups_per_data_centre: BTreeSet<u8>,
+    pub(super) batch_log: BatchLog,
     pub(super) crypto: Crypto,
     pub(super) counts: Counts,
     pub(super) handover: Handover,
@@ -89,6 +95,9 @@ impl Context {
             policy: None,
             schema: None,
             tables: BTreeMap::new(),
+            data_centres: Vec::new(),
+            groups_per_data_centre: BTreeSet::new(),
+            batch_log: BatchLog::default(),
             counts: Counts::default(),
             handover: Handover::default(),
             merges: Merges::default(),
@@ -141,6 +150,8 @@ impl Context {
             self.tables.remove(&table.id);
         }
         self.tables.extend(changed.new.into_iter().map(|table| (table.id, plain(table))));
+        let replications = schema.keyspaces.values().map(|keyspace| &keyspace.replication);
+        self.groups_per_data_centre = replications.filter(|of| of.is_per_data_centre()).map(|of| of.group()).collect();
         self.schema = Some(schema);
     }
 

@@ -1,9 +1,11 @@
 //! The requests that this node coordinates for its own clients, or relays for verifying ones.
 
+use super::batches::Batches;
 use super::checking::Checked;
 use super::context::{Context, Origin};
 use super::hints::Hints;
-use super::quorums::{Quorums, Shortfall};
+use super::levels::Counting;
+use super::quorums::Quorums;
 use super::range::{RangeReadings, RangeRequest};
 use super::read::Reading;
 use super::shared_proxy::Relaying;
@@ -14,7 +16,7 @@ use crate::codec::encoded;
 use crate::message::{Message, Read, Reply, Response, Write};
 use cql_txn::Storage;
 use protocol::message::{KeysListed, ListKeys};
-use protocol::{Bytes, Key, Micros, NodeId, NodeSet, invariant, paranoid};
+use protocol::{Bytes, Entry, Key, Micros, NodeId, NodeSet, invariant, paranoid};
 use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -64,25 +66,28 @@ pub(super) struct Coordinator {
     /// The operations and replicas whose responses the host is verifying.
     checking: BTreeSet<(u64, NodeId)>,
     pub(super) hints: Hints,
+    pub(super) batches: Batches,
 }
 
-/// The replicas that serve reads of `key`, and how many of them `consistency` requires.
-fn readers(context: &Context, key: &Key, consistency: Consistency) -> Result<(ReplicaOrder, usize), Failure> {
-    let (replicas, required) = if Storage::is_hardened(key.table) {
-        hardened_placement(context, key).ok_or(Failure::Invalid(DROPPED))?
+/// The replicas that serve reads of `key`, how many of them `consistency` requires, and how they count.
+fn readers(context: &Context, key: &Key, consistency: Consistency) -> Result<(ReplicaOrder, usize, Counting), Failure> {
+    let (replicas, required, counting) = if Storage::is_hardened(key.table) {
+        let (replicas, required) = hardened_placement(context, key).ok_or(Failure::Invalid(DROPPED))?;
+        (replicas, required, Counting::default())
     } else {
         let shard = context.config.topology.shard_of(key.routing);
-        let all = shard.into_iter().flat_map(|shard| shard.nodes().iter());
-        let mut replicas: ReplicaOrder = all.collect();
-        let required = consistency.required(replicas.len(), false).map_err(Failure::Invalid)?;
+        let nodes = shard.map(|shard| shard.nodes().clone()).unwrap_or_default();
+        let demands = context.read_demands(key.routing.group, &nodes, consistency)?;
+        let mut replicas: ReplicaOrder = demands.iter().flat_map(|(nodes, _)| nodes.iter()).collect();
         let first = key.routing.token.0.cast_unsigned() >> 8;
         let first = first.checked_rem(replicas.len() as u64).unwrap_or(0) as usize;
         replicas.rotate_left(first);
-        (replicas, required)
+        replicas.sort_by_key(|node| !context.is_near(*node));
+        (replicas, demands.iter().map(|(_, required)| required).sum(), Counting::new(consistency, demands))
     };
     paranoid!(NodeSet::from_iter(replicas.iter().copied()).len() == replicas.len(), "a replica counts once");
     let alive = replicas.iter().filter(|node| context.is_live(**node)).count();
-    if alive < required { Err(Failure::Unavailable { required, alive }) } else { Ok((replicas, required)) }
+    if alive < required { Err(Failure::Unavailable { required, alive }) } else { Ok((replicas, required, counting)) }
 }
 
 fn hardened_placement(context: &Context, key: &Key) -> Option<(ReplicaOrder, usize)> {
@@ -143,26 +148,35 @@ impl Coordinator {
             Submission::Write(key, ..) if Storage::is_hardened(key.table) => Err(Failure::Invalid(DROPPED)),
             Submission::Write(key, entries, consistency) => {
                 let quorums = Quorums::of_write(context, &key, consistency)?;
-                let alive = quorums.replicas.iter().filter(|node| context.is_live(*node)).collect();
-                if let Some(Shortfall { required, found }) = quorums.shortfall(&alive) {
-                    return Err(Failure::Unavailable { required, alive: found });
-                }
-                context.counts.writes += 1;
-                let write = Write { key, entries, is_relayed: false, auth: None };
-                self.write(context, write, quorums, Then::Answer(ticket, Outcome::Written));
+                quorums.check_available(context)?;
+                self.write_for(context, ticket, key, entries, quorums);
                 Ok(())
             }
+            Submission::Commit(key, entries, consistency) => {
+                // The write is decided, so it goes to the replicas that are connected even if they are too few.
+                let quorums = Quorums::of_commit(context, &key, consistency)?;
+                context.counts.conditional_writes += 1;
+                self.write_for(context, ticket, key, entries, quorums);
+                Ok(())
+            }
+            Submission::CheckCommit(key, consistency) => {
+                Quorums::of_commit(context, &key, consistency)?.check_available(context)?;
+                context.out.push(Effect::Answer(ticket, Outcome::Written));
+                Ok(())
+            }
+            Submission::Batch(writes, consistency) => self.submit_batch(context, ticket, writes, consistency),
             Submission::Read(mut key, query, consistency) => {
                 // The keyspace that a direct driver sees may have another replication factor than the policy's.
                 if let Some(rules) = context.policy.as_ref().and_then(|policy| policy.rules(key.table)) {
                     key.routing.group = rules.replicas;
                 }
-                let (replicas, needed) = readers(context, &key, consistency)?;
+                let (replicas, needed, counting) = readers(context, &key, consistency)?;
                 let is_monotonic =
                     !Storage::is_hardened(key.table) && !consistency.is_one() && 2 * needed > replicas.len();
                 let read = Read { key, query: query.encode(), nonce: Bytes::default(), auth: None };
                 let mut reading = Reading::new(ticket, read, replicas, needed, NodeSet::new());
                 reading.is_monotonic = is_monotonic;
+                reading.counting = counting;
                 self.read(context, reading, false);
                 Ok(())
             }
@@ -171,6 +185,12 @@ impl Coordinator {
             Submission::Fence(list) => self.list(context, ticket, list, Consistency::ALL, None, true),
             Submission::Relay { .. } => Err(Failure::Invalid("a relayed request has no consistency level")),
         }
+    }
+
+    fn write_for(&mut self, context: &mut Context, ticket: u64, key: Key, entries: Vec<Entry>, quorums: Quorums) {
+        context.counts.writes += 1;
+        let write = Write { key, entries, is_relayed: false, auth: None };
+        self.write(context, write, quorums, Then::Answer(ticket, Outcome::Written));
     }
 
     /// The replicas and quorum of a relayed request. Answers the client if there are none.
@@ -214,14 +234,12 @@ impl Coordinator {
         then: Option<Box<RangeRequest>>,
         is_fence: bool,
     ) -> Result<(), Failure> {
-        let shards = || context.config.topology.shards_in(list.range).map(|(_, shard)| shard);
+        let mut shards = Vec::new();
         // The shard of the metadata may have more replicas than the others of its group.
-        let required = |shard: &protocol::Shard| level.required(shard.nodes().len(), false).map_err(Failure::Invalid);
-        let live = |nodes: &NodeSet| nodes.iter().filter(|node| context.is_live(*node)).collect::<NodeSet>();
-        let shards =
-            shards().map(|shard| Ok((live(shard.nodes()), required(shard)?))).collect::<Result<Vec<_>, _>>()?;
-        if let Some((nodes, required)) = shards.iter().find(|(nodes, required)| nodes.len() < *required) {
-            return Err(Failure::Unavailable { required: *required, alive: nodes.len() });
+        for (_, shard) in context.config.topology.shards_in(list.range) {
+            for (nodes, required) in context.read_demands(list.range.group, shard.nodes(), level)? {
+                shards.push((nodes.iter().filter(|node| context.is_live(*node)).collect::<NodeSet>(), required));
+            }
         }
         let id = self.begin(context);
         context.send(shards.iter().flat_map(|(nodes, _)| nodes.iter()).collect(), Message::List { id, list, is_fence });
@@ -317,6 +335,7 @@ impl Coordinator {
             self.advance(context, id, false);
         }
         self.expire_ranges(context);
+        self.batches.tick(context);
         self.expire(context);
     }
 

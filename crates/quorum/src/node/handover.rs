@@ -11,6 +11,7 @@
 //!
 //! An old replica that has lost its rows counts only after its refill, which never waits for a move.
 
+use super::batch_log;
 use super::context::Context;
 use super::interface::Effect;
 use super::sources::{Comparison, Target, kind_of};
@@ -67,7 +68,8 @@ impl Context {
             self.merges.discard(false);
         }
         if topology.epoch() > Epoch(1) {
-            self.out.push(Effect::Retain { is_hardened: false, kept: held(&topology, self.config.id) });
+            let kept = std::iter::once(batch_log::RANGE).chain(held(&topology, self.config.id)).collect();
+            self.out.push(Effect::Retain { is_hardened: false, kept });
         }
         self.config.topology = topology;
     }

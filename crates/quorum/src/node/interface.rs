@@ -7,7 +7,7 @@ use crate::{Answer, Consistency, Forgery, Query};
 use auth::{AdminPublic, ClusterId, NodeSecrets};
 use cql_txn::Schema;
 use protocol::message::{FetchEntries, KeysListed, ListKeys, RangeRead, ReadRange};
-use protocol::{Bytes, Entry, Key, Micros, NodeId, NodeSet, TableId, Topology};
+use protocol::{Blob, Bytes, Entry, Key, Micros, NodeId, NodeSet, TableId, Topology};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -69,6 +69,12 @@ pub enum Submission {
         /// Identifies the client's connection. Each has its own budget for the signatures that it causes.
         connection: u64,
     },
+    /// Like `Write`, but also waits for a majority of all replicas.
+    Commit(Key, Vec<Entry>, Consistency),
+    /// Sends nothing. The outcome is `Written` if enough replicas for a `Commit` are connected.
+    CheckCommit(Key, Consistency),
+    /// Writes to several partitions of quorum tables through the batch log. Requires cluster version 3.
+    Batch(Vec<(Key, Vec<Entry>)>, Consistency),
 }
 
 /// Why a submission failed.
@@ -92,6 +98,20 @@ pub enum Failure {
     Overloaded,
     /// The request is not valid.
     Invalid(&'static str),
+    /// A majority has stored a `Commit`, but too few replicas for its level.
+    BelowLevel {
+        /// Replicas needed.
+        required: usize,
+        /// Replicas that stored it.
+        received: usize,
+    },
+    /// Too few nodes have logged a `Batch` in time. Those that have will apply all of it.
+    Unlogged {
+        /// Nodes needed.
+        required: usize,
+        /// Nodes that logged it.
+        received: usize,
+    },
 }
 
 /// The result of a submission.
@@ -168,6 +188,10 @@ pub enum Input {
     Abandoned(NodeSet),
     /// Time has passed.
     Tick,
+    /// The members of each data centre. It precedes the topology in which they are replicas.
+    DataCentres(Vec<NodeSet>),
+    /// The store of quorum tables is from an earlier process, so its batch log may have entries.
+    ReplayBatchLog,
 }
 
 /// A party that has misbehaved.
@@ -244,6 +268,8 @@ pub enum Effect {
     SavePolicy(Arc<Policy>),
     /// Store evidence. It may be lost.
     Accuse(Evidence),
+    /// Run this body as a transaction that writes the key. The result is `Stored` if it has executed, else `Refused`.
+    Transact(u64, Key, Blob),
 }
 
 /// Sits between a node and its host, to make the node lie in a simulation, a demo or a benchmark.
@@ -288,6 +314,14 @@ pub struct Counts {
     pub background_verifications: u64,
     /// Requests that this replica passed to its store.
     pub served: u64,
+    /// Conditional writes that this node has decided.
+    pub conditional_writes: u64,
+    /// Batches of this node's clients that went through the batch log.
+    pub batches_logged: u64,
+    /// Batches that this node has finished from its log.
+    pub batches_replayed: u64,
+    /// The batches that are in this node's log now.
+    pub batches_held: u64,
     /// How often each party was caught.
     pub caught: BTreeMap<Culprit, u64>,
 }
@@ -310,6 +344,10 @@ impl Counts {
         self.verifications += other.verifications;
         self.background_verifications += other.background_verifications;
         self.served += other.served;
+        self.conditional_writes += other.conditional_writes;
+        self.batches_logged += other.batches_logged;
+        self.batches_replayed += other.batches_replayed;
+        self.batches_held += other.batches_held;
         for (culprit, count) in &other.caught {
             *self.caught.entry(*culprit).or_default() += count;
         }

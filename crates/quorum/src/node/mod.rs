@@ -1,11 +1,14 @@
 //! One node's part in quorum and hardened tables: coordinator, proxy, replica, hints and repair.
 
+mod batch_log;
+mod batches;
 mod checking;
 mod context;
 mod coordinator;
 mod handover;
 mod hints;
 mod interface;
+mod levels;
 mod merkle;
 mod peer_times;
 mod policy;
@@ -144,6 +147,7 @@ impl Node {
         Counts {
             signatures: counts.signatures + crypto.signatures,
             verifications: counts.verifications + crypto.verifications,
+            batches_held: self.context.batch_log.len() as u64,
             ..counts.clone()
         }
     }
@@ -186,8 +190,10 @@ impl Node {
         let start = out.len();
         std::mem::swap(out, &mut self.context.out);
         self.take(input);
+        self.coordinator.advance_batches(&mut self.context);
         while let Some(message) = self.context.local.pop_front() {
-            self.receive(self.context.config.id, message);
+            self.receive_own(message);
+            self.coordinator.advance_batches(&mut self.context);
         }
         self.share_view(start);
         std::mem::swap(out, &mut self.context.out);
@@ -213,6 +219,9 @@ impl Node {
             Input::Submit(ticket, submission) => coordinator.submit(context, ticket, submission),
             Input::Done(ticket, done) if repair.waits_for(ticket) => repair.on_done(context, ticket, done),
             Input::Done(ticket, done) if self.shared.waits_for(ticket) => self.shared.on_done(context, ticket, done),
+            Input::Done(ticket, done) if coordinator.batches.waits_for(ticket) => {
+                coordinator.on_batch_done(context, ticket, done)
+            }
             Input::Done(ticket, done) => replica.on_done(context, ticket, done),
             Input::Forged(forgery) => replica.on_forged(context, &forgery),
             Input::Signed(outgoing) => replica.on_signed(context, outgoing),
@@ -238,6 +247,8 @@ impl Node {
             Input::Older(older) => context.older = older,
             Input::Abandoned(abandoned) => context.abandoned = abandoned,
             Input::Tick => self.tick(),
+            Input::DataCentres(data_centres) => context.data_centres = data_centres,
+            Input::ReplayBatchLog => coordinator.batches.recover(),
         }
         if changes_view {
             self.context.has_new_view = true;

@@ -6,18 +6,21 @@
 
 use super::Failure;
 use super::context::Context;
+use super::levels::Demands;
 use crate::Consistency;
 use crate::hardened::Mutant;
 use protocol::{Epoch, Key, NodeSet, Placement};
-use smallvec::{SmallVec, smallvec};
+use smallvec::smallvec;
 
 pub(super) struct Quorums {
     /// The nodes that get the write.
     pub(super) replicas: NodeSet,
     /// Sets of those, each with the number of acknowledgements that it must give.
-    sets: SmallVec<[(NodeSet, usize); 1]>,
+    sets: Demands,
     /// For a quorum table: the level, and the last change of the shards that the sets reflect.
     basis: Option<(Consistency, Epoch)>,
+    /// How many of the first sets are the majorities that a commit needs besides its level.
+    majorities: usize,
 }
 
 /// A replica set that has too few of some nodes.
@@ -30,31 +33,59 @@ pub(super) struct Shortfall {
 impl Quorums {
     /// `needed` of the `replicas` besides those in `avoid`.
     pub(super) fn among(replicas: NodeSet, needed: usize, avoid: &NodeSet) -> Self {
-        Self { sets: smallvec![(replicas.without(avoid), needed)], replicas, basis: None }
+        Self { sets: smallvec![(replicas.without(avoid), needed)], replicas, basis: None, majorities: 0 }
     }
 
     pub(super) fn all(replicas: NodeSet) -> Self {
-        Self { sets: smallvec![(replicas.clone(), replicas.len())], replicas, basis: None }
+        Self { sets: smallvec![(replicas.clone(), replicas.len())], replicas, basis: None, majorities: 0 }
     }
 
     /// For a write to a quorum table.
     pub(super) fn of_write(context: &Context, key: &Key, level: Consistency) -> Result<Self, Failure> {
         let topology = &context.config.topology;
-        let required = |nodes: &NodeSet| level.required(nodes.len(), true).map_err(Failure::Invalid);
+        let demands = |nodes: &NodeSet| context.demands(key.routing.group, nodes, level, true);
         let Some(shard) = topology.shard_of(key.routing) else {
-            return Err(Failure::Unavailable { required: required(&NodeSet::new())?.max(1), alive: 0 });
+            let required = level.required(0, true).map_err(Failure::Invalid)?.max(1);
+            return Err(Failure::Unavailable { required, alive: 0 });
         };
         let replicas = shard.holders();
-        let mut sets: SmallVec<_> = smallvec![(shard.nodes().clone(), required(shard.nodes())?)];
+        let mut sets = demands(shard.nodes())?;
         for set in shard.placements.iter().flat_map(Placement::deciding_sets) {
             if set.nodes != *shard.nodes() && !context.crypto.has(Mutant::WriteIgnoresMove) {
-                // A level such as TWO may exceed the size of a set that the client's keyspace does not have.
-                let holders: NodeSet = set.nodes.iter().filter(|node| replicas.contains(*node)).collect();
-                let needed = required(&set.nodes)?.min(holders.len());
-                sets.push((holders, needed));
+                for (nodes, required) in demands(&set.nodes)? {
+                    // A level such as TWO may exceed the size of a set that the client's keyspace does not have.
+                    let holders: NodeSet = nodes.iter().filter(|node| replicas.contains(*node)).collect();
+                    let needed = required.min(holders.len());
+                    sets.push((holders, needed));
+                }
             }
         }
-        Ok(Self { replicas, sets, basis: Some((level, topology.reshaped())) })
+        Ok(Self { replicas, sets, basis: Some((level, topology.reshaped())), majorities: 0 })
+    }
+
+    /// For a conditional write. Later statements with IF, backups and a change of the table's mode rely on its majority.
+    pub(super) fn of_commit(context: &Context, key: &Key, level: Consistency) -> Result<Self, Failure> {
+        let mut quorums = Self::of_write(context, key, level)?;
+        if !context.crypto.has(Mutant::CommitBelowMajority) {
+            let majorities = Self::of_write(context, key, Consistency::QUORUM)?.sets;
+            quorums.majorities = majorities.len();
+            quorums.sets.insert_many(0, majorities);
+        }
+        Ok(quorums)
+    }
+
+    /// Fails if too few of the replicas are connected.
+    pub(super) fn check_available(&self, context: &Context) -> Result<(), Failure> {
+        let alive = self.replicas.iter().filter(|node| context.is_live(*node)).collect();
+        match self.shortfall(&alive) {
+            Some(Shortfall { required, found }) => Err(Failure::Unavailable { required, alive: found }),
+            None => Ok(()),
+        }
+    }
+
+    /// Whether it is a commit, and the acknowledgements of `nodes` suffice for its majorities.
+    pub(super) fn has_majorities(&self, nodes: &NodeSet) -> bool {
+        self.majorities > 0 && self.sets[..self.majorities].iter().all(|(set, needed)| set.count_in(nodes) >= *needed)
     }
 
     /// The quorums of the same write, if the shards have changed since it began.
@@ -63,7 +94,8 @@ impl Quorums {
         if reshaped == context.config.topology.reshaped() {
             return None;
         }
-        Self::of_write(context, key, level).ok()
+        let renew = if self.majorities > 0 { Self::of_commit } else { Self::of_write };
+        renew(context, key, level).ok()
     }
 
     /// `None` if the acknowledgements of `nodes` suffice.

@@ -9,6 +9,7 @@
 
 use super::context::{Context, Origin};
 use super::coordinator::{Coordinator, ReplicaOrder, fail};
+use super::levels::Counting;
 use super::{Effect, Failure, Outcome};
 use crate::Consistency;
 use crate::codec::encoded;
@@ -187,9 +188,13 @@ impl Coordinator {
             if shard.is_moving() || shard.placements.len() > 1 {
                 return Ok(None);
             }
-            let required = request.level.required(shard.nodes().len(), false).map_err(Failure::Invalid)?;
-            let mut live: ReplicaOrder = shard.nodes().iter().filter(|node| context.is_live(*node)).collect();
-            live.sort_by_key(|node| (self.is_avoided(context, *node), *node != context.config.id));
+            let demands = context.read_demands(asked.group, shard.nodes(), request.level)?;
+            let required = demands.iter().map(|(_, required)| required).sum();
+            let counted = demands.iter().flat_map(|(nodes, _)| nodes.iter());
+            let mut live: ReplicaOrder = counted.filter(|node| context.is_live(*node)).collect();
+            let own = context.config.id;
+            live.sort_by_key(|node| (self.is_avoided(context, *node), *node != own, !context.is_near(*node)));
+            Counting::new(request.level, demands).drop_surplus(&mut live);
             let Some((reader, witnesses)) = live.get(..required).and_then(<[_]>::split_first) else {
                 return Err(Failure::Unavailable { required, alive: live.len() });
             };

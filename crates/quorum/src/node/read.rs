@@ -6,10 +6,10 @@
 use super::checking::Checking;
 use super::context::Context;
 use super::coordinator::{Coordinator, Operation, ReplicaOrder, fail, reply};
+use super::levels::Counting;
 use super::quorums::Quorums;
 use super::write::Then;
 use super::{Culprit, Effect, Failure, Outcome};
-use crate::Consistency;
 use crate::hardened::screen::{Judge, Merger, Screened, agreed, answer_of};
 use crate::hardened::{Mode, Resolver};
 use crate::message::{Digest, Form, Interval, Message, Read, Reply, Response, Status, Write};
@@ -42,6 +42,7 @@ pub(super) struct Reading {
     pub(super) is_speculating: bool,
     /// Whether it reads a majority of a quorum table's replicas, so that no later such read may return older data.
     pub(super) is_monotonic: bool,
+    pub(super) counting: Counting,
 }
 
 impl Reading {
@@ -58,6 +59,7 @@ impl Reading {
             differing: Vec::new(),
             is_speculating: false,
             is_monotonic: false,
+            counting: Counting::default(),
         }
     }
 
@@ -93,6 +95,7 @@ impl Reading {
         if !self.waiting.remove(node) {
             return false;
         }
+        let is_counted = is_counted && self.counting.admits(node, self.served().map(|of| of.statement.node));
         let read = &self.read;
         let is_checked = self.is_hardened() && node != context.config.id && statement.status == Status::Ok;
         let is_full = self.round != Round::Digests;
@@ -119,7 +122,7 @@ impl Reading {
         if !self.is_monotonic || answer.entries.is_empty() {
             return None;
         }
-        let quorums = Quorums::of_write(context, &self.read.key, Consistency::QUORUM).ok()?;
+        let quorums = Quorums::of_write(context, &self.read.key, self.counting.majority()).ok()?;
         quorums.shortfall(holders).is_some().then_some(quorums)
     }
 
@@ -146,6 +149,7 @@ impl Coordinator {
             return self.ask_all(context, reading, Round::Full);
         }
         chosen.sort_by_key(|node| (self.is_avoided(context, *node), *node != own));
+        reading.counting.drop_surplus(&mut chosen);
         chosen.truncate(reading.needed);
         let id = self.begin(context);
         self.speculate(context, id);

@@ -8,6 +8,7 @@
 //!    covers the write-back of a read.
 //! 3. In each replica set of its shards, it merges from a majority of the replicas, not counting itself and others that
 //!    are refilling. That majority has every write which a read from this node and further replicas could have to see.
+//!    The same goes for the replicas in its own data centre, because of the local consistency levels.
 //!    For a hardened table it merges from so many that a correct member of every quorum is among them.
 //! 4. If there are too few such replicas, it merges from all others, which is all that is left. It takes the rows of a
 //!    refilling peer only after it has heard from every peer, so that rows cannot pass it on their way between two.
@@ -147,7 +148,11 @@ impl Context {
             if !holders.contains(own) {
                 continue;
             }
-            for nodes in shard.placements.iter().map(|placement| &placement.current.nodes) {
+            let sets = shard.placements.iter().map(|placement| &placement.current.nodes);
+            let counts_locally = !Storage::is_hardened(table.id) && !self.crypto.has(Mutant::RefillIgnoresDataCentre);
+            let local = |nodes| self.local_replicas(shard.range.group, nodes).filter(|_| counts_locally);
+            let local_sets: Vec<NodeSet> = sets.clone().filter_map(local).filter(|nodes| nodes.len() > 1).collect();
+            for nodes in sets.chain(&local_sets) {
                 let count = nodes.len();
                 // `enough` serves every consistency level, and `safe` meets every quorum.
                 let (enough, safe) = match Storage::is_hardened(table.id) {

@@ -1,5 +1,6 @@
 //! Serves reads and writes. For a hardened table, it checks each request itself and authenticates its answer.
 
+use super::batch_log;
 use super::context::{Budgets, Context, Origin};
 use super::{Culprit, Done, Effect, Outgoing, Signing};
 use crate::codec::encoded;
@@ -89,6 +90,7 @@ impl Replica {
         let pending = Pending { audience: write.auth.as_ref().map(audience), ..Pending::new(origin, write.key.table) };
         let checked = match Storage::is_hardened(write.key.table) {
             true => self.check_signed(context, &pending, &write),
+            false if write.key.table == batch_log::TABLE => batch_log::admit(context, &write).map(|()| None),
             false if self.fences.get(&write.key.table).is_some_and(|until| context.now.mono < *until) => {
                 Err(Status::Busy)
             }

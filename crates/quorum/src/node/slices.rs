@@ -6,12 +6,14 @@
 //! confirms, attests or announces it, and no request that follows one of those is served under an older view. For the
 //! same reason, the host must pass a listing, a range read or a scan through the queue of each slice that it reads.
 
+use super::batch_log;
 use super::handover::Handover;
 use super::refill::Refills;
 use super::shared_replica::Member;
 use super::{Effect, Evidence, Input, Node, Submission};
 use crate::hardened::{Mutant, Policy};
 use crate::message::{Digest, Interval, Message, Request, SharedRead};
+use cql_txn::Storage;
 use protocol::{Bytes, Key, Micros, NodeId, TableId, Token, invariant};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -38,6 +40,8 @@ pub(super) enum Content {
     Hint(NodeId, Vec<u8>),
     Challenge(NodeId, Interval),
     Evidence(Evidence),
+    /// A message of the node to itself.
+    Message(Message),
 }
 
 /// What decides whether a replica serves a request, besides the inputs that all slices get.
@@ -110,6 +114,7 @@ impl Slices {
             Input::Topology(topology, moving) => return to_all(&|| Input::Topology(Arc::clone(topology), *moving)),
             Input::Schema(schema) => return to_all(&|| Input::Schema(Arc::clone(schema))),
             Input::Live(live) => return to_all(&|| Input::Live(live.clone())),
+            Input::DataCentres(members) => return to_all(&|| Input::DataCentres(members.clone())),
             Input::Tick => return to_all(&|| Input::Tick),
             Input::Submit(number, Submission::Relay { request, .. }) if Request::is_read_or_write(request) => {
                 let request = crate::decode(request);
@@ -127,6 +132,8 @@ impl Slices {
                 }
             }
             Input::Submit(_, Submission::Write(key, ..) | Submission::Read(key, ..)) => self.of_key(key),
+            Input::Submit(_, Submission::Commit(key, ..) | Submission::CheckCommit(key, _)) => self.of_key(key),
+            Input::Submit(_, Submission::Batch(writes, _)) => writes.first().map_or(0, |(key, _)| self.of_key(key)),
             Input::Message(_, message) => self.of_message(message),
             Input::Done(ticket, _) => self.of_id(*ticket),
             Input::Forged(forgery) => self.of_id(forgery.ticket),
@@ -160,6 +167,23 @@ impl Node {
         context.out.splice(at..at, (1..context.slices.count).map(pass));
     }
 
+    /// Handles a message of this node to itself. A batch also writes the partitions of other slices. Each of those checks
+    /// its own writes, so that none passes a check under one view and reaches the rows after a scan under the next.
+    pub(super) fn receive_own(&mut self, message: Message) {
+        let context = &mut self.context;
+        let may_be_of_batch = match &message {
+            Message::Write { write, .. } => {
+                write.key.table == batch_log::TABLE || !write.is_relayed && !Storage::is_hardened(write.key.table)
+            }
+            other => matches!(other, Message::Response { .. }),
+        };
+        let slice = context.slices.of_message(&message);
+        if may_be_of_batch && slice != context.slice {
+            return context.out.push(Effect::Pass(slice, Internal(Content::Message(message))));
+        }
+        self.receive(self.context.config.id, message);
+    }
+
     pub(super) fn on_internal(&mut self, Internal(content): Internal) {
         let Self { context, coordinator, replica, repair, .. } = self;
         match content {
@@ -183,6 +207,10 @@ impl Node {
             Content::MemberAnswer(member, digest, answer) => self.shared.report(context, member, digest, answer),
             Content::Hint(to, hint) => coordinator.hints.store(context, to, hint),
             Content::Challenge(node, interval) => repair.challenge(context, node, interval),
+            Content::Message(message) => {
+                let own = context.config.id;
+                self.take(Input::Message(own, message));
+            }
             Content::Evidence(evidence) => context.store_evidence(evidence),
         }
     }

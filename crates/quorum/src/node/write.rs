@@ -1,5 +1,6 @@
 //! Sends a write to all replicas, answers once enough have it, and leaves hints for the others.
 
+use super::batches::{Part, Report};
 use super::checking::Checking;
 use super::context::Context;
 use super::coordinator::{Coordinator, Operation, fail, reply};
@@ -17,6 +18,8 @@ pub(super) enum Then {
     Relay(u64, Vec<Response>),
     /// The delivery of the hint with this number.
     Hint(NodeId, u64),
+    /// A logged batch, which hears of every acknowledgement from the one that reaches the level.
+    Batch(Part),
     Nothing,
 }
 
@@ -95,7 +98,24 @@ impl Coordinator {
             Some(quorums) if !is_late => {
                 self.write(context, writing.write.clone(), quorums, Then::Answer(ticket, outcome))
             }
+            None if writing.quorums.has_majorities(stored) => {
+                fail(context, ticket, Failure::BelowLevel { required, received: found })
+            }
             _ => fail(context, ticket, Failure::Timeout { required, received: found }),
+        }
+    }
+
+    /// Like [`Self::answer`], for a write of a logged batch.
+    fn report(&mut self, context: &mut Context, writing: &mut Writing, part: Part, is_late: bool) {
+        let stored = match writing.quorums.renewed(context, &writing.write.key) {
+            Some(quorums) if !is_late => return self.write(context, writing.write.clone(), quorums, Then::Batch(part)),
+            Some(_) => NodeSet::new(),
+            None => writing.stored.clone(),
+        };
+        let is_over = is_late || writing.waiting.is_empty();
+        self.batches.report(Report { part, shortfall: writing.quorums.shortfall(&stored), stored, is_over });
+        if !is_over {
+            writing.then = Then::Batch(part);
         }
     }
 
@@ -112,6 +132,7 @@ impl Coordinator {
                     context.counts.hints_delivered += writing.stored.len() as u64;
                     self.hints.finish(context, to, writing.missing.is_empty().then_some(number));
                 }
+                Then::Batch(part) => self.report(context, &mut writing, part, is_late),
                 Then::Nothing => {}
             }
         }

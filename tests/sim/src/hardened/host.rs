@@ -264,7 +264,7 @@ impl World {
                 return self.enter_backlog(node, effect, sealed);
             }
             Effect::Audit(ticket, audit) => Input::Done(ticket, Done::Audited(audit.run())),
-            Effect::ReadRange(ticket, _) => Input::Done(ticket, Done::Refused),
+            Effect::ReadRange(ticket, _) | Effect::Transact(ticket, ..) => Input::Done(ticket, Done::Refused),
             Effect::Sign(signing) => signing.run(),
             Effect::Check(checking) => checking.run(),
             Effect::SaveHint(to, hint) => {

@@ -1,0 +1,147 @@
+//! The batches that this node holds for their coordinators.
+//!
+//! Each is a partition of a reserved table in the store of quorum tables, with one cell. Those partitions are outside
+//! the ring: no move, repair, refill or backup copies them. The cell's value is a format byte and the batch's writes in
+//! MessagePack. A tombstone removes it.
+
+use super::context::Context;
+use crate::codec::encoded;
+use crate::message::{Status, Write};
+use crate::query::{Answer, Query};
+use cql_txn::by_timestamp::{self, CellChange, Grace, RowChange};
+use protocol::{Bytes, Entry, Key, Micros, Range, SOLE_ENTRY, TableId};
+use std::collections::BTreeMap;
+
+pub(super) const TABLE: TableId = TableId(3);
+
+/// No keyspace has this replication group.
+pub(super) const RANGE: Range = Range::whole(0);
+
+const FORMAT: u8 = 1;
+
+/// The most batches in a node's log, and their size. Each slice has an equal part, but takes one batch of any size.
+const BATCHES_MAX: usize = 1 << 18;
+const BYTES_MAX: usize = 512 << 20;
+
+/// A batch expires with the first tombstone that could hide one of its writes, but is kept at least this long.
+const KEEP_MIN: Micros = Micros::from_secs(3600);
+
+/// The pause between two replays of a batch doubles up to this.
+const PAUSE_MAX: Micros = Micros::from_secs(60);
+
+pub(super) type Writes = Vec<(Key, Vec<Entry>)>;
+
+#[derive(Debug)]
+struct Held {
+    bytes: usize,
+    replay_at: Micros,
+    pause: Micros,
+}
+
+/// The index of one slice's batches.
+#[derive(Debug, Default)]
+pub(super) struct BatchLog {
+    held: BTreeMap<Key, Held>,
+    bytes: usize,
+}
+
+impl BatchLog {
+    pub(super) fn len(&self) -> usize {
+        self.held.len()
+    }
+
+    pub(super) fn remove(&mut self, key: &Key) {
+        self.bytes -= self.held.remove(key).map_or(0, |held| held.bytes);
+    }
+
+    /// The batches that are due for a replay. Each is due again after a pause.
+    pub(super) fn take_due(&mut self, now: Micros) -> Vec<Key> {
+        let mut due = Vec::new();
+        for (key, held) in self.held.iter_mut().filter(|(_, held)| held.replay_at <= now) {
+            held.replay_at = now + held.pause;
+            held.pause = (held.pause + held.pause).min(PAUSE_MAX);
+            due.push(key.clone());
+        }
+        due
+    }
+}
+
+/// Adds a stored batch to the index. It is due once its coordinator has had the time to log and to write it.
+pub(super) fn hold(context: &mut Context, key: &Key, bytes: usize) {
+    let pause = context.config.timeout + context.config.timeout;
+    let log = &mut context.batch_log;
+    if !log.held.contains_key(key) {
+        log.bytes += bytes;
+        log.held.insert(key.clone(), Held { bytes, replay_at: context.now.mono + pause, pause });
+    }
+}
+
+/// Follows a write to the log in the index. Fails if the log is full.
+pub(super) fn admit(context: &mut Context, write: &Write) -> Result<(), Status> {
+    // A node that serves only hardened tables could not replay the batch.
+    if context.schema.is_none() {
+        return Err(Status::Outdated);
+    }
+    let Some(value) = write.entries.first().and_then(|(_, row)| by_timestamp::first_value(row)) else {
+        context.batch_log.remove(&write.key);
+        return Ok(());
+    };
+    let BatchLog { held, bytes } = &context.batch_log;
+    let slices = context.slices.count();
+    let is_full = held.len() >= BATCHES_MAX / slices || bytes + value.len() > BYTES_MAX / slices;
+    // A replay logs its batch again, and must not be refused by the log that it empties.
+    if is_full && !held.is_empty() && !held.contains_key(&write.key) {
+        return Err(Status::Busy);
+    }
+    hold(context, &write.key, value.len());
+    Ok(())
+}
+
+fn row(now: Micros, cell: CellChange<'_>) -> Vec<Entry> {
+    let grace = Grace { now: now.0 / 1_000_000, seconds: 0 };
+    vec![(Bytes::copy_of(SOLE_ENTRY), RowChange { deleted: None, cells: vec![cell] }.encode(grace))]
+}
+
+/// The write that logs a new batch. It leaves no hint, because the batch is finished before one would arrive.
+pub(super) fn record(context: &mut Context, writes: &Writes) -> Write {
+    let graces = writes.iter().filter_map(|(key, _)| Some(context.tables.get(&key.table)?.gc_grace));
+    let expiry = context.now.wall + graces.min().unwrap_or(KEEP_MIN).max(KEEP_MIN);
+    let value = Some(encoded(&(FORMAT, writes)).into());
+    let cell = CellChange { column: 0, path: None, timestamp: 0, expiry: Some(expiry.0 / 1_000_000), value };
+    let name = [&context.config.id.0.to_be_bytes()[..], &context.next_id().to_be_bytes()].concat();
+    let key = Key::new(RANGE.group, TABLE, &name);
+    Write { key, entries: row(context.now.wall, cell), is_relayed: true, auth: None }
+}
+
+/// The write that removes a batch from the log.
+pub(super) fn removal(context: &Context, key: Key) -> Write {
+    let cell = CellChange { column: 0, path: None, timestamp: 1, expiry: None, value: None };
+    Write { key, entries: row(context.now.wall, cell), is_relayed: false, auth: None }
+}
+
+/// The query of a stored batch.
+pub(super) fn query() -> Query {
+    Query::of_name(SOLE_ENTRY)
+}
+
+/// The write that has logged a batch, and the batch's own. `None` if the batch was removed or has expired.
+pub(super) fn open(key: &Key, answer: &[u8]) -> Option<(Write, Writes)> {
+    let entries = Answer::decode(TABLE, &query(), answer)?.entries;
+    let (format, writes): (u8, Writes) = crate::decode(by_timestamp::first_value(&entries.first()?.1)?)?;
+    (format == FORMAT).then(|| (Write { key: key.clone(), entries, is_relayed: true, auth: None }, writes))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_value_of_a_batch_is_pinned() {
+        let entries = vec![(Bytes::copy_of(b"n"), Bytes::copy_of(b"v"))];
+        let writes: Writes = vec![(Key::with_token(3, protocol::Token(7), TableId(64), b"k"), entries)];
+        assert_eq!(
+            encoded(&(FORMAT, &writes)),
+            b"\x92\x01\x91\x92\x93\x92\x03\x07\x40\xc4\x01k\x91\x92\xc4\x01n\xc4\x01v"
+        );
+    }
+}

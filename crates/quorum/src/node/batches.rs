@@ -1,0 +1,362 @@
+//! Coordinates logged batches, and replays those that their coordinators have not finished.
+//!
+//! 1. The coordinator sends the batch to the [`batch_log`] of itself and two other nodes, and waits until two have it.
+//! 2. It writes each partition, and answers the client once each has reached the level.
+//! 3. It removes the batch from the logs once no partition depends on the coordinator any more.
+//!
+//! A node that still holds the batch after that time takes the same three steps. So no partition is written before two
+//! nodes hold the batch, and the loss of any one node leaves all of the batch or none. Writes carry their timestamps, so
+//! a repeated one changes nothing.
+
+use super::batch_log::{self, Writes};
+use super::context::Context;
+use super::coordinator::{Coordinator, ReplicaOrder, fail};
+use super::quorums::{Quorums, Shortfall};
+use super::write::Then;
+use super::{Done, Effect, Failure, Outcome, PERIOD};
+use crate::Consistency;
+use crate::hardened::Mutant;
+use crate::message::Write;
+use cql_txn::{Storage, by_timestamp};
+use protocol::message::{EntryPosition, FetchEntries};
+use protocol::{Key, Micros, NodeSet, Token, invariant};
+use std::collections::{BTreeMap, VecDeque};
+
+/// The most bytes of a batch in the log. With the cells' timestamps it may be larger than its statement.
+const BATCH_BYTES_MAX: usize = 32 << 20;
+const TOO_LARGE: &str = "the writes of a logged batch may have 32 MiB; split it, or use BEGIN UNLOGGED BATCH";
+
+/// The most batches that a slice replays at once.
+const REPLAYS_MAX: usize = 16;
+
+/// A write of a batch.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Part {
+    batch: u64,
+    /// The index of the partition; `None` for the write to the log.
+    index: Option<usize>,
+}
+
+/// How far a write has come.
+#[derive(Debug)]
+pub(super) struct Report {
+    pub(super) part: Part,
+    /// `None` if the write has reached its level.
+    pub(super) shortfall: Option<Shortfall>,
+    pub(super) stored: NodeSet,
+    /// Whether it is the write's last report.
+    pub(super) is_over: bool,
+}
+
+#[derive(Debug)]
+struct Partition {
+    key: Key,
+    is_acknowledged: bool,
+    /// Whether the write no longer depends on this node, nor on the log.
+    is_safe: bool,
+}
+
+#[derive(Debug)]
+struct Batch {
+    /// The client that has no answer yet.
+    ticket: Option<u64>,
+    is_replay: bool,
+    level: Consistency,
+    /// The batch's key in the logs of the `holders`.
+    key: Key,
+    holders: NodeSet,
+    /// Present until the batch is logged.
+    writes: Option<Writes>,
+    partitions: Vec<Partition>,
+    /// The numbers of partitions that have not reached the level, that are not safe, and whose writes go on.
+    unacknowledged: usize,
+    at_risk: usize,
+    running: usize,
+}
+
+/// What a ticket of the host is for.
+#[derive(Debug)]
+enum Awaited {
+    /// A page of the stored log from this position on.
+    Page(EntryPosition),
+    Record(Key),
+    Transaction(Part),
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Batches {
+    active: BTreeMap<u64, Batch>,
+    /// Handled at the end of the step, because a write may report while its batch is starting it.
+    reports: VecDeque<Report>,
+    awaited: BTreeMap<u64, Awaited>,
+    due: Vec<Key>,
+    /// The batches that are being read for a replay, or replayed.
+    replays: usize,
+    /// Where the scan of the stored log goes on at the next review.
+    unscanned: Option<EntryPosition>,
+    review_at: Micros,
+}
+
+impl Batches {
+    pub(super) fn report(&mut self, report: Report) {
+        self.reports.push_back(report);
+    }
+
+    pub(super) fn waits_for(&self, ticket: u64) -> bool {
+        self.awaited.contains_key(&ticket)
+    }
+
+    /// Finds the batches that an earlier process has logged.
+    pub(super) fn recover(&mut self) {
+        let first = Key::with_token(batch_log::RANGE.group, Token(i64::MIN), batch_log::TABLE, &[]);
+        self.unscanned = Some(EntryPosition::start_of(first));
+    }
+
+    pub(super) fn tick(&mut self, context: &mut Context) {
+        // Without the schema, a replay cannot tell how a table is stored.
+        if context.now.mono < self.review_at || context.schema.is_none() {
+            return;
+        }
+        self.review_at = context.now.mono + PERIOD;
+        if let Some(from) = self.unscanned.take() {
+            self.scan(context, from);
+        }
+        if self.due.is_empty() {
+            self.due = context.batch_log.take_due(context.now.mono);
+        }
+    }
+
+    fn ticket_for(&mut self, context: &mut Context, awaited: Awaited) -> u64 {
+        let ticket = context.next_id();
+        self.awaited.insert(ticket, awaited);
+        ticket
+    }
+
+    fn scan(&mut self, context: &mut Context, from: EntryPosition) {
+        let fetch = FetchEntries { ranges: vec![batch_log::RANGE], from: Some(from.clone()) };
+        let ticket = self.ticket_for(context, Awaited::Page(from));
+        context.out.push(Effect::Scan(ticket, batch_log::TABLE, fetch));
+    }
+
+    fn read_due(&mut self, context: &mut Context) {
+        while self.replays < REPLAYS_MAX
+            && let Some(key) = self.due.pop()
+        {
+            self.replays += 1;
+            let ticket = self.ticket_for(context, Awaited::Record(key.clone()));
+            context.out.push(Effect::Read(ticket, key, batch_log::query().encode()));
+        }
+    }
+}
+
+/// How the table of `key` is stored now; `None` if it was dropped or truncated.
+fn storage_of(context: &Context, key: &Key) -> Option<Storage> {
+    match context.tables.get(&key.table) {
+        Some(table) if table.is_quorum => Some(Storage::Quorum),
+        Some(_) => Some(Storage::Accord),
+        None if context.schema.as_ref().is_some_and(|schema| schema.has_dropped(key.table)) => None,
+        None => Some(Storage::Quorum),
+    }
+}
+
+fn members(context: &Context) -> NodeSet {
+    context.config.topology.nodes().iter().map(|(node, _)| *node).collect()
+}
+
+fn check_available(context: &Context, writes: &Writes, level: Consistency) -> Result<(), Failure> {
+    for (key, _) in writes.iter().filter(|(key, _)| storage_of(context, key) == Some(Storage::Quorum)) {
+        Quorums::of_write(context, key, level)?.check_available(context)?;
+    }
+    Ok(())
+}
+
+/// Whether a write needs no replay, even if this node is lost.
+///
+/// Less than a majority suffices only if the other replicas are down; they get hints. A replica that is connected and
+/// has not stored the write may be refusing it because the table is becoming transactional.
+fn is_safe(context: &Context, key: &Key, Report { stored, is_over, .. }: &Report, holders: &NodeSet) -> bool {
+    let Ok(majority) = Quorums::of_write(context, key, Consistency::QUORUM) else { return false };
+    let is_on_all_connected = majority.replicas.iter().all(|node| stored.contains(node) || !context.is_live(node));
+    // If no other node holds the batch, its log protects the write no better than this node's hints.
+    let outlives_coordinator = stored.iter().any(|node| node != context.config.id || holders.len() == 1);
+    majority.shortfall(stored).is_none() || *is_over && is_on_all_connected && outlives_coordinator
+}
+
+impl Coordinator {
+    pub(super) fn submit_batch(
+        &mut self,
+        context: &mut Context,
+        ticket: u64,
+        writes: Writes,
+        level: Consistency,
+    ) -> Result<(), Failure> {
+        invariant!(!writes.is_empty(), "a batch without writes needs no log");
+        check_available(context, &writes, level)?;
+        let record = batch_log::record(context, &writes);
+        if record.entries.iter().any(|(_, value)| value.len() > BATCH_BYTES_MAX) {
+            return Err(Failure::Invalid(TOO_LARGE));
+        }
+        context.counts.batches_logged += 1;
+        self.log(context, Some(ticket), level, record, writes);
+        Ok(())
+    }
+
+    /// This node and up to two others, those of its data centre first.
+    fn holders(&self, context: &Context, key: &Key) -> NodeSet {
+        let own = context.config.id;
+        let members = members(context);
+        let mut others: ReplicaOrder =
+            context.live.iter().filter(|node| *node != own && members.contains(*node)).collect();
+        let first = key.routing.token.0.cast_unsigned().checked_rem(others.len() as u64).unwrap_or(0);
+        others.rotate_left(first as usize);
+        others.sort_by_key(|node| !context.is_near(*node));
+        others.into_iter().take(2).chain([own]).collect()
+    }
+
+    fn log(&mut self, context: &mut Context, ticket: Option<u64>, level: Consistency, record: Write, writes: Writes) {
+        let id = context.next_id();
+        let holders = self.holders(context, &record.key);
+        let needed = if context.crypto.has(Mutant::BatchLoggedAlone) { 1 } else { holders.len().min(2) };
+        let quorums = Quorums::among(holders.clone(), needed, &NodeSet::new());
+        let batch = Batch {
+            ticket,
+            is_replay: ticket.is_none(),
+            level,
+            key: record.key.clone(),
+            holders,
+            partitions: Vec::with_capacity(writes.len()),
+            unacknowledged: writes.len(),
+            at_risk: writes.len(),
+            running: writes.len(),
+            writes: Some(writes),
+        };
+        self.batches.active.insert(id, batch);
+        self.write(context, record, quorums, Then::Batch(Part { batch: id, index: None }));
+    }
+
+    pub(super) fn on_batch_done(&mut self, context: &mut Context, ticket: u64, done: Done) {
+        match (self.batches.awaited.remove(&ticket), done) {
+            (Some(Awaited::Page(_)), Done::Scanned(page)) => {
+                for (at, value) in &page.entries {
+                    batch_log::hold(context, &at.key, value.len());
+                }
+                if let Some(next) = page.next {
+                    self.batches.scan(context, next);
+                }
+            }
+            (Some(Awaited::Page(from)), _) => self.batches.unscanned = Some(from),
+            (Some(Awaited::Record(key)), Done::Read(answer)) => self.replay(context, &key, &answer),
+            (Some(Awaited::Record(_)), _) => self.batches.replays -= 1,
+            (Some(Awaited::Transaction(part)), done) => self.end_part(context, part, matches!(done, Done::Stored)),
+            (None, _) => {}
+        }
+    }
+
+    fn replay(&mut self, context: &mut Context, key: &Key, answer: &[u8]) {
+        // A node that is cut off waits, because it may be the only one that holds the batch.
+        let has_holders = self.holders(context, key).len() >= members(context).len().min(2);
+        match batch_log::open(key, answer) {
+            Some((record, writes)) if has_holders && check_available(context, &writes, Consistency::ONE).is_ok() => {
+                return self.log(context, None, Consistency::ONE, record, writes);
+            }
+            Some(_) => {}
+            None => context.batch_log.remove(key),
+        }
+        self.batches.replays -= 1;
+    }
+
+    /// Handles the reports of the step so far, and starts the replays that are due.
+    pub(super) fn advance_batches(&mut self, context: &mut Context) {
+        while let Some(report) = self.batches.reports.pop_front() {
+            let Some(batch) = self.batches.active.get(&report.part.batch) else { continue };
+            match report.part.index {
+                None => self.on_logged(context, &report),
+                Some(index) => {
+                    let is_safe = is_safe(context, &batch.partitions[index].key, &report, &batch.holders)
+                        || report.shortfall.is_none() && context.crypto.has(Mutant::BatchRemovedEarly);
+                    self.on_written(context, &report, is_safe);
+                }
+            }
+        }
+        self.batches.read_due(context);
+    }
+
+    fn on_logged(&mut self, context: &mut Context, report: &Report) {
+        let id = report.part.batch;
+        let Some(batch) = self.batches.active.get_mut(&id) else { return };
+        // The last holder reports too.
+        let Some(writes) = batch.writes.take() else { return };
+        if let Some(Shortfall { required, found }) = report.shortfall {
+            if let Some(ticket) = batch.ticket.take() {
+                fail(context, ticket, Failure::Unlogged { required, received: found });
+            }
+            return self.end_batch(context, id);
+        }
+        let level = batch.level;
+        let partition = |(key, _): &(Key, _)| Partition { key: key.clone(), is_acknowledged: false, is_safe: false };
+        batch.partitions.extend(writes.iter().map(partition));
+        for (index, (key, entries)) in writes.into_iter().enumerate() {
+            let part = Part { batch: id, index: Some(index) };
+            match storage_of(context, &key) {
+                None => self.end_part(context, part, true),
+                Some(Storage::Accord) if context.crypto.has(Mutant::LateWriteSkipped) => {
+                    self.end_part(context, part, true)
+                }
+                Some(Storage::Accord) => {
+                    let ticket = self.batches.ticket_for(context, Awaited::Transaction(part));
+                    context.out.push(Effect::Transact(ticket, key, by_timestamp::late_write(&entries)));
+                }
+                Some(_) => match Quorums::of_write(context, &key, level) {
+                    Ok(quorums) => {
+                        context.counts.writes += 1;
+                        let write = Write { key, entries, is_relayed: false, auth: None };
+                        self.write(context, write, quorums, Then::Batch(part));
+                    }
+                    Err(_) => self.end_part(context, part, false),
+                },
+            }
+        }
+    }
+
+    /// Ends a partition that is not written to replicas of a quorum table.
+    fn end_part(&mut self, context: &mut Context, part: Part, is_applied: bool) {
+        let shortfall = (!is_applied).then_some(Shortfall { required: 1, found: 0 });
+        self.on_written(context, &Report { part, shortfall, stored: NodeSet::new(), is_over: true }, is_applied);
+    }
+
+    fn on_written(&mut self, context: &mut Context, report: &Report, is_safe: bool) {
+        let Part { batch: id, index: Some(index) } = report.part else { return };
+        let Some(batch) = self.batches.active.get_mut(&id) else { return };
+        let partition = &mut batch.partitions[index];
+        if report.shortfall.is_none() && !std::mem::replace(&mut partition.is_acknowledged, true) {
+            batch.unacknowledged -= 1;
+        }
+        if is_safe && !std::mem::replace(&mut partition.is_safe, true) {
+            batch.at_risk -= 1;
+        }
+        batch.running -= usize::from(report.is_over);
+        if let Some(Shortfall { required, found }) = report.shortfall.filter(|_| !partition.is_acknowledged)
+            && let Some(ticket) = batch.ticket.take()
+        {
+            fail(context, ticket, Failure::Timeout { required, received: found });
+        }
+        if let Some(ticket) = batch.ticket.take_if(|_| batch.unacknowledged == 0) {
+            context.out.push(Effect::Answer(ticket, Outcome::Written));
+        }
+        if batch.running == 0 || batch.at_risk == 0 && batch.ticket.is_none() {
+            self.end_batch(context, id);
+        }
+    }
+
+    /// Removes the batch from the logs if it is safe. Otherwise its holders replay it.
+    fn end_batch(&mut self, context: &mut Context, id: u64) {
+        let Some(batch) = self.batches.active.remove(&id) else { return };
+        invariant!(batch.ticket.is_none(), "a batch ends only after its client has an answer");
+        self.batches.replays -= usize::from(batch.is_replay);
+        if batch.at_risk == 0 {
+            context.counts.batches_replayed += u64::from(batch.is_replay);
+            let removal = batch_log::removal(context, batch.key);
+            self.write(context, removal, Quorums::all(batch.holders), Then::Nothing);
+        }
+    }
+}
