@@ -6,6 +6,7 @@
 
 mod case;
 pub mod checker;
+pub mod conditions;
 mod cql;
 #[cfg(all(test, feature = "mutants"))]
 mod default_mix;

@@ -7,6 +7,7 @@ mod changes;
 mod checker_cycles;
 mod checker_large;
 mod checker_self_test;
+mod conditions;
 mod hardened;
 mod hardened_mutants;
 mod mutants;

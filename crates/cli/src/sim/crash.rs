@@ -6,6 +6,7 @@ use std::cell::Cell;
 thread_local! {
     static RUNNING: Cell<Option<(u64, Choice)>> = const { Cell::new(None) };
     static RUNNING_HARDENED: Cell<Option<(u64, Option<usize>)>> = const { Cell::new(None) };
+    static RUNNING_CONDITIONS: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
 /// Records the seed that this thread is running.
@@ -16,6 +17,11 @@ pub(super) fn running(seed: u64, choice: &Choice) {
 /// Like [`running`], for `sim hardened` with its `--nodes`.
 pub(super) fn running_hardened(seed: u64, nodes: Option<usize>) {
     RUNNING_HARDENED.set(Some((seed, nodes)));
+}
+
+/// Like [`running`], for `sim conditions`.
+pub(super) fn running_conditions(seed: u64) {
+    RUNNING_CONDITIONS.set(Some(seed));
 }
 
 /// Installs a panic hook that prints the replay command and exits with the code for a safety violation.
@@ -29,8 +35,9 @@ pub(super) fn name_the_seed() {
             ));
             std::process::exit(super::verdict::SAFETY.into());
         }
-        if let Some((seed, nodes)) = RUNNING_HARDENED.get() {
-            let replay = super::hardened::replay_command(seed, nodes);
+        let hardened = RUNNING_HARDENED.get().map(|(seed, nodes)| (seed, super::hardened::replay_command(seed, nodes)));
+        let conditions = RUNNING_CONDITIONS.get().map(|seed| (seed, super::conditions::replay_command(seed)));
+        if let Some((seed, replay)) = hardened.or(conditions) {
             super::say(&format!("FAILED seed {seed}: an invariant was violated\n  {replay}\n"));
             std::process::exit(super::hardened::VIOLATION.into());
         }

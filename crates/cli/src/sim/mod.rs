@@ -5,6 +5,7 @@
 mod case;
 mod check;
 mod choice;
+mod conditions;
 mod crash;
 mod directed;
 mod exhaustive;
@@ -48,6 +49,8 @@ enum Action {
     Mutants(mutants::Args),
     /// Run quorum and hardened tables against lying nodes and clients. Exit code 3: a violation.
     Hardened(hardened::Args),
+    /// Run conditions, logged batches and local levels on quorum tables under faults. Exit code 3: a violation.
+    Conditions(conditions::Args),
     /// Compare the checkers with a brute-force search on tiny histories.
     Selftest(SelftestArgs),
     /// Check the history of a real run. Exit code 2: it is not strictly serializable.
@@ -115,6 +118,7 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
         #[cfg(feature = "mutants")]
         Action::Mutants(args) => Ok(mutants::run(args)),
         Action::Hardened(args) => Ok(hardened::run(args)),
+        Action::Conditions(args) => Ok(conditions::run(args)),
         Action::Selftest(args) => Ok(selftest(args)),
         Action::Check(args) => check::run(args),
     }

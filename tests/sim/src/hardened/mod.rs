@@ -39,6 +39,7 @@ pub use misbehaviour::Misbehaviour;
 pub use options::{Convergence, Options};
 pub use report::{Check, Report, Violation};
 pub use setup::Setup;
+pub(crate) use setup::after_ddl;
 pub use store::Store;
 pub use world::run;
 pub(crate) use world::run_traced;

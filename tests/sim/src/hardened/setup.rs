@@ -142,7 +142,7 @@ impl Setup {
     }
 }
 
-pub(super) fn after_ddl(schema: &Schema, text: &str) -> Schema {
+pub(crate) fn after_ddl(schema: &Schema, text: &str) -> Schema {
     let prepared = cql_txn::prepare(&cql_txn::parse(text).expect(text), schema, None).expect(text);
     let Action::Ddl(ddl) = prepared.action() else { panic!("{text} is not DDL") };
     cql_txn::apply_ddl(schema, ddl).expect(text).0
