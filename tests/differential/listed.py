@@ -608,12 +608,8 @@ TRANSACTIONS = (
 
 RULES = VALUES + STATEMENTS + TRANSACTIONS
 
-# Quorum tables have no conditions, arithmetic or transactions, so the rules about those must excuse nothing there.
-CONDITION_RULES = {
-    "untested-row", "repeated-increment", "static-in-failed-insert", "frozen-map-condition",
-    "in-in-conditional-batch", "condition-order",
-}  # fmt: skip
-QUORUM_RULES = tuple(rule for rule in VALUES + STATEMENTS if rule.name not in CONDITION_RULES)
+# Quorum tables have no transactions, so the rules about those must excuse nothing there.
+QUORUM_RULES = VALUES + STATEMENTS
 
 
 def listed_as(difference: Difference) -> str | None:

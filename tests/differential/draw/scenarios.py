@@ -34,7 +34,7 @@ CONDITIONS: list[Draw] = [writes.conditional, writes.conditional, writes.conditi
 
 
 def everything(cx: Context) -> list[Draw]:
-    return [*WRITES, writes.insert, *READS, *(CONDITIONS if cx.table.transactional else ()), writes.batch, writes.batch]
+    return [*WRITES, writes.insert, *READS, *CONDITIONS, writes.batch, writes.batch]
 
 
 def mix(cx: Context, draws: Sequence[Draw], count: int) -> Iterator[Statement]:
