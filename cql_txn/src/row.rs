@@ -31,6 +31,7 @@ mod convert;
 mod deletions;
 mod fetched;
 mod header;
+pub(crate) mod late;
 mod merge;
 mod purge;
 #[cfg(test)]

@@ -38,6 +38,12 @@ fn python_mode_change() {
 
 #[test]
 #[ignore = "needs tests/drivers/install python"]
+fn python_quorum_conditions() {
+    run("test_quorum_conditions.py", &[]);
+}
+
+#[test]
+#[ignore = "needs tests/drivers/install python"]
 fn python_default_retry_policy() {
     run("test_retries.py", &[]);
 }

@@ -97,7 +97,7 @@ impl Converter {
     fn add_header(&mut self, key: &Key, value: &Bytes) {
         self.header = Some((key.clone(), value.clone()));
         let Some(header) = Header::open(Some(value)) else { return };
-        for (start, end, version) in header.ranges_by_timestamp() {
+        for (start, end, version) in header.ranges_by_timestamp().unwrap_or_default() {
             let retention = Some(retention_of(version));
             let range = RangeWrite { start: start.to_vec(), end: end.map(Vec::from), retention };
             self.partition(key, start.len() + end.map_or(0, <[u8]>::len)).ranges.push(range);

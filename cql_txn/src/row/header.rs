@@ -33,7 +33,7 @@ pub(crate) struct Header<'a> {
 
 type Segment<'a> = (&'a [u8], Deletions<'a>);
 
-/// The start, the end and the version.
+/// The start, the end and the version of a deletion.
 type DeletedRange<'a> = (&'a [u8], Option<&'a [u8]>, &'a Version);
 
 impl<'a> Header<'a> {
@@ -148,7 +148,14 @@ impl<'a> Header<'a> {
 }
 
 /// For the versions of [`super::by_timestamp`]. Such a header has no retained tombstones, and `unswept` is zero.
-impl Header<'_> {
+impl<'a> Header<'a> {
+    /// `None` if the header is malformed.
+    pub(super) fn ranges_by_timestamp(&self) -> Option<Vec<DeletedRange<'a>>> {
+        let segments = self.decode()?;
+        let ends = segments.iter().skip(1).map(|(start, _)| Some(*start)).chain([None]);
+        Some(segments.iter().zip(ends).filter_map(|((start, of), end)| Some((*start, end, of.plain?))).collect())
+    }
+
     pub(super) fn of_range_by_timestamp(start: &[u8], end: Option<&[u8]>, deletions: Deletions<'_>) -> Vec<u8> {
         let mut header = Self::of_range(start, end, deletions);
         header[1..9].fill(0);
@@ -165,12 +172,6 @@ impl Header<'_> {
 
     pub(super) fn due_by_timestamp(&self) -> Option<u64> {
         self.decode()?.iter().filter_map(|(_, deletions)| end_of(deletions.plain?)).min()
-    }
-
-    pub(super) fn ranges_by_timestamp(&self) -> Vec<DeletedRange<'_>> {
-        let segments = self.decode().unwrap_or_default();
-        let ends = segments.iter().skip(1).map(|(start, _)| Some(*start)).chain([None]);
-        segments.iter().zip(ends).filter_map(|((start, of), end)| Some((*start, end, of.plain?))).collect()
     }
 
     pub(super) fn spans_by_timestamp(&self, horizon: u64) -> Vec<Span> {

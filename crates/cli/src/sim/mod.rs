@@ -5,6 +5,7 @@
 mod case;
 mod check;
 mod choice;
+mod conditions;
 mod crash;
 mod directed;
 mod exhaustive;
@@ -51,6 +52,8 @@ enum Action {
     Hardened(hardened::Args),
     /// Change a quorum table into a transactional one under faults. Exit code 3: a violation.
     ModeChange(mode_change::Args),
+    /// Run conditions, logged batches and local levels on quorum tables under faults. Exit code 3: a violation.
+    Conditions(conditions::Args),
     /// Compare the checkers with a brute-force search on tiny histories.
     Selftest(SelftestArgs),
     /// Check the history of a real run. Exit code 2: it is not strictly serializable.
@@ -119,6 +122,7 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
         Action::Mutants(args) => Ok(mutants::run(args)),
         Action::Hardened(args) => Ok(hardened::run(args)),
         Action::ModeChange(args) => Ok(mode_change::run(args)),
+        Action::Conditions(args) => Ok(conditions::run(args)),
         Action::Selftest(args) => Ok(selftest(args)),
         Action::Check(args) => check::run(args),
     }

@@ -1,5 +1,6 @@
 //! What the parts of a node share: its view of the cluster, and the effects of the current step.
 
+use super::batch_log::BatchLog;
 use super::fence::Fences;
 use super::handover::Handover;
 use super::refill::Refills;
@@ -12,7 +13,7 @@ use auth::ClusterId;
 use cql_txn::mode_change::ModeChange;
 use cql_txn::{Schema, Storage};
 use protocol::{Bytes, ClusterVersion, Micros, NodeId, NodeSet, Now, TableId, Topology};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 pub(super) const NO_KEYS: &str =
@@ -55,6 +56,11 @@ pub(super) struct Context {
     pub(super) schema: Option<Arc<Schema>>,
     pub(super) tables: BTreeMap<TableId, Plain>,
     pub(super) fences: Fences,
+    /// See [`super::Input::DataCentres`].
+    pub(super) data_centres: Vec<NodeSet>,
+    /// The replication groups of the keyspaces with NetworkTopologyStrategy.
+    pub(super) groups_per_data_centre: BTreeSet<u8>,
+    pub(super) batch_log: BatchLog,
     pub(super) crypto: Crypto,
     pub(super) counts: Counts,
     pub(super) handover: Handover,
@@ -94,6 +100,9 @@ impl Context {
             schema: None,
             tables: BTreeMap::new(),
             fences: Fences::new(),
+            data_centres: Vec::new(),
+            groups_per_data_centre: BTreeSet::new(),
+            batch_log: BatchLog::default(),
             counts: Counts::default(),
             handover: Handover::default(),
             merges: Merges::default(),
@@ -148,6 +157,8 @@ impl Context {
             self.tables.remove(&table.id);
         }
         self.tables.extend(changed.new.into_iter().map(|table| (table.id, plain(table))));
+        let replications = schema.keyspaces.values().map(|keyspace| &keyspace.replication);
+        self.groups_per_data_centre = replications.filter(|of| of.is_per_data_centre()).map(|of| of.group()).collect();
         self.schema = Some(schema);
         if is_starting {
             self.fence_frozen_ranges();

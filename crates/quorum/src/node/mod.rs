@@ -1,5 +1,7 @@
 //! One node's part in quorum and hardened tables: coordinator, proxy, replica, hints and repair.
 
+mod batch_log;
+mod batches;
 mod checking;
 mod context;
 mod coordinator;
@@ -7,6 +9,7 @@ mod fence;
 mod handover;
 mod hints;
 mod interface;
+mod levels;
 mod merkle;
 mod pages;
 mod peer_times;
@@ -146,6 +149,7 @@ impl Node {
         Counts {
             signatures: counts.signatures + crypto.signatures,
             verifications: counts.verifications + crypto.verifications,
+            batches_held: self.context.batch_log.len() as u64,
             ..counts.clone()
         }
     }
@@ -188,8 +192,10 @@ impl Node {
         let start = out.len();
         std::mem::swap(out, &mut self.context.out);
         self.take(input);
+        self.coordinator.advance_batches(&mut self.context);
         while let Some(message) = self.context.local.pop_front() {
-            self.receive(self.context.config.id, message);
+            self.receive_own(message);
+            self.coordinator.advance_batches(&mut self.context);
         }
         self.share_view(start);
         std::mem::swap(out, &mut self.context.out);
@@ -221,6 +227,9 @@ impl Node {
             Input::Done(ticket, done) if replica.pages.waits_for(ticket) => {
                 replica.pages.on_done(context, ticket, done)
             }
+            Input::Done(ticket, done) if coordinator.batches.waits_for(ticket) => {
+                coordinator.on_batch_done(context, ticket, done)
+            }
             Input::Done(ticket, done) => replica.on_done(context, ticket, done),
             Input::Forged(forgery) => replica.on_forged(context, &forgery),
             Input::Signed(outgoing) => replica.on_signed(context, outgoing),
@@ -246,6 +255,8 @@ impl Node {
             Input::Older(older) => context.older = older,
             Input::Abandoned(abandoned) => context.abandoned = abandoned,
             Input::Tick => self.tick(),
+            Input::DataCentres(data_centres) => context.data_centres = data_centres,
+            Input::ReplayBatchLog => coordinator.batches.recover(),
         }
         if changes_view {
             self.context.has_new_view = true;
