@@ -74,7 +74,8 @@ fn json(output: &Output) -> serde_json::Value {
 }
 
 async fn tables_are_described_and_read(connection: &Connection) {
-    let described = rows(connection, "SELECT table_name, comment FROM system_virtual_schema.tables").await;
+    let listing = "SELECT table_name, comment FROM system_virtual_schema.tables WHERE keyspace_name = 'accord'";
+    let described = rows(connection, listing).await;
     let names: Vec<&str> = described.iter().map(|row| row.text(0).expect("text").expect("a name")).collect();
     // `outcomes` can only be queried by transaction id, so it cannot be scanned like the others.
     let (one, whole): (Vec<&str>, Vec<&str>) = names.into_iter().partition(|name| *name == "outcomes");

@@ -149,9 +149,12 @@ impl Batches {
     }
 }
 
-/// How the table of `key` is stored now; `None` if it was dropped or truncated.
+/// How the partition `key` is stored now; `None` if its table was dropped or truncated.
 fn storage_of(context: &Context, key: &Key) -> Option<Storage> {
     match context.tables.get(&key.table) {
+        Some(table) if table.change.is_some_and(|change| Some(key.routing.token) <= change.converted) => {
+            Some(Storage::Accord)
+        }
         Some(table) if table.is_quorum => Some(Storage::Quorum),
         Some(_) => Some(Storage::Accord),
         None if context.schema.as_ref().is_some_and(|schema| schema.has_dropped(key.table)) => None,
