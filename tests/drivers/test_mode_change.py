@@ -162,16 +162,16 @@ class UnderLoad(ModeChange):
         rows = self.fixed_rows("SELECT p, ttl(v) FROM q.t")
         return {p: (before + ttl - 1, int(time.time()) + ttl + 1) for p, ttl in rows if ttl}
 
-    def write_registers(self, own: list[int], seed: int) -> int:
+    def write_registers(self, own: list[int], batch: str) -> int:
         """Returns the number of writes that were acknowledged."""
-        chance, count = random.Random(seed), 0
+        chance, count = random.Random(batch), 0
         while not self.is_over.is_set():
             chosen = [p for p in chance.sample(own, chance.choice([1, 1, 4])) if not self.registers[p].is_closed]
             for p in chosen:
                 self.registers[p].sent += 1
             updates = [f"UPDATE q.t SET s = {self.registers[p].sent} WHERE p = {p};" for p in chosen]
             try:
-                self.clients.execute(f"BEGIN UNLOGGED BATCH {' '.join(updates)} APPLY BATCH")
+                self.clients.execute(f"BEGIN {batch} {' '.join(updates)} APPLY BATCH")
             except FAILURES:
                 for p in chosen:
                     self.registers[p].is_closed = True
@@ -179,6 +179,29 @@ class UnderLoad(ModeChange):
             count += len(chosen)
             for p in chosen:
                 self.registers[p].learn(self.registers[p].sent)
+        return count
+
+    def swap_registers(self, own: list[int]) -> int:
+        """Like `write_registers`, with a condition that must hold, one that must not, and a serial read."""
+        chance, count = random.Random(2), 0
+        while not self.is_over.is_set():
+            p = chance.choice(own)
+            register = self.registers[p]
+            if register.is_closed:
+                continue
+            swap = f"UPDATE q.t SET s = {register.sent + 1} WHERE p = {p} IF s = {register.sent or 'null'}"
+            register.sent += 1
+            try:
+                self.assertTrue(self.clients.execute(swap).one()[0], swap)
+            except FAILURES:
+                register.is_closed = True
+                continue
+            count += 1
+            register.learn(register.sent)
+            with suppress(*FAILURES):
+                self.assertEqual(self.clients.execute(swap).one(), (False, register.sent))
+                read = SimpleStatement(f"SELECT s FROM q.t WHERE p = {p}", consistency_level=ConsistencyLevel.SERIAL)
+                self.assertEqual(self.clients.execute(read).one(), (register.sent,))
         return count
 
     def check_registers(self, chosen: list[int]) -> None:
@@ -232,12 +255,17 @@ class UnderLoad(ModeChange):
         self.connect_to_all()
         expected, expiries = self.read_fixed(), self.expiry_bounds()
         self.assertTrue(all(expected) and len(expiries) > FIXED // 2)
-        self.registers = {p: Register() for p in range(1000, 1120)}
+        self.registers = {p: Register() for p in range(1000, 1180)}
         self.is_over = threading.Event()
 
-        with ThreadPoolExecutor(4) as pool:
-            clients = [pool.submit(self.write_registers, list(self.registers)[own::2], own) for own in range(2)]
-            clients += [pool.submit(self.read_registers), pool.submit(self.scan, expected)]
+        with ThreadPoolExecutor(5) as pool:
+            clients = [
+                pool.submit(self.write_registers, list(self.registers)[0::3], "UNLOGGED BATCH"),
+                pool.submit(self.write_registers, list(self.registers)[1::3], "BATCH"),
+                pool.submit(self.swap_registers, list(self.registers)[2::3]),
+                pool.submit(self.read_registers),
+                pool.submit(self.scan, expected),
+            ]
             try:
                 self.assertIn("in the background", self.warnings_of(ALTER))
                 self.kill_the_copier_and_restart_it(expected)

@@ -62,7 +62,7 @@ class ImportTest(MigrationTest):
     async def test_odd_names_and_values_keep_their_times_in_either_mode_however_often_they_are_copied(self) -> None:
         await self.start(1)
         await self.source.run(f'CREATE KEYSPACE "Odd" {ONE_COPY}', *ROWS)
-        odd = ("--only=Odd", "--no-roles", "--accept-losses")
+        odd = ("--only=Odd", "--no-roles")
         for mode in ("off", "full"):
             await self.target.run('DROP KEYSPACE IF EXISTS "Odd"')
             self.assertIn("copied Odd.Table: 3 rows; 1 have only a key", await self.command(0, *odd, f"--mode={mode}"))

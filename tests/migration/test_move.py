@@ -8,7 +8,7 @@ from pathlib import Path
 from .application import DUMPS, LOGIN, SCHEMA, Application
 from .support import ONE_COPY, STATE, MigrationTest, saved_rows, until
 
-SHOP = ("--only=shop", "--rows-by-update=shop.readings,shop.trails", "--accept-losses")
+SHOP = ("--only=shop", "--rows-by-update=shop.readings,shop.trails")
 # A busy machine can delay the application's second write.
 VERIFY = (*SHOP, "--verify", "--expiry-tolerance=1m")
 
@@ -30,7 +30,6 @@ class MoveTest(MigrationTest):
         await work(2000)
         self.assertIn("null_inequality", await self.command(0, "--only=shop", "--no-roles", "--dry-run"))
         await self.target.run(f"CREATE KEYSPACE shop {ONE_COPY.replace(': 1', ': 3')}")
-        await self.command(0, "--only=shop.accounts", "--mode=full", "--schema-only", "--accept-losses")
         await self.command(0, *SHOP, "--schema-only")
 
         # Step 3: dual writes, with the password that the application has at Cassandra.
@@ -74,9 +73,18 @@ class MoveTest(MigrationTest):
         application.done.clear()
         running = asyncio.create_task(application.run())
         await work(200)
+        self.assertGreater(application.done["applied"], 0)
+
+        # The table of the conditions turns to 'full' under the same load.
+        await self.target.run("ALTER TABLE shop.accounts WITH transactional_mode = 'full'")
+        while (await self.target.run("SELECT percent FROM accord.mode_changes")).rows:
+            await work(10)
+        application.done.clear()
+        await work(200)
         application.is_stopping = True
         await running
         self.assertGreater(application.done["applied"], 0)
+        await self.target.run("BEGIN TRANSACTION DELETE FROM shop.accounts WHERE id = -1; COMMIT TRANSACTION")
 
     async def peak_memory(self, table: str, rows: int) -> int:
         """Copies rows of 2 kB, half of them in one partition. Returns the import's largest resident size in KiB."""
