@@ -46,7 +46,7 @@ class StoredData(unittest.TestCase):
 
             cluster.start(NEW, *NODES)
             self.check(cluster, expected)
-            wait_until("the cluster version rises", lambda: cluster.metrics(1)["accordd_cluster_version"] > 1)
+            wait_until("the cluster version rises", lambda: cluster.metrics(1)["accordd_cluster_version"] == 3)
             with cluster.session(1) as session:
                 # The same keys must overwrite the release's rows and not create new ones.
                 dataset.write_types(session, 1)
@@ -98,14 +98,13 @@ class StoredData(unittest.TestCase):
 
     def check_off_tables(self, session):
         for table in ("up.off", "up.plain"):
-            insert = f"INSERT INTO {table} (g, v) VALUES (1, 2)"
+            insert = f"INSERT INTO {table} (g, v) VALUES (1, 2) IF NOT EXISTS"
             alter = f"ALTER TABLE {table} WITH {dataset.FULL}"
-            select = f"SELECT v FROM {table} WHERE g = 1"
+            transaction = f"BEGIN TRANSACTION SELECT v FROM {table} WHERE g = 1; COMMIT TRANSACTION"
             with self.assertRaisesRegex(InvalidRequest, alter):
-                session.execute(f"{insert} IF NOT EXISTS")
-            session.execute(insert)
-            self.assertEqual(session.execute(select).one()[0], 2)
-            session.execute(f"TRUNCATE {table}")
+                session.execute(transaction)
+            self.assertTrue(session.execute(insert).was_applied)
             session.execute(alter)
-            session.execute(f"{insert} IF NOT EXISTS")
-            self.assertEqual(session.execute(select).one()[0], 2)
+            wait_until("the mode has changed", lambda: not session.execute("SELECT * FROM accord.mode_changes").all())
+            self.assertFalse(session.execute(insert).was_applied)
+            self.assertEqual(session.execute(transaction).one()[0], 2)
