@@ -27,12 +27,13 @@ use value::Given;
 const GROUP: u8 = 1;
 
 /// Counters that must be non-zero after a run of many seeds.
-pub(crate) const COUNTED: [&str; 14] = [
+pub(crate) const COUNTED: [&str; 15] = [
     "cql seeds",
     "cql transactions replayed",
     "cql condition true",
     "cql condition false",
     "cql increment of null",
+    "cql inequality of null",
     "cql counters written",
     "cql refused by the grammar",
     "cql refused by its meaning",

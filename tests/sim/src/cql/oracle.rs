@@ -62,7 +62,7 @@ impl EphemeralRead {
     ) -> Verdict<()> {
         let sent = &case.sent[self.number as usize];
         let shown = run(replayer, sent, self.time, &mut Counters::default())?;
-        if (&shown.answer, shown.dropped) == (&self.received.0, self.received.1) {
+        if (&shown.answer, shown.warnings()) == (&self.received.0, self.received.1) {
             self.seen.insert(sent.keys.first().and_then(|key| written.get(key)).copied().unwrap_or(0));
         }
         Ok(())
@@ -110,9 +110,9 @@ fn replay(case: &Case<'_>, ghost: &Ghost, counters: &mut Counters) -> Verdict<()
         }
         for result in received {
             let (answer, warnings) = answer_of(result)?;
-            if (&answer, warnings) != (&expected.answer, expected.dropped) {
+            if (&answer, warnings) != (&expected.answer, expected.warnings()) {
                 let (received, right) = (Formatted(&answer), Formatted(&expected.answer));
-                let warned = format!("{warnings} warnings, not {}", expected.dropped);
+                let warned = format!("{warnings} warnings, not {}", expected.warnings());
                 let verdict = format!("op {number} `{}` returned {received}, expected {right}; {warned}", sent.text);
                 return Err((REPLAY, format!("{verdict}{}", first_divergence(case, &committed))));
             }
@@ -218,6 +218,9 @@ fn run(replayer: &mut Replayer<'_>, sent: &Sent, time: i64, counters: &mut Count
     }
     if replayed.dropped > 0 {
         counters.add("cql increment of null", 1);
+    }
+    if replayed.relies_on_null {
+        counters.add("cql inequality of null", 1);
     }
     if replayed.answer == Answer::Refused {
         counters.add("cql refused in execution", 1);

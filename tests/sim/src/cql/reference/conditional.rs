@@ -30,6 +30,7 @@ impl Run<'_> {
                     answer: self.failure(&id, mutations)?,
                     after: None,
                     dropped: 0,
+                    relies_on_null: false,
                     condition: Some(false),
                 });
             }
@@ -37,7 +38,7 @@ impl Run<'_> {
         }
         let answer = condition.map_or(Answer::Void, |_| Answer::Rows(vec![vec![Some(vec![1])]]));
         let (after, dropped) = self.mutations(mutations, time)?;
-        Ok(Done { answer, after: Some(after), dropped, condition })
+        Ok(Done { answer, after: Some(after), dropped, condition, relies_on_null: false })
     }
 
     /// The clustering key of the row that each condition of a statement tests; `None` is the static row.

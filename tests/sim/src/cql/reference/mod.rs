@@ -40,6 +40,15 @@ pub(crate) struct Replayed {
     pub(crate) dropped: usize,
     /// Whether its conditions held, if it had any.
     pub(crate) condition: Option<bool>,
+    /// Whether a condition of a transaction would have the other value if `!=` were false for null.
+    pub(crate) relies_on_null: bool,
+}
+
+impl Replayed {
+    /// The number of warnings in the result.
+    pub(crate) fn warnings(&self) -> usize {
+        self.dropped + usize::from(self.relies_on_null)
+    }
 }
 
 /// Why a statement stopped early.
@@ -78,6 +87,7 @@ struct Done {
     after: Option<Stored>,
     dropped: usize,
     condition: Option<bool>,
+    relies_on_null: bool,
 }
 
 impl<'m> Reference<'m> {
@@ -95,13 +105,15 @@ impl<'m> Reference<'m> {
         let is_batch = matches!(statement.kind, StatementKind::Batch(_));
         let run = Run { time, is_batch, ..self.reader(binds) };
         match run.statement(&statement.kind) {
-            Ok(Done { answer, after, dropped, condition }) => {
+            Ok(Done { answer, after, dropped, condition, relies_on_null }) => {
                 if let Some(after) = after {
                     (self.partitions, self.stored) = (after.visible(self.tables), after);
                 }
-                Ok(Replayed { answer, dropped, condition })
+                Ok(Replayed { answer, dropped, condition, relies_on_null })
             }
-            Err(Stop::Refused) => Ok(Replayed { answer: Answer::Refused, dropped: 0, condition: Some(true) }),
+            Err(Stop::Refused) => {
+                Ok(Replayed { answer: Answer::Refused, dropped: 0, condition: Some(true), relies_on_null: false })
+            }
             Err(Stop::Unsupported(what)) => Err(what),
         }
     }
@@ -151,7 +163,7 @@ impl<'r> Run<'r> {
             StatementKind::Transaction(of) => self.transaction(of),
             StatementKind::Select(select) => {
                 let answer = Answer::Rows(self.select(select)?);
-                Ok(Done { answer, after: None, dropped: 0, condition: None })
+                Ok(Done { answer, after: None, dropped: 0, condition: None, relies_on_null: false })
             }
             StatementKind::Mutation(of) => self.plain(std::slice::from_ref(of), None),
             StatementKind::Batch(of) => self.plain(&of.mutations, of.using.timestamp.as_ref()),

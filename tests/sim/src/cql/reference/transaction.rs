@@ -23,31 +23,35 @@ impl<'r> Run<'r> {
             }
         };
         let mut chosen = Vec::new();
-        self.choose(&of.body, &mut chosen)?;
+        let relies_on_null = self.choose(&of.body, &mut chosen)?;
         let condition = of.body.iter().any(|step| matches!(step, BodyStatement::If(_))).then_some(!chosen.is_empty());
         if condition == Some(false) {
-            return Ok(Done { answer, after: None, dropped: 0, condition });
+            return Ok(Done { answer, after: None, dropped: 0, condition, relies_on_null });
         }
         let (after, dropped) = self.mutations(&chosen, None)?;
-        Ok(Done { answer, after: Some(after), dropped, condition })
+        Ok(Done { answer, after: Some(after), dropped, condition, relies_on_null })
     }
 
-    /// Collects the mutations of the branches that are taken.
-    fn choose(&self, steps: &[BodyStatement], chosen: &mut Vec<Mutation>) -> Result<(), Stop> {
+    /// Collects the mutations of the branches that are taken. Returns whether the rule for `!=` on null has decided one.
+    fn choose(&self, steps: &[BodyStatement], chosen: &mut Vec<Mutation>) -> Result<bool, Stop> {
+        let mut relies_on_null = false;
         for step in steps {
             match step {
                 BodyStatement::Mutation(mutation) => chosen.push((**mutation).clone()),
                 BodyStatement::If(branches) => {
                     for branch in branches {
-                        if branch.condition.as_ref().map_or(Ok(true), |of| self.holds(of))? {
-                            self.choose(&branch.body, chosen)?;
+                        let holds = |rule| branch.condition.as_ref().map_or(Ok(true), |of| self.holds(of, rule));
+                        let is_taken = holds(true)?;
+                        relies_on_null |= holds(false)? != is_taken;
+                        if is_taken {
+                            relies_on_null |= self.choose(&branch.body, chosen)?;
                             break;
                         }
                     }
                 }
             }
         }
-        Ok(())
+        Ok(relies_on_null)
     }
 
     fn referred(&self, of: &Reference) -> Result<&(&'r Let, usize, Option<Found>), Stop> {
@@ -111,28 +115,30 @@ impl<'r> Run<'r> {
         }
     }
 
-    fn holds(&self, of: &Condition) -> Result<bool, Stop> {
-        let each = |all: &[Condition]| all.iter().map(|of| self.holds(of)).collect::<Result<Vec<_>, _>>();
+    fn holds(&self, of: &Condition, null_differs: bool) -> Result<bool, Stop> {
+        let each = |all: &[Condition]| all.iter().map(|of| self.holds(of, null_differs)).collect::<Result<Vec<_>, _>>();
         match of {
             Condition::All(all) => Ok(!each(all)?.contains(&false)),
             Condition::Any(all) => Ok(each(all)?.contains(&true)),
-            Condition::Not(inner) => Ok(!self.holds(inner)?),
+            Condition::Not(inner) => Ok(!self.holds(inner, null_differs)?),
             Condition::Test(term, ConditionTest::Null) => self.is_null(term),
             Condition::Test(term, ConditionTest::NotNull) => Ok(!self.is_null(term)?),
-            Condition::Test(left, ConditionTest::Compare(comparison, right)) => self.compares(left, *comparison, right),
-            Condition::Test(left, ConditionTest::In(terms)) => {
-                terms.iter().try_fold(false, |found, right| Ok(found || self.compares(left, Comparison::Eq, right)?))
+            Condition::Test(left, ConditionTest::Compare(comparison, right)) => {
+                self.compares(left, *comparison, right, null_differs)
             }
+            Condition::Test(left, ConditionTest::In(terms)) => terms
+                .iter()
+                .try_fold(false, |found, right| Ok(found || self.compares(left, Comparison::Eq, right, null_differs)?)),
             Condition::Test(..) => Err(Stop::Unsupported("this condition")),
         }
     }
 
-    /// A comparison with null is false, except for `!=`.
-    fn compares(&self, left: &Term, comparison: Comparison, right: &Term) -> Result<bool, Stop> {
+    /// A comparison with null is false, except for `!=` if `null_differs`.
+    fn compares(&self, left: &Term, comparison: Comparison, right: &Term, null_differs: bool) -> Result<bool, Stop> {
         let ty = self.type_of(if left.reads_rows() { left } else { right })?;
         Ok(match (self.evaluated(left, ty)?, self.evaluated(right, ty)?) {
             (Some(left), Some(right)) => select::compare(comparison, left.cmp(&right)),
-            _ => comparison == Comparison::Ne,
+            _ => null_differs && comparison == Comparison::Ne,
         })
     }
 
