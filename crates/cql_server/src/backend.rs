@@ -30,6 +30,14 @@ pub struct NewTxn {
     pub leaves_quorum: Option<(TableId, u8)>,
 }
 
+impl NewTxn {
+    /// A write that the node itself starts.
+    pub fn write(keys: Vec<Key>, body: Blob) -> Self {
+        let kind = TxnKind::Write;
+        Self { kind, ephemeral_candidate: false, keys, body, wants_trace: false, quorum: None, leaves_quorum: None }
+    }
+}
+
 /// The query parameters that only quorum and hardened tables use.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct QuorumOptions {

@@ -9,7 +9,7 @@ use cluster::Proposal;
 use cql_server::{Answer, NewTxn};
 use cql_txn::roles::Catalog;
 use cql_txn::{REQUESTS_TABLE, Schema};
-use protocol::{ClusterVersion, Entry, Hlc, Key, RowFormat, TxnKind};
+use protocol::{ClusterVersion, Entry, Hlc, Key, RowFormat};
 use quorum::hardened::Auditor;
 use std::collections::BTreeSet;
 use tokio::sync::oneshot;
@@ -102,15 +102,7 @@ pub(super) async fn install(host: &Host, schema: &[u8], roles: &[u8]) -> Result<
         return Err("the schema is for another cluster".to_owned());
     }
     let Proposal { keys, body } = Proposal::install(&schema, roles.as_ref());
-    let txn = NewTxn {
-        kind: TxnKind::Write,
-        ephemeral_candidate: false,
-        keys,
-        body,
-        wants_trace: false,
-        quorum: None,
-        leaves_quorum: None,
-    };
+    let txn = NewTxn::write(keys, body);
     let (answered, answer) = oneshot::channel();
     let (agreed, agreement) = oneshot::channel();
     host.backend.worker.submit(txn, move |answer, _| drop(answered.send(answer)));

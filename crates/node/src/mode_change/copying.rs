@@ -5,7 +5,7 @@ use cql_server::{Answer, NewTxn};
 use cql_txn::Schema;
 use cql_txn::mode_change::ModeChange;
 use protocol::message::KeysListed;
-use protocol::{Micros, TableId, TxnKind};
+use protocol::{Micros, TableId};
 use quorum::mode_change::{Copier, Task, TaskResult, View};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -151,15 +151,7 @@ async fn perform(node: &NodeBackend, task: Task) -> TaskResult {
             }
         }
         Task::Transact(keys, body) => {
-            let txn = NewTxn {
-                kind: TxnKind::Write,
-                ephemeral_candidate: false,
-                keys,
-                body,
-                wants_trace: false,
-                quorum: None,
-                leaves_quorum: None,
-            };
+            let txn = NewTxn::write(keys, body);
             match node.worker.transact(txn).await {
                 Some((Answer::Applied { result, .. }, _)) => TaskResult::Executed(result),
                 Some((Answer::NotApplied { text, .. }, _)) => TaskResult::Failed(text),
