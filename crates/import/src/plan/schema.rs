@@ -210,7 +210,7 @@ impl Planner<'_> {
     fn warn(&mut self, subject: &str, layout: &Layout, create: &CreateTable, known: Option<&CreateTable>) {
         let values =
             || layout.columns.iter().filter(|column| matches!(column.kind, ColumnKind::Static | ColumnKind::Regular));
-        let lifetime = if layout.default_ttl > 0 { "get the default TTL anew" } else { "never expire" };
+        let lifetime = if layout.default_ttl > 0 { "get a new default TTL" } else { "never expire" };
         if option(create, "cdc").is_some_and(|cdc| cdc == "true") {
             self.plan.loss(subject, "cdc = true has no effect, because accordd writes no commit log for CDC readers");
         }
