@@ -67,7 +67,8 @@ impl Subject {
         path: Path,
     ) {
         if self.client.is_some() {
-            self.answer(env, ClientOutcome::Applied { result: outcome.result.clone(), path, at });
+            let waits = self.stopwatch.waits(env.now.mono);
+            self.answer(env, ClientOutcome::Applied { result: outcome.result.clone(), path, at, waits });
         } else {
             self.keep(env, FinalOutcome::Applied(at, outcome.clone()));
         }

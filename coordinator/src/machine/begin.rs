@@ -2,6 +2,7 @@
 
 use super::pre_accept::PreAccepting;
 use super::queues::{Admission, Arrival, Limits, Queues};
+use super::stopwatch::Stopwatch;
 use super::{Coordinator, CoordinatorConfig, Phase, Reading, Subject, privileged};
 use protocol::message::Backlog;
 use protocol::{
@@ -187,6 +188,7 @@ impl<H: Hooks> Coordinator<H> {
         }
         let mut subject = Subject::live(id, route, Txn { body }, groups, request, deadline);
         subject.txn_trace = txn_trace;
+        subject.stopwatch = Stopwatch::start(arrived_at, turn.0.mono);
         subject.members = members;
         subject.holds_slots = true;
         subject.is_retry = is_retry;

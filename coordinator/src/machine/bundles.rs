@@ -169,7 +169,10 @@ impl Subject {
                 member.txn_trace.take().zip(shared.as_ref()).map(|(own, shared)| Box::new(own.within(shared)));
             let has_time = env.now.mono + env.config.queue_timeout() < member.deadline;
             let outcome = match (outcome, results.next().flatten()) {
-                (&ClientOutcome::Applied { path, at, .. }, Some(result)) => ClientOutcome::Applied { result, path, at },
+                (&ClientOutcome::Applied { path, at, .. }, Some(result)) => {
+                    let waits = self.stopwatch.waits_of_member(member.arrived_at, env.now.mono);
+                    ClientOutcome::Applied { result, path, at, waits }
+                }
                 (ClientOutcome::Unknown | ClientOutcome::Forgotten, _) => ClientOutcome::Unknown,
                 (ClientOutcome::NotApplied(_), _) if !has_time => outcome.clone(),
                 (ClientOutcome::Applied { .. } | ClientOutcome::NotApplied(_), _) => {
@@ -197,9 +200,9 @@ impl Subject {
 
 /// What a lookup of the member at `index` reports if its bundle has `outcome`.
 pub(super) fn outcome_of_member(outcome: ClientOutcome, index: usize) -> ClientOutcome {
-    let ClientOutcome::Applied { result, path, at } = outcome else { return outcome };
+    let ClientOutcome::Applied { result, path, at, waits } = outcome else { return outcome };
     match bundle::results(&result).into_iter().nth(index).flatten() {
-        Some(result) => ClientOutcome::Applied { result, path, at },
+        Some(result) => ClientOutcome::Applied { result, path, at, waits },
         None => ClientOutcome::NotApplied(NotApplied::Invalidated),
     }
 }

@@ -139,6 +139,8 @@ impl Reading {
             _ => {
                 self.attempt = 0;
                 self.due = env.now.mono + env.config.slow_read;
+                subject.stopwatch.has_conflict = true;
+                subject.stopwatch.ask_for_data(env.now.mono);
                 self.read_at(subject, env, self.reader);
                 Transition::Stay
             }
@@ -207,7 +209,8 @@ fn finish<H: Hooks>(subject: &mut Subject, env: &mut Env<'_, H>, data: Data) -> 
     let at = subject.txn_id.as_timestamp();
     let result = outcome_of(env.semantics, &txn.body, subject.txn_id, at, &data).result;
     env.note(Note::PathTaken(Path::Ephemeral));
-    subject.answer(env, ClientOutcome::Applied { result, path: Path::Ephemeral, at });
+    let waits = subject.stopwatch.waits(env.now.mono);
+    subject.answer(env, ClientOutcome::Applied { result, path: Path::Ephemeral, at, waits });
     Transition::End
 }
 

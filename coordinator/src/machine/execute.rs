@@ -52,6 +52,7 @@ impl Executing {
         if let Some(txn_trace) = &mut subject.txn_trace {
             txn_trace.follows(&decision.deps);
         }
+        subject.stopwatch.ask_for_data(env.now.mono);
         let first = |group: &VotingGroup| env.by_preference(&group.readers, subject.txn_id).first().copied();
         let due = env.now.mono + env.config.slow_read;
         let can_announce = decision.kind != StableKind::Fast || !subject.txn_id.shape().fast_path.is_privileged();

@@ -10,7 +10,7 @@ use super::{Coordinator, Env, Phase, Transition};
 use protocol::message::{CheckStatus, CheckStatusReply, SliceReport, Verb};
 use protocol::{
     Ballot, ClientOutcome, Effect, Effects, Epoch, Hlc, Hooks, Micros, NodeClock, NodeId, NodeSet, NotApplied, Now,
-    Path, RequestId, Status, TxnId,
+    Path, RequestId, Status, TxnId, Waits,
 };
 
 /// A client's outcome lookup.
@@ -184,9 +184,12 @@ impl Locating {
 fn ended(slice: &SliceReport) -> Option<ClientOutcome> {
     match (slice.status, &slice.outcome, slice.execute_at) {
         (Status::Invalidated, ..) => Some(ClientOutcome::NotApplied(NotApplied::Invalidated)),
-        (_, Some(outcome), Some(at)) => {
-            Some(ClientOutcome::Applied { result: outcome.result.clone(), path: Path::Recovery, at })
-        }
+        (_, Some(outcome), Some(at)) => Some(ClientOutcome::Applied {
+            result: outcome.result.clone(),
+            path: Path::Recovery,
+            at,
+            waits: Waits::default(),
+        }),
         _ => None,
     }
 }

@@ -29,6 +29,7 @@ mod recover;
 mod reshape;
 mod snapshot;
 mod stabilise;
+mod stopwatch;
 mod subject;
 mod sync_point;
 

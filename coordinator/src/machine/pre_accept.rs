@@ -137,6 +137,8 @@ impl PreAccepting {
             return Transition::Stay;
         }
         self.trace_votes(subject, reached);
+        let id = subject.txn_id.as_timestamp();
+        subject.stopwatch.has_conflict = self.oks.iter().any(|(_, ok)| !ok.deps_applied || ok.witnessed_at != id);
         if reached == Reached::Failed {
             return NotAccepting::start(subject, env, NotApplied::Invalidated);
         }

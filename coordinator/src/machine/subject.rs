@@ -2,6 +2,7 @@
 
 use super::Env;
 use super::queues::{Arrival, Queues};
+use super::stopwatch::Stopwatch;
 use crate::tracker::{Groups, QuorumTracker};
 use protocol::message::{Message, Request, Verb};
 use protocol::{
@@ -26,6 +27,7 @@ pub(super) struct Subject {
     pub(super) asked_member: Option<usize>,
     /// The trace, if the client requested one.
     pub(super) txn_trace: Option<Box<TxnTrace>>,
+    pub(super) stopwatch: Stopwatch,
     pub(super) deadline: Micros,
     /// The decided execution time, if a reply has revealed it.
     pub(super) known_at: Option<Timestamp>,
@@ -55,6 +57,7 @@ impl Subject {
             members: Vec::new(),
             asked_member: None,
             txn_trace: None,
+            stopwatch: Stopwatch::default(),
             deadline,
             known_at: None,
             highest_promise: Ballot::ZERO,

@@ -17,7 +17,8 @@ fn executing() -> Stage {
 fn client_is_answered_after_the_read_without_waiting_for_apply() {
     let mut stage = executing();
     let done = stage.data(1, &[key(1)]);
-    let applied = ClientOutcome::Applied { result: body(), path: Path::Fast, at: stage.at_id() };
+    let applied =
+        ClientOutcome::Applied { result: body(), path: Path::Fast, at: stage.at_id(), waits: Waits::default() };
     assert_eq!(done.answer(), Some(&applied));
     assert_eq!(done.sent()[0].0, &nodes(1..=3));
     let Verb::Apply(apply) = done.verb() else { panic!("expected Apply, got {done:?}") };
@@ -31,7 +32,10 @@ fn blind_write_with_applied_deps_is_answered_after_the_votes() {
     stage.vote_ready(2, deps(&[id(5)]));
     let done = stage.vote_ready(3, deps(&[id(5)]));
     let result = blind_body();
-    assert_eq!(done.answer(), Some(&ClientOutcome::Applied { result, path: Path::Fast, at: stage.at_id() }));
+    assert_eq!(
+        done.answer(),
+        Some(&ClientOutcome::Applied { result, path: Path::Fast, at: stage.at_id(), waits: Waits::default() })
+    );
     let Verb::Apply(apply) = done.verb() else { panic!("expected Apply, got {done:?}") };
     assert_eq!((apply.deps.clone(), apply.outcome.writes.len()), (deps(&[id(5)]), 1));
 }

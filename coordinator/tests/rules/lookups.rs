@@ -46,7 +46,10 @@ fn one_reply_with_the_outcome_ends_the_lookup() {
         3,
         SliceReport { execute_at: Some(at), outcome: Some(outcome), ..slice(Status::Applied) },
     );
-    assert_eq!(done.answer(), Some(&ClientOutcome::Applied { result: body(), path: Path::Recovery, at }));
+    assert_eq!(
+        done.answer(),
+        Some(&ClientOutcome::Applied { result: body(), path: Path::Recovery, at, waits: Waits::default() })
+    );
 }
 
 #[test]
@@ -58,7 +61,10 @@ fn concurrent_lookups_of_one_id_are_answered_in_turn() {
     let ended = SliceReport { execute_at: Some(at), outcome: Some(outcome), ..slice(Status::Applied) };
     for left in [2, 1, 0] {
         let done = report_status(&mut stage, 3, ended.clone());
-        assert_eq!(done.answer(), Some(&ClientOutcome::Applied { result: body(), path: Path::Recovery, at }));
+        assert_eq!(
+            done.answer(),
+            Some(&ClientOutcome::Applied { result: body(), path: Path::Recovery, at, waits: Waits::default() })
+        );
         assert_eq!(done.sent().len(), usize::from(left > 0), "the next lookup should start: {done:?}");
         if left > 0 {
             stage.ballot = done.verb().ballot();

@@ -10,3 +10,4 @@ mod reads;
 mod recovery;
 mod stage;
 mod unknown_format;
+mod waits;

@@ -147,7 +147,7 @@ fn recovered_outcome_is_sent_to_the_waiting_client() {
     let latest = at(DepsKnown::Known, ballot(1), &[], &[]);
     let applied = RecoverOk { outcome: Some(outcome), ..ok(Status::Applied, ballot(1), time(), latest) };
     let done = after_promises(&mut stage, voted(&[]), applied);
-    let told = ClientOutcome::Applied { result: body(), path: Path::Recovery, at: time() };
+    let told = ClientOutcome::Applied { result: body(), path: Path::Recovery, at: time(), waits: Waits::default() };
     assert_eq!((done.verb().name(), done.answer()), ("Apply", Some(&told)));
 }
 

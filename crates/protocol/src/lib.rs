@@ -63,7 +63,7 @@ pub use key_map::{KeyMap, Prefetch, prefetch, prefetch_rest};
 pub use latest_deps::{LatestAt, LatestDeps};
 pub use machine::{Inbox, Machine};
 pub use node_set::NodeSet;
-pub use outcome::{ClientOutcome, NotApplied, Path, Shed};
+pub use outcome::{ClientOutcome, NotApplied, Path, Shed, Waits};
 pub use route::{Participants, Route, Scope};
 pub use row_query::{ReadId, Requester, RowAnswer, RowQuery};
 pub use rows::{

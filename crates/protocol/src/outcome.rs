@@ -101,6 +101,16 @@ impl fmt::Display for NotApplied {
     }
 }
 
+/// How long a client's transaction has waited for others in its last attempt, by its coordinator's clock.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Waits {
+    /// From its arrival at the coordinator to its start.
+    pub queue: Micros,
+    /// From its decision to the arrival of its read data, or the second round of an ephemeral read. It is zero if no vote
+    /// has reported a conflicting transaction that was unapplied or later.
+    pub dependencies: Micros,
+}
+
 /// The outcome reported to a client. An unknown outcome is never reported as a failure.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ClientOutcome {
@@ -112,6 +122,8 @@ pub enum ClientOutcome {
         path: Path,
         /// The execution time.
         at: Timestamp,
+        /// The waits. A lookup by transaction id has none.
+        waits: Waits,
     },
     /// The transaction did not and will not take effect.
     NotApplied(NotApplied),

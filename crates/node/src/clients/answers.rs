@@ -55,7 +55,12 @@ mod tests {
     fn an_unknown_outcome_is_never_reported_as_a_failure() {
         let id = TxnId::new(Epoch(1), Hlc(9), NodeId(1), TxnShape::default());
         assert_eq!(to_answer(Some(id), ClientOutcome::Unknown), Answer::Unknown { txn_id: id });
-        let applied = ClientOutcome::Applied { result: Blob::default(), path: Path::Medium, at: id.as_timestamp() };
+        let applied = ClientOutcome::Applied {
+            result: Blob::default(),
+            path: Path::Medium,
+            at: id.as_timestamp(),
+            waits: protocol::Waits::default(),
+        };
         let answer = to_answer(Some(id), applied);
         assert!(matches!(answer, Answer::Applied { path: "medium", .. }), "{answer:?}");
     }

@@ -307,7 +307,12 @@ mod tests {
 
     #[test]
     fn outcomes_map_to_their_labels() {
-        let applied = |path| ClientOutcome::Applied { result: Blob::default(), path, at: Timestamp::NONE };
+        let applied = |path| ClientOutcome::Applied {
+            result: Blob::default(),
+            path,
+            at: Timestamp::NONE,
+            waits: protocol::Waits::default(),
+        };
         let paths = [Path::Fast, Path::Medium, Path::Slow, Path::Ephemeral, Path::Recovery];
         for path in paths {
             assert_eq!(ENDS[End::of(&applied(path)).0], ("applied", path.name()));

@@ -71,7 +71,7 @@ impl EphemeralRead {
 
 fn ephemeral_reads(case: &Case<'_>) -> Verdict<Vec<EphemeralRead>> {
     let ephemeral = case.answers.iter().filter_map(|(number, outcome)| match outcome {
-        ClientOutcome::Applied { result, path: Path::Ephemeral, at } => Some((*number, result, at.hlc().0 as i64)),
+        ClientOutcome::Applied { result, path: Path::Ephemeral, at, .. } => Some((*number, result, at.hlc().0 as i64)),
         _ => None,
     });
     let read = |(number, result, time)| {

@@ -55,7 +55,12 @@ mod tests {
     fn a_point_covers_only_its_own_interval_and_old_points_are_dropped() {
         let (mut history, ends) = (History::default(), Ends::default());
         let at = |seconds| Now { mono: Micros::from_secs(seconds), wall: Micros::from_secs(seconds) };
-        let fast = End::of(&ClientOutcome::Applied { result: Blob::default(), path: Path::Fast, at: Timestamp::NONE });
+        let fast = End::of(&ClientOutcome::Applied {
+            result: Blob::default(),
+            path: Path::Fast,
+            at: Timestamp::NONE,
+            waits: protocol::Waits::default(),
+        });
         ends.count(fast, Micros(0), Micros(9000));
         history.sample(at(0), &ends);
         [fast, fast, fast, fast, End::REFUSED].into_iter().for_each(|end| ends.count(end, Micros(0), Micros(5)));
