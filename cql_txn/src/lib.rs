@@ -20,6 +20,7 @@ mod index;
 mod keyword;
 mod lexer;
 mod nearest;
+mod normalize;
 mod once;
 mod parser;
 mod plan;
@@ -44,6 +45,7 @@ pub use bind::{Action, Bound, ColumnSpec, Prepared, TableAccess, prepare, prepar
 pub use ddl::{Change, ChangeKind, Ddl, TableChange, TypeChange, apply_ddl};
 pub use error::{At, Class, Error};
 pub use expr::Moment;
+pub use normalize::{Normalized, normalize};
 pub use once::{Once, REQUESTS_TABLE};
 pub use parser::{TEXT_MAX, parse, parse_with_names};
 pub use print::{quote_name, quote_text};
