@@ -57,6 +57,7 @@ python_suites! { unittest, "needs tests/drivers/install python":
     monitoring = "tests.operations.test_monitoring",
     package = "tests.operations.test_package",
     setup = "tests.operations.test_setup",
+    statistics = "tests.operations.test_statistics",
 }
 
 /// Declares a module with the upgrade tests from a released commit.

@@ -14,21 +14,25 @@ use workload::simplebank;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-const TABLES: [&str; 15] = [
+const TABLES: [&str; 19] = [
     "auth_caches",
     "blocked_by",
     "caches",
     "evidence",
     "health",
     "journal",
+    "largest_partitions",
     "memory",
     "metrics",
     "mode_changes",
     "nodes",
     "peers",
     "settings",
+    "slow_statements",
+    "statements",
     "stores",
     "table_reads",
+    "table_sizes",
     "transactions",
 ];
 
@@ -86,8 +90,17 @@ async fn tables_are_described_and_read(connection: &Connection) {
         );
         let shown = rows(connection, &format!("SELECT * FROM accord.{table}")).await;
         assert_eq!(rows(connection, &columns).await.len(), shown.columns().len(), "{table}");
-        let may_be_empty =
-            ["auth_caches", "blocked_by", "evidence", "health", "mode_changes", "transactions"].contains(&table);
+        let may_be_empty = [
+            "auth_caches",
+            "blocked_by",
+            "evidence",
+            "health",
+            "largest_partitions",
+            "mode_changes",
+            "slow_statements",
+            "transactions",
+        ]
+        .contains(&table);
         assert!(may_be_empty || !shown.is_empty(), "{table} is empty");
     }
     assert_eq!(rows(connection, "SELECT node FROM accord.nodes").await.len(), 3);
@@ -134,7 +147,9 @@ async fn metrics_and_health_are_served(address: SocketAddr) {
     for path in ["/health/live", "/health/ready"] {
         assert_eq!(get(address, path).await.1, "ok\n");
     }
-    assert!(get(address, "/").await.0.starts_with("HTTP/1.1 404 "));
+    let (root, _) = get(address, "/").await;
+    assert!(root.starts_with("HTTP/1.1 302 ") && root.lines().any(|line| line == "Location: /console"), "{root}");
+    assert!(get(address, "/nothing").await.0.starts_with("HTTP/1.1 404 "));
     assert!(ask(address, "DELETE /metrics HTTP/1.1\r\n\r\n").await.0.starts_with("HTTP/1.1 405 "));
     assert!(ask(address, &format!("GET /{} HTTP/1.1\r\n", "a".repeat(8 << 10))).await.0.starts_with("HTTP/1.1 431 "));
 }

@@ -19,6 +19,7 @@ TIMEOUT_S = 180
 BLOCK = 20
 # Below the ephemeral range. The tests of `dev` also use the 2000 ports below these.
 PORTS = range(31_000, 31_980, BLOCK)
+LOGINS = '[auth]\nenabled = true\nhash_cost = 4\nsuperuser_password_file = "password"'
 
 T = TypeVar("T")
 
@@ -121,8 +122,8 @@ class Nodes:
         box.run("keygen", self.config, *(f"--add={node}" for node in self.ids if like))
 
     @classmethod
-    def with_logins(cls, box: Sandbox, name: str, count: int, password: str) -> "Nodes":
-        nodes = cls(box, name, count, '[auth]\nenabled = true\nhash_cost = 4\nsuperuser_password_file = "password"')
+    def with_logins(cls, box: Sandbox, name: str, count: int, password: str, settings: str = "") -> "Nodes":
+        nodes = cls(box, name, count, f"{LOGINS}\n{settings}")
         (box.dir / name / "password").write_text(password)
         nodes.login = ["--user=admin", f"--password={password}"]
         return nodes

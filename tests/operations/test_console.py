@@ -1,23 +1,47 @@
-"""Tests the console in headless Chromium. With ACCORDD_SCREENSHOTS, each test leaves a picture in that directory."""
+"""Tests the console in headless Chromium, which is on PATH or named by ACCORDD_CHROMIUM.
+
+With ACCORDD_SCREENSHOTS, the tests leave a picture of each page in that directory.
+"""
 
 import base64
 import json
 import os
 import re
 import shutil
+import signal
+import socket
+import struct
 import unittest
 from typing import Any
 
 from playwright.sync_api import Page, expect, sync_playwright
 
-from .support import HOST, TIMEOUT_S, Nodes, OperationsTest, get, replication
+from .support import HOST, LOGINS, TIMEOUT_S, Nodes, OperationsTest, get, replication
 
 MARKUP = "<img src=x onerror=document.title=1></code><b>bold"
-QUIET = ["--disable-quic", "--disable-background-networking", "--disable-component-update", "--disable-sync"]
+# The last character would reverse the text after it, so the console spells it out.
+HOSTILE, HOSTILE_SHOWN = MARKUP + "\u202e", MARKUP + "\\u202e"
+CHROMIUM = os.environ.get("ACCORDD_CHROMIUM") or shutil.which("chromium")
+QUIET = [
+    "--disable-gpu",
+    "--disable-quic",
+    "--no-first-run",
+    "--disable-background-networking",
+    "--disable-component-update",
+    "--disable-sync",
+]
+PAGES = ("overview", "statements", "slow", "clients", "tables")
 
 
 def basic(user: str, password: str) -> dict[str, str]:
     return {"Authorization": "Basic " + base64.b64encode(f"{user}:{password}".encode()).decode()}
+
+
+def startup(options: dict[str, str]) -> bytes:
+    """A STARTUP request of protocol version 4."""
+    texts = [text.encode() for option in options.items() for text in option]
+    body = struct.pack(">H", len(options)) + b"".join(struct.pack(">H", len(text)) + text for text in texts)
+    return struct.pack(">BBhBI", 4, 0, 0, 1, len(body)) + body
 
 
 class AccessTest(OperationsTest):
@@ -25,7 +49,7 @@ class AccessTest(OperationsTest):
         node = Nodes.with_logins(self.box, "one", 1, "open: sesame").start()
         node.cql("CREATE ROLE app WITH LOGIN = true AND PASSWORD = 'not super'")
         port = node.metrics_port(1)
-        for path in ("/console", "/console/state"):
+        for path in ("/console", "/console/state", "/console/cluster/statements"):
             for headers in ({}, basic("admin", "wrong"), basic("app", "not super"), {"Authorization": "Basic ***"}):
                 self.assertEqual(get(port, path, headers)[0], 401, headers)
             self.assertEqual(get(port, path, basic("admin", "open: sesame"))[0], 200)
@@ -36,12 +60,23 @@ class AccessTest(OperationsTest):
         for host, status in (("example.org", 403), (f"localhost:{port}", 200), ("[::1]", 200)):
             self.assertEqual(get(port, "/console/state", {"Host": host})[0], status, host)
 
+    def test_a_node_with_logins_reports_nothing_to_a_console_without(self) -> None:
+        nodes = Nodes(self.box, "two", 2)
+        (self.box.dir / "two/password").write_text("open sesame")
+        (self.box.dir / "two/2.toml").write_text(f"{self.box.read('two/2.toml')}{LOGINS}")
+        nodes.start()
+        for page in PAGES:
+            path = f"/console/cluster/{page}"
+            refusal = {"id": 2, "report": None, "error": "it has logins on, and this console asks for none"}
+            self.assertEqual(json.loads(get(nodes.metrics_port(1), path)[1])["nodes"][1], refusal)
 
-@unittest.skipUnless(shutil.which("chromium"), "needs Chromium")
+
+@unittest.skipUnless(CHROMIUM, "needs Chromium")
 class PageTest(OperationsTest):
     def browse(self, **options: Any) -> Page:
         playwright = self.enterContext(sync_playwright())
-        browser = playwright.chromium.launch(executable_path=shutil.which("chromium"), args=QUIET)
+        # Chromium's sandbox does not start as root.
+        browser = playwright.chromium.launch(executable_path=CHROMIUM, args=QUIET, chromium_sandbox=os.geteuid() != 0)
         self.addCleanup(browser.close)
         expect.set_options(timeout=TIMEOUT_S * 1000)
         page = browser.new_page(viewport={"width": 1280, "height": 760}, **options)
@@ -53,6 +88,7 @@ class PageTest(OperationsTest):
         return page
 
     def finish(self, page: Page, name: str) -> None:
+        expect(page.locator("img, b")).to_have_count(0)
         self.assertEqual(self.errors, [])
         self.assertEqual([url for url in self.urls if not url.startswith(f"http://{HOST}:")], [])
         if directory := os.environ.get("ACCORDD_SCREENSHOTS"):
@@ -62,26 +98,84 @@ class PageTest(OperationsTest):
         nodes = Nodes.with_logins(self.box, "three", 3, "open sesame").start()
         nodes.cql(f"CREATE KEYSPACE k {replication(3)}; CREATE TABLE k.t (a text, b int, PRIMARY KEY ((a, b)))")
         page = self.browse(http_credentials={"username": "admin", "password": "open sesame"})
-        page.goto(f"http://{HOST}:{nodes.metrics_port(1)}/console")
+        page.goto(f"http://{HOST}:{nodes.metrics_port(1)}/")
         expect(page.locator("#health")).to_have_text("ready")
         expect(page.locator("#subtitle")).to_have_text(f"node 1 · {self.box.run('--version').strip()}")
         expect(page.locator("#ring circle")).to_have_count(3)
 
         (self.box.dir / "writes.cql").write_text(f"INSERT INTO k.t (a, b) VALUES ('{MARKUP}', 7);\n" * 100_000)
-        writer = self.box.spawn("writes.log", "cql", f"--contact={nodes.contact(1)}", *nodes.login, "--file=writes.cql")
+        # The load is on another node than the console.
+        writer = self.box.spawn("writes.log", "cql", f"--contact={nodes.contact(2)}", *nodes.login, "--file=writes.cql")
         expect(page.locator("#hot code").first).to_have_text(f'a = "{MARKUP}", b = 7')
         expect(page.locator("#throughput .legend")).to_have_text(re.compile("applied [1-9]"))
         expect(page.locator("#latency .legend")).to_have_text(re.compile(r"median \d"))
-        expect(page.locator("img, b")).to_have_count(0)
         nodes.kill(3)
         expect(page.locator("#nodes .bad")).to_have_text("down")
         expect(page.locator("#nodes .warn")).to_have_text("unreachable")
         expect(page.locator("#health")).to_have_text("degraded")
         expect(page.locator("#problems")).to_contain_text("node 3 does not answer node 1")
+        expect(page.locator("#silent")).to_have_text("Node 3 did not answer: it is not connected.")
         self.finish(page, "cluster")
         writer.kill()
         nodes.kill(1)
         expect(page.locator("#health")).to_contain_text("no answer from the node")
+
+    def test_the_lists_cover_all_nodes_and_show_user_text_as_text(self) -> None:
+        settings = '[statistics]\nslow_threshold = "1us"\n[rows]\ncheckpoint_period = "200ms"\n'
+        settings += '[client_port]\nlogin_timeout = "10m"'
+        nodes = Nodes.with_logins(self.box, "three", 3, "open sesame", settings).start()
+        nodes.cql(
+            f'CREATE KEYSPACE k {replication(3)}; CREATE TABLE k.t ("{HOSTILE}" text PRIMARY KEY, v text);'
+            f"CREATE ROLE '{MARKUP}' WITH LOGIN = true AND PASSWORD = 'private'; GRANT SELECT ON k.t TO '{MARKUP}';"
+            f"""INSERT INTO k.t ("{HOSTILE}", v) VALUES ('{MARKUP}', 'private')"""
+        )
+        self.assert_fails(
+            1, "letters", "cql", *nodes.contacts(), *nodes.login, "-e", f'CREATE TABLE k."{MARKUP}" (p int PRIMARY KEY)'
+        )
+        read = f"""SELECT v FROM k.t WHERE "{HOSTILE}" = '{MARKUP}';"""
+        for node, count in ((2, 3), (3, 4)):
+            login = (f"--user={MARKUP}", "--password=private")
+            self.box.run("cql", f"--contact={nodes.contact(node)}", *login, "-e", read * count)
+        client = self.enterContext(socket.create_connection((HOST, nodes.port + 2)))
+        client.sendall(startup({"CQL_VERSION": "3.0.0", "DRIVER_NAME": HOSTILE, "DRIVER_VERSION": MARKUP}))
+
+        page = self.browse(http_credentials={"username": "admin", "password": "open sesame"})
+        page.goto(f"http://{HOST}:{nodes.metrics_port(1)}/console#/statements")
+        shown = f'SELECT v FROM k.t WHERE "{HOSTILE_SHOWN}" = ?'
+        cells = page.locator("#statements tr", has_text=shown).locator("td")
+        expect(cells.nth(0)).to_have_text(f"{shown}role {MARKUP}")
+        expect(cells.nth(2)).to_have_text("7")
+        expect(cells.last).to_have_text("ephemeral")
+        expect(page.locator("#statements")).to_contain_text("PASSWORD = ***")
+        expect(page.locator("#statements")).not_to_contain_text("private")
+        page.get_by_role("button", name="calls").click()
+        expect(page.locator("#statements code").first).to_have_text(shown)
+        self.finish(page, "statements")
+        page.get_by_label("nodes").select_option("3")
+        expect(cells.nth(2)).to_have_text("4")
+        page.get_by_label("nodes").select_option("")
+
+        page.get_by_role("link", name="Slow statements").click()
+        expect(page.locator("#slow code", has_text=shown)).to_have_count(7)
+        self.finish(page, "slow")
+        page.get_by_label("filter").fill("grant")
+        expect(page.locator("#slow code")).to_have_text([f'GRANT SELECT ON TABLE k.t TO "{MARKUP}"'])
+
+        page.get_by_role("link", name="Clients").click()
+        address = f"{HOST}:{client.getsockname()[1]}"
+        expect(page.locator("#clients tr", has_text=address).locator("td")).to_have_text(
+            [address, "2", "not logged in", f"{HOSTILE_SHOWN} {MARKUP}", "v4", "no", "", "1"]
+        )
+        self.finish(page, "clients")
+
+        page.get_by_role("link", name="Tables").click()
+        expect(page.locator("#partitions td")).to_have_text(
+            ["k.t", f'{HOSTILE_SHOWN} = "{MARKUP}"', "1, 2, 3", "1", re.compile(r"\d+ B")]
+        )
+        nodes.running[3].send_signal(signal.SIGSTOP)
+        expect(page.locator("#silent")).to_contain_text("Node 3 did not answer")
+        expect(page.locator("#partitions td").nth(2)).to_have_text("1, 2")
+        self.finish(page, "tables")
 
     def test_a_lying_node_is_named(self) -> None:
         demo = self.box.spawn("demo.log", "demo", "--hardened", "--duration=1s", "--clients=4", "--keep")
@@ -93,23 +187,37 @@ class PageTest(OperationsTest):
         expect(page.locator("#caught .bad")).to_have_text("node 4")
         expect(page.locator("#work")).to_contain_text("rows compared")
         self.finish(page, "lying")
+        page.get_by_role("link", name="Tables").click()
+        expect(page.locator("#tables")).to_contain_text("hardened")
 
-    def test_waits_are_drawn_as_chains_and_streams_as_progress(self) -> None:
-        """These states are too short to catch on a real node, so they are added to its answer."""
+    def test_waits_streams_surveys_and_any_names_are_drawn(self) -> None:
+        """These states are too short to catch on a real node, and it refuses such names, so its answer is edited."""
         port = Nodes(self.box, "one", 1).start().metrics_port(1)
-        state = json.loads(get(port, "/console/state")[1])
+        state = json.loads(get(port, "/console/cluster/overview")[1])
+        report = state["nodes"][0]["report"]
         edges = [("A", "B", "Stable"), ("B", "C", "PreAccepted")]
-        state["waits"] = [
+        report["waits"] = [
             {"txn": txn, "by": by, "by_status": status, "by_node": 2, "age_us": 12e6} for txn, by, status in edges
         ]
         state["listing"]["nodes"][0] |= {"streamed_shards": 2, "streaming_shards": 5, "rack": MARKUP}
-        state |= {"blocked": 2, "cluster_name": MARKUP}
+        report["blocked"] = 2
+        state["cluster_name"] = MARKUP
         page = self.browse(color_scheme="dark")
-        page.route("**/state", lambda route: route.fulfill(json=state))
+        page.route("**/cluster/*", lambda route: route.fulfill(json=state))
         page.goto(f"http://{HOST}:{port}/console")
         chain = ["B Stable, begun by node 2", "C PreAccepted, begun by node 2"]
         expect(page.locator("#blocked ol").first.locator("li")).to_have_text(chain)
         expect(page.locator("#work")).to_contain_text("node 1 has 2 of 5 shards")
         expect(page.locator("h1")).to_have_text(MARKUP)
-        expect(page.locator("img, b")).to_have_count(0)
         self.finish(page, "blocked")
+
+        partition = {"key": None, "token": "-9223372036854775807", "entries": 1, "bytes": 2048}
+        table = {"keyspace": MARKUP, "table": HOSTILE, "kind": "quorum", "partitions": None, "survey_age_us": None}
+        sizes = {"bytes": 2048, "index_bytes": 0, "disk_bytes": 900, "largest": [partition]}
+        state["nodes"][0]["report"] = {"items": [table | sizes], "omitted": 7}
+        page.get_by_role("link", name="Tables").click()
+        expect(page.locator("#tables td").first).to_have_text(f"{MARKUP}.{HOSTILE_SHOWN}")
+        expect(page.locator("#tables")).to_contain_text("being counted")
+        expect(page.locator("#tables")).to_contain_text("Node 1 has left out 7 smaller tables.")
+        expect(page.locator("#partitions")).to_contain_text("token -9223372036854775807")
+        self.finish(page, "surveying")

@@ -1,5 +1,6 @@
 """A cluster of version 2 upgrades one node at a time, under load on all three kinds of table."""
 
+import json
 import shutil
 import unittest
 from contextlib import ExitStack, contextmanager, suppress
@@ -86,6 +87,7 @@ class RollingUpgrade(unittest.TestCase):
             with steady_load():
                 upgrade(2, SIGKILL)
             self.check_mixed_cluster(cluster)
+            self.check_console_asks_no_peer(cluster)
             with steady_load():
                 upgrade(3, SIGTERM)
                 self.assertEqual(cluster.metric(1, "accordd_cluster_version"), 2)
@@ -104,6 +106,11 @@ class RollingUpgrade(unittest.TestCase):
                     dataset_v2.verify(session, g)
             vault.verify(cluster, NEW, 1, 2)
             vault.assert_the_release_misreads_nothing(cluster)
+
+    def check_console_asks_no_peer(self, cluster):
+        own, *peers = json.loads(cluster.get(1, "/console/cluster/statements"))["nodes"]
+        self.assertTrue(own["report"]["items"])
+        self.assertEqual(["cluster version 3" in peer["error"] for peer in peers], [True] * 3, peers)
 
     def check_mixed_cluster(self, cluster):
         """Each build reads what the other wrote. With two nodes of each, every quorum has both builds."""

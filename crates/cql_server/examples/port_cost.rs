@@ -53,7 +53,10 @@ impl Backend for Frozen {
         // The measured transaction has two keys. Only its first instance executes; the others reuse that result.
         if self.is_frozen.get() && txn.keys.len() == 2 {
             let result = self.last.borrow().clone();
-            return answer(Answer::Applied { result, txn_id: TxnId::NONE, path: "fast" }, None);
+            return answer(
+                Answer::Applied { result, txn_id: TxnId::NONE, path: "fast", waits: protocol::Waits::default() },
+                None,
+            );
         }
         self.is_frozen.set(txn.keys.len() == 2);
         let last = Rc::clone(&self.last);

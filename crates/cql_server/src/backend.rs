@@ -7,7 +7,7 @@ use crate::error::Error;
 use crate::security::Security;
 use cql_txn::{Bound, Schema};
 use protocol::message::{ListKeys, RangeRead, TraceSession};
-use protocol::{Blob, ClusterVersion, Key, NodeId, TableId, TxnId, TxnKind, TxnTrace};
+use protocol::{Blob, ClusterVersion, Key, NodeId, TableId, TxnId, TxnKind, TxnTrace, Waits};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -130,6 +130,8 @@ pub enum Answer {
         txn_id: TxnId,
         /// The consensus path: fast, medium, slow, ephemeral or recovery.
         path: &'static str,
+        /// How long it has waited for other transactions.
+        waits: Waits,
     },
     /// The transaction did not execute and never will.
     NotApplied {
@@ -228,6 +230,21 @@ pub enum VirtualTable {
     Health,
     /// The tables that are changing from `'off'` to `'full'`.
     ModeChanges,
+    /// What this node stores of each table.
+    Sizes(SizeTable),
+}
+
+/// A virtual table about the sizes of tables.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum SizeTable {
+    /// `accord.table_sizes`
+    Tables,
+    /// `accord.largest_partitions`
+    LargestPartitions,
+    /// `system_views.disk_usage`
+    DiskUsage,
+    /// `system_views.max_partition_size`
+    MaxPartitionSize,
 }
 
 /// A value of a virtual table.

@@ -1,4 +1,4 @@
-//! The open connections of a port, for `system_views.clients`.
+//! The open connections of a port, for `system_views.clients` and the console.
 
 use crate::wire::truncate;
 use std::collections::BTreeMap;
@@ -31,6 +31,29 @@ pub(crate) struct ClientState {
     pub(crate) is_open: bool,
     pub(crate) role: Option<String>,
     pub(crate) keyspace: Option<String>,
+}
+
+/// What the console shows of a connection.
+#[derive(Clone, Debug)]
+pub struct ClientInfo {
+    /// The client's address.
+    pub address: SocketAddr,
+    /// Its role, once it has logged in.
+    pub role: Option<String>,
+    /// The name that its driver gave.
+    pub driver_name: Option<String>,
+    /// The version that its driver gave.
+    pub driver_version: Option<String>,
+    /// The protocol version, once STARTUP has arrived.
+    pub protocol_version: Option<u8>,
+    /// Whether it uses TLS.
+    pub is_tls: bool,
+    /// Whether the handshake is done.
+    pub is_open: bool,
+    /// The keyspace of its last USE.
+    pub keyspace: Option<String>,
+    /// The requests that it has sent.
+    pub requests: u64,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -67,6 +90,21 @@ impl Client {
 
     pub(crate) fn state(&self) -> MutexGuard<'_, ClientState> {
         lock(&self.state)
+    }
+
+    pub(crate) fn info(&self) -> ClientInfo {
+        let state = self.state();
+        ClientInfo {
+            address: self.address,
+            role: state.role.clone(),
+            driver_name: state.options.get("DRIVER_NAME").cloned(),
+            driver_version: state.options.get("DRIVER_VERSION").cloned(),
+            protocol_version: state.version,
+            is_tls: self.is_tls,
+            is_open: state.is_open,
+            keyspace: state.keyspace.clone(),
+            requests: self.requests(),
+        }
     }
 
     pub(crate) fn record_startup(&self, version: u8, options: &[(&str, &str)], is_open: bool) {

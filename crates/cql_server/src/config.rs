@@ -1,5 +1,6 @@
 //! Configuration of the client port.
 
+use crate::statistics::StatisticsConfig;
 use cql_txn::TransactionalMode;
 use std::time::Duration;
 
@@ -63,6 +64,8 @@ pub struct PortConfig {
     pub inequality_excludes_null: bool,
     /// Whether only verifying clients are served, because logins are on and the node has no roles.
     pub takes_only_keys: bool,
+    /// The statement statistics.
+    pub statistics: StatisticsConfig,
 }
 
 impl Default for PortConfig {
@@ -96,6 +99,7 @@ impl Default for PortConfig {
             default_transactional_mode: TransactionalMode::Full,
             inequality_excludes_null: false,
             takes_only_keys: false,
+            statistics: StatisticsConfig::default(),
         }
     }
 }

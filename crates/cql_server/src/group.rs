@@ -1,13 +1,14 @@
 //! The state that the threads of one client port share: its limits, prepared statements, traces and lease.
 
 use crate::admission::{ConnectionSlot, ConnectionSlots, InFlight};
-use crate::clients::Clients;
+use crate::clients::{ClientInfo, Clients};
 use crate::config::PortConfig;
 use crate::files::{connections_within, files_max};
 use crate::heavy::Turns;
 use crate::outbox::UnsentBytes;
 use crate::security::lease::Renewals;
 use crate::statements::PreparedStatements;
+use crate::statistics::Statistics;
 use crate::traces::Traces;
 use protocol::message::TraceSession;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -36,6 +37,7 @@ pub struct PortGroup {
     pub(crate) prepared: Arc<PreparedStatements>,
     pub(crate) traces: Traces,
     pub(crate) clients: Clients,
+    statistics: Statistics,
     pub(crate) renewals: Renewals,
     pub(crate) members: Vec<UnboundedSender<Handover>>,
     inboxes: Mutex<Vec<Option<UnboundedReceiver<Handover>>>>,
@@ -76,6 +78,7 @@ impl PortGroup {
             prepared: Arc::new(PreparedStatements::new(&config)),
             traces: Traces::default(),
             clients: Clients::default(),
+            statistics: Statistics::new(config.statistics, count),
             renewals: Renewals::default(),
             members,
             inboxes: Mutex::new(inboxes),
@@ -90,6 +93,16 @@ impl PortGroup {
             in_flight_bytes: self.in_flight.bytes(),
             output_bytes: self.unsent.bytes(),
         }
+    }
+
+    /// The statistics of the statements that the port has run.
+    pub fn statistics(&self) -> &Statistics {
+        &self.statistics
+    }
+
+    /// The open connections, sorted by address.
+    pub fn clients(&self) -> Vec<ClientInfo> {
+        self.clients.all().iter().map(|client| client.info()).collect()
     }
 
     /// While set, the port admits few requests and only one large one at a time.

@@ -42,6 +42,7 @@ mod server;
 mod session;
 mod statement;
 mod statements;
+mod statistics;
 mod system;
 mod timeout;
 mod traces;
@@ -56,11 +57,13 @@ mod one_node;
 mod port_tests;
 
 pub use backend::{
-    Answer, Answered, Backend, Field, Form, Listed, NewTxn, NodeInfo, QuorumOptions, Reason, TxnOutcome, VirtualRow,
-    VirtualTable,
+    Answer, Answered, Backend, Field, Form, Listed, NewTxn, NodeInfo, QuorumOptions, Reason, SizeTable, TxnOutcome,
+    VirtualRow, VirtualTable,
 };
+pub use clients::ClientInfo;
 pub use config::PortConfig;
 pub use error::{Error, Shortfall, WriteType};
 pub use group::{PortGroup, PortMemory};
 pub use port::{ClientPort, PortHandle};
 pub use security::{Caller, Security};
+pub use statistics::{Call, Label, SlowStatement, StatementTotals, Statistics, StatisticsConfig, Totals};

@@ -51,7 +51,7 @@ impl ClientPort {
 
     /// Creates the part of thread number `member`. The first member needs a listener.
     pub fn in_group(group: Arc<PortGroup>, member: usize, backend: Rc<dyn Backend>) -> Self {
-        Self { listener: None, member, tls: None, server: Rc::new(Server::new(group, backend)) }
+        Self { listener: None, member, tls: None, server: Rc::new(Server::new(group, member, backend)) }
     }
 
     /// Makes this member accept the connections of its group.

@@ -283,4 +283,5 @@ mod logins;
 mod pages;
 mod schema;
 mod statements;
+mod statistics;
 mod weights;

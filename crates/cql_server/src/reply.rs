@@ -9,6 +9,7 @@ use crate::payload::{RequestOptions, Trace};
 use crate::response::{Metadata, SchemaChange, put_page, put_rows, put_schema_change, put_void};
 use crate::server::Server;
 use crate::statement::Statement;
+use crate::statistics::Meter;
 use crate::traces::{TraceDetails, Traced};
 use cql_txn::{Bound, Ddl, Outcome, Projection, Scanned, TxnResult, decode_result};
 use protocol::{Blob, TxnId, TxnKind, TxnTrace};
@@ -37,6 +38,7 @@ pub(crate) struct Reply {
     pub(crate) projection: Option<Box<Projection>>,
     /// The paging state that goes with those rows.
     pub(crate) next_page: Option<Vec<u8>>,
+    pub(crate) meter: Meter,
     is_answered: bool,
 }
 
@@ -71,6 +73,7 @@ impl Reply {
             quorum: None,
             projection: None,
             next_page: None,
+            meter: Meter::default(),
             is_answered: false,
         }
     }
@@ -87,7 +90,8 @@ impl Reply {
     pub(crate) fn record(&mut self, answer: Answer, txn_trace: Option<Box<TxnTrace>>) -> Result<TxnResult, Error> {
         self.details.txn_trace = txn_trace;
         match answer {
-            Answer::Applied { result, txn_id, path } => {
+            Answer::Applied { result, txn_id, path, waits } => {
+                self.meter.waits = waits;
                 self.record_path(txn_id, Some(path));
                 Ok(decode_result(&result)?)
             }
@@ -164,6 +168,7 @@ impl Reply {
         match outcome {
             Outcome::Void => self.send(put_void),
             Outcome::Rows(rows) => {
+                self.meter.rows = rows.len();
                 let statement = Arc::clone(&self.statement);
                 match statement.columns() {
                     Some(columns) => {
@@ -202,6 +207,8 @@ impl Reply {
             return self.fail(&Error::Server("internal error: rows without result columns".into()));
         };
         let metadata = self.metadata;
+        self.meter.rows = page.rows.len();
+        self.meter.is_scan = self.details.txn_id.is_none();
         if self.details.txn_id.is_none() && self.quorum.is_none() {
             self.trace = Trace::of_range(self.asked);
         }
@@ -276,6 +283,7 @@ impl Reply {
     /// Marks the request as answered. A trace is stored first, so that it exists when the client queries it.
     fn answered(&mut self, error: Option<&Error>) {
         self.is_answered = true;
+        self.meter.record((&self.server, self.permit.outbox()), &self.statement, (&self.details, self.quorum), error);
         self.server.security().audit_request(self.permit.outbox(), Some(&self.statement), error);
         if let Some(traced) = &self.traced {
             self.details.summary = error.map_or_else(|| "answered".to_owned(), |error| format!("refused: {error}"));

@@ -47,6 +47,8 @@ pub(crate) fn size_of_values(values: &[Value<'_>]) -> usize {
 pub(crate) struct Server {
     backend: Rc<dyn Backend>,
     group: Arc<PortGroup>,
+    /// The number of this thread in the group.
+    member: usize,
     security: Security,
     admission: Admission,
     statements: Statements,
@@ -62,7 +64,7 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    pub(crate) fn new(group: Arc<PortGroup>, backend: Rc<dyn Backend>) -> Self {
+    pub(crate) fn new(group: Arc<PortGroup>, member: usize, backend: Rc<dyn Backend>) -> Self {
         Self {
             security: backend.security(),
             admission: Admission::new(group.config.in_flight_max, Arc::clone(&group.in_flight)),
@@ -75,7 +77,12 @@ impl Server {
             state_changed: Notify::new(),
             backend,
             group,
+            member,
         }
+    }
+
+    pub(crate) fn member(&self) -> usize {
+        self.member
     }
 
     pub(crate) fn backend(&self) -> &dyn Backend {

@@ -3,6 +3,7 @@
 mod handshake;
 mod quorum;
 mod retry;
+mod statistics;
 
 use crate::backend::{NewTxn, VirtualTable};
 use crate::batch::{Batch, Sent, TEXT_FACTOR};
@@ -22,6 +23,7 @@ use crate::scan;
 use crate::security::{login, logins_are_off, role_statement};
 use crate::server::{Server, size_of_values};
 use crate::statement::{Plan, Statement, Target};
+use crate::statistics::Meter;
 use crate::system::{
     Describe, Filter, Source, SystemSelect, View, VirtualRead, estimates, is_system_keyspace, outcomes, views,
 };
@@ -74,6 +76,8 @@ pub(crate) struct Session {
     /// Whether the schema used for the current request is known to be up to date.
     is_schema_current: bool,
     metadata: ClientMetadata,
+    /// Started with the current request.
+    meter: Meter,
 }
 
 const EVENT_TYPES: &[&str] = &["TOPOLOGY_CHANGE", "STATUS_CHANGE", "SCHEMA_CHANGE"];
@@ -105,6 +109,7 @@ impl Session {
             compiled: None,
             is_schema_current: false,
             metadata: ClientMetadata::new(),
+            meter: Meter::default(),
         }
     }
 
@@ -125,6 +130,7 @@ impl Session {
         if self.renewed.is_none() && self.compiled.is_none() {
             self.client.count_request();
         }
+        self.meter = Meter::start(&self.server);
         let attempted = match self.attempt(header, body) {
             Err(Error::Missing(_)) if self.renewed.is_none() => self.refresh_schema(header, body),
             Err(Error::Missing(text)) if self.server.backend().verifies() => {
@@ -190,7 +196,7 @@ impl Session {
                 let statement = self.server.statements().prepared(id, self.target(&schema))?;
                 let metadata = self.metadata.for_execute(&statement, result_metadata_id, parameters.skip_metadata)?;
                 let manner = ReplyOptions { stream, metadata, asked };
-                self.run(statement, &schema, &parameters, manner)?;
+                self.run_measured(&statement, &schema, &parameters, manner)?;
             }
             Request::Batch(batch) => self.batch(stream, &batch, asked)?,
         }
@@ -240,7 +246,7 @@ impl Session {
             None => self.server.statements().text(text, parameters.keyspace.or(self.keyspace.as_deref()), target)?,
         };
         let metadata = if parameters.skip_metadata { Metadata::Skipped } else { Metadata::Full };
-        self.run(statement, &schema, parameters, ReplyOptions { stream, metadata, asked })
+        self.run_measured(&statement, &schema, parameters, ReplyOptions { stream, metadata, asked })
     }
 
     fn batch(&mut self, stream: i16, batch: &Batch<'_>, asked: RequestOptions) -> Result<(), Error> {
@@ -254,7 +260,12 @@ impl Session {
             }
         })?;
         let statement = self.server.statements().text(&text, keyspace.as_deref(), self.target(&schema))?;
-        self.run(statement, &schema, &batch.parameters, ReplyOptions { stream, metadata: Metadata::Full, asked })
+        self.run_measured(
+            &statement,
+            &schema,
+            &batch.parameters,
+            ReplyOptions { stream, metadata: Metadata::Full, asked },
+        )
     }
 
     fn prepare(&mut self, stream: i16, text: &str, keyspace: Option<&str>) -> Result<(), Error> {
@@ -277,12 +288,12 @@ impl Session {
 
     fn run(
         &mut self,
-        statement: Arc<Statement>,
+        statement: &Arc<Statement>,
         schema: &Schema,
         parameters: &Parameters<'_>,
         manner: ReplyOptions,
     ) -> Result<(), Error> {
-        self.authorize(&statement)?;
+        self.authorize(statement)?;
         if let Some((ddl, user)) = statement.ddl().zip(self.user.as_ref()) {
             crate::security::hardened::check_creation(ddl, schema, user.rights())?;
         }
@@ -299,9 +310,10 @@ impl Session {
             Plan::System(_) | Plan::Describe(_) | Plan::Use(_) | Plan::Roles(_) if parameters.page.state.is_some() => {
                 Err(no_page())
             }
-            Plan::System(select) => self.read_system(select, &statement, values, manner),
-            Plan::Describe(describe) => self.describe(describe, &statement, manner),
+            Plan::System(select) => self.read_system(select, statement, values, manner),
+            Plan::Describe(describe) => self.describe(describe, statement, manner),
             Plan::Use(keyspace) => self.use_keyspace(keyspace, schema, manner.stream),
+            Plan::ResetStatistics(_, record) => self.reset_statistics(*record, manner.stream),
             Plan::AlterSystemKeyspace(name) => {
                 let warnings = [format!("ALTER KEYSPACE {name} has no effect: the cluster places its own data")];
                 self.outbox.send(
@@ -312,7 +324,7 @@ impl Session {
                 );
                 Ok(())
             }
-            Plan::Roles(parsed) => self.run_on_roles(parsed, &statement, values, manner),
+            Plan::Roles(parsed) => self.run_on_roles(parsed, statement, values, manner),
             Plan::Language(prepared) if !self.is_schema_current && prepared.storage() != Storage::Hardened => {
                 let text = "this node was disconnected and may have missed a schema change; try again".to_owned();
                 Err(if self.renewed.is_some() { Error::Overloaded(text) } else { Error::Missing(text) })
@@ -323,7 +335,7 @@ impl Session {
                 let prepared = fitted.as_ref().unwrap_or(prepared);
                 let quorum = self.quorum_options(prepared, parameters, manner.asked)?;
                 let begin = |kind, bytes| {
-                    let mut reply = self.reply(&statement, manner, kind, bytes)?;
+                    let mut reply = self.reply(statement, manner, kind, bytes)?;
                     if parameters.sets_now {
                         reply.warn(NOW_IS_IGNORED.to_owned());
                     }
@@ -336,7 +348,7 @@ impl Session {
                 let scan = match prepared.scan(values, moment.as_ref(), schema, paging, version)? {
                     Some(scan) if !scan.is_attempting() => {
                         let reply = begin(TxnKind::Read, size_of_values(values))?;
-                        scan::begin(Rc::clone(&self.server), Arc::clone(&statement), reply, scan);
+                        scan::begin(Rc::clone(&self.server), Arc::clone(statement), reply, scan);
                         return Ok(());
                     }
                     None if parameters.page.state.is_some() => return Err(no_page()),
@@ -355,7 +367,7 @@ impl Session {
                 {
                     self.server.check_size(&bound)?;
                     let reply = begin(bound.kind, bound.body.bytes.len())?;
-                    scan::attempt(&self.server, Arc::clone(&statement), reply, scan, bound);
+                    scan::attempt(&self.server, Arc::clone(statement), reply, scan, bound);
                     return Ok(());
                 }
                 let mut bound = prepared.bind_within(values, moment.as_ref(), schema, version, txn_max)?;
@@ -408,7 +420,9 @@ impl Session {
     ) -> Result<Reply, Error> {
         let weight = Weight { bytes, returns_rows: statement.columns().is_some() };
         let permit = self.server.admit_weighing(&self.outbox, weight)?;
-        Ok(Reply::new((Rc::clone(&self.server), permit), Arc::clone(statement), manner, kind))
+        let mut reply = Reply::new((Rc::clone(&self.server), permit), Arc::clone(statement), manner, kind);
+        reply.meter = self.meter;
+        Ok(reply)
     }
 
     fn run_on_roles(
@@ -469,6 +483,10 @@ impl Session {
             Source::Clients => {
                 self.send_rows(statement, manner, &select.pick(&wanted, &views::clients(self.server.clients()))?);
             }
+            Source::Statistics(record) => {
+                self.send_rows(statement, manner, &select.pick(&wanted, &self.statistics_rows(select, record))?);
+            }
+            Source::LargestPartitions => self.read_largest_partitions(statement, manner, wanted)?,
             Source::Settings => {
                 let read = VirtualRead::new(self.server.admit(&self.outbox)?, Arc::clone(statement), manner, wanted);
                 let answer = move |rows: Vec<_>| read.deliver(&views::settings(&rows));

@@ -4,7 +4,8 @@ use crate::config::PortConfig;
 use crate::error::Error;
 use crate::request::Values;
 use crate::response::{ColumnSpec, Columns, PreparedResult, result_metadata_id};
-use crate::system::{Describe, SystemSelect, auth};
+use crate::statistics::{Label, Record};
+use crate::system::{Describe, SystemSelect, SystemTable, auth, statistics};
 use crate::wire_type::{ColumnType, digest};
 use access::Event;
 use cql_txn::ast::StatementKind;
@@ -13,7 +14,7 @@ use cql_txn::{Action, Ddl, Schema, TransactionalMode, Value};
 use protocol::ClusterVersion;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 /// The id of a prepared statement, which is the same on every node.
 pub(crate) type StatementId = [u8; 16];
@@ -28,6 +29,8 @@ pub(crate) enum Plan {
     Use(String),
     /// Does nothing: ALTER KEYSPACE on a system keyspace whose replication a Cassandra operator must set.
     AlterSystemKeyspace(String),
+    /// Empties a table of this node's statistics.
+    ResetStatistics(&'static SystemTable, Record),
     /// Changes or lists roles and permissions.
     Roles(RoleStatement),
     /// Runs a transaction: a read, a write or DDL.
@@ -78,6 +81,8 @@ pub(crate) struct Statement {
     plan: Plan,
     /// Computed lazily, because a node without logins never checks them.
     needs: OnceLock<Vec<Need>>,
+    /// Computed lazily, because statistics may be off.
+    label: OnceLock<Arc<Label>>,
     markers: Columns,
     marker_names: Vec<String>,
     key_markers: Vec<u16>,
@@ -109,6 +114,9 @@ impl Statement {
         for keyspace in [None, keyspace] {
             if let Some(select) = SystemSelect::of(&parsed, keyspace) {
                 return Ok(Self::of_system(text, keyspace, target, select?));
+            }
+            if let Some((table, record)) = statistics::truncated(&parsed, keyspace) {
+                return Ok(Self::bare(text, keyspace, target, Plan::ResetStatistics(table, record)));
             }
         }
         match &mut parsed.kind {
@@ -170,6 +178,7 @@ impl Statement {
             generation: target.generation(),
             plan,
             needs: OnceLock::new(),
+            label: OnceLock::new(),
             markers: Columns::new(&[]),
             marker_names: Vec::new(),
             key_markers: Vec::new(),
@@ -244,6 +253,12 @@ impl Statement {
         }
     }
 
+    /// The name under which statistics count the statement; `None` for those that the port answers itself.
+    pub(crate) fn label(&self) -> Option<&Arc<Label>> {
+        let of_text = || Arc::new(Label::of(&self.redacted_text(), self.keyspace()));
+        matches!(self.plan, Plan::Language(_) | Plan::Roles(_)).then(|| self.label.get_or_init(of_text))
+    }
+
     /// The audit event that each execution causes, if any.
     pub(crate) fn audit_event(&self) -> Option<Event> {
         match &self.plan {
@@ -258,6 +273,8 @@ impl Statement {
             Plan::Language(prepared) => Need::of(prepared),
             Plan::System(select) if !select.table().is_public() => vec![select.table().need()],
             Plan::AlterSystemKeyspace(name) => vec![Need::new(Permission::Alter, &Resource::Keyspace(name.clone()))],
+            // MODIFY cannot be granted in a system keyspace.
+            Plan::ResetStatistics(table, _) => vec![Need::new(Permission::Alter, &table.resource())],
             Plan::System(_) | Plan::Describe(_) | Plan::Use(_) | Plan::Roles(_) => Vec::new(),
         })
     }

@@ -110,6 +110,7 @@ impl Config {
             prepared_max: port.prepared_max,
             prepared_max_bytes: bytes(port.prepared_memory_max),
             takes_only_keys: false,
+            statistics: self.statistics.config(),
             inequality_excludes_null: self.cluster.null_inequality == crate::sections::NullInequality::Cassandra,
             default_transactional_mode: match self.cluster.default_transactional_mode {
                 super::TableMode::Off => cql_txn::TransactionalMode::Off,

@@ -12,6 +12,7 @@ mod quorum_section;
 mod reference;
 mod sections;
 mod source;
+mod statistics_section;
 mod text;
 mod tls_section;
 mod units;
@@ -27,6 +28,7 @@ pub use sections::{
     MetricsSection, NodeEntry, NodeSection, PathsSection, PeerPortSection, RowsSection, SecuritySection, Sync,
     TableMode, TimeoutsSection, VotesFirst,
 };
+pub use statistics_section::StatisticsSection;
 pub use text::read_text;
 pub use tls_section::{TlsMode, TlsSection};
 pub use units::duration::parse as parse_duration;
@@ -60,6 +62,7 @@ pub struct Config {
     pub limits: LimitsSection,
     pub timeouts: TimeoutsSection,
     pub metrics: MetricsSection,
+    pub statistics: StatisticsSection,
     pub tls: TlsSection,
 }
 

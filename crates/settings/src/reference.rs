@@ -378,6 +378,14 @@ const KEYS: &[Key] = &[
         "IP address for the console, and for /metrics and /health, which have no authentication; \"\" disables them",
     ),
     key("metrics", "port", "TCP port for the console, /metrics and /health; 0 means the client port + 1000"),
+    key("statistics", "enabled", "Whether the node keeps statement statistics and the log of slow statements"),
+    key(
+        "statistics",
+        "statements_max",
+        "Maximum pairs of a statement and a role per worker, 1 to 10000; each takes 4 to 6 KiB",
+    ),
+    key("statistics", "slow_threshold", "A statement that takes this long is slow; with \"0s\" none is"),
+    key("statistics", "slow_max", "Number of slow statements that accord.slow_statements keeps, 1 to 10000"),
     key("tls", "clients", "TLS on the client port: \"off\", \"optional\" (with or without TLS) or \"required\""),
     key("tls", "peers", "Mutual TLS between nodes: \"off\", \"optional\" (for a rolling restart) or \"required\""),
     key(

@@ -48,6 +48,7 @@ impl Config {
         self.check_peer_port()?;
         self.tls.validate()?;
         self.quorum.validate()?;
+        self.statistics.validate()?;
         self.check_limits()?;
         self.check_timeouts()?;
         self.check_metrics()

@@ -127,7 +127,12 @@ fn a_request_that_sets_now_in_seconds_is_served_with_a_warning() {
 fn an_undecodable_result_is_a_server_error() {
     with_port(PortConfig::default(), async |port| {
         Client::with_table(&port, 4).await;
-        let make = |txn_id| Answer::Applied { result: protocol::Blob::default(), txn_id, path: "fast" };
+        let make = |txn_id| Answer::Applied {
+            result: protocol::Blob::default(),
+            txn_id,
+            path: "fast",
+            waits: protocol::Waits::default(),
+        };
         assert_eq!(answered_with(&port, WRITE, make).await.error().0, 0x0000);
     });
 }

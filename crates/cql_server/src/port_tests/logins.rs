@@ -10,6 +10,10 @@ const UNAUTHORIZED: i32 = 0x2100;
 const PASSWORD: &str = "s3cret";
 
 fn with_logins<F: Future<Output = ()>>(test: impl FnOnce(Port) -> F) {
+    with_logins_and(PortConfig::default(), test);
+}
+
+pub(super) fn with_logins_and<F: Future<Output = ()>>(config: PortConfig, test: impl FnOnce(Port) -> F) {
     let admin_password = Some(Secret(PASSWORD.into()));
     let settings = Settings {
         max_staleness: TEST_TIMEOUT,
@@ -20,7 +24,7 @@ fn with_logins<F: Future<Output = ()>>(test: impl FnOnce(Port) -> F) {
         resets_admin: false,
     };
     let security = Security { access: Some(Arc::new(Access::new(settings).unwrap())), audit: None };
-    with_node(OneNode::secured(security), PortConfig::default(), test);
+    with_node(OneNode::secured(security), config, test);
 }
 
 impl Message {
@@ -63,7 +67,7 @@ impl Client {
 }
 
 /// Returns the clients of `admin` and of `alice`, who may read and write `k.t`.
-async fn admin_and_alice(port: &Port) -> (Client, Client) {
+pub(super) async fn admin_and_alice(port: &Port) -> (Client, Client) {
     let mut admin = Client::logged_in(port, "admin").await;
     for text in [KEYSPACE, TABLE, "CREATE USER alice WITH PASSWORD 's3cret'", "GRANT SELECT, MODIFY ON k.t TO alice"] {
         admin.run(text).await;

@@ -76,7 +76,15 @@ impl Session {
         let schema = self.server.backend().schema();
         let version = self.server.backend().cluster_version();
         let dialect = Dialect::of(self.server.config());
-        let compile = move || Statement::of(&text, keyspace.as_deref(), Target { schema: &schema, version }, dialect);
+        let is_measured = self.server.config().statistics.is_enabled;
+        let compile = move || {
+            let statement = Statement::of(&text, keyspace.as_deref(), Target { schema: &schema, version }, dialect)?;
+            if is_measured {
+                // Normalizing a long text would hold up the worker too.
+                statement.label();
+            }
+            Ok(statement)
+        };
         let server = Rc::clone(&self.server);
         let outbox = Rc::clone(&self.outbox);
         drop(spawn_local(async move {

@@ -3,6 +3,7 @@
 use super::rows::{self, View};
 use super::{auth, estimates, traces, views, virtual_tables};
 use crate::backend::VirtualTable;
+use crate::statistics::Record;
 use crate::traces::Traces;
 use crate::wire_type::{Cell, WireType};
 use cql_txn::roles::{Catalog, Need, Permission, Resource, Rights};
@@ -20,18 +21,22 @@ pub(crate) struct SystemTable {
 }
 
 impl SystemTable {
-    /// Whether every logged-in role may query the table, because drivers do.
+    /// Whether every logged-in role may query the table, because drivers do or because it shows each role its own rows.
     pub(crate) fn is_public(&self) -> bool {
         matches!(
             (self.keyspace, self.name),
             ("system", "local" | "peers" | "peers_v2" | "size_estimates" | "table_estimates")
                 | ("system_schema" | VIRTUAL | TRACES, _)
-        )
+        ) || matches!(self.source, Source::Statistics(_))
     }
 
     /// The permission to read all rows.
     pub(crate) fn need(&self) -> Need {
-        Need::new(Permission::Select, &Resource::Table(self.keyspace.to_owned(), self.name.to_owned()))
+        Need::new(Permission::Select, &self.resource())
+    }
+
+    pub(crate) fn resource(&self) -> Resource {
+        Resource::Table(self.keyspace.to_owned(), self.name.to_owned())
     }
 }
 
@@ -46,6 +51,10 @@ pub(crate) enum Source {
     Estimates,
     /// The port lists its connections.
     Clients,
+    /// The port lists its statistics, as the reader may see them.
+    Statistics(Record),
+    /// The node finds the largest partitions, and the port keeps those that the reader may see.
+    LargestPartitions,
     /// The port renames the settings that the node reports.
     Settings,
     /// The node asks the cluster for the outcome of one transaction.

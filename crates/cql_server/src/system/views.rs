@@ -1,8 +1,10 @@
 //! The virtual tables of `system_views` that tools for Cassandra read.
 
+use super::statistics::MEBIBYTES;
 use super::tables::{Source, SystemColumn, SystemTable, clustering, partition, regular};
-use crate::backend::{Field, VirtualRow};
+use crate::backend::{Field, SizeTable, VirtualRow, VirtualTable};
 use crate::clients::{Client, Clients};
+use crate::statistics::ANONYMOUS;
 use crate::wire_type::{Cell, WireType, bigint, boolean, inet, int, text, text_map};
 
 pub(super) const KEYSPACE: &str = "system_views";
@@ -16,6 +18,20 @@ pub(super) static TABLES: &[SystemTable] = &[
         columns: CLIENTS,
         comment: "the clients that are connected to this node",
         source: Source::Clients,
+    },
+    SystemTable {
+        keyspace: KEYSPACE,
+        name: "disk_usage",
+        columns: MEBIBYTES,
+        comment: "the estimated size of each table in this node's files",
+        source: Source::Node(VirtualTable::Sizes(SizeTable::DiskUsage)),
+    },
+    SystemTable {
+        keyspace: KEYSPACE,
+        name: "max_partition_size",
+        columns: MEBIBYTES,
+        comment: "the largest partition of each table on this node",
+        source: Source::Node(VirtualTable::Sizes(SizeTable::MaxPartitionSize)),
     },
     SystemTable {
         keyspace: KEYSPACE,
@@ -74,7 +90,7 @@ fn client_row(client: &Client) -> Vec<Cell> {
         None,
         boolean(client.is_tls),
         None,
-        text(state.role.as_deref().unwrap_or("anonymous")),
+        text(state.role.as_deref().unwrap_or(ANONYMOUS)),
     ]
 }
 

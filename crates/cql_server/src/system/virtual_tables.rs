@@ -2,9 +2,10 @@
 //!
 //! Times are in microseconds and sizes in bytes. The rows come from [`Backend::snapshot`](crate::Backend::snapshot).
 
-use super::outcomes;
 use super::tables::{NODE_KEYSPACE, Source, SystemColumn, SystemTable, clustering, partition, regular};
-use crate::backend::VirtualTable;
+use super::{outcomes, statistics};
+use crate::backend::{SizeTable, VirtualTable};
+use crate::statistics::Record;
 use crate::wire_type::WireType;
 
 const T: WireType = WireType::TEXT;
@@ -28,6 +29,13 @@ pub(super) static TABLES: &[SystemTable] = &[
     table("evidence", VirtualTable::Evidence, "nodes and clients that this node caught lying", EVIDENCE),
     table("health", VirtualTable::Health, "the problems that this node knows of; empty if all is well", HEALTH),
     table("journal", VirtualTable::Journal, "the state of this node's journal", JOURNAL),
+    SystemTable {
+        keyspace: NODE_KEYSPACE,
+        name: "largest_partitions",
+        columns: statistics::LARGEST_PARTITIONS,
+        comment: "the ten largest partitions of each table on this node",
+        source: Source::LargestPartitions,
+    },
     table("memory", VirtualTable::Memory, "the memory of each part of this node, and its bound", MEMORY),
     table("metrics", VirtualTable::Metrics, "this node's metrics, as served at /metrics", METRICS),
     table("mode_changes", VirtualTable::ModeChanges, "the tables that are becoming transactional", MODE_CHANGES),
@@ -41,8 +49,28 @@ pub(super) static TABLES: &[SystemTable] = &[
     },
     table("peers", VirtualTable::Peers, "this node's connections to its peers", PEERS),
     table("settings", VirtualTable::Settings, "the effective configuration, without secrets", SETTINGS),
+    SystemTable {
+        keyspace: NODE_KEYSPACE,
+        name: "slow_statements",
+        columns: statistics::SLOW_STATEMENTS,
+        comment: "the last slow statements of this node's clients, newest first",
+        source: Source::Statistics(Record::SlowStatements),
+    },
+    SystemTable {
+        keyspace: NODE_KEYSPACE,
+        name: "statements",
+        columns: statistics::STATEMENTS,
+        comment: "the statements of this node's clients, those with the most time first",
+        source: Source::Statistics(Record::Statements),
+    },
     table("stores", VirtualTable::Stores, "the command stores of this node", STORES),
     table("table_reads", VirtualTable::TableReads, "partition reads from this node's storage", TABLE_READS),
+    table(
+        "table_sizes",
+        VirtualTable::Sizes(SizeTable::Tables),
+        "what this node stores of each table",
+        statistics::TABLE_SIZES,
+    ),
     table("transactions", VirtualTable::Transactions, "active transactions on this node, at most 1000", TRANSACTIONS),
 ];
 

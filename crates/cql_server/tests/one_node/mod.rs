@@ -134,7 +134,7 @@ impl OneNode {
         }
         drop(rows);
         self.recall_schema();
-        Answer::Applied { result: execution.result, txn_id, path: "fast" }
+        Answer::Applied { result: execution.result, txn_id, path: "fast", waits: protocol::Waits::default() }
     }
 }
 

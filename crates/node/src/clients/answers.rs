@@ -6,8 +6,8 @@ use protocol::{ClientOutcome, NotApplied, TxnId};
 /// Converts the coordinator's outcome to the client port's answer.
 pub(crate) fn to_answer(txn_id: Option<TxnId>, outcome: ClientOutcome) -> Answer {
     match (outcome, txn_id) {
-        (ClientOutcome::Applied { result, path, .. }, Some(txn_id)) => {
-            Answer::Applied { result, txn_id, path: path.name() }
+        (ClientOutcome::Applied { result, path, waits, .. }, Some(txn_id)) => {
+            Answer::Applied { result, txn_id, path: path.name(), waits }
         }
         (ClientOutcome::Unknown | ClientOutcome::Forgotten, Some(txn_id)) => Answer::Unknown { txn_id },
         (ClientOutcome::NotApplied(why), txn_id) => {

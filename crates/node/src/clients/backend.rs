@@ -4,6 +4,7 @@ use super::ClusterView;
 use crate::Fatal;
 use crate::backups::Pins;
 use crate::clock::Clock;
+use crate::observability::console::Console;
 use crate::observability::health::verdict::Verdict;
 use crate::observability::health::{self, Health};
 use crate::observability::observer::Observer;
@@ -34,6 +35,8 @@ pub(crate) struct NodeBackend {
     pub(crate) health: Rc<Health>,
     /// Set once the actors that the observer queries have started.
     pub(crate) observer: OnceCell<Rc<Observer>>,
+    /// Set with the observer.
+    pub(crate) console: OnceCell<Rc<Console>>,
     pub(crate) fatal: Fatal,
 }
 

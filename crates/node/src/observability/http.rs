@@ -8,7 +8,7 @@ use super::exposition::List;
 use super::observer::Observer;
 use crate::quorum_service::QuorumService;
 use hyper::body::Incoming;
-use hyper::header::{ALLOW, CONTENT_TYPE, HeaderValue, X_CONTENT_TYPE_OPTIONS};
+use hyper::header::{ALLOW, CONTENT_TYPE, HeaderValue, LOCATION, X_CONTENT_TYPE_OPTIONS};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, StatusCode};
@@ -42,7 +42,7 @@ pub(super) type Response = hyper::Response<String>;
 
 /// What the port reports on.
 pub(crate) enum Observed {
-    Node(Rc<Observer>),
+    Node(Rc<Observer>, Rc<Console>),
     /// A node that serves only hardened tables, with the reason unless it was configured so.
     HardenedOnly(Rc<QuorumService>, Option<String>),
 }
@@ -55,19 +55,14 @@ pub(crate) struct MetricsPort {
 
 struct Routes {
     observed: Observed,
-    console: Option<Console>,
 }
 
 impl MetricsPort {
     /// Binds the port. On failure, logs a warning and returns `None`, and the node runs without it.
     pub(crate) async fn bind(address: SocketAddr, observed: Observed) -> Option<(Self, SocketAddr)> {
-        let console =
-            if let Observed::Node(observer) = &observed { Some(Console::new(Rc::clone(observer))) } else { None };
         let bound = TcpListener::bind(address).await.and_then(|listener| Ok((listener.local_addr()?, listener)));
         match bound {
-            Ok((address, listener)) => {
-                Some((Self { listener, routes: Rc::new(Routes { observed, console }) }, address))
-            }
+            Ok((address, listener)) => Some((Self { listener, routes: Rc::new(Routes { observed }) }, address)),
             Err(error) => {
                 warn!("metrics port disabled: cannot listen on {address}: {error}; change [metrics] address or port");
                 None
@@ -76,13 +71,6 @@ impl MetricsPort {
     }
 
     pub(crate) async fn run(self) {
-        match &self.routes.console {
-            Some(console) => drop(tokio::join!(self.accept(), console.keep_history())),
-            None => self.accept().await,
-        }
-    }
-
-    async fn accept(&self) {
         let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
         loop {
             // The semaphore is never closed.
@@ -122,23 +110,24 @@ impl Routes {
             response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
             return response;
         }
-        match (request.uri().path(), &self.observed, &self.console) {
+        match (request.uri().path(), &self.observed) {
             ("/metrics", ..) => typed(EXPOSITION, self.samples().await.encode()),
             ("/metrics/prometheus", ..) => typed(EXPOSITION, self.samples().await.conventional().encode()),
-            ("/health/live", Observed::Node(observer), _) => health(observer.fatal()),
-            ("/health/ready", Observed::Node(observer), _) => health(observer.not_ready()),
-            ("/health/live", Observed::HardenedOnly(..), _) => health(None),
-            ("/health/ready", Observed::HardenedOnly(service, trouble), _) => {
+            ("/health/live", Observed::Node(observer, _)) => health(observer.fatal()),
+            ("/health/ready", Observed::Node(observer, _)) => health(observer.not_ready()),
+            ("/health/live", Observed::HardenedOnly(..)) => health(None),
+            ("/health/ready", Observed::HardenedOnly(service, trouble)) => {
                 health(super::quorum::not_ready(service, trouble.as_ref()))
             }
-            (path, _, Some(console)) if path.starts_with("/console") => console.answer(request, client).await,
+            ("/" | "/console/", Observed::Node(..)) => to_console(),
+            (path, Observed::Node(_, console)) if path.starts_with("/console") => console.answer(request, client).await,
             _ => not_found(),
         }
     }
 
     async fn samples(&self) -> List {
         match &self.observed {
-            Observed::Node(observer) => observer.samples().await,
+            Observed::Node(observer, _) => observer.samples().await,
             Observed::HardenedOnly(service, trouble) => super::quorum::samples(service, trouble.as_ref()),
         }
     }
@@ -146,6 +135,12 @@ impl Routes {
 
 fn health(trouble: Option<String>) -> Response {
     trouble.map_or_else(|| plain(StatusCode::OK, "ok"), |why| plain(StatusCode::SERVICE_UNAVAILABLE, &why))
+}
+
+fn to_console() -> Response {
+    let mut response = plain(StatusCode::FOUND, "the console is at /console");
+    response.headers_mut().insert(LOCATION, HeaderValue::from_static("/console"));
+    response
 }
 
 pub(super) fn not_found() -> Response {

@@ -28,6 +28,17 @@ pub(super) fn samples(snapshot: &Snapshot) -> List {
     add_journal(&mut list, snapshot);
     add_links(&mut list, snapshot);
     super::quorum::add_samples(&mut list, &snapshot.backend.quorum);
+    let statistics = snapshot.backend.worker.port.statistics();
+    list.counter(
+        "accordd_slow_statements_total",
+        statistics.slow_count(),
+        "Statements that took [statistics] slow_threshold or longer",
+    );
+    list.counter(
+        "accordd_statements_evicted_total",
+        statistics.evicted_count(),
+        "Entries evicted from the statement statistics",
+    );
     let changing = snapshot.backend.schema.current().mode_changes().count() as u64;
     list.gauge("accordd_mode_changes", changing, "Tables that are changing from 'off' to 'full'");
     add_cluster(&mut list, snapshot);

@@ -1,7 +1,7 @@
 //! Metrics, health checks and virtual tables.
 
 mod access;
-mod console;
+pub(super) mod console;
 pub(super) mod counters;
 mod exposition;
 pub(super) mod health;
@@ -11,4 +11,5 @@ mod memory;
 mod metrics;
 pub(super) mod observer;
 pub(super) mod quorum;
+pub(super) mod sizes;
 pub(super) mod tables;

@@ -3,7 +3,8 @@
 use super::counters::Counters;
 use super::exposition::List;
 use super::health::verdict::Facts;
-use super::{health, metrics, tables};
+use super::sizes::Surveys;
+use super::{health, metrics, sizes, tables};
 use crate::clients::backend::NodeBackend;
 use crate::clock::Clock;
 use crate::storage::durability::Durability;
@@ -33,6 +34,7 @@ pub(crate) struct Observer {
     pub(crate) rows: Arc<RowStore>,
     pub(crate) inbound: Arc<ListenerCounters>,
     pub(crate) durable_rx: watch::Receiver<Durability>,
+    pub(crate) surveys: Surveys,
 }
 
 /// A snapshot of the node's status. Components are queried one after another, so it is not atomic.
@@ -74,6 +76,9 @@ impl Observer {
 
     /// Returns the rows of a virtual table, or no rows during shutdown.
     pub(crate) async fn rows(&self, table: VirtualTable) -> Vec<VirtualRow> {
+        if let VirtualTable::Sizes(table) = table {
+            return sizes::rows(self, table).await;
+        }
         let is_list = matches!(table, VirtualTable::Transactions | VirtualTable::BlockedBy);
         let snapshot = self.snapshot(if is_list { LIST_MAX } else { 0 }).await;
         snapshot.map_or_else(Vec::new, |snapshot| tables::rows(&snapshot, table))

@@ -31,6 +31,8 @@ pub(crate) fn rows(snapshot: &Snapshot, table: VirtualTable) -> Vec<VirtualRow> 
         VirtualTable::Peers => peers(snapshot),
         VirtualTable::Settings => settings(&snapshot.backend.view.config),
         VirtualTable::TableSizes => table_sizes(snapshot),
+        // The observer answers these without a snapshot.
+        VirtualTable::Sizes(_) => Vec::new(),
         VirtualTable::Metrics => metrics::samples(snapshot).rows(),
     }
 }

@@ -263,7 +263,7 @@ impl Admission {
         };
     }
 
-    pub(super) fn is_hardened_only(&self, node: NodeId) -> bool {
+    pub(crate) fn is_hardened_only(&self, node: NodeId) -> bool {
         lock(&self.hardened_only).contains(node)
     }
 

@@ -2,6 +2,7 @@
 
 use super::switch::route_and_run;
 use crate::clients::backend::NodeBackend;
+use crate::observability::console::CONSOLE_PREFIX;
 use crate::observability::health::REFUSAL_PREFIX;
 use crate::workers::{ToWorker, Worker};
 use auth::{Party, Verified};
@@ -123,6 +124,13 @@ impl Inbound for InboundHandler {
             } else if votes && bytes.starts_with(&REFUSAL_PREFIX) {
                 let notice = bytes.to_vec();
                 self.on_node(move |node| node.health.peer_refusals.take(from, &notice, node.time.now().mono));
+            } else if votes && bytes.starts_with(&CONSOLE_PREFIX) {
+                let message = bytes.to_vec();
+                self.on_node(move |node| {
+                    if let Some(console) = node.console.get() {
+                        console.take(from, &message);
+                    }
+                });
             } else if votes {
                 size += bytes.len();
                 match codec::decode(bytes) {

@@ -46,6 +46,7 @@ use inbox::Inboxes;
 use protocol::{Micros, NodeId};
 use quorum::message::{Message, PREFIX};
 use quorum::{Counts, Culprit, Evidence, Input, Interceptor, NodeKeys, Outcome, Submission};
+use row_store::disk::RowStore;
 use rustc_hash::FxHashMap;
 use settings::Config;
 use std::cell::{Cell, OnceCell, RefCell};
@@ -299,6 +300,12 @@ impl QuorumService {
 
     pub(crate) fn evidence(&self) -> Vec<Evidence> {
         self.evidence.borrow().values().flatten().cloned().collect()
+    }
+
+    /// Calls `read` on the row files of the hardened or the quorum tables, if that store exists.
+    pub(crate) async fn read_files<T: Send + 'static>(&self, is_hardened: bool, read: fn(&RowStore) -> T) -> Option<T> {
+        let index = usize::from(is_hardened);
+        self.inboxes.visit(0, move |actor| Some(read(&actor.stores.get(index)?.files))).await?
     }
 
     /// Stops all slices and closes the stores.

@@ -10,10 +10,12 @@ use crate::Error;
 use crate::NodeSetup;
 use crate::clients::backend::NodeBackend;
 use crate::clients::{Clients, follow_names, resolve_names};
+use crate::observability::console::Console;
 use crate::observability::counters::ProtocolCounts;
 use crate::observability::health::Health;
 use crate::observability::http::{MetricsPort, Observed};
 use crate::observability::observer::Observer;
+use crate::observability::sizes::{self, Surveys};
 use crate::peers::inbound::InboundHandler;
 use crate::peers::links::Dialler;
 use crate::quorum_service::{QuorumService, QuorumSetup};
@@ -111,8 +113,9 @@ impl Node {
         base.schema.open(clients.clone());
         let told = clients.clone();
         backend.quorum.on_new_policy(move || told.schema_changed());
-        base.start_observer(&backend, peers.listener.counters(), unclaimed.durable_rx.clone());
+        let observing = base.start_observer(&backend, peers.listener.counters(), unclaimed.durable_rx.clone());
         let mut tasks = base.tasks(&backend, unclaimed.durable_rx.clone());
+        tasks.extend(observing);
         let removed = Rc::clone(&host.removed);
         tasks.extend([
             spawn_local(follow_names(Arc::clone(&backend.view), clients.clone())),
@@ -307,13 +310,13 @@ impl NodeBase {
         })
     }
 
-    /// Creates the observer that serves metrics and virtual tables.
+    /// Creates the observer that serves metrics and virtual tables, and the console. Returns their tasks.
     fn start_observer(
         &self,
         backend: &Rc<NodeBackend>,
         inbound: Arc<ListenerCounters>,
         durable_rx: watch::Receiver<Durability>,
-    ) {
+    ) -> [JoinHandle<()>; 2] {
         let observer = Observer {
             backend: Rc::downgrade(backend),
             time: self.time,
@@ -321,16 +324,19 @@ impl NodeBase {
             rows: Arc::clone(&self.rows),
             inbound,
             durable_rx,
+            surveys: Surveys::new(),
         };
-        // This is the only call that sets the cell, so it cannot fail.
-        let _ = backend.observer.set(Rc::new(observer));
+        let observer = backend.observer.get_or_init(|| Rc::new(observer));
+        // Other nodes' consoles ask this one, even if it has no port.
+        let console = backend.console.get_or_init(|| Rc::new(Console::new(Rc::clone(observer))));
+        [spawn_local(sizes::run(Rc::clone(observer))), spawn_local(Rc::clone(console).keep_history())]
     }
 
     /// Opens the metrics port if it is enabled.
     async fn serve_metrics(&self, backend: &NodeBackend, tasks: &mut Vec<JoinHandle<()>>) -> Option<SocketAddr> {
         let listen = self.config.metrics_listen(self.id)?;
-        let observer = backend.observer.get()?;
-        let (port, address) = MetricsPort::bind(listen, Observed::Node(Rc::clone(observer))).await?;
+        let observed = Observed::Node(Rc::clone(backend.observer.get()?), Rc::clone(backend.console.get()?));
+        let (port, address) = MetricsPort::bind(listen, observed).await?;
         tasks.push(spawn_local(port.run()));
         info!(%address, "serving metrics and health checks");
         Some(address)

@@ -112,6 +112,7 @@ impl NodeBase {
             time: self.time,
             health: Rc::clone(&self.health),
             observer: OnceCell::new(),
+            console: OnceCell::new(),
             fatal: Rc::clone(&self.fatal),
         });
         spawn_local(worker.serve(inbox, Some(Rc::clone(&backend))));

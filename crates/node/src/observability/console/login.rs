@@ -1,5 +1,6 @@
-//! Who may see the console. It shows partition keys, so it is as private as the rows.
+//! Who may see the console. It shows partition keys and statements, so it is as private as the rows.
 
+use super::report::Page;
 use crate::observability::http::{Response, plain};
 use access::{Access, Event, LoginError, Record};
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -10,8 +11,17 @@ use hyper::{HeaderMap, StatusCode};
 use std::net::IpAddr;
 
 /// The response to a client that is not let in.
-pub(super) async fn refusal(security: &Security, headers: &HeaderMap, client: IpAddr) -> Option<Response> {
+pub(super) async fn refusal(
+    security: &Security,
+    headers: &HeaderMap,
+    client: IpAddr,
+    page: Option<Page>,
+) -> Option<Response> {
     let Some(access) = &security.access else {
+        if !is_open_to(client, page) {
+            let text = "only the node's own machine may see this page; use an SSH tunnel, or a proxy on that machine";
+            return Some(plain(StatusCode::FORBIDDEN, text));
+        }
         let text = "without logins, open the console by an IP address or as localhost";
         return (!names_no_domain(headers)).then(|| plain(StatusCode::FORBIDDEN, text));
     };
@@ -30,6 +40,11 @@ pub(super) async fn refusal(security: &Security, headers: &HeaderMap, client: Ip
         });
     }
     Some(if status == StatusCode::UNAUTHORIZED { challenge(&why) } else { plain(status, &why) })
+}
+
+/// Without logins. An operator who has opened the port for Prometheus has not thereby published statements and clients.
+fn is_open_to(client: IpAddr, page: Option<Page>) -> bool {
+    client.to_canonical().is_loopback() || page.is_none_or(|page| page == Page::Overview)
 }
 
 /// A foreign web page could read the console by pointing its own domain at the node's address.
@@ -67,4 +82,18 @@ fn challenge(why: &str) -> Response {
         .headers_mut()
         .insert(WWW_AUTHENTICATE, HeaderValue::from_static("Basic realm=\"accordd\", charset=\"UTF-8\""));
     response
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn without_logins_another_machine_sees_only_the_overview() {
+        for (page, _) in Page::ALL {
+            let seen = ["127.0.0.1", "::ffff:127.0.0.1", "192.0.2.1"]
+                .map(|from| is_open_to(from.parse().unwrap(), Some(page)));
+            assert_eq!(seen, [true, true, page == Page::Overview]);
+        }
+    }
 }

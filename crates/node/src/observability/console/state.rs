@@ -1,8 +1,10 @@
-//! Collects what the console shows. `page.js` declares the same fields.
+//! Collects what the console's overview shows of this node. `types.d.ts` declares the same fields.
 
 use super::history::History;
+use crate::clients::backend::NodeBackend;
 use crate::observability::health::verdict::{Problem, Verdict};
 use crate::observability::observer::{Observer, Snapshot};
+use crate::observability::sizes::key_text;
 use command_store::HotKey;
 use command_store::actor::GetHotKeys;
 use cql_txn::{REQUESTS_TABLE, Schema};
@@ -14,9 +16,6 @@ use std::cmp::Reverse;
 /// The most entries of each list.
 const HOT_KEYS_MAX: usize = 8;
 const WAITS_MAX: usize = 200;
-
-/// The most characters of a partition key.
-const KEY_TEXT_MAX: usize = 120;
 
 /// Transactions are counted over this many seconds. Garbage collection keeps them for longer.
 const HOT_SECONDS: u64 = 5;
@@ -30,34 +29,47 @@ pub(super) async fn collect(observer: &Observer, history: &RefCell<History>) -> 
     hot.sort_by_key(|key| Reverse(key.transactions));
     let snapshot = observer.snapshot(WAITS_MAX).await?;
     let backend = &snapshot.backend;
-    let (cluster, schema, quorum) = (backend.view.cluster.load(), backend.schema.current(), backend.quorum.status());
-    let share = |token: protocol::Token| token.0 as f64 / u64::MAX as f64 + 0.5;
+    let schema = backend.schema.current();
+    let quorum = backend.quorum.status();
     // The records against each party are in the order of their times.
     let evidence = backend.quorum.evidence();
     let caught = evidence.chunk_by(|one, next| one.culprit == next.culprit).filter_map(|records| {
         let last = records.last()?;
         Some(json!({ "culprit": last.culprit.to_string(), "what": last.what, "at_ms": last.at / 1000, "records": records.len() }))
     });
+    let mut state = heading(&snapshot);
+    state["history"] = json!(history.borrow().points);
+    state["hot"] = hot.iter().filter_map(|key| hot_key(&schema, key)).take(HOT_KEYS_MAX).collect();
+    state["blocked"] = snapshot.sum(|store| store.machine.blocked_count).into();
+    state["waits"] = waits(&snapshot).into();
+    state["catch_up_remaining"] = backend.health.catch_up_remaining().into();
+    state["backups"] = backend.pins.count().into();
+    state["repair"] = json!(quorum.repair);
+    state["hint_bytes"] = quorum.hint_bytes.into();
+    state["caught"] = caught.collect();
+    Some(state)
+}
+
+/// The node's names and its health, which every page shows.
+pub(super) fn heading(snapshot: &Snapshot) -> Value {
+    let view = &snapshot.backend.view;
     let verdict = Verdict::of(&snapshot.facts());
-    Some(json!({
-        "cluster_name": backend.view.config.cluster.name,
-        "node": backend.view.node.0,
+    json!({
+        "cluster_name": view.config.cluster.name,
+        "node": view.node.0,
         "version": env!("CARGO_PKG_VERSION"),
         "not_ready": verdict.not_ready(),
         "level": verdict.level().name(),
         "problems": Vec::from_iter(verdict.problems.iter().map(problem)),
-        "listing": backend.topology.listing(),
-        "ring": Vec::from_iter(cluster.metadata.map.ring.iter().map(|(node, token)| (node.0, share(*token)))),
-        "history": history.borrow().points,
-        "hot": Vec::from_iter(hot.iter().filter_map(|key| hot_key(&schema, key)).take(HOT_KEYS_MAX)),
-        "blocked": snapshot.sum(|store| store.machine.blocked_count),
-        "waits": waits(&snapshot),
-        "catch_up_remaining": backend.health.catch_up_remaining(),
-        "backups": backend.pins.count(),
-        "repair": quorum.repair,
-        "hint_bytes": quorum.hint_bytes,
-        "caught": Vec::from_iter(caught),
-    }))
+    })
+}
+
+/// Adds the members and their tokens, which no node needs to ask its peers for.
+pub(super) fn add_ring(state: &mut Value, backend: &NodeBackend) {
+    let cluster = backend.view.cluster.load();
+    let share = |token: protocol::Token| token.0 as f64 / u64::MAX as f64 + 0.5;
+    state["listing"] = json!(backend.topology.listing());
+    state["ring"] = cluster.metadata.map.ring.iter().map(|(node, token)| json!([node.0, share(*token)])).collect();
 }
 
 fn problem(Problem { condition, node, detail }: &Problem) -> Value {
@@ -66,14 +78,11 @@ fn problem(Problem { condition, node, detail }: &Problem) -> Value {
 
 /// `None` for the schema, the roles and dropped tables.
 fn hot_key(schema: &Schema, HotKey { key, transactions, unfinished }: &HotKey) -> Option<Value> {
-    let (table, mut partition) = match schema.tables().find(|(_, table)| table.id == key.table) {
-        Some((keyspace, table)) => (format!("{}.{}", keyspace.name, table.name), table.partition_text(&key.partition)),
+    let (table, partition) = match schema.tables().find(|(_, table)| table.id == key.table) {
+        Some((keyspace, table)) => (format!("{}.{}", keyspace.name, table.name), key_text(table, &key.partition)),
         None if key.table == REQUESTS_TABLE => ("request ids".to_owned(), String::new()),
         None => return None,
     };
-    if let Some((end, _)) = partition.char_indices().nth(KEY_TEXT_MAX) {
-        partition.replace_range(end.., "…");
-    }
     Some(
         json!({ "table": table, "partition": partition, "rate": *transactions as f64 / HOT_SECONDS as f64, "unfinished": unfinished }),
     )

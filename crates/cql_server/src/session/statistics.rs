@@ -1,0 +1,71 @@
+//! A session's part in the statistics: it counts refused statements, and reads and resets the tables.
+
+use super::Session;
+use crate::backend::{VirtualRow, VirtualTable};
+use crate::envelope::{Prefix, opcode};
+use crate::error::Error;
+use crate::reply::ReplyOptions;
+use crate::request::Parameters;
+use crate::response::put_void;
+use crate::statement::Statement;
+use crate::statistics::Record;
+use crate::system::{Filter, SystemSelect, VirtualRead, statistics};
+use crate::traces::TraceDetails;
+use crate::wire_type::Cell;
+use cql_txn::Schema;
+use std::sync::Arc;
+
+impl Session {
+    /// Runs `statement`, and records it if it fails before it has a reply. A reply records its own call.
+    pub(super) fn run_measured(
+        &mut self,
+        statement: &Arc<Statement>,
+        schema: &Schema,
+        parameters: &Parameters<'_>,
+        manner: ReplyOptions,
+    ) -> Result<(), Error> {
+        let result = self.run(statement, schema, parameters, manner);
+        match &result {
+            Ok(()) => {}
+            // The request is attempted again after a schema refresh.
+            Err(Error::Missing(_)) if self.renewed.is_none() => {}
+            Err(error) => {
+                self.meter.record(
+                    (&self.server, &self.outbox),
+                    statement,
+                    (&TraceDetails::default(), None),
+                    Some(error),
+                );
+            }
+        }
+        result
+    }
+
+    pub(super) fn statistics_rows(&self, select: &SystemSelect, record: Record) -> Vec<Vec<Cell>> {
+        let reader = self.user.as_ref().map(|user| &**user.rights());
+        statistics::rows(self.server.group().statistics(), (select.table(), record), reader)
+    }
+
+    pub(super) fn reset_statistics(&self, record: Record, stream: i16) -> Result<(), Error> {
+        self.server.group().statistics().reset(record);
+        self.outbox.send(stream, opcode::RESULT, Prefix::NONE, put_void);
+        Ok(())
+    }
+
+    /// Answers with the partitions of the tables that the client may read.
+    pub(super) fn read_largest_partitions(
+        &self,
+        statement: &Arc<Statement>,
+        manner: ReplyOptions,
+        wanted: Filter,
+    ) -> Result<(), Error> {
+        let read = VirtualRead::new(self.server.admit(&self.outbox)?, Arc::clone(statement), manner, wanted);
+        let reader = self.user.as_ref().map(|user| Arc::clone(user.rights()));
+        let answer = move |mut rows: Vec<VirtualRow>| {
+            rows.retain(|row| reader.as_ref().is_none_or(|rights| statistics::may_see_key(rights, row)));
+            read.deliver(&rows);
+        };
+        self.server.backend().snapshot(VirtualTable::Sizes(crate::SizeTable::LargestPartitions), Box::new(answer));
+        Ok(())
+    }
+}
