@@ -94,6 +94,12 @@ impl Ledger {
         })
     }
 
+    /// The start of the first period in which `shard` has an open transaction.
+    pub(crate) fn first_open(&self, shard: usize) -> Option<Hlc> {
+        let mut periods = self.by_period.range((shard, 0, Epoch(0))..(shard + 1, 0, Epoch(0)));
+        periods.find(|(_, counts)| counts.open > 0).map(|((_, number, _), _)| Hlc(number * self.period))
+    }
+
     /// The keys of one period, sorted and unique.
     pub(crate) fn keys(&self, shard: usize, period: u64) -> Vec<Key> {
         let counts = self.by_period.range((shard, period, Epoch(0))..=(shard, period, Epoch(u64::MAX)));

@@ -10,6 +10,8 @@ use std::collections::BTreeMap;
 pub(crate) const ADMISSION_RECORD: Status = Status::PreAccepted;
 pub(crate) const GC_RECORD: Status = Status::Applied;
 const READ_RECORD: Status = Status::PreApplied;
+/// It needs cluster version 3, and applies to all ranges.
+pub(crate) const VOTE_RECORD: Status = Status::Committed;
 
 /// The watermarks of one range.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -49,9 +51,23 @@ pub(crate) struct Watermarks {
     /// below that horizon may commit in such a shard. Before the node could reach it, the other nodes had closed it in
     /// some shard and in an earlier epoch (see `cluster::Agent::purge_limit`), so they all reject those transactions.
     inherited: Hlc,
+    /// The store votes for no earlier execution time, because the feed may have passed it. Unlike the admission
+    /// watermark it rejects nothing: a late transaction takes the slow path.
+    vote_floor: Hlc,
 }
 
 impl Watermarks {
+    pub(crate) fn vote_floor(&self) -> Hlc {
+        self.vote_floor
+    }
+
+    /// Returns whether it changed.
+    pub(crate) fn raise_vote_floor(&mut self, to: Hlc) -> bool {
+        let is_new = to > self.vote_floor;
+        self.vote_floor = self.vote_floor.max(to);
+        is_new
+    }
+
     /// The highest admission watermark of `keys`, if `id` is below it and must be rejected.
     pub(crate) fn rejecting_watermark(&self, id: TxnId, keys: &[Key]) -> Option<Hlc> {
         if id.hlc() >= self.max.reject_before {
@@ -209,6 +225,7 @@ impl Watermarks {
         let (Some(Scope::Full(route)), Some(bound)) = (&diff.scope, diff.execute_at) else { return };
         match diff.status {
             Some(GC_RECORD) => self.raise_gc_before(route.ranges(), bound.hlc()),
+            Some(VOTE_RECORD) => self.raise_vote_floor(bound.hlc()),
             Some(READ_RECORD) => {
                 self.raise(route.ranges(), Marks { unreadable_through: bound.hlc(), ..Marks::default() })
             }
@@ -233,6 +250,9 @@ impl Watermarks {
                 }
             }
         }
+        if let Some(shard) = topology.shards().first().filter(|_| self.vote_floor > Hlc(0)) {
+            records.insert((VOTE_RECORD, self.vote_floor), vec![shard.range]);
+        }
         records.into_iter().map(|((status, bound), ranges)| diff(&ranges, bound, status)).collect()
     }
 }
@@ -249,7 +269,7 @@ pub fn rejecting(node: NodeId, ranges: &[Range], bound: Hlc) -> (TxnId, CommandD
     (record_id(node, bound), diff(ranges, bound, ADMISSION_RECORD))
 }
 
-fn record_id(node: NodeId, bound: Hlc) -> TxnId {
+pub(crate) fn record_id(node: NodeId, bound: Hlc) -> TxnId {
     let domain = Domain::Range;
     let kind = TxnKind::ExclusiveSyncPoint;
     let shape = TxnShape { domain, kind, cardinality: Cardinality::Any, ..TxnShape::default() };

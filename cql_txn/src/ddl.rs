@@ -181,6 +181,8 @@ pub enum Ddl {
         /// `IF EXISTS`
         if_exists: bool,
     },
+    /// Sets [`crate::FeedState::captures_all`], since version 3. No statement has this form.
+    CaptureAll(bool),
 }
 
 /// The effect of a DDL statement, which the client port reports in a SCHEMA_CHANGE result.
@@ -244,6 +246,10 @@ fn apply_common(schema: &Schema, ddl: &Ddl) -> Result<(Schema, Change), Error> {
         // Only a version 2 body can hold these.
         Ddl::AlterType { keyspace, name, if_exists, change } => next.alter_type(keyspace, name, *if_exists, change),
         Ddl::CreateIndex { .. } => next.create_index(ddl, true),
+        Ddl::CaptureAll(is_on) => {
+            let was_on = std::mem::replace(&mut next.feed.captures_all, *is_on);
+            Ok(Change::of(if was_on == *is_on { ChangeKind::Nothing } else { ChangeKind::Updated }, "", ""))
+        }
         Ddl::DropIndex { keyspace, table, name, if_exists } => {
             next.drop_index(keyspace, table.as_deref(), name, *if_exists)
         }
@@ -280,6 +286,36 @@ impl Ddl {
         {
             return online.encode(schema, cluster);
         }
+        if cluster >= ClusterVersion::V3
+            && let Some(active) = self.with_active_feed()
+        {
+            return active.encode_valid(schema, cluster);
+        }
+        self.encode_valid(schema, cluster)
+    }
+
+    /// The body of the transaction on the schema that starts or stops the capture of all transactional tables. It needs
+    /// cluster version 3.
+    pub fn capture_all(is_on: bool) -> Blob {
+        let bytes = rmp_serde::to_vec(&Self::CaptureAll(is_on)).expect("encoding into a vector cannot fail");
+        Blob { kind: crate::BLOB_DDL, version: DDL_V3 | DDL_LOGGED, bytes: bytes.into() }
+    }
+
+    /// The same statement with a `cdc = true` that takes effect, if it sets that option.
+    fn with_active_feed(&self) -> Option<Self> {
+        let mut ddl = self.clone();
+        let (Self::CreateTable { table: Table { options, .. }, .. }
+        | Self::AlterTable {
+            change: TableChange::With { options, .. } | TableChange::BeginModeChange { options },
+            ..
+        }) = &mut ddl
+        else {
+            return None;
+        };
+        crate::schema::feed::activate_feed(options).then_some(ddl)
+    }
+
+    fn encode_valid(&self, schema: &Schema, cluster: ClusterVersion) -> Result<Blob, Error> {
         let feature = self.v3_feature(schema);
         let version = match self {
             // Both versions execute these alike.

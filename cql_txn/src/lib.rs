@@ -51,10 +51,11 @@ pub use parser::{TEXT_MAX, parse, parse_with_names};
 pub use print::{quote_name, quote_text};
 pub use projection::Projection;
 pub use result::{Outcome, Partial, TxnResult, decode_result};
+pub use row::json::{ChangeJson, members_of};
 pub use scan::{PAGE_BYTES, Page, Paging, Row, Scan, ScanStep, Scanned};
 pub use schema::{
-    ChangedTables, Column, ColumnKind, DroppedColumn, Electorate, HARDENED_OPTIONS, Index, IndexTarget, Keyspace,
-    Layout, Replication, SCHEMA_TABLE, Schema, SchemaLog, Setting, Storage, Table, TransactionalMode,
+    ChangedTables, Column, ColumnKind, DroppedColumn, Electorate, FeedState, HARDENED_OPTIONS, Index, IndexTarget,
+    Keyspace, Layout, Replication, SCHEMA_TABLE, Schema, SchemaLog, Setting, Storage, Table, TransactionalMode,
     is_system_keyspace, schema_key,
 };
 pub use semantics::CqlSemantics;
@@ -125,3 +126,6 @@ pub const PLAN_METERED: u8 = 0x80;
 /// Flag in the version of a plan to which [`protocol::SizeLimits::LARGE`] applies. It needs
 /// [`protocol::ClusterVersion::V3`].
 pub const PLAN_LARGE: u8 = 0x40;
+
+/// Flag in the version of a plan whose writes replicas keep for the feed. It needs [`protocol::ClusterVersion::V3`].
+pub const PLAN_CAPTURED: u8 = 0x20;

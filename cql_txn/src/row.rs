@@ -26,11 +26,13 @@
 //! clustering column's id and an expiry of 0, so that the cell never keeps its row alive.
 
 pub(crate) mod by_timestamp;
+pub(crate) mod captured;
 mod compose;
 mod convert;
 mod deletions;
 mod fetched;
 mod header;
+pub(crate) mod json;
 pub(crate) mod late;
 mod merge;
 mod purge;

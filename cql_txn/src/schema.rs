@@ -6,6 +6,7 @@
 mod check;
 mod difference;
 mod dropped;
+pub(crate) mod feed;
 mod index;
 mod log;
 mod mode_change;
@@ -15,6 +16,7 @@ mod types;
 
 pub use difference::ChangedTables;
 pub use dropped::DroppedColumn;
+pub use feed::FeedState;
 pub use index::{Index, IndexTarget};
 pub(crate) use index::{SIMILARITY_FUNCTION, VECTOR_TUNING};
 pub use log::SchemaLog;
@@ -72,6 +74,9 @@ pub struct Schema {
     pub keyspaces: OrdMap<String, Keyspace>,
     pub(crate) next_keyspace: u32,
     pub(crate) next_table: u32,
+    /// A schema that has never had a captured table is encoded as in the first release.
+    #[serde(default, skip_serializing_if = "FeedState::is_unused")]
+    pub feed: FeedState,
 }
 
 /// A keyspace with its replication, tables and user types.
@@ -210,7 +215,8 @@ impl Schema {
 
     /// The schema of a new cluster whose largest replication group is `largest_group`.
     pub fn new(largest_group: u8) -> Self {
-        Self { version: 0, largest_group, keyspaces: OrdMap::new(), next_keyspace: 1, next_table: FIRST_TABLE }
+        let feed = FeedState::default();
+        Self { version: 0, largest_group, keyspaces: OrdMap::new(), next_keyspace: 1, next_table: FIRST_TABLE, feed }
     }
 
     /// A schema of tables whose rows the caller holds, for [`crate::prepare_local`]. Each has its keyspace, its name and
@@ -252,6 +258,13 @@ impl Schema {
         let mut tables = self.keyspaces.values().flat_map(|keyspace| keyspace.tables.values());
         (FIRST_TABLE..self.next_table).contains(&table.0)
             && !tables.any(|known| known.id == table || known.indexes.iter().any(|index| index.id == table))
+    }
+
+    /// Takes a keyspace id and a table id that have never been used.
+    pub fn take_ids(&mut self) -> (u32, TableId) {
+        self.next_keyspace += 1;
+        self.next_table += 1;
+        (self.next_keyspace - 1, TableId(self.next_table - 1))
     }
 
     /// How many tables there are in all keyspaces.

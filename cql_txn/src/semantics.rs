@@ -31,13 +31,13 @@ use crate::plan::{Plan, layout_of};
 use crate::register;
 use crate::result;
 use crate::roles::{self, ROLES_TABLE};
-use crate::row::late;
+use crate::row::{captured, late};
 use crate::schema::{SCHEMA_TABLE, Schema};
 use collect::Reads;
 use protocol::bundle::{self, Bundle, Bundling};
 use protocol::{
-    Blob, Bytes, Execution, Key, KeyReader, PartitionReader, RangeReader, SOLE_ENTRY, Semantics, SizeLimits, Timestamp,
-    TxnId, UnknownFormat,
+    Blob, Bytes, Execution, Key, KeyReader, PartitionReader, RangeReader, SOLE_ENTRY, Semantics, SizeLimits, TableId,
+    Timestamp, TxnId, UnknownFormat,
 };
 use size::Failure;
 
@@ -128,20 +128,23 @@ impl Semantics for CqlSemantics {
             return bundle.execute(self, id, at, data);
         }
         if body.kind == crate::BLOB_DDL {
-            return execute_ddl(body, data);
+            return execute_ddl(body, at, data);
         }
         if body.kind == crate::BLOB_COPY {
             return copy::execute(body, data);
         }
         if body.kind == crate::BLOB_ROLES {
-            return roles::command::execute(body, data).unwrap_or_else(|error| reject(&error));
+            return roles::command::execute(body, at, data).unwrap_or_else(|error| reject(&error));
         }
         if body.kind == crate::BLOB_REGISTER {
             return register::execute(&body.bytes, data).unwrap_or_else(|| reject(&unreadable(body)));
         }
         if body.kind == crate::BLOB_LATE_WRITE {
             return match data {
-                [(_, write)] if !write.is_empty() => Execution { writes: data.to_vec(), result: result::void(&[]) },
+                // Its sender cannot know whether the table is captured by now.
+                [(key, write)] if !write.is_empty() => {
+                    Execution { writes: vec![(key.clone(), captured::wrap(write))], result: result::void(&[]) }
+                }
                 _ => reject(&unreadable(body)),
             };
         }
@@ -169,7 +172,23 @@ impl Semantics for CqlSemantics {
     }
 
     fn compose(&self, first: &[u8], second: &[u8]) -> Option<Vec<u8>> {
-        crate::row::compose(first, second)
+        captured::compose(first, second)
+    }
+
+    fn of_member(&self, table: TableId, write: Bytes, index: usize) -> Bytes {
+        if format::has_rows(table) { captured::of_member(write, index) } else { write }
+    }
+
+    fn evades_capture(&self, body: &Blob, keys: &[Key], is_captured: &dyn Fn(TableId) -> bool) -> bool {
+        let evades = |kind, version, table| {
+            matches!(kind, crate::BLOB_PLAN | crate::BLOB_ONCE)
+                && version & crate::PLAN_CAPTURED == 0
+                && is_captured(table)
+        };
+        if body.kind == bundle::KIND {
+            return bundle::any_table(body, evades);
+        }
+        keys.iter().any(|key| evades(body.kind, body.version, key.table))
     }
 
     fn refuse(&self, why: &str) -> Execution {
@@ -202,7 +221,7 @@ fn reject(error: &Error) -> Execution {
     Execution { writes: Vec::new(), result: result::rejected(error) }
 }
 
-fn execute_ddl(body: &Blob, data: &[(Key, Bytes)]) -> Execution {
+fn execute_ddl(body: &Blob, at: Timestamp, data: &[(Key, Bytes)]) -> Execution {
     let run = || {
         let [(key, stored)] = data else { return Err(Error::server("a DDL statement has exactly one key")) };
         let schema = Schema::of_stored(key, stored)?;
@@ -214,7 +233,8 @@ fn execute_ddl(body: &Blob, data: &[(Key, Bytes)]) -> Execution {
         Ok((_, _, schema, change)) if change.kind == ChangeKind::Nothing => {
             Execution { writes: Vec::new(), result: result::schema(&change, schema.version) }
         }
-        Ok((key, stored, schema, change)) => {
+        Ok((key, stored, mut schema, change)) => {
+            schema.stamp(&change, at);
             let result = result::schema(&change, schema.version);
             Execution { writes: vec![(key, schema.write_after(stored, body))], result }
         }

@@ -103,6 +103,8 @@ pub(crate) struct TableUse {
     /// The table's `gc_grace_seconds`.
     pub(crate) gc_grace: u32,
     pub(crate) keeps_deletions: bool,
+    /// See [`crate::Schema::captures`].
+    pub(crate) is_captured: bool,
 }
 
 /// The partitions that a statement names with `=` or IN. Without `parts`, a scan supplies them.
@@ -297,7 +299,8 @@ impl Template {
         if cluster < ClusterVersion::V3 || !is_replicated {
             return steps.version();
         }
-        steps.replicated_version()
+        let is_captured = self.tables.iter().any(|table| table.is_captured);
+        steps.replicated_version() | if is_captured { crate::PLAN_CAPTURED } else { 0 }
     }
 
     /// Whether the statement has writes but none of them selects a row.

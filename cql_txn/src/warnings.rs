@@ -1,12 +1,13 @@
 //! Warnings about options that are stored, but do not do what they do in Cassandra.
 
 use crate::ddl::{Ddl, TableChange};
-use crate::schema::{Setting, options};
+use crate::schema::feed::asks_for_feed;
+use crate::schema::{Schema, Setting, Storage, TransactionalMode, options};
+use protocol::ClusterVersion;
 use std::collections::BTreeMap;
 
 /// The table options on which applications rely, each with what accordd does instead. Others only tune Cassandra.
-const WITHOUT_EFFECT: [(&str, &str); 3] = [
-    ("cdc", "no changes are captured"),
+const WITHOUT_EFFECT: [(&str, &str); 2] = [
     ("fast_path", "the option of the keyspace applies"),
     ("read_repair", "a read always repairs the replicas that it has asked"),
 ];
@@ -23,6 +24,27 @@ impl Ddl {
             Self::AlterTable { change: TableChange::With { options, .. }, .. } => of_options(options),
             _ => Vec::new(),
         }
+    }
+
+    /// The warning for a `cdc = true` that starts no feed.
+    pub fn feed_warning(&self, schema: &Schema, cluster: ClusterVersion) -> Option<String> {
+        let (options, is_transactional) = match self {
+            Self::CreateTable { table, .. } => (&table.options, table.storage() == Storage::Accord),
+            Self::AlterTable { keyspace, name, change: TableChange::With { mode, options }, .. } => {
+                let table = schema.table(keyspace, name)?;
+                let becomes = *mode == Some(TransactionalMode::Full) || table.mode_change().is_some();
+                (options, becomes || table.storage() == Storage::Accord)
+            }
+            _ => return None,
+        };
+        let why = if !is_transactional {
+            "only transactional tables have a feed"
+        } else if cluster < ClusterVersion::V3 {
+            "the feed needs cluster version 3; set the option again after the upgrade"
+        } else {
+            return None;
+        };
+        asks_for_feed(options).then(|| format!("cdc = true is stored but has no effect: {why}"))
     }
 }
 

@@ -11,6 +11,7 @@ mod commit;
 mod cut;
 mod ephemeral;
 mod execute;
+mod feed;
 mod held;
 mod hot_keys;
 mod invalidate;
@@ -188,6 +189,7 @@ pub struct CommandStore<H> {
     loading: Loading,
     reorder: reorder::ReorderBuffer,
     pauses: pause::Pauses,
+    capture: feed::Capture,
     lag: Lag,
     watermarks: Watermarks,
     /// The highest execution time applied at this store.
@@ -215,6 +217,7 @@ impl<H: Hooks> CommandStore<H> {
         Self {
             progress: ProgressLog::new(config.progress),
             watermarks,
+            capture: feed::Capture::new(&config.topology),
             drain: Drain::default(),
             latest_write: Hlc(0),
             ledger: Ledger::new(config.period),
@@ -317,7 +320,10 @@ impl<H: Hooks> CommandStore<H> {
             StoreInput::Propagate(propagate) => self.on_propagate(turn, *propagate),
             StoreInput::PeerChanged(peer) => self.on_peer_changed(turn.now.mono, peer),
             StoreInput::Topology(topology) => self.on_topology(topology),
-            StoreInput::Dropped(dropped) => self.on_dropped(dropped),
+            StoreInput::Dropped(dropped) => {
+                self.learn_captured(turn.now.mono, &dropped);
+                self.on_dropped(dropped);
+            }
         }
     }
 
@@ -367,6 +373,7 @@ impl<H: Hooks> CommandStore<H> {
             Verb::GetRangeDeps(get) => self.on_get_range_deps(turn, reply_to, get),
             Verb::ReadRange(read) => self.on_read_range(turn, reply_to, read),
             Verb::FetchEntries(fetch) => self.on_fetch_entries(turn, reply_to, fetch),
+            Verb::ReadResolved(read) => self.on_read_resolved(turn, reply_to, read),
             Verb::FetchRows(_) => self.refuse(turn, reply_to, version1::FETCH_ROWS_REFUSAL),
             Verb::Close(close) => self.on_close(turn, reply_to, &close),
             Verb::Settle(settle) => self.on_settle(turn, reply_to, &settle),
@@ -407,6 +414,7 @@ impl<H: Hooks> CommandStore<H> {
     /// Like [`Machine::turn`], but empties `inbox`, so that the caller can reuse its memory.
     pub fn drain_inbox(&mut self, now: Now, hlc: &NodeClock, inbox: &mut Inbox<StoreInput>, out: &mut Effects) {
         let mut turn = Turn { now, hlc, out };
+        self.enforce_captured(now.mono);
         protocol::prefetch(&self.keys, inbox.iter().flat_map(|input| self.keys_in(input)).flatten());
         for input in inbox.drain(..) {
             match input {

@@ -17,7 +17,9 @@ use std::sync::Arc;
 #[derive(Default)]
 pub(super) struct Drain {
     /// The highest id that the store has supported.
-    highest: Hlc,
+    pub(super) highest: Hlc,
+    /// The highest execution time that it has voted for, accepted or seen decided.
+    pub(super) highest_time: Hlc,
     /// The highest id of an older placement that it has supported.
     highest_before: Hlc,
     /// The higher ids that it had in memory when the placement changed. Each counts until it is invalidated.
@@ -34,6 +36,7 @@ impl Drain {
     /// GC watermark stops that. Any transaction that can be proposed has the support of a replica. An id that was only
     /// ever invalidated may come from a wrong clock, and the watermark would take as long to pass it.
     pub(super) fn record(&mut self, id: TxnId, diff: &CommandDiff, hooks: &impl Hooks) {
+        self.highest_time = self.highest_time.max(diff.execute_at.unwrap_or_default().hlc());
         let is_supported = diff.execute_at.is_some_and(|at| at.hlc() >= id.hlc());
         if is_supported || hooks.mutant(Mutant::InvalidatedIdsAwaited) {
             self.highest = self.highest.max(id.hlc());
@@ -81,6 +84,13 @@ impl<H: Hooks> CommandStore<H> {
             {
                 return Some("a table of the transaction has been dropped");
             }
+            Verb::PreAccept(pre_accept) if self.evades_capture(request.txn_id, keys, pre_accept) => {
+                return Some("the coordinator does not know yet that a table of the transaction has a feed");
+            }
+            Verb::ReadResolved(read) => {
+                let ranges = &read.fetch.ranges;
+                epoch < topology.reshaped() || ranges.is_empty() || !ranges.iter().all(|range| self.decides(*range))
+            }
             Verb::GetRangeDeps(get) if self.drain.dropped.contains(get.list.table) => {
                 return Some("the table has been dropped");
             }
@@ -105,6 +115,12 @@ impl<H: Hooks> CommandStore<H> {
     fn serves(&self, range: Range) -> bool {
         let mut shards = self.config.topology.shards_in(range).peekable();
         shards.peek().is_some() && shards.all(|(_, shard)| shard.has_reader(self.config.node))
+    }
+
+    fn decides(&self, range: Range) -> bool {
+        let mut shards = self.config.topology.shards_in(range).peekable();
+        let has_vote = |shard: &Shard| shard.latest().deciding_sets().any(|set| set.has_voter(self.config.node));
+        shards.peek().is_some() && shards.all(|(_, shard)| has_vote(shard))
     }
 
     fn own_shards(&self) -> impl Iterator<Item = &Shard> {
@@ -158,7 +174,9 @@ impl<H: Hooks> CommandStore<H> {
 
     /// From now on, the store supports no id of an older placement.
     pub(super) fn begin_drain(&mut self) {
-        self.drain.highest_before = self.drain.highest.max(self.watermarks.max_gc_before());
+        // New replicas know nothing of the vote floor, so the GC watermark must pass it before they decide alone.
+        let closed = self.watermarks.max_gc_before().max(self.watermarks.vote_floor());
+        self.drain.highest_before = self.drain.highest.max(closed);
         let higher = self.commands.keys().copied().filter(|id| id.hlc() > self.drain.highest_before);
         self.drain.unsupported = higher.filter(|id| self.may_commit(*id)).collect();
     }
@@ -167,6 +185,7 @@ impl<H: Hooks> CommandStore<H> {
         let old = std::mem::replace(&mut self.config.topology, Arc::clone(&topology));
         let node = self.config.node;
         self.watermarks.adopt(&topology);
+        self.capture.adopt(&topology);
         // A shard keeps its counts only if its range and its GC watermark are still those that they were counted for.
         let new_index = |index: usize| {
             let was = &old.shards()[index];

@@ -3,7 +3,7 @@
 use super::{CommandStore, ReplyTo, Turn};
 use protocol::message::{Backlog, PreAccept, PreAcceptNack, PreAcceptOk, ReplyVerb};
 use protocol::{
-    Ballot, Command, CommandDiff, Deps, DepsKnown, Effect, FastPathKind, Hooks, Key, Mutant, Note, Scope, Status,
+    Ballot, Command, CommandDiff, Deps, DepsKnown, Effect, FastPathKind, Hlc, Hooks, Key, Mutant, Note, Scope, Status,
     Timestamp, TxnId, invariant, paranoid,
 };
 
@@ -68,7 +68,7 @@ impl<H: Hooks> CommandStore<H> {
         let id = reply_to.txn_id;
         let own = self.own_keys(id, scope.keys());
         paranoid!(self.known(id).promised().is_zero(), "a promise to a recovery of {id} ends its PreAccept round");
-        let vote = self.vote(turn, id, scope, &own, true);
+        let vote = self.vote(turn, id, scope, &own, self.capture.permits_fast_path(id));
         let is_fast = vote.witnessed_at == id.as_timestamp();
         invariant!(!(is_fast && vote.rejected), "the vote for {id} both rejects it and supports its fast path");
         invariant!(is_fast || vote.witnessed_at.hlc() > id.hlc(), "a vote for {id} is not before its id");
@@ -157,7 +157,8 @@ impl<H: Hooks> CommandStore<H> {
             return Vote { witnessed_at: turn.hlc.unique_after(turn.now, id.as_timestamp()), rejected: true };
         }
         let conflicts = own.iter().filter_map(|key| self.keys.get(key)).map(|cfk| cfk.max_conflict());
-        let floor = self.pauses.floor();
+        let closed = if self.hooks.mutant(Mutant::FeedClosesNothing) { Hlc(0) } else { self.watermarks.vote_floor() };
+        let floor = self.pauses.floor().max(closed);
         let point = (id.hlc() < floor).then(|| Timestamp::new(turn.hlc.epoch(), floor, 0, id.node()));
         let highest = conflicts.chain(point).fold(id.as_timestamp(), Timestamp::merge_max);
         if permit_fast && highest == id.as_timestamp() {

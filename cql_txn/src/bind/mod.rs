@@ -210,7 +210,7 @@ impl<'a> Binder<'a> {
         let Self { mut template, tables, variables, schema, extras, .. } = self;
         let plan_tables: Vec<PlanTable<'_>> = tables.iter().map(UsedTable::plan).collect();
         template.seal(&plan_tables);
-        template.tables = tables.iter().map(UsedTable::table_use).collect();
+        template.tables = tables.iter().map(|used| used.table_use(schema)).collect();
         let accesses = tables.iter().map(UsedTable::access).collect();
         let variables = variables.into_iter().map(Option::unwrap_or_default).collect();
         Prepared::of_template(template, variables, result, accesses, schema.version).with_extras(extras)
@@ -294,7 +294,7 @@ impl<'a> UsedTable<'a> {
         }
     }
 
-    fn table_use(&self) -> TableUse {
+    fn table_use(&self, schema: &Schema) -> TableUse {
         TableUse {
             id: self.table.id,
             group: self.keyspace.group_of(self.table),
@@ -307,6 +307,7 @@ impl<'a> UsedTable<'a> {
             has_counters: self.table.has_counters(),
             gc_grace: self.table.gc_grace(),
             keeps_deletions: self.table.keeps_deletions(),
+            is_captured: schema.captures(self.table),
         }
     }
 

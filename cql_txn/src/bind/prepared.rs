@@ -323,9 +323,15 @@ impl Prepared {
     }
 
     /// The one value to which a statement of [`crate::prepare_local`] restricts the first key column, if there is one.
-    pub fn local_key(&self, values: &[Value<'_>], moment: &Moment, schema: &Schema) -> Result<Option<Vec<u8>>, Error> {
+    pub fn local_key(
+        &self,
+        position: usize,
+        values: &[Value<'_>],
+        moment: &Moment,
+        schema: &Schema,
+    ) -> Result<Option<Vec<u8>>, Error> {
         self.check_count(values)?;
-        self.template.local_key(&self.all_values(values, &self.computed(), Some(moment), schema)?)
+        self.template.local_key(position, &self.all_values(values, &self.computed(), Some(moment), schema)?)
     }
 
     /// Checks the cluster version, the number of values, and that the statement's tables still exist.

@@ -77,7 +77,7 @@ pub(crate) fn read(body: &Blob, stored: &[u8]) -> Vec<u8> {
     }
 }
 
-pub(crate) fn execute(body: &Blob, data: &[(Key, Bytes)]) -> Result<Execution, Error> {
+pub(crate) fn execute(body: &Blob, at: protocol::Timestamp, data: &[(Key, Bytes)]) -> Result<Execution, Error> {
     let malformed = || Error::server("the role command is malformed");
     let find = |table| data.iter().find(|(key, _)| key.table == table).ok_or_else(malformed);
     let schema = || find(SCHEMA_TABLE).and_then(|(key, stored)| Schema::of_stored(key, stored));
@@ -98,9 +98,10 @@ pub(crate) fn execute(body: &Blob, data: &[(Key, Bytes)]) -> Result<Execution, E
             execution.result = result::void(new.apply(actor, change, schema.as_ref())?.as_slice());
         }
         Command::Ddl(actor, ddl) => {
-            let (schema, change) = apply_body(&schema()?, ddl)?;
+            let (mut schema, change) = apply_body(&schema()?, ddl)?;
             new.follow_schema(actor.as_ref(), &change);
             if change.kind != ChangeKind::Nothing {
+                schema.stamp(&change, at);
                 let (key, stored) = find(SCHEMA_TABLE)?;
                 execution.writes.push((key.clone(), schema.write_after(stored, ddl)));
             }

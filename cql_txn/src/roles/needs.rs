@@ -39,6 +39,7 @@ impl Need {
             Ddl::DropKeyspace { name, .. } => (Drop, Keyspace(name.clone())),
             Ddl::CreateTable { keyspace, .. } => (Create, AllTables(keyspace.clone())),
             Ddl::CreateType { ty, .. } => (Create, AllTables(ty.keyspace.clone())),
+            Ddl::CaptureAll(_) => (Alter, AllKeyspaces),
             Ddl::AlterType { keyspace, .. } | Ddl::DropIndex { keyspace, table: None, .. } => {
                 (Alter, AllTables(keyspace.clone()))
             }

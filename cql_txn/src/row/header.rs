@@ -51,7 +51,7 @@ impl<'a> Header<'a> {
         Some((from.bytes()?, Deletions::take(&mut from)?))
     }
 
-    fn decode(&self) -> Option<Vec<Segment<'a>>> {
+    pub(super) fn decode(&self) -> Option<Vec<Segment<'a>>> {
         self.offsets.iter().map(|offset| self.segment(*offset)).collect()
     }
 

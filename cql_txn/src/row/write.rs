@@ -133,7 +133,7 @@ pub(crate) fn entries(write: &[u8], at: &Version) -> Option<Vec<Entry>> {
 
 /// Like [`entries`], but replaces the contents of `list`.
 pub(crate) fn list_entries(write: &[u8], at: &Version, list: &mut EntryList) -> Option<()> {
-    let mut from = Reader(write);
+    let mut from = Reader(super::captured::effective(write)?);
     let (1 | 2, flags @ 0..=3) = (from.u8()?, from.u8()?) else { return None };
     let mut headers = Vec::new();
     if flags & DELETED != 0 {

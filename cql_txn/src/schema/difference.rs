@@ -48,7 +48,16 @@ impl Schema {
     pub fn dropped_tables(&self) -> DroppedTables {
         let mut live: Vec<TableId> = self.tables().map(|(_, table)| table.id).collect();
         live.sort_unstable();
-        DroppedTables { version: self.version, assigned: FIRST_TABLE..self.next_table, live }
+        DroppedTables { version: self.version, assigned: FIRST_TABLE..self.next_table, live, captured: self.captured() }
+    }
+
+    fn captured(&self) -> Vec<TableId> {
+        if self.feed.is_unused() {
+            return Vec::new();
+        }
+        let mut captured = Vec::from_iter(self.tables().filter(|(_, of)| self.captures(of)).map(|(_, table)| table.id));
+        captured.sort_unstable();
+        captured
     }
 
     /// Takes the [`Self::dropped_tables`] of `old` to those of this version. Returns the replication groups of the tables
@@ -65,6 +74,7 @@ impl Schema {
             dropped.live.retain(|id| !gone.contains_key(id));
         }
         dropped.version = self.version;
+        dropped.captured = self.captured();
         dropped.assigned = FIRST_TABLE..self.next_table;
         paranoid!(*dropped == self.dropped_tables(), "the updated list has the tables that exist");
         gone.into_values().collect()

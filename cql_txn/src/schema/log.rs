@@ -6,7 +6,7 @@
 //! ```text
 //! snapshot   format=1 | version u64 | MessagePack
 //! log        format=2 | highest version u64 | snapshot, or nothing | change*      both with their lengths; by version
-//! change     version u64 | body version u8 | DDL
+//! change     version u64 | [0 | execution time u64] | body version u8 | DDL     with the time once there is a feed
 //! ```
 //!
 //! Writes may reach a replica in any order, so a log may lack its snapshot or have gaps until all have arrived.
@@ -15,11 +15,21 @@ use super::{Schema, stored_version};
 use crate::ddl::apply_body;
 use crate::encoding::{Reader, put_bytes};
 use crate::error::Error;
-use protocol::{Blob, Bytes, Key, SizeLimits};
+use protocol::{Blob, Bytes, ChangeKind, Hlc, Key, SizeLimits};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 const FORMAT: u8 = 2;
+
+/// Stands in the place of a body version before the execution time of a change.
+const TIMED: u8 = 0;
+
+/// The first byte of the MessagePack of a schema that has a [`super::FeedState`]: an array of six fields.
+const WITH_FEED: u8 = 0x96;
+
+fn has_feed_state(snapshot: &[u8]) -> bool {
+    snapshot.get(super::HEAD_BYTES) == Some(&WITH_FEED)
+}
 
 /// A larger log is replaced by a snapshot, to which the limit on an outcome applies.
 const LOG_BYTES_MAX: usize = SizeLimits::STANDARD.outcome - (64 << 10);
@@ -58,6 +68,15 @@ impl<'a> SchemaLog<'a> {
     /// The version of the snapshot, if there is one.
     pub fn snapshot_version(self) -> Option<u64> {
         stored_version(self.snapshot)
+    }
+
+    /// How the feed keeps this write, if it does.
+    pub(crate) fn captured_as(self) -> Option<ChangeKind> {
+        if !self.snapshot.is_empty() {
+            return has_feed_state(self.snapshot).then_some(ChangeKind::WholeSchema);
+        }
+        let change = Reader(self.changes).bytes()?;
+        (change.get(size_of::<u64>()) == Some(&TIMED)).then_some(ChangeKind::SchemaStep)
     }
 
     /// The changes above `version`, encoded.
@@ -125,10 +144,16 @@ impl<'a> SchemaLog<'a> {
             if schema.version.checked_add(1) != Some(version) {
                 break;
             }
+            let mut changed_at = schema.feed.changed_at;
+            if change.0.first() == Some(&TIMED) {
+                change.u8();
+                changed_at = Hlc(change.u64().ok_or_else(unreadable)?);
+            }
             let body_version = change.u8().ok_or_else(unreadable)?;
             let body = Blob { kind: crate::BLOB_DDL, version: body_version, bytes: Bytes::copy_of(change.0) };
             let next = apply_body(&schema, &body).ok().filter(|(next, _)| next.version == version);
             schema = next.ok_or_else(unreadable)?.0;
+            schema.feed.changed_at = changed_at;
         }
         Ok(Some(schema))
     }
@@ -176,10 +201,14 @@ impl Schema {
     /// The write that stores this schema, which the statement `ddl` has made of the `stored` one.
     pub(crate) fn write_after(&self, stored: &[u8], ddl: &Blob) -> Bytes {
         let mut change = Vec::new();
-        put_bytes(&mut change, &[&self.version.to_be_bytes()[..], &[ddl.version], &ddl.bytes].concat());
+        let is_timed = !self.feed.is_unused();
+        let time = if is_timed { [&[TIMED][..], &self.feed.changed_at.0.to_be_bytes()].concat() } else { Vec::new() };
+        put_bytes(&mut change, &[&self.version.to_be_bytes()[..], &time, &[ddl.version], &ddl.bytes].concat());
         let log = SchemaLog::open(stored).unwrap_or_default();
         let is_short = 2 * (log.changes.len() + change.len()) <= log.snapshot.len();
-        if crate::ddl::may_be_logged(ddl) && is_short && stored.len() + change.len() <= LOG_BYTES_MAX {
+        // The feed reads a change only after a snapshot that it has captured too.
+        let has_base = !is_timed || has_feed_state(log.snapshot);
+        if crate::ddl::may_be_logged(ddl) && is_short && has_base && stored.len() + change.len() <= LOG_BYTES_MAX {
             SchemaLog { snapshot: &[], changes: &change, version: self.version }.encode().into()
         } else {
             self.encode().into()

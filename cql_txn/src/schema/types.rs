@@ -39,7 +39,7 @@ impl Type {
     }
 
     /// The user types that the declaration names; their own fields are not searched.
-    pub(crate) fn named_user_types(&self) -> Vec<&UserType> {
+    pub fn named_user_types(&self) -> Vec<&UserType> {
         match self.unfrozen() {
             Self::User(user) => vec![user],
             _ => self.components().into_iter().flat_map(Self::named_user_types).collect(),

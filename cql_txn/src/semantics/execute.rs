@@ -9,6 +9,7 @@ use super::{returned, writes};
 use crate::ast::Comparison;
 use crate::error::{At, Error};
 use crate::plan::{ColumnRef, Part, Plan, Returning, Test};
+use crate::row::captured;
 use crate::value::Type;
 use protocol::{Bytes, Execution, Key, Timestamp};
 use std::borrow::Cow;
@@ -47,7 +48,9 @@ fn run_on(
     {
         warnings.push(NULL_INEQUALITY.to_owned());
     }
-    let writes = writes.into_iter().map(|(key, write)| (data[key].0.clone(), write.into())).collect();
+    let stored =
+        |write: Vec<u8>| if version & crate::PLAN_CAPTURED == 0 { write.into() } else { captured::wrap(&write) };
+    let writes = writes.into_iter().map(|(key, write)| (data[key].0.clone(), stored(write))).collect();
     let computed = decided.as_ref().and_then(|decided| decided.result(&warnings));
     let result = computed.unwrap_or_else(|| returned::result(plan, slots, is_applied, &warnings))?;
     Ok(Execution { writes, result })

@@ -38,6 +38,13 @@ impl RowFormat for CqlSemantics {
         Ok(())
     }
 
+    fn captured_as(&self, table: TableId, write: &[u8]) -> Option<protocol::ChangeKind> {
+        if table == SCHEMA_TABLE {
+            return SchemaLog::open(write)?.captured_as();
+        }
+        (row::captured::is_captured(write) && has_rows(table)).then_some(protocol::ChangeKind::Rows)
+    }
+
     fn split(&self, table: TableId, partition: &[u8]) -> Result<Vec<Entry>, UnknownFormat> {
         let entries = match table {
             SCHEMA_TABLE | ROLES_TABLE => sole_entry(partition),
@@ -116,7 +123,7 @@ impl RowFormat for CqlSemantics {
 }
 
 /// Whether `table` is a user table.
-fn has_rows(table: TableId) -> bool {
+pub(super) fn has_rows(table: TableId) -> bool {
     !matches!(table, SCHEMA_TABLE | ROLES_TABLE | REQUESTS_TABLE | REGISTERS_TABLE)
 }
 

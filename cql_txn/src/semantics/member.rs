@@ -59,7 +59,7 @@ pub(super) fn read_after(body: &Blob, key: &Key, data: &[u8], write: &[u8]) -> O
         return Some(Vec::new());
     }
     let plan = Plan::decode_reads(&body.bytes, body.version)?;
-    let written = written_rows(write)?;
+    let written = written_rows(crate::row::captured::effective(write)?)?;
     let mut from = Reader(data.strip_prefix(&[READ])?);
     let mut out = Vec::with_capacity(data.len() + write.len());
     out.push(READ);

@@ -31,11 +31,11 @@ impl Template {
         Ok(found)
     }
 
-    /// The one value that the first partition key column is restricted to, if there is one.
-    pub(crate) fn local_key(&self, values: &[Value<'_>]) -> Result<Option<Vec<u8>>, Error> {
+    /// The one value that the key column at `position` is restricted to, if there is one.
+    pub(crate) fn local_key(&self, position: usize, values: &[Value<'_>]) -> Result<Option<Vec<u8>>, Error> {
         let names_key = |filter: &Filter<'_>| {
             (filter.column, filter.kind, filter.is_negated, filter.values.len())
-                == (0, FilterKind::Compare(Comparison::Eq), false, 1)
+                == (position, FilterKind::Compare(Comparison::Eq), false, 1)
         };
         Ok(self.filters(values)?.into_iter().find(names_key).map(|filter| filter.values[0].to_vec()))
     }

@@ -31,7 +31,9 @@ pub fn plan_part(body: &Blob, storage: Storage, is_taken: impl Fn(usize) -> bool
     for table in tables.iter() {
         table.put(&mut encoded_tables);
     }
-    let version = if storage == Storage::Accord { steps.replicated_version() } else { steps.version() };
+    // The table may be captured as soon as its change of mode has ended.
+    let version =
+        if storage == Storage::Accord { steps.replicated_version() | crate::PLAN_CAPTURED } else { steps.version() };
     Some(Blob { kind: body.kind, version, bytes: steps.encode(&encoded_tables).into() })
 }
 
@@ -44,6 +46,7 @@ fn use_of(table: &PlanTable<'_>, storage: Storage) -> TableUse {
         open: columns().filter(|index| table.columns[*index].ty.is_open()).collect(),
         lists: columns().filter(|index| matches!(table.columns[*index].ty, Type::List(_))).collect(),
         keeps_deletions: true,
+        is_captured: false,
         ..TableUse::default()
     }
 }

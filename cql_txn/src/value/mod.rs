@@ -27,7 +27,7 @@ pub(crate) use element::ListPath;
 pub(crate) use number::{Average, add, average, integer, is_number, is_same_number, zero};
 pub(crate) use scalar::{ScalarText, from_text};
 pub(crate) use similarity::{Similarity, is_finite_vector};
-pub(crate) use text::put_json_object;
+pub(crate) use text::{put_json_object, put_string};
 pub(crate) use vector::DIMENSION_MAX;
 
 use crate::encoding::Reader;

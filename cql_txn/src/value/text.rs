@@ -104,7 +104,7 @@ fn put_all<T>(out: &mut String, brackets: &str, items: impl IntoIterator<Item = 
     out.push_str(&brackets[1..]);
 }
 
-fn put_string(out: &mut String, text: &str) {
+pub(crate) fn put_string(out: &mut String, text: &str) {
     out.push('"');
     for next in text.chars() {
         match next {

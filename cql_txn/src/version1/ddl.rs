@@ -57,6 +57,7 @@ fn later_feature(ddl: &Ddl) -> Option<&'static str> {
         }
         Ddl::AlterType { .. } => return Some("ALTER TYPE"),
         Ddl::CreateIndex { .. } | Ddl::DropIndex { .. } => return Some("an index"),
+        Ddl::CaptureAll(_) => return Some("a continuous backup"),
         Ddl::CreateTable { table: Table { columns, .. }, .. }
         | Ddl::AlterTable { change: TableChange::Add { columns, .. }, .. } => {
             columns.iter().any(|column| is_new(&column.ty))

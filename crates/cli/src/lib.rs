@@ -7,6 +7,7 @@ mod confirm;
 mod cql;
 mod demo;
 mod dev;
+mod feed;
 mod gateway;
 mod hardened;
 mod import;

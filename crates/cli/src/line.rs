@@ -38,6 +38,9 @@ enum Command {
     Node(Box<crate::members::Args>),
     /// Take, verify and restore backups. Exit code 1: the backup is damaged or incomplete, or was refused.
     Backup(Box<crate::backup::Args>),
+    /// Print the committed changes of tables with cdc = true, one JSON line for each transaction.
+    /// Exit code 1: a table has no feed, or the cursor is too old.
+    Feed(Box<crate::feed::Args>),
     /// Copy schema, roles and rows from a running Cassandra, or compare both clusters.
     /// Exit code 3: something cannot be carried over, or the clusters differ.
     Import(Box<crate::import::Args>),
@@ -93,6 +96,7 @@ fn run(command: &Command) -> Result<u8, Error> {
         Command::Status(args) => crate::status::run(args),
         Command::Node(args) => crate::members::run(args),
         Command::Backup(args) => crate::backup::run(args),
+        Command::Feed(args) => crate::feed::run(args),
         Command::Import(args) => crate::import::run(args),
         Command::Cql(args) => crate::cql::run(args),
         Command::Hardened(args) => crate::hardened::run(args),

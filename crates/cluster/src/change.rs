@@ -18,6 +18,8 @@ pub enum Change {
     Remove(NodeId),
     /// Makes the changes in order and in one epoch, or none of them. Released nodes cannot decode it.
     All(Vec<Self>),
+    /// Raises [`Metadata::feed_floor`]. Only a node asks for it.
+    TrimFeed(protocol::Hlc),
 }
 
 impl Change {
@@ -32,6 +34,7 @@ impl Change {
         match self {
             Self::Add(node, member) => add(&mut next, *node, member)?,
             Self::Remove(node) => remove(&mut next, *node)?,
+            Self::TrimFeed(floor) => return Ok(Metadata { feed_floor: next.feed_floor.max(Some(*floor)), ..next }),
             Self::All(changes) if changes.len() > MEMBERS_MAX => {
                 return Err(format!("a request changes at most {MEMBERS_MAX} nodes"));
             }

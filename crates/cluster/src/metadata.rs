@@ -2,7 +2,7 @@
 
 use crate::register::{self, Register};
 use crate::{layout, tokens};
-use protocol::{Bytes, Epoch, GROUP_MAX, NodeId, Replicas, Shard, ShardMap, Token, Topology};
+use protocol::{Bytes, Epoch, GROUP_MAX, Hlc, NodeId, Replicas, Shard, ShardMap, Token, Topology};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -76,6 +76,9 @@ pub struct Metadata {
     pub members: BTreeMap<NodeId, Member>,
     /// The move in progress.
     pub moving: Option<Move>,
+    /// Replicas may remove the feed's changes that executed before this time. It needs cluster version 3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub feed_floor: Option<Hlc>,
 }
 
 /// Valid metadata.
@@ -101,7 +104,7 @@ impl Metadata {
             let shards = vec![Shard::new(layout::metadata_range(group), replicas)];
             ShardMap { epoch: Epoch(1), ring, shards, ..ShardMap::default() }
         };
-        Ok(Self { map, group, members, moving: None })
+        Ok(Self { map, group, members, moving: None, feed_floor: None })
     }
 
     /// Evenly spaced tokens, `count` for each node. Data centres and racks alternate; within a rack the order is kept.

@@ -161,6 +161,14 @@ impl<L: Semantics> Semantics for WithMetadata<L> {
         self.0.compose(first, second)
     }
 
+    fn of_member(&self, table: TableId, write: Bytes, index: usize) -> Bytes {
+        self.0.of_member(table, write, index)
+    }
+
+    fn evades_capture(&self, body: &Blob, keys: &[Key], is_captured: &dyn Fn(TableId) -> bool) -> bool {
+        self.0.evades_capture(body, keys, is_captured)
+    }
+
     fn refuse(&self, why: &str) -> Execution {
         self.0.refuse(why)
     }
@@ -187,6 +195,10 @@ impl<L: RowFormat> RowFormat for WithMetadata<L> {
             METADATA_TABLE => self.entries(table, at, write).map(|entries| *list = entries.into()),
             _ => self.0.list_entries(table, at, write, list),
         }
+    }
+
+    fn captured_as(&self, table: TableId, write: &[u8]) -> Option<protocol::ChangeKind> {
+        if table == METADATA_TABLE { None } else { self.0.captured_as(table, write) }
     }
 
     fn split(&self, table: TableId, partition: &[u8]) -> Result<Vec<Entry>, UnknownFormat> {

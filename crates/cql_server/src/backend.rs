@@ -299,6 +299,12 @@ pub trait Backend: 'static {
         answer(TxnOutcome::Unknown);
     }
 
+    /// Reads a page of the feed, and calls `answer` once.
+    fn read_feed(&self, query: crate::FeedQuery, answer: Box<dyn FnOnce(Result<feed::Page, Error>)>) {
+        let _ = query;
+        answer(Err(Error::Invalid("this server has no feed; query a node of the cluster".into())));
+    }
+
     /// Lists the partitions in a token range, and calls `answer` once. It may run `body` on any of them.
     fn list_keys(&self, list: ListKeys, body: Option<Blob>, answer: Box<dyn FnOnce(Listed)>);
 

@@ -67,3 +67,4 @@ pub use group::{PortGroup, PortMemory};
 pub use port::{ClientPort, PortHandle};
 pub use security::{Caller, Security};
 pub use statistics::{Call, Label, SlowStatement, StatementTotals, Statistics, StatisticsConfig, Totals};
+pub use system::feed::FeedQuery;

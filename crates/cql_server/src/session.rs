@@ -1,5 +1,6 @@
 //! The protocol state of one connection, and the dispatch of each request.
 
+mod feed;
 mod handshake;
 mod quorum;
 mod retry;
@@ -307,6 +308,9 @@ impl Session {
             None => &parameters.values,
         };
         match statement.plan() {
+            Plan::System(select) if select.feed().is_some() => {
+                self.read_feed(select, &statement, values, parameters.page, manner)
+            }
             Plan::System(_) | Plan::Describe(_) | Plan::Use(_) | Plan::Roles(_) if parameters.page.state.is_some() => {
                 Err(no_page())
             }
@@ -388,6 +392,9 @@ impl Session {
                 let mut reply = begin(bound.kind, bound.body.bytes.len())?;
                 reply.projection = bound.projection.take();
                 for warning in statement.ddl().map(Ddl::warnings).unwrap_or_default() {
+                    reply.warn(warning);
+                }
+                if let Some(warning) = statement.ddl().and_then(|ddl| ddl.feed_warning(schema, version)) {
                     reply.warn(warning);
                 }
                 if version >= ClusterVersion::V3 && bound.oldest_unguarded.is_some_and(|at| self.is_late(at)) {
@@ -499,6 +506,7 @@ impl Session {
                 let answer = move |sizes: Vec<_>| read.deliver(&estimates::rows(table, server.backend(), &sizes));
                 self.server.backend().snapshot(VirtualTable::TableSizes, Box::new(answer));
             }
+            Source::Feed => return Err(Error::Server("internal error: the feed is read by pages".into())),
             Source::Outcomes => {
                 let (id, text) = outcomes::asked_for(select, &wanted)?;
                 check_origin(id, &self.server.backend().nodes())?;

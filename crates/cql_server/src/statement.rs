@@ -271,6 +271,8 @@ impl Statement {
     pub(crate) fn needs(&self) -> &[Need] {
         self.needs.get_or_init(|| match &self.plan {
             Plan::Language(prepared) => Need::of(prepared),
+            // The permissions depend on the tables that an execution names.
+            Plan::System(select) if select.feed().is_some() => Vec::new(),
             Plan::System(select) if !select.table().is_public() => vec![select.table().need()],
             Plan::AlterSystemKeyspace(name) => vec![Need::new(Permission::Alter, &Resource::Keyspace(name.clone()))],
             // MODIFY cannot be granted in a system keyspace.

@@ -15,6 +15,7 @@ mod clients;
 pub mod clock;
 pub mod entropy;
 mod error;
+mod feeds;
 pub mod keys;
 mod lock;
 pub mod logging;

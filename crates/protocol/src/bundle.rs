@@ -13,7 +13,7 @@
 
 use crate::bytes::{Blob, Bytes};
 use crate::invariant;
-use crate::key::Key;
+use crate::key::{Key, TableId};
 use crate::semantics::{Execution, KeyReader, Semantics, SizeLimits, UnknownFormat};
 use crate::timestamp::{Epoch, Timestamp, TxnId};
 use smallvec::SmallVec;
@@ -33,7 +33,7 @@ const MEMBER_BYTES_MAX: usize = 256 << 10;
 /// No bundle reaches these limits, so one member's size cannot fail the others.
 pub const LIMITS: SizeLimits = SizeLimits::LARGE;
 const _: () = assert!(KEYS_MAX * (MEMBER_BYTES_MAX + 8) < LIMITS.read);
-const _: () = assert!(MEMBERS_MAX * (MEMBER_BYTES_MAX + 8) < LIMITS.outcome);
+const _: () = assert!(2 * MEMBERS_MAX * (MEMBER_BYTES_MAX + 8) < LIMITS.outcome, "a captured write is kept twice");
 
 /// Data that defers all members that have its key.
 pub const DEFERRING: &[u8] = &[0; MEMBERS_MAX];
@@ -136,6 +136,30 @@ pub fn results(result: &Blob) -> Vec<Option<Blob>> {
     results.collect::<Option<_>>().unwrap_or_default()
 }
 
+/// Whether `test` holds for the kind and version of a member of `body`, and one of its tables. It does not allocate.
+pub fn any_table(body: &Blob, test: impl Fn(u8, u8, TableId) -> bool) -> bool {
+    let search = || {
+        let mut from = Reader(&body.bytes);
+        let key_count = usize::from(from.byte()?);
+        let keys: &[[u8; KEY_BYTES]] = from.take(key_count * KEY_BYTES)?.as_chunks().0;
+        for _ in 0..from.byte()? {
+            let own = from.byte()?;
+            let own = from.take(own.into())?;
+            let kind = from.byte()?;
+            let version = from.byte()?;
+            from.bytes()?;
+            for index in own {
+                let table = TableId(u32::from_be_bytes(*keys.get(usize::from(*index))?.last_chunk()?));
+                if test(kind, version, table) {
+                    return Some(());
+                }
+            }
+        }
+        None
+    };
+    search().is_some()
+}
+
 /// A decoded body. A [`Semantics`] passes the bodies of [`KIND`] to it.
 pub struct Bundle<'a> {
     keys: &'a [[u8; KEY_BYTES]],
@@ -203,7 +227,7 @@ impl<'a> Bundle<'a> {
         let mut unread: Vec<Reader<'_>> = data.iter().map(|(_, bytes)| Reader(bytes)).collect();
         let mut written: Vec<Option<Bytes>> = vec![None; data.len()];
         let mut out = vec![self.members.len() as u8];
-        for (own, body) in &self.members {
+        for (member, (own, body)) in self.members.iter().enumerate() {
             let mut inputs = SmallVec::<[(Key, Bytes); 4]>::new();
             for index in own.iter().map(|index| usize::from(*index)) {
                 let key = &data[index].0;
@@ -220,7 +244,7 @@ impl<'a> Bundle<'a> {
                 inputs.extend(read.map(|read| (key.clone(), read)));
             }
             let execution = (inputs.len() == own.len()).then(|| language.execute(body, id, at, &inputs));
-            match execution.and_then(|execution| add_writes(language, execution, data, &mut written)) {
+            match execution.and_then(|execution| add_writes(language, (member, execution), data, &mut written)) {
                 Some(result) => {
                     out.push(1);
                     put_blob(&mut out, &result);
@@ -236,7 +260,7 @@ impl<'a> Bundle<'a> {
 /// Adds all of a member's writes to `written` and returns its result, or adds none.
 fn add_writes(
     language: &dyn Semantics,
-    execution: Execution,
+    (member, execution): (usize, Execution),
     data: &[(Key, Bytes)],
     written: &mut [Option<Bytes>],
 ) -> Option<Blob> {
@@ -247,6 +271,7 @@ fn add_writes(
     let mut composed = SmallVec::<[(usize, Bytes); 4]>::new();
     for (key, write) in execution.writes {
         let index = data.binary_search_by(|(known, _)| known.cmp(&key)).ok()?;
+        let write = language.of_member(key.table, write, member);
         composed.push(match &written[index] {
             Some(earlier) => (index, language.compose(earlier, &write)?.into()),
             None => (index, write),
@@ -261,7 +286,7 @@ fn add_writes(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Hlc, NodeId, TableId, Token, TxnShape};
+    use crate::{Hlc, NodeId, Token, TxnShape};
 
     #[test]
     fn a_member_id_survives_printing_and_names_its_bundle() {

@@ -131,6 +131,12 @@ pub enum Mutant {
     FencedBeforeOthersApply,
     /// DROP and TRUNCATE are acknowledged before the replicas know of them.
     DropNotAwaited,
+    /// Feed: a replica goes on voting for the times that it has reported as resolved.
+    FeedClosesNothing,
+    /// Feed: a replica reports a time as resolved although it has an unfinished transaction below it.
+    FeedPassesUnfinished,
+    /// Feed: any majority of a shard resolves a time, although a recovery could still commit below it.
+    FeedTrustsMajority,
     /// Language: an increment of null counts from zero.
     NullCountsAsZero,
     /// Language: the last condition of a transaction is ignored.
@@ -157,7 +163,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// Every mutant.
-    pub const ALL: [Self; 74] = [
+    pub const ALL: [Self; 77] = [
         Self::ApplyBeforeDependencies,
         Self::FastQuorumMinusOne,
         Self::RecoveryIgnoresFastRejects,
@@ -221,6 +227,9 @@ impl Mutant {
         Self::OnlySilenceFences,
         Self::FencedBeforeOthersApply,
         Self::DropNotAwaited,
+        Self::FeedClosesNothing,
+        Self::FeedPassesUnfinished,
+        Self::FeedTrustsMajority,
         Self::NullCountsAsZero,
         Self::ConditionDropped,
         Self::SeesOwnWrite,

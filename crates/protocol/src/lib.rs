@@ -7,6 +7,7 @@
 mod budget;
 pub mod bundle;
 mod bytes;
+mod change;
 pub mod codec;
 mod command;
 mod deps;
@@ -50,6 +51,9 @@ use std::sync::atomic;
 #[cfg(feature = "actor")]
 pub use budget::Budget;
 pub use bytes::{Blob, Bytes};
+pub use change::{
+    CHANGE_TIME_BYTES, CHANGES_TABLE, ChangeKey, ChangeKind, ChangeLog, change_time, first_time_at, time_of_change,
+};
 pub use command::{Command, CommandDiff, Outcome};
 pub use deps::{Dep, DepSet, Deps};
 pub use effect::{

@@ -4,7 +4,7 @@ use crate::bytes::{Blob, Bytes};
 use crate::effect::Ticket;
 use crate::id::NodeId;
 use crate::key::Key;
-use crate::message::{FetchEntries, KeysListed, ListKeys, ReadRange, ReplyVerb};
+use crate::message::{FetchEntries, KeysListed, ListKeys, ReadRange, ReadResolved, ReplyVerb, ResolvedPage};
 use crate::timestamp::{Hlc, Timestamp, TxnId};
 use smallvec::SmallVec;
 
@@ -71,6 +71,17 @@ pub enum RowQuery {
         /// The latest execution time in the rows.
         latest: Hlc,
         /// The entries are purged at this horizon.
+        horizon: Hlc,
+    },
+    /// Read a page of changes or of entries for the feed.
+    Resolved {
+        /// The sender of the request.
+        requester: Requester,
+        /// The ranges and the bounds of the page.
+        read: Box<ReadResolved>,
+        /// The reply without its entries.
+        state: Box<ResolvedPage>,
+        /// Entries are purged at this horizon.
         horizon: Hlc,
     },
 }

@@ -133,6 +133,11 @@ pub trait RowFormat: Send + Sync + 'static {
         Ok(())
     }
 
+    /// What `write` changes, if replicas must also keep it for the feed.
+    fn captured_as(&self, _table: TableId, _write: &[u8]) -> Option<crate::ChangeKind> {
+        None
+    }
+
     /// Splits a partition that the first release stored as one value.
     fn split(&self, table: TableId, partition: &[u8]) -> Result<Vec<Entry>, UnknownFormat>;
 

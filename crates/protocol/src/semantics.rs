@@ -2,7 +2,7 @@
 
 use crate::bundle::Bundling;
 use crate::bytes::{Blob, Bytes};
-use crate::key::Key;
+use crate::key::{Key, TableId};
 use crate::rows::PartitionReader;
 use crate::timestamp::{Timestamp, TxnId};
 use std::fmt;
@@ -129,6 +129,16 @@ pub trait Semantics: Send + Sync + 'static {
     /// One write with the effect of `first` and then `second`; `None` if they need two execution times.
     fn compose(&self, _first: &[u8], _second: &[u8]) -> Option<Vec<u8>> {
         None
+    }
+
+    /// `write` to `table` as the member at `index` of a bundle makes it.
+    fn of_member(&self, _table: TableId, write: Bytes, _index: usize) -> Bytes {
+        write
+    }
+
+    /// Whether `body`, which has these `keys`, may write to a captured table without leaving a change for the feed.
+    fn evades_capture(&self, _body: &Blob, _keys: &[Key], _is_captured: &dyn Fn(TableId) -> bool) -> bool {
+        false
     }
 
     /// An execution without writes whose result is the error `why`. Empty for a language without error results.

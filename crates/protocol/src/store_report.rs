@@ -4,7 +4,7 @@ use crate::key::TableId;
 use crate::timestamp::{Epoch, Hlc};
 use serde::{Deserialize, Serialize};
 
-/// The tables that one version of the schema has dropped or truncated.
+/// The tables that one version of the schema has dropped or truncated, and those that it captures.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct DroppedTables {
     /// The version of the schema.
@@ -13,6 +13,8 @@ pub struct DroppedTables {
     pub assigned: std::ops::Range<u32>,
     /// The tables that exist, sorted.
     pub live: Vec<TableId>,
+    /// Those of them whose writes the feed captures, sorted.
+    pub captured: Vec<TableId>,
 }
 
 impl DroppedTables {

@@ -1,10 +1,11 @@
 //! The write buffer: the changes to each entry since the last flush, not yet merged with the stored value.
 
 use crate::buffer_index::{BufferIndex, Names};
+use crate::changes::Changes;
 use crate::delta::Delta;
 use crate::entry_map::EntryMap;
 use protocol::message::{IndexLookup, KeysListed, ListKeys};
-use protocol::{Entry, Key, KeyMap, RowFormat, TableId, UnknownFormat};
+use protocol::{Bytes, CHANGES_TABLE, Entry, Key, KeyMap, RowFormat, TableId, UnknownFormat};
 use std::ops::Bound;
 
 /// Estimated memory per partition and per entry besides their bytes, including unused capacity.
@@ -17,6 +18,7 @@ pub(crate) type Deltas = EntryMap<Delta, 1>;
 #[derive(Clone, Debug, Default)]
 pub struct Buffer {
     partitions: KeyMap<Deltas>,
+    pub(crate) changes: Changes,
     entries: usize,
     /// The size of the partition keys, names and values.
     data_bytes: usize,
@@ -31,6 +33,10 @@ impl Buffer {
     /// Merges one change into the buffer.
     pub fn merge(&mut self, format: &dyn RowFormat, key: &Key, entry: &Entry) -> Result<(), UnknownFormat> {
         let (name, delta) = entry;
+        if key.table == CHANGES_TABLE {
+            self.add_change(key.partition.clone(), delta.clone());
+            return Ok(());
+        }
         let deltas = match self.partitions.get_mut(key) {
             Some(deltas) => deltas,
             None => {
@@ -54,6 +60,15 @@ impl Buffer {
             self.index_bytes += index.memory;
         }
         Ok(())
+    }
+
+    /// Keeps a captured write under an encoded [`protocol::ChangeKey`].
+    pub(crate) fn add_change(&mut self, key: Bytes, write: Bytes) {
+        let size = key.len() + write.len();
+        if self.changes.insert(key, write).is_none() {
+            self.entries += 1;
+            self.data_bytes += size;
+        }
     }
 
     pub(crate) fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k Key>) {
@@ -113,9 +128,9 @@ impl Buffer {
         (self.data_bytes + self.entries * crate::summary::STORED_OVERHEAD) as u64
     }
 
-    /// The number of changed partitions.
+    /// The number of changed partitions. Each captured write counts as one.
     pub fn partition_count(&self) -> usize {
-        self.partitions.len()
+        self.partitions.len() + self.changes.len()
     }
 
     pub(crate) fn get(&self, key: &Key) -> Option<&Deltas> {

@@ -4,6 +4,7 @@
 //! therefore purged before they are sent. Otherwise a deleted row could arrive without its tombstone.
 
 use crate::buffer::Deltas;
+use crate::changes::{self, BufferedChanges, Wanted};
 use crate::layers::{Layers, merge_sorted};
 use crate::{Buffer, Error, RowsConfig, Scan, Snapshot, key};
 use protocol::message::{EntriesFetched, EntryPosition, FetchEntries, Piece};
@@ -73,12 +74,54 @@ impl Buffered {
     }
 }
 
+/// What a page for a new replica needs of one buffer. The changes for the feed follow all entries.
+#[derive(Default)]
+pub(crate) struct Streamed {
+    entries: Buffered,
+    changes: BufferedChanges,
+    has_changes: bool,
+}
+
+fn wanted_changes(fetch: &FetchEntries) -> Option<Wanted<'_>> {
+    let from = fetch.from.as_ref().filter(|from| from.change().is_some())?;
+    Some(Wanted { fetch, from, until: None, tables: &[], bytes: PAGE_BYTES })
+}
+
+impl Streamed {
+    pub(crate) fn of(buffer: &Buffer, fetch: &FetchEntries) -> Self {
+        let has_changes = !buffer.changes.is_empty();
+        match wanted_changes(fetch) {
+            Some(wanted) => Self { changes: BufferedChanges::of(buffer, wanted), has_changes, ..Self::default() },
+            None => Self { entries: Buffered::of(buffer, fetch), has_changes, ..Self::default() },
+        }
+    }
+}
+
+/// A page for a new replica. `buffers` are the sealed and the active one.
+pub(crate) fn streamed_page(
+    config: &RowsConfig,
+    snapshot: &dyn Snapshot,
+    buffers: [Streamed; 2],
+    fetch: &FetchEntries,
+    horizon: Hlc,
+) -> Result<EntriesFetched, Error> {
+    if let Some(wanted) = wanted_changes(fetch) {
+        return changes::page(config, snapshot, buffers.map(|buffer| buffer.changes), wanted, PAGE_BYTES);
+    }
+    let are_buffered = buffers.iter().any(|buffer| buffer.has_changes);
+    let mut page = page(config, snapshot, &buffers.map(|buffer| buffer.entries), fetch, None, (horizon, PAGE_BYTES))?;
+    if page.next.is_none() && changes::exist(snapshot, are_buffered)? {
+        page.next = Some(changes::start());
+    }
+    Ok(page)
+}
+
 /// The page that starts at `fetch.from` and ends before `until` at the latest, purged at `horizon`, in pieces of at most
 /// `piece_max` bytes. The caller sets its times.
 pub(crate) fn page(
     config: &RowsConfig,
     snapshot: &dyn Snapshot,
-    buffers: [Buffered; 2],
+    buffers: &[Buffered; 2],
     fetch: &FetchEntries,
     until: Option<EntryPosition>,
     (horizon, piece_max): (Hlc, usize),
@@ -98,7 +141,7 @@ pub(crate) fn page(
         if span.is_empty() {
             return Ok(page);
         }
-        let mut entries = merged(config, snapshot, &buffers, &span).peekable();
+        let mut entries = merged(config, snapshot, buffers, &span).peekable();
         while let Some(first) = entries.next() {
             let first = first?;
             let (key, name) = key::decode_entry(&first.0)?;

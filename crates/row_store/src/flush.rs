@@ -34,6 +34,7 @@ pub struct Flush<'a> {
     /// The partitions that remain, the next one last.
     partitions: Vec<(&'a Key, &'a Deltas)>,
     partition_count: usize,
+    buffers: &'a [Arc<Buffer>],
     /// The last name that was merged in the next partition.
     after: Option<&'a Bytes>,
     ready: Run<'a>,
@@ -70,6 +71,7 @@ impl<'a> Flush<'a> {
             header: None,
             partitions,
             partition_count,
+            buffers: &checkpoint.buffers,
             after: None,
             ready,
             spill: None,
@@ -139,9 +141,28 @@ impl<'a> Flush<'a> {
         Ok(changes)
     }
 
+    /// Those that the tree lacks. A stream or a replay may have brought one again.
+    fn new_captured_writes(&mut self) -> Result<Vec<Change>, Error> {
+        let mut buffered = Vec::from_iter(self.buffers.iter().flat_map(|buffer| &buffer.changes));
+        buffered.sort_by_key(|(change, _)| *change);
+        let mut new = Vec::with_capacity(buffered.len());
+        for (change, write) in buffered {
+            let stored = key::of_change(change);
+            if (self.stored)(&stored)?.is_none() {
+                self.update.summary.replace(protocol::CHANGES_TABLE, &stored, None, Some(write));
+                new.push((stored, Some(write.clone())));
+            }
+        }
+        Ok(new)
+    }
+
     /// The changes that follow all entries.
     fn finish(&mut self) -> Run<'a> {
         let mut runs = std::mem::take(&mut self.spilled);
+        match self.new_captured_writes() {
+            Ok(captured) => runs.push(Box::new(captured.into_iter().map(Ok))),
+            Err(error) => return Box::new(std::iter::once(Err(error))),
+        }
         runs.push(Box::new(self.update.finish().map(Ok)));
         Box::new(spill::merge(runs))
     }

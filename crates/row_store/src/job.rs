@@ -6,8 +6,8 @@ use crate::cached_partition::{CachedPartition, Fill};
 use crate::layers::Layers;
 use crate::matching::Matching;
 use crate::reader::DiskReader;
-use crate::{Buffer, Error, RowsConfig, Snapshot, fetch, list, range};
-use protocol::message::{IndexLookup, ReadOk, ReplyVerb};
+use crate::{Buffer, Error, RowsConfig, Snapshot, fetch, list, range, resolved};
+use protocol::message::{IndexLookup, ReadOk, ReplyVerb, ResolvedPage};
 use protocol::{Bytes, Key, RowAnswer, RowQuery, TableId, invariant};
 use std::sync::Arc;
 
@@ -40,8 +40,10 @@ pub(crate) struct Captured {
     pub(crate) misses: Vec<Miss>,
     /// Bytes of cache memory that the fills of one partition may take.
     pub(crate) fill_budget: usize,
-    /// For a fetch or a range read: the first buffered partitions.
+    /// For a range read: the first buffered partitions.
     pub(crate) buffered: fetch::Buffered,
+    pub(crate) streamed: fetch::Streamed,
+    pub(crate) resolved: resolved::BufferedPage,
 }
 
 /// A partition that the cache could not serve.
@@ -80,7 +82,7 @@ impl JobResult {
 impl Job {
     /// Whether the job goes through many partitions, so that no other should queue behind it.
     pub fn is_long(&self) -> bool {
-        matches!(self.query, RowQuery::Range { .. })
+        matches!(self.query, RowQuery::Range { .. } | RowQuery::Resolved { .. })
     }
 
     /// Performs the query. Blocks on the disk.
@@ -134,11 +136,15 @@ impl Job {
                 Ok(RowAnswer::Reply { requester, verb: ReplyVerb::RangeRead(found) })
             }
             RowQuery::Fetch { requester, fetch, gc_before, latest, horizon } => {
-                let sealed = sealed.map(|sealed| fetch::Buffered::of(&sealed, &fetch)).unwrap_or_default();
-                let bounds = (horizon, fetch::PAGE_BYTES);
-                let page = fetch::page(&config, &*snapshot, [sealed, captured.buffered], &fetch, None, bounds)?;
+                let sealed = sealed.map(|sealed| fetch::Streamed::of(&sealed, &fetch)).unwrap_or_default();
+                let page = fetch::streamed_page(&config, &*snapshot, [sealed, captured.streamed], &fetch, horizon)?;
                 let page = protocol::message::EntriesFetched { gc_before, latest, ..page };
                 Ok(RowAnswer::Reply { requester, verb: ReplyVerb::EntriesFetched(page) })
+            }
+            RowQuery::Resolved { requester, read, state, horizon } => {
+                let sealed = sealed.map(|sealed| resolved::BufferedPage::of(&sealed, &read)).unwrap_or_default();
+                let entries = resolved::page(&config, &*snapshot, [sealed, captured.resolved], &read, horizon)?;
+                Ok(RowAnswer::Reply { requester, verb: ReplyVerb::ResolvedPage(ResolvedPage { entries, ..*state }) })
             }
         }
     }

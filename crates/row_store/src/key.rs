@@ -6,6 +6,7 @@
 //! entry      0x80 | table u32 | group u8 | token | escaped partition key | 0x00 0x01 | name
 //! due        0x81 | horizon u64 | the key of an entry                       purge the entry at that horizon
 //! index      0x82 | index u32 | escaped term | 0x00 0x01 | the key of an entry, from its group on
+//! change     0x83 | a `protocol::ChangeKey`                                 a captured write
 //! summary    0xff
 //! ```
 //!
@@ -21,6 +22,7 @@ pub(crate) const SUMMARY: &[u8] = &[0xff];
 pub(crate) const ENTRY: u8 = 0x80;
 const DUE: u8 = 0x81;
 const INDEX: u8 = 0x82;
+pub(crate) const CHANGE: u8 = 0x83;
 /// The length of the prefix of a table or index.
 const PREFIX_BYTES: usize = 5;
 const TERMINATOR: [u8; 2] = [0, 1];
@@ -156,8 +158,16 @@ pub(crate) fn decode_token(bytes: &[u8; 8]) -> Token {
 
 /// The table that an entry's key or a due key belongs to, or the id of an index.
 pub(crate) fn table_of(key: &[u8]) -> Option<TableId> {
+    if key.first() == Some(&CHANGE) {
+        return Some(protocol::CHANGES_TABLE);
+    }
     let entry = due_entry(key).unwrap_or(key);
     Some(TableId(u32::from_be_bytes(*entry.strip_prefix(&[ENTRY]).or(key.strip_prefix(&[INDEX]))?.first_chunk()?)))
+}
+
+/// The stored key for an encoded [`protocol::ChangeKey`].
+pub(crate) fn of_change(change: &[u8]) -> Bytes {
+    [&[CHANGE][..], change].concat().into()
 }
 
 pub(crate) fn due(horizon: Hlc, entry: &[u8]) -> Bytes {

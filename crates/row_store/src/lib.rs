@@ -12,6 +12,7 @@ mod buffer;
 mod buffer_index;
 mod cache;
 mod cached_partition;
+mod changes;
 mod delta;
 #[cfg(feature = "disk")]
 pub mod disk;
@@ -29,6 +30,7 @@ mod matching;
 mod pager;
 mod range;
 mod reader;
+mod resolved;
 mod rows;
 mod snapshot;
 mod spill;
@@ -39,6 +41,7 @@ mod update;
 mod version1;
 
 pub use buffer::Buffer;
+pub use changes::{Trimmer, change_after};
 pub use erase::Eraser;
 pub use error::Error;
 pub use flush::{Checkpoint, Flush};

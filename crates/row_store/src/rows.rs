@@ -5,11 +5,12 @@ use crate::cached_partition::{CachedPartition, MergeContext};
 use crate::job::{Captured, Miss};
 use crate::layers::Layers;
 use crate::reader::CacheReader;
+use crate::resolved::BufferedPage;
 use crate::{Buffer, Error, Job, JobResult, PageSource, Snapshot, fetch, list, range, version1};
 use protocol::message::{EntriesFetched, FetchEntries, ReadOk};
 use protocol::{
-    Blob, Bytes, Entry, EntryList, Hlc, Key, MemoryPartition, RowAnswer, RowFormat, RowQuery, Semantics, Span,
-    Timestamp, Token, UnknownFormat, invariant,
+    Blob, Bytes, ChangeKey, Entry, EntryList, Hlc, Key, MemoryPartition, RowAnswer, RowFormat, RowQuery, Semantics,
+    Span, Timestamp, Token, UnknownFormat, invariant,
 };
 use rustc_hash::FxHashMap;
 use std::collections::VecDeque;
@@ -131,6 +132,9 @@ impl Rows {
             let mut list = std::mem::take(&mut self.spare);
             self.config.format.list_entries(key.table, at, write, &mut list)?;
             self.merge(key, list.as_slice())?;
+            if let Some(kind) = self.config.format.captured_as(key.table, write) {
+                self.active.add_change(ChangeKey::new(kind, at, key).encode(), write.clone());
+            }
             if write.len() <= SPARE_WRITE_MAX {
                 self.spare = list;
             }
@@ -201,7 +205,8 @@ impl Rows {
                 *known = std::mem::take(known).join(list::buffered(&*self.config.format, &self.active, list))
             }
             RowQuery::Range { read, .. } => captured.buffered = range::buffered(&self.active, read),
-            RowQuery::Fetch { fetch, .. } => captured.buffered = fetch::Buffered::of(&self.active, fetch),
+            RowQuery::Fetch { fetch, .. } => captured.streamed = fetch::Streamed::of(&self.active, fetch),
+            RowQuery::Resolved { read, .. } => captured.resolved = BufferedPage::of(&self.active, read),
         }
         let snapshot = snapshot();
         let sealed = self.sealed_above(&*snapshot).cloned();

@@ -24,8 +24,8 @@ pub use convert::RowMemory;
 pub use quorum_section::QuorumSection;
 pub use reference::reference_text;
 pub use sections::{
-    BacklogSection, ClientPortSection, ClusterSection, JournalSection, LimitsSection, METRICS_PORT_STEP, Mac,
-    MetricsSection, NodeEntry, NodeSection, PathsSection, PeerPortSection, RowsSection, SecuritySection, Sync,
+    BacklogSection, ClientPortSection, ClusterSection, FeedSection, JournalSection, LimitsSection, METRICS_PORT_STEP,
+    Mac, MetricsSection, NodeEntry, NodeSection, PathsSection, PeerPortSection, RowsSection, SecuritySection, Sync,
     TableMode, TimeoutsSection, VotesFirst,
 };
 pub use statistics_section::StatisticsSection;
@@ -56,6 +56,7 @@ pub struct Config {
     pub auth: AuthSection,
     pub journal: JournalSection,
     pub rows: RowsSection,
+    pub feed: FeedSection,
     pub quorum: QuorumSection,
     pub paths: PathsSection,
     pub backlog: BacklogSection,

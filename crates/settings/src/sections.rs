@@ -305,6 +305,24 @@ impl Default for RowsSection {
     }
 }
 
+/// `[feed]`: the changes of captured tables.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct FeedSection {
+    #[serde(with = "duration")]
+    pub retention: Duration,
+    #[serde(with = "size")]
+    pub max_bytes: u64,
+    #[serde(with = "duration")]
+    pub delay: Duration,
+}
+
+impl Default for FeedSection {
+    fn default() -> Self {
+        Self { retention: Duration::from_secs(24 * 3600), max_bytes: 4 << 30, delay: Duration::from_millis(250) }
+    }
+}
+
 /// When a coordinator's own replica votes before the others are asked.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -121,6 +121,9 @@ impl Search {
             Mutant::StaleRowsKept => (Reshape, None, 300, &["T-CONV"]),
             Mutant::ProposesWithoutQuorum => (Reshape, None, 100, &["T-ADMIT"]),
             Mutant::DropNotAwaited => (Reshape, None, 100, &["T-DROP"]),
+            Mutant::FeedClosesNothing | Mutant::FeedPassesUnfinished | Mutant::FeedTrustsMajority => {
+                (Reshape, None, 1000, &["T-FEED"])
+            }
             Mutant::SeesOwnWrite => (Swarm, None, 1000, &["T-REPLAY"]),
             Mutant::NullCountsAsZero
             | Mutant::ConditionDropped

@@ -175,6 +175,8 @@ impl<H: Hooks> Agent<H> {
         for input in inputs {
             self.take(now, input);
         }
+        // The feed has a schema before the writes that were bound with it, whatever the clocks.
+        clock.hear(self.schema.feed.changed_at);
         // A client's transaction on a new keyspace would find no replicas before the keyspace has shards.
         if self.published < self.schema.version && self.cluster.has_placed(&self.schema) {
             self.published = self.schema.version;

@@ -5,6 +5,7 @@
 pub(crate) mod auth;
 mod describe;
 pub(crate) mod estimates;
+pub(crate) mod feed;
 pub(crate) mod outcomes;
 mod rows;
 mod scanner;

@@ -21,7 +21,7 @@ pub(super) const COLUMNS: &[SystemColumn] = &[
 ///
 /// *Errors*: Invalid unless the statement restricts `txn_id` to one valid id.
 pub(crate) fn asked_for(select: &SystemSelect, wanted: &Filter) -> Result<(TxnId, String), Error> {
-    let text = select.key_text(wanted)?.ok_or_else(|| {
+    let text = select.key_text(0, wanted)?.ok_or_else(|| {
         let why =
             "accord.outcomes requires one transaction id: add WHERE txn_id = '…' with the id from the error message";
         Error::Invalid(why.into())

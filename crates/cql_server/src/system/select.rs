@@ -31,6 +31,8 @@ pub(crate) struct SystemSelect {
     prepared: Box<Prepared>,
     /// Whether it has `LIMIT 0`, which the first release accepts on system tables.
     is_empty: bool,
+    /// Present if the table is the feed.
+    feed: Option<super::feed::Shape>,
 }
 
 /// The bound values and the time of one execution.
@@ -66,10 +68,14 @@ impl SystemSelect {
         let Some(table) = tables::find(keyspace, name) else {
             return Some(Err(Error::Invalid(format!("table {keyspace}.{name} does not exist"))));
         };
+        let feed = match matches!(table.source, Source::Feed).then(|| super::feed::Shape::of(select)).transpose() {
+            Ok(feed) => feed,
+            Err(error) => return Some(Err(error)),
+        };
         let mut select = select.clone();
         let is_empty = select.limit.take_if(|limit| limit.kind == TermKind::Integer("0".to_owned())).is_some();
         Some(match prepare_local(&select, &statement.markers, &SCHEMA, Some(keyspace)) {
-            Ok(prepared) => Ok(Self { table, prepared: Box::new(prepared), is_empty }),
+            Ok(prepared) => Ok(Self { table, prepared: Box::new(prepared), is_empty, feed }),
             // No newer schema has the missing column.
             Err(error) if error.class == cql_txn::Class::Missing => Err(Error::Invalid(error.to_string())),
             Err(error) => Err(error.into()),
@@ -90,9 +96,13 @@ impl SystemSelect {
         self.table
     }
 
-    /// The text that the table's first key column must be equal to, if there is such a condition.
-    pub(super) fn key_text(&self, wanted: &Filter) -> Result<Option<String>, Error> {
-        let key = self.prepared.local_key(&wanted.values(), &wanted.moment, &SCHEMA)?;
+    pub(crate) fn feed(&self) -> Option<&super::feed::Shape> {
+        self.feed.as_ref()
+    }
+
+    /// The text that the key column at `position` must be equal to, if there is such a condition.
+    pub(super) fn key_text(&self, position: usize, wanted: &Filter) -> Result<Option<String>, Error> {
+        let key = self.prepared.local_key(position, &wanted.values(), &wanted.moment, &SCHEMA)?;
         Ok(key.and_then(|key| String::from_utf8(key).ok()))
     }
 

@@ -59,6 +59,8 @@ pub(crate) enum Source {
     Settings,
     /// The node asks the cluster for the outcome of one transaction.
     Outcomes,
+    /// The node reads a page of the cluster's changes.
+    Feed,
     /// The rows come from the cached roles, as the reader may see them.
     Roles(fn(&Catalog, &Rights) -> Vec<Vec<Cell>>),
     /// The rows come from the stored request traces.

@@ -27,6 +27,13 @@ pub(super) static TABLES: &[SystemTable] = &[
     table("blocked_by", VirtualTable::BlockedBy, "blocked transactions on this node and their blockers", BLOCKED_BY),
     table("caches", VirtualTable::Caches, "memory use of this node's caches", CACHES),
     table("evidence", VirtualTable::Evidence, "nodes and clients that this node caught lying", EVIDENCE),
+    SystemTable {
+        keyspace: NODE_KEYSPACE,
+        name: "feed",
+        columns: super::feed::COLUMNS,
+        comment: "the committed changes of tables with cdc = true; query any node by tables and after",
+        source: Source::Feed,
+    },
     table("health", VirtualTable::Health, "the problems that this node knows of; empty if all is well", HEALTH),
     table("journal", VirtualTable::Journal, "the state of this node's journal", JOURNAL),
     SystemTable {

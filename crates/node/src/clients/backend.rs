@@ -28,6 +28,7 @@ pub(crate) struct NodeBackend {
     pub(crate) quorum: Rc<QuorumService>,
     pub(crate) topology: Rc<TopologyService>,
     pub(crate) pins: Pins,
+    pub(crate) feeds: crate::feeds::Feeds,
     pub(crate) mode_changes: crate::mode_change::Reports,
     pub(crate) log: Arc<NodeLog>,
     pub(crate) admission: Arc<Admission>,

@@ -203,6 +203,14 @@ impl Backend for NodeProxy {
         self.ask_worker(index, move |worker, tell| worker.lookup_outcome(txn_id, tell), answer);
     }
 
+    fn read_feed(&self, query: cql_server::FeedQuery, answer: Box<dyn FnOnce(Result<feed::Page, Error>)>) {
+        let serve = move |node: &Rc<NodeBackend>, tell: Box<dyn FnOnce(_)>| {
+            let node = Rc::clone(node);
+            spawn_local(async move { tell(crate::feeds::serve(&node, query).await) });
+        };
+        self.ask(serve, answer);
+    }
+
     fn list_keys(&self, list: ListKeys, body: Option<Blob>, answer: Box<dyn FnOnce(Listed)>) {
         self.ask_worker(self.index, move |worker, tell| worker.list_keys(list, body, tell), answer);
     }

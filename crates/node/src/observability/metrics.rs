@@ -320,6 +320,9 @@ fn add_cluster(list: &mut List, snapshot: &Snapshot) {
         snapshot.backend.pins.count() as u64,
         "Backups for which this node keeps row files",
     );
+    let feeds = &snapshot.backend.feeds;
+    list.gauge("accordd_feed_stored_bytes", feeds.stored_bytes.get(), "Size of the feed's changes in the row files");
+    list.counter("accordd_feed_events_total", feeds.events.get(), "Events of the feed that this node has sent");
     list.gauge("accordd_streamed_bytes", bytes, "Rows that this node has received for the move in progress");
 }
 

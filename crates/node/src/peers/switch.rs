@@ -213,6 +213,10 @@ impl Switch {
                 let input = cluster::Input::Reply(from, reply);
                 self.context.workers.handles[0].send(ToWorker::Node(Box::new(|node| node.topology.give(input))));
             }
+            Message::Reply(reply) if protocol::message::ReadResolved::is_answered_by(&reply) => {
+                let take = move |node: &Rc<crate::clients::backend::NodeBackend>| node.feeds.take(from, reply);
+                self.context.workers.handles[0].send(ToWorker::Node(Box::new(take)));
+            }
             Message::Reply(reply) => {
                 self.context.schema.on_reply(from, &reply);
                 self.tell_coordinator(CoordinatorInput::Reply { from, reply });
@@ -344,7 +348,7 @@ fn waits_for_all(message: &Message) -> Option<(TxnId, Ballot)> {
     match message {
         Message::Request(Request { txn_id, verb, .. }) => {
             let is_scan = matches!(verb, Verb::ListKeys(_) | Verb::GetRangeDeps(_) | Verb::ReadRange(_));
-            let waits = is_scan || matches!(verb, Verb::PreAccept(_) | Verb::CheckStatus(_));
+            let waits = is_scan || matches!(verb, Verb::PreAccept(_) | Verb::CheckStatus(_) | Verb::ReadResolved(_));
             waits.then(|| (*txn_id, verb.ballot()))
         }
         _ => None,

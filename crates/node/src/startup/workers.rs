@@ -106,6 +106,7 @@ impl NodeBase {
             quorum,
             topology: Rc::clone(&self.topology),
             pins: Default::default(),
+            feeds: Default::default(),
             mode_changes: Default::default(),
             log: Arc::clone(&self.log),
             admission: Arc::clone(&self.admission),

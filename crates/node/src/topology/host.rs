@@ -135,6 +135,9 @@ impl Host {
         if let Change::All(changes) = change {
             return changes.iter().try_for_each(|change| self.check(change));
         }
+        if let Change::TrimFeed(_) = change {
+            return Err("only the nodes raise the floor of the feed".to_owned());
+        }
         let view = &self.backend.view;
         if let Change::Remove(node) | Change::Add(_, Member { state: State::Replacing(node), .. }) = change
             && self.backend.quorum.policy_members().contains(*node)

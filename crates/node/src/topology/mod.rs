@@ -125,6 +125,13 @@ impl TopologyService {
         self.give(Input::AwaitSchema(self.wait(Box::new(|_| agreed())), version));
     }
 
+    /// Makes a change that this node has decided on.
+    pub(crate) async fn change(&self, change: cluster::Change) -> Result<(), String> {
+        let (done, result) = tokio::sync::oneshot::channel();
+        self.give(Input::Change(self.wait(Box::new(move |result| drop(done.send(result)))), change));
+        result.await.unwrap_or_else(|_| Err("the node is stopping".to_owned()))
+    }
+
     /// Waits for the GC watermark from which nothing reads a table that this `version` of the schema has dropped.
     pub(crate) async fn drop_bound(&self, view: &ClusterView, version: u64) -> Hlc {
         if *view.cluster_version.borrow() < ClusterVersion::V3 {

@@ -13,6 +13,7 @@ mod range;
 mod read;
 mod recount_page;
 mod recover;
+mod resolved;
 mod rows;
 mod sync_point;
 mod traced;
@@ -32,6 +33,7 @@ pub use recover::{
     InvalidateReply, RecoverAwait, RecoverAwaitReply, RecoverNack, RecoverOk, RecoverRefusal, SliceReport,
 };
 
+pub use resolved::{ReadResolved, ResolvedPage};
 pub use rows::{EntriesFetched, EntryPosition, FetchEntries, Piece};
 pub use sync_point::{Close, Closed, Forget, Missed, PERIOD, Period, Recount, Recounted, Settle, Settled};
 pub use traced::{TraceEvent, TraceSession};
@@ -180,6 +182,7 @@ verb_enum! {
         FetchEntries = 26,
         GetRangeDeps = 27,
         ReadRange = 28,
+        ReadResolved = 29,
     }
 }
 
@@ -209,6 +212,7 @@ verb_enum! {
         EntriesFetched = 89,
         RangeDeps = 90,
         RangeRead = 91,
+        ResolvedPage = 92,
     }
 }
 
@@ -239,6 +243,7 @@ impl Verb {
                 | Self::Missed(_)
                 | Self::FetchRows(_)
                 | Self::FetchEntries(_)
+                | Self::ReadResolved(_)
         )
     }
 
@@ -255,6 +260,7 @@ impl Verb {
             | Self::FetchEntries(_)
             | Self::GetRangeDeps(_)
             | Self::ReadRange(_)
+            | Self::ReadResolved(_)
             | Self::GetEphemeralReadDeps(_)
             | Self::ReadEphemeral(_) => Ballot::ZERO,
             Self::Accept(accept) => accept.ballot,
@@ -276,7 +282,7 @@ impl ReplyVerb {
     pub fn requires_fsync(&self) -> bool {
         match self {
             Self::PreAcceptOk(_) | Self::RecoverOk(_) | Self::RecoverAwaitReply(_) | Self::CheckStatusReply(_) => true,
-            Self::Closed(_) | Self::Settled(_) => true,
+            Self::Closed(_) | Self::Settled(_) | Self::ResolvedPage(_) => true,
             Self::AcceptReply(reply) => {
                 matches!(reply.outcome, AcceptOutcome::Success | AcceptOutcome::AlreadyDone | AcceptOutcome::Retired)
             }

@@ -22,7 +22,7 @@ impl FetchEntries {
     }
 }
 
-/// A byte in the value of an entry. Positions sort by table first, as entries are stored.
+/// A byte in the value of an entry. Positions sort as entries are stored: by table first, and then all changes by time.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct EntryPosition {
     /// The partition.
@@ -38,16 +38,17 @@ impl EntryPosition {
     pub fn start_of(key: Key) -> Self {
         Self { key, name: Bytes::default(), offset: 0 }
     }
+
+    /// The encoded [`crate::ChangeKey`] or a prefix of one, if the position is among the changes.
+    pub fn change(&self) -> Option<&Bytes> {
+        (self.key.table == crate::CHANGES_TABLE).then_some(&self.key.partition)
+    }
 }
 
 impl Ord for EntryPosition {
     fn cmp(&self, other: &Self) -> Ordering {
-        (self.key.table, &self.key, &self.name, self.offset).cmp(&(
-            other.key.table,
-            &other.key,
-            &other.name,
-            other.offset,
-        ))
+        let order = (self.key.table, &self.key, &self.name, self.offset);
+        (self.change(), order).cmp(&(other.change(), (other.key.table, &other.key, &other.name, other.offset)))
     }
 }
 

@@ -204,6 +204,11 @@ impl RowStore {
         self.send(WriterRequest::Erase(Some((eraser, Box::new(done)))));
     }
 
+    /// Runs `trimmer` in the background, and calls `done` once it has finished. After a failure `done` is dropped.
+    pub fn trim(&self, trimmer: crate::Trimmer, done: impl FnOnce() + Send + 'static) {
+        self.send(WriterRequest::Trim((trimmer, Box::new(done))));
+    }
+
     /// The steps in which erasers have removed rows since the store was opened.
     pub fn erased_steps(&self) -> u64 {
         self.shared.erased_steps.load(Ordering::Relaxed)
@@ -264,6 +269,11 @@ impl RowStore {
     /// The stored data of each table and index, without the write buffers.
     pub fn table_sizes(&self) -> BTreeMap<TableId, TableSize> {
         self.shared.tree.current().summary.tables.clone()
+    }
+
+    /// The live data of one table.
+    pub fn table_size(&self, table: TableId) -> TableSize {
+        self.shared.tree.current().summary.tables.get(&table).copied().unwrap_or_default()
     }
 
     /// Aborts the running merge and starts no other background work. Checkpoints and reads continue.

@@ -6,7 +6,7 @@ use super::pace::{PAUSE, Pace, STRIDE};
 use super::spill_file::SpillFiles;
 use super::store::Shared;
 use super::tree::{Version, lock};
-use crate::{Checkpoint, Error, Flush, Summary, Sweeper, WantedIndex, build_indexes};
+use crate::{Checkpoint, Error, Flush, Summary, Sweeper, Trimmer, WantedIndex, build_indexes};
 use journal::BytePosition;
 use protocol::TableId;
 use std::sync::Arc;
@@ -19,6 +19,9 @@ const IDLE: Duration = Duration::from_secs(1);
 
 /// Bytes that one step of the sweeper or of an index build handles.
 const SWEEP_BYTES: usize = 8 << 20;
+
+/// Bytes of changes that one step removes. It is more than a write buffer of the default size adds.
+const TRIM_BYTES: usize = 64 << 20;
 
 /// With this many level-0 runs, writes wait for a running merge, because each run slows every read.
 const RUNS_STALL: usize = 24;
@@ -33,7 +36,11 @@ pub(crate) type IsGone = Arc<dyn Fn(TableId) -> bool + Send + Sync>;
 /// An eraser, and what to call when it has finished.
 pub(crate) type Erasure = (crate::Eraser, Box<dyn FnOnce() + Send>);
 
+/// A trimmer, and what to call when it has finished.
+pub(crate) type Trimming = (Trimmer, Box<dyn FnOnce() + Send>);
+
 pub(crate) enum WriterRequest {
+    Trim(Trimming),
     Checkpoint(Checkpoint, Pace, Box<dyn FnOnce(Result<(), Error>) + Send>),
     Erase(Option<Erasure>),
     DropTables(IsGone),
@@ -43,6 +50,7 @@ pub(crate) enum WriterRequest {
 pub(crate) struct Writer {
     shared: Arc<Shared>,
     erasure: Option<Erasure>,
+    trimming: Option<Trimming>,
     sweeper: Sweeper,
     is_gone: Option<IsGone>,
     wanted: Vec<WantedIndex>,
@@ -50,7 +58,7 @@ pub(crate) struct Writer {
 
 impl Writer {
     pub(crate) fn new(shared: Arc<Shared>) -> Self {
-        Self { shared, erasure: None, sweeper: Sweeper::default(), is_gone: None, wanted: Vec::new() }
+        Self { shared, erasure: None, trimming: None, sweeper: Sweeper::default(), is_gone: None, wanted: Vec::new() }
     }
 
     pub(crate) fn run(mut self, inbox: &Receiver<WriterRequest>) {
@@ -73,6 +81,7 @@ impl Writer {
                         }
                     }));
                 }
+                Ok(WriterRequest::Trim(trimming)) => self.trimming = Some(trimming),
                 Ok(WriterRequest::DropTables(is_gone)) => self.is_gone = Some(is_gone),
                 Ok(WriterRequest::WantIndexes(wanted)) => self.wanted = wanted,
                 Err(RecvTimeoutError::Timeout) => {}
@@ -158,6 +167,18 @@ impl Writer {
             self.erasure = Some((eraser, done));
             tree.write(changes.into_iter().map(Ok), None)?;
             self.shared.erased_steps.fetch_add(1, Ordering::Relaxed);
+            return Ok(true);
+        }
+        // The limit on the size of the feed must hold under load too.
+        if tree.new_runs() < runs_max
+            && let Some((mut trimmer, done)) = self.trimming.take()
+        {
+            let Some(changes) = trimmer.step(&**format, &*tables, summary, TRIM_BYTES)? else {
+                done();
+                return Ok(true);
+            };
+            tree.write(changes.into_iter().map(Ok), None)?;
+            self.trimming = Some((trimmer, done));
             return Ok(true);
         }
         if tree.new_runs() >= RUNS_BACKGROUND || !self.shared.has_space(0) {

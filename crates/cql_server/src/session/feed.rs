@@ -1,0 +1,37 @@
+//! Runs a query of the feed.
+
+use super::Session;
+use crate::error::Error;
+use crate::load::Weight;
+use crate::reply::ReplyOptions;
+use crate::statement::Statement;
+use crate::system::feed::FeedRead;
+use crate::system::{Filter, SystemSelect};
+use cql_txn::{Page, Value};
+use protocol::ClusterVersion;
+use std::sync::Arc;
+
+impl Session {
+    pub(super) fn read_feed(
+        &self,
+        select: &SystemSelect,
+        statement: &Arc<Statement>,
+        values: &[Value<'_>],
+        page: Page<'_>,
+        manner: ReplyOptions,
+    ) -> Result<(), Error> {
+        let Some(shape) = select.feed() else { return Ok(()) };
+        let read = FeedRead::new(select, shape, &Filter::new(values, self.server.moment()), page)?;
+        if let Some(user) = &self.user {
+            read.query.selection.needs().try_for_each(|need| user.rights().check(&need))?;
+        }
+        if self.server.backend().cluster_version() < ClusterVersion::V3 {
+            let why = "the feed requires cluster version 3; finish the upgrade of all nodes first";
+            return Err(Error::Invalid(why.into()));
+        }
+        let permit = self.server.admit_weighing(&self.outbox, Weight { bytes: 0, returns_rows: true })?;
+        let target = (permit, Arc::clone(statement), manner);
+        self.server.backend().read_feed(read.query.clone(), Box::new(move |page| read.deliver(target, page)));
+        Ok(())
+    }
+}

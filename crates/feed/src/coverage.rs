@@ -1,0 +1,91 @@
+//! Which replicas together resolve a time: they hold every change below it, and no other can commit there.
+//!
+//! A replica that answers has stored a vote floor, and reports as `resolved` a time at or below that floor under which it
+//! has finished every id that it knows. Take a transaction that commits below the `resolved` of some replicas Q.
+//!
+//! - If one of Q voted for it before raising its floor, that replica knew it, has applied it, and has its change.
+//! - Otherwise each of Q votes for a time above the floor. Every quorum has one of them, so the coordinator cannot
+//!   commit below the floor on any path.
+//! - A recovery proposes the id as the execution time unless it sees too many votes against the fast path. Q is
+//!   *sufficient* if every quorum of a recovery has that many electors of Q. The transaction is then invalidated.
+//!
+//! With all replicas as electors, Q may lack one of up to five, and two of more, besides the fenced
+//! ones. A privileged coordinator's fast quorum is smaller by at most one, but a recovery either hears that coordinator,
+//! which ends its fast path, or counts it as one more vote against.
+//!
+//! A transaction needs every deciding set of its placement, so one sufficient set in each placement covers those that
+//! exist. In the latest placement all must be sufficient, because either may come to decide alone. Any other replica
+//! decides only after the GC watermark has passed the floors, and has streamed the changes with the rows by then.
+
+use protocol::{FastPathKind, Hooks, Mutant, NodeSet, Replicas, Shard, quorum};
+
+/// The nodes that may be asked about `shard`.
+pub fn deciders(shard: &Shard) -> NodeSet {
+    shard.latest().deciding_sets().fold(NodeSet::new(), |all, set| all.union(&set.voters()))
+}
+
+/// Whether `nodes` resolve a time in `shard`.
+pub fn suffices(shard: &Shard, nodes: &NodeSet, hooks: &impl Hooks) -> bool {
+    let deciders = deciders(shard);
+    let nodes: NodeSet = nodes.iter().filter(|node| deciders.contains(*node)).collect();
+    let is_enough = |set: &Replicas| {
+        if hooks.mutant(Mutant::FeedTrustsMajority) {
+            return set.nodes.count_in(&nodes) >= quorum::slow_quorum(set.nodes.len());
+        }
+        outvotes_recovery(set, &nodes)
+    };
+    shard.latest().deciding_sets().all(is_enough)
+        && shard.placements.iter().all(|placement| placement.deciding_sets().any(is_enough))
+}
+
+fn outvotes_recovery(set: &Replicas, nodes: &NodeSet) -> bool {
+    let count = set.nodes.len();
+    let others = set.voters().iter().filter(|node| !nodes.contains(*node) || !set.electorate.contains(*node)).count();
+    others + quorum::fast_rejects_max(count, set.electorate.len(), FastPathKind::Unoptimised)
+        < quorum::slow_quorum(count)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use protocol::NodeId;
+
+    fn nodes(bits: u32) -> NodeSet {
+        (0..9).filter(|bit| bits >> bit & 1 == 1).map(|bit| NodeId(bit + 1)).collect()
+    }
+
+    #[test]
+    fn the_manual_states_how_many_replicas_may_be_missing() {
+        let may_lack = |count: u32| {
+            let set = Replicas::of(nodes((1 << count) - 1));
+            (1..count).take_while(|missing| outvotes_recovery(&set, &nodes((1 << (count - missing)) - 1))).count()
+        };
+        assert_eq!(Vec::from_iter((1..=9).map(may_lack)), [0, 1, 1, 1, 1, 2, 2, 3, 2]);
+    }
+
+    /// All replicas outside Q vote for the fast path, and the recovery hears any quorum.
+    #[test]
+    fn every_recovery_invalidates_what_sufficient_replicas_have_not_voted_for() {
+        let kinds = [FastPathKind::PrivilegedWithoutDeps, FastPathKind::PrivilegedWithDeps];
+        for count in 1..=7usize {
+            let all = (1u32 << count) - 1;
+            let quorums = Vec::from_iter((0..=all).filter(|of| of.count_ones() as usize == quorum::slow_quorum(count)));
+            for electors in quorum::slow_quorum(count)..=count {
+                let electorate = (1u32 << electors) - 1;
+                let set = Replicas { electorate: nodes(electorate), ..Replicas::of(nodes(all)) };
+                let limit = |kind| quorum::fast_rejects_max(count, electors, kind) as u32;
+                for closed in 0..=all {
+                    let against = |heard: u32| (heard & closed & electorate).count_ones();
+                    let is_safe = quorums.iter().all(|heard| against(*heard) > limit(FastPathKind::Unoptimised));
+                    assert_eq!(outvotes_recovery(&set, &nodes(closed)), is_safe, "{count} {electors} {closed:b}");
+                    for coordinator in (0..electors).map(|bit| 1u32 << bit).filter(|_| is_safe) {
+                        let is_silent = u32::from(closed & coordinator != 0);
+                        for heard in quorums.iter().filter(|heard| *heard & coordinator == 0) {
+                            assert!(kinds.iter().all(|kind| against(*heard) + is_silent > limit(*kind)));
+                        }
+                    }
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,33 @@
+//! Why a request of a consumer fails.
+
+/// Only [`Self::Unavailable`] is worth a retry.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum Error {
+    /// The list of tables is malformed, or names something without a feed.
+    #[error("{0}")]
+    Invalid(String),
+    /// The cursor is damaged or foreign.
+    #[error("the start must be 'oldest', 'now', 'snapshot' or a whole cursor from the feed of this cluster")]
+    BadCursor,
+    /// The paging state is damaged or foreign.
+    #[error("the paging state is not from this query of the feed")]
+    BadState,
+    /// Changes after the cursor have been removed.
+    #[error(
+        "the cursor is too old: changes after it are no longer retained; start again from a snapshot, and raise \
+         [feed] retention or max_bytes to let consumers lag further"
+    )]
+    TooOld,
+    /// The replicas of some changes are no longer known.
+    #[error("keyspace {0} has been dropped, and its changes after the cursor are gone; start again from a snapshot")]
+    KeyspaceDropped(String),
+    /// A continuous backup was stopped at some time after the cursor.
+    #[error("the cluster has not captured all tables since the cursor")]
+    NotCaptured,
+    /// Too few replicas have answered.
+    #[error("the feed cannot advance: {0}; try again")]
+    Unavailable(String),
+    /// A replica has sent something that this build cannot read.
+    #[error("the feed cannot decode {0}")]
+    Unreadable(String),
+}

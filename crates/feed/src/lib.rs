@@ -1,0 +1,28 @@
+//! The feed: the committed changes of captured tables, as whole transactions in serial order. See `docs/feed.md`.
+//!
+//! Replicas keep each captured write under its execution time. A [`Round`] asks enough of them for a page, and finds the
+//! time below which it is complete; [`coverage`] explains why. A [`Tail`] joins pages into whole transactions. A [`Read`]
+//! serves one request of a consumer, with the schemas of a [`History`], and [`Answer::render`] writes its JSON.
+//!
+//! The crate performs no I/O, and reads no clock.
+#![deny(missing_docs)]
+
+pub mod coverage;
+mod cursor;
+mod error;
+mod history;
+mod read;
+mod render;
+pub mod retention;
+mod round;
+mod selection;
+mod tail;
+
+pub use cursor::{Cursor, Position};
+pub use error::Error;
+pub use history::History;
+pub use read::{Answer, Context, Read, Request};
+pub use render::{Event, Page};
+pub use round::{Env, Merged, Round};
+pub use selection::Selection;
+pub use tail::{Batch, Tail};

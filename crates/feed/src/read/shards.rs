@@ -1,0 +1,57 @@
+//! Finds the shards that hold the changes of a selection.
+
+use crate::history::Version;
+use crate::{Error, History, Selection};
+use cql_txn::{Keyspace, Schema, Table, quote_name};
+use protocol::{Hlc, Range, TableId, Timestamp, Topology, first_time_at};
+use std::collections::{BTreeMap, BTreeSet};
+
+fn tables<'s>(selection: Option<&Selection>, schema: &'s Schema) -> Vec<(&'s Keyspace, &'s Table)> {
+    match selection {
+        Some(selection) => selection.tables(schema),
+        None => schema.tables().filter(|(_, table)| schema.captures(table)).collect(),
+    }
+}
+
+/// The ranges of the selected tables that `schema` has.
+pub(super) fn current(selection: Option<&Selection>, schema: &Schema) -> Vec<Range> {
+    let groups = BTreeSet::from_iter(tables(selection, schema).iter().map(|(of, _)| of.replication.group()));
+    groups.into_iter().map(Range::whole).collect()
+}
+
+/// The ranges and the sorted tables that may have selected changes from `from` to before `until`. Fails if the cluster has
+/// removed the shards of some, unless it `skips_lost` ones.
+pub(super) fn of_interval(
+    selection: Option<&Selection>,
+    history: &History,
+    (from, until): (Timestamp, Hlc),
+    topology: &Topology,
+    skips_lost: bool,
+) -> Result<(Vec<Range>, Vec<TableId>), Error> {
+    let all = history.since(from);
+    let mut ids = BTreeSet::new();
+    // The first version in which each group is needed, and a keyspace of that group.
+    let mut groups = BTreeMap::new();
+    for (index, version) in history.between(from, first_time_at(until).max(from)).iter().enumerate() {
+        for (keyspace, table) in tables(selection, &version.schema) {
+            ids.insert(table.id);
+            groups.entry(keyspace.replication.group()).or_insert((index, &keyspace.name));
+        }
+    }
+    let mut ranges = Vec::new();
+    for (group, (index, keyspace)) in groups {
+        let is_unused = |of: &&Version| of.schema.keyspaces.values().all(|of| of.replication.group() != group);
+        let floor = topology.shards_in(Range::whole(group)).map(|(_, shard)| shard.gc_floor).max();
+        // Unused shards are removed once the GC watermark has passed their transactions. Those of a later keyspace in the
+        // same group start from that watermark, and may have other replicas.
+        let is_lost =
+            all[index..].iter().find(is_unused).is_some_and(|of| floor.is_none_or(|floor| floor > of.at.hlc()));
+        match floor {
+            _ if is_lost && !skips_lost => return Err(Error::KeyspaceDropped(quote_name(keyspace).to_string())),
+            None if is_lost => {}
+            None => return Err(Error::Unavailable(format!("keyspace {} has no replicas", quote_name(keyspace)))),
+            Some(_) => ranges.push(Range::whole(group)),
+        }
+    }
+    Ok((ranges, ids.into_iter().collect()))
+}

@@ -1,0 +1,173 @@
+//! Asks the replicas of some shards for one page. It starts with as few as suffice, and turns to the others if those
+//! fail, are slow, or have not resolved the wanted time.
+
+use crate::{Error, coverage};
+use protocol::message::{EntryPosition, Message, Piece, ReadResolved, Reply, ReplyVerb, Request, ResolvedPage, Verb};
+use protocol::{
+    Hlc, Hooks, Micros, NodeClock, NodeId, NodeSet, Now, Participants, Range, Scope, Shard, Topology, TxnId, invariant,
+};
+use std::collections::BTreeMap;
+
+/// After this time the other replicas are asked too, and after twice as long the best answers so far are enough.
+const SLOW: Micros = Micros::from_millis(300);
+
+/// The time after which a round without enough answers fails.
+const TIMEOUT: Micros = Micros::from_secs(5);
+
+/// What the node knows, and the messages that it has to send.
+pub struct Env<'a, H> {
+    /// The time.
+    pub now: Now,
+    /// The node's clock.
+    pub clock: &'a NodeClock,
+    /// Its topology. It must have adopted the epoch of every reply that it has passed on.
+    pub topology: &'a Topology,
+    /// The nodes that are up. The earlier ones are asked first.
+    pub nodes: &'a [NodeId],
+    /// The injected bugs.
+    pub hooks: &'a H,
+    /// Requests, each with its recipient.
+    pub out: Vec<(NodeId, Message)>,
+}
+
+/// The joint answer of sufficient replicas.
+#[derive(Clone, Debug, Default)]
+pub struct Merged {
+    /// In order. An entry is there once for each value that the replicas have.
+    pub pieces: Vec<Piece>,
+    /// Where the first incomplete page ends.
+    pub next: Option<EntryPosition>,
+    /// The replicas have every change below this time, and no other will commit there.
+    pub resolved: Hlc,
+    /// No transaction that was acknowledged before the round began executes later.
+    pub highest: Hlc,
+    /// See [`ResolvedPage::enforced`].
+    pub enforced: u64,
+}
+
+/// One attempt.
+#[derive(Debug)]
+pub struct Round {
+    id: TxnId,
+    read: ReadResolved,
+    /// As they were in the epoch of `id`.
+    shards: Vec<Shard>,
+    began: Micros,
+    /// The nodes that have not been asked yet.
+    spare: Vec<NodeId>,
+    awaited: NodeSet,
+    pages: BTreeMap<NodeId, ResolvedPage>,
+    refusal: Option<String>,
+}
+
+impl Round {
+    /// Sends `read` for the shards that overlap its ranges. Fails if too few of their replicas are up.
+    pub fn start<H: Hooks>(read: ReadResolved, env: &mut Env<'_, H>) -> Result<Self, Error> {
+        let overlapping = read.fetch.ranges.iter().flat_map(|range| env.topology.shards_in(*range));
+        let shards = Vec::from_iter(BTreeMap::from_iter(overlapping).into_values().cloned());
+        let unavailable = |why: &str| Error::Unavailable(why.to_owned());
+        let id = env.clock.txn_id(env.now, ReadResolved::shape()).ok_or_else(|| unavailable("the node has no time"))?;
+        let mut first = NodeSet::new();
+        for shard in &shards {
+            let deciders = coverage::deciders(shard);
+            let mut candidates = env.nodes.iter().filter(|node| deciders.contains(**node));
+            while !coverage::suffices(shard, &first, env.hooks) {
+                let next = candidates.next().ok_or_else(|| unavailable("too few replicas of a shard are up"))?;
+                first = first.union(&NodeSet::from_iter([*next]));
+            }
+        }
+        let mut round = Self {
+            id: id.in_epoch(env.topology.epoch()),
+            read,
+            shards,
+            began: env.now.mono,
+            spare: env.nodes.iter().copied().filter(|node| !first.contains(*node)).collect(),
+            awaited: NodeSet::new(),
+            pages: BTreeMap::new(),
+            refusal: None,
+        };
+        for node in first.iter() {
+            round.ask(node, env);
+        }
+        Ok(round)
+    }
+
+    fn ask<H>(&mut self, node: NodeId, env: &mut Env<'_, H>) {
+        let own = self.shards.iter().filter(|shard| coverage::deciders(shard).contains(node));
+        let ranges: Vec<Range> = own.map(|shard| shard.range).collect();
+        if ranges.is_empty() {
+            return;
+        }
+        let mut read = self.read.clone();
+        read.fetch.ranges = ranges;
+        let scope = Scope::Part(Participants::of_keys(Vec::new()));
+        env.out.push((node, Message::Request(Request { txn_id: self.id, scope, verb: Verb::ReadResolved(read) })));
+        self.awaited = self.awaited.union(&NodeSet::from_iter([node]));
+    }
+
+    /// Takes a reply. One to another round is ignored.
+    pub fn take(&mut self, from: NodeId, reply: Reply) {
+        if reply.txn_id != self.id || !self.awaited.contains(from) {
+            return;
+        }
+        self.awaited = self.awaited.without(&NodeSet::from_iter([from]));
+        match reply.verb {
+            ReplyVerb::ResolvedPage(page) => drop(self.pages.insert(from, page)),
+            ReplyVerb::Unavailable(refusal) => self.refusal = Some(format!("node {}: {}", from.0, refusal.why)),
+            _ => {}
+        }
+    }
+
+    /// The highest time that some of the answers resolve.
+    fn resolved(&self, hooks: &impl Hooks) -> Option<Hlc> {
+        let suffices = |time: &Hlc| {
+            let nodes = self.pages.iter().filter(|(_, page)| page.resolved >= *time).map(|(node, _)| *node).collect();
+            self.shards.iter().all(|shard| coverage::suffices(shard, &nodes, hooks))
+        };
+        self.pages.values().map(|page| page.resolved.min(self.read.close)).filter(suffices).max()
+    }
+
+    /// Call it after each reply, and at [`Self::due`]. Returns the result once, and the round has then ended.
+    pub fn advance<H: Hooks>(&mut self, env: &mut Env<'_, H>) -> Option<Result<Merged, Error>> {
+        let age = env.now.mono - self.began;
+        let resolved = self.resolved(env.hooks);
+        if resolved != Some(self.read.close) {
+            if self.awaited.is_empty() || age >= SLOW {
+                for node in std::mem::take(&mut self.spare) {
+                    self.ask(node, env);
+                }
+            }
+            if !self.awaited.is_empty() && age < if resolved.is_some() { SLOW + SLOW } else { TIMEOUT } {
+                return None;
+            }
+        }
+        let Some(resolved) = resolved else {
+            let why = self.refusal.take().unwrap_or_else(|| "too few replicas of a shard have answered".to_owned());
+            return Some(Err(Error::Unavailable(why)));
+        };
+        Some(Ok(self.merge(resolved)))
+    }
+
+    /// When [`Self::advance`] has something to do without a reply.
+    pub fn due(&self, now: Micros) -> Micros {
+        let deadlines = [SLOW, SLOW + SLOW].map(|wait| self.began + wait);
+        deadlines.into_iter().find(|deadline| *deadline > now).unwrap_or(self.began + TIMEOUT)
+    }
+
+    fn merge(&mut self, resolved: Hlc) -> Merged {
+        let mut merged = Merged { resolved, enforced: u64::MAX, ..Merged::default() };
+        for page in std::mem::take(&mut self.pages).into_values().filter(|page| page.resolved >= resolved) {
+            merged.pieces.extend(page.entries.pieces);
+            merged.next = merged.next.into_iter().chain(page.entries.next).min();
+            merged.highest = merged.highest.max(page.highest);
+            merged.enforced = merged.enforced.min(page.enforced);
+        }
+        invariant!(merged.enforced != u64::MAX, "a time is resolved by some replica");
+        merged.pieces.sort_by(|one, other| one.at.cmp(&other.at));
+        merged
+            .pieces
+            .truncate(merged.pieces.partition_point(|of| merged.next.as_ref().is_none_or(|next| of.at < *next)));
+        merged.pieces.dedup();
+        merged
+    }
+}

@@ -1,0 +1,127 @@
+//! Performs the effects of the `feed` crate: it serves consumers, and removes old changes.
+
+mod trim;
+
+pub(crate) use trim::keep_retention;
+
+use crate::clients::backend::NodeBackend;
+use coordinator::actor::Output;
+use cql_server::FeedQuery;
+use feed::{Answer, Context, Env, Error, History, Position, Read, Request};
+use protocol::message::Reply;
+use protocol::{Micros, NoHooks, NodeId, NodeSet, TxnId};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+
+/// The most requests that a node serves at once. Each holds a few pages in memory.
+const READS_MAX: usize = 64;
+
+/// Gets at most one reply from each node for each round.
+type Mailbox = UnboundedSender<(NodeId, Reply)>;
+
+/// The state that a node's consumers share. It lives on the node's thread.
+#[derive(Default)]
+pub(crate) struct Feeds {
+    history: RefCell<History>,
+    /// By the id of each request's current round.
+    rounds: RefCell<BTreeMap<TxnId, Mailbox>>,
+    /// Each request in progress holds a clone.
+    serving: Rc<()>,
+    /// The events that consumers have been sent.
+    pub(crate) events: Cell<u64>,
+    /// The size of the changes in the row files, as of the last check of the retention.
+    pub(crate) stored_bytes: Cell<u64>,
+}
+
+impl Feeds {
+    pub(crate) fn take(&self, from: NodeId, reply: Reply) {
+        if let Some(mailbox) = self.rounds.borrow().get(&reply.txn_id) {
+            // The request may just have ended.
+            let _ = mailbox.send((from, reply));
+        }
+    }
+}
+
+/// Serves one page of a CQL query.
+pub(crate) async fn serve(node: &NodeBackend, query: FeedQuery) -> Result<feed::Page, cql_server::Error> {
+    let serving = Rc::clone(&node.feeds.serving);
+    if Rc::strong_count(&serving) > READS_MAX + 1 {
+        let why = format!("the node serves at most {READS_MAX} queries of the feed at once; try again or use another");
+        return Err(cql_server::Error::Overloaded(why));
+    }
+    let cluster = node.view.config.cluster_id().0;
+    let FeedQuery { selection, after, position, events_max } = query;
+    let position = position.map_or_else(|| Position::parse(&after, &cluster), Ok)?;
+    let answer = read(node, Request { selection: Some(selection), position, events_max }).await?;
+    let rendered = spawn_blocking(move || answer.render(&cluster)).await;
+    let page =
+        rendered.map_err(|_| cql_server::Error::Stopping("this node is stopping; query another node".into()))??;
+    node.feeds.events.set(node.feeds.events.get() + page.events.len() as u64);
+    Ok(page)
+}
+
+/// Runs a request to its end, which takes at most a few seconds.
+pub(crate) async fn read(node: &NodeBackend, request: Request) -> Result<Answer, Error> {
+    let (mailbox, mut replies) = unbounded_channel();
+    let mut read = Read::new(request, node.time.now().mono);
+    let mut round = None;
+    loop {
+        let (result, sends) = advance(node, &mut read);
+        let next_round = sends.first().and_then(|(_, message)| message.subject());
+        if let Some(ended) = round.take_if(|_| result.is_some() || next_round.is_some()) {
+            node.feeds.rounds.borrow_mut().remove(&ended);
+        }
+        if let Some(result) = result {
+            return result;
+        }
+        if let Some(id) = next_round {
+            round = Some(id);
+            node.feeds.rounds.borrow_mut().insert(id, mailbox.clone());
+            let sends = sends.into_iter().map(|(to, message)| (NodeSet::from_iter([to]), message)).collect();
+            node.worker.switch.borrow_mut().take_output(Output { sends, ..Output::default() });
+        }
+        let now = node.time.now().mono;
+        let wait = Duration::from_micros(read.due(now).0.saturating_sub(now.0));
+        if let Ok(Some((from, reply))) = timeout(wait, replies.recv()).await {
+            read.take(from, reply);
+        }
+    }
+}
+
+fn advance(
+    node: &NodeBackend,
+    read: &mut Read,
+) -> (Option<Result<Answer, Error>>, Vec<(NodeId, protocol::message::Message)>) {
+    let view = &node.view;
+    let cluster = view.cluster.load_full();
+    let schema = node.schema.current();
+    let statuses = node.topology.statuses();
+    let mut nodes = Vec::from_iter(statuses.keys().copied());
+    // This node's own stores cost no transfer. The others follow it on the ring of ids, which spreads the reads.
+    nodes.sort_by_key(|other| (statuses[other].is_behind, other.0.wrapping_sub(view.node.0)));
+    let mut env = Env {
+        now: node.time.now(),
+        clock: &node.topology.clock,
+        topology: &cluster.topology,
+        nodes: &nodes,
+        hooks: &NoHooks,
+        out: Vec::new(),
+    };
+    let mut context = Context {
+        schema: &schema,
+        history: &mut node.feeds.history.borrow_mut(),
+        floor: cluster.metadata.feed_floor.unwrap_or_default(),
+        delay: micros(view.config.feed.delay),
+    };
+    let result = read.advance(&mut env, &mut context);
+    (result, env.out)
+}
+
+fn micros(time: Duration) -> Micros {
+    Micros(u64::try_from(time.as_micros()).unwrap_or(u64::MAX))
+}
