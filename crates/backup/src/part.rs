@@ -47,31 +47,41 @@ impl PartId {
             entries.is_sorted_by_key(|(key, (name, _))| (key.table, key, name)),
             "a part has its entries in the order of the row store"
         );
-        let body = cluster::encode(&[], &entries);
-        if body.len() > BYTES_MAX / 2 {
-            return Err(format!("a row is larger than {} MiB", (BYTES_MAX / 2) >> 20));
-        }
-        let size = (body.len() as u32).to_be_bytes();
-        let mut bytes = [MAGIC, &[VERSION], &self.label(), &size, &lz4_flex::block::compress(&body)].concat();
-        bytes.extend_from_slice(&Sha256::digest(&bytes));
-        invariant!(bytes.len() <= BYTES_MAX, "a restore accepts every part that a backup writes");
-        Ok(bytes)
+        seal(&self.label(), &entries)
     }
 
     /// Checks and reads the stored form.
     pub fn decode(self, bytes: &[u8]) -> Result<Vec<(Key, Entry)>, &'static str> {
-        let intact = bytes.split_last_chunk::<32>().filter(|(signed, sum)| Sha256::digest(signed)[..] == sum[..]);
-        let (signed, _) = intact.ok_or("the file is damaged: its checksum is wrong")?;
-        let rest = signed.strip_prefix(MAGIC).and_then(|rest| rest.strip_prefix(&[VERSION]));
-        let rest = rest.ok_or("the file has an unknown format; use the accordd that wrote it, or a later one")?;
-        let rest = rest.strip_prefix(&self.label()[..]).ok_or("the file is another part, or of another backup")?;
-        let decode = || {
-            let (size, block) = rest.split_first_chunk()?;
-            let size = Some(u32::from_be_bytes(*size) as usize).filter(|size| *size <= BYTES_MAX)?;
-            cluster::decode(&lz4_flex::block::decompress(block, size).ok()?)
-        };
-        decode().ok_or("the file is malformed")
+        open(&self.label(), bytes)
     }
+}
+
+/// Compresses `contents` and adds a checksum. `label` says which file this is.
+pub(crate) fn seal(label: &[u8], contents: &impl serde::Serialize) -> Result<Vec<u8>, String> {
+    let body = cluster::encode(&[], contents);
+    if body.len() > BYTES_MAX / 2 {
+        return Err(format!("a row is larger than {} MiB", (BYTES_MAX / 2) >> 20));
+    }
+    let size = (body.len() as u32).to_be_bytes();
+    let mut bytes = [MAGIC, &[VERSION], label, &size, &lz4_flex::block::compress(&body)].concat();
+    bytes.extend_from_slice(&Sha256::digest(&bytes));
+    invariant!(bytes.len() <= BYTES_MAX, "a restore accepts every part that a backup writes");
+    Ok(bytes)
+}
+
+/// The inverse of [`seal`].
+pub(crate) fn open<T: serde::de::DeserializeOwned>(label: &[u8], bytes: &[u8]) -> Result<T, &'static str> {
+    let intact = bytes.split_last_chunk::<32>().filter(|(signed, sum)| Sha256::digest(signed)[..] == sum[..]);
+    let (signed, _) = intact.ok_or("the file is damaged: its checksum is wrong")?;
+    let rest = signed.strip_prefix(MAGIC).and_then(|rest| rest.strip_prefix(&[VERSION]));
+    let rest = rest.ok_or("the file has an unknown format; use the accordd that wrote it, or a later one")?;
+    let rest = rest.strip_prefix(label).ok_or("the file is another part, or of another backup")?;
+    let decode = || {
+        let (size, block) = rest.split_first_chunk()?;
+        let size = Some(u32::from_be_bytes(*size) as usize).filter(|size| *size <= BYTES_MAX)?;
+        cluster::decode(&lz4_flex::block::decompress(block, size).ok()?)
+    };
+    decode().ok_or("the file is malformed")
 }
 
 #[cfg(test)]

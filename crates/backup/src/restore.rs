@@ -18,7 +18,7 @@ pub fn unfinished_restore(schema: &Schema) -> Option<BackupId> {
     schema.keyspaces.keys().find_map(|name| staged_by(name))
 }
 
-fn staged_by(keyspace: &str) -> Option<BackupId> {
+pub(crate) fn staged_by(keyspace: &str) -> Option<BackupId> {
     let backup = BackupId(u64::from_str_radix(keyspace.split('_').nth(1)?, 16).ok()?);
     keyspace.starts_with(&staging_prefix(backup)).then_some(backup)
 }
@@ -47,6 +47,7 @@ impl Restore {
     pub fn new(manifest: &Manifest, metadata: &Metadata, factor: Option<u8>) -> Result<Self, String> {
         let mut schema = Schema::decode(&manifest.schema).map_err(|error| error.to_string())?;
         schema.largest_group = metadata.group;
+        schema.feed.captures_all = false;
         let count = |data_centre: Option<&str>| {
             let nodes = metadata.nodes().filter(|(_, member)| member.state == State::Normal);
             nodes.filter(|(_, member)| data_centre.is_none_or(|name| name == member.site.data_centre)).count()
@@ -77,6 +78,15 @@ impl Restore {
             }
         }
         Ok(Self { schema, prefix: staging_prefix(manifest.id) })
+    }
+
+    /// Fits the schema to a cluster of this version.
+    #[must_use]
+    pub fn at_version(mut self, version: protocol::ClusterVersion) -> Self {
+        if version < protocol::ClusterVersion::V3 {
+            self.schema.remove_feeds();
+        }
+        self
     }
 
     /// The schema under which the rows are loaded, as the version after `current`; `None` if that is it already. Fails if

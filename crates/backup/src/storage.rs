@@ -114,6 +114,15 @@ impl Storage {
         }
     }
 
+    /// The names of the folders and of the files in `folder`, which may be empty for the location itself.
+    pub async fn list(&self, folder: &str) -> Result<(Vec<String>, Vec<String>), String> {
+        let path = if folder.is_empty() { self.prefix.clone() } else { self.path(folder) };
+        let listed = self.store.list_with_delimiter(Some(&path)).await.map_err(self.failed(folder))?;
+        let name = |path: &Path| path.filename().map(str::to_owned);
+        let files = listed.objects.iter().filter_map(|object| name(&object.location)).collect();
+        Ok((listed.common_prefixes.iter().filter_map(name).collect(), files))
+    }
+
     /// Whether a file exists.
     pub async fn has(&self, file: &str) -> Result<bool, String> {
         Ok(self.head(file).await?.is_some())

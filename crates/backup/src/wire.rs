@@ -4,7 +4,7 @@
 use crate::pieces::Piece;
 use crate::{BackupId, Round, Stage};
 use protocol::message::{EntriesFetched, FetchEntries};
-use protocol::{Bytes, Entry, Epoch, Hlc, Key, Micros, NodeId};
+use protocol::{Bytes, Entry, Epoch, Hlc, Key, Micros, NodeId, Timestamp};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
@@ -55,6 +55,15 @@ pub enum Request {
     Piece(Piece),
     /// Asks for a page of hardened tables, with a nonce. Answered by [`Reply::SignedPage`]. It needs cluster version 3.
     SignedPage(BackupId, FetchEntries, Bytes),
+    /// Start or stop capturing all transactional tables. It needs cluster version 3.
+    Capture(bool),
+    /// Answered by [`Reply::Changes`] or [`Reply::Gap`]. It needs cluster version 3.
+    Changes {
+        /// The first execution time. `None` asks only for a time from which all writes are captured.
+        from: Option<Timestamp>,
+        /// The version of the roles that the command has.
+        roles: u64,
+    },
 }
 
 impl Request {
@@ -83,6 +92,23 @@ pub enum Reply {
     Version(u8),
     /// Whole entries in order, and the node's signature of their [`page_message`].
     SignedPage(EntriesFetched, Bytes),
+    /// The changes of the whole cluster.
+    Changes(Changes),
+    /// Why the cluster no longer has all changes from that time on.
+    Gap(String),
+}
+
+/// What a continuous backup reads at a time.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Changes {
+    /// See [`crate::Segment::changes`].
+    pub changes: Vec<(Bytes, Bytes)>,
+    /// Where the next request starts; `None` if the node has found no time yet.
+    pub next: Option<Timestamp>,
+    /// See [`crate::Segment::roles`]; `None` if the node has no newer version.
+    pub roles: Option<(Hlc, Bytes)>,
+    /// Whether a table [`crate::bypasses_feed`] during these changes.
+    pub is_bypassed: bool,
 }
 
 /// What `node` signs when it answers a request, given with its nonce, with `page`.
@@ -148,6 +174,8 @@ mod tests {
         let mark = Mark { backup: BackupId(7), parts: 3 };
         let text = |request: Request| cluster::encode(&PREFIX, &request).escape_ascii().to_string();
         assert_eq!(text(Request::Mark(mark)), r"\xd2\x01\x81\xa4Mark\x92\xb00000000000000007\x03");
+        assert_eq!(text(Request::Capture(true)), r"\xd2\x01\x81\xa7Capture\xc3");
+        assert_eq!(text(Request::Changes { from: None, roles: 3 }), r"\xd2\x01\x81\xa7Changes\x92\xc0\x03");
         assert_eq!(text(Request::Describe), r"\xd2\x01\xa8Describe");
         assert_eq!(text(Request::Version), r"\xd2\x01\xa7Version");
         assert_eq!(text(Request::Pause(BackupId(7))), r"\xd2\x01\x81\xa5Pause\xb00000000000000007");

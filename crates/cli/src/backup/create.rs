@@ -68,15 +68,23 @@ impl Progress {
 }
 
 struct Creation<'a> {
-    args: &'a Args,
+    pace: u32,
+    target: &'a Target,
     writer: &'a Writer,
     nodes: Nodes,
 }
 
 pub(super) async fn run(args: &Args) -> Result<(), Error> {
-    let nodes = Nodes::connect(&args.target).await?;
+    let manifest = take(&args.location, args.pace, &args.target).await?;
+    say(&format!("{}the backup is complete\n", summary(&manifest)));
+    Ok(())
+}
+
+/// Takes a backup, or continues the unfinished one at `location`.
+pub(super) async fn take(location: &Location, pace: u32, target: &Target) -> Result<Manifest, Error> {
+    let nodes = Nodes::connect(target).await?;
     // It fails now, and not after the other tables, if the administrator's key is missing.
-    Attested::fetch(&nodes, &args.target).await?;
+    Attested::fetch(&nodes, target).await?;
     if let Some((keyspace, table, _)) = nodes.schema.mode_changes().next() {
         return Err(Error::Failed(format!(
             "no backup was taken: table {} is changing its mode; wait until accord.mode_changes is empty",
@@ -84,13 +92,11 @@ pub(super) async fn run(args: &Args) -> Result<(), Error> {
         )));
     }
     // The lock creates the directory. One that exists may hold an unfinished backup, which needs no new point.
-    if args.location.is_missing_directory() {
+    if location.is_missing_directory() {
         point::check_quorums(&nodes)?;
     }
-    let writer = Writer::lock(&args.location).await?;
-    let manifest = writer.write(Creation { args, writer: &writer, nodes }.copy_all()).await?;
-    say(&format!("{}the backup is complete\n", summary(&manifest)));
-    Ok(())
+    let writer = Writer::lock(location).await?;
+    writer.write(Creation { pace, target, writer: &writer, nodes }.copy_all()).await
 }
 
 impl Creation<'_> {
@@ -179,7 +185,7 @@ impl Creation<'_> {
         let stage = progress.stage;
         let sources = if stage == Stage::Transactional { progress.frozen.clone() } else { self.nodes.available() };
         let signers = attested.filter(|of| of.signs_pages).map(|of| &*of.policy);
-        let plan = Plan { backup: progress.manifest.id, stage, coverage, sources, signers, pace: self.args.pace };
+        let plan = Plan { backup: progress.manifest.id, stage, coverage, sources, signers, pace: self.pace };
         let mut reader = Reader::new(plan, &self.nodes, progress.position())?;
         let mut screen = Screen::new(stage, &progress.manifest, attested.map(|of| &of.policy));
         let mut parts = Parts::new(self.writer, stage, schema);
@@ -199,10 +205,10 @@ impl Creation<'_> {
     async fn copy_hardened(&mut self, progress: &mut Progress) -> Result<(), Error> {
         let mut is_copied = false;
         loop {
-            let attested = Attested::fetch(&self.nodes, &self.args.target).await?;
+            let attested = Attested::fetch(&self.nodes, self.target).await?;
             let signed = attested.as_ref().map(|of| of.policy.signed().clone()).unwrap_or_default();
             if signed != progress.manifest.policy {
-                if self.nodes.available().is_empty() || (attested.is_none() && !self.args.target.skip_hardened) {
+                if self.nodes.available().is_empty() || (attested.is_none() && !self.target.skip_hardened) {
                     return Err(self
                         .nodes
                         .error("the backup is incomplete: no node has sent the policy; run the same command again"));

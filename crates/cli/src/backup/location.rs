@@ -114,16 +114,20 @@ impl Writer {
             why = self.keep_lease() => return Err(Error::Failed(why)),
         };
         let Ok(manifest) = copied else {
-            // A lease that cannot be released expires.
-            let _ = self.storage.renew(|lease| lease.holder = None).await;
+            self.release().await;
             return copied;
         };
         self.storage.renew(|lease| lease.committed = Some(Box::new(manifest.clone()))).await.map_err(Error::Failed)?;
         self.publish(&manifest).await.map(|()| manifest)
     }
 
+    pub(super) async fn release(&self) {
+        // A lease that cannot be released expires.
+        let _ = self.storage.renew(|lease| lease.holder = None).await;
+    }
+
     /// Returns why the lease is lost.
-    async fn keep_lease(&self) -> String {
+    pub(super) async fn keep_lease(&self) -> String {
         loop {
             sleep(RENEWAL_PERIOD).await;
             if let Err(why) = self.storage.renew(|_| ()).await {

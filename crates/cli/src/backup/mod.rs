@@ -1,7 +1,10 @@
 //! `accordd backup`: takes, verifies, restores and salvages backups. The `backup` crate has the rules and the formats.
 
+mod archive;
+mod continuous;
 mod copy;
 mod create;
+mod graft;
 mod location;
 mod losses;
 mod nodes;
@@ -9,6 +12,7 @@ mod parts;
 mod point;
 mod restore;
 mod salvage;
+mod source;
 mod trust;
 mod verify;
 
@@ -37,9 +41,17 @@ pub(crate) struct Args {
 pub(crate) enum Action {
     /// Copy all tables, the schema and the roles of a running cluster. Run it again to continue after an interruption.
     Create(create::Args),
+    /// Keep storing the changes of all transactional tables, with a full backup at intervals, until it is interrupted.
+    Continuous(continuous::Args),
+    /// End the capture of all tables that `continuous` has begun.
+    Stop(Target),
+    /// Show what a continuous backup holds, and which times it can restore.
+    List(archive::ListArgs),
+    /// Delete the parts of a continuous backup that only older times need.
+    Prune(archive::PruneArgs),
     /// Read a whole backup and check it, without a cluster.
     Verify(Location),
-    /// Verify a backup and load it into a new, running cluster. Run it again to continue after an interruption.
+    /// Verify a backup and load it into a new, running cluster, or one table into any. Run it again to continue after an interruption.
     Restore(restore::Args),
     /// After a majority is lost for good: take a backup from the data directories of the stopped nodes that remain.
     ///
@@ -83,7 +95,14 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     let done = super::runtime()?.block_on(async {
         match &args.action {
             Action::Create(args) => create::run(args).await,
-            Action::Verify(location) => verify::run(&location.open(false)?).await,
+            Action::Continuous(args) => continuous::run(args).await,
+            Action::Stop(target) => continuous::stop(target).await,
+            Action::List(args) => archive::list(args).await,
+            Action::Prune(args) => archive::prune(args).await,
+            Action::Verify(location) => match archive::Archive::find(location).await? {
+                Some(archive) => archive.verify(location).await,
+                None => verify::run(&location.open(false)?).await,
+            },
             Action::Restore(args) => restore::run(args).await,
             Action::Salvage(args) => salvage::run(args).await,
         }
@@ -92,6 +111,10 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
 }
 
 impl Location {
+    fn join(&self, folder: &str) -> Self {
+        Self { location: format!("{}/{folder}", self.location.trim_end_matches('/')), ..*self }
+    }
+
     fn is_missing_directory(&self) -> bool {
         !self.location.contains("://") && !Path::new(&self.location).exists()
     }

@@ -1,18 +1,19 @@
 //! `accordd backup restore`: loads a verified backup into every replica of a new cluster.
 
 use super::nodes::Nodes;
-use super::verify::{check, parts_of, read_manifest, read_part, summary};
+use super::source::{Source, parse_table, parse_until};
+use super::verify::summary;
 use super::{Location, Reporter, Target, date};
 use crate::hardened::Takeover;
 use crate::say;
 use auth::IdentityRecord;
-use backup::storage::Storage;
-use backup::wire::{Mark, Request};
-use backup::{Load, Manifest, Restore, Stage};
+use backup::part::PartId;
+use backup::wire::{Description, Mark, Request};
+use backup::{BackupId, Load, Manifest, Restore, Stage, TableName};
 use cluster::{Cluster, Member};
 use cql_txn::Schema;
 use node::Error;
-use protocol::{Bytes, Micros, NoHooks, NodeId, Topology};
+use protocol::{Bytes, Entry, Hlc, Key, Micros, NoHooks, NodeId, Topology};
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -28,6 +29,17 @@ const POLL_PERIOD: Duration = Duration::from_millis(100);
 pub(crate) struct Args {
     #[command(flatten)]
     pub location: Location,
+    /// Restore the state at this time in UTC, such as 2026-03-01T12:30:00Z. It needs a continuous backup, whose latest time
+    /// is the default.
+    #[arg(long, value_name = "TIME", value_parser = parse_until)]
+    pub until: Option<Hlc>,
+    /// Restore only this transactional or quorum table. Repeat for several.
+    #[arg(long = "table", value_name = "KEYSPACE.TABLE", value_parser = parse_table)]
+    pub tables: Vec<TableName>,
+    /// Load the one --table under this new name into a cluster that is in use. The keyspace must exist.
+    #[arg(long = "as", value_name = "KEYSPACE.TABLE", value_parser = parse_table, requires = "tables")]
+    #[arg(conflicts_with_all = ["replication_factor", "admin_secret"])]
+    pub new_name: Option<TableName>,
     /// Give every keyspace SimpleStrategy with this factor, for a cluster with fewer nodes or other data centres.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=protocol::GROUP_MAX as i64))]
     pub replication_factor: Option<u8>,
@@ -42,11 +54,18 @@ pub(crate) struct Args {
 }
 
 pub(super) async fn run(args: &Args) -> Result<(), Error> {
-    let storage = args.location.open(false)?;
-    let manifest = read_manifest(&storage).await?;
+    if args.new_name.is_some() && args.tables.len() > 1 {
+        return Err(Error::Config("--as takes one --table; run the command once for each".to_owned()));
+    }
+    let source = Source::open(&args.location, args.until, &args.tables).await?;
+    let manifest = source.manifest.clone();
     let mut nodes = Nodes::connect(&args.target).await?;
+    if let Some(new_name) = &args.new_name {
+        return super::graft::run(nodes, &source, new_name).await;
+    }
     let refused = |why: String| Error::Failed(format!("nothing was changed: {why}"));
     let restore = Restore::new(&manifest, &nodes.cluster.metadata, args.replication_factor).map_err(refused)?;
+    let restore = restore.at_version(nodes.version().await);
     restore.staged(&nodes.schema).map_err(refused)?;
     check_nodes(&nodes, &manifest).await.map_err(|why| nodes.error(&refused(why).to_string()))?;
     let has_hardened = !manifest.policy.is_empty() && !args.target.skip_hardened;
@@ -66,7 +85,7 @@ pub(super) async fn run(args: &Args) -> Result<(), Error> {
     };
     let takeover = takeover
         .map_err(|why| refused(format!("the backup has hardened tables: {why}; --skip-hardened leaves them out")))?;
-    check(&storage, &manifest).await.map_err(|why| refused(why.to_string()))?;
+    source.check().await.map_err(|why| refused(why.to_string()))?;
 
     nodes.describe().await?;
     let staged = restore.staged(&nodes.schema).map_err(refused)?;
@@ -87,12 +106,18 @@ pub(super) async fn run(args: &Args) -> Result<(), Error> {
     if let Some(takeover) = &takeover {
         takeover.publish().await?;
     }
-    load(&mut nodes, &storage, &manifest, takeover.as_ref().map(|takeover| takeover.policy.topology())).await?;
+    let placement = await_placement(&mut nodes).await?;
+    let version = nodes.schema.version;
+    let hardened = takeover.as_ref().map(|takeover| takeover.policy.topology());
+    load(&mut nodes, &source, (manifest.id, placement), hardened, |_| ()).await?;
+    if nodes.schema.version != version {
+        return Err(nodes.error("the restore is incomplete, because the schema was changed meanwhile"));
+    }
     let (published, roles) =
         (restore.published(&nodes.schema), if args.skip_roles { Bytes::default() } else { manifest.roles.clone() });
     let note = if roles.is_empty() { "" } else { "; the roles and passwords are now those of the backup" };
     install(&mut nodes, &published, roles).await?;
-    say(&format!("{}the restore is complete{note}\n", summary(&manifest)));
+    say(&format!("{}{}the restore is complete{note}\n", summary(&source.full), source.moment_text()));
     Ok(())
 }
 
@@ -118,7 +143,7 @@ async fn check_nodes(nodes: &Nodes, manifest: &Manifest) -> Result<(), String> {
     Ok(())
 }
 
-fn is_far_behind(now_us: u64, manifest: &Manifest) -> bool {
+pub(super) fn is_far_behind(now_us: u64, manifest: &Manifest) -> bool {
     now_us.saturating_add(CLOCK_WAIT_MAX.0) <= manifest.point_us
 }
 
@@ -174,18 +199,18 @@ fn incomplete(nodes: &Nodes) -> Error {
 
 /// Fails unless every request succeeds. A node that has restarted has lost what it loaded since its last mark, and its
 /// connection with it.
-async fn require(nodes: &mut Nodes, requests: Vec<(NodeId, Request)>) -> Result<(), Error> {
+pub(super) async fn require(nodes: &mut Nodes, requests: Vec<(NodeId, Request)>) -> Result<(), Error> {
     let count = requests.len();
     if nodes.ask_each(requests).await.len() == count { Ok(()) } else { Err(incomplete(nodes)) }
 }
 
-async fn install(nodes: &mut Nodes, schema: &Schema, roles: Bytes) -> Result<(), Error> {
+pub(super) async fn install(nodes: &mut Nodes, schema: &Schema, roles: Bytes) -> Result<(), Error> {
     let node = nodes.available().iter().next().ok_or_else(|| incomplete(nodes))?;
     require(nodes, vec![(node, Request::Install { schema: schema.encode().into(), roles })]).await
 }
 
 /// Waits until all nodes have the same schema and metadata, and no data is left to move. Returns the placement.
-async fn await_placement(nodes: &mut Nodes) -> Result<i64, Error> {
+pub(super) async fn await_placement(nodes: &mut Nodes) -> Result<i64, Error> {
     let mut reporter = Reporter::new();
     loop {
         nodes.describe().await?;
@@ -205,38 +230,38 @@ async fn await_placement(nodes: &mut Nodes) -> Result<i64, Error> {
     }
 }
 
-/// Sends the parts that some node lacks. `hardened` places the hardened tables, which are otherwise left out.
-async fn load(
+/// Sends the parts that some node lacks, each after `adapt`. `hardened` places the hardened tables, which are otherwise
+/// left out.
+pub(super) async fn load(
     nodes: &mut Nodes,
-    storage: &Storage,
-    manifest: &Manifest,
+    source: &Source,
+    (backup, placement): (BackupId, i64),
     hardened: Option<&Topology>,
+    adapt: impl Fn(&mut Vec<(Key, Entry)>),
 ) -> Result<(), Error> {
-    let placement = await_placement(nodes).await?;
     let topology = nodes.cluster.topology.clone();
-    let marks = nodes.descriptions.iter().map(|(node, of)| (*node, of.mark)).collect();
-    let wanted = || parts_of(manifest).filter(|id| id.stage != Stage::Hardened || hardened.is_some());
+    let own_mark = |(node, of): (&NodeId, &Description)| (*node, of.mark.filter(|mark| mark.backup == backup));
+    let marks = nodes.descriptions.iter().map(own_mark).collect();
+    let wanted = || source.pieces().filter(|piece| piece.stage() != Stage::Hardened || hardened.is_some());
     let total = wanted().count() as u64;
-    let mut load = Load::new(manifest.id, placement, total, &marks, &NoHooks);
+    let mut load = Load::new(backup, placement, total, &marks, &NoHooks);
     let mut reporter = Reporter::new();
     if load.loaded() > 0 {
         eprintln!("continuing the restore after {} of {total} parts", load.loaded());
     }
-    for id in wanted().skip(load.loaded() as usize) {
+    for piece in wanted().skip(load.loaded() as usize) {
+        let id = PartId { backup, stage: piece.stage(), number: load.loaded() };
         let topology = hardened.filter(|_| id.stage == Stage::Hardened).unwrap_or(&topology);
-        let entries = read_part(storage, id).await?.1;
-        let unplaced = || Error::Failed(format!("{}: an entry is in no keyspace", storage.name(&id.file())));
+        let mut entries = source.entries(piece).await?;
+        adapt(&mut entries);
+        let unplaced = || Error::Failed("an entry of the backup is in no keyspace".to_owned());
         for round in load.rounds(id, entries, topology).ok_or_else(unplaced)? {
             require(nodes, round).await?;
         }
         reporter.report(|| format!("restored {} of {total} parts", load.loaded()));
     }
-    let version = nodes.schema.version;
     nodes.describe().await?;
-    let behind = nodes.descriptions.values().map(|of| manifest.point_us.saturating_sub(of.now.0)).max();
+    let behind = nodes.descriptions.values().map(|of| source.manifest.point_us.saturating_sub(of.now.0)).max();
     sleep(Duration::from_micros(behind.unwrap_or(0).min(CLOCK_WAIT_MAX.0))).await;
-    if nodes.schema.version != version {
-        return Err(nodes.error("the restore is incomplete, because the schema was changed meanwhile"));
-    }
     Ok(())
 }

@@ -1,5 +1,6 @@
 //! Serves the requests of `accordd backup`. The `backup` crate has the rules, and `docs/backup.md` explains them.
 
+mod changes;
 mod load;
 mod pins;
 mod stopped;
@@ -72,6 +73,8 @@ fn operation_of(request: &Request) -> Option<String> {
         Request::Page(id, stage, fetch) if fetch.from.is_none() => Some(format!("backup {id}: read {stage:?} tables")),
         Request::SignedPage(id, fetch, _) if fetch.from.is_none() => Some(format!("backup {id}: read Hardened tables")),
         Request::Mark(mark) => Some(format!("restore {}: {} parts loaded", mark.backup, mark.parts)),
+        Request::Capture(true) => Some("continuous backup: start".to_owned()),
+        Request::Capture(false) => Some("continuous backup: stop".to_owned()),
         Request::Install { .. } => Some("restore: replace the schema".to_owned()),
         _ => None,
     }
@@ -109,6 +112,8 @@ async fn serve(host: &Rc<Host>, request: Request) -> Result<Reply, String> {
             load::load(host, (id, placement), stage, entries).await.map(done)
         }
         Request::Install { schema, roles } => load::install(host, &schema, &roles).await.map(done),
+        Request::Capture(is_on) => changes::capture(host, is_on).await.map(done),
+        Request::Changes { from, roles } => changes::read(host, from, roles).await,
         Request::Piece(_) => Err(MALFORMED.to_owned()),
     }
 }

@@ -1,0 +1,64 @@
+//! A node's part in a continuous backup: it turns the capture on and off, and reads the feed of all tables.
+
+use super::STOPPING;
+use crate::topology::Host;
+use backup::wire::{Changes, Reply};
+use cql_server::{Answer, NewTxn};
+use cql_txn::{Ddl, Outcome, decode_result, schema_key};
+use feed::{Cursor, Position};
+use protocol::{ClusterVersion, Timestamp};
+use tokio::sync::oneshot;
+use tracing::info;
+
+fn check_version(host: &Host) -> Result<(), String> {
+    if *host.backend.view.cluster_version.borrow() < ClusterVersion::V3 {
+        return Err("a continuous backup needs cluster version 3; finish the upgrade of all nodes first".to_owned());
+    }
+    Ok(())
+}
+
+/// Returns once the nodes that are up have the setting.
+pub(super) async fn capture(host: &Host, is_on: bool) -> Result<(), String> {
+    check_version(host)?;
+    let backend = &host.backend;
+    let txn = NewTxn::write(vec![schema_key(backend.schema.current().largest_group)], Ddl::capture_all(is_on));
+    let (answered, answer) = oneshot::channel();
+    backend.worker.submit(txn, move |answer, _| drop(answered.send(answer)));
+    let outcome = match answer.await {
+        Ok(Answer::Applied { result, .. }) => decode_result(&result).ok().map(|result| result.outcome),
+        Ok(Answer::NotApplied { text, .. }) => return Err(text),
+        _ => None,
+    };
+    let Some(Outcome::Schema(_, version)) = outcome else {
+        return Err("it is not known whether the setting was stored".to_owned());
+    };
+    info!(is_on, "a continuous backup has set the capture of all transactional tables");
+    let (agreed, agreement) = oneshot::channel();
+    backend.topology.when_agreed(version, move || agreed.send(()).unwrap_or(()));
+    agreement.await.map_err(|_| STOPPING.to_owned())
+}
+
+pub(super) async fn read(host: &Host, from: Option<Timestamp>, known_roles: u64) -> Result<Reply, String> {
+    check_version(host)?;
+    let backend = &host.backend;
+    let position = from.map_or(Position::Now, |at| Position::At(Cursor { at, member: 0 }));
+    let request = feed::Request { selection: None, position, events_max: usize::MAX };
+    let answer = match crate::feeds::read(backend, request).await {
+        Ok(answer) => answer,
+        Err(feed::Error::TooOld) => return Ok(Reply::Gap("the cluster no longer retains the next changes".to_owned())),
+        Err(feed::Error::NotCaptured) => return Ok(Reply::Gap("the capture was stopped".to_owned())),
+        Err(feed::Error::KeyspaceDropped(name)) => {
+            return Ok(Reply::Gap(format!("keyspace {name} was dropped before its last changes were read")));
+        }
+        Err(error) => return Err(error.to_string()),
+    };
+    let catalog = backend.view.security.access.as_ref().map(|access| access.roles.catalog());
+    let seen_at = backend.topology.clock.read(backend.time.now());
+    let is_bypassed = answer.schemas().any(|schema| backup::bypasses_feed(schema).next().is_some());
+    Ok(Reply::Changes(Changes {
+        next: if let Position::At(next) = answer.next() { Some(next.at) } else { None },
+        roles: catalog.filter(|of| of.version() > known_roles).map(|catalog| (seen_at, catalog.encode().into())),
+        is_bypassed,
+        changes: answer.into_batch().map(|batch| batch.changes).unwrap_or_default(),
+    }))
+}
