@@ -49,6 +49,8 @@ python_suites! { unittest, "needs tests/drivers/install python":
     placement_as_drivers_compute_it = "tests.topology.test_drivers",
     backup = "tests.operations.test_backup",
     backup_faults = "tests.operations.test_backup_faults",
+    continuous_backup = "tests.operations.test_continuous_backup",
+    feed = "tests.operations.test_feed",
     commands = "tests.operations.test_commands",
     console = "tests.operations.test_console",
     failures = "tests.operations.test_failures",
