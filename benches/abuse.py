@@ -201,7 +201,7 @@ async def lookup(stack: ExitStack, args: argparse.Namespace) -> None:
         # Building the index begins with a checkpoint, which would empty the buffer.
         await asyncio.sleep(5)
         await table.load([(p, 0) for p in range(rows)])
-        await table.load([(-1, 0)], b"wanted")
+        await table.load([(-1, 0)], lambda: b"wanted")
         lookups.append(partial(table.execute, "SELECT p FROM k.indexed WHERE v = ?", b"wanted"))
         assert await lookups[-1]() == 1
     rounds = [[await median_latency(200, one) for one in lookups] for _ in range(args.rounds)]

@@ -109,6 +109,11 @@ class Cluster:
         texts = (Path(f"/proc/{self.nodes[node].pid}/status").read_text() for node in NODES)
         return [int(re.findall(r"VmHWM:\s+(\d+)", text)[0]) >> 10 for text in texts]
 
+    def cpu_seconds(self) -> float:
+        """The user and system time of all nodes so far."""
+        stats = (Path(f"/proc/{node.pid}/stat").read_text().rpartition(")")[2].split() for node in self.nodes.values())
+        return sum(int(fields[11]) + int(fields[12]) for fields in stats) / os.sysconf("SC_CLK_TCK")
+
 
 def integer(value: int) -> bytes:
     return struct.pack(">i", value)
@@ -138,10 +143,10 @@ class Table:
         """Returns the number of rows."""
         return len((await self.connection.fetch(EXECUTE, await self.prepare(text), values, 5000)).rows)
 
-    async def load(self, keys: list[tuple[int, int]], value: bytes | None = None) -> None:
+    async def load(self, keys: list[tuple[int, int]], value: Callable[[], bytes] = lambda: os.urandom(100)) -> None:
         head = b"\1" + await self.prepare(self.insert) + b"\0\3"
         for start in range(0, len(keys), BATCH_ROWS):
-            rows = [(integer(p), integer(c), value or os.urandom(100)) for p, c in keys[start : start + BATCH_ROWS]]
+            rows = [(integer(p), integer(c), value()) for p, c in keys[start : start + BATCH_ROWS]]
             entries = b"".join(head + b"".join(map(sized, row)) for row in rows)
             await self.connection.request(BATCH, struct.pack(">BH", 0, len(rows)) + entries + parameters((), 0, None))
 
@@ -226,7 +231,7 @@ async def index(stack: ExitStack, args: argparse.Namespace) -> None:
     small, big, plain = [await Table.create(cluster, f"k.{name}") for name in ("small", "big", "plain")]
     for table, count in ((small, 100_000), (big, 1_000_000)):
         await table.connection.query(f"CREATE INDEX ON {table.name} (v)")
-        await table.load([divmod(row, args.width) for row in range(count)], shared)
+        await table.load([divmod(row, args.width) for row in range(count)], lambda: shared)
         began = time.perf_counter()
         assert await table.execute(f"SELECT p, c FROM {table.name} WHERE v = ?", shared) == count
         print(f"{count:,} rows in pages of 5,000: {time.perf_counter() - began:.1f} s", flush=True)
@@ -245,6 +250,31 @@ async def index(stack: ExitStack, args: argparse.Namespace) -> None:
             rates[table.name].append(clients * inserts / (time.perf_counter() - began))
     print_ratio(f"{clients} clients without and with the index", "inserts/s", *rates.values())
     print("peak memory in MiB:", cluster.peak_memory())
+
+
+async def vectors(stack: ExitStack, args: argparse.Namespace) -> None:
+    """The nodes' CPU time for the ten nearest of 10,000 and of 100,000 vectors with 384 dimensions."""
+    cluster = Cluster(stack, args.binary, args.port, args.memory_max)
+    connection = await Connection.open(cluster.contact())
+    await connection.query(KEYSPACE)
+    await connection.query("CREATE TABLE k.notes (p int, c int, v vector<float, 384>, PRIMARY KEY (p, c))")
+    await connection.query("CREATE INDEX ON k.notes (v) USING 'sai'")
+    table = Table(connection, "k.notes")
+    chance = random.Random(1)
+    numbers = [struct.pack(">f", chance.gauss()) for _ in range(1000)]
+
+    def vector() -> bytes:
+        return b"".join(chance.choices(numbers, k=384))
+
+    for loaded, count in ((0, 10_000), (10_000, 100_000)):
+        await table.load([(p, 0) for p in range(loaded, count)], vector)
+        times = []
+        # The median leaves out the queries that share the CPU with a checkpoint or merge.
+        for _ in range(args.rounds):
+            before = cluster.cpu_seconds()
+            assert await table.execute("SELECT p FROM k.notes ORDER BY v ANN OF ? LIMIT 10", vector()) == 10
+            times.append((cluster.cpu_seconds() - before) * 1e3)
+        print(f"{count:,} rows: {statistics.median(times):,.0f} ms of CPU, from {min(times):,.0f} to {max(times):,.0f}")
 
 
 async def large(stack: ExitStack, args: argparse.Namespace) -> None:
@@ -327,7 +357,7 @@ def main() -> None:
     parser.add_argument("--records", type=int, default=5_000_000, help="for `large` and `customers`")
     parser.add_argument("--width", type=int, default=1, help="rows per partition, for `index`")
     parser.add_argument("--rounds", type=int, default=7)
-    run_experiment(parser, wide, queue, scan, index, large, bank, customers)
+    run_experiment(parser, wide, queue, scan, index, vectors, large, bank, customers)
 
 
 if __name__ == "__main__":
