@@ -185,3 +185,19 @@ fn a_pattern_is_not_matched_against_a_huge_value() {
     world.ok(&insert(65_536));
     refused(&mut world, &insert(65_537), "65536 bytes");
 }
+
+#[test]
+fn contradictions_and_the_syntax_of_sql_are_refused_with_advice() {
+    let mut world = World::new();
+    let create = |definition| format!("CREATE TABLE t (k int PRIMARY KEY, v {definition})");
+    for definition in [
+        "int CHECK v > 5 AND v < 3",
+        "int CHECK v < 5 AND v != 0 AND v >= 5",
+        "decimal CHECK v = 1.0 AND v != 1.00",
+        "text CHECK LENGTH() < 2 AND LENGTH() > 8",
+    ] {
+        refused(&mut world, &create(definition), "no value satisfies");
+    }
+    assert!(world.error(&create("int CHECK (v > 0)")).message.contains("has no parentheses"));
+    world.ok(&create("int CHECK v >= 5 AND v <= 5 AND v > 3"));
+}

@@ -221,3 +221,12 @@ fn an_index_stores_the_analyzed_text() {
     let terms = Vec::from_iter(rows.0.iter().flat_map(|(name, value)| indexer(key, name, value)));
     assert!(terms.len() == 1 && terms[0].starts_with("lodz 東".as_bytes()), "{terms:?}");
 }
+
+#[test]
+fn a_column_that_is_no_vector_gets_no_advice_to_index_it() {
+    let mut world = World::new();
+    assert!(world.error("CREATE TABLE n (k int PRIMARY KEY, e vector<float>)").message.contains("vector<float, 3>"));
+    world.ok("CREATE TABLE n (k int PRIMARY KEY, t text)");
+    let error = world.error("SELECT k FROM n ORDER BY t ANN OF [1, 0] LIMIT 1");
+    assert_eq!(error.message, "ANN OF needs a vector of floats, but column t has type text");
+}

@@ -38,6 +38,9 @@ class ImportTest(OperationsTest):
         saved = saved_rows(self.box)
         self.assertRegex(self.box.run(*command), rf"Continuing after {saved} rows[^$]*copied k.t: 600 rows")
         self.assertIn("Rows compared: 600. Rows that differ: 0.", self.box.run(*command, "--verify"))
+        self.assertIn("which --mode does not change", self.box.run(*command, "--dry-run", "--mode=full"))
+        anonymous = (option for option in command if not option.startswith(("--from-user", "--from-password")))
+        self.assert_fails(1, "the source requires a login; give --from-user", *anonymous)
 
         (self.box.dir / STATE).write_text("{")
         self.assert_fails(2, "state file .* cannot be read", *command)

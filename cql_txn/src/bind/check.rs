@@ -14,6 +14,7 @@ const TEXT_MAX: usize = 4096;
 
 /// The text that the schema stores for the constraints in a DDL statement.
 pub(super) fn stored_text(column: &Column, all: &[Constraint]) -> Result<String, Error> {
+    let mut rules = Vec::new();
     for constraint in all {
         if let ConstraintKind::Compare(name, ..) = &constraint.kind
             && name.text != column.name
@@ -21,7 +22,12 @@ pub(super) fn stored_text(column: &Column, all: &[Constraint]) -> Result<String,
             let message = format!("a constraint of column {} cannot name column {}", column.name, name.text);
             return Err(Error::invalid(name.at, message));
         }
-        rule(column, constraint)?;
+        let own = rule(column, constraint)?;
+        if rules.iter().any(|earlier| exclude_each_other(&column.ty, earlier, &own)) {
+            let message = format!("no value satisfies all constraints of column {}", column.name);
+            return Err(Error::invalid(constraint.at, message));
+        }
+        rules.push(own);
     }
     let text = Constraints { all, column: None }.to_string();
     if text.len() > TEXT_MAX {
@@ -29,6 +35,19 @@ pub(super) fn stored_text(column: &Column, all: &[Constraint]) -> Result<String,
         return Err(Error::invalid(all[0].at, message));
     }
     Ok(text)
+}
+
+/// Whether two comparisons of the same quantity cannot both hold, even if there are values between their bounds.
+fn exclude_each_other(ty: &Type, one: &Rule, other: &Rule) -> bool {
+    let (one, other, bounds) = match (one, other) {
+        (Rule::Compare(one, left), Rule::Compare(other, right)) => (one, other, ty.compare(left, right)),
+        (Rule::Characters(one, left), Rule::Characters(other, right))
+        | (Rule::Bytes(one, left), Rule::Bytes(other, right)) => (one, other, left.cmp(right)),
+        _ => return false,
+    };
+    // Only the order matters, so small numbers stand for the bounds, and for the values at and around them.
+    let left = 2 * bounds as i32;
+    !(-3..=3).any(|value: i32| one.holds(value.cmp(&left)) && other.holds(value.cmp(&0)))
 }
 
 /// The constraints of the tables that a statement writes.

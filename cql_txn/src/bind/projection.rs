@@ -73,6 +73,10 @@ impl Binder<'_> {
         let of = self.tables[table].table;
         let column = self.column(table, name)?;
         let column = self.column_at(table, column);
+        if !column.ty.is_float_vector() {
+            let found = column.ty.cql_name();
+            return invalid(format!("ANN OF needs a vector of floats, but column {} has type {found}", name.text));
+        }
         let mut indexes = of.indexes.iter().filter(|index| index.column == column.id);
         let Some(similarity) = indexes.find_map(|index| index.similarity(of)) else {
             let column = quote_name(&name.text);

@@ -51,6 +51,10 @@ impl Parser<'_> {
         if self.accept_word("not")? {
             return self.expect_word("null").map(|()| Constraint { kind: ConstraintKind::NotNull, at });
         }
+        if self.accept(Symbol::Open)? {
+            let message = "a constraint follows its column's type and has no parentheses, as in `n int CHECK n > 0`";
+            return Err(Error::syntax(at, message));
+        }
         let name = self.name("a column or constraint function")?;
         let is_call = self.accept(Symbol::Open)?;
         if is_call && !self.accept(Symbol::Close)? {

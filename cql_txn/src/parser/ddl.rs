@@ -214,9 +214,8 @@ impl Parser<'_> {
         }
         if ty.name.text == "vector" {
             ty.arguments.push(self.nested("types", Self::type_name)?);
-            self.expect(Symbol::Comma)?;
-            if self.token.kind != Kind::Integer {
-                return Err(self.unexpected("the dimension of the vector"));
+            if !self.accept(Symbol::Comma)? || self.token.kind != Kind::Integer {
+                return Err(self.unexpected("the dimension of the vector, as in vector<float, 3>,"));
             }
             ty.dimension = Some(self.slice().parse().unwrap_or(0));
             self.advance()?;

@@ -74,6 +74,10 @@ impl Side {
             options.connect.version = Version::V4;
             first = Session::connect_with_tls(options.clone(), tls).await;
         }
+        if matches!(first, Err(client::Error::Auth { .. })) && login.is_none() {
+            let option = if name == "source" { "--from-user" } else { "--user" };
+            return Err(Error::Failed(format!("the {name} requires a login; give {option}")));
+        }
         let first = first.map_err(failed)?;
         let connection = first.connection().map_err(failed)?;
         let (cluster, peers) = survey::cluster(&connection).await.map_err(failed)?;

@@ -253,7 +253,8 @@ async fn keyspaces(side: &Side) -> Result<BTreeMap<String, Keyspace>, Error> {
 
 async fn roles(side: &Side) -> Result<BTreeMap<String, Role>, Error> {
     if side.login.is_none() {
-        return Err(Error::Denied("the import has no login there".to_owned()));
+        let why = "the import has no login there; turn its logins on and give --user, or give --no-roles";
+        return Err(Error::Denied(why.to_owned()));
     }
     let mut roles = BTreeMap::new();
     for entry in entries(side, "SELECT * FROM system_auth.roles").await? {

@@ -128,7 +128,7 @@ impl Planner<'_> {
             .iter_mut()
             .map(|column| (column.name.clone(), std::mem::take(&mut column.constraints)))
             .collect();
-        let mode = self.mode_of(&create);
+        let mode = self.wishes.mode.unwrap_or_else(|| mode_in(&create));
         let wanted = wanted_options(&mut create, mode);
         let bare = applied(&self.schema, &StatementKind::CreateTable(create.clone()))?;
         let columns = &bare.table(keyspace, name).ok_or("DESCRIBE defines another table")?.columns;
@@ -147,16 +147,18 @@ impl Planner<'_> {
         if known.is_none() {
             self.plan.step(subject.clone(), printed(&statement));
         }
+        let known_mode = known_definition.as_ref().map(mode_in).filter(|_| !layout.has_counters());
+        if self.wishes.mode.zip(known_mode).is_some_and(|(wanted, known)| wanted != known) {
+            self.plan.note(
+                &subject,
+                "it exists at the target with another transactional_mode, which --mode does not change",
+            );
+        }
         self.warn(&subject, &layout, &create, known_definition.as_ref());
         self.plan.tables.push(layout);
         self.indexes(keyspace, name, table);
         self.constraints(&subject, &create, constraints, known_definition.as_ref());
         Ok(())
-    }
-
-    fn mode_of(&self, create: &CreateTable) -> Mode {
-        let is_transactional = option(create, MODE).is_some_and(|mode| mode != "off");
-        self.wishes.mode.unwrap_or(if is_transactional { Mode::Full } else { Mode::Off })
     }
 
     /// Gives `create` each of the `wanted` options that a node accepts.
@@ -296,6 +298,10 @@ impl Planner<'_> {
             }
         }
     }
+}
+
+fn mode_in(create: &CreateTable) -> Mode {
+    if option(create, MODE).is_some_and(|mode| mode != "off") { Mode::Full } else { Mode::Off }
 }
 
 /// The value of an option, in lower case.
