@@ -101,7 +101,7 @@ fn begin(operation: u8, known: Option<i64>) -> Vec<u8> {
     out
 }
 
-fn put_version(out: &mut Vec<u8>, version: Option<i64>) {
+pub(crate) fn put_version(out: &mut Vec<u8>, version: Option<i64>) {
     out.push(u8::from(version.is_some()));
     if let Some(timestamp) = version {
         out.extend_from_slice(&timestamp.to_be_bytes());
@@ -109,7 +109,7 @@ fn put_version(out: &mut Vec<u8>, version: Option<i64>) {
 }
 
 /// The outer `None` means that the input is truncated.
-fn take_version(from: &mut Reader<'_>) -> Option<Option<i64>> {
+pub(crate) fn take_version(from: &mut Reader<'_>) -> Option<Option<i64>> {
     if from.u8()? == 0 { Some(None) } else { Some(Some(from.u64()?.cast_signed())) }
 }
 

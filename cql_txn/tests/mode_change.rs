@@ -257,3 +257,77 @@ fn the_statements_of_a_change_are_pinned() {
     let pinned = b"\x81\xaaAlterTable\x94\xa4bank\xa1t\xc3\x81\xa8ModeStep\x92\x41\x94\x03\x04\xff\x92\x05\x02";
     assert_eq!((step.version, &*step.bytes), (0x83, &pinned[..]));
 }
+
+/// The transaction of a logged batch for the only partition of `text`, whose client has sent `timestamp`.
+fn late_write(world: &World, text: &str, timestamp: i64, is_replay: bool) -> (Vec<Key>, protocol::Blob) {
+    let Bound { keys, body, .. } = bind(world, text);
+    let read = CqlSemantics.read(&body, &keys[0], &mut &MemoryPartition::default(), world.now());
+    let data = [(keys[0].clone(), read.into())];
+    let mut executed = by_timestamp::execute(&body, world.now(), timestamp, &data).unwrap();
+    let entries = executed.changes.remove(&0).unwrap().into_entries();
+    let default_timestamp = executed.default_timestamp.filter(|_| !is_replay);
+    (keys, by_timestamp::late_write(&table(world), &entries, default_timestamp))
+}
+
+#[test]
+fn a_late_write_edits_a_collection_that_a_transaction_has_stored_whole_although_its_clock_is_behind() {
+    let row = "WHERE p = 1 AND c = 1";
+    for change in
+        ["v = 2, e = e + {3}, l = l + [3]", "e = e - {1}, l = [0] + l, m[1] = 5", "e = {7}, l = [7], m = null"]
+    {
+        let text = format!("UPDATE t SET {change} {row}");
+        let [routed, late] = [false, true].map(|is_late| {
+            let mut world = world();
+            world.wait(1);
+            let whole =
+                bind(&world, &format!("UPDATE t SET v = 1, e = {{1, 2}}, l = [1, 2], m = {{1: 1, 2: 2}} {row}"));
+            run_routed(&mut world, whole);
+            let read = bind(&world, &format!("SELECT v, e, l, m FROM t {row}"));
+            if is_late {
+                let attempts = [false, true].map(|is_replay| late_write(&world, &text, 5, is_replay));
+                for (keys, body) in attempts {
+                    assert_eq!(decode_result(&world.run_body(&keys, &body)).unwrap().outcome, Outcome::Void);
+                }
+            } else {
+                let bound = bind(&world, &text);
+                run_routed(&mut world, bound);
+            }
+            run_routed(&mut world, read)
+        });
+        assert_eq!(late, routed, "{change}");
+    }
+}
+
+#[test]
+fn a_replay_and_a_write_with_a_timestamp_lose_to_a_later_transaction() {
+    let mut world = world();
+    world.wait(1);
+    let newer = bind(&world, "UPDATE t SET v = 1, e = {1} WHERE p = 1 AND c = 1");
+    run_routed(&mut world, newer);
+    let read = bind(&world, "SELECT v, e FROM t WHERE p = 1 AND c = 1");
+    let expected = run_routed(&mut world, read.clone());
+    for (using, is_replay) in [("", true), ("USING TIMESTAMP 5", false)] {
+        let text = format!("UPDATE t {using} SET v = 2, e = e + {{2}} WHERE p = 1 AND c = 1");
+        let (keys, body) = late_write(&world, &text, 5, is_replay);
+        world.run_body(&keys, &body);
+        assert_eq!(run_routed(&mut world, read.clone()), expected, "{text}");
+    }
+}
+
+#[test]
+fn the_head_of_a_late_write_is_pinned() {
+    let body = by_timestamp::late_write(&table(&world()), &[], Some(5));
+    assert_eq!((body.kind, body.version, &*body.bytes), (9, 1, &[1, 0, 0, 0, 0, 0, 0, 0, 5, 0, 0, 0, 100, 0][..]));
+}
+
+#[test]
+fn a_batch_may_name_a_quorum_table_and_a_transactional_one_that_keeps_its_deletions() {
+    let mut world = world();
+    world.ok("CREATE TABLE u (p int PRIMARY KEY, v int)");
+    let batch = "BEGIN BATCH DELETE FROM u WHERE p = 1; DELETE FROM t WHERE p = 1; APPLY BATCH";
+    assert!(world.error(batch).message.contains("unless that has keep_deletions = true"));
+    world.ok("ALTER TABLE u WITH keep_deletions = true");
+    let prepared = world.prepare(batch).unwrap();
+    assert_eq!(prepared.storage(), Storage::Quorum);
+    assert!(prepared.check_version(ClusterVersion::V2).is_err());
+}

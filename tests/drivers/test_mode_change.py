@@ -328,6 +328,26 @@ class Interruptions(ModeChange):
         self.cql(2, "ONE", ALTER)
         self.wait_for_progress("a range is converted", lambda percent, *_: percent > 0)
 
+    def test_a_logged_batch_takes_converted_partitions_and_transactional_tables_through_the_log(self) -> None:
+        self.begin_with(SLOWEST)
+        self.nodes.cql("CREATE TABLE q.done (p int PRIMARY KEY, tags set<int>) WITH keep_deletions = true")
+        self.begin_change()
+        self.cql(2, "QUORUM", "INSERT INTO q.done (p, tags) VALUES (0, {1})")
+        # The driver's clock is far behind that of the last transaction.
+        self.session(1).cluster.timestamp_generator = lambda: 77
+        updates = "".join(f"UPDATE q.t SET l = l + [7] WHERE p = {p} AND c = 0;" for p in range(100))
+        self.cql(1, "QUORUM", f"BEGIN BATCH {updates} UPDATE q.done SET tags = tags + {{2}} WHERE p = 0 APPLY BATCH")
+        self.assertEqual(self.metric(1, "accordd_batches_logged_total"), 1)
+        self.assertLess(self.metric(1, "accordd_quorum_writes_total"), 100)
+        self.assertEqual(self.cql(3, "QUORUM", "SELECT l FROM q.t"), [([7],)] * 100)
+        self.assertEqual([set(tags) for (tags,) in self.cql(3, "QUORUM", "SELECT tags FROM q.done")], [{1, 2}])
+
+        # This edit reads its lists first, so it runs in parts.
+        self.cql(2, "QUORUM", f"BEGIN BATCH {updates.replace('+', '-')} DELETE FROM q.done WHERE p = 0 APPLY BATCH")
+        self.assertEqual(self.cql(3, "QUORUM", "SELECT l FROM q.t"), [(None,)] * 100)
+        self.assertEqual(self.cql(3, "QUORUM", "SELECT p FROM q.done"), [])
+        self.assertIsNotNone(self.progress())
+
     def succeed(self, *words: str) -> None:
         result = self.command(*words)
         self.assertEqual(result.returncode, 0, result.stderr)

@@ -212,7 +212,8 @@ impl Prepared {
 
     /// The protocol that runs the statement. DDL runs through Accord.
     pub fn storage(&self) -> Storage {
-        self.template.tables.first().map_or(Storage::Accord, |table| table.storage)
+        let mut storages = self.template.tables.iter().map(|table| table.storage);
+        storages.find(|storage| *storage != Storage::Accord).unwrap_or(Storage::Accord)
     }
 
     /// Whether it is a write or a batch with IF.

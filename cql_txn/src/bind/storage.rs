@@ -35,10 +35,19 @@ impl Binder<'_> {
                 format!("{what} and supports IF only from cluster version 3; finish the upgrade of all nodes");
             self.template.versions.error_before_v3 = Some(invalid(message));
         }
-        if let Some(other) =
-            self.tables.iter().find(|other| other.table.storage() != storage || other.table.is_serial() != is_serial)
-        {
-            return Err(invalid(format!("{what} and cannot share a batch with {}", name_of(other))));
+        let is_other =
+            |other: &&UsedTable<'_>| other.table.storage() != storage || other.table.is_serial() != is_serial;
+        for other in self.tables.iter().filter(is_other) {
+            let refusal = format!("{what} and cannot share a batch with {}", name_of(other));
+            let is_mixable = storage == Storage::Quorum && other.table.storage() == Storage::Accord;
+            if !is_mixable || self.is_conditional || other.table.has_counters() {
+                return Err(invalid(refusal));
+            }
+            // A replay of the batch could otherwise undo a later deletion.
+            if !other.table.keeps_deletions() {
+                return Err(invalid(format!("{refusal}, unless that has keep_deletions = true")));
+            }
+            self.template.versions.error_before_v3 = Some(invalid(refusal));
         }
         if is_serial && self.template.writes.iter().any(|write| write.times.timestamp.is_some()) {
             return Err(invalid(format!(

@@ -23,6 +23,8 @@ pub struct Executed {
     pub changes: BTreeMap<usize, PartitionChange>,
     /// For [`crate::decode_result`].
     pub result: Blob,
+    /// The write time of the changes, unless a statement has USING TIMESTAMP.
+    pub default_timestamp: Option<i64>,
 }
 
 /// Executes `body` on the `data` that [`protocol::Semantics::read`] returned for each of its keys. `timestamp` is the
@@ -76,7 +78,8 @@ fn run(
     }
     let result = returned::result(&plan, &slots, is_applied, &builder.warnings)
         .map_err(|failure| failure.into_error(SizeLimits::LARGE))?;
-    Ok(Executed { changes: builder.changes, result })
+    let default_timestamp = plan.steps.writes.iter().all(|write| write.shown.is_none()).then_some(timestamp);
+    Ok(Executed { changes: builder.changes, result, default_timestamp })
 }
 
 /// Whether the plan has writes.

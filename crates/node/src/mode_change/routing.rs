@@ -1,9 +1,10 @@
-//! Runs the statements that were bound for a quorum table whose mode is changing, or has changed since.
+//! Runs the statements that were bound for a quorum table whose mode is changing, or has changed since, and the batches
+//! that also name a transactional table.
 //!
-//! This is the one place at which such a statement goes to Accord. The client port bounds how many wait here.
+//! Only the batch log also passes such writes to Accord. The client port bounds how many statements wait here.
 
 use crate::workers::Worker;
-use cql_server::{Answer, Error, NewTxn, QuorumOptions, Reason};
+use cql_server::{Answer, Error, Form, NewTxn, QuorumOptions, Reason};
 use cql_txn::{Outcome, TxnResult, decode_result};
 use protocol::message::{ListKeys, RangeRead};
 use protocol::{Blob, TableId, TxnKind, TxnTrace};
@@ -68,7 +69,10 @@ impl Worker {
     /// Runs a statement on named partitions. Returns `None` if the node stops first.
     pub(crate) async fn route(&self, txn: NewTxn, options: QuorumOptions) -> Option<(Answer, Option<Box<TxnTrace>>)> {
         let began = Instant::now();
-        let mut routed = Routed::new(txn.keys.clone(), txn.body.clone(), txn.kind == TxnKind::Write);
+        let mut routed = match options.form {
+            Form::Logged => Routed::logged(txn.keys.clone(), txn.body.clone()),
+            _ => Routed::new(txn.keys.clone(), txn.body.clone(), txn.kind == TxnKind::Write),
+        };
         let mut has_written = false;
         loop {
             let leg = routed.next_leg(&self.routes());

@@ -17,6 +17,8 @@ struct Running {
     run: Run,
     options: QuorumOptions,
     is_write: bool,
+    /// Whether its writes go through the batch log.
+    is_logged: bool,
     /// The reads or writes of the current step that have not ended.
     pending: usize,
     /// The replicas required and alive for a partition whose write was not sent.
@@ -109,6 +111,7 @@ impl QuorumService {
         }
         self.last_time.fetch_max(self.clock.calendar().wall.0.saturating_sub(1), Relaxed);
         let at = Timestamp::new(Epoch(0), Hlc(self.last_time.fetch_add(1, Relaxed) + 1), 0, self.id);
+        let is_logged = options.form == Form::Logged && txn.keys.len() > 1;
         let run = Run::new(txn.body, txn.keys, at, options.timestamp.unwrap_or(at.hlc().0.cast_signed()));
         let service = Rc::clone(self);
         let is_write = txn.kind == TxnKind::Write;
@@ -118,6 +121,7 @@ impl QuorumService {
             run,
             options,
             is_write,
+            is_logged,
             pending: 0,
             unavailable: None,
             has_written: false,
@@ -206,14 +210,15 @@ fn advance(shared: &Shared) {
                 });
             }
         }
-        Some(Ok(RunStep::Done(executed))) if running.options.form == Form::Logged && executed.changes.len() > 1 => {
+        Some(Ok(RunStep::Done(executed))) if running.is_logged && !executed.changes.is_empty() => {
             running.pending = 1;
             running.result = Some(executed.result);
             running.write_type = Some(WriteType::Batch);
             let changes = executed.changes.into_iter();
             let writes = changes.map(|(index, change)| (running.run.key(index).clone(), change.into_entries()));
             let shared = Rc::clone(shared);
-            service.submit(Submission::Batch(writes.collect(), consistency), move |outcome| end_part(&shared, outcome));
+            let batch = Submission::Batch(writes.collect(), consistency, executed.default_timestamp);
+            service.submit(batch, move |outcome| end_part(&shared, outcome));
         }
         Some(Ok(RunStep::Done(executed))) => {
             running.pending = executed.changes.len();

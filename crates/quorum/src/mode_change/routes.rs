@@ -2,10 +2,11 @@
 //!
 //! A coordinator's schema may be old. That is safe: a converted range stays converted, and the replicas refuse the rest.
 
+use crate::{Run, RunStep};
 use cql_txn::mode_change::plan_part;
 use cql_txn::{CqlSemantics, Schema, Storage};
 use protocol::message::ListKeys;
-use protocol::{Blob, Key, Range, Semantics, TableId, Token};
+use protocol::{Blob, Key, Range, Semantics, TableId, Timestamp, Token};
 use rustc_hash::FxHashMap;
 use std::sync::Arc;
 
@@ -114,6 +115,7 @@ pub struct Routed {
     keys: Vec<Key>,
     body: Blob,
     is_write: bool,
+    is_logged: bool,
     /// For each key, whether no leg has taken it.
     is_left: Vec<bool>,
 }
@@ -121,7 +123,12 @@ pub struct Routed {
 impl Routed {
     /// The plan `body` on its `keys`.
     pub fn new(keys: Vec<Key>, body: Blob, is_write: bool) -> Self {
-        Self { is_left: vec![true; keys.len()], keys, body, is_write }
+        Self { is_left: vec![true; keys.len()], keys, body, is_write, is_logged: false }
+    }
+
+    /// A logged batch. The host must pass the writes of its leg with quorums to [`crate::Submission::Batch`].
+    pub fn logged(keys: Vec<Key>, body: Blob) -> Self {
+        Self { is_logged: true, ..Self::new(keys, body, true) }
     }
 
     /// Whether the legs so far have taken all partitions.
@@ -141,11 +148,20 @@ impl Routed {
 
     /// The next leg. The previous one must have succeeded.
     ///
-    /// The unconverted partitions go first. A batch would otherwise wait for one frozen range after another.
+    /// A logged batch has one leg if possible. Otherwise the unconverted partitions go first, so that a batch does not
+    /// wait for one frozen range after another.
     pub fn next_leg(&mut self, routes: &Routes) -> Leg {
         let route_of = |(key, is_left): (&Key, &bool)| is_left.then(|| routes.of_key(key));
         let left = Vec::from_iter(self.keys.iter().zip(&self.is_left).map(route_of));
-        if !self.is_write && left.iter().any(|route| *route != left[0]) {
+        let is_mixed = left.iter().any(|route| *route != left[0]);
+        if self.is_logged
+            && is_mixed
+            && !left.contains(&None)
+            && let Some(leg) = self.whole(routes)
+        {
+            return leg;
+        }
+        if !self.is_write && is_mixed {
             // A SELECT whose attempt at all its partitions is refused reads them one by one.
             return Leg::Answer(
                 CqlSemantics.refuse("the table is changing its mode; read each partition alone").result,
@@ -167,6 +183,23 @@ impl Routed {
             *is_left &= of != Some(route);
         }
         if route == Route::Quorum { Leg::Quorum(part) } else { Leg::Accord(part) }
+    }
+
+    /// The leg in which the batch log takes all partitions, and routes each write itself. There is none if the writes
+    /// depend on the rows of a converted partition, which only a transaction can read.
+    fn whole(&mut self, routes: &Routes) -> Option<Leg> {
+        let body = plan_part(&self.body, Storage::Quorum, |_| true)?;
+        if let Ok(RunStep::Read(queries)) = Run::new(body.clone(), self.keys.clone(), Timestamp::NONE, 0).step() {
+            let read = Vec::from_iter(queries.iter().map(|(index, _)| routes.of_key(&self.keys[*index])));
+            if read.contains(&Route::Accord) {
+                return None;
+            }
+            if read.contains(&Route::Frozen) {
+                return Some(Leg::Wait);
+            }
+        }
+        self.is_left.fill(false);
+        Some(Leg::Quorum(body))
     }
 }
 

@@ -7,6 +7,8 @@
 //! A node that still holds the batch after that time takes the same three steps. So no partition is written before two
 //! nodes hold the batch, and the loss of any one node leaves all of the batch or none. Writes carry their timestamps, so
 //! a repeated one changes nothing.
+//!
+//! A partition that Accord serves gets its write by a transaction, a [`by_timestamp::late_write`].
 
 use super::batch_log::{self, Writes};
 use super::context::Context;
@@ -19,7 +21,7 @@ use crate::hardened::Mutant;
 use crate::message::Write;
 use cql_txn::{Storage, by_timestamp};
 use protocol::message::{EntryPosition, FetchEntries};
-use protocol::{Key, Micros, NodeSet, Token, invariant};
+use protocol::{Entry, Key, Micros, NodeSet, Token, invariant};
 use std::collections::{BTreeMap, VecDeque};
 
 /// The most bytes of a batch in the log. With the cells' timestamps it may be larger than its statement.
@@ -28,6 +30,24 @@ const TOO_LARGE: &str = "the writes of a logged batch may have 32 MiB; split it,
 
 /// The most batches that a slice replays at once.
 const REPLAYS_MAX: usize = 16;
+
+/// The most transactions of one batch in flight, so that a large batch does not overload Accord.
+const TRANSACTIONS_MAX: usize = 64;
+
+/// The request for a new batch.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Client {
+    pub(super) ticket: u64,
+    pub(super) default_timestamp: Option<i64>,
+}
+
+/// The write to one partition of a batch that is logged.
+#[derive(Debug)]
+struct Unsent {
+    index: usize,
+    key: Key,
+    entries: Vec<Entry>,
+}
 
 /// A write of a batch.
 #[derive(Clone, Copy, Debug)]
@@ -61,6 +81,8 @@ struct Batch {
     /// The client that has no answer yet.
     ticket: Option<u64>,
     is_replay: bool,
+    /// A replay has none, because it must lose to the writes that have followed the batch.
+    default_timestamp: Option<i64>,
     level: Consistency,
     /// The batch's key in the logs of the `holders`.
     key: Key,
@@ -72,6 +94,9 @@ struct Batch {
     unacknowledged: usize,
     at_risk: usize,
     running: usize,
+    /// The partitions that wait for a transaction, and the number of those in flight.
+    converted: Vec<Unsent>,
+    transactions: usize,
 }
 
 /// What a ticket of the host is for.
@@ -89,6 +114,8 @@ pub(super) struct Batches {
     /// Handled at the end of the step, because a write may report while its batch is starting it.
     reports: VecDeque<Report>,
     awaited: BTreeMap<u64, Awaited>,
+    /// The frozen partitions of each batch, and until when they wait.
+    frozen: Vec<(u64, Vec<Unsent>, Micros)>,
     due: Vec<Key>,
     /// The batches that are being read for a replay, or replayed.
     replays: usize,
@@ -100,6 +127,10 @@ pub(super) struct Batches {
 impl Batches {
     pub(super) fn report(&mut self, report: Report) {
         self.reports.push_back(report);
+    }
+
+    pub(super) fn is_busy(&self) -> bool {
+        !self.frozen.is_empty()
     }
 
     pub(super) fn waits_for(&self, ticket: u64) -> bool {
@@ -162,6 +193,11 @@ fn storage_of(context: &Context, key: &Key) -> Option<Storage> {
     }
 }
 
+fn is_frozen(context: &Context, key: &Key) -> bool {
+    let frozen = context.tables.get(&key.table).and_then(|table| table.change?.frozen);
+    frozen.is_some_and(|frozen| key.routing.token <= frozen.through)
+}
+
 fn members(context: &Context) -> NodeSet {
     context.config.topology.nodes().iter().map(|(node, _)| *node).collect()
 }
@@ -189,7 +225,7 @@ impl Coordinator {
     pub(super) fn submit_batch(
         &mut self,
         context: &mut Context,
-        ticket: u64,
+        client: Client,
         writes: Writes,
         level: Consistency,
     ) -> Result<(), Failure> {
@@ -200,7 +236,7 @@ impl Coordinator {
             return Err(Failure::Invalid(TOO_LARGE));
         }
         context.counts.batches_logged += 1;
-        self.log(context, Some(ticket), level, record, writes);
+        self.log(context, Some(client), level, record, writes);
         Ok(())
     }
 
@@ -216,14 +252,22 @@ impl Coordinator {
         others.into_iter().take(2).chain([own]).collect()
     }
 
-    fn log(&mut self, context: &mut Context, ticket: Option<u64>, level: Consistency, record: Write, writes: Writes) {
+    fn log(
+        &mut self,
+        context: &mut Context,
+        client: Option<Client>,
+        level: Consistency,
+        record: Write,
+        writes: Writes,
+    ) {
         let id = context.next_id();
         let holders = self.holders(context, &record.key);
         let needed = if context.crypto.has(Mutant::BatchLoggedAlone) { 1 } else { holders.len().min(2) };
         let quorums = Quorums::among(holders.clone(), needed, &NodeSet::new());
         let batch = Batch {
-            ticket,
-            is_replay: ticket.is_none(),
+            ticket: client.map(|client| client.ticket),
+            is_replay: client.is_none(),
+            default_timestamp: client.and_then(|client| client.default_timestamp),
             level,
             key: record.key.clone(),
             holders,
@@ -231,6 +275,8 @@ impl Coordinator {
             unacknowledged: writes.len(),
             at_risk: writes.len(),
             running: writes.len(),
+            converted: Vec::new(),
+            transactions: 0,
             writes: Some(writes),
         };
         self.batches.active.insert(id, batch);
@@ -250,7 +296,7 @@ impl Coordinator {
             (Some(Awaited::Page(from)), _) => self.batches.unscanned = Some(from),
             (Some(Awaited::Record(key)), Done::Read(answer)) => self.replay(context, &key, &answer),
             (Some(Awaited::Record(_)), _) => self.batches.replays -= 1,
-            (Some(Awaited::Transaction(part)), done) => self.end_part(context, part, matches!(done, Done::Stored)),
+            (Some(Awaited::Transaction(part)), done) => self.on_transacted(context, part, matches!(done, Done::Stored)),
             (None, _) => {}
         }
     }
@@ -295,30 +341,80 @@ impl Coordinator {
             }
             return self.end_batch(context, id);
         }
-        let level = batch.level;
         let partition = |(key, _): &(Key, _)| Partition { key: key.clone(), is_acknowledged: false, is_safe: false };
         batch.partitions.extend(writes.iter().map(partition));
-        for (index, (key, entries)) in writes.into_iter().enumerate() {
-            let part = Part { batch: id, index: Some(index) };
-            match storage_of(context, &key) {
+        let deadline = context.now.mono + context.config.timeout;
+        let unsent = writes.into_iter().enumerate().map(|(index, (key, entries))| Unsent { index, key, entries });
+        self.send_parts(context, id, unsent.collect(), deadline);
+    }
+
+    /// Writes each partition by its route. A frozen one waits, because its replicas would refuse it.
+    fn send_parts(&mut self, context: &mut Context, id: u64, unsent: Vec<Unsent>, deadline: Micros) {
+        let mut frozen = Vec::new();
+        for write in unsent {
+            let part = Part { batch: id, index: Some(write.index) };
+            let Some(batch) = self.batches.active.get_mut(&id) else { return };
+            let level = batch.level;
+            match storage_of(context, &write.key) {
                 None => self.end_part(context, part, true),
                 Some(Storage::Accord) if context.crypto.has(Mutant::LateWriteSkipped) => {
                     self.end_part(context, part, true)
                 }
-                Some(Storage::Accord) => {
-                    let ticket = self.batches.ticket_for(context, Awaited::Transaction(part));
-                    context.out.push(Effect::Transact(ticket, key, by_timestamp::late_write(&entries)));
-                }
-                Some(_) => match Quorums::of_write(context, &key, level) {
-                    Ok(quorums) => {
+                Some(Storage::Accord) => batch.converted.push(write),
+                Some(_) if is_frozen(context, &write.key) && context.now.mono < deadline => frozen.push(write),
+                Some(_) => match Quorums::of_write(context, &write.key, level) {
+                    Ok(quorums) if !is_frozen(context, &write.key) => {
                         context.counts.writes += 1;
-                        let write = Write { key, entries, is_relayed: false, auth: None };
+                        let write = Write { key: write.key, entries: write.entries, is_relayed: false, auth: None };
                         self.write(context, write, quorums, Then::Batch(part));
                     }
-                    Err(_) => self.end_part(context, part, false),
+                    _ => self.end_part(context, part, false),
                 },
             }
         }
+        if !frozen.is_empty() {
+            self.batches.frozen.push((id, frozen, deadline));
+        }
+        self.send_converted(context, id);
+    }
+
+    /// Looks again at the routes of the partitions that were frozen.
+    pub(super) fn resume_frozen(&mut self, context: &mut Context) {
+        for (id, unsent, deadline) in std::mem::take(&mut self.batches.frozen) {
+            self.send_parts(context, id, unsent, deadline);
+        }
+    }
+
+    /// Starts the transactions of converted partitions, up to [`TRANSACTIONS_MAX`].
+    fn send_converted(&mut self, context: &mut Context, id: u64) {
+        let Some(schema) = context.schema.clone() else { return };
+        while let Some(batch) = self.batches.active.get_mut(&id)
+            && batch.transactions < TRANSACTIONS_MAX
+            && let Some(Unsent { index, key, entries }) = batch.converted.pop()
+        {
+            let part = Part { batch: id, index: Some(index) };
+            let Some((_, table)) = schema.tables().find(|(_, table)| table.id == key.table) else {
+                // It was dropped or truncated meanwhile.
+                self.end_part(context, part, true);
+                continue;
+            };
+            batch.transactions += 1;
+            let body = by_timestamp::late_write(table, &entries, batch.default_timestamp);
+            let ticket = self.batches.ticket_for(context, Awaited::Transaction(part));
+            context.out.push(Effect::Transact(ticket, key, body));
+        }
+    }
+
+    fn on_transacted(&mut self, context: &mut Context, part: Part, is_applied: bool) {
+        let Some(batch) = self.batches.active.get_mut(&part.batch) else { return };
+        batch.transactions -= 1;
+        // The batch needs a replay anyway, and its other transactions might each take as long to fail.
+        let abandoned = if is_applied { Vec::new() } else { std::mem::take(&mut batch.converted) };
+        self.end_part(context, part, is_applied);
+        for Unsent { index, .. } in abandoned {
+            self.end_part(context, Part { index: Some(index), ..part }, false);
+        }
+        self.send_converted(context, part.batch);
     }
 
     /// Ends a partition that is not written to replicas of a quorum table.

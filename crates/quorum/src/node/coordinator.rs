@@ -1,6 +1,6 @@
 //! The requests that this node coordinates for its own clients, or relays for verifying ones.
 
-use super::batches::Batches;
+use super::batches::{Batches, Client};
 use super::checking::Checked;
 use super::context::{Context, Origin};
 use super::hints::Hints;
@@ -108,7 +108,7 @@ pub(super) fn reply(context: &mut Context, ticket: u64, reply: &Reply) {
 
 impl Coordinator {
     pub(super) fn is_busy(&self) -> bool {
-        !self.operations.is_empty() || !self.ranges.is_empty() || self.pages.is_busy()
+        !self.operations.is_empty() || !self.ranges.is_empty() || self.pages.is_busy() || self.batches.is_busy()
     }
 
     /// Registers an operation under a new id, with its deadline.
@@ -166,7 +166,9 @@ impl Coordinator {
                 context.out.push(Effect::Answer(ticket, Outcome::Written));
                 Ok(())
             }
-            Submission::Batch(writes, consistency) => self.submit_batch(context, ticket, writes, consistency),
+            Submission::Batch(writes, consistency, default_timestamp) => {
+                self.submit_batch(context, Client { ticket, default_timestamp }, writes, consistency)
+            }
             Submission::Read(mut key, query, consistency) => {
                 // The keyspace that a direct driver sees may have another replication factor than the policy's.
                 if let Some(rules) = context.policy.as_ref().and_then(|policy| policy.rules(key.table)) {
@@ -343,6 +345,7 @@ impl Coordinator {
         self.expire_ranges(context);
         self.pages.expire(context);
         self.batches.tick(context);
+        self.resume_frozen(context);
         self.expire(context);
     }
 

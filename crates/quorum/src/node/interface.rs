@@ -76,8 +76,9 @@ pub enum Submission {
     Commit(Key, Vec<Entry>, Consistency),
     /// Sends nothing. The outcome is `Written` if enough replicas for a `Commit` are connected.
     CheckCommit(Key, Consistency),
-    /// Writes to several partitions of quorum tables through the batch log. Requires cluster version 3.
-    Batch(Vec<(Key, Vec<Entry>)>, Consistency),
+    /// Writes to several partitions of quorum tables through the batch log. Requires cluster version 3. The last
+    /// field is the [`cql_txn::by_timestamp::Executed::default_timestamp`].
+    Batch(Vec<(Key, Vec<Entry>)>, Consistency, Option<i64>),
 }
 
 /// Why a submission failed.

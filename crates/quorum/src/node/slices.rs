@@ -135,7 +135,7 @@ impl Slices {
             }
             Input::Submit(_, Submission::Write(key, ..) | Submission::Read(key, ..)) => self.of_key(key),
             Input::Submit(_, Submission::Commit(key, ..) | Submission::CheckCommit(key, _)) => self.of_key(key),
-            Input::Submit(_, Submission::Batch(writes, _)) => writes.first().map_or(0, |(key, _)| self.of_key(key)),
+            Input::Submit(_, Submission::Batch(writes, ..)) => writes.first().map_or(0, |(key, _)| self.of_key(key)),
             Input::Message(_, message) => self.of_message(message),
             Input::Done(ticket, _) => self.of_id(*ticket),
             Input::Forged(forgery) => self.of_id(forgery.ticket),

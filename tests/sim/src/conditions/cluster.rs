@@ -103,7 +103,7 @@ fn ints(value: Option<Vec<u8>>) -> Vec<i32> {
     }
 }
 
-fn rows_of(result: &Blob) -> Vec<Vec<Vec<i32>>> {
+pub(crate) fn rows_of(result: &Blob) -> Vec<Vec<Vec<i32>>> {
     match decode_result(result).expect("a result").outcome {
         cql_txn::Outcome::Rows(rows) => rows.into_iter().map(|row| row.into_iter().map(ints).collect()).collect(),
         cql_txn::Outcome::Void => Vec::new(),
@@ -429,7 +429,7 @@ impl Cluster {
         let changes = executed.changes.into_iter();
         let mut writes: Vec<_> = changes.map(|(index, change)| (keys[index].clone(), change.into_entries())).collect();
         if writes.len() > 1 {
-            return self.submit(node, Submission::Batch(writes, level));
+            return self.submit(node, Submission::Batch(writes, level, executed.default_timestamp));
         }
         let (key, entries) = writes.remove(0);
         self.submit(node, Submission::Write(key, entries, level))
@@ -464,7 +464,8 @@ impl Cluster {
                 let entries: Vec<Entry> =
                     partition.iter().map(|(at, value)| (at.name.clone(), value.clone())).collect();
                 let key = partition[0].0.key.clone();
-                self.execute(&Transaction { kind: TxnKind::Write, key, body: late_write(&entries) });
+                let body = late_write(self.schema.table("q", "b").expect("a known table"), &entries, None);
+                self.execute(&Transaction { kind: TxnKind::Write, key, body });
             }
         }
     }

@@ -5,7 +5,7 @@
 
 /// What a client has learned from a statement.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Seen {
+pub(crate) enum Seen {
     /// The write of this id has taken effect.
     Applied(i32),
     /// It may take effect, at any later time.
@@ -19,13 +19,13 @@ pub(super) enum Seen {
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Operation {
+pub(crate) struct Operation {
     /// Both count the clients' events.
-    pub(super) start: u64,
-    pub(super) end: u64,
+    pub(crate) start: u64,
+    pub(crate) end: u64,
     /// For a write that must follow a certain one, or be the first.
-    pub(super) expected: Option<Option<i32>>,
-    pub(super) seen: Seen,
+    pub(crate) expected: Option<Option<i32>>,
+    pub(crate) seen: Seen,
 }
 
 /// The place of an operation: 2n + 1 for the write with index n, and 2n for one that saw n writes.
@@ -53,7 +53,7 @@ fn place_of(operation: &Operation, order: &[i32]) -> Result<Option<usize>, &'sta
 }
 
 /// `order` is the final list.
-pub(super) fn check(history: &[Operation], order: &[i32]) -> Result<(), String> {
+pub(crate) fn check(history: &[Operation], order: &[i32]) -> Result<(), String> {
     let mut placed = Vec::new();
     for operation in history {
         let place = place_of(operation, order).map_err(|why| format!("{why}: {operation:?} in {order:?}"))?;

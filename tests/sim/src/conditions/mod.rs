@@ -6,9 +6,11 @@
 
 mod accord;
 mod cluster;
-mod history;
+pub(crate) mod history;
 mod run;
 mod workload;
 
 pub use cluster::{Cluster, Event, Layout, Reply, TIMEOUT};
 pub use run::{Report, run};
+
+pub(crate) use cluster::rows_of;

@@ -17,13 +17,26 @@ const TICKS: u64 = 800;
 /// The cluster must be idle this many seconds after the faults.
 const HEALING_MAX: u64 = 300;
 
-/// What one seed has done and found.
+/// What one seed has done and found, or the counts of several.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Report {
     /// How often each outcome and fault occurred.
     pub counts: BTreeMap<&'static str, u64>,
     /// The first violation.
     pub violation: Option<String>,
+}
+
+impl Report {
+    pub(crate) fn count(&mut self, what: &'static str) {
+        *self.counts.entry(what).or_default() += 1;
+    }
+
+    /// Adds the counts of `other`.
+    pub fn add(&mut self, other: &Self) {
+        for (what, count) in &other.counts {
+            *self.counts.entry(what).or_default() += count;
+        }
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -203,7 +203,7 @@ impl World {
                     None => self.request(session, task),
                 }
             }
-            Ok(RunStep::Done(Executed { mut changes, result })) => match changes.remove(&0) {
+            Ok(RunStep::Done(Executed { mut changes, result, .. })) => match changes.remove(&0) {
                 None if matches!(task.statement, Statement::Scan { .. }) => self.on_scan_read(session, &result),
                 None => self.finish_read(session, &task, &result),
                 Some(change) if task.level.is_some() => {

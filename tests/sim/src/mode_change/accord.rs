@@ -20,6 +20,10 @@ pub(super) enum Requester {
     /// The copier of this incarnation of a node.
     Copier(NodeId, u64),
     Statement(u64),
+    /// The conditions of this incarnation of a node, with their ticket.
+    Conditions(NodeId, u64, u64),
+    /// Its batch log, likewise.
+    BatchLog(NodeId, u64, u64),
 }
 
 pub(super) struct Accord {
@@ -30,15 +34,18 @@ pub(super) struct Accord {
     /// Makes the next transaction that copies rows wait in `trapped`.
     pub(super) traps_copy: bool,
     pub(super) trapped: Option<(Txn, Requester)>,
+    /// Makes it refuse every transaction.
+    pub(super) is_down: bool,
 }
 
 impl Accord {
     pub(super) fn new(gc_grace_seconds: u32) -> Self {
         let schema = Arc::new(Schema::new(NODES as u8));
-        let mut accord = Self { rows: BTreeMap::new(), clock: 0, schema, traps_copy: false, trapped: None };
+        let mut accord =
+            Self { rows: BTreeMap::new(), clock: 0, schema, traps_copy: false, trapped: None, is_down: false };
         accord.run_ddl("CREATE KEYSPACE q WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 3}");
         accord.run_ddl(&format!(
-            "CREATE TABLE q.t (p int, c bigint, v int, PRIMARY KEY (p, c)) \
+            "CREATE TABLE q.t (p int, c bigint, v int, last int STATIC, log list<int> STATIC, PRIMARY KEY (p, c)) \
              WITH transactional_mode = 'off' AND gc_grace_seconds = {gc_grace_seconds}"
         ));
         accord
@@ -96,7 +103,7 @@ impl World {
             return;
         }
         let delay = self.latency();
-        if self.host(node).faults.is_isolated || self.has_faults && self.rng.percent(3) {
+        if self.accord.is_down || self.host(node).faults.is_isolated || self.has_faults && self.rng.percent(3) {
             self.schedule(delay, Event::Reply(requester, TaskResult::Failed("refused".to_owned())));
         } else if self.has_faults && self.rng.percent(3) {
             self.report.count("transactions with an unknown outcome");

@@ -4,9 +4,11 @@ use super::accord::{Requester, Txn};
 use super::history::{Found, TTL};
 use super::host::TIMEOUT;
 use super::world::{Event, MILLISECOND, Waiter, World};
+use crate::conditions::history::Seen;
 use cql_txn::{Projection, Storage, decode_result};
 use protocol::message::{ListKeys, RangeRead};
 use protocol::{Blob, Epoch, Hlc, Key, NodeId, Range, Timestamp, TxnKind};
+use quorum::conditions;
 use quorum::mode_change::{Leg, ListLeg, Routed, RoutedList, TaskResult};
 use quorum::{Consistency, Outcome, Query, Run, RunStep, Submission};
 
@@ -14,8 +16,12 @@ const HOLD_POLL: u64 = 10 * MILLISECOND;
 
 /// What a statement does, for the history.
 #[derive(Clone, Debug)]
-enum Action {
+pub(super) enum Action {
     Insert(Vec<u64>),
+    /// The same through the batch log.
+    InsertLogged(Vec<u64>),
+    /// A statement with IF, or a serial read, by its index among the operations of the registers.
+    Serial(usize),
     Delete(u64),
     Read(i32),
     /// It must have no effect.
@@ -60,8 +66,23 @@ impl World {
         format!("INSERT INTO q.t (p, c, v) VALUES ({partition}, {id}, 1) USING TIMESTAMP {timestamp} AND TTL {ttl};")
     }
 
-    /// Inserts a new row into each of the `partitions`, with one batch. Returns the id of the last.
-    pub(super) fn insert(&mut self, node: NodeId, partitions: &[i32], level: Consistency) -> u64 {
+    /// Inserts a new row into each of the `partitions`, with one unlogged batch. Returns their ids.
+    pub(super) fn insert(&mut self, node: NodeId, partitions: &[i32], level: Consistency) -> Vec<u64> {
+        self.insert_as(node, partitions, level, Action::Insert)
+    }
+
+    pub(super) fn insert_logged(&mut self, node: NodeId, partitions: &[i32], level: Consistency) {
+        let ids = self.insert_as(node, partitions, level, Action::InsertLogged);
+        self.batches.push(ids);
+    }
+
+    fn insert_as(
+        &mut self,
+        node: NodeId,
+        partitions: &[i32],
+        level: Consistency,
+        action: fn(Vec<u64>) -> Action,
+    ) -> Vec<u64> {
         let mut ids = Vec::new();
         for partition in partitions {
             let id = self.next_number();
@@ -69,10 +90,9 @@ impl World {
             self.history.on_inserting(id, *partition, self.now().wall.0.cast_signed(), has_ttl, self.time);
             ids.push(id);
         }
-        let last = ids[ids.len() - 1];
         let text = format!("BEGIN BATCH {} APPLY BATCH", String::from_iter(ids.iter().map(|id| self.insertion(*id))));
-        self.begin(node, &text, Action::Insert(ids), level);
-        last
+        self.begin(node, &text, action(ids.clone()), level);
+        ids
     }
 
     /// Deletes a row, by its key or as a range.
@@ -111,11 +131,14 @@ impl World {
         self.advance_statement(id);
     }
 
-    fn begin(&mut self, node: NodeId, text: &str, action: Action, level: Consistency) {
+    pub(super) fn begin(&mut self, node: NodeId, text: &str, action: Action, level: Consistency) {
         let Some(process) = &self.host(node).process else { return };
         let prepared = cql_txn::prepare(&cql_txn::parse(text).expect(text), &process.schema, None).expect(text);
         let bound = prepared.bind(&[], &process.schema).expect(text);
-        let routed = Routed::new(bound.keys.clone(), bound.body.clone(), bound.kind == TxnKind::Write);
+        let routed = match action {
+            Action::InsertLogged(_) => Routed::logged(bound.keys.clone(), bound.body.clone()),
+            _ => Routed::new(bound.keys.clone(), bound.body.clone(), bound.kind == TxnKind::Write),
+        };
         let id = self.next_number();
         let statement = Statement {
             node,
@@ -150,6 +173,11 @@ impl World {
                     let txn = Txn { keys: statement.keys.clone(), body };
                     self.report.count("statements routed to Accord");
                     self.transact(node, txn, Requester::Statement(id));
+                }
+                Leg::Quorum(body) if matches!(statement.action, Action::Serial(_)) => {
+                    let commit = cql_txn::by_timestamp::writes(&body).then_some(statement.level);
+                    let statement = conditions::Statement { body, keys: statement.keys.clone(), commit };
+                    self.give_conditions(node, conditions::Input::Start(id, statement));
                 }
                 Leg::Quorum(body) => {
                     let at = Timestamp::new(Epoch(0), Hlc(wall), 0, node);
@@ -194,6 +222,14 @@ impl World {
                     let read = Submission::Read(running.run.key(index).clone(), query.clone(), level);
                     submissions.push((read, Some((index, query))));
                 }
+            }
+            Some(RunStep::Done(executed))
+                if matches!(statement.action, Action::InsertLogged(_)) && statement.keys.len() > 1 =>
+            {
+                running.result = Some(executed.result);
+                let changes = executed.changes.into_iter();
+                let writes = changes.map(|(index, change)| (statement.keys[index].clone(), change.into_entries()));
+                submissions.push((Submission::Batch(writes.collect(), level, executed.default_timestamp), None));
             }
             Some(RunStep::Done(executed)) => {
                 running.result = Some(executed.result);
@@ -245,6 +281,25 @@ impl World {
         if retries { self.advance_statement(id) } else { self.give_up(id) }
     }
 
+    /// Takes the answer of the node's conditions.
+    pub(super) fn on_serial_answer(&mut self, id: u64, answer: Result<Blob, conditions::Error>) {
+        let Some(statement) = self.statements.get_mut(&id) else { return };
+        let Some(process) = &self.hosts[statement.node.0 as usize].process else { return };
+        let (Action::Serial(index), Routing::Partitions(routed)) = (&statement.action, &mut statement.routing) else {
+            unreachable!("only these statements go to the conditions");
+        };
+        let index = *index;
+        match answer {
+            Ok(result) => return self.finish(id, &result, false),
+            Err(conditions::Error::Rejected(error)) => self.fail(format!("a plan has failed: {error}")),
+            Err(_) if routed.retries(&process.routes) => return self.advance_statement(id),
+            Err(conditions::Error::Unknown) => self.report.count("conditions with an unknown outcome"),
+            Err(conditions::Error::BelowLevel { .. }) => self.registers.end_write(index, Seen::Applied, self.time),
+            Err(_) => self.registers.end_write(index, Seen::NotApplied, self.time),
+        }
+        self.give_up(id);
+    }
+
     pub(super) fn on_accord_result(&mut self, id: u64, result: TaskResult) {
         let Some(statement) = self.statements.get_mut(&id) else { return };
         match (&mut statement.routing, result) {
@@ -273,6 +328,9 @@ impl World {
     fn finish(&mut self, id: u64, result: &Blob, is_transaction: bool) {
         let statement = self.statements.remove(&id).expect("a running statement");
         self.report.count("statements that succeeded");
+        if let Action::Serial(index) = statement.action {
+            return self.on_serial_result(index, result, is_transaction);
+        }
         let mut result = decode_result(result).expect("a known result");
         if let Some(projection) = statement.projection {
             result = projection.apply(result);
@@ -280,7 +338,7 @@ impl World {
         // A batch may have written some of its rows with quorums.
         let is_quorum = statement.level != Consistency::ONE || is_transaction && statement.keys.len() == 1;
         match (statement.action, result.outcome) {
-            (Action::Insert(ids), cql_txn::Outcome::Void) => {
+            (Action::Insert(ids) | Action::InsertLogged(ids), cql_txn::Outcome::Void) => {
                 for id in ids {
                     self.history.on_inserted(id, is_quorum, self.time);
                 }

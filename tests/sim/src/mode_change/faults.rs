@@ -1,7 +1,8 @@
 //! A run in which the seed chooses the settings, the statements and the faults, and the checks at the end of any run.
 
 use super::Report;
-use super::host::Faults;
+use super::conditions;
+use super::host::{Faults, Host};
 use super::world::{MILLISECOND, NODES, SECOND, Settings, World, nodes};
 use crate::checker::Rng;
 use protocol::NodeId;
@@ -59,6 +60,9 @@ impl World {
         let mut end = self.time + duration;
         while self.time < end && self.report.violation.is_none() {
             self.begin_any_statement(loses_disks);
+            if self.rng.percent(40) {
+                self.begin_any_condition();
+            }
             if self.rng.percent(12) {
                 self.disturb(loses_disks);
             }
@@ -78,13 +82,25 @@ impl World {
         match self.rng.below(100) {
             _ if self.host(node).process.is_none() => {}
             0..30 => _ = self.insert(node, &partitions[..1], level),
-            30..40 => _ = self.insert(node, &partitions, level),
+            30..35 => _ = self.insert(node, &partitions, level),
+            35..40 => self.insert_logged(node, &partitions, level),
             40..60 if !deletable.is_empty() => {
                 let id = deletable[self.rng.index(deletable.len())];
                 self.delete(node, id, level);
             }
             60..65 => self.list(node),
             _ => self.read(node, partitions[0]),
+        }
+    }
+
+    fn begin_any_condition(&mut self) {
+        let node = self.any_node();
+        let partition = conditions::PARTITIONS.start + self.rng.index(conditions::PARTITIONS.len()) as i32;
+        let level = [Consistency::ONE, Consistency::QUORUM, Consistency::ALL][self.rng.index(3)];
+        match self.rng.below(100) {
+            _ if self.host(node).process.is_none() => {}
+            draw @ 0..70 => self.append(node, partition, draw < 45, level),
+            _ => self.read_serially(node, partition),
         }
     }
 
@@ -149,6 +165,9 @@ impl World {
         if !self.run_until(HEALING_MAX, |world| world.accord.has_changed() && world.statements.is_empty()) {
             return self.fail(format!("the change does not end: {:?}", self.accord.table().mode_change()));
         }
+        if !self.run_until(HEALING_MAX, |world| !world.hosts.iter().any(Host::holds_batches)) {
+            return self.fail("the batch logs do not empty".to_owned());
+        }
         self.history.on_changed(self.time);
         // The transactions that have timed out execute by then.
         self.run_for(3 * SECOND);
@@ -161,8 +180,15 @@ impl World {
         for partition in 0..PARTITIONS {
             self.read(NodeId(0), partition as i32);
         }
+        for partition in conditions::PARTITIONS {
+            self.read_serially(NodeId(0), partition);
+        }
         if !self.run_until(SECOND, |world| world.statements.is_empty()) {
             self.fail("the last reads do not end".to_owned());
+        }
+        let batches = self.batches.iter().try_for_each(|ids| self.history.check_whole(ids));
+        if let Err(violation) = batches.and_then(|()| self.registers.check()) {
+            self.fail(violation);
         }
     }
 }
@@ -182,6 +208,10 @@ mod tests {
         let expected = [
             "batches in several legs",
             "changes that ended under faults",
+            "conditions applied by Accord during the change",
+            "conditions applied by quorums during the change",
+            "conditions that were false",
+            "conditions with an unknown outcome",
             "copies that the guard refused",
             "crashes",
             "listings",
@@ -190,8 +220,10 @@ mod tests {
             "ranges converted",
             "ranges converted in part",
             "ranges thawed",
+            "serial reads",
             "statements routed to Accord",
             "waits for a frozen range",
+            "writes of logged batches through Accord",
         ];
         assert!(expected.iter().all(|what| sum.counts.contains_key(what)), "{:?}", sum.counts);
     }

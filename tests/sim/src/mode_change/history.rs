@@ -132,6 +132,15 @@ impl History {
         Ok(())
     }
 
+    /// Call it after the last reads, with the rows of one batch.
+    pub(super) fn check_whole(&self, ids: &[u64]) -> Result<(), String> {
+        let missing = Vec::from_iter(ids.iter().filter(|id| self.0[*id].present_from.is_none()));
+        if missing.is_empty() || missing.len() == ids.len() {
+            return Ok(());
+        }
+        Err(format!("the batch of the rows {ids:?} is partly applied: it lacks {missing:?}"))
+    }
+
     pub(super) fn on_listed(&self, partitions: &[i32], began: u64) -> Result<(), String> {
         match self.0.iter().find(|(_, row)| row.must_be_present(began) && !partitions.contains(&row.partition)) {
             Some((id, row)) => Err(format!("row {id} is lost from a listing: {row:?}")),

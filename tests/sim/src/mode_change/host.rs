@@ -6,6 +6,7 @@ use super::world::{Event, Waiter, World, nodes};
 use crate::hardened::Store;
 use cql_txn::Schema;
 use protocol::{Bytes, Micros, NodeId, NodeSet};
+use quorum::conditions::{self, Conditions};
 use quorum::message::Message;
 use quorum::mode_change::{Copier, Routes, Task, TaskResult, View};
 use quorum::{Config, Done, Effect, Input, Node, Outcome, Slices, Submission};
@@ -34,6 +35,7 @@ pub(super) struct Process {
     pub(super) slices: Vec<Node>,
     pub(super) schema: Arc<Schema>,
     pub(super) routes: Routes,
+    pub(super) conditions: Conditions,
     copier: Copier,
     has_task: bool,
 }
@@ -62,6 +64,10 @@ impl Host {
             metadata: metadata.clone(),
             is_incomplete: false,
         }
+    }
+
+    pub(super) fn holds_batches(&self) -> bool {
+        self.process.iter().flat_map(|process| &process.slices).any(|slice| slice.counts().batches_held > 0)
     }
 
     pub(super) fn is_reachable(&self) -> bool {
@@ -100,12 +106,14 @@ impl World {
         let mut copier = Copier::new(id, self.settings.rate, self.now().mono);
         copier.set_mutant(self.settings.mutant);
         let slices = node.split(Slices::new(SLICES), None);
-        let process =
-            Process { slices, schema: Arc::clone(&schema), routes: Routes::default(), copier, has_task: false };
+        let conditions = Conditions::new(id, TIMEOUT);
+        let routes = Routes::default();
+        let process = Process { slices, schema: Arc::clone(&schema), routes, conditions, copier, has_task: false };
         self.host_mut(id).process = Some(process);
         self.give(id, Input::Topology(topology, moving));
         self.publish(id, schema);
         self.give(id, Input::SchemaConfirmed);
+        self.give(id, Input::ReplayBatchLog);
         self.announce_links();
     }
 
@@ -120,6 +128,8 @@ impl World {
     /// The rebuild of a node fetches the committed schema.
     pub(super) fn lose_disk(&mut self, node: NodeId) {
         self.crash(node);
+        // The disk may have held the only copy of a batch, or of one of its writes.
+        self.batches.clear();
         let empty = Host::new(&self.accord.schema, &self.moves.newest);
         let host = self.host_mut(node);
         *host = Host { incarnation: host.incarnation, is_incomplete: true, ..empty };
@@ -267,6 +277,11 @@ impl World {
             Effect::Refilled { .. } => host.is_incomplete = false,
             Effect::Send(_, _) if host.faults.is_isolated || host.faults.is_mute => {}
             Effect::Send(to, message) => self.send(node, &to, &message),
+            Effect::Transact(ticket, key, body) => {
+                let requester = Requester::BatchLog(node, host.incarnation, ticket);
+                self.report.count("writes of logged batches through Accord");
+                self.transact(node, Txn { keys: vec![key], body }, requester);
+            }
             other => unreachable!("a quorum table has no effect {other:?}"),
         }
         None
@@ -286,6 +301,7 @@ impl World {
     fn on_answer(&mut self, node: NodeId, number: u64, outcome: Outcome) {
         match self.waiters.remove(&number).expect("a submission is answered once") {
             Waiter::Statement(id, read) => self.on_quorum_outcome(id, read, outcome),
+            Waiter::Conditions(ticket) => self.give_conditions(node, conditions::Input::Outcome(ticket, outcome)),
             Waiter::Copier => {
                 let result = match outcome {
                     Outcome::Page(page) => TaskResult::Page(page),

@@ -11,13 +11,15 @@ const OWNER: NodeId = NodeId(0);
 const REPLICA: NodeId = NodeId(2);
 const OUTSIDER: NodeId = NodeId(4);
 
+fn world(mutant: Option<Mutant>, gc_grace_seconds: u32, rate: u64) -> World {
+    let shards = vec![vec![0, 1, 2]];
+    World::new(1, Settings { mutant, gc_grace_seconds, rate, page_size: 100, has_hints_and_repair: false, shards })
+}
+
 /// `script` must pass, and with `mutant` have a violation that contains `expected`.
 fn assert_only_the_mutant_fails(mutant: Mutant, gc_grace_seconds: u32, expected: &str, script: fn(&mut World)) {
     let violation = |mutant| {
-        let shards = vec![vec![0, 1, 2]];
-        let settings =
-            Settings { mutant, gc_grace_seconds, rate: 1 << 20, page_size: 100, has_hints_and_repair: false, shards };
-        let mut world = World::new(1, settings);
+        let mut world = world(mutant, gc_grace_seconds, 1 << 20);
         script(&mut world);
         world.finish_run();
         world.report.violation
@@ -34,7 +36,7 @@ impl World {
 
     /// Inserts a row into partition 1. Returns its id if that is acknowledged.
     fn insert_now(&mut self, node: NodeId, level: Consistency) -> Option<u64> {
-        let id = self.insert(node, &[1], level);
+        let id = self.insert(node, &[1], level)[0];
         self.await_statements();
         self.history.deletable().contains(&id).then_some(id)
     }
@@ -191,4 +193,67 @@ fn a_range_thaws_when_its_owner_dies() {
             world.fail("the range stays frozen while a majority is up".to_owned());
         }
     });
+}
+
+#[test]
+fn a_replica_refuses_a_conditional_write_after_it_has_served_a_page() {
+    assert_only_the_mutant_fails(Mutant::PageNotFenced, 1000, "an acknowledged write is lost", |world| {
+        let (_, trapped) = world.alter_and_trap_copy();
+        world.append(OUTSIDER, super::conditions::PARTITIONS.start, true, Consistency::QUORUM);
+        world.await_statements();
+        world.release(trapped);
+    });
+}
+
+/// A batch over converted and other partitions, during which Accord fails and the coordinator dies.
+fn batch_fails_halfway(is_logged: bool) -> Option<String> {
+    let mut world = world(None, 1000, 2 << 10);
+    let partitions = Vec::from_iter(0..24);
+    world.insert(REPLICA, &partitions, Consistency::ALL);
+    world.await_statements();
+    world.alter();
+    let is_begun = |world: &World| world.accord.table().mode_change().is_some_and(|change| change.converted.is_some());
+    assert!(world.run_until(10 * SECOND, is_begun));
+    world.host_mut(OWNER).faults.is_copier_paused = true;
+    world.run_for(100 * MILLISECOND);
+    world.accord.is_down = true;
+    if is_logged {
+        world.insert_logged(OUTSIDER, &partitions, Consistency::QUORUM);
+    } else {
+        let ids = world.insert(OUTSIDER, &partitions, Consistency::QUORUM);
+        world.batches.push(ids);
+    }
+    world.await_statements();
+    world.crash(OUTSIDER);
+    world.accord.is_down = false;
+    world.finish_run();
+    world.report.violation
+}
+
+#[test]
+fn a_logged_batch_over_converted_and_other_partitions_applies_whole() {
+    let control = batch_fails_halfway(false);
+    assert!(control.as_ref().is_some_and(|found| found.contains("partly applied")), "{control:?}");
+    assert_eq!(batch_fails_halfway(true), None);
+}
+
+#[test]
+fn a_logged_batch_waits_for_its_frozen_partitions_and_needs_no_replay() {
+    let mut world = world(None, 1000, 2 << 10);
+    let partitions = Vec::from_iter(0..24);
+    world.insert(REPLICA, &partitions, Consistency::ALL);
+    world.await_statements();
+    world.accord.traps_copy = true;
+    world.alter();
+    assert!(world.run_until(10 * SECOND, |world| world.accord.trapped.is_some()));
+    world.insert_logged(REPLICA, &partitions, Consistency::QUORUM);
+    world.run_for(50 * MILLISECOND);
+    assert_eq!(world.statements.len(), 1);
+    let trapped = world.accord.trapped.take();
+    world.release(trapped);
+    world.await_statements();
+    assert_eq!(world.history.deletable().len(), 48, "both batches are acknowledged");
+    assert!(world.report.counts.contains_key("writes of logged batches through Accord"));
+    world.finish_run();
+    assert_eq!(world.report.violation, None);
 }

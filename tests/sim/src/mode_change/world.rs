@@ -3,15 +3,16 @@
 use super::Report;
 use super::accord::{Accord, Requester, Txn};
 use super::clients::Statement;
+use super::conditions::Registers;
 use super::history::History;
 use super::host::Host;
 use super::moves::{Metadata, Moves};
 use crate::checker::Rng;
 use protocol::{Micros, NodeId, Now};
-use quorum::Query;
 use quorum::hardened::Mutant;
 use quorum::message::Message;
 use quorum::mode_change::TaskResult;
+use quorum::{Done, Input, Query};
 use std::collections::BTreeMap;
 
 pub(super) const MILLISECOND: u64 = 1000;
@@ -54,6 +55,8 @@ pub(super) enum Waiter {
     Copier,
     /// A statement, with the index of the key and the query if it reads.
     Statement(u64, Option<(usize, Query)>),
+    /// The node's conditions, with their ticket.
+    Conditions(u64),
 }
 
 pub(super) struct World {
@@ -68,6 +71,9 @@ pub(super) struct World {
     pub(super) statements: BTreeMap<u64, Statement>,
     pub(super) waiters: BTreeMap<u64, Waiter>,
     pub(super) history: History,
+    pub(super) registers: Registers,
+    /// The rows of each batch that must apply whole or not at all.
+    pub(super) batches: Vec<Vec<u64>>,
     /// Whether messages and transactions are lost and delayed at random.
     pub(super) has_faults: bool,
     pub(super) report: Report,
@@ -89,6 +95,8 @@ impl World {
             statements: BTreeMap::new(),
             waiters: BTreeMap::new(),
             history: History::default(),
+            registers: Registers::default(),
+            batches: Vec::new(),
             has_faults: false,
             report: Report::default(),
         };
@@ -160,6 +168,17 @@ impl World {
                 }
             }
             Event::Reply(Requester::Statement(id), result) => self.on_accord_result(id, result),
+            Event::Reply(Requester::Conditions(node, incarnation, ticket), result) => {
+                if self.host(node).incarnation == incarnation {
+                    self.on_register_result(node, ticket, result);
+                }
+            }
+            Event::Reply(Requester::BatchLog(node, incarnation, ticket), result) => {
+                if self.host(node).incarnation == incarnation {
+                    let done = if matches!(result, TaskResult::Executed(_)) { Done::Stored } else { Done::Refused };
+                    self.give(node, Input::Done(ticket, done));
+                }
+            }
             Event::Resume(id) => self.advance_statement(id),
         }
     }
