@@ -50,3 +50,34 @@ class ImportTest(OperationsTest):
         self.assert_fails(
             1, "connecting to the source: .*TLS", *(option for option in command if "from-tls" not in option)
         )
+
+    def test_neither_a_copy_nor_a_repair_destroys_what_was_written_after_the_switch(self) -> None:
+        source, target = Nodes(self.box, "source", 1).start(), Nodes(self.box, "target", 1).start()
+        source.cql(
+            f"CREATE KEYSPACE k {replication(1)}; USE k;"
+            "CREATE TABLE t (p int PRIMARY KEY, v int) WITH transactional_mode = 'off';"
+            "CREATE TABLE n (p int PRIMARY KEY, n counter); CREATE TABLE keys (p int PRIMARY KEY);"
+            "UPDATE t SET v = 1 WHERE p IN (1, 2); UPDATE n SET n = n + 1 WHERE p = 1"
+        )
+        copy = ["import", f"--from={source.contact(1)}", *target.contacts(), "--splits=2", "--expiry-tolerance=0s"]
+        repair = [*copy, "--verify", "--repair"]
+        self.box.run(*copy)
+        # Before the switch, the target misses a deletion and an increment.
+        source.cql(
+            "DELETE FROM k.t WHERE p = 2; UPDATE k.t SET v = 2 WHERE p = 1; UPDATE k.n SET n = n + 1 WHERE p = 1"
+        )
+        self.assertIn("Repaired: 3. Rows that differ: 0.", self.box.run(*repair))
+
+        target.cql(
+            "UPDATE k.t SET v = 3 WHERE p = 3; UPDATE k.n SET n = n + 5 WHERE p = 1; INSERT INTO k.keys (p) VALUES (1)"
+        )
+        dump = "SELECT * FROM k.t; SELECT * FROM k.n; SELECT * FROM k.keys"
+        expected = target.cql(dump)
+        for command in (copy, repair):
+            refused = self.box.attempt(*command)
+            self.assertEqual(refused.returncode, 3, refused.stderr)
+            self.assertRegex(refused.stdout, r"newer: k.n \(p = 1\).*\nnewer: k.t \(p = 3\).*\nNothing was changed")
+        self.assertIn("its write time is unknown", self.box.attempt(*repair, "--only=k.keys").stdout)
+        self.assertEqual(target.cql(dump), expected)
+        self.box.run(*repair, "--overwrite-newer")
+        self.assertEqual(target.cql(dump), source.cql(dump))

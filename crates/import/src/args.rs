@@ -54,6 +54,9 @@ pub struct Args {
     /// Go on although the report lists losses.
     #[arg(long)]
     pub(crate) accept_losses: bool,
+    /// Copy or repair although the target has newer writes than the source, and so DESTROY those writes.
+    #[arg(long)]
+    pub(crate) overwrite_newer: bool,
     /// The file from which an interrupted copy continues. A finished copy removes it.
     #[arg(long, value_name = "FILE", default_value = "accordd-import.json")]
     pub(crate) state: PathBuf,
@@ -65,9 +68,9 @@ pub struct Args {
     #[arg(long, requires = "verify", help_heading = VERIFY)]
     pub(crate) repair: bool,
     /// Accept different write times, for an application that gives each cluster its own.
-    #[arg(long, requires = "verify", help_heading = VERIFY)]
+    #[arg(long, help_heading = VERIFY)]
     pub(crate) ignore_write_times: bool,
-    /// How far apart the two expiries of a value may be.
+    /// How far apart the two expiries of a value may be, and the two times of a write that each cluster dates itself.
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = humantime::parse_duration, help_heading = VERIFY)]
     pub(crate) expiry_tolerance: Duration,
     /// The most differences or refused rows to print. All are counted.

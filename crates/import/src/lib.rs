@@ -9,6 +9,7 @@
 mod args;
 mod catalog;
 mod copy;
+mod newer;
 mod output;
 mod pace;
 mod plan;

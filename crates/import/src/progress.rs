@@ -35,6 +35,12 @@ pub(crate) struct Cursor {
     share: f64,
 }
 
+impl Cursor {
+    pub(crate) fn at_start(range: Range) -> Self {
+        Self { range, state: None, rows: 0, share: 0.0 }
+    }
+}
+
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Counts {
     pub(crate) rows: u64,
@@ -83,12 +89,11 @@ impl Progress {
     /// The unfinished ranges of `table`. A table that has begun keeps its ranges, whatever `ranges` says.
     pub(crate) fn begin(&mut self, table: &str, identity: &str, ranges: &[Range]) -> Vec<(usize, Cursor)> {
         self.keep_if(table, Some(identity));
-        let start = |range: &Range| Cursor { range: range.clone(), state: None, rows: 0, share: 0.0 };
         let table = self.tables.entry(table.to_owned()).or_insert_with(|| TableProgress {
             identity: identity.to_owned(),
             counts: Counts::default(),
             range_count: ranges.len(),
-            cursors: ranges.iter().map(start).enumerate().collect(),
+            cursors: ranges.iter().cloned().map(Cursor::at_start).enumerate().collect(),
         });
         table.cursors.clone().into_iter().collect()
     }

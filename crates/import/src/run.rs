@@ -3,6 +3,7 @@
 use crate::args::Level;
 use crate::catalog::quoted;
 use crate::copy::copy_range;
+use crate::newer::newer_row;
 use crate::output::{log, say};
 use crate::pace::Throttle;
 use crate::plan::{self, Plan, Step};
@@ -29,6 +30,8 @@ pub(crate) struct Work<'w> {
     pub(crate) source: &'w Side,
     pub(crate) target: &'w Side,
     pub(crate) progress: RefCell<Progress>,
+    /// The target's time at the start, in microseconds.
+    pub(crate) began: i64,
     /// The lines about single rows so far.
     listed: Cell<u64>,
 }
@@ -59,22 +62,55 @@ pub async fn run(args: &Args) -> Result<Outcome, Error> {
     }
     source.throttle.replace(Throttle::new(args.rate.into(), u64::from(args.bandwidth) << 20));
     let clusters = [source.cluster.name.clone(), target.cluster.name.clone()];
+    let began = target.now();
     let work = |progress| Work {
         args,
         source: &source,
         target: &target,
         progress: RefCell::new(progress),
+        began,
         listed: Cell::new(0),
     };
     if args.verify {
-        let is_equal = verify(&work(Progress::new(clusters)), &plan).await?;
+        let work = work(Progress::new(clusters));
+        if args.repair && has_newer_writes(&work, &plan).await? {
+            return Ok(Outcome::Incomplete);
+        }
+        let is_equal = verify(&work, &plan).await?;
         if !is_accepted {
             say("The losses above count as differences, unless --accept-losses is given.");
         }
         return Ok(outcome(is_equal && is_accepted));
     }
     let (file, progress) = StateFile::open(&args.state, clusters)?;
-    copy(&work(progress), &plan, file).await.map(outcome)
+    let work = work(progress);
+    if !args.schema_only && has_newer_writes(&work, &plan).await? {
+        return Ok(Outcome::Incomplete);
+    }
+    copy(&work, &plan, file).await.map(outcome)
+}
+
+/// Prints the tables whose rows must not be overwritten, and returns whether there are any.
+async fn has_newer_writes(work: &Work<'_>, plan: &Plan) -> Result<bool, Error> {
+    if work.args.overwrite_newer {
+        return Ok(false);
+    }
+    let mut has_any = false;
+    for layout in plan.tables.iter().filter(|layout| !layout.is_new) {
+        log(&format!("checking that {} has no newer writes at the target", layout.name));
+        if let Some(row) = newer_row(work, layout).await? {
+            say(&format!("newer: {row}"));
+            has_any = true;
+        }
+    }
+    if has_any {
+        say(
+            "Nothing was changed. The application seems to have switched to the target, and this command would destroy \
+             what it has written there. Leave those tables out with --exclude, or give --overwrite-newer if the source \
+             is right.",
+        );
+    }
+    Ok(has_any)
 }
 
 fn outcome(is_complete: bool) -> Outcome {

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 /// The looks that must all find a difference, and the time between them.
 const LOOKS: usize = 3;
-const LOOK_PAUSE: Duration = Duration::from_millis(500);
+pub(crate) const LOOK_PAUSE: Duration = Duration::from_millis(500);
 /// The suspects that a range collects before it looks at them, and the size of their records.
 const SUSPECTS_MAX: usize = 1000;
 const SUSPECT_BYTES_MAX: usize = 4 << 20;
@@ -203,7 +203,11 @@ impl<'v> Verifier<'v> {
     }
 
     async fn repair(&self, layout: &Layout, suspect: &Suspect) -> Result<(), Error> {
-        if let Some(why) = self.work.write(layout, suspect.repair(layout)).await?
+        let refusal = match suspect.may_be_newer(self.work.began).filter(|_| !self.work.args.overwrite_newer) {
+            Some(why) => Some(format!("{why}; see --overwrite-newer")),
+            None => self.work.write(layout, suspect.repair(layout)).await?,
+        };
+        if let Some(why) = refusal
             && self.work.may_list()
         {
             say(&format!("not repaired: {}: {why}", layout.place(&suspect.key)));

@@ -99,6 +99,17 @@ impl Suspect {
         self.differences.values().map(move |difference| format!("{row}: {}", difference.text))
     }
 
+    /// Why the target's row may be one that the application has written after its switch to the target. It had not switched
+    /// at `began`, in microseconds.
+    pub(crate) fn may_be_newer(&self, began: i64) -> Option<&'static str> {
+        let target = self.target.as_ref()?;
+        if self.source.is_none() && target.is_bare() {
+            return Some("only the target has the row, and its write time is unknown");
+        }
+        let known = self.source.as_ref().and_then(|source| source.write_time(i64::MAX)).max(Some(began));
+        (target.write_time(i64::MAX) > known).then_some("it was written at the target after this run had begun")
+    }
+
     /// The statements that make the target equal to the source, as far as timestamps allow.
     ///
     /// They delete only what the target had a whole look before the source was found without it. The application has

@@ -43,6 +43,15 @@ impl Layout {
         self.columns.iter().any(|column| column.ty == Type::Counter)
     }
 
+    /// Also selects when each counter has last changed, which a copy cannot keep.
+    pub(crate) fn with_timed_counters(&self) -> Self {
+        let mut layout = self.clone();
+        for column in &mut layout.columns {
+            column.is_timed |= column.ty == Type::Counter;
+        }
+        layout
+    }
+
     pub(super) fn of_kind(&self, kind: ColumnKind) -> impl Iterator<Item = &Column> {
         self.columns.iter().filter(move |column| column.kind == kind)
     }

@@ -56,6 +56,16 @@ impl Record {
         self.cells.is_empty()
     }
 
+    /// The newest write time of its cells that is at most `limit`.
+    pub(crate) fn write_time(&self, limit: i64) -> Option<i64> {
+        self.cells.iter().filter_map(|cell| Some(cell.stamp?.timestamp)).filter(|time| *time <= limit).max()
+    }
+
+    pub(crate) fn has_values_of(&self, other: &Self) -> bool {
+        let is_same = |(own, other): (&Cell, &Cell)| own.column == other.column && own.value == other.value;
+        self.cells.len() == other.cells.len() && self.cells.iter().zip(&other.cells).all(is_same)
+    }
+
     /// About the memory that it takes.
     pub(crate) fn bytes(&self) -> usize {
         let cells = self.cells.iter().map(|cell| size_of::<Cell>() + cell.element.len() + cell.value.len());

@@ -305,3 +305,15 @@ fn records_are_ordered_as_a_scan_returns_them() {
         [record(-1, Some("a")), record(1, None), record(1, Some("")), record(1, Some("b")), record(1, Some("a"))];
     assert!(records.is_sorted_by(|one, next| layout.order(one, next).is_lt()));
 }
+
+#[test]
+fn a_repair_spares_a_row_that_only_the_target_has_got_since_its_start() {
+    let is_spared = |source: Option<i64>, target: i64| {
+        let [source, target] = [source, Some(target)].map(|time| Some(row(vec![cell(V, "a", time?)])));
+        let mut suspect = Suspect::new(row(Vec::new()).key);
+        suspect.observe(&layout(), RULES, source, target, NOW);
+        suspect.may_be_newer(10).is_some()
+    };
+    assert!(is_spared(None, 11) && is_spared(Some(11), 12));
+    assert!(!is_spared(None, 10) && !is_spared(Some(12), 11));
+}
