@@ -150,10 +150,10 @@ fn seed_has_the_same_trace_in_another_process() {
 
 #[test]
 fn sim_run_prints_base_seed_and_counts() {
-    let output = accordd(&["sim", "run", "--seeds", "5", "--generator", "calm", "--jobs", "1"]);
+    let output = accordd(&["sim", "run", "--from", "1", "--seeds", "5", "--generator", "calm", "--jobs", "1"]);
     assert!(output.status.success(), "{}", out(&output));
     let printed = out(&output);
-    assert!(printed.starts_with("5 seeds from ") && printed.contains("distinct traces"), "{printed}");
+    assert!(printed.starts_with("5 seeds from 1") && printed.contains("distinct traces"), "{printed}");
     assert!(printed.contains("missing: ") && printed.ends_with("5 passed, 0 failed\n"), "{printed}");
 }
 

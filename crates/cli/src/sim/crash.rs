@@ -6,8 +6,7 @@ use std::cell::Cell;
 thread_local! {
     static RUNNING: Cell<Option<(u64, Choice)>> = const { Cell::new(None) };
     static RUNNING_HARDENED: Cell<Option<(u64, Option<usize>)>> = const { Cell::new(None) };
-    static RUNNING_MODE_CHANGE: Cell<Option<u64>> = const { Cell::new(None) };
-    static RUNNING_CONDITIONS: Cell<Option<u64>> = const { Cell::new(None) };
+    static RUNNING_QUORUM_TABLES: Cell<Option<(&'static str, u64)>> = const { Cell::new(None) };
 }
 
 /// Records the seed that this thread is running.
@@ -20,14 +19,9 @@ pub(super) fn running_hardened(seed: u64, nodes: Option<usize>) {
     RUNNING_HARDENED.set(Some((seed, nodes)));
 }
 
-/// Like [`running`], for `sim mode-change`.
-pub(super) fn running_mode_change(seed: u64) {
-    RUNNING_MODE_CHANGE.set(Some(seed));
-}
-
-/// Like [`running`], for `sim conditions`.
-pub(super) fn running_conditions(seed: u64) {
-    RUNNING_CONDITIONS.set(Some(seed));
+/// Like [`running`], for the sub-command `name` of [`super::quorum_tables`].
+pub(super) fn running_quorum_tables(name: &'static str, seed: u64) {
+    RUNNING_QUORUM_TABLES.set(Some((name, seed)));
 }
 
 /// Installs a panic hook that prints the replay command and exits with the code for a safety violation.
@@ -42,9 +36,9 @@ pub(super) fn name_the_seed() {
             std::process::exit(super::verdict::SAFETY.into());
         }
         let hardened = RUNNING_HARDENED.get().map(|(seed, nodes)| (seed, super::hardened::replay_command(seed, nodes)));
-        let mode_change = RUNNING_MODE_CHANGE.get().map(|seed| (seed, super::mode_change::replay_command(seed)));
-        let conditions = RUNNING_CONDITIONS.get().map(|seed| (seed, super::conditions::replay_command(seed)));
-        if let Some((seed, replay)) = hardened.or(mode_change).or(conditions) {
+        let other =
+            RUNNING_QUORUM_TABLES.get().map(|(name, seed)| (seed, super::quorum_tables::replay_command(name, seed)));
+        if let Some((seed, replay)) = hardened.or(other) {
             super::say(&format!("FAILED seed {seed}: an invariant was violated\n  {replay}\n"));
             std::process::exit(super::hardened::VIOLATION.into());
         }

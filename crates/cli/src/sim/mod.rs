@@ -5,15 +5,14 @@
 mod case;
 mod check;
 mod choice;
-mod conditions;
 mod crash;
 mod directed;
 mod exhaustive;
 mod goal;
 mod hardened;
-mod mode_change;
 #[cfg(feature = "mutants")]
 mod mutants;
+mod quorum_tables;
 mod run;
 mod seeds;
 mod verdict;
@@ -51,9 +50,9 @@ enum Action {
     /// Run quorum and hardened tables against lying nodes and clients. Exit code 3: a violation.
     Hardened(hardened::Args),
     /// Change a quorum table into a transactional one under faults. Exit code 3: a violation.
-    ModeChange(mode_change::Args),
+    ModeChange(quorum_tables::Args),
     /// Run conditions, logged batches and local levels on quorum tables under faults. Exit code 3: a violation.
-    Conditions(conditions::Args),
+    Conditions(quorum_tables::Args),
     /// Compare the checkers with a brute-force search on tiny histories.
     Selftest(SelftestArgs),
     /// Check the history of a real run. Exit code 2: it is not strictly serializable.
@@ -121,8 +120,8 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
         #[cfg(feature = "mutants")]
         Action::Mutants(args) => Ok(mutants::run(args)),
         Action::Hardened(args) => Ok(hardened::run(args)),
-        Action::ModeChange(args) => Ok(mode_change::run(args)),
-        Action::Conditions(args) => Ok(conditions::run(args)),
+        Action::ModeChange(args) => Ok(quorum_tables::run(args, "mode-change", sim::mode_change::run)),
+        Action::Conditions(args) => Ok(quorum_tables::run(args, "conditions", |seed| sim::conditions::run(seed, None))),
         Action::Selftest(args) => Ok(selftest(args)),
         Action::Check(args) => check::run(args),
     }

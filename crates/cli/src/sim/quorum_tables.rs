@@ -1,9 +1,9 @@
-//! `accordd sim conditions`: conditions, logged batches and local consistency levels on quorum tables.
+//! `accordd sim conditions` and `accordd sim mode-change`: the simulators of quorum tables in which Accord is a model.
 
 use super::hardened::VIOLATION;
 use super::seeds::{self, parse_seed};
 use super::{OK, crash, say};
-use std::collections::BTreeMap;
+use sim::conditions::Report;
 
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct Args {
@@ -15,31 +15,30 @@ pub(super) struct Args {
 }
 
 /// The command that runs one seed again.
-pub(super) fn replay_command(seed: u64) -> String {
-    format!("accordd sim conditions --from {seed} --seeds 1")
+pub(super) fn replay_command(name: &str, seed: u64) -> String {
+    format!("accordd sim {name} --from {seed} --seeds 1")
 }
 
-pub(super) fn run(args: &Args) -> u8 {
+/// Runs the sub-command `name`, whose simulator is `run_seed`.
+pub(super) fn run(args: &Args, name: &'static str, run_seed: fn(u64) -> Report) -> u8 {
     let from = args.from.unwrap_or_else(seeds::fresh);
     say(&format!("seeds from {from}\n"));
-    let mut counts = BTreeMap::<&str, u64>::new();
+    let mut sum = Report::default();
     let mut passed = 0;
     let mut failed = 0;
     for seed in seeds::span(from, args.seeds) {
-        crash::running_conditions(seed);
-        let report = sim::conditions::run(seed, None);
-        for (what, count) in report.counts {
-            *counts.entry(what).or_default() += count;
-        }
+        crash::running_quorum_tables(name, seed);
+        let report = run_seed(seed);
+        sum.add(&report);
         match report.violation {
-            Some(what) => {
+            Some(violation) => {
                 failed += 1;
-                say(&format!("FAILED seed {seed}: {what}\n  {}\n", replay_command(seed)));
+                say(&format!("FAILED seed {seed}: {violation}\n  {}\n", replay_command(name, seed)));
             }
             None => passed += 1,
         }
     }
-    for (what, count) in counts {
+    for (what, count) in &sum.counts {
         say(&format!("{count:>10}  {what}\n"));
     }
     say(&format!("{passed} passed, {failed} failed\n"));
