@@ -114,6 +114,34 @@ async fn a_role_that_may_only_write_is_not_told_the_length_of_a_list() {
 }
 
 #[tokio::test]
+async fn a_condition_on_a_quorum_table_needs_select_and_modify() {
+    let (processes, admin) = secured("quorum-conditions", [LONG_LEASE; 3]).await;
+    run(&admin, "CREATE TABLE k.q (a int PRIMARY KEY, b int) WITH transactional_mode = 'off'").await.unwrap();
+    run(&admin, "INSERT INTO k.q (a, b) VALUES (1, 1) IF NOT EXISTS").await.unwrap();
+    let alice = log_in(&processes, 0, ALICE).await;
+    let conditions = [
+        "INSERT INTO k.q (a, b) VALUES (2, 2) IF NOT EXISTS",
+        "UPDATE k.q SET b = 2 WHERE a = 1 IF b = 1",
+        "BEGIN BATCH DELETE FROM k.q WHERE a = 1 IF EXISTS APPLY BATCH",
+    ];
+    let serial = RequestOptions { consistency: Consistency::Serial, ..RequestOptions::default() };
+    for (only, may_read) in [("MODIFY", false), ("SELECT", true)] {
+        run(&admin, &format!("GRANT {only} ON k.q TO alice")).await.unwrap();
+        for text in conditions {
+            assert_eq!(error_of(&alice, text).await, Some(ErrorCode::Unauthorized), "{only}: {text}");
+        }
+        assert_eq!(alice.query("SELECT b FROM k.q WHERE a = 1", &[], &serial).await.is_ok(), may_read);
+        run(&admin, &format!("REVOKE {only} ON k.q FROM alice")).await.unwrap();
+    }
+    run(&admin, "GRANT SELECT, MODIFY ON k.q TO alice").await.unwrap();
+    for text in conditions {
+        let response = run(&alice, text).await.unwrap();
+        let applied = response.rows().and_then(|rows| rows.row(0)).and_then(|row| row.bytes(0));
+        assert_eq!(applied, Some(&[1][..]), "a refused statement has changed the rows: {text}");
+    }
+}
+
+#[tokio::test]
 async fn requests_read_no_role_data_and_a_revocation_reaches_every_open_connection() {
     let (processes, admin) = secured("revocation", [LONG_LEASE; 3]).await;
     let (mut admins, mut alices) = (Vec::new(), Vec::new());

@@ -134,11 +134,92 @@ pub(super) fn open(key: &Key, answer: &[u8]) -> Option<(Write, Writes)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{Config, Consistency, Effect, Failure, Input, Node, Outcome, Slices, Submission};
+    use cql_txn::Schema;
+    use protocol::{Epoch, NodeId, Now, Token, Topology};
+    use std::sync::Arc;
+
+    const ONLY: NodeId = NodeId(1);
+
+    fn node() -> Node {
+        let config = Config {
+            id: ONLY,
+            topology: Arc::new(Topology::ring(Epoch(1), &[(ONLY, Token(0))]).unwrap()),
+            stream_rate: 1,
+            keys: None,
+            timeout: Micros::from_secs(1),
+            hint_window: Micros(0),
+            repair_period: Micros(0),
+            first_id: 0,
+            is_incomplete: [false; 2],
+        };
+        let mut node = Node::new(config, None).unwrap();
+        for input in [Input::Schema(Arc::new(Schema::new(1))), Input::SchemaConfirmed] {
+            node.step(Now::default(), input, &mut Vec::new());
+        }
+        node
+    }
+
+    fn writes(bytes: usize) -> Writes {
+        vec![(Key::new(1, TableId(64), b"k"), vec![(Bytes::copy_of(b"n"), vec![0; bytes].into())])]
+    }
+
+    /// Submits a batch. Returns its failure, or `None` if the node has begun to store it in the log.
+    fn failure_of(node: &mut Node, bytes: usize) -> Option<Failure> {
+        let mut effects = Vec::new();
+        node.step(
+            Now::default(),
+            Input::Submit(1, Submission::Batch(writes(bytes), Consistency::ONE, None)),
+            &mut effects,
+        );
+        match effects.pop() {
+            Some(Effect::Answer(_, Outcome::Failed(failure))) if effects.is_empty() => Some(failure),
+            Some(Effect::Write(_, key, _)) if key.table == TABLE && effects.is_empty() => None,
+            other => panic!("{effects:?}, {other:?}"),
+        }
+    }
+
+    fn key(number: usize) -> Key {
+        Key::new(RANGE.group, TABLE, &number.to_be_bytes())
+    }
+
+    #[test]
+    fn a_batch_above_32_mib_is_refused_before_anything_is_written() {
+        let node = &mut node();
+        assert!(matches!(failure_of(node, 32 << 20), Some(Failure::Invalid(why)) if why.contains("32 MiB")));
+        assert_eq!(node.counts().batches_held, 0);
+        assert_eq!(failure_of(node, (32 << 20) - 100), None);
+    }
+
+    #[test]
+    fn a_log_of_512_mib_refuses_batches_until_one_has_left() {
+        let node = &mut node();
+        hold(&mut node.context, &key(0), (512 << 20) - 1000);
+        assert_eq!(failure_of(node, 500), None);
+        assert_eq!(failure_of(node, 500), Some(Failure::Unlogged { required: 1, received: 0 }));
+        let removal = removal(&node.context, key(0));
+        assert_eq!(admit(&mut node.context, &removal), Ok(()));
+        assert_eq!(failure_of(node, 500), None);
+    }
+
+    #[test]
+    fn a_slice_holds_its_part_of_the_batches_and_still_takes_their_replays() {
+        let mut context = node().context;
+        context.slices = Slices::new(64);
+        let large = record(&mut context, &writes(9 << 20));
+        assert_eq!(admit(&mut context, &large), Ok(()), "an empty slice takes a batch of any size");
+        context.batch_log.remove(&large.key);
+        let records = Vec::from_iter((0..=262_144 / 64).map(|_| record(&mut context, &writes(1))));
+        let (last, others) = records.split_last().unwrap();
+        assert!(others.iter().all(|write| admit(&mut context, write).is_ok()));
+        assert_eq!(admit(&mut context, last), Err(Status::Busy));
+        assert_eq!(admit(&mut context, &others[0]), Ok(()));
+    }
 
     #[test]
     fn the_value_of_a_batch_is_pinned() {
         let entries = vec![(Bytes::copy_of(b"n"), Bytes::copy_of(b"v"))];
-        let writes: Writes = vec![(Key::with_token(3, protocol::Token(7), TableId(64), b"k"), entries)];
+        let writes: Writes = vec![(Key::with_token(3, Token(7), TableId(64), b"k"), entries)];
         assert_eq!(
             encoded(&(FORMAT, &writes)),
             b"\x92\x01\x91\x92\x93\x92\x03\x07\x40\xc4\x01k\x91\x92\xc4\x01n\xc4\x01v"

@@ -183,3 +183,18 @@ fn an_error_says_whether_the_write_has_applied() {
     assert_eq!(reply(cluster, refused), Reply::Serial(Err(unavailable)));
     assert_eq!(read(cluster, "v"), [1]);
 }
+
+#[test]
+fn a_partition_lets_1024_conditions_wait_and_refuses_the_next() {
+    let cluster = &mut cluster_of(&[3], None);
+    let waiting = Vec::from_iter((0..1024).map(|v| insert(cluster, A, 1, v)));
+    assert!(cluster.replies.is_empty());
+    let refused = insert(cluster, A, 2, 0);
+    assert!(matches!(cluster.replies.remove(&refused), Some(Reply::Serial(Err(Error::Overloaded(_))))));
+    let elsewhere = cluster.serial(A, "INSERT INTO t (p, c) VALUES (1, 1) IF NOT EXISTS", Some(Consistency::ONE));
+    assert!(is_applied(cluster, elsewhere));
+    let applied = Vec::from_iter(waiting.iter().copied().filter(|number| is_applied(cluster, *number)));
+    assert_eq!(applied, waiting[..1]);
+    let again = insert(cluster, A, 2, 7);
+    assert!(is_applied(cluster, again), "the refused statement has written nothing");
+}
