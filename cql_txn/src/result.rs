@@ -18,6 +18,15 @@ pub struct TxnResult {
     pub outcome: Outcome,
     /// Warnings for the client, for example about an increment that found no value.
     pub warnings: Vec<String>,
+    /// The branches that a BEGIN TRANSACTION has taken. Every IF, ELSE IF and ELSE has a number, from 1 in text order.
+    /// `None` if it has evaluated no IF, or ran below cluster version 3.
+    pub branches: Option<Vec<u32>>,
+}
+
+impl From<Outcome> for TxnResult {
+    fn from(outcome: Outcome) -> Self {
+        Self { outcome, warnings: Vec::new(), branches: None }
+    }
 }
 
 /// The result of a transaction, without its warnings.
@@ -55,6 +64,17 @@ pub(crate) fn begin(warnings: &[String]) -> Vec<u8> {
     put_count(&mut out, warnings.len());
     warnings.iter().for_each(|warning| put_bytes(&mut out, warning.as_bytes()));
     out
+}
+
+/// Appends the numbers of the branches to a whole result. Only a large plan may, because earlier releases refuse that.
+pub(crate) fn with_branches(result: Blob, branches: &[usize]) -> Blob {
+    let mut out = Vec::with_capacity(result.bytes.len() + 1 + branches.len());
+    out.extend_from_slice(&result.bytes);
+    put_count(&mut out, branches.len());
+    for number in branches {
+        put_count(&mut out, *number);
+    }
+    blob(out)
 }
 
 pub(crate) fn void(warnings: &[String]) -> Blob {
@@ -131,7 +151,12 @@ fn take_result(bytes: &[u8]) -> Option<TxnResult> {
         PARTIAL => Outcome::Partial(Partial::take(&mut from)?),
         _ => return None,
     };
-    from.end(TxnResult { outcome, warnings })
+    let branches = if from.is_empty() { None } else { Some(take_branches(&mut from)?) };
+    from.end(TxnResult { outcome, warnings, branches })
+}
+
+fn take_branches(from: &mut Reader<'_>) -> Option<Vec<u32>> {
+    (0..from.count_of(1)?).map(|_| from.count()?.try_into().ok()).collect()
 }
 
 fn take_rows(from: &mut Reader<'_>) -> Option<Outcome> {
@@ -178,13 +203,20 @@ mod tests {
         assert_eq!(decode_result(&schema(&change, 7)).unwrap().outcome, Outcome::Schema(change, 7));
         assert_eq!(decode_result(&rejected(&error)).unwrap().outcome, Outcome::Rejected(error));
         let warnings = vec!["careful".to_owned()];
-        assert_eq!(decode_result(&void(&warnings)).unwrap(), TxnResult { outcome: Outcome::Void, warnings });
+        assert_eq!(decode_result(&void(&warnings)).unwrap(), TxnResult { warnings, ..Outcome::Void.into() });
         let mut out = begin(&[]);
         put_rows_head(&mut out, 2, 1);
         put_value(&mut out, None);
         put_value(&mut out, Some(b"v"));
         let rows = vec![vec![None, Some(b"v".to_vec())]];
         assert_eq!(decode_result(&blob(out)).unwrap().outcome, Outcome::Rows(rows));
+    }
+
+    #[test]
+    fn the_branches_are_pinned() {
+        let result = with_branches(void(&[]), &[1, 3]);
+        assert_eq!(*result.bytes, [0, VOID, 2, 1, 3]);
+        assert_eq!(decode_result(&result).unwrap().branches, Some(vec![1, 3]));
     }
 
     proptest! {

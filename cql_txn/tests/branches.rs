@@ -153,3 +153,28 @@ fn mistyped_expressions_are_refused_when_prepared() {
         assert_eq!(world.prepare(&txn(&body)).err().map(|error| error.class), Some(Class::Invalid), "{body}");
     }
 }
+
+#[test]
+fn the_result_numbers_the_branches_that_ran() {
+    let (write, other) = (set(1), "DELETE FROM t WHERE p = 8;");
+    for (body, expected) in [
+        (write.clone(), None),
+        (format!("SELECT a.v + 1; {write}"), None),
+        (format!("IF a.v = 10 THEN {write} END IF"), Some(vec![1])),
+        (format!("SELECT a.v + 1; IF a.v = 0 THEN {write} END IF"), Some(vec![])),
+        (format!("SELECT v FROM t WHERE p = 1; {other} IF a.v = 0 THEN {write} END IF"), Some(vec![])),
+        (format!("IF a.v = 0 THEN {write} ELSE IF a.v = 1 THEN {write} ELSE {write} END IF"), Some(vec![3])),
+        (
+            format!(
+                "IF a.v > 0 THEN IF b.v = 0 THEN {write} ELSE {write} END IF END IF IF b.v = 3 THEN {other} END IF"
+            ),
+            Some(vec![1, 3, 4]),
+        ),
+    ] {
+        let mut world = world();
+        assert_eq!(world.ok(&txn(&body)).branches, expected, "{body}");
+        world.version = protocol::ClusterVersion::V2;
+        assert_eq!(world.ok(&txn(&body)).branches, None, "{body}");
+    }
+    assert_eq!(world().ok("UPDATE t SET v = 1 WHERE p = 1 IF v = 10").branches, None);
+}

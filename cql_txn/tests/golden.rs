@@ -51,7 +51,9 @@ fn now() -> Vec<(String, Vec<u8>)> {
     out.push(("ddl_result".to_owned(), result.bytes.to_vec()));
     let mut rows: BTreeMap<Key, MemoryPartition> = BTreeMap::new();
     for (clock, (name, text)) in STATEMENTS.into_iter().enumerate() {
-        let bound = world.prepare(text).expect(text).bind(&[], &schema).expect(text);
+        let mut bound = world.prepare(text).expect(text).bind(&[], &schema).expect(text);
+        // No release has sent this flag, with which a result also has its branches.
+        bound.body.version &= !cql_txn::PLAN_LARGE;
         let at = at(clock as u64 + 1_000);
         out.push((format!("{name}_body"), bound.body.bytes.to_vec()));
         let read = |key: &Key| {

@@ -2,12 +2,13 @@
 
 use crate::e2e::catch_up::metric;
 use crate::e2e::cluster::processes::Processes;
-use client::{Class, Connection, Error, RequestOptions, Response};
+use client::{Class, Connection, Error, Payload, RequestOptions, Response};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 async fn run(connection: &Connection, text: &str) -> Result<Response, Error> {
-    let options = RequestOptions { timeout: Some(Duration::from_secs(90)), ..RequestOptions::default() };
+    let timeout = Some(Duration::from_secs(90));
+    let options = RequestOptions { timeout, payload: Payload::branches(), ..RequestOptions::default() };
     connection.query(text, &[], &options).await
 }
 
@@ -53,13 +54,18 @@ async fn increments_of_one_row_share_bundles_and_each_gets_its_own_result() {
     let (processes, connection) = start("bundled").await;
     let text = |client: i32| match client {
         0..4 => format!("UPDATE k.t SET l[5] = 1 WHERE p = {}", client + 1),
-        _ => "BEGIN TRANSACTION SELECT v FROM k.t WHERE p = 0; UPDATE k.t SET v += 1 WHERE p = 0; COMMIT TRANSACTION"
+        _ => "BEGIN TRANSACTION LET a = (SELECT v FROM k.t WHERE p = 0); SELECT a.v; \
+              IF a.v % 2 = 0 THEN UPDATE k.t SET v += 1 WHERE p = 0; ELSE UPDATE k.t SET v += 1 WHERE p = 0; END IF \
+              COMMIT TRANSACTION"
             .to_owned(),
     };
     let mut seen = BTreeSet::new();
     for (client, result) in concurrently(&connection, text).await {
         match result {
-            Ok(response) => assert!(client >= 4 && seen.insert(int_of(&response))),
+            Ok(response) => {
+                assert!(client >= 4 && seen.insert(int_of(&response)));
+                assert_eq!(response.branches(), Some(vec![1 + int_of(&response).cast_unsigned() % 2]));
+            }
             Err(error) => assert!(client < 4 || error.class() == Class::DefiniteNo, "{error}"),
         }
     }

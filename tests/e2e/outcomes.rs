@@ -179,6 +179,17 @@ async fn a_request_id_belongs_to_one_statement_and_its_values() {
     let other = connection.execute(&set, &[bigint(6), bigint(0)], &options).await.expect_err("the values differ");
     assert!(other.to_string().contains("was used for another statement"), "{other}");
     assert_eq!(total(&connection).await, 5);
+
+    // A repetition reports the branch of the first attempt, although the condition is false by then.
+    let text = "BEGIN TRANSACTION LET a = (SELECT v FROM bank.n WHERE k = 0); \
+                IF a.v = 5 THEN UPDATE bank.n SET v = 6 WHERE k = 0; END IF COMMIT TRANSACTION";
+    for (node, id, expected) in [(0, 8, vec![1]), (1, 8, vec![1]), (2, 9, vec![])] {
+        let options =
+            RequestOptions { payload: Payload::branches().with("accord.request_id", vec![id; 16]), ..long_timeout() };
+        let response = processes.connect(node).await.query(text, &[], &options).await.expect("answered");
+        assert_eq!((response.branches(), response.payload.iter().count()), (Some(expected), 1));
+    }
+    assert!(run(&connection, text).await.payload.is_empty(), "some drivers cannot decode a payload");
 }
 
 /// Sends an increment to each node in turn until one succeeds. Returns the number of retries.

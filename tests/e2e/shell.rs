@@ -156,7 +156,10 @@ fn footer_shows_the_consensus_path(shell: &Shell) {
         ["fast", "medium", "slow", "recovery"].iter().any(|path| footer.contains(&format!("  {path} path, "))),
         "{footer}"
     );
-    assert!(printed.contains(" Ann   |      90\n"), "{printed}");
+    assert!(printed.contains(" Ann   |      90\n") && footer.ends_with(" ms; branch 1 ran"), "{printed}");
+    let failing = PAYMENT.replace("  SELECT a.balance;\n", "").replace(">= 10", ">= 1000");
+    let printed = out(&shell.run(&["--execute", &failing]));
+    assert!(printed.starts_with("condition not met  ") && printed.contains(" ms; no branch ran\n"), "{printed}");
 }
 
 fn error_stops_a_script_and_shows_its_position(shell: &Shell) {

@@ -9,6 +9,7 @@ use super::{returned, writes};
 use crate::ast::Comparison;
 use crate::error::{At, Error};
 use crate::plan::{ColumnRef, Part, Plan, Returning, Test};
+use crate::result;
 use crate::row::captured;
 use crate::value::Type;
 use protocol::{Bytes, Execution, Key, Timestamp};
@@ -36,15 +37,20 @@ fn run_on(
 ) -> Result<Execution, Failure> {
     let verdict = test_all(plan, slots)?;
     let is_applied = verdict != Verdict::Fails;
+    let has_tests = !plan.steps.conditions.is_empty();
     let decided = plan.steps.logic.as_ref().map(|logic| Decided::of(plan, logic, slots, is_applied)).transpose()?;
     let resolved = decided.as_ref().map(|decided| decided.resolve(plan)).transpose()?;
     let plan = resolved.as_ref().unwrap_or(plan);
 
     let (writes, mut warnings) = if is_applied { writes::build(plan, slots, at)? } else { Default::default() };
-    // Earlier releases execute only plans without this flag, and give no such warning. Cassandra's own IF agrees with ours.
-    if (verdict == Verdict::HoldsByNull || decided.as_ref().is_some_and(|decided| decided.relies_on_null_inequality))
-        && version & crate::PLAN_LARGE != 0
-        && !matches!(plan.steps.returning, Returning::Applied { .. } | Returning::Conditional { .. })
+    // Earlier releases execute only plans without this flag, and report neither the branches nor this
+    // warning. A statement with its own IF returns
+    // `[applied]`, and agrees with Cassandra on null.
+    let reports_branches = version & crate::PLAN_LARGE != 0
+        && !matches!(plan.steps.returning, Returning::Applied { .. } | Returning::Conditional { .. });
+    if reports_branches
+        && (verdict == Verdict::HoldsByNull
+            || decided.as_ref().is_some_and(|decided| decided.relies_on_null_inequality))
     {
         warnings.push(NULL_INEQUALITY.to_owned());
     }
@@ -52,7 +58,13 @@ fn run_on(
         |write: Vec<u8>| if version & crate::PLAN_CAPTURED == 0 { write.into() } else { captured::wrap(&write) };
     let writes = writes.into_iter().map(|(key, write)| (data[key].0.clone(), stored(write))).collect();
     let computed = decided.as_ref().and_then(|decided| decided.result(&warnings));
-    let result = computed.unwrap_or_else(|| returned::result(plan, slots, is_applied, &warnings))?;
+    let mut result = computed.unwrap_or_else(|| returned::result(plan, slots, is_applied, &warnings))?;
+    if reports_branches && has_tests {
+        // The tests of a plan stand for one IF without ELSE.
+        result = result::with_branches(result, if is_applied { &[1] } else { &[] });
+    } else if reports_branches && let Some(taken) = decided.as_ref().and_then(Decided::taken) {
+        result = result::with_branches(result, &taken);
+    }
     Ok(Execution { writes, result })
 }
 

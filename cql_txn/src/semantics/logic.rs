@@ -76,6 +76,12 @@ impl<'p> Decided<'p> {
         Ok(decided)
     }
 
+    /// The numbers of the branches that are taken, from 1; `None` if there is no IF.
+    pub(super) fn taken(&self) -> Option<Vec<usize>> {
+        let numbers = (1..).zip(&self.is_taken).filter(|(_, is_taken)| **is_taken).map(|(number, _)| number);
+        (!self.is_taken.is_empty()).then(|| numbers.collect())
+    }
+
     /// The writes of the branches that are taken, each with the index of its computed TTL.
     fn applying<'w, W>(&self, writes: &'w [W]) -> impl Iterator<Item = (&'w W, Option<usize>)> {
         let statements = self.logic.statements.iter().flat_map(|of| std::iter::repeat_n(of, of.writes as usize));

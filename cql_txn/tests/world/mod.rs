@@ -127,7 +127,7 @@ impl World {
     pub(crate) fn run(&mut self, text: &str, values: &[Value<'_>]) -> Result<TxnResult, Error> {
         let prepared = self.prepare(text)?;
         if let Action::Use(_) = prepared.action() {
-            return Ok(TxnResult { outcome: Outcome::Void, warnings: Vec::new() });
+            return Ok(Outcome::Void.into());
         }
         self.execute(&prepared, values)
     }

@@ -39,7 +39,7 @@ pub use error::{Class, Detail, Error, ErrorCode, ServerError};
 pub use feed::{Feed, FeedEvent, FeedStart};
 pub use frame::Version;
 pub use hardened::{Hardened, HardenedCounts, HardenedOptions, HardenedStatement, Proof};
-pub use payload::{PATH_KEY, Payload, TRACE_KEY, TXN_ID_KEY};
+pub use payload::{BRANCHES_KEY, PATH_KEY, Payload, TRACE_KEY, TXN_ID_KEY};
 pub use request::{Consistency, Page, RequestOptions};
 pub use response::{Answer, Prepared, Response, SchemaChange};
 pub use rows::{Row, Rows};

@@ -9,6 +9,8 @@ pub const TRACE_KEY: &str = "accord.trace";
 pub const PATH_KEY: &str = "accord.path";
 /// The transaction's id, as text.
 pub const TXN_ID_KEY: &str = "accord.txn_id";
+/// In a request, asks for [`crate::Response::branches`] without the cost of a trace. The value is ignored.
+pub const BRANCHES_KEY: &str = "accord.branches";
 
 /// A custom payload of at most 65,535 entries, in insertion order. An empty payload is not sent.
 ///
@@ -22,6 +24,11 @@ impl Payload {
     /// A payload that requests the transaction's trace.
     pub fn trace() -> Self {
         Self::default().with(TRACE_KEY, Vec::new())
+    }
+
+    /// A payload that requests the branches that the transaction takes.
+    pub fn branches() -> Self {
+        Self::default().with(BRANCHES_KEY, Vec::new())
     }
 
     /// Adds an entry.

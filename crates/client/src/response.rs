@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::column::{Column, decode_columns};
 use crate::error::{Detail, Error, ErrorCode, ServerError};
 use crate::frame::{Envelope, Version, flag, opcode};
-use crate::payload::Payload;
+use crate::payload::{BRANCHES_KEY, Payload};
 use crate::rows::{Rows, decode_metadata, decode_rows};
 use crate::wire::Reader;
 
@@ -24,6 +24,17 @@ impl Response {
         match &self.answer {
             Answer::Rows(rows) => Some(rows),
             _ => None,
+        }
+    }
+
+    /// The branches that a transaction has taken. Every IF, ELSE IF and ELSE has a number, from 1 in text order.
+    ///
+    /// `None` unless the request had [`Payload::branches`] or [`Payload::trace`], and the transaction has evaluated an IF at
+    /// cluster version 3 or later.
+    pub fn branches(&self) -> Option<Vec<u32>> {
+        match self.payload.text(BRANCHES_KEY)? {
+            "none" => Some(Vec::new()),
+            numbers => numbers.split(',').map(|number| number.parse().ok()).collect(),
         }
     }
 }

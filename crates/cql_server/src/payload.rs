@@ -11,6 +11,8 @@ use protocol::{TxnId, TxnTrace};
 const TRACE_KEY: &str = "accord.trace";
 /// The key of a 16-byte request id, which makes a transaction execute once however often the client sends it.
 const REQUEST_ID_KEY: &str = "accord.request_id";
+/// A request with this key or a trace gets the branches that its transaction has taken, under the same key.
+const BRANCHES_KEY: &str = "accord.branches";
 const PATH_KEY: &str = "accord.path";
 const TXN_ID_KEY: &str = "accord.txn_id";
 /// The path reported for a scan, which runs many transactions.
@@ -28,6 +30,8 @@ const RETRY_KEY: &str = "accord.retry_after_ms";
 pub(crate) struct RequestOptions {
     /// Whether to return the transaction's id, path and phases in the response payload.
     pub(crate) trace: bool,
+    /// Whether to return the branches, even without a trace.
+    pub(crate) branches: bool,
     /// Whether to record a session in `system_traces`. The envelope's tracing flag sets this.
     pub(crate) session: bool,
     /// All requests with this id execute their transaction at most once in total.
@@ -41,6 +45,7 @@ pub(crate) fn read(reader: &mut Reader<'_>) -> Result<RequestOptions, Error> {
         let key = reader.string("custom payload key")?;
         let value = reader.bytes("custom payload value")?;
         asked.trace |= key == TRACE_KEY;
+        asked.branches |= key == BRANCHES_KEY;
         if key == REQUEST_ID_KEY {
             asked.request_id = Some(request_id(value)?);
         }
@@ -55,7 +60,7 @@ fn request_id(value: Option<&[u8]>) -> Result<[u8; 16], Error> {
         .map_err(|_| Error::Invalid(format!("{REQUEST_ID_KEY} must be a 16-byte uuid, got {} bytes", bytes.len())))
 }
 
-/// The payload of a response; empty unless the client asked for a trace.
+/// The payload of a response; empty unless the client asked for a trace or the branches.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Trace {
     txn_id: Option<String>,
@@ -96,6 +101,14 @@ impl Trace {
             self.details.extend(numbers.map(|(key, number)| (key, number.to_string())));
         }
         self
+    }
+
+    pub(crate) fn add_branches(&mut self, asked: RequestOptions, branches: &[u32]) {
+        if asked.trace || asked.branches {
+            let numbers = Vec::from_iter(branches.iter().map(u32::to_string)).join(",");
+            // Some drivers read an empty value as null.
+            self.details.push((BRANCHES_KEY, if numbers.is_empty() { "none".to_owned() } else { numbers }));
+        }
     }
 
     /// The entries, in the order in which they are sent.

@@ -148,6 +148,9 @@ impl Reply {
 
     fn deliver_projected(mut self, mut result: TxnResult) {
         self.warnings.append(&mut result.warnings);
+        if let Some(branches) = &result.branches {
+            self.trace.add_branches(self.asked, branches);
+        }
         self.deliver_outcome(result.outcome);
     }
 

@@ -1,4 +1,4 @@
-//! The footer below a result: row count or schema change, consensus path and latency.
+//! The footer below a result: row count or schema change, consensus path, latency and branches.
 
 use std::time::Duration;
 
@@ -10,7 +10,18 @@ use crate::escape::escape;
 pub(crate) fn line(response: &Response, earlier: usize, took: Duration) -> String {
     let path = response.payload.text(PATH_KEY).filter(|path| !path.is_empty());
     let path = path.map_or_else(String::new, |path| format!("{} path, ", escape(path)));
-    format!("{}  {path}{:.3} ms\n", what(&response.answer, earlier), took.as_secs_f64() * 1000.0)
+    let branches = response.branches();
+    let what = match (&response.answer, branches.as_deref()) {
+        (Answer::Void, Some([])) => "condition not met".to_owned(),
+        (answer, _) => what(answer, earlier),
+    };
+    let ran = match branches.as_deref() {
+        None => String::new(),
+        Some([]) => "; no branch ran".to_owned(),
+        Some([only]) => format!("; branch {only} ran"),
+        Some(several) => format!("; branches {} ran", Vec::from_iter(several.iter().map(u32::to_string)).join(", ")),
+    };
+    format!("{what}  {path}{:.3} ms{ran}\n", took.as_secs_f64() * 1000.0)
 }
 
 fn what(answer: &Answer, earlier: usize) -> String {

@@ -187,9 +187,9 @@ impl Plan {
         loop {
             match scan.step(prepared, schema).map_err(invalid)? {
                 ScanStep::Attempt(bound) => match result_of(&source.run(bound.body, bound.keys, None).await?)? {
-                    TxnResult { outcome: Outcome::Rows(rows), warnings } => {
+                    TxnResult { outcome: Outcome::Rows(rows), warnings, .. } => {
                         let next = scan.state_after_whole(prepared, text, rows.len());
-                        let result = TxnResult { outcome: Outcome::Rows(rows), warnings };
+                        let result = TxnResult { warnings, ..Outcome::Rows(rows).into() };
                         return self.response(projected(bound.projection, result), next);
                     }
                     result => scan.attempted(result.outcome).map_err(invalid)?,
@@ -208,8 +208,7 @@ impl Plan {
                 }
                 ScanStep::Done => {
                     let page = scan.finish(prepared, text);
-                    return self
-                        .response(TxnResult { outcome: Outcome::Rows(page.rows), warnings: Vec::new() }, page.next);
+                    return self.response(Outcome::Rows(page.rows).into(), page.next);
                 }
             }
             if scan.size() > RESULT_MAX {
@@ -219,7 +218,11 @@ impl Plan {
         }
     }
 
-    fn response(&self, TxnResult { outcome, warnings }: TxnResult, next: Option<Vec<u8>>) -> Result<Response, Error> {
+    fn response(
+        &self,
+        TxnResult { outcome, warnings, .. }: TxnResult,
+        next: Option<Vec<u8>>,
+    ) -> Result<Response, Error> {
         let answer = match outcome {
             Outcome::Void => Answer::Void,
             Outcome::Rows(rows) => {

@@ -116,6 +116,17 @@ fn replay(case: &Case<'_>, ghost: &Ghost, counters: &mut Counters) -> Verdict<()
                 let verdict = format!("op {number} `{}` returned {received}, expected {right}; {warned}", sent.text);
                 return Err((REPLAY, format!("{verdict}{}", first_divergence(case, &committed))));
             }
+            // A transaction whose writes select no row evaluates no condition.
+            let branches = decode_result(result).ok().and_then(|result| result.branches);
+            if (branches.is_some() || !outcome.writes.is_empty())
+                && branches.as_deref().unwrap_or(&[]) != expected.branches
+            {
+                let right = &expected.branches;
+                return Err((
+                    REPLAY,
+                    format!("op {number} `{}` took the branches {branches:?}, not {right:?}", sent.text),
+                ));
+            }
         }
     }
     if let Some(EphemeralRead { number, received, .. }) = ephemeral_reads.iter().find(|read| read.seen.is_empty()) {

@@ -74,7 +74,13 @@ impl<'t> Replayer<'t> {
         let known = sent.once.and_then(|once| Some((once, self.answered.get(&once.request_id)?)));
         if let Some((once, (statement, first))) = known {
             counters.add("cql request sent again", 1);
-            let refused = || Replayed { answer: Answer::Refused, dropped: 0, condition: None, relies_on_null: false };
+            let refused = || Replayed {
+                answer: Answer::Refused,
+                dropped: 0,
+                condition: None,
+                relies_on_null: false,
+                branches: Vec::new(),
+            };
             return Ok(if *statement == once.statement { first.clone() } else { refused() });
         }
         let replayed = self.reference.run(&sent.statement, &sent.text.binds, time)?;

@@ -31,6 +31,7 @@ impl Run<'_> {
                     after: None,
                     dropped: 0,
                     relies_on_null: false,
+                    branches: Vec::new(),
                     condition: Some(false),
                 });
             }
@@ -38,7 +39,7 @@ impl Run<'_> {
         }
         let answer = condition.map_or(Answer::Void, |_| Answer::Rows(vec![vec![Some(vec![1])]]));
         let (after, dropped) = self.mutations(mutations, time)?;
-        Ok(Done { answer, after: Some(after), dropped, condition, relies_on_null: false })
+        Ok(Done { answer, after: Some(after), dropped, condition, relies_on_null: false, branches: Vec::new() })
     }
 
     /// The clustering key of the row that each condition of a statement tests; `None` is the static row.

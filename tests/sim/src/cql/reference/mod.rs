@@ -42,6 +42,8 @@ pub(crate) struct Replayed {
     pub(crate) condition: Option<bool>,
     /// Whether a condition of a transaction would have the other value if `!=` were false for null.
     pub(crate) relies_on_null: bool,
+    /// The numbers of the branches that a transaction has taken.
+    pub(crate) branches: Vec<u32>,
 }
 
 impl Replayed {
@@ -88,6 +90,7 @@ struct Done {
     dropped: usize,
     condition: Option<bool>,
     relies_on_null: bool,
+    branches: Vec<u32>,
 }
 
 impl<'m> Reference<'m> {
@@ -105,15 +108,19 @@ impl<'m> Reference<'m> {
         let is_batch = matches!(statement.kind, StatementKind::Batch(_));
         let run = Run { time, is_batch, ..self.reader(binds) };
         match run.statement(&statement.kind) {
-            Ok(Done { answer, after, dropped, condition, relies_on_null }) => {
+            Ok(Done { answer, after, dropped, condition, relies_on_null, branches }) => {
                 if let Some(after) = after {
                     (self.partitions, self.stored) = (after.visible(self.tables), after);
                 }
-                Ok(Replayed { answer, dropped, condition, relies_on_null })
+                Ok(Replayed { answer, dropped, condition, relies_on_null, branches })
             }
-            Err(Stop::Refused) => {
-                Ok(Replayed { answer: Answer::Refused, dropped: 0, condition: Some(true), relies_on_null: false })
-            }
+            Err(Stop::Refused) => Ok(Replayed {
+                answer: Answer::Refused,
+                dropped: 0,
+                condition: Some(true),
+                relies_on_null: false,
+                branches: Vec::new(),
+            }),
             Err(Stop::Unsupported(what)) => Err(what),
         }
     }
@@ -163,7 +170,14 @@ impl<'r> Run<'r> {
             StatementKind::Transaction(of) => self.transaction(of),
             StatementKind::Select(select) => {
                 let answer = Answer::Rows(self.select(select)?);
-                Ok(Done { answer, after: None, dropped: 0, condition: None, relies_on_null: false })
+                Ok(Done {
+                    answer,
+                    after: None,
+                    dropped: 0,
+                    condition: None,
+                    relies_on_null: false,
+                    branches: Vec::new(),
+                })
             }
             StatementKind::Mutation(of) => self.plain(std::slice::from_ref(of), None),
             StatementKind::Batch(of) => self.plain(&of.mutations, of.using.timestamp.as_ref()),

@@ -8,6 +8,14 @@ use cql_txn::ast::{
     Selection, Term, TermKind, Transaction,
 };
 
+fn count_branches(steps: &[BodyStatement]) -> u32 {
+    let count = |step: &BodyStatement| match step {
+        BodyStatement::Mutation(_) => 0,
+        BodyStatement::If(branches) => branches.iter().map(|branch| 1 + count_branches(&branch.body)).sum(),
+    };
+    steps.iter().map(count).sum()
+}
+
 impl<'r> Run<'r> {
     pub(super) fn transaction(&mut self, of: &'r Transaction) -> Result<Done, Stop> {
         for clause in &of.lets {
@@ -23,30 +31,42 @@ impl<'r> Run<'r> {
             }
         };
         let mut chosen = Vec::new();
-        let relies_on_null = self.choose(&of.body, &mut chosen)?;
+        let mut branches = Vec::new();
+        let relies_on_null = self.choose(&of.body, 1, &mut chosen, &mut branches)?;
         let condition = of.body.iter().any(|step| matches!(step, BodyStatement::If(_))).then_some(!chosen.is_empty());
         if condition == Some(false) {
-            return Ok(Done { answer, after: None, dropped: 0, condition, relies_on_null });
+            return Ok(Done { answer, after: None, dropped: 0, condition, relies_on_null, branches });
         }
         let (after, dropped) = self.mutations(&chosen, None)?;
-        Ok(Done { answer, after: Some(after), dropped, condition, relies_on_null })
+        Ok(Done { answer, after: Some(after), dropped, condition, relies_on_null, branches })
     }
 
-    /// Collects the mutations of the branches that are taken. Returns whether the rule for `!=` on null has decided one.
-    fn choose(&self, steps: &[BodyStatement], chosen: &mut Vec<Mutation>) -> Result<bool, Stop> {
+    /// Collects the mutations and the numbers of the branches that are taken, which count from `first`. Returns whether the
+    /// rule for `!=` on null has decided one.
+    fn choose(
+        &self,
+        steps: &[BodyStatement],
+        mut first: u32,
+        chosen: &mut Vec<Mutation>,
+        taken: &mut Vec<u32>,
+    ) -> Result<bool, Stop> {
         let mut relies_on_null = false;
         for step in steps {
             match step {
                 BodyStatement::Mutation(mutation) => chosen.push((**mutation).clone()),
                 BodyStatement::If(branches) => {
+                    let mut number = first;
+                    first += count_branches(std::slice::from_ref(step));
                     for branch in branches {
                         let holds = |rule| branch.condition.as_ref().map_or(Ok(true), |of| self.holds(of, rule));
                         let is_taken = holds(true)?;
                         relies_on_null |= holds(false)? != is_taken;
                         if is_taken {
-                            relies_on_null |= self.choose(&branch.body, chosen)?;
+                            taken.push(number);
+                            relies_on_null |= self.choose(&branch.body, number + 1, chosen, taken)?;
                             break;
                         }
+                        number += 1 + count_branches(&branch.body);
                     }
                 }
             }
