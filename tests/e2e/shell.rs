@@ -177,6 +177,13 @@ fn error_stops_a_script_and_shows_its_position(shell: &Shell) {
     let output = shell.execute("SELECT * FROM bank.nothing;");
     assert_eq!(output.status.code(), Some(1));
     assert!(err(&output).starts_with("Invalid (0x2200): "), "{}", err(&output));
+    let output = shell.run(&[
+        "--continue",
+        "-e",
+        "BEGIN TRANSACTION DELETE FROM bank.accounts WHERE owner = 'Ann'; COMMIT; HELP",
+    ]);
+    assert!(err(&output).contains("TRANSACTION") && err(&output).starts_with("SyntaxError"), "{}", err(&output));
+    assert!(out(&output).contains("HELP"), "COMMIT; must not swallow what follows");
     let output = shell.execute("BEGIN TRANSACTION SELECT 1;");
     assert_eq!(output.status.code(), Some(1));
     assert!(err(&output).contains("transaction or batch that began in line 1 is not closed"), "{}", err(&output));
@@ -194,6 +201,9 @@ fn a_pipe_runs_commands_of_the_shell(shell: &Shell) {
         kind | main;\n(1 row)  ";
     assert!(printed.starts_with(starts), "{printed}");
     assert!(printed.contains("\n(0 rows)  "), "{printed}");
+    let delete = "DELETE FROM accounts WHERE owner = 'nobody';";
+    let traces = err(&shell.piped(&format!("TRACING ON\n{delete}\nTRACING OFF\n{delete}")));
+    assert_eq!(traces.matches("trace: txn_id: ").count(), 1, "{traces}");
     let itself = shell.file("itself.cql", "");
     std::fs::write(&itself, format!("SOURCE '{itself}'")).expect("written");
     let output = shell.run(&["-f", &itself]);
@@ -202,13 +212,13 @@ fn a_pipe_runs_commands_of_the_shell(shell: &Shell) {
 }
 
 fn scripts_run_in_any_line_ending_and_unicode_encoding(shell: &Shell) {
-    let script = "-- title\nUSE bank\nINSERT INTO accounts (owner, kind) VALUES ('Zoë', '=1+1');\n\
+    let script = "-- title\nUSE bank\nINSERT INTO accounts (owner, kind) VALUES ('Zoë', '=1\n+1');\n\
         SELECT owner, kind FROM accounts -- one row\nWHERE owner = 'Zoë';\n";
     let windows = format!("\u{feff}{}", script.replace('\n', "\r\n"));
     let utf16 = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
     for bytes in [script.replace('\n', "\r").into_bytes(), windows.into_bytes(), utf16] {
         let output = shell.run(&["--format", "csv", "--escape-formulas", "-f", &shell.file("saved.cql", bytes)]);
-        assert_eq!((out(&output).as_str(), err(&output).as_str()), ("owner,kind\nZoë,'=1+1\n", ""));
+        assert_eq!((out(&output).as_str(), err(&output).as_str()), ("owner,kind\nZoë,\"'=1\n+1\"\n", ""));
     }
 }
 

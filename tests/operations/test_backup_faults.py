@@ -171,6 +171,7 @@ class LocationTest(OperationsTest):
         created = self.box.attempt(*self.create("s3://backups/c"))
         self.assertRegex(created.stderr + created.stdout, "(?s)does not support conditional writes.*is complete")
         self.assert_fails(1, "the bucket does not exist", *self.create("s3://other/b"))
+        self.assert_fails(1, "the bucket does not exist", "backup", "verify", "s3://other/b")
 
 
 class SalvageTest(OperationsTest):

@@ -1,8 +1,13 @@
-"""Tests `accordd dev`, `accordd init` and the end of `accordd demo`."""
+"""Tests `accordd dev`, the interactive shell, `accordd init` and the end of `accordd demo`."""
 
 import json
+import os
+import pty
+import re
+import select
 import stat
 import subprocess
+from pathlib import Path
 
 from .support import HOST, TIMEOUT_S, OperationsTest, get, replication, wait_until
 
@@ -46,6 +51,35 @@ class SetupTest(OperationsTest):
         self.assertEqual(nodes.wait(TIMEOUT_S), 0)
         self.assertNotIn("WARN", self.box.read("dev.log"))
 
+    def test_the_script_of_the_first_steps_runs_on_dev_also_when_it_is_typed(self) -> None:
+        port = self.reserve_dev_ports()
+        self.dev(f"--port={port}")
+        guide = (Path(__file__).parents[2] / "docs/getting-started.md").read_text()
+        [script] = re.findall(r"(?s)<<'CQL'\n(.*?)\nCQL\n", guide)
+        self.assertEqual(self.cql(port, script)[-2:], ["1,90", "2,110"])
+
+        terminal, line = pty.openpty()
+        self.addCleanup(os.close, terminal)
+        self.addCleanup(os.close, line)
+        command = [self.box.binary, "cql", "--config=accordd-dev/cluster.toml", "--keyspace=shop"]
+        env = self.box.env | {"TERM": "xterm", "XDG_STATE_HOME": str(self.box.dir)}
+        shell = subprocess.Popen(command, stdin=line, stdout=line, stderr=line, cwd=self.box.dir, env=env)
+        self.addCleanup(shell.wait)
+        self.addCleanup(shell.kill)
+
+        def type_and_await(keys: str, expected: str) -> None:
+            os.write(terminal, keys.encode())
+            screen = ""
+            while not re.search(expected, screen, re.DOTALL):
+                self.assertTrue(select.select([terminal], [], [], TIMEOUT_S)[0], screen)
+                screen += os.read(terminal, 4096).decode(errors="replace")
+
+        type_and_await("", "shop> ")
+        type_and_await("SELECT sum(balance) FROM\r", r"  \.\.\. ")
+        type_and_await("accou\t;\r", " 200\r.*shop> ")
+        type_and_await("BEGIN TRANSACTION DELETE FROM accounts WHERE id = 1;\r", r"  \.\.\. ")
+        type_and_await("COMMIT;\r", "SyntaxError.*shop> ")
+
     def test_dev_leaves_a_foreign_directory_alone(self) -> None:
         (self.box.dir / "notes").write_text("mine")
         self.assert_fails(2, "is not empty", "dev", "--dir=.")
@@ -76,9 +110,30 @@ class SetupTest(OperationsTest):
         self.assertNotEqual(self.box.attempt(*query, *login).returncode, 0)
         self.assertNotEqual(self.box.attempt(*query, "--tls-ca=all/admin/keys/ca.crt").returncode, 0)
         self.box.run("backup", "create", "b", "--config=all/admin/accordd.toml", *login)
+        self.assertIn("3 nodes", self.box.run("check-config", "all/admin/accordd.toml"))
+        self.add_a_fourth_node(port, login)
         lines = [json.loads(line) for line in self.box.read("1.log").split("\n")[:-1]]
         ready = next(line for line in lines if line["message"] == "node 1 is ready")
         self.assertEqual((ready["level"], ready["node"]), ("INFO", 1))
+
+    def add_a_fourth_node(self, port: int, login: tuple[str, ...]) -> None:
+        file = self.box.dir / "all/admin/accordd.toml"
+        entry = f'{{ id = 4, peer_addr = "{HOST}:{port + 8}", client_addr = "{HOST}:{port + 3}" }},'
+        file.write_text(file.read_text().replace("\n]\n", f"\n{entry}\n]\n"))
+        config = f"--config={file}"
+        self.box.run("keygen", config, "--add=4")
+        self.assert_fails(1, "node-4: exists already", "keygen", config, "--add=4")
+        self.assertEqual(list(file.parent.rglob("node-*.key")), [])
+        folder = (self.box.dir / "all/node-4").rename(self.box.dir / "machine-4")
+        with (folder / "accordd.toml").open("a") as own:
+            own.write(f"[metrics]\nport = {port + 14}\n")
+        self.box.spawn("4.log", "serve", f"--config={folder}/accordd.toml")
+        self.box.run("node", "add", "4", config, *login)
+        self.assertTrue((folder / "data/node-4/journal").is_dir())
+        self.assertIn("(4 rows)", self.box.run("cql", config, *login, "-e", "SELECT node FROM accord.nodes"))
+        status = ("status", f"--contact={HOST}:{port}", "--tls-ca=all/admin/keys/ca.crt", "--json")
+        wait_until("four nodes are up", lambda: json.loads(self.box.attempt(*status, *login).stdout)["up"] == 4)
+        self.assert_fails(2, "provide a user", *status)
 
     def test_init_refuses_bad_hosts_and_writes_nothing(self) -> None:
         for hosts in ("a,,b", "a:9042", "../up", "0.0.0.0"):
@@ -86,8 +141,10 @@ class SetupTest(OperationsTest):
         self.assertEqual(list(self.box.dir.iterdir()), [])
 
     def test_demo_names_its_console_and_ends_with_its_verdict(self) -> None:
-        demo = self.box.spawn("demo.log", "demo", "--duration=1s", "--customers=20", "--clients=4")
-        self.assertEqual(demo.wait(TIMEOUT_S), 0)
+        port = self.reserve_dev_ports()
+        options = ("--duration=1s", "--customers=20", "--clients=4", f"--listen={HOST}:{port}")
+        self.assertEqual(self.box.spawn("demo.log", "demo", *options).wait(TIMEOUT_S), 0)
+        self.assertIn(f"{HOST}:{port + 1000}/console", self.box.read("demo.log"))
         self.assertRegex(
             self.box.read("demo.log"), r"(?s)console: http://\S+/console\n.*\nno money was made or lost\n\Z"
         )

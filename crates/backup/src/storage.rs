@@ -28,6 +28,9 @@ const WRITES_MAX: usize = 5;
 
 const TAKEN_OVER: &str = "another command has taken over this location, because this one seemed to have stopped";
 
+/// The error code of S3, whose status is that of a missing file.
+const NO_BUCKET: &str = "NoSuchBucket";
+
 /// How a location is opened.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
@@ -84,10 +87,7 @@ impl Storage {
 
     fn failed(&self, file: &str) -> impl Fn(object_store::Error) -> String {
         let name = self.name(file);
-        move |error| match error.to_string() {
-            text if text.contains("NoSuchBucket") => format!("{name}: the bucket does not exist; create it first"),
-            text => format!("{name}: {}", text.replace(char::is_control, " ")),
-        }
+        move |error| format!("{name}: {}", explain(&error.to_string()).replace(char::is_control, " "))
     }
 
     /// The contents of a file, or `None` if it does not exist.
@@ -97,7 +97,9 @@ impl Storage {
 
     async fn get_versioned(&self, file: &str) -> Result<Option<(Vec<u8>, ObjectMeta)>, String> {
         let found = match self.store.get(&self.path(file)).await {
-            Err(object_store::Error::NotFound { .. }) => return Ok(None),
+            Err(error @ object_store::Error::NotFound { .. }) if !error.to_string().contains(NO_BUCKET) => {
+                return Ok(None);
+            }
             found => found.map_err(self.failed(file))?,
         };
         if found.meta.size > crate::part::BYTES_MAX as u64 {
@@ -223,6 +225,17 @@ impl Storage {
     }
 }
 
+/// Replaces the XML of an error from S3 by its code and message.
+fn explain(error: &str) -> String {
+    let field = |name: &str| Some(error.split_once(&format!("<{name}>"))?.1.split_once('<')?.0);
+    match (field("Code"), field("Message")) {
+        (Some(NO_BUCKET), _) => "the bucket does not exist; check its name, or create it first".to_owned(),
+        (Some(code), Some(message)) => format!("the store answers {code}: {message}"),
+        (Some(code), None) => format!("the store answers {code}"),
+        (None, _) => error.to_owned(),
+    }
+}
+
 /// object_store repeats a conditional write only if it knows that the request was not sent.
 fn is_reply_lost(error: &object_store::Error) -> bool {
     let first: &(dyn std::error::Error + 'static) = error;
@@ -280,6 +293,13 @@ fn open_bucket(rest: &str, builder: AmazonS3Builder, options: Options) -> Result
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_error_of_the_store_has_no_xml() {
+        let error = "403: <?xml version=\"1.0\"?><Error><Code>AccessDenied</Code><Message>Not yours.</Message></Error>";
+        assert_eq!(explain(error), "the store answers AccessDenied: Not yours.");
+        assert_eq!(explain("timed out"), "timed out");
+    }
 
     #[test]
     fn a_bucket_needs_a_valid_name_explicit_credentials_and_consent_to_plain_http() {

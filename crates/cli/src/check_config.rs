@@ -37,7 +37,10 @@ fn check_tls(config: &Config) -> Result<String, Error> {
     let all = || config.cluster.nodes.iter().map(|node| node.id).collect();
     let ids: Vec<u32> = config.node.id.map_or_else(all, |id| vec![id]);
     let has_key = |id: &u32| config.tls_settings(NodeId(*id)).key_file.exists();
-    let may_skip = config.tls.is_on() && ids.iter().any(has_key);
+    // The administrator keeps the nodes' certificates, but not their keys.
+    let has_certificate = |id: &u32| config.tls_settings(NodeId(*id)).cert_file.exists();
+    let is_administrator = config.node.id.is_none() && config.tls.ca_file.exists() && ids.iter().any(has_certificate);
+    let may_skip = config.tls.is_on() && (is_administrator || ids.iter().any(has_key));
     let mut text = String::new();
     for id in ids {
         if may_skip && !has_key(&id) {

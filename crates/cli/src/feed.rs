@@ -25,7 +25,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "now", value_parser = ["now"])]
     until: Option<String>,
     /// The client address of a node. Repeat for several, so that the feed goes on if one fails.
-    #[arg(long = "contact", value_name = "HOST:PORT", default_value = "127.0.0.1:9042")]
+    #[arg(long = "contact", value_name = "HOST[:PORT]", value_parser = client_args::parse_contact, default_value = "127.0.0.1:9042")]
     contacts: Vec<String>,
     #[command(flatten)]
     security: SecurityArgs,

@@ -34,8 +34,11 @@ pub(crate) struct Args {
     #[arg(long, value_name = "FILE", env = "ACCORDD_KEY")]
     pub key: PathBuf,
     /// Client address of a node, to fetch the policy from. Repeat for several.
-    #[arg(long = "contact", value_name = "HOST:PORT", default_values_t = ["127.0.0.1:9042".to_owned()])]
+    #[arg(long = "contact", value_name = "HOST[:PORT]", value_parser = client_args::parse_contact, default_values_t = ["127.0.0.1:9042".to_owned()])]
     pub contacts: Vec<String>,
+    /// Take the contacts and the TLS settings from this configuration file of the cluster.
+    #[arg(long, value_name = "FILE", conflicts_with = "contacts")]
+    pub config: Option<PathBuf>,
     /// The address for drivers.
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:9142")]
     pub listen: SocketAddr,
@@ -59,7 +62,11 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
         let text = "the gateway has no logins, so anyone who reaches it can use its key; listen on loopback or add --allow-remote";
         return Err(Error::Config(text.into()));
     }
-    LocalSet::new().block_on(&super::runtime()?, serve(args)).map(|()| OK)
+    let mut args = args.clone();
+    if let Some(file) = &args.config {
+        (args.contacts, args.security) = super::status::contacts_in(file, args.security.clone())?;
+    }
+    LocalSet::new().block_on(&super::runtime()?, serve(&args)).map(|()| OK)
 }
 
 async fn serve(args: &Args) -> Result<(), Error> {

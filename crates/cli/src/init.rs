@@ -1,6 +1,7 @@
 //! `accordd init`: writes a folder for each machine of a new cluster, with logins and TLS on.
 
 use super::keygen::files::{NewFile, write_all};
+use super::keygen::folder::{ADMIN_FOLDER, CONFIG_FILE, Folder, failed, listens_everywhere};
 use super::{OK, say};
 use node::Error;
 use protocol::NodeId;
@@ -11,7 +12,6 @@ use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-const CONFIG_FILE: &str = "accordd.toml";
 const PASSWORD_FILE: &str = "admin.password";
 
 /// Options of `init`.
@@ -87,16 +87,17 @@ fn config_text(args: &Args, id: &str, machines: &[Machine], own: Option<&Machine
     let quoted = |text: &str| toml::Value::from(text).to_string();
     let mut text =
         String::from("# `accordd config` prints every key. Relative paths start at this file's directory.\n");
-    if let Some(own) = own {
-        let _ = write!(text, "\n[node]\nid = {}\ndata_dir = {}\n", own.id, quoted(&args.data_dir));
-    }
+    let _ = match own {
+        Some(own) => write!(text, "\n[node]\nid = {}\ndata_dir = {}\n", own.id, quoted(&args.data_dir)),
+        // This is for the nodes that are added later. A file without an id must give each node its own directory.
+        None => write!(text, "\n[node]\ndata_dir = {}\n", quoted(&format!("{}/node-{{id}}", args.data_dir))),
+    };
     let _ = write!(text, "\n[cluster]\nname = {}\nid = \"{id}\"\nnodes = [\n", quoted(&args.name));
     for Machine { id, peer, client } in machines {
         let _ = writeln!(text, "  {{ id = {id}, peer_addr = \"{peer}\", client_addr = \"{client}\" }},");
     }
     text += "]\n";
-    // A machine often resolves its own name to a loopback address, which the others cannot reach.
-    if let Some(own) = own.filter(|own| matches!(&own.peer, Address::Name(name, _) if name != "localhost")) {
+    if let Some(own) = own.filter(|own| listens_everywhere(&own.peer)) {
         for (section, address) in [("client_port", &own.client), ("peer_port", &own.peer)] {
             let _ = write!(text, "\n[{section}]\nlisten = \"0.0.0.0:{}\"\n", address.port());
         }
@@ -106,33 +107,20 @@ fn config_text(args: &Args, id: &str, machines: &[Machine], own: Option<&Machine
 }
 
 fn write_folders(out: &Path, machines: &[Machine], text: impl Fn(Option<&Machine>) -> String) -> Result<(), Error> {
-    let failed = |path: &Path, error: std::io::Error| Error::Failed(format!("{}: {error}", path.display()));
     let mut random = [0; 16];
     node::entropy::fill(&mut random)?;
     let password = auth::keygen::to_hex(&random) + "\n";
     let basics = |dir: &Path, own| {
         vec![NewFile::public(dir.join(CONFIG_FILE), &text(own)), NewFile::secret(dir.join(PASSWORD_FILE), &password)]
     };
-    write_all(&basics(&out.join("admin"), None))?;
-    let config = Config::read(&out.join("admin").join(CONFIG_FILE))?;
+    let admin = out.join(ADMIN_FOLDER);
+    write_all(&basics(&admin, None))?;
+    let config = Config::read(&admin.join(CONFIG_FILE))?;
     super::keygen::write_cluster(&config)?;
-    let identities = Vec::from_iter(machines.iter().map(|machine| config.paths_of(NodeId(machine.id)).identity_file));
+    let admin = admin.canonicalize().map_err(|error| failed(&admin, error))?;
     for machine in machines {
-        let (dir, node) = (out.join(format!("node-{}", machine.id)), NodeId(machine.id));
-        let (paths, tls, mut files) = (config.paths_of(node), config.tls_settings(node), basics(&dir, Some(machine)));
-        let copy = |path: &Path, make: fn(PathBuf, &str) -> NewFile| {
-            let text = fs::read_to_string(path).map_err(|error| failed(path, error))?;
-            Ok::<_, Error>(make(dir.join("keys").join(path.file_name().unwrap_or_default()), &text))
-        };
-        for path in identities.iter().chain([&paths.admin_public_file, &tls.ca_file, &tls.cert_file]) {
-            files.push(copy(path, NewFile::public)?);
-        }
-        // A node's secrets are only in its own folder.
-        for path in [&paths.key_file, &paths.ecdh_key_file, &tls.key_file] {
-            files.push(copy(path, NewFile::secret)?);
-            fs::remove_file(path).map_err(|error| failed(path, error))?;
-        }
-        write_all(&files)?;
+        let folder = Folder::new(&config, &admin, out, NodeId(machine.id))?;
+        folder.write(basics(&folder.dir, Some(machine)))?;
     }
     Ok(())
 }
@@ -142,16 +130,15 @@ fn advice(out: &Path, machines: &[Machine]) -> String {
     for Machine { id, client, .. } in machines {
         let _ = writeln!(text, "wrote {}  for {client}", out.join(format!("node-{id}")).display());
     }
-    let admin = out.join("admin");
+    let admin = out.join(ADMIN_FOLDER);
     let _ = write!(
         text,
         "wrote {}   with the keys that sign identities and certificates; keep it off the nodes\n\n\
          Copy each node's folder to its machine, and run there:\n  accordd serve --config {CONFIG_FILE}\n\n\
          Then, in {0}:\n  accordd status --config {CONFIG_FILE} --user admin --password-file {PASSWORD_FILE}\n  \
-         accordd cql --contact {} --tls-ca keys/ca.crt --user admin --password-file {PASSWORD_FILE}\n\n\
+         accordd cql --config {CONFIG_FILE} --user admin --password-file {PASSWORD_FILE}\n\n\
          Once the cluster is healthy, delete {PASSWORD_FILE} on the nodes.\n",
-        admin.display(),
-        machines[0].client
+        admin.display()
     );
     text
 }

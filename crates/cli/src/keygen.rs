@@ -2,6 +2,7 @@
 
 mod certificates;
 pub(super) mod files;
+pub(super) mod folder;
 
 use super::{OK, say};
 use auth::ClusterId;
@@ -9,6 +10,7 @@ use auth::keygen::{ClusterFiles, to_hex};
 use auth::rand_core::UnwrapErr;
 use certificates::{CertificateArgs, Plan};
 use files::{NewFile, write_all};
+use folder::Folder;
 use node::Error;
 use node::keys::{SystemRandom, new_keys, request, validity};
 use protocol::NodeId;
@@ -30,6 +32,10 @@ pub(crate) struct Args {
     /// Generate keys only for this node of the configuration, which is to join an existing cluster. Needs admin.secret.
     #[arg(long, value_name = "ID", requires = "config", conflicts_with = "tls")]
     pub add: Vec<u32>,
+    /// With --add, write each node's configuration and keys into DIR/node-ID. With the file in the folder `admin` of
+    /// `accordd init`, the default is beside that folder.
+    #[arg(long, value_name = "DIR", requires = "add")]
+    pub folders: Option<PathBuf>,
     /// Number of nodes; their ids are 1, 2, ...
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=cluster::MEMBERS_MAX as i64))]
     pub nodes: Option<u32>,
@@ -53,8 +59,8 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
         (None, Some(out)) => (plain_config(out, args)?, true),
         (None, None) => return Err(Error::Config("give --config FILE or --out DIR --nodes N".into())),
     };
-    if !args.add.is_empty() {
-        return add_nodes(config, args).map(|text| say(&text)).map(|()| OK);
+    if let Some(file) = args.config.as_deref().filter(|_| !args.add.is_empty()) {
+        return add_nodes(config, file, args).map(|text| say(&text)).map(|()| OK);
     }
     let is_tls_only = args.certificates.tls;
     let mut files = if is_tls_only { Vec::new() } else { files_of(&config, &new_keys(&config, args.days)?) };
@@ -86,10 +92,18 @@ pub(super) fn new_cluster_id() -> Result<ClusterId, Error> {
     node::entropy::fill(&mut bytes).map(|()| ClusterId(bytes))
 }
 
-/// Writes the keys of further nodes, and their certificates if TLS is on.
-fn add_nodes(mut config: Config, args: &Args) -> Result<String, Error> {
+/// Writes the keys of further nodes, their certificates if TLS is on, and their folders.
+fn add_nodes(mut config: Config, file: &Path, args: &Args) -> Result<String, Error> {
     if let Some(id) = args.add.iter().find(|id| config.entry(NodeId(**id)).is_none()) {
         return Err(Error::Config(format!("node {id} is not among [cluster] nodes; add its entry first")));
+    }
+    let file = file.canonicalize().map_err(|error| folder::failed(file, error))?;
+    let mut folders = Vec::new();
+    if let Some((out, admin)) = args.folders.as_deref().or(folder::beside_admin(&file)).zip(file.parent()) {
+        for entry in config.cluster.nodes.iter().filter(|entry| args.add.contains(&entry.id)) {
+            let folder = Folder::new(&config, admin, out, NodeId(entry.id))?;
+            folders.push((folder.config_file(&file, entry)?, folder));
+        }
     }
     config.cluster.nodes.retain(|entry| args.add.contains(&entry.id));
     let secret_file = admin_secret_path(&config.paths_of(NodeId(0)).admin_public_file);
@@ -99,7 +113,18 @@ fn add_nodes(mut config: Config, args: &Args) -> Result<String, Error> {
     let plan =
         if config.tls.is_on() { certificates::plan(&config, &args.certificates, args.days)? } else { Plan::default() };
     files.extend(plan.files);
-    Ok(write_all(&files)? + "Next, start the node and run `accordd node add`, in either order.\n")
+    let written = write_all(&files)?;
+    let mut text = if folders.is_empty() { written } else { String::new() };
+    for (config_file, folder) in folders {
+        folder.write(vec![config_file])?;
+        let dir = folder.dir.display();
+        let _ = writeln!(
+            text,
+            "wrote {dir}; copy it to its machine, where `accordd serve` needs its {}",
+            folder::CONFIG_FILE
+        );
+    }
+    Ok(text + "Next, start the node and run `accordd node add`, in either order.\n")
 }
 
 /// A minimal configuration with only the ids, and key paths in `out`.

@@ -122,4 +122,23 @@ mod tests {
     fn the_command_line_is_well_formed() {
         Line::command().debug_assert();
     }
+
+    #[test]
+    fn every_contact_gets_the_default_port() {
+        for command in [
+            "cql",
+            "status",
+            "repair",
+            "node list",
+            "backup create b",
+            "feed k",
+            "gateway --key k",
+            "import --from a",
+            "workload simplebank init",
+        ] {
+            let words = format!("accordd {command} --contact db");
+            let line = Line::try_parse_from(words.split(' ')).expect(command);
+            assert!(format!("{line:?}").contains("\"db:9042\""), "{line:?}");
+        }
+    }
 }

@@ -34,7 +34,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "FILE", global = true)]
     pub config: Option<PathBuf>,
     /// The client address of a member to ask, instead of the nodes in the file. Repeat for several.
-    #[arg(long = "contact", value_name = "HOST:PORT", global = true)]
+    #[arg(long = "contact", value_name = "HOST[:PORT]", value_parser = client_args::parse_contact, global = true)]
     pub contacts: Vec<String>,
     #[command(flatten)]
     pub security: SecurityArgs,

@@ -23,7 +23,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "FILE", required_unless_present = "contacts", conflicts_with = "contacts")]
     pub config: Option<PathBuf>,
     /// Repair only the node with this client address. Repeat for several.
-    #[arg(long = "contact", value_name = "HOST:PORT")]
+    #[arg(long = "contact", value_name = "HOST[:PORT]", value_parser = client_args::parse_contact)]
     pub contacts: Vec<String>,
     /// What to repair; all quorum and hardened tables by default.
     #[arg(value_name = "KEYSPACE[.TABLE]")]

@@ -19,7 +19,7 @@ use query::{Link, Member, NodeStatus, Peer, Target, query};
 use risk::{Risk, risk};
 use serde::Serialize;
 use settings::{Config, TlsMode};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// A clock offset above this is reported as a problem. A node that has just restarted may appear ahead by half of a 2.5
@@ -30,8 +30,11 @@ const CLOCK_US: i64 = 1_500_000;
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct Args {
     /// Query the nodes in this configuration file, and the other members that they know.
-    #[arg(long, value_name = "FILE")]
-    pub config: PathBuf,
+    #[arg(long, value_name = "FILE", required_unless_present = "contacts", conflicts_with = "contacts")]
+    pub config: Option<PathBuf>,
+    /// Query the members that the node with this client address knows. Repeat for failover.
+    #[arg(long = "contact", value_name = "HOST[:PORT]", value_parser = client_args::parse_contact)]
+    pub contacts: Vec<String>,
     /// Print one JSON object instead of tables.
     #[arg(long)]
     pub json: bool,
@@ -74,17 +77,17 @@ struct Report {
 /// # Errors
 /// The configuration is invalid, or every node that responds refuses access.
 pub(crate) fn run(args: &Args) -> Result<u8, Error> {
-    let config = Config::read(&args.config)?;
-    let mut topology = config.topology()?;
     let runtime = super::runtime()?;
-    let mut targets = targets(&config, &args.security)?;
+    let (cluster, mut topology, mut targets) = match args.config.as_deref().map(Config::read).transpose()? {
+        Some(config) => (config.cluster.name.clone(), config.topology()?, targets(&config, &args.security)?),
+        None => runtime.block_on(discover(args))?,
+    };
     loop {
         let query = |targets: &mut _| runtime.block_on(query_all(targets, Duration::from_secs(args.timeout)));
         let mut nodes = query(&mut targets);
         let informed = nodes.iter().filter(|node| !node.members.is_empty()).min_by_key(|node| !node.ready);
         if let Some(members) = informed.map(|node| node.members.clone()) {
-            let ring = members.iter().filter_map(|member| Some((NodeId(member.id), Token(member.token?))));
-            topology = Topology::ring(Epoch(1), &Vec::from_iter(ring)).unwrap_or(topology);
+            topology = ring_of(&members).unwrap_or(topology);
             if follow(&members, &mut targets) {
                 nodes = query(&mut targets);
             }
@@ -94,7 +97,7 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
         {
             return Err(Error::Config(format!("status: node {id} refused access: {reason}")));
         }
-        let report = Report::of(config.cluster.name.clone(), &topology, nodes);
+        let report = Report::of(cluster.clone(), &topology, nodes);
         let text = match args.json {
             true => serde_json::to_string_pretty(&report).map(|text| text + "\n"),
             false => Ok(screen::screen(&report)),
@@ -108,6 +111,46 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
         say(&if args.json { text } else { format!("\x1b[2J\x1b[H{text}") });
         runtime.block_on(async { tokio::time::sleep(Duration::from_secs(period)).await });
     }
+}
+
+fn ring_of(members: &[Member]) -> Option<Topology> {
+    let ring = members.iter().filter_map(|member| Some((NodeId(member.id), Token(member.token?))));
+    Topology::ring(Epoch(1), &Vec::from_iter(ring)).ok()
+}
+
+/// The cluster's name, ring and members, as the first contact that answers knows them.
+async fn discover(args: &Args) -> Result<(String, Topology, Vec<Target>), Error> {
+    let security = args.security.resolve().map_err(|error| Error::Config(format!("status: {error}")))?;
+    let target = |id, address: &str, cluster: &str| Target {
+        id,
+        address: address.to_owned(),
+        cluster: cluster.to_owned(),
+        security: security.clone(),
+        link: Link::Closed,
+    };
+    let mut failures = Vec::new();
+    for contact in &args.contacts {
+        match query::members(&mut target(0, contact, ""), Duration::from_secs(args.timeout)).await {
+            Ok((cluster, members)) => match ring_of(&members) {
+                Some(ring) => {
+                    let targets = members.iter().map(|member| target(member.id, &member.address, &cluster)).collect();
+                    return Ok((cluster, ring, targets));
+                }
+                None => failures.push(format!("{contact} does not list the members' tokens; use --config")),
+            },
+            Err(error) => failures.push(error.to_string().replace(char::is_control, " ")),
+        }
+    }
+    Err(Error::Config(format!("status: {}", failures.join("; "))))
+}
+
+/// The client addresses in a configuration file, and `security` with the TLS options that the file implies.
+pub(super) fn contacts_in(file: &Path, security: SecurityArgs) -> Result<(Vec<String>, SecurityArgs), Error> {
+    let config = Config::read(file)?;
+    let nodes = &config.cluster.nodes;
+    let node = config.node.id.or(nodes.first().map(|entry| entry.id)).unwrap_or_default();
+    let contacts = nodes.iter().map(|entry| entry.client_address().to_string()).collect();
+    Ok((contacts, with_tls_defaults(security, &config, NodeId(node))))
 }
 
 fn targets(config: &Config, args: &SecurityArgs) -> Result<Vec<Target>, Error> {

@@ -1,6 +1,7 @@
 //! A shareable connection that multiplexes concurrent requests by stream id.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tls::Stream;
@@ -135,10 +136,19 @@ impl Connection {
         if !(1..=1 << 15).contains(&options.in_flight_max) {
             return Err(Error::Options { reason: "in_flight_max must be between 1 and 32768".to_owned() });
         }
-        let opening = open(address, options, tls, is_keyed);
-        let late = || Error::Connect {
-            address: address.to_owned(),
-            reason: format!("no connection within {:?}", options.connect_timeout),
+        let is_logging_in = AtomicBool::new(false);
+        let opening = open(address, options, tls, is_keyed, &is_logging_in);
+        let late = || {
+            let address = address.to_owned();
+            let limit = options.connect_timeout;
+            if !is_logging_in.load(Ordering::Relaxed) {
+                return Error::Connect { address, reason: format!("no connection within {limit:?}") };
+            }
+            let cause = "it may be delaying logins because others have failed, so retry in a few seconds";
+            Error::Handshake {
+                address,
+                reason: format!("the node has not answered the login within {limit:?}; {cause}"),
+            }
         };
         let (socket, inbox) = timeout(options.connect_timeout, opening).await.map_err(|_| late())??;
         let shared = Arc::new(Shared::new(options.in_flight_max));
@@ -318,6 +328,7 @@ async fn open(
     options: &ConnectOptions,
     tls: Option<&TlsOptions>,
     is_keyed: bool,
+    is_logging_in: &AtomicBool,
 ) -> Result<(Stream, crate::inbox::Inbox), Error> {
     let tls = match tls {
         Some(tls) => Some((tls.connector().await?, tls.server_name.as_deref().unwrap_or(address))),
@@ -331,7 +342,7 @@ async fn open(
         Some((connector, name)) => connector.connect(socket, name).await.map_err(failed)?,
         None => Stream::plain(socket),
     };
-    Handshake::new(address, stream, options).run(is_keyed).await
+    Handshake::new(address, stream, options).run(is_keyed, is_logging_in).await
 }
 
 fn not_sent(reason: String) -> Error {

@@ -1,5 +1,7 @@
 //! The connection handshake: OPTIONS, STARTUP and optional password authentication.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use tls::Stream;
 use tokio::io::AsyncReadExt;
 
@@ -26,10 +28,11 @@ impl<'a> Handshake<'a> {
         Self { address, socket, inbox: Inbox::new(options.body_max), options }
     }
 
-    /// Completes the handshake and returns the socket with its receive buffer.
+    /// Completes the handshake and returns the socket with its receive buffer. Sets `is_logging_in` once the server
+    /// has asked for a login.
     ///
     /// Fails with [`Error::Auth`] for missing or rejected credentials, otherwise with [`Error::Handshake`].
-    pub(crate) async fn run(mut self, is_keyed: bool) -> Result<(Stream, Inbox), Error> {
+    pub(crate) async fn run(mut self, is_keyed: bool, is_logging_in: &AtomicBool) -> Result<(Stream, Inbox), Error> {
         let version = self.options.version;
         self.send(&request::options(version)?).await?;
         let supported = self.receive().await?;
@@ -41,7 +44,10 @@ impl<'a> Handshake<'a> {
         }
         match first.opcode {
             opcode::READY => Ok((self.socket, self.inbox)),
-            opcode::AUTHENTICATE => self.log_in(&first).await,
+            opcode::AUTHENTICATE => {
+                is_logging_in.store(true, Ordering::Relaxed);
+                self.log_in(&first).await
+            }
             _ => Err(self.unexpected("READY or AUTHENTICATE", first.opcode)),
         }
     }

@@ -217,6 +217,15 @@ async fn authentication_requires_the_right_password() {
 }
 
 #[tokio::test]
+async fn a_login_without_an_answer_is_not_blamed_on_a_node_that_is_down() {
+    let server = FakeServer::listen("127.0.0.1:0", Some("org.example.Password"), echo).await;
+    let credentials = Some(Credentials { user: "alice".into(), password: "unanswered".into() });
+    let connect = ConnectOptions { credentials, connect_timeout: Duration::from_secs(2), ..options(Version::V5) };
+    let error = Connection::connect(&server.address, &connect).await.expect_err("no answer").to_string();
+    assert!(error.contains("has not answered the login") && !error.contains("is running"), "{error}");
+}
+
+#[tokio::test]
 async fn session_logs_in_on_reconnect_and_pauses_after_a_refusal() {
     let server = FakeServer::listen("127.0.0.1:0", Some("org.example.Password"), echo).await;
     let mut options = SessionOptions::new(vec![server.address.clone()]);

@@ -9,7 +9,7 @@ use client_args::SecurityArgs;
 #[derive(Clone, clap::Args)]
 pub struct Args {
     /// Client address of a node. Repeat for failover; the first reachable node is used.
-    #[arg(long = "contact", value_name = "HOST:PORT", default_values_t = ["127.0.0.1:9042".to_owned()])]
+    #[arg(long = "contact", value_name = "HOST[:PORT]", value_parser = client_args::parse_contact, default_values_t = ["127.0.0.1:9042".to_owned()])]
     pub contacts: Vec<String>,
     /// Initial keyspace.
     #[arg(long, short)]

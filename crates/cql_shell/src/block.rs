@@ -10,17 +10,29 @@ pub(crate) enum StatementKind {
     Line,
     /// After `BEGIN` and an optional batch type. The next word decides whether a block starts.
     Begin,
-    /// Inside a transaction or batch. `closing` is set directly after `COMMIT` or `APPLY`.
-    Block { closing: bool },
+    /// Inside a transaction or batch.
+    Block(Last),
     /// The block is closed; a `;` may follow.
     Closed,
     /// Anything else: ends at a `;`.
     Plain,
 }
 
+/// The last token in a block.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Last {
+    /// One that a statement of the block may follow: a `;`, the block's opening, or the `IF` of `END IF`.
+    Boundary,
+    /// `COMMIT`, `APPLY`, `ROLLBACK` or `END` where a statement may begin. With a `;`, it is meant to end the block.
+    Ending,
+    /// `COMMIT` or `APPLY` elsewhere, where it may be a name.
+    Closing,
+    Other,
+}
+
 /// First words of the shell's own commands, which need no `;`.
-const LINE_WORDS: [&str; 10] =
-    ["CONSISTENCY", "DESC", "DESCRIBE", "EXIT", "EXPAND", "HELP", "LOGIN", "QUIT", "SOURCE", "USE"];
+const LINE_WORDS: [&str; 11] =
+    ["CONSISTENCY", "DESC", "DESCRIBE", "EXIT", "EXPAND", "HELP", "LOGIN", "QUIT", "SOURCE", "TRACING", "USE"];
 
 /// Words are truncated to this length, which exceeds that of every keyword matched here.
 pub(crate) const WORD_MAX: usize = 12;
@@ -29,33 +41,35 @@ impl StatementKind {
     /// Returns the state after an upper-case word.
     ///
     /// Both `COMMIT TRANSACTION` and `APPLY BATCH` close either kind of block. A user who types the wrong one gets the
-    /// server's syntax error instead of a prompt that keeps waiting.
+    /// server's syntax error instead of a prompt that keeps waiting. So does one who types `COMMIT;` or `ROLLBACK;`.
     pub(crate) fn after_word(self, word: &str) -> Self {
         match (self, word) {
             (Self::Fresh, "BEGIN") => Self::Begin,
             (Self::Fresh, word) if LINE_WORDS.contains(&word) => Self::Line,
             (Self::Fresh, _) => Self::Plain,
-            (Self::Begin, "TRANSACTION" | "BATCH") => Self::Block { closing: false },
+            (Self::Begin, "TRANSACTION" | "BATCH") => Self::Block(Last::Boundary),
             (Self::Begin, "UNLOGGED" | "LOGGED" | "COUNTER") => Self::Begin,
             (Self::Begin, _) => Self::Plain,
-            (Self::Block { .. }, "COMMIT" | "APPLY") => Self::Block { closing: true },
-            (Self::Block { closing: true }, "TRANSACTION" | "BATCH") => Self::Closed,
-            (Self::Block { .. }, _) => Self::Block { closing: false },
+            (Self::Block(Last::Boundary), "COMMIT" | "APPLY" | "ROLLBACK" | "END") => Self::Block(Last::Ending),
+            (Self::Block(_), "COMMIT" | "APPLY") => Self::Block(Last::Closing),
+            (Self::Block(Last::Ending | Last::Closing), "TRANSACTION" | "BATCH") => Self::Closed,
+            (Self::Block(Last::Ending), "IF") => Self::Block(Last::Boundary),
+            (Self::Block(_), _) => Self::Block(Last::Other),
             (other, _) => other,
         }
     }
 
-    /// Returns the state after a string, a quoted name or punctuation.
-    pub(crate) fn after_symbol(self) -> Self {
+    /// Returns the state after a string, a quoted name or punctuation, whose last character is `symbol`.
+    pub(crate) fn after_symbol(self, symbol: char) -> Self {
         match self {
             Self::Fresh | Self::Begin => Self::Plain,
-            Self::Block { .. } => Self::Block { closing: false },
+            Self::Block(_) => Self::Block(if symbol == ';' { Last::Boundary } else { Last::Other }),
             other => other,
         }
     }
 
     pub(crate) fn ends_at_semicolon(self) -> bool {
-        !matches!(self, Self::Block { .. })
+        !matches!(self, Self::Block(last) if last != Last::Ending)
     }
 
     pub(crate) fn ends_at_newline(self) -> bool {
@@ -69,7 +83,7 @@ mod tests {
 
     fn kind(words: &str) -> StatementKind {
         words.split(' ').fold(StatementKind::Fresh, |kind, word| match word {
-            "," => kind.after_symbol(),
+            "," => kind.after_symbol(','),
             word => kind.after_word(word),
         })
     }
@@ -78,8 +92,8 @@ mod tests {
     fn block_closes_only_with_adjacent_words() {
         assert_eq!(kind("BEGIN TRANSACTION X COMMIT TRANSACTION"), StatementKind::Closed);
         assert_eq!(kind("BEGIN UNLOGGED BATCH X APPLY BATCH"), StatementKind::Closed);
-        assert_eq!(kind("BEGIN TRANSACTION X COMMIT , TRANSACTION"), StatementKind::Block { closing: false });
-        assert_eq!(kind("BEGIN TRANSACTION COMMIT X TRANSACTION"), StatementKind::Block { closing: false });
+        assert_eq!(kind("BEGIN TRANSACTION X COMMIT , TRANSACTION"), StatementKind::Block(Last::Other));
+        assert_eq!(kind("BEGIN TRANSACTION COMMIT X TRANSACTION"), StatementKind::Block(Last::Other));
     }
 
     #[test]
@@ -97,7 +111,7 @@ mod tests {
 
     #[test]
     fn keywords_are_shorter_than_word_max() {
-        let block = ["BEGIN", "TRANSACTION", "BATCH", "UNLOGGED", "LOGGED", "COUNTER", "COMMIT", "APPLY"];
+        let block = ["BEGIN", "TRANSACTION", "BATCH", "UNLOGGED", "LOGGED", "COUNTER", "COMMIT", "APPLY", "ROLLBACK"];
         assert!(LINE_WORDS.iter().chain(&block).all(|word| word.len() < WORD_MAX));
     }
 }

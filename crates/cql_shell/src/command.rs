@@ -22,6 +22,8 @@ pub(crate) enum Command {
     Source(String),
     /// Shows whether rows are printed as blocks, or sets it.
     Expand(Option<bool>),
+    /// Shows whether each result is followed by its trace, or sets it.
+    Tracing(Option<bool>),
 }
 
 /// The forms of DESCRIBE.
@@ -54,7 +56,8 @@ pub(crate) fn parse(text: &str) -> Result<Command, String> {
     let capitals: Vec<String> = words.iter().take(3).map(|word| word.to_ascii_uppercase()).collect();
     let capitals: Vec<&str> = capitals.iter().map(String::as_str).collect();
     match (capitals.as_slice(), words.len()) {
-        (["HELP" | "EXIT" | "QUIT" | "EXPAND" | "CONSISTENCY" | "SOURCE" | "DESC" | "DESCRIBE", ..], _) => {}
+        (["HELP" | "EXIT" | "QUIT" | "EXPAND" | "CONSISTENCY" | "SOURCE" | "TRACING" | "DESC" | "DESCRIBE", ..], _) => {
+        }
         (["LOGIN", ..], _) => return login(text).ok_or_else(|| "expected LOGIN user ['password']".to_owned()),
         _ => return Ok(Command::Server),
     }
@@ -66,6 +69,9 @@ pub(crate) fn parse(text: &str) -> Result<Command, String> {
         ["EXPAND"] => Ok(Command::Expand(None)),
         ["EXPAND", "ON"] => Ok(Command::Expand(Some(true))),
         ["EXPAND", "OFF"] => Ok(Command::Expand(Some(false))),
+        ["TRACING"] => Ok(Command::Tracing(None)),
+        ["TRACING", "ON"] => Ok(Command::Tracing(Some(true))),
+        ["TRACING", "OFF"] => Ok(Command::Tracing(Some(false))),
         ["CONSISTENCY"] => Ok(Command::Consistency(None)),
         ["CONSISTENCY", level] if words.len() == 2 => consistency(level),
         ["SOURCE", ..] => file_name(text).map(Command::Source),

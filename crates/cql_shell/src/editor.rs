@@ -8,8 +8,9 @@ use rustyline::error::ReadlineError;
 use rustyline::highlight::Highlighter;
 use rustyline::hint::Hinter;
 use rustyline::history::DefaultHistory;
-use rustyline::validate::{ValidationContext, ValidationResult, Validator};
+use rustyline::validate::Validator;
 use rustyline::{CompletionType, Config, Context, Editor, Helper};
+use unicode_width::UnicodeWidthStr;
 
 use crate::error::Error;
 use crate::names::Names;
@@ -52,7 +53,7 @@ impl Terminal {
             .history_ignore_space(true)
             .build();
         let mut editor = Editor::with_config(config).map_err(failed)?;
-        editor.set_helper(Some(CqlHelper { names }));
+        editor.set_helper(Some(CqlHelper { names, earlier: String::new() }));
         let history = history_file();
         if let Some(file) = &history {
             // The file does not exist on first use.
@@ -63,16 +64,25 @@ impl Terminal {
 
     /// Blocks until the user has entered complete statements. Fails with [`Error::Failed`] if the terminal is closed.
     pub(crate) fn read(&mut self, prompt: &str) -> Result<Input, Error> {
-        match self.editor.readline(prompt) {
-            Ok(text) => {
+        let continuation = format!("{:>1$}", "... ", prompt.width());
+        let mut text = String::new();
+        loop {
+            if let Some(helper) = self.editor.helper_mut() {
+                helper.earlier.clone_from(&text);
+            }
+            match self.editor.readline(if text.is_empty() { prompt } else { continuation.as_str() }) {
+                Ok(line) => text += &line,
+                Err(ReadlineError::Eof) if text.is_empty() => return Ok(Input::End),
+                Err(ReadlineError::Interrupted | ReadlineError::Eof) => return Ok(Input::Dropped),
+                Err(error) => return Err(failed(error)),
+            }
+            if is_complete(&text) {
                 if belongs_in_history(&text) {
                     let _ = self.editor.add_history_entry(text.trim());
                 }
-                Ok(Input::Text(text))
+                return Ok(Input::Text(text));
             }
-            Err(ReadlineError::Interrupted) => Ok(Input::Dropped),
-            Err(ReadlineError::Eof) => Ok(Input::End),
-            Err(error) => Err(failed(error)),
+            text.push('\n');
         }
     }
 
@@ -103,30 +113,28 @@ fn failed(error: ReadlineError) -> Error {
     Error::Failed(format!("terminal: {error}"))
 }
 
-/// Provides completion and end-of-statement detection to the editor.
+/// Provides completion to the editor.
 struct CqlHelper {
     names: SharedNames,
+    /// The lines of the unfinished statement, each with its newline.
+    earlier: String,
 }
 
 impl Helper for CqlHelper {}
 impl Highlighter for CqlHelper {}
+impl Validator for CqlHelper {}
 
 impl Hinter for CqlHelper {
     type Hint = String;
-}
-
-impl Validator for CqlHelper {
-    fn validate(&self, context: &mut ValidationContext<'_>) -> rustyline::Result<ValidationResult> {
-        let whole = is_complete(context.input());
-        Ok(if whole { ValidationResult::Valid(None) } else { ValidationResult::Incomplete })
-    }
 }
 
 impl Completer for CqlHelper {
     type Candidate = String;
 
     fn complete(&self, line: &str, position: usize, _: &Context<'_>) -> rustyline::Result<(usize, Vec<String>)> {
-        Ok(self.names.lock().unwrap_or_else(PoisonError::into_inner).complete(line, position))
+        let names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
+        let (start, found) = names.complete(&format!("{}{line}", self.earlier), self.earlier.len() + position);
+        Ok((start - self.earlier.len(), found))
     }
 }
 

@@ -9,16 +9,17 @@ use crate::splitter::Statement;
 
 /// Formats the error code, message and source position. For an unknown outcome, adds the query that resolves it.
 pub(crate) fn describe(statement: &Statement, source: Option<&str>, error: &Error) -> String {
+    let is_read =
+        only_reads(&statement.text) || error.server().is_some_and(|server| server.code == ErrorCode::ReadTimeout);
     let mut out = match error.server() {
         Some(server) => {
             let explain = if server.code == ErrorCode::SyntaxError { explain_syntax_error } else { explain };
             let message = explain(statement, source, &server.message);
             format!("{:?} (0x{:04x}): {message}", server.code, server.code.number())
         }
+        None if is_read => format!("error: {}\n", clean(&without_outcome(error))),
         None => format!("error: {}\n", clean(&error.to_string())),
     };
-    let is_select = statement.text.get(..6).is_some_and(|word| word.eq_ignore_ascii_case("select"));
-    let is_read = is_select || error.server().is_some_and(|server| server.code == ErrorCode::ReadTimeout);
     if error.class() == Class::Unknown && !is_read {
         out.push_str("The outcome is unknown: the statement may have been applied, or may be applied later.\n");
         if let Some(id) = error.server().and_then(|server| server.payload.text(TXN_ID_KEY)) {
@@ -27,6 +28,25 @@ pub(crate) fn describe(statement: &Statement, source: Option<&str>, error: &Erro
         }
     }
     out
+}
+
+/// Whether the statement certainly changes nothing. A transaction with a write's keyword in a string counts as a write.
+pub(crate) fn only_reads(text: &str) -> bool {
+    let mut words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+    let is_one_of = |word: &str, all: &[&str]| all.iter().any(|known| word.eq_ignore_ascii_case(known));
+    let first = words.next().unwrap_or_default();
+    is_one_of(first, &["SELECT", "LIST", "USE", "DESC", "DESCRIBE"])
+        || is_one_of(first, &["BEGIN"]) && !words.any(|word| is_one_of(word, &["INSERT", "UPDATE", "DELETE"]))
+}
+
+/// The client's messages speak of an unknown outcome, because it cannot tell a read from a write.
+fn without_outcome(error: &Error) -> String {
+    match error {
+        Error::Timeout { after } => format!("no response within {after:?}; --timeout sets that limit"),
+        Error::ConnectionLost { reason } => format!("connection lost: {reason}"),
+        Error::Unverified { reason } => format!("not confirmed by a quorum: {reason}"),
+        other => other.to_string(),
+    }
 }
 
 #[cfg(test)]
@@ -66,10 +86,24 @@ mod tests {
     }
 
     #[test]
-    fn a_select_without_a_response_has_applied_nothing() {
-        let select = Statement { text: "select * FROM k.t".to_owned(), ..statement() };
-        let text = describe(&select, None, &Error::Unverified { reason: "none".to_owned() });
-        assert!(!text.contains("may have been applied"), "{text}");
+    fn a_read_without_a_response_has_applied_nothing() {
+        let errors = [
+            Error::Timeout { after: std::time::Duration::from_secs(1) },
+            Error::ConnectionLost { reason: "reset".to_owned() },
+            Error::Unverified { reason: "none".to_owned() },
+        ];
+        for (text, is_read) in [
+            ("select* FROM k.t", true),
+            ("LIST ROLES", true),
+            ("BEGIN TRANSACTION SELECT last_update FROM k.t WHERE p = 1; COMMIT TRANSACTION", true),
+            ("BEGIN TRANSACTION SELECT v FROM k.t WHERE p = 1;delete FROM k.t WHERE p = 1; COMMIT TRANSACTION", false),
+            ("TRUNCATE k.t", false),
+        ] {
+            for error in &errors {
+                let message = describe(&Statement { text: text.to_owned(), ..statement() }, None, error);
+                assert_eq!(message.contains("unknown"), !is_read, "{text}: {message}");
+            }
+        }
     }
 
     #[test]

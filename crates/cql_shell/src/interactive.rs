@@ -72,5 +72,5 @@ async fn run_or_drop(shell: &mut Shell, statement: &Statement) -> Outcome {
         outcome = shell.run(statement, None) => return outcome,
         _ = tokio::signal::ctrl_c() => {}
     }
-    shell.abandon()
+    shell.abandon(statement)
 }

@@ -5,7 +5,7 @@ pub(crate) const NAMES_MAX: usize = 10_000;
 /// Maximum number of completion candidates.
 const CANDIDATES_MAX: usize = 200;
 
-const KEYWORDS: [&str; 83] = [
+const KEYWORDS: [&str; 84] = [
     "ALL",
     "ALTER",
     "AND",
@@ -76,6 +76,7 @@ const KEYWORDS: [&str; 83] = [
     "TIMESTAMP",
     "TO",
     "TOKEN",
+    "TRACING",
     "TRANSACTION",
     "TRANSACTIONAL_MODE",
     "TRUNCATE",

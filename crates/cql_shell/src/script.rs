@@ -48,7 +48,7 @@ impl Source {
 /// Runs a script. Stops at the first failed statement unless `--continue` is set.
 pub(crate) async fn run(shell: &mut Shell, mut source: Source) -> Outcome {
     let name = source.name.clone();
-    let mut splitter = Splitter::default();
+    let mut splitter = if name.is_some() { Splitter::for_saved_text() } else { Splitter::default() };
     let mut worst = Outcome::Done;
     loop {
         let chunk = match source.next().await {

@@ -8,7 +8,7 @@ use client_args::{Password, prompt_password};
 
 use crate::args::{Args, Format};
 use crate::command::{self, Command, LEVELS};
-use crate::escape::clean;
+use crate::escape::{clean, escape};
 use crate::grid::Grid;
 use crate::link::Link;
 use crate::script::{self, Source};
@@ -37,6 +37,7 @@ pub(crate) struct Shell {
     escape_formulas: bool,
     has_footer: bool,
     is_expanded: bool,
+    is_tracing: bool,
     keep_going: bool,
     consistency: Consistency,
     depth: usize,
@@ -54,6 +55,7 @@ impl Shell {
             escape_formulas: args.escape_formulas,
             has_footer: !args.no_footer,
             is_expanded: false,
+            is_tracing: false,
             keep_going: args.keep_going,
             consistency: Consistency::default(),
             depth: 0,
@@ -90,13 +92,20 @@ impl Shell {
                 self.is_expanded = flag.unwrap_or(self.is_expanded);
                 self.print(if self.is_expanded { "expanded rows on\n" } else { "expanded rows off\n" })
             }
+            Command::Tracing(flag) => {
+                self.is_tracing = flag.unwrap_or(self.is_tracing);
+                self.print(if self.is_tracing { "tracing on\n" } else { "tracing off\n" })
+            }
             Command::Source(file) => self.source(&file).await,
         }
     }
 
     /// Reports a statement interrupted by Ctrl-C and resets the SOURCE depth.
-    pub(crate) fn abandon(&mut self) -> Outcome {
+    pub(crate) fn abandon(&mut self, statement: &Statement) -> Outcome {
         self.depth = 0;
+        if failure::only_reads(&statement.text) {
+            return self.fail("Interrupted.\n");
+        }
         self.fail(
             "Interrupted. The outcome is unknown: the statement may have been applied, or may be applied later.\n",
         )
@@ -159,7 +168,7 @@ impl Shell {
         }
     }
 
-    /// Requests one page and prints its warnings.
+    /// Requests one page, and prints its warnings and its trace.
     async fn fetch(&mut self, text: &str, state: Option<&[u8]>) -> Result<Response, client::Error> {
         let options =
             RequestOptions { consistency: self.consistency, payload: Payload::trace(), ..RequestOptions::default() };
@@ -170,6 +179,14 @@ impl Shell {
         };
         for warning in warnings {
             let _ = writeln!(std::io::stderr().lock(), "warning: {}", clean(warning));
+        }
+        let payload = match &outcome {
+            Ok(response) => Some(&response.payload),
+            Err(error) => error.server().map(|server| &server.payload),
+        };
+        for (key, value) in payload.filter(|_| self.is_tracing).into_iter().flat_map(Payload::iter) {
+            let entry = format!("{}: {}", key.trim_start_matches("accord."), String::from_utf8_lossy(value));
+            let _ = writeln!(std::io::stderr().lock(), "trace: {}", escape(&entry));
         }
         outcome
     }
@@ -246,6 +263,7 @@ End a statement with ;, a transaction with COMMIT TRANSACTION and a batch with A
   DESCRIBE TYPE [keyspace.]type     print the CREATE statement of a user-defined type
   CONSISTENCY [level]               show or set the consistency level
   EXPAND [ON|OFF]                   print each column on its own line
+  TRACING [ON|OFF]                  print the id, phases and dependencies of each transaction
   SOURCE 'file'                     run the statements in a file
   EXIT, QUIT                        exit (also Ctrl-D); Ctrl-C discards the current input
 ";

@@ -51,6 +51,13 @@ enum Mode {
     },
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum LineEnd {
+    Lf,
+    CrLf,
+    Cr,
+}
+
 /// An incremental splitter: `push` text, then `pop` the completed statements.
 #[derive(Debug)]
 pub(crate) struct Splitter {
@@ -68,6 +75,8 @@ pub(crate) struct Splitter {
     too_long: bool,
     /// Whether the last character was a CR outside quotes.
     after_cr: bool,
+    /// The last one outside quotes.
+    line_end: LineEnd,
     done: VecDeque<Statement>,
 }
 
@@ -85,12 +94,18 @@ impl Default for Splitter {
             mark: (0, next),
             too_long: false,
             after_cr: false,
+            line_end: LineEnd::Lf,
             done: VecDeque::new(),
         }
     }
 }
 
 impl Splitter {
+    /// For a file or a pipe, in whose first string a CRLF is more likely the end of a line than data.
+    pub(crate) fn for_saved_text() -> Self {
+        Self { line_end: LineEnd::CrLf, ..Self::default() }
+    }
+
     /// Appends text. After [`SplitError::TooLong`], all further text is rejected.
     pub(crate) fn push(&mut self, text: &str) -> Result<(), SplitError> {
         for c in text.chars() {
@@ -130,7 +145,7 @@ impl Splitter {
             Mode::BlockComment { .. } => return open("the comment", "*/"),
             Mode::Blank | Mode::Word | Mode::Prefix(_) | Mode::LineComment => {}
         }
-        if let (StatementKind::Block { .. }, Some(start)) = (self.kind, self.begun) {
+        if let (StatementKind::Block(_), Some(start)) = (self.kind, self.begun) {
             let (what, end) = ("the transaction or batch", "COMMIT TRANSACTION or APPLY BATCH");
             return Err(SplitError::Open { what, end, start });
         }
@@ -139,11 +154,21 @@ impl Splitter {
     }
 
     /// Outside quotes, converts CR and CRLF to LF, and blanks the byte-order marks that concatenated files contain.
+    /// Inside quotes, converts only the script's own kind of line end, so that a value does not depend on the editor.
     fn normalize(&mut self, c: char) -> Option<char> {
         if matches!(self.mode, Mode::Quoted(_) | Mode::Dollar { .. }) {
-            return Some(c);
+            if self.line_end == LineEnd::CrLf && c == '\n' && self.pending.ends_with('\r') {
+                self.pending.pop();
+            }
+            return Some(if self.line_end == LineEnd::Cr && c == '\r' { '\n' } else { c });
         }
         let after_cr = std::mem::replace(&mut self.after_cr, c == '\r');
+        self.line_end = match c {
+            '\n' if after_cr => LineEnd::CrLf,
+            '\n' => LineEnd::Lf,
+            '\r' => LineEnd::Cr,
+            _ => self.line_end,
+        };
         match c {
             '\n' if after_cr => None,
             '\r' => Some('\n'),
@@ -235,7 +260,7 @@ impl Splitter {
     /// Appends the last character of a string, quoted name or punctuation token.
     fn close(&mut self, c: char) {
         self.enter(c, Mode::Blank);
-        self.kind = self.kind.after_symbol();
+        self.kind = self.kind.after_symbol(c);
         self.token_end = self.pending.len();
     }
 
@@ -256,10 +281,10 @@ impl Splitter {
                 self.kind = self.kind.after_word(&self.word);
                 self.word.clear();
             }
-            Mode::Prefix(_) => {
+            Mode::Prefix(symbol) => {
                 let (at, position) = self.mark;
                 self.token(at, position);
-                self.kind = self.kind.after_symbol();
+                self.kind = self.kind.after_symbol(symbol);
             }
             _ => return,
         }
@@ -362,13 +387,30 @@ mod tests {
     }
 
     #[test]
-    fn cr_and_crlf_end_lines_but_are_kept_in_strings() {
-        let script = "-- title\nUSE k\n\nDELETE FROM t // note\nWHERE k = 1;\n";
+    fn cr_and_crlf_end_lines_but_are_kept_in_the_strings_of_a_script_with_lf() {
+        let script = "-- title\nUSE k\n\nDELETE FROM t // note\nWHERE k = 'a\n\nb' AND c = $$\n$$;\n";
         for ending in ["\r", "\r\n"] {
             let text = script.replace('\n', ending);
             assert_eq!(split(&text.split_inclusive('\r').collect::<Vec<_>>()), split(&[script]));
         }
         assert_eq!(texts("\u{feff}a '\r\n\u{feff}' $$\r$$;"), ["a '\r\n\u{feff}' $$\r$$"]);
+    }
+
+    #[test]
+    fn the_first_string_of_a_file_may_have_its_first_line_end() {
+        let mut splitter = Splitter::for_saved_text();
+        splitter.push("a '\r\n';\nb '\r\n';").expect("short");
+        assert_eq!([(); 2].map(|()| splitter.pop().expect("a statement").text), ["a '\n'", "b '\r\n'"]);
+    }
+
+    #[test]
+    fn the_endings_of_sql_end_a_block_but_such_a_name_does_not() {
+        for text in ["a; COMMIT", "IF a THEN b; END IF commit", "a; ROLLBACK", "a; END", "APPLY"] {
+            let block = format!("BEGIN TRANSACTION {text}");
+            assert_eq!(texts(&format!("{block}; SELECT 1;")), [block.as_str(), "SELECT 1"]);
+        }
+        let text = "BEGIN TRANSACTION SELECT a.commit; SELECT a.b AS rollback; IF a THEN b; END IF; COMMIT TRANSACTION";
+        assert_eq!(texts(text), [text]);
     }
 
     #[test]

@@ -4,8 +4,7 @@ use crate::Error;
 use crate::plan::{Mode, Wishes};
 use clap::value_parser;
 use client::{Consistency, Credentials};
-use client_args::{Security, SecurityArgs, prompt_password, read_password_file};
-use std::net::{IpAddr, SocketAddr};
+use client_args::{Security, SecurityArgs, parse_contact, prompt_password, read_password_file};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -13,7 +12,6 @@ const SOURCE: &str = "Login and TLS at the source";
 const PACE: &str = "Speed and failures";
 const VERIFY: &str = "Comparing";
 const PASSWORD_VARIABLE: &str = "ACCORDD_FROM_PASSWORD";
-const PORT: u16 = 9042;
 
 /// The options of `accordd import`.
 #[derive(Debug, clap::Args)]
@@ -25,10 +23,10 @@ const PORT: u16 = 9042;
 )]
 pub struct Args {
     /// A node of the source, a running Cassandra. The import finds the others of its data centre.
-    #[arg(long, required = true, value_name = "HOST[:PORT]", value_parser = address)]
+    #[arg(long, required = true, value_name = "HOST[:PORT]", value_parser = parse_contact)]
     pub(crate) from: Vec<String>,
     /// A node of the target, a running accordd. The import finds the others of its data centre.
-    #[arg(long, value_name = "HOST[:PORT]", value_parser = address, default_value = "127.0.0.1:9042")]
+    #[arg(long, value_name = "HOST[:PORT]", value_parser = parse_contact, default_value = "127.0.0.1:9042")]
     pub(crate) contact: Vec<String>,
     /// Take only these keyspaces and tables. Names are case-sensitive and have no quotes.
     #[arg(long, value_name = "KEYSPACE[.TABLE]", value_delimiter = ',')]
@@ -199,29 +197,4 @@ impl Args {
 
 fn usage(error: impl ToString) -> Error {
     Error::Usage(error.to_string())
-}
-
-/// Adds the default port.
-fn address(text: &str) -> Result<String, String> {
-    if let Ok(ip) = text.trim_matches(['[', ']']).parse::<IpAddr>() {
-        return Ok(SocketAddr::new(ip, PORT).to_string());
-    }
-    match text.rsplit_once(':') {
-        None if !text.is_empty() => Ok(format!("{text}:{PORT}")),
-        Some((host, port)) if !host.is_empty() && port.parse::<u16>().is_ok() => Ok(text.to_owned()),
-        _ => Err("expected HOST or HOST:PORT".to_owned()),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_address_gets_the_default_port() {
-        for (given, expected) in [("db", "db:9042"), ("db:1", "db:1"), ("::1", "[::1]:9042"), ("[::1]:7", "[::1]:7")] {
-            assert_eq!(address(given).as_deref(), Ok(expected));
-        }
-        assert!(address("").is_err() && address("db:port").is_err());
-    }
 }

@@ -437,7 +437,7 @@ pub(super) fn comment_of(section: &str, name: &str) -> Option<&'static str> {
 pub fn reference_text() -> String {
     let mut text = String::from(
         "# Every key of an accordd configuration with its default; printed by `accordd config`.\n\
-         # Durations are a whole number and us, ms, s, m or h; sizes a whole number and B, KiB, MiB, GiB or TiB.\n",
+         # Durations are a whole number and us, ms, s, m or h; sizes a number and a unit such as KiB, MiB, GiB or GB.\n",
     );
     let defaults = toml::Table::try_from(Config::default()).unwrap_or_default();
     for section in sections() {

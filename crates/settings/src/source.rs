@@ -42,7 +42,7 @@ impl Source {
 
     /// Refuses unknown sections and keys, and suggests the closest known name.
     pub(crate) fn check_keys(&self) -> Result<(), Error> {
-        let table = DeTable::parse(&self.text).map_err(|error| self.refused(&error))?;
+        let table = DeTable::parse(&self.text).map_err(|error| self.malformed(&error))?;
         for (section, value) in table.get_ref() {
             let known = reference::section_keys(section.get_ref());
             let (Some(known), DeValue::Table(keys)) = (known, value.get_ref()) else {
@@ -72,6 +72,17 @@ impl Source {
         }
     }
 
+    /// A syntax error. Text from a web page has characters that look right, and that the parser's message does not name.
+    fn malformed(&self, error: &toml::de::Error) -> Error {
+        let Some(offset) = error.span().map(|span| span.start) else { return self.refused(error) };
+        let line_start = self.text.get(..offset).and_then(|before| before.rfind('\n')).map_or(0, |at| at + 1);
+        let line = self.text[line_start..].lines().next().unwrap_or("");
+        match look_alike(line) {
+            Some(problem) => self.at(offset, &problem),
+            None => self.refused(error),
+        }
+    }
+
     /// Adds the line, key and value to an error of the TOML parser.
     pub(crate) fn refused(&self, error: &toml::de::Error) -> Error {
         let message = error.message().replace('\n', ", ");
@@ -97,6 +108,32 @@ impl Source {
         let place = DeTable::parse(&self.text).ok().and_then(|table| offset_of(table.get_ref(), problem));
         place.map_or_else(|| Error(format!("{}: {problem}", self.name)), |offset| self.at(offset, &problem.to_string()))
     }
+}
+
+/// Describes the first character outside strings and comments that only looks like a space, a quote or nothing.
+fn look_alike(line: &str) -> Option<String> {
+    let mut quote = None;
+    for (column, c) in (1..).zip(line.chars()) {
+        let (what, remedy) = match c {
+            _ if quote.is_some() => {
+                quote = quote.filter(|quote| *quote != c);
+                continue;
+            }
+            '"' | '\'' => {
+                quote = Some(c);
+                continue;
+            }
+            '#' => return None,
+            '\u{2018}'..='\u{201f}' => ("a typographic quote", "replace it with \""),
+            '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}' => ("an invisible character", "delete it"),
+            _ if c.is_whitespace() && !c.is_ascii() => {
+                ("a no-break or other special space", "replace it with a plain one")
+            }
+            _ => continue,
+        };
+        return Some(format!("column {column} has {what} (U+{:04X}); {remedy}", u32::from(c)));
+    }
+    None
 }
 
 fn unknown_section(name: &str) -> String {

@@ -226,3 +226,18 @@ fn default_client_deadline_is_at_least_the_rpc_timeout() {
     assert_eq!(config.timeouts.client_deadline, Duration::from_secs(10));
     assert!(with(&format!("{timeouts}\nclient_deadline = '8s'")).contains("client_deadline"));
 }
+
+#[test]
+fn a_character_that_only_looks_right_is_named() {
+    for (line, expected) in [
+        ("name\u{a0}= \"a\"", "a:2: column 5 has a no-break or other special space (U+00A0)"),
+        ("name =\u{a0}\"a\"", "a:2: column 7 has a no-break"),
+        ("name = \u{201c}a\u{201d}", "a:2: column 8 has a typographic quote"),
+        ("\u{200b}name = \"a\"", "a:2: column 1 has an invisible character"),
+    ] {
+        let error = Config::from_text("a", &format!("[cluster]\n{line}\n")).expect_err(line).to_string();
+        assert!(error.starts_with(expected), "{error}");
+    }
+    let error = Config::from_text("a", "[cluster]\nname = \"\u{a0}\" x # \u{a0}\n").expect_err("x").to_string();
+    assert!(!error.contains("U+00A0"), "{error}");
+}

@@ -35,12 +35,14 @@ pub(crate) mod duration {
     }
 }
 
-/// Serde form of a number of bytes: a number and one of B, KiB, MiB, GiB, TiB.
+/// Serde form of a number of bytes: a number, which may have a fraction, and a binary or decimal unit.
 pub(crate) mod size {
     use serde::de::Error;
     use serde::{Deserialize, Deserializer, Serializer};
 
     const UNITS: [(&str, u64); 5] = [("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
+    const DECIMAL_UNITS: [(&str, u64); 4] =
+        [("TB", 1_000_000_000_000), ("GB", 1_000_000_000), ("MB", 1_000_000), ("kB", 1000)];
 
     pub(crate) fn serialize<S: Serializer>(value: &u64, to: S) -> Result<S::Ok, S::Error> {
         to.serialize_str(&print(*value))
@@ -58,13 +60,19 @@ pub(crate) mod size {
     }
 
     pub(crate) fn parse(text: &str) -> Result<u64, String> {
-        let unit_at = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-        let (number, unit) = text.split_at(unit_at);
-        let wrong =
-            || format!("invalid size {text:?}; use a whole number and B, KiB, MiB, GiB or TiB, as in \"64MiB\"");
-        let (_, scale) = UNITS.iter().find(|(name, _)| *name == unit).ok_or_else(wrong)?;
-        let number: u64 = number.parse().map_err(|_| wrong())?;
-        number.checked_mul(*scale).ok_or_else(wrong)
+        bytes(text).ok_or_else(|| {
+            format!("invalid size {text:?}; use a number and B, KiB, MiB, GiB, TiB, kB, MB, GB or TB, as in \"64MiB\"")
+        })
+    }
+
+    /// Rounds down to whole bytes.
+    fn bytes(text: &str) -> Option<u64> {
+        let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.')?);
+        let (_, scale) = UNITS.iter().chain(&DECIMAL_UNITS).find(|(name, _)| name.eq_ignore_ascii_case(unit.trim()))?;
+        let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+        let digits: u128 = format!("{whole}{fraction}").parse().ok()?;
+        let divisor = 10u128.checked_pow(fraction.len().try_into().ok()?)?;
+        (digits.checked_mul((*scale).into())? / divisor).try_into().ok()
     }
 }
 
@@ -114,7 +122,11 @@ mod tests {
             assert_eq!(duration::parse(text), Ok(Duration::from_secs(90)), "{text}");
         }
         assert_eq!(size::parse("64MiB"), Ok(64 << 20));
-        assert_eq!(size::parse("7B"), Ok(7));
+        for (text, bytes) in
+            [("7B", 7), ("2GB", 2_000_000_000), ("1.5GiB", 3 << 29), ("64 mib", 64 << 20), ("0.1KiB", 102)]
+        {
+            assert_eq!(size::parse(text), Ok(bytes), "{text}");
+        }
     }
 
     #[test]
@@ -123,7 +135,7 @@ mod tests {
             let error = duration::parse(text).expect_err(text);
             assert!(error.contains("as in \"10s\""), "{error}");
         }
-        for text in ["", "10", "64MB", "64mib", "-1B", "99999999999TiB"] {
+        for text in ["", "10", "64M", "GiB", ".GiB", "1.2.3GiB", "1,5GiB", "-1B", "99999999999TiB"] {
             let error = size::parse(text).expect_err(text);
             assert!(error.contains("as in \"64MiB\""), "{error}");
         }

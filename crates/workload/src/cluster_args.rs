@@ -20,8 +20,8 @@ const CLIENTS_PER_CONNECTION: u32 = 1024;
 /// Cluster connection options.
 #[derive(Debug, Clone, clap::Args)]
 pub struct ClusterArgs {
-    /// A node's client port as host:port; repeat for several nodes.
-    #[arg(long = "contact", value_name = "HOST:PORT", default_values_t = ["127.0.0.1:9042".to_owned()])]
+    /// A node's client address; repeat for several nodes.
+    #[arg(long = "contact", value_name = "HOST[:PORT]", value_parser = client_args::parse_contact, default_values_t = ["127.0.0.1:9042".to_owned()])]
     pub contacts: Vec<String>,
     /// Replication factor: `init` creates the keyspace with it, and `run` records it in the report.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..))]

@@ -78,7 +78,7 @@ pub(crate) struct Target {
     #[arg(long, value_name = "FILE", required_unless_present = "contacts")]
     pub config: Option<PathBuf>,
     /// The client address of a member to ask, instead of the nodes in the file. Repeat for several.
-    #[arg(long = "contact", value_name = "HOST:PORT")]
+    #[arg(long = "contact", value_name = "HOST[:PORT]", value_parser = client_args::parse_contact)]
     pub contacts: Vec<String>,
     /// Leave out the hardened tables.
     #[arg(long)]

@@ -13,6 +13,7 @@ use node::{LocalCluster, NodeReport, ProtocolCounts, abort_on_panic};
 use report::Summary;
 use screen::{Screen, Stop};
 use settings::Config;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -62,6 +63,10 @@ pub(crate) struct Args {
     /// Instead of the bank, use a hardened table on four nodes of which one lies.
     #[arg(long, conflicts_with_all = ["nodes", "customers", "kill_every"])]
     pub hardened: bool,
+    /// Client address of the first node; the others' ports follow, and the consoles are 1000 above, on 127.0.0.1. The
+    /// demo has no logins. By default, free ports on 127.0.0.1.
+    #[arg(long, value_name = "IP:PORT")]
+    pub listen: Option<SocketAddr>,
     /// Leave the cluster running after the report until Ctrl-C, and keep its files.
     #[arg(long)]
     pub keep: bool,
@@ -93,7 +98,7 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
 }
 
 async fn demonstrate(args: &Args, dir: &Path) -> Result<u8, Error> {
-    let mut cluster = LocalCluster::prepare(Config::default(), args.nodes, dir)?;
+    let mut cluster = LocalCluster::prepare_at(Config::default(), args.nodes, dir, args.listen)?;
     tell(args, &format!("starting {} nodes in {}\n", args.nodes, dir.display()));
     cluster.start_all().await?;
     cluster.wait_linked(LINK_TIMEOUT).await?;

@@ -199,6 +199,14 @@ async fn connect(target: &mut Target, timeout: Duration) -> Result<Connection, c
     connected
 }
 
+/// The name of the node's cluster, and the members that it knows.
+pub(super) async fn members(target: &mut Target, timeout: Duration) -> Result<(String, Vec<Member>), Failure> {
+    let connection = connect(target, timeout).await?;
+    let local = rows(&connection, "SELECT cluster_name FROM system.local WHERE key = 'local'").await?;
+    let name = word(&local.row(0).ok_or("system.local is empty")?, 0)?.unwrap_or_default();
+    Ok((name, rows(&connection, MEMBERS).await?.iter().filter_map(member).collect()))
+}
+
 async fn read_status(target: &mut Target, timeout: Duration) -> Result<NodeStatus, Failure> {
     let connection = connect(target, timeout).await?;
     let Target { id, address, cluster, .. } = &*target;

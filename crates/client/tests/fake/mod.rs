@@ -146,6 +146,9 @@ impl Serving {
 
     async fn log_in(&mut self, version: u8, stream: [u8; 2], body: &[u8]) -> Option<()> {
         self.state.login_count.fetch_add(1, Ordering::Relaxed);
+        if body.ends_with(b"\0unanswered") {
+            return Some(());
+        }
         let good = &body[4..] == format!("\0alice\0{}", self.state.password.lock().unwrap()).as_bytes();
         let answer = match good {
             true => bytes::envelope(version, 0, stream, 0x10, &[0xff; 4]),

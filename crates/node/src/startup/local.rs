@@ -51,13 +51,26 @@ impl LocalCluster {
     /// Prepares `count` nodes under `dir` without starting them. The addresses, ids and paths in `config` are replaced.
     /// Fails if no ports are free or the configuration is invalid.
     pub fn prepare(config: Config, count: u32, dir: &Path) -> Result<Self, Error> {
+        Self::prepare_at(config, count, dir, None)
+    }
+
+    /// Like [`Self::prepare`]. With `first_client`, that is the first node's client address, and the others' ports follow.
+    pub fn prepare_at(config: Config, count: u32, dir: &Path, first_client: Option<SocketAddr>) -> Result<Self, Error> {
         let mut id = [0; 16];
         crate::entropy::fill(&mut id)?;
         let Ports { guard, clients, peers } = claim_ports(count)?;
         let address = |port: &u16| SocketAddr::from((Ipv4Addr::LOCALHOST, *port));
+        let clients: Option<Vec<SocketAddr>> = match first_client {
+            Some(first) => {
+                (0..count as u16).map(|nth| Some((first.ip(), first.port().checked_add(nth)?).into())).collect()
+            }
+            None => Some(clients.iter().map(address).collect()),
+        };
+        let clients =
+            clients.ok_or_else(|| Error::Config(format!("the client ports of {count} nodes exceed 65535")))?;
         let entries = (1..=count)
-            .zip(peers.iter().zip(&clients))
-            .map(|(id, (peer, client))| NodeEntry::new(id, address(peer).into(), Some(address(client).into())));
+            .zip(peers.iter().zip(clients))
+            .map(|(id, (peer, client))| NodeEntry::new(id, address(peer).into(), Some(client.into())));
         let mut config = config;
         let id = ClusterId(id).to_string();
         // Drivers identify a cluster by name, and one machine may run several local clusters.
