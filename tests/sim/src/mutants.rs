@@ -122,7 +122,7 @@ impl Search {
             Mutant::ProposesWithoutQuorum => (Reshape, None, 100, &["T-ADMIT"]),
             Mutant::DropNotAwaited => (Reshape, None, 100, &["T-DROP"]),
             Mutant::FeedClosesNothing | Mutant::FeedPassesUnfinished | Mutant::FeedTrustsMajority => {
-                (Reshape, None, 1000, &["T-FEED"])
+                (Swarm, None, 5000, &["T-FEED"])
             }
             Mutant::SeesOwnWrite => (Swarm, None, 1000, &["T-REPLAY"]),
             Mutant::NullCountsAsZero
@@ -172,6 +172,7 @@ impl Search {
             workers: Some(1),
             has_counters: Some(false),
             has_holds: Some(false),
+            has_feed: self.checkers == ["T-FEED"],
             has_bundles: Some(matches!(
                 mutant,
                 Mutant::BundleRetriedWhole

@@ -113,6 +113,8 @@ pub struct Overrides {
     pub has_counters: Option<bool>,
     /// Whether the faults are held for a check of progress whenever the set of healthy nodes changes.
     pub has_holds: Option<bool>,
+    /// Whether replicas capture all writes, and a consumer reads the feed.
+    pub has_feed: bool,
     /// Whether coordinators form bundles, for which the run gets more clients.
     pub has_bundles: Option<bool>,
     /// Runs this numbered variation of the seed's schedule.
@@ -149,6 +151,8 @@ pub struct Options {
     pub(crate) has_counters: bool,
     #[serde(default)]
     pub(crate) has_holds: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_feed: bool,
     #[serde(default)]
     pub(crate) has_bundles: bool,
     pub(crate) is_batched: bool,
@@ -251,9 +255,15 @@ impl Options {
         let under_way_max = if is_open { [0, 0, 1, 3][stream(seed, 18).index(4)] } else { 0 };
         let row_cache = [0, 2 << 10, 8 << 10, 1 << 20][stream(seed, 31).index(4)];
         let options = Self { key_in_flight_max, under_way_max, row_cache, reorder: overrides.reorder, ..options };
+        let options = Self { has_feed: overrides.has_feed, ..options };
         let options = Self { is_ephemeral, spares_laggards, is_privileged, counts_deps, sheds, ..options };
         let options = if options.generator == Generator::Reshape { options.with_changes(seed) } else { options };
         options.with_clock_faults(&mut stream(seed, 60)).with_bundles(seed, overrides)
+    }
+
+    /// Whether the writes to `key` go into the feed.
+    pub(crate) fn captures(&self, key: &protocol::Key) -> bool {
+        self.has_feed && crate::rows::is_captured(key, self.group())
     }
 
     /// Whether recovery can starve active transactions, in which case liveness is not checked. Eager recovery, which
@@ -372,6 +382,7 @@ impl Options {
             workers: 1,
             has_counters: false,
             has_holds: false,
+            has_feed: false,
             has_bundles: false,
             is_batched: rng.percent(67),
             txn_count: if is_long { 60 + rng.below(140) as u32 } else { 2 + rng.below(span) as u32 },

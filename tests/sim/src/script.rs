@@ -72,6 +72,8 @@ pub struct Setting {
     pub is_privileged: bool,
     /// A coordinator runs one transaction per key at a time, and bundles those that have waited for it.
     pub has_bundles: bool,
+    /// Whether replicas capture all writes.
+    pub has_feed: bool,
     /// Ticks after which a PreAccept is refused as expired.
     pub expire: u64,
     /// Ticks before a transaction's first progress check.
@@ -98,6 +100,7 @@ impl Default for Setting {
             is_fast: true,
             is_privileged: false,
             has_bundles: false,
+            has_feed: false,
             expire: 1 << 40,
             progress: 500,
             timeout: 50,
@@ -148,6 +151,7 @@ impl Setting {
             is_eager: false,
             is_ephemeral: true,
             has_bundles: self.has_bundles,
+            has_feed: self.has_feed,
             key_in_flight_max: self.has_bundles.into(),
             ..Options::draw(&mut Rng::from_seed(7), &overrides)
         }
@@ -227,6 +231,11 @@ impl Script {
     /// Starts a sync point for the replica sets in which `node` has the lowest id.
     pub fn sync_point(&mut self, node: u32) {
         self.world.input_scripted(NodeId(node), CoordinatorInput::SyncPoint);
+    }
+
+    /// Starts to read the feed through `node`, up to its clock. The counter "feed change" counts the results.
+    pub fn read_feed(&mut self, node: u32) {
+        self.world.read_feed(NodeId(node));
     }
 
     /// Gives `node` one catch-up tick.

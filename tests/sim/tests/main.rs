@@ -8,6 +8,7 @@ mod checker_cycles;
 mod checker_large;
 mod checker_self_test;
 mod conditions;
+mod feed;
 mod hardened;
 mod hardened_mutants;
 mod mutants;

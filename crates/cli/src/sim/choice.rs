@@ -33,6 +33,9 @@ pub(super) struct Choice {
     /// Hold the faults to check the progress of each healthy majority. Chosen by the seed by default.
     #[arg(long)]
     pub(super) holds: Option<bool>,
+    /// Capture all writes, and check a consumer of the feed against the history.
+    #[arg(long)]
+    pub(super) feed: bool,
     /// Let coordinators form bundles, with more clients. Chosen by the seed by default.
     #[arg(long)]
     pub(super) bundles: Option<bool>,
@@ -97,6 +100,7 @@ impl Choice {
             workers: self.workers,
             has_counters: self.counters,
             has_holds: self.holds,
+            has_feed: self.feed,
             has_bundles: self.bundles,
             variation: self.variation,
             ..Overrides::default()
@@ -118,6 +122,9 @@ impl fmt::Display for Choice {
         self.workers.map_or(Ok(()), |value| write!(f, " --workers {value}"))?;
         self.counters.map_or(Ok(()), |value| write!(f, " --counters {value}"))?;
         self.holds.map_or(Ok(()), |value| write!(f, " --holds {value}"))?;
+        if self.feed {
+            f.write_str(" --feed")?;
+        }
         self.bundles.map_or(Ok(()), |value| write!(f, " --bundles {value}"))?;
         self.variation.map_or(Ok(()), |value| write!(f, " --variation {value}"))
     }

@@ -185,7 +185,12 @@ impl World<'_> {
             Effect::Send(to, message) => to.iter().for_each(|to| self.gossip(node, to, &message)),
             Effect::Request(to, message) => to.iter().for_each(|to| self.send(node, to, &message)),
             Effect::Adopt(cluster) => self.adopt(node, &cluster),
-            Effect::Drop(dropped) => self.give_stores(node, || StoreInput::Dropped(dropped.clone())),
+            Effect::Drop(mut dropped) => {
+                if self.options.has_feed {
+                    dropped.captured.clone_from(&dropped.live);
+                }
+                self.give_stores(node, || StoreInput::Dropped(dropped.clone()));
+            }
             Effect::Publish(schema) => self.host(node).published = schema,
             Effect::Propose(job, proposal) => {
                 self.check_proposal(node);

@@ -7,6 +7,7 @@ mod changes;
 mod clients;
 mod clocks;
 mod faults;
+mod feed;
 mod gc;
 mod heal;
 mod link_events;
@@ -90,6 +91,7 @@ enum Event {
     Compact(NodeId, u32, gc::Compaction),
     Ask(u32),
     Backup(backup::BackupEvent),
+    Feed(feed::FeedEvent),
     /// Notifies node `to` that its link to `about` broke or reconnected.
     LinkChanged {
         to: NodeId,
@@ -168,6 +170,7 @@ pub(crate) struct World<'a> {
     pub(crate) answers: BTreeMap<u32, ClientOutcome>,
     backups: backup::Backups,
     listings: listing::Listings,
+    consumer: feed::Consumer,
     /// The node being rebuilt and the messages that it has received.
     rebuilding: Option<rebuild::Inbox>,
     /// One for each node; empty unless the topology changes.
@@ -248,6 +251,7 @@ impl<'a> World<'a> {
             clocks: clocks::Clocks::new(seed),
             backups: backup::Backups::new(seed),
             listings: listing::Listings::new(seed, &options),
+            consumer: feed::Consumer::new(seed),
             outcome_queries: outcomes::OutcomeQueries::new(stream(seed, 8)),
             ghost: Ghost::new(options.judges, options.slices(), std::sync::Arc::clone(&options.topology)),
             counters: Counters::default(),
@@ -268,6 +272,7 @@ impl<'a> World<'a> {
         };
         world.plan(&mut stream(seed, 6));
         world.plan_backups(seed);
+        world.plan_feed();
         world.plan_sync_points(&mut stream(seed, 9));
         world.found_cluster();
         world.keep_time();
@@ -403,6 +408,7 @@ impl<'a> World<'a> {
                 }
             }
         }
+        self.finish_feed();
         self.ask_all();
         if self.ghost.violation.is_none() {
             let end = End {
@@ -512,6 +518,7 @@ impl<'a> World<'a> {
             }
             Event::Ask(number) => self.ask(number),
             Event::Backup(event) => self.on_backup_event(event),
+            Event::Feed(event) => self.on_feed_event(event),
             Event::LinkChanged { to, about } => self.on_link_changed(to, about),
         }
     }

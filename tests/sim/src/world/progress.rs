@@ -53,6 +53,7 @@ struct Probe {
 fn is_planned(event: &Event) -> bool {
     use Event::{Change, Client, Crash, Fault, List, Restart, Settle};
     matches!(event, Fault(_) | Crash(..) | Restart(_) | Client(..) | Change | List | Settle(_))
+        || matches!(event, Event::Feed(super::feed::FeedEvent::Poll))
 }
 
 impl World<'_> {

@@ -113,6 +113,7 @@ impl World<'_> {
         self.node(node).is_lost = true;
         self.notify_peers(node);
         let lost = self.only_on(node);
+        self.forget_lost_changes(&lost);
         for key in 0..8 {
             if lost.iter().any(|range| range.contains(key_of(key, &self.options).routing)) {
                 self.options.keys &= !(1 << key);

@@ -5,6 +5,7 @@
 mod bundles;
 mod catch_up;
 mod clocks;
+mod feed;
 #[cfg(feature = "mutants")]
 mod injected_bugs;
 mod kit;

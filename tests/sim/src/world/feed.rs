@@ -1,0 +1,216 @@
+//! A consumer of the feed, which reads through any node while the faults go on (T-FEED).
+//!
+//! The history is every write that any replica applies. Below the consumer's cursor, the feed must have returned exactly
+//! that history, now and for ever. Once the faults are over, it must reach the end of it.
+
+use super::{Event, World, stream};
+use crate::checker::Rng;
+use crate::hooks::SimHooks;
+use crate::options::TICK;
+use ::feed::{Batch, Env, Tail};
+use protocol::message::Reply;
+use protocol::{Bytes, ChangeKey, ChangeKind, ChangeLog, Hlc, Key, NodeId, Range, Timestamp, first_time_at};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The reads without progress after which the feed counts as stuck, once the faults are over.
+const FUTILE_READS_MAX: u32 = 30;
+
+pub(super) enum FeedEvent {
+    /// Start a read, and plan the next.
+    Poll,
+    /// The timer of the read with this number.
+    Due(u64),
+    /// With its sender and its recipient.
+    Reply(NodeId, NodeId, Box<Reply>),
+}
+
+struct Reading {
+    node: NodeId,
+    incarnation: u32,
+    tail: Tail,
+    is_armed: bool,
+}
+
+pub(super) struct Consumer {
+    rng: Rng,
+    cursor: Timestamp,
+    /// The history by encoded key.
+    applied: BTreeMap<Bytes, Bytes>,
+    reading: Option<Reading>,
+    reads: u64,
+}
+
+impl Consumer {
+    pub(super) fn new(seed: u64) -> Self {
+        Self {
+            rng: stream(seed, 110),
+            cursor: first_time_at(Hlc(0)),
+            applied: BTreeMap::new(),
+            reading: None,
+            reads: 0,
+        }
+    }
+}
+
+fn position(at: Timestamp) -> Bytes {
+    ChangeLog::Rows.position(at).key.partition
+}
+
+impl World<'_> {
+    pub(super) fn plan_feed(&mut self) {
+        if self.options.has_feed && self.options.txn_count > 0 {
+            self.after(0, Event::Feed(FeedEvent::Poll));
+        }
+    }
+
+    pub(super) fn on_feed_event(&mut self, event: FeedEvent) {
+        match event {
+            FeedEvent::Poll => {
+                let up = Vec::from_iter(self.nodes.iter().filter(|node| node.is_up).map(|node| node.id));
+                if self.consumer.reading.is_none() && !up.is_empty() {
+                    let node = up[self.consumer.rng.index(up.len())];
+                    self.read_feed(node);
+                }
+                // Long pauses let the consumer fall behind a move or a rebuild.
+                let span = self.options.fault_end.max(200);
+                let longest = [10, 10, 10, span / 20, span / 20, span / 2][self.consumer.rng.index(6)];
+                let pause = 1 + self.consumer.rng.below(longest);
+                if self.fault_time() < 2 * span * TICK && self.consumer.reads < 200 {
+                    self.after(pause, Event::Feed(FeedEvent::Poll));
+                }
+            }
+            FeedEvent::Reply(from, to, reply) => self.on_feed_reply(from, to, *reply),
+            FeedEvent::Due(number) => {
+                if let Some(reading) = self.consumer.reading.as_mut().filter(|_| number == self.consumer.reads) {
+                    reading.is_armed = false;
+                    self.advance_feed();
+                }
+            }
+        }
+    }
+
+    /// Runs `step` with what `node` knows, and sends its requests. The node takes every other for up.
+    fn with_env<T>(&mut self, node: NodeId, step: impl FnOnce(&mut Env<'_, SimHooks>) -> T) -> T {
+        let mut nodes = self.options.node_ids();
+        let first = self.consumer.rng.index(nodes.len());
+        nodes.rotate_left(first);
+        let hooks = SimHooks::with_mutant(self.options.mutant);
+        let time = self.time;
+        let state = self.node(node);
+        let topology = Arc::clone(&state.topology);
+        let clock = &state.workers[0].clock;
+        let mut env =
+            Env { now: state.now(time), clock, topology: &topology, nodes: &nodes, hooks: &hooks, out: Vec::new() };
+        let result = step(&mut env);
+        for (to, message) in env.out {
+            self.send(node, to, &message);
+        }
+        result
+    }
+
+    /// Starts to read up to the clock of `node`. There is no delay, so that transactions race with the read.
+    pub(crate) fn read_feed(&mut self, node: NodeId) {
+        let scope = (vec![Range::whole(self.options.group())], Vec::new());
+        let from = self.consumer.cursor;
+        let bytes = [1, 200, 1 << 20][self.consumer.rng.index(3)];
+        let start = |env: &mut Env<'_, SimHooks>| {
+            Tail::start(ChangeLog::Rows, scope, (from, env.clock.read(env.now)), bytes, env)
+        };
+        let Ok(tail) = self.with_env(node, start) else { return };
+        self.consumer.reads += 1;
+        self.consumer.reading = Some(Reading { node, incarnation: self.node(node).incarnation, tail, is_armed: false });
+        self.advance_feed();
+    }
+
+    fn on_feed_reply(&mut self, from: NodeId, to: NodeId, reply: Reply) {
+        if let Some(reading) = self.consumer.reading.as_mut().filter(|reading| reading.node == to) {
+            reading.tail.take(from, reply);
+            self.advance_feed();
+        }
+    }
+
+    fn advance_feed(&mut self) {
+        let Some(mut reading) = self.consumer.reading.take() else { return };
+        if !self.is_alive(reading.node, reading.incarnation) {
+            return;
+        }
+        let step =
+            |env: &mut Env<'_, SimHooks>| (reading.tail.advance(env), reading.tail.due(env.now.mono) - env.now.mono);
+        match self.with_env(reading.node, step) {
+            (Some(Ok(batch)), _) => self.check_batch(batch),
+            (Some(Err(_)), _) => self.counters.add("feed read failed", 1),
+            (None, wait) => {
+                if !std::mem::replace(&mut reading.is_armed, true) {
+                    self.at(self.time + wait.0.max(TICK), Event::Feed(FeedEvent::Due(self.consumer.reads)));
+                }
+                self.consumer.reading = Some(reading);
+            }
+        }
+    }
+
+    fn check_batch(&mut self, Batch { changes, through }: Batch) {
+        let from = std::mem::replace(&mut self.consumer.cursor, through);
+        let history = self.consumer.applied.range(position(from)..position(through));
+        let history = Vec::from_iter(history.map(|(key, write)| (key.clone(), write.clone())));
+        self.counters.add("feed change", changes.len() as u64);
+        if self.is_faulty() {
+            self.counters.add("feed change during faults", changes.len() as u64);
+        }
+        if history != changes {
+            let times = |all: &[(Bytes, Bytes)]| {
+                Vec::from_iter(all.iter().map(|(key, _)| ChangeKey::decode(key).map(|key| key.at)))
+            };
+            let verdict = format!(
+                "from {from} to {through} the feed has {:?}, and the history {:?}",
+                times(&changes),
+                times(&history)
+            );
+            self.ghost.violate("T-FEED", verdict);
+        }
+    }
+
+    pub(super) fn record_for_feed(&mut self, at: Timestamp, writes: &[(Key, Bytes)]) {
+        for (key, write) in writes.iter().filter(|(key, _)| self.options.captures(key)) {
+            let change = ChangeKey::new(ChangeKind::Rows, at, key).encode();
+            if self.consumer.applied.insert(change, write.clone()).is_none() && at < self.consumer.cursor {
+                self.ghost.violate("T-FEED", format!("{key:?} is written at {at}, which the feed has passed"));
+            }
+        }
+    }
+
+    /// The only replica of `ranges` has lost its rows, and its changes with them.
+    pub(super) fn forget_lost_changes(&mut self, ranges: &[Range]) {
+        let is_lost = |key: ChangeKey<'_>| ranges.iter().any(|range| range.contains(key.routing));
+        self.consumer.applied.retain(|key, _| !ChangeKey::decode(key).is_some_and(is_lost));
+        // A page that has been sent may still have some of them.
+        self.consumer.reading.take_if(|_| !ranges.is_empty());
+    }
+
+    /// Whether the consumer has the whole history.
+    fn has_whole_feed(&self) -> bool {
+        self.consumer.applied.range(position(self.consumer.cursor)..).next().is_none()
+    }
+
+    pub(super) fn finish_feed(&mut self) {
+        let mut futile = 0;
+        while !self.has_whole_feed() && self.ghost.violation.is_none() {
+            let up = Vec::from_iter(self.nodes.iter().filter(|node| node.is_up).map(|node| node.id));
+            let before = self.consumer.applied.range(position(self.consumer.cursor)..).count();
+            // A slow clock gets past the last write in time.
+            self.run_until(self.time + (futile as u64 * futile as u64 * 20) * TICK);
+            self.read_feed(up[futile as usize % up.len()]);
+            self.run();
+            futile += u32::from(self.consumer.applied.range(position(self.consumer.cursor)..).count() == before);
+            if futile >= FUTILE_READS_MAX {
+                if !self.options.recovery_can_starve() {
+                    self.ghost.violate(
+                        "T-FEED",
+                        format!("the feed stays at {} when all faults are over", self.consumer.cursor),
+                    );
+                }
+                return;
+            }
+        }
+    }
+}
