@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Each crate and the workspace crates that it may depend on. `accordd` may depend on all.
-const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 25] = [
+const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 26] = [
     ("protocol", &[]),
     ("auth", &["protocol"]),
     ("command_store", &["protocol", "auth", "row_store"]),

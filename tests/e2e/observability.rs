@@ -81,9 +81,9 @@ async fn tables_are_described_and_read(connection: &Connection) {
     let listing = "SELECT table_name, comment FROM system_virtual_schema.tables WHERE keyspace_name = 'accord'";
     let described = rows(connection, listing).await;
     let names: Vec<&str> = described.iter().map(|row| row.text(0).expect("text").expect("a name")).collect();
-    // `outcomes` can only be queried by transaction id, so it cannot be scanned like the others.
-    let (one, whole): (Vec<&str>, Vec<&str>) = names.into_iter().partition(|name| *name == "outcomes");
-    assert_eq!((one, whole), (vec!["outcomes"], TABLES.to_vec()));
+    // `feed` and `outcomes` can only be queried by their keys, so they cannot be scanned like the others.
+    let (one, whole): (Vec<&str>, Vec<&str>) = names.into_iter().partition(|name| ["feed", "outcomes"].contains(name));
+    assert_eq!((one, whole), (vec!["feed", "outcomes"], TABLES.to_vec()));
     for table in TABLES {
         let columns = format!(
             "SELECT column_name FROM system_virtual_schema.columns WHERE keyspace_name = 'accord' AND table_name = '{table}'"

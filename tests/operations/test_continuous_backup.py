@@ -29,10 +29,14 @@ class ContinuousBackupTest(OperationsTest):
 
     def await_coverage(self, nodes):
         time = self.now(nodes)
-        wait_until("the backup has caught up", lambda: any(micros(it["to"]) >= time for it in self.listing()["restorable"]))
+        wait_until(
+            "the backup has caught up", lambda: any(micros(it["to"]) >= time for it in self.listing()["restorable"])
+        )
 
     def start(self, nodes):
-        nodes.start().cql(f"CREATE KEYSPACE clock {replication(len(nodes.ids))}; CREATE TABLE clock.t (p int PRIMARY KEY, v int)")
+        nodes.start().cql(
+            f"CREATE KEYSPACE clock {replication(len(nodes.ids))}; CREATE TABLE clock.t (p int PRIMARY KEY, v int)"
+        )
         return nodes
 
     def test_a_dropped_table_returns_as_it_was_a_second_before(self):
@@ -100,7 +104,9 @@ class ContinuousBackupTest(OperationsTest):
         self.await_coverage(nodes)
 
         new = Nodes.with_logins(self.box, "new", 1, "secret").start()
-        self.assert_fails(1, "it can restore any time from", *new.backup("restore", "b", "--until=2020-01-01T00:00:00Z"))
+        self.assert_fails(
+            1, "it can restore any time from", *new.backup("restore", "b", "--until=2020-01-01T00:00:00Z")
+        )
         self.assert_fails(2, "give a time in UTC", *new.backup("restore", "b", "--until=yesterday"))
         self.box.run(*new.backup("restore", "b", f"--until={moment}"))
         self.assertEqual(new.cql("SELECT p, c, v, w FROM k.t"), ["1,1,1,5"])

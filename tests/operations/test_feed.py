@@ -36,8 +36,22 @@ def draw(rng):
     sign = rng.choice(("<", "<=", ">", ">="))
     assignment = rng.choice(
         (
-            *(f"v = {n}", "v = null", f"s = {n}, v = 1", f"l = [{n}, 2]", f"l = l + [{n}]", f"l = [{n}] + l", "l = l - [2]"),
-            *(f"e = {{{word}}}", f"e = e + {{{word}}}", f"e = e - {{{word}}}", f"m[{word}] = {n}", f"m = m - {{{word}}}"),
+            *(
+                f"v = {n}",
+                "v = null",
+                f"s = {n}, v = 1",
+                f"l = [{n}, 2]",
+                f"l = l + [{n}]",
+                f"l = [{n}] + l",
+                "l = l - [2]",
+            ),
+            *(
+                f"e = {{{word}}}",
+                f"e = e + {{{word}}}",
+                f"e = e - {{{word}}}",
+                f"m[{word}] = {n}",
+                f"m = m - {{{word}}}",
+            ),
             *(f"m = {{{word}: 1}}", "m = null", f"u.x = {n}", "u.y = null", f"u = {{x: 1, y: {n}}}"),
         )
     )
@@ -48,7 +62,8 @@ def draw(rng):
             *[f"UPDATE k.t {using} SET {assignment} {row}"] * 6,
             f"INSERT INTO k.t (p, c, d, v) VALUES ({p}, {c}, {d}, {n}) {using}",
             f"DELETE FROM k.t {using} {deletion}",
-            f"BEGIN BATCH DELETE FROM k.t {deletion}; UPDATE k.t SET v = {n} WHERE p = 9 AND c = 1 AND d = ''; APPLY BATCH",
+            f"BEGIN BATCH DELETE FROM k.t {deletion}; "
+            f"UPDATE k.t SET v = {n} WHERE p = 9 AND c = 1 AND d = ''; APPLY BATCH",
         )
     )
 
@@ -72,13 +87,14 @@ class FeedTest(OperationsTest):
             CREATE TABLE k.a (p text, c int, "V" text, l list<int>, PRIMARY KEY (p, c)) WITH cdc = true;
             CREATE TABLE k.n (p int PRIMARY KEY, n counter) WITH cdc = true;
             BEGIN TRANSACTION INSERT INTO k.a (p, c, "V") VALUES ('"\n', 1, 'é'); INSERT INTO k.quiet (p) VALUES (1);
-                DELETE FROM k.a WHERE p = 'x' AND c > 5; COMMIT TRANSACTION;
+                DELETE FROM k.a WHERE p = 'x' AND c = 5; COMMIT TRANSACTION;
             INSERT INTO k.quiet (p) VALUES (2);
             BEGIN TRANSACTION LET r = (SELECT * FROM k.quiet WHERE p = 7);
                 IF r IS NOT NULL THEN DELETE FROM k.a WHERE p = 'y'; END IF COMMIT TRANSACTION;
             UPDATE k.n SET n = n + 2 WHERE p = 1; UPDATE k.n SET n = n + 3 WHERE p = 1;
             ALTER TABLE k.a ADD w int; UPDATE k.a USING TTL 1000 AND TIMESTAMP 7 SET w = 4 WHERE p = 'z' AND c = 1;
-            ALTER TABLE k.a DROP w; TRUNCATE k.a; DELETE FROM k.a WHERE p = 'z'; DROP TABLE k.a""")
+            ALTER TABLE k.a DROP w; TRUNCATE k.a; DELETE FROM k.a WHERE p = 'z';
+            DELETE FROM k.a USING TIMESTAMP 9 WHERE p = 'x' AND c > 5; DROP TABLE k.a""")
         events = self.feed(nodes, "k")
         cursors = [event["cursor"] for event in events]
         self.assertEqual(cursors, sorted(set(cursors)))
@@ -86,18 +102,19 @@ class FeedTest(OperationsTest):
         self.assertEqual(
             [sorted(f"{change['op']} {change['table']}" for change in event["changes"]) for event in events],
             [
-                *(["create_table a"], ["create_table n"], ["delete_range a", "insert a"], ["update n"], ["update n"]),
+                *(["create_table a"], ["create_table n"], ["delete a", "insert a"], ["update n"], ["update n"]),
                 *(["alter_table a"], ["update a"], ["alter_table a"], ["truncate a"], ["delete_partition a"]),
-                ["drop_table a"],
+                *(["delete_range a"], ["drop_table a"]),
             ],
         )
         name = {"keyspace": "k", "table": "a"}
-        bounds = {"from": {"key": {"c": 6}, "inclusive": True}, "to": None}
+        bounds = {"from": {"key": {"c": 6}, "inclusive": True}, "to": None, "up_to_writetime": 9}
+        self.assertEqual(events[-2]["changes"], [{"op": "delete_range", **name, "key": {"p": "x"}, **bounds}])
         self.assertCountEqual(
             events[2]["changes"],
             [
                 {"op": "insert", **name, "key": {"p": '"\n', "c": 1}, "values": {"V": "é"}},
-                {"op": "delete_range", **name, "key": {"p": "x"}, **bounds},
+                {"op": "delete", **name, "key": {"p": "x", "c": 5}},
             ],
         )
         self.assertEqual([event["changes"][0]["values"] for event in events[3:5]], [{"n": 2}, {"n": 5}])
@@ -182,12 +199,16 @@ class FeedTest(OperationsTest):
         ):
             self.assertRaisesRegex(InvalidRequest, pattern, admin.execute, QUERY, (tables, after))
         for rest in ("", "WHERE tables = 'k.a' AND after > 'x'", "WHERE tables = 'k.a' AND event = '' ALLOW FILTERING"):
-            self.assertRaisesRegex(InvalidRequest, "query the feed as", admin.execute, f"SELECT * FROM accord.feed {rest}")
+            self.assertRaisesRegex(
+                InvalidRequest, "query the feed as", admin.execute, f"SELECT * FROM accord.feed {rest}"
+            )
         self.assert_fails(1, "has no feed", "feed", "k.plain", *nodes.contacts(), *nodes.login)
         self.assert_fails(2, "cannot be used with", "feed", "k.a", "--snapshot", f"--from={cursor}")
 
     def test_the_size_limit_removes_old_changes_for_good_and_stops_no_write(self):
-        nodes = Nodes(self.box, "cluster", 1, '[feed]\nmax_bytes = "200KiB"\n[rows]\ncheckpoint_period = "200ms"').start()
+        nodes = Nodes(
+            self.box, "cluster", 1, '[feed]\nmax_bytes = "200KiB"\n[rows]\ncheckpoint_period = "200ms"'
+        ).start()
         nodes.cql(f"CREATE KEYSPACE k {replication(1)}; CREATE TABLE k.t (p int PRIMARY KEY, b text) WITH cdc = true")
         session = self.connect(nodes)
         start = session.execute(QUERY, ("k.t", "now")).one().cursor

@@ -309,7 +309,7 @@ impl Session {
         };
         match statement.plan() {
             Plan::System(select) if select.feed().is_some() => {
-                self.read_feed(select, &statement, values, parameters.page, manner)
+                self.read_feed(select, statement, values, parameters.page, manner)
             }
             Plan::System(_) | Plan::Describe(_) | Plan::Use(_) | Plan::Roles(_) if parameters.page.state.is_some() => {
                 Err(no_page())

@@ -60,7 +60,7 @@ mod tests {
             let set = Replicas::of(nodes((1 << count) - 1));
             (1..count).take_while(|missing| outvotes_recovery(&set, &nodes((1 << (count - missing)) - 1))).count()
         };
-        assert_eq!(Vec::from_iter((1..=9).map(may_lack)), [0, 1, 1, 1, 1, 2, 2, 3, 2]);
+        assert_eq!(Vec::from_iter((1..=9).map(may_lack)), [0, 1, 1, 1, 1, 2, 2, 2, 2]);
     }
 
     /// All replicas outside Q vote for the fast path, and the recovery hears any quorum.

@@ -120,7 +120,7 @@ mod tests {
             [Cursor::before(Hlc(0x0102)), Cursor::after(at, 0), Cursor::after(at, 31), Cursor::before(Hlc(259))];
         let texts = cursors.map(|cursor| cursor.encode(&cluster));
         assert!(cursors.is_sorted() && texts.is_sorted());
-        assert_eq!(texts[1], "000000000000010200050000000301PINNED");
+        assert_eq!(texts[1], "000000000000010200050000000301e73d0a13");
         for (cursor, text) in cursors.iter().zip(&texts) {
             assert_eq!(Cursor::decode(text, &cluster), Ok(*cursor));
             assert_eq!(Cursor::decode(text, &[8; 16]), Err(Error::BadCursor));

@@ -66,7 +66,10 @@ impl Tail {
         // A page may end inside a transaction.
         let whole = self.log.position(through).key.partition;
         let count = self.changes.partition_point(|(key, _)| *key < whole);
-        if next.is_some() && count == 0 && (!self.changes.is_empty() || through <= self.from) {
+        // The consumer may already have the transactions at the start, which it shares with a bundle.
+        let first = self.log.position(self.from).key.partition;
+        let has_news = self.changes[..count].last().is_some_and(|(key, _)| !key.starts_with(&first));
+        if next.is_some() && !has_news && (!self.changes.is_empty() || through <= self.from) {
             self.read.fetch.from = next;
             self.round = Round::start(self.read.clone(), env)?;
             return Ok(None);

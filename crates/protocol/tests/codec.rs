@@ -90,6 +90,13 @@ fn verbs() -> Vec<Verb> {
             named: RangeDeps { deps: deps(), through: Some(key(2)) },
             body: txn().body,
         }),
+        Verb::ReadResolved(ReadResolved {
+            fetch: FetchEntries { ranges: vec![range()], from: Some(entry_position()) },
+            until: entry_position(),
+            tables: vec![TableId(64)],
+            bytes: 9,
+            close: Hlc(7),
+        }),
     ]
 }
 
@@ -212,6 +219,12 @@ fn reply_verbs() -> Vec<ReplyVerb> {
                 RangePart { last: key(2), data: Some(Bytes::copy_of(b"rows")), cost: 7 },
             ],
             through: Some(key(2)),
+        }),
+        ReplyVerb::ResolvedPage(ResolvedPage {
+            entries: EntriesFetched::default(),
+            resolved: Hlc(7),
+            highest: Hlc(8),
+            enforced: 3,
         }),
     ]
 }

@@ -158,7 +158,7 @@ async fn advance_time(nodes: &mut Nodes, manifest: &Manifest) -> Result<(), Erro
         "warning: the cluster time steps forward to the backup's, {point}, so that new writes replace restored ones; \
          it then runs 5 % slow until the clocks have caught up"
     );
-    let requests = nodes.to_all(&Request::Advance(manifest.id, protocol::Hlc(manifest.point_us)));
+    let requests = nodes.to_all(&Request::Advance(manifest.id, Hlc(manifest.point_us)));
     require(nodes, requests).await?;
     let mut reporter = Reporter::new();
     loop {

@@ -82,7 +82,7 @@ impl Source {
         };
         let mut moment = Moment::new(&full, until).map_err(Error::Failed)?;
         let mut reporter = Reporter::new();
-        for (archive, spans) in &archive {
+        if let Some((archive, spans)) = &archive {
             for (done, span) in spans.iter().enumerate() {
                 let failed = |why| Error::Failed(format!("{}: {why}", archive.storage.name(&span.file())));
                 moment.follow(&archive.segment(*span).await?).map_err(failed)?;

@@ -214,7 +214,10 @@ impl Planner<'_> {
             || layout.columns.iter().filter(|column| matches!(column.kind, ColumnKind::Static | ColumnKind::Regular));
         let lifetime = if layout.default_ttl > 0 { "get a new default TTL" } else { "never expire" };
         if option(create, "cdc").is_some_and(|cdc| cdc == "true") {
-            self.plan.loss(subject, "cdc = true has no effect, because accordd writes no commit log for CDC readers");
+            self.plan.loss(
+                subject,
+                "cdc = true gives no commit log for CDC readers; transactional tables have `accordd feed`",
+            );
         }
         if layout.has_counters() {
             return self.plan.note(

@@ -24,6 +24,8 @@ const READS_MAX: usize = 64;
 /// Gets at most one reply from each node for each round.
 type Mailbox = UnboundedSender<(NodeId, Reply)>;
 
+type Sends = Vec<(NodeId, protocol::message::Message)>;
+
 /// The state that a node's consumers share. It lives on the node's thread.
 #[derive(Default)]
 pub(crate) struct Feeds {
@@ -93,10 +95,7 @@ pub(crate) async fn read(node: &NodeBackend, request: Request) -> Result<Answer,
     }
 }
 
-fn advance(
-    node: &NodeBackend,
-    read: &mut Read,
-) -> (Option<Result<Answer, Error>>, Vec<(NodeId, protocol::message::Message)>) {
+fn advance(node: &NodeBackend, read: &mut Read) -> (Option<Result<Answer, Error>>, Sends) {
     let view = &node.view;
     let cluster = view.cluster.load_full();
     let schema = node.schema.current();
