@@ -48,7 +48,9 @@ def follow(session: Session, table: str, copy: sqlite3.Connection) -> None:
         if "cursor" in event:
             count += bool(event["changes"])
             copy.execute("INSERT OR IGNORE INTO totals VALUES (?)", (total,))
-            copy.execute("REPLACE INTO progress (rowid, cursor, transactions) VALUES (1, ?, ?)", (event["cursor"], count))
+            copy.execute(
+                "REPLACE INTO progress (rowid, cursor, transactions) VALUES (1, ?, ?)", (event["cursor"], count)
+            )
             if not event["changes"]:
                 copy.commit()
 
