@@ -106,6 +106,12 @@ class Difference:
         is_check = self.steps[-1].statement.kind == "check" and len(self.steps) > 1
         return self.steps[-2 if is_check else -1].statement
 
+    @property
+    def before(self) -> Outcome:
+        """Cassandra's contents at the last check before `cause`."""
+        checks = [step.theirs for step in self.steps[:-1] if step.statement.kind == "check"]
+        return checks[-1] if checks else Outcome("rows")
+
     def against(self, theirs: Outcome, ours: Outcome | None = None) -> "Difference | None":
         """The same steps with other last outcomes; `None` if those are equal."""
         last = Step(self.steps[-1].statement, ours or self.ours, theirs)

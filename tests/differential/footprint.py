@@ -24,6 +24,13 @@ class Cell(NamedTuple):
     theirs: bytes | None
 
 
+def names_key(values: dict[str, set[bytes | None]], key: Key) -> bool:
+    """Whether a statement that gives these values to key columns can name the row."""
+    # Equal values of other types can have different bytes.
+    exact = ((it, value) for it, value in key if not it.type.parts and it.type.name not in ("decimal", "varint"))
+    return all(value in values.get(column.name, {value}) for column, value in exact)
+
+
 @dataclass
 class Mutation:
     """One INSERT, UPDATE or DELETE of a statement."""
@@ -38,11 +45,7 @@ class Mutation:
         return self.text.startswith("DELETE FROM")
 
     def names_row(self, cell: Cell) -> bool:
-        # Equal values of other types can have different bytes.
-        exact = (
-            (it, value) for it, value in cell.key if not it.type.parts and it.type.name not in ("decimal", "varint")
-        )
-        return all(value in self.values.get(column.name, {value}) for column, value in exact)
+        return names_key(self.values, cell.key)
 
     def names_cell(self, cell: Cell) -> bool:
         name = re.escape(cell.column.name.strip('"')) if cell.column else ""

@@ -9,9 +9,10 @@ from dataclasses import dataclass
 from decimal import Decimal
 from itertools import takewhile
 
-from .compare import Difference, different_cells
+from .compare import Difference, compare, different_cells
 from .draw.scalars import varint
 from .draw.tables import Column, Table
+from .elements import holds_with_empty_side
 from .footprint import (
     lacks_rows,
     only_rows_of_element_deletions,
@@ -123,8 +124,7 @@ def skips_surviving_cells(difference: Difference) -> bool:
 
 def edits_stored_static_list(difference: Difference) -> bool:
     """The statement names an element of a static list that has a value in Cassandra."""
-    checks = [step.theirs for step in difference.steps[:-1] if step.statement.kind == "check"]
-    stored = (column for check in checks[-1:] for cells in stored_cells(difference.table, check) for column in cells)
+    stored = (column for cells in stored_cells(difference.table, difference.before) for column in cells)
     return any(it.static and it.type.name == "list" and mentions(difference.cause.text(), it, r"\[") for it in stored)
 
 
@@ -151,13 +151,10 @@ def warned_of_inequality(difference: Difference) -> bool:
     return any("!= is true for null" in warning for step in steps for warning in step.ours.warnings)
 
 
-def may_compare_empty_element(difference: Difference) -> bool:
-    """A condition has a text or blob element, and this statement or an earlier one has an empty string."""
-    leaves = (leaf for step in difference.steps for leaf in step.statement.leaves)
-    literals = (leaf if isinstance(leaf, str) else getattr(leaf, "literal", None) or "" for leaf in leaves)
-    is_compared = re.search(r" IF .*\br\d\.[^;]*\[.* THEN ", difference.cause.text(), re.DOTALL)
-    has_empty = any(re.search(r"""(?<!['\w])(''|\$\$\$\$|""|0x)(?!['\w])""", it) for it in literals)
-    return "string-element" in difference.cause.tags and bool(is_compared) and has_empty
+def skips_branch_for_empty_element(difference: Difference) -> bool:
+    """Only accordd has written, behind a comparison that Cassandra finds false because one side is empty."""
+    is_unchanged = compare(difference.before, difference.theirs) is None
+    return is_unchanged and only_written_cells(difference) and holds_with_empty_side(difference)
 
 
 def uses_part_of_key(difference: Difference) -> bool:
@@ -408,6 +405,8 @@ WRONG_TYPE = r"requires a .*argument|non-(collection|map) column|Invalid (tuple 
 # Errors that depend on the rows that a statement finds.
 SELECTOR_FAILED = "In call to function|must be non-negative|unable to convert string|the operation .* failed"
 OUR_SELECTOR_FAILED = "must be a non-negative|must have . bytes?|division by zero|of whole days"
+# A division that has no column in it. In `v * 1 / 0`, the dividend is `v * 1`.
+CONSTANT_BY_ZERO = r"SELECT .*( [+-] |\()(\(\w+\) )?-?[\d.]+ [/%] 0(?![\d.]).* FROM "
 CONDITIONAL = "^(?!BEGIN TRANSACTION).* IF "
 
 STATEMENTS = (
@@ -458,7 +457,13 @@ STATEMENTS = (
         ours="may not be (empty|null|unset)|compared with null|not null or unset",
         when=found_no_rows,
     ),
-    Rule("no-rows", "rows instead of function_failure", theirs="the operation .* failed", when=found_no_rows),
+    Rule(
+        "no-rows",
+        "rows instead of function_failure",
+        cql=CONSTANT_BY_ZERO,
+        theirs="the operation '.* [/%] int' failed",
+        when=lambda it: not it.ours.rows,
+    ),
     Rule("no-rows", "rows instead of invalid", cql=RANGE, theirs=BAD_VALUE, when=found_no_rows),
     Rule("literal-in-name", "marker names", when=only_specs(r"\[.*(''|'[+-]?\d+-\d\d-|'[\da-f]+:)")),
     Rule("two-errors", "invalid instead of syntax", theirs=r"USING TTL \["),
@@ -577,8 +582,8 @@ TRANSACTIONS = (
     Rule("early-validation", REFUSED, cql=f"{TXN} THEN DELETE FROM.*{RANGE}", ours="invalid comparison with null"),
     Rule("null-element", REFUSED, cql=TXN + r"\br\d\.[^;]*\[", ours="index or key of an element may not be null"),
     Rule("null-inequality", DATA, when=lambda it: warned_of_inequality(it) and only_written_cells(it)),
-    Rule("empty-element", DATA, when=lambda it: may_compare_empty_element(it) and only_written_cells(it)),
-    Rule("empty-element", REFUSED, ours="list index .* out of range", when=may_compare_empty_element),
+    Rule("empty-element", DATA, when=skips_branch_for_empty_element),
+    Rule("empty-element", REFUSED, ours="list index .* out of range", when=holds_with_empty_side),
     Rule("part-of-key", f"{DATA}|column names|marker (names|types)|{ACCEPTED}", when=uses_part_of_key),
     Rule("static-with-clustering", ACCEPTED, cql=TXN, theirs="modifies only static columns"),
     Rule("repeated-assignment", REFUSED, cql=TXN, ours="earlier statement"),

@@ -44,6 +44,21 @@ class Names(Tag):
 
 
 @dataclass(frozen=True, slots=True)
+class Element(Tag):
+    """Says that the collection `name` is subscripted with this key or index."""
+
+    key: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class Comparison(Element):
+    """Says that a transaction tests `name[key] operator operand` on a text or blob element."""
+
+    operator: str
+    operand: bytes
+
+
+@dataclass(frozen=True, slots=True)
 class Items:
     """A list that may shrink to `minimum` items. `prefix` is written only if there are items."""
 

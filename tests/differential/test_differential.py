@@ -13,14 +13,15 @@ from .case import FILE_HEAD, conformance_case
 from .compare import Difference, Step, compare
 from .draw.context import Context
 from .draw.datatypes import INT, Type, compose, draw_user_types
-from .draw.scalars import SCALARS
+from .draw.scalars import SCALARS, Value
 from .draw.scenarios import PROFILES, Profile
 from .draw.tables import Column, Table
+from .draw.transactions import condition
 from .listed import RULES, listed_as
 from .outcome import Outcome, Spec
 from .permissions.scripts import LISTED
 from .shrink import Shrinker
-from .statement import MUTATION, Items, Marker, Names, Statement, Unset, Values
+from .statement import MUTATION, Comparison, Items, Marker, Names, Statement, Unset, Values, flatten
 
 TABLE = Table((Column("p", INT),), (Column("c", INT),), (Column("s", INT, static=True), Column("v", INT)))
 VOID = Outcome("void")
@@ -115,10 +116,87 @@ class ListedTest(unittest.TestCase):
         self.assertIsNone(listed(2, [(0, 1, 7), (0, 2, 5)], [(0, 1, 7)]))
         self.assertIsNone(listed(1, [], [(0, 1, 7)]))
 
+    def test_only_a_constant_selector_may_fail_without_rows(self) -> None:
+        def listed(selector: str, ours: Outcome) -> str | None:
+            theirs = Outcome("function_failure", message="the operation 'int / int' failed: / by zero")
+            return listed_as(difference(f"SELECT {selector} FROM t", ours, theirs))
+
+        for selector in ("v + 1 / 0", "v * (-3 % 0)", "p, v - (smallint) 7 / 0 AS e"):
+            self.assertEqual(listed(selector, rows()), "no-rows")
+            self.assertIsNone(listed(selector, rows(1)))
+        # These fail only on a row, so Cassandra has found one that accordd lacks.
+        for selector in ("v / 0", "v * 1 / 0", "v + s2 / 0", "v + 1 / s", "v / (1 / 0.5)"):
+            self.assertIsNone(listed(selector, rows()))
+        self.assertIsNone(listed("sum(v + 1 / 0)", rows(0)))
+
     def test_a_rule_about_transactions_does_not_apply_to_a_quorum_table(self) -> None:
         found = difference("UPDATE", Outcome("invalid", message="null cannot be added"), VOID)
         self.assertEqual(listed_as(found), "null-operand")
         self.assertIsNone(listed_as(replace(found, table=replace(TABLE, transactional=False))))
+
+
+class EmptyElementTest(unittest.TestCase):
+    """Row 0 has the list ['', 'a'] and the map {0: '', 1: 'a'}. Row 1 has ['a'] and {0: 'a'}."""
+
+    LIST = Column("l", Type("list", (Type("text"),)))
+    MAP = Column("m", Type("map", (INT, Type("text"))))
+    TABLE = Table((Column("p", INT),), (), (LIST, MAP, Column("v", INT)))
+
+    def contents(self, v: bytes | None) -> Outcome:
+        def row(p: int, *texts: bytes) -> tuple[bytes | None, ...]:
+            values = [Value("", text, "") for text in texts]
+            entries = [part for at, it in enumerate(values) for part in (Value("", at.to_bytes(4), "", (at,)), it)]
+            return p.to_bytes(4), compose(self.LIST.type, values).data, compose(self.MAP.type, entries).data, v
+
+        return Outcome("rows", tuple(Spec(name, "") for name in "plmv"), (row(0, b"", b"a"), row(1, b"a")))
+
+    def listed(self, p: int, test: Comparison, ours: bytes | None = b"7", theirs: bytes | None = None) -> str | None:
+        """The outcome of the rules if a transaction tests row `p`, and the servers then have these values of v."""
+        other = "LET r0 = (SELECT * FROM t WHERE ", Names("p", (1 - p).to_bytes(4)), "); "
+        let = "LET r1 = (SELECT * FROM t WHERE ", Names("p", p.to_bytes(4)), "); "
+        tree = "BEGIN TRANSACTION ", other, let, "IF ", test, " THEN ", MUTATION, "UPDATE t SET v = 7"
+        check = Statement("check", "SELECT")
+        steps = [
+            Step(check, self.contents(None), self.contents(None)),
+            Step(Statement("transaction", tree), VOID, VOID),
+            Step(check, self.contents(ours), self.contents(theirs)),
+        ]
+        return listed_as(Difference(self.TABLE, steps, "values"))
+
+    def test_a_comparison_is_excused_only_if_it_is_true_and_one_side_is_empty(self) -> None:
+        for p, key, operator, operand, name in [
+            (0, 0, "=", b"", "empty-element"),
+            (0, 0, "<", b"a", "empty-element"),
+            (1, 0, "!=", b"", "empty-element"),
+            # The empty string is another element, or in another row.
+            (0, 1, "=", b"a", None),
+            (1, 0, "<", b"b", None),
+            # The comparison is false in accordd too.
+            (0, 0, ">", b"a", None),
+            (1, 0, "=", b"", None),
+            (0, 2, "!=", b"", None),
+        ]:
+            for column in ("r1.l", "r1.m"):
+                test = Comparison(column, key.to_bytes(4), operator, operand)
+                self.assertEqual(self.listed(p, test), name, (p, test))
+
+    def test_a_write_by_cassandra_is_not_excused(self) -> None:
+        test = Comparison("r1.l", bytes(4), "=", b"")
+        self.assertIsNone(self.listed(0, test, ours=None, theirs=b"7"))
+        self.assertIsNone(self.listed(0, test, ours=b"8", theirs=b"7"))
+
+    def test_a_drawn_comparison_is_described_with_the_element_on_the_left(self) -> None:
+        cx = Context(Random(1), self.TABLE)
+        literals = {value.data: value.literal for value in SCALARS["text"]}
+        sides = set()
+        for _ in range(300):
+            node = condition(cx, [replace(self.LIST, name="r0.l")])
+            text = Statement("test", node).text().split(" AND ")[-1]
+            for test in (leaf for leaf in flatten([node], []) if isinstance(leaf, Comparison)):
+                element, operand = f"r0.l[{int.from_bytes(test.key)}]", literals[test.operand]
+                mirrored = {"<": ">", "<=": ">=", ">": "<", ">=": "<="}.get(test.operator, test.operator)
+                sides.add([f"{element} {test.operator} {operand}", f"{operand} {mirrored} {element}"].index(text))
+        self.assertEqual(sides, {0, 1})
 
 
 class ShrinkTest(unittest.TestCase):

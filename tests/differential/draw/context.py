@@ -6,7 +6,7 @@ from itertools import cycle
 from random import Random
 from typing import TypeVar
 
-from ..statement import Items, Marker, Names, Node, Statement, Tag, Unset
+from ..statement import Element, Items, Marker, Names, Node, Statement, Tag, Unset
 from .datatypes import INT, Pool, Type, brackets, compose
 from .scalars import NULL, Value
 from .tables import Column, Table
@@ -104,9 +104,12 @@ class Context:
             else self.nullable(ty)
         )
 
-    def integer(self, *choices: int) -> Node:
+    def int_value(self, *choices: int) -> Value:
         number = self.rng.choice((-1, 0, 2**31 - 1) if self.mistake() else choices)
-        return self.term(INT, Value(str(number), struct.pack(">i", number), str(number)))
+        return Value(str(number), struct.pack(">i", number), str(number))
+
+    def integer(self, *choices: int) -> Node:
+        return self.term(INT, self.int_value(*choices))
 
     def part(self, column: Column) -> tuple[Node, Type]:
         """An element or field of a collection or user type, with its type."""
@@ -114,8 +117,10 @@ class Context:
         if ty.fields:
             index = self.rng.randrange(len(ty.fields))
             return f"{column.name}.{ty.fields[index]}", ty.parts[index]
-        key = self.integer(0, 0, 0, 1, 2) if ty.name == "list" else self.term(ty.parts[0])
-        return (Tag(f"{ty.name}-element"), column.name, "[", key, "]"), ty.parts[-1]
+        key_type = INT if ty.name == "list" else ty.parts[0]
+        key = self.int_value(0, 0, 0, 1, 2) if ty.name == "list" else self.pool.draw(key_type)
+        tags = Tag(f"{ty.name}-element"), Element(column.name, key.data or b"")
+        return (tags, column.name, "[", self.term(key_type, key), "]"), ty.parts[-1]
 
     def in_list(self, ty: Type, draw: Callable[[], Value]) -> Node:
         values = [draw() for _ in range(self.rng.choice((0, 1, 2, 2, 2, 3, 3, 4)))]

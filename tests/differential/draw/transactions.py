@@ -2,13 +2,15 @@
 
 from dataclasses import replace
 
-from ..statement import MUTATION, TABLE, Items, Node, Tag, optional
+from ..statement import MUTATION, TABLE, Comparison, Element, Items, Node, Tag, flatten, optional
 from .context import COMPARISONS, Context
 from .datatypes import Type
 from .reads import selection
-from .scalars import NUMBERS
+from .scalars import NUMBERS, Value
 from .tables import Column, names
 from .writes import Mode, key_for, write
+
+MIRRORED = str.maketrans("<>", "><")
 
 
 def let(cx: Context, name: str) -> tuple[Node, list[Column]]:
@@ -28,9 +30,16 @@ def reference(cx: Context, references: list[Column]) -> tuple[Node, Type]:
     if (column.type.is_collection or column.type.fields) and cx.chance(0.3):
         part, ty = cx.part(column)
         is_key = any(column.name.endswith(f".{key.name}") for key in cx.table.key)
-        is_string = column.type.is_collection and ty.name in ("ascii", "text", "varchar", "blob")
-        return (Tag("part-of-key") if is_key else "", Tag("string-element") if is_string else "", part), ty
+        return (Tag("part-of-key") if is_key else "", part), ty
     return "r0.missing" if cx.mistake() else column.name, column.type
+
+
+def comparison_tags(left: Node, ty: Type, operator: str, value: Value) -> Node:
+    """Describes `left operator value` if `left` is a text or blob element of a list or map."""
+    leaves = flatten([left], [])
+    if ty.name not in ("ascii", "text", "blob") or Tag("set-element") in leaves:
+        return ""
+    return tuple(Comparison(it.name, it.key, operator, value.data or b"") for it in leaves if isinstance(it, Element))
 
 
 def condition(cx: Context, references: list[Column]) -> Node:
@@ -38,9 +47,13 @@ def condition(cx: Context, references: list[Column]) -> Node:
     if cx.chance(0.4):
         return "r0" if cx.chance(0.3) else left, cx.rng.choice((" IS NULL", " IS NOT NULL"))
     value = cx.pool.draw(ty)
-    operator = f" {cx.rng.choice(('=', '!=') if ty.is_multi_cell and not value.parts else COMPARISONS)} "
-    comparison = (left, operator, cx.term(ty, value)) if cx.chance(0.8) else (cx.term(ty, value), operator, left)
-    return (left, " IS NOT NULL AND ", comparison) if operator == " != " and cx.chance(0.3) else comparison
+    operator = cx.rng.choice(("=", "!=") if ty.is_multi_cell and not value.parts else COMPARISONS)
+    if cx.chance(0.8):
+        comparison = comparison_tags(left, ty, operator, value), left, f" {operator} ", cx.term(ty, value)
+    else:
+        tags = comparison_tags(left, ty, operator.translate(MIRRORED), value)
+        comparison = tags, cx.term(ty, value), f" {operator} ", left
+    return (left, " IS NOT NULL AND ", comparison) if operator == "!=" and cx.chance(0.3) else comparison
 
 
 def mutation(cx: Context, references: list[Column]) -> Node:
