@@ -61,6 +61,15 @@ def only_specs(pattern: str) -> Callable[[Difference], bool]:
     return lambda it: masked(it.ours.columns, it.theirs.columns) and masked(it.ours.markers, it.theirs.markers)
 
 
+def only_respelled_sets(difference: Difference) -> bool:
+    """The markers are equal but for the text between braces, where Cassandra sorts and removes duplicates."""
+    ours, theirs = (
+        [(re.sub(r"\{.*\}", "{}", spec.name, flags=re.DOTALL), spec.type) for spec in outcome.markers]
+        for outcome in (difference.ours, difference.theirs)
+    )
+    return ours == theirs
+
+
 def tagged(name: str) -> Callable[[Difference], bool]:
     return lambda difference: name in difference.cause.tags
 
@@ -533,7 +542,7 @@ STATEMENTS = (
     ),
     Rule("index-or-paging", f"{REFUSED}|{FAILED}", ours=OUR_SELECTOR_FAILED, when=agrees_when_read_plainly),
     Rule("json-order", "values", cql=r"^SELECT JSON \* .* IN .* ORDER BY ", when=json_may_differ_by_order),
-    Rule("literal-in-name", "marker names", when=only_specs(r"^[^[]*\[\{.*\}\] ")),
+    Rule("literal-in-name", "marker names", when=only_respelled_sets),
     Rule("unset-value", REFUSED, cql=r"\.\.", ours="value may not be unset", when=tagged("slice")),
     Rule("formatted-digits", "values", cql="format_", when=only_digits_of_one_double),
     Rule("index-combination", ACCEPTED, cql="^CREATE INDEX", theirs="Unsupported type: blob"),

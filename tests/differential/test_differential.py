@@ -88,6 +88,16 @@ class ListedTest(unittest.TestCase):
         self.assertIsNone(listed_as(difference("SELECT", ours, two("system.to_json(v)", "other", 1))))
         self.assertIsNone(listed_as(difference("SELECT", ours, two("system.to_json(v)", "m[10.0]", 2))))
 
+    def test_a_respelled_set_excuses_nothing_else_about_a_marker(self) -> None:
+        ours = replace(VOID, markers=(Spec("w[{2, 1, 1}].b", "int"),))
+        for theirs, name in [
+            (Spec("w[{1, 2}].b", "int"), "literal-in-name"),
+            (Spec("w[{1, 2}]", "int"), None),
+            (Spec("v[{1, 2}].b", "int"), None),
+            (Spec("w[{1, 2}].b", "text"), None),
+        ]:
+            self.assertEqual(listed_as(difference("SELECT", ours, replace(VOID, markers=(theirs,)))), name)
+
     def test_a_missing_row_is_listed_only_if_cassandra_contradicts_itself(self) -> None:
         for plain, name in [(rows(1, 2), "index-or-paging"), (rows(1), None), (Outcome("failure"), None), (None, None)]:
             step = Step(Statement("indexed", "SELECT"), rows(1, 2), rows(1), plain)
