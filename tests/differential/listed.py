@@ -26,6 +26,9 @@ from .statement import Statement
 ACCEPTED = "(void|rows|ok) instead of invalid"
 REFUSED = "invalid instead of (void|rows)"
 FAILED = "function_failure instead of (void|rows)"
+# A server that has accepted a read can still fail in an operator, such as `v / 0`, when it finds a row.
+READ_ACCEPTED = f"{ACCEPTED}|function_failure instead of invalid"
+READ_REFUSED = f"{REFUSED}|invalid instead of function_failure"
 DATA = "values|row count"
 
 
@@ -272,7 +275,9 @@ VALUES = (
     Rule("inet-spelling", "values", cql=r"v_inet.*::ffff:1"),
     Rule("json-number", "values", cql=r'"v_decimal": -?[\d.]*(\d{17}|[eE])'),
     Rule(
-        "marker-in-collection", ACCEPTED, theirs=r"not supported inside collection literals|has to be a (set|map), .*\?"
+        "marker-in-collection",
+        READ_ACCEPTED,
+        theirs=r"not supported inside collection literals|has to be a (set|map), .*\?",
     ),
     Rule("time-function", ACCEPTED, theirs=r"Ambiguous call to function to|Invalid call to function to.*none of its"),
     Rule("time-function", f"values|{ACCEPTED}", cql=r"to_?[Tt]imestamp\((-?\d+|'[^']*:[^']*')\)"),
@@ -477,9 +482,9 @@ STATEMENTS = (
     Rule("literal-in-name", "marker names", when=only_specs(r"\[.*(''|'[+-]?\d+-\d\d-|'[\da-f]+:)")),
     Rule("two-errors", "invalid instead of syntax", theirs=r"USING TTL \["),
     Rule("static-in-failed-insert", "values", cql="IF NOT EXISTS", when=only_missing_statics),
-    Rule("static-with-clustering", ACCEPTED, theirs="selecting only static columns"),
+    Rule("static-with-clustering", READ_ACCEPTED, theirs="selecting only static columns"),
     Rule("aggregate-partition-limit", ACCEPTED, theirs="PER PARTITION LIMIT is not allowed with aggregate"),
-    Rule("order-across-partitions", ACCEPTED, theirs="Cannot page queries with both ORDER BY"),
+    Rule("order-across-partitions", READ_ACCEPTED, theirs="Cannot page queries with both ORDER BY"),
     Rule("redefined-column", ACCEPTED, theirs="Cannot (re-)?add .*previously dropped|Cannot drop non-frozen column"),
     Rule("frozen-map-condition", "(column|row) count", cql=CONDITIONAL, when=tests_frozen_map),
     Rule(
@@ -498,21 +503,21 @@ STATEMENTS = (
     Rule("function-name", "column names", when=only_specs(r"system\.to_?json\(")),
     Rule(
         "descending-column",
-        ACCEPTED,
+        READ_ACCEPTED,
         theirs=WRONG_TYPE,
         when=has_descending_column,
     ),
     Rule("descending-column", "column names", when=lambda it: has_descending_column(it) and only_specs(r"^cast\(")(it)),
-    Rule("null-in-collection", REFUSED, cql="^SELECT", ours="null cannot be an element"),
+    Rule("null-in-collection", READ_REFUSED, cql="^SELECT", ours="null cannot be an element"),
     Rule("exact-logarithm", "values", cql=r"log(10)?\(", when=only_decimal_scales),
     Rule(
         "more-restrictions",
-        ACCEPTED,
+        READ_ACCEPTED,
         theirs="restricted by (more than one|CONTAINS)|predicates on frozen|on duration columns",
     ),
     Rule(
         "index-combination",
-        ACCEPTED,
+        READ_ACCEPTED,
         theirs="data filtering|non-alphanumeric|preceding column|Select on indexed columns",
         when=has_index,
     ),

@@ -139,6 +139,16 @@ class ListedTest(unittest.TestCase):
             self.assertIsNone(listed(selector, rows()))
         self.assertIsNone(listed("sum(v + 1 / 0)", rows(0)))
 
+    def test_a_failed_operator_is_excused_only_if_the_other_servers_refusal_is_listed(self) -> None:
+        failed = Outcome("function_failure", message="division by zero")
+        for message, name in [
+            ("Cannot page queries with both ORDER BY and a IN restriction", "order-across-partitions"),
+            ("Undefined column name v", None),
+        ]:
+            refused = Outcome("invalid", message=message)
+            self.assertEqual(listed_as(difference("SELECT v / 0 FROM t", failed, refused)), name)
+        self.assertIsNone(listed_as(difference("SELECT v / 0 FROM t", replace(failed, kind="invalid"), failed)))
+
     def test_a_rule_about_transactions_does_not_apply_to_a_quorum_table(self) -> None:
         found = difference("UPDATE", Outcome("invalid", message="null cannot be added"), VOID)
         self.assertEqual(listed_as(found), "null-operand")
