@@ -123,6 +123,15 @@ def only_untested_cells(cell: Cell, written: list[Mutation]) -> bool:
 
 
 @each_cell
+def only_unset_appends(cell: Cell, written: list[Mutation]) -> bool:
+    if not cell.column or cell.column.type.name != "text":
+        return False
+    # Other markers appear as their literals.
+    append = r"(?<!\w){0} (\+=|= {0} \+) \?".format(re.escape(cell.column.name))
+    return any("unset" in it.tags and it.names_row(cell) and re.search(append, it.text) for it in written)
+
+
+@each_cell
 def only_written_cells(cell: Cell, written: list[Mutation]) -> bool:
     """As if the servers had taken different branches."""
     return any(it.names_row(cell) if it.deletes_rows or " JSON " in it.text else it.names_cell(cell) for it in written)

@@ -9,13 +9,14 @@ from dataclasses import dataclass
 from decimal import Decimal
 from itertools import takewhile
 
-from .compare import Difference, compare, different_cells
+from .compare import Difference, compare, different_cells, is_ttl
 from .draw.scalars import varint
 from .draw.tables import Column, Table
 from .elements import holds_with_empty_side
 from .footprint import (
     lacks_rows,
     only_rows_of_element_deletions,
+    only_unset_appends,
     only_untested_cells,
     only_writes_to_deleted_rows,
     only_written_cells,
@@ -87,6 +88,10 @@ def only_static_lists(difference: Difference) -> bool:
     lists = {column.name for column in difference.table.cells if column.static and column.type.name == "list"}
     lists |= {f"{function}({name})" for name in lists for function in ("ttl", "writetime")}
     return all(spec.name in lists for spec, _, _ in different_cells(difference.ours, difference.theirs))
+
+
+def only_ttls(difference: Difference) -> bool:
+    return all(is_ttl(spec) for spec, _, _ in different_cells(difference.ours, difference.theirs))
 
 
 def not_applied(difference: Difference) -> bool:
@@ -448,6 +453,7 @@ STATEMENTS = (
         ours="field of a value must not be unset",
         when=tagged("unset"),
     ),
+    Rule("unset-value", "values", when=lambda it: only_ttls(it) and only_unset_appends(it)),
     Rule("untested-row", DATA, cql=CONDITIONAL, when=only_untested_cells),
     Rule("untested-row", ACCEPTED, cql=CONDITIONAL, theirs=f"{NO_ELEMENT}|non counter", when=tagged("untested-read")),
     Rule("aggregate-rounding", "values", cql=r"(sum|avg)\(", when=only_rounding),

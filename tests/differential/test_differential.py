@@ -21,7 +21,7 @@ from .listed import RULES, listed_as
 from .outcome import Outcome, Spec
 from .permissions.scripts import LISTED
 from .shrink import Shrinker
-from .statement import MUTATION, Comparison, Items, Marker, Names, Statement, Unset, Values, flatten
+from .statement import MUTATION, Comparison, Items, Marker, Names, Statement, Tag, Unset, Values, flatten
 
 TABLE = Table((Column("p", INT),), (Column("c", INT),), (Column("s", INT, static=True), Column("v", INT)))
 VOID = Outcome("void")
@@ -148,6 +148,19 @@ class ListedTest(unittest.TestCase):
             refused = Outcome("invalid", message=message)
             self.assertEqual(listed_as(difference("SELECT v / 0 FROM t", failed, refused)), name)
         self.assertIsNone(listed_as(difference("SELECT v / 0 FROM t", replace(failed, kind="invalid"), failed)))
+
+    def test_an_unset_append_excuses_only_the_ttl_of_its_column(self) -> None:
+        table = Table((Column("p", INT),), (), (Column("v", Type("text")), Column("w", Type("text"))))
+
+        def listed(operand: Marker, differing: str) -> str | None:
+            update = MUTATION, "UPDATE t USING TTL 9000 SET w = ", Tag("unset"), Marker(Unset.UNSET), ", v += ", operand
+            check = Step(Statement("check", "SELECT"), rows(None, name=differing), rows(9000, name=differing))
+            return listed_as(Difference(table, [Step(Statement("conditional", update), VOID, VOID), check], "values"))
+
+        self.assertEqual(listed(Marker(Unset.UNSET), "ttl(v)"), "unset-value")
+        self.assertIsNone(listed(Marker(Unset.UNSET), "v"))
+        self.assertIsNone(listed(Marker(Unset.UNSET), "ttl(w)"))
+        self.assertIsNone(listed(Marker(b"a", "'a'"), "ttl(v)"))
 
     def test_a_rule_about_transactions_does_not_apply_to_a_quorum_table(self) -> None:
         found = difference("UPDATE", Outcome("invalid", message="null cannot be added"), VOID)
