@@ -52,7 +52,7 @@ fn with_cassandras_rule_an_inequality_is_false_for_null() {
         let mut world = world();
         let mut parsed = cql_txn::parse(&branching(condition)).unwrap();
         let StatementKind::Transaction(transaction) = &mut parsed.kind else { panic!("not a transaction") };
-        transaction.exclude_null_from_inequalities();
+        transaction.use_cassandras_nulls();
         let prepared = cql_txn::prepare(&parsed, &world.schema(), Some("bank")).unwrap();
         let warnings = world.execute(&prepared, &[]).unwrap().warnings;
         assert_eq!((has_applied(&mut world), warnings), (theirs, Vec::new()), "{condition}");

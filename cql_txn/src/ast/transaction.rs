@@ -12,6 +12,8 @@ pub struct Transaction {
     pub returning: Option<Returning>,
     /// The writes and the IF blocks around them.
     pub body: Vec<BodyStatement>,
+    /// Whether `row IS NOT NULL` holds for a LET that finds only the static values of a partition.
+    pub counts_static_row: bool,
     /// The position of the first token.
     pub at: At,
 }
@@ -98,12 +100,14 @@ impl BodyStatement {
 }
 
 impl Transaction {
-    /// Makes `!=` false for null, as in Cassandra, by adding IS NOT NULL for its sides.
-    pub fn exclude_null_from_inequalities(&mut self) {
+    /// Makes the conditions treat null as in Cassandra: `!=` is false for null, and a static row is not null.
+    pub fn use_cassandras_nulls(&mut self) {
+        self.counts_static_row = true;
         exclude_null(&mut self.body);
     }
 }
 
+/// Adds IS NOT NULL for the sides of each `!=`.
 fn exclude_null(steps: &mut [BodyStatement]) {
     for step in steps {
         let BodyStatement::If(branches) = step else { continue };

@@ -131,6 +131,8 @@ struct Binder<'a> {
     /// The size of the types that values have copied so far.
     type_bytes: usize,
     in_transaction: bool,
+    /// See [`crate::ast::Transaction::counts_static_row`].
+    counts_static_row: bool,
     /// Whether the caller holds the table's rows.
     is_local: bool,
     /// What the names in an expression stand for.
@@ -166,6 +168,7 @@ impl<'a> Binder<'a> {
             hidden: 0,
             type_bytes: 0,
             in_transaction: false,
+            counts_static_row: false,
             is_local: false,
             scope: Scope::Constants,
             items: Vec::new(),

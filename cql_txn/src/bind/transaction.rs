@@ -23,6 +23,7 @@ impl<'a> Binder<'a> {
     /// Binds a transaction. Returns the result columns if it has a SELECT.
     pub(super) fn transaction(&mut self, of: &'a Transaction) -> Result<Option<Vec<ColumnSpec>>, Error> {
         self.in_transaction = true;
+        self.counts_static_row = of.counts_static_row;
         let mutations = BodyStatement::mutations(&of.body);
         mutations.iter().try_for_each(|mutation| self.check_overwrites(mutation))?;
         if mutations.is_empty() && of.returning.is_none() {
@@ -120,7 +121,14 @@ impl<'a> Binder<'a> {
 
     fn tested_for_null(&mut self, reference: &Reference) -> Result<ReferenceUse, Error> {
         match reference.part {
-            None => Ok(self.reference(reference)?.0),
+            None => {
+                let (mut tested, _) = self.reference(reference)?;
+                if tested.column.is_none() && self.counts_static_row {
+                    // The first column is of the partition key, which a static row has too.
+                    tested.column = Some(0);
+                }
+                Ok(tested)
+            }
             Some(_) => Ok(self.column_reference(reference, "IS NULL")?.0),
         }
     }

@@ -56,7 +56,7 @@ impl Parser<'_> {
             return Err(self.unexpected("INSERT, UPDATE, DELETE, IF or COMMIT TRANSACTION"));
         }
         self.expect_word("transaction")?;
-        Ok(Transaction { lets, returning, body, at })
+        Ok(Transaction { lets, returning, body, counts_static_row: false, at })
     }
 
     fn steps(&mut self) -> Result<Vec<BodyStatement>, Error> {

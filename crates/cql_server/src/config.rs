@@ -60,7 +60,7 @@ pub struct PortConfig {
     pub outcome_retention: Duration,
     /// The mode of a table whose CREATE TABLE names none.
     pub default_transactional_mode: TransactionalMode,
-    /// Whether `!=` in the condition of a transaction is false for null, as in Cassandra.
+    /// Whether the conditions of a transaction treat null as in Cassandra, where `!=` is false for it.
     pub inequality_excludes_null: bool,
     /// Whether only verifying clients are served, because logins are on and the node has no roles.
     pub takes_only_keys: bool,

@@ -124,7 +124,7 @@ impl Statement {
                 create.default_to_off()
             }
             StatementKind::Transaction(transaction) if dialect.inequality_excludes_null => {
-                transaction.exclude_null_from_inequalities();
+                transaction.use_cassandras_nulls();
             }
             StatementKind::Use(name) => return Ok(Self::bare(text, None, target, Plan::Use(name.text.clone()))),
             StatementKind::AlterKeyspace(alter) if REPLICATED_SYSTEM_KEYSPACES.contains(&&*alter.name.text) => {

@@ -64,7 +64,7 @@ const KEYS: &[Key] = &[
     key(
         "cluster",
         "null_inequality",
-        "Result of != on null in the transactions of this node's clients: accordd (true), or cassandra (false)",
+        "Result of != on null and of IS NULL on a static row in this node's transactions: accordd (true), or cassandra (false)",
     ),
     key("cluster", "num_tokens", "Tokens of each founding node, 1 to 32; fixed at first start"),
     key(

@@ -58,7 +58,7 @@ pub enum TableMode {
     Full,
 }
 
-/// Whose rule decides `!=` on null in a transaction.
+/// Whose rule decides `!=` on null, and IS NULL on a static row, in a transaction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum NullInequality {
