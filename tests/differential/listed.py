@@ -22,7 +22,7 @@ from .footprint import (
     only_written_cells,
 )
 from .outcome import Outcome, Spec
-from .statement import Statement
+from .statement import Marker, Statement, Tag
 
 ACCEPTED = "(void|rows|ok) instead of invalid"
 REFUSED = "invalid instead of (void|rows)"
@@ -192,6 +192,13 @@ def finds_static_row(difference: Difference) -> bool:
     if difference.steps[-1].statement.kind == "check" or difference.aspect != "values":
         return only_written_cells(difference)
     return all(ours is None for _, ours, _ in different_cells(difference.ours, difference.theirs))
+
+
+def has_greatest_limit(difference: Difference) -> bool:
+    """The SELECT of a transaction has the LIMIT that stands for none in Cassandra, as a literal or bound."""
+    leaves = (leaf for leaf in difference.cause.leaves if not isinstance(leaf, Tag))
+    text = "".join(leaf.literal or leaf.text if isinstance(leaf, Marker) else leaf for leaf in leaves)
+    return " LIMIT 2147483647;" in text
 
 
 def may_differ_by_order(difference: Difference) -> bool:
@@ -595,6 +602,7 @@ STATEMENTS = (
 TXN = "^BEGIN TRANSACTION.*"
 TRANSACTIONS = (
     Rule("in-in-transaction", REFUSED, cql=TXN + "LET [^;]* IN ", ours="LET"),
+    Rule("in-in-transaction", REFUSED, cql=TXN, ours="IN on the partition key cannot be used", when=has_greatest_limit),
     Rule(
         "increment-with-in", ACCEPTED, cql=TXN + r"(UPDATE|DELETE) [^;]*\b[pq] IN ", theirs="select a single partition"
     ),

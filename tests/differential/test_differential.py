@@ -162,6 +162,14 @@ class ListedTest(unittest.TestCase):
         self.assertIsNone(listed(Marker(Unset.UNSET), "ttl(w)"))
         self.assertIsNone(listed(Marker(b"a", "'a'"), "ttl(v)"))
 
+    def test_in_with_a_limit_is_excused_only_for_the_greatest_limit(self) -> None:
+        refused = Outcome("invalid", message="IN on the partition key cannot be used with LET or LIMIT")
+        for limit, name in [(2**31 - 1, "in-in-transaction"), (2, None)]:
+            for term in (str(limit), Marker(limit.to_bytes(4), str(limit))):
+                tree = "BEGIN TRANSACTION SELECT v FROM t WHERE p IN (1, 2) LIMIT ", term, "; COMMIT TRANSACTION"
+                step = Step(Statement("transaction", tree), refused, rows())
+                self.assertEqual(listed_as(Difference(TABLE, [step], "invalid instead of rows")), name)
+
     def test_a_rule_about_transactions_does_not_apply_to_a_quorum_table(self) -> None:
         found = difference("UPDATE", Outcome("invalid", message="null cannot be added"), VOID)
         self.assertEqual(listed_as(found), "null-operand")
