@@ -430,7 +430,7 @@ NO_ELEMENT = "list which is null|List index .* out of bound"
 WRONG_TYPE = r"requires a .*argument|non-(collection|map) column|Invalid (tuple literal|\w+ selection)|cast_as|be cast"
 # Errors that depend on the rows that a statement finds.
 SELECTOR_FAILED = "In call to function|must be non-negative|unable to convert string|the operation .* failed"
-OUR_SELECTOR_FAILED = "must be a non-negative|must have . bytes?|division by zero|of whole days"
+OUR_SELECTOR_FAILED = "must be a non-negative|must have . bytes?|division by zero|of whole (days|milliseconds)"
 # A division that has no column in it. In `v * 1 / 0`, the dividend is `v * 1`.
 CONSTANT_BY_ZERO = r"SELECT .*( [+-] |\()(\(\w+\) )?-?[\d.]+ [/%] 0(?![\d.]).* FROM "
 CONDITIONAL = "^(?!BEGIN TRANSACTION).* IF "

@@ -77,7 +77,7 @@ class TablePair:
 
     async def send(self, statement: Statement) -> Step:
         ours, theirs = await self.ours.run(statement, self.name), await self.theirs.run(statement, self.name)
-        differs = statement.is_read and ours.kind in ("rows", "invalid") and compare(ours, theirs)
+        differs = statement.is_read and ours.kind in ("rows", "invalid", "function_failure") and compare(ours, theirs)
         return Step(statement, ours, theirs, await self.read_plainly(statement) if differs else None)
 
     async def read_plainly(self, statement: Statement) -> Outcome | None:
