@@ -83,9 +83,8 @@ fn a_static_row_is_null_except_by_cassandras_rule() {
     ] {
         // The second form runs as an expression.
         for condition in ["r IS NOT NULL", "NOT (r IS NULL)"] {
-            let text = txn(&format!(
-                "LET r = (SELECT {read}); IF {condition} THEN INSERT INTO notes (id) VALUES (1); END IF"
-            ));
+            let text =
+                txn(&format!("LET r = (SELECT {read}); IF {condition} THEN INSERT INTO notes (id) VALUES (1); END IF"));
             let mut parsed = cql_txn::parse(&text).unwrap();
             for holds in [by_default, by_cassandras_rule] {
                 world.ok("DELETE FROM notes WHERE id = 1");

@@ -356,12 +356,6 @@ def follows_unchecked_in(difference: Difference) -> bool:
     return has_in and difference.steps[-1].statement.kind == "check" and only_static_lists(difference)
 
 
-def only_decimal_keys_of_quorum_table(difference: Difference) -> bool:
-    keys = {column.name for column in difference.table.clustering}
-    cells = different_cells(difference.ours, difference.theirs)
-    return not difference.table.transactional and all(it.name in keys and "decimal" in it.type for it, _, _ in cells)
-
-
 def decimal_of(data: bytes) -> Decimal:
     return Decimal(f"{int.from_bytes(data[4:], signed=True)}e{-int.from_bytes(data[:4], signed=True)}")
 
@@ -592,7 +586,6 @@ STATEMENTS = (
     ),
     Rule("null-slice", ACCEPTED, theirs="Invalid null value for slice"),
     Rule("static-list-with-in", "values", when=follows_unchecked_in),
-    Rule("decimal-key-scale", "values", cql="DELETE.*USING TIMESTAMP", when=only_decimal_keys_of_quorum_table),
     Rule("julian-calendar", "values", cql=r" [+-] ", when=is_julian),
     Rule("mistyped-cast", REFUSED, ours="type (timestamp .* to varint|bigint .* to date|int .* to timestamp)$"),
     Rule("key-entry-filter", DATA, cql=r" WHERE .*\b[pq]\[.*\] !?= ", when=accordd_lacks_rows),

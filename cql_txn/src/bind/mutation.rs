@@ -10,7 +10,7 @@ use crate::ast::{
 };
 use crate::error::{At, Error};
 use crate::plan::{Op, StatementLogic, TIME_TO_LIVE, WriteKind};
-use crate::schema::ColumnKind;
+use crate::schema::{ColumnKind, Storage};
 use crate::template::{AssignmentUse, OperandUse, PartUse, ReadUse, Source, Times, WriteUse};
 use crate::value::{Type, is_number};
 use std::collections::{BTreeMap, BTreeSet};
@@ -210,7 +210,10 @@ impl Binder<'_> {
         for position in 0..restricted.rows.width() {
             let column = first + position;
             if self.tables[table].is_kept_as_written(column) {
-                let read = Some(self.read_each_row(table, restricted, &[]));
+                // Where timestamps order the writes, each write stores the existing value again.
+                let fetched: &[usize] =
+                    if self.tables[table].table.storage() == Storage::Accord { &[] } else { &[column] };
+                let read = Some(self.read_each_row(table, restricted, fetched));
                 let assignment = self.set(table, column, OperandUse::Clustering(position), at);
                 assignments.push(AssignmentUse { op: Op::KeepKey, read, ..assignment });
             }
@@ -329,7 +332,7 @@ impl Binder<'_> {
             spec.ty = Type::Set(Box::new(of.0.clone()));
         }
         // On a quorum table a null operand changes nothing, as in Cassandra.
-        let skips_null = ty.is_multi_cell_collection() || self.tables[table].table.storage() == crate::Storage::Quorum;
+        let skips_null = ty.is_multi_cell_collection() || self.tables[table].table.storage() == Storage::Quorum;
         let operand = match self.operand_of(spec, &of.operand)? {
             OperandUse::Value(source) if skips_null => OperandUse::Elements(source),
             operand => operand,

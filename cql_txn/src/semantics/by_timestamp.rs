@@ -200,10 +200,14 @@ impl<'p> Builder<'p> {
         let (ty, operand) = (&column.ty, if let Value::Bytes(bytes) = &assigned.value { Some(&**bytes) } else { None });
         let list = |builder: &Self, cells: &Cells<'_>| builder.list(write, column, assigned.column, cells.out);
         match (assigned.op, operand) {
-            (Op::KeepKey, Some(_)) if assigned.read.is_none_or(|read| self.slots.rows(read).len() == 0) => {
-                Cells { expiry: Some(0), ..cells }.put(None, operand.map(Vec::from));
+            (Op::KeepKey, _) => {
+                // An existing row keeps its spelling. That needs this write's timestamp, to survive the same deletions.
+                let stored = assigned.read.and_then(|read| self.slots.rows(read).next());
+                let spelling = stored.map_or(operand, |row| row.values().next().flatten());
+                if let Some(spelling) = spelling {
+                    Cells { expiry: Some(0), ..cells }.put(None, Some(spelling.to_vec()));
+                }
             }
-            (Op::KeepKey, _) => {}
             _ if matches!(assigned.value, Value::Reference(_) | Value::Computed(_)) => {
                 return Err(
                     "a value that is computed from a row needs a table with transactional_mode = 'full'".to_owned()
