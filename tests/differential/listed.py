@@ -485,6 +485,14 @@ STATEMENTS = (
         theirs="the operation '.* [/%] int' failed",
         when=lambda it: not it.ours.rows,
     ),
+    # The empty key has the least token, so a lower bound leaves no partition to read.
+    Rule(
+        "no-rows",
+        "invalid instead of rows",
+        cql=r"token\(p\) (>|>=|=) ",
+        ours="key column p may not be empty",
+        when=found_no_rows,
+    ),
     Rule("no-rows", "rows instead of invalid", cql=RANGE, theirs=BAD_VALUE, when=found_no_rows),
     Rule("literal-in-name", "marker names", when=only_specs(r"\[.*(''|'[+-]?\d+-\d\d-|'[\da-f]+:)")),
     Rule("two-errors", "invalid instead of syntax", theirs=r"USING TTL \["),

@@ -170,6 +170,12 @@ class ListedTest(unittest.TestCase):
                 step = Step(Statement("transaction", tree), refused, rows())
                 self.assertEqual(listed_as(Difference(TABLE, [step], "invalid instead of rows")), name)
 
+    def test_cassandra_may_skip_the_check_of_a_key_outside_the_token_range(self) -> None:
+        refused = Outcome("invalid", message="key column p may not be empty")
+        for bound, theirs, name in [(">=", rows(), "no-rows"), (">=", rows(1), None), ("<=", rows(), None)]:
+            text = f"SELECT v FROM t WHERE p = '' AND token(p) {bound} 5"
+            self.assertEqual(listed_as(difference(text, refused, theirs)), name)
+
     def test_a_rule_about_transactions_does_not_apply_to_a_quorum_table(self) -> None:
         found = difference("UPDATE", Outcome("invalid", message="null cannot be added"), VOID)
         self.assertEqual(listed_as(found), "null-operand")
