@@ -92,6 +92,15 @@ def differing_cells(difference: Difference) -> list[Cell]:
     return [Cell(place[0], place[1], ours.get(place), theirs.get(place)) for place in places]
 
 
+def is_unchanged_in_cassandra(difference: Difference) -> bool:
+    """In each cell that differs, Cassandra still has the value from before the write."""
+    before, ours, theirs = (
+        dict(contents(difference.table, it)) for it in (difference.before, difference.ours, difference.theirs)
+    )
+    places = (place for place in ours | theirs if not same_cell(place[2], ours.get(place), theirs.get(place)))
+    return all(same_cell(place[2], before.get(place), theirs.get(place)) for place in places)
+
+
 def each_cell(is_excused: Callable[[Cell, list[Mutation]], bool]) -> Callable[[Difference], bool]:
     """The difference is in a content check, and every cell of it is excused by the mutations of the write before."""
 
@@ -129,6 +138,15 @@ def only_unset_appends(cell: Cell, written: list[Mutation]) -> bool:
     # Other markers appear as their literals.
     append = r"(?<!\w){0} (\+=|= {0} \+) \?".format(re.escape(cell.column.name))
     return any("unset" in it.tags and it.names_row(cell) and re.search(append, it.text) for it in written)
+
+
+@each_cell
+def only_edits_with_in(cell: Cell, written: list[Mutation]) -> bool:
+    """The cell's old value is read by a mutation that has IN on a clustering column."""
+    if not cell.column or cell.column.static or cell.column.type.name in ("set", "map"):
+        return False
+    edit = r"(?s)(?<!\w){0}( [+-]= | = {0} [+-] |\[).* WHERE .*\b[cde] IN ".format(re.escape(cell.column.name))
+    return any(it.names_row(cell) and re.search(edit, it.text) for it in written)
 
 
 @each_cell

@@ -14,7 +14,9 @@ from .draw.scalars import varint
 from .draw.tables import Column, Table
 from .elements import holds_with_empty_side
 from .footprint import (
+    is_unchanged_in_cassandra,
     lacks_rows,
+    only_edits_with_in,
     only_rows_of_element_deletions,
     only_unset_appends,
     only_untested_cells,
@@ -606,6 +608,12 @@ TRANSACTIONS = (
     Rule("in-in-transaction", REFUSED, cql=TXN, ours="IN on the partition key cannot be used", when=has_greatest_limit),
     Rule(
         "increment-with-in", ACCEPTED, cql=TXN + r"(UPDATE|DELETE) [^;]*\b[pq] IN ", theirs="select a single partition"
+    ),
+    Rule(
+        "increment-with-in", "values", cql=TXN, when=lambda it: only_edits_with_in(it) and is_unchanged_in_cassandra(it)
+    ),
+    Rule(
+        "increment-with-in", ACCEPTED, cql=TXN + r"(UPDATE|DELETE) [^;]*\[[^;]*\b[cde] IN ", theirs="list which is null"
     ),
     Rule("early-validation", REFUSED, cql=TXN + " THEN ", ours="index or key of an element may not be null"),
     Rule("early-validation", REFUSED, cql=f"{TXN} THEN DELETE FROM.*{RANGE}", ours="invalid comparison with null"),

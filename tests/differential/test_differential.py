@@ -176,6 +176,18 @@ class ListedTest(unittest.TestCase):
             text = f"SELECT v FROM t WHERE p = '' AND token(p) {bound} 5"
             self.assertEqual(listed_as(difference(text, refused, theirs)), name)
 
+    def test_an_increment_with_in_is_excused_only_where_cassandra_has_skipped_it(self) -> None:
+        def listed(update: str, theirs: int) -> str | None:
+            check = Statement("check", "SELECT")
+            write = Statement("transaction", ("BEGIN TRANSACTION ", MUTATION, f"UPDATE t SET {update};"))
+            steps = [Step(check, rows(1), rows(1)), Step(write, VOID, VOID), Step(check, rows(2), rows(theirs))]
+            return listed_as(Difference(TABLE, steps, "values"))
+
+        self.assertEqual(listed("v += 1 WHERE p = 0 AND c IN (1, 2)", 1), "increment-with-in")
+        self.assertIsNone(listed("v += 1 WHERE p = 0 AND c IN (1, 2)", 3))
+        self.assertIsNone(listed("v += 1 WHERE p = 0 AND c = 1", 1))
+        self.assertIsNone(listed("v = 2 WHERE p = 0 AND c IN (1, 2)", 1))
+
     def test_a_rule_about_transactions_does_not_apply_to_a_quorum_table(self) -> None:
         found = difference("UPDATE", Outcome("invalid", message="null cannot be added"), VOID)
         self.assertEqual(listed_as(found), "null-operand")
