@@ -86,8 +86,15 @@ def only_statics(difference: Difference) -> bool:
     return all(spec.name in statics for spec, _, _ in different_cells(difference.ours, difference.theirs))
 
 
+def added_statics(difference: Difference, ty: str = "") -> set[str]:
+    """The static columns that ALTER TABLE has added with a type that starts with `ty`."""
+    alters = (step.statement.text() for step in difference.steps if step.statement.kind == "alter")
+    return {name for text in alters for name in re.findall(rf"ADD (\w+) {ty}.* STATIC$", text)}
+
+
 def only_static_lists(difference: Difference) -> bool:
     lists = {column.name for column in difference.table.cells if column.static and column.type.name == "list"}
+    lists |= added_statics(difference, "list<")
     lists |= {f"{function}({name})" for name in lists for function in ("ttl", "writetime")}
     return all(spec.name in lists for spec, _, _ in different_cells(difference.ours, difference.theirs))
 
@@ -103,8 +110,7 @@ def not_applied(difference: Difference) -> bool:
 
 def only_missing_statics(difference: Difference) -> bool:
     statics = {column.name for column in difference.table.cells if column.static}
-    alters = (step.statement.text() for step in difference.steps if step.statement.kind == "alter")
-    statics.update(name for text in alters for name in re.findall(r"ADD (\w+) .* STATIC$", text))
+    statics |= added_statics(difference)
     cells = different_cells(difference.ours, difference.theirs)
     return not_applied(difference) and all(spec.name in statics and theirs is None for spec, _, theirs in cells)
 

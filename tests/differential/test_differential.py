@@ -188,6 +188,13 @@ class ListedTest(unittest.TestCase):
         self.assertIsNone(listed("v += 1 WHERE p = 0 AND c = 1", 1))
         self.assertIsNone(listed("v = 2 WHERE p = 0 AND c IN (1, 2)", 1))
 
+    def test_a_static_list_may_have_been_added(self) -> None:
+        update = Step(Statement("update", "UPDATE t SET b = [1] + b WHERE p = 0 AND c IN (1, 2)"), VOID, VOID)
+        check = Step(Statement("check", "SELECT"), rows(1, name="b"), rows(2, name="b"))
+        for ty, name in [("list<int> STATIC", "static-list-with-in"), ("list<int>", None), ("set<int> STATIC", None)]:
+            alter = Step(Statement("alter", f"ALTER TABLE t ADD b {ty}"), VOID, VOID)
+            self.assertEqual(listed_as(Difference(TABLE, [alter, update, check], "values")), name)
+
     def test_a_rule_about_transactions_does_not_apply_to_a_quorum_table(self) -> None:
         found = difference("UPDATE", Outcome("invalid", message="null cannot be added"), VOID)
         self.assertEqual(listed_as(found), "null-operand")
