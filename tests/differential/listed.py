@@ -296,7 +296,7 @@ VALUES = (
     Rule("json-number", "values", cql=r'"v_decimal": -?[\d.]*(\d{17}|[eE])'),
     Rule(
         "marker-in-collection",
-        READ_ACCEPTED,
+        ACCEPTED,
         theirs=r"not supported inside collection literals|has to be a (set|map), .*\?",
     ),
     Rule("time-function", ACCEPTED, theirs=r"Ambiguous call to function to|Invalid call to function to.*none of its"),
@@ -535,12 +535,12 @@ STATEMENTS = (
     Rule("exact-logarithm", "values", cql=r"log(10)?\(", when=only_decimal_scales),
     Rule(
         "more-restrictions",
-        READ_ACCEPTED,
+        ACCEPTED,
         theirs="restricted by (more than one|CONTAINS)|predicates on frozen|on duration columns",
     ),
     Rule(
         "index-combination",
-        READ_ACCEPTED,
+        ACCEPTED,
         theirs="data filtering|non-alphanumeric|preceding column|Select on indexed columns",
         when=has_index,
     ),
