@@ -207,6 +207,10 @@ impl Read {
         if context.history.through().hlc() >= bound {
             return self.ask_for_content(cursor, env, context);
         }
+        self.ask_for_schemas(bound, env, context)
+    }
+
+    fn ask_for_schemas<H: Hooks>(&mut self, bound: Hlc, env: &mut Env<'_, H>, context: &Context<'_>) -> Outcome {
         let scope = (vec![Self::schema_range(context)], Vec::new());
         let times = (context.history.through(), bound);
         self.waiting = Waiting::Schemas(Tail::start(ChangeLog::Schema, scope, times, PAGE_BYTES as u32, env)?);
@@ -231,10 +235,18 @@ impl Read {
 
     fn ask_for_point<H: Hooks>(&mut self, env: &mut Env<'_, H>, context: &Context<'_>) -> Outcome {
         let selection = self.request.selection.as_ref();
-        if let Some(selection) =
-            selection.filter(|_| matches!(self.request.position, Position::Now | Position::Snapshot))
-        {
-            selection.check(context.schema, std::iter::empty())?;
+        match (selection, &self.request.position) {
+            (Some(selection), Position::Snapshot) => selection.check(context.schema, std::iter::empty())?,
+            // A consumer may ask where the retained changes of a dropped table end.
+            (Some(selection), Position::Now) => {
+                let (bound, _) = Self::bound(env, context);
+                let checked = selection.check(context.schema, context.history.schemas());
+                if checked.is_err() && context.history.through().hlc() < bound {
+                    return self.ask_for_schemas(bound, env, context);
+                }
+                checked?;
+            }
+            _ => {}
         }
         let mut ranges = shards::current(selection, context.schema);
         ranges.push(Self::schema_range(context));
