@@ -359,3 +359,14 @@ class BackupTest(OperationsTest):
         self.assert_fails(1, "there is no backup", "backup", "verify", "s3://backups/bank/tuesday")
         self.box.run(*new.backup("restore", location))
         self.assert_filled(new, 10)
+
+        location = "s3://backups/bank/continuous"
+        following = self.box.spawn("follow.log", *old.backup("continuous", location, "--period=200ms", "--pace=100"))
+        self.box.await_output(following, "follow.log", "is complete")
+        old.cql("DELETE FROM k.t WHERE p = 0 AND c > 1; INSERT INTO k.t (p, c, v) VALUES (1, 7, 0x00)")
+        (moment,) = old.cql("SELECT writetime(v) FROM k.t WHERE p = 1")
+        restore = old.backup("restore", location, f"--until={moment}", "--table=k.t", "--as=k.copy")
+        wait_until("the changes are stored", lambda: "cannot restore" not in self.box.attempt(*restore).stderr)
+        self.assertCountEqual(old.cql("SELECT p, c FROM k.copy"), ["0,0", "0,1", "1,7"])
+        self.assertIn("deleted 0 full backups", self.box.run("backup", "prune", location, "--keep=0s"))
+        self.assertIn("intact", self.box.run("backup", "verify", location))
