@@ -152,6 +152,8 @@ fn converted_rows_read_and_resist_late_writes_as_they_did_under_quorums() {
 fn a_routed_plan_is_the_one_that_the_transactional_table_gets() {
     let mut changed = world();
     changed.ok(ALTER);
+    // A routed plan is always captured, because the table may have a feed by the time that it runs.
+    changed.ok("ALTER TABLE t WITH cdc = true");
     changed.ok("TRUNCATE t");
     // The ids of the tables must be equal.
     let mut world = world();
