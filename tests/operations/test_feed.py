@@ -125,6 +125,11 @@ class FeedTest(OperationsTest):
         resumed = self.feed(nodes, "k.a", f"--from={events[2]['cursor']}")
         self.assertEqual([event for event in resumed if event["changes"]], events[5:])
 
+        nodes.cql("""CREATE TABLE k.f (p double PRIMARY KEY, v frozen<list<float>>) WITH cdc = true;
+            INSERT INTO k.f (p, v) VALUES (NaN, [-Infinity, 1.5])""")
+        (change,) = (it for event in self.feed(nodes, "k.f") for it in event["changes"] if it["op"] == "insert")
+        self.assertEqual((change["key"], change["values"]), ({"p": "NaN"}, {"v": ["-Infinity", 1.5]}))
+
     def test_a_copy_from_the_start_or_from_a_snapshot_under_load_equals_the_table(self):
         nodes = Nodes(self.box, "cluster", 3).start()
         nodes.cql(f"CREATE KEYSPACE k {replication(3)}; {WIDE} AND cdc = true")

@@ -53,7 +53,7 @@ fn take_clustering(columns: &[Column], from: &mut Reader<'_>) -> Option<Vec<Vec<
 fn put_columns(out: &mut String, columns: &[Column], values: &[Vec<u8>]) {
     for (column, value) in columns.iter().zip(values) {
         put_name(out, &column.name);
-        column.ty.put_json(out, Some(value));
+        column.ty.put_exact_json(out, Some(value));
     }
 }
 
@@ -164,7 +164,7 @@ impl<'a> ChangeJson<'a> {
         let columns = self.table.partition_key();
         for (position, column) in columns.iter().enumerate() {
             put_name(out, &column.name);
-            column.ty.put_json(out, partition_component(partition, position, columns.len()).as_deref());
+            column.ty.put_exact_json(out, partition_component(partition, position, columns.len()).as_deref());
         }
         put_columns(out, self.table.clustering(), clustering);
         out.push('}');

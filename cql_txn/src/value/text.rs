@@ -39,39 +39,51 @@ impl Type {
 
     /// Appends the JSON form of a value; `None` is null.
     pub fn put_json(&self, out: &mut String, value: Option<&[u8]>) {
+        self.put_json_with(out, value, put_null);
+    }
+
+    /// Like [`Self::put_json`], but NaN and the infinities are strings, so that null means only an absent value.
+    pub(crate) fn put_exact_json(&self, out: &mut String, value: Option<&[u8]>) {
+        self.put_json_with(out, value, put_string);
+    }
+
+    fn put_json_with(&self, out: &mut String, value: Option<&[u8]>, non_finite: NonFinite) {
         let Some(value) = value else { return out.push_str("null") };
         match self.unfrozen() {
             ty if value.is_empty() && ty.may_be_empty() => out.push_str("\"\""),
             Self::List(of) | Self::Set(of) => {
-                put_all(out, "[]", entries(value, 1).unwrap_or_default(), |out, item| of.put_json(out, Some(item)));
+                put_all(out, "[]", entries(value, 1).unwrap_or_default(), |out, item| {
+                    of.put_json_with(out, Some(item), non_finite)
+                });
             }
             Self::Vector(of, dimension) => {
                 let items = vector::items(of, *dimension, value).unwrap_or_default();
-                put_all(out, "[]", items, |out, item| of.put_json(out, Some(item)));
+                put_all(out, "[]", items, |out, item| of.put_json_with(out, Some(item), non_finite));
             }
             Self::Map(of) => {
                 put_all(out, "{}", entries(value, 2).unwrap_or_default().as_chunks().0, |out, [key, value]| {
                     let mut text = String::new();
-                    of.0.put_json(&mut text, Some(key));
+                    of.0.put_json_with(&mut text, Some(key), non_finite);
                     if text.starts_with('"') {
                         out.push_str(&text)
                     } else {
                         put_string(out, &text)
                     }
                     out.push_str(": ");
-                    of.1.put_json(out, Some(value));
+                    of.1.put_json_with(out, Some(value), non_finite);
                 });
             }
             Self::Tuple(of) => {
                 let items = of.iter().zip(components(value, of.len()).unwrap_or_default());
-                put_all(out, "[]", items, |out, (ty, item)| ty.put_json(out, item));
+                put_all(out, "[]", items, |out, (ty, item)| ty.put_json_with(out, item, non_finite));
             }
             Self::User(user) => {
                 let values = components(value, parts(self).len()).unwrap_or_default();
-                put_json_object(out, user.fields.iter().zip(values).map(|((name, ty), value)| (&**name, ty, value)));
+                let members = user.fields.iter().zip(values).map(|((name, ty), value)| (&**name, ty, value));
+                put_object(out, members, non_finite);
             }
-            Self::Double if !double(value).is_finite() => out.push_str("null"),
-            Self::Float if !float(value).is_finite() => out.push_str("null"),
+            ty @ Self::Double if !double(value).is_finite() => non_finite(out, &ty.text_of(value)),
+            ty @ Self::Float if !float(value).is_finite() => non_finite(out, &ty.text_of(value)),
             Self::Timestamp => put_string(out, &timestamp_text(integer(value), ' ')),
             ty if super::is_number(ty) || *ty == Self::Boolean => out.push_str(&ty.text_of(value)),
             ty => put_string(out, &ty.text_of(value)),
@@ -79,10 +91,25 @@ impl Type {
     }
 }
 
+/// Appends a number that JSON lacks, given its text.
+type NonFinite = fn(&mut String, &str);
+
+fn put_null(out: &mut String, _: &str) {
+    out.push_str("null");
+}
+
 /// Appends an object. A name with upper-case letters is quoted inside its string, as INSERT JSON expects it.
 pub(crate) fn put_json_object<'a>(
     out: &mut String,
     members: impl Iterator<Item = (&'a str, &'a Type, Option<&'a [u8]>)>,
+) {
+    put_object(out, members, put_null);
+}
+
+fn put_object<'a>(
+    out: &mut String,
+    members: impl Iterator<Item = (&'a str, &'a Type, Option<&'a [u8]>)>,
+    non_finite: NonFinite,
 ) {
     put_all(out, "{}", members, |out, (name, ty, value)| {
         if name == name.to_lowercase() {
@@ -91,7 +118,7 @@ pub(crate) fn put_json_object<'a>(
             put_string(out, &format!("\"{name}\""))
         }
         out.push_str(": ");
-        ty.put_json(out, value);
+        ty.put_json_with(out, value, non_finite);
     });
 }
 

@@ -134,13 +134,13 @@ fn put_element_key(out: &mut String, ty: &Type, path: &[u8], key: Option<&[u8]>)
         }
     };
     if key.is_some() {
-        of.put_json(out, key);
+        of.put_exact_json(out, key);
         return Some(());
     }
     // A path lacks the null fields at the end of a user type, each of which is a zero byte.
     let fields = if let Type::User(user) = of.unfrozen() { user.fields.len() } else { 0 };
     let padded = [path, &vec![0; fields]].concat();
-    of.put_json(out, Some(&of.take_ordered(&mut Reader(&padded), false)?));
+    of.put_exact_json(out, Some(&of.take_ordered(&mut Reader(&padded), false)?));
     Some(())
 }
 
@@ -162,7 +162,7 @@ fn put_edits(out: &mut String, cells: &ColumnCells<'_>, content: &BTreeMap<Vec<u
         out.push('[');
         put_element_key(out, ty, path, Some(key))?;
         out.push(',');
-        of.put_json(out, Some(value));
+        of.put_exact_json(out, Some(value));
         out.push(']');
     }
     out.push_str("],\"remove\":[");
@@ -188,7 +188,7 @@ pub(super) fn put(
         if !ty.is_open() {
             let whole = cells.whole?;
             put_name(out, name);
-            ty.put_json(out, whole.value);
+            ty.put_exact_json(out, whole.value);
             members.add_times(name, whole.value.map(|_| whole).into_iter(), usual);
             continue;
         }
@@ -200,7 +200,7 @@ pub(super) fn put(
         }
         put_name(out, name);
         let value = ty.join(content.iter().map(|(path, (key, value, _))| (&path[..], *key, *value)));
-        ty.put_json(out, Some(&value[..]).filter(|_| !content.is_empty()));
+        ty.put_exact_json(out, Some(&value[..]).filter(|_| !content.is_empty()));
         if matches!(ty, Type::List(_)) && !content.is_empty() {
             begin_member(&mut members.positions, name);
             members.positions.push('[');
