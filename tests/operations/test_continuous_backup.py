@@ -113,8 +113,10 @@ class ContinuousBackupTest(OperationsTest):
         self.assertEqual(new.cql("SELECT p FROM late.t", "--user=ann", "--password=a"), ["7"])
         self.assertEqual(new.cql("SELECT p FROM k.q"), ["1"], "a quorum table is as in the full backup")
 
+        last = self.now(nodes)
         self.box.run("backup", "stop", nodes.config, *nodes.login)
-        self.assertEqual(backup.wait(), 1)
+        self.assertEqual(backup.wait(), 0)
+        self.assertGreaterEqual(micros(self.listing()["restorable"][-1]["to"]), last)
         self.assertIn("ended by `accordd backup stop`", self.box.read("backup.log"))
         nodes.cql("INSERT INTO k.t (p, c) VALUES (9, 9)")
         missed = self.now(nodes)

@@ -283,10 +283,14 @@ impl Read {
         }
         let mut until = context.history.through().hlc();
         let since = context.history.since(cursor.at);
-        let is_captured = since.first().is_some_and(|first| first.at < cursor.at)
-            && since.iter().all(|version| version.schema.feed.captures_all);
-        if selection.is_none() && !is_captured {
-            return Err(Error::NotCaptured);
+        if selection.is_none() {
+            // A backup gets all changes up to the end of the capture.
+            if let Some(end) = since.iter().find(|version| !version.schema.feed.captures_all) {
+                until = until.min(end.at.hlc());
+            }
+            if until <= cursor.at.hlc() || since.first().is_none_or(|first| first.at >= cursor.at) {
+                return Err(Error::NotCaptured);
+            }
         }
         match &self.request.position {
             Position::Scanning { next, .. } => return self.ask_for_entries(cursor, next.clone(), env, context),

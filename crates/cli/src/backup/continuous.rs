@@ -116,16 +116,18 @@ pub(super) async fn run(args: &Args) -> Result<(), Error> {
     }
     let newest = archive.fulls.last().map(|(folder, _)| folder);
     let unfinished = archive.unfinished.last().filter(|folder| Some(*folder) > newest).cloned();
-    tokio::select! {
-        error = follower.follow() => return Err(error),
+    let paused =
+        "the backup is paused; run the same command to continue it, or `accordd backup stop` to end the capture\n";
+    let ending = tokio::select! {
+        ended = follower.follow() => ended.map(|()| "the capture was ended by `accordd backup stop`\n")?,
         why = writer.keep_lease() => return Err(Error::Failed(why)),
         never = take_full_backups(args, &schedule, unfinished) => match never {},
-        _ = interrupt.recv() => {}
-        _ = terminate.recv() => {}
-    }
+        _ = interrupt.recv() => paused,
+        _ = terminate.recv() => paused,
+    };
     follower.store().await?;
     writer.release().await;
-    say("the backup is paused; run the same command to continue it, or `accordd backup stop` to end the capture\n");
+    say(ending);
     Ok(())
 }
 
@@ -160,16 +162,20 @@ async fn take_full_backups(
 
 impl Follower<'_> {
     /// Waits through any outage of the cluster. It ends only if a segment cannot be stored, or the capture was stopped.
-    async fn follow(&mut self) -> Error {
+    async fn follow(&mut self) -> Result<(), Error> {
         loop {
             let from = self.times.map(|(_, next)| next);
-            let done = match self.ask(Request::Changes { from, roles: self.roles }).await {
-                Reply::Changes(changes) => self.take(changes).await,
-                Reply::Gap(why) => self.restart(&why).await,
-                _ => Err(Error::Failed("the reply of a node is malformed".to_owned())),
-            };
-            if let Err(error) = done {
-                return error;
+            match self.ask(Request::Changes { from, roles: self.roles }).await {
+                Reply::Changes(changes) => self.take(changes).await?,
+                Reply::Gap(why) => {
+                    self.store().await?;
+                    self.nodes.describe().await?;
+                    if !self.nodes.schema.feed.captures_all {
+                        return Ok(());
+                    }
+                    self.restart(&why);
+                }
+                _ => return Err(Error::Failed("the reply of a node is malformed".to_owned())),
             }
         }
     }
@@ -189,16 +195,10 @@ impl Follower<'_> {
         }
     }
 
-    async fn restart(&mut self, why: &str) -> Result<(), Error> {
-        self.store().await?;
-        self.nodes.describe().await?;
-        if !self.nodes.schema.feed.captures_all {
-            return Err(Error::Failed("the capture was ended by `accordd backup stop`".to_owned()));
-        }
+    fn restart(&mut self, why: &str) {
         eprintln!("warning: {}; the times until the next full backup cannot be restored", plain(why));
         self.times = None;
         self.open.changes.clear();
-        Ok(())
     }
 
     async fn take(&mut self, Changes { changes, next, roles, is_bypassed }: Changes) -> Result<(), Error> {
