@@ -1,6 +1,7 @@
 """Tests `accordd backup continuous`, `list`, `prune` and `restore --until` on processes."""
 
 import json
+import shutil
 import signal
 import unittest
 from datetime import datetime
@@ -136,6 +137,14 @@ class ContinuousBackupTest(OperationsTest):
         self.assertEqual(nodes.cql("SELECT p, c FROM k.copy"), ["9,9"])
         # The changes lack the rows of that restore, so another full backup follows.
         wait_until("there is a new full backup", lambda: len(self.listing()["full"]) == 2)
+        # Without it, the location is as if the command had been killed before it.
+        self.await_coverage(nodes)
+        backup.kill()
+        backup.wait()
+        shutil.rmtree(max((self.box.dir / "b").glob("full-*")))
+        backup = self.follow(nodes)
+        self.box.await_output(backup, "backup.log", "is complete")
+        self.assertIn("cannot be restored whole", self.box.read("backup.log"))
 
         backup.kill()
         backup.wait()

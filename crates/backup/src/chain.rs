@@ -112,6 +112,11 @@ impl Schedule {
         }
     }
 
+    /// The segments of an earlier run cannot take the latest full backup to `until`.
+    pub fn on_unrestorable(&mut self, until: Hlc) {
+        self.unbroken_from = self.unbroken_from.max(until);
+    }
+
     /// A full backup with this point is complete.
     pub fn on_full(&mut self, point: Hlc) {
         self.point = Some(point);
@@ -154,6 +159,12 @@ mod tests {
         let mut after_gap = Schedule::new(&chain(&[3], &[(1, 5), (10, 15)]), Micros(100));
         after_gap.on_changes(Hlc(16), false);
         assert!(after_gap.is_due());
+
+        let mut resumed = Schedule::new(&chain(&[3], &[(1, 5)]), Micros(100));
+        resumed.on_changes(Hlc(6), false);
+        assert!(!resumed.is_due());
+        resumed.on_unrestorable(Hlc(5));
+        assert!(resumed.is_due());
     }
 
     proptest! {

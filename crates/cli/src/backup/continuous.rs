@@ -3,6 +3,7 @@
 use super::archive::{Archive, FULL_PREFIX};
 use super::location::Writer;
 use super::nodes::Nodes;
+use super::source::Source;
 use super::{Location, Target, create, date, plain};
 use crate::say;
 use backup::chain::Schedule;
@@ -116,12 +117,23 @@ pub(super) async fn run(args: &Args) -> Result<(), Error> {
     }
     let newest = archive.fulls.last().map(|(folder, _)| folder);
     let unfinished = archive.unfinished.last().filter(|folder| Some(*folder) > newest).cloned();
+    let resumed_at = last.map(|span| span.until).filter(|end| archive.chain.points.last().is_some_and(|it| it < end));
+    let full_backups = async {
+        // An earlier run may have ended between a restore or a change of mode and the full backup that must follow it.
+        if let Some(end) = resumed_at
+            && Source::open(&args.location, Some(end), &[]).await.is_err()
+        {
+            eprintln!("warning: {} cannot be restored whole, so a full backup follows", date(end.0 - 1));
+            schedule.borrow_mut().on_unrestorable(end);
+        }
+        take_full_backups(args, &schedule, unfinished).await
+    };
     let paused =
         "the backup is paused; run the same command to continue it, or `accordd backup stop` to end the capture\n";
     let ending = tokio::select! {
         ended = follower.follow() => ended.map(|()| "the capture was ended by `accordd backup stop`\n")?,
         why = writer.keep_lease() => return Err(Error::Failed(why)),
-        never = take_full_backups(args, &schedule, unfinished) => match never {},
+        never = full_backups => match never {},
         _ = interrupt.recv() => paused,
         _ = terminate.recv() => paused,
     };
