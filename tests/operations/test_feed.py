@@ -207,7 +207,7 @@ class FeedTest(OperationsTest):
             self.assertRaisesRegex(
                 InvalidRequest, "query the feed as", admin.execute, f"SELECT * FROM accord.feed {rest}"
             )
-        self.assert_fails(1, "has no feed", "feed", "k.plain", *nodes.contacts(), *nodes.login)
+        self.assert_fails(1, "has no feed", "feed", "k.plain", nodes.config, *nodes.login)
         self.assert_fails(2, "cannot be used with", "feed", "k.a", "--snapshot", f"--from={cursor}")
 
     def test_the_size_limit_removes_old_changes_for_good_and_stops_no_write(self):

@@ -116,7 +116,9 @@ impl Restore {
                     "{name} is from the unfinished restore of another backup; finish that one, or use a new cluster"
                 )
             }
-            Some(name) => format!("the cluster has the keyspace {name}; a restore needs a new cluster"),
+            Some(name) => {
+                format!("the cluster has the keyspace {name}; a restore needs a new cluster, or --table with --as")
+            }
             None => "the cluster has had tables; a restore needs a new cluster".to_owned(),
         })
     }

@@ -4,6 +4,7 @@ use client::{Feed, FeedEvent, FeedStart, Session, SessionOptions};
 use client_args::SecurityArgs;
 use node::Error;
 use std::io::{BufWriter, ErrorKind, Write};
+use std::path::PathBuf;
 use std::time::Duration;
 
 /// The time between two warnings while the cluster is unavailable.
@@ -24,6 +25,9 @@ pub(crate) struct Args {
     /// Exit after the transactions that were acknowledged before this command began.
     #[arg(long, value_name = "now", value_parser = ["now"])]
     until: Option<String>,
+    /// Take the contacts and the TLS settings from this configuration file of the cluster.
+    #[arg(long, value_name = "FILE", conflicts_with = "contacts")]
+    config: Option<PathBuf>,
     /// The client address of a node. Repeat for several, so that the feed goes on if one fails.
     #[arg(long = "contact", value_name = "HOST[:PORT]", value_parser = client_args::parse_contact, default_value = "127.0.0.1:9042")]
     contacts: Vec<String>,
@@ -42,8 +46,12 @@ fn failed(error: &client::Error) -> Error {
 }
 
 async fn follow(args: &Args) -> Result<(), Error> {
-    let security = args.security.resolve().map_err(|error| Error::Config(format!("feed: {error}")))?;
-    let mut options = SessionOptions::new(args.contacts.clone());
+    let (contacts, security) = match &args.config {
+        Some(file) => super::status::contacts_in(file, args.security.clone())?,
+        None => (args.contacts.clone(), args.security.clone()),
+    };
+    let security = security.resolve().map_err(|error| Error::Config(format!("feed: {error}")))?;
+    let mut options = SessionOptions::new(contacts);
     options.connect.credentials = security.credentials;
     let session = Session::connect_with_tls(options, security.tls.as_ref()).await.map_err(|error| failed(&error))?;
     let tables = args.tables.join(",");

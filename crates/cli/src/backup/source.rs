@@ -39,6 +39,7 @@ pub(super) fn parse_until(text: &str) -> Result<Hlc, String> {
         |time: std::time::SystemTime| u64::try_from(time.duration_since(UNIX_EPOCH).ok()?.as_micros()).ok();
     // A shorter number is a mistake, such as seconds.
     let micros = text.parse::<u64>().ok().filter(|_| text.len() >= 16);
+    let text = text.trim_end_matches("+0000").trim_end_matches("+00:00");
     let micros = micros.or_else(|| since_1970(humantime::parse_rfc3339_weak(text).ok()?));
     micros.map(|micros| Hlc(micros.saturating_add(1))).ok_or_else(|| {
         "give a time in UTC, such as 2026-03-01T12:30:00Z, or the microseconds since 1970 that the feed prints"
@@ -121,7 +122,8 @@ impl Source {
     /// A line with the time of the state, if changes lead to it.
     pub(super) fn moment_text(&self) -> String {
         let until = date(self.manifest.point_us.saturating_sub(1));
-        let text = format!("with the changes to transactional tables up to {until}\n");
+        let point = date(self.full.point_us);
+        let text = format!("with the changes to transactional tables up to {until}; any others are as of {point}\n");
         if self.archive.is_some() { text } else { String::new() }
     }
 }
