@@ -352,7 +352,7 @@ class BackupTest(OperationsTest):
         location = "s3://backups/bank/monday"
         self.box.env |= {"AWS_ENDPOINT_URL": endpoint, "AWS_ALLOW_HTTP": "true", "AWS_ACCESS_KEY_ID": "key"}
         self.box.env["AWS_SECRET_ACCESS_KEY"] = "wrong"
-        self.assert_fails(1, "403", *old.backup("create", location))
+        self.assert_fails(1, "SignatureDoesNotMatch", *old.backup("create", location))
         self.box.env["AWS_SECRET_ACCESS_KEY"] = "secret"
         self.box.run(*old.backup("create", location, "--pace=100"))
         self.assertIn("k.t: 20 entries", self.box.run("backup", "verify", location))
