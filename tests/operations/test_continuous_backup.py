@@ -52,6 +52,8 @@ class ContinuousBackupTest(OperationsTest):
         backup = self.follow(nodes)
         try:
             self.box.await_output(backup, "backup.log", "is complete")
+            # Before its first segment, the command has nothing to continue from.
+            self.await_coverage(nodes)
             backup.kill()
             backup.wait()
             nodes.kill(1)
@@ -67,7 +69,7 @@ class ContinuousBackupTest(OperationsTest):
         self.await_coverage(nodes)
         backup.send_signal(signal.SIGTERM)
         self.assertEqual(backup.wait(), 0, self.box.read("backup.log"))
-        self.assertEqual(len(self.listing()["full"]), 1)
+        self.assertEqual(len(self.listing()["full"]), 1, self.box.read("backup.log"))
         nodes.start()
 
         table = ("--table=bank.accounts", "--as=bank.recovered")
