@@ -147,6 +147,8 @@ class FeedTest(OperationsTest):
         self.assertEqual(snapshot.returncode, 0, self.box.read("snapshot.json"))
         from_snapshot = [json.loads(line) for line in self.box.read("snapshot.json").splitlines()]
         self.assertEqual([event.get("snapshot") for event in from_snapshot], [True] * len(from_snapshot))
+        for change in (change for event in from_snapshot if "time" not in event for change in event["changes"]):
+            self.assertEqual(change.get("values", {}).keys(), change.get("writetime", {}).keys(), change)
         from_snapshot += self.feed(nodes, "k.t", f"--from={from_snapshot[-1]['cursor']}")
         paged = session.execute(SimpleStatement(QUERY, fetch_size=97), ("k.t", "oldest"))
         from_start = [json.loads(row.event) for row in paged]

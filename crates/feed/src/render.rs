@@ -112,8 +112,13 @@ impl Writer<'_> {
         if changes.len() <= 1 {
             return;
         }
-        let event = match after.filter(|_| !self.is_snapshot) {
+        let event = match after {
             None => Event { cursor: None, json: [r#"{"snapshot":true,"changes":"#, changes, "]}"].concat() },
+            // The time is the write time of the values, which a later deletion may depend on.
+            Some(after) if self.is_snapshot => {
+                let json = format!(r#"{{"snapshot":true,"time":{},"changes":{changes}]}}"#, after.at.hlc().0);
+                Event { cursor: None, json }
+            }
             Some(after) => {
                 let cursor = after.encode(self.cluster);
                 let time = after.at.hlc().0.to_string();
