@@ -211,7 +211,9 @@ impl Binder<'_> {
             let column = first + position;
             if self.tables[table].is_kept_as_written(column) {
                 // Where timestamps order the writes, each write stores the existing value again.
-                let read = Some(self.read_each_row(table, restricted, &[column]));
+                let fetched: &[usize] =
+                    if self.tables[table].table.storage() == Storage::Accord { &[] } else { &[column] };
+                let read = Some(self.read_each_row(table, restricted, fetched));
                 let assignment = self.set(table, column, OperandUse::Clustering(position), at);
                 assignments.push(AssignmentUse { op: Op::KeepKey, read, ..assignment });
             }

@@ -3,7 +3,7 @@
 use super::TableUse;
 use super::stored::add_reads;
 use crate::encoding::put_count;
-use crate::plan::{Columns, Plan, PlanTable, ReadMode, Slices};
+use crate::plan::{Columns, Op, Plan, PlanTable, ReadMode, Slices};
 use crate::schema::Storage;
 use crate::value::Type;
 use protocol::Blob;
@@ -19,6 +19,13 @@ pub fn plan_part(body: &Blob, storage: Storage, is_taken: impl Fn(usize) -> bool
         uses[steps.keys[write.key].table].gc_grace = write.grace.unwrap_or_default();
     }
     steps.writes.retain(|write| is_taken(write.key));
+    if storage == Storage::Accord {
+        // Only a write that timestamps order needs the stored spelling of its key.
+        let assignments = steps.writes.iter().flat_map(|write| &write.assignments);
+        for read in assignments.filter(|of| of.op == Op::KeepKey).filter_map(|of| of.read) {
+            steps.reads[read].columns = Columns::of(&[]);
+        }
+    }
     // These reads come last, and nothing refers to them. Which ones the writes need depends on the protocol.
     steps.reads.retain(|read| !matches!(read.mode, ReadMode::Stored | ReadMode::Retained));
     for read in steps.reads.iter_mut().filter(|read| !is_taken(read.key)) {
