@@ -156,7 +156,8 @@ fn mistyped_expressions_are_refused_when_prepared() {
 
 #[test]
 fn the_result_numbers_the_branches_that_ran() {
-    let (write, other) = (set(1), "DELETE FROM t WHERE p = 8;");
+    let write = set(1);
+    let other = "DELETE FROM t WHERE p = 8;";
     for (body, expected) in [
         (write.clone(), None),
         (format!("SELECT a.v + 1; {write}"), None),

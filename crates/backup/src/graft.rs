@@ -35,7 +35,8 @@ impl Graft {
     }
 
     fn target_keyspace<'s>(&self, current: &'s Schema) -> Result<&'s Keyspace, String> {
-        let (keyspace, name) = (self.target.0.escape_debug(), &self.target.1);
+        let keyspace = self.target.0.escape_debug();
+        let name = &self.target.1;
         let found = current
             .keyspaces
             .get(&self.target.0)
