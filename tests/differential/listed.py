@@ -546,6 +546,14 @@ STATEMENTS = (
     ),
     Rule("year-before-1", "values", when=only_early_years),
     Rule("time-overflow", f"{REFUSED}|{FAILED}", cql=r"AS date\)| [+-] ", ours="argument is out of range"),
+    # Cassandra wraps the time, and fails in a later selector.
+    Rule(
+        "time-overflow",
+        "function_failure instead of invalid",
+        cql=r"^SELECT .* [+-] .*, .* FROM ",
+        ours="argument is out of range",
+        theirs=SELECTOR_FAILED,
+    ),
     Rule("added-field", "values", when=only_added_fields),
     Rule("counter-minimum", ACCEPTED, theirs="overflows supported counter precision"),
     Rule("infinite-integer", REFUSED, cql=r"CAST\(", ours="cannot be converted to an exact number"),
