@@ -96,6 +96,7 @@ class ContinuousBackupTest(OperationsTest):
             INSERT INTO k.t (p, c, v) VALUES (1, 1, 1); INSERT INTO k.t (p, c, v) VALUES (1, 2, 2)""")
         backup = self.follow(nodes)
         self.box.await_output(backup, "backup.log", "is complete")
+        self.assert_fails(2, "must be above zero", *nodes.backup("continuous", "b", "--period=0s"))
         self.assert_fails(1, "another backup", *nodes.backup("continuous", "b"))
         nodes.cql(f"""DELETE FROM k.t WHERE p = 1 AND c > 1; ALTER TABLE k.t ADD w int; INSERT INTO k.q (p) VALUES (2);
             UPDATE k.t SET w = 5 WHERE p = 1 AND c = 1; CREATE ROLE ann WITH LOGIN = true AND PASSWORD = 'a';

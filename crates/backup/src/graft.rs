@@ -4,7 +4,7 @@
 //! transaction then moves the table there, so that no client sees it partly restored.
 
 use crate::{BackupId, TableName, staging_prefix};
-use cql_txn::{Keyspace, Schema, Table};
+use cql_txn::{Keyspace, Schema, Table, is_system_keyspace};
 use protocol::{Entry, Key, TableId};
 
 /// One table of a backup, and its new name.
@@ -37,10 +37,13 @@ impl Graft {
     fn target_keyspace<'s>(&self, current: &'s Schema) -> Result<&'s Keyspace, String> {
         let keyspace = self.target.0.escape_debug();
         let name = &self.target.1;
-        let found = current
-            .keyspaces
-            .get(&self.target.0)
-            .ok_or_else(|| format!("keyspace {keyspace} does not exist; create it first"))?;
+        let found = match current.keyspaces.get(&self.target.0) {
+            Some(found) => found,
+            None if is_system_keyspace(&self.target.0) => {
+                return Err(format!("{keyspace} is a system keyspace; choose another"));
+            }
+            None => return Err(format!("keyspace {keyspace} does not exist; create it first")),
+        };
         if found.tables.contains_key(name) {
             return Err(format!("table {keyspace}.{name} exists; choose another name"));
         }

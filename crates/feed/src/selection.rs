@@ -2,7 +2,7 @@
 
 use crate::Error;
 use cql_txn::roles::{Need, Permission, Resource};
-use cql_txn::{Keyspace, Schema, Table, quote_name};
+use cql_txn::{Keyspace, Schema, Table, is_system_keyspace, quote_name};
 
 /// The most names in one selection.
 const NAMES_MAX: usize = 4096;
@@ -93,8 +93,10 @@ impl Selection {
                 continue;
             }
             let keyspace = quote_name(&name.0);
+            let is_missing = !current.keyspaces.contains_key(&name.0);
             return Err(Error::Invalid(match (&name.1, &Self::named(name, current)[..]) {
-                _ if !current.keyspaces.contains_key(&name.0) => format!("keyspace {keyspace} does not exist"),
+                _ if is_missing && is_system_keyspace(&name.0) => format!("system keyspace {keyspace} has no feed"),
+                _ if is_missing => format!("keyspace {keyspace} does not exist"),
                 (None, _) => {
                     format!("no table of keyspace {keyspace} has a feed; set cdc = true on a transactional one")
                 }

@@ -26,16 +26,21 @@ const FULL_RETRY_PAUSE: Duration = Duration::from_secs(30);
 /// The interval between checks whether a full backup is due.
 const POLL_PERIOD: Duration = Duration::from_millis(100);
 
+fn positive_time(text: &str) -> Result<Duration, String> {
+    let time = humantime::parse_duration(text).map_err(|error| error.to_string())?;
+    if time.is_zero() { Err("must be above zero".to_owned()) } else { Ok(time) }
+}
+
 /// Options of `backup continuous`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]
     pub location: Location,
     /// The longest time between two segments of changes. A lost cluster loses about that much.
-    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = positive_time)]
     pub period: Duration,
     /// The time between two full backups. A restore applies the changes since the last one.
-    #[arg(long, value_name = "TIME", default_value = "24h", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "TIME", default_value = "24h", value_parser = positive_time)]
     pub full_period: Duration,
     /// The share of the time that a full backup spends copying, in percent.
     #[arg(long, value_name = "PERCENT", default_value_t = 25, value_parser = clap::value_parser!(u32).range(1..=100))]
