@@ -48,7 +48,7 @@ pub(crate) fn judge(case: &Case<'_>, ghost: &mut Ghost, counters: &mut Counters)
 struct EphemeralRead {
     number: u32,
     time: i64,
-    received: (Answer, usize),
+    received: Received,
     /// The states that match the result, each identified by the number of writes to the key before it.
     seen: BTreeSet<usize>,
 }
@@ -62,7 +62,9 @@ impl EphemeralRead {
     ) -> Verdict<()> {
         let sent = &case.sent[self.number as usize];
         let shown = run(replayer, sent, self.time, &mut Counters::default())?;
-        if (&shown.answer, shown.warnings()) == (&self.received.0, self.received.1) {
+        if (&shown.answer, shown.warnings(self.received.branches.is_some()))
+            == (&self.received.answer, self.received.warnings)
+        {
             self.seen.insert(sent.keys.first().and_then(|key| written.get(key)).copied().unwrap_or(0));
         }
         Ok(())
@@ -109,18 +111,16 @@ fn replay(case: &Case<'_>, ghost: &Ghost, counters: &mut Counters) -> Verdict<()
             received.push(result);
         }
         for result in received {
-            let (answer, warnings) = answer_of(result)?;
-            if (&answer, warnings) != (&expected.answer, expected.warnings()) {
+            let Received { answer, warnings, branches } = answer_of(result)?;
+            // A transaction whose writes select no row evaluates no condition.
+            let has_evaluated = branches.is_some() || !outcome.writes.is_empty();
+            if (&answer, warnings) != (&expected.answer, expected.warnings(has_evaluated)) {
                 let (received, right) = (Formatted(&answer), Formatted(&expected.answer));
-                let warned = format!("{warnings} warnings, not {}", expected.warnings());
+                let warned = format!("{warnings} warnings, not {}", expected.warnings(has_evaluated));
                 let verdict = format!("op {number} `{}` returned {received}, expected {right}; {warned}", sent.text);
                 return Err((REPLAY, format!("{verdict}{}", first_divergence(case, &committed))));
             }
-            // A transaction whose writes select no row evaluates no condition.
-            let branches = decode_result(result).ok().and_then(|result| result.branches);
-            if (branches.is_some() || !outcome.writes.is_empty())
-                && branches.as_deref().unwrap_or(&[]) != expected.branches
-            {
+            if has_evaluated && branches.as_deref().unwrap_or(&[]) != expected.branches {
                 let right = &expected.branches;
                 return Err((
                     REPLAY,
@@ -130,7 +130,7 @@ fn replay(case: &Case<'_>, ghost: &Ghost, counters: &mut Counters) -> Verdict<()
         }
     }
     if let Some(EphemeralRead { number, received, .. }) = ephemeral_reads.iter().find(|read| read.seen.is_empty()) {
-        let (text, received) = (&case.sent[*number as usize].text, Formatted(&received.0));
+        let (text, received) = (&case.sent[*number as usize].text, Formatted(&received.answer));
         return Err((REPLAY, format!("op {number} `{text}` returned {received}, which its key never held")));
     }
     counters.add("cql ephemeral reads", ephemeral_reads.len() as u64);
@@ -239,7 +239,15 @@ fn run(replayer: &mut Replayer<'_>, sent: &Sent, time: i64, counters: &mut Count
     Ok(replayed)
 }
 
-fn answer_of(result: &Blob) -> Verdict<(Answer, usize)> {
+/// A result, as far as the reference predicts it.
+#[derive(PartialEq)]
+struct Received {
+    answer: Answer,
+    warnings: usize,
+    branches: Option<Vec<u32>>,
+}
+
+fn answer_of(result: &Blob) -> Verdict<Received> {
     let result = decode_result(result).map_err(|error| (REPLAY, error.to_string()))?;
     let answer = match result.outcome {
         Outcome::Void => Answer::Void,
@@ -247,7 +255,7 @@ fn answer_of(result: &Blob) -> Verdict<(Answer, usize)> {
         Outcome::Rejected(error) if error.class == cql_txn::Class::Invalid => Answer::Refused,
         other => return Err((REPLAY, format!("a client received the unexpected result {other:?}"))),
     };
-    Ok((answer, result.warnings.len()))
+    Ok(Received { answer, warnings: result.warnings.len(), branches: result.branches })
 }
 
 fn check_acknowledged(case: &Case<'_>, committed: &[Committed]) -> Verdict<()> {
@@ -304,7 +312,7 @@ fn select(cql: &Cql, key: &Key, place: &super::PartitionId, mut rows: &MemoryPar
     let (_, bound) = cql.compile(&text).map_err(|(_, error)| (REPLAY, format!("`{text}` is refused: {error}")))?;
     let read = CqlSemantics.read(&bound.body, key, &mut rows, Timestamp::MAX);
     let execution = CqlSemantics.execute(&bound.body, TxnId::NONE, Timestamp::MAX, &[(key.clone(), read.into())]);
-    Ok(answer_of(&execution.result)?.0)
+    Ok(answer_of(&execution.result)?.answer)
 }
 
 /// Converts the execution order into a list-append history. A key's list holds the transactions that wrote it, and each

@@ -47,9 +47,9 @@ pub(crate) struct Replayed {
 }
 
 impl Replayed {
-    /// The number of warnings in the result.
-    pub(crate) fn warnings(&self) -> usize {
-        self.dropped + usize::from(self.relies_on_null)
+    /// The number of warnings in the result of an execution that `has_evaluated` the conditions, or has not.
+    pub(crate) fn warnings(&self, has_evaluated: bool) -> usize {
+        self.dropped + usize::from(self.relies_on_null && has_evaluated)
     }
 }
 
