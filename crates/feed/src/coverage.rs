@@ -9,15 +9,18 @@
 //! - A recovery proposes the id as the execution time unless it sees too many votes against the fast path. Q is
 //!   *sufficient* if every quorum of a recovery has that many electors of Q. The transaction is then invalidated.
 //!
-//! With all replicas as electors, Q may lack one of up to five, and two of more, besides the fenced
+//! With all replicas as electors, Q may lack one of three to five, and two of more, besides the fenced
 //! ones. A privileged coordinator's fast quorum is smaller by at most one, but a recovery either hears that coordinator,
 //! which ends its fast path, or counts it as one more vote against.
+//!
+//! If a quorum needs every voter, as with two replicas, Q must have them all. The rebuild of a voter recovers among the
+//! others alone, and the lost disk no longer shows its vote against.
 //!
 //! A transaction needs every deciding set of its placement, so one sufficient set in each placement covers those that
 //! exist. In the latest placement all must be sufficient, because either may come to decide alone. Any other replica
 //! decides only after the GC watermark has passed the floors, and has streamed the changes with the rows by then.
 
-use protocol::{FastPathKind, Hooks, Mutant, NodeSet, Replicas, Shard, quorum};
+use protocol::{FastPathKind, Hooks, Mutant, NodeId, NodeSet, Replicas, Shard, quorum};
 
 /// The nodes that may be asked about `shard`.
 pub fn deciders(shard: &Shard) -> NodeSet {
@@ -32,10 +35,15 @@ pub fn suffices(shard: &Shard, nodes: &NodeSet, hooks: &impl Hooks) -> bool {
         if hooks.mutant(Mutant::FeedTrustsMajority) {
             return set.nodes.count_in(&nodes) >= quorum::slow_quorum(set.nodes.len());
         }
-        outvotes_recovery(set, &nodes)
+        is_sufficient(set, &nodes)
     };
     shard.latest().deciding_sets().all(is_enough)
         && shard.placements.iter().all(|placement| placement.deciding_sets().any(is_enough))
+}
+
+fn is_sufficient(set: &Replicas, nodes: &NodeSet) -> bool {
+    let outlives_rebuild = |voter: NodeId| nodes.contains(voter) || set.can_fence(voter);
+    set.voters().iter().all(outlives_rebuild) && outvotes_recovery(set, nodes)
 }
 
 fn outvotes_recovery(set: &Replicas, nodes: &NodeSet) -> bool {
@@ -48,7 +56,6 @@ fn outvotes_recovery(set: &Replicas, nodes: &NodeSet) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use protocol::NodeId;
 
     fn nodes(bits: u32) -> NodeSet {
         (0..9).filter(|bit| bits >> bit & 1 == 1).map(|bit| NodeId(bit + 1)).collect()
@@ -58,9 +65,15 @@ mod tests {
     fn the_manual_states_how_many_replicas_may_be_missing() {
         let may_lack = |count: u32| {
             let set = Replicas::of(nodes((1 << count) - 1));
-            (1..count).take_while(|missing| outvotes_recovery(&set, &nodes((1 << (count - missing)) - 1))).count()
+            (1..count).take_while(|missing| is_sufficient(&set, &nodes((1 << (count - missing)) - 1))).count()
         };
-        assert_eq!(Vec::from_iter((1..=9).map(may_lack)), [0, 1, 1, 1, 1, 2, 2, 2, 2]);
+        assert_eq!(Vec::from_iter((1..=9).map(may_lack)), [0, 0, 1, 1, 1, 2, 2, 2, 2]);
+    }
+
+    #[test]
+    fn every_voter_is_needed_once_no_more_can_be_fenced() {
+        let set = Replicas { fenced: nodes(0b100), ..Replicas::of(nodes(0b111)) };
+        assert_eq!([0b001, 0b010, 0b011].map(|of| is_sufficient(&set, &nodes(of))), [false, false, true]);
     }
 
     /// All replicas outside Q vote for the fast path, and the recovery hears any quorum.
