@@ -15,7 +15,8 @@
 //!
 //! A shard that had no other replica starts empty. Its watermark tells other shards that the transactions below it are
 //! applied there or can never commit, and nothing is left to make that true. So the rebuild of such a node also waits
-//! until all other shards have finished those transactions.
+//! until all other shards have finished those transactions. It also records a gap in the shard's changes, so that the feed
+//! refuses every cursor from before the loss. Those are below the bound, because a peer has resolved their time.
 
 mod recovery;
 mod refill;
@@ -29,8 +30,8 @@ pub use waiting::Waiting;
 use crate::CoordinatorConfig;
 use protocol::message::Message;
 use protocol::{
-    ClusterVersion, Effects, Hlc, Hooks, Micros, Mutant, NodeClock, NodeId, NodeSet, Now, Range, Semantics, Shard,
-    Topology,
+    ClusterVersion, Effects, Entry, Hlc, Hooks, Key, Micros, Mutant, NodeClock, NodeId, NodeSet, Now, Range, Semantics,
+    Shard, Topology, gap_key,
 };
 use refill::Refill;
 use std::collections::BTreeMap;
@@ -62,6 +63,18 @@ pub struct Rebuilt {
     pub reject_before: Hlc,
     /// The shards that start empty, because no other replica had their rows.
     pub lost: Vec<Range>,
+    /// The gaps in the changes of those shards.
+    gaps: Vec<Key>,
+}
+
+impl Rebuilt {
+    /// The last entries to store with the copied rows, in a cluster that uses `version`.
+    pub fn last_entries(&self, version: ClusterVersion) -> Vec<Copied> {
+        if version < ClusterVersion::V3 {
+            return Vec::new();
+        }
+        self.gaps.iter().map(|gap| Copied::Entry(gap.clone(), Entry::default())).collect()
+    }
 }
 
 /// The state machine that rebuilds one node.
@@ -207,7 +220,9 @@ impl<H: Hooks> Rebuild<H> {
             return None;
         }
         let reject_before = self.reject_before.max(refill.reject_before()).max(refill.bound());
-        Some(Rebuilt { restored, reserved: refill.reserved(), reject_before, lost })
+        let recorded = lost.iter().filter(|_| !self.hooks.mutant(Mutant::FeedHidesGap));
+        let gaps = recorded.map(|shard| gap_key(*shard, Hlc(refill.bound().0 + 1))).collect();
+        Some(Rebuilt { restored, reserved: refill.reserved(), reject_before, lost, gaps })
     }
 
     /// What the rebuild waits for while it has no result.

@@ -201,6 +201,7 @@ class FeedTest(OperationsTest):
             ("k.q", "snapshot", "not transactional"),
             ("k.none", "now", "table k.none does not exist"),
             ("other", "oldest", "keyspace other does not exist"),
+            ("system.local", "oldest", "system keyspace system has no feed"),
             ("k.a k.b", "oldest", "as in 'bank.accounts, shop'"),
             ("k.a", cursor[:-1], "a whole cursor"),
         ):
@@ -232,6 +233,34 @@ class FeedTest(OperationsTest):
         kept = keys()
         self.assertEqual(kept, list(range(100 - max(len(kept), 10), 100)))
         self.assert_fails(1, "the cursor is too old", "feed", "k.t", f"--from={start}", *nodes.contacts())
+
+    def test_the_loss_of_an_only_replica_is_an_error_for_the_consumers_of_its_tables_alone(self):
+        nodes = Nodes(self.box, "cluster", 3).start()
+        for name, factor in (("one", 1), ("three", 3)):
+            nodes.cql(f"CREATE KEYSPACE {name} {replication(factor)}")
+            nodes.cql(f"CREATE TABLE {name}.t (p int PRIMARY KEY) WITH cdc = true")
+        start = self.connect(nodes).execute(QUERY, ("one, three", "now")).one().cursor
+
+        def insert(table, keys):
+            nodes.cql("; ".join(f"INSERT INTO {table} (p) VALUES ({p})" for p in keys))
+
+        def keys(*options):
+            return [it["key"]["p"] for event in self.feed(nodes, *options) for it in event["changes"] if "key" in it]
+
+        insert("one.t", range(30))
+        insert("three.t", [50])
+        nodes.kill(3)
+        shutil.rmtree(self.box.dir / "cluster/data/node-3")
+        self.assertEqual(self.box.attempt("rebuild", "--config=cluster/3.toml", "--node=3").returncode, 3)
+        nodes.start()
+        insert("one.t", [100])
+        nodes.cql("CREATE TABLE one.young (p int PRIMARY KEY) WITH cdc = true")
+        insert("one.young", [200])
+
+        self.assert_fails(1, "lost the only replica", "feed", "one.t", f"--from={start}", *nodes.contacts())
+        self.assertEqual(keys("three", "one.young", f"--from={start}"), [50, 200])
+        self.assertEqual(keys("one.t"), [100])
+        self.assertEqual(set(keys("one.t", "--snapshot")), set(map(int, nodes.cql("SELECT p FROM one.t"))))
 
     def test_a_killed_consumer_keeps_an_exact_copy_through_kills_a_rebuild_and_a_new_node(self):
         nodes = Nodes(self.box, "cluster", 3, '[limits]\npre_accept_timeout = "2s"').start()

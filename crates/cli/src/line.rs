@@ -39,7 +39,7 @@ enum Command {
     /// Take, verify and restore backups. Exit code 1: the backup is damaged or incomplete, or was refused.
     Backup(Box<crate::backup::Args>),
     /// Print the committed changes of tables with cdc = true, one JSON line for each transaction.
-    /// Exit code 1: a table has no feed, or the cursor is too old.
+    /// Exit code 1: a table has no feed, or changes after the cursor are gone.
     Feed(Box<crate::feed::Args>),
     /// Copy schema, roles and rows from a running Cassandra, or compare both clusters.
     /// Exit code 3: something cannot be carried over, or the clusters differ.

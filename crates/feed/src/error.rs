@@ -1,5 +1,7 @@
 //! Why a request of a consumer fails.
 
+use protocol::Hlc;
+
 /// Only [`Self::Unavailable`] is worth a retry.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Error {
@@ -21,6 +23,12 @@ pub enum Error {
     /// The replicas of some changes are no longer known.
     #[error("keyspace {0} has been dropped, and its changes after the cursor are gone; start again from a snapshot")]
     KeyspaceDropped(String),
+    /// A shard has lost its rows, and its changes before this time.
+    #[error(
+        "a node has lost the only replica of some rows after the cursor, and their changes with it; start again from \
+         a snapshot"
+    )]
+    Gap(Hlc),
     /// A continuous backup was stopped at some time after the cursor.
     #[error("the cluster has not captured all tables since the cursor")]
     NotCaptured,

@@ -107,6 +107,10 @@ pub struct Read {
     request: Request,
     deadline: Micros,
     waiting: Waiting,
+    /// The end of a gap in some shard. The request reads only up to there, which may not need that shard.
+    before_gap: Option<Hlc>,
+    /// The end of a gap that [`Position::Oldest`] has skipped.
+    after_gap: Hlc,
 }
 
 type Outcome = Result<Option<Answer>, Error>;
@@ -114,7 +118,7 @@ type Outcome = Result<Option<Answer>, Error>;
 impl Read {
     /// Call [`Self::advance`] next.
     pub fn new(request: Request, now: Micros) -> Self {
-        Self { request, deadline: now + WAIT_MAX, waiting: Waiting::Until(now) }
+        Self { request, deadline: now + WAIT_MAX, waiting: Waiting::Until(now), before_gap: None, after_gap: Hlc(0) }
     }
 
     /// Takes a reply to one of its requests.
@@ -146,7 +150,10 @@ impl Read {
             Waiting::Until(_) => self.plan(env, context),
             Waiting::Point(round) => round.advance(env)?.and_then(|merged| self.on_point(&merged, env, context)),
             Waiting::Schemas(tail) => tail.advance(env)?.and_then(|batch| self.on_schemas(batch, env, context)),
-            Waiting::Changes(tail) => tail.advance(env)?.and_then(|batch| self.on_changes(batch, env, context)),
+            Waiting::Changes(tail) => match tail.advance(env)? {
+                Err(Error::Gap(end)) => self.on_gap(end, env, context),
+                batch => batch.and_then(|batch| self.on_changes(batch, env, context)),
+            },
             Waiting::Entries(round) => round.advance(env)?.and_then(|merged| self.on_entries(merged, env, context)),
         };
         match outcome {
@@ -185,7 +192,7 @@ impl Read {
     fn cursor(&self, context: &Context<'_>) -> Result<Option<Cursor>, Error> {
         match self.request.position {
             Position::Now | Position::Snapshot | Position::Replaying { end: None, .. } => Ok(None),
-            Position::Oldest => Ok(Some(Cursor::before(context.floor))),
+            Position::Oldest => Ok(Some(Cursor::before(context.floor.max(self.after_gap)))),
             Position::Scanning { began: cursor, .. }
             | Position::Replaying { next: cursor, .. }
             | Position::At(cursor) => {
@@ -297,6 +304,7 @@ impl Read {
             Position::Replaying { end: Some(end), .. } => until = until.min(*end),
             _ => {}
         }
+        until = self.before_gap.map_or(until, |end| until.min(end));
         let times = (cursor.at, until);
         let is_oldest = self.request.position == Position::Oldest;
         let scope = shards::of_interval(selection, context.history, times, env.topology, is_oldest)?;
@@ -306,6 +314,20 @@ impl Read {
         let bytes = self.request.events_max.saturating_mul(TRANSACTION_BYTES).min(PAGE_BYTES) as u32;
         self.waiting = Waiting::Changes(Tail::start(ChangeLog::Rows, scope, times, bytes, env)?);
         Ok(None)
+    }
+
+    /// One of the shards lacks its changes before `end`.
+    fn on_gap<H: Hooks>(&mut self, end: Hlc, env: &mut Env<'_, H>, context: &mut Context<'_>) -> Outcome {
+        if self.before_gap.is_none_or(|known| known > end) {
+            // The selected tables of that shard may all be younger than the gap.
+            self.before_gap = Some(end);
+        } else if self.request.position == Position::Oldest {
+            self.before_gap = None;
+            self.after_gap = end;
+        } else {
+            return Err(Error::Gap(end));
+        }
+        self.plan(env, context)
     }
 
     fn on_changes<H: Hooks>(&mut self, batch: Batch, env: &mut Env<'_, H>, context: &Context<'_>) -> Outcome {

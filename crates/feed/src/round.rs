@@ -43,6 +43,8 @@ pub struct Merged {
     pub highest: Hlc,
     /// See [`ResolvedPage::enforced`].
     pub enforced: u64,
+    /// See [`ResolvedPage::gap_end`].
+    pub gap_end: Hlc,
 }
 
 /// One attempt.
@@ -161,6 +163,7 @@ impl Round {
             merged.next = merged.next.into_iter().chain(page.entries.next).min();
             merged.highest = merged.highest.max(page.highest);
             merged.enforced = merged.enforced.min(page.enforced);
+            merged.gap_end = merged.gap_end.max(page.gap_end);
         }
         invariant!(merged.enforced != u64::MAX, "a time is resolved by some replica");
         merged.pieces.sort_by(|one, other| one.at.cmp(&other.at));

@@ -53,6 +53,9 @@ impl Tail {
     }
 
     fn add<H: Hooks>(&mut self, merged: Merged, env: &mut Env<'_, H>) -> Result<Option<Batch>, Error> {
+        if merged.gap_end > self.from.hlc() {
+            return Err(Error::Gap(merged.gap_end));
+        }
         let resolved = self.log.position(first_time_at(merged.resolved));
         let next = merged.next.filter(|next| *next < resolved);
         let end = next.as_ref().unwrap_or(&resolved);

@@ -11,7 +11,7 @@
 use crate::key::{Key, RoutingKey, TableId, Token};
 use crate::message::EntryPosition;
 use crate::timestamp::{Epoch, Hlc, TIMESTAMP_BYTES, Timestamp};
-use crate::{Bytes, NodeId};
+use crate::{Bytes, NodeId, Range};
 use smallvec::SmallVec;
 
 /// The reserved table of the changes.
@@ -20,13 +20,15 @@ pub const CHANGES_TABLE: TableId = TableId(4);
 /// The length of an execution time without its epoch.
 pub const CHANGE_TIME_BYTES: usize = 14;
 
-/// The two sequences of changes, each in the order of execution.
+/// The sequences of changes, each in the order of execution.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ChangeLog {
     /// Writes to the schema.
     Schema = 0,
     /// Writes to users' tables.
     Rows = 1,
+    /// The times before which a shard lacks changes.
+    Gaps = 2,
 }
 
 /// What a captured write changes.
@@ -38,6 +40,8 @@ pub enum ChangeKind {
     SchemaStep = 1,
     /// The schema as a whole, so that no earlier change is needed to read the later ones.
     WholeSchema = 2,
+    /// No write: the shard of the routing key has lost all earlier changes, and its rows, with its only replica.
+    Gap = 3,
 }
 
 /// A decoded key.
@@ -72,6 +76,14 @@ pub fn first_time_at(hlc: Hlc) -> Timestamp {
     Timestamp::new(Epoch(1), hlc.min(Timestamp::MAX.hlc()), 0, NodeId(0))
 }
 
+/// The partition in [`CHANGES_TABLE`] which records that `shard` lacks its changes before `end`.
+pub fn gap_key(shard: Range, end: Hlc) -> Key {
+    let routing = RoutingKey { group: shard.group, token: shard.end };
+    let gap =
+        ChangeKey { at: first_time_at(end), kind: ChangeKind::Gap, table: CHANGES_TABLE, routing, partition: &[] };
+    Key { routing, table: CHANGES_TABLE, partition: gap.encode() }
+}
+
 impl ChangeLog {
     /// The position before the changes that execute at `at` or later.
     pub fn position(self, at: Timestamp) -> EntryPosition {
@@ -82,7 +94,7 @@ impl ChangeLog {
     /// The log and the time of a position among the changes.
     pub fn of(position: &EntryPosition) -> Option<(Self, Timestamp)> {
         let (log, rest) = position.key.partition.split_first().filter(|_| position.key.table == CHANGES_TABLE)?;
-        let log = [Self::Schema, Self::Rows].into_iter().find(|known| *known as u8 == *log)?;
+        let log = [Self::Schema, Self::Rows, Self::Gaps].into_iter().find(|known| *known as u8 == *log)?;
         Some((log, time_of_change(rest.first_chunk()?)?))
     }
 }
@@ -95,7 +107,11 @@ impl<'a> ChangeKey<'a> {
 
     /// The partition key in [`CHANGES_TABLE`].
     pub fn encode(&self) -> Bytes {
-        let log = if self.kind == ChangeKind::Rows { ChangeLog::Rows } else { ChangeLog::Schema };
+        let log = match self.kind {
+            ChangeKind::Rows => ChangeLog::Rows,
+            ChangeKind::SchemaStep | ChangeKind::WholeSchema => ChangeLog::Schema,
+            ChangeKind::Gap => ChangeLog::Gaps,
+        };
         let mut out = SmallVec::<[u8; 96]>::new();
         out.push(log as u8);
         out.extend_from_slice(&change_time(self.at));
@@ -114,7 +130,7 @@ impl<'a> ChangeKey<'a> {
         let (table, rest) = rest.split_first_chunk()?;
         let (group, rest) = rest.split_first()?;
         let (token, partition) = rest.split_first_chunk()?;
-        let kinds = [ChangeKind::Rows, ChangeKind::SchemaStep, ChangeKind::WholeSchema];
+        let kinds = [ChangeKind::Rows, ChangeKind::SchemaStep, ChangeKind::WholeSchema, ChangeKind::Gap];
         Some(Self {
             at: time_of_change(time)?,
             kind: *kinds.get(usize::from(*kind))?,
@@ -153,5 +169,14 @@ mod tests {
             ChangeLog::Rows.position(first_time_at(Hlc(0x0103))),
         ];
         assert!(in_order.is_sorted());
+    }
+
+    #[test]
+    fn a_gap_is_pinned_and_sorts_after_all_writes() {
+        let gap = gap_key(Range { group: 1, start: None, end: Token(5) }, Hlc(0x0102));
+        assert_eq!(*gap.partition, *b"\x02\0\0\0\0\0\0\x01\x02\0\0\0\0\0\0\x03\0\0\0\x04\x01\0\0\0\0\0\0\0\x05");
+        let position = EntryPosition::start_of(gap);
+        assert_eq!(ChangeLog::of(&position), Some((ChangeLog::Gaps, first_time_at(Hlc(0x0102)))));
+        assert!(ChangeLog::Rows.position(first_time_at(Hlc(u64::MAX))) < position);
     }
 }

@@ -137,6 +137,8 @@ pub enum Mutant {
     FeedPassesUnfinished,
     /// Feed: any majority of a shard resolves a time, although a recovery could still commit below it.
     FeedTrustsMajority,
+    /// Feed: a rebuild does not record that a shard has lost its changes.
+    FeedHidesGap,
     /// Language: an increment of null counts from zero.
     NullCountsAsZero,
     /// Language: the last condition of a transaction is ignored.
@@ -163,7 +165,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// Every mutant.
-    pub const ALL: [Self; 77] = [
+    pub const ALL: [Self; 78] = [
         Self::ApplyBeforeDependencies,
         Self::FastQuorumMinusOne,
         Self::RecoveryIgnoresFastRejects,
@@ -230,6 +232,7 @@ impl Mutant {
         Self::FeedClosesNothing,
         Self::FeedPassesUnfinished,
         Self::FeedTrustsMajority,
+        Self::FeedHidesGap,
         Self::NullCountsAsZero,
         Self::ConditionDropped,
         Self::SeesOwnWrite,

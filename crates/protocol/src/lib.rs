@@ -52,7 +52,8 @@ use std::sync::atomic;
 pub use budget::Budget;
 pub use bytes::{Blob, Bytes};
 pub use change::{
-    CHANGE_TIME_BYTES, CHANGES_TABLE, ChangeKey, ChangeKind, ChangeLog, change_time, first_time_at, time_of_change,
+    CHANGE_TIME_BYTES, CHANGES_TABLE, ChangeKey, ChangeKind, ChangeLog, change_time, first_time_at, gap_key,
+    time_of_change,
 };
 pub use command::{Command, CommandDiff, Outcome};
 pub use deps::{Dep, DepSet, Deps};

@@ -225,6 +225,7 @@ fn reply_verbs() -> Vec<ReplyVerb> {
             resolved: Hlc(7),
             highest: Hlc(8),
             enforced: 3,
+            gap_end: Hlc(2),
         }),
     ]
 }

@@ -209,9 +209,10 @@ impl Trimmer {
             }
         }
         schemas.end = Some(base);
+        let [rows, gaps] = [ChangeLog::Rows, ChangeLog::Gaps].map(|log| span_of(log, Hlc(0), self.floor));
         let mut update = Update::new(format, snapshot, summary);
         let mut changes = Vec::new();
-        'logs: for span in [schemas, span_of(ChangeLog::Rows, Hlc(0), self.floor)] {
+        'logs: for span in [schemas, rows, gaps] {
             for entry in stored(snapshot, &Span { start: self.resume.clone().max(span.start), ..span }) {
                 let (key, value) = entry?;
                 self.resume = key::successor(&key);

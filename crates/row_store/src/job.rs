@@ -7,7 +7,7 @@ use crate::layers::Layers;
 use crate::matching::Matching;
 use crate::reader::DiskReader;
 use crate::{Buffer, Error, RowsConfig, Snapshot, fetch, list, range, resolved};
-use protocol::message::{IndexLookup, ReadOk, ReplyVerb, ResolvedPage};
+use protocol::message::{IndexLookup, ReadOk, ReplyVerb};
 use protocol::{Bytes, Key, RowAnswer, RowQuery, TableId, invariant};
 use std::sync::Arc;
 
@@ -42,8 +42,9 @@ pub(crate) struct Captured {
     pub(crate) fill_budget: usize,
     /// For a range read: the first buffered partitions.
     pub(crate) buffered: fetch::Buffered,
-    pub(crate) streamed: fetch::Streamed,
-    pub(crate) resolved: resolved::BufferedPage,
+    /// For a fetch, and for a page of the feed. They are boxed, because every read creates and moves this struct.
+    pub(crate) streamed: Option<Box<fetch::Streamed>>,
+    pub(crate) resolved: Option<Box<resolved::BufferedPage>>,
 }
 
 /// A partition that the cache could not serve.
@@ -137,14 +138,16 @@ impl Job {
             }
             RowQuery::Fetch { requester, fetch, gc_before, latest, horizon } => {
                 let sealed = sealed.map(|sealed| fetch::Streamed::of(&sealed, &fetch)).unwrap_or_default();
-                let page = fetch::streamed_page(&config, &*snapshot, [sealed, captured.streamed], &fetch, horizon)?;
+                let active = *captured.streamed.unwrap_or_default();
+                let page = fetch::streamed_page(&config, &*snapshot, [sealed, active], &fetch, horizon)?;
                 let page = protocol::message::EntriesFetched { gc_before, latest, ..page };
                 Ok(RowAnswer::Reply { requester, verb: ReplyVerb::EntriesFetched(page) })
             }
             RowQuery::Resolved { requester, read, state, horizon } => {
                 let sealed = sealed.map(|sealed| resolved::BufferedPage::of(&sealed, &read)).unwrap_or_default();
-                let entries = resolved::page(&config, &*snapshot, [sealed, captured.resolved], &read, horizon)?;
-                Ok(RowAnswer::Reply { requester, verb: ReplyVerb::ResolvedPage(ResolvedPage { entries, ..*state }) })
+                let active = *captured.resolved.unwrap_or_default();
+                let page = resolved::page(&config, &*snapshot, [sealed, active], &read, horizon, *state)?;
+                Ok(RowAnswer::Reply { requester, verb: ReplyVerb::ResolvedPage(page) })
             }
         }
     }

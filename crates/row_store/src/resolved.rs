@@ -3,13 +3,14 @@
 use crate::changes::{self, BufferedChanges, Wanted};
 use crate::fetch::{self, Buffered};
 use crate::{Buffer, Error, RowsConfig, Snapshot};
-use protocol::Hlc;
-use protocol::message::{EntriesFetched, EntryPosition, FetchEntries, ReadResolved};
+use protocol::message::{EntriesFetched, EntryPosition, FetchEntries, ReadResolved, ResolvedPage};
+use protocol::{ChangeLog, Hlc};
 
 /// What a page needs of one buffer.
 #[derive(Default)]
 pub(crate) struct BufferedPage {
     changes: BufferedChanges,
+    gaps: BufferedChanges,
     entries: Buffered,
 }
 
@@ -19,18 +20,50 @@ fn wanted(read: &ReadResolved) -> Option<Wanted<'_>> {
     Some(Wanted { fetch: &read.fetch, from, until: Some(&read.until), tables: &read.tables, bytes })
 }
 
+/// Where the gaps start that concern a page of changes to rows.
+fn first_gap(read: &ReadResolved) -> Option<EntryPosition> {
+    let (log, at) = ChangeLog::of(read.fetch.from.as_ref()?)?;
+    (log == ChangeLog::Rows).then(|| ChangeLog::Gaps.position(at))
+}
+
+fn wanted_gaps<'a>(read: &'a ReadResolved, from: &'a EntryPosition) -> Wanted<'a> {
+    // A rebuild adds one short key for each shard that it has lost.
+    Wanted { fetch: &read.fetch, from, until: None, tables: &[], bytes: usize::MAX }
+}
+
 impl BufferedPage {
     pub(crate) fn of(buffer: &Buffer, read: &ReadResolved) -> Self {
         match wanted(read) {
-            Some(wanted) => Self { changes: BufferedChanges::of(buffer, wanted), ..Self::default() },
+            Some(wanted) => {
+                let gaps = first_gap(read).map(|from| BufferedChanges::of(buffer, wanted_gaps(read, &from)));
+                Self { changes: BufferedChanges::of(buffer, wanted), gaps: gaps.unwrap_or_default(), ..Self::default() }
+            }
             None if read.fetch.from.is_none() => Self::default(),
             None => Self { entries: Buffered::of(buffer, &read.fetch), ..Self::default() },
         }
     }
 }
 
-/// `buffers` are the sealed and the active one.
+/// Adds the rows' part to the `state` of the store. `buffers` are the sealed and the active one.
 pub(crate) fn page(
+    config: &RowsConfig,
+    snapshot: &dyn Snapshot,
+    mut buffers: [BufferedPage; 2],
+    read: &ReadResolved,
+    horizon: Hlc,
+    mut state: ResolvedPage,
+) -> Result<ResolvedPage, Error> {
+    if let Some(from) = first_gap(read) {
+        let buffered = buffers.each_mut().map(|buffer| std::mem::take(&mut buffer.gaps));
+        let gaps = changes::page(config, snapshot, buffered, wanted_gaps(read, &from), usize::MAX)?;
+        if let Some(last) = gaps.pieces.last() {
+            state.gap_end = changes::decode(&last.at.key.partition)?.at.hlc();
+        }
+    }
+    Ok(ResolvedPage { entries: entries(config, snapshot, buffers, read, horizon)?, ..state })
+}
+
+fn entries(
     config: &RowsConfig,
     snapshot: &dyn Snapshot,
     buffers: [BufferedPage; 2],

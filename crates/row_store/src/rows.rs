@@ -205,8 +205,10 @@ impl Rows {
                 *known = std::mem::take(known).join(list::buffered(&*self.config.format, &self.active, list))
             }
             RowQuery::Range { read, .. } => captured.buffered = range::buffered(&self.active, read),
-            RowQuery::Fetch { fetch, .. } => captured.streamed = fetch::Streamed::of(&self.active, fetch),
-            RowQuery::Resolved { read, .. } => captured.resolved = BufferedPage::of(&self.active, read),
+            RowQuery::Fetch { fetch, .. } => {
+                captured.streamed = Some(Box::new(fetch::Streamed::of(&self.active, fetch)))
+            }
+            RowQuery::Resolved { read, .. } => captured.resolved = Some(Box::new(BufferedPage::of(&self.active, read))),
         }
         let snapshot = snapshot();
         let sealed = self.sealed_above(&*snapshot).cloned();

@@ -124,6 +124,7 @@ impl Search {
             Mutant::FeedClosesNothing | Mutant::FeedPassesUnfinished | Mutant::FeedTrustsMajority => {
                 (Swarm, None, 5000, &["T-FEED"])
             }
+            Mutant::FeedHidesGap => (LostDisk, None, 500, &["T-FEED"]),
             Mutant::SeesOwnWrite => (Swarm, None, 1000, &["T-REPLAY"]),
             Mutant::NullCountsAsZero
             | Mutant::ConditionDropped

@@ -71,7 +71,8 @@ impl Counters {
         named.into_iter().map(|name| (name.clone(), self.get(&name)))
     }
 
-    fn merge(&mut self, other: &Self) {
+    /// Adds all counts of `other`.
+    pub fn merge(&mut self, other: &Self) {
         other.0.iter().for_each(|(name, count)| self.add(name, *count));
     }
 }

@@ -1,20 +1,44 @@
 //! Random runs with a consumer of the feed.
 
-use sim::{Generator, Overrides, run_seed};
+use sim::{Counters, Generator, Overrides, run_seed};
+
+/// Checks that the consumer has read more changes during the faults than there are seeds, and returns the sums.
+fn run(generator: Option<Generator>, seeds: u64) -> Counters {
+    let overrides = Overrides { generator, has_feed: true, ..Overrides::default() };
+    let mut sums = Counters::default();
+    for seed in 1..=seeds {
+        let report = run_seed(seed, &overrides, None);
+        assert_eq!(report.violation, None, "seed {seed}");
+        sums.merge(&report.counters);
+    }
+    let during_faults = sums.get("feed change during faults");
+    assert!(during_faults > seeds, "only {during_faults} changes were read during faults");
+    sums
+}
 
 #[test]
-fn the_feed_equals_the_history_under_each_kind_of_fault() {
-    let mut during_faults = 0;
-    for (generator, seeds) in [(None, 150), (Some(Generator::Reshape), 10), (Some(Generator::LostDisk), 50)] {
-        let overrides = Overrides { generator, has_feed: true, ..Overrides::default() };
-        let mut changes = 0;
-        for seed in 1..=seeds {
-            let report = run_seed(seed, &overrides, None);
-            assert_eq!(report.violation, None, "{generator:?}, seed {seed}");
-            changes += report.counters.get("feed change");
-            during_faults += report.counters.get("feed change during faults");
-        }
-        assert!(changes > seeds, "{generator:?} read only {changes} changes");
+fn the_feed_equals_the_history_under_the_default_faults() {
+    run(None, 150);
+}
+
+#[test]
+fn the_feed_equals_the_history_while_nodes_join_and_leave() {
+    run(Some(Generator::Reshape), 25);
+}
+
+#[test]
+fn the_feed_equals_the_history_during_a_rebuild_or_reports_a_gap() {
+    let sums = run(Some(Generator::LostDisk), 50);
+    assert!(sums.get("feed change during a rebuild") > 50, "{sums:?}");
+    assert!(sums.get("feed gap") > 0, "{sums:?}");
+}
+
+#[test]
+fn seeds_that_have_failed_pass() {
+    let lost_disk = [8, 63, 263, 20_001_191].map(|seed| (seed, Some(Generator::LostDisk)));
+    let lost_nodes = [21_000_249, 21_000_258, 21_000_412, 21_000_746, 21_001_314, 21_001_412, 21_001_980, 21_002_261];
+    for (seed, generator) in lost_disk.into_iter().chain(lost_nodes.map(|seed| (seed, None))) {
+        let report = run_seed(seed, &Overrides { generator, has_feed: true, ..Overrides::default() }, None);
+        assert_eq!(report.violation, None, "seed {seed}");
     }
-    assert!(during_faults > 100, "only {during_faults} changes were read during faults");
 }

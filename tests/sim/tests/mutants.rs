@@ -27,6 +27,7 @@ fn assert_found_by_random_schedules(is_selected: impl Fn(Mutant) -> bool) {
         Mutant::FeedClosesNothing,
         Mutant::FeedPassesUnfinished,
         Mutant::FeedTrustsMajority,
+        Mutant::FeedHidesGap,
     ];
     let is_scripted = |mutant| has_script.contains(&mutant) || SCHEDULES.iter().any(|(other, _)| *other == mutant);
     let mutants = Mutant::ALL.into_iter().filter(|mutant| is_selected(*mutant) && !is_scripted(*mutant));

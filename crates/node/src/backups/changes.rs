@@ -47,6 +47,7 @@ pub(super) async fn read(host: &Host, from: Option<Timestamp>, known_roles: u64)
         Ok(answer) => answer,
         Err(feed::Error::TooOld) => return Ok(Reply::Gap("the cluster no longer retains the next changes".to_owned())),
         Err(feed::Error::NotCaptured) => return Ok(Reply::Gap("the capture was stopped".to_owned())),
+        Err(feed::Error::Gap(_)) => return Ok(Reply::Gap("a node has lost the only replica of some rows".to_owned())),
         Err(feed::Error::KeyspaceDropped(name)) => {
             return Ok(Reply::Gap(format!("keyspace {name} was dropped before its last changes were read")));
         }

@@ -113,6 +113,9 @@ async fn refill(setup: NodeSetup, mut consent: Consent) -> Result<RebuildReport,
     let listening = spawn_local(listener.run(Handler { messages, admission: Arc::clone(&base.admission) }));
     let mut import = Import::new(Arc::clone(&base.rows), base.config.rows.memory().flush_at);
     let (rebuilt, loss) = fetch_state(&setup, &base, &mut import, &dialler, inbox, &mut consent).await?;
+    let partitions = import.partitions;
+    let version = *base.admission.cluster_version().borrow();
+    import.add(rebuilt.last_entries(version)).await?;
     listening.abort();
     for task in dialler.close() {
         task.abort();
@@ -120,7 +123,7 @@ async fn refill(setup: NodeSetup, mut consent: Consent) -> Result<RebuildReport,
     base.admission.mark_rebuilt(rebuilt_journal_id(rebuilt.reserved, skew)).map_err(Error::Failed)?;
     begin_log(&base, unclaimed, &mut import, &rebuilt).await?;
     std::fs::remove_file(dir.join(UNFINISHED)).and_then(|()| sync(&dir)).map_err(|error| unusable(&dir, &error))?;
-    Ok(RebuildReport { partitions: import.partitions, loss, doubt: consent.given })
+    Ok(RebuildReport { partitions, loss, doubt: consent.given })
 }
 
 /// Fails if the directory holds an incomplete rebuild.

@@ -48,6 +48,8 @@ pub struct ResolvedPage {
     pub highest: Hlc,
     /// On the tables that this version of the schema captures, no write without a change is unfinished or can start.
     pub enforced: u64,
+    /// In a page of changes to rows: one of the shards has lost its changes before this time.
+    pub gap_end: Hlc,
 }
 
 impl ResolvedPage {
@@ -73,6 +75,7 @@ impl ResolvedPage {
             resolved: self.resolved.min(other.resolved),
             highest: self.highest.max(other.highest),
             enforced: self.enforced.min(other.enforced),
+            gap_end: self.gap_end.max(other.gap_end),
         }
     }
 }

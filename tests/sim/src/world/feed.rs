@@ -1,20 +1,24 @@
 //! A consumer of the feed, which reads through any node while the faults go on (T-FEED).
 //!
 //! The history is every write that any replica applies. Below the consumer's cursor, the feed must have returned exactly
-//! that history, now and for ever. Once the faults are over, it must reach the end of it.
+//! that history, now and for ever. Once the faults are over, it must reach the end of it. After the loss of a
+//! shard's only replica it must report a gap, and the consumer starts again after that.
 
 use super::{Event, World, stream};
 use crate::checker::Rng;
 use crate::hooks::SimHooks;
 use crate::options::TICK;
-use ::feed::{Batch, Env, Tail};
+use ::feed::{Batch, Env, Error, Tail};
 use protocol::message::Reply;
-use protocol::{Bytes, ChangeKey, ChangeKind, ChangeLog, Hlc, Key, NodeId, Range, Timestamp, first_time_at};
+use protocol::{Bytes, ChangeKey, ChangeKind, ChangeLog, Hlc, Key, NodeId, Range, Shard, Timestamp, first_time_at};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The reads without progress after which the feed counts as stuck, once the faults are over.
 const FUTILE_READS_MAX: u32 = 30;
+
+/// The reads after which the consumer waits for the end of the faults. A rebuild gets as many again.
+const READS_MAX: u64 = 200;
 
 pub(super) enum FeedEvent {
     /// Start a read, and plan the next.
@@ -39,6 +43,10 @@ pub(super) struct Consumer {
     applied: BTreeMap<Bytes, Bytes>,
     reading: Option<Reading>,
     reads: u64,
+    /// The shards that have lost their only replica, until the feed has reported that.
+    lost: Vec<Range>,
+    /// The changes that those had.
+    lost_changes: Vec<Bytes>,
 }
 
 impl Consumer {
@@ -49,6 +57,8 @@ impl Consumer {
             applied: BTreeMap::new(),
             reading: None,
             reads: 0,
+            lost: Vec::new(),
+            lost_changes: Vec::new(),
         }
     }
 }
@@ -68,15 +78,18 @@ impl World<'_> {
         match event {
             FeedEvent::Poll => {
                 let up = Vec::from_iter(self.nodes.iter().filter(|node| node.is_up).map(|node| node.id));
-                if self.consumer.reading.is_none() && !up.is_empty() {
+                // A consumer also gives a slow read up, and turns to another node.
+                if (self.consumer.reading.is_none() || self.consumer.rng.percent(20)) && !up.is_empty() {
                     let node = up[self.consumer.rng.index(up.len())];
                     self.read_feed(node);
                 }
                 // Long pauses let the consumer fall behind a move or a rebuild.
                 let span = self.options.fault_end.max(200);
-                let longest = [10, 10, 10, span / 20, span / 20, span / 2][self.consumer.rng.index(6)];
+                let longest = if self.consumer.rng.percent(3) { span / 2 } else { span / 20 };
                 let pause = 1 + self.consumer.rng.below(longest);
-                if self.fault_time() < 2 * span * TICK && self.consumer.reads < 200 {
+                if self.rebuilding.is_some() && self.consumer.reads < 2 * READS_MAX {
+                    self.after(pause * 10, Event::Feed(FeedEvent::Poll));
+                } else if self.fault_time() < 2 * span * TICK && self.consumer.reads < READS_MAX {
                     self.after(pause, Event::Feed(FeedEvent::Poll));
                 }
             }
@@ -90,11 +103,15 @@ impl World<'_> {
         }
     }
 
-    /// Runs `step` with what `node` knows, and sends its requests. The node takes every other for up.
+    /// Runs `step` with what `node` knows, and sends its requests. Half of the time it takes every node for up.
     fn with_env<T>(&mut self, node: NodeId, step: impl FnOnce(&mut Env<'_, SimHooks>) -> T) -> T {
         let mut nodes = self.options.node_ids();
         let first = self.consumer.rng.index(nodes.len());
         nodes.rotate_left(first);
+        let is_scripted = self.options.txn_count == 0;
+        if !is_scripted && self.consumer.rng.percent(50) {
+            nodes.retain(|other| self.nodes[other.0 as usize - 1].is_up);
+        }
         let hooks = SimHooks::with_mutant(self.options.mutant);
         let time = self.time;
         let state = self.node(node);
@@ -139,6 +156,7 @@ impl World<'_> {
             |env: &mut Env<'_, SimHooks>| (reading.tail.advance(env), reading.tail.due(env.now.mono) - env.now.mono);
         match self.with_env(reading.node, step) {
             (Some(Ok(batch)), _) => self.check_batch(batch),
+            (Some(Err(Error::Gap(end))), _) => self.start_after_gap(end),
             (Some(Err(_)), _) => self.counters.add("feed read failed", 1),
             (None, wait) => {
                 if !std::mem::replace(&mut reading.is_armed, true) {
@@ -154,8 +172,11 @@ impl World<'_> {
         let history = self.consumer.applied.range(position(from)..position(through));
         let history = Vec::from_iter(history.map(|(key, write)| (key.clone(), write.clone())));
         self.counters.add("feed change", changes.len() as u64);
-        if self.is_faulty() {
+        if self.is_faulty() || self.nodes.iter().any(|node| node.is_lost) {
             self.counters.add("feed change during faults", changes.len() as u64);
+        }
+        if self.rebuilding.is_some() {
+            self.counters.add("feed change during a rebuild", changes.len() as u64);
         }
         if history != changes {
             let times = |all: &[(Bytes, Bytes)]| {
@@ -180,16 +201,41 @@ impl World<'_> {
     }
 
     /// The only replica of `ranges` has lost its rows, and its changes with them.
-    pub(super) fn forget_lost_changes(&mut self, ranges: &[Range]) {
+    pub(super) fn expect_gap(&mut self, ranges: &[Range]) {
+        if !self.options.has_feed {
+            return;
+        }
         let is_lost = |key: ChangeKey<'_>| ranges.iter().any(|range| range.contains(key.routing));
-        self.consumer.applied.retain(|key, _| !ChangeKey::decode(key).is_some_and(is_lost));
-        // A page that has been sent may still have some of them.
-        self.consumer.reading.take_if(|_| !ranges.is_empty());
+        let changes = self.consumer.applied.keys().filter(|key| ChangeKey::decode(key).is_some_and(is_lost));
+        self.consumer.lost_changes.extend(changes.cloned());
+        self.consumer.lost.extend(ranges);
     }
 
-    /// Whether the consumer has the whole history.
+    /// Continues like a consumer with a new snapshot, which has none of the lost writes.
+    fn start_after_gap(&mut self, end: Hlc) {
+        self.counters.add("feed gap", 1);
+        if std::mem::take(&mut self.consumer.lost).is_empty() {
+            self.ghost.violate("T-FEED", format!("the feed reports a gap up to {end:?}, and nothing is lost"));
+        }
+        for change in std::mem::take(&mut self.consumer.lost_changes) {
+            self.consumer.applied.remove(&change);
+        }
+        self.consumer.cursor = first_time_at(end);
+    }
+
+    /// Whether the consumer has the whole history, and knows of every loss.
     fn has_whole_feed(&self) -> bool {
-        self.consumer.applied.range(position(self.consumer.cursor)..).next().is_none()
+        self.consumer.lost.is_empty() && self.consumer.applied.range(position(self.consumer.cursor)..).next().is_none()
+    }
+
+    /// Whether a shard lacks more replicas for good than the manual allows the feed. It then waits until they are fenced,
+    /// which only runs with a changing topology do.
+    fn lacks_feed_replicas(&self) -> bool {
+        let lacks = |shard: &Shard| {
+            let missing = shard.nodes().iter().filter(|node| !self.nodes[node.0 as usize - 1].is_up).count();
+            missing > if shard.nodes().len() <= 5 { 1 } else { 2 }
+        };
+        self.hosts.is_empty() && self.options.topology.shards().iter().any(lacks)
     }
 
     pub(super) fn finish_feed(&mut self) {
@@ -203,7 +249,9 @@ impl World<'_> {
             self.run();
             futile += u32::from(self.consumer.applied.range(position(self.consumer.cursor)..).count() == before);
             if futile >= FUTILE_READS_MAX {
-                if !self.options.recovery_can_starve() {
+                if self.lacks_feed_replicas() {
+                    self.counters.add("feed waits for lost replicas", 1);
+                } else if !self.options.recovery_can_starve() {
                     self.ghost.violate(
                         "T-FEED",
                         format!("the feed stays at {} when all faults are over", self.consumer.cursor),

@@ -113,7 +113,7 @@ impl World<'_> {
         self.node(node).is_lost = true;
         self.notify_peers(node);
         let lost = self.only_on(node);
-        self.forget_lost_changes(&lost);
+        self.expect_gap(&lost);
         for key in 0..8 {
             if lost.iter().any(|range| range.contains(key_of(key, &self.options).routing)) {
                 self.options.keys &= !(1 << key);
@@ -207,6 +207,7 @@ impl World<'_> {
             self.ghost.gc_watermarks.extend(lost.map(|range| (*range, part.gc_before)));
         }
         self.rebuilding = None;
+        process.rows.extend(rebuilt.last_entries(ClusterVersion::LATEST));
         self.restart_rebuilt(node, &rebuilt, std::mem::take(&mut process.rows));
         Some(rebuilt.lost)
     }

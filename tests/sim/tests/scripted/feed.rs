@@ -88,3 +88,39 @@ pub(crate) fn restarted_replicas_keep_their_vote_floor() {
     script.release();
     script.finish();
 }
+
+#[test]
+pub(crate) fn feed_reports_a_gap_after_the_only_replica_is_rebuilt() {
+    let mut script = with_feed(Layout::PairAndSingle);
+    script.begin(1, 0, 0b100);
+    assert_eq!(read(&mut script, 1), 1);
+    script.begin(1, 0, 0b101);
+    script.run_for(100);
+    script.lose_disk(3);
+    script.start_rebuild(3, 0);
+    assert_eq!(script.run_rebuild(20_000), Ok(1));
+    // The other shard's half of the second transaction is never returned alone.
+    assert_eq!(read(&mut script, 1), 1);
+    assert_eq!(script.counters().get("feed gap"), 1);
+    script.begin(1, 0, 0b1);
+    assert_eq!(read(&mut script, 1), 2);
+    script.finish();
+}
+
+/// Node 2 would vote against the fast path, but a rebuild cannot tell that from the vote of node 1 alone.
+#[test]
+fn one_of_two_replicas_resolves_nothing_that_its_rebuild_can_undercut() {
+    let mut script = Script::new(Setting { has_feed: true, layout: Layout::Pairs, progress: 2000, ..quiet() });
+    rule(&mut script, |m| drop_if(m.is(&["PreAccept"]) && m.to == 2));
+    let abandoned = script.begin(1, 0, 0b1);
+    script.run_for(10);
+    script.kill_coordination(abandoned);
+    rule(&mut script, |m| drop_if(m.to == 1 || m.from == 1));
+    assert_eq!(read(&mut script, 2), 0);
+    script.lose_disk(2);
+    script.release();
+    script.start_rebuild(2, 0);
+    assert_eq!(script.run_rebuild(20_000), Ok(0));
+    assert_eq!(script.list(1, 0), [abandoned]);
+    script.finish();
+}

@@ -6,11 +6,12 @@ use sim::Mutant;
 use std::panic::catch_unwind;
 
 /// Each scenario with a bug that it must detect.
-const CAUGHT: [(fn(), Mutant); 38] = [
+const CAUGHT: [(fn(), Mutant); 39] = [
     (late_transaction_executes_after_the_time_that_the_feed_has_passed, Mutant::FeedClosesNothing),
     (restarted_replicas_keep_their_vote_floor, Mutant::FeedClosesNothing),
     (feed_waits_for_a_decided_transaction_that_no_replica_has_applied, Mutant::FeedPassesUnfinished),
     (three_of_five_replicas_resolve_nothing_that_a_recovery_can_undercut, Mutant::FeedTrustsMajority),
+    (feed_reports_a_gap_after_the_only_replica_is_rebuilt, Mutant::FeedHidesGap),
     (bundle_of_reads_defers_only_the_key_that_its_reader_has_missed, Mutant::BundledReadIgnoresDeps),
     (deferred_member_runs_again_and_the_others_do_not, Mutant::BundleRetriedWhole),
     (range_read_leaves_a_partition_that_its_reader_has_missed, Mutant::RangeReadIgnoresDeps),
