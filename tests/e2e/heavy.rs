@@ -2,13 +2,16 @@
 
 use crate::e2e::cluster::processes::Processes;
 use crate::e2e::cluster::raw::{self, Raw};
-use client::{Connection, Consistency, Error, ErrorCode, RequestOptions, Response, Value, bytes};
+use client::{ConnectOptions, Connection, Consistency, Error, ErrorCode, RequestOptions, Response, Value, bytes};
 use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// The most resident memory that any node may reach, in bytes.
 const MEMORY_MAX: u64 = 600 << 20;
+
+/// The servers' timeout for the largest requests, which take many seconds while other tests use the cores.
+const SLOW_REQUEST: Duration = Duration::from_secs(40);
 
 const BATCH: u8 = 0x0d;
 
@@ -29,7 +32,8 @@ impl Cluster {
             configure(config);
         });
         processes.start_all().await;
-        let connection = Arc::new(processes.connect(0).await);
+        let options = ConnectOptions { request_timeout: 2 * SLOW_REQUEST, ..ConnectOptions::default() };
+        let connection = Arc::new(processes.connect_with(0, &options).await);
         let cluster = Self { processes, connection };
         cluster.ok("CREATE KEYSPACE k WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 3}").await;
         cluster.ok("CREATE TABLE k.t (id int PRIMARY KEY, s text, v int, d decimal, n set<int>)").await;
@@ -178,7 +182,7 @@ fn batch_of_inserts(raw: &mut Raw, count: u16) -> Vec<u8> {
 #[tokio::test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 async fn large_batches_key_lists_and_literals_are_served() {
-    let cluster = Cluster::start("wide").await;
+    let cluster = Cluster::start_with("wide", |config| config.timeouts.client_deadline = SLOW_REQUEST).await;
     let mut raw = Raw::open(&cluster.processes.contacts[0]);
     let batch = batch_of_inserts(&mut raw, 5000);
     assert_eq!(raw.ask(BATCH, &batch).error(), None);
@@ -199,6 +203,7 @@ async fn values_of_16_megabytes_pass_the_smallest_segments_and_frames_and_surviv
     let mut cluster = Cluster::start_with("values", |config| {
         config.peer_port.frame_max = 13 << 20;
         config.journal.segment_size = 28 << 20;
+        config.quorum.timeout = SLOW_REQUEST;
     })
     .await;
     cluster.ok("CREATE TABLE k.q (id int PRIMARY KEY, s text) WITH transactional_mode = 'off'").await;

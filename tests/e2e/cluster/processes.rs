@@ -262,9 +262,13 @@ impl Processes {
 
     /// A connection to a node. It waits for one that has only just been started.
     pub(crate) async fn connect(&self, index: usize) -> Connection {
+        self.connect_with(index, &ConnectOptions::default()).await
+    }
+
+    pub(crate) async fn connect_with(&self, index: usize, options: &ConnectOptions) -> Connection {
         let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
-            match Connection::connect(&self.contacts[index], &ConnectOptions::default()).await {
+            match Connection::connect(&self.contacts[index], options).await {
                 Ok(connection) => return connection,
                 Err(error) => assert!(Instant::now() < deadline, "node {}: {error}\n{}", index + 1, self.log(index)),
             }
