@@ -1,6 +1,6 @@
 """Tests the console in headless Chromium, which is on PATH or named by ACCORDD_CHROMIUM.
 
-With ACCORDD_SCREENSHOTS, the tests leave a picture of each page in that directory.
+With ACCORDD_SCREENSHOTS, the tests leave a screenshot of each page in that directory.
 """
 
 import base64

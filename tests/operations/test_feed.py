@@ -224,13 +224,18 @@ class FeedTest(OperationsTest):
             session.execute("INSERT INTO k.t (p, b) VALUES (%s, %s)", (p, "x" * 10_000))
 
         def keys():
-            return [it["key"]["p"] for event in self.feed(nodes, "k.t") for it in event["changes"] if "key" in it]
+            try:
+                return [it["key"]["p"] for event in self.feed(nodes, "k.t") for it in event["changes"] if "key" in it]
+            except RuntimeError as error:
+                # The limit may overtake a consumer that has begun with the oldest change.
+                self.assertIn("the cursor is too old", str(error))
+                return []
 
         wait_until("the limit holds", lambda: 0 < len(keys()) <= 20)
         wait_until("the space is free", lambda: 0 < nodes.metric(1, "accordd_feed_stored_bytes") <= 200 << 10)
         nodes.kill(1)
         nodes.start()
-        kept = keys()
+        kept = wait_until("the feed is read", keys)
         self.assertEqual(kept, list(range(100 - max(len(kept), 10), 100)))
         self.assert_fails(1, "the cursor is too old", "feed", "k.t", f"--from={start}", *nodes.contacts())
 
