@@ -240,7 +240,6 @@ fn run(replayer: &mut Replayer<'_>, sent: &Sent, time: i64, counters: &mut Count
 }
 
 /// A result, as far as the reference predicts it.
-#[derive(PartialEq)]
 struct Received {
     answer: Answer,
     warnings: usize,
@@ -388,7 +387,7 @@ mod tests {
     fn a_wrong_client_result_is_detected() {
         let found = found(|world| {
             let result = |outcome: &ClientOutcome| match outcome {
-                ClientOutcome::Applied { result, .. } => answer_of(result).ok(),
+                ClientOutcome::Applied { result, .. } => answer_of(result).ok().map(|of| (of.answer, of.warnings)),
                 _ => None,
             };
             let all: Vec<ClientOutcome> = world.answers.values().filter(|of| result(of).is_some()).cloned().collect();
