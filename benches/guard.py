@@ -14,6 +14,7 @@ import re
 import subprocess
 import sys
 import tempfile
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 RECORDED = Path(__file__).with_name("guard.json")
@@ -59,7 +60,8 @@ def main() -> None:
     args = parser.parse_args()
     benchmark = build()
     toolchain = f"{output('rustc', '--version').split()[1]} {platform.machine()}"
-    counts = {case: count(benchmark, case) for case in CASES}
+    with ThreadPoolExecutor() as pool:
+        counts = dict(zip(CASES, pool.map(lambda case: count(benchmark, case), CASES), strict=True))
     if args.record:
         RECORDED.write_text(json.dumps({"toolchain": toolchain, "counts": counts}, indent=2) + "\n")
         return

@@ -131,7 +131,7 @@ impl Cassandra {
         this.remove();
         // The node shares the cores with other tests, and is slowest while it loads its classes.
         let settings = [("LOGINS", "true"), ("HEAP", "2g"), ("REQUEST_TIMEOUT", "60s"), ("EXTRA", extra)];
-        run(this.tool("up").args([net, "1"]).envs(settings));
+        run(this.tool("up").args([net, "1"]).envs(settings).env("JIT_LEVEL", "1"));
         this
     }
 
