@@ -1,20 +1,23 @@
 """Measures what statement statistics and the feed cost SimpleBank's mix, and how far a consumer is behind.
 
-Usage: python3 -m benches.feed BINARY [--other BINARY] [--customers N] [--rounds N] [--seconds N]
+Usage: python3 -m benches.feed BINARY [--other BINARY] [--only NAME] [--customers N] [--pairs N] [--rounds N]
 """
 
 import argparse
+import math
 import os
 import re
 import statistics
 import time
+from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
 
 from benches.backup import applied
 from tests.operations.support import Nodes, Sandbox
 
-WARM_UP_S = 2
+WARM_UP_S = 1
+DELAY_S = 10
 TAIL_BYTES = 8192
 
 
@@ -63,41 +66,75 @@ class Bank:
         return rate
 
 
-def spread(values: list[float]) -> str:
-    return f"median {statistics.median(values):.2f}, from {min(values):.2f} to {max(values):.2f}"
+Setup = Callable[[ExitStack], Bank]
+
+
+def compare(name: str, setups: tuple[Setup, Setup], args: argparse.Namespace) -> None:
+    """Prints the ratio of the first setup's throughput to the second's.
+
+    Only these two clusters run, because one that has had its turn still takes CPU time from the next. Each pair of
+    clusters is one sample, because its rounds share the luck of where its memory and files lie.
+    """
+    samples = []
+    for number in range(args.pairs):
+        with ExitStack() as stack:
+            order = [number % 2, 1 - number % 2]
+            banks = {side: setups[side](stack) for side in order}
+            logarithms = []
+            for _ in range(args.rounds):
+                rates = {side: banks[side].rate(args.seconds) for side in order}
+                print(f"{name}: {rates[0]:.0f}/s against {rates[1]:.0f}/s", flush=True)
+                logarithms.append(math.log(rates[0] / rates[1]))
+                order.reverse()
+            samples.append(statistics.mean(logarithms))
+    mean = statistics.mean(samples)
+    error = statistics.stdev(samples) / math.sqrt(len(samples))
+    print(f"{name}: {math.exp(mean):.3f}, with a standard error of {error:.3f}", flush=True)
+
+
+def measure_delay(setup: Setup, seconds: float) -> None:
+    with ExitStack() as stack:
+        bank = setup(stack)
+        for options in ((), ("--rate=1000",)):
+            bank.rate(seconds, *options)
+            bank.ages.clear()
+            rate = bank.rate(seconds, *options)
+            print(f"at {rate:.0f}/s: {statistics.median(bank.ages):.2f} s behind, {max(bank.ages):.2f} s at most")
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binary")
     parser.add_argument("--other", help="another build, which runs with its default settings")
-    parser.add_argument("--customers", type=int, default=100_000)
-    parser.add_argument("--rounds", type=int, default=7)
-    parser.add_argument("--seconds", type=float, default=5)
+    parser.add_argument("--only", choices=("statistics", "consumer", "other", "delay"))
+    parser.add_argument("--customers", type=int, default=50_000)
+    parser.add_argument("--pairs", type=int, default=8, help="of new clusters; at least 2")
+    parser.add_argument("--rounds", type=int, default=4, help="on each pair")
+    parser.add_argument("--seconds", type=float, default=3)
     args = parser.parse_args()
-    with ExitStack() as stack:
-        banks = {
-            "default": Bank(Sandbox(stack, args.binary), args.customers),
-            "no statistics": Bank(Sandbox(stack, args.binary), args.customers, "[statistics]\nenabled = false"),
-            "consumer": Bank(Sandbox(stack, args.binary), args.customers).capture().consume(),
-        }
-        pairs = [("default", "no statistics"), ("consumer", "default")]
-        if args.other:
-            banks["other"] = Bank(Sandbox(stack, args.other), args.customers)
-            pairs.append(("no statistics", "other"))
-        rounds = []
-        for number in range(args.rounds):
-            order = sorted(banks, reverse=number % 2 == 1)
-            rounds.append({name: banks[name].rate(args.seconds) for name in order})
-            print(", ".join(f"{name} {rounds[-1][name]:.0f}/s" for name in banks), flush=True)
-        for one, other in pairs:
-            print(f"{one} / {other}: {spread([rates[one] / rates[other] for rates in rounds])}")
-        followed = banks["consumer"]
-        print(f"seconds behind at full load: {spread(followed.ages)}")
-        followed.rate(args.seconds, "--rate=1000")
-        followed.ages.clear()
-        followed.rate(args.seconds, "--rate=1000")
-        print(f"seconds behind at 1,000 transactions/s: {spread(followed.ages)}")
+    if args.pairs < 2:
+        parser.error("--pairs must be at least 2")
+
+    def default(stack: ExitStack) -> Bank:
+        return Bank(Sandbox(stack, args.binary), args.customers)
+
+    def without_statistics(stack: ExitStack) -> Bank:
+        return Bank(Sandbox(stack, args.binary), args.customers, "[statistics]\nenabled = false")
+
+    def with_consumer(stack: ExitStack) -> Bank:
+        return default(stack).capture().consume()
+
+    def other(stack: ExitStack) -> Bank:
+        return Bank(Sandbox(stack, args.other), args.customers)
+
+    comparisons = {"statistics": (default, without_statistics), "consumer": (with_consumer, default)}
+    if args.other:
+        comparisons["other"] = (without_statistics, other)
+    for name, setups in comparisons.items():
+        if args.only in (None, name):
+            compare(name, setups, args)
+    if args.only in (None, "delay"):
+        measure_delay(with_consumer, DELAY_S)
 
 
 if __name__ == "__main__":
