@@ -1,8 +1,8 @@
 //! Requests that are large or multiply their parts: each is served or refused, and no node's memory follows it.
 
-use crate::e2e::catch_up::metric;
 use crate::e2e::cluster::processes::Processes;
 use crate::e2e::cluster::raw::{self, Raw};
+use crate::e2e::tls::support::wait_metric;
 use client::{ConnectOptions, Connection, Consistency, Error, ErrorCode, RequestOptions, Response, Value, bytes};
 use std::io::Write;
 use std::sync::Arc;
@@ -210,18 +210,13 @@ async fn values_of_16_megabytes_pass_the_smallest_segments_and_frames_and_surviv
     cluster.ok("CREATE TABLE k.q (id int PRIMARY KEY, s text) WITH transactional_mode = 'off'").await;
     let value: Vec<u8> = (0..16_000_000u32).map(|at| b'a' + (at % 23) as u8).collect();
     let all = RequestOptions { consistency: Consistency::All, ..RequestOptions::default() };
-    cluster.run("UPDATE k.t SET s = ? WHERE id = 1", &[bytes(&value)]).await.expect("written");
-    // The transaction's Apply may still fill a link or a replica's buffer, which then refuses a quorum table's write.
-    for attempt in 1.. {
+    for table in ["t", "q"] {
+        // The transaction's Apply may still fill a link, which then drops a quorum table's write.
         for peer in [2, 3] {
-            let queued = format!("accordd_link_queued_bytes{{peer=\"{peer}\"}}");
-            while metric(&cluster.processes, 0, &queued).await > 1 << 20 {
-                tokio::time::sleep(Duration::from_millis(20)).await;
-            }
+            wait_metric(&cluster.processes, 0, &format!("link_queued_bytes{{peer=\"{peer}\"}}"), 0).await;
         }
-        let written = cluster.connection.query("UPDATE k.q SET s = ? WHERE id = 1", &[bytes(&value)], &all).await;
-        let Err(error) = written else { break };
-        assert!(attempt < 3 && error.server().is_some_and(|of| of.code == ErrorCode::WriteTimeout), "{error}");
+        let text = format!("UPDATE k.{table} SET s = ? WHERE id = 1");
+        cluster.connection.query(&text, &[bytes(&value)], &all).await.expect("written");
     }
     cluster.processes.kill(2);
     let copy = "LET a = (SELECT s FROM k.t WHERE id = 1); UPDATE k.t SET s = a.s WHERE id = 2;";

@@ -1,6 +1,6 @@
 //! TLS on the client and peer ports, and the commands that manage certificates.
 
-mod support;
+pub(crate) mod support;
 
 use crate::e2e::cluster::raw::{self, Raw};
 use client::{Error, RequestOptions, Session, SessionOptions, TlsOptions};

@@ -83,7 +83,7 @@ pub(super) fn metric(cluster: &Processes, index: usize, name: &str) -> Option<u6
     body.lines().find_map(|line| line.strip_prefix(&format!("accordd_{name} "))?.parse().ok())
 }
 
-pub(super) async fn wait_metric(cluster: &Processes, index: usize, name: &str, value: u64) {
+pub(crate) async fn wait_metric(cluster: &Processes, index: usize, name: &str, value: u64) {
     cluster.wait_until(|| metric(cluster, index, name) == Some(value)).await;
 }
 
