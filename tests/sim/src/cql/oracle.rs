@@ -130,7 +130,8 @@ fn replay(case: &Case<'_>, ghost: &Ghost, counters: &mut Counters) -> Verdict<()
         }
     }
     if let Some(EphemeralRead { number, received, .. }) = ephemeral_reads.iter().find(|read| read.seen.is_empty()) {
-        let (text, received) = (&case.sent[*number as usize].text, Formatted(&received.answer));
+        let text = &case.sent[*number as usize].text;
+        let received = Formatted(&received.answer);
         return Err((REPLAY, format!("op {number} `{text}` returned {received}, which its key never held")));
     }
     counters.add("cql ephemeral reads", ephemeral_reads.len() as u64);
