@@ -24,14 +24,13 @@ from .footprint import (
     only_written_cells,
 )
 from .outcome import Outcome, Spec
+from .pieces import can_change_error, errors_recur
 from .statement import Marker, Statement, Tag
 
 ACCEPTED = "(void|rows|ok) instead of invalid"
 REFUSED = "invalid instead of (void|rows)"
 FAILED = "function_failure instead of (void|rows)"
-# A server that has accepted a read can still fail in an operator, such as `v / 0`, when it finds a row.
-READ_ACCEPTED = f"{ACCEPTED}|function_failure instead of invalid"
-READ_REFUSED = f"{REFUSED}|invalid instead of function_failure"
+ACCEPTED_OR_FAILED = f"{ACCEPTED}|function_failure instead of invalid"
 DATA = "values|row count"
 
 
@@ -426,13 +425,11 @@ JAVA = r"org\.apache\.cassandra\."
 RESPELLED = r"""\{"?[abF]"?: |\d[.E]|NaN|Infinity"""
 BAD_VALUE = (
     "be empty|Invalid (unset|null) value|didn't validate|Expected .* byte|enough bytes|Invalid byte|UUID should be"
+    "|TTL must be greater|ttl is too large"
 )
 RANGE = "(<.*>|>.*<|BETWEEN)"
 NO_ELEMENT = "list which is null|List index .* out of bound"
 WRONG_TYPE = r"requires a .*argument|non-(collection|map) column|Invalid (tuple literal|\w+ selection)|cast_as|be cast"
-# Errors that depend on the rows that a statement finds.
-SELECTOR_FAILED = "In call to function|must be non-negative|unable to convert string|the operation .* failed"
-OUR_SELECTOR_FAILED = "must be a non-negative|must have . bytes?|division by zero|of whole (days|milliseconds)"
 # A division that has no column in it. In `v * 1 / 0`, the dividend is `v * 1`.
 CONSTANT_BY_ZERO = r"SELECT .*( [+-] |\()(\(\w+\) )?-?[\d.]+ [/%] 0(?![\d.]).* FROM "
 CONDITIONAL = "^(?!BEGIN TRANSACTION).* IF "
@@ -483,7 +480,7 @@ STATEMENTS = (
         "no-rows",
         "invalid instead of rows",
         cql=RANGE,
-        ours="may not be (empty|null|unset)|compared with null|not null or unset",
+        ours="may not be (empty|null|unset)|compared with null|not null or unset|bound value \\d",
         when=found_no_rows,
     ),
     Rule(
@@ -505,9 +502,10 @@ STATEMENTS = (
     Rule("literal-in-name", "marker names", when=only_specs(r"\[.*(''|'[+-]?\d+-\d\d-|'[\da-f]+:)")),
     Rule("two-errors", "invalid instead of syntax", theirs=r"USING TTL \["),
     Rule("static-in-failed-insert", "values", cql="IF NOT EXISTS", when=only_missing_statics),
-    Rule("static-with-clustering", READ_ACCEPTED, theirs="selecting only static columns"),
+    Rule("static-with-clustering", ACCEPTED, theirs="selecting only static columns"),
     Rule("aggregate-partition-limit", ACCEPTED, theirs="PER PARTITION LIMIT is not allowed with aggregate"),
-    Rule("order-across-partitions", READ_ACCEPTED, theirs="Cannot page queries with both ORDER BY"),
+    # accordd computes the selectors before it knows whether the rows fit one page.
+    Rule("order-across-partitions", ACCEPTED_OR_FAILED, theirs="Cannot page queries with both ORDER BY"),
     Rule("redefined-column", ACCEPTED, theirs="Cannot (re-)?add .*previously dropped|Cannot drop non-frozen column"),
     Rule("frozen-map-condition", "(column|row) count", cql=CONDITIONAL, when=tests_frozen_map),
     Rule(
@@ -526,12 +524,12 @@ STATEMENTS = (
     Rule("function-name", "column names", when=only_specs(r"system\.to_?json\(")),
     Rule(
         "descending-column",
-        READ_ACCEPTED,
+        ACCEPTED_OR_FAILED,
         theirs=WRONG_TYPE,
         when=has_descending_column,
     ),
     Rule("descending-column", "column names", when=lambda it: has_descending_column(it) and only_specs(r"^cast\(")(it)),
-    Rule("null-in-collection", READ_REFUSED, cql="^SELECT", ours="null cannot be an element"),
+    Rule("null-in-collection", REFUSED, cql="^SELECT", ours="null cannot be an element"),
     Rule("exact-logarithm", "values", cql=r"log(10)?\(", when=only_decimal_scales),
     Rule(
         "more-restrictions",
@@ -546,14 +544,6 @@ STATEMENTS = (
     ),
     Rule("year-before-1", "values", when=only_early_years),
     Rule("time-overflow", f"{REFUSED}|{FAILED}", cql=r"AS date\)| [+-] ", ours="argument is out of range"),
-    # Cassandra wraps the time, and fails in a later selector.
-    Rule(
-        "time-overflow",
-        "function_failure instead of invalid",
-        cql=r"^SELECT .* [+-] .*, .* FROM ",
-        ours="argument is out of range",
-        theirs=SELECTOR_FAILED,
-    ),
     Rule("added-field", "values", when=only_added_fields),
     Rule("counter-minimum", ACCEPTED, theirs="overflows supported counter precision"),
     Rule("infinite-integer", REFUSED, cql=r"CAST\(", ours="cannot be converted to an exact number"),
@@ -561,22 +551,8 @@ STATEMENTS = (
     Rule("integer-as-decimal", "values", when=lambda it: "arithmetic" in it.cause.tags and only_close_decimals(it)),
     Rule("infinite-integer", "values", cql="AS varint", when=is_cut_to_bigint),
     Rule("literal-in-name", "column names", when=only_specs(r" [+-] PT?\d+[HM] ")),
-    Rule("minimum-token", f"{REFUSED}|{FAILED}", ours=OUR_SELECTOR_FAILED, when=tagged("minimum-token")),
-    Rule(
-        "minimum-token",
-        f"{ACCEPTED}|rows instead of function_failure",
-        theirs=SELECTOR_FAILED,
-        when=tagged("minimum-token"),
-    ),
     Rule("unset-value", REFUSED, cql=r"DELETE .*\[\?\]", ours="may not be null or unset", when=tagged("unset")),
     Rule("index-or-paging", DATA, when=agrees_when_read_plainly),
-    Rule(
-        "index-or-paging",
-        f"{ACCEPTED}|rows instead of function_failure",
-        theirs=SELECTOR_FAILED,
-        when=agrees_when_read_plainly,
-    ),
-    Rule("index-or-paging", f"{REFUSED}|{FAILED}", ours=OUR_SELECTOR_FAILED, when=agrees_when_read_plainly),
     Rule("json-order", "values", cql=r"^SELECT JSON \* .* IN .* ORDER BY ", when=json_may_differ_by_order),
     Rule("literal-in-name", "marker names", when=only_respelled_sets),
     Rule("unset-value", REFUSED, cql=r"\.\.", ours="value may not be unset", when=tagged("slice")),
@@ -601,12 +577,6 @@ STATEMENTS = (
         "deleted-static-collection",
         DATA,
         when=lambda it: excludes_removed_static_element(it) and cassandra_lacks_rows(it),
-    ),
-    Rule(
-        "deleted-static-collection",
-        f"{REFUSED}|{FAILED}",
-        ours=OUR_SELECTOR_FAILED,
-        when=excludes_removed_static_element,
     ),
     Rule("null-slice", ACCEPTED, theirs="Invalid null value for slice"),
     Rule("static-list-with-in", "values", when=follows_unchecked_in),
@@ -668,13 +638,29 @@ RULES = VALUES + STATEMENTS + TRANSACTIONS
 QUORUM_RULES = VALUES + STATEMENTS
 
 
+def listed_in_pieces(difference: Difference) -> str | None:
+    """The rule by which a piece of a read has other rows or another error, if no piece has an unlisted difference."""
+    *earlier, last = difference.steps
+    if not errors_recur(last):
+        return None
+    cause = None
+    for piece in last.pieces:
+        if piece.comparable and (aspect := compare(piece.ours, piece.theirs)):
+            name = listed_as(Difference(difference.table, [*earlier, piece], aspect))
+            if not name:
+                return None
+            if can_change_error(piece, aspect):
+                cause = cause or name
+    return cause
+
+
 def listed_as(difference: Difference) -> str | None:
     rules = RULES if difference.table.transactional else QUORUM_RULES
 
     def name_of(it: Difference) -> str | None:
         return next((rule.name for rule in rules if rule.matches(it)), None)
 
-    if name := name_of(difference):
+    if name := name_of(difference) or listed_in_pieces(difference):
         return name
     # The columns and markers of one statement may differ for different reasons.
     names = [name_of(part) for part in difference.parts()]

@@ -10,6 +10,7 @@ from .draw.scenarios import Profile
 from .draw.tables import Table, names
 from .listed import listed_as
 from .outcome import Outcome
+from .pieces import split_read
 from .statement import Statement
 from .wire import Connection, ServerError
 
@@ -77,8 +78,11 @@ class TablePair:
 
     async def send(self, statement: Statement) -> Step:
         ours, theirs = await self.ours.run(statement, self.name), await self.theirs.run(statement, self.name)
-        differs = statement.is_read and ours.kind in ("rows", "invalid", "function_failure") and compare(ours, theirs)
-        return Step(statement, ours, theirs, await self.read_plainly(statement) if differs else None)
+        if not (statement.is_read and ours.kind in ("rows", "invalid", "function_failure") and compare(ours, theirs)):
+            return Step(statement, ours, theirs)
+        pieces = split_read(statement) if theirs.kind not in (ours.kind, "failure") else []
+        steps = [await self.send(piece) for piece in pieces]
+        return Step(statement, ours, theirs, await self.read_plainly(statement), tuple(steps))
 
     async def read_plainly(self, statement: Statement) -> Outcome | None:
         """Repeats a read in Cassandra without paging and indexes, if it could have used either."""

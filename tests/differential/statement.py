@@ -59,6 +59,11 @@ class Comparison(Element):
 
 
 @dataclass(frozen=True, slots=True)
+class Operand(Tag):
+    """Says that a computed selector reads the column `name`."""
+
+
+@dataclass(frozen=True, slots=True)
 class Items:
     """A list that may shrink to `minimum` items. `prefix` is written only if there are items."""
 
@@ -66,6 +71,11 @@ class Items:
     separator: str = ", "
     minimum: int = 1
     prefix: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Computed(Items):
+    """The selectors of a read, if they compute values and so can fail on a row."""
 
 
 @dataclass(frozen=True, slots=True)

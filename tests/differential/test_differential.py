@@ -20,8 +20,23 @@ from .draw.transactions import condition
 from .listed import RULES, listed_as
 from .outcome import Outcome, Spec
 from .permissions.scripts import LISTED
+from .pieces import split_read
 from .shrink import Shrinker
-from .statement import MUTATION, Comparison, Items, Marker, Names, Statement, Tag, Unset, Values, flatten
+from .statement import (
+    MUTATION,
+    Comparison,
+    Computed,
+    Items,
+    Marker,
+    Names,
+    Node,
+    Operand,
+    Statement,
+    Tag,
+    Unset,
+    Values,
+    flatten,
+)
 
 TABLE = Table((Column("p", INT),), (Column("c", INT),), (Column("s", INT, static=True), Column("v", INT)))
 VOID = Outcome("void")
@@ -139,16 +154,6 @@ class ListedTest(unittest.TestCase):
             self.assertIsNone(listed(selector, rows()))
         self.assertIsNone(listed("sum(v + 1 / 0)", rows(0)))
 
-    def test_a_failed_operator_is_excused_only_if_the_other_servers_refusal_is_listed(self) -> None:
-        failed = Outcome("function_failure", message="division by zero")
-        for message, name in [
-            ("Cannot page queries with both ORDER BY and a IN restriction", "order-across-partitions"),
-            ("Undefined column name v", None),
-        ]:
-            refused = Outcome("invalid", message=message)
-            self.assertEqual(listed_as(difference("SELECT v / 0 FROM t", failed, refused)), name)
-        self.assertIsNone(listed_as(difference("SELECT v / 0 FROM t", replace(failed, kind="invalid"), failed)))
-
     def test_an_unset_append_excuses_only_the_ttl_of_its_column(self) -> None:
         table = Table((Column("p", INT),), (), (Column("v", Type("text")), Column("w", Type("text"))))
 
@@ -199,6 +204,51 @@ class ListedTest(unittest.TestCase):
         found = difference("UPDATE", Outcome("invalid", message="null cannot be added"), VOID)
         self.assertEqual(listed_as(found), "null-operand")
         self.assertIsNone(listed_as(replace(found, table=replace(TABLE, transactional=False))))
+
+
+class PiecesTest(unittest.TestCase):
+    FAILED = Outcome("function_failure", message="division by zero")
+    REFUSED = Outcome("invalid", message="Cannot restrict clustering columns when selecting only static columns")
+
+    def read(self, *selectors: Node) -> Statement:
+        return Statement("select", (("SELECT ", Computed(selectors), " FROM t"), " WHERE p = ", Marker(b"1")))
+
+    def listed(self, whole: tuple[Outcome, Outcome], *outcomes: tuple[Outcome, Outcome]) -> str | None:
+        """The outcome of the rules for `v / 0`, given the answers for the operand and for the whole table."""
+        read = self.read((Operand("v"), "v / 0"))
+        pieces = tuple(Step(piece, *pair) for piece, pair in zip(split_read(read), outcomes, strict=True))
+        return listed_as(Difference(TABLE, [Step(read, *whole, pieces=pieces)], str(compare(*whole))))
+
+    def test_a_read_is_split_into_selectors_and_a_selector_from_its_rows(self) -> None:
+        read = self.read((Operand("v"), "v / ", Operand("s"), "s"), (Operand("m"), "m[", Marker(b"2"), " .. ]"))
+        pieces = split_read(read)
+        self.assertEqual(
+            [(it.text(), it.values) for it in [*pieces, *split_read(pieces[0])]],
+            [
+                ("SELECT v / s, v, s, m FROM t WHERE p = ?", [b"1"]),
+                ("SELECT m[? .. ], v, s, m FROM t WHERE p = ?", [b"2", b"1"]),
+                ("SELECT v, s, v, s, m FROM t WHERE p = ?", [b"1"]),
+                ("SELECT v / s, v, s, m FROM t", []),
+            ],
+        )
+        self.assertEqual([split_read(it) for it in split_read(pieces[0])], [[], []])
+
+    def test_an_error_is_listed_if_the_rows_differ_by_a_rule_and_the_selector_agrees(self) -> None:
+        whole = self.FAILED, self.REFUSED
+        name = self.listed(whole, (rows(1), self.REFUSED), (self.FAILED, self.FAILED))
+        self.assertEqual(name, "static-with-clustering")
+
+    def test_an_unlisted_difference_in_any_piece_is_reported(self) -> None:
+        whole = self.FAILED, self.REFUSED
+        self.assertIsNone(self.listed(whole, (rows(1), self.REFUSED), (self.FAILED, rows(1))))
+        self.assertIsNone(self.listed(whole, (rows(1), Outcome("invalid")), (self.FAILED, self.FAILED)))
+
+    def test_an_error_that_no_piece_has_is_reported(self) -> None:
+        self.assertIsNone(self.listed((self.FAILED, self.REFUSED), (rows(1), self.REFUSED), (rows(1), rows(1))))
+
+    def test_a_listed_difference_that_cannot_change_the_error_excuses_nothing(self) -> None:
+        renamed = rows(1, ty="org.apache.cassandra.db.marshal.LegacyTimeUUIDType")
+        self.assertIsNone(self.listed((self.FAILED, rows(1)), (rows(1), renamed), (self.FAILED, self.FAILED)))
 
 
 class EmptyElementTest(unittest.TestCase):

@@ -1,6 +1,6 @@
 """Selectors that compute: arithmetic, CAST and functions."""
 
-from ..statement import Node, Tag
+from ..statement import Node, Operand, Tag
 from .context import Context
 from .scalars import CELL_TYPES, NUMBERS, SCALARS
 from .tables import Column
@@ -20,7 +20,10 @@ def number(cx: Context, depth: int) -> Node:
     if depth and cx.chance(0.3):
         inner = arithmetic(cx, number(cx, 0), depth - 1)
         return ("(", inner, ")") if cx.chance(0.5) else inner
-    return cx.rng.choice(columns if columns and cx.chance(0.6) else CONSTANTS)
+    if columns and cx.chance(0.6):
+        name = cx.rng.choice(columns)
+        return Operand(name), name
+    return cx.rng.choice(CONSTANTS)
 
 
 def arithmetic(cx: Context, left: Node, depth: int) -> Node:

@@ -1,6 +1,6 @@
 """SELECT statements."""
 
-from ..statement import TABLE, Items, Node, Tag, optional
+from ..statement import TABLE, Computed, Items, Node, Operand, Tag, optional
 from .context import RANGES, Context
 from .datatypes import Type
 from .expressions import expression
@@ -41,7 +41,7 @@ def selection(cx: Context, aggregate_rate: float = 0.2) -> Node:
 
 
 def computed(cx: Context, column: Column) -> Node:
-    return expression(cx, column), optional(" AS e") if cx.chance(0.2) else ""
+    return Operand(column.name), expression(cx, column), optional(" AS e") if cx.chance(0.2) else ""
 
 
 def head(cx: Context) -> Node:
@@ -50,7 +50,7 @@ def head(cx: Context) -> Node:
         columns = tuple(it.name for it in cx.some(cx.table.columns, 4))
         return "SELECT JSON ", "*" if cx.chance(0.4) else Items(columns), f" FROM {TABLE}"
     if cx.chance(0.3):
-        return "SELECT ", Items(tuple(computed(cx, it) for it in cx.some(cx.table.columns, 3))), f" FROM {TABLE}"
+        return "SELECT ", Computed(tuple(computed(cx, it) for it in cx.some(cx.table.columns, 3))), f" FROM {TABLE}"
     return "SELECT ", selection(cx), f" FROM {TABLE}"
 
 
