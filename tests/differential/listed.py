@@ -560,13 +560,6 @@ STATEMENTS = (
     Rule("index-combination", ACCEPTED, cql="^CREATE INDEX", theirs="Unsupported type: blob"),
     Rule("integer-as-decimal", "values", when=only_remainders_of_wide_integers),
     Rule(
-        "index-combination",
-        REFUSED,
-        cql=r" (\S+) CONTAINS .* \1(\[| CONTAINS KEY)",
-        ours="requires filtering",
-        when=has_index,
-    ),
-    Rule(
         "condition-order",
         "rows instead of invalid",
         cql=" IF .* AND ",

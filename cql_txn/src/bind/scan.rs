@@ -7,6 +7,7 @@ use crate::error::Error;
 use crate::schema::Storage;
 use crate::template::{FilterUse, PartitionUse, TokenUse};
 use crate::value::Type;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// A WHERE clause split into key restrictions and filters.
@@ -43,6 +44,8 @@ impl Binder<'_> {
         let may_be_indexed = !self.tables[table].table.indexes.is_empty() && is_keyed.contains(&false);
         let may_filter = !self.in_transaction && (is_allowed || may_be_indexed);
         let mut split = Split { is_scan, keyed: Vec::new(), filters: Vec::new() };
+        let mut indexed_columns = BTreeSet::new();
+        let mut unindexed = Vec::new();
         for ((relation, column), is_keyed) in select.relations.iter().zip(columns).zip(is_keyed) {
             if !self.in_transaction
                 && !self.is_local
@@ -61,8 +64,10 @@ impl Binder<'_> {
             if may_filter && (is_scan || !names_partition) {
                 let filter = self.filter(table, column, relation)?;
                 let filter = if is_keyed { filter } else { self.analyzed(table, filter) };
-                if !is_allowed && !is_keyed && self.index_for(table, &filter).is_none() {
-                    return Err(self.needs_filtering(table, relation));
+                if self.index_for(table, &filter).is_some() {
+                    indexed_columns.insert(column);
+                } else if !is_allowed && !is_keyed {
+                    unindexed.push((relation, column));
                 }
                 split.filters.push(filter);
             } else if names_rows || self.in_transaction {
@@ -70,6 +75,10 @@ impl Binder<'_> {
             } else {
                 return Err(self.needs_filtering(table, relation));
             }
+        }
+        // As in Cassandra, an index that serves one restriction on a column admits all others on that column.
+        if let Some((relation, _)) = unindexed.iter().find(|(_, column)| !indexed_columns.contains(column)) {
+            return Err(self.needs_filtering(table, relation));
         }
         if is_scan {
             self.template.scan.get_or_insert_default().index = self.best_index(table, &split.filters);
