@@ -49,6 +49,7 @@ fn sizes_and_times_are_printed_with_a_unit() {
         ("format_bytes((int) null)", "null"),
         ("format_time(balance)", "20.58 m"),
         ("format_time(0)", "0 ms"),
+        ("format_time((timestamp) '1970-01-02Z')", "1 d"),
         ("format_time(1000)", "1 s"),
         ("format_time(1005)", "1 s"),
         ("format_time(59999)", "60 s"),

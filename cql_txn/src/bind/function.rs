@@ -199,7 +199,8 @@ impl Binder<'_> {
     fn format(&mut self, call: &Call<'_>, quantity: Quantity) -> Result<Typed, Error> {
         use Type::{Ascii, BigInt, Int, SmallInt, Text, TinyInt, VarInt};
         let mut arguments = vec![self.argument(call, 0, None)?];
-        let ty = arguments[0].ty.clone();
+        // As in Cassandra, a timestamp counts as its milliseconds.
+        let ty = if arguments[0].ty == Type::Timestamp { BigInt } else { arguments[0].ty.clone() };
         if !matches!(ty, TinyInt | SmallInt | Int | BigInt | VarInt | Ascii | Text) {
             return Err(call.takes("an integer or text", &ty));
         }
