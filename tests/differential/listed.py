@@ -25,7 +25,7 @@ from .footprint import (
 )
 from .outcome import Outcome, Spec
 from .pieces import can_change_error, errors_recur
-from .statement import Marker, Statement, Tag
+from .statement import Element, Marker, Statement, Tag
 
 ACCEPTED = "(void|rows|ok) instead of invalid"
 REFUSED = "invalid instead of (void|rows)"
@@ -190,6 +190,12 @@ def uses_part_of_key(difference: Difference) -> bool:
         is_part = is_selected and all(re.match(rf"r\d\.({keys})\b", spec.name) for spec, _, _ in cells)
         return "part-of-key" in difference.cause.tags and (is_part or only_written_cells(difference))
     return "part-of-key" in difference.cause.tags
+
+
+def tests_element_of_key_set(difference: Difference) -> bool:
+    """Cassandra compares the whole set instead, which it can do if the operand also fits the set's type."""
+    sets = {column.name for column in difference.table.key if column.type.name == "set"}
+    return any(isinstance(leaf, Element) and leaf.name.partition(".")[2] in sets for leaf in difference.cause.leaves)
 
 
 def finds_static_row(difference: Difference) -> bool:
@@ -599,6 +605,7 @@ TRANSACTIONS = (
     Rule("empty-element", DATA, when=skips_branch_for_empty_element),
     Rule("empty-element", REFUSED, ours="list index .* out of range", when=holds_with_empty_side),
     Rule("part-of-key", f"{DATA}|column names|marker (names|types)|{ACCEPTED}", when=uses_part_of_key),
+    Rule("part-of-key", REFUSED, ours="a set element can only be tested", when=tests_element_of_key_set),
     Rule("static-with-clustering", ACCEPTED, cql=TXN, theirs="modifies only static columns"),
     Rule("repeated-assignment", REFUSED, cql=TXN, ours="earlier statement"),
     Rule("repeated-assignment", ACCEPTED, cql=TXN + r"(null|\?|:m)", theirs="multiple updates to the same key"),

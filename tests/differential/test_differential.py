@@ -26,6 +26,7 @@ from .statement import (
     MUTATION,
     Comparison,
     Computed,
+    Element,
     Items,
     Marker,
     Names,
@@ -153,6 +154,15 @@ class ListedTest(unittest.TestCase):
         for selector in ("v / 0", "v * 1 / 0", "v + s2 / 0", "v + 1 / s", "v / (1 / 0.5)"):
             self.assertIsNone(listed(selector, rows()))
         self.assertIsNone(listed("sum(v + 1 / 0)", rows(0)))
+
+    def test_a_refused_comparison_of_a_set_element_is_excused_only_on_a_key_column(self) -> None:
+        sets = Type("set", (INT,))
+        table = Table((Column("p", INT),), (Column("c", sets),), (Column("v", sets),))
+        refused = Outcome("invalid", message="a set element can only be tested with IS NULL or IS NOT NULL")
+        for column, name in [("r0.c", "part-of-key"), ("r0.v", None)]:
+            tree = "BEGIN TRANSACTION IF ", Element(column, b""), f"{column}[1] > {{}}"
+            step = Step(Statement("transaction", tree), refused, VOID)
+            self.assertEqual(listed_as(Difference(table, [step], "invalid instead of void")), name)
 
     def test_an_unset_append_excuses_only_the_ttl_of_its_column(self) -> None:
         table = Table((Column("p", INT),), (), (Column("v", Type("text")), Column("w", Type("text"))))
