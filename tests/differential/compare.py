@@ -77,7 +77,7 @@ class Step:
     theirs: Outcome
     # If the outcomes of a read differ: Cassandra's outcome without paging and indexes.
     plain: Outcome | None = None
-    # If they differ in their kind: the steps of `pieces.split_read`.
+    # If they differ in their kind or their number of rows: the steps of `pieces.split_read`.
     pieces: tuple["Step", ...] = ()
 
     @property

@@ -24,7 +24,7 @@ from .footprint import (
     only_written_cells,
 )
 from .outcome import Outcome, Spec
-from .pieces import can_change_error, errors_recur
+from .pieces import errors_recur, shows_cause
 from .statement import Element, Marker, Statement, Tag
 
 ACCEPTED = "(void|rows|ok) instead of invalid"
@@ -649,7 +649,7 @@ def listed_in_pieces(difference: Difference) -> str | None:
             name = listed_as(Difference(difference.table, [*earlier, piece], aspect))
             if not name:
                 return None
-            if can_change_error(piece, aspect):
+            if shows_cause(piece, aspect, last):
                 cause = cause or name
     return cause
 

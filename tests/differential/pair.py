@@ -80,7 +80,8 @@ class TablePair:
         ours, theirs = await self.ours.run(statement, self.name), await self.theirs.run(statement, self.name)
         if not (statement.is_read and ours.kind in ("rows", "invalid", "function_failure") and compare(ours, theirs)):
             return Step(statement, ours, theirs)
-        pieces = split_read(statement) if theirs.kind not in (ours.kind, "failure") else []
+        has_other_shape = ours.kind != theirs.kind or len(ours.rows) != len(theirs.rows)
+        pieces = split_read(statement) if has_other_shape and theirs.kind != "failure" else []
         steps = [await self.send(piece) for piece in pieces]
         return Step(statement, ours, theirs, await self.read_plainly(statement), tuple(steps))
 

@@ -1,7 +1,8 @@
-"""Splits a read with computed selectors, so that the rules can judge one cause at a time.
+"""Splits a read with computed selectors or JSON, so that the rules can judge one cause at a time.
 
 A selector such as `v / 0` fails only on a row, and only if no other selector has failed before. A listed difference in
-the rows or in another selector can therefore change the error that a server reports.
+the rows or in another selector can therefore change the error that a server reports. And a rule about missing
+rows needs the other rows to be equal, which a listed difference in the computed values prevents.
 """
 
 from collections.abc import Iterable
@@ -11,12 +12,12 @@ from .compare import Step
 from .statement import Computed, Items, Node, Operand, Statement, flatten
 
 
-def operands(selectors: Iterable[Node]) -> Node:
+def operands(selectors: Iterable[Node]) -> Items:
     return Items(tuple(leaf.name for leaf in flatten(selectors, []) if isinstance(leaf, Operand)))
 
 
 def split_read(statement: Statement) -> list[Statement]:
-    """Each selector alone. A single selector gives its columns in the same rows, and itself in the whole table."""
+    """Each selector alone. JSON or one selector gives its columns in the same rows, and itself in the whole table."""
     trees: list[Node] = []
     match statement.tree:
         case ((select, Computed((selector,)), source), *tail):
@@ -26,6 +27,9 @@ def split_read(statement: Statement) -> list[Statement]:
             # Cassandra's checks and rows depend on which columns are selected, so each piece keeps all of them.
             rest = ", ", operands(selectors), source
             trees += (((select, Computed((selector,)), rest), *tail) for selector in selectors)
+        case (("SELECT JSON ", selection, source), *tail):
+            trees.append((("SELECT ", selection, source), *tail))
+            trees.append(("SELECT JSON ", selection, source))
     return [replace(statement, tree=tree) for tree in trees]
 
 
@@ -36,7 +40,9 @@ def errors_recur(step: Step) -> bool:
     return ours and theirs
 
 
-def can_change_error(piece: Step, aspect: str) -> bool:
-    """Only one server has refused the piece or failed in it, or the servers have found other operands."""
-    computes = any(isinstance(leaf, Operand) for leaf in piece.statement.leaves)
-    return piece.ours.kind != piece.theirs.kind or (not computes and aspect in ("values", "row count"))
+def shows_cause(piece: Step, aspect: str, whole: Step) -> bool:
+    """Whether the piece's difference in `aspect` can lead to that of the whole read."""
+    if whole.ours.kind == whole.theirs.kind:
+        return len(piece.ours.rows) == len(whole.ours.rows) and len(piece.theirs.rows) == len(whole.theirs.rows)
+    has_other_operands = aspect in ("values", "row count") and not operands([piece.statement.tree]).items
+    return piece.ours.kind != piece.theirs.kind or has_other_operands

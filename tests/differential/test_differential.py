@@ -260,6 +260,23 @@ class PiecesTest(unittest.TestCase):
         renamed = rows(1, ty="org.apache.cassandra.db.marshal.LegacyTimeUUIDType")
         self.assertIsNone(self.listed((self.FAILED, rows(1)), (rows(1), renamed), (self.FAILED, self.FAILED)))
 
+    def test_missing_json_rows_are_listed_only_if_the_same_rows_are_missing_by_a_rule(self) -> None:
+        def texts(*cells: bytes) -> Outcome:
+            return Outcome("rows", (Spec("[json]", "text"),), tuple((cell,) for cell in cells))
+
+        read = Statement("scan", (("SELECT JSON ", "*", " FROM t"), " WHERE v = 1"))
+        columns, json = split_read(read)
+        self.assertEqual([columns.text(), json.text()], ["SELECT * FROM t WHERE v = 1", "SELECT JSON * FROM t"])
+        respelled = Step(json, texts(b"-292275055-05-16"), texts(b"+292275056-05-16"))
+        for found, name in [
+            (Step(columns, rows(1, 2), rows(1), plain=rows(1, 2)), "index-or-paging"),
+            (Step(columns, rows(1, 2), rows(), plain=rows(1, 2)), None),
+            (Step(columns, rows(1, 2), rows(1)), None),
+            (Step(columns, rows(1, 2), rows(1, 2)), None),
+        ]:
+            step = Step(read, texts(b"a", b"b"), texts(b"c"), pieces=(found, respelled))
+            self.assertEqual(listed_as(Difference(TABLE, [step], "row count")), name)
+
 
 class EmptyElementTest(unittest.TestCase):
     """Row 0 has the list ['', 'a'] and the map {0: '', 1: 'a'}. Row 1 has ['a'] and {0: 'a'}."""
