@@ -136,6 +136,15 @@ def tests_frozen_map(difference: Difference) -> bool:
     return any(mentions(difference.cause.text(), column, r"\[") for column in maps)
 
 
+def branches_on_frozen_map(difference: Difference) -> bool:
+    """A transaction's IF compares an element of a stored frozen map whose key and value types differ."""
+    stored = (column for cells in stored_cells(difference.table, difference.before) for column in cells)
+    maps = (it for it in stored if it.type.name == "map" and it.type.frozen and it.type.parts[0] != it.type.parts[1])
+    tests = re.search(r"(?s) IF (.*) THEN ", difference.cause.text())
+    is_compared = tests and any(mentions(tests[1], column, r"\[[^]]*\](?! IS )") for column in maps)
+    return bool(is_compared) and only_written_cells(difference)
+
+
 def skips_surviving_cells(difference: Difference) -> bool:
     """An INSERT has expired, and the table has a row of whose regular cells the statement reads none."""
     *earlier, last = difference.steps
@@ -602,6 +611,7 @@ TRANSACTIONS = (
     Rule("early-validation", REFUSED, cql=f"{TXN} THEN DELETE FROM.*{RANGE}", ours="invalid comparison with null"),
     Rule("null-element", REFUSED, cql=TXN + r"\br\d\.[^;]*\[", ours="index or key of an element may not be null"),
     Rule("null-inequality", DATA, when=lambda it: warned_of_inequality(it) and only_written_cells(it)),
+    Rule("frozen-map-condition", DATA, cql=TXN, when=branches_on_frozen_map),
     Rule("empty-element", DATA, when=skips_branch_for_empty_element),
     Rule("empty-element", REFUSED, ours="list index .* out of range", when=holds_with_empty_side),
     Rule("part-of-key", f"{DATA}|column names|marker (names|types)|{ACCEPTED}", when=uses_part_of_key),

@@ -164,6 +164,27 @@ class ListedTest(unittest.TestCase):
             step = Step(Statement("transaction", tree), refused, VOID)
             self.assertEqual(listed_as(Difference(table, [step], "invalid instead of void")), name)
 
+    def test_another_branch_is_excused_only_behind_a_frozen_map_with_two_types(self) -> None:
+        def contents(v: bytes | None) -> Outcome:
+            return Outcome("rows", tuple(Spec(name, "") for name in "pmv"), ((b"1", b"map", v),))
+
+        def listed(value: Type, test: str, *, frozen: bool = True) -> str | None:
+            cells = Column("m", Type("map", (INT, value), frozen=frozen)), Column("v", INT)
+            tree = f"BEGIN TRANSACTION IF {test} THEN ", MUTATION, "UPDATE t SET v = 7"
+            check = Statement("check", "SELECT")
+            steps = [
+                Step(check, contents(None), contents(None)),
+                Step(Statement("transaction", tree), VOID, VOID),
+                Step(check, contents(None), contents(b"7")),
+            ]
+            return listed_as(Difference(Table((Column("p", INT),), (), cells), steps, "values"))
+
+        self.assertEqual(listed(Type("tinyint"), "r0.m[0] = 7"), "frozen-map-condition")
+        self.assertIsNone(listed(Type("tinyint"), "r0.m[0] = 7", frozen=False))
+        self.assertIsNone(listed(Type("tinyint"), "r0.m[0] IS NULL"))
+        self.assertIsNone(listed(Type("tinyint"), "r0.v = 7"))
+        self.assertIsNone(listed(INT, "r0.m[0] = 7"))
+
     def test_an_unset_append_excuses_only_the_ttl_of_its_column(self) -> None:
         table = Table((Column("p", INT),), (), (Column("v", Type("text")), Column("w", Type("text"))))
 
