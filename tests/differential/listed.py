@@ -125,21 +125,25 @@ def stored_cells(table: Table, outcome: Outcome) -> Iterator[list[Column]]:
         yield [column for column in table.cells if column.name.strip('"') in names]
 
 
+def mixed_frozen_maps(table: Table, outcome: Outcome) -> Iterator[Column]:
+    """The frozen maps that have a value in the outcome, and whose key and value types differ."""
+    stored = (column for cells in stored_cells(table, outcome) for column in cells)
+    return (it for it in stored if it.type.name == "map" and it.type.frozen and it.type.parts[0] != it.type.parts[1])
+
+
 def tests_frozen_map(difference: Difference) -> bool:
     """One server applied a condition on an element of a stored frozen map whose key and value types differ."""
     flags = {row[0] for row in (*difference.ours.rows, *difference.theirs.rows)}
     if difference.theirs.columns[0].name != "[applied]" or len(flags) < 2:
         return False
     refused = difference.theirs if not_applied(difference) else difference.ours
-    stored = (column for cells in stored_cells(difference.table, refused) for column in cells)
-    maps = (it for it in stored if it.type.name == "map" and it.type.frozen and it.type.parts[0] != it.type.parts[1])
+    maps = mixed_frozen_maps(difference.table, refused)
     return any(mentions(difference.cause.text(), column, r"\[") for column in maps)
 
 
 def branches_on_frozen_map(difference: Difference) -> bool:
     """A transaction's IF compares an element of a stored frozen map whose key and value types differ."""
-    stored = (column for cells in stored_cells(difference.table, difference.before) for column in cells)
-    maps = (it for it in stored if it.type.name == "map" and it.type.frozen and it.type.parts[0] != it.type.parts[1])
+    maps = mixed_frozen_maps(difference.table, difference.before)
     tests = re.search(r"(?s) IF (.*) THEN ", difference.cause.text())
     is_compared = tests and any(mentions(tests[1], column, r"\[[^]]*\](?! IS )") for column in maps)
     return bool(is_compared) and only_written_cells(difference)
