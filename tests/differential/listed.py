@@ -499,7 +499,7 @@ STATEMENTS = (
         "no-rows",
         "invalid instead of rows",
         cql=RANGE,
-        ours="may not be (empty|null|unset)|compared with null|not null or unset|bound value \\d",
+        ours="may not be (empty|null|unset)|compared with null|not null or unset",
         when=found_no_rows,
     ),
     Rule(
@@ -508,6 +508,13 @@ STATEMENTS = (
         cql=CONSTANT_BY_ZERO,
         theirs="the operation '.* [/%] int' failed",
         when=lambda it: not it.ours.rows,
+    ),
+    Rule(
+        "no-rows",
+        "invalid instead of rows",
+        cql=rf"^(?=.*token\([pq, ]+\) [<>=]+ [?:]).*{RANGE}",
+        ours="a value of type bigint must have 8 bytes",
+        when=found_no_rows,
     ),
     # The empty key has the least token, so a lower bound leaves no partition to read.
     Rule(

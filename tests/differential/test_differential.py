@@ -185,6 +185,12 @@ class ListedTest(unittest.TestCase):
         self.assertIsNone(listed(Type("tinyint"), "r0.v = 7"))
         self.assertIsNone(listed(INT, "r0.m[0] = 7"))
 
+    def test_a_malformed_value_beside_an_empty_range_is_excused_only_as_a_token(self) -> None:
+        refused = Outcome("invalid", message="bound value 1: a value of type bigint must have 8 bytes, got 3")
+        for bound, theirs, name in [("token(p)", rows(), "no-rows"), ("token(p)", rows(1), None), ("v", rows(), None)]:
+            text = f"SELECT v FROM t WHERE {bound} <= ? AND c BETWEEN 2 AND 1"
+            self.assertEqual(listed_as(difference(text, refused, theirs)), name)
+
     def test_an_unset_append_excuses_only_the_ttl_of_its_column(self) -> None:
         table = Table((Column("p", INT),), (), (Column("v", Type("text")), Column("w", Type("text"))))
 
