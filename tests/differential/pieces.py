@@ -44,5 +44,6 @@ def shows_cause(piece: Step, aspect: str, whole: Step) -> bool:
     """Whether the piece's difference in `aspect` can lead to that of the whole read."""
     if whole.ours.kind == whole.theirs.kind:
         return len(piece.ours.rows) == len(whole.ours.rows) and len(piece.theirs.rows) == len(whole.theirs.rows)
-    has_other_operands = aspect in ("values", "row count") and not operands([piece.statement.tree]).items
-    return piece.ours.kind != piece.theirs.kind or has_other_operands
+    # The values of a selector or of JSON are results, on which no error depends.
+    is_plain = not operands([piece.statement.tree]).items and not piece.statement.text().startswith("SELECT JSON ")
+    return piece.ours.kind != piece.theirs.kind or (is_plain and aspect in ("values", "row count"))
