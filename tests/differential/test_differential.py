@@ -48,6 +48,10 @@ def rows(*values: int | None, name: str = "v", ty: str = "int") -> Outcome:
     return Outcome("rows", (Spec(name, ty),), tuple((cell,) for cell in cells))
 
 
+def texts(*cells: bytes) -> Outcome:
+    return Outcome("rows", (Spec("[json]", "text"),), tuple((cell,) for cell in cells))
+
+
 def difference(text: str, ours: Outcome, theirs: Outcome) -> Difference:
     return Difference(TABLE, [Step(Statement("test", text), ours, theirs)], str(compare(ours, theirs)))
 
@@ -288,9 +292,6 @@ class PiecesTest(unittest.TestCase):
         self.assertIsNone(self.listed((self.FAILED, rows(1)), (rows(1), renamed), (self.FAILED, self.FAILED)))
 
     def test_missing_json_rows_are_listed_only_if_the_same_rows_are_missing_by_a_rule(self) -> None:
-        def texts(*cells: bytes) -> Outcome:
-            return Outcome("rows", (Spec("[json]", "text"),), tuple((cell,) for cell in cells))
-
         read = Statement("scan", (("SELECT JSON ", "*", " FROM t"), " WHERE v = 1"))
         columns, json = split_read(read)
         self.assertEqual([columns.text(), json.text()], ["SELECT * FROM t WHERE v = 1", "SELECT JSON * FROM t"])
@@ -303,6 +304,14 @@ class PiecesTest(unittest.TestCase):
         ]:
             step = Step(read, texts(b"a", b"b"), texts(b"c"), pieces=(found, respelled))
             self.assertEqual(listed_as(Difference(TABLE, [step], "row count")), name)
+
+    def test_respelled_json_does_not_excuse_an_error(self) -> None:
+        read = Statement("scan", (("SELECT JSON ", "*", " FROM t"), " WHERE v = 1"))
+        columns, json = split_read(read)
+        respelled = Step(json, texts(b"-292275055-05-16"), texts(b"+292275056-05-16"))
+        self.assertIsNotNone(listed_as(Difference(TABLE, [respelled], "values")))
+        step = Step(read, self.FAILED, texts(), pieces=(Step(columns, self.FAILED, self.FAILED), respelled))
+        self.assertIsNone(listed_as(Difference(TABLE, [step], "function_failure instead of rows")))
 
 
 class EmptyElementTest(unittest.TestCase):
