@@ -67,6 +67,17 @@ def mutations(statement: Statement) -> list[Mutation]:
     return found[1:]
 
 
+def mentions(text: str, column: Column, suffix: str = r"(?!\w)") -> bool:
+    return bool(re.search(rf"(?<!\w){re.escape(column.name)}{suffix}", text))
+
+
+def stored_cells(table: Table, outcome: Outcome) -> Iterator[list[Column]]:
+    """For each row of the outcome, the non-key columns that have a value."""
+    for row in outcome.rows:
+        names = {spec.name for spec, cell in zip(outcome.columns, row, strict=True) if cell is not None}
+        yield [column for column in table.cells if column.name.strip('"') in names]
+
+
 def contents(table: Table, outcome: Outcome) -> Iterator[tuple[tuple[Key, Column | None, Spec], bytes]]:
     """The cells of a content check that have a value. A static cell has only the partition key."""
     by_name = {column.name.strip('"'): column for column in table.columns}

@@ -4,33 +4,50 @@ import math
 import re
 import struct
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from decimal import Decimal
 from itertools import takewhile
 
+from .branches import (
+    MISSING_ELEMENT,
+    branches_on_frozen_map,
+    compares_frozen_map,
+    fails_behind,
+    finds_static_row,
+    may_read_static_row,
+    not_applied,
+    skips_branch_for_empty_element,
+    tests_element_of_key_set,
+    tests_frozen_map,
+    tests_part_of_key,
+    uses_part_of_key,
+    warned_of_inequality,
+)
 from .compare import Difference, compare, different_cells, is_ttl
 from .draw.scalars import varint
-from .draw.tables import Column, Table
 from .elements import holds_with_empty_side
 from .footprint import (
     is_unchanged_in_cassandra,
     lacks_rows,
+    mentions,
     only_edits_with_in,
     only_rows_of_element_deletions,
     only_unset_appends,
     only_untested_cells,
     only_writes_to_deleted_rows,
     only_written_cells,
+    stored_cells,
 )
 from .outcome import Outcome, Spec
 from .pieces import errors_recur, shows_cause
-from .statement import Element, Marker, Statement, Tag
+from .statement import Marker, Statement, Tag
 
 ACCEPTED = "(void|rows|ok) instead of invalid"
 REFUSED = "invalid instead of (void|rows)"
 FAILED = "function_failure instead of (void|rows)"
 ACCEPTED_OR_FAILED = f"{ACCEPTED}|function_failure instead of invalid"
+ONE_REFUSED = f"{ACCEPTED}|{REFUSED}"
 DATA = "values|row count"
 
 
@@ -102,51 +119,11 @@ def only_ttls(difference: Difference) -> bool:
     return all(is_ttl(spec) for spec, _, _ in different_cells(difference.ours, difference.theirs))
 
 
-def not_applied(difference: Difference) -> bool:
-    theirs = difference.theirs
-    return bool(theirs.rows) and theirs.columns[0].name == "[applied]" and theirs.rows[0][0] == b"\0"
-
-
 def only_missing_statics(difference: Difference) -> bool:
     statics = {column.name for column in difference.table.cells if column.static}
     statics |= added_statics(difference)
     cells = different_cells(difference.ours, difference.theirs)
     return not_applied(difference) and all(spec.name in statics and theirs is None for spec, _, theirs in cells)
-
-
-def mentions(text: str, column: Column, suffix: str = r"(?!\w)") -> bool:
-    return bool(re.search(rf"(?<!\w){re.escape(column.name)}{suffix}", text))
-
-
-def stored_cells(table: Table, outcome: Outcome) -> Iterator[list[Column]]:
-    """For each row of the outcome, the non-key columns that have a value."""
-    for row in outcome.rows:
-        names = {spec.name for spec, cell in zip(outcome.columns, row, strict=True) if cell is not None}
-        yield [column for column in table.cells if column.name.strip('"') in names]
-
-
-def mixed_frozen_maps(table: Table, outcome: Outcome) -> Iterator[Column]:
-    """The frozen maps that have a value in the outcome, and whose key and value types differ."""
-    stored = (column for cells in stored_cells(table, outcome) for column in cells)
-    return (it for it in stored if it.type.name == "map" and it.type.frozen and it.type.parts[0] != it.type.parts[1])
-
-
-def tests_frozen_map(difference: Difference) -> bool:
-    """One server applied a condition on an element of a stored frozen map whose key and value types differ."""
-    flags = {row[0] for row in (*difference.ours.rows, *difference.theirs.rows)}
-    if difference.theirs.columns[0].name != "[applied]" or len(flags) < 2:
-        return False
-    refused = difference.theirs if not_applied(difference) else difference.ours
-    maps = mixed_frozen_maps(difference.table, refused)
-    return any(mentions(difference.cause.text(), column, r"\[") for column in maps)
-
-
-def branches_on_frozen_map(difference: Difference) -> bool:
-    """A transaction's IF compares an element of a stored frozen map whose key and value types differ."""
-    maps = mixed_frozen_maps(difference.table, difference.before)
-    tests = re.search(r"(?s) IF (.*) THEN ", difference.cause.text())
-    is_compared = tests and any(mentions(tests[1], column, r"\[[^]]*\](?! IS )") for column in maps)
-    return bool(is_compared) and only_written_cells(difference)
 
 
 def skips_surviving_cells(difference: Difference) -> bool:
@@ -181,43 +158,6 @@ def accordd_lacks_rows(difference: Difference) -> bool:
 
 def cassandra_lacks_rows(difference: Difference) -> bool:
     return lacks_rows(difference.theirs, difference.ours, difference.cause)
-
-
-def warned_of_inequality(difference: Difference) -> bool:
-    steps = (step for step in difference.steps[-2:] if step.statement is difference.cause)
-    return any("!= is true for null" in warning for step in steps for warning in step.ours.warnings)
-
-
-def skips_branch_for_empty_element(difference: Difference) -> bool:
-    """Only accordd has written, behind a comparison that Cassandra finds false because one side is empty."""
-    is_unchanged = compare(difference.before, difference.theirs) is None
-    return is_unchanged and only_written_cells(difference) and holds_with_empty_side(difference)
-
-
-def uses_part_of_key(difference: Difference) -> bool:
-    """Only the selected parts differ, or the writes behind a condition on one."""
-    if difference.aspect in ("values", "row count"):
-        is_selected = difference.aspect == "values" and difference.steps[-1].statement.kind != "check"
-        cells = different_cells(difference.ours, difference.theirs) if is_selected else []
-        keys = "|".join(re.escape(column.name) for column in difference.table.key)
-        is_part = is_selected and all(re.match(rf"r\d\.({keys})\b", spec.name) for spec, _, _ in cells)
-        return "part-of-key" in difference.cause.tags and (is_part or only_written_cells(difference))
-    return "part-of-key" in difference.cause.tags
-
-
-def tests_element_of_key_set(difference: Difference) -> bool:
-    """Cassandra compares the whole set instead, which it can do if the operand also fits the set's type."""
-    sets = {column.name for column in difference.table.key if column.type.name == "set"}
-    return any(isinstance(leaf, Element) and leaf.name.partition(".")[2] in sets for leaf in difference.cause.leaves)
-
-
-def finds_static_row(difference: Difference) -> bool:
-    """Cassandra has selected values where accordd has null, or has taken another branch."""
-    if "empty-in" not in difference.cause.tags or not any(column.static for column in difference.table.cells):
-        return False
-    if difference.steps[-1].statement.kind == "check" or difference.aspect != "values":
-        return only_written_cells(difference)
-    return all(ours is None for _, ours, _ in different_cells(difference.ours, difference.theirs))
 
 
 def has_greatest_limit(difference: Difference) -> bool:
@@ -457,7 +397,8 @@ STATEMENTS = (
     Rule("java-name", "column (types|names)|marker names", when=only_specs(JAVA)),
     Rule("literal-in-name", "(column|marker) names", when=only_specs(rf"\[.*({RESPELLED})|\"Z z\"[.[]|{JAVA}")),
     Rule("minimum-token", DATA, when=lambda it: "minimum-token" in it.cause.tags and is_empty(it.ours, it.cause)),
-    Rule("early-validation", "invalid instead of rows", when=not_applied),
+    # Only stored data can show that an element is missing.
+    Rule("early-validation", "invalid instead of rows", ours=f"^(?!.*({MISSING_ELEMENT}))", when=not_applied),
     Rule(
         "early-validation",
         REFUSED,
@@ -534,6 +475,7 @@ STATEMENTS = (
     Rule("order-across-partitions", ACCEPTED_OR_FAILED, theirs="Cannot page queries with both ORDER BY"),
     Rule("redefined-column", ACCEPTED, theirs="Cannot (re-)?add .*previously dropped|Cannot drop non-frozen column"),
     Rule("frozen-map-condition", "(column|row) count", cql=CONDITIONAL, when=tests_frozen_map),
+    Rule("frozen-map-condition", ONE_REFUSED, when=fails_behind(compares_frozen_map)),
     Rule(
         "expired-insert",
         DATA,
@@ -606,6 +548,7 @@ STATEMENTS = (
 )
 
 TXN = "^BEGIN TRANSACTION.*"
+LET_WITH_IN = TXN + r"LET [^;]*\b[cde] IN [^;]*LIMIT"
 TRANSACTIONS = (
     Rule("in-in-transaction", REFUSED, cql=TXN + "LET [^;]* IN ", ours="LET"),
     Rule("in-in-transaction", REFUSED, cql=TXN, ours="IN on the partition key cannot be used", when=has_greatest_limit),
@@ -627,6 +570,7 @@ TRANSACTIONS = (
     Rule("empty-element", REFUSED, ours="list index .* out of range", when=holds_with_empty_side),
     Rule("part-of-key", f"{DATA}|column names|marker (names|types)|{ACCEPTED}", when=uses_part_of_key),
     Rule("part-of-key", REFUSED, ours="a set element can only be tested", when=tests_element_of_key_set),
+    Rule("part-of-key", REFUSED, when=fails_behind(tests_part_of_key)),
     Rule("static-with-clustering", ACCEPTED, cql=TXN, theirs="modifies only static columns"),
     Rule("repeated-assignment", REFUSED, cql=TXN, ours="earlier statement"),
     Rule("repeated-assignment", ACCEPTED, cql=TXN + r"(null|\?|:m)", theirs="multiple updates to the same key"),
@@ -646,7 +590,8 @@ TRANSACTIONS = (
     Rule("static-increment", "values", cql=TXN + r"\b(s2? [+-]=|s2? = s2? [+-]|s2?\[)", when=only_statics),
     Rule("static-increment", ACCEPTED, cql=TXN, theirs="list which is null", when=edits_stored_static_list),
     Rule("ttl-in-transaction", ACCEPTED, cql=TXN, theirs="may not specify custom ttls"),
-    Rule("in-in-transaction", DATA, cql=TXN + r"LET [^;]*\b[cde] IN [^;]*LIMIT", when=finds_static_row),
+    Rule("in-in-transaction", DATA, cql=LET_WITH_IN, when=finds_static_row),
+    Rule("in-in-transaction", ONE_REFUSED, cql=LET_WITH_IN + ".* THEN ", when=fails_behind(may_read_static_row)),
     Rule(
         "element-delete", DATA, cql=TXN + r"DELETE ([^;,]+\[[^;,]+\](, )?)+ FROM", when=only_rows_of_element_deletions
     ),

@@ -189,6 +189,39 @@ class ListedTest(unittest.TestCase):
         self.assertIsNone(listed(Type("tinyint"), "r0.v = 7"))
         self.assertIsNone(listed(INT, "r0.m[0] = 7"))
 
+    def test_a_missing_list_element_is_excused_only_behind_a_condition_that_can_differ(self) -> None:
+        ours = Outcome("invalid", message="ks.t.w: list index 4 is out of range")
+        theirs = Outcome("invalid", message="List index 4 out of bound, list has size 1")
+        cells = Column("m", Type("map", (INT, Type("text")), frozen=True)), Column("s", INT, static=True)
+        table = Table((Column("p", INT),), (Column("c", INT),), cells)
+        stored = Outcome("rows", tuple(Spec(name, "") for name in "pcms"), ((b"1", b"2", b"map", b"3"),))
+
+        def listed(tree: Node, ours: Outcome, theirs: Outcome) -> str | None:
+            steps = [Step(Statement("check", "SELECT"), stored, stored), Step(Statement("test", tree), ours, theirs)]
+            return listed_as(Difference(table, steps, str(compare(ours, theirs))))
+
+        def transaction(before: Node, test: Node) -> Node:
+            return "BEGIN TRANSACTION ", before, "IF ", test, " THEN DELETE w[4] FROM t"
+
+        part = Tag("part-of-key"), "r0.p[1]"
+        let = "LET r0 = (SELECT * FROM t WHERE c IN ", Tag("empty-in"), "() LIMIT 1); "
+        for tree, name in [
+            (transaction("", (part, " IS NULL")), "part-of-key"),
+            (transaction(("SELECT ", part, "; "), "r0 IS NULL"), None),
+            (transaction("", "r0.m[1] = 'b'"), "frozen-map-condition"),
+            (transaction("", "r0.m[1] IS NULL"), None),
+            (transaction(let, "r0.s IS NULL"), "in-in-transaction"),
+            (transaction("", "r0.s IS NULL"), None),
+        ]:
+            self.assertEqual(listed(tree, ours, VOID), name, tree)
+            self.assertIsNone(listed(tree, Outcome("invalid", message="another error"), VOID))
+        self.assertEqual(listed(transaction(let, "r0.s IS NOT NULL"), VOID, theirs), "in-in-transaction")
+        for flag, name in [(b"\0", "frozen-map-condition"), (b"\1", None)]:
+            answer = Outcome("rows", (Spec("[applied]", "boolean"),), ((flag,),))
+            self.assertEqual(listed("DELETE w[4] FROM t IF m[1] = 'b'", ours, answer), name)
+            self.assertEqual(listed("DELETE w[4] FROM t IF m[1] != 'b'", answer, theirs), name)
+            self.assertIsNone(listed("DELETE w[4] FROM t IF s = 1", ours, answer))
+
     def test_a_malformed_value_beside_an_empty_range_is_excused_only_as_a_token(self) -> None:
         refused = Outcome("invalid", message="bound value 1: a value of type bigint must have 8 bytes, got 3")
         for bound, theirs, name in [("token(p)", rows(), "no-rows"), ("token(p)", rows(1), None), ("v", rows(), None)]:
