@@ -3,23 +3,36 @@
 use crate::ast::{Function, Term, TermKind, TypeName};
 use crate::encoding::hex;
 
+/// What depends on the place of a name.
+#[derive(Clone, Copy)]
+struct Spelling {
+    /// The prefix of functions.
+    keyspace: &'static str,
+    null: &'static str,
+}
+
 /// A term as it appears inside the name of a column.
 pub(super) fn label(term: &Term) -> String {
-    written(term, "")
+    written(term, Spelling { keyspace: "", null: "NULL" })
 }
 
 /// The name of a selector, in which functions have their keyspace.
 pub(super) fn selector_label(term: &Term) -> String {
-    written(term, "system.")
+    written(term, Spelling { keyspace: "system.", null: "NULL" })
 }
 
-fn written(term: &Term, keyspace: &str) -> String {
+/// The key of an element in a condition or filter. Cassandra prints its value there, in which null is in lower case.
+pub(super) fn key_label(term: &Term) -> String {
+    written(term, Spelling { keyspace: "", null: "null" })
+}
+
+fn written(term: &Term, spelling: Spelling) -> String {
     fn list<T>(items: &[T], label: impl Fn(&T) -> String) -> String {
         items.iter().map(label).collect::<Vec<_>>().join(", ")
     }
-    let inner = |term: &Term| written(term, keyspace);
+    let inner = |term: &Term| written(term, spelling);
     match &term.kind {
-        TermKind::Null => "NULL".to_owned(),
+        TermKind::Null => spelling.null.to_owned(),
         TermKind::Marker(_) => "?".to_owned(),
         TermKind::Float(text) => text.replace("nan", "NaN").replace("infinity", "Infinity"),
         TermKind::Integer(text) | TermKind::Uuid(text) | TermKind::Duration(text) => text.clone(),
@@ -37,7 +50,8 @@ fn written(term: &Term, keyspace: &str) -> String {
             format!("{{{}}}", list(fields, |(name, value)| format!("{}: {}", name.text, inner(value))))
         }
         TermKind::Call(name, arguments) => {
-            let keyspace = if Function::named(&name.text).is_some_and(Function::is_time) { "" } else { keyspace };
+            let is_time = Function::named(&name.text).is_some_and(Function::is_time);
+            let keyspace = if is_time { "" } else { spelling.keyspace };
             format!("{keyspace}{}({})", name.text, list(arguments, inner))
         }
         TermKind::Cast(ty, term) => format!("({}){}", type_label(ty), inner(term)),

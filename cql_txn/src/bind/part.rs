@@ -1,6 +1,6 @@
 //! Resolves `column[element]` and `column.field`, and names their result columns and markers as Cassandra does.
 
-use super::label::label;
+use super::label::{key_label, label};
 use super::{Binder, ColumnSpec};
 use crate::ast::{Name, Part};
 use crate::encoding::hex;
@@ -49,7 +49,7 @@ impl Binder<'_> {
                     (_, Source::Null) => {
                         return Err(Error::invalid(term.at, "the index or key of an element may not be null"));
                     }
-                    (Usage::Condition, _) => format!("{}[{}]", quote_name(column), label(term)),
+                    (Usage::Condition, _) => format!("{}[{}]", quote_name(column), key_label(term)),
                     (Usage::Selector, _) => format!("{column}[{}]", label(term)),
                     (Usage::Assignment, _) => format!("value({column})"),
                     (Usage::Reference, Source::Bytes(bytes)) => format!("{column}[0x{}]", hex(bytes)),
