@@ -20,11 +20,18 @@ class MoveTest(MigrationTest):
         application = Application(self.source_link(LOGIN))
         running = asyncio.create_task(application.run())
 
-        async def work(steps: int) -> None:
-            wanted = application.done.total() + steps
-            await until("the application has worked", lambda: application.done.total() >= wanted or running.done())
+        async def advance() -> None:
+            before = application.done.total()
+            await until("the application takes a step", lambda: application.done.total() > before or running.done())
             if running.done():
                 running.result()
+                self.fail("the application has stopped")
+
+        async def work(steps: int) -> None:
+            # Each step has its own deadline, because one for all would measure the speed of the machine.
+            wanted = application.done.total() + steps
+            while application.done.total() < wanted:
+                await advance()
 
         # Steps 1 and 2: the report, and the schema with the roles.
         await work(2000)
