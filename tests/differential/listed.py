@@ -308,6 +308,17 @@ def filters_static_collection(difference: Difference) -> bool:
     return is_filtered and accordd_lacks_rows(difference)
 
 
+def counts_deleted_static_collection(difference: Difference) -> bool:
+    """A filtered static collection can have a tombstone, whose rows use up the LIMIT before Cassandra drops them."""
+    *earlier, last = (step.statement for step in difference.steps)
+    writes = " ".join(it.text() for it in earlier if not it.is_read)
+    statics = (it for it in difference.table.cells if it.static and it.type.is_multi_cell)
+    # INSERT JSON sets the columns that it omits to null.
+    written = (it for it in statics if mentions(writes, it) or " JSON " in writes)
+    is_filtered = any(mentions(last.text(), it, " (NOT )?CONTAINS") for it in written)
+    return is_filtered and cassandra_lacks_rows(difference)
+
+
 def excludes_removed_static_element(difference: Difference) -> bool:
     """The statement has NOT CONTAINS on a static collection from which an earlier one removed an element."""
     earlier = " ".join(step.statement.text() for step in difference.steps[:-1] if not step.statement.is_read)
@@ -545,6 +556,7 @@ STATEMENTS = (
     Rule("mistyped-cast", REFUSED, ours="type (timestamp .* to varint|bigint .* to date|int .* to timestamp)$"),
     Rule("key-entry-filter", DATA, cql=r" WHERE .*\b[pq]\[.*\] !?= ", when=accordd_lacks_rows),
     Rule("deleted-static-collection", DATA, cql=r"\bp (=|IN) ", when=filters_static_collection),
+    Rule("deleted-static-collection", "row count", cql=r"(?<!PARTITION) LIMIT ", when=counts_deleted_static_collection),
 )
 
 TXN = "^BEGIN TRANSACTION.*"

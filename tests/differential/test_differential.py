@@ -222,6 +222,21 @@ class ListedTest(unittest.TestCase):
             self.assertEqual(listed("DELETE w[4] FROM t IF m[1] != 'b'", answer, theirs), name)
             self.assertIsNone(listed("DELETE w[4] FROM t IF s = 1", ours, answer))
 
+    def test_rows_lost_to_a_limit_are_excused_only_by_a_filter_on_a_written_static_collection(self) -> None:
+        sets = Type("set", (INT,))
+        table = Table((Column("p", INT),), (Column("c", INT),), (Column("s", sets, static=True), Column("w", sets)))
+
+        def listed(write: str, where: str, ours: Outcome, theirs: Outcome) -> str | None:
+            read = Step(Statement("scan", f"SELECT v FROM t WHERE {where}"), ours, theirs)
+            steps = [Step(Statement("update", f"UPDATE t SET {write} = null"), VOID, VOID), read]
+            return listed_as(Difference(table, steps, "row count"))
+
+        self.assertEqual(listed("s", "s NOT CONTAINS 5 LIMIT 1", rows(1), rows()), "deleted-static-collection")
+        self.assertIsNone(listed("s", "s NOT CONTAINS 5 LIMIT 1", rows(), rows(1)))
+        self.assertIsNone(listed("s", "s NOT CONTAINS 5 PER PARTITION LIMIT 1", rows(1), rows()))
+        self.assertIsNone(listed("w", "s NOT CONTAINS 5 LIMIT 1", rows(1), rows()))
+        self.assertIsNone(listed("w", "w NOT CONTAINS 5 LIMIT 1", rows(1), rows()))
+
     def test_a_malformed_value_beside_an_empty_range_is_excused_only_as_a_token(self) -> None:
         refused = Outcome("invalid", message="bound value 1: a value of type bigint must have 8 bytes, got 3")
         for bound, theirs, name in [("token(p)", rows(), "no-rows"), ("token(p)", rows(1), None), ("v", rows(), None)]:
