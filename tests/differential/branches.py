@@ -75,6 +75,13 @@ def tests_element_of_key_set(difference: Difference) -> bool:
     return any(isinstance(leaf, Element) and leaf.name.partition(".")[2] in sets for leaf in difference.cause.leaves)
 
 
+def mistypes_part_of_descending_key(difference: Difference) -> bool:
+    """accordd refuses the subscript or the compared value. Cassandra checks them against no part of such a column."""
+    keys = (re.escape(column.name) for column in difference.table.clustering if column.descending)
+    is_named = any(re.search(rf"column ((key|idx|value)\({it}\)|{it}\.)", difference.ours.message) for it in keys)
+    return is_named and "part-of-key" in difference.cause.tags
+
+
 def may_read_static_row(difference: Difference) -> bool:
     return "empty-in" in difference.cause.tags and any(column.static for column in difference.table.cells)
 

@@ -237,6 +237,14 @@ class ListedTest(unittest.TestCase):
         self.assertIsNone(listed("w", "s NOT CONTAINS 5 LIMIT 1", rows(1), rows()))
         self.assertIsNone(listed("w", "w NOT CONTAINS 5 LIMIT 1", rows(1), rows()))
 
+    def test_a_mistyped_subscript_is_excused_only_on_a_descending_key_column(self) -> None:
+        maps = Type("map", (INT, INT), frozen=True)
+        table = Table((Column("p", INT),), (Column("c", maps, descending=True), Column("d", maps)), ())
+        statement = Statement("transaction", ("BEGIN TRANSACTION SELECT ", Tag("part-of-key"), "r0.c[1.25]"))
+        for place, name in [("key(c)", "part-of-key"), ("key(d)", None), ("c", None)]:
+            step = Step(statement, Outcome("invalid", message=f"column {place}: expected a value"), rows(None))
+            self.assertEqual(listed_as(Difference(table, [step], "invalid instead of rows")), name)
+
     def test_a_malformed_value_beside_an_empty_range_is_excused_only_as_a_token(self) -> None:
         refused = Outcome("invalid", message="bound value 1: a value of type bigint must have 8 bytes, got 3")
         for bound, theirs, name in [("token(p)", rows(), "no-rows"), ("token(p)", rows(1), None), ("v", rows(), None)]:
