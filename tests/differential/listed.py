@@ -31,6 +31,7 @@ from .elements import holds_with_empty_side
 from .footprint import (
     is_unchanged_in_cassandra,
     lacks_rows,
+    masked,
     mentions,
     only_edits_with_in,
     only_rows_of_element_deletions,
@@ -135,6 +136,19 @@ def skips_surviving_cells(difference: Difference) -> bool:
         return False
     rows = ([it for it in cells if not it.static] for cells in stored_cells(difference.table, checks[-1]))
     return any(cells and not any(mentions(last.statement.text(), it) for it in cells) for cells in rows)
+
+
+def leaves_static_rows(difference: Difference) -> bool:
+    """Cassandra has at most one row of its own for each partition with static values whose rows it can all omit."""
+    table, before, text = difference.table, difference.before, difference.cause.text()
+    is_bare: dict[tuple[bytes | None, ...], bool] = {}
+    for row, cells in zip(before.rows, stored_cells(table, before), strict=True):
+        regular = [it for it in cells if not it.static]
+        is_omitted = bool(regular) and not any(mentions(text, it) for it in regular)
+        partition = row[: len(table.partition)]
+        is_bare[partition] = is_bare.get(partition, True) and is_omitted and any(it.static for it in cells)
+    own = Counter(masked(difference.theirs)) - Counter(masked(difference.ours))
+    return len(difference.theirs.rows) <= len(difference.ours.rows) and own.total() <= sum(is_bare.values())
 
 
 def edits_stored_static_list(difference: Difference) -> bool:
@@ -492,7 +506,7 @@ STATEMENTS = (
         "expired-insert",
         DATA,
         cql=r"^SELECT (?!\*)",
-        when=lambda it: skips_surviving_cells(it) and cassandra_lacks_rows(it),
+        when=lambda it: skips_surviving_cells(it) and (cassandra_lacks_rows(it) or leaves_static_rows(it)),
     ),
     Rule(
         "in-in-conditional-batch",

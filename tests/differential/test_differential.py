@@ -245,6 +245,20 @@ class ListedTest(unittest.TestCase):
             step = Step(statement, Outcome("invalid", message=f"column {place}: expected a value"), rows(None))
             self.assertEqual(listed_as(Difference(table, [step], "invalid instead of rows")), name)
 
+    def test_an_expired_insert_excuses_a_static_row_only_in_a_partition_without_other_rows(self) -> None:
+        def listed(*stored: tuple[bytes | None, ...]) -> str | None:
+            contents = Outcome("rows", tuple(Spec(name, "") for name in "pcsv"), stored)
+            steps = [
+                Step(Statement("insert", "INSERT INTO t (p, c) VALUES (1, 1) USING TTL 1"), VOID, VOID),
+                Step(Statement("check", "SELECT"), contents, contents),
+                Step(Statement("scan", "SELECT c FROM t"), rows(1), rows(None)),
+            ]
+            return listed_as(Difference(TABLE, steps, "values"))
+
+        self.assertEqual(listed((b"1", b"1", b"s", b"v")), "expired-insert")
+        self.assertIsNone(listed((b"1", b"1", None, b"v")))
+        self.assertIsNone(listed((b"1", b"1", b"s", b"v"), (b"1", b"2", b"s", None)))
+
     def test_a_malformed_value_beside_an_empty_range_is_excused_only_as_a_token(self) -> None:
         refused = Outcome("invalid", message="bound value 1: a value of type bigint must have 8 bytes, got 3")
         for bound, theirs, name in [("token(p)", rows(), "no-rows"), ("token(p)", rows(1), None), ("v", rows(), None)]:
