@@ -27,6 +27,7 @@ from .branches import (
 )
 from .compare import Difference, compare, different_cells, is_ttl
 from .draw.scalars import varint
+from .draw.tables import Column
 from .elements import holds_with_empty_side
 from .footprint import (
     is_unchanged_in_cassandra,
@@ -128,14 +129,21 @@ def only_missing_statics(difference: Difference) -> bool:
     return not_applied(difference) and all(spec.name in statics and theirs is None for spec, _, theirs in cells)
 
 
+def reads_all_cells(text: str, column: Column) -> bool:
+    """Selecting an element of a set or map reads only that element's cell."""
+    selection, _, rest = text.partition(" FROM ")
+    has_keyed_cells = column.type.is_multi_cell and column.type.name in ("set", "map")
+    return mentions(selection, column, r"(?![\w\[])" if has_keyed_cells else r"(?!\w)") or mentions(rest, column)
+
+
 def skips_surviving_cells(difference: Difference) -> bool:
-    """An INSERT has expired, and the table has a row of whose regular cells the statement reads none."""
+    """An INSERT has expired, and the table has a row of whose regular cells the statement may read none."""
     *earlier, last = difference.steps
     checks = [step.theirs for step in earlier if step.statement.kind == "check"]
     if not checks or not any(re.fullmatch(r"(?s)INSERT.* TTL 1", step.statement.text()) for step in earlier):
         return False
     rows = ([it for it in cells if not it.static] for cells in stored_cells(difference.table, checks[-1]))
-    return any(cells and not any(mentions(last.statement.text(), it) for it in cells) for cells in rows)
+    return any(cells and not any(reads_all_cells(last.statement.text(), it) for it in cells) for cells in rows)
 
 
 def leaves_static_rows(difference: Difference) -> bool:
@@ -144,7 +152,7 @@ def leaves_static_rows(difference: Difference) -> bool:
     is_bare: dict[tuple[bytes | None, ...], bool] = {}
     for row, cells in zip(before.rows, stored_cells(table, before), strict=True):
         regular = [it for it in cells if not it.static]
-        is_omitted = bool(regular) and not any(mentions(text, it) for it in regular)
+        is_omitted = bool(regular) and not any(reads_all_cells(text, it) for it in regular)
         partition = row[: len(table.partition)]
         is_bare[partition] = is_bare.get(partition, True) and is_omitted and any(it.static for it in cells)
     own = Counter(masked(difference.theirs)) - Counter(masked(difference.ours))

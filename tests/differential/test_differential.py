@@ -259,6 +259,21 @@ class ListedTest(unittest.TestCase):
         self.assertIsNone(listed((b"1", b"1", None, b"v")))
         self.assertIsNone(listed((b"1", b"1", b"s", b"v"), (b"1", b"2", b"s", None)))
 
+    def test_an_expired_insert_excuses_a_missing_row_only_if_a_surviving_cell_may_be_unread(self) -> None:
+        def listed(selector: str, *, frozen: bool = False) -> str | None:
+            table = Table((Column("p", INT),), (), (Column("y", Type("set", (INT,), frozen=frozen)),))
+            contents = Outcome("rows", (Spec("p", ""), Spec("y", "")), ((b"1", b"set"),))
+            steps = [
+                Step(Statement("insert", "INSERT INTO t (p) VALUES (1) USING TTL 1"), VOID, VOID),
+                Step(Statement("check", "SELECT"), contents, contents),
+                Step(Statement("scan", f"SELECT {selector} FROM t"), rows(None), rows()),
+            ]
+            return listed_as(Difference(table, steps, "row count"))
+
+        self.assertEqual(listed("y[1]"), "expired-insert")
+        self.assertIsNone(listed("y[1]", frozen=True))
+        self.assertIsNone(listed("y[1], y"))
+
     def test_a_malformed_value_beside_an_empty_range_is_excused_only_as_a_token(self) -> None:
         refused = Outcome("invalid", message="bound value 1: a value of type bigint must have 8 bytes, got 3")
         for bound, theirs, name in [("token(p)", rows(), "no-rows"), ("token(p)", rows(1), None), ("v", rows(), None)]:
