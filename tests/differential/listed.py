@@ -554,6 +554,7 @@ STATEMENTS = (
     Rule("infinite-integer", "values", cql="AS varint", when=is_cut_to_bigint),
     Rule("literal-in-name", "column names", when=only_specs(r" [+-] PT?\d+[HM] ")),
     Rule("unset-value", REFUSED, cql=r"DELETE .*\[\?\]", ours="may not be null or unset", when=tagged("unset")),
+    Rule("unset-value", REFUSED, cql=r" IF .*\[\?\]", ours="element may not be null or unset", when=tagged("unset")),
     Rule("index-or-paging", DATA, when=agrees_when_read_plainly),
     Rule("json-order", "values", cql=r"^SELECT JSON \* .* IN .* ORDER BY ", when=json_may_differ_by_order),
     Rule("literal-in-name", "marker names", when=only_respelled_sets),

@@ -274,6 +274,14 @@ class ListedTest(unittest.TestCase):
         self.assertIsNone(listed("y[1]", frozen=True))
         self.assertIsNone(listed("y[1], y"))
 
+    def test_a_refused_subscript_in_a_condition_is_excused_only_if_it_is_unset(self) -> None:
+        refused = Outcome("invalid", message="the index or key of an element may not be null or unset")
+        applied = Outcome("rows", (Spec("[applied]", "boolean"),), ((b"\1",),))
+        unset: Node = Tag("unset"), Marker(Unset.UNSET)
+        for key, name in [(unset, "unset-value"), (Marker(None), None)]:
+            step = Step(Statement("conditional", ("UPDATE t SET v = 1 IF w[", key, "] != 1")), refused, applied)
+            self.assertEqual(listed_as(Difference(TABLE, [step], "invalid instead of rows")), name)
+
     def test_a_malformed_value_beside_an_empty_range_is_excused_only_as_a_token(self) -> None:
         refused = Outcome("invalid", message="bound value 1: a value of type bigint must have 8 bytes, got 3")
         for bound, theirs, name in [("token(p)", rows(), "no-rows"), ("token(p)", rows(1), None), ("v", rows(), None)]:
