@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from decimal import Decimal
-from itertools import takewhile
+from itertools import pairwise, takewhile
 
 from .branches import (
     MISSING_ELEMENT,
@@ -97,6 +97,10 @@ def only_respelled_sets(difference: Difference) -> bool:
 
 def tagged(name: str) -> Callable[[Difference], bool]:
     return lambda difference: name in difference.cause.tags
+
+
+def has_unset_key(difference: Difference) -> bool:
+    return ("[", Tag("unset")) in pairwise(difference.cause.leaves)
 
 
 def only_statics(difference: Difference) -> bool:
@@ -339,7 +343,8 @@ def counts_deleted_static_collection(difference: Difference) -> bool:
     # INSERT JSON sets the columns that it omits to null.
     written = (it for it in statics if mentions(writes, it) or " JSON " in writes)
     is_filtered = any(mentions(last.text(), it, " (NOT )?CONTAINS") for it in written)
-    return is_filtered and cassandra_lacks_rows(difference)
+    ours, theirs = list(masked(difference.ours)), list(masked(difference.theirs))
+    return is_filtered and ours[: len(theirs)] == theirs
 
 
 def excludes_removed_static_element(difference: Difference) -> bool:
@@ -553,8 +558,7 @@ STATEMENTS = (
     Rule("integer-as-decimal", "values", when=lambda it: "arithmetic" in it.cause.tags and only_close_decimals(it)),
     Rule("infinite-integer", "values", cql="AS varint", when=is_cut_to_bigint),
     Rule("literal-in-name", "column names", when=only_specs(r" [+-] PT?\d+[HM] ")),
-    Rule("unset-value", REFUSED, cql=r"DELETE .*\[\?\]", ours="may not be null or unset", when=tagged("unset")),
-    Rule("unset-value", REFUSED, cql=r" IF .*\[\?\]", ours="element may not be null or unset", when=tagged("unset")),
+    Rule("unset-value", REFUSED, cql=r"(DELETE| IF) .*\[\?\]", ours="may not be null or unset", when=has_unset_key),
     Rule("index-or-paging", DATA, when=agrees_when_read_plainly),
     Rule("json-order", "values", cql=r"^SELECT JSON \* .* IN .* ORDER BY ", when=json_may_differ_by_order),
     Rule("literal-in-name", "marker names", when=only_respelled_sets),

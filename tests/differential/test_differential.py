@@ -233,6 +233,7 @@ class ListedTest(unittest.TestCase):
 
         self.assertEqual(listed("s", "s NOT CONTAINS 5 LIMIT 1", rows(1), rows()), "deleted-static-collection")
         self.assertIsNone(listed("s", "s NOT CONTAINS 5 LIMIT 1", rows(), rows(1)))
+        self.assertIsNone(listed("s", "s NOT CONTAINS 5 LIMIT 2", rows(1, 2), rows(3)))
         self.assertIsNone(listed("s", "s NOT CONTAINS 5 PER PARTITION LIMIT 1", rows(1), rows()))
         self.assertIsNone(listed("w", "s NOT CONTAINS 5 LIMIT 1", rows(1), rows()))
         self.assertIsNone(listed("w", "w NOT CONTAINS 5 LIMIT 1", rows(1), rows()))
@@ -279,7 +280,8 @@ class ListedTest(unittest.TestCase):
         applied = Outcome("rows", (Spec("[applied]", "boolean"),), ((b"\1",),))
         unset: Node = Tag("unset"), Marker(Unset.UNSET)
         for key, name in [(unset, "unset-value"), (Marker(None), None)]:
-            step = Step(Statement("conditional", ("UPDATE t SET v = 1 IF w[", key, "] != 1")), refused, applied)
+            tree = "UPDATE t SET v = ", unset, " IF w", "[", key, "] != 1"
+            step = Step(Statement("conditional", tree), refused, applied)
             self.assertEqual(listed_as(Difference(TABLE, [step], "invalid instead of rows")), name)
 
     def test_a_malformed_value_beside_an_empty_range_is_excused_only_as_a_token(self) -> None:
