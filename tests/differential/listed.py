@@ -43,7 +43,7 @@ from .footprint import (
     stored_cells,
 )
 from .outcome import Outcome, Spec
-from .pieces import errors_recur, shows_cause
+from .pieces import errors_recur, fails_only_on_other_rows, shows_cause
 from .statement import Marker, Statement, Tag
 
 ACCEPTED = "(void|rows|ok) instead of invalid"
@@ -512,6 +512,12 @@ STATEMENTS = (
     Rule("aggregate-partition-limit", ACCEPTED, theirs="PER PARTITION LIMIT is not allowed with aggregate"),
     # accordd computes the selectors before it knows whether the rows fit one page.
     Rule("order-across-partitions", ACCEPTED_OR_FAILED, theirs="Cannot page queries with both ORDER BY"),
+    Rule(
+        "order-across-partitions",
+        "rows instead of (invalid|function_failure)",
+        cql=r"\b[pq] IN .* ORDER BY .*(?<!PARTITION) LIMIT ",
+        when=fails_only_on_other_rows,
+    ),
     Rule("redefined-column", ACCEPTED, theirs="Cannot (re-)?add .*previously dropped|Cannot drop non-frozen column"),
     Rule("frozen-map-condition", "(column|row) count", cql=CONDITIONAL, when=tests_frozen_map),
     Rule("frozen-map-condition", ONE_REFUSED, when=fails_behind(compares_frozen_map)),

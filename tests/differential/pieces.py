@@ -8,7 +8,7 @@ rows needs the other rows to be equal, which a listed difference in the computed
 from collections.abc import Iterable
 from dataclasses import replace
 
-from .compare import Step
+from .compare import Difference, Step, compare
 from .statement import Computed, Items, Node, Operand, Statement, flatten
 
 
@@ -47,3 +47,14 @@ def shows_cause(piece: Step, aspect: str, whole: Step) -> bool:
     # The values of a selector or of JSON are results, on which no error depends.
     is_plain = not operands([piece.statement.tree]).items and not piece.statement.text().startswith("SELECT JSON ")
     return piece.ours.kind != piece.theirs.kind or (is_plain and aspect in ("values", "row count"))
+
+
+def fails_only_on_other_rows(difference: Difference) -> bool:
+    """The servers select the same rows, and in the whole table both give the error that Cassandra gave for these."""
+    last = difference.steps[-1]
+    match last.statement.tree:
+        case ((_, Computed((_,)), _), *_) if last.pieces:
+            selected, table = last.pieces
+            has_same_rows = bool(selected.ours.rows) and compare(selected.ours, selected.theirs) is None
+            return has_same_rows and table.ours.kind == table.theirs.kind == last.theirs.kind
+    return False

@@ -386,6 +386,21 @@ class PiecesTest(unittest.TestCase):
         renamed = rows(1, ty="org.apache.cassandra.db.marshal.LegacyTimeUUIDType")
         self.assertIsNone(self.listed((self.FAILED, rows(1)), (rows(1), renamed), (self.FAILED, self.FAILED)))
 
+    def test_cassandra_may_fail_on_a_row_beyond_the_limit_of_a_sorted_read(self) -> None:
+        def listed(tail: str, *outcomes: tuple[Outcome, Outcome]) -> str | None:
+            read = Statement("select", (("SELECT ", Computed(((Operand("v"), "1 / v"),)), " FROM t"), tail))
+            pieces = tuple(Step(piece, *pair) for piece, pair in zip(split_read(read), outcomes, strict=True))
+            step = Step(read, rows(1), self.FAILED, pieces=pieces)
+            return listed_as(Difference(TABLE, [step], "rows instead of function_failure"))
+
+        tail = " WHERE p IN (1, 2) ORDER BY c DESC LIMIT 1"
+        same, failed = (rows(1), rows(1)), (self.FAILED, self.FAILED)
+        self.assertEqual(listed(tail, same, failed), "order-across-partitions")
+        self.assertIsNone(listed(tail, (rows(1), rows(0)), failed))
+        self.assertIsNone(listed(tail, same, (rows(1, 0), self.FAILED)))
+        self.assertIsNone(listed(tail.replace("IN (1, 2)", "= 1"), same, failed))
+        self.assertIsNone(listed(tail.replace("LIMIT", "PER PARTITION LIMIT"), same, failed))
+
     def test_missing_json_rows_are_listed_only_if_the_same_rows_are_missing_by_a_rule(self) -> None:
         read = Statement("scan", (("SELECT JSON ", "*", " FROM t"), " WHERE v = 1"))
         columns, json = split_read(read)
