@@ -197,7 +197,7 @@ mod simulator {
     #[test]
     #[ignore = "needs an optimised build"]
     fn a_crash_at_every_protocol_step() {
-        sim(&["exhaustive"]);
+        sim(&["exhaustive", "--seed", "1"]);
     }
 
     #[test]
