@@ -10,7 +10,7 @@ import subprocess
 import sys
 
 from nodes import HOSTS, ROOT, Security, three_nodes
-from run import JUNIT, SUITE_TIMEOUT_S
+from run import JUNIT, SETTINGS, SUITE_TIMEOUT_S
 
 PASSWORD = "correct horse é"
 ROLE = f"CREATE ROLE app WITH LOGIN = true AND PASSWORD = '{PASSWORD}'; GRANT SELECT ON shop.stock TO app;"
@@ -24,7 +24,7 @@ COMMANDS = {
 
 def run(binary: str, driver: str, security: Security) -> None:
     print(f"{driver}: {security.name}", flush=True)
-    with three_nodes(binary, security) as nodes:
+    with three_nodes(binary, security, SETTINGS) as nodes:
         nodes.cql((ROOT / "tests/drivers/fixture.cql").read_text() + ROLE)
         environment = {"ACCORDD_HOST": HOSTS[0], "ACCORDD_PORT": str(nodes.port), "APP_PASSWORD": PASSWORD}
         environment |= {f"APP_{name.upper()}": str(path) for name, path in nodes.tls_files.items()}

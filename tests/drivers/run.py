@@ -15,6 +15,8 @@ from pathlib import Path
 from nodes import HOSTS, ROOT, TIMEOUT_S, three_nodes
 
 SUITE_TIMEOUT_S = 600
+# A JVM loads its classes during its first handshake, which on busy cores can take longer than the default allows.
+SETTINGS = '[client_port]\nlogin_timeout = "10m"\n'
 
 
 @dataclass(frozen=True)
@@ -51,7 +53,7 @@ SUITES = {
 
 
 def run(binary: str, suite: Suite, schemas: Path) -> None:
-    with three_nodes(binary) as nodes:
+    with three_nodes(binary, settings=SETTINGS) as nodes:
         contact = f"{HOSTS[0]}:{nodes.port}"
         nodes.cql((ROOT / "tests/drivers/fixture.cql").read_text())
         if suite.example:
