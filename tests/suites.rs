@@ -117,7 +117,7 @@ fn permissions_of_every_statement() {
     run(python("tests.differential.permissions").args(["--binary", PROGRAM]));
 }
 
-/// A Cassandra node with logins. Dropping it kills the node.
+/// A Cassandra node. Dropping it kills the node.
 struct Cassandra {
     /// A fixed place, where `./test` finds the node if the test is interrupted.
     dir: String,
@@ -125,13 +125,14 @@ struct Cassandra {
 }
 
 impl Cassandra {
-    /// `net` is the third byte of its address, and `extra` is added to its configuration.
-    fn start(name: &str, net: &str, extra: &str) -> Self {
-        let this = Self { dir: format!("{}/{name}", env!("CARGO_TARGET_TMPDIR")), host: format!("127.0.{net}.1") };
+    /// `net` is the third byte of its address, and `settings` are environment variables of `tests/tools/cassandra`.
+    fn start(net: &str, settings: &[(&str, &str)]) -> Self {
+        let dir = format!("{}/cassandra-{net}", env!("CARGO_TARGET_TMPDIR"));
+        let this = Self { dir, host: format!("127.0.{net}.1") };
         this.remove();
         // The node shares the cores with other tests, and is slowest while it loads its classes.
-        let settings = [("LOGINS", "true"), ("HEAP", "2g"), ("REQUEST_TIMEOUT", "60s"), ("EXTRA", extra)];
-        run(this.tool("up").args([net, "1"]).envs(settings).env("JIT_LEVEL", "1"));
+        let shared = [("HEAP", "2g"), ("REQUEST_TIMEOUT", "60s"), ("JIT_LEVEL", "1")];
+        run(this.tool("up").args([net, "1"]).envs(shared).envs(settings.iter().copied()));
         this
     }
 
@@ -157,7 +158,7 @@ impl Drop for Cassandra {
 #[ignore = "needs Python, Java 17 and Maven"]
 fn migration_from_cassandra() {
     let features = "materialized_views_enabled: true\ndynamic_data_masking_enabled: true";
-    let cassandra = Cassandra::start("cassandra-source", "13", features);
+    let cassandra = Cassandra::start("13", &[("LOGINS", "true"), ("EXTRA", features)]);
     run(unittest("tests.migration.test_import")
         .arg("tests.migration.test_move")
         .env("ACCORDD_CASSANDRA", &cassandra.host));
@@ -165,10 +166,17 @@ fn migration_from_cassandra() {
 
 #[test]
 #[ignore = "needs Python, Java 17 and Maven"]
+fn comparison_of_permissions_with_cassandra() {
+    let cassandra = Cassandra::start("14", &[("LOGINS", "true")]);
+    run(python("tests.differential.permissions").args(["--binary", PROGRAM, "--cassandra", &cassandra.host]));
+}
+
+#[test]
+#[ignore = "needs Python, Java 17 and Maven"]
 fn comparison_with_cassandra() {
-    let cassandra = Cassandra::start("cassandra", "9", "");
+    // With logins, Cassandra would read its role tables for each statement.
+    let cassandra = Cassandra::start("9", &[]);
     let both = ["--binary", PROGRAM, "--cassandra", &cassandra.host];
-    run(python("tests.differential.permissions").args(both));
     run(python("tests.differential").args(both).args(["--seed", "1", "--statements", "10000"]));
     run(python("tests.differential").args(both).args(["--seed", "1", "--statements", "6000", "--mode", "off"]));
 }
@@ -177,8 +185,7 @@ mod simulator {
     use super::*;
 
     fn sim(arguments: &[&str]) {
-        // The simulator has no deadline, so it yields to the clusters of other tests.
-        run(Command::new("nice").args([PROGRAM, "sim"]).args(arguments));
+        run(Command::new(PROGRAM).arg("sim").args(arguments));
     }
 
     #[test]
