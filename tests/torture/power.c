@@ -125,13 +125,17 @@ int open64(const char *path, int flags, ...) {
     if (!is_noted_path(path)) return REAL(open64)(path, flags, mode);
     pthread_mutex_lock(&lock);
     int is_new = (flags & O_CREAT) && access(path, F_OK) != 0;
-    if ((flags & O_TRUNC) && !is_new) fatal("O_TRUNC on an existing file is not supported");
-    int file = REAL(open64)(path, flags, mode);
+    int file = REAL(open64)(path, flags & ~O_TRUNC, mode);
     int error = errno;
     if (file >= FILES_MAX) fatal("too many files");
     if (file >= 0) is_noted[file] = 1;
     if (file >= 0 && is_new) {
         note((struct head){.kind = CREATE, .inode = parent_inode(path), .names = strlen(path) + 1}, path, NULL);
+    }
+    /* Truncating is a step of its own, so that the log gets the bytes that it cuts off. */
+    if (file >= 0 && !is_new && (flags & O_TRUNC)) {
+        note_change(file, RESIZE, 0, 0);
+        if (REAL(ftruncate64)(file, 0) != 0) fatal("a file cannot be truncated");
     }
     pthread_mutex_unlock(&lock);
     errno = error;

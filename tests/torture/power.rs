@@ -54,6 +54,7 @@ pub(crate) struct Discarded {
 pub(crate) struct Disk {
     data: PathBuf,
     notes: PathBuf,
+    library: PathBuf,
 }
 
 impl Disk {
@@ -67,11 +68,16 @@ impl Disk {
             let built = built.expect("this test needs a C compiler named cc");
             assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
         }
-        let disk = Self { data: processes.data_dir(node), notes: dir.join(format!("notes-{}", node + 1)) };
+        let disk = Self { data: processes.data_dir(node), notes: dir.join(format!("notes-{}", node + 1)), library };
         disk.clear_log();
-        let variables = [("LD_PRELOAD", &library), ("POWER_DATA", &disk.data), ("POWER_NOTES", &disk.notes)];
-        processes.surround(node, variables.map(|(name, path)| (name.to_owned(), path.display().to_string())).into());
+        processes.surround(node, disk.variables().into());
         disk
+    }
+
+    /// The environment in which a process logs its changes to this disk.
+    fn variables(&self) -> [(String, String); 3] {
+        let variables = [("LD_PRELOAD", &self.library), ("POWER_DATA", &self.data), ("POWER_NOTES", &self.notes)];
+        variables.map(|(name, path)| (name.to_owned(), path.display().to_string()))
     }
 
     /// Cuts the power of a killed node. For each file, a percentage drawn from `survival` of the unsynced data
@@ -276,6 +282,22 @@ mod tests {
             ));
         }
         assert!(seen.len() > 8, "{seen:?}");
+    }
+
+    #[test]
+    #[ignore = "needs Linux with glibc, a C compiler and Python"]
+    fn a_power_cut_undoes_the_truncation_of_a_reopened_file() {
+        let mut processes = Processes::prepare("truncation");
+        let disk = Disk::watch(&mut processes, 0);
+        let file = disk.data.join("file");
+        fs::create_dir_all(&disk.data).expect("a directory");
+        fs::write(&file, "old").expect("the write succeeds");
+        let reopen = ["-c", "import sys; open(sys.argv[1], 'w')"];
+        let status = Command::new("python3").args(reopen).arg(&file).envs(disk.variables()).status();
+        assert!(status.expect("Python starts").success());
+        assert_eq!(fs::read(&file).expect("the file exists"), b"");
+        assert_eq!(disk.cut(&[0], &mut Rng::from_seed(1)), Discarded { sectors: 1, names: 0 });
+        assert_eq!(fs::read(&file).expect("the file exists"), b"old");
     }
 
     #[test]
