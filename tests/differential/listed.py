@@ -43,7 +43,7 @@ from .footprint import (
     stored_cells,
 )
 from .outcome import Outcome, Spec
-from .pieces import errors_recur, fails_only_on_other_rows, shows_cause
+from .pieces import errors_recur, fails_only_on_other_rows, has_invalid_piece, shows_cause
 from .statement import Marker, Statement, Tag
 
 ACCEPTED = "(void|rows|ok) instead of invalid"
@@ -507,6 +507,14 @@ STATEMENTS = (
     Rule("no-rows", "rows instead of invalid", cql=RANGE, theirs=BAD_VALUE, when=found_no_rows),
     Rule("literal-in-name", "marker names", when=only_specs(r"\[.*(''|'[+-]?\d+-\d\d-|'[\da-f]+:)")),
     Rule("two-errors", "invalid instead of syntax", theirs=r"USING TTL \["),
+    # Cassandra computes constants while it prepares a statement, and so before its later checks.
+    Rule(
+        "two-errors",
+        "invalid instead of function_failure",
+        cql=CONSTANT_BY_ZERO,
+        theirs="the operation '.* [/%] int' failed",
+        when=has_invalid_piece,
+    ),
     Rule("static-in-failed-insert", "values", cql="IF NOT EXISTS", when=only_missing_statics),
     Rule("static-with-clustering", ACCEPTED, theirs="selecting only static columns"),
     Rule("aggregate-partition-limit", ACCEPTED, theirs="PER PARTITION LIMIT is not allowed with aggregate"),

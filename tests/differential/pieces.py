@@ -58,3 +58,8 @@ def fails_only_on_other_rows(difference: Difference) -> bool:
             has_same_rows = bool(selected.ours.rows) and compare(selected.ours, selected.theirs) is None
             return has_same_rows and table.ours.kind == table.theirs.kind == last.theirs.kind
     return False
+
+
+def has_invalid_piece(difference: Difference) -> bool:
+    """Both servers refuse a piece of the read as invalid."""
+    return any(piece.ours.kind == piece.theirs.kind == "invalid" for piece in difference.steps[-1].pieces)

@@ -386,6 +386,21 @@ class PiecesTest(unittest.TestCase):
         renamed = rows(1, ty="org.apache.cassandra.db.marshal.LegacyTimeUUIDType")
         self.assertIsNone(self.listed((self.FAILED, rows(1)), (rows(1), renamed), (self.FAILED, self.FAILED)))
 
+    def test_a_failing_constant_may_hide_only_a_mistake_that_both_servers_see(self) -> None:
+        refused = Outcome("invalid", message="the index or key of an element may not be null")
+        failed = Outcome("function_failure", message="the operation 'int / int' failed: / by zero")
+
+        def listed(selector: str, slice_in_cassandra: Outcome) -> str | None:
+            read = self.read((Operand("v"), selector), (Operand("m"), "m[ .. null]"))
+            first, second = split_read(read)
+            pieces = Step(first, failed, failed), Step(second, refused, slice_in_cassandra)
+            step = Step(read, refused, failed, pieces=pieces)
+            return listed_as(Difference(TABLE, [step], "invalid instead of function_failure"))
+
+        self.assertEqual(listed("v - 1 / 0", refused), "two-errors")
+        self.assertIsNone(listed("v - 1 / 0", rows(1)))
+        self.assertIsNone(listed("v / 0", refused))
+
     def test_cassandra_may_fail_on_a_row_beyond_the_limit_of_a_sorted_read(self) -> None:
         def listed(tail: str, *outcomes: tuple[Outcome, Outcome]) -> str | None:
             read = Statement("select", (("SELECT ", Computed(((Operand("v"), "1 / v"),)), " FROM t"), tail))
