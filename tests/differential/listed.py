@@ -135,7 +135,9 @@ def only_missing_statics(difference: Difference) -> bool:
 
 def reads_all_cells(text: str, column: Column) -> bool:
     """Selecting an element of a set or map reads only that element's cell."""
-    selection, _, rest = text.partition(" FROM ")
+    # A string or a field of a user type can be spelled like the column.
+    names = re.sub(r"'[^']*'|\$\$.*?\$\$|\.[a-z]\w*|\b[a-z]\w*:", "", text, flags=re.DOTALL)
+    selection, _, rest = names.partition(" FROM ")
     has_keyed_cells = column.type.is_multi_cell and column.type.name in ("set", "map")
     return mentions(selection, column, r"(?![\w\[])" if has_keyed_cells else r"(?!\w)") or mentions(rest, column)
 

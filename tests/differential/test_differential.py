@@ -274,6 +274,9 @@ class ListedTest(unittest.TestCase):
         self.assertEqual(listed("y[1]"), "expired-insert")
         self.assertIsNone(listed("y[1]", frozen=True))
         self.assertIsNone(listed("y[1], y"))
+        for namesake in ("u.y", "m['y']", "m[$$y$$]", "m[{y: 1}]"):
+            self.assertEqual(listed(namesake), "expired-insert")
+            self.assertIsNone(listed(f"{namesake}, y"))
 
     def test_a_refused_subscript_in_a_condition_is_excused_only_if_it_is_unset(self) -> None:
         refused = Outcome("invalid", message="the index or key of an element may not be null or unset")
