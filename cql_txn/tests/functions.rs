@@ -79,6 +79,20 @@ fn arguments_outside_the_domain_are_refused() {
 }
 
 #[test]
+fn a_refused_size_or_time_is_explained() {
+    let mut world = world();
+    for (expression, expected) in [
+        ("format_time((timestamp) -5000)", "format_time() takes no negative value, but got -5000"),
+        ("format_bytes('x')", "format_bytes() takes only text that is an integer"),
+        ("format_time((date) '2020-01-01')", "takes an integer, a timestamp or text"),
+        ("format_time()", "check the name and the number of arguments"),
+    ] {
+        let message = world.error(&select(expression)).message;
+        assert!(message.contains(expected), "{expression}: {message}");
+    }
+}
+
+#[test]
 fn a_duration_in_iso_form_can_be_negative() {
     let mut world = World::new();
     world.ok("CREATE TABLE d (k int PRIMARY KEY, v duration)");

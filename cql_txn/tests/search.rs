@@ -208,6 +208,19 @@ fn analyzer_options_change_equality_but_not_ranges() {
     }
 }
 
+#[test]
+fn a_column_with_an_index_is_not_told_to_get_one() {
+    let mut world = World::new();
+    world.ok("CREATE TABLE n (p int PRIMARY KEY, v int, plain int, m map<int, int>)");
+    world.ok("CREATE INDEX ON n (v)");
+    world.ok("CREATE INDEX ON n (KEYS(m))");
+    for (test, has_index) in [("v != 3", true), ("v IN (1, 2)", true), ("m CONTAINS 2", true), ("plain = 1", false)] {
+        let message = world.error(&format!("SELECT p FROM n WHERE {test}")).message;
+        assert_eq!(message.contains("no index of that column serves it"), has_index, "{message}");
+        assert_eq!(message.contains("create an index"), !has_index, "{message}");
+    }
+}
+
 /// The entries are stored, so their form cannot change.
 #[test]
 fn an_index_stores_the_analyzed_text() {

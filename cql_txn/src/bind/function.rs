@@ -85,7 +85,7 @@ impl Binder<'_> {
                         "masking functions (dynamic data masking) are not supported".to_owned()
                     }
                     _ => format!(
-                        "unknown function {} with {count} arguments; user-defined functions are not supported",
+                        "unknown function {} with {count} arguments; check the name and the number of arguments (user-defined functions are not supported)",
                         name.text
                     ),
                 };
@@ -202,7 +202,7 @@ impl Binder<'_> {
         // As in Cassandra, a timestamp counts as its milliseconds.
         let ty = if arguments[0].ty == Type::Timestamp { BigInt } else { arguments[0].ty.clone() };
         if !matches!(ty, TinyInt | SmallInt | Int | BigInt | VarInt | Ascii | Text) {
-            return Err(call.takes("an integer or text", &ty));
+            return Err(call.takes("an integer, a timestamp or text", &ty));
         }
         for position in 1..call.terms.len() {
             arguments.push(self.argument_of(call, position, &Ascii)?);

@@ -32,7 +32,9 @@ impl Binder<'_> {
             let kinds = seen.entry(subject).or_default();
             if *kinds & conflicts != 0 {
                 let subject = subject.map_or_else(|| "the token".to_owned(), |name| format!("column {name}"));
-                let message = format!("{subject} is restricted twice; use one '=' or IN, or one bound on each side");
+                let message = format!(
+                    "{subject} is restricted twice; use one '=' or IN alone, or one bound on each side and any '!='"
+                );
                 return self.refuse_from_v2(Error::invalid(column.at, message));
             }
             *kinds |= kind;

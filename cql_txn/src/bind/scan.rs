@@ -111,12 +111,19 @@ impl Binder<'_> {
         let used = &self.tables[table].table;
         let key: Vec<&str> = used.partition_key().iter().map(|column| &*column.name).collect();
         let column = used.column(name).map(|column| column.id);
-        let has_analyzer =
-            used.indexes.iter().any(|index| Some(index.column) == column && !index.analyzer().is_exact());
+        let indexes: Vec<_> = used.indexes.iter().filter(|index| Some(index.column) == column).collect();
+        let has_analyzer = indexes.iter().any(|index| !index.analyzer().is_exact());
+        let reason = if indexes.is_empty() { "" } else { ", because no index of that column serves it" };
         let may_index = used.storage() != Storage::Hardened && !has_analyzer;
-        let index = if may_index { " create an index (for =, a range or CONTAINS)," } else { "" };
+        let index = match (may_index, indexes.is_empty()) {
+            (false, _) => "",
+            (true, true) => " create an index (for =, a range or CONTAINS),",
+            (true, false) => {
+                " use a test that an index serves (=, a range, CONTAINS for VALUES, CONTAINS KEY for KEYS),"
+            }
+        };
         let message = format!(
-            "the restriction on {name} requires filtering; restrict only primary key columns, including the whole partition key ({}),{index} or add ALLOW FILTERING",
+            "the restriction on {name} requires filtering{reason}; restrict only primary key columns, including the whole partition key ({}),{index} or add ALLOW FILTERING",
             key.join(", ")
         );
         Error::invalid(relation.column.at, message)

@@ -25,7 +25,12 @@ impl Quantity {
             Type::Text | Type::Ascii => String::from_utf8_lossy(value).parse().ok(),
             _ => Some(integer(&convert(ty, &Type::BigInt, value)?)),
         };
-        let number = number.filter(|number| *number >= 0).ok_or("a size or time must be a non-negative bigint")? as f64;
+        let name = if self == Self::Bytes { "format_bytes" } else { "format_time" };
+        let number = match number {
+            Some(number @ 0..) => number as f64,
+            Some(number) => return Err(format!("{name}() takes no negative value, but got {number}")),
+            None => return Err(format!("{name}() takes only text that is an integer of 64 bits")),
+        };
         let usual = if self == Self::Bytes { BYTES[0] } else { TIME[2] };
         let (from, to) = match *symbols {
             [from, to] => (self.unit(from)?, self.unit(to)?),
