@@ -159,6 +159,8 @@ class Statement:
 
     @property
     def is_read(self) -> bool:
+        if self.kind == "truncated":
+            return self.template.startswith("SELECT ")
         return self.kind in ("select", "scan", "distinct", "grouped", "indexed", "check")
 
     @cached_property

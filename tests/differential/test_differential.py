@@ -14,7 +14,7 @@ from .compare import Difference, Step, compare
 from .draw.context import Context
 from .draw.datatypes import INT, Type, compose, draw_user_types
 from .draw.scalars import SCALARS, Value
-from .draw.scenarios import PROFILES, Profile
+from .draw.scenarios import PROFILES, Profile, cut
 from .draw.tables import Column, Table
 from .draw.transactions import condition
 from .listed import RULES, listed_as
@@ -388,6 +388,16 @@ class PiecesTest(unittest.TestCase):
     def test_a_listed_difference_that_cannot_change_the_error_excuses_nothing(self) -> None:
         renamed = rows(1, ty="org.apache.cassandra.db.marshal.LegacyTimeUUIDType")
         self.assertIsNone(self.listed((self.FAILED, rows(1)), (rows(1), renamed), (self.FAILED, self.FAILED)))
+
+    def test_a_truncated_read_is_split_like_a_whole_one(self) -> None:
+        tree = ("SELECT ", Computed(((Operand("v"), "v / 0"),)), " FROM t"), " WHERE p = ", "1", " LIMIT 1"
+        leaves = flatten([tree], [])
+        for end in range(1, len(leaves)):
+            self.assertEqual(flatten([cut(tree, end)], []), leaves[:end])
+        read = Statement("truncated", cut(tree, len(leaves) - 1))
+        self.assertTrue(read.is_read)
+        self.assertEqual([it.text() for it in split_read(read)], ["SELECT v FROM t WHERE p = 1", "SELECT v / 0 FROM t"])
+        self.assertFalse(Statement("truncated", "DELETE FROM t").is_read)
 
     def test_a_failing_constant_may_hide_only_a_mistake_that_both_servers_see(self) -> None:
         refused = Outcome("invalid", message="the index or key of an element may not be null")

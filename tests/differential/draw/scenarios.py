@@ -24,8 +24,16 @@ FUTURE = 4 * 10**15
 def truncated(cx: Context) -> Node:
     """A statement that ends early."""
     cx.binds = cx.faulty = False
-    parts = tuple(flatten([cx.rng.choice(WRITES + READS)(cx)], []))
-    return parts[: cx.rng.randrange(1, len(parts))]
+    tree = cx.rng.choice(WRITES + READS)(cx)
+    return cut(tree, cx.rng.randrange(1, len(flatten([tree], []))))
+
+
+def cut(tree: Node, end: int) -> Node:
+    """The leaves before `end`. A whole first part keeps its structure, by which a read is split into pieces."""
+    leaves = flatten([tree], [])[:end]
+    if isinstance(tree, tuple) and (length := len(flatten(tree[:1], []))) <= end:
+        return tree[0], *leaves[length:]
+    return tuple(leaves)
 
 
 WRITES: list[Draw] = [writes.insert, writes.insert, writes.insert, writes.update, writes.update, writes.delete]
