@@ -33,7 +33,7 @@ def parse_arguments() -> argparse.Namespace:
     add = parser.add_argument
     add("--cassandra", type=address, required=True, help="HOST[:PORT] of a Cassandra 6 node with Accord enabled")
     add("--seed", type=int, default=1, help="determines all tables and statements (default: %(default)s)")
-    add("--statements", type=positive, default=10_000, help="minimum number to run (default: %(default)s)")
+    add("--statements", type=positive, default=10_000, help="number to draw; some never run (default: %(default)s)")
     add("--workers", type=positive, default=8, help="tables tested concurrently (default: %(default)s)")
     add("--profile", action="append", choices=[it.name for it in PROFILES], help="may be repeated (default: all)")
     add("--tables", type=int, nargs="+", default=[], metavar="N", help="repeat only these tables of a run")
