@@ -44,7 +44,7 @@ from .footprint import (
 )
 from .outcome import Outcome, Spec
 from .pieces import errors_recur, fails_only_on_other_rows, has_invalid_piece, shows_cause
-from .statement import Marker, Statement, Tag
+from .statement import Marker, Operand, Statement, Tag
 
 ACCEPTED = "(void|rows|ok) instead of invalid"
 REFUSED = "invalid instead of (void|rows)"
@@ -367,9 +367,28 @@ def decimal_of(data: bytes) -> Decimal:
     return Decimal(f"{int.from_bytes(data[4:], signed=True)}e{-int.from_bytes(data[:4], signed=True)}")
 
 
+def widest_operand(difference: Difference) -> int:
+    """The greatest magnitude that is stored in an integer column of the selectors and may not fit a double, or 0."""
+    names = {leaf.name.strip('"') for leaf in difference.cause.leaves if isinstance(leaf, Operand)}
+    before = difference.before
+    magnitudes = (
+        abs(int.from_bytes(cell, signed=True))
+        for row in before.rows
+        for spec, cell in zip(before.columns, row, strict=True)
+        if cell and spec.name in names and spec.type in ("bigint", "counter", "varint")
+    )
+    return max((it for it in magnitudes if it > 2**53), default=0)
+
+
 def only_close_decimals(difference: Difference) -> bool:
+    """The error is that of a double. If two wide operands cancel, it is relative to them and not to the result."""
+    # The bound keeps one huge varint from excusing any result.
+    cancelled = min(widest_operand(difference), 2**64) if re.search(r" [+-] ", difference.cause.text()) else 0
     return all(
-        spec.type == "decimal" and ours and theirs and math.isclose(decimal_of(ours), decimal_of(theirs), rel_tol=1e-15)
+        spec.type == "decimal"
+        and ours
+        and theirs
+        and math.isclose(decimal_of(ours), decimal_of(theirs), rel_tol=1e-15, abs_tol=1e-15 * cancelled)
         for spec, ours, theirs in different_cells(difference.ours, difference.theirs)
     )
 

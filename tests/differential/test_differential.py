@@ -278,6 +278,22 @@ class ListedTest(unittest.TestCase):
             self.assertEqual(listed(namesake), "expired-insert")
             self.assertIsNone(listed(f"{namesake}, y"))
 
+    def test_a_decimal_may_be_far_off_only_if_wide_integers_cancel(self) -> None:
+        def listed(stored: int, error: int, operator: str = "-") -> str | None:
+            contents = Outcome("rows", (Spec("v", "counter"),), ((stored.to_bytes(8),),))
+            tree = "SELECT ", Tag("arithmetic"), Operand("v"), f"(decimal) 1 * v {operator} v FROM t"
+            ours, theirs = (replace(rows(name="e", ty="decimal"), rows=((it.to_bytes(8),),)) for it in (0, error))
+            steps = [
+                Step(Statement("check", "SELECT"), contents, contents),
+                Step(Statement("scan", tree), ours, theirs),
+            ]
+            return listed_as(Difference(TABLE, steps, "values"))
+
+        self.assertEqual(listed(2**63 - 1, 193), "integer-as-decimal")
+        self.assertIsNone(listed(2**63 - 1, 10_000))
+        self.assertIsNone(listed(2**53, 1))
+        self.assertIsNone(listed(2**63 - 1, 193, "/"))
+
     def test_a_refused_subscript_in_a_condition_is_excused_only_if_it_is_unset(self) -> None:
         refused = Outcome("invalid", message="the index or key of an element may not be null or unset")
         applied = Outcome("rows", (Spec("[applied]", "boolean"),), ((b"\1",),))
