@@ -40,6 +40,9 @@ macro_rules! python_suites {
     )*};
 }
 
+// After the macro, which it uses.
+mod upgrade;
+
 python_suites! { unittest, "needs tests/drivers/install python":
     differential_tester = "tests.differential.test_differential",
     hardened_language = "tests.hardened.test_language",
@@ -62,43 +65,9 @@ python_suites! { unittest, "needs tests/drivers/install python":
     statistics = "tests.operations.test_statistics",
 }
 
-/// Declares a module with the upgrade tests from a released commit.
-macro_rules! upgrade {
-    ($from:ident, $commit:literal: $($name:ident = $module:literal,)*) => {
-        mod $from {
-            use super::*;
-
-            fn with_release(module: &str) -> Command {
-                let binary = run(Command::new(format!("{ROOT}/tests/tools/build-release")).arg($commit));
-                let mut command = unittest(module);
-                command.env("ACCORDD_RELEASE", $commit).env("ACCORDD_RELEASE_BINARY", binary.trim_end());
-                command
-            }
-
-            python_suites! { with_release, "needs Python and the git history": $($name = $module,)* }
-        }
-    };
-}
-
-upgrade! { upgrade_from_0_1, "c63537e":
-    commands = "tests.upgrade.test_commands",
-    data = "tests.upgrade.test_data_v1",
-    interfaces = "tests.upgrade.test_interfaces",
-    rebuild = "tests.upgrade.test_rebuild",
-    rolling = "tests.upgrade.test_rolling_v1",
-}
-
-upgrade! { upgrade_from_0_2, "554b340":
-    commands = "tests.upgrade.test_commands",
-    data = "tests.upgrade.test_data_v2",
-    interfaces = "tests.upgrade.test_interfaces",
-    rebuild = "tests.upgrade.test_rebuild",
-    rolling = "tests.upgrade.test_rolling_v2",
-}
-
 #[test]
 fn every_python_suite_is_run() {
-    let declared = include_str!("suites.rs");
+    let declared = [include_str!("mod.rs"), include_str!("upgrade.rs")].concat();
     // `e2e::drivers` runs the modules in tests/drivers.
     let suites = crate::tidy::files(format!("{ROOT}/tests").as_ref(), ".py").into_iter().filter(|path| {
         path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("test_"))
@@ -107,7 +76,7 @@ fn every_python_suite_is_run() {
     for path in suites {
         let module = path.strip_prefix(ROOT).expect("below the root").with_extension("");
         let module = module.to_string_lossy().replace('/', ".");
-        assert!(declared.contains(&format!("\"{module}\"")), "tests/suites.rs does not run {module}");
+        assert!(declared.contains(&format!("\"{module}")), "tests/suites does not run {module}");
     }
 }
 
