@@ -7,5 +7,8 @@ mod proof_format;
 #[allow(dead_code, deprecated, clippy::all, reason = "the program is frozen, and the test is that it compiles")]
 mod program_554b340;
 #[rustfmt::skip]
+#[allow(dead_code, deprecated, clippy::all, reason = "the program is frozen, and the test is that it compiles")]
+mod program_6ff301bf;
+#[rustfmt::skip]
 #[allow(dead_code, clippy::all, reason = "the program is frozen, and the test is that it compiles")]
 mod schema_554b340;
