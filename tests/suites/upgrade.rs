@@ -1,38 +1,154 @@
 //! The suites in `tests/upgrade`.
+//!
+//! CI opens the fixtures of every release, and builds only the last one. The exhaustive tier builds them all.
 
 use super::{ROOT, run, unittest};
 use std::process::Command;
 
-/// Declares a module with the upgrade tests from a released commit.
-macro_rules! upgrade {
-    ($from:ident, $commit:literal: $($name:ident = $module:literal,)*) => {
-        mod $from {
-            use super::*;
+/// Runs a test on the committed fixtures of a release.
+fn with_fixtures(release: &str, test: &str) -> Command {
+    let mut command = unittest(test);
+    command.env("ACCORDD_RELEASE", release).env_remove("ACCORDD_RELEASE_BINARY");
+    command
+}
 
-            fn with_release(module: &str) -> Command {
-                let binary = run(Command::new(format!("{ROOT}/tests/tools/build-release")).arg($commit));
-                let mut command = unittest(module);
-                command.env("ACCORDD_RELEASE", $commit).env("ACCORDD_RELEASE_BINARY", binary.trim_end());
-                command
-            }
+/// Runs a test with the build of a release. A test of a fixture then records that again.
+fn with_build(release: &str, test: &str) -> Command {
+    let commit = match release {
+        "0.1.0" => "c63537e",
+        "0.2.0" => "554b340",
+        "0.3.0" => "6ff301bf",
+        _ => panic!("no commit is known for release {release}"),
+    };
+    let binary = run(Command::new(format!("{ROOT}/tests/tools/build-release")).arg(commit));
+    let mut command = with_fixtures(release, test);
+    command.env("ACCORDD_RELEASE_BINARY", binary.trim_end());
+    command
+}
 
-            python_suites! { with_release, "needs Python and the git history": $($name = $module,)* }
+/// Defines a macro that declares these tests in the module of a release.
+macro_rules! group {
+    ($group:ident: $($name:ident = $test:literal,)*) => {
+        macro_rules! $group {
+            ($runner:ident, $needs:literal) => {
+                python_suites! { $runner, $needs: $($name = $test,)* }
+            };
         }
     };
 }
 
-upgrade! { upgrade_from_0_1, "c63537e":
-    commands = "tests.upgrade.test_commands",
-    data = "tests.upgrade.test_data_v1",
-    interfaces = "tests.upgrade.test_interfaces",
-    rebuild = "tests.upgrade.test_rebuild",
-    rolling = "tests.upgrade.test_rolling_v1",
+group! { fixtures_of_any_version:
+    interfaces = "tests.upgrade.test_interfaces.Interfaces",
+    unfinished_transactions = "tests.upgrade.test_data_recovery.UnfinishedTransactions",
 }
 
-upgrade! { upgrade_from_0_2, "554b340":
-    commands = "tests.upgrade.test_commands",
-    data = "tests.upgrade.test_data_v2",
-    interfaces = "tests.upgrade.test_interfaces",
-    rebuild = "tests.upgrade.test_rebuild",
-    rolling = "tests.upgrade.test_rolling_v2",
+group! { fixtures_of_version_1:
+    rows = "tests.upgrade.test_data_v1.StoredData.test_checkpoint_compacted_journal_and_killed_tail_open_whole",
+    killed_migration = "tests.upgrade.test_data_v1.StoredData.test_a_killed_migration_continues",
+}
+
+group! { fixtures_since_version_2:
+    tables = "tests.upgrade.test_data_v2.StoredData.test_checkpoints_killed_journals_roles_and_keys_open_whole",
+    hints = "tests.upgrade.test_data_v2.StoredData.test_pending_hints_are_delivered",
+    unfinished_move = "tests.upgrade.test_data_v2.Moves.test_a_move_that_was_killed_while_streaming_finishes",
+    hardened_move = "tests.upgrade.test_data_v2.Moves.test_an_interrupted_move_of_hardened_tables_finishes",
+    backups = "tests.upgrade.test_data_v2.Backups",
+}
+
+group! { fixtures_since_version_3:
+    unfinished_work = "tests.upgrade.test_data_v3.UnfinishedWork",
+    feed_and_continuous_backup = "tests.upgrade.test_data_v3.Changes",
+    salvaged_backup = "tests.upgrade.test_data_v3.SalvagedBackup",
+}
+
+group! { peers_of_any_version:
+    commands = "tests.upgrade.test_commands.Commands",
+    rebuild = "tests.upgrade.test_rebuild.Rebuild",
+}
+
+group! { rolling_from_version_1:
+    rolling = "tests.upgrade.test_rolling_v1.RollingUpgrade",
+}
+
+group! { rolling_from_version_2:
+    rolling = "tests.upgrade.test_rolling_v2.RollingUpgrade",
+    rollback = "tests.upgrade.test_rolling_v2.Rollback",
+}
+
+group! { rolling_from_version_3:
+    transactions = "tests.upgrade.test_rolling_v3.RollingUpgrade.test_no_acknowledged_transaction_is_lost",
+    quorum_tables_and_feed =
+        "tests.upgrade.test_rolling_v3.RollingUpgrade.test_quorum_tables_and_the_feed_lose_no_acknowledged_write",
+    hardened_tables = "tests.upgrade.test_rolling_v3.RollingUpgrade.test_hardened_tables_lose_no_acknowledged_write",
+    rollback = "tests.upgrade.test_rolling_v3.Rollback.test_a_node_goes_back_and_forward_with_its_data",
+}
+
+group! { more_from_version_3:
+    mixed_cluster = "tests.upgrade.test_rolling_v3.MixedCluster",
+    full_rollback = "tests.upgrade.test_rolling_v3.Rollback.test_all_nodes_go_back_after_an_upgrade_and_a_rebuild",
+}
+
+/// Declares a module with groups of tests for one release.
+macro_rules! release {
+    ($module:ident, $with:ident($release:literal), $needs:literal: $($group:ident),*) => {
+        mod $module {
+            use super::*;
+
+            fn runner(test: &str) -> Command {
+                $with($release, test)
+            }
+
+            $($group!(runner, $needs);)*
+        }
+    };
+}
+
+release! { fixtures_0_1, with_fixtures("0.1.0"), "needs Python and a C compiler":
+    fixtures_of_any_version, fixtures_of_version_1
+}
+
+release! { fixtures_0_2, with_fixtures("0.2.0"), "needs Python and a C compiler":
+    fixtures_of_any_version, fixtures_since_version_2
+}
+
+release! { fixtures_0_3, with_fixtures("0.3.0"), "needs Python and a C compiler":
+    fixtures_of_any_version, fixtures_since_version_2, fixtures_since_version_3
+}
+
+release! { from_0_3, with_build("0.3.0"), "needs Python and the git history": rolling_from_version_3 }
+
+mod exhaustive {
+    use super::*;
+
+    release! { from_0_1, with_build("0.1.0"), "needs Python and the git history":
+        fixtures_of_any_version, fixtures_of_version_1, peers_of_any_version, rolling_from_version_1
+    }
+
+    release! { from_0_2, with_build("0.2.0"), "needs Python and the git history":
+        fixtures_of_any_version, fixtures_since_version_2, peers_of_any_version, rolling_from_version_2
+    }
+
+    release! { from_0_3, with_build("0.3.0"), "needs Python and the git history":
+        fixtures_of_any_version, fixtures_since_version_2, fixtures_since_version_3, peers_of_any_version,
+        more_from_version_3
+    }
+}
+
+#[test]
+fn every_python_test_is_declared() {
+    let declared = include_str!("upgrade.rs");
+    for path in crate::tidy::files(format!("{ROOT}/tests/upgrade").as_ref(), ".py") {
+        let module = path.file_stem().expect("a file").to_string_lossy();
+        let mut class = String::new();
+        for line in std::fs::read_to_string(&path).expect("readable").lines() {
+            let (head, _) = line.split_once('(').unwrap_or_default();
+            if let Some(name) = head.strip_prefix("class ") {
+                class = format!("tests.upgrade.{module}.{name}");
+            } else if let Some(name) = head.strip_prefix("    def test_") {
+                let test = format!("{class}.test_{name}");
+                let is_declared = [&class, &test].iter().any(|name| declared.contains(&format!("\"{name}\"")));
+                assert!(is_declared, "tests/suites/upgrade.rs does not run {test}");
+            }
+        }
+    }
 }

@@ -1,5 +1,8 @@
 """Upgrade tests: the data, peers, configurations and command lines of a release work with the current build.
 
-ACCORDD_BINARY names the current build, ACCORDD_RELEASE the released commit and ACCORDD_RELEASE_BINARY its build.
-The release decides which tests exist. Each test has its own cluster and ports, so that tests can run concurrently.
+ACCORDD_BINARY names the current build, and ACCORDD_RELEASE the release, such as 0.3.0. The release decides which tests
+exist. Each test has its own cluster and address, so that tests can run concurrently.
+
+`test_data_*` and `test_interfaces` open the release's fixtures. The others need its build in ACCORDD_RELEASE_BINARY.
+If that is set, the former record their fixtures again instead of using the committed ones.
 """

@@ -2,7 +2,8 @@
 
 import base64
 import http.client
-import os
+import json
+import random
 import signal
 import socket
 import ssl
@@ -19,18 +20,23 @@ from cassandra.cluster import EXEC_PROFILE_DEFAULT, ExecutionProfile, Session
 from cassandra.cluster import Cluster as Driver
 from cassandra.policies import FallthroughRetryPolicy, HostFilterPolicy, RoundRobinPolicy
 
-from .release import OLD, RELEASED_VERSION
+from .clock import Clock
+from .release import NEW, OLD, RELEASED_VERSION
 
-HOST = "127.0.0.1"
-TIMEOUT = 180
+# A released build is unoptimised. Without one, a test must fail, and print its logs, before the runner ends it.
+TIMEOUT = 180 if OLD else 90
 ADMIN = ("admin", "admin's password")
 
-NODES_MAX = 5
-# A guard, the client ports and the peer ports. The blocks and their metrics ports are apart from those of the other
+# A signed policy and the certificates contain the addresses of the nodes, so a fixture must keep them. Each cluster
+# therefore has a loopback address of its own, and all have the same ports. Those are apart from the ports of the other
 # suites, and below the ephemeral range.
-BLOCK = 1 + 2 * NODES_MAX
-GUARDS = range(14_000, 15_000 - BLOCK, BLOCK)
-METRICS_PORT_OFFSET = 1000
+GUARD_PORT = 14_000
+CLIENT_PORTS = 14_000
+PEER_PORTS = 14_100
+METRICS_PORTS = 15_000
+
+# OpenSSL's X509_V_FLAG_NO_CHECK_TIME, which the module `ssl` does not name.
+NO_CHECK_TIME = 0x200000
 
 Settings = dict[str, str | int | bool]
 
@@ -47,6 +53,10 @@ SETTINGS: Settings = {
 if RELEASED_VERSION >= 2:
     # Garbage collection, and so a compaction or a move, lags by the deadline.
     SETTINGS |= {"timeouts.client_deadline": "20s", "quorum.timeout": "20s"}
+
+# A node waits for multiples of these before it refills a store, replays a batch or ends a step of a move. They are too
+# short for a client on a busy machine, so restart with SETTINGS before reading.
+SHORT_WAITS: Settings = {"timeouts.client_deadline": "2s", "quorum.timeout": "2s"}
 
 SECURE: Settings = {
     "auth.enabled": True,
@@ -74,7 +84,7 @@ def output(program: str, *args: str | Path) -> str:
     return output_of(run(program, *args))
 
 
-def wait_until(what: str, condition: Callable[[], object]) -> None:
+def wait_until(what: str, condition: Callable[[], object], pause: float = 0.2) -> None:
     """Polls `condition`. A node whose HTTP port is closed or answers with an error does not meet it."""
     deadline = time.monotonic() + TIMEOUT
     while True:
@@ -82,63 +92,35 @@ def wait_until(what: str, condition: Callable[[], object]) -> None:
             if condition():
                 return
         assert time.monotonic() < deadline, f"timed out waiting until {what}"
-        time.sleep(0.2)
+        time.sleep(pause)
 
 
-def reserve_ports(stack: ExitStack) -> int:
-    """Returns a port whose listener keeps other tests away from the rest of its block, also while nodes are stopped."""
-    for guard in GUARDS:
-        with ExitStack() as attempt, suppress(OSError):
-            attempt.enter_context(socket.create_server((HOST, guard)))
-            for port in range(guard + 1, guard + BLOCK):
-                socket.create_server((HOST, port)).close()
-                socket.create_server((HOST, port + METRICS_PORT_OFFSET)).close()
-            stack.push(attempt.pop_all())
-            return guard
-    raise AssertionError(f"no block of ports in {GUARDS} is free")
-
-
-def driver(port: int, **options: object) -> Driver:
-    """A driver that sends every request to one port, and retries none."""
-    profile = ExecutionProfile(
-        load_balancing_policy=HostFilterPolicy(RoundRobinPolicy(), lambda host: host.endpoint.port == port),
-        retry_policy=FallthroughRetryPolicy(),
-        request_timeout=TIMEOUT,
-    )
-    return Driver(
-        [HOST],
-        port=port,
-        protocol_version=4,
-        execution_profiles={EXEC_PROFILE_DEFAULT: profile},
-        schema_metadata_enabled=False,
-        token_metadata_enabled=False,
-        connect_timeout=TIMEOUT,
-        control_connection_timeout=TIMEOUT,
-        **options,
-    )
+def reserve_host(stack: ExitStack, host: str | None) -> str:
+    """Keeps other tests away from `host`, or from a new address, also while the nodes are stopped."""
+    chosen = host or f"127.77.{random.randrange(256)}.{random.randrange(1, 255)}"
+    wait_until(f"{chosen} is free", lambda: stack.enter_context(socket.create_server((chosen, GUARD_PORT))))
+    return chosen
 
 
 class Cluster:
     """A cluster in a temporary directory, which is also the working directory of its commands.
 
-    The release creates all keys. A secure cluster requires logins, and TLS with certificates from peers and clients.
+    A secure cluster requires logins, and TLS with certificates from peers and clients.
     """
 
-    def __init__(self, stack: ExitStack, count: int, is_secure: bool, settings: Settings) -> None:
+    def __init__(self, stack: ExitStack, nodes: list[int], settings: Settings, shift: float, host: str | None) -> None:
         self.stack = stack
         self.directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="accordd-upgrade-")))
         self.config = self.directory / "cluster.toml"
-        self.port = reserve_ports(stack)
-        self.nodes = list(range(1, count + 1))
-        self.is_secure = is_secure
-        self.settings = SETTINGS | (SECURE if is_secure else {})
-        self.environment = dict(os.environ)
+        self.host = reserve_host(stack, host)
+        self.clock = Clock(stack, shift)
+        self.nodes = nodes
+        self.is_secure = bool(settings.get("auth.enabled"))
+        self.settings: Settings = {"cluster.id": "ab" * 16, "metrics.address": self.host}
+        self.environment = dict(self.clock.environment)
         self.processes: dict[int, subprocess.Popen[bytes]] = {}
         self.configure(settings)
-        self.output(OLD, "keygen", "--config", self.config)
-        if is_secure:
-            (self.directory / "password").write_text(ADMIN[1])
-            self.output(OLD, "keygen", "--config", self.config, "--tls", "--client=app")
+        if self.is_secure:
             self.environment |= {
                 "ACCORDD_USER": ADMIN[0],
                 "ACCORDD_PASSWORD": ADMIN[1],
@@ -147,20 +129,26 @@ class Cluster:
                 "ACCORDD_TLS_KEY": "keys/client-app.key",
             }
 
+    def create_keys(self, program: str) -> None:
+        self.output(program, "keygen", "--config", self.config)
+        if self.is_secure:
+            (self.directory / "password").write_text(ADMIN[1])
+            self.output(program, "keygen", "--config", self.config, "--tls", "--client=app")
+
     def configure(self, changes: Settings) -> None:
         """Changes the settings for the nodes that start afterwards."""
         self.settings |= changes
         entries = ", ".join(
-            f'{{ id = {n}, peer_addr = "{HOST}:{self.port + NODES_MAX + n}", client_addr = "{self.contact(n)}" }}'
+            f'{{ id = {n}, peer_addr = "{self.host}:{PEER_PORTS + n}", client_addr = "{self.contact(n)}" }}'
             for n in self.nodes
         )
-        lines = [f'cluster.id = "{"ab" * 16}"', f"cluster.nodes = [{entries}]"]
+        lines = [f"cluster.nodes = [{entries}]"]
         for key, value in self.settings.items():
             lines.append(f'{key} = "{value}"' if isinstance(value, str) else f"{key} = {str(value).lower()}")
         self.config.write_text("\n".join(lines))
 
     def contact(self, node: int) -> str:
-        return f"{HOST}:{self.port + node}"
+        return f"{self.host}:{CLIENT_PORTS + node}"
 
     def contacts(self) -> list[str]:
         """The options that name the running nodes."""
@@ -191,21 +179,44 @@ class Cluster:
         for node in nodes:
             with self.log(node).open("a") as log:
                 command = [program, "serve", "--config", str(self.config), "--node", str(node)]
-                self.processes[node] = subprocess.Popen(command, stderr=log)
+                self.processes[node] = subprocess.Popen(command, stderr=log, env=self.clock.environment)
 
     def start(self, program: str, *nodes: int) -> None:
         """Starts the nodes and waits until all running ones are ready. If none is stopped, `status` must agree."""
         self.launch(program, *nodes)
         wait_until("all nodes are ready", self.is_healthy)
 
-    def is_healthy(self) -> bool:
+    def start_degraded(self, program: str, *nodes: int) -> None:
+        """Like `start`, for a cluster in which `status` finds a problem."""
+        self.launch(program, *nodes)
+        wait_until("all nodes are ready", self.is_ready)
+
+    def restart(self, program: str, changes: Settings) -> None:
+        """Restarts all nodes with other settings."""
+        self.shut_down(*self.processes)
+        self.configure(changes)
+        self.start(program, *self.nodes)
+
+    def is_ready(self) -> bool:
         for node, process in self.processes.items():
             assert process.poll() is None, f"node {node} exited with code {process.returncode}"
         for node in self.processes:
             self.get(node, "/health/ready")
             if self.metric(node, "accordd_link_connected") < len(self.processes) - 1:
                 return False
-        return len(self.processes) < len(self.nodes) or self.run(OLD, "status", "--config", self.config).returncode == 0
+        return True
+
+    def is_healthy(self) -> bool:
+        if not self.is_ready():
+            return False
+        if len(self.processes) < len(self.nodes):
+            return True
+        return self.run(OLD or NEW, "status", "--config", self.config).returncode == 0
+
+    def problems(self, program: str) -> str:
+        """The problems that `status` reports for all nodes, as JSON."""
+        report = json.loads(self.run(program, "status", "--json", "--config", self.config).stdout)
+        return json.dumps([node["problems"] for node in report["nodes"]])
 
     def wait_for_version(self, version: int) -> None:
         """A new cluster starts at version 1."""
@@ -227,7 +238,7 @@ class Cluster:
         """The body of an HTTP response. Raises OSError unless its status is 200."""
         login = base64.b64encode(":".join(ADMIN).encode()).decode()
         headers = {"Connection": "close"} | ({"Authorization": f"Basic {login}"} if self.is_secure else {})
-        connection = http.client.HTTPConnection(HOST, self.port + node + METRICS_PORT_OFFSET, timeout=TIMEOUT)
+        connection = http.client.HTTPConnection(self.host, METRICS_PORTS + node, timeout=TIMEOUT)
         connection.request("GET", path, headers=headers)
         with connection.getresponse() as response:
             if response.status != 200:
@@ -242,6 +253,30 @@ class Cluster:
         """The sum over all labels."""
         return sum(value for sample, value in self.metrics(node).items() if sample.partition("{")[0] == name)
 
+    def total(self, name: str) -> float:
+        """The sum over all running nodes."""
+        return sum(self.metric(node, name) for node in self.processes)
+
+    def driver(self, port: int, **options: object) -> Driver:
+        """A driver that sends every request to one port, and retries none."""
+        profile = ExecutionProfile(
+            load_balancing_policy=HostFilterPolicy(RoundRobinPolicy(), lambda host: host.endpoint.port == port),
+            retry_policy=FallthroughRetryPolicy(),
+            request_timeout=TIMEOUT,
+        )
+        return Driver(
+            [self.host],
+            port=port,
+            protocol_version=4,
+            execution_profiles={EXEC_PROFILE_DEFAULT: profile},
+            schema_metadata_enabled=False,
+            token_metadata_enabled=False,
+            connect_timeout=TIMEOUT,
+            control_connection_timeout=TIMEOUT,
+            timestamp_generator=self.clock.microseconds,
+            **options,
+        )
+
     @contextmanager
     def session(self, node: int, login: tuple[str, str] = ADMIN) -> Iterator[Session]:
         """A session whose requests are all coordinated by one node, which reads from its own replica."""
@@ -250,20 +285,22 @@ class Cluster:
             keys = self.directory / "keys"
             context = ssl.create_default_context(cafile=keys / "ca.crt")
             context.load_cert_chain(keys / "client-app.crt", keys / "client-app.key")
+            if self.clock.shift != 0:
+                # This process has the machine's clock. The nodes and commands still check the dates.
+                context.verify_flags |= NO_CHECK_TIME
             options = {"ssl_context": context, "auth_provider": PlainTextAuthProvider(*login)}
-        with driver(self.port + node, **options) as connected:
+        with self.driver(CLIENT_PORTS + node, **options) as connected:
             yield connected.connect()
 
 
 @contextmanager
-def released_cluster(count: int = 3, is_secure: bool = False, settings: Settings | None = None) -> Iterator[Cluster]:
-    """A running cluster of the released build. Prints the nodes' logs if the test fails."""
+def stopped_cluster(
+    nodes: list[int], settings: Settings, shift: float = 0, host: str | None = None
+) -> Iterator[Cluster]:
+    """A cluster without keys or data. Prints the nodes' logs if the test fails, and kills them in the end."""
     with ExitStack() as stack:
-        cluster = Cluster(stack, count, is_secure, settings or {})
+        cluster = Cluster(stack, nodes, settings, shift, host)
         try:
-            cluster.start(OLD, *cluster.nodes)
-            if RELEASED_VERSION >= 2:
-                cluster.wait_for_version(RELEASED_VERSION)
             yield cluster
         except Exception:
             # The cause comes first, because a reader of a shortened output may see only its start.
@@ -273,3 +310,18 @@ def released_cluster(count: int = 3, is_secure: bool = False, settings: Settings
             raise
         finally:
             cluster.stop(signal.SIGKILL, *cluster.processes)
+
+
+@contextmanager
+def released_cluster(
+    count: int = 3, is_secure: bool = False, settings: Settings | None = None, shift: float = 0
+) -> Iterator[Cluster]:
+    """A running cluster of the released build, which has also created all keys."""
+    assert OLD, "set ACCORDD_RELEASE_BINARY to the released build"
+    settings = SETTINGS | (SECURE if is_secure else {}) | (settings or {})
+    with stopped_cluster(list(range(1, count + 1)), settings, shift) as cluster:
+        cluster.create_keys(OLD)
+        cluster.start(OLD, *cluster.nodes)
+        if RELEASED_VERSION >= 2:
+            cluster.wait_for_version(RELEASED_VERSION)
+        yield cluster

@@ -3,6 +3,7 @@
 from cassandra.cluster import Session
 
 from .cluster import Cluster, wait_until
+from .rows import Snapshot, as_text
 
 KEY_TYPES = {
     "ascii": ["'a'", "'z z'"],
@@ -33,8 +34,13 @@ FULL = "transactional_mode = 'full'"
 DAY = 86400
 
 
+def create_keyspace(session: Session, name: str, factor: int) -> None:
+    replication = f"{{'class': 'SimpleStrategy', 'replication_factor': {factor}}}"
+    session.execute(f"CREATE KEYSPACE {name} WITH replication = {replication}")
+
+
 def create(session: Session) -> None:
-    session.execute("CREATE KEYSPACE up WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 3}")
+    create_keyspace(session, "up", 3)
     session.execute("CREATE KEYSPACE one WITH replication = {'class': 'NetworkTopologyStrategy', 'datacenter1': 1}")
     session.execute("CREATE TYPE up.point (x int, label text)")
     for index, kind in enumerate(KEY_TYPES):
@@ -99,11 +105,11 @@ def increment_once(session: Session, g: int) -> int:
     return int(session.execute(text, custom_payload={"accord.request_id": bytes([g]) * 16}).one()[0])
 
 
-def snapshot(session: Session) -> dict[str, list[tuple[object, ...]]]:
+def snapshot(session: Session) -> Snapshot:
     """Every row of every table."""
     tables = [f"up.t{index}" for index in range(len(KEY_TYPES))] + ["up.cells", "up.once", "up.truncated", "one.t"]
     queries = [f"SELECT * FROM {table}" for table in tables] + ["SELECT g, c, writetime(v) FROM up.cells"]
-    return {query: [tuple(row) for row in session.execute(query)] for query in queries}
+    return {query: as_text(session.execute(query)) for query in queries}
 
 
 def verify(session: Session, g: int) -> None:

@@ -6,8 +6,7 @@ from cassandra.query import SimpleStatement
 
 from .cluster import Cluster
 from .dataset import DAY
-
-Rows = list[tuple[object, ...]]
+from .rows import Rows, Snapshot, as_text
 
 # The same columns and indexes in both modes.
 TABLES = {"two.txn": "full", "two.quorum": "off"}
@@ -54,13 +53,13 @@ def write(session: Session, g: int, level: int = ConsistencyLevel.ALL) -> None:
     session.execute(f"INSERT INTO two.expiring (g, v) VALUES ({g}, 1)")
 
 
-def snapshot(session: Session, level: int = ConsistencyLevel.ALL) -> dict[str, Rows]:
+def snapshot(session: Session, level: int = ConsistencyLevel.ALL) -> Snapshot:
     """Every row of every table, and the schema."""
     queries = [f"SELECT g, c, s, v, e, m, l, toJson(d), toJson(x), writetime(v) FROM {table}" for table in TABLES]
     queries += ["SELECT * FROM two.counts", "SELECT * FROM two.expiring"]
     for table in ("keyspaces", "tables", "columns", "indexes"):
         queries.append(f"SELECT * FROM system_schema.{table} WHERE keyspace_name = 'two'")
-    return {query: execute(session, query, level) for query in queries}
+    return {query: as_text(execute(session, query, level)) for query in queries}
 
 
 def verify(session: Session, g: int, level: int = ConsistencyLevel.ALL) -> None:
@@ -100,9 +99,9 @@ def create_roles(session: Session) -> None:
         session.execute(statement)
 
 
-def roles(session: Session) -> list[Rows]:
+def roles(session: Session) -> Snapshot:
     queries = ("SELECT role, salted_hash, member_of FROM system_auth.roles", "LIST ROLES", "LIST ALL PERMISSIONS")
-    return [execute(session, query) for query in queries]
+    return {query: as_text(execute(session, query)) for query in queries}
 
 
 def verify_roles(cluster: Cluster, node: int) -> None:

@@ -1,14 +1,87 @@
 """The load of a rolling upgrade."""
 
 import itertools
+import json
 import signal
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
+
+from cassandra import ConsistencyLevel, DriverException
+from cassandra.cluster import NoHostAvailable, Session
+from cassandra.connection import ConnectionException
+from cassandra.protocol import IsBootstrappingErrorMessage, OverloadedErrorMessage
 
 from .cluster import Cluster, wait_until
+from .dataset_v2 import execute
 from .release import NEW, OLD
+
+# The driver does not raise the answers of a stopping node as a DriverException.
+FAILURES = (DriverException, IsBootstrappingErrorMessage, OverloadedErrorMessage, NoHostAvailable, ConnectionException)
+
+
+def partition(number: int) -> int:
+    """The partition key of a `Writer`'s row."""
+    return 1000 + number % 8
+
+
+class Writer:
+    """Inserts numbered rows through each of its sessions in turn, and records the acknowledged ones."""
+
+    def __init__(self, table: str, sessions: list[Session], condition: str = "") -> None:
+        self.table = table
+        self.sessions = sessions
+        self.condition = condition
+        self.acknowledged: list[int] = []
+
+    def __call__(self, number: int) -> None:
+        session = self.sessions[number % len(self.sessions)]
+        text = f"INSERT INTO {self.table} (g, c, v) VALUES ({partition(number)}, {number}, 'n{number}')"
+        with suppress(*FAILURES):
+            execute(session, f"{text} {self.condition}", ConsistencyLevel.QUORUM)
+            self.acknowledged.append(number)
+
+    def wait_for_progress(self) -> None:
+        goal = len(self.acknowledged) + 2
+        wait_until(f"writes to {self.table} are acknowledged", lambda: len(self.acknowledged) >= goal)
+
+    def lost(self, session: Session) -> set[tuple[int, str]]:
+        query = f"SELECT c, v FROM {self.table} WHERE g IN ({', '.join(map(str, range(1000, 1008)))})"
+        stored = execute(session, query, ConsistencyLevel.QUORUM)
+        return {(number, f"n{number}") for number in self.acknowledged} - set(stored)
+
+
+class FeedReader:
+    """The release's `accordd feed`, which follows the rows of a `Writer` through all nodes."""
+
+    def __init__(self, cluster: Cluster, table: str) -> None:
+        self.lines: list[str] = []
+        # This waits until the replicas capture every write to the table.
+        cluster.output(OLD, "feed", table, "--from=now", "--until=now", *cluster.contacts())
+        self.process = cluster.spawn(OLD, "feed", table, *cluster.contacts())
+        threading.Thread(target=self.read, daemon=True).start()
+
+    def read(self) -> None:
+        for line in self.process.stdout or ():
+            self.lines.append(line)
+
+    def numbers(self) -> list[int]:
+        """The numbers of the rows, in the order of the events."""
+        assert self.process.poll() is None, f"the feed has ended with code {self.process.returncode}"
+        changes = [change for line in self.lines for change in json.loads(line)["changes"]]
+        return [change["key"]["c"] for change in changes if change["op"] == "insert"]
+
+    def wait_for(self, number: int) -> None:
+        wait_until(f"the feed has row {number}", lambda: number in self.numbers())
+
+
+def gateway_session(cluster: Cluster, stack: ExitStack) -> Session:
+    """A session on hardened tables, through the release's gateway."""
+    gateway = cluster.spawn(OLD, "gateway", "--key=app.key", f"--listen={cluster.host}:0", *cluster.contacts())
+    assert gateway.stdout
+    port = int(gateway.stdout.readline().rpartition(":")[2])
+    return stack.enter_context(cluster.driver(port)).connect()
 
 
 @contextmanager
@@ -31,10 +104,14 @@ def repeating(action: Callable[[int], None], pause: float = 0) -> Iterator[None]
             running.result()
 
 
-def bank(cluster: Cluster, verb: str, *args: str, nodes: Sequence[int] = ()) -> None:
-    """Runs the release's workload driver, which records every acknowledged transaction in a ledger."""
+def bank_arguments(cluster: Cluster, verb: str, nodes: Sequence[int] = ()) -> list[str]:
     contacts = [f"--contact={cluster.contact(node)}" for node in nodes or cluster.nodes]
-    cluster.output(OLD, "workload", "simplebank", verb, "--customers=100", "--ledger=ledger", *contacts, *args)
+    return ["workload", "simplebank", verb, "--customers=100", "--ledger=ledger", *contacts]
+
+
+def bank(cluster: Cluster, verb: str, *args: str, nodes: Sequence[int] = (), program: str = OLD) -> None:
+    """Runs the workload driver, which records every acknowledged transaction in a ledger."""
+    cluster.output(program, *bank_arguments(cluster, verb, nodes), *args)
 
 
 def bank_load(cluster: Cluster, *options: str) -> AbstractContextManager[None]:

@@ -4,12 +4,22 @@ import os
 from collections.abc import Callable
 from typing import TypeVar
 
-CLUSTER_VERSIONS = {"c63537e": 1, "554b340": 2}
+# The commit and the cluster version of each release.
+RELEASES = {"0.1.0": ("c63537e", 1), "0.2.0": ("554b340", 2), "0.3.0": ("6ff301bf", 3)}
+CURRENT_VERSION = 3
+
+
+def program_in(variable: str) -> str:
+    """An absolute path, or an empty string if the variable is not set."""
+    path = os.environ.get(variable, "")
+    return path and os.path.abspath(path)
+
 
 RELEASE = os.environ["ACCORDD_RELEASE"]
-RELEASED_VERSION = CLUSTER_VERSIONS[RELEASE[:7]]
-OLD = os.path.abspath(os.environ["ACCORDD_RELEASE_BINARY"])
-NEW = os.path.abspath(os.environ["ACCORDD_BINARY"])
+COMMIT, RELEASED_VERSION = RELEASES[RELEASE]
+# The tests of committed fixtures have no released build, and the recorder has no current one.
+OLD = program_in("ACCORDD_RELEASE_BINARY")
+NEW = program_in("ACCORDD_BINARY")
 
 T = TypeVar("T")
 

@@ -34,7 +34,7 @@ class Commands(unittest.TestCase):
             self.assertEqual(done.returncode, 1)
             self.assertIn("node 3 is down", done.stdout)
 
-    @only_if(RELEASED_VERSION == 2)
+    @only_if(RELEASED_VERSION >= 2)
     def test_released_nodes_remove_no_node_after_a_typo_and_several_without_one(self) -> None:
         with released_cluster(5) as cluster:
             remove = ("node", "--config", str(cluster.config), "remove", "--no-wait", "4")

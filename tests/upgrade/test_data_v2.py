@@ -1,191 +1,87 @@
-"""The current build opens everything that a release of cluster version 2 stored."""
+"""The current build opens everything that a release of cluster version 2 or later stored."""
 
-import json
-import shutil
 import unittest
 from signal import SIGKILL
 
-from cassandra import ConsistencyLevel
-
-from . import dataset, dataset_v2, vault
-from .cluster import released_cluster, wait_until
-from .release import NEW, OLD, RELEASED_VERSION, only_if
-
-NODES = (1, 2, 3, 4)
-
-
-def snapshot(session):
-    return dataset.snapshot(session) | dataset_v2.snapshot(session) | {"roles": dataset_v2.roles(session)}
-
-
-def write_everything(cluster):
-    """Creates all tables and roles, and writes generation 1."""
-    with cluster.session(1) as session:
-        dataset.create(session)
-        dataset.write(session, 1)
-        dataset_v2.create(session, factor=4)
-        dataset_v2.write(session, 1)
-        dataset_v2.create_roles(session)
-    vault.create(cluster)
-    vault.write(cluster, OLD, 1)
-    vault.write_with_revoked_key(cluster)
-
-
-def listing(cluster, program, node):
-    return json.loads(cluster.output(program, "node", "list", "--json", f"--contact={cluster.contact(node)}"))
+from . import dataset, dataset_v2, everything, vault, vault_v3
+from .cluster import SETTINGS, SHORT_WAITS, wait_until
+from .fixture import opened
+from .recorders import backups, stored, unfinished
+from .release import NEW, RELEASED_VERSION, only_if
+from .rows import assert_same
 
 
 @only_if(RELEASED_VERSION >= 2)
 class StoredData(unittest.TestCase):
-    def assert_same(self, found, expected):
-        for query, rows in expected.items():
-            self.assertEqual(found[query], rows, query)
-
-    def assert_no_hardened_entry_is_missing(self, cluster):
-        """A verifying client's quorum would hide a replica that has lost its rows."""
-        report = cluster.output(NEW, "repair", "--config", cluster.config, "vault")
-        self.assertEqual(report.count("fetched 0"), len(cluster.nodes), report)
-
     def test_checkpoints_killed_journals_roles_and_keys_open_whole(self):
-        # Neither hints nor read repair may make up for rows that a node fails to open.
-        with released_cluster(4, is_secure=True, settings={"quorum.hint_window": "0s"}) as cluster:
-            write_everything(cluster)
-            vault.save_proof(cluster, OLD, "old.proof")
-            with cluster.session(1) as session:
-                # One compacted journal is enough, and each costs an unoptimised build seconds.
-                compacted = dataset.compact_journals(cluster, session, "one", replicas=1)[0]
-            cluster.shut_down(*NODES)
-
-            # Generation 1 is in the row checkpoints with its index keys, and generation 2 will be only in the journals.
-            cluster.configure({"rows.checkpoint_period": "1h"})
-            cluster.start(OLD, *NODES)
-            for node in NODES:
-                wait_until(
-                    "the checkpoint at startup is over", lambda n=node: cluster.metric(n, "accordd_uptime_seconds") > 3
-                )
-            vault.write(cluster, OLD, 2)
-            with cluster.session(2) as session:
-                dataset.write(session, 2)
-                dataset_v2.write(session, 2)
-                expected = snapshot(session)
-            self.assertEqual(len(expected["SELECT * FROM up.cells"]), 17)
-            policy = vault.admin(cluster, OLD, "show")
-            self.assertGreater(cluster.metric(1, "accordd_quorum_file_bytes"), 0)
-            self.assertGreater(cluster.metric(1, "accordd_rows_not_checkpointed"), 0)
-            orderly = max(set(NODES) - {compacted})
-            cluster.stop(SIGKILL, *set(NODES) - {orderly})
-            cluster.shut_down(orderly)
-            for node in NODES:
+        with opened(stored.tables) as (cluster, expected):
+            for node in cluster.nodes:
                 cluster.output(NEW, "journal", "verify", cluster.data(node))
-
-            cluster.start(NEW, *NODES)
-            self.assert_no_hardened_entry_is_missing(cluster)
-            for node in (compacted, orderly):
+            cluster.start(NEW, *cluster.nodes)
+            vault.assert_no_entry_is_missing(cluster)
+            for node in (expected["compacted"], expected["orderly"]):
                 with cluster.session(node) as session:
-                    self.assert_same(snapshot(session), expected)
+                    assert_same(everything.snapshot(session), expected["rows"])
                     for g in (1, 2):
-                        dataset.verify(session, g)
-                        dataset_v2.verify(session, g)
+                        everything.verify_tables(session, g)
                 self.assertEqual(cluster.metric(node, "accordd_quorum_read_repairs_total"), 0)
             dataset_v2.verify_roles(cluster, 2)
-            self.assertEqual(vault.admin(cluster, NEW, "show"), policy)
-            vault.verify(cluster, NEW, 1, 2)
-            vault.verify_revoked_key(cluster)
+            self.assertEqual(vault.admin(cluster, NEW, "show").splitlines(), expected["policy"])
+            everything.verify_vault(cluster, 1, 2)
             vault.verify_proof(cluster, NEW, "old.proof")
-            vault.countersign_revoked_key(cluster)
-            self.check_stored_data_can_change(cluster, expected)
+            if RELEASED_VERSION >= 3:
+                vault_v3.verify_proof(cluster, NEW, "scan.proof")
+            else:
+                vault.countersign_revoked_key(cluster)
+            self.check_stored_data_can_change(cluster, expected["rows"])
 
-    def check_stored_data_can_change(self, cluster, expected):
+    def check_stored_data_can_change(self, cluster, rows):
         with cluster.session(3) as session:
             # The same keys must overwrite the release's rows and not create new ones.
             dataset.write_types(session, 1)
-            found = dataset.snapshot(session)
-            self.assert_same(found, {query: expected[query] for query in found})
+            assert_same(rows, dataset.snapshot(session))
             session.execute("UPDATE two.counts SET n = n + 1 WHERE g = 1")
             self.assertEqual(dataset_v2.execute(session, "SELECT n FROM two.counts WHERE g = 1"), [(8,)])
             for table in dataset_v2.TABLES:
                 dataset_v2.execute(session, f"UPDATE {table} SET v = 'v2' WHERE g = 1 AND c = 2")
                 found = dataset_v2.execute(session, f"SELECT g, c FROM {table} WHERE v = 'v2'")
                 self.assertEqual(sorted(found), [(1, 2), (2, 2), (2, 3)])
+            if RELEASED_VERSION >= 3:
+                self.assertTrue(session.execute("DELETE FROM three.locks WHERE g = 1 IF holder = 'ann'").was_applied)
+                swap = "UPDATE vault.serial SET v = 2 WHERE g = 1 IF v = 1"
+                self.assertEqual(vault.cql(cluster, NEW, swap), ["[applied]", "true"])
         vault.admin(cluster, NEW, "grant", "former", "vault.sym")
         text = "UPDATE vault.sym SET v = 'newer' WHERE g = 1 AND c = 1; SELECT v, w FROM vault.sym WHERE g = 1 LIMIT 1"
         self.assertEqual(vault.cql(cluster, NEW, text, "--key=former.key"), ["v,w", "newer,[7]"])
         signed = (cluster.directory / "keys/admin.policy").read_bytes()
         self.assertEqual(signed[64:76], b"AHC1.policy\x01")
-        stored = cluster.data(1) / "hardened/policy"
-        wait_until("the node's file holds exactly the signed policy", lambda: stored.read_bytes() == signed)
+        policy = cluster.data(1) / "hardened/policy"
+        wait_until("the node's file holds exactly the signed policy", lambda: policy.read_bytes() == signed)
         # The release's CA key must sign certificates that the release's CA certificate verifies.
         cluster.output(NEW, "keygen", "--config", cluster.config, "--tls", "--renew", "--client=app")
         with cluster.session(3) as session:
-            self.assertEqual(dataset_v2.roles(session), expected["roles"])
+            assert_same(rows, dataset_v2.roles(session))
 
     def test_pending_hints_are_delivered(self):
-        others = (1, 2, 3)
-        with released_cluster(4) as cluster:
-            vault.create(cluster)
-            with cluster.session(1) as session:
-                dataset_v2.create(session, factor=4)
-                cluster.shut_down(4)
-                wait_until(
-                    "node 4 is known to be down",
-                    lambda: all(cluster.metric(node, "accordd_link_connected") == 2 for node in others),
-                )
-                dataset_v2.write(session, 1, ConsistencyLevel.THREE)
-            vault.write(cluster, OLD, 1)
-
-            def total(name):
-                return sum(cluster.metric(node, name) for node in others)
-
-            # Each write to the quorum table and each batch of a hardened table leaves a hint, and so does a retry.
-            wait_until("the hints are saved", lambda: total("accordd_hints_saved_total") >= 12 + len(vault.VARIANTS))
-            hints = total("accordd_hints_saved_total")
-            cluster.shut_down(*others)
-
-            cluster.start(NEW, *NODES)
-            wait_until("the hints are delivered", lambda: total("accordd_hints_delivered_total") >= hints)
-            wait_until("the hints are deleted", lambda: total("accordd_hint_bytes") == 0)
-            self.assert_no_hardened_entry_is_missing(cluster)
+        with opened(stored.hints) as (cluster, expected):
+            cluster.configure(SHORT_WAITS)
+            cluster.start(NEW, *cluster.nodes)
+            hints = expected["hints"]
+            wait_until("the hints are delivered", lambda: cluster.total("accordd_hints_delivered_total") >= hints)
+            wait_until("the hints are deleted", lambda: cluster.total("accordd_hint_bytes") == 0)
+            cluster.restart(NEW, SETTINGS)
+            vault.assert_no_entry_is_missing(cluster)
             vault.verify(cluster, NEW, 1)
             with cluster.session(4) as session:
                 dataset_v2.verify(session, 1)
             self.assertEqual(cluster.metric(4, "accordd_quorum_read_repairs_total"), 0)
 
+
+@only_if(RELEASED_VERSION >= 2)
+class Moves(unittest.TestCase):
     def test_a_move_that_was_killed_while_streaming_finishes(self):
-        # One partition of several pages, so that the slow stream is far from its end after the first.
-        keys = range(32)
-        value = bytes(range(256)) * 512
-        # A move waits three times for garbage collection, which lags by the deadline.
-        settings = {"timeouts.client_deadline": "8s", "cluster.stream_rate": "64KiB"}
-        with released_cluster(3, settings=settings) as cluster:
-            with cluster.session(1) as session:
-                dataset_v2.create(session, factor=3)
-                dataset_v2.write(session, 1)
-                for name, mode in (("bulk", "full"), ("loose", "off")):
-                    session.execute(
-                        f"CREATE TABLE two.{name} (p int, k int, v blob, PRIMARY KEY (p, k))"
-                        f" WITH transactional_mode = '{mode}'"
-                    )
-                    insert = session.prepare(f"INSERT INTO two.{name} (p, k, v) VALUES (0, ?, ?)")
-                    insert.consistency_level = ConsistencyLevel.ALL
-                    for key in keys:
-                        session.execute(insert, [key, value])
-                expected = dataset_v2.snapshot(session)
-
-            # The replacement gets every range, so that it must end up with all rows.
-            cluster.nodes.append(4)
-            cluster.configure({})
-            cluster.output(OLD, "keygen", "--config", cluster.config, "--add=4")
-            cluster.launch(OLD, 4)
-            cluster.output(OLD, "node", "--config", cluster.config, "replace", "3", "4", "--no-wait")
-            wait_until("node 4 has received rows", lambda: cluster.metric(4, "accordd_streamed_bytes") > 0)
-            before = listing(cluster, OLD, 4)
-            cluster.stop(SIGKILL, *cluster.nodes)
-            self.assertEqual(before["phase"], "streaming")
-            joiner = before["nodes"][3]
-            self.assertEqual(joiner["state"], "replacing")
-            self.assertLess(joiner["streamed_shards"], joiner["streaming_shards"])
-
-            cluster.configure({"cluster.stream_rate": "32MiB"})
+        with opened(unfinished.move) as (cluster, expected):
+            cluster.configure(SHORT_WAITS | {"cluster.stream_rate": "32MiB"})
             cluster.launch(NEW, *cluster.nodes)
             wait_until("node 3 has left and exited", lambda: cluster.processes[3].poll() is not None)
             del cluster.processes[3]
@@ -193,64 +89,73 @@ class StoredData(unittest.TestCase):
             cluster.configure({})
             cluster.start(NEW)
             cluster.output(NEW, "node", "list", "--wait", "--config", cluster.config)
-            after = listing(cluster, NEW, 4)
+            after = unfinished.listing(cluster, NEW, 4)
             self.assertEqual(after["phase"], "stable")
             self.assertEqual([node["state"] for node in after["nodes"]], ["normal", "normal", "left", "normal"])
+
+            cluster.restart(NEW, SETTINGS)
             with cluster.session(4) as session:
-                self.assert_same(dataset_v2.snapshot(session), expected)
+                assert_same(dataset_v2.snapshot(session), expected["rows"])
                 dataset_v2.verify(session, 1)
                 for name in ("bulk", "loose"):
                     rows = dataset_v2.execute(session, f"SELECT k, v FROM two.{name}")
-                    self.assertTrue(rows == [(key, value) for key in keys], name)
+                    self.assertTrue(rows == unfinished.MOVED_ROWS, name)
             self.assertEqual(cluster.metric(4, "accordd_quorum_read_repairs_total"), 0)
 
     def test_an_interrupted_move_of_hardened_tables_finishes(self):
-        keys = [str(g) for g in range(16)]
-        with released_cluster(5) as cluster:
-            vault.create(cluster)
-            inserts = "".join(f"INSERT INTO vault.sym (g, c, v) VALUES ({g}, 0, '{g}');" for g in keys)
-            vault.cql(cluster, OLD, f"BEGIN BATCH {inserts} APPLY BATCH")
-            # Node 4 may be outside the batch's quorums, and must lack only the rows that the move gives it.
-            repair = ("repair", f"--contact={cluster.contact(4)}", "vault")
-            cluster.output(OLD, *repair)
-            # The move cannot end while a member is down.
-            cluster.shut_down(4)
-            moving = cluster.spawn(OLD, "hardened", "--config", cluster.config, "move", "--from=5")
-            self.assertIn("is on 4 of 5 nodes", moving.stdout.readline())
-            moving.kill()
-            cluster.stop(SIGKILL, 1, 2, 3, 5)
-
-            cluster.start(NEW, *cluster.nodes)
+        with opened(unfinished.hardened_move) as (cluster, _):
+            cluster.start_degraded(NEW, *cluster.nodes)
             self.assertIn("node 5 ", vault.admin(cluster, NEW, "show"))
             vault.admin(cluster, NEW, "move")
             self.assertNotIn("node 5 ", vault.admin(cluster, NEW, "show"))
-            self.assertIn("fetched 0", cluster.output(NEW, *repair))
+            self.assertIn("fetched 0", cluster.output(NEW, "repair", f"--contact={cluster.contact(4)}", "vault"))
+            wait_until("status reports all well", cluster.is_healthy)
             cluster.stop(SIGKILL, 5)
+            keys = unfinished.HARDENED_KEYS
             found = vault.cql(cluster, NEW, f"SELECT v FROM vault.sym WHERE g IN ({', '.join(keys)})")
             self.assertCountEqual(found, ["v", *keys])
 
+
+@only_if(RELEASED_VERSION >= 2)
+class Backups(unittest.TestCase):
     def test_a_backup_is_verified_and_restored(self):
-        with released_cluster(4, is_secure=True) as cluster:
-            write_everything(cluster)
-            with cluster.session(1) as session:
-                expected = snapshot(session)
-            cluster.output(OLD, "backup", "create", "backup", "--config", cluster.config, "--pace=100")
-            cluster.stop(SIGKILL, *NODES)
+        with opened(backups.backup) as (cluster, expected):
             report = cluster.output(NEW, "backup", "verify", "backup")
-            counts = ("  up.cells: 10 entries", "quorum tables: 8 entries", "hardened tables: 16 entries")
-            for line in ("with 3 roles", *counts):
+            if RELEASED_VERSION >= 3:
+                counts = [line for line in expected["report"] if "entries" in line]
+            else:
+                # That release calls them rows.
+                counts = ["quorum tables: 8 entries", "hardened tables: 16 entries"]
+            for line in ("with 3 roles", "  up.cells: 10 entries", *counts):
                 self.assertIn(line, report)
 
-            # Hardened tables need the same cluster id and administrator. Nothing else of the policy remains.
-            shutil.rmtree(cluster.directory / "data")
-            (cluster.directory / "keys/admin.policy").unlink()
-            cluster.start(NEW, *NODES)
-            cluster.wait_for_version(RELEASED_VERSION)
-            cluster.output(NEW, "backup", "restore", "backup", "--config", cluster.config)
+            backups.start_empty(cluster, NEW)
+            cluster.output(NEW, *backups.command(cluster, "restore"))
             with cluster.session(2) as session:
-                self.assert_same(snapshot(session), expected)
-                dataset.verify(session, 1)
-                dataset_v2.verify(session, 1)
+                assert_same(everything.snapshot(session), expected["rows"])
+                everything.verify_tables(session, 1)
             dataset_v2.verify_roles(cluster, 3)
-            vault.verify(cluster, NEW, 1)
-            vault.verify_revoked_key(cluster)
+            everything.verify_vault(cluster, 1)
+
+    def test_an_unfinished_backup_continues(self):
+        with opened(backups.unfinished_backup) as (cluster, expected):
+            cluster.start(NEW, 1)
+            done = cluster.run(NEW, *backups.command(cluster, "create", "--pace=100"))
+            self.assertEqual(done.returncode, 0, done.stderr)
+            self.assertRegex(done.stderr, r"continuing backup \S+ after [1-9]")
+            backups.erase(cluster)
+            backups.start_empty(cluster, NEW)
+            self.check_restore(cluster, expected["rows"])
+
+    def test_an_unfinished_restore_continues(self):
+        with opened(backups.unfinished_restore) as (cluster, expected):
+            cluster.start_degraded(NEW, 1)
+            wait_until("status reports the restore", lambda: "restore_unfinished" in cluster.problems(NEW))
+            self.check_restore(cluster, expected["rows"])
+            wait_until("status reports all well", cluster.is_healthy)
+
+    def check_restore(self, cluster, rows):
+        cluster.output(NEW, *backups.command(cluster, "restore"))
+        with cluster.session(1) as session:
+            assert_same(dataset_v2.snapshot(session), rows)
+            dataset_v2.verify(session, 1)

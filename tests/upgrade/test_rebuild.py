@@ -1,15 +1,17 @@
 """The current build rebuilds a node among peers that run the release."""
 
+import os
 import re
 import shutil
 import unittest
 from concurrent.futures import ThreadPoolExecutor
-from signal import SIGKILL
+from signal import SIGKILL, SIGTERM
 
 from cassandra import DriverException
 from cassandra.cluster import NoHostAvailable, Session
 from cassandra.protocol import ErrorMessage
 
+from . import dataset, wide
 from .cluster import released_cluster, wait_until
 from .dataset import FULL
 from .release import NEW, OLD, RELEASED_VERSION, only_if
@@ -59,7 +61,28 @@ class Rebuild(unittest.TestCase):
                 self.assertIn(count(session, "one", written), range(1, KEYS))
                 self.assertTrue(all(try_insert(session, key) for key in late))
 
-    @only_if(RELEASED_VERSION >= 2)
+    @only_if(RELEASED_VERSION == 1)
+    def test_released_peers_rebuild_a_new_node_and_a_killed_migration_continues(self) -> None:
+        values = [os.urandom(wide.VALUE_BYTES) for _ in range(wide.ROWS)]
+        with released_cluster() as cluster:
+            with cluster.session(1) as session:
+                dataset.create(session)
+                wide.write(session, values)
+
+            cluster.stop(SIGKILL, 3)
+            shutil.rmtree(cluster.data(3))
+            rebuilt = cluster.run(NEW, "rebuild", "--config", cluster.config, "--node=3")
+            self.assertEqual(rebuilt.returncode, 3, rebuilt.stderr)
+            self.assertIn("of keyspace one, of which", rebuilt.stdout)
+            cluster.start(NEW, 3)
+
+            self.assertEqual(cluster.stop(SIGTERM, 2), [0])
+            wide.interrupt_migration(cluster, 2)
+            cluster.start(NEW, 2)
+            for node in (2, 3):
+                wide.verify(cluster, node, values)
+
+    @only_if(RELEASED_VERSION == 2)
     def test_a_rebuild_asks_before_it_drops_the_writes_of_a_node_that_the_release_has_fenced(self) -> None:
         with released_cluster(5, settings={"timeouts.client_deadline": "2s", "cluster.fence_after": "3s"}) as cluster:
 

@@ -3,50 +3,21 @@
 import json
 import shutil
 import unittest
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from signal import SIGKILL, SIGTERM
 
-from cassandra import ConsistencyLevel, DriverException
-from cassandra.cluster import NoHostAvailable
-from cassandra.connection import ConnectionException
-from cassandra.protocol import ConfigurationException, OverloadedErrorMessage
+from cassandra.protocol import ConfigurationException
 
 from . import dataset_v2, vault
-from .cluster import HOST, driver, released_cluster, wait_until
-from .load import bank, bank_load, repeating, replace, wait_for_transactions
+from .cluster import released_cluster, wait_until
+from .load import Writer, bank, bank_load, gateway_session, repeating, replace, wait_for_transactions
 from .release import NEW, OLD, RELEASED_VERSION, only_if
 
 # The least number of transactions that each node coordinates after each restart.
 TRANSACTIONS = 3
 
 
-class Writer:
-    """Inserts numbered rows through each of its sessions in turn, and records the acknowledged ones."""
-
-    def __init__(self, table, sessions):
-        self.table = table
-        self.sessions = sessions
-        self.acknowledged = []
-
-    def __call__(self, number):
-        session = self.sessions[number % len(self.sessions)]
-        text = f"INSERT INTO {self.table} (g, c, v) VALUES ({1000 + number % 8}, {number}, 'n{number}')"
-        # A stopping node answers Overloaded, which the driver does not raise as a DriverException.
-        with suppress(DriverException, OverloadedErrorMessage, NoHostAvailable, ConnectionException):
-            dataset_v2.execute(session, text, ConsistencyLevel.QUORUM)
-            self.acknowledged.append(number)
-
-    def wait_for_progress(self):
-        goal = len(self.acknowledged) + 2
-        wait_until(f"writes to {self.table} are acknowledged", lambda: len(self.acknowledged) >= goal)
-
-    def lost(self, session):
-        query = f"SELECT c, v FROM {self.table} WHERE g IN ({', '.join(map(str, range(1000, 1008)))})"
-        stored = dataset_v2.execute(session, query, ConsistencyLevel.QUORUM)
-        return {(number, f"n{number}") for number in self.acknowledged} - set(stored)
-
-
-@only_if(RELEASED_VERSION >= 2)
+@only_if(RELEASED_VERSION == 2)
 class RollingUpgrade(unittest.TestCase):
     def test_no_acknowledged_write_is_lost(self):
         with released_cluster(4, is_secure=True) as cluster, ExitStack() as stack:
@@ -54,9 +25,7 @@ class RollingUpgrade(unittest.TestCase):
             vault.create(cluster)
             sessions = [stack.enter_context(cluster.session(node)) for node in cluster.nodes]
             dataset_v2.create(sessions[0], factor=4)
-            gateway = cluster.spawn(OLD, "gateway", "--key=app.key", f"--listen={HOST}:0", *cluster.contacts())
-            port = int(gateway.stdout.readline().rpartition(":")[2])
-            signing = stack.enter_context(driver(port)).connect()
+            signing = gateway_session(cluster, stack)
             quorum = Writer("two.quorum", sessions)
             hardened = Writer("vault.sym", [signing])
 
@@ -132,7 +101,7 @@ class RollingUpgrade(unittest.TestCase):
         vault.verify_proof(cluster, OLD, "new.proof")
 
 
-@only_if(RELEASED_VERSION >= 2)
+@only_if(RELEASED_VERSION == 2)
 class Rollback(unittest.TestCase):
     def test_a_node_goes_back_and_forward_with_its_data_until_the_last_is_upgraded(self):
         with released_cluster(settings={"quorum.timeout": "5s", "quorum.hint_window": "0s"}) as cluster:

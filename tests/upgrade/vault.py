@@ -4,7 +4,7 @@ import subprocess
 
 from .cluster import Cluster, output_of, wait_until
 from .dataset import DAY
-from .release import NEW, OLD
+from .release import NEW, OLD, RELEASED_VERSION
 
 VARIANTS = {
     "sym": "{}",
@@ -82,7 +82,8 @@ def verify(cluster: Cluster, program: str, *generations: int) -> None:
 def write_with_revoked_key(cluster: Cluster) -> None:
     admin(cluster, OLD, "add-client", "former", "--out=former.key", "--write=vault.sym")
     cql(cluster, OLD, "INSERT INTO vault.sym (g, c, v) VALUES (-1, 0, 'stays')", "--key=former.key")
-    admin(cluster, OLD, "revoke", "former")
+    report = admin(cluster, OLD, "revoke", "former")
+    assert RELEASED_VERSION < 3 or "countersigned 1 writes" in report, report
 
 
 def verify_revoked_key(cluster: Cluster) -> None:
@@ -95,7 +96,13 @@ def verify_revoked_key(cluster: Cluster) -> None:
 def countersign_revoked_key(cluster: Cluster) -> None:
     """At cluster version 3, a second revocation makes the key's writes void. The release's client reads the copy."""
     wait_until("it countersigns", lambda: "countersigned 1 writes" in admin(cluster, NEW, "revoke", "former"))
-    assert cql(cluster, OLD, "SELECT v FROM vault.sym WHERE g = -1", "--key=app.key") == ["v", "stays"]
+    assert cql(cluster, OLD or NEW, "SELECT v FROM vault.sym WHERE g = -1", "--key=app.key") == ["v", "stays"]
+
+
+def assert_no_entry_is_missing(cluster: Cluster) -> None:
+    """A verifying client's quorum would hide a replica that has lost its rows."""
+    report = cluster.output(NEW, "repair", "--config", cluster.config, "vault")
+    assert report.count("fetched 0") == len(cluster.nodes), report
 
 
 def assert_version_3_is_refused(cluster: Cluster) -> None:

@@ -1,0 +1,15 @@
+"""The functions that record the fixtures. Each runs only the released build, and asserts what its fixture holds."""
+
+from ..fixture import Recorder
+from ..release import RELEASED_VERSION
+from . import backups, changes, interfaces, stored, unfinished
+
+RECORDERS: list[Recorder] = [interfaces.interfaces, unfinished.transactions]
+if RELEASED_VERSION == 1:
+    RECORDERS += [stored.rows, stored.wide_rows]
+if RELEASED_VERSION >= 2:
+    RECORDERS += [stored.tables, stored.hints, unfinished.move, unfinished.hardened_move]
+    RECORDERS += [backups.backup, backups.unfinished_backup, backups.unfinished_restore]
+if RELEASED_VERSION >= 3:
+    RECORDERS += [unfinished.mode_change, unfinished.batch_log, unfinished.revocation, unfinished.import_target]
+    RECORDERS += [changes.feed, changes.continuous_backup, backups.salvaged_backup]
