@@ -51,6 +51,7 @@ group! { fixtures_since_version_2:
     tables = "tests.upgrade.test_data_v2.StoredData.test_checkpoints_killed_journals_roles_and_keys_open_whole",
     hints = "tests.upgrade.test_data_v2.StoredData.test_pending_hints_are_delivered",
     unfinished_move = "tests.upgrade.test_data_v2.Moves.test_a_move_that_was_killed_while_streaming_finishes",
+    fenced_node = "tests.upgrade.test_data_v2.Moves.test_a_fenced_node_rejoins_with_the_rows_that_it_has_missed",
     hardened_move = "tests.upgrade.test_data_v2.Moves.test_an_interrupted_move_of_hardened_tables_finishes",
     backups = "tests.upgrade.test_data_v2.Backups",
 }
@@ -80,11 +81,11 @@ group! { rolling_from_version_3:
     quorum_tables_and_feed =
         "tests.upgrade.test_rolling_v3.RollingUpgrade.test_quorum_tables_and_the_feed_lose_no_acknowledged_write",
     hardened_tables = "tests.upgrade.test_rolling_v3.RollingUpgrade.test_hardened_tables_lose_no_acknowledged_write",
+    mixed_cluster = "tests.upgrade.test_rolling_v3.MixedCluster",
     rollback = "tests.upgrade.test_rolling_v3.Rollback.test_a_node_goes_back_and_forward_with_its_data",
 }
 
-group! { more_from_version_3:
-    mixed_cluster = "tests.upgrade.test_rolling_v3.MixedCluster",
+group! { long_rollback_to_version_3:
     full_rollback = "tests.upgrade.test_rolling_v3.Rollback.test_all_nodes_go_back_after_an_upgrade_and_a_rebuild",
 }
 
@@ -115,7 +116,9 @@ release! { fixtures_0_3, with_fixtures("0.3.0"), "needs Python and a C compiler"
     fixtures_of_any_version, fixtures_since_version_2, fixtures_since_version_3
 }
 
-release! { from_0_3, with_build("0.3.0"), "needs Python and the git history": rolling_from_version_3 }
+release! { from_0_3, with_build("0.3.0"), "needs Python and the git history":
+    peers_of_any_version, rolling_from_version_3
+}
 
 mod exhaustive {
     use super::*;
@@ -129,8 +132,7 @@ mod exhaustive {
     }
 
     release! { from_0_3, with_build("0.3.0"), "needs Python and the git history":
-        fixtures_of_any_version, fixtures_since_version_2, fixtures_since_version_3, peers_of_any_version,
-        more_from_version_3
+        fixtures_of_any_version, fixtures_since_version_2, fixtures_since_version_3, long_rollback_to_version_3
     }
 }
 

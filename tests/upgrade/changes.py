@@ -3,7 +3,8 @@
 import json
 from typing import Any
 
-from cassandra.cluster import Session
+from cassandra.cluster import ResultSet, Session
+from cassandra.query import SimpleStatement
 
 from .cluster import Cluster
 from .dataset import DAY, create_keyspace
@@ -47,6 +48,12 @@ def feed_arguments(cluster: Cluster, table: str, start: str) -> list[str]:
 def read(cluster: Cluster, program: str, table: str, start: str) -> list[Event]:
     """The events after `start`, with the heartbeats."""
     return [json.loads(line) for line in cluster.output(program, *feed_arguments(cluster, table, start)).splitlines()]
+
+
+def query(session: Session, table: str, start: str, paging_state: bytes | None = None) -> ResultSet:
+    """The events as a driver gets them, in small pages."""
+    text = f"SELECT event FROM accord.feed WHERE tables = '{table}' AND after = '{start}'"
+    return session.execute(SimpleStatement(text, fetch_size=3), paging_state=paging_state)
 
 
 def transactions(events: list[Event]) -> list[Event]:

@@ -18,6 +18,9 @@ class StoredData(unittest.TestCase):
             for node in cluster.nodes:
                 cluster.output(NEW, "journal", "verify", cluster.data(node))
             cluster.start(NEW, *cluster.nodes)
+            for node in cluster.nodes:
+                # A refill would hide that a node has failed to open a store.
+                self.assertNotIn("refill", cluster.log(node).read_text())
             vault.assert_no_entry_is_missing(cluster)
             for node in (expected["compacted"], expected["orderly"]):
                 with cluster.session(node) as session:
@@ -101,6 +104,18 @@ class Moves(unittest.TestCase):
                     rows = dataset_v2.execute(session, f"SELECT k, v FROM two.{name}")
                     self.assertTrue(rows == unfinished.MOVED_ROWS, name)
             self.assertEqual(cluster.metric(4, "accordd_quorum_read_repairs_total"), 0)
+
+    def test_a_fenced_node_rejoins_with_the_rows_that_it_has_missed(self):
+        with opened(unfinished.fenced_node) as (cluster, _):
+            cluster.configure(SHORT_WAITS | {"journal.max_bytes": "8GiB", "cluster.fence_after": "1h"})
+            cluster.start(NEW, 1, 2)
+            self.assertEqual(unfinished.states(cluster, NEW), ["normal", "normal", "fenced"])
+            cluster.launch(NEW, 3)
+            wait_until("node 3 has rejoined", lambda: unfinished.states(cluster, NEW) == ["normal"] * 3, pause=0.5)
+            cluster.restart(NEW, SETTINGS)
+            with cluster.session(3) as session:
+                for g in (1, 2):
+                    dataset_v2.verify(session, g)
 
     def test_an_interrupted_move_of_hardened_tables_finishes(self):
         with opened(unfinished.hardened_move) as (cluster, _):

@@ -80,6 +80,11 @@ class Changes(unittest.TestCase):
             self.assertEqual(events[: len(released)], released)
             self.assertEqual(len(events), len(released) + count)
             self.assertEqual(changes.transactions(changes.read(cluster, NEW, "k.t", released[4]["cursor"])), events[5:])
+            with cluster.session(2) as session:
+                rows = changes.query(session, "k.t", expected["cursor"], bytes.fromhex(expected["paging"]["state"]))
+                paged = changes.transactions([json.loads(row[0]) for row in rows])
+            rest = released[expected["paging"]["events before"] :]
+            self.assertEqual(paged[: len(rest)], rest)
             self.assertIn(TOO_OLD, changes.refusal(cluster, NEW, "k.t", expected["expired"]))
             self.assertIn(LOST, changes.refusal(cluster, NEW, "one.t", expected["cursor"]))
 

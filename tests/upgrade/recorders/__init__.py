@@ -8,7 +8,7 @@ RECORDERS: list[Recorder] = [interfaces.interfaces, unfinished.transactions]
 if RELEASED_VERSION == 1:
     RECORDERS += [stored.rows, stored.wide_rows]
 if RELEASED_VERSION >= 2:
-    RECORDERS += [stored.tables, stored.hints, unfinished.move, unfinished.hardened_move]
+    RECORDERS += [stored.tables, stored.hints, unfinished.move, unfinished.fenced_node, unfinished.hardened_move]
     RECORDERS += [backups.backup, backups.unfinished_backup, backups.unfinished_restore]
 if RELEASED_VERSION >= 3:
     RECORDERS += [unfinished.mode_change, unfinished.batch_log, unfinished.revocation, unfinished.import_target]

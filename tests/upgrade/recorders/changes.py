@@ -49,10 +49,15 @@ def feed(folder: Path) -> None:
             count += changes.write(session, "k.t", 2)
         events = changes.transactions(changes.read(cluster, OLD, "k.t", cursor))
         assert len(events) == count + 1, events
+        with cluster.session(1) as session:
+            result = changes.query(session, "k.t", cursor)
+        first_page = changes.transactions([json.loads(row[0]) for row in result.current_rows])
+        assert first_page and first_page == events[: len(first_page)], first_page
         assert cluster.metric(1, "accordd_rows_not_checkpointed") > 0
         cluster.stop(SIGKILL, *cluster.nodes)
         lines = [json.dumps(event) for event in events]
-        save(cluster, folder / "feed", {"expired": expired, "cursor": cursor, "events": lines})
+        paging = {"state": result.paging_state.hex(), "events before": len(first_page)}
+        save(cluster, folder / "feed", {"expired": expired, "cursor": cursor, "paging": paging, "events": lines})
 
 
 def follow(cluster: Cluster, program: str, session: Session) -> int:

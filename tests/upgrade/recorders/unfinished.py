@@ -31,6 +31,10 @@ def listing(cluster: Cluster, program: str, node: int) -> dict[str, Any]:
     return dict(json.loads(cluster.output(program, "node", "list", "--json", f"--contact={cluster.contact(node)}")))
 
 
+def states(cluster: Cluster, program: str) -> list[str]:
+    return [node["state"] for node in listing(cluster, program, 1)["nodes"]]
+
+
 def kill_under_load(cluster: Cluster) -> None:
     """Kills all nodes at once, while they coordinate transactions of SimpleBank. Its ledger has those that ended."""
     options = ("--clients=32", "--warmup=0s", "--duration=4s", "--pairing=closed", "--seed=1")
@@ -89,6 +93,24 @@ def move(folder: Path) -> None:
         # In MessagePack, a placement with learners ends with an empty set of fenced nodes and `true`.
         assert RELEASED_VERSION < 3 or b"\x90\xc3" in (cluster.data(4) / "metadata/cluster").read_bytes()
         save(cluster, folder / "move", {"rows": snapshot})
+
+
+def fenced_node(folder: Path) -> None:
+    """Node 3 was killed after generation 1. The others have fenced it, and have generation 2."""
+    settings: Settings = {"journal.max_bytes": "52MiB", "cluster.fence_after": "3s", "timeouts.client_deadline": "8s"}
+    with recording(settings=settings) as cluster, cluster.session(1) as session:
+        dataset_v2.create(session, factor=3)
+        session.execute(f"CREATE TABLE two.filler (k int PRIMARY KEY, v blob) WITH {FULL}")
+        dataset_v2.write(session, 1)
+        cluster.stop(SIGKILL, 3)
+        # A node is fenced once the journal of another is half full.
+        insert = session.prepare("INSERT INTO two.filler (k, v) VALUES (0, ?)")
+        for _ in range(60):
+            session.execute(insert, [bytes(256 << 10)])
+        wait_until("node 3 is fenced", lambda: states(cluster, OLD) == ["normal", "normal", "fenced"])
+        dataset_v2.write(session, 2, ConsistencyLevel.QUORUM)
+        cluster.stop(SIGKILL, 1, 2)
+        save(cluster, folder / "fenced_node", {})
 
 
 def hardened_move(folder: Path) -> None:
