@@ -47,9 +47,6 @@ const ROWS_LEFT: u64 = 32 << 20;
 /// Multi-partition scans may use `[limits] under_way_max` divided by this.
 const SCAN_SHARE: usize = 4;
 
-/// Sync points lag behind the clock by the client deadline plus this margin.
-const SYNC_POINT_MARGIN: Duration = Duration::from_secs(4);
-
 impl Config {
     /// The cluster id, or all zeros if an unvalidated configuration has no valid one.
     pub fn cluster_id(&self) -> ClusterId {
@@ -200,7 +197,7 @@ impl Config {
             key_waiting_max: self.backlog.key_waiting_max,
             ephemeral_reads: paths.ephemeral_reads,
             thrifty_stable: paths.thrifty_stable,
-            sync_point_lag: micros(timeouts.client_deadline + SYNC_POINT_MARGIN),
+            sync_point_lag: self.sync_point_lag(),
             ..CoordinatorConfig::new(node, topology)
         }
     }
@@ -233,8 +230,13 @@ impl Config {
             fence_after: micros(self.cluster.fence_after),
             stream_rate: self.cluster.stream_rate,
             stream_flush: 64 << 20,
-            sync_point: (micros(self.timeouts.client_deadline + SYNC_POINT_MARGIN), protocol::message::PERIOD),
+            sync_point: (self.sync_point_lag(), protocol::message::PERIOD),
         }
+    }
+
+    /// How far the sync points, and so the GC watermark, trail the clock.
+    fn sync_point_lag(&self) -> Micros {
+        micros(self.timeouts.client_deadline.saturating_add(self.timeouts.gc_margin))
     }
 
     pub fn max_clock_skew(&self) -> Micros {

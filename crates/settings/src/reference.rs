@@ -331,6 +331,11 @@ const KEYS: &[Key] = &[
         "client_deadline",
         "Time after which a client is told that the outcome is unknown; keep it below the driver's request timeout",
     ),
+    key(
+        "timeouts",
+        "gc_margin",
+        "Garbage collection and each step of a move wait for client_deadline plus this margin; with too little, replicas reject late transactions",
+    ),
     key("timeouts", "inform_delay", "Maximum delay for batching notifications that outcomes are durable"),
     key("timeouts", "progress_delay", "Time without progress after which a replica checks on a transaction"),
     key(

@@ -445,6 +445,8 @@ pub struct TimeoutsSection {
     #[serde(with = "duration")]
     pub client_deadline: Duration,
     #[serde(with = "duration")]
+    pub gc_margin: Duration,
+    #[serde(with = "duration")]
     pub inform_delay: Duration,
     #[serde(with = "duration")]
     pub progress_delay: Duration,
@@ -465,6 +467,7 @@ impl Default for TimeoutsSection {
             slow_read: Duration::from_millis(100),
             rpc_timeout: Duration::from_millis(500),
             client_deadline: ANSWER_WITHIN,
+            gc_margin: Duration::from_secs(4),
             inform_delay: Duration::from_millis(5),
             progress_delay: Duration::from_secs(1),
             progress_blocked_delay: Duration::from_millis(500),

@@ -228,6 +228,17 @@ fn default_client_deadline_is_at_least_the_rpc_timeout() {
 }
 
 #[test]
+fn the_gc_watermark_trails_by_the_client_deadline_and_the_margin() {
+    let lag = |timeouts: &str| {
+        let config = Config::from_text("a.toml", &format!("{THREE}\n[timeouts]\n{timeouts}")).expect("valid");
+        config.agent_config(NodeId(1)).sync_point.0
+    };
+    assert_eq!(lag(""), protocol::Micros::from_secs(12));
+    assert_eq!(lag("client_deadline = '1s'\ngc_margin = '500ms'"), protocol::Micros::from_millis(1500));
+    assert!(with("[timeouts]\ngc_margin = '0s'").contains("gc_margin"));
+}
+
+#[test]
 fn a_character_that_only_looks_right_is_named() {
     for (line, expected) in [
         ("name\u{a0}= \"a\"", "a:2: column 5 has a no-break or other special space (U+00A0)"),

@@ -339,6 +339,7 @@ impl Config {
         }
         nonzero(section, "slow_pre_accept", times.slow_pre_accept)?;
         nonzero(section, "slow_read", times.slow_read)?;
+        nonzero(section, "gc_margin", times.gc_margin)?;
         nonzero(section, "progress_delay", times.progress_delay)?;
         nonzero(section, "progress_blocked_delay", times.progress_blocked_delay)?;
         not_below(section, "rpc_timeout", times.rpc_timeout, "slow_pre_accept", times.slow_pre_accept)?;
