@@ -10,6 +10,7 @@ import traceback
 from contextlib import ExitStack
 from pathlib import Path
 
+from . import recording
 from .draw.scenarios import PROFILES
 from .node import temporary_node
 from .runner import Options, Runner
@@ -30,8 +31,11 @@ def parse_arguments() -> argparse.Namespace:
     target = parser.add_mutually_exclusive_group(required=True)
     target.add_argument("--binary", type=Path, help="accordd executable to start as a temporary node")
     target.add_argument("--contact", type=address, help="HOST[:PORT] of a running accordd node")
+    reference = parser.add_mutually_exclusive_group(required=True)
+    reference.add_argument("--cassandra", type=address, help="HOST[:PORT] of a Cassandra 6 node with Accord enabled")
+    reference.add_argument("--replay", type=Path, help="file of Cassandra's answers in a run with the same options")
     add = parser.add_argument
-    add("--cassandra", type=address, required=True, help="HOST[:PORT] of a Cassandra 6 node with Accord enabled")
+    add("--record", type=Path, help="file to write Cassandra's answers to, if the run passes")
     add("--seed", type=int, default=1, help="determines all tables and statements (default: %(default)s)")
     add("--statements", type=positive, default=10_000, help="number to draw; some never run (default: %(default)s)")
     add("--workers", type=positive, default=8, help="tables tested concurrently (default: %(default)s)")
@@ -41,6 +45,8 @@ def parse_arguments() -> argparse.Namespace:
     add("--shrink", type=int, default=1, help="cases to write per kind of difference (default: %(default)s)")
     add("--out", type=Path, default=Path("target/differences.toml"), help="file for the cases (default: %(default)s)")
     args = parser.parse_args()
+    if args.record and args.replay:
+        parser.error("--record needs --cassandra")
     for profile in PROFILES:
         if profile.name in (args.profile or ()) and args.mode not in profile.modes:
             parser.error(f"profile {profile.name} does not run with --mode {args.mode}")
@@ -51,11 +57,13 @@ def main() -> int:
     args = parse_arguments()
     profiles = [it for it in PROFILES if args.mode in it.modes and (not args.profile or it.name in args.profile)]
     args.out.parent.mkdir(parents=True, exist_ok=True)
+    answers: recording.Recording = recording.load(args.replay) if args.replay else {}
     with ExitStack() as stack:
         contact = args.contact or stack.enter_context(temporary_node(args.binary.resolve()))
         options = Options(
             contact,
             args.cassandra,
+            answers if args.record or args.replay else None,
             args.seed,
             args.statements,
             args.workers,
@@ -72,10 +80,17 @@ def main() -> int:
     if runner.report.unlisted:
         print(f"Conformance cases for seed {args.seed} are in {args.out}")
         print("To repeat their tables, add --tables", *sorted(runner.report.differing_tables))
+        if args.replay:
+            print("Repeat them with --cassandra. If that run passes, record the answers again with --record.")
         return 1
     if runner.report.not_comparable.total() > NOT_COMPARABLE_MAX * runner.report.kinds.total():
         print("Cassandra failed on too many statements; check its log", file=sys.stderr)
         return 2
+    if args.replay and not args.tables and runner.report.tables != len(answers):
+        print(f"only {runner.report.tables} of the {len(answers)} recorded tables were tested", file=sys.stderr)
+        return 2
+    if args.record:
+        recording.save(answers, args.record)
     return 0
 
 

@@ -11,6 +11,7 @@ from .draw.tables import Table, names
 from .listed import listed_as
 from .outcome import Outcome
 from .pieces import split_read
+from .recording import Reference
 from .statement import Statement
 from .wire import Connection, ServerError
 
@@ -20,21 +21,23 @@ class Keyspace:
 
     def __init__(self, name: str) -> None:
         self.name = name
-        self.table_numbers = count()
         # Concurrent schema changes can hang Cassandra.
         self.ddl_lock = asyncio.Lock()
 
 
 class TablePair:
     def __init__(
-        self, ours: Connection, theirs: Connection, keyspace: Keyspace, profile: Profile, table: Table
+        self, ours: Connection, theirs: Reference, keyspace: Keyspace, number: int, profile: Profile, table: Table
     ) -> None:
         self.ours = ours
         self.theirs = theirs
         self.keyspace = keyspace
         self.profile = profile
         self.table = table
+        # The names do not depend on the other workers, so that a repeated run sends the same statements.
+        self.names = (f"{keyspace.name}.t{number}_{nth}" for nth in count())
         self.name = ""
+        self.last_step: Step | None = None
 
     async def reset(self) -> None:
         """Provides an empty table with the original definition on both servers."""
@@ -44,7 +47,7 @@ class TablePair:
             await self.create()
 
     async def create(self) -> None:
-        self.name = f"{self.keyspace.name}.t{next(self.keyspace.table_numbers)}"
+        self.name = next(self.names)
         async with self.keyspace.ddl_lock:
             await self.ours.query(self.table.create(self.name, transactional=self.table.transactional))
             await self.theirs.query(self.table.create(self.name, transactional=self.profile.accord))
@@ -62,10 +65,10 @@ class TablePair:
             # A transaction that fails during execution can block its keys in Cassandra permanently.
             await self.create()
 
-    async def delete_rows(self, connection: Connection) -> None:
+    async def delete_rows(self, connection: Reference) -> None:
         where = " AND ".join(f"{column.name} = ?" for column in self.table.partition)
         keys = await connection.query(f"SELECT {names(self.table.partition)} FROM {self.name}")
-        for key in set(keys.rows):
+        for key in dict.fromkeys(keys.rows):
             await connection.query(f"DELETE FROM {self.name} WHERE {where}", key)
 
     async def run(self, statement: Statement) -> Step:
@@ -78,8 +81,9 @@ class TablePair:
 
     async def send(self, statement: Statement) -> Step:
         ours, theirs = await self.ours.run(statement, self.name), await self.theirs.run(statement, self.name)
+        self.last_step = Step(statement, ours, theirs)
         if not (statement.is_read and ours.kind in ("rows", "invalid", "function_failure") and compare(ours, theirs)):
-            return Step(statement, ours, theirs)
+            return self.last_step
         has_other_shape = ours.kind != theirs.kind or len(ours.rows) != len(theirs.rows)
         pieces = split_read(statement) if has_other_shape and theirs.kind != "failure" else []
         steps = [await self.send(piece) for piece in pieces]

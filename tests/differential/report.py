@@ -6,6 +6,8 @@ from dataclasses import dataclass, field
 
 from .compare import Difference, Step
 
+NOT_RECORDED = "the run differs from the recording"
+
 
 def gist(message: str) -> str:
     """The first words of an error message without names and values, to group similar errors."""
@@ -37,6 +39,14 @@ class Report:
         self.kinds[step.statement.kind] += 1
         if equal:
             self.equal["no rows" if step.ours.kind == "rows" and not step.ours.rows else step.ours.kind] += 1
+
+    def leave_recording(self, table: int, reason: str, last: Step | None) -> None:
+        """The tester reacts to a new difference with requests that a recording lacks, so this counts as unlisted."""
+        print(f"table {table}: {reason}")
+        if last:
+            print(f"  after {last.statement.text()}\n  accordd:   {last.ours}\n  Cassandra: {last.theirs}")
+        self.unlisted[NOT_RECORDED] += 1
+        self.differing_tables.add(table)
 
     def summary(self) -> str:
         return (

@@ -4,7 +4,7 @@ import asyncio
 import secrets
 import sys
 from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
-from contextlib import asynccontextmanager, closing
+from contextlib import ExitStack, asynccontextmanager, closing
 from dataclasses import dataclass, replace
 from itertools import cycle, islice
 from random import Random
@@ -17,6 +17,7 @@ from .draw.datatypes import draw_user_types
 from .draw.scenarios import Profile
 from .listed import listed_as
 from .pair import Keyspace, TablePair
+from .recording import NotRecorded, Player, Recorder, Recording, Reference
 from .report import Report, gist, signature
 from .shrink import Shrinker
 from .statement import Statement
@@ -31,7 +32,9 @@ TABLES_PER_PROGRESS_LINE = 25
 @dataclass(frozen=True)
 class Options:
     accordd: str
-    cassandra: str
+    # Without Cassandra, its answers come from `recording`. With it, they are added to `recording`, if there is one.
+    cassandra: str | None
+    recording: Recording | None
     seed: int
     statements: int
     workers: int
@@ -59,18 +62,28 @@ class Runner:
         self.drawn = 0
 
     @asynccontextmanager
-    async def connect(self) -> AsyncIterator[tuple[Connection, Connection]]:
-        with (
-            closing(await Connection.open(self.options.accordd)) as ours,
-            closing(await Connection.open(self.options.cassandra, CASSANDRA_LOGIN)) as theirs,
-        ):
+    async def connect(self) -> AsyncIterator[tuple[Connection, Connection | None]]:
+        with ExitStack() as stack:
+            ours = stack.enter_context(closing(await Connection.open(self.options.accordd)))
+            theirs = None
+            if self.options.cassandra:
+                theirs = stack.enter_context(closing(await Connection.open(self.options.cassandra, CASSANDRA_LOGIN)))
             yield ours, theirs
+
+    def reference(self, number: int, cassandra: Connection | None) -> Reference:
+        recording = self.options.recording
+        if cassandra is None:
+            assert recording is not None, "a run needs Cassandra or a recording"
+            return Player(self.keyspace.name, recording.get(number, ()))
+        if recording is None:
+            return cassandra
+        return Recorder(cassandra, self.keyspace.name, recording.setdefault(number, []))
 
     async def run(self) -> None:
         self.cases.write(FILE_HEAD)
         name = self.keyspace.name
         async with self.connect() as connections:
-            for connection in connections:
+            for connection in filter(None, connections):
                 nodes = 1 + len((await connection.query("SELECT peer FROM system.peers_v2")).rows)
                 replication = {"class": "SimpleStrategy", "replication_factor": min(nodes, 3)}
                 await connection.query(f"CREATE KEYSPACE {name} WITH replication = {replication}")
@@ -84,11 +97,11 @@ class Runner:
             finally:
                 await self.drop_keyspace(*connections)
 
-    async def drop_keyspace(self, ours: Connection, theirs: Connection) -> None:
+    async def drop_keyspace(self, ours: Connection, theirs: Connection | None) -> None:
         # Cassandra refuses to drop a keyspace with Accord tables, and dropping such a table can hang.
         uses_accord = any(profile.accord for profile in self.options.profiles)
         try:
-            for connection in (ours,) if uses_accord else (ours, theirs):
+            for connection in (ours,) if uses_accord or theirs is None else (ours, theirs):
                 await connection.query(f"DROP KEYSPACE {self.keyspace.name}")
         except (ServerError, OSError, EOFError) as error:
             print(f"could not drop keyspace {self.keyspace.name}: {error!r}", file=sys.stderr)
@@ -101,16 +114,24 @@ class Runner:
                 table = replace(profile.table(rng, self.user_types), transactional=self.options.transactional)
                 scenarios = [list(profile.scenario(Context(rng, table))) for _ in range(profile.scenarios_per_table)]
                 self.drawn += sum(statement.kind != "check" for scenario in scenarios for statement in scenario)
-                await self.run_table(number, TablePair(ours, theirs, self.keyspace, profile, table), scenarios)
+                pair = TablePair(ours, self.reference(number, theirs), self.keyspace, number, profile, table)
+                try:
+                    await self.run_table(number, pair, scenarios)
+                except NotRecorded as error:
+                    self.report.leave_recording(number, str(error), pair.last_step)
 
     async def run_table(self, number: int, pair: TablePair, scenarios: Iterable[Sequence[Statement]]) -> None:
         differences = [found for scenario in scenarios async for found in self.run_scenario(pair, scenario)]
+        if isinstance(pair.theirs, Player):
+            pair.theirs.finish()
         for index, difference in enumerate(differences):
             self.report.unlisted[key := signature(difference)] += 1
             self.report.differing_tables.add(number)
             if self.report.unlisted[key] <= self.options.cases_per_signature:
                 slow = not pair.profile.reuses_table or difference.steps[-1].statement.delay_ms
-                shrunk = await Shrinker(difference, pair.replay, SLOW_REPLAYS_MAX if slow else REPLAYS_MAX).shrink()
+                shrunk = difference
+                if self.options.cassandra:
+                    shrunk = await Shrinker(difference, pair.replay, SLOW_REPLAYS_MAX if slow else REPLAYS_MAX).shrink()
                 name = f"{pair.profile.name}_{self.options.seed}_{number}_{index}"
                 self.cases.write(conformance_case(name, shrunk, self.user_types))
                 self.cases.flush()
