@@ -105,21 +105,6 @@ fn every_order_of_three(kind: FastPathKind) {
 }
 
 #[test]
-fn all_orders_of_three_transactions_are_safe() {
-    every_order_of_three(Unoptimised);
-}
-
-#[test]
-fn all_orders_of_three_privileged_transactions_are_safe() {
-    every_order_of_three(PrivilegedWithoutDeps);
-}
-
-#[test]
-fn all_orders_of_three_privileged_transactions_with_deps_are_safe() {
-    every_order_of_three(PrivilegedWithDeps);
-}
-
-#[test]
 fn random_orders_with_mixed_variants_or_five_replicas_are_safe() {
     draw(None).expect("no walk violates safety");
 }
@@ -128,5 +113,27 @@ fn random_orders_with_mixed_variants_or_five_replicas_are_safe() {
 fn omitting_any_rule_violates_safety() {
     for flaw in Flaw::ALL {
         assert!(draw(Some(flaw)).is_err(), "{flaw:?} was not detected");
+    }
+}
+
+mod exhaustive {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs an optimised build"]
+    fn all_orders_of_three_transactions_are_safe() {
+        every_order_of_three(Unoptimised);
+    }
+
+    #[test]
+    #[ignore = "needs an optimised build"]
+    fn all_orders_of_three_privileged_transactions_are_safe() {
+        every_order_of_three(PrivilegedWithoutDeps);
+    }
+
+    #[test]
+    #[ignore = "needs an optimised build"]
+    fn all_orders_of_three_privileged_transactions_with_deps_are_safe() {
+        every_order_of_three(PrivilegedWithDeps);
     }
 }

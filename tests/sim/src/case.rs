@@ -113,9 +113,8 @@ mod tests {
         (report.events, report.trace_hash, report.shape_hash, report.violation)
     }
 
-    #[test]
-    fn replaying_a_tape_reproduces_the_recorded_run() {
-        for seed in 1..=120 {
+    fn assert_tapes_replay(seeds: u64) {
+        for seed in 1..=seeds {
             let options = Options::of_seed(seed, &Overrides::default());
             let (world, recorded) = World::with_tape(seed, options, Tape::recording(), None).finish(seed);
             let (options, tape) = (world.options.clone(), Tape::playing(world.tape.into_entries()));
@@ -124,12 +123,30 @@ mod tests {
         }
     }
 
-    #[test]
-    fn recording_changes_nothing() {
-        for seed in (1..=30).filter(|seed| Overrides::default().quorum_options(*seed).is_none()) {
+    fn assert_recording_changes_nothing(seeds: u64) {
+        for seed in (1..=seeds).filter(|seed| Overrides::default().quorum_options(*seed).is_none()) {
             let options = Options::of_seed(seed, &Overrides::default());
             let (_, recorded) = World::with_tape(seed, options, Tape::recording(), None).finish(seed);
             assert_eq!(recorded, crate::run_seed(seed, &Overrides::default(), None), "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn replaying_a_tape_reproduces_the_recorded_run() {
+        assert_tapes_replay(12);
+    }
+
+    #[test]
+    fn recording_changes_nothing() {
+        assert_recording_changes_nothing(8);
+    }
+
+    mod exhaustive {
+        #[test]
+        #[ignore = "needs a minute"]
+        fn tapes_of_many_seeds_replay_and_change_nothing() {
+            super::assert_tapes_replay(120);
+            super::assert_recording_changes_nothing(30);
         }
     }
 }

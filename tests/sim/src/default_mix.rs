@@ -1,11 +1,11 @@
-//! The default seeds detect the bugs that wrong clocks, lost disks, moves and backups expose.
+//! Searches the default seeds for the bugs that wrong clocks, lost disks, moves and backups expose.
 //!
 //! Each search runs the default seeds in order, with nothing overridden but the bug. To be short, it skips the seeds whose
 //! options cannot reach the bug, and the long ones that change the cluster unless the bug needs that.
 
 use crate::faults::{Fault, Leftover};
 use crate::hardened;
-use crate::mutants::{OF_DEFAULT_SEEDS, Search};
+use crate::mutants::Search;
 use crate::options::{Language, Options, Overrides};
 use crate::run_seed;
 use crate::world::World;
@@ -27,11 +27,20 @@ fn search(name: &str, overrides: &Overrides, checkers: &[&str], may_reach: impl 
     panic!("none of {SEEDS_MAX} default seeds detects {name}");
 }
 
-fn search_quorum_tables(mutant: QuorumMutant, may_reach: impl Fn(&hardened::Options) -> bool) {
+/// Panics unless a default seed of quorum or hardened tables that `may_reach` the bug detects it.
+pub fn search_quorum_tables(mutant: QuorumMutant, may_reach: impl Fn(&hardened::Options) -> bool) {
     let default = Overrides::default();
     let may_reach = |seed| default.quorum_options(seed).is_some_and(|options| may_reach(&options));
     let overrides = Overrides { quorum_mutant: Some(mutant), ..default };
     search(&format!("{mutant:?}"), &overrides, &["Q-DURABLE", "Q-FRESH"], may_reach);
+}
+
+/// Panics unless a default seed of transactions detects the bug.
+pub fn search_transactions(mutant: Mutant) {
+    let default = Overrides::default();
+    let overrides = Overrides { mutant: Some(mutant), ..default };
+    let may_reach = |seed| default.quorum_options(seed).is_none() && may_reach(mutant, seed);
+    search(&format!("{mutant:?}"), &overrides, Search::of(mutant).checkers, may_reach);
 }
 
 fn may_reach(mutant: Mutant, seed: u64) -> bool {
@@ -60,25 +69,4 @@ fn may_reach(mutant: Mutant, seed: u64) -> bool {
         Mutant::RestoreResumesAtHighestMark => backups() != (false, false),
         _ => options.generator == Search::of(mutant).generator,
     }
-}
-
-#[test]
-fn default_seeds_detect_the_bugs_of_clocks_rebuilds_moves_and_backups() {
-    let default = Overrides::default();
-    for mutant in OF_DEFAULT_SEEDS {
-        let overrides = Overrides { mutant: Some(mutant), ..default };
-        let may_reach = |seed| default.quorum_options(seed).is_none() && may_reach(mutant, seed);
-        search(&format!("{mutant:?}"), &overrides, Search::of(mutant).checkers, may_reach);
-    }
-}
-
-#[test]
-fn default_seeds_detect_the_bugs_of_quorum_and_hardened_tables() {
-    for mutant in [QuorumMutant::StayingReplicaSkipsMerge, QuorumMutant::WriteIgnoresMove] {
-        search_quorum_tables(mutant, |options| options.table.is_none() && options.moves > 0);
-    }
-    for mutant in [QuorumMutant::RefillSkipped, QuorumMutant::RefillingReplicaReads] {
-        search_quorum_tables(mutant, |options| options.table.is_none() && options.disk_losses > 0);
-    }
-    search_quorum_tables(QuorumMutant::RefillSkipped, |options| options.table.is_some() && options.disk_losses > 0);
 }

@@ -14,11 +14,11 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 /// Requests sent by the original coordinator and by a recovery coordinator.
-const LIVE: [&str; 5] = ["PreAccept", "Accept", "Commit", "Stable", "Apply"];
+pub const LIVE: [&str; 5] = ["PreAccept", "Accept", "Commit", "Stable", "Apply"];
 const RECOVERY: [&str; 6] = ["BeginRecovery", "NotAccept", "Accept", "Commit", "Stable", "Apply"];
 
 /// Replies from a replica to the original coordinator.
-const ANSWERS: [&str; 5] = ["PreAcceptOk", "AcceptReply", "CommitReply", "ReadOk", "ApplyReply"];
+pub const ANSWERS: [&str; 5] = ["PreAcceptOk", "AcceptReply", "CommitReply", "ReadOk", "ApplyReply"];
 
 /// Ticks until a crashed node restarts, unless the crash is permanent.
 const DOWN: u64 = 300;
@@ -131,6 +131,19 @@ impl Tier {
     pub fn point_count(&self) -> usize {
         self.points.len()
     }
+
+    /// The kinds of message at which a crash occurred, and "answering" for the reply to the client.
+    pub fn messages(&self) -> BTreeSet<&'static str> {
+        let name = |point: &KillPoint| match *point {
+            KillPoint::Answering => "answering",
+            KillPoint::Sending { verb, .. }
+            | KillPoint::Received { verb, .. }
+            | KillPoint::Appended { verb, .. }
+            | KillPoint::Synced { verb, .. }
+            | KillPoint::Answered { verb, .. } => verb,
+        };
+        self.points.iter().map(name).collect()
+    }
 }
 
 impl Scenario {
@@ -158,28 +171,5 @@ impl Scenario {
         }
         let sprung = self.traps.len() - world.traps.waiting.len();
         (sprung, world.events(), world.ghost.violation.take())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_normal_path_message_triggers_a_crash() {
-        let mut tier = Tier::default();
-        // The first 2,000 scenarios include all those with a single crash.
-        all_at_three().iter().enumerate().take(2000).for_each(|(place, scenario)| tier.run(place, scenario));
-        assert_eq!(tier.failures, []);
-        let names = |point: &KillPoint| match *point {
-            KillPoint::Answering => "answering",
-            KillPoint::Sending { verb, .. }
-            | KillPoint::Received { verb, .. }
-            | KillPoint::Appended { verb, .. }
-            | KillPoint::Synced { verb, .. }
-            | KillPoint::Answered { verb, .. } => verb,
-        };
-        let seen: BTreeSet<&str> = tier.points.iter().map(names).collect();
-        assert!(LIVE.iter().chain(&ANSWERS).chain(&["answering"]).all(|name| seen.contains(name)), "{seen:?}");
     }
 }

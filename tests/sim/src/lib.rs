@@ -8,8 +8,8 @@ mod case;
 pub mod checker;
 pub mod conditions;
 mod cql;
-#[cfg(all(test, feature = "mutants"))]
-mod default_mix;
+#[cfg(feature = "mutants")]
+pub mod default_mix;
 pub mod exhaustive;
 mod expiry;
 mod faults;

@@ -23,7 +23,7 @@ pub const BLACK_BOX: &[&str] = &[
     "L2",
 ];
 
-/// The bugs that the crate's unit tests find with the default seeds, so that no test need use their own generators.
+/// The bugs that the tests find with the default seeds, so that no test need use their own generators.
 pub const OF_DEFAULT_SEEDS: [Mutant; 14] = [
     Mutant::RebuildTrustsOwnClock,
     Mutant::RebuildAwaitsLostVotes,

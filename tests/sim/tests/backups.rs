@@ -160,12 +160,26 @@ fn a_salvage_lists_a_transaction_that_wrote_to_a_shard_without_a_survivor() {
 
 #[test]
 fn default_seeds_take_backups_and_salvages() {
+    assert_default_seeds_take_backups(120);
+}
+
+fn assert_default_seeds_take_backups(seeds: u64) {
     let mut summary = Summary::default();
-    for seed in 1..=400 {
+    for seed in 1..=seeds {
         summary.take(run_seed(seed, &Overrides::default(), None));
     }
     assert_eq!(summary.failures, []);
     for name in ["backup taken", "backup attempt failed", "salvage", "salvage lists Omitted"] {
         assert!(summary.counters.get(name) > 0, "no run has covered: {name}");
+    }
+}
+
+mod exhaustive {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs an optimised build"]
+    fn more_default_seeds() {
+        assert_default_seeds_take_backups(400);
     }
 }

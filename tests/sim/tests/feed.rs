@@ -23,7 +23,7 @@ fn the_feed_equals_the_history_under_the_default_faults() {
 
 #[test]
 fn the_feed_equals_the_history_while_nodes_join_and_leave() {
-    run(Some(Generator::Reshape), 25);
+    run(Some(Generator::Reshape), 5);
 }
 
 #[test]
@@ -40,5 +40,15 @@ fn seeds_that_have_failed_pass() {
     for (seed, generator) in lost_disk.into_iter().chain(lost_nodes.map(|seed| (seed, None))) {
         let report = run_seed(seed, &Overrides { generator, has_feed: true, ..Overrides::default() }, None);
         assert_eq!(report.violation, None, "seed {seed}");
+    }
+}
+
+mod exhaustive {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs an optimised build"]
+    fn more_joins_and_departures() {
+        run(Some(Generator::Reshape), 25);
     }
 }

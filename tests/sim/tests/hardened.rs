@@ -24,26 +24,58 @@ fn quiet(seed: u64, replicas: usize, table: hardened::Options, operations: u64) 
 }
 
 fn passing(runs: impl IntoIterator<Item = Options>) -> Report {
+    passing_until(runs, |_| false)
+}
+
+/// Stops before the end of `runs` once their sum `is_enough`.
+fn passing_until(runs: impl IntoIterator<Item = Options>, is_enough: impl Fn(&Report) -> bool) -> Report {
     let mut sum = Report::default();
     for options in runs {
         let report = run(&options);
         assert_eq!(report.violations, [], "{options:?}");
         assert!(report.operations >= options.operations, "{options:?}");
         sum.merge(report);
+        if is_enough(&sum) {
+            break;
+        }
     }
     sum
 }
 
+/// How many of its runs a test makes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Extent {
+    /// Until they have reached all that the test is about.
+    UntilCovered,
+    All,
+}
+
+fn assert_reach(runs: impl IntoIterator<Item = Options>, paths: &[&str], extent: Extent) {
+    let is_covered = |report: &Report| paths.iter().all(|path| report.count(path) > 0);
+    let report = passing_until(runs, |report| extent == Extent::UntilCovered && is_covered(report));
+    assert!(is_covered(&report), "one of {paths:?} is missing: {report}");
+}
+
 #[test]
 fn each_misbehaviour_acts_alone_and_does_no_harm() {
-    for (seed, &lie) in (0..).zip(Misbehaviour::ALL) {
-        let runs =
-            [(4, Mode::FullSym, 600), (7, Mode::FullSym, 200), (4, Mode::HalfSym, 150), (4, Mode::PublicKey, 30)];
-        let report = passing((4 * seed..).zip(runs).map(|(seed, (replicas, mode, operations))| Options {
+    assert_each_misbehaviour_is_harmless(Extent::UntilCovered);
+}
+
+fn assert_each_misbehaviour_is_harmless(extent: Extent) {
+    const SHORT: [(usize, Mode, u64); 2] = [(4, Mode::FullSym, 200), (4, Mode::HalfSym, 30)];
+    const LONG: [(usize, Mode, u64); 4] =
+        [(4, Mode::FullSym, 600), (7, Mode::FullSym, 200), (4, Mode::HalfSym, 150), (4, Mode::PublicKey, 30)];
+    for (index, &lie) in (0..).zip(Misbehaviour::ALL) {
+        let options = |(seed, (replicas, mode, operations)): (u64, _)| Options {
             misbehaviours: vec![lie],
             has_faults: seed % 2 == 0,
             ..quiet(seed, replicas, table(mode), operations)
-        }));
+        };
+        let mut report = passing((4 * index..).zip(SHORT).map(options));
+        if extent == Extent::All || report.acted.is_empty() {
+            let is_enough = |report: &Report| extent == Extent::UntilCovered && !report.acted.is_empty();
+            report.merge(passing_until((4 * index..).zip(LONG).map(options), is_enough));
+        }
         assert_eq!(report.acted.keys().collect::<Vec<_>>(), [&lie]);
     }
 }
@@ -68,12 +100,14 @@ fn each_variant_survives_all_misbehaviours_at_once() {
 
 #[test]
 fn drawn_seeds_pass_and_reach_the_slow_paths() {
-    let report = passing((0..30).map(|seed| Options::of_seed(seed, None)));
+    assert_drawn_seeds_reach_the_slow_paths(Extent::UntilCovered);
+}
+
+fn assert_drawn_seeds_reach_the_slow_paths(extent: Extent) {
     let paths = ["crashes", "read repairs", "hints delivered", "entries repaired", "further queries", "MAC fallbacks"];
     let shared = ["shared reads", "shared reads repeated", "lies about shared reads"];
-    for path in paths.into_iter().chain(["nodes caught", "clients caught", "proven reads"]).chain(shared) {
-        assert!(report.count(path) > 0, "{path}");
-    }
+    let all = [&paths[..], &["nodes caught", "clients caught", "proven reads"], &shared].concat();
+    assert_reach((0..30).map(|seed| Options::of_seed(seed, None)), &all, extent);
 }
 
 #[test]
@@ -132,12 +166,16 @@ fn the_forger_is_caught_in_every_mode() {
 
 #[test]
 fn a_revocation_loses_no_write_and_lets_none_in() {
-    let report = passing((0..24).map(|seed| Options {
+    assert_revocations_are_safe(&[0, 1, 12, 13, 14, 16]);
+}
+
+fn assert_revocations_are_safe(seeds: &[u64]) {
+    let report = passing(seeds.iter().map(|&seed| Options {
         misbehaviours: [Misbehaviour::Revoked, Misbehaviour::StaleValue][..1 + seed as usize / 12].to_vec(),
         has_faults: seed % 2 == 0,
         ..quiet(seed, 4, table(Mode::FullSym), 800)
     }));
-    assert_eq!(report.count("revocations"), 24);
+    assert_eq!(report.count("revocations"), seeds.len() as u64);
     let paths = ["writes countersigned", "revocations interrupted", "attestations forged", "listings forged"];
     for path in paths.into_iter().chain(["policies confirmed"]) {
         assert!(report.count(path) > 0, "{path}: {report}");
@@ -170,19 +208,16 @@ fn disrupted(is_hardened: bool) -> impl Iterator<Item = Options> {
 
 #[test]
 fn drawn_seeds_lose_disks_and_move_tables_without_losing_a_write() {
-    for (is_hardened, count, paths) in [
-        (false, 40, &["refills", "moves of quorum tables", "factors lowered", "moves by agents", "nodes fenced"][..]),
-        (true, 8, &["refills", "moves of hardened tables"]),
-    ] {
-        let report = passing(disrupted(is_hardened).take(count));
-        for path in paths {
-            assert!(report.count(path) > 0, "{path}: {report}");
-        }
-    }
+    assert_disrupted_seeds_pass(Extent::UntilCovered);
 }
 
-#[test]
-fn drawn_seeds_find_the_bugs_of_moves_and_refills() {
+fn assert_disrupted_seeds_pass(extent: Extent) {
+    let of_quorum_tables = ["refills", "moves of quorum tables", "factors lowered", "moves by agents", "nodes fenced"];
+    assert_reach(disrupted(false).take(40), &of_quorum_tables, extent);
+    assert_reach(disrupted(true).take(8), &["refills", "moves of hardened tables"], extent);
+}
+
+fn assert_drawn_seeds_find_the_bugs_of_moves_and_refills() {
     for (mutant, is_hardened) in [
         (Mutant::StayingReplicaSkipsMerge, false),
         (Mutant::WriteIgnoresMove, false),
@@ -193,5 +228,40 @@ fn drawn_seeds_find_the_bugs_of_moves_and_refills() {
         let runs = disrupted(is_hardened).take(200).map(|options| run(&Options { mutant: Some(mutant), ..options }));
         let check = runs.flat_map(|report| report.violations).map(|violation| violation.check).next();
         assert!(matches!(check, Some(Check::Durability | Check::Freshness)), "{mutant:?}: {check:?}");
+    }
+}
+
+mod exhaustive {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs an optimised build"]
+    fn each_misbehaviour_in_long_runs() {
+        assert_each_misbehaviour_is_harmless(Extent::All);
+    }
+
+    #[test]
+    #[ignore = "needs an optimised build"]
+    fn more_drawn_seeds() {
+        assert_drawn_seeds_reach_the_slow_paths(Extent::All);
+    }
+
+    #[test]
+    #[ignore = "needs an optimised build"]
+    fn more_revocations() {
+        assert_revocations_are_safe(&Vec::from_iter(0..24));
+    }
+
+    #[test]
+    #[ignore = "needs an optimised build"]
+    fn more_lost_disks_and_moves() {
+        assert_disrupted_seeds_pass(Extent::All);
+    }
+
+    #[test]
+    #[ignore = "needs an optimised build"]
+    fn drawn_seeds_find_the_bugs_of_moves_and_refills() {
+        // In CI, scripts and the default seeds detect the same bugs.
+        assert_drawn_seeds_find_the_bugs_of_moves_and_refills();
     }
 }

@@ -1,14 +1,17 @@
 //! The simulator detects every injected bug. Needs the `mutants` feature.
 //!
-//! Random schedules find most bugs within the limits in `tests/sim/src/mutants.rs`. Each bug that needs thousands of seeds has
+//! Random schedules find most bugs within the limits in `tests/sim/src/mutants.rs`. Each bug that needs hundreds of seeds has
 //! a scripted schedule instead, which does not depend on the generators. `accordd sim shrink SEED --mutant BUG` writes
 //! such a file, and `accordd sim replay FILE --trace` shows its run.
 #![cfg(feature = "mutants")]
 
+use crate::scripted::injected_bugs::CAUGHT;
 use sim::mutants::{OF_DEFAULT_SEEDS, Search};
 use sim::{Case, Mutant, Script, Setting};
 
-const SCHEDULES: [(Mutant, &str); 5] = [
+const SCHEDULES: [(Mutant, &str); 7] = [
+    (Mutant::MediumDepsNotMerged, include_str!("schedules/medium_deps_not_merged.toml")),
+    (Mutant::FailedSyncTrusted, include_str!("schedules/failed_sync_trusted.toml")),
     (Mutant::StableForgetsProposal, include_str!("schedules/stable_forgets_proposal.toml")),
     (Mutant::NoSimpleWait, include_str!("schedules/no_simple_wait.toml")),
     (Mutant::UnstableCounts, include_str!("schedules/unstable_counts.toml")),
@@ -16,34 +19,72 @@ const SCHEDULES: [(Mutant, &str); 5] = [
     (Mutant::SlowWithoutCommit, include_str!("schedules/slow_without_commit.toml")),
 ];
 
-fn assert_found_by_random_schedules(is_selected: impl Fn(Mutant) -> bool) {
-    let has_script = [
-        Mutant::HolesReplayed,
-        Mutant::FencedBeforeOthersApply,
-        Mutant::EarlyReadMissesCollected,
-        Mutant::RangeReadIgnoresDeps,
-        Mutant::RangeReadPassesDeps,
-        Mutant::BundledReadIgnoresDeps,
-        Mutant::FeedClosesNothing,
-        Mutant::FeedPassesUnfinished,
-        Mutant::FeedTrustsMajority,
-        Mutant::FeedHidesGap,
-    ];
-    let is_scripted = |mutant| has_script.contains(&mutant) || SCHEDULES.iter().any(|(other, _)| *other == mutant);
-    let mutants = Mutant::ALL.into_iter().filter(|mutant| is_selected(*mutant) && !is_scripted(*mutant));
-    let survivors: Vec<Mutant> =
-        mutants.filter(|mutant| Search::of(*mutant).run(*mutant, 1, |_| ()).is_none()).collect();
+/// The bugs that no random search finds within a test's time.
+const ONLY_SCRIPTED: [Mutant; 15] = [
+    Mutant::HolesReplayed,
+    Mutant::FencedBeforeOthersApply,
+    Mutant::EarlyReadMissesCollected,
+    Mutant::RangeReadIgnoresDeps,
+    Mutant::RangeReadPassesDeps,
+    Mutant::BundledReadIgnoresDeps,
+    Mutant::FeedClosesNothing,
+    Mutant::FeedPassesUnfinished,
+    Mutant::FeedTrustsMajority,
+    Mutant::FeedHidesGap,
+    Mutant::StableForgetsProposal,
+    Mutant::NoSimpleWait,
+    Mutant::UnstableCounts,
+    Mutant::ProposalAddsLocal,
+    Mutant::SlowWithoutCommit,
+];
+
+/// The bugs that need hundreds of seeds, or dozens of long ones. They have scripts, and only the exhaustive tier searches for them.
+const SLOW_TO_FIND: [Mutant; 6] = [
+    Mutant::StaleRowsKept,
+    Mutant::BlindWriteSkipsWait,
+    Mutant::PreAcceptOverwritesAccepted,
+    Mutant::MediumDepsNotMerged,
+    Mutant::LowestAcceptedBallot,
+    Mutant::FailedSyncTrusted,
+];
+
+fn assert_found_by_random_schedules(mutants: impl IntoIterator<Item = Mutant>) {
+    let survives = |mutant: &Mutant| Search::of(*mutant).run(*mutant, 1, |_| ()).is_none();
+    let survivors: Vec<Mutant> = mutants.into_iter().filter(survives).collect();
     assert!(survivors.is_empty(), "the expected checkers did not detect {survivors:?}");
+}
+
+/// The bugs that neither a script nor the search of the default seeds covers.
+fn quick_to_find() -> impl Iterator<Item = Mutant> {
+    let others = [&ONLY_SCRIPTED[..], &SLOW_TO_FIND, &OF_DEFAULT_SEEDS].concat();
+    Mutant::ALL.into_iter().filter(move |mutant| !others.contains(mutant))
 }
 
 #[test]
 fn random_schedules_detect_protocol_bugs() {
-    assert_found_by_random_schedules(|mutant| !mutant.is_of_language() && !OF_DEFAULT_SEEDS.contains(&mutant));
+    let is_of_protocol = |mutant: &Mutant| !mutant.is_of_language() && !mutant.is_of_topology();
+    assert_found_by_random_schedules(quick_to_find().filter(is_of_protocol));
+}
+
+#[test]
+fn random_schedules_detect_topology_bugs() {
+    assert_found_by_random_schedules(quick_to_find().filter(|mutant| mutant.is_of_topology()));
 }
 
 #[test]
 fn random_schedules_detect_cql_bugs() {
-    assert_found_by_random_schedules(Mutant::is_of_language);
+    assert_found_by_random_schedules(quick_to_find().filter(|mutant| mutant.is_of_language()));
+}
+
+#[test]
+fn each_bug_that_is_slow_to_find_has_a_script() {
+    let scripted =
+        Vec::from_iter(SCHEDULES.map(|(mutant, _)| mutant).into_iter().chain(CAUGHT.map(|(_, mutant)| mutant)));
+    let of_moves = include_str!("../src/world/changes/scripts.rs");
+    for mutant in SLOW_TO_FIND {
+        let is_of_a_move = of_moves.contains(&format!("(Mutant::{mutant:?}, "));
+        assert!(scripted.contains(&mutant) || is_of_a_move, "{mutant:?}");
+    }
 }
 
 #[test]
@@ -88,5 +129,13 @@ fn scripted_journal_hole_is_detected_when_replay_continues_past_it() {
 fn black_box_checkers_detect_frequent_bugs() {
     for mutant in [Mutant::ApplyBeforeDependencies, Mutant::SlowProposesFirst, Mutant::ReplyBeforeSync] {
         assert!(Search::from_outside(mutant).run(mutant, 1, |_| ()).is_some(), "{mutant:?}");
+    }
+}
+
+mod exhaustive {
+    #[test]
+    #[ignore = "needs about two minutes"]
+    fn random_schedules_detect_the_bugs_that_are_slow_to_find() {
+        super::assert_found_by_random_schedules(super::SLOW_TO_FIND);
     }
 }

@@ -12,9 +12,13 @@ fn clean(generator: Generator, seeds: u64) -> Summary {
 
 #[test]
 fn topology_and_schema_change_safely_under_faults() {
+    assert_reshaping_is_safe(10);
+}
+
+fn assert_reshaping_is_safe(seeds: u64) {
     let (overrides, mut summary) =
         (Overrides { generator: Some(Generator::Reshape), ..Overrides::default() }, Summary::default());
-    (1..=40).for_each(|seed| summary.take(run_seed(seed, &overrides, None)));
+    (1..=seeds).for_each(|seed| summary.take(run_seed(seed, &overrides, None)));
     assert!(summary.failures.is_empty(), "{:?}", summary.failures);
     let changes = ["node fenced", "node left", "epoch with learners", "entries streamed", "stale rows erased"];
     for name in changes.into_iter().chain(["job failed", "dropped table refused", "message held for its epoch"]) {
@@ -24,8 +28,12 @@ fn topology_and_schema_change_safely_under_faults() {
 
 #[test]
 fn runs_with_a_reorder_buffer_are_clean() {
+    assert_reordering_is_safe(60);
+}
+
+fn assert_reordering_is_safe(seeds: u64) {
     let (overrides, mut summary) = (Overrides { reorder: 12, ..Overrides::default() }, Summary::default());
-    (1..=300).for_each(|seed| summary.take(run_seed(seed, &overrides, None)));
+    (1..=seeds).for_each(|seed| summary.take(run_seed(seed, &overrides, None)));
     assert_eq!(summary.failures, []);
 }
 
@@ -40,7 +48,11 @@ fn sim_swarm_is_clean() {
 /// receive.
 #[test]
 fn sim_storm_is_clean_and_complete() {
-    let summary = clean(Generator::Storm, 500);
+    assert_storms_are_clean_and_complete(200);
+}
+
+fn assert_storms_are_clean_and_complete(seeds: u64) {
+    let summary = clean(Generator::Storm, seeds);
     for class in FaultClass::ALL {
         assert!(summary.counters.get(&class.counter()) > 0, "{class:?}");
     }
@@ -91,7 +103,11 @@ fn sim_calm_takes_the_fast_path() {
 
 #[test]
 fn same_seed_same_trace() {
-    for seed in 1..=100 {
+    assert_seeds_repeat(20);
+}
+
+fn assert_seeds_repeat(seeds: u64) {
+    for seed in 1..=seeds {
         let overrides = Overrides::default();
         let (one, other) = (run_seed(seed, &overrides, None), run_seed(seed, &overrides, None));
         assert_eq!(one, other, "seed {seed}");
@@ -105,4 +121,32 @@ fn printing_a_trace_changes_nothing() {
     let printed = run_seed(11, &Overrides::default(), Some(&mut print));
     assert_eq!(printed, run_seed(11, &Overrides::default(), None));
     assert!(lines > 10);
+}
+
+mod exhaustive {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs an optimised build"]
+    fn more_reshaping() {
+        assert_reshaping_is_safe(40);
+    }
+
+    #[test]
+    #[ignore = "needs an optimised build"]
+    fn more_reordering() {
+        assert_reordering_is_safe(300);
+    }
+
+    #[test]
+    #[ignore = "needs an optimised build"]
+    fn more_storms() {
+        assert_storms_are_clean_and_complete(500);
+    }
+
+    #[test]
+    #[ignore = "needs an optimised build"]
+    fn more_repeated_seeds() {
+        assert_seeds_repeat(100);
+    }
 }

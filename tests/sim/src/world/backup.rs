@@ -129,7 +129,7 @@ impl World<'_> {
     }
 
     /// Whether a run that has not started will take a backup, and whether it will salvage one.
-    #[cfg(all(test, feature = "mutants"))]
+    #[cfg(feature = "mutants")]
     pub(crate) fn planned_backups(&self) -> (bool, bool) {
         let events = || self.queue.iter().map(|queued| &queued.0.event);
         let has_backup = events().any(|event| matches!(event, Event::Backup(BackupEvent::Begin)));

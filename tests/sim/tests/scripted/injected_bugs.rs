@@ -6,7 +6,9 @@ use sim::Mutant;
 use std::panic::catch_unwind;
 
 /// Each scenario with a bug that it must detect.
-const CAUGHT: [(fn(), Mutant); 39] = [
+pub(crate) const CAUGHT: [(fn(), Mutant); 41] = [
+    (blind_write_is_acknowledged_only_after_its_dependencies_are_applied, Mutant::BlindWriteSkipsWait),
+    (late_pre_accept_leaves_an_accepted_proposal_alone, Mutant::PreAcceptOverwritesAccepted),
     (late_transaction_executes_after_the_time_that_the_feed_has_passed, Mutant::FeedClosesNothing),
     (restarted_replicas_keep_their_vote_floor, Mutant::FeedClosesNothing),
     (feed_waits_for_a_decided_transaction_that_no_replica_has_applied, Mutant::FeedPassesUnfinished),

@@ -7,7 +7,7 @@ mod catch_up;
 mod clocks;
 mod feed;
 #[cfg(feature = "mutants")]
-mod injected_bugs;
+pub(crate) mod injected_bugs;
 mod kit;
 mod load;
 mod lost_disk;

@@ -1,4 +1,4 @@
-//! Ephemeral reads.
+//! Ephemeral reads, and writes that read nothing.
 
 use crate::scripted::kit::*;
 use sim::{Ruling, Script};
@@ -118,5 +118,20 @@ fn range_read_lists_the_partitions_if_its_reader_is_silent() {
     run_until(&mut script, 10_000, |script| script.counters().get("keys listed") == 1).expect("the scan is answered");
     assert!(sent(&script, "ListKeys") > 0 && script.counters().get("partition read in a range") == 0);
     script.release();
+    script.finish();
+}
+
+/// Otherwise a transaction that starts after the acknowledgement could be ordered before the write's dependency.
+#[test]
+pub(crate) fn blind_write_is_acknowledged_only_after_its_dependencies_are_applied() {
+    let mut script = Script::new(quiet());
+    rule(&mut script, |m| hold_if(m.owner == 1 && m.name == "Apply"));
+    let earlier = script.begin(1, 0b1, 0b1);
+    run_until(&mut script, 1000, |script| script.is_applied(earlier)).expect("the first client is answered");
+    let blind = script.begin(2, 0, 0b1);
+    script.run_for(100);
+    assert!(!script.is_applied(blind), "no replica has applied its dependency");
+    script.release();
+    run_until(&mut script, 1000, |script| script.is_applied(blind)).expect("the second client is answered");
     script.finish();
 }

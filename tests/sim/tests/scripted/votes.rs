@@ -6,7 +6,7 @@ use protocol::message::{
 };
 use protocol::{DepSet, Deps, Status, Timestamp, TxnId};
 use sim::checker::Rng;
-use sim::{Ruling, Script};
+use sim::{Ruling, Script, Setting};
 use std::collections::BTreeMap;
 
 /// When the third vote is lost, the round must neither wait forever nor take the fast path.
@@ -302,5 +302,23 @@ pub(crate) fn vote_survives_a_power_loss() {
         .into_iter()
         .any(|verb| matches!(verb, ReplyVerb::PreAcceptOk(ok) if ok.deps.ids().any(|dep| dep == id)));
     assert!(names_it);
+    script.finish();
+}
+
+/// Node 3 gets the Accept before the PreAccept. A recovery relies on the proposal that it has accepted.
+#[test]
+pub(crate) fn late_pre_accept_leaves_an_accepted_proposal_alone() {
+    let mut script = Script::new(Setting { is_fast: false, ..quiet() });
+    rule(&mut script, |m| hold_if((m.name == "PreAccept" && m.to == 3) || m.name == "AcceptReply"));
+    let txn = script.begin(1, 0b1, 0b1);
+    let is_accepted = |script: &Script| command(script, 3, txn).status() > Status::PreAccepted;
+    run_until(&mut script, 1000, is_accepted).expect("node 3 accepts the proposal");
+    let accepted = command(&script, 3, txn);
+    assert!(accepted.txn().is_none(), "node 3 has not seen the PreAccept");
+    release(&mut script, |m| m.name == "PreAccept");
+    script.run_for(10);
+    let after = command(&script, 3, txn);
+    assert_eq!((after.status(), after.execute_at()), (accepted.status(), accepted.execute_at()));
+    script.release();
     script.finish();
 }

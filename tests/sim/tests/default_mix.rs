@@ -1,0 +1,31 @@
+//! The default seeds detect the bugs that wrong clocks, lost disks, moves and backups expose. Needs the `mutants` feature.
+#![cfg(feature = "mutants")]
+
+use quorum::hardened::Mutant;
+use sim::default_mix::{search_quorum_tables, search_transactions};
+use sim::mutants::OF_DEFAULT_SEEDS;
+
+#[test]
+fn default_seeds_detect_the_bugs_of_clocks_rebuilds_and_backups() {
+    for mutant in OF_DEFAULT_SEEDS.into_iter().filter(|mutant| !mutant.is_of_topology()) {
+        search_transactions(mutant);
+    }
+}
+
+#[test]
+fn default_seeds_detect_the_bugs_of_moves() {
+    for mutant in OF_DEFAULT_SEEDS.into_iter().filter(|mutant| mutant.is_of_topology()) {
+        search_transactions(mutant);
+    }
+}
+
+#[test]
+fn default_seeds_detect_the_bugs_of_quorum_and_hardened_tables() {
+    for mutant in [Mutant::StayingReplicaSkipsMerge, Mutant::WriteIgnoresMove] {
+        search_quorum_tables(mutant, |options| options.table.is_none() && options.moves > 0);
+    }
+    for mutant in [Mutant::RefillSkipped, Mutant::RefillingReplicaReads] {
+        search_quorum_tables(mutant, |options| options.table.is_none() && options.disk_losses > 0);
+    }
+    search_quorum_tables(Mutant::RefillSkipped, |options| options.table.is_some() && options.disk_losses > 0);
+}
