@@ -216,6 +216,8 @@ async fn journal_that_fills_its_disk_is_compacted_automatically() {
     let mut config = Config::read(&processes.file).expect("the read succeeds");
     // Neither the journal's size limit nor the checkpoint period is reached in this test.
     config.rows.checkpoint_period = Duration::from_secs(3600);
+    // A full disk has space again only once the GC watermark, which trails by this deadline, has passed its records.
+    config.timeouts.client_deadline = Duration::from_secs(2);
     fs::write(&processes.file, config.to_text()).expect("the write succeeds");
     processes.start_all().await;
     let connection = processes.connect(1).await;

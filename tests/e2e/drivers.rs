@@ -67,12 +67,6 @@ fn java_writes_and_reads_every_table_of_the_schema_files() {
 }
 
 #[test]
-#[ignore = "needs tests/drivers/install java"]
-fn java_pekko_persistence_tck() {
-    run("run.py", &["pekko"]);
-}
-
-#[test]
 #[ignore = "needs tests/drivers/install go"]
 fn gocql_driver_and_example() {
     run("run.py", &["gocql"]);
@@ -120,14 +114,25 @@ fn python_cqlengine_syncs_models_and_queries_by_index() {
     run("run.py", &["cqlengine"]);
 }
 
-#[test]
-#[ignore = "needs tests/drivers/install java"]
-fn java_flyway_applies_migrations() {
-    run("run.py", &["flyway"]);
-}
+/// Frameworks on top of the drivers, and the driver that takes long to build.
+mod exhaustive {
+    use super::run;
 
-#[test]
-#[ignore = "needs tests/drivers/install rust"]
-fn rust_scylla_driver_runs_a_bank() {
-    run("run.py", &["scylla"]);
+    #[test]
+    #[ignore = "needs tests/drivers/install java"]
+    fn java_pekko_persistence_tck() {
+        run("run.py", &["pekko"]);
+    }
+
+    #[test]
+    #[ignore = "needs tests/drivers/install java"]
+    fn java_flyway_applies_migrations() {
+        run("run.py", &["flyway"]);
+    }
+
+    #[test]
+    #[ignore = "needs tests/drivers/install rust"]
+    fn rust_scylla_driver_runs_a_bank() {
+        run("run.py", &["scylla"]);
+    }
 }

@@ -27,10 +27,12 @@ T = TypeVar("T")
 def wait_until(what: str, condition: Callable[[], T | None]) -> T:
     deadline = time.monotonic() + TIMEOUT_S
     while time.monotonic() < deadline:
+        polled_at = time.monotonic()
         with suppress(OSError):
             if result := condition():
                 return result
-        time.sleep(0.02)
+        # A costly poll, such as one that runs a command, would otherwise take the CPU from the nodes.
+        time.sleep(min(max(10 * (time.monotonic() - polled_at), 0.02), 0.5))
     raise TimeoutError(f"timed out waiting until {what}")
 
 
@@ -101,8 +103,21 @@ class Sandbox:
 class Nodes:
     """Up to six `accordd serve` processes with two command stores each, in the folder `name` of a sandbox."""
 
-    def __init__(self, box: Sandbox, name: str, count: int, settings: str = "", like: "Nodes | None" = None) -> None:
-        """With `like`, the cluster has the same id and administrator as that one."""
+    def __init__(
+        self,
+        box: Sandbox,
+        name: str,
+        count: int,
+        settings: str = "",
+        like: "Nodes | None" = None,
+        deadline: str | None = None,
+    ) -> None:
+        """With `like`, the cluster has the same id and administrator as that one.
+
+        `deadline` replaces `client_deadline` and shortens `gc_margin`. Each step of a move or a rebuild waits for both.
+        """
+        if deadline:
+            settings += f'\n[timeouts]\nclient_deadline = "{deadline}"\ngc_margin = "500ms"'
         self.box, self.name, self.ids, self.port = box, name, range(1, count + 1), box.reserve_ports()
         self.id: str = like.id if like else secrets.token_hex(16)
         self.login: list[str] = []

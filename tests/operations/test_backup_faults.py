@@ -243,7 +243,7 @@ class SalvageTest(OperationsTest):
         self.assertFalse((self.box.dir / "backups").exists())
 
     def test_a_rebuild_waits_for_the_node_with_the_last_copy_which_the_salvage_reads_too(self) -> None:
-        old = Nodes(self.box, "old", 5, '[timeouts]\nclient_deadline = "2s"')
+        old = Nodes(self.box, "old", 5, deadline="2s")
         for file in (self.box.dir / "old").glob("*.toml"):
             file.write_text(file.read_text().replace("[cluster]\n", '[cluster]\nfence_after = "3s"\n'))
 

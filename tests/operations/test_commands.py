@@ -84,7 +84,7 @@ class CommandTest(OperationsTest):
         self.box.await_output(serving, "serve.log", "node 2 is ready")
 
     def test_the_removal_of_a_dead_node_outlasts_its_command_and_retires_the_id(self) -> None:
-        nodes = Nodes(self.box, "cluster", 3, '[timeouts]\nclient_deadline = "1s"')
+        nodes = Nodes(self.box, "cluster", 3, deadline="1s")
         for file in (self.box.dir / "cluster").glob("*.toml"):
             file.write_text(file.read_text().replace("[cluster]\n", '[cluster]\nfence_after = "12s"\n'))
         nodes.start().kill(3)

@@ -63,8 +63,8 @@ class TableTest(unittest.TestCase):
 
 class FailureTest(OperationsTest):
     def prepare(self, count: int) -> Nodes:
-        """A cluster that reports stalled garbage collection after 15 s, and fences a node for a move after 40 s."""
-        self.nodes = Nodes(self.box, "cluster", count, '[timeouts]\nclient_deadline = "1s"')
+        """A cluster that reports stalled garbage collection after 11.5 s, and fences a node for a move after 40 s."""
+        self.nodes = Nodes(self.box, "cluster", count, deadline="1s")
         self.configure(self.nodes.ids, "[cluster]\n", '[cluster]\nfence_after = "4s"\n')
         return self.nodes
 

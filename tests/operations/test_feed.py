@@ -268,7 +268,7 @@ class FeedTest(OperationsTest):
         self.assertEqual(set(keys("one.t", "--snapshot")), set(map(int, nodes.cql("SELECT p FROM one.t"))))
 
     def test_a_killed_consumer_keeps_an_exact_copy_through_kills_a_rebuild_and_a_new_node(self):
-        nodes = Nodes(self.box, "cluster", 3, '[limits]\npre_accept_timeout = "2s"').start()
+        nodes = Nodes(self.box, "cluster", 3, '[limits]\npre_accept_timeout = "2s"', deadline="3s").start()
         self.box.run("workload", "simplebank", "init", *nodes.contacts(), *BANK)
         (total,) = map(int, nodes.cql("SELECT sum(balance) FROM bank.accounts"))
         nodes.cql("ALTER TABLE bank.accounts WITH cdc = true")

@@ -11,8 +11,8 @@ QUORUM_MODE = "WITH transactional_mode = 'off'"
 
 class HealthTest(OperationsTest):
     def start(self, count: int, settings: str = "") -> Nodes:
-        """A healthy cluster that reports stalled garbage collection after 15 s, and a stalled move after 20 s."""
-        self.nodes = Nodes(self.box, "cluster", count, f'[timeouts]\nclient_deadline = "1s"\n{settings}')
+        """A healthy cluster that reports stalled garbage collection after 11.5 s, and a stalled move after 13 s."""
+        self.nodes = Nodes(self.box, "cluster", count, settings, deadline="1s")
         for file in (self.box.dir / "cluster").glob("*.toml"):
             file.write_text(file.read_text().replace("[cluster]\n", '[cluster]\nfence_after = "3s"\n'))
         self.await_all_well()
@@ -82,7 +82,7 @@ class HealthTest(OperationsTest):
         stalled = r"garbage collection on node \d is \d+ s behind.* it waits for node 3"
         self.assert_listed_once(self.await_degraded("gc_stalled", stalled), stalled)
         age = nodes.metric(1, "accordd_gc_watermark_age_microseconds")
-        self.assertGreater(age, 15e6)
+        self.assertGreater(age, 11.5e6)
         wait_until("the log has it", lambda: re.search(stalled, self.box.read("cluster/1.log")))
         self.await_all_well()
         wait_until(
@@ -96,7 +96,7 @@ class HealthTest(OperationsTest):
         self.succeed(f"ALTER KEYSPACE k {replication(4)}")
         stalled = r"a move has made no progress for \d+ s: .*\b4\b"
         self.assert_listed_once(self.await_degraded("move_stalled", stalled), stalled)
-        self.assertGreater(nodes.metric(1, "accordd_move_idle_microseconds"), 20e6)
+        self.assertGreater(nodes.metric(1, "accordd_move_idle_microseconds"), 13e6)
         self.assertIn("; it waits for node 4, which ", self.box.run("node", nodes.config, "list"))
         nodes.start()
         self.box.run("node", nodes.config, "list", "--wait")
@@ -104,7 +104,7 @@ class HealthTest(OperationsTest):
         wait_until("no move is left", lambda: nodes.metric(1, "accordd_move_idle_microseconds") == 0)
 
     def test_the_pages_of_a_quorum_table_are_progress_of_a_move(self) -> None:
-        self.nodes = nodes = Nodes(self.box, "cluster", 2, '[timeouts]\nclient_deadline = "1s"')
+        self.nodes = nodes = Nodes(self.box, "cluster", 2, deadline="1s")
         for file in (self.box.dir / "cluster").glob("*.toml"):
             file.write_text(file.read_text().replace("[cluster]\n", '[cluster]\nstream_rate = "256KiB"\n'))
         self.await_all_well()

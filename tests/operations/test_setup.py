@@ -11,6 +11,9 @@ from pathlib import Path
 
 from .support import HOST, TIMEOUT_S, OperationsTest, get, replication, wait_until
 
+# Each step of a move waits for the sum of these.
+SHORT_MOVES = '[timeouts]\nclient_deadline = "3s"\ngc_margin = "500ms"\n'
+
 
 class SetupTest(OperationsTest):
     def reserve_dev_ports(self) -> int:
@@ -98,7 +101,7 @@ class SetupTest(OperationsTest):
             self.assertEqual(secret, {"admin.password", *own})
             self.assertEqual({path.name for path in files if path.suffix in (".key", ".secret")}, own)
             with (folder / "accordd.toml").open("a") as config:
-                config.write(f"[metrics]\nport = {port + 10 + node}\n")
+                config.write(f"[metrics]\nport = {port + 10 + node}\n{SHORT_MOVES}")
             self.box.spawn(f"{node}.log", "serve", f"--config={folder}/accordd.toml", "--log-format=json")
         login = ("--user=admin", "--password-file=all/admin/admin.password")
         wait_until(
@@ -126,7 +129,7 @@ class SetupTest(OperationsTest):
         self.assertEqual(list(file.parent.rglob("node-*.key")), [])
         folder = (self.box.dir / "all/node-4").rename(self.box.dir / "machine-4")
         with (folder / "accordd.toml").open("a") as own:
-            own.write(f"[metrics]\nport = {port + 14}\n")
+            own.write(f"[metrics]\nport = {port + 14}\n{SHORT_MOVES}")
         self.box.spawn("4.log", "serve", f"--config={folder}/accordd.toml")
         self.box.run("node", "add", "4", config, *login)
         self.assertTrue((folder / "data/node-4/journal").is_dir())

@@ -42,7 +42,9 @@ class PlacementTest(unittest.TestCase):
 
     def test_the_driver_learns_of_a_new_node_and_computes_the_true_replicas(self):
         stack = self.enterContext(ExitStack())
-        nodes = SitedNodes(stack, os.environ["ACCORDD_BINARY"], '[timeouts]\nclient_deadline = "2s"')
+        nodes = SitedNodes(
+            stack, os.environ["ACCORDD_BINARY"], '[timeouts]\nclient_deadline = "2s"\ngc_margin = "500ms"'
+        )
         nodes.start(*NODES)
         policies = {"load_balancing_policy": RoundRobinPolicy(), "retry_policy": FallthroughRetryPolicy()}
         profiles = {EXEC_PROFILE_DEFAULT: ExecutionProfile(request_timeout=TIMEOUT_S, **policies)}

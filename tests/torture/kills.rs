@@ -20,6 +20,9 @@ enum Death {
     All,
 }
 
+/// Every run begins with these, so that the shortest has each kind.
+const FIRST_DEATHS: [Death; 3] = [Death::One, Death::AfterAnswer, Death::All];
+
 impl Harness {
     fn draw_death(&mut self) -> Death {
         match self.rng.below(10) {
@@ -55,12 +58,6 @@ async fn kills_lose_no_acknowledged_write() {
 }
 
 #[tokio::test]
-#[ignore = "needs about two minutes"]
-async fn many_kills_lose_no_acknowledged_write() {
-    run_kills(setting("TORTURE_KILLS", 30), None).await;
-}
-
-#[tokio::test]
 async fn stores_are_split_for_more_workers_between_kills() {
     run_kills(setting("TORTURE_KILLS", 7), Some(&[4, 8, 3])).await;
 }
@@ -71,10 +68,11 @@ async fn run_kills(kills: usize, workers: Option<&[u16]>) {
     let mut workers = [(); NODES].map(|()| workers.unwrap_or_default().iter().cycle());
     let mut harness = Harness::open(name, |config| config.rows.memory_max = ROW_MEMORY_MIN, |_| {}).await;
     let (mut count, mut slowest) = (0, Duration::ZERO);
+    let mut first_deaths = FIRST_DEATHS.into_iter();
     while count < kills {
         let pause = harness.draw(500, 2500);
         sleep(pause).await;
-        let death = harness.draw_death();
+        let death = first_deaths.next().unwrap_or_else(|| harness.draw_death());
         let dead = harness.strike(death).await;
         count += dead.len();
         for (node, workers) in dead.iter().filter_map(|node| Some((*node, *workers[*node].next()?))) {
@@ -86,4 +84,12 @@ async fn run_kills(kills: usize, workers: Option<&[u16]>) {
     }
     println!("kills: {count} kills; nodes serve again after at most {slowest:?}");
     harness.close().await.assert_faultless();
+}
+
+mod exhaustive {
+    #[tokio::test]
+    #[ignore = "needs about two minutes"]
+    async fn many_kills_lose_no_acknowledged_write() {
+        super::run_kills(super::setting("TORTURE_KILLS", 30), None).await;
+    }
 }

@@ -1,7 +1,7 @@
 //! Fault injection on real processes: nodes are killed, paused, partitioned and corrupted under load, and the history
 //! is checked.
 //!
-//! Long runs and tests that need `LD_PRELOAD` are ignored by default. Environment variables such as `TORTURE_KILLS=200`
+//! Long runs, in the modules named `exhaustive`, and tests that need `LD_PRELOAD` are ignored by default. Environment variables such as `TORTURE_KILLS=200`
 //! set a run's length. `TORTURE_SEED` selects the fault schedule, but process timing still varies. The files of a
 //! failed run are kept and their path is printed; `TORTURE_KEEP=1` keeps them for every run.
 

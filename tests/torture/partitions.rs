@@ -10,6 +10,9 @@ use workload::list_append::Outcome;
 /// Timeout for the nodes to commit a transaction after a fault is removed.
 const HEALED_MAX: Duration = Duration::from_secs(60);
 
+/// The number of variants of [`Fault`].
+const KINDS: usize = 5;
+
 /// A process or network fault.
 #[derive(Debug, Clone, Copy)]
 enum Fault {
@@ -26,10 +29,12 @@ enum Fault {
 }
 
 impl Harness {
-    fn draw_fault(&mut self) -> Fault {
+    /// The first faults of a run are one of each kind.
+    fn draw_fault(&mut self, nth: usize) -> Fault {
+        let kind = if nth < KINDS { nth } else { self.rng.index(KINDS) };
         let node = self.rng.index(NODES);
         let other = (node + 1 + self.rng.index(NODES - 1)) % NODES;
-        match self.rng.below(5) {
+        match kind {
             0 => Fault::Pause { node },
             1 => Fault::Isolate { node },
             2 => Fault::OneWay { from: node, to: other },
@@ -77,21 +82,15 @@ impl Harness {
 
 #[tokio::test]
 async fn pauses_and_partitions_keep_strict_serializability() {
-    run_faults(setting("TORTURE_TROUBLES", 4)).await;
-}
-
-#[tokio::test]
-#[ignore = "needs about two minutes"]
-async fn many_pauses_and_partitions_keep_strict_serializability() {
-    run_faults(setting("TORTURE_TROUBLES", 30)).await;
+    run_faults(setting("TORTURE_TROUBLES", KINDS)).await;
 }
 
 async fn run_faults(faults: usize) {
     let longest = setting("TORTURE_TROUBLE_MS", 3000);
     let mut harness = Harness::open("partitions", |_| {}, |_| {}).await;
     let mut healed = Vec::new();
-    for _ in 0..faults {
-        let fault = harness.draw_fault();
+    for nth in 0..faults {
+        let fault = harness.draw_fault(nth);
         let (before, during) = (harness.draw(100, 1000), harness.draw(100, longest));
         sleep(before).await;
         harness.begin(fault);
@@ -103,4 +102,12 @@ async fn run_faults(faults: usize) {
     }
     println!("partitions: {faults} faults, slowest recovery {:?}", healed.iter().max());
     harness.close().await.assert_faultless();
+}
+
+mod exhaustive {
+    #[tokio::test]
+    #[ignore = "needs about two minutes"]
+    async fn many_pauses_and_partitions_keep_strict_serializability() {
+        super::run_faults(super::setting("TORTURE_TROUBLES", 30)).await;
+    }
 }

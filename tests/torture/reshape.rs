@@ -38,9 +38,15 @@ async fn reach(processes: &mut Processes, rng: &mut Rng, states: &[&str]) {
     }
 }
 
-#[tokio::test]
-#[ignore = "needs about three minutes"]
-async fn growing_shrinking_and_replacing_lose_no_acknowledged_write() {
+mod exhaustive {
+    #[tokio::test]
+    #[ignore = "needs about three minutes"]
+    async fn growing_shrinking_and_replacing_lose_no_acknowledged_write() {
+        super::grow_shrink_and_replace().await;
+    }
+}
+
+async fn grow_shrink_and_replace() {
     let seed = setting("TORTURE_SEED", 1);
     let mut processes = Processes::prepare_with("reshape", 3, |config| {
         (config.timeouts.client_deadline, config.rows.memory_max) = (config.timeouts.rpc_timeout, 16 * ROW_MEMORY_MIN);

@@ -18,6 +18,9 @@ const OTHER_PROGRAM: &str = "ACCORDD_PROGRAM";
 /// Timeout for a node to start serving. It is generous because test machines can stall.
 pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
+/// `[timeouts] gc_margin`. Each step of a move or a rebuild waits for it.
+const GC_MARGIN: Duration = Duration::from_millis(500);
+
 /// First port of the first block. All blocks are below the ephemeral range, and the metrics ports, at an offset of
 /// [`METRICS`], are above all blocks.
 const PORTS: u16 = 22_000;
@@ -58,6 +61,7 @@ impl Processes {
         // Cover reply merging across stores and threads, whatever the number of cores.
         let workers = std::env::var("ACCORDD_TEST_WORKERS").map_or(2, |text| text.parse().expect("a number"));
         (config.node.stores, config.node.workers) = (2, Some(workers));
+        config.timeouts.gc_margin = GC_MARGIN;
         config.cluster.nodes = (0..count).map(|_| this.next_entry()).collect();
         change(&mut config);
         fs::write(&this.file, config.to_text()).expect("written");
@@ -241,22 +245,27 @@ impl Processes {
     pub(crate) async fn wait_healthy(&self) {
         let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
+            let polled_at = Instant::now();
             let status = self.status(&[]);
             if status.status.success() {
                 return;
             }
             let shown = String::from_utf8_lossy(&status.stdout).into_owned();
             assert!(Instant::now() < deadline, "{shown}\n{}", self.logs());
-            sleep(Duration::from_millis(50)).await;
+            pause_after(polled_at).await;
         }
     }
 
     /// Polls `condition` until it holds.
     pub(crate) async fn wait_until(&self, condition: impl Fn() -> bool) {
         let deadline = Instant::now() + WAIT_TIMEOUT;
-        while !condition() {
+        loop {
+            let polled_at = Instant::now();
+            if condition() {
+                return;
+            }
             assert!(Instant::now() < deadline, "timed out\n{}", self.logs());
-            sleep(Duration::from_millis(50)).await;
+            pause_after(polled_at).await;
         }
     }
 
@@ -363,6 +372,11 @@ impl Drop for Processes {
     fn drop(&mut self) {
         (0..self.nodes.len()).for_each(|index| self.kill(index));
     }
+}
+
+/// Pauses longer after a costly poll, such as one that runs a command, so that polling leaves the CPU to the nodes.
+async fn pause_after(polled_at: Instant) {
+    sleep((10 * polled_at.elapsed()).clamp(Duration::from_millis(50), Duration::from_millis(500))).await;
 }
 
 fn local(port: u16) -> SocketAddr {

@@ -17,15 +17,15 @@ const JUMPS: [f64; 7] = [2.0, 8.0, 15.0, 60.0, 600.0, 3600.0, 86_400.0];
 const REPORT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Injects one fault at a time, until each of `kinds` has had an effect. A longer run goes on until the operator is done.
-pub(super) async fn repeat(stage: &Stage, kinds: &[Kind], mut rng: Rng) {
+///
+/// Up to `gap_max` milliseconds pass before each fault.
+pub(super) async fn repeat(stage: &Stage, kinds: &[Kind], gap_max: u64, mut rng: Rng) {
     loop {
         let missing = Vec::from_iter(kinds.iter().copied().filter(|kind| stage.count(*kind) == 0));
         if missing.is_empty() && stage.is_shortest() {
             return;
         }
         let kind = pick(&mut rng, if missing.is_empty() { kinds } else { &missing });
-        // The shortest run spreads its few faults over all rounds of the operator.
-        let gap_max = if stage.is_shortest() { 30_000 } else { 16_000 };
         let due = Instant::now() + draw(&mut rng, 1000, gap_max);
         stage.wait("the next fault", async || stage.is_over.get() || Instant::now() >= due).await;
         if stage.is_over.get() && missing.is_empty() {

@@ -13,7 +13,7 @@ use crate::torture::harness::check_history;
 use crate::torture::statistics::lost;
 use crate::torture::{namespace, setting};
 use faults::{CLOCKS, LINKS, PROCESSES};
-use operator::Operator;
+use operator::{Operator, Round};
 use sim::checker::Rng;
 use stage::Stage;
 use std::time::Duration;
@@ -48,9 +48,6 @@ enum Kind {
     Fenced,
 }
 
-/// The kinds that even the shortest run has, besides those of `faults`.
-const CHANGES: [Kind; 5] = [Kind::Add, Kind::Remove, Kind::Replace, Kind::Factor, Kind::LostDisk];
-
 /// A random duration between `from` and `to` milliseconds.
 fn draw(rng: &mut Rng, from: u64, to: u64) -> Duration {
     Duration::from_millis(from + rng.below(to - from))
@@ -60,28 +57,56 @@ fn pick<T: Copy>(rng: &mut Rng, items: &[T]) -> T {
     items[rng.index(items.len())]
 }
 
-#[test]
-#[ignore = "needs Linux with glibc, a C compiler and a network namespace"]
-fn mixed_faults_cause_no_anomaly_and_the_cluster_heals_unaided() {
-    namespace::isolate("torture::mixed::mixed_faults_cause_no_anomaly_and_the_cluster_heals_unaided", || {
+/// Declares a test that begins with these rounds of the operator.
+macro_rules! mixed_test {
+    ($name:ident, minutes = $minutes:expr, $($round:expr),+) => {
+        #[test]
+        #[ignore = "needs Linux with glibc, a C compiler and a network namespace"]
+        fn $name() {
+            isolate(concat!(module_path!(), "::", stringify!($name)), $minutes, &[$($round),+]);
+        }
+    };
+}
+
+mixed_test!(a_node_is_added_and_another_replaced, minutes = 0, (Some(Kind::Add), Kind::Replace));
+mixed_test!(the_factor_changes_and_a_disk_is_lost, minutes = 0, (Some(Kind::Factor), Kind::LostDisk));
+
+mod exhaustive {
+    use super::{Kind, isolate, setting};
+
+    mixed_test!(
+        mixed_faults_cause_no_anomaly_and_the_cluster_heals_unaided,
+        minutes = setting("TORTURE_MINUTES", 0),
+        (Some(Kind::Add), Kind::Replace),
+        (Some(Kind::Factor), Kind::LostDisk),
+        (None, Kind::Remove)
+    );
+}
+
+/// Runs the test with this path in a network namespace.
+fn isolate(path: &str, minutes: u64, first_rounds: &[Round]) {
+    let (_crate, test) = path.split_once("::").expect("a module path");
+    namespace::isolate(test, || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-        runtime.block_on(run(setting("TORTURE_SEED", 1), Duration::from_secs(60 * setting("TORTURE_MINUTES", 0))));
+        runtime.block_on(run(setting("TORTURE_SEED", 1), Duration::from_secs(60 * minutes), first_rounds));
     });
 }
 
-async fn run(seed: u64, length: Duration) {
+async fn run(seed: u64, length: Duration, first_rounds: &[Round]) {
     println!("mixed: TORTURE_SEED={seed}");
     let stage = Stage::open(seed, length).await;
     let mut seeds = Rng::from_seed(seed);
     let [changes, links, processes, clocks] = [(); 4].map(|()| Rng::from_seed(seeds.next_u64()));
+    // The shortest runs spread their few faults over all rounds of the operator.
+    let gap_max = if stage.is_shortest() { 5000 * first_rounds.len() as u64 } else { 16_000 };
     let schedules = async {
         let mut operator = Operator::new(&stage, changes);
         operator.wait_stable().await;
         tokio::join!(
-            operator.run(),
-            faults::repeat(&stage, &LINKS, links),
-            faults::repeat(&stage, &PROCESSES, processes),
-            faults::repeat(&stage, &CLOCKS, clocks),
+            operator.run(first_rounds),
+            faults::repeat(&stage, &LINKS, gap_max, links),
+            faults::repeat(&stage, &PROCESSES, gap_max, processes),
+            faults::repeat(&stage, &CLOCKS, gap_max, clocks),
         );
         stage.note("the faults have stopped");
         stage.wait("exit code 0 from `accordd status`", async || stage.command(&["status"]).await.is_ok()).await;
@@ -91,7 +116,8 @@ async fn run(seed: u64, length: Duration) {
         () = schedules => {}
         () = stage.supervise() => {}
     }
-    for kind in LINKS.into_iter().chain(PROCESSES).chain(CLOCKS).chain(CHANGES) {
+    let operations = first_rounds.iter().flat_map(|(change, loss)| [*change, Some(*loss)]).flatten();
+    for kind in LINKS.into_iter().chain(PROCESSES).chain(CLOCKS).chain(operations) {
         assert!(stage.count(kind) > 0, "no fault of the kind {kind:?} has happened");
     }
     println!("mixed: {}", stage.summary());

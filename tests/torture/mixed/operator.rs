@@ -28,9 +28,8 @@ const LOSSES: [Kind; 8] = [
     Kind::Absence,
 ];
 
-/// Every run begins with these rounds, which are all of the shortest one.
-const FIRST_ROUNDS: [(Option<Kind>, Kind); 3] =
-    [(Some(Kind::Add), Kind::Replace), (Some(Kind::Factor), Kind::LostDisk), (None, Kind::Remove)];
+/// A change, and the loss that meets it.
+pub(super) type Round = (Option<Kind>, Kind);
 
 /// A move fences a node that has been away for 30 s.
 const ABSENCE: Duration = Duration::from_secs(50);
@@ -50,8 +49,9 @@ impl<'a> Operator<'a> {
         Self { stage, rng, factor: 3, leaver: None, turn: 0 }
     }
 
-    pub(super) async fn run(&mut self) {
-        for (change, loss) in FIRST_ROUNDS {
+    /// Runs `first_rounds`, and then random ones while there is time.
+    pub(super) async fn run(&mut self, first_rounds: &[Round]) {
+        for &(change, loss) in first_rounds {
             self.round(change, loss).await;
         }
         while self.stage.has_time() {
