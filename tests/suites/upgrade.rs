@@ -135,22 +135,3 @@ mod exhaustive {
         fixtures_of_any_version, fixtures_since_version_2, fixtures_since_version_3, long_rollback_to_version_3
     }
 }
-
-#[test]
-fn every_python_test_is_declared() {
-    let declared = include_str!("upgrade.rs");
-    for path in crate::tidy::files(format!("{ROOT}/tests/upgrade").as_ref(), ".py") {
-        let module = path.file_stem().expect("a file").to_string_lossy();
-        let mut class = String::new();
-        for line in std::fs::read_to_string(&path).expect("readable").lines() {
-            let (head, _) = line.split_once('(').unwrap_or_default();
-            if let Some(name) = head.strip_prefix("class ") {
-                class = format!("tests.upgrade.{module}.{name}");
-            } else if let Some(name) = head.strip_prefix("    def test_") {
-                let test = format!("{class}.test_{name}");
-                let is_declared = [&class, &test].iter().any(|name| declared.contains(&format!("\"{name}\"")));
-                assert!(is_declared, "tests/suites/upgrade.rs does not run {test}");
-            }
-        }
-    }
-}

@@ -1,0 +1,130 @@
+//! The suites in `tests/operations`. Each test has clusters of its own, so the long suites are declared test by test.
+
+use super::{run, unittest};
+
+python_suites! { unittest, "needs tests/drivers/install python":
+    import = "tests.operations.test_import",
+    monitoring = "tests.operations.test_monitoring",
+    statistics = "tests.operations.test_statistics",
+}
+
+python_tests! { backup = "tests.operations.test_backup.BackupTest":
+    a_backup_under_load_survives_a_kill_and_restores_into_other_sizes,
+    schema_roles_counters_indexes_and_quorum_tables_are_restored,
+    a_row_that_is_larger_than_a_request_is_restored,
+    hardened_tables_are_restored_for_the_same_administrator_and_clients,
+    an_interrupted_backup_and_restore_continue,
+    a_damaged_or_incomplete_backup_is_refused_before_anything_changes,
+    a_backup_goes_to_s3_and_back,
+}
+
+python_tests! { backup_clocks = "tests.operations.test_backup_faults.ClockTest":
+    a_backup_from_the_future_is_restored_and_later_writes_replace_its_rows,
+    a_backup_is_a_prefix_of_a_sequence_while_the_clocks_differ,
+}
+
+python_tests! { backup_locations = "tests.operations.test_backup_faults.LocationTest":
+    a_data_directory_is_refused_as_the_location,
+    of_several_backups_to_one_directory_exactly_one_succeeds,
+    a_second_backup_to_a_bucket_is_refused_while_the_first_runs,
+    a_frozen_backup_to_a_bucket_is_replaced_and_its_late_write_is_refused,
+    a_failed_backup_frees_the_bucket_and_is_continued,
+    a_request_is_retried_more_than_ten_times,
+    a_store_without_conditional_writes_gets_a_warning_and_a_missing_bucket_an_error,
+}
+
+python_tests! { salvage = "tests.operations.test_backup_faults.SalvageTest":
+    the_last_of_three_disks_gives_tables_schema_and_roles_to_a_new_cluster,
+    the_commands_that_fail_without_a_majority_point_to_the_salvage,
+    a_rebuild_waits_for_the_node_with_the_last_copy_which_the_salvage_reads_too,
+    a_node_that_was_killed_under_load_gives_whole_transactions,
+    a_lost_shard_is_reported_with_the_transactions_that_it_tears,
+    hardened_tables_are_salvaged_for_nodes_with_new_keys,
+}
+
+python_tests! { commands = "tests.operations.test_commands.CommandTest":
+    several_nodes_are_removed_together_or_not_at_all,
+    several_nodes_are_added_together_or_not_at_all,
+    an_addition_says_what_it_waits_for,
+    a_node_that_was_never_added_can_join_after_a_mistaken_rebuild,
+    the_removal_of_a_dead_node_outlasts_its_command_and_retires_the_id,
+    a_salvage_asks_without_calling_itself_final,
+    a_removal_is_confirmed_on_a_terminal_after_its_checks,
+    only_a_policy_that_deletes_data_is_confirmed,
+    a_second_administrator_says_that_it_waits_for_the_first,
+}
+
+python_tests! { console_access = "tests.operations.test_console.AccessTest":
+    with_logins_only_a_superuser_gets_in_and_the_metrics_stay_open,
+    without_logins_a_foreign_domain_is_refused,
+    a_node_with_logins_reports_nothing_to_a_console_without,
+}
+
+python_tests! { console_page = "tests.operations.test_console.PageTest":
+    the_page_follows_a_loaded_cluster_and_shows_user_text_as_text,
+    the_lists_cover_all_nodes_and_show_user_text_as_text,
+    a_lying_node_is_named,
+    waits_streams_surveys_and_any_names_are_drawn,
+}
+
+python_tests! { continuous_backup = "tests.operations.test_continuous_backup.ContinuousBackupTest":
+    a_dropped_table_returns_as_it_was_a_second_before,
+    schema_roles_deletions_gaps_and_pruning,
+}
+
+python_tests! { table_of_failures = "tests.operations.test_failures.TableTest":
+    every_row_quotes_status_and_is_followed,
+}
+
+python_tests! { failures = "tests.operations.test_failures.FailureTest":
+    a_dead_node_is_fenced_and_then_another_loses_its_disk,
+    the_node_that_blocks_a_shard_is_rebuilt,
+    a_rebuild_waits_for_the_fenced_node_of_a_blocked_shard,
+    a_dead_node_returns_and_is_removed_when_it_dies_again,
+    a_disk_is_lost_with_three_two_and_one_replicas,
+    a_joining_node_is_lost,
+    a_link_is_broken,
+    row_files_are_damaged,
+    a_majority_is_down_and_then_lost,
+    a_majority_is_down_while_logins_are_on,
+    quorum_and_hardened_tables_are_lost_and_a_member_is_revoked,
+    one_clock_is_wrong_and_then_all,
+}
+
+python_tests! { feed = "tests.operations.test_feed.FeedTest":
+    events_describe_each_kind_of_change_in_order,
+    a_copy_from_the_start_or_from_a_snapshot_under_load_equals_the_table,
+    each_member_of_a_bundle_is_an_event_and_a_large_transaction_is_whole,
+    mistakes_and_missing_permissions_get_clear_errors,
+    the_size_limit_removes_old_changes_for_good_and_stops_no_write,
+    the_loss_of_an_only_replica_is_an_error_for_the_consumers_of_its_tables_alone,
+    a_killed_consumer_keeps_an_exact_copy_through_kills_a_rebuild_and_a_new_node,
+}
+
+python_tests! { health = "tests.operations.test_health.HealthTest":
+    writes_are_stopped_until_the_founders_are_admitted,
+    a_dead_node_and_the_garbage_collection_that_waits_for_it,
+    a_move_that_does_not_end_says_what_it_waits_for,
+    the_pages_of_a_quorum_table_are_progress_of_a_move,
+    writes_that_keep_failing_are_reported_until_one_succeeds,
+    a_revoked_node_uses_up_the_tolerance_of_hardened_tables,
+    a_node_that_serves_only_hardened_tables_has_a_verdict_too,
+}
+
+python_tests! { setup = "tests.operations.test_setup.SetupTest":
+    dev_keeps_its_data_across_a_kill_and_a_new_port,
+    dev_runs_three_nodes_and_stops_without_warnings,
+    the_script_of_the_first_steps_runs_on_dev_also_when_it_is_typed,
+    dev_leaves_a_foreign_directory_alone,
+    each_folder_of_init_is_enough_for_its_node_and_logs_can_be_json,
+    init_refuses_bad_hosts_and_writes_nothing,
+    demo_names_its_console_and_ends_with_its_verdict,
+}
+
+mod exhaustive {
+    use super::*;
+
+    python_suites! { unittest, "needs Python, dpkg-dev and cargo-deb":
+        package = "tests.operations.test_package",
+    }
+}
