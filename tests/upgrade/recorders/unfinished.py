@@ -6,6 +6,7 @@ from signal import SIGKILL, SIGSTOP
 from typing import Any
 
 from cassandra import ConsistencyLevel
+from cassandra.protocol import OverloadedErrorMessage
 from cassandra.query import SimpleStatement
 
 from .. import dataset_v2, vault
@@ -105,9 +106,23 @@ def fenced_node(folder: Path) -> None:
         cluster.stop(SIGKILL, 3)
         # A node is fenced once the journal of another is half full.
         insert = session.prepare("INSERT INTO two.filler (k, v) VALUES (0, ?)")
+
+        def is_written(size: int) -> bool:
+            try:
+                session.execute(insert, [bytes(size)])
+            except OverloadedErrorMessage:
+                return False
+            return True
+
+        def has_reclaimed(node: int) -> bool:
+            return not any(path.exists() for path in first_segments[node])
+
+        first_segments = {node: sorted(cluster.data(node).glob("journal/segment-*.log")) for node in (1, 2)}
         for _ in range(60):
-            session.execute(insert, [bytes(256 << 10)])
+            wait_until("a filler is written", lambda: is_written(256 << 10))
         wait_until("node 3 is fenced", lambda: states(cluster, OLD) == ["normal", "normal", "fenced"])
+        # The journals are close to their limit, and may refuse writes until garbage collection has caught up.
+        wait_until("the journals have shrunk", lambda: has_reclaimed(1) and has_reclaimed(2) and is_written(1))
         dataset_v2.write(session, 2, ConsistencyLevel.QUORUM)
         cluster.stop(SIGKILL, 1, 2)
         save(cluster, folder / "fenced_node", {})
