@@ -5,7 +5,7 @@ from pathlib import Path
 from signal import SIGKILL, SIGSTOP
 from typing import Any
 
-from cassandra import ConsistencyLevel
+from cassandra import ConsistencyLevel, Unavailable
 from cassandra.protocol import OverloadedErrorMessage
 from cassandra.query import SimpleStatement
 
@@ -110,7 +110,8 @@ def fenced_node(folder: Path) -> None:
         def is_written(size: int) -> bool:
             try:
                 session.execute(insert, [bytes(size)])
-            except OverloadedErrorMessage:
+            # The fencing can also invalidate a transaction, which has no effect then.
+            except (OverloadedErrorMessage, Unavailable):
                 return False
             return True
 
