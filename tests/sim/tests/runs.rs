@@ -5,7 +5,9 @@ use sim::{FaultClass, Generator, Overrides, Summary, run_seed};
 fn clean(generator: Generator, seeds: u64) -> Summary {
     let overrides = Overrides { generator: Some(generator), ..Overrides::default() };
     let mut summary = Summary::default();
-    (1..=seeds).for_each(|seed| summary.take(run_seed(seed, &overrides, None)));
+    for seed in 1..=seeds {
+        summary.take(run_seed(seed, &overrides, None));
+    }
     assert_eq!(summary.failures, [], "{generator:?}");
     summary
 }
@@ -18,7 +20,9 @@ fn topology_and_schema_change_safely_under_faults() {
 fn assert_reshaping_is_safe(seeds: u64) {
     let (overrides, mut summary) =
         (Overrides { generator: Some(Generator::Reshape), ..Overrides::default() }, Summary::default());
-    (1..=seeds).for_each(|seed| summary.take(run_seed(seed, &overrides, None)));
+    for seed in 1..=seeds {
+        summary.take(run_seed(seed, &overrides, None));
+    }
     assert!(summary.failures.is_empty(), "{:?}", summary.failures);
     let changes = ["node fenced", "node left", "epoch with learners", "entries streamed", "stale rows erased"];
     for name in changes.into_iter().chain(["job failed", "dropped table refused", "message held for its epoch"]) {
@@ -33,7 +37,9 @@ fn runs_with_a_reorder_buffer_are_clean() {
 
 fn assert_reordering_is_safe(seeds: u64) {
     let (overrides, mut summary) = (Overrides { reorder: 12, ..Overrides::default() }, Summary::default());
-    (1..=seeds).for_each(|seed| summary.take(run_seed(seed, &overrides, None)));
+    for seed in 1..=seeds {
+        summary.take(run_seed(seed, &overrides, None));
+    }
     assert_eq!(summary.failures, []);
 }
 
