@@ -1,4 +1,5 @@
-//! A node's write-ahead log of opaque records, and the marker of how much of it the rows cover. See `docs/formats.md`.
+//! A node's write-ahead log of opaque records, and the marker of how much of it the rows cover. See
+//! `docs/internals/formats.md`.
 //!
 //! [`Log`], [`Index`] and [`RecordReader`] make blocking calls on a [`Disk`], so tests can drive them under injected
 //! faults. [`Journal`] does its I/O on background threads.

@@ -1,4 +1,4 @@
-//! Pins the bytes of each record kind, and checks that unknown formats are errors. See `docs/formats.md`.
+//! Pins the bytes of each record kind, and checks that unknown formats are errors. See `docs/internals/formats.md`.
 
 use crate::harness::{OWNER, dir, id, open_log, options, records, segment, write_synced};
 use journal::{Batch, Error, FaultDisk, HlcReservation, Inspection, Kind, Marker};

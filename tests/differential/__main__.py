@@ -1,6 +1,6 @@
 """Sends generated CQL to accordd and to Apache Cassandra and compares the results.
 
-Exit code: 0 if all differences are listed in docs/cql.md, 1 if some are not, 2 if the run could not be completed.
+Exit code: 0 if all differences are listed as deliberate, 1 if some are not, 2 if the run could not be completed.
 """
 
 import argparse

@@ -1,4 +1,4 @@
-"""Deliberate differences from Cassandra. docs/cql.md gives the reason for each, under the same name."""
+"""Deliberate differences from Cassandra. docs/reference/cql.md gives the reason for each, under the same name."""
 
 import math
 import re

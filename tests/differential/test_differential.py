@@ -90,7 +90,7 @@ class CompareTest(unittest.TestCase):
 
 class ListedTest(unittest.TestCase):
     def test_the_manual_lists_exactly_the_rules(self) -> None:
-        manual = (Path(__file__).parents[2] / "docs/cql.md").read_text(encoding="utf-8")
+        manual = (Path(__file__).parents[2] / "docs/reference/cql.md").read_text(encoding="utf-8")
         names = re.findall(r"^\| `([a-z0-9-]+)` \|", manual.partition("## Differences from Cassandra")[2], re.MULTILINE)
         self.assertEqual(set(names), {rule.name for rule in RULES} | LISTED)
 

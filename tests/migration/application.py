@@ -1,4 +1,4 @@
-"""An application that follows docs/migrating.md: it writes to Cassandra, then to both clusters, then to accordd."""
+"""Follows docs/operate/migrating.md: an application writes to Cassandra, then to both clusters, then to accordd."""
 
 import asyncio
 import itertools

@@ -1,4 +1,4 @@
-"""Moves a running application from Cassandra by the steps of docs/migrating.md, and measures the import's memory."""
+"""Moves a running application from Cassandra as in docs/operate/migrating.md, and measures the import's memory."""
 
 import asyncio
 import re

@@ -1,4 +1,4 @@
-"""A consumer that applies the events of the feed as docs/feed.md describes them, to one table.
+"""A consumer that applies the events of the feed as docs/reference/feed.md describes them, to one table.
 
 The table has the partition key p and the clustering columns c (descending) and d.
 """

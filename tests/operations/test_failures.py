@@ -1,4 +1,4 @@
-"""Follows the table of failures in docs/operations.md, from which it reads what `status` must say. Needs `cc`."""
+"""Follows the table of failures in docs/operate/operations.md, which gives what `status` must say. Needs `cc`."""
 
 import re
 import shutil
@@ -31,7 +31,7 @@ FOLLOWED_ELSEWHERE = {
 
 def documented() -> dict[str, list[str]]:
     """Each failure, with a pattern for each quotation of `status`. N stands for a number, and ... for any words."""
-    section = (ROOT / "docs/operations.md").read_text().split("## Failures\n")[1].split("\n#")[0]
+    section = (ROOT / "docs/operate/operations.md").read_text().split("## Failures\n")[1].split("\n#")[0]
     rows = [line.strip("| ").split(" | ") for line in section.splitlines() if line.startswith("| ")]
     patterns = {}
     for failure, _, status, _ in rows[1:]:

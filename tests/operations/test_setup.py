@@ -57,7 +57,7 @@ class SetupTest(OperationsTest):
     def test_the_script_of_the_first_steps_runs_on_dev_also_when_it_is_typed(self) -> None:
         port = self.reserve_dev_ports()
         self.dev(f"--port={port}")
-        guide = (Path(__file__).parents[2] / "docs/getting-started.md").read_text()
+        guide = (Path(__file__).parents[2] / "docs/learn/getting-started.md").read_text()
         [script] = re.findall(r"(?s)<<'CQL'\n(.*?)\nCQL\n", guide)
         self.assertEqual(self.cql(port, script)[-2:], ["1,90", "2,110"])
 

@@ -1,7 +1,7 @@
 //! The command store state machine. A store owns a set of keys and processes each request for them atomically.
 //!
 //! Each module handles one family of requests. A handler checks the command's state and calls [`CommandStore::update`],
-//! the only function that changes a command. See `docs/protocol.md`.
+//! the only function that changes a command. See `docs/internals/protocol.md`.
 
 mod accept;
 mod apply;

@@ -1,4 +1,5 @@
-//! Recovery: collects promises from a quorum and decides how to finish the transaction. See `docs/protocol.md`.
+//! Recovery: collects promises from a quorum and decides how to finish the transaction. See
+//! `docs/internals/protocol.md`.
 
 use super::await_conflicts::{AfterAwait, Awaiting};
 use super::evidence::RecoveryReplies;

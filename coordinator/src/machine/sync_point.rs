@@ -2,7 +2,7 @@
 //! what they have applied, and garbage-collect the periods on which they agree.
 //!
 //! A sync point needs neither consensus nor recovery. An interrupted one has only raised the admission watermark, and
-//! the next one continues. See `docs/protocol.md`.
+//! the next one continues. See `docs/internals/protocol.md`.
 
 use super::subject::{Round, Subject};
 use super::{Coordinator, Phase};

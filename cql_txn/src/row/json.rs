@@ -1,4 +1,4 @@
-//! Writes changes and stored rows as the JSON objects of the feed. `docs/feed.md` describes them.
+//! Writes changes and stored rows as the JSON objects of the feed. `docs/reference/feed.md` describes them.
 
 mod bounds;
 mod cells;
@@ -16,8 +16,8 @@ pub fn members_of(write: &[u8]) -> Option<impl Iterator<Item = (u8, &[u8])>> {
     captured::open(write).map(|(parts, _)| parts.into_iter())
 }
 
-/// Writes the changes of one table. Each method appends objects to a JSON array, with a comma unless `out` ends with the
-/// opening bracket, and returns `None` if its input is malformed.
+/// Writes the changes of one table. Each method appends objects to a JSON array, with a comma unless `out` ends with
+/// the opening bracket, and returns `None` if its input is malformed.
 pub struct ChangeJson<'a> {
     table: &'a Table,
     /// The members that name the table.

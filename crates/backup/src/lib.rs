@@ -1,12 +1,12 @@
-//! Consistent online backups. See `docs/backup.md`.
+//! Consistent online backups. See `docs/operate/backup.md`.
 //!
 //! A [`Barrier`] chooses a point of the transaction order, and finds replicas that together hold exactly the writes
 //! before it. A [`Merge`] joins their pages into one sorted stream, which is stored as parts and a [`Manifest`].
 //! [`Restore`] adapts the schema to a new cluster, and a [`Load`] distributes the parts. After a lost quorum, a
 //! [`salvage`] takes the place of the barrier. A [`lease`] keeps two commands from writing to one bucket prefix.
 //!
-//! A continuous backup adds [`Segment`]s of changes to full backups. [`chain`] decides which times they can restore, and
-//! a [`Moment`] is the state at one of them. A [`Graft`] takes one table into a cluster that is in use.
+//! A continuous backup adds [`Segment`]s of changes to full backups. [`chain`] decides which times they can restore,
+//! and a [`Moment`] is the state at one of them. A [`Graft`] takes one table into a cluster that is in use.
 //!
 //! Only the `storage` module performs I/O.
 #![deny(missing_docs)]

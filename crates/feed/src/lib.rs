@@ -1,8 +1,10 @@
-//! The feed: the committed changes of captured tables, as whole transactions in serial order. See `docs/feed.md`.
+//! The feed: the committed changes of captured tables, as whole transactions in serial order. See
+//! `docs/reference/feed.md`.
 //!
-//! Replicas keep each captured write under its execution time. A [`Round`] asks enough of them for a page, and finds the
-//! time below which it is complete; [`coverage`] explains why. A [`Tail`] joins pages into whole transactions. A [`Read`]
-//! serves one request of a consumer, with the schemas of a [`History`], and [`Answer::render`] writes its JSON.
+//! Replicas keep each captured write under its execution time. A [`Round`] asks enough of them for a page, and finds
+//! the time below which it is complete; [`coverage`] explains why. A [`Tail`] joins pages into whole transactions. A
+//! [`Read`] serves one request of a consumer, with the schemas of a [`History`], and [`Answer::render`] writes its
+//! JSON.
 //!
 //! The crate performs no I/O, and reads no clock.
 #![deny(missing_docs)]

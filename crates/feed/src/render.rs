@@ -1,4 +1,4 @@
-//! Writes an answer as the JSON events of `docs/feed.md`.
+//! Writes an answer as the JSON events of `docs/reference/feed.md`.
 
 use crate::history::Version;
 use crate::read::Content;

@@ -1,4 +1,4 @@
-//! Accord's data types and rules, and the interfaces between the workspace's crates. See `docs/protocol.md`.
+//! Accord's data types and rules, and the interfaces between the workspace's crates. See `docs/internals/protocol.md`.
 //!
 //! This crate is deterministic: it uses no clock, randomness, threads, sockets or hash iteration order.
 #![deny(missing_docs)]

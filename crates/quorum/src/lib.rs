@@ -5,7 +5,7 @@
 //! table the client holds the `Run`, and a [`hardened::Verifier`] checks what the replicas say. [`conditions`] orders
 //! the statements with IF on quorum tables through Accord.
 //!
-//! The crate does no I/O. See `docs/quorum.md` and `docs/hardened.md`.
+//! The crate does no I/O. See `docs/reference/quorum.md` and `docs/reference/hardened.md`.
 #![deny(missing_docs)]
 
 mod backlog;

@@ -1,5 +1,5 @@
 //! Stores partitions of any size as ordered entries, in bounded memory. A [`protocol::RowFormat`] defines the entries
-//! and the order of their versions. See `docs/storage.md`.
+//! and the order of their versions. See `docs/internals/storage.md`.
 //!
 //! [`Rows`] holds one command store's write buffer and cache. A write never reads the disk. A read that the cache
 //! cannot serve becomes a [`Job`], which runs on any thread against a [`Snapshot`] of the files. A [`Flush`] merges

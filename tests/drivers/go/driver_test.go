@@ -111,7 +111,7 @@ func TestTokenMetadata(t *testing.T) {
 func TestPreparedTransactionNeedsBatchComment(t *testing.T) {
 	s := connect(t, false)
 	if s.Query(move, 1, 7, 1, 7, 2).Exec() == nil {
-		t.Fatal("the transaction succeeded without the comment; update docs/drivers.md")
+		t.Fatal("the transaction succeeded without the comment; update docs/reference/drivers.md")
 	}
 	var before int
 	check(t, s.Query(preparedMove, 1, 7, 1, 7, 2).Scan(&before))

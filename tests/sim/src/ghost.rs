@@ -1,8 +1,8 @@
 //! Ghost state: a global record of votes, promises and decisions that survives simulated crashes. Every protocol event
 //! is checked against it.
 //!
-//! The checker codes are defined in `docs/correctness.md`. Quorum sizes are computed independently of the code under
-//! test.
+//! The checker codes are defined in `docs/internals/correctness.md`. Quorum sizes are computed independently of the
+//! code under test.
 
 mod votes;
 
@@ -101,7 +101,8 @@ impl Ghost {
         self.txns.entry(id).or_default()
     }
 
-    // ---- coordinators -----------------------------------------------------------------------------------------------------
+    // ---- coordinators
+    // -----------------------------------------------------------------------------------------------------
 
     /// Checks a request that `node` sends to `to`. `incarnation` distinguishes restarts of the node.
     pub(crate) fn on_request(
@@ -222,7 +223,8 @@ impl Ghost {
         self.txns.get(&split_id(id).0).is_some_and(|txn| txn.decided.is_some())
     }
 
-    // ---- replicas ---------------------------------------------------------------------------------------------------------
+    // ---- replicas
+    // ---------------------------------------------------------------------------------------------------------
 
     /// Checks a store's reply against its earlier promises, and records new promises.
     pub(crate) fn on_store_reply(&mut self, at: At, reply: &Reply) {
@@ -511,9 +513,9 @@ impl Ghost {
         }
     }
 
-    /// Whether a lookup may fail to find the outcome of `id`. A decided transaction must be below the GC watermark of one
-    /// of its own keys. One that was undecided when the lookup began may have had no record that names its keys, so any
-    /// watermark will do.
+    /// Whether a lookup may fail to find the outcome of `id`. A decided transaction must be below the GC watermark of
+    /// one of its own keys. One that was undecided when the lookup began may have had no record that names its keys, so
+    /// any watermark will do.
     pub(crate) fn may_be_forgotten(&self, id: TxnId, was_undecided: bool) -> bool {
         let decided = self.txns.get(&split_id(id).0).filter(|txn| txn.decided.is_some() && !was_undecided);
         let route = decided.and_then(|txn| txn.route.as_ref());
@@ -545,7 +547,8 @@ impl Ghost {
     pub(crate) fn on_failure(&mut self, id: TxnId) {
         let (whole, member) = split_id(id);
         let txn = self.txn(whole);
-        // A bundle may have been executed before any replica has its outcome. The history then shows the member's writes.
+        // A bundle may have been executed before any replica has its outcome. The history then shows the member's
+        // writes.
         let is_deferred = member.is_some_and(|index| {
             txn.outcome.as_ref().is_none_or(|outcome| bundle::results(&outcome.result).get(index) == Some(&None))
         });

@@ -1,4 +1,5 @@
-//! The cluster time, which every state machine of a node gets in place of the system clock. See `docs/protocol.md`.
+//! The cluster time, which every state machine of a node gets in place of the system clock. See
+//! `docs/internals/protocol.md`.
 //!
 //! It is the monotonic clock plus an offset, so a jump of a system clock does not move it. The nodes probe each other,
 //! and each one's [`Timekeeper`] changes its offset only in these ways:
@@ -13,8 +14,8 @@
 //! | step forward to a peer's journal | without a majority, if the system clock has passed it |
 //!
 //! It never steps back, because replicas refuse ids from below the timestamps in their journals. So nodes that can talk
-//! to each other agree within a round trip, whatever their system clocks show, and one wrong system clock moves nothing.
-//! The monotonic clocks are trusted not to leap forward.
+//! to each other agree within a round trip, whatever their system clocks show, and one wrong system clock moves
+//! nothing. The monotonic clocks are trusted not to leap forward.
 //!
 //! Agreement on transactions does not depend on any of this: ids are unique by the reservations of the [`NodeClock`].
 //!

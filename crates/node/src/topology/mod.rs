@@ -1,4 +1,5 @@
-//! Runs the `cluster` crate's agent, which keeps the node's topology and schema current. See `docs/membership.md`.
+//! Runs the `cluster` crate's agent, which keeps the node's topology and schema current. See
+//! `docs/operate/membership.md`.
 
 mod discover;
 mod files;
@@ -141,7 +142,8 @@ impl TopologyService {
         loop {
             let bound = self.agent.borrow().drop_bound(self.time.now(), version);
             if let Some(bound) = bound {
-                // No watermark covers an ephemeral read that has passed its first round, but its client's deadline does.
+                // No watermark covers an ephemeral read that has passed its first round, but its client's deadline
+                // does.
                 sleep(view.config.timeouts.client_deadline).await;
                 return bound;
             }

@@ -3,7 +3,7 @@
 //! A sync point covers all shards with the same replicas and needs every replica. First, each replica stops voting for
 //! new ids below a bound. Then each reports, per period, its number of unfinished transactions and a checksum of the
 //! applied ones. If no replica has unfinished transactions and all checksums match, every committed transaction of the
-//! period is applied everywhere and no other can commit. See `docs/protocol.md`.
+//! period is applied everywhere and no other can commit. See `docs/internals/protocol.md`.
 
 use crate::key::{Key, Range};
 use crate::paranoid;
@@ -18,8 +18,8 @@ pub const PERIOD: Micros = Micros::from_secs(1);
 /// Asks a replica to reject new transactions with an id below `bound`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Close {
-    /// The shards, all with the same replicas. Without any, the reply has a time above all ids that the node has issued;
-    /// a build below cluster version 3 answers with its clock.
+    /// The shards, all with the same replicas. Without any, the reply has a time above all ids that the node has
+    /// issued; a build below cluster version 3 answers with its clock.
     pub ranges: Vec<Range>,
     /// The lowest clock reading that new ids may have.
     pub bound: Hlc,

@@ -25,7 +25,7 @@ impl Level {
 
 macro_rules! conditions {
     ($($variant:ident = $name:literal, $level:ident;)*) => {
-        /// A kind of problem. `docs/monitoring.md` describes each.
+        /// A kind of problem. `docs/operate/monitoring.md` describes each.
         #[derive(Clone, Copy, PartialEq, Eq, Debug)]
         pub enum Condition {
             $($variant,)*
@@ -89,10 +89,10 @@ mod tests {
 
     #[test]
     fn the_manual_lists_every_condition_with_its_level() {
-        let manual = include_str!("../../../../../docs/monitoring.md");
+        let manual = include_str!("../../../../../docs/operate/monitoring.md");
         for condition in Condition::ALL {
             let row = format!("| `{}` | {} |", condition.name(), condition.level().name().replace('_', " "));
-            assert!(manual.contains(&row), "docs/monitoring.md lacks {row}");
+            assert!(manual.contains(&row), "docs/operate/monitoring.md lacks {row}");
         }
     }
 }

@@ -13,7 +13,7 @@ final class Cluster {
 
   private Cluster() {}
 
-  /** Uses the driver's defaults, except for the request timeout that docs/drivers.md advises. */
+  /** Uses the driver's defaults, except for the request timeout that docs/reference/drivers.md advises. */
   static CqlSessionBuilder sessionBuilder() {
     var config =
         DriverConfigLoader.programmaticBuilder()
