@@ -1,4 +1,7 @@
-"""Deliberate differences from Cassandra. docs/reference/cql.md gives the reason for each, under the same name."""
+"""Deliberate differences from Cassandra: the reason for each, and the rules that recognise it.
+
+docs/reference/differences.md describes each difference for users, beside a comment `<!-- rule: NAME -->`.
+"""
 
 import math
 import re
@@ -52,6 +55,85 @@ FAILED = "function_failure instead of (void|rows)"
 ACCEPTED_OR_FAILED = f"{ACCEPTED}|function_failure instead of invalid"
 ONE_REFUSED = f"{ACCEPTED}|{REFUSED}"
 DATA = "values|row count"
+
+COMPATIBILITY = "Released versions of accordd behave this way, and programs may rely on it."
+
+# Why accordd differs, for each rule below and for each difference in permissions/scripts.toml.
+REASONS = {
+    "added-field": "Drivers read a missing field as null.",
+    "aggregate-partition-limit": COMPATIBILITY,
+    "aggregate-rounding": COMPATIBILITY,
+    "canonical-value": "Equal keys need equal bytes.",
+    "computed-nan": "Every node must compute the same bytes.",
+    "condition-order": "The outcome of a condition must not vary.",
+    "counter-column": COMPATIBILITY,
+    "counter-minimum": "It wraps like any other overflow.",
+    "delete-and-write": COMPATIBILITY,
+    "deleted-static-collection": "A result must not depend on a tombstone.",
+    "descending-column": "A column's order does not change its type.",
+    "disabled-role": "Disabling a role must lock it out.",
+    "early-validation": "Statements are validated before data is read.",
+    "element-delete": "It must have the same effect as outside a transaction.",
+    "empty-element": "Elements must compare like whole columns.",
+    "empty-value": "Keys have no encoding for an empty number.",
+    "exact-logarithm": "Both results are the same number.",
+    "expired-insert": "The rows must not depend on the selected columns.",
+    "formatted-digits": "Both texts denote the same double.",
+    "frozen-map-condition": "Cassandra searches the keys in the order of the value type.",
+    "function-name": "Names must be stable.",
+    "hidden-hash": "A hash allows offline guessing.",
+    "huge-exponent": "Such a number is a valid decimal.",
+    "impossible-time": "Such a time is probably a mistake.",
+    "in-in-conditional-batch": "The ranges are in the batch's partition.",
+    "in-in-transaction": "A reference needs one row, and no LIMIT has a special meaning.",
+    "increment-with-in": "Released versions do so, also outside a transaction.",
+    "index-combination": "One kind of index serves all queries.",
+    "index-or-paging": "All matching rows must be returned, as Cassandra does without indexes and paging.",
+    "inet-spelling": "A node makes no DNS lookups for values, and stored keys must stay reachable.",
+    "infinite-integer": "A varint has no limit.",
+    "integer-as-decimal": "No precision is lost.",
+    "java-name": "Drivers cannot use Java class names.",
+    "json-number": "No precision is lost.",
+    "json-order": "The rows must come in the same order as without JSON.",
+    "julian-calendar": "Dates are printed by the Gregorian calendar.",
+    "key-entry-filter": "A filter must hold for every row.",
+    "literal-in-name": "Cassandra's spelling is that of Java.",
+    "marker-in-collection": COMPATIBILITY,
+    "marker-in-token": COMPATIBILITY,
+    "minimum-token": COMPATIBILITY,
+    "mistyped-cast": "Such a conversion is probably a mistake.",
+    "mistyped-literal": "Such a literal is probably a mistake.",
+    "more-restrictions": "The meaning of these restrictions is clear.",
+    "no-rows": "The statement affects no row.",
+    "null-element": "Released versions refuse it, also outside a transaction.",
+    "null-in-collection": "Drivers cannot decode a collection with a null.",
+    "null-inequality": "Released versions do so, it matches UPDATE ... IF, and a setting selects the other rule.",
+    "null-operand": "Ignoring the addition would lose half of a transfer.",
+    "null-slice": "A null bound means the same as an omitted one.",
+    "order-across-partitions": "Drivers page by default, and rows beyond the LIMIT cannot be in the result.",
+    "part-of-key": "A key column must behave like other columns.",
+    "password-length": "An empty password cannot log in, and bcrypt ignores bytes beyond 72.",
+    "redefined-column": "Column ids are not reused, so old values cannot reappear.",
+    "redundant-clause": COMPATIBILITY,
+    "repeated-assignment": "One of two increments would be lost.",
+    "repeated-increment": "This is a current limit of accordd.",
+    "static-in-failed-insert": COMPATIBILITY,
+    "static-increment": "An acknowledged write must take effect.",
+    "static-list-with-in": COMPATIBILITY,
+    "static-with-clustering": COMPATIBILITY,
+    "superuser-role": "The holder of the permission could make itself a superuser.",
+    "time-before-1970": "Noon on 1969-12-31 belongs to that day.",
+    "time-function": COMPATIBILITY,
+    "time-overflow": "Range bounds stay correct.",
+    "time-spelling": COMPATIBILITY,
+    "ttl-in-transaction": "Expiry counts from the transaction's time, which all nodes share.",
+    "two-errors": "Both servers refuse the statement.",
+    "unset-value": "Unset means unchanged.",
+    "unsupported-access": "These restrictions and grants would have no effect.",
+    "untested-row": "An acknowledged write must take effect.",
+    "year-before-1": "The text reads back as the same time.",
+    "zone-abbreviation": "A wrong guess would go unnoticed.",
+}
 
 
 @dataclass(frozen=True)

@@ -17,7 +17,7 @@ from .draw.scalars import SCALARS, Value
 from .draw.scenarios import PROFILES, Profile, cut
 from .draw.tables import Column, Table
 from .draw.transactions import condition
-from .listed import RULES, listed_as
+from .listed import REASONS, RULES, listed_as
 from .outcome import Outcome, Spec
 from .permissions.scripts import LISTED
 from .pieces import split_read
@@ -89,10 +89,16 @@ class CompareTest(unittest.TestCase):
 
 
 class ListedTest(unittest.TestCase):
-    def test_the_manual_lists_exactly_the_rules(self) -> None:
-        manual = (Path(__file__).parents[2] / "docs/reference/cql.md").read_text(encoding="utf-8")
-        names = re.findall(r"^\| `([a-z0-9-]+)` \|", manual.partition("## Differences from Cassandra")[2], re.MULTILINE)
-        self.assertEqual(set(names), {rule.name for rule in RULES} | LISTED)
+    def test_exactly_the_rules_have_reasons(self) -> None:
+        self.assertEqual(set(REASONS), {rule.name for rule in RULES} | LISTED)
+        self.assertEqual([name for name, reason in REASONS.items() if not reason.strip()], [])
+
+    def test_the_manual_describes_each_rule_once(self) -> None:
+        manual = (Path(__file__).parents[2] / "docs/reference/differences.md").read_text(encoding="utf-8")
+        # A name counts only at the end of a list item that has text of its own.
+        names = re.findall(r"^- [^<\s].*(?:\n  .*)* <!-- rule: (\S+) -->$", manual, re.MULTILINE)
+        self.assertCountEqual(names, {rule.name for rule in RULES} | LISTED)
+        self.assertEqual(manual.count("<!-- rule:"), len(names))
 
     def test_a_listed_column_type_does_not_hide_a_wrong_value(self) -> None:
         theirs = rows(1, ty="org.apache.cassandra.db.marshal.LegacyTimeUUIDType")
