@@ -7,7 +7,6 @@ import argparse
 import asyncio
 import json
 import multiprocessing
-import re
 import statistics
 import time
 from collections import Counter
@@ -15,7 +14,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import ExitStack, suppress
 from functools import partial
 
-from benches.rows import KEYSPACE, NODES, Cluster, Table, integer, median_latency, print_ratio, run_experiment
+from benches.rows import KEYSPACE, Cluster, Table, integer, median_latency, print_ratio, run_experiment
 from tests.differential.wire import HEADER, QUERY, Connection, ServerError, parameters, sized
 
 MEGABYTE = b"x" * 1_000_000
@@ -73,7 +72,7 @@ def loads() -> dict[str, tuple[int, Request]]:
 
 async def start(stack: ExitStack, args: argparse.Namespace) -> tuple[Cluster, Connection]:
     cluster = Cluster(stack, args.binary, args.port, "1GiB", section="node")
-    connection = await Connection.open(cluster.contact())
+    connection = await Connection.open(cluster.contact(1))
     await connection.query(KEYSPACE)
     await connection.query("CREATE TABLE k.t (id int PRIMARY KEY, s text, v int, d decimal, n set<int>)")
     await connection.query(f"UPDATE k.t SET s = ? WHERE id = {LARGE}", [b"x" * 1_500_000])
@@ -139,9 +138,9 @@ async def neighbour(stack: ExitStack, args: argparse.Namespace) -> None:
             cluster, _connection = await start(own, args)
             p99s = []
             for load in (ordinary, name):
-                running = pool.apply_async(run_load, (cluster.contact(), load, args.seconds + 1))
+                running = pool.apply_async(run_load, (cluster.contact(1), load, args.seconds + 1))
                 await asyncio.sleep(0.5)
-                p99, failures = await light_p99(cluster.contact(), args.seconds)
+                p99, failures = await light_p99(cluster.contact(1), args.seconds)
                 ends, slowest = running.get()
                 p99s.append(p99)
             cells = f"{slowest:.2f} s | {p99:.0f} ms | {p99s[1] / p99s[0]:.1f} | {failures}"
@@ -149,14 +148,13 @@ async def neighbour(stack: ExitStack, args: argparse.Namespace) -> None:
 
 
 def peer_bytes(cluster: Cluster) -> int:
-    texts = (cluster.get(node, "/metrics") for node in NODES)
-    return sum(int(sent) for text in texts for sent in re.findall(r"accordd_link_sent_bytes_total{.*} (\d+)", text))
+    return cluster.total("accordd_link_sent_bytes_total")
 
 
 async def traffic(stack: ExitStack, args: argparse.Namespace) -> None:
     """Peer traffic per applied write of 1 MB: one at a time, and 64 at once."""
     cluster, _connection = await start(stack, args)
-    connections = [await Connection.open(cluster.contact()) for _ in range(64)]
+    connections = [await Connection.open(cluster.contact(1)) for _ in range(64)]
 
     async def write(client: int) -> int:
         with suppress(ServerError):
@@ -182,10 +180,10 @@ async def tables(stack: ExitStack, args: argparse.Namespace) -> None:
     for count in (100, 1000):
         with ExitStack() as own:
             cluster, connection = await start(own, args)
-            cpu, sent = sum(cluster.metric("accordd_cpu_microseconds_total")), peer_bytes(cluster)
+            cpu, sent = cluster.total("accordd_cpu_microseconds_total"), peer_bytes(cluster)
             for number in range(count):
                 await connection.query(f"CREATE TABLE k.t{number} (id int PRIMARY KEY, a text, b int, c blob)")
-            costs.append((sum(cluster.metric("accordd_cpu_microseconds_total")) - cpu, peer_bytes(cluster) - sent))
+            costs.append((cluster.total("accordd_cpu_microseconds_total") - cpu, peer_bytes(cluster) - sent))
     (few_cpu, few_sent), (many_cpu, many_sent) = costs
     print_ratio("CPU", "s", [few_cpu / 1e6], [many_cpu / 1e6])
     print_ratio("peer traffic", "MB", [few_sent / 1e6], [many_sent / 1e6])
@@ -206,7 +204,7 @@ async def lookup(stack: ExitStack, args: argparse.Namespace) -> None:
         assert await lookups[-1]() == 1
     rounds = [[await median_latency(200, one) for one in lookups] for _ in range(args.rounds)]
     print_ratio("lookup", "µs", [empty for empty, _ in rounds], [full for _, full in rounds])
-    assert min(clusters[1].metric("accordd_row_bytes")) > 10_000_000, "a checkpoint has emptied the buffer"
+    assert min(clusters[1].per_node("accordd_row_bytes")) > 10_000_000, "a checkpoint has emptied the buffer"
 
 
 async def overload(stack: ExitStack, args: argparse.Namespace) -> None:
@@ -218,7 +216,7 @@ async def overload(stack: ExitStack, args: argparse.Namespace) -> None:
     for _ in range(args.rounds):
         report = cluster.workload(*run, "--warmup=0s", "--clients=8192", f"--rate={5 * peak:.0f}")
         goodput = json.loads(report)["totals"]["tps"]
-        memory = [size >> 20 for size in cluster.metric("accordd_memory_bytes")]
+        memory = [size >> 20 for size in cluster.per_node("accordd_memory_bytes")]
         print(f"{goodput:,.0f}/s, {goodput / peak:.2f} of the peak; memory in MiB: {memory}", flush=True)
 
 

@@ -9,18 +9,14 @@ import shutil
 import statistics
 import time
 from contextlib import ExitStack, suppress
-from pathlib import Path
 
-from tests.operations.support import Nodes, Sandbox, get
+from benches.usage import kibibytes
+from tests.operations.support import Nodes, Sandbox
 
 
 def applied(nodes: Nodes) -> int:
-    texts = (get(nodes.metrics_port(node), "/metrics")[1] for node in nodes.ids)
+    texts = (nodes.get(node, "/metrics") for node in nodes.ids)
     return sum(int(count) for text in texts for count in re.findall(r'_total{outcome="applied".* (\d+)', text))
-
-
-def peak_mebibytes(pid: int) -> float:
-    return int(re.findall(r"VmHWM:\s+(\d+)", Path(f"/proc/{pid}/status").read_text())[0]) / 1024
 
 
 def main() -> None:
@@ -44,7 +40,7 @@ def main() -> None:
             while creating.poll() is None:
                 resident.append(nodes.metric(1, "accordd_memory_bytes") / 2**20)
                 with suppress(OSError, IndexError):
-                    peak = peak_mebibytes(creating.pid)
+                    peak = kibibytes(creating.pid, "VmHWM") / 1024
                 time.sleep(0.25)
             if creating.returncode != 0:
                 raise RuntimeError(box.read("create.log"))

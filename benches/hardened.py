@@ -18,6 +18,7 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 
 from benches import hardened_statements
+from benches.usage import cpu_ticks, thread_ticks
 from tests.hardened.cluster import NODES, REPLICATION, FourNodes
 
 PLAIN = "plain quorum"
@@ -66,19 +67,9 @@ class Result:
     busiest_thread: float
 
 
-def cpu_ticks(stat: Path) -> int:
-    """The user and system time in a `stat` file of /proc; 0 if its thread has ended."""
-    try:
-        fields = stat.read_text().rpartition(")")[2].split()
-    except OSError:
-        return 0
-    return int(fields[11]) + int(fields[12])
-
-
 def cpu_times(pid: int) -> tuple[int, dict[str, int]]:
     """The CPU time of a process, which includes the threads that have ended, and that of each thread."""
-    process = Path(f"/proc/{pid}")
-    return cpu_ticks(process / "stat"), {task.name: cpu_ticks(task / "stat") for task in (process / "task").iterdir()}
+    return cpu_ticks(Path(f"/proc/{pid}")), thread_ticks(pid)
 
 
 def busiest_share(before: tuple[int, dict[str, int]], after: tuple[int, dict[str, int]]) -> float:
@@ -107,16 +98,16 @@ class Subject:
 
     def measure(self, workload: str, round_number: int) -> Result:
         args = self.args
-        before = self.nodes.metric(VERIFICATIONS)
-        background_before = self.nodes.metric(BACKGROUND_VERIFICATIONS)
+        before = self.nodes.total(VERIFICATIONS)
+        background_before = self.nodes.total(BACKGROUND_VERIFICATIONS)
         cpu_before = {process.pid: cpu_times(process.pid) for process in self.nodes.running.values()}
         load = [f"--workload={workload}", f"--clients={args.clients}", "--errors-max=0", "--trace-every=0"]
         times = [f"--warmup={args.warmup}", f"--duration={args.duration}"]
         report = json.loads(self.nodes.run("workload", "ycsb", "run", *self.options, *load, *times))
         busiest = max(busiest_share(times, cpu_times(pid)) for pid, times in cpu_before.items())
         of_client = report["workload"].get("hardened", {}).get("verifications", 0)
-        verifications = self.nodes.metric(VERIFICATIONS) - before + of_client
-        background = self.nodes.metric(BACKGROUND_VERIFICATIONS) - background_before
+        verifications = self.nodes.total(VERIFICATIONS) - before + of_client
+        background = self.nodes.total(BACKGROUND_VERIFICATIONS) - background_before
         rate = report["totals"]["tps"]
         return Result(self.variant.name, self.columns, workload, round_number, rate, verifications, background, busiest)
 
@@ -128,7 +119,7 @@ def sweep(args: argparse.Namespace, variants: list[Variant], columns: int) -> li
         for has_liar in {variant.has_liar for variant in variants}:
             clusters[has_liar] = FourNodes(stack, args.binary, SETTINGS, args.workers)
             if has_liar:
-                clusters[has_liar].launch(LIAR, "--misbehave")
+                clusters[has_liar].serve(LIAR, "--misbehave")
             clusters[has_liar].start(*NODES)
         subjects = [Subject(clusters[variant.has_liar], variant, columns, args) for variant in variants]
         results = []

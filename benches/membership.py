@@ -5,77 +5,44 @@ Run it from the repository's root: python3 -m benches.membership --help
 
 import argparse
 import json
-import re
-import secrets
-import socket
 import statistics
-import subprocess
-import tempfile
 import time
 from collections import Counter
 from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
 
-HOST = "127.0.0.1"
-# Offsets from a node's peer port.
-CLIENT_PORT, METRICS_PORT = 10, 1010
+from benches.usage import kibibytes
+from tests import launcher
+
+FOUNDERS = (1, 2, 3)
 SLICE_S = 10
 
 
-class Cluster:
+class Cluster(launcher.Cluster):
     """Three founders and four spare nodes, of which the first two take the load."""
 
+    client_offset = 10
+
     def __init__(self, stack: ExitStack, binary: Path, port: int, journal: str) -> None:
-        self.binary, self.port = str(binary.resolve()), port
-        self.dir = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="accordd-membership-")))
-        self.nodes: dict[int, subprocess.Popen[bytes]] = {}
+        super().__init__(launcher.Sandbox(stack, binary, timeout=None), port)
         self.failures: Counter[str] = Counter()
         self.slices = 0
-        head = f'[journal]\nmax_bytes = "{journal}"\n[cluster]\nid = "{secrets.token_hex(16)}"\n'
-        entries = [self.entry(node) for node in range(1, 8)]
-        (self.dir / "founders.toml").write_text(head + "".join(entries[:3]))
-        (self.dir / "all.toml").write_text(head + "".join(entries))
-        self.run("keygen", "--config=all.toml")
-        stack.callback(lambda: self.kill(*self.nodes))
-        self.start(1, 2, 3)
-        while subprocess.run(
-            [self.binary, "status", "--config=founders.toml"], cwd=self.dir, capture_output=True
-        ).returncode:
-            time.sleep(0.2)
+        settings = f'[journal]\nmax_bytes = "{journal}"'
+        self.create(range(1, 8), settings)
+        (self.box.dir / "founders.toml").write_text(self.config_text(FOUNDERS, settings))
+        self.start_nodes(*FOUNDERS)
+        self.wait_healthy()
         self.bank("init")
 
-    def entry(self, node: int) -> str:
-        # Fail if a port is taken, so that no load reaches another program.
-        for offset in (0, CLIENT_PORT, METRICS_PORT):
-            socket.create_server((HOST, self.port + node + offset)).close()
-        peer, client = f"{HOST}:{self.port + node}", f"{HOST}:{self.port + node + CLIENT_PORT}"
-        return f'[[cluster.nodes]]\nid = {node}\npeer_addr = "{peer}"\nclient_addr = "{client}"\n'
-
-    def run(self, *args: str) -> str:
-        result = subprocess.run([self.binary, *args], capture_output=True, text=True, cwd=self.dir)
-        if result.returncode != 0:
-            logs = "".join(path.read_text()[-2000:] for path in sorted(self.dir.glob("*.log")))
-            raise RuntimeError(f"{' '.join(args)} failed:\n{result.stdout[-2000:]}{result.stderr[-2000:]}{logs}")
-        return result.stdout
+    def config_file(self, node: int) -> str:
+        return "founders.toml" if node in FOUNDERS else "cluster.toml"
 
     def bank(self, *args: str, nodes: tuple[int, ...] = (1, 2)) -> str:
-        contacts = [f"--contact={HOST}:{self.port + node + CLIENT_PORT}" for node in nodes]
-        return self.run("workload", "simplebank", *args, *contacts, "--format=json", "--ledger=ledger")
-
-    def start(self, *nodes: int) -> None:
-        for node in nodes:
-            command = [self.binary, "serve", f"--config={'founders' if node <= 3 else 'all'}.toml", f"--node={node}"]
-            with (self.dir / f"{node}.log").open("a") as log:
-                self.nodes[node] = subprocess.Popen(command, stderr=log, cwd=self.dir)
-
-    def kill(self, *nodes: int) -> None:
-        for node in nodes:
-            self.nodes[node].kill()
-            self.nodes.pop(node).wait()
+        return self.box.run("workload", "simplebank", *args, *self.contacts(nodes), "--format=json", "--ledger=ledger")
 
     def node(self, *args: str) -> str:
-        return self.run("node", "--config=all.toml", *args)
+        return self.box.run("node", "--config=cluster.toml", *args)
 
     def is_stable(self) -> bool:
         listing = json.loads(self.node("list", "--json"))
@@ -96,8 +63,8 @@ class Cluster:
         self.failures.clear()
 
     def usage(self, node: int) -> str:
-        memory = int(re.findall(r"VmRSS:\s+(\d+)", Path(f"/proc/{self.nodes[node].pid}/status").read_text())[0]) >> 10
-        disk = subprocess.run(["du", "-sm", f"data/node-{node}"], cwd=self.dir, capture_output=True, text=True)
+        memory = kibibytes(self.running[node].pid, "VmRSS") >> 10
+        disk = self.box.attempt("-sm", f"data/node-{node}", program="du")
         return f"node {node}: {memory} MiB resident, {disk.stdout.split()[0]} MiB on disk"
 
 
@@ -109,11 +76,12 @@ def reshape(cluster: Cluster) -> None:
         print(cluster.node("list"), flush=True)
 
     cluster.load("three nodes", lambda seconds: seconds > 25)
-    cluster.start(4, 5, 6)
+    for node in (4, 5, 6):
+        cluster.serve(node)
     step("3 to 6 nodes", "add", "4", "5", "6")
     step("6 to 4 nodes", "remove", "3", "4")
     cluster.kill(5)
-    cluster.start(7)
+    cluster.serve(7)
     step("replacing a dead node", "replace", "5", "7")
     cluster.bank("check")
 
@@ -124,7 +92,7 @@ def dead(cluster: Cluster, minutes: int) -> None:
     for minute in range(0, minutes, 3):
         cluster.load(f"node 3 dead from minute {minute}", lambda seconds: seconds > 175, "--type=transfer")
         print(f"  {cluster.usage(1)}; {cluster.usage(2)}", flush=True)
-    cluster.start(3)
+    cluster.serve(3)
     cluster.load("node 3 rejoins", lambda _: cluster.is_stable(), "--type=transfer")
     cluster.kill(1)
     cluster.bank("check", nodes=(3,))

@@ -5,114 +5,44 @@ Run it from the repository's root: python3 -m benches.rows --help
 
 import argparse
 import asyncio
-import http.client
 import itertools
 import json
 import os
 import random
-import re
-import secrets
 import signal
-import socket
 import statistics
 import struct
-import subprocess
-import tempfile
 import time
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Coroutine
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 
+from benches.usage import cpu_seconds, kibibytes
+from tests import launcher
 from tests.differential.wire import BATCH, EXECUTE, Connection, parameters, sized
+from tests.launcher import Sandbox, replication
 
-HOST = "127.0.0.1"
 NODES = (1, 2, 3)
-# Offsets from a node's peer port.
-CLIENT_PORT, METRICS_PORT = 5, 1005
-STARTUP_TIMEOUT_S = 600
+RESTART_TIMEOUT_S = 600
 BATCH_ROWS = 500
-KEYSPACE = "CREATE KEYSPACE k WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 3}"
+KEYSPACE = f"CREATE KEYSPACE k {replication(3)}"
 
 
-class Cluster:
+class Cluster(launcher.Cluster):
     def __init__(self, stack: ExitStack, binary: Path, port: int, memory_max: str, section: str = "rows") -> None:
         """`memory_max` is set in `section` of the configuration."""
-        self.binary, self.port = str(binary.resolve()), port
-        self.dir = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="accordd-rows-")))
-        self.nodes: dict[int, subprocess.Popen[bytes]] = {}
-        text = f'[{section}]\nmemory_max = "{memory_max}"\n[cluster]\nid = "{secrets.token_hex(16)}"\n'
-        for node in NODES:
-            # Fail if a port is taken, so that no load reaches another program.
-            for offset in (0, CLIENT_PORT, METRICS_PORT):
-                socket.create_server((HOST, port + node + offset)).close()
-            text += f'[[cluster.nodes]]\nid = {node}\npeer_addr = "{HOST}:{port + node}"\n'
-            text += f'client_addr = "{self.contact(node)}"\n'
-        self.config = self.dir / "cluster.toml"
-        self.config.write_text(text)
-        self.run("keygen", f"--config={self.config}")
-        stack.callback(self.kill_all)
-        for node in NODES:
-            self.start(node)
-        for node in NODES:
-            self.wait_ready(node)
-
-    def contact(self, node: int = 1) -> str:
-        return f"{HOST}:{self.port + node + CLIENT_PORT}"
-
-    def run(self, *args: str) -> str:
-        result = subprocess.run([self.binary, *args], capture_output=True, text=True, cwd=self.dir)
-        if result.returncode != 0:
-            raise RuntimeError(f"{' '.join(args)} failed:\n{result.stdout[-2000:]}{result.stderr[-2000:]}")
-        return result.stdout
+        super().__init__(Sandbox(stack, binary, timeout=None), port)
+        self.create(NODES, f'[{section}]\nmemory_max = "{memory_max}"')
+        self.start_nodes(*NODES)
 
     def workload(self, *args: str) -> str:
-        return self.run("workload", *args, f"--contact={self.contact()}", "--format=json")
-
-    def start(self, node: int) -> None:
-        with (self.dir / f"{node}.log").open("a") as log:
-            command = [self.binary, "serve", f"--config={self.config}", f"--node={node}"]
-            self.nodes[node] = subprocess.Popen(command, stderr=log)
-
-    def stop(self, node: int, how: signal.Signals) -> None:
-        self.nodes[node].send_signal(how)
-        self.nodes.pop(node).wait()
-
-    def kill_all(self) -> None:
-        for node in list(self.nodes):
-            self.stop(node, signal.SIGKILL)
-
-    def wait_ready(self, node: int) -> None:
-        deadline = time.monotonic() + STARTUP_TIMEOUT_S
-        while time.monotonic() < deadline and self.nodes[node].poll() is None:
-            with suppress(OSError):
-                self.get(node, "/health/ready")
-                return
-            time.sleep(0.05)
-        raise RuntimeError(f"node {node} did not become ready:\n{(self.dir / f'{node}.log').read_text()[-3000:]}")
-
-    def get(self, node: int, path: str) -> str:
-        connection = http.client.HTTPConnection(HOST, self.port + node + METRICS_PORT, timeout=30)
-        connection.request("GET", path, headers={"Connection": "close"})
-        with connection.getresponse() as response:
-            if response.status != 200:
-                raise OSError(f"node {node}: {path}: HTTP status {response.status}")
-            return response.read().decode()
-
-    def metric(self, name: str) -> list[int]:
-        """The value on each node."""
-        return [int(re.findall(rf"^{name} (\d+)$", self.get(n, "/metrics"), re.MULTILINE)[0]) for n in NODES]
+        return self.box.run("workload", *args, f"--contact={self.contact(1)}", "--format=json")
 
     def peak_memory(self) -> list[int]:
         """Each node's highest resident memory, in MiB."""
-        texts = (Path(f"/proc/{self.nodes[node].pid}/status").read_text() for node in NODES)
-        return [int(re.findall(r"VmHWM:\s+(\d+)", text)[0]) >> 10 for text in texts]
-
-    def cpu_seconds(self) -> float:
-        """The user and system time of all nodes so far."""
-        stats = (Path(f"/proc/{node.pid}/stat").read_text().rpartition(")")[2].split() for node in self.nodes.values())
-        return sum(int(fields[11]) + int(fields[12]) for fields in stats) / os.sysconf("SC_CLK_TCK")
+        return [kibibytes(self.running[node].pid, "VmHWM") >> 10 for node in NODES]
 
 
 def integer(value: int) -> bytes:
@@ -129,7 +59,7 @@ class Table:
 
     @classmethod
     async def create(cls, cluster: Cluster, name: str) -> "Table":
-        connection = await Connection.open(cluster.contact())
+        connection = await Connection.open(cluster.contact(1))
         await connection.query(KEYSPACE.replace("KEYSPACE", "KEYSPACE IF NOT EXISTS"))
         await connection.query(f"CREATE TABLE {name} (p int, c int, v blob, PRIMARY KEY (p, c))")
         return cls(connection, name)
@@ -235,7 +165,7 @@ async def index(stack: ExitStack, args: argparse.Namespace) -> None:
         began = time.perf_counter()
         assert await table.execute(f"SELECT p, c FROM {table.name} WHERE v = ?", shared) == count
         print(f"{count:,} rows in pages of 5,000: {time.perf_counter() - began:.1f} s", flush=True)
-    connections = [await Connection.open(cluster.contact()) for _ in range(clients)]
+    connections = [await Connection.open(cluster.contact(1)) for _ in range(clients)]
     partitions = itertools.count(-1, -1)
 
     async def insert(table: Table) -> None:
@@ -255,25 +185,25 @@ async def index(stack: ExitStack, args: argparse.Namespace) -> None:
 async def vectors(stack: ExitStack, args: argparse.Namespace) -> None:
     """The nodes' CPU time for the ten nearest of 10,000 and of 100,000 vectors with 384 dimensions."""
     cluster = Cluster(stack, args.binary, args.port, args.memory_max)
-    connection = await Connection.open(cluster.contact())
+    connection = await Connection.open(cluster.contact(1))
     await connection.query(KEYSPACE)
     await connection.query("CREATE TABLE k.notes (p int, c int, v vector<float, 384>, PRIMARY KEY (p, c))")
     await connection.query("CREATE INDEX ON k.notes (v) USING 'sai'")
     table = Table(connection, "k.notes")
-    chance = random.Random(1)
-    numbers = [struct.pack(">f", chance.gauss()) for _ in range(1000)]
+    rng = random.Random(1)
+    numbers = [struct.pack(">f", rng.gauss()) for _ in range(1000)]
 
     def vector() -> bytes:
-        return b"".join(chance.choices(numbers, k=384))
+        return b"".join(rng.choices(numbers, k=384))
 
     for loaded, count in ((0, 10_000), (10_000, 100_000)):
         await table.load([(p, 0) for p in range(loaded, count)], vector)
         times = []
         # The median leaves out the queries that share the CPU with a checkpoint or merge.
         for _ in range(args.rounds):
-            before = cluster.cpu_seconds()
+            before = cpu_seconds(cluster)
             assert await table.execute("SELECT p FROM k.notes ORDER BY v ANN OF ? LIMIT 10", vector()) == 10
-            times.append((cluster.cpu_seconds() - before) * 1e3)
+            times.append((cpu_seconds(cluster) - before) * 1e3)
         print(f"{count:,} rows: {statistics.median(times):,.0f} ms of CPU, from {min(times):,.0f} to {max(times):,.0f}")
 
 
@@ -288,13 +218,13 @@ async def large(stack: ExitStack, args: argparse.Namespace) -> None:
         totals = json.loads(run)["totals"]
         print(f"YCSB {name.upper()}: {totals['tps']:,.0f}/s, p99 {totals['st']['p99']} ms, failed {totals['failures']}")
     for name in ("accordd_row_stored_bytes", "accordd_row_file_bytes"):
-        print(name, cluster.metric(name))
+        print(name, cluster.per_node(name))
     print("peak memory in MiB:", cluster.peak_memory())
     for node, how in ((2, signal.SIGKILL), (3, signal.SIGTERM)):
-        cluster.stop(node, how)
+        cluster.stop(how, node)
         began = time.perf_counter()
-        cluster.start(node)
-        cluster.wait_ready(node)
+        cluster.serve(node)
+        cluster.wait_ready(node, timeout=RESTART_TIMEOUT_S)
         print(f"ready {time.perf_counter() - began:.1f} s after the start that follows {how.name}", flush=True)
 
 
@@ -328,7 +258,7 @@ async def customers(stack: ExitStack, args: argparse.Namespace) -> None:
     }
     for _, (name, text), (nth, cluster) in itertools.product(range(args.rounds), texts.items(), enumerate(clusters)):
         began = time.perf_counter()
-        cluster.run("cql", f"--contact={cluster.contact()}", "--timeout=600", f"--execute={text}")
+        cluster.box.run("cql", f"--contact={cluster.contact(1)}", "--timeout=600", f"--execute={text}")
         times[name][nth].append(time.perf_counter() - began)
     for name, (baseline, ours) in times.items():
         print_ratio(f"{name}, binary and baseline", "s", ours, baseline)

@@ -1,20 +1,15 @@
 """An accordd cluster, from a binary or a commit."""
 
 import os
-import secrets
 import shutil
-import subprocess
-import time
-from contextlib import ExitStack, closing
+from contextlib import ExitStack
 from dataclasses import replace
-from http.client import HTTPConnection
 from pathlib import Path
 
-from .subject import HOST, ROOT, CqlSubject, Figures, Load, claim, run
+from benches.usage import thread_ticks
+from tests.launcher import ROOT, Cluster, Sandbox
 
-# Offsets from a node's peer port.
-CLIENT_PORT, METRICS_PORT = 5, 1005
-START_TIMEOUT_S = 60
+from .subject import CqlSubject, Figures, Load, run
 
 
 def build(source: str) -> Path:
@@ -50,42 +45,20 @@ class Accordd(CqlSubject):
         self.conditions = "syncs its journal before it answers"
         if nodes > 1:
             self.conditions = "syncs the journal of a quorum before it answers; peer frames carry a MAC"
-        text = f"[node]\nworkers = {int(workers)}\n" if workers else ""
-        text += f'[cluster]\nid = "{secrets.token_hex(16)}"\n'
-        contacts = [f"{HOST}:{claim(port + node + CLIENT_PORT)}" for node in ids]
-        for node, contact in zip(ids, contacts, strict=True):
-            claim(port + node + METRICS_PORT)
-            text += f'[[cluster.nodes]]\nid = {node}\npeer_addr = "{HOST}:{claim(port + node)}"\n'
-            text += f'client_addr = "{contact}"\n'
-        (folder / "cluster.toml").write_text(text)
-        run(binary, "keygen", "--config=cluster.toml", cwd=folder)
-        self.pids, self.metrics_ports = [], [port + node + METRICS_PORT for node in ids]
-        for node in ids:
-            command = [str(binary), "serve", "--config=cluster.toml", f"--node={node}"]
-            log = stack.enter_context((folder / f"{node}.log").open("w"))
-            process = stack.enter_context(subprocess.Popen(command, stderr=log, cwd=folder))
-            stack.callback(process.kill)
-            self.pids.append(process.pid)
-        deadline = time.monotonic() + START_TIMEOUT_S
-        while subprocess.run([binary, "status", "--config=cluster.toml"], cwd=folder, capture_output=True).returncode:
-            if time.monotonic() > deadline:
-                raise RuntimeError(f"{self.name} did not start:\n{(folder / '1.log').read_text()[-2000:]}")
-            time.sleep(0.2)
-        super().__init__(driver, folder, contacts, customers)
+        self.cluster = Cluster(Sandbox(stack, binary), port)
+        self.cluster.create(ids, f"[node]\nworkers = {int(workers)}" if workers else "")
+        self.cluster.start_nodes(*ids)
+        self.cluster.wait_healthy()
+        super().__init__(driver, folder, [self.cluster.contact(node) for node in ids], customers)
 
     def metrics(self, *prefixes: str) -> tuple[int, ...]:
         """For each prefix, the sum of the samples of all nodes that start with it."""
-        lines = list[str]()
-        for port in self.metrics_ports:
-            with closing(HTTPConnection(HOST, port)) as connection:
-                connection.request("GET", "/metrics")
-                lines += connection.getresponse().read().decode().splitlines()
+        lines = "".join(self.cluster.get(node, "/metrics") for node in self.cluster.running).splitlines()
         return tuple(sum(int(line.split()[-1]) for line in lines if line.startswith(it)) for it in prefixes)
 
     def thread_times(self) -> list[dict[str, int]]:
         """For each node, the CPU time of each thread in clock ticks."""
-        files = (Path(f"/proc/{pid}/task").glob("*/stat") for pid in self.pids)
-        return [{file.parent.name: ticks(file) for file in node} for node in files]
+        return [thread_ticks(node.pid) for node in self.cluster.running.values()]
 
     def measure(self, load: Load, seconds: int) -> Figures:
         before = self.thread_times()
@@ -95,10 +68,3 @@ class Accordd(CqlSubject):
             for old, new in zip(before, self.thread_times(), strict=True)
         ]
         return replace(figures, busiest_thread=max(max(node) / max(sum(node), 1) for node in used))
-
-
-def ticks(stat: Path) -> int:
-    try:
-        return sum(map(int, stat.read_text().rpartition(")")[2].split()[11:13]))
-    except (FileNotFoundError, ProcessLookupError):
-        return 0

@@ -4,7 +4,9 @@ import time
 from contextlib import ExitStack
 from pathlib import Path
 
-from .subject import ROOT, CqlSubject, Load, claim, run
+from tests.launcher import ROOT, claim
+
+from .subject import CqlSubject, Load, run
 
 TOOL = ROOT / "tests/tools/cassandra"
 # The nodes listen on 127.0.NET.1 and up.

@@ -6,7 +6,9 @@ import shutil
 from contextlib import ExitStack
 from pathlib import Path
 
-from .subject import HOST, INITIAL_BALANCE, SHARES, WARMUP_S, Figures, Load, Subject, claim, run
+from tests.launcher import HOST, claim
+
+from .subject import INITIAL_BALANCE, SHARES, WARMUP_S, Figures, Load, Subject, run
 
 # With more than one client, the better of these numbers of connections counts.
 CONNECTIONS = (32, 128)

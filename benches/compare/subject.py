@@ -1,15 +1,14 @@
 """What the comparison needs of a database, and the part that all CQL databases share."""
 
 import json
-import socket
 import subprocess
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[2]
-HOST = "127.0.0.1"
+from tests.launcher import output_of
+
 SHARES = {"balance": 60, "payment": 25, "transfer": 10, "audit": 4, "payroll": 1}
 INITIAL_BALANCE = 1000
 WARMUP_S = 1
@@ -50,16 +49,7 @@ class Subject(ABC):
 
 
 def run(*command: str | Path, cwd: Path, user: str | None = None) -> str:
-    result = subprocess.run(command, capture_output=True, text=True, cwd=cwd, user=user)
-    if result.returncode != 0:
-        raise RuntimeError(f"{' '.join(map(str, command))} failed:\n{result.stdout[-2000:]}{result.stderr[-2000:]}")
-    return result.stdout
-
-
-def claim(port: int, host: str = HOST) -> int:
-    """Fails if the port is taken, so that no load reaches another program."""
-    socket.create_server((host, port)).close()
-    return port
+    return output_of(subprocess.run(command, capture_output=True, text=True, cwd=cwd, user=user))
 
 
 class CqlSubject(Subject):

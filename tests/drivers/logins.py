@@ -30,7 +30,7 @@ def run(binary: str, driver: str, security: Security) -> None:
         environment |= {f"APP_{name.upper()}": str(path) for name, path in nodes.tls_files.items()}
         for command in COMMANDS[driver]:
             subprocess.run(command, cwd=ROOT, env=os.environ | environment, check=True, timeout=SUITE_TIMEOUT_S)
-        nodes.stop()
+        nodes.shut_down(*nodes.running)
 
 
 def main() -> None:

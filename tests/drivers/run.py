@@ -69,7 +69,7 @@ def run(binary: str, suite: Suite, schemas: Path) -> None:
         if suite.kills_node:
             assert nodes.running[1].wait(TIMEOUT_S) == -signal.SIGKILL, "node 1 exited before the test killed it"
             del nodes.running[1]
-        nodes.stop()
+        nodes.shut_down(*nodes.running)
 
 
 def main() -> None:

@@ -22,11 +22,11 @@ def main() -> None:
                     nodes.kill(1)
                     print("killed node 1", flush=True)
                 elif line == "completed 600\n":
-                    nodes.start(1)
+                    nodes.serve(1)
                     print("restarted node 1", flush=True)
         assert example.returncode == 0, f"the example exited with code {example.returncode}"
-        nodes.wait_until_healthy()
-        nodes.stop()
+        nodes.start()
+        nodes.shut_down(*nodes.running)
 
 
 if __name__ == "__main__":

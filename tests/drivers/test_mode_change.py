@@ -26,7 +26,7 @@ from cassandra.connection import ConnectionException
 from cassandra.policies import ConstantReconnectionPolicy, FallthroughRetryPolicy, RoundRobinPolicy
 from cassandra.protocol import IsBootstrappingErrorMessage, OverloadedErrorMessage
 from cassandra.query import SimpleStatement, tuple_factory
-from nodes import HOSTS, TIMEOUT_S, three_nodes
+from nodes import HOSTS, TIMEOUT_S, three_nodes, wait_until
 from test_quorum_tables import NODES, Rows, ThreeNodes
 
 KEYSPACE = "CREATE KEYSPACE q WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 3};"
@@ -113,14 +113,13 @@ class ModeChange(ThreeNodes):
             assert progress, f"the change has ended before {what}"
             return condition(*progress)
 
-        self.wait_until(what, holds)
+        wait_until(what, holds, pause=0.05)
 
     def wait_for_the_end(self) -> None:
-        self.wait_until("the change has ended", lambda: not any(self.progress(node) for node in NODES))
+        wait_until("the change has ended", lambda: not any(self.progress(node) for node in NODES))
 
     def command(self, *words: str) -> subprocess.CompletedProcess[str]:
-        command = [self.binary, *words, "--config", str(self.nodes.config)]
-        return subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
+        return self.nodes.box.attempt(*words, "--config", self.nodes.config)
 
     def warnings_of(self, text: str) -> str:
         return " ".join(self.session(2).execute(text).response_future.warnings or [])
@@ -245,7 +244,7 @@ class UnderLoad(ModeChange):
         with self.assertRaisesRegex(InvalidRequest, "still changing"):
             self.cql(2, "QUORUM", TRANSACTION)
         self.cql(2, "ONE", "ALTER TABLE q.t ADD later int")
-        self.start(1)
+        self.nodes.start(1)
 
     def test_a_table_changes_under_load_while_a_node_is_killed(self) -> None:
         self.begin_with(SLOWEST)
@@ -279,7 +278,7 @@ class UnderLoad(ModeChange):
         later = self.expiry_bounds()
         self.assertEqual(later.keys(), expiries.keys())
         self.assertTrue(all(later[p][0] <= last and first <= later[p][1] for p, (first, last) in expiries.items()))
-        self.assertRegex(self.log(2), r"(?s)q.t is changing to 'full': \d+ %.*q.t has changed to 'full'")
+        self.assertRegex(self.nodes.log(2), r"(?s)q.t is changing to 'full': \d+ %.*q.t has changed to 'full'")
         description = self.cql(2, "ONE", "DESCRIBE TABLE q.t")[0][3]
         self.assertIn("keep_deletions = true\n    AND transactional_mode = 'full'", description)
         self.assertTrue(self.cql(1, "QUORUM", "UPDATE q.t SET v = 'x' WHERE p = 1 AND c = 0 IF n = 1")[0][0])
@@ -297,14 +296,14 @@ class Extremes(ModeChange):
         chance = random.Random(1)
         wide = [f"INSERT INTO q.t (p, c, v) VALUES (1, {c}, '{chance.randbytes(8_000).hex()}')" for c in range(150)]
         self.write_all([*wide, f"INSERT INTO q.t (p, c, v, n, l) VALUES (2, 0, '{'x' * 1_500_000}', 2, [1])"])
-        self.wait_until("the rows are in files", lambda: self.metric(3, "accordd_quorum_file_bytes") > 1_000_000)
+        wait_until("the rows are in files", lambda: self.metric(3, "accordd_quorum_file_bytes") > 1_000_000)
         self.stop(1, 2)
         # Only node 3 has these.
         self.cql(3, "ONE", "INSERT INTO q.t (p, c, n) VALUES (3, 0, 3)")
         self.cql(3, "ONE", "DELETE FROM q.t WHERE p = 1 AND c >= 140")
         expected = self.cql(3, "ONE", f"SELECT {COLUMNS} FROM q.t", page_size=50)
         self.assertEqual(len(expected), 142)
-        self.start(1, 2)
+        self.nodes.start(1, 2)
 
         self.cql(2, "ONE", ALTER)
         self.wait_for_the_end()
@@ -312,7 +311,7 @@ class Extremes(ModeChange):
         self.cql(1, "ONE", "UPDATE q.t SET l = [0] + l WHERE p = 2 AND c = 0")
         self.cql(1, "ONE", "UPDATE q.t SET l = l + [2] WHERE p = 2 AND c = 0")
         self.assertEqual(self.cql(2, "ONE", "SELECT l FROM q.t WHERE n = 2"), [([0, 1, 2],)])
-        self.wait_until("the old rows are erased", lambda: self.metric(3, "accordd_quorum_file_bytes") < 100_000)
+        wait_until("the old rows are erased", lambda: self.metric(3, "accordd_quorum_file_bytes") < 100_000)
 
         late = "INSERT INTO q.t (p, c) VALUES (9, 9) USING TIMESTAMP 1700000000000000"
         self.assertEqual(self.warnings_of(late), "")
@@ -357,7 +356,7 @@ class Interruptions(ModeChange):
         text = self.nodes.config.read_text().replace(SLOWEST, "")
         self.nodes.config.write_text(re.sub(r'(?m)^id = "\w+"', f'id = "{"5" * 32}"', text))
         self.succeed("keygen")
-        self.start(*NODES)
+        self.nodes.start(*NODES)
 
     def test_truncate_and_drop_end_a_change_and_a_salvaged_one_goes_on(self) -> None:
         self.begin_with(SLOWEST)

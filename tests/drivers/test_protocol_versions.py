@@ -212,7 +212,6 @@ class Restart(unittest.TestCase):
         for v in range(2, 6):
             session.execute(f"INSERT INTO crash.t (k, v) VALUES ({v}, {v})")
         NODES.start(3)
-        NODES.wait_until_healthy()
         again, third = connect(NODES, HOSTS[2], 5)
         self.addCleanup(again.shutdown)
         for v in range(1, 6):
@@ -223,4 +222,4 @@ if __name__ == "__main__":
     with three_nodes(sys.argv[1]) as NODES:
         tests = unittest.main(argv=sys.argv[:1], defaultTest=["Version4", "Version5", "Restart"], exit=False)
         assert tests.result.wasSuccessful(), "a test failed"
-        NODES.stop()
+        NODES.shut_down(*NODES.running)

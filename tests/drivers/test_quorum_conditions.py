@@ -11,6 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from cassandra import ConsistencyLevel, InvalidRequest, Unavailable, WriteTimeout, WriteType
 from cassandra.query import BatchStatement, BatchType, SimpleStatement
+from nodes import wait_until
 from test_quorum_tables import NODES, ThreeNodes, get, put
 
 COUNTER = "CREATE TABLE q.n (p int PRIMARY KEY, n int CHECK n >= 0) WITH transactional_mode = 'off'"
@@ -132,16 +133,16 @@ class Batches(ThreeNodes):
             self.cql(1, "ONE", batch(*(f"UPDATE one.t SET l = l + [7] WHERE p = {p}" for p in keys)))
         self.assertEqual(raised.exception.write_type, WriteType.BATCH)
         self.stop(1, 2, 3)
-        self.nodes.start(2)
-        self.nodes.start(3)
-        self.wait_until("two nodes are up", lambda: self.nodes.count_up_and_down() == (2, 1))
-        self.wait_until("node 2 has replayed the batch", lambda: self.metric(2, "accordd_batches_replayed_total"))
+        self.nodes.serve(2)
+        self.nodes.serve(3)
+        wait_until("two nodes are up", lambda: self.nodes.count_up_and_down() == (2, 1))
+        wait_until("node 2 has replayed the batch", lambda: self.metric(2, "accordd_batches_replayed_total"))
         for p in keys:
             self.assertEqual(self.cql(2, "ONE", f"SELECT l FROM one.t WHERE p = {p}"), [([7],)])
         self.wait_for_empty_logs()
 
     def wait_for_empty_logs(self) -> None:
-        self.wait_until(
+        wait_until(
             "the batch logs are empty",
             lambda: not any(self.metric(node, "accordd_batch_log_entries") for node in self.nodes.running),
         )

@@ -8,9 +8,7 @@ import shutil
 import signal
 import subprocess
 import sys
-import time
 import unittest
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -18,7 +16,7 @@ from cassandra import ConsistencyLevel, InvalidRequest, Unavailable, WriteTimeou
 from cassandra.cluster import EXEC_PROFILE_DEFAULT, Cluster, ExecutionProfile, Session
 from cassandra.policies import FallthroughRetryPolicy, WhiteListRoundRobinPolicy
 from cassandra.query import BatchStatement, SimpleStatement, tuple_factory
-from nodes import HOSTS, TIMEOUT_S, three_nodes
+from nodes import HOSTS, TIMEOUT_S, three_nodes, wait_until
 
 NODES = (1, 2, 3)
 SCHEMA = """
@@ -55,10 +53,7 @@ class ThreeNodes(unittest.TestCase):
 
     def check_logs(self) -> None:
         for node in NODES:
-            self.assertNotRegex(self.log(node), "ERROR|panicked")
-
-    def log(self, node: int) -> str:
-        return (self.nodes.dir / f"node-{node}.log").read_text()
+            self.assertNotRegex(self.nodes.log(node), "ERROR|panicked")
 
     def data(self, node: int) -> Path:
         return self.nodes.dir / f"data/three-node/node-{node}"
@@ -99,15 +94,9 @@ class ThreeNodes(unittest.TestCase):
         self.assertTrue(values, f"there is no metric {name}")
         return sum(values)
 
-    def wait_until(self, what: str, condition: Callable[[], object]) -> None:
-        deadline = time.monotonic() + TIMEOUT_S
-        while not condition():
-            self.assertLess(time.monotonic(), deadline, f"timed out waiting until {what}")
-            time.sleep(0.05)
-
     def wait_for_links(self) -> None:
         running = self.nodes.running
-        self.wait_until(
+        wait_until(
             "each node is linked to just the running ones",
             lambda: all(self.metric(node, "accordd_link_connected") == len(running) - 1 for node in running),
         )
@@ -115,20 +104,12 @@ class ThreeNodes(unittest.TestCase):
     def stop(self, *nodes: int, how: signal.Signals = signal.SIGKILL) -> None:
         for node in nodes:
             self.disconnect(node)
-            self.nodes.running[node].send_signal(how)
-        for node in nodes:
-            self.assertEqual(self.nodes.running.pop(node).wait(TIMEOUT_S), 0 if how == signal.SIGTERM else -how)
+        self.assertEqual(self.nodes.stop(how, *nodes), [0 if how == signal.SIGTERM else -how] * len(nodes))
         # A request that is sent before the link closes would wait for the whole timeout.
         self.wait_for_links()
 
-    def start(self, *nodes: int) -> None:
-        for node in nodes:
-            self.nodes.start(node)
-        self.nodes.wait_until_healthy()
-
     def repair(self, node: int, *scopes: str) -> subprocess.CompletedProcess[str]:
-        command = [self.binary, "repair", "--contact", f"{HOSTS[node - 1]}:{self.nodes.port}", *scopes]
-        return subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
+        return self.nodes.box.attempt("repair", "--contact", self.nodes.contact(node), *scopes)
 
     def assert_unavailable(self, level: str, text: str, required: int, alive: int) -> None:
         with self.assertRaises(Unavailable, msg=f"{level}: {text}") as raised:
@@ -224,7 +205,7 @@ class Statements(ThreeNodes):
         for text in (put(0, 0, "a"), "DELETE FROM q.t WHERE p = 0"):
             self.cql(1, "ALL", text)
         self.cql(2, "ONE", alter)
-        self.wait_until("the change has ended", lambda: not self.cql(1, "ONE", "SELECT * FROM accord.mode_changes"))
+        wait_until("the change has ended", lambda: not self.cql(1, "ONE", "SELECT * FROM accord.mode_changes"))
         self.assertTrue(self.cql(1, "ONE", conditional)[0][0])
         self.assertEqual(self.cql(1, "ONE", get(0)), [(0, "b")])
 
@@ -250,7 +231,7 @@ class Convergence(ThreeNodes):
         self.begin(NO_HINTS)
         rows = self.miss_writes()
         self.cql(1, "QUORUM", put(1, 0, "new"))
-        self.start(3)
+        self.nodes.start(3)
         self.assertEqual(self.metric(1, "accordd_hints_saved_total"), 0)
         # The rows that the stale replica still has must not shorten the result.
         self.assertEqual(self.cql(3, "QUORUM", get(0, "LIMIT 2")), rows[:2])
@@ -276,9 +257,9 @@ class Convergence(ThreeNodes):
         self.begin()
         rows = self.miss_writes()
         self.stop(1, how=signal.SIGTERM)
-        self.start(1, 3)
-        self.wait_until("the hints arrive", lambda: self.metric(1, "accordd_hints_delivered_total") >= 20)
-        self.wait_until("the hints are deleted", lambda: self.metric(1, "accordd_hint_bytes") == 0)
+        self.nodes.start(1, 3)
+        wait_until("the hints arrive", lambda: self.metric(1, "accordd_hints_delivered_total") >= 20)
+        wait_until("the hints are deleted", lambda: self.metric(1, "accordd_hint_bytes") == 0)
         self.assert_node_3_has(get(0), rows)
 
     def test_damaged_hints_are_set_aside(self) -> None:
@@ -288,14 +269,14 @@ class Convergence(ThreeNodes):
         for file in (self.data(1) / "hints").iterdir():
             if file.is_file():
                 file.write_bytes(b"\xa5" * max(file.stat().st_size, 64))
-        self.start(1, 3)
-        self.wait_until("the node warns", lambda: "set aside" in self.log(1))
+        self.nodes.start(1, 3)
+        wait_until("the node warns", lambda: "set aside" in self.nodes.log(1))
         self.assertTrue((self.data(1) / "hints.damaged").is_dir())
 
         self.stop(3)
         self.cql(1, "QUORUM", put(0, 31, "hinted"))
-        self.start(3)
-        self.wait_until("a new hint arrives", lambda: self.metric(1, "accordd_hints_delivered_total") > 0)
+        self.nodes.start(3)
+        wait_until("a new hint arrives", lambda: self.metric(1, "accordd_hints_delivered_total") > 0)
         self.assertEqual(self.repair(3).returncode, 0)
         self.assert_node_3_has(get(0), [*rows, (31, "hinted")])
 
@@ -310,22 +291,22 @@ class Convergence(ThreeNodes):
         self.assertNotEqual(self.repair(1).returncode, 0, "a repair without node 3 is incomplete")
         self.stop(2, how=signal.SIGTERM)
         shutil.rmtree(self.data(2) / "quorum")
-        self.start(2, 3)
+        self.nodes.start(2, 3)
         self.assertNotEqual(self.repair(3, "q.missing").returncode, 0)
         for scope in ("q.t", "q"):
             done = self.repair(3, scope)
             self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
         self.stop(1, 3)
         self.assertTrue(self.cql(2, "ONE", "SELECT * FROM q.t") == everything)
-        self.start(1, 3)
+        self.nodes.start(1, 3)
         self.stop(1, 2)
         self.assertTrue(self.cql(3, "ONE", "SELECT * FROM q.t") == everything)
 
     def test_a_scheduled_repair_needs_no_command(self) -> None:
         self.begin(NO_HINTS + 'repair_period = "1s"\n')
         rows = self.miss_writes()
-        self.start(3)
-        self.wait_until("node 3 is repaired", lambda: self.cql(3, "ONE", get(0)) == rows)
+        self.nodes.start(3)
+        wait_until("node 3 is repaired", lambda: self.cql(3, "ONE", get(0)) == rows)
         self.assert_node_3_has(get(0), rows)
 
 
@@ -341,13 +322,13 @@ class Durability(ThreeNodes):
         values = {p: os.urandom(100_000).hex() for p in range(2, 90)}
         for p, value in values.items():
             self.cql(1, "ALL", put(p, 0, value))
-        self.wait_until("the first segments are deleted", lambda: not any(file.exists() for file in first))
+        wait_until("the first segments are deleted", lambda: not any(file.exists() for file in first))
         expected = {0: "kept"} | values
         for how in (signal.SIGKILL, signal.SIGTERM):
             self.cql(1, "ALL", put(100 + how, 0, how.name))
             expected[100 + how] = how.name
             self.stop(*NODES, how=how)
-            self.start(*NODES)
+            self.nodes.start(*NODES)
             self.cql(1, "ALL", put(1, 0, "deleted", "USING TIMESTAMP 9"))
             for node in NODES:
                 self.assertTrue(dict(self.cql(node, "ONE", "SELECT p, v FROM q.t")) == expected, f"node {node}")

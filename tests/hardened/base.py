@@ -8,9 +8,9 @@ from contextlib import ExitStack
 from cassandra.auth import PlainTextAuthProvider
 from cassandra.cluster import Cluster, Session
 
-from .cluster import HOST, NODES, REPLICATION, TIMEOUT_S, FourNodes
+from ..launcher import HOST, TIMEOUT_S
+from .cluster import NODES, REPLICATION, FourNodes
 
-LOGINS = '[auth]\nenabled = true\nhash_cost = 4\nsuperuser_password_file = "password"'
 COLUMNS = "(p int, c int, s text STATIC, v text, w frozen<list<int>>, PRIMARY KEY (p, c))"
 VARIANTS = {
     "t": "{}",
@@ -24,7 +24,7 @@ VARIANTS = {
 class FourNodesTest(unittest.TestCase):
     def begin(self, settings: str = "") -> FourNodes:
         self.nodes = FourNodes(self.enterContext(ExitStack()), os.environ["ACCORDD_BINARY"], settings)
-        (self.nodes.dir / "password").write_text("sesame")
+        self.nodes.write_password("sesame")
         self.nodes.start(*NODES)
         create = "CREATE TABLE k.{} {} WITH hardened = true AND hardened_options = {}"
         tables = [create.format(name, COLUMNS, options) for name, options in VARIANTS.items()]
@@ -51,9 +51,6 @@ class FourNodesTest(unittest.TestCase):
 
     def gateway(self, env: dict[str, str] | None = None) -> tuple[subprocess.Popen[str], Session]:
         """A gateway's process, and a driver's session with it."""
-        command = [self.nodes.binary, "gateway", "--key=app.key", f"--listen={HOST}:0", *self.nodes.contacts()]
-        process = subprocess.Popen(command, cwd=self.nodes.dir, env=env, stdout=subprocess.PIPE, text=True)
-        self.enterContext(process)
-        self.addCleanup(process.kill)
+        process = self.nodes.box.pipe("gateway", "--key=app.key", f"--listen={HOST}:0", *self.nodes.contacts(), env=env)
         assert process.stdout is not None
         return process, self.driver(int(process.stdout.readline().rpartition(":")[2]))

@@ -4,13 +4,13 @@ import json
 import os
 import shutil
 import subprocess
-from contextlib import ExitStack
 
 from cassandra import InvalidRequest, Unauthorized
 from cassandra.query import BatchStatement, SimpleStatement
 
-from .base import LOGINS, VARIANTS, FourNodesTest
-from .cluster import NODES, TIMEOUT_S
+from ..launcher import LOGINS, TIMEOUT_S
+from .base import VARIANTS, FourNodesTest
+from .cluster import NODES
 
 
 class HardenedTest(FourNodesTest):
@@ -35,9 +35,9 @@ class HardenedTest(FourNodesTest):
         nodes = self.begin()
         keys = range(40)
         self.cql("".join(f"INSERT INTO k.t (p, c, v) VALUES ({key}, 1, 'a');" for key in keys))
-        nodes.prepare_joiner(self.enterContext(ExitStack()), 5)
+        nodes.prepare_joiner(5)
         nodes.run("node", "--config=cluster.toml", "add", "5", "--no-wait")
-        nodes.launch(5)
+        nodes.serve(5)
         nodes.wait_for(5, "/metrics", r"accordd_hardened_policy_epoch 2")
         self.assert_fails("stores hardened tables", "node", "--config=cluster.toml", "remove", "4")
         self.assert_fails("only 3 members", "hardened", "--config=cluster.toml", "move", "--from=4")
@@ -54,7 +54,7 @@ class HardenedTest(FourNodesTest):
         nodes = self.begin()
         for name, verifications in [("t", 0), ("cells", 0), ("half", 3)]:
             self.cql(f"INSERT INTO k.{name} (p, c, v) VALUES (1, 1, 'a')")
-            self.assertIn(nodes.metric("accordd_hardened_verifications_total"), {verifications, verifications * 4 // 3})
+            self.assertIn(nodes.total("accordd_hardened_verifications_total"), {verifications, verifications * 4 // 3})
         for node in NODES:
             nodes.wait_for(node, "/metrics", r"accordd_hardened_background_verifications_total 2\n")
 
@@ -178,7 +178,7 @@ class HardenedTest(FourNodesTest):
         nodes.kill(1, 2)
         for file in (nodes.dir / "node-2/journal").iterdir():
             file.write_bytes(b"damage" * 1000)
-        nodes.launch(2)
+        nodes.serve(2)
         nodes.wait_for(2, "/metrics", "accordd_hardened_policy_epoch 2")
         self.assertIn("serves only hardened tables", nodes.log(2))
         self.assertEqual(self.cql("UPDATE k.t SET s = 's' WHERE p = 1; SELECT s, v FROM k.t WHERE p = 1"), ["s,a"])

@@ -2,15 +2,15 @@
 
 import shutil
 from collections.abc import Callable, Iterable
-from contextlib import ExitStack
 from typing import Any
 
 from cassandra import ConsistencyLevel, InvalidRequest, Unauthorized
 from cassandra.cluster import Session
 from cassandra.query import BatchStatement, SimpleStatement
 
+from ..launcher import TIMEOUT_S
 from .base import FourNodesTest
-from .cluster import NODES, REPLICATION, TIMEOUT_S, FourNodes
+from .cluster import NODES, REPLICATION, FourNodes
 
 COLUMNS = """(p int, c int, d int, v int, z set<int> STATIC, s set<text>, l list<int>, m map<text, int>, u point,
     PRIMARY KEY (p, c, d)) WITH CLUSTERING ORDER BY (c ASC, d DESC)"""
@@ -139,7 +139,7 @@ class LanguageTest(FourNodesTest):
         nodes = self.begin_wide(NO_HINTS)
         expected = self.expected()
         nodes.kill(4)
-        nodes.launch(4, "--misbehave")
+        nodes.serve(4, "--misbehave")
         nodes.start()
         _, session = self.gateway()
         for name in ("t", "cells"):
@@ -176,9 +176,9 @@ class LanguageTest(FourNodesTest):
         nodes.run("repair", "--config=cluster.toml")
         self.assertEqual(nodes.run("repair", "--config=cluster.toml").count("fetched 0"), 4)
         self.assertRegex(nodes.admin("grant", "app", "w", "--read-only"), "countersigned [1-9]")
-        nodes.prepare_joiner(self.enterContext(ExitStack()), 5)
+        nodes.prepare_joiner(5)
         nodes.run("node", "--config=cluster.toml", "add", "5", "--no-wait")
-        nodes.launch(5)
+        nodes.serve(5)
         nodes.wait_for(5, "/metrics", r"accordd_hardened_policy_epoch [1-9]")
         nodes.admin("move", "--from=1", "--to=5")
         nodes.kill(1, 2)

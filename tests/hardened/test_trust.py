@@ -1,23 +1,18 @@
 """Tests that no wrong clock, forged reply or name of an ordinary keyspace changes what hardened tables promise."""
 
 import json
-import mmap
-import os
 import socket
-import struct
-import subprocess
 import threading
 from contextlib import suppress
-from pathlib import Path
-from time import monotonic
+from signal import SIGTERM
 from unittest import mock
 
 from cassandra import Unauthorized
 
-from .base import LOGINS, FourNodesTest
-from .cluster import HOST, REPLICATION, TIMEOUT_S
-
-SHIFTED_CLOCK = Path(__file__).parents[1] / "e2e/cluster/shifted_clock.c"
+from ..clock import Clock
+from ..launcher import HOST, LOGINS, wait_until
+from .base import FourNodesTest
+from .cluster import REPLICATION
 
 
 def pump(source, sink, edit):
@@ -28,15 +23,6 @@ def pump(source, sink, edit):
 
 
 class TrustTest(FourNodesTest):
-    def shifted_clock(self):
-        """The environment of a process with a shifted clock, and a function that sets the shift in seconds."""
-        library, path = self.nodes.dir / "shifted_clock.so", self.nodes.dir / "shift"
-        subprocess.run(["cc", "-shared", "-fPIC", "-O2", "-o", library, SHIFTED_CLOCK], check=True)
-        path.write_bytes(bytes(8))
-        shift = self.enterContext(mmap.mmap(self.enterContext(path.open("r+b")).fileno(), 8))
-        env = os.environ | {"LD_PRELOAD": str(library), "CLOCK_SHIFT_FILE": str(path)}
-        return env, lambda seconds: struct.pack_into("q", shift, 0, seconds * 10**9)
-
     def relay(self, node, edit):
         """The address of a relay that edits the replies of a node."""
         listener = self.enterContext(socket.create_server((HOST, 0)))
@@ -53,7 +39,7 @@ class TrustTest(FourNodesTest):
 
     def test_a_revocation_on_a_wrong_clock_keeps_the_writes_and_stops_the_key(self):
         nodes = self.begin('[quorum]\nhint_window = "0s"')
-        env, shift = self.shifted_clock()
+        clock = Clock(self.nodes.dir / "shift")
         for table, seconds in [("t", -300), ("pk", 300)]:
             key = f"{table}.key"
             nodes.admin("add-client", table, f"--out={key}", f"--write=k.{table}")
@@ -61,8 +47,8 @@ class TrustTest(FourNodesTest):
             nodes.kill(4)
             write = f"UPDATE k.{table} SET v = 'new' WHERE p = 1 AND c = 1;"
             self.cql(f"{write} DELETE FROM k.{table} WHERE p = 2", key)
-            shift(seconds)
-            with mock.patch.dict(os.environ, env):
+            clock.shift(seconds)
+            with mock.patch.dict(nodes.box.env, clock.env):
                 self.assertIn("countersigned 2 writes", nodes.admin("revoke", table))
             self.assert_fails("may not write", *self.shell(write, key))
             nodes.start(4)
@@ -105,12 +91,12 @@ class TrustTest(FourNodesTest):
 
     def test_a_gateway_outlives_a_wrong_clock(self):
         self.begin()
-        env, shift = self.shifted_clock()
-        _, session = self.gateway(env)
+        clock = Clock(self.nodes.dir / "shift")
+        _, session = self.gateway(clock.env)
         insert = "INSERT INTO k.t (p, c, v) VALUES (1, %s, 'a') USING TTL 1800"
         session.execute(insert, [1])
         for seconds in (3600, 0):
-            shift(seconds)
+            clock.shift(seconds)
             self.assertEqual(len(session.execute("SELECT v FROM k.t WHERE p = 1").all()), 1)
         session.execute(insert, [2])
         for row in self.cql("SELECT ttl(v) FROM k.t WHERE p = 1"):
@@ -139,8 +125,7 @@ class TrustTest(FourNodesTest):
             login = (f"--contact={nodes.contact(1)}", f"--user={role}", "--password-file=password")
             for command in [("repair", "k.t"), ("node", "remove", "9"), ("backup", "create", "--skip-hardened", role)]:
                 nodes.attempt(*command, *login)
-        nodes.running[1].terminate()
-        nodes.running.pop(1).wait()
+        nodes.stop(SIGTERM, 1)
         records = [json.loads(line) for line in (nodes.dir / "node-1/audit.jsonl").read_text().splitlines()]
         seen = {(record["event"], record["role"], record.get("statement", "").split(" ")[0]) for record in records}
         denied = {("denied", "eve", name) for name in ("repair", "node", "backup")}
@@ -153,12 +138,8 @@ class TrustTest(FourNodesTest):
         nodes.start(4)
         self.assert_fails("cannot check logins", "repair", "--config=cluster.toml")
         # The repair fails until the nodes have connected.
-        repair, deadline = (
-            ("repair", "--config=cluster.toml", "--admin-secret=keys/admin.secret"),
-            monotonic() + TIMEOUT_S,
-        )
-        while (result := nodes.attempt(*repair)).returncode != 0:
-            self.assertLess(monotonic(), deadline, result.stderr)
+        repair = ("repair", "--config=cluster.toml", "--admin-secret=keys/admin.secret")
+        result = wait_until("the repair succeeds", lambda: (done := nodes.attempt(*repair)).returncode == 0 and done)
         self.assertEqual(result.stdout.count("compared"), 4)
-        self.assertEqual(nodes.metric("accordd_repaired_entries_total"), 1)
+        self.assertEqual(nodes.total("accordd_repaired_entries_total"), 1)
         self.assertIn("countersigned 1 writes", nodes.admin("revoke", "app"))

@@ -3,17 +3,16 @@
 import itertools
 import shutil
 import signal
-import struct
 import subprocess
 import threading
 from hashlib import sha256
 from pathlib import Path
 
+from ..clock import Clock
 from .bucket import Bucket
 from .support import TIMEOUT_S, Nodes, OperationsTest, replication, wait_until
 from .test_backup import BANK, QUERIES, SCHEMA, STEPS, Sequence
 
-SHIFTED_CLOCK = Path(__file__).parents[1] / "e2e/cluster/shifted_clock.c"
 PLACE = "s3://backups/b"
 FIRST_PART = "b/transactional/00000000.part"
 
@@ -29,17 +28,9 @@ def fingerprint(directory: Path) -> dict[Path, tuple[int, bytes]]:
 class ClockTest(OperationsTest):
     def start_shifted(self, *shifts: float) -> Nodes:
         """A cluster with a node for each of these errors of a clock, in seconds."""
-        library = self.box.dir / "shifted_clock.so"
-        subprocess.run(["cc", "-shared", "-fPIC", "-O2", "-o", library, SHIFTED_CLOCK], check=True)
-        nodes, plain = Nodes(self.box, "old", len(shifts)), self.box.env
+        nodes = Nodes(self.box, "old", len(shifts))
         for node, seconds in zip(nodes.ids, shifts, strict=True):
-            shift = self.box.dir / f"clock-{node}"
-            shift.write_bytes(struct.pack("q", int(seconds * 1e9)))
-            self.box.env = plain | {"LD_PRELOAD": str(library), "CLOCK_SHIFT_FILE": str(shift)}
-            nodes.running[node] = self.box.spawn(
-                f"old/{node}.log", "serve", f"--config=old/{node}.toml", f"--node={node}"
-            )
-        self.box.env = plain
+            nodes.serve(node, env=Clock(self.box.dir / f"clock-{node}", seconds).env)
         return nodes.start()
 
     def test_a_backup_from_the_future_is_restored_and_later_writes_replace_its_rows(self) -> None:
@@ -243,17 +234,14 @@ class SalvageTest(OperationsTest):
         self.assertFalse((self.box.dir / "backups").exists())
 
     def test_a_rebuild_waits_for_the_node_with_the_last_copy_which_the_salvage_reads_too(self) -> None:
-        old = Nodes(self.box, "old", 5, deadline="2s")
-        for file in (self.box.dir / "old").glob("*.toml"):
-            file.write_text(file.read_text().replace("[cluster]\n", '[cluster]\nfence_after = "3s"\n'))
+        old = Nodes(self.box, "old", 5, deadline="2s", cluster_keys='fence_after = "3s"')
 
         def succeed(statement: str) -> None:
             wait_until(statement, lambda: self.box.attempt("cql", *old.contacts(), "-e", statement).returncode == 0)
 
         def start(*nodes: int) -> None:
             for node in nodes:
-                arguments = ("serve", f"--config=old/{node}.toml", f"--node={node}")
-                old.running[node] = self.box.spawn(f"old/{node}.log", *arguments)
+                old.serve(node)
 
         old.start()
         for keyspace in ("k", "moved"):

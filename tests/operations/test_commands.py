@@ -62,31 +62,25 @@ class CommandTest(OperationsTest):
 
     def test_an_addition_says_what_it_waits_for(self) -> None:
         nodes = Nodes(self.box, "cluster", 1).start()
-        entry = f'id = 2\npeer_addr = "{nodes.contact(8)}"\nclient_addr = "{nodes.contact(2)}"\n'
-        (self.box.dir / "cluster/new.toml").write_text(f'[cluster]\nid = "{nodes.id}"\n[[cluster.nodes]]\n{entry}')
+        (self.box.dir / "cluster/new.toml").write_text(nodes.config_text([2]))
         self.box.run("keygen", "--config=cluster/new.toml", "--add=2")
         adding = self.box.spawn("add.log", "node", "--config=cluster/new.toml", *nodes.contacts(), "add", "2")
         self.box.await_output(adding, "add.log", "; it waits for node 2, which is down or unreachable")
 
     def test_a_node_that_was_never_added_can_join_after_a_mistaken_rebuild(self) -> None:
         nodes = Nodes(self.box, "cluster", 1).start()
-        entry = f'id = 2\npeer_addr = "{nodes.contact(8)}"\nclient_addr = "{nodes.contact(2)}"\n'
-        text = f"{self.box.read('cluster/cluster.toml')}[[cluster.nodes]]\n{entry}[metrics]\n"
-        (self.box.dir / "cluster/2.toml").write_text(f"{text}port = {nodes.metrics_port(2)}\n")
-        self.box.run("keygen", "--config=cluster/2.toml", "--add=2")
+        nodes.prepare_joiner(2)
         rebuilding = self.box.spawn("rebuild.log", "rebuild", "--config=cluster/2.toml", "--node=2")
         self.box.await_output(rebuilding, "rebuild.log", "run `accordd node add 2`")
         rebuilding.kill()
         rebuilding.wait()
-        serving = self.box.spawn("serve.log", "serve", "--config=cluster/2.toml", "--node=2")
-        self.box.await_output(serving, "serve.log", "run `accordd node add 2`")
+        serving = nodes.serve(2)
+        self.box.await_output(serving, "cluster/2.log", "run `accordd node add 2`")
         self.box.run("node", "--config=cluster/2.toml", "add", "2", "--no-wait")
-        self.box.await_output(serving, "serve.log", "node 2 is ready")
+        self.box.await_output(serving, "cluster/2.log", "node 2 is ready")
 
     def test_the_removal_of_a_dead_node_outlasts_its_command_and_retires_the_id(self) -> None:
-        nodes = Nodes(self.box, "cluster", 3, deadline="1s")
-        for file in (self.box.dir / "cluster").glob("*.toml"):
-            file.write_text(file.read_text().replace("[cluster]\n", '[cluster]\nfence_after = "12s"\n'))
+        nodes = Nodes(self.box, "cluster", 3, deadline="1s", cluster_keys='fence_after = "12s"')
         nodes.start().kill(3)
         (self.box.dir / "cluster/data/node-3").rename(self.box.dir / "old-3")
         removing = self.box.spawn("remove.log", "node", nodes.config, "remove", "3", "--yes")
@@ -98,8 +92,7 @@ class CommandTest(OperationsTest):
 
         self.assert_fails(1, "node 3 was removed; give", "node", nodes.config, "add", "3")
         # With this file the node knows no key of the member that answers.
-        entry = f'id = 3\npeer_addr = "{nodes.contact(9)}"\nclient_addr = "{nodes.contact(3)}"\n'
-        text = f'[cluster]\nid = "{nodes.id}"\nseeds = ["{nodes.contact(7)}"]\n[[cluster.nodes]]\n{entry}'
+        text = nodes.config_text([3], cluster_keys=f'seeds = ["{nodes.contact(7)}"]')
         (self.box.dir / "cluster/alone.toml").write_text(text)
         self.box.run("node", nodes.config, "list", "--wait")
         nodes.kill(2)

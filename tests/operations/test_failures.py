@@ -2,8 +2,6 @@
 
 import re
 import shutil
-import struct
-import subprocess
 import time
 import unittest
 from collections.abc import Callable, Iterable
@@ -11,9 +9,10 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 
+from ..clock import Clock
+from ..launcher import ROOT
 from .support import TIMEOUT_S, Nodes, OperationsTest, replication
 
-ROOT = Path(__file__).parents[2]
 KEYS = range(12)
 HOUR_S = 3600
 
@@ -64,8 +63,7 @@ class TableTest(unittest.TestCase):
 class FailureTest(OperationsTest):
     def prepare(self, count: int) -> Nodes:
         """A cluster that reports stalled garbage collection after 11.5 s, and fences a node for a move after 40 s."""
-        self.nodes = Nodes(self.box, "cluster", count, deadline="1s")
-        self.configure(self.nodes.ids, "[cluster]\n", '[cluster]\nfence_after = "4s"\n')
+        self.nodes = Nodes(self.box, "cluster", count, deadline="1s", cluster_keys='fence_after = "4s"')
         return self.nodes
 
     def configure(self, nodes: Iterable[int], old: str, new: str) -> None:
@@ -73,11 +71,6 @@ class FailureTest(OperationsTest):
             file = self.box.dir / f"cluster/{node}.toml"
             self.assertIn(old, file.read_text())
             file.write_text(file.read_text().replace(old, new))
-
-    def serve(self, node: int) -> subprocess.Popen[bytes]:
-        arguments = ("serve", f"--config=cluster/{node}.toml", f"--node={node}")
-        self.nodes.running[node] = self.box.spawn(f"cluster/{node}.log", *arguments)
-        return self.nodes.running[node]
 
     def data(self, node: int) -> Path:
         return self.box.dir / f"cluster/data/node-{node}"
@@ -123,7 +116,7 @@ class FailureTest(OperationsTest):
     def await_all_well(self) -> None:
         """Starts the nodes that do not run."""
         for node in set(self.nodes.ids) - set(self.nodes.running):
-            self.serve(node)
+            self.nodes.serve(node)
         self.repeat(lambda code, _: code == 0, "status", self.nodes.config)
 
     def create(self, keyspace: str = "k", factor: int = 3, mode: str = "full") -> None:
@@ -192,7 +185,7 @@ class FailureTest(OperationsTest):
         self.lose_disk(2)
         rebuild = self.box.spawn("rebuild.log", "rebuild", "--config=cluster/2.toml", "--node=2")
         self.box.await_output(rebuild, "rebuild.log", "node 3")
-        self.serve(3)
+        self.nodes.serve(3)
         self.assertEqual(rebuild.wait(TIMEOUT_S), 0, self.box.read("rebuild.log"))
         self.await_all_well()
         self.assertEqual(self.count(2, 0, "two"), len(KEYS))
@@ -220,7 +213,7 @@ class FailureTest(OperationsTest):
         self.await_all_well()
         self.create()
         self.lose_disk(3)
-        self.assertEqual(self.serve(3).wait(TIMEOUT_S), 70)
+        self.assertEqual(self.nodes.serve(3).wait(TIMEOUT_S), 70)
         self.nodes.kill(3)
         self.await_status("A disk is lost, or its journal is damaged")
         self.assert_serves(1, 1)
@@ -253,7 +246,7 @@ class FailureTest(OperationsTest):
         self.configure(nodes.ids, entry[0], "")
         self.await_all_well()
         self.create()
-        self.serve(4)
+        self.nodes.serve(4)
         self.repeat(lambda code, _: code == 0, "node", nodes.config, "add", "4", "--no-wait")
         self.box.await_output(nodes.running[1], "cluster/1.log", "is_learning=true")
         self.lose_disk(4)
@@ -272,7 +265,7 @@ class FailureTest(OperationsTest):
         nodes.kill(1, 3)
         for node, right, wrong in addresses:
             self.configure([node], right, wrong)
-            self.serve(node)
+            self.nodes.serve(node)
         for node in nodes.ids:
             self.assert_serves(node, node)
         self.await_status("Two nodes cannot reach each other")
@@ -332,7 +325,7 @@ class FailureTest(OperationsTest):
         self.await_status("A majority is down, and logins are on")
         nodes.kill(1)
         self.configure([1], "[auth]\n", '[auth]\nunconfirmed_roles = "serve"\n')
-        self.serve(1)
+        self.nodes.serve(1)
         self.assertIn("0", self.succeed(1, read).splitlines())
         self.await_all_well()
 
@@ -349,7 +342,7 @@ class FailureTest(OperationsTest):
         nodes.kill(3, 4)
         for store in ("quorum", "hardened"):
             shutil.rmtree(self.data(3) / store)
-        self.serve(3)
+        self.nodes.serve(3)
         self.repeat(lambda _, output: "the rows of node 4" in output, "status", nodes.config)
         self.await_status("The files of quorum or hardened tables are lost")
         self.assertIn("0", self.succeed(3, "CONSISTENCY TWO; SELECT v FROM k.t WHERE id = 1").splitlines())
@@ -365,22 +358,15 @@ class FailureTest(OperationsTest):
 
     def test_one_clock_is_wrong_and_then_all(self) -> None:
         nodes = self.prepare(3)
-        library = self.box.dir / "shifted_clock.so"
-        source = ROOT / "tests/e2e/cluster/shifted_clock.c"
-        subprocess.run(["cc", "-shared", "-fPIC", "-O2", "-o", library, source], check=True)
+        clocks = {node: Clock(self.box.dir / f"clock-{node}") for node in nodes.ids}
 
         def shift(seconds: int, *shifted: int) -> None:
             for node in shifted:
-                # Truncating the file would crash a process that has mapped it.
-                with (self.box.dir / f"clock-{node}").open("r+b") as file:
-                    file.write(struct.pack("q", seconds * 10**9))
+                clocks[node].shift(seconds)
 
         def start_all() -> None:
-            plain = self.box.env
             for node in nodes.ids:
-                self.box.env = plain | {"LD_PRELOAD": str(library), "CLOCK_SHIFT_FILE": f"clock-{node}"}
-                self.serve(node)
-            self.box.env = plain
+                nodes.serve(node, env=clocks[node].env)
             self.await_all_well()
 
         def hours_ahead(node: int) -> int:
@@ -388,8 +374,6 @@ class FailureTest(OperationsTest):
             output = self.succeed(node, self.writes(0) + "SELECT writetime(v) FROM k.t WHERE id = 1")
             return round((int(re.findall(r"(?m)^\d+$", output)[0]) / 1e6 - time.time()) / HOUR_S)
 
-        for node in nodes.ids:
-            (self.box.dir / f"clock-{node}").write_bytes(bytes(8))
         start_all()
         self.create()
         self.succeed(1, f"INSERT INTO k.t (id, v) VALUES (-1, 7) USING TTL {HOUR_S // 2}")

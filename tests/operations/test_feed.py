@@ -299,11 +299,8 @@ class FeedTest(OperationsTest):
         shutil.rmtree(self.box.dir / "cluster/data/node-2")
         self.box.run("rebuild", "--config=cluster/2.toml", "--node=2")
         nodes.start()
-        entry = f'id = 4\npeer_addr = "{nodes.contact(10)}"\nclient_addr = "{nodes.contact(4)}"\n'
-        text = f"{self.box.read('cluster/cluster.toml')}[[cluster.nodes]]\n{entry}"
-        (self.box.dir / "cluster/4.toml").write_text(f"{text}[metrics]\nport = {nodes.metrics_port(4)}\n")
-        self.box.run("keygen", "--config=cluster/4.toml", "--add=4")
-        nodes.running[4] = self.box.spawn("cluster/4.log", "serve", "--config=cluster/4.toml", "--node=4")
+        nodes.prepare_joiner(4)
+        nodes.serve(4)
         self.box.run("node", "replace", "1", "4", "--config=cluster/4.toml", "--yes")
         nodes.kill(1, 3)
         load.kill()

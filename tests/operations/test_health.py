@@ -12,9 +12,7 @@ QUORUM_MODE = "WITH transactional_mode = 'off'"
 class HealthTest(OperationsTest):
     def start(self, count: int, settings: str = "") -> Nodes:
         """A healthy cluster that reports stalled garbage collection after 11.5 s, and a stalled move after 13 s."""
-        self.nodes = Nodes(self.box, "cluster", count, settings, deadline="1s")
-        for file in (self.box.dir / "cluster").glob("*.toml"):
-            file.write_text(file.read_text().replace("[cluster]\n", '[cluster]\nfence_after = "3s"\n'))
+        self.nodes = Nodes(self.box, "cluster", count, settings, deadline="1s", cluster_keys='fence_after = "3s"')
         self.await_all_well()
         return self.nodes
 
@@ -65,8 +63,7 @@ class HealthTest(OperationsTest):
     def test_writes_are_stopped_until_the_founders_are_admitted(self) -> None:
         self.nodes = nodes = Nodes(self.box, "cluster", 3)
         for node in (1, 3):
-            arguments = ("serve", f"--config=cluster/{node}.toml", f"--node={node}")
-            nodes.running[node] = self.box.spawn(f"cluster/{node}.log", *arguments)
+            nodes.serve(node)
         wait_until("both nodes answer", lambda: self.status()[1]["up"] == 2)
         report = self.status()[1]
         self.assertRegex(report["writes"]["text"], "^1 of 3 nodes down and 2 not voting: writes are stopped")
@@ -104,9 +101,7 @@ class HealthTest(OperationsTest):
         wait_until("no move is left", lambda: nodes.metric(1, "accordd_move_idle_microseconds") == 0)
 
     def test_the_pages_of_a_quorum_table_are_progress_of_a_move(self) -> None:
-        self.nodes = nodes = Nodes(self.box, "cluster", 2, deadline="1s")
-        for file in (self.box.dir / "cluster").glob("*.toml"):
-            file.write_text(file.read_text().replace("[cluster]\n", '[cluster]\nstream_rate = "256KiB"\n'))
+        self.nodes = nodes = Nodes(self.box, "cluster", 2, deadline="1s", cluster_keys='stream_rate = "256KiB"')
         self.await_all_well()
         self.succeed(f"CREATE KEYSPACE IF NOT EXISTS k {replication(1)}")
         self.succeed("CREATE TABLE IF NOT EXISTS k.t (p int, c int, v text, PRIMARY KEY (p, c)) " + QUORUM_MODE)
@@ -157,8 +152,7 @@ class HealthTest(OperationsTest):
     def test_a_node_that_serves_only_hardened_tables_has_a_verdict_too(self) -> None:
         self.nodes = nodes = Nodes(self.box, "cluster", 4, "[quorum]\nhardened_only = true")
         for node in nodes.ids:
-            arguments = ("serve", f"--config=cluster/{node}.toml", f"--node={node}")
-            nodes.running[node] = self.box.spawn(f"cluster/{node}.log", *arguments)
+            nodes.serve(node)
         wait_until("all nodes answer", lambda: self.status()[0] == 0)
         table = "CREATE TABLE k.t (id int PRIMARY KEY) WITH hardened = true"
         self.box.run("hardened", nodes.config, "ddl", f"CREATE KEYSPACE k {replication(4)}", table)

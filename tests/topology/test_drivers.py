@@ -2,7 +2,6 @@
 
 import os
 import struct
-import time
 import unittest
 from contextlib import ExitStack
 
@@ -10,7 +9,8 @@ from cassandra import Unavailable
 from cassandra.cluster import EXEC_PROFILE_DEFAULT, Cluster, ExecutionProfile, NoHostAvailable
 from cassandra.policies import FallthroughRetryPolicy, RoundRobinPolicy
 
-from tests.hardened.cluster import HOST, NODES, TIMEOUT_S, FourNodes
+from tests.hardened.cluster import NODES, FourNodes
+from tests.launcher import HOST, TIMEOUT_S, wait_until
 
 KEYS = range(60)
 REPLICATION = {
@@ -27,12 +27,6 @@ class SitedNodes(FourNodes):
 
 
 class PlacementTest(unittest.TestCase):
-    def wait_until(self, condition):
-        deadline = time.monotonic() + TIMEOUT_S
-        while not condition():
-            self.assertLess(time.monotonic(), deadline)
-            time.sleep(0.05)
-
     def is_available(self, session, host, keyspace, key):
         try:
             session.execute(f"SELECT k FROM {keyspace}.t WHERE k = {key}", host=host)
@@ -55,10 +49,12 @@ class PlacementTest(unittest.TestCase):
             session.execute(f"CREATE KEYSPACE {keyspace} WITH replication = {replication}")
             session.execute(f"CREATE TABLE {keyspace}.t (k int PRIMARY KEY)")
 
-        nodes.prepare_joiner(stack, 5)
-        nodes.launch(5)
+        nodes.prepare_joiner(5)
+        nodes.serve(5)
         nodes.run("node", "--config=cluster.toml", "add", "5")
-        self.wait_until(lambda: len(set(cluster.metadata.token_map.token_to_host_owner.values())) == 5)
+        wait_until(
+            "the driver knows node 5", lambda: len(set(cluster.metadata.token_map.token_to_host_owner.values())) == 5
+        )
         cluster.refresh_nodes(force_token_rebuild=True)
         hosts = {host.endpoint.port: host for host in cluster.metadata.all_hosts()}
         replicas = {

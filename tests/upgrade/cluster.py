@@ -1,18 +1,16 @@
 """Node processes, each of which can run the released or the current build."""
 
 import base64
-import http.client
 import json
 import random
-import signal
 import socket
 import ssl
 import subprocess
 import tempfile
 import time
-import traceback
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from functools import partial
 from pathlib import Path
 
 from cassandra.auth import PlainTextAuthProvider
@@ -20,7 +18,9 @@ from cassandra.cluster import EXEC_PROFILE_DEFAULT, ExecutionProfile, Session
 from cassandra.cluster import Cluster as Driver
 from cassandra.policies import FallthroughRetryPolicy, HostFilterPolicy, RoundRobinPolicy
 
-from .clock import Clock
+from .. import launcher
+from ..clock import Clock
+from ..launcher import METRICS_OFFSET, Address, Sandbox, output_of
 from .release import NEW, OLD, RELEASED_VERSION
 
 # A released build is unoptimised. Without one, a test must fail, and print its logs, before the runner ends it.
@@ -33,7 +33,6 @@ ADMIN = ("admin", "admin's password")
 GUARD_PORT = 14_000
 CLIENT_PORTS = 14_000
 PEER_PORTS = 14_100
-METRICS_PORTS = 15_000
 
 # OpenSSL's X509_V_FLAG_NO_CHECK_TIME, which the module `ssl` does not name.
 NO_CHECK_TIME = 0x200000
@@ -68,31 +67,16 @@ SECURE: Settings = {
 }
 
 
-def run(
-    program: str, *args: str | Path, cwd: Path | None = None, env: dict[str, str] | None = None
-) -> subprocess.CompletedProcess[str]:
-    command = [program, *args]
-    return subprocess.run(command, capture_output=True, text=True, cwd=cwd, env=env, timeout=TIMEOUT, check=False)
+wait_until = partial(launcher.wait_until, timeout=TIMEOUT)
 
 
-def output_of(done: subprocess.CompletedProcess[str]) -> str:
-    assert done.returncode == 0, f"{done.args}: exit code {done.returncode}\n{done.stdout}\n{done.stderr}"
-    return done.stdout
+def run(program: str, *args: str | Path, cwd: Path | None = None) -> subprocess.CompletedProcess[str]:
+    """Runs a command outside any cluster."""
+    return subprocess.run([program, *args], capture_output=True, text=True, cwd=cwd, timeout=TIMEOUT, check=False)
 
 
 def output(program: str, *args: str | Path) -> str:
     return output_of(run(program, *args))
-
-
-def wait_until(what: str, condition: Callable[[], object], pause: float = 0.2) -> None:
-    """Polls `condition`. A node whose HTTP port is closed or answers with an error does not meet it."""
-    deadline = time.monotonic() + TIMEOUT
-    while True:
-        with suppress(OSError):
-            if condition():
-                return
-        assert time.monotonic() < deadline, f"timed out waiting until {what}"
-        time.sleep(pause)
 
 
 def reserve_host(stack: ExitStack, host: str | None) -> str:
@@ -102,26 +86,29 @@ def reserve_host(stack: ExitStack, host: str | None) -> str:
     return chosen
 
 
-class Cluster:
+class Cluster(launcher.Cluster):
     """A cluster in a temporary directory, which is also the working directory of its commands.
 
     A secure cluster requires logins, and TLS with certificates from peers and clients.
     """
 
     def __init__(self, stack: ExitStack, nodes: list[int], settings: Settings, shift: float, host: str | None) -> None:
-        self.stack = stack
-        self.directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="accordd-upgrade-")))
+        super().__init__(Sandbox(stack, OLD or NEW, TIMEOUT), CLIENT_PORTS)
+        self.directory = self.box.dir
         self.config = self.directory / "cluster.toml"
         self.host = reserve_host(stack, host)
-        self.clock = Clock(stack, shift)
+        self.shift = shift
+        if shift != 0:
+            # The clock's files must stay out of a fixture.
+            folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="accordd-clock-"))
+            self.box.env |= Clock(Path(folder, "shift"), shift).env
         self.nodes = nodes
         self.is_secure = bool(settings.get("auth.enabled"))
         self.settings: Settings = {"cluster.id": "ab" * 16, "metrics.address": self.host}
-        self.environment = dict(self.clock.environment)
-        self.processes: dict[int, subprocess.Popen[bytes]] = {}
         self.configure(settings)
         if self.is_secure:
-            self.environment |= {
+            self.http_headers["Authorization"] = "Basic " + base64.b64encode(":".join(ADMIN).encode()).decode()
+            self.box.env |= {
                 "ACCORDD_USER": ADMIN[0],
                 "ACCORDD_PASSWORD": ADMIN[1],
                 "ACCORDD_TLS_CA": "keys/ca.crt",
@@ -132,86 +119,58 @@ class Cluster:
     def create_keys(self, program: str) -> None:
         self.output(program, "keygen", "--config", self.config)
         if self.is_secure:
-            (self.directory / "password").write_text(ADMIN[1])
+            self.write_password(ADMIN[1])
             self.output(program, "keygen", "--config", self.config, "--tls", "--client=app")
 
     def configure(self, changes: Settings) -> None:
         """Changes the settings for the nodes that start afterwards."""
         self.settings |= changes
-        entries = ", ".join(
-            f'{{ id = {n}, peer_addr = "{self.host}:{PEER_PORTS + n}", client_addr = "{self.contact(n)}" }}'
-            for n in self.nodes
-        )
-        lines = [f"cluster.nodes = [{entries}]"]
+        lines = []
         for key, value in self.settings.items():
             lines.append(f'{key} = "{value}"' if isinstance(value, str) else f"{key} = {str(value).lower()}")
-        self.config.write_text("\n".join(lines))
+        self.config.write_text("\n".join([*lines, *map(self.entry, self.nodes)]))
 
-    def contact(self, node: int) -> str:
-        return f"{self.host}:{CLIENT_PORTS + node}"
+    def address(self, node: int) -> Address:
+        return Address(self.host, PEER_PORTS + node, CLIENT_PORTS + node, CLIENT_PORTS + node + METRICS_OFFSET)
 
-    def contacts(self) -> list[str]:
-        """The options that name the running nodes."""
-        return [f"--contact={self.contact(node)}" for node in self.processes]
+    def now(self) -> float:
+        """The time of the nodes and commands."""
+        return time.time() + self.shift
 
     def data(self, node: int) -> Path:
         return self.directory / f"data/node-{node}"
 
-    def log(self, node: int) -> Path:
-        return self.directory / f"node-{node}.log"
-
     def run(self, program: str, *args: str | Path) -> subprocess.CompletedProcess[str]:
         """Runs a command as the superuser."""
-        return run(program, *args, cwd=self.directory, env=self.environment)
+        return self.box.attempt(*args, program=program)
 
     def output(self, program: str, *args: str | Path) -> str:
         return output_of(self.run(program, *args))
 
     def spawn(self, program: str, *args: str | Path) -> subprocess.Popen[str]:
         """Starts a command, which ends with the cluster at the latest."""
-        command = [program, *args]
-        process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True, cwd=self.directory, env=self.environment)
-        self.stack.enter_context(process)
-        self.stack.callback(process.kill)
-        return process
+        return self.box.pipe(*args, program=program)
 
     def launch(self, program: str, *nodes: int) -> None:
         for node in nodes:
-            with self.log(node).open("a") as log:
-                command = [program, "serve", "--config", str(self.config), "--node", str(node)]
-                self.processes[node] = subprocess.Popen(command, stderr=log, env=self.clock.environment)
+            self.serve(node, program=program)
 
     def start(self, program: str, *nodes: int) -> None:
         """Starts the nodes and waits until all running ones are ready. If none is stopped, `status` must agree."""
-        self.launch(program, *nodes)
-        wait_until("all nodes are ready", self.is_healthy)
+        self.start_degraded(program, *nodes)
+        if len(self.running) >= len(self.nodes):
+            self.wait_healthy(timeout=TIMEOUT)
 
     def start_degraded(self, program: str, *nodes: int) -> None:
         """Like `start`, for a cluster in which `status` finds a problem."""
         self.launch(program, *nodes)
-        wait_until("all nodes are ready", self.is_ready)
+        self.start_nodes(timeout=TIMEOUT)
 
     def restart(self, program: str, changes: Settings) -> None:
         """Restarts all nodes with other settings."""
-        self.shut_down(*self.processes)
+        self.shut_down(*self.running)
         self.configure(changes)
         self.start(program, *self.nodes)
-
-    def is_ready(self) -> bool:
-        for node, process in self.processes.items():
-            assert process.poll() is None, f"node {node} exited with code {process.returncode}"
-        for node in self.processes:
-            self.get(node, "/health/ready")
-            if self.metric(node, "accordd_link_connected") < len(self.processes) - 1:
-                return False
-        return True
-
-    def is_healthy(self) -> bool:
-        if not self.is_ready():
-            return False
-        if len(self.processes) < len(self.nodes):
-            return True
-        return self.run(OLD or NEW, "status", "--config", self.config).returncode == 0
 
     def problems(self, program: str) -> str:
         """The problems that `status` reports for all nodes, as JSON."""
@@ -225,37 +184,9 @@ class Cluster:
             lambda: all(self.metric(node, "accordd_cluster_version") >= version for node in self.nodes),
         )
 
-    def stop(self, how: signal.Signals, *nodes: int) -> list[int]:
-        for node in nodes:
-            self.processes[node].send_signal(how)
-        return [self.processes.pop(node).wait(TIMEOUT) for node in nodes]
-
-    def shut_down(self, *nodes: int) -> None:
-        codes = self.stop(signal.SIGTERM, *nodes)
-        assert not any(codes), f"nodes {nodes} exited with codes {codes}"
-
-    def get(self, node: int, path: str) -> str:
-        """The body of an HTTP response. Raises OSError unless its status is 200."""
-        login = base64.b64encode(":".join(ADMIN).encode()).decode()
-        headers = {"Connection": "close"} | ({"Authorization": f"Basic {login}"} if self.is_secure else {})
-        connection = http.client.HTTPConnection(self.host, METRICS_PORTS + node, timeout=TIMEOUT)
-        connection.request("GET", path, headers=headers)
-        with connection.getresponse() as response:
-            if response.status != 200:
-                raise OSError(f"node {node}: {path}: HTTP status {response.status}")
-            return response.read().decode()
-
     def metrics(self, node: int, path: str = "/metrics") -> dict[str, float]:
         samples = (line.rsplit(" ", 1) for line in self.get(node, path).splitlines() if line[:1].isalpha())
         return {name: float(value) for name, value in samples}
-
-    def metric(self, node: int, name: str) -> float:
-        """The sum over all labels."""
-        return sum(value for sample, value in self.metrics(node).items() if sample.partition("{")[0] == name)
-
-    def total(self, name: str) -> float:
-        """The sum over all running nodes."""
-        return sum(self.metric(node, name) for node in self.processes)
 
     def driver(self, port: int, **options: object) -> Driver:
         """A driver that sends every request to one port, and retries none."""
@@ -273,7 +204,7 @@ class Cluster:
             token_metadata_enabled=False,
             connect_timeout=TIMEOUT,
             control_connection_timeout=TIMEOUT,
-            timestamp_generator=self.clock.microseconds,
+            timestamp_generator=lambda: round(self.now() * 1e6),
             **options,
         )
 
@@ -285,7 +216,7 @@ class Cluster:
             keys = self.directory / "keys"
             context = ssl.create_default_context(cafile=keys / "ca.crt")
             context.load_cert_chain(keys / "client-app.crt", keys / "client-app.key")
-            if self.clock.shift != 0:
+            if self.shift != 0:
                 # This process has the machine's clock. The nodes and commands still check the dates.
                 context.verify_flags |= NO_CHECK_TIME
             options = {"ssl_context": context, "auth_provider": PlainTextAuthProvider(*login)}
@@ -297,19 +228,9 @@ class Cluster:
 def stopped_cluster(
     nodes: list[int], settings: Settings, shift: float = 0, host: str | None = None
 ) -> Iterator[Cluster]:
-    """A cluster without keys or data. Prints the nodes' logs if the test fails, and kills them in the end."""
+    """A cluster without keys or data. Its nodes are killed in the end."""
     with ExitStack() as stack:
-        cluster = Cluster(stack, nodes, settings, shift, host)
-        try:
-            yield cluster
-        except Exception:
-            # The cause comes first, because a reader of a shortened output may see only its start.
-            print(traceback.format_exc())
-            for log in sorted(cluster.directory.glob("node-*.log")):
-                print(f"{log.name}:\n{log.read_text()[-3000:]}")
-            raise
-        finally:
-            cluster.stop(signal.SIGKILL, *cluster.processes)
+        yield Cluster(stack, nodes, settings, shift, host)
 
 
 @contextmanager

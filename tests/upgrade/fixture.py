@@ -39,7 +39,7 @@ def recording(
 
 
 def save(cluster: Cluster, path: Path, expected: Expected) -> None:
-    assert not cluster.processes, "the nodes must be stopped"
+    assert not cluster.running, "the nodes must be stopped"
     with tempfile.TemporaryDirectory() as staging:
         # Journal segments are mostly zeros. As holes, those cost no time in a test.
         output("cp", "--archive", "--sparse=always", f"{cluster.directory}/.", staging)
@@ -52,7 +52,7 @@ def save(cluster: Cluster, path: Path, expected: Expected) -> None:
         output("tar", "--create", "--sparse", "--use-compress-program=xz -9", *anonymous, archive, "-C", staging, ".")
     description = {
         "host": cluster.host,
-        "stopped": datetime.fromtimestamp(cluster.clock.now(), UTC).isoformat(),
+        "stopped": datetime.fromtimestamp(cluster.now(), UTC).isoformat(),
         "nodes": cluster.nodes,
         "settings": cluster.settings,
         "expected": expected,

@@ -125,7 +125,7 @@ def wait_for_transactions(cluster: Cluster, count: int = 50) -> None:
         return sum(n for name, n in samples if name.startswith("accordd_transactions_total") and '"applied"' in name)
 
     goals = {node: applied(node) + count for node in cluster.nodes}
-    wait_until("every node has coordinated transactions", lambda: all(applied(n) >= goals[n] for n in goals))
+    wait_until("every node has coordinated transactions", lambda: all(applied(n) >= goals[n] for n in goals), pause=0.2)
 
 
 def replace(cluster: Cluster, node: int, how: signal.Signals, transactions: int = 50) -> None:

@@ -21,4 +21,4 @@ class UnfinishedTransactions(unittest.TestCase):
                     value = session.execute("SELECT v FROM one.large WHERE k = 0").one()[0]
                 self.assertTrue(value == bytes(unfinished.LARGE_BYTES))
             for node in cluster.nodes:
-                self.assertNotIn("ERROR", cluster.log(node).read_text())
+                self.assertNotIn("ERROR", cluster.log(node))

@@ -4,7 +4,7 @@ import unittest
 from signal import SIGKILL
 
 from . import dataset, dataset_v2, everything, vault, vault_v3
-from .cluster import SETTINGS, SHORT_WAITS, wait_until
+from .cluster import SETTINGS, SHORT_WAITS, TIMEOUT, wait_until
 from .fixture import opened
 from .recorders import backups, stored, unfinished
 from .release import NEW, RELEASED_VERSION, only_if
@@ -20,7 +20,7 @@ class StoredData(unittest.TestCase):
             cluster.start(NEW, *cluster.nodes)
             for node in cluster.nodes:
                 # A refill would hide that a node has failed to open a store.
-                self.assertNotIn("refill", cluster.log(node).read_text())
+                self.assertNotIn("refill", cluster.log(node))
             vault.assert_no_entry_is_missing(cluster)
             for node in (expected["compacted"], expected["orderly"]):
                 with cluster.session(node) as session:
@@ -86,8 +86,8 @@ class Moves(unittest.TestCase):
         with opened(unfinished.move) as (cluster, expected):
             cluster.configure(SHORT_WAITS | {"cluster.stream_rate": "32MiB"})
             cluster.launch(NEW, *cluster.nodes)
-            wait_until("node 3 has left and exited", lambda: cluster.processes[3].poll() is not None)
-            del cluster.processes[3]
+            wait_until("node 3 has left and exited", lambda: cluster.running[3].poll() is not None)
+            del cluster.running[3]
             cluster.nodes.remove(3)
             cluster.configure({})
             cluster.start(NEW)
@@ -111,7 +111,7 @@ class Moves(unittest.TestCase):
             cluster.start(NEW, 1, 2)
             self.assertEqual(unfinished.states(cluster, NEW), ["normal", "normal", "fenced"])
             cluster.launch(NEW, 3)
-            wait_until("node 3 has rejoined", lambda: unfinished.states(cluster, NEW) == ["normal"] * 3, pause=0.5)
+            wait_until("node 3 has rejoined", lambda: unfinished.states(cluster, NEW) == ["normal"] * 3)
             cluster.restart(NEW, SETTINGS)
             with cluster.session(3) as session:
                 for g in (1, 2):
@@ -124,7 +124,7 @@ class Moves(unittest.TestCase):
             vault.admin(cluster, NEW, "move")
             self.assertNotIn("node 5 ", vault.admin(cluster, NEW, "show"))
             self.assertIn("fetched 0", cluster.output(NEW, "repair", f"--contact={cluster.contact(4)}", "vault"))
-            wait_until("status reports all well", cluster.is_healthy)
+            cluster.wait_healthy(TIMEOUT)
             cluster.stop(SIGKILL, 5)
             keys = unfinished.HARDENED_KEYS
             found = vault.cql(cluster, NEW, f"SELECT v FROM vault.sym WHERE g IN ({', '.join(keys)})")
@@ -167,7 +167,7 @@ class Backups(unittest.TestCase):
             cluster.start_degraded(NEW, 1)
             wait_until("status reports the restore", lambda: "restore_unfinished" in cluster.problems(NEW))
             self.check_restore(cluster, expected["rows"])
-            wait_until("status reports all well", cluster.is_healthy)
+            cluster.wait_healthy(TIMEOUT)
 
     def check_restore(self, cluster, rows):
         cluster.output(NEW, *backups.command(cluster, "restore"))

@@ -4,7 +4,7 @@ import json
 import unittest
 
 from . import changes, dataset_v2, vault
-from .cluster import SETTINGS, SHORT_WAITS, wait_until
+from .cluster import SETTINGS, SHORT_WAITS, TIMEOUT, wait_until
 from .dataset_v3 import wait_for_mode_changes
 from .fixture import opened, recorded, unpacked
 from .interfaces import fields
@@ -46,7 +46,7 @@ class UnfinishedWork(unittest.TestCase):
             refused = vault.shell(cluster, NEW, "DELETE FROM vault.sym WHERE g = 0", "--key=former.key")
             self.assertEqual((refused.returncode, "may not write" in refused.stderr), (1, True), refused)
             self.assertIn("countersigned", vault.admin(cluster, NEW, "publish"))
-            wait_until("status reports all well", cluster.is_healthy)
+            cluster.wait_healthy(TIMEOUT)
             self.assertCountEqual(vault.cql(cluster, NEW, "SELECT v FROM vault.sym"), ["v", *unfinished.HARDENED_KEYS])
 
     def test_an_import_continues_from_its_state_file(self):

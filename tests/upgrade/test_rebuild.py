@@ -94,7 +94,7 @@ class Rebuild(unittest.TestCase):
             succeed(f"CREATE KEYSPACE IF NOT EXISTS k WITH replication = {replication}")
             succeed(f"CREATE TABLE IF NOT EXISTS k.t (id int PRIMARY KEY) WITH {FULL}")
             # The shards that a new cluster closes have fewer replicas, and would keep node 2.
-            wait_until("the first shards are gone", lambda: "phase=Stable" in cluster.log(1).read_text())
+            wait_until("the first shards are gone", lambda: "phase=Stable" in cluster.log(1))
             # Of the partitions on nodes 1 to 3, only node 2 keeps the rows.
             cluster.stop(SIGKILL, 1)
             succeed("".join(f"INSERT INTO k.t (id) VALUES ({key});" for key in range(KEYS)))
@@ -105,7 +105,7 @@ class Rebuild(unittest.TestCase):
             cluster.launch(OLD, 1)
             # The log shows the fencing of a leaving node only as the next epoch.
             fenced = re.compile(r"(?s)node 2 is leaving(.*new cluster metadata){2}")
-            wait_until("node 2 is fenced", lambda: all(fenced.search(cluster.log(n).read_text()) for n in (1, 4, 5)))
+            wait_until("node 2 is fenced", lambda: all(fenced.search(cluster.log(n)) for n in (1, 4, 5)))
 
             rebuild = ("rebuild", "--config", cluster.config, "--node=3")
             asked = cluster.run(NEW, *rebuild)

@@ -37,7 +37,7 @@ class RollingUpgrade(unittest.TestCase):
             for node in NODES:
                 bank(cluster, "check", nodes=[node])
                 wait_until("the version rises", lambda n=node: cluster.metrics(n)["accordd_cluster_version"] > 1)
-                self.assertNotIn("ERROR", cluster.log(node).read_text())
+                self.assertNotIn("ERROR", cluster.log(node))
             self.assertEqual(connected.execute(times).one()[0], [7, 7])
             with cluster.session(3) as session:
                 session.execute(NEEDS_NEW_FORMAT)

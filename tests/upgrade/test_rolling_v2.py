@@ -67,7 +67,7 @@ class RollingUpgrade(unittest.TestCase):
                 bank(cluster, "check", nodes=[node])
                 self.assertEqual(cluster.metrics(node)["accordd_bad_messages_total"], 0)
                 self.assertEqual(cluster.metric(node, "accordd_caught_lying"), 0)
-                self.assertNotIn("ERROR", cluster.log(node).read_text())
+                self.assertNotIn("ERROR", cluster.log(node))
             self.assertEqual(hardened.lost(signing), set())
             with cluster.session(4) as session:
                 self.assertEqual(quorum.lost(session), set())
@@ -154,4 +154,4 @@ class Rollback(unittest.TestCase):
             with cluster.session(1) as session:
                 session.execute(lower)
             for node in cluster.nodes:
-                self.assertNotIn("ERROR", cluster.log(node).read_text())
+                self.assertNotIn("ERROR", cluster.log(node))

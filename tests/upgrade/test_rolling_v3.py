@@ -29,7 +29,7 @@ def assert_no_node_complains(cluster):
     for node in cluster.nodes:
         assert cluster.metrics(node)["accordd_bad_messages_total"] == 0, node
         assert cluster.metric(node, "accordd_caught_lying") == 0, node
-        assert "ERROR" not in cluster.log(node).read_text(), node
+        assert "ERROR" not in cluster.log(node), node
 
 
 @only_if(RELEASED_VERSION >= 3)

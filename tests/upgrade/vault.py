@@ -2,7 +2,8 @@
 
 import subprocess
 
-from .cluster import Cluster, output_of, wait_until
+from ..launcher import output_of
+from .cluster import Cluster, wait_until
 from .dataset import DAY
 from .release import NEW, OLD, RELEASED_VERSION
 

@@ -1,10 +1,10 @@
 """So many rows of cluster version 1 that their migration takes two steps."""
 
-import subprocess
+import re
 
 from cassandra.cluster import Session
 
-from .cluster import Cluster
+from .cluster import Cluster, wait_until
 from .dataset import FULL
 from .release import NEW
 
@@ -27,12 +27,13 @@ def write(session: Session, values: list[bytes]) -> None:
 
 def interrupt_migration(cluster: Cluster, node: int) -> None:
     """Starts a node with the current build, and kills it after the first step."""
-    command = [NEW, "serve", f"--config={cluster.config}", f"--node={node}"]
-    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True, env=cluster.clock.environment) as migrating:
-        assert migrating.stderr
-        # A node that has nothing to migrate would run for ever.
-        line = next((line for line in migrating.stderr if "migrating the rows" in line or "caught_up" in line), "")
-        migrating.kill()
+    cluster.serve(node, program=NEW)
+    # A node that has nothing to migrate would run for ever.
+    found = wait_until(
+        "it migrates", lambda: re.search(".*(migrating the rows|caught_up).*", cluster.log(node)), pause=0.001
+    )
+    cluster.kill(node)
+    line = found[0]
     assert "migrating the rows" in line, f"node {node} did not migrate its rows: {line}"
 
 

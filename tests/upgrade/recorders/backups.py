@@ -22,7 +22,7 @@ def command(cluster: Cluster, verb: str, *args: str) -> list[str]:
 
 def erase(cluster: Cluster) -> None:
     """Kills the nodes, and deletes their data."""
-    cluster.stop(SIGKILL, *cluster.processes)
+    cluster.stop(SIGKILL, *cluster.running)
     shutil.rmtree(cluster.directory / "data")
 
 

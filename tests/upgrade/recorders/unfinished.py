@@ -41,7 +41,7 @@ def kill_under_load(cluster: Cluster) -> None:
     options = ("--clients=32", "--warmup=0s", "--duration=4s", "--pairing=closed", "--seed=1")
     load = cluster.spawn(OLD, *bank_arguments(cluster, "run"), *options)
     wait_for_transactions(cluster)
-    for process in cluster.processes.values():
+    for process in cluster.running.values():
         process.send_signal(SIGSTOP)
     assert load.poll() is None, "the load has ended too early"
     cluster.stop(SIGKILL, *cluster.nodes)
@@ -174,7 +174,7 @@ def batch_log(folder: Path) -> None:
     with recording(settings={"quorum.hint_window": "0s"}) as cluster, cluster.session(1) as session:
         create_keyspace(session, "k", 1)
         session.execute(f"CREATE TABLE k.t (p int PRIMARY KEY, v int) WITH {OFF}")
-        cluster.processes[3].send_signal(SIGSTOP)
+        cluster.running[3].send_signal(SIGSTOP)
         inserts = "".join(f"INSERT INTO k.t (p, v) VALUES ({p}, {p});" for p in BATCH_KEYS)
         session.execute_async(SimpleStatement(f"BEGIN BATCH {inserts} APPLY BATCH"))
         wait_until("the batch is logged", lambda: cluster.metric(1, "accordd_batches_logged_total") == 1)
