@@ -107,9 +107,9 @@ def fenced_node(folder: Path) -> None:
         # A node is fenced once the journal of another is half full.
         insert = session.prepare("INSERT INTO two.filler (k, v) VALUES (0, ?)")
 
-        def is_written(size: int) -> bool:
+        def is_written() -> bool:
             try:
-                session.execute(insert, [bytes(size)])
+                session.execute(insert, [bytes(256 << 10)])
             # The fencing can also invalidate a transaction, which has no effect then.
             except (OverloadedErrorMessage, Unavailable):
                 return False
@@ -120,11 +120,16 @@ def fenced_node(folder: Path) -> None:
 
         first_segments = {node: sorted(cluster.data(node).glob("journal/segment-*.log")) for node in (1, 2)}
         for _ in range(60):
-            wait_until("a filler is written", lambda: is_written(256 << 10))
+            wait_until("a filler is written", is_written)
         wait_until("node 3 is fenced", lambda: states(cluster, OLD) == ["normal", "normal", "fenced"])
-        # The journals are close to their limit, and may refuse writes until garbage collection has caught up.
-        wait_until("the journals have shrunk", lambda: has_reclaimed(1) and has_reclaimed(2) and is_written(1))
-        dataset_v2.write(session, 2, ConsistencyLevel.QUORUM)
+        wait_until("the first segments are deleted", lambda: has_reclaimed(1) and has_reclaimed(2))
+        # The last fillers can keep a journal at its limit, where it accepts one write and refuses the next. With node 3
+        # fenced, a write needs both other nodes.
+        cluster.shut_down(1, 2)
+        cluster.configure({"journal.max_bytes": "8GiB"})
+        cluster.start(OLD, 1, 2)
+        with cluster.session(1) as restarted:
+            dataset_v2.write(restarted, 2, ConsistencyLevel.QUORUM)
         cluster.stop(SIGKILL, 1, 2)
         save(cluster, folder / "fenced_node", {})
 
