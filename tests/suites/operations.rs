@@ -4,6 +4,7 @@ use super::{run, unittest};
 
 python_suites! { unittest, "needs tests/drivers/install python":
     import = "tests.operations.test_import",
+    manual = "tests.operations.test_manual",
     monitoring = "tests.operations.test_monitoring",
     statistics = "tests.operations.test_statistics",
 }

@@ -1,0 +1,112 @@
+"""Runs the commands of the README and of the manual's first pages in Bash, and compares their output with the pages.
+
+A `sh` block holds commands. A `text` block after it holds their whole output, in which `...` stands for any text.
+"""
+
+import os
+import re
+import signal
+import subprocess
+import sys
+from contextlib import suppress
+from pathlib import Path
+
+from .support import HOST, OperationsTest
+
+ROOT = Path(__file__).parents[2]
+PAGE_TIMEOUT_S = 100
+# The timeout of the unknown outcome and the rebuild both wait for these.
+SHORT_WAITS = '[timeouts]\nclient_deadline = "4s"\ngc_margin = "500ms"\n'
+SHORT_DEMO = "--duration=300ms --customers=20 --clients=2"
+
+
+def steps_of(page: str) -> list[tuple[str, str | None]]:
+    """Each block of commands, and the output that the page shows for it."""
+    steps: list[tuple[str, str | None]] = []
+    for language, text in re.findall(r"(?ms)^```(\w*)\n(.*?)^```$", page):
+        if language == "sh":
+            steps.append((text, None))
+        elif language == "text" and steps[-1][1] is None:
+            steps[-1] = (steps[-1][0], text)
+        else:
+            raise ValueError(f"this block is neither run nor compared:\n{text}")
+    return steps
+
+
+def adapt(commands: str, port: int) -> str:
+    """Uses the binary under test instead of installing one, and the ports from `port` on instead of fixed ones."""
+    replacements = {
+        r"^(cargo install|\./test|python3 -m venv) .*": ":",
+        r"^cargo run --release -- demo": f"accordd demo {SHORT_DEMO}",
+        r"^python3 ": f'"{sys.executable}" ',
+        r"^\[cluster\]$": f"{SHORT_WAITS}[cluster]",
+        # The reader leaves this one running in another terminal.
+        r"^accordd dev(?!.*&$).*": r"\g<0> --port 9042 >dev.log 2>&1 & until grep -qs ^ready dev.log; do sleep 1; done",
+        r"^accordd cql(?!.*--(config|contact))": f"accordd cql --contact {HOST}:9042",
+        r"sleep 1;": "sleep 0.2;",
+    }
+    for pattern, replacement in replacements.items():
+        commands = re.sub(pattern, replacement, commands, flags=re.MULTILINE)
+    # Client ports count from 9042, and peer ports from 7401. `dev` also has its peer ports 2000 above.
+    moved = {"90": port - 9042, "74": port + 2000 - 7401}
+    return re.sub(r"\b(90|74)\d\d\b", lambda fixed: str(int(fixed[0]) + moved[fixed[1]]), commands)
+
+
+def without_timings(output: str) -> str:
+    """Removes what differs between runs: consensus paths, latencies, and Bash's notices of killed jobs."""
+    output = re.sub(r"(?m)^.*: line \d+: +\d+ Killed .*\n", "", output)
+    return re.sub(r"\w+ path, [\d.]+ ms", "PATH, TIME", output)
+
+
+class ManualTest(OperationsTest):
+    def follow(self, page: str) -> list[str]:
+        """Runs the page's commands in one shell, and returns the output of each block. Every command must succeed."""
+        port = self.box.reserve_ports(offsets=(-2000, -1000, 0)) - 2000
+        steps = steps_of(page)
+        logs = [self.box.dir / f"step-{number}.out" for number in range(len(steps))]
+        script = "".join(
+            f"exec >{log.name} 2>&1\n{adapt(commands, port)}" for log, (commands, _) in zip(logs, steps, strict=True)
+        )
+        (self.box.dir / "page.sh").write_text(script)
+        (self.box.dir / "bin").mkdir()
+        (self.box.dir / "bin/accordd").symlink_to(self.box.binary)
+        env = self.box.env | {"PATH": f"{self.box.dir / 'bin'}:{os.environ['PATH']}"}
+
+        command = ["bash", "-e", "-o", "pipefail", "page.sh"]
+        with subprocess.Popen(command, cwd=self.box.dir, env=env, stdin=subprocess.DEVNULL, process_group=0) as shell:
+            try:
+                with suppress(subprocess.TimeoutExpired):
+                    shell.wait(PAGE_TIMEOUT_S)
+            finally:
+                # The nodes are in the shell's process group.
+                with suppress(ProcessLookupError):
+                    os.killpg(shell.pid, signal.SIGKILL)
+
+        outputs = [log.read_text() for log in logs if log.exists()]
+        self.assertEqual(shell.returncode, 0, f"\n{steps[len(outputs) - 1][0]}failed or hung:\n{outputs[-1]}")
+        for (commands, shown), output in zip(steps, outputs, strict=True):
+            if shown is not None:
+                pattern = re.escape(without_timings(shown)).replace(re.escape("..."), ".*")
+                matches = re.fullmatch(pattern, without_timings(output), re.DOTALL)
+                self.assertTrue(matches, f"\n{commands}printed:\n{output}but the page shows:\n{shown}")
+        return outputs
+
+    def follow_and_transfer_to_a_missing_account(self, file: str, keyspace: str) -> list[str]:
+        """Follows the page, then repeats its transfer without account 2. Account 1 must keep its money."""
+        page = (ROOT / file).read_text()
+        [transfer] = re.findall(r"(?ms)^BEGIN TRANSACTION$.*?^COMMIT TRANSACTION;$", page)
+        script = f"USE {keyspace}; DELETE FROM accounts WHERE id = 2;\n{transfer}\nSELECT * FROM accounts;"
+        check = f"```sh\naccordd cql --format csv <<'CQL'\n{script}\nCQL\n```\n```text\nid,balance\n1,90\n```\n"
+        return self.follow(page + check)
+
+    def test_the_readme(self) -> None:
+        outputs = self.follow_and_transfer_to_a_missing_account("README.md", "bank")
+        self.assertIn("no money was made or lost", outputs[0])
+
+    def test_getting_started(self) -> None:
+        self.follow_and_transfer_to_a_missing_account("docs/learn/getting-started.md", "shop")
+
+    def test_the_tutorial(self) -> None:
+        outputs = self.follow((ROOT / "docs/learn/tutorial.md").read_text())
+        # The page shows no output for the lookup, because each of these outcomes is possible.
+        self.assertRegex("".join(outputs), r"(?m)^ (applied|not applied|unknown) *$")
