@@ -5,15 +5,22 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Each crate and the workspace crates that it may depend on. `accordd` may depend on all.
-const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 26] = [
+const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("protocol", &[]),
     ("auth", &["protocol"]),
     ("command_store", &["protocol", "auth", "row_store"]),
     ("coordinator", &["protocol", "auth"]),
     ("journal", &["protocol"]),
     ("row_store", &["protocol", "journal"]),
-    ("cql_txn", &["protocol"]),
-    ("quorum", &["protocol", "auth", "cql_txn"]),
+    ("files", &[]),
+    ("cql_value", &["protocol"]),
+    ("cql_syntax", &["cql_value"]),
+    ("cql_schema", &["protocol", "cql_value", "cql_syntax"]),
+    ("cql_txn", &["protocol", "cql_value", "cql_syntax", "cql_schema"]),
+    ("quorum_protocol", &["protocol", "auth", "cql_txn"]),
+    ("hardened_server", &["protocol", "quorum_protocol"]),
+    ("hardened_client", &["protocol", "auth", "cql_txn", "quorum_protocol"]),
+    ("quorum", &["protocol", "auth", "cql_txn", "quorum_protocol", "hardened_server", "hardened_client"]),
     ("cluster", &["protocol", "coordinator", "cql_txn"]),
     ("backup", &["protocol", "cluster", "command_store", "cql_txn"]),
     ("feed", &["protocol", "cql_txn"]),
@@ -22,10 +29,28 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 26] = [
     ("cql_server", &["access", "protocol", "cql_txn", "cql_wire", "auth", "feed", "tls"]),
     ("tls", &[]),
     ("transport", &["protocol", "auth", "tls"]),
-    ("client", &["protocol", "cql_wire", "auth", "tls", "cql_txn", "quorum"]),
-    ("client_args", &["client"]),
+    ("client", &["protocol", "cql_wire", "auth", "tls", "cql_txn", "quorum_protocol", "hardened_client"]),
+    ("client_args", &["client", "files"]),
     ("cql_shell", &["client", "client_args"]),
-    ("import", &["access", "client", "client_args", "cql_txn"]),
+    ("import", &["access", "client", "client_args", "cql_txn", "files"]),
+    ("operator", &["protocol", "auth", "files", "quorum", "client", "client_args", "settings", "node"]),
+    (
+        "backup_tool",
+        &[
+            "protocol",
+            "auth",
+            "cluster",
+            "backup",
+            "journal",
+            "cql_txn",
+            "quorum",
+            "client",
+            "client_args",
+            "operator",
+            "settings",
+            "node",
+        ],
+    ),
     (
         "sim",
         &[
@@ -42,7 +67,7 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 26] = [
             "feed",
         ],
     ),
-    ("workload", &["protocol", "client", "client_args"]),
+    ("workload", &["protocol", "client", "client_args", "files"]),
     ("fuzz", &["protocol", "auth", "journal", "cql_txn", "cql_server", "transport", "quorum", "settings"]),
     (
         "settings",
@@ -59,6 +84,7 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 26] = [
             "cql_server",
             "tls",
             "transport",
+            "files",
         ],
     ),
     (
@@ -81,6 +107,7 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 26] = [
             "transport",
             "client_args",
             "settings",
+            "files",
         ],
     ),
     (
@@ -89,7 +116,8 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 26] = [
             "protocol",
             "auth",
             "cluster",
-            "backup",
+            "backup_tool",
+            "operator",
             "feed",
             "journal",
             "row_store",
@@ -110,7 +138,22 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 26] = [
 ];
 
 /// Deterministic crates: no async code and no dependence on hash order.
-const PURE: [&str; 8] = ["protocol", "auth", "cluster", "command_store", "coordinator", "cql_txn", "quorum", "sim"];
+const PURE: [&str; 14] = [
+    "cql_value",
+    "cql_syntax",
+    "cql_schema",
+    "quorum_protocol",
+    "hardened_server",
+    "hardened_client",
+    "protocol",
+    "auth",
+    "cluster",
+    "command_store",
+    "coordinator",
+    "cql_txn",
+    "quorum",
+    "sim",
+];
 
 /// Maximum length of a source file, excluding its test module.
 const LINES_MAX: usize = 600;

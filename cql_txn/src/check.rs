@@ -2,11 +2,11 @@
 //!
 //! The rules and the error texts decide the outcome of a transaction, so they are part of the plan format.
 
-use crate::ast::Comparison;
-use crate::encoding::Reader;
-use crate::error::{At, Error};
 use crate::plan::{Assigned, Op, Plan, PlanColumn, PlanTable, PlanWrite, Value, WriteKind};
-use crate::value::{Type, partition_component};
+use cql_syntax::ast::Comparison;
+use cql_value::encoding::Reader;
+use cql_value::error::{At, Error};
+use cql_value::{Type, partition_component};
 use regex_lite::{Regex, RegexBuilder};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};

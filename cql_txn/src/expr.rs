@@ -13,10 +13,10 @@ pub use time::Moment;
 pub(crate) use time::TimeFunction;
 pub(crate) use units::Quantity;
 
-use crate::ast::Comparison;
-use crate::error::{At, Class, Error};
 use crate::template::{Source, Value};
-use crate::value::Type;
+use cql_syntax::ast::Comparison;
+use cql_value::Type;
+use cql_value::error::{At, Class, Error};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 

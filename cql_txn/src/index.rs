@@ -10,118 +10,32 @@
 //! body   index id u32 | definition | term | plan          kind 6, with the version of the plan
 //! ```
 
-use crate::ast::Comparison;
-use crate::encoding::{Reader, put_bytes};
 use crate::plan::{Filter, FilterKind};
 use crate::row::{Row, clustering_of, name_of, stored_values};
-use crate::schema::{ColumnKind, Index, IndexTarget, Table, decode_exactly};
 use crate::template::IndexUse;
-use crate::value::{Analyzer, Type, partition_component};
+use cql_schema::index_terms::{Definition, Location, TERM_MAX, term};
+use cql_syntax::ast::{Comparison, IndexTarget};
+use cql_value::encoding::{Reader, put_bytes};
+use cql_value::partition_component;
 use protocol::message::IndexLookup;
 use protocol::{Blob, Bytes, Key, TableId};
-use serde::{Deserialize, Serialize};
 
-/// A term is cut off after this many bytes. Longer values with the same start share it.
-const TERM_MAX: usize = 256;
-
-/// The first byte of an encoded definition. It stands for the layout of the terms too.
-const FORMAT: u8 = 1;
-
-/// All that a replica needs to index a row without the schema.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct Definition {
-    location: Location,
-    ty: Type,
-    target: IndexTarget,
-    #[serde(default, skip_serializing_if = "Analyzer::is_exact")]
-    analyzer: Analyzer,
-}
-
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-enum Location {
-    /// The position of the column in the partition key, and the number of columns there.
-    Partition(usize, usize),
-    /// The types and directions of the earlier clustering columns, and the direction of this one.
-    Clustering(Vec<(Type, bool)>, bool),
-    /// The id of a static or regular column.
-    Cell(u16),
-}
-
-impl Definition {
-    /// Returns `None` for an index without entries.
-    pub(crate) fn of(table: &Table, index: &Index) -> Option<Self> {
-        let column = index.column_in(table).filter(|_| index.similarity(table).is_none())?;
-        let earlier =
-            table.columns.iter().take_while(|other| other.id != column.id).filter(|other| other.kind == column.kind);
-        let location = match column.kind {
-            ColumnKind::PartitionKey => Location::Partition(earlier.count(), table.partition_key().len()),
-            ColumnKind::Clustering => {
-                Location::Clustering(earlier.map(|of| (of.ty.clone(), of.descending)).collect(), column.descending)
-            }
-            ColumnKind::Static | ColumnKind::Regular => Location::Cell(column.id),
-        };
-        Some(Self { location, ty: column.ty.clone(), target: index.target, analyzer: index.analyzer() })
-    }
-
-    pub(crate) fn encode(&self) -> Bytes {
-        let mut bytes = vec![FORMAT];
-        rmp_serde::encode::write(&mut bytes, self).expect("encoding into a vector cannot fail");
-        bytes.into()
-    }
-
-    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
-        decode_exactly(bytes.strip_prefix(&[FORMAT])?)
-    }
-
-    /// The terms of one entry of a partition.
-    pub(crate) fn terms(&self, key: &Key, name: &[u8], value: &[u8]) -> Vec<Vec<u8>> {
-        let Some(clustering) = clustering_of(name) else { return Vec::new() };
-        match &self.location {
-            Location::Partition(position, count) => partition_component(&key.partition, *position, *count)
-                .map(|value| self.terms_of(&value))
-                .unwrap_or_default(),
-            Location::Clustering(earlier, descending) => {
-                let mut from = Reader(clustering);
-                let skipped = earlier.iter().try_for_each(|(ty, descending)| ty.skip_ordered(&mut from, *descending));
-                let value = skipped.and_then(|()| self.ty.take_ordered(&mut from, *descending));
-                value.map(|value| self.terms_of(&value)).unwrap_or_default()
-            }
-            Location::Cell(column) => stored_values(value, *column)
-                .flat_map(|(is_element, value)| self.cell_terms(is_element, value))
-                .collect(),
+/// The terms of one entry of a partition.
+pub(crate) fn terms(definition: &Definition, key: &Key, name: &[u8], value: &[u8]) -> Vec<Vec<u8>> {
+    let Some(clustering) = clustering_of(name) else { return Vec::new() };
+    match &definition.location {
+        Location::Partition(position, count) => partition_component(&key.partition, *position, *count)
+            .map(|value| definition.terms_of(&value))
+            .unwrap_or_default(),
+        Location::Clustering(earlier, descending) => {
+            let mut from = Reader(clustering);
+            let skipped = earlier.iter().try_for_each(|(ty, descending)| ty.skip_ordered(&mut from, *descending));
+            let value = skipped.and_then(|()| definition.ty.take_ordered(&mut from, *descending));
+            value.map(|value| definition.terms_of(&value)).unwrap_or_default()
         }
-    }
-
-    fn cell_terms(&self, is_element: bool, value: &[u8]) -> Vec<Vec<u8>> {
-        if is_element {
-            Vec::from_iter(self.ty.unpack_element(value).map(|(key, value)| self.element_term(key, value)))
-        } else {
-            self.terms_of(value)
-        }
-    }
-
-    fn terms_of(&self, whole: &[u8]) -> Vec<Vec<u8>> {
-        match self.target {
-            IndexTarget::Full => vec![self.element_term(whole, whole)],
-            _ => self
-                .ty
-                .split(whole)
-                .into_iter()
-                .flatten()
-                .map(|element| self.element_term(element.key, element.value))
-                .collect(),
-        }
-    }
-
-    fn element_term(&self, key: &[u8], value: &[u8]) -> Vec<u8> {
-        let (keys, values) = (self.ty.contained(true), self.ty.contained(false));
-        match (self.target, self.ty.unfrozen()) {
-            (IndexTarget::Full, _) => term([(Some(&self.ty), &self.analyzer.apply(value))]),
-            (IndexTarget::Keys, _) => term([(keys, &self.analyzer.apply(key))]),
-            (IndexTarget::Entries, _) => term([(keys, key), (values, value)]),
-            (_, Type::Set(_)) => term([(values, &self.analyzer.apply(key))]),
-            _ => term([(values, &self.analyzer.apply(value))]),
-        }
+        Location::Cell(column) => stored_values(value, *column)
+            .flat_map(|(is_element, value)| definition.cell_terms(is_element, value))
+            .collect(),
     }
 }
 
@@ -165,33 +79,7 @@ impl RowTerm {
             Location::Cell(column) => row.values(column).any(|cell| {
                 self.definition.cell_terms(cell.path.is_some(), cell.value.unwrap_or_default()).iter().any(is_wanted)
             }),
-            _ => self.definition.terms(key, &name_of(row.clustering), &[]).iter().any(is_wanted),
-        }
-    }
-}
-
-fn term<const N: usize>(values: [(Option<&Type>, &[u8]); N]) -> Vec<u8> {
-    let mut term = Vec::new();
-    for (ty, value) in values {
-        // An empty value sorts first, and so does the empty term.
-        if let Some(ty) = ty.filter(|ty| !(value.is_empty() && ty.may_be_empty())) {
-            ty.put_ordered(&mut term, value, false);
-        }
-    }
-    term.truncate(TERM_MAX);
-    term
-}
-
-impl IndexTarget {
-    /// Whether an index with this target finds the rows that pass a filter with one value.
-    pub(crate) fn serves(self, kind: FilterKind) -> bool {
-        match kind {
-            FilterKind::Compare(comparison) => self == Self::Full && comparison != Comparison::Ne,
-            FilterKind::Contains => self == Self::Values,
-            FilterKind::ContainsKey => self == Self::Keys,
-            FilterKind::Entry => self == Self::Entries,
-            FilterKind::Analyzed(target, _) => self == target,
-            FilterKind::Tuple(..) | FilterKind::Like => false,
+            _ => terms(&self.definition, key, &name_of(row.clustering), &[]).iter().any(is_wanted),
         }
     }
 }
@@ -217,5 +105,19 @@ impl IndexUse {
             }
         }
         IndexLookup { id: self.id, definition: definition.encode(), start: first.into(), end: last.map(Bytes::from) }
+    }
+}
+
+impl FilterKind {
+    /// Whether an index with this target finds the rows that pass this filter with one value.
+    pub(crate) fn is_served_by(self, target: IndexTarget) -> bool {
+        match self {
+            Self::Compare(comparison) => target == IndexTarget::Full && comparison != Comparison::Ne,
+            Self::Contains => target == IndexTarget::Values,
+            Self::ContainsKey => target == IndexTarget::Keys,
+            Self::Entry => target == IndexTarget::Entries,
+            Self::Analyzed(analyzed, _) => target == analyzed,
+            Self::Tuple(..) | Self::Like => false,
+        }
     }
 }

@@ -1,68 +1,56 @@
-//! The CQL language with transactions: parsing, planning, execution and the row format.
+//! Plans and executes CQL statements and transactions, and defines the row format.
 //!
 //! A statement passes through [`parse`] (grammar), [`prepare`] (names and types) and [`Prepared::bind`] (values, giving
 //! keys and a body). Accord orders it, [`CqlSemantics`] executes it on the replicas and the coordinator, and
 //! [`decode_result`] reads the result.
 //!
+//! It re-exports the values (`cql_value`), the grammar (`cql_syntax`) and the schema (`cql_schema`), so other crates
+//! need only this one.
+//!
 //! The crate is deterministic: it uses no clock, randomness, threads or hash iteration order.
 #![deny(missing_docs)]
 
-/// The parsed form of statements.
-pub mod ast;
-mod batch_member;
 mod bind;
 mod check;
-mod ddl;
-mod encoding;
-mod error;
 mod expr;
 mod index;
-mod keyword;
-mod lexer;
 mod nearest;
-mod normalize;
 mod once;
-mod parser;
 mod plan;
-mod print;
 mod projection;
 pub mod register;
 mod result;
 pub mod roles;
 mod row;
 mod scan;
-mod schema;
 mod semantics;
 mod template;
 #[cfg(test)]
 mod testing;
-mod value;
 mod version1;
-mod warnings;
 
-pub use batch_member::batch_member;
 pub use bind::{Action, Bound, ColumnSpec, Prepared, TableAccess, prepare, prepare_at, prepare_local};
-pub use ddl::{Change, ChangeKind, Ddl, TableChange, TypeChange, apply_ddl};
-pub use error::{At, Class, Error};
+pub use cql_schema::ddl::{Change, ChangeKind, Ddl, TableChange, TypeChange, apply_ddl};
+pub use cql_schema::{
+    BLOB_DDL, ChangedTables, Column, ColumnKind, DroppedColumn, Electorate, FeedState, HARDENED_OPTIONS, Index,
+    Keyspace, Layout, Replication, SCHEMA_TABLE, Schema, SchemaLog, Setting, Storage, Table, TransactionalMode,
+    schema_key,
+};
+pub use cql_syntax::ast::IndexTarget;
+pub use cql_syntax::{Normalized, TEXT_MAX, ast, batch_member, normalize, parse, parse_with_names};
+pub use cql_value::error::{At, Class, Error};
+pub use cql_value::keyword::is_system_keyspace;
+pub use cql_value::{Type, UserType, quote_name, quote_text};
 pub use expr::Moment;
-pub use normalize::{Normalized, normalize};
 pub use once::{Once, REQUESTS_TABLE};
-pub use parser::{TEXT_MAX, parse, parse_with_names};
-pub use print::{quote_name, quote_text};
 pub use projection::Projection;
 pub use result::{Outcome, Partial, TxnResult, decode_result};
 pub use row::json::{ChangeJson, members_of};
 pub use scan::{PAGE_BYTES, Page, Paging, Row, Scan, ScanStep, Scanned};
-pub use schema::{
-    ChangedTables, Column, ColumnKind, DroppedColumn, Electorate, FeedState, HARDENED_OPTIONS, Index, IndexTarget,
-    Keyspace, Layout, Replication, SCHEMA_TABLE, Schema, SchemaLog, Setting, Storage, Table, TransactionalMode,
-    is_system_keyspace, schema_key,
-};
 pub use semantics::CqlSemantics;
 #[cfg(feature = "mutants")]
 pub use semantics::MutantSemantics;
 pub use template::Value;
-pub use value::{Type, UserType};
 
 /// Statements and rows of quorum and hardened tables, on which the write with the newest timestamp wins.
 pub mod by_timestamp {
@@ -77,10 +65,11 @@ pub mod by_timestamp {
 
 /// What the change of a table from `'off'` to `'full'` needs of the language. It requires cluster version 3.
 pub mod mode_change {
-    pub use crate::ddl::mode_change::{begins_change, step_body, with_warning};
+    pub use crate::result::with_warning;
     pub use crate::row::{Batch, Converter};
-    pub use crate::schema::{Frozen, ModeChange};
     pub use crate::template::plan_part;
+    pub use cql_schema::ddl::mode_change::{begins_change, step_body};
+    pub use cql_schema::{Frozen, ModeChange};
 }
 
 /// Blob kind of a plan.
@@ -88,9 +77,6 @@ pub const BLOB_PLAN: u8 = 1;
 
 /// Blob kind of a transaction result.
 pub const BLOB_RESULT: u8 = 2;
-
-/// Blob kind of a DDL statement.
-pub const BLOB_DDL: u8 = 3;
 
 /// Blob kind of a plan with a request id.
 pub const BLOB_ONCE: u8 = 4;

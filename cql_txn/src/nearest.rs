@@ -7,10 +7,10 @@
 //! body   length | ranking in MessagePack | kind of the inner body | inner body      kind 7, with the version of the plan
 //! ```
 
-use crate::encoding::{Reader, put_bytes};
 use crate::result::Portion;
-use crate::schema::decode_exactly;
-use crate::value::Similarity;
+use cql_schema::decode_exactly;
+use cql_value::Similarity;
+use cql_value::encoding::{Reader, put_bytes};
 use protocol::Blob;
 use serde::{Deserialize, Serialize};
 

@@ -13,10 +13,10 @@
 //! record  request id 16 | statement digest 16 | expiry 8 | result              a write is one record
 //! ```
 
-use crate::encoding::{Reader, put_bytes};
-use crate::error::{At, Error};
 use crate::plan::layout_of;
 use crate::result;
+use cql_value::encoding::{Reader, put_bytes};
+use cql_value::error::{At, Error};
 use protocol::{Blob, Bytes, Entry, Execution, Key, PartitionReader, Span, TableId, Timestamp, TxnKind};
 
 /// The reserved table that stores request ids. Statements cannot name it.

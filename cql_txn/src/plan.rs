@@ -46,9 +46,9 @@ pub(crate) use filter::{Filter, FilterKind};
 pub(crate) use list::List;
 pub(crate) use logic::{Branch, Logic, StatementLogic};
 
-use crate::ast::{Comparison, Function};
 use crate::check::Check;
-use crate::value::Type;
+use cql_syntax::ast::{Comparison, Function};
+use cql_value::Type;
 use protocol::TableId;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;

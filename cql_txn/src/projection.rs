@@ -3,14 +3,14 @@
 //! This runs on the node that serves the client, after the rows are read. It is no part of any stored format.
 
 use crate::Row;
-use crate::ast::Function;
-use crate::error::{At, Error};
 use crate::expr::{Evaluator, Expr, Moment, cost};
 use crate::nearest::{NEAREST_MAX, Ranking};
 use crate::result::{Outcome, TxnResult, response_size};
 use crate::scan::Running;
 use crate::template::{LimitUse, Value};
-use crate::value::{Similarity, Type, is_finite_vector, put_json_object};
+use cql_syntax::ast::Function;
+use cql_value::error::{At, Error};
+use cql_value::{Similarity, Type, is_finite_vector, put_json_object};
 use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::collections::BTreeSet;

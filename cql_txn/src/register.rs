@@ -14,7 +14,7 @@
 //! entries  (name | value)*
 //! ```
 
-use crate::encoding::{Reader, put_bytes};
+use cql_value::encoding::{Reader, put_bytes};
 use protocol::{Blob, Bytes, Entry, Execution, Key, PartitionReader, SOLE_ENTRY, TableId, Timestamp};
 
 /// The reserved table that stores the registers. Statements cannot name it.
@@ -259,15 +259,14 @@ mod tests {
 
     #[test]
     fn the_formats_are_pinned() {
-        let hex = |bytes: &[u8]| String::from_iter(bytes.iter().map(|byte| format!("{byte:02x}")));
         let rows = &mut MemoryPartition::default();
         run(rows, &proposal(None, 5), 10);
         assert_eq!(
-            hex(&proposal(Some(4), 5).bytes),
+            hex::encode(&proposal(Some(4), 5).bytes),
             "01010000000000000004000000000000006400000000000000050000000047868c00016e0176"
         );
         assert_eq!(
-            hex(&rows.0[SOLE_ENTRY]),
+            hex::encode(&rows.0[SOLE_ENTRY]),
             "01000000000001000000000000000a0000000000010000000047868c0a0000000000000005016e0176"
         );
     }

@@ -6,9 +6,9 @@ pub(crate) mod run;
 pub use partial::Partial;
 pub(crate) use partial::Portion;
 
-use crate::ddl::Change;
-use crate::encoding::{Reader, put_bytes, put_count, put_nullable};
-use crate::error::{At, Class, Error};
+use cql_schema::ddl::Change;
+use cql_value::encoding::{Reader, put_bytes, put_count, put_nullable};
+use cql_value::error::{At, Class, Error};
 use protocol::Blob;
 
 /// The decoded result of a transaction.
@@ -189,10 +189,19 @@ const REJECTED: u8 = 3;
 /// Only a version 2 plan has this result.
 const PARTIAL: u8 = 4;
 
+/// The `result` of a DDL statement with a warning for its client.
+pub fn with_warning(result: &Blob, warning: String) -> Blob {
+    // A DDL statement has no warnings of its own.
+    let Some(outcome) = result.bytes.strip_prefix(&begin(&[])[..]) else { return result.clone() };
+    let mut bytes = begin(&[warning]);
+    bytes.extend_from_slice(outcome);
+    blob(bytes)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ddl::ChangeKind;
+    use cql_schema::ddl::ChangeKind;
     use proptest::prelude::*;
 
     #[test]

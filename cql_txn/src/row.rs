@@ -1,7 +1,7 @@
 //! The stored entries of a partition, and the writes that are merged into them.
 //!
 //! A partition is a [`header`] and one entry per row, named by the byte 1 and the clustering key. Clustering keys are
-//! ordered bytes ([`crate::value::Type::put_ordered`]), so rows are compared without a schema. The static columns are
+//! ordered bytes ([`cql_value::Type::put_ordered`]), so rows are compared without a schema. The static columns are
 //! the row with the empty clustering key, which no other row of such a table can have.
 //!
 //! ```text
@@ -50,7 +50,7 @@ pub(crate) use purge::{is_void, purge, purge_due};
 pub(crate) use view::Row;
 pub(crate) use write::{CellWrite, DELETED, LIVE, RangeWrite, RowWrite, Write, entries, list_entries};
 
-use crate::encoding::{Reader, put_bytes, put_some};
+use cql_value::encoding::{Reader, put_bytes, put_some};
 use smallvec::SmallVec;
 
 /// The format of a stored row or header. Format 1 was a whole partition; see [`crate::version1::rows`].

@@ -17,12 +17,12 @@ pub(crate) use combine::{Combined, Running};
 pub use page::{Page, Paging};
 
 use crate::bind::{Bound, Prepared};
-use crate::error::Error;
 use crate::plan::PageLimit;
 use crate::projection::{Projection, size_of};
 use crate::result::{Outcome, Partial, Portion, response_size};
-use crate::schema::{Schema, Storage};
 use crate::template::{PLAN_BYTES_MAX, PageRead, Value};
+use cql_schema::{Schema, Storage};
+use cql_value::error::Error;
 use pace::{LISTED_MAX, Pace};
 use page::{Inside, PagingState, Position};
 use protocol::message::{IndexLookup, KeysListed, ListKeys};

@@ -23,17 +23,16 @@ mod writes;
 #[cfg(feature = "mutants")]
 pub use mutants::MutantSemantics;
 
-use crate::ddl::{self, ChangeKind, apply_body};
-use crate::error::{At, Error};
 use crate::index::RowTerm;
 use crate::once::{self, REQUESTS_TABLE};
 use crate::plan::{Plan, layout_of};
-use crate::register;
-use crate::result;
 use crate::roles::{self, ROLES_TABLE};
 use crate::row::{captured, late};
-use crate::schema::{SCHEMA_TABLE, Schema};
+use crate::{register, result};
 use collect::Reads;
+use cql_schema::ddl::{self, ChangeKind, apply_body};
+use cql_schema::{SCHEMA_TABLE, Schema};
+use cql_value::error::{At, Error};
 use protocol::bundle::{self, Bundle, Bundling};
 use protocol::{
     Blob, Bytes, Execution, Key, KeyReader, PartitionReader, RangeReader, SOLE_ENTRY, Semantics, SizeLimits, TableId,
@@ -55,7 +54,7 @@ impl Semantics for CqlSemantics {
         let is_known_plan = matches!(layout_of(body.version), crate::BLOB_VERSION | crate::PLAN_VERSION_2);
         match (body.kind, body.version) {
             (crate::BLOB_PLAN | crate::BLOB_ONCE | crate::BLOB_INDEXED, _) if is_known_plan => Ok(()),
-            (crate::BLOB_DDL, version) if ddl::is_known(version) => Ok(()),
+            (cql_schema::BLOB_DDL, version) if ddl::is_known(version) => Ok(()),
             (
                 crate::BLOB_ROLES | crate::BLOB_COPY | crate::BLOB_REGISTER | crate::BLOB_LATE_WRITE,
                 crate::BLOB_VERSION,
@@ -127,7 +126,7 @@ impl Semantics for CqlSemantics {
         if let Some(bundle) = Bundle::open(body) {
             return bundle.execute(self, id, at, data);
         }
-        if body.kind == crate::BLOB_DDL {
+        if body.kind == cql_schema::BLOB_DDL {
             return execute_ddl(body, at, data);
         }
         if body.kind == crate::BLOB_COPY {

@@ -25,15 +25,15 @@ pub(crate) use source::{Choices, KeyPart, Source};
 pub(crate) use version::Versions;
 pub(crate) use write::{AssignmentUse, OperandUse, Times, WriteUse, ttl_of};
 
-use crate::ast::{Comparison, Function};
-use crate::encoding::put_count;
-use crate::error::{At, Error};
 use crate::plan::{
     ColumnRef, Columns, Header, Item, Op, Part, PlanKey, PlanTable, PlanWrite, Read, ReadMode, Returning, Slices,
     Steps, WriteKind,
 };
 use crate::projection::Shape;
-use crate::value::Type;
+use cql_syntax::ast::{Comparison, Function};
+use cql_value::Type;
+use cql_value::encoding::put_count;
+use cql_value::error::{At, Error};
 use protocol::{Blob, ClusterVersion, Key, TableId};
 use size::PlanSize;
 use source::Filled;
@@ -90,7 +90,7 @@ pub(crate) struct FilledPlan {
 pub(crate) struct TableUse {
     pub(crate) id: TableId,
     pub(crate) group: u8,
-    pub(crate) storage: crate::Storage,
+    pub(crate) storage: cql_schema::Storage,
     pub(crate) keyspace: String,
     pub(crate) name: String,
     /// The indices of the static columns.
@@ -103,7 +103,7 @@ pub(crate) struct TableUse {
     /// The table's `gc_grace_seconds`.
     pub(crate) gc_grace: u32,
     pub(crate) keeps_deletions: bool,
-    /// See [`crate::Schema::captures`].
+    /// See [`cql_schema::Schema::captures`].
     pub(crate) is_captured: bool,
 }
 
@@ -245,7 +245,7 @@ impl Template {
             is_v2: header.is_some(),
             shares_reads: version >= ClusterVersion::V3,
             takes_empty: version >= ClusterVersion::V3
-                && self.tables.iter().all(|table| table.storage != crate::Storage::Hardened),
+                && self.tables.iter().all(|table| table.storage != cql_schema::Storage::Hardened),
             key_indices,
             first_reads: Vec::with_capacity(self.reads.len()),
             size: PlanSize::new(bytes_max),
@@ -288,14 +288,14 @@ impl Template {
         let is_unguarded = |write: &&PlanWrite<'_>| {
             let table = &self.tables[self.table_of(&keys[write.key])];
             let adds_data = write.kind == WriteKind::Insert || write.assignments.iter().any(|of| of.op != Op::Delete);
-            adds_data && table.storage == crate::Storage::Accord && !table.keeps_deletions
+            adds_data && table.storage == cql_schema::Storage::Accord && !table.keeps_deletions
         };
         writes.iter().filter(|write| write.shown.is_some()).filter(is_unguarded).filter_map(|write| write.shown).min()
     }
 
     /// Only Accord executes a plan on several nodes, or again after a restart.
     fn body_version(&self, steps: &Steps<'_>, cluster: ClusterVersion) -> u8 {
-        let is_replicated = self.tables.iter().all(|table| table.storage == crate::Storage::Accord);
+        let is_replicated = self.tables.iter().all(|table| table.storage == cql_schema::Storage::Accord);
         if cluster < ClusterVersion::V3 || !is_replicated {
             return steps.version();
         }

@@ -1,8 +1,8 @@
 //! Schemas and statements for this crate's unit tests.
 
 use crate::bind::{Action, Bound};
-use crate::ddl::{Ddl, apply_ddl};
-use crate::schema::Schema;
+use cql_schema::Schema;
+use cql_schema::ddl::{Ddl, apply_ddl};
 
 pub(crate) const ACCOUNTS: &str = "CREATE TABLE accounts (id bigint, kind text, balance bigint, PRIMARY KEY (id, kind)) \
      WITH transactional_mode = 'full'";
@@ -55,7 +55,7 @@ pub(crate) const WIDE: [&str; 8] = [
 ];
 
 pub(crate) fn ddl(schema: &Schema, text: &str) -> Ddl {
-    match crate::prepare(&crate::parse(text).unwrap(), schema, Some("bank")).unwrap().action() {
+    match crate::prepare(&cql_syntax::parse(text).unwrap(), schema, Some("bank")).unwrap().action() {
         Action::Ddl(ddl) => ddl.clone(),
         other => panic!("{text} is {other:?}"),
     }
@@ -69,5 +69,5 @@ pub(crate) fn schema() -> Schema {
 }
 
 pub(crate) fn bound(schema: &Schema, text: &str) -> Bound {
-    crate::prepare(&crate::parse(text).unwrap(), schema, Some("bank")).unwrap().bind(&[], schema).unwrap()
+    crate::prepare(&cql_syntax::parse(text).unwrap(), schema, Some("bank")).unwrap().bind(&[], schema).unwrap()
 }

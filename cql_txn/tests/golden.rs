@@ -24,10 +24,6 @@ fn at(clock: u64) -> Timestamp {
     Timestamp::new(Epoch(1), Hlc(clock), 0, NodeId(1))
 }
 
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 /// The pinned bytes with this name.
 fn pinned(name: &str) -> Vec<u8> {
     let line = include_str!("golden/formats.txt").lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
@@ -80,7 +76,7 @@ fn now() -> Vec<(String, Vec<u8>)> {
 #[test]
 fn formats_match_the_golden_file() {
     let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden/formats.txt");
-    let text: String = now().iter().map(|(name, bytes)| format!("{name} {}\n", hex(bytes))).collect();
+    let text: String = now().iter().map(|(name, bytes)| format!("{name} {}\n", hex::encode(bytes))).collect();
     if std::env::var_os("UPDATE").is_some() {
         std::fs::write(&path, &text).expect("the golden file can be written");
     }

@@ -409,7 +409,6 @@ fn version_1_pages_whole_partitions_and_its_state_survives_the_upgrade() {
 
 #[test]
 fn the_paged_formats_are_pinned() {
-    let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     let mut pager = Pager::new("ASC");
     (0..3).for_each(|a| pager.insert([1, a, 0, a], 0));
     let text = "SELECT v FROM t WHERE k = 1 PER PARTITION LIMIT 7 LIMIT 9";
@@ -418,7 +417,12 @@ fn the_paged_formats_are_pinned() {
     let mut scan = prepared.scan(&[], None, &schema, paging, ClusterVersion::V2).unwrap().unwrap();
     let Ok(ScanStep::Attempt(bound)) = scan.step(&prepared, &schema) else { panic!("no transaction") };
     let (data, result) = pager.world.trace_read(&bound);
-    let found = [hex(&bound.body.bytes), hex(&data), hex(&result), hex(&pager.state(text, &[], 1))];
+    let found = [
+        hex::encode(&bound.body.bytes),
+        hex::encode(&data),
+        hex::encode(&result),
+        hex::encode(&pager.state(text, &[], 1)),
+    ];
     assert_eq!(found, [PLAN, DATA, RESULT, STATE]);
 }
 

@@ -116,7 +116,7 @@ fn number(bytes: &[u8], at: usize, size: usize) -> u64 {
 }
 
 fn short_hex(owner: &[u8; 32]) -> String {
-    owner[..20].iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(&owner[..20])
 }
 
 /// A batch mark, which precedes each write and records the synced position and the write's start position.
@@ -184,10 +184,6 @@ mod tests {
         SegmentHeader { number: 17, base: BytePosition(40960), salt: 0x0102_0304_0506_0708, owner: [0xab; 32] }
     }
 
-    fn hex(bytes: &[u8]) -> String {
-        bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-    }
-
     #[test]
     fn encoded_bytes_match_the_golden_file() {
         let mut mark = Vec::new();
@@ -197,7 +193,7 @@ mod tests {
         record::encode(&mut delta, &head, b"hello");
         let golden = include_str!("../tests/golden/journal.hex");
         let lines: Vec<&str> = golden.lines().filter(|line| !line.starts_with('#')).collect();
-        assert_eq!(lines, [hex(&header().encode()), hex(&mark), hex(&delta)]);
+        assert_eq!(lines, [hex::encode(&header().encode()), hex::encode(&mark), hex::encode(&delta)]);
     }
 
     #[test]

@@ -88,7 +88,7 @@ mod tests {
         let shutdown_marker = ShutdownMarker { position: BytePosition(0x0102_0304), segment: 17 };
         let bytes = shutdown_marker.encode();
         let golden = "6163636f7264450a0000000100000000010203040000000000000011860715e2";
-        let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+        let hex: String = hex::encode(&bytes);
         assert_eq!(hex, golden);
         let decode = |bytes: &[u8]| ShutdownMarker::decode(bytes, Path::new("closed.mark")).expect("a known format");
         assert_eq!(decode(&bytes), Some(shutdown_marker));

@@ -18,7 +18,7 @@ fn record_bytes_are_pinned() {
         "000000080201000000000000000000000000000000000000000000006a9981640102030405060708",
         "00000002040100000000000000000000000000000000000000000000bc0d6fcb0002",
     ];
-    assert_eq!(batch.as_bytes().iter().map(|byte| format!("{byte:02x}")).collect::<String>(), pinned.concat());
+    assert_eq!(hex::encode(batch.as_bytes()), pinned.concat());
     assert_eq!([Kind::CHECKPOINT_MARKER, Kind::CFK_SNAPSHOT].map(Kind::byte), [3, 0x20]);
 }
 

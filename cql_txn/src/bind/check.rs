@@ -2,12 +2,12 @@
 
 use super::UsedTable;
 use super::literal::constant;
-use crate::ast::{Comparison, Constraint, ConstraintKind, Name, Term, TermKind};
 use crate::check::{Check, Rule, compile};
-use crate::error::Error;
-use crate::print::Constraints;
-use crate::schema::{Column, ColumnKind};
-use crate::value::{Type, from_text, is_number};
+use cql_schema::{Column, ColumnKind};
+use cql_syntax::ast::{Comparison, Constraint, ConstraintKind, Name, Term, TermKind};
+use cql_syntax::print::Constraints;
+use cql_value::error::Error;
+use cql_value::{Type, from_text, is_number};
 
 /// The longest text of a column's constraints. Every write to the table carries it.
 const TEXT_MAX: usize = 4096;

@@ -1,8 +1,8 @@
 //! The rules for statements on tables with counters. Inside BEGIN TRANSACTION, counters mix freely with other tables.
 
 use super::Binder;
-use crate::ast::{AssignmentOp, Batch, BatchKind, Mutation};
-use crate::error::Error;
+use cql_syntax::ast::{AssignmentOp, Batch, BatchKind, Mutation};
+use cql_value::error::Error;
 
 impl Binder<'_> {
     /// Checks a write to a table with counters.

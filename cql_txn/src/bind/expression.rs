@@ -7,15 +7,15 @@ use super::label::label;
 use super::literal::{KEPT, constant, part_name, part_types};
 use super::prepared::Extra;
 use super::{Binder, ColumnSpec};
-use crate::ast::{Name, Operator, Term, TermKind, TypeName};
-use crate::error::{At, Error};
 use crate::expr::{Builtin, Expr, TimeFunction};
 use crate::template::Source;
-use crate::value::arithmetic::common_type;
-use crate::value::{Type, from_text, is_number};
+use cql_syntax::ast::{Name, Operator, Term, TermKind, TypeName};
+use cql_value::arithmetic::common_type;
+use cql_value::error::{At, Error};
+use cql_value::{Type, from_text, is_number};
 
 /// Maximum number of values that expressions and JSON may produce in one statement.
-const HIDDEN_MAX: usize = crate::parser::NODES_MAX;
+const HIDDEN_MAX: usize = cql_syntax::parser::NODES_MAX;
 
 /// What the names in an expression stand for.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -148,7 +148,7 @@ impl Binder<'_> {
 
     /// Binds `(type) term`. A hint converts nothing: the term must be valid for both the hinted and the receiving type.
     pub(super) fn cast(&mut self, spec: &ColumnSpec, of: &TypeName, term: &Term) -> Result<Source, Error> {
-        let ty = super::types::resolve(of, self.schema, &spec.keyspace)?;
+        let ty = cql_schema::resolve::types::resolve(of, self.schema, &spec.keyspace)?;
         check_assignable(spec, &ty, &of.name.text, of.name.at)?;
         if let Some(constant) = constant(&term.kind) {
             from_text(&ty, constant).map_err(|why| Error::invalid(term.at, format!("column {}: {why}", spec.name)))?;
@@ -226,7 +226,7 @@ impl Binder<'_> {
                 self.collection(place, terms, matches!(term.kind, TermKind::Set(_)))
             }
             TermKind::Cast(ty, inner) => {
-                let ty = super::types::resolve(ty, self.schema, &place.keyspace)?;
+                let ty = cql_schema::resolve::types::resolve(ty, self.schema, &place.keyspace)?;
                 Ok(Typed { expr: self.expression_for(&place.with(place.name.clone(), &ty), inner)?, ty })
             }
             TermKind::Call(name, arguments) => self.function(place, name, arguments, wanted),

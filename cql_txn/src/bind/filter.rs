@@ -3,11 +3,11 @@
 use super::Binder;
 use super::names::{Given, GivenValues};
 use super::part::Usage;
-use crate::ast::{Comparison, Part, Relation, RelationTest};
-use crate::error::Error;
 use crate::plan::FilterKind;
 use crate::template::{Choices, FilterUse, KeyPart, PartUse, RowsUse};
-use crate::value::Type;
+use cql_syntax::ast::{Comparison, Part, Relation, RelationTest};
+use cql_value::Type;
+use cql_value::error::Error;
 
 fn compared_with_null(name: &str) -> String {
     format!("column {name} cannot be compared with null in WHERE")

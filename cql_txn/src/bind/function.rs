@@ -2,10 +2,10 @@
 
 use super::expression::{Scope, Typed, is_untyped, unbracketed, unknown_type};
 use super::{Binder, ColumnSpec};
-use crate::ast::{Function, Name, Term, TermKind};
-use crate::error::Error;
 use crate::expr::{Builtin, Math, Quantity, TimeFunction};
-use crate::value::{Similarity, Type, is_number};
+use cql_syntax::ast::{Function, Name, Term, TermKind};
+use cql_value::error::Error;
+use cql_value::{Similarity, Type, is_number};
 
 /// A function call that is being bound.
 struct Call<'c> {

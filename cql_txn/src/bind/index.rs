@@ -1,65 +1,12 @@
 //! Resolves CREATE INDEX and DROP INDEX, and chooses the index for a SELECT.
 
 use super::Binder;
-use super::ddl::{TABLE_NAME_MAX, check_name, keyspace_of};
-use crate::ast::{Comparison, CreateIndex, DropTable};
-use crate::ddl::Ddl;
-use crate::error::{Class, Error};
-use crate::index::Definition;
 use crate::plan::FilterKind;
-use crate::schema::{ColumnKind, Index, IndexTarget, SIMILARITY_FUNCTION, Schema, Storage, VECTOR_TUNING};
 use crate::template::{Choices, FilterUse, IndexUse};
-use crate::value::{Analyzer, Similarity};
-
-pub(super) fn create(create: &CreateIndex, current: Option<&str>) -> Result<Ddl, Error> {
-    let (keyspace, at) = (keyspace_of(&create.table, current)?, create.column.at);
-    if let Some(name) = &create.name {
-        check_name(name, "secondary index", TABLE_NAME_MAX, Class::Config)?;
-    }
-    let class = create.class.clone().filter(|class| !class.eq_ignore_ascii_case("legacy_local_table"));
-    match class.as_deref().map(|class| class.rsplit('.').next().unwrap_or(class).to_ascii_lowercase()).as_deref() {
-        None if !create.options.is_empty() => {
-            return Err(Error::invalid(at, "only an index with USING 'sai' takes options"));
-        }
-        None | Some("sai" | "storageattachedindex") => {}
-        Some("sasiindex") => return Err(Error::invalid(at, "SASI indexes are not supported; use 'sai'")),
-        Some(_) => return Err(Error::config(at, "custom index classes are not supported; use 'sai'")),
-    }
-    for (name, value) in &create.options {
-        match (&**name, &*value.to_ascii_lowercase()) {
-            (name, "true" | "false") if Analyzer::is_option(name) => {}
-            (name, _) if Analyzer::is_option(name) => {
-                return Err(Error::invalid(
-                    at,
-                    format!("index option {name} must be 'true' or 'false', not '{value}'"),
-                ));
-            }
-            (SIMILARITY_FUNCTION, measure) if Similarity::named(measure).is_some() => {}
-            (SIMILARITY_FUNCTION, _) => {
-                let message = format!("{name} must be 'cosine', 'dot_product' or 'euclidean', not '{value}'");
-                return Err(Error::invalid(at, message));
-            }
-            (name, _) if VECTOR_TUNING.contains(&name) => {}
-            _ => return Err(Error::config(at, format!("unknown index option {name}"))),
-        }
-    }
-    Ok(Ddl::CreateIndex {
-        keyspace,
-        table: create.table.name.text.clone(),
-        name: create.name.as_ref().map(|name| name.text.clone()),
-        if_not_exists: create.if_not_exists,
-        column: create.column.text.clone(),
-        target: create.target,
-        class,
-        options: create.options.iter().cloned().collect(),
-    })
-}
-
-pub(super) fn drop(drop: &DropTable, schema: &Schema, current: Option<&str>) -> Result<Ddl, Error> {
-    let (keyspace, name) = (keyspace_of(&drop.table, current)?, drop.table.name.text.clone());
-    let table = schema.keyspaces.get(&keyspace).and_then(|of| of.index(&name)).map(|(table, _)| table.name.clone());
-    Ok(Ddl::DropIndex { keyspace, table, name, if_exists: drop.if_exists })
-}
+use cql_schema::index_terms::Definition;
+use cql_schema::{ColumnKind, Index, Storage};
+use cql_syntax::ast::{Comparison, IndexTarget};
+use cql_value::Analyzer;
 
 impl<'a> Binder<'a> {
     /// An index that finds the rows that pass `filter`.
@@ -74,7 +21,7 @@ impl<'a> Binder<'a> {
         let analyzer = if let FilterKind::Analyzed(_, analyzer) = filter.kind { analyzer } else { Analyzer::default() };
         let serves = |index: &&Index| {
             index.column == column
-                && index.target.serves(filter.kind)
+                && filter.kind.is_served_by(index.target)
                 && index.analyzer() == analyzer
                 && index.similarity(of).is_none()
         };

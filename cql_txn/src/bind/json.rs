@@ -2,12 +2,11 @@
 
 use super::prepared::{Extra, Given};
 use super::{Binder, ColumnSpec};
-use crate::ast::{Json, Name, Operand, Term, TermKind};
-use crate::encoding::unhex;
-use crate::error::{At, Error};
-use crate::schema::Schema;
 use crate::template::{Source, Value as Bind};
-use crate::value::{Type, is_same_number};
+use cql_schema::Schema;
+use cql_syntax::ast::{Json, Name, Operand, Term, TermKind};
+use cql_value::error::{At, Error};
+use cql_value::{Type, is_same_number};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
@@ -185,7 +184,7 @@ fn string(ty: &Type, text: String, at: At) -> Result<TermKind, String> {
         Type::Text | Type::Ascii | Type::Inet | Type::Timestamp | Type::Date | Type::Time => TermKind::Text(text),
         Type::Uuid | Type::TimeUuid | Type::SignedTimeUuid => TermKind::Uuid(text),
         Type::Blob => {
-            let bytes = text.strip_prefix("0x").and_then(unhex);
+            let bytes = text.strip_prefix("0x").and_then(|digits| hex::decode(digits).ok());
             TermKind::Blob(bytes.ok_or("a blob must be 0x followed by an even number of hex digits")?)
         }
         Type::Boolean => text.to_ascii_lowercase().parse().map_or(TermKind::Text(text), TermKind::Boolean),

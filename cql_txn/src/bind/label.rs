@@ -1,7 +1,6 @@
 //! The names of result columns that have no alias. They are not CQL: quotes are not escaped, and every marker is `?`.
 
-use crate::ast::{Function, Term, TermKind, TypeName};
-use crate::encoding::hex;
+use cql_syntax::ast::{Function, Term, TermKind, TypeName};
 
 /// What depends on the place of a name.
 #[derive(Clone, Copy)]
@@ -38,7 +37,7 @@ fn written(term: &Term, spelling: Spelling) -> String {
         TermKind::Integer(text) | TermKind::Uuid(text) | TermKind::Duration(text) => text.clone(),
         TermKind::Text(text) => format!("'{text}'"),
         TermKind::Boolean(value) => value.to_string(),
-        TermKind::Blob(bytes) => format!("0x{}", hex(bytes)),
+        TermKind::Blob(bytes) => format!("0x{}", hex::encode(bytes)),
         TermKind::List(terms) => format!("[{}]", list(terms, inner)),
         TermKind::Set(terms) => format!("{{{}}}", list(terms, inner)),
 

@@ -1,10 +1,10 @@
 //! Type checking of terms and their conversion to value sources.
 
 use super::{Binder, ColumnSpec};
-use crate::ast::{Term, TermKind};
-use crate::error::{At, Error};
 use crate::template::Source;
-use crate::value::{ScalarText, Type, composite, from_text};
+use cql_syntax::ast::{Term, TermKind};
+use cql_value::error::{At, Error};
+use cql_value::{ScalarText, Type, composite, from_text};
 use std::borrow::Cow;
 
 /// The most bytes of types that the values of one statement may copy. A user type can expand to megabytes.

@@ -2,13 +2,11 @@
 
 mod check;
 mod counter;
-mod ddl;
 mod expression;
 mod filter;
 mod function;
 mod index;
 mod json;
-mod keyspace;
 mod label;
 mod literal;
 mod mutation;
@@ -23,17 +21,16 @@ mod select;
 mod single;
 mod storage;
 mod transaction;
-mod types;
 
 pub use prepared::{Action, Bound, ColumnSpec, Prepared, TableAccess};
 
-use crate::ast::{Marker, Select, Statement, StatementKind, Term};
 use crate::check::Check;
-use crate::error::{At, Error};
 use crate::plan::{Header, Name, PlanColumn, PlanTable};
-use crate::schema::{Column, ColumnKind, Keyspace, Schema, Table};
 use crate::template::{ItemUse, Source, TableUse, Template};
-use crate::value::{Type, parts};
+use cql_schema::{Column, ColumnKind, Keyspace, Schema, Table, resolve};
+use cql_syntax::ast::{Marker, Select, Statement, StatementKind, Term};
+use cql_value::error::{At, Error};
+use cql_value::{Type, parts};
 use expression::Scope;
 use prepared::Extra;
 use protocol::ClusterVersion;
@@ -55,7 +52,7 @@ pub fn prepare_at(
     keyspace: Option<&str>,
     version: ClusterVersion,
 ) -> Result<Prepared, Error> {
-    if let Some(action) = ddl::action(&statement.kind, schema, keyspace)? {
+    if let Some(action) = schema_action(&statement.kind, schema, keyspace)? {
         return match statement.markers.first() {
             Some(marker) => Err(Error::syntax(marker.at, "a schema statement cannot contain bind markers")),
             None => Ok(Prepared::without_template(action, schema.version).with_drop_time(&statement.kind)),
@@ -131,7 +128,7 @@ struct Binder<'a> {
     /// The size of the types that values have copied so far.
     type_bytes: usize,
     in_transaction: bool,
-    /// See [`crate::ast::Transaction::counts_static_row`].
+    /// See [`cql_syntax::ast::Transaction::counts_static_row`].
     counts_static_row: bool,
     /// Whether the caller holds the table's rows.
     is_local: bool,
@@ -330,5 +327,30 @@ fn has_decimal(ty: &Type) -> bool {
         Type::List(of) | Type::Set(of) | Type::Vector(of, _) => has_decimal(of),
         Type::Map(of) => has_decimal(&of.0) || has_decimal(&of.1),
         ty => parts(ty).into_iter().any(has_decimal),
+    }
+}
+
+/// Resolves a DDL or USE statement; returns `None` for any other statement.
+fn schema_action(kind: &StatementKind, schema: &Schema, keyspace: Option<&str>) -> Result<Option<Action>, Error> {
+    let StatementKind::Use(name) = kind else {
+        return Ok(resolve::ddl(kind, schema, keyspace, check::stored_text)?.map(Action::Ddl));
+    };
+    if !schema.keyspaces.contains_key(&name.text) && !resolve::is_system(&name.text) {
+        return Err(Error::invalid(name.at, format!("unknown keyspace {}", name.text)));
+    }
+    Ok(Some(Action::Use(name.text.clone())))
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::testing;
+
+    #[test]
+    fn a_printed_transaction_binds_to_the_same_body() {
+        let schema = testing::schema();
+        for text in testing::SIMPLE_BANK {
+            let printed = cql_syntax::parse(text).unwrap().to_string();
+            assert_eq!(testing::bound(&schema, &printed), testing::bound(&schema, text));
+        }
     }
 }

@@ -4,15 +4,15 @@ use super::names::{Given, GivenValues, Restricted};
 
 use super::part::Usage;
 use super::{Binder, ColumnSpec};
-use crate::ast::{
+use crate::plan::{Op, StatementLogic, TIME_TO_LIVE, WriteKind};
+use crate::template::{AssignmentUse, OperandUse, PartUse, ReadUse, Source, Times, WriteUse};
+use cql_schema::{ColumnKind, Storage};
+use cql_syntax::ast::{
     Assignment, AssignmentOp, Delete, Insert, Mutation, Name, Operand, Part, RowCondition, RowConditionKind, Term,
     TermKind, Update, Using,
 };
-use crate::error::{At, Error};
-use crate::plan::{Op, StatementLogic, TIME_TO_LIVE, WriteKind};
-use crate::schema::{ColumnKind, Storage};
-use crate::template::{AssignmentUse, OperandUse, PartUse, ReadUse, Source, Times, WriteUse};
-use crate::value::{Type, is_number};
+use cql_value::error::{At, Error};
+use cql_value::{Type, is_number};
 use std::collections::{BTreeMap, BTreeSet};
 
 impl Binder<'_> {
@@ -235,9 +235,9 @@ impl Binder<'_> {
         self.template.reads.len() - 1
     }
 
-    fn written(&mut self, name: &crate::ast::TableName) -> Result<usize, Error> {
+    fn written(&mut self, name: &cql_syntax::ast::TableName) -> Result<usize, Error> {
         if let Some(keyspace) = name.keyspace.as_ref().map(|keyspace| &*keyspace.text).or(self.keyspace) {
-            super::ddl::refuse_system(keyspace, name.name.at)?;
+            cql_schema::resolve::refuse_system(keyspace, name.name.at)?;
         }
         let table = self.table(name)?;
         self.tables[table].is_written = true;

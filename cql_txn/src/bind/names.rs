@@ -1,11 +1,11 @@
 //! Resolves table and column names, and binds the primary key restrictions of a WHERE clause.
 
 use super::{Binder, ColumnSpec, UsedTable};
-use crate::ast::{Comparison, Name, Relation, RelationTest, TableName, Term};
-use crate::error::{At, Error};
-use crate::schema::{Column, ColumnKind};
 use crate::template::{Choices, KeyPart, PartitionUse, RowsUse, Source};
-use crate::value::Type;
+use cql_schema::{Column, ColumnKind};
+use cql_syntax::ast::{Comparison, Name, Relation, RelationTest, TableName, Term};
+use cql_value::Type;
+use cql_value::error::{At, Error};
 use std::sync::Arc;
 
 /// What a WHERE clause selects.

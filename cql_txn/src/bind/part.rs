@@ -2,12 +2,10 @@
 
 use super::label::{key_label, label};
 use super::{Binder, ColumnSpec};
-use crate::ast::{Name, Part};
-use crate::encoding::hex;
-use crate::error::Error;
-use crate::print::quote_name;
 use crate::template::{PartUse, Source};
-use crate::value::Type;
+use cql_syntax::ast::{Name, Part};
+use cql_value::error::Error;
+use cql_value::{Type, quote_name};
 
 /// Where a part is used, which decides the name of its value.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -52,7 +50,7 @@ impl Binder<'_> {
                     (Usage::Condition, _) => format!("{}[{}]", quote_name(column), key_label(term)),
                     (Usage::Selector, _) => format!("{column}[{}]", label(term)),
                     (Usage::Assignment, _) => format!("value({column})"),
-                    (Usage::Reference, Source::Bytes(bytes)) => format!("{column}[0x{}]", hex(bytes)),
+                    (Usage::Reference, Source::Bytes(bytes)) => format!("{column}[0x{}]", hex::encode(bytes)),
                     (Usage::Reference, _) => format!("{column}[?]"),
                 };
                 Ok((PartUse::Element(source), named(value, name)))

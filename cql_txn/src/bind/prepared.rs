@@ -2,16 +2,16 @@
 
 use super::json::{JsonRow, JsonValue};
 use crate::Row;
-use crate::ast::{AlterTable, Alteration, StatementKind};
-use crate::ddl::Ddl;
-use crate::error::{At, Error};
 use crate::expr::{Builtin, Evaluator, Expr, Moment};
 use crate::once::Once;
 use crate::projection::Projection;
-use crate::schema::{Schema, Storage, schema_key};
 use crate::semantics::CqlSemantics;
 use crate::template::{FilledPlan, KeyPart, PLAN_BYTES_MAX, PageRead, ReturningUse, Template, Value};
-use crate::value::Type;
+use cql_schema::ddl::Ddl;
+use cql_schema::{Schema, Storage, schema_key};
+use cql_syntax::ast::{AlterTable, Alteration, StatementKind};
+use cql_value::Type;
+use cql_value::error::{At, Error};
 use protocol::{Blob, ClusterVersion, Key, Semantics, Timestamp, TxnId, TxnKind};
 use std::cell::OnceCell;
 

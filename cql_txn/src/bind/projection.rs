@@ -4,15 +4,14 @@ use super::expression::{Scope, Typed, is_untyped, unbracketed, unknown_type};
 use super::label::selector_label;
 use super::select::{column_term, is_fixed};
 use super::{Binder, ColumnSpec};
-use crate::ast::{Function, Name, Select, Selector, Term, TermKind};
-use crate::error::Error;
 use crate::expr::Expr;
 use crate::nearest::NEAREST_MAX;
-use crate::print::quote_name;
 use crate::projection::{Aggregate, Form, Nearest};
-use crate::schema::ColumnKind;
 use crate::template::ItemUse;
-use crate::value::{Type, is_number};
+use cql_schema::ColumnKind;
+use cql_syntax::ast::{Function, Name, Select, Selector, Term, TermKind};
+use cql_value::error::Error;
+use cql_value::{Type, is_number, quote_name};
 
 impl Binder<'_> {
     fn form(&mut self) -> &mut Form {

@@ -5,11 +5,11 @@ use super::label::label;
 use super::part::Usage;
 use super::prepared::Extra;
 use super::{Binder, ColumnSpec, UsedLet};
-use crate::ast::{Let, Name, Reference, Selection, Selector, Term};
-use crate::error::{At, Error};
 use crate::expr::{Builtin, Expr};
 use crate::template::{ItemUse, PartUse, ReferenceUse, ReturningUse};
-use crate::value::Type;
+use cql_syntax::ast::{Let, Name, Reference, Selection, Selector, Term};
+use cql_value::Type;
+use cql_value::error::{At, Error};
 
 impl<'a> Binder<'a> {
     pub(super) fn let_clause(&mut self, of: &'a Let) -> Result<(), Error> {

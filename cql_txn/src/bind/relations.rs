@@ -2,8 +2,8 @@
 
 use super::Binder;
 use super::names::Given;
-use crate::ast::{Comparison, Relation, RelationTest};
-use crate::error::Error;
+use cql_syntax::ast::{Comparison, Relation, RelationTest};
+use cql_value::error::Error;
 use std::collections::BTreeMap;
 
 const LOWER: u8 = 1;

@@ -2,11 +2,11 @@
 
 use super::names::{Given, GivenValues, Restricted};
 use super::{Binder, ColumnSpec};
-use crate::ast::{Comparison, Relation, RelationTest, Select, TermKind, TokenBound, TokenTest};
-use crate::error::Error;
-use crate::schema::Storage;
 use crate::template::{FilterUse, PartitionUse, TokenUse};
-use crate::value::Type;
+use cql_schema::Storage;
+use cql_syntax::ast::{Comparison, Relation, RelationTest, Select, TermKind, TokenBound, TokenTest};
+use cql_value::Type;
+use cql_value::error::Error;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

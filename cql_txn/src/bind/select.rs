@@ -3,14 +3,14 @@
 use super::part::Usage;
 use super::scan::Split;
 use super::{Binder, ColumnSpec};
-use crate::ast::{
+use crate::plan::{CELLS, Columns, TIME_TO_LIVE, WRITE_TIME};
+use crate::template::{Fetch, ItemUse, LimitUse, PartUse, ReadUse, ReturningUse, Source};
+use cql_schema::ColumnKind;
+use cql_syntax::ast::{
     ColumnSelector, Comparison, Function, Name, RelationTest, Select, Selection, Selector, Term, TermKind,
 };
-use crate::error::{At, Error};
-use crate::plan::{CELLS, Columns, TIME_TO_LIVE, WRITE_TIME};
-use crate::schema::ColumnKind;
-use crate::template::{Fetch, ItemUse, LimitUse, PartUse, ReadUse, ReturningUse, Source};
-use crate::value::{Type, is_number};
+use cql_value::error::{At, Error};
+use cql_value::{Type, is_number};
 use protocol::ClusterVersion;
 use std::borrow::Cow;
 

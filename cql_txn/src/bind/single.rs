@@ -3,16 +3,16 @@
 use super::names::Restricted;
 use super::part::Usage;
 use super::{Binder, ColumnSpec};
-use crate::ast::{
-    Batch, BatchKind, Comparison, Mutation, RowCondition, RowConditionKind, RowTest, RowTestKind, Term, Using,
-};
-use crate::error::{At, Error};
 use crate::plan::{Columns, ReadMode};
 use crate::template::{
     AppliedUse, ConditionUse, Expectation, PartUse, PartitionUse, ReadUse, ReferenceUse, ReturningUse, Source, TestUse,
     compared_with_null,
 };
-use crate::value::Type;
+use cql_syntax::ast::{
+    Batch, BatchKind, Comparison, Mutation, RowCondition, RowConditionKind, RowTest, RowTestKind, Term, Using,
+};
+use cql_value::Type;
+use cql_value::error::{At, Error};
 use std::rc::Rc;
 
 /// What the IF clauses of a statement or batch test.

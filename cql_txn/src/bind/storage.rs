@@ -1,9 +1,9 @@
 //! Refuses the statements that quorum and hardened tables cannot serve.
 
 use super::{Binder, UsedTable};
-use crate::error::Error;
-use crate::print::quote_name;
-use crate::schema::Storage;
+use cql_schema::Storage;
+use cql_value::error::Error;
+use cql_value::quote_name;
 
 impl Binder<'_> {
     /// Call it after the whole statement is bound.

@@ -2,16 +2,16 @@
 
 use super::expression::{Scope, Typed, is_untyped, unbracketed};
 use super::{Binder, ColumnSpec};
-use crate::ast::{
-    BodyStatement, Branch, Comparison, Condition, ConditionTest, Part, Reference, Returning, Term, TermKind,
-    Transaction,
-};
-use crate::error::{At, Error};
 use crate::expr::{Builtin, Expr};
 use crate::plan;
 use crate::template::{ConditionUse, ReferenceUse, Source, TestUse, compared_with_null};
-use crate::value::arithmetic::common_type;
-use crate::value::{Type, is_number};
+use cql_syntax::ast::{
+    BodyStatement, Branch, Comparison, Condition, ConditionTest, Part, Reference, Returning, Term, TermKind,
+    Transaction,
+};
+use cql_value::arithmetic::common_type;
+use cql_value::error::{At, Error};
+use cql_value::{Type, is_number};
 
 /// A test that a plan can hold without expressions: of a reference for null, or against a value.
 enum PlainTest<'t> {

@@ -3,7 +3,7 @@
 //! The estimates of replicable functions decide the outcome of a metered plan, so they are part of the plan format.
 
 use super::{Builtin, Expr, Math};
-use crate::value::Type;
+use cql_value::Type;
 
 /// The work of a call apart from its arguments.
 const CALL: u64 = 100;

@@ -2,10 +2,10 @@
 
 use super::time::{Moment, TimeFunction};
 use super::units::Quantity;
-use crate::ast::{Comparison, Operator};
-use crate::error::Class;
-use crate::value::arithmetic::{absolute, calculate, common_type, convert, negate, round, through_double};
-use crate::value::{Similarity, Type, add, average, composite, element, entries, field, logarithm, zero};
+use cql_syntax::ast::{Comparison, Operator};
+use cql_value::arithmetic::{absolute, calculate, common_type, convert, negate, round, through_double};
+use cql_value::error::Class;
+use cql_value::{Similarity, Type, add, average, composite, element, entries, field, logarithm, zero};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 

@@ -1,7 +1,7 @@
 //! The functions of times and UUIDs.
 
-use crate::value::calendar::{DAY_MILLIS, add_months, civil_date};
-use crate::value::{Duration, Type};
+use cql_value::calendar::{DAY_MILLIS, add_months, civil_date};
+use cql_value::{Duration, Type};
 use serde::{Deserialize, Serialize};
 
 /// The clock reading and randomness that `now()` and `uuid()` use in one execution of a statement.

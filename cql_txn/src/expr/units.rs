@@ -1,8 +1,7 @@
 //! `format_bytes` and `format_time`, which print a quantity with its unit.
 
-use crate::value::Type;
-use crate::value::arithmetic::convert;
-use crate::value::integer;
+use cql_value::arithmetic::convert;
+use cql_value::{Type, integer};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -6,10 +6,10 @@ use super::{
     PageLimit, Part, Plan, PlanColumn, PlanKey, PlanTable, PlanWrite, Read, ReadMode, Returning, Slice, Steps, Test,
     Value, WriteKind, fetched_of, layout_of,
 };
-use crate::ast::Comparison;
-use crate::encoding::Reader;
-use crate::schema::decode_exactly;
-use crate::value::Type;
+use cql_schema::decode_exactly;
+use cql_syntax::ast::Comparison;
+use cql_value::Type;
+use cql_value::encoding::Reader;
 use protocol::TableId;
 use std::borrow::Cow;
 
@@ -353,7 +353,7 @@ fn take_item<'a>(from: &mut Reader<'a>, bound: usize) -> Option<Item<'a>> {
     let part = take_part(from)?;
     let fits = match column {
         Some(column) => column < bound,
-        None => function == Some(crate::ast::Function::Count),
+        None => function == Some(cql_syntax::ast::Function::Count),
     };
     fits.then_some(Item { function, column, part })
 }
@@ -361,8 +361,8 @@ fn take_item<'a>(from: &mut Reader<'a>, bound: usize) -> Option<Item<'a>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::encoding::put_count;
     use crate::testing;
+    use cql_value::encoding::put_count;
     use proptest::prelude::*;
 
     fn bodies() -> Vec<(Vec<u8>, u8)> {

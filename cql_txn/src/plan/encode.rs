@@ -5,8 +5,8 @@ use super::{
     HAS_BUDGET, HAS_CHECKS, HAS_LOGIC, Header, IN, IS_TRANSACTION, Item, Op, PAGED, Part, PlanTable, PlanWrite, Read,
     Returning, Slice, Steps, Test, Value, WriteKind,
 };
-use crate::ast::Comparison;
-use crate::encoding::{put_bytes, put_count, put_nullable, put_some};
+use cql_syntax::ast::Comparison;
+use cql_value::encoding::{put_bytes, put_count, put_nullable, put_some};
 
 fn put_limit(out: &mut Vec<u8>, limit: Option<u32>) {
     put_count(out, limit.map_or(0, |limit| limit as usize + 1));

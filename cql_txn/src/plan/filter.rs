@@ -1,11 +1,10 @@
 //! The restrictions of a WHERE clause that are tested row by row.
 
 use super::{COMPARISONS, CONTAINS, CONTAINS_KEY, FIRST_COMPARISON};
-use crate::ast::Comparison;
-use crate::encoding::{Reader, put_count};
 use crate::expr::Datum;
-use crate::schema::IndexTarget;
-use crate::value::{Analyzer, Type, components, element, entries};
+use cql_syntax::ast::{Comparison, IndexTarget};
+use cql_value::encoding::{Reader, put_count};
+use cql_value::{Analyzer, Type, components, element, entries};
 use std::borrow::Cow;
 use std::cmp::Ordering;
 

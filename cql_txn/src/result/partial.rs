@@ -6,7 +6,7 @@
 //! row       clustering key, empty for an aggregate | value*
 //! ```
 
-use crate::encoding::{Reader, put_bytes, put_count, put_nullable};
+use cql_value::encoding::{Reader, put_bytes, put_count, put_nullable};
 
 /// Rows of a paged SELECT, with their positions. Only a [`crate::Scan`] can use them.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -7,8 +7,8 @@
 //! ```
 
 use super::Portion;
-use crate::encoding::{Reader, put_bytes, put_count, put_nullable};
 use crate::scan::Row;
+use cql_value::encoding::{Reader, put_bytes, put_count, put_nullable};
 
 const ROWS: u8 = 0;
 const AGGREGATES: u8 = 1;

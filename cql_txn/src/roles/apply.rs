@@ -1,9 +1,10 @@
 //! Applies an authorised change to the catalog. The caller has already raised its version.
 
-use super::{Actor, Catalog, Permissions, Resource, Role, RoleChange, RoleOptions};
-use crate::ddl::{Change, ChangeKind};
-use crate::error::{At, Error};
-use crate::schema::Schema;
+use super::{Actor, Catalog, Role};
+use cql_schema::Schema;
+use cql_schema::ddl::{Change, ChangeKind};
+use cql_syntax::roles::{Permissions, Resource, RoleChange, RoleOptions};
+use cql_value::error::{At, Error};
 
 impl Catalog {
     /// Returns a warning if part of the change was already in effect. Without `schema`, any resource exists.
@@ -30,7 +31,7 @@ impl Catalog {
             }
             RoleChange::Grant { permissions, resource, role } => {
                 if let Some(schema) = schema {
-                    resource.check_exists(self, schema)?;
+                    self.check_exists(resource, schema)?;
                 }
                 let held = *permissions & self.existing_mut(role)?.edit_grant(resource, |old| old | *permissions);
                 return Ok((!held.is_empty()).then(|| format!("role {role} already had {held} on {resource}")));
@@ -39,7 +40,7 @@ impl Catalog {
                 // A grant outlives the hardened table that it is on.
                 let is_held = self.roles.get(role).is_some_and(|role| role.grants.contains_key(resource));
                 if let Some(schema) = schema.filter(|_| !is_held) {
-                    resource.check_exists(self, schema)?;
+                    self.check_exists(resource, schema)?;
                 }
                 let absent = *permissions - self.existing_mut(role)?.edit_grant(resource, |old| old - *permissions);
                 return Ok((!absent.is_empty()).then(|| format!("role {role} had no grant of {absent} on {resource}")));

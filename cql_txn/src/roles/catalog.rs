@@ -1,24 +1,14 @@
 //! The stored roles with their memberships and grants.
 
-use super::{Permissions, Resource};
-use crate::error::{At, Error};
-use crate::schema::{decode_versioned, encode_versioned};
+use cql_schema::{Schema, decode_versioned, encode_versioned};
+use cql_syntax::roles::{Permissions, Resource, Secret};
+use cql_value::error::{At, Error};
+use cql_value::keyword::is_system_keyspace;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 
 /// The superuser that a cluster creates when logins are first enabled.
 pub const ADMIN: &str = "admin";
-
-/// A password or its hash. `Debug` does not show it.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Secret(pub String);
-
-impl fmt::Debug for Secret {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str("Secret(***)")
-    }
-}
 
 /// The role as which a client has logged in.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -67,6 +57,18 @@ impl Catalog {
     /// The role called `name`.
     pub fn role(&self, name: &str) -> Option<&Role> {
         self.roles.get(name)
+    }
+
+    /// Fails if the object does not exist. System tables differ between builds, so the client port checks those.
+    pub(super) fn check_exists(&self, resource: &Resource, schema: &Schema) -> Result<(), Error> {
+        let exists = match resource {
+            _ if resource.keyspace().is_some_and(is_system_keyspace) => true,
+            Resource::AllKeyspaces | Resource::AllRoles => true,
+            Resource::Keyspace(keyspace) | Resource::AllTables(keyspace) => schema.keyspaces.contains_key(keyspace),
+            Resource::Table(keyspace, table) => schema.table(keyspace, table).is_some(),
+            Resource::Role(name) => self.role(name).is_some(),
+        };
+        if exists { Ok(()) } else { Err(Error::invalid(At::NOWHERE, format!("{resource} does not exist"))) }
     }
 
     /// The identity of the role called `name`.
@@ -137,7 +139,7 @@ impl Catalog {
         encode_versioned(self.version, &self.roles)
     }
 
-    /// Decodes the stored form. Fails with [`crate::Class::Server`] if it is malformed or of an unknown format.
+    /// Decodes the stored form. Fails with [`cql_value::error::Class::Server`] if it is malformed or of an unknown format.
     pub fn decode(bytes: &[u8]) -> Result<Self, Error> {
         let catalog = decode_versioned(bytes).map(|(version, roles)| Self { version, roles });
         catalog.ok_or_else(|| Error::server(format!("the stored roles of {} bytes cannot be read", bytes.len())))

@@ -1,10 +1,11 @@
 //! Transactions on the roles key. Their rules and messages are part of the body's format version.
 
-use super::{Actor, Catalog, RoleChange, Secret};
-use crate::ddl::{ChangeKind, Ddl, apply_body};
-use crate::error::{At, Error};
-use crate::schema::{SCHEMA_TABLE, Schema, decode_exactly, schema_key, stored_version};
+use super::{Actor, Catalog};
 use crate::{BLOB_ROLES, BLOB_VERSION, Bound, result};
+use cql_schema::ddl::{ChangeKind, apply_body};
+use cql_schema::{SCHEMA_TABLE, Schema, decode_exactly, schema_key, stored_version};
+use cql_syntax::roles::{RoleChange, Secret};
+use cql_value::error::{At, Error};
 use protocol::{Blob, Bytes, Execution, Key, TableId, Token, TxnKind};
 use serde::{Deserialize, Serialize};
 
@@ -35,16 +36,6 @@ pub enum Command {
     /// Like `Change`, for a grant on hardened tables, which the stored schema lacks. The client port has checked that they
     /// exist. It requires [`protocol::ClusterVersion::V3`].
     ChangeHardened(Actor, RoleChange),
-}
-
-impl Ddl {
-    /// Whether the statement must run as [`Command::Ddl`].
-    pub fn changes_grants(&self) -> bool {
-        matches!(
-            self,
-            Self::CreateKeyspace { .. } | Self::DropKeyspace { .. } | Self::CreateTable { .. } | Self::DropTable { .. }
-        )
-    }
 }
 
 impl Command {

@@ -1,38 +1,11 @@
 //! LIST ROLES, USERS, SUPERUSERS and PERMISSIONS.
 
-use super::Permission::{self, Describe};
-use super::{Catalog, Permissions, Resource, Rights, Role};
-use crate::error::Error;
-use crate::schema::Schema;
+use super::{Catalog, Rights, Role};
+use cql_schema::Schema;
+use cql_syntax::roles::Permission::{self, Describe};
+use cql_syntax::roles::{GrantFilter, Resource};
+use cql_value::error::Error;
 use std::collections::{BTreeMap, BTreeSet};
-
-/// A LIST statement.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Listing {
-    /// LIST ROLES
-    Roles {
-        /// The OF clause.
-        of: Option<String>,
-        /// Whether indirectly granted roles are included.
-        is_recursive: bool,
-    },
-    /// LIST USERS
-    Users,
-    /// LIST SUPERUSERS
-    Superusers,
-    /// LIST PERMISSIONS
-    Permissions(GrantFilter),
-}
-
-/// The clauses of LIST PERMISSIONS.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct GrantFilter {
-    pub(crate) permissions: Permissions,
-    pub(crate) on: Option<Resource>,
-    pub(crate) of: Option<String>,
-    /// Whether grants on the groups that cover `on` are included.
-    pub(crate) is_recursive: bool,
-}
 
 impl Catalog {
     /// The result of LIST ROLES. Without DESCRIBE on all roles, `by` sees only the roles that it holds.
@@ -68,7 +41,7 @@ impl Catalog {
         filter: &GrantFilter,
         schema: &Schema,
     ) -> Result<Vec<(&str, &Resource, Permission)>, Error> {
-        filter.on.iter().try_for_each(|resource| resource.check_exists(self, schema))?;
+        filter.on.iter().try_for_each(|resource| self.check_exists(resource, schema))?;
         let roles = match &filter.of {
             Some(name) => {
                 self.existing(name)?;

@@ -1,8 +1,9 @@
 //! The permissions that reads, writes and DDL statements need.
 
-use super::Permission::{self, Alter, Create, Drop, Modify, Select};
-use super::Resource::{self, AllKeyspaces, AllTables, Keyspace, Table};
-use crate::{Action, Ddl, Prepared};
+use crate::{Action, Prepared};
+use cql_schema::ddl::Ddl;
+use cql_syntax::roles::Permission::{self, Alter, Create, Drop, Modify, Select};
+use cql_syntax::roles::Resource::{self, AllKeyspaces, AllTables, Keyspace, Table};
 
 /// A required permission. It is computed once per statement, so that checking it allocates nothing.
 #[derive(Clone, PartialEq, Eq, Debug)]

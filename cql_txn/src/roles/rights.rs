@@ -1,9 +1,10 @@
 //! Decides what a logged-in role may do.
 
-use super::Permission::{self, Alter, Authorize, Create, Drop, Select};
-use super::{Actor, Catalog, Need, Permissions, Resource, RoleChange, RoleOptions};
-use crate::error::{At, Class, Error};
-use crate::schema::is_system_keyspace;
+use super::{Actor, Catalog, Need};
+use cql_syntax::roles::Permission::{self, Alter, Authorize, Create, Drop, Select};
+use cql_syntax::roles::{Permissions, Resource, RoleChange, RoleOptions};
+use cql_value::error::{At, Class, Error};
+use cql_value::keyword::is_system_keyspace;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The effective permissions of one role, including the inherited ones.

@@ -7,7 +7,7 @@
 //! The members of a bundle share one execution time, and their writes to a partition are composed. The feed needs each
 //! one as it was, so the wrapper lists them. The last write is the composed one, and is omitted if it is the only part.
 
-use crate::encoding::{Reader, put_bytes, put_count};
+use cql_value::encoding::{Reader, put_bytes, put_count};
 use protocol::Bytes;
 use smallvec::SmallVec;
 

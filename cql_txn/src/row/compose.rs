@@ -2,7 +2,7 @@
 
 use super::write::{DELETED, LIVE, LIVE_SHOWN, RETAINED};
 use super::{Cell, EXPIRES, Retention};
-use crate::encoding::{Reader, put_bytes, put_count};
+use cql_value::encoding::{Reader, put_bytes, put_count};
 use smallvec::SmallVec;
 
 /// The changes of an encoded write to one row.

@@ -5,8 +5,10 @@
 //! of a row, may be spread over several transactions that run in order.
 
 use super::by_timestamp::{end_of, purge_entry};
-use super::{Cell, CellWrite, Header, MICROS_PER_SECOND, RangeWrite, Retention, RowWrite, StoredRow, Version, Write};
-use super::{clustering_of, hlc_of};
+use super::{
+    Cell, CellWrite, Header, MICROS_PER_SECOND, RangeWrite, Retention, RowWrite, StoredRow, Version, Write,
+    clustering_of, hlc_of,
+};
 use protocol::{Bytes, Key, invariant};
 use std::collections::VecDeque;
 

@@ -11,7 +11,7 @@
 //! have been purged. With `keep_deletions`, a DELETE without USING TIMESTAMP writes one of each kind.
 
 use super::{Cell, MICROS_PER_SECOND, Version, flag, hlc_of};
-use crate::encoding::{Reader, put_count, put_some};
+use cql_value::encoding::{Reader, put_count, put_some};
 
 const PLAIN: u8 = 1;
 const RETAINED: u8 = 2;

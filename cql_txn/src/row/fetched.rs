@@ -1,7 +1,7 @@
 //! Cells in read data: each is the body of a cell, with its write time instead of a version.
 
 use super::{Cell, Version};
-use crate::encoding::Reader;
+use cql_value::encoding::Reader;
 
 const NO_VERSION: &Version = &[0; _];
 

@@ -14,7 +14,7 @@
 use super::by_timestamp::{end_of, is_over};
 use super::deletions::{Deletions, Record, Retained};
 use super::{FORMAT, Version, hlc_of, span_of};
-use crate::encoding::{Reader, put_bytes};
+use cql_value::encoding::{Reader, put_bytes};
 use protocol::{Bytes, Span};
 
 /// The size of the fields before the segments.

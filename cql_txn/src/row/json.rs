@@ -5,9 +5,9 @@ mod cells;
 
 use super::deletions::Deletions;
 use super::{Header, StoredRow, captured, clustering_of};
-use crate::encoding::Reader;
-use crate::schema::{Column, Table};
-use crate::value::{partition_component, put_string};
+use cql_schema::{Column, Table};
+use cql_value::encoding::Reader;
+use cql_value::{partition_component, put_string};
 use protocol::{EntryList, HEADER, Timestamp};
 use std::fmt::Write as _;
 
@@ -78,11 +78,11 @@ impl<'a> ChangeJson<'a> {
             out.push_str(",\"type\":");
             put_string(out, &column.ty.cql_name());
             let kind = match column.kind {
-                crate::ColumnKind::PartitionKey => "partition_key",
-                crate::ColumnKind::Clustering if column.descending => "clustering_desc",
-                crate::ColumnKind::Clustering => "clustering",
-                crate::ColumnKind::Static => "static",
-                crate::ColumnKind::Regular => "regular",
+                cql_schema::ColumnKind::PartitionKey => "partition_key",
+                cql_schema::ColumnKind::Clustering if column.descending => "clustering_desc",
+                cql_schema::ColumnKind::Clustering => "clustering",
+                cql_schema::ColumnKind::Static => "static",
+                cql_schema::ColumnKind::Regular => "regular",
             };
             let _ = write!(out, ",\"kind\":\"{kind}\"}}");
         }
@@ -193,7 +193,9 @@ impl<'a> ChangeJson<'a> {
             let mut target = String::new();
             self.put_key(&mut target, partition, &[]);
             let is_whole = start.is_empty() && end.is_none();
-            if start.is_empty() && !is_whole && self.table.columns.iter().any(|of| of.kind == crate::ColumnKind::Static)
+            if start.is_empty()
+                && !is_whole
+                && self.table.columns.iter().any(|of| of.kind == cql_schema::ColumnKind::Static)
             {
                 // Another deletion has split that of the partition.
                 self.put_deletions(out, *deletions, "delete_static", |out| out.push_str(&target));

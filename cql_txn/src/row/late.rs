@@ -13,10 +13,10 @@ use super::{
     Cell, CellWrite, Header, MICROS_PER_SECOND, RangeWrite, Retention, Row, RowWrite, StoredRow, Version, Write,
     clustering_of, seconds_of,
 };
-use crate::encoding::{Reader, put_count};
 use crate::register::{put_entries, put_version, take_entries, take_version};
-use crate::schema::Table;
-use crate::value::Type;
+use cql_schema::Table;
+use cql_value::Type;
+use cql_value::encoding::{Reader, put_count};
 use protocol::{Blob, Bytes, Entry, HEADER, PartitionReader, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 

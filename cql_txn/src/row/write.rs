@@ -11,7 +11,7 @@
 
 use super::deletions::{Deletions, Record, Retained, Retention};
 use super::{Cell, EXPIRES, Header, StoredRow, Version, flag, name_of};
-use crate::encoding::{Reader, put_bytes, put_count, put_nullable, put_some};
+use cql_value::encoding::{Reader, put_bytes, put_count, put_nullable, put_some};
 use protocol::{Bytes, Entry, EntryList, HEADER};
 use smallvec::SmallVec;
 

@@ -1,13 +1,13 @@
 //! Computes the aggregates of a statement whose rows are read in several transactions.
 
 use super::Row;
-use crate::ast::Function;
 use crate::bind::ColumnSpec;
-use crate::error::{At, Error};
 use crate::plan::{Item, Part, PlanTable};
 use crate::template::{ReturningUse, Template};
-use crate::value::{Average, Type, add, integer, zero};
 use crate::version1;
+use cql_syntax::ast::Function;
+use cql_value::error::{At, Error};
+use cql_value::{Average, Type, add, integer, zero};
 use std::cmp::Ordering;
 
 /// The running aggregates.

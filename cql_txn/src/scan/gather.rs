@@ -2,9 +2,9 @@
 
 use super::page::{Inside, Position};
 use super::{Row, Scan};
-use crate::error::Error;
 use crate::projection::{Projection, size_of};
 use crate::result::Portion;
+use cql_value::error::Error;
 use protocol::Key;
 
 impl Scan {

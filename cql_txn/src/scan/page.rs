@@ -9,10 +9,10 @@
 //! The maximum number of rows means no limit. A state needs no MAC: a forged one gives a client nothing that a WHERE
 //! clause would not.
 
-use crate::encoding::{Reader, put_bytes, put_nullable};
-use crate::error::{At, Error};
 use crate::template::{TableUse, Value};
 use crate::version1;
+use cql_value::encoding::{Reader, put_bytes, put_nullable};
+use cql_value::error::{At, Error};
 use protocol::{ClusterVersion, Key, TableId, murmur3};
 
 /// The page that a client requests.
@@ -149,7 +149,6 @@ pub(super) fn foreign() -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::encoding::unhex;
     use proptest::prelude::*;
 
     fn open(state: &[u8]) -> Result<PagingState, Error> {
@@ -167,7 +166,7 @@ mod tests {
 
     #[test]
     fn the_state_of_the_first_release_round_trips() {
-        let bytes = unhex("0100000005706b").unwrap();
+        let bytes = hex::decode("0100000005706b").ok().unwrap();
         assert_eq!((state(None, None).encode(), open(&bytes)), (bytes, Ok(state(None, None))));
     }
 

@@ -1,8 +1,8 @@
 //! Intersects token bounds into one range of the ring.
 
-use crate::ast::Comparison;
-use crate::error::Error;
 use crate::template::{ScanUse, TableUse, Value};
+use cql_syntax::ast::Comparison;
+use cql_value::error::Error;
 use protocol::{Range, Token};
 
 /// The range that satisfies all bounds; `None` if it is empty.
@@ -28,8 +28,8 @@ pub(super) fn of(scan: &ScanUse, table: &TableUse, values: &[Value<'_>]) -> Resu
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::error::At;
     use crate::template::{Source, TokenUse};
+    use cql_value::error::At;
     use protocol::TableId;
 
     fn range(bounds: &[(Comparison, i64)]) -> Option<(Option<i64>, i64)> {

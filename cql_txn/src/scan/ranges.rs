@@ -3,11 +3,11 @@
 use super::combine::Combined;
 use super::{Row, Scan, ScanStep, unexpected};
 use crate::bind::Prepared;
-use crate::encoding::Reader;
-use crate::error::Error;
 use crate::projection::Projection;
 use crate::result::run::{self, RunItem};
 use crate::result::{Portion, response_size};
+use cql_value::encoding::Reader;
+use cql_value::error::Error;
 use protocol::message::{ListKeys, RangeRead};
 use protocol::{Key, Range, Token};
 use std::collections::VecDeque;

@@ -6,10 +6,10 @@ use super::page::{self, Paging, PagingState, Position};
 use super::ranges::Ranges;
 use super::{HeldValues, PAGE_BYTES, Scan, WHOLE_READ_BYTES, range};
 use crate::bind::Prepared;
-use crate::error::Error;
 use crate::expr::Moment;
-use crate::schema::Schema;
 use crate::template::{PLAN_BYTES_MAX, Value};
+use cql_schema::Schema;
+use cql_value::error::Error;
 use protocol::{ClusterVersion, Key};
 use std::collections::VecDeque;
 

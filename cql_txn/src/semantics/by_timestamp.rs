@@ -6,11 +6,11 @@
 use super::returned;
 use super::slots::Slots;
 use crate::check::Checker;
-use crate::error::{At, Error};
 use crate::plan::{Assigned, ColumnRef, Op, Part, Plan, PlanColumn, PlanWrite, ReadMode, Value, WriteKind, fetched_of};
 use crate::row::Cell;
 use crate::row::by_timestamp::{CellChange, Grace, LIVENESS, PartitionChange, RangeChange};
-use crate::value::{ListPath, Type, add, entries};
+use cql_value::error::{At, Error};
+use cql_value::{ListPath, Type, add, entries};
 use protocol::{Blob, Bytes, Hlc, Key, SizeLimits, Timestamp};
 use std::collections::BTreeMap;
 

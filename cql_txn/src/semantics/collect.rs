@@ -1,10 +1,10 @@
 //! Performs a plan's reads on a replica. [`super::slots`] describes the data that they produce.
 
 use super::slots::{READ, UNREADABLE};
-use crate::encoding::{Reader, put_bytes, put_count, put_nullable};
 use crate::index::RowTerm;
 use crate::plan::{Fetched, Plan, PlanTable, RETAINED_MAX, ROW_TIMES, Read, ReadMode, Slice, fetched_of};
 use crate::row::{Cell, Header, Row, clustering_of, name_of, seconds_of, span_of};
+use cql_value::encoding::{Reader, put_bytes, put_count, put_nullable};
 use protocol::message::ReadOk;
 use protocol::{Bytes, HEADER, Key, PartitionReader, SOLE_ENTRY, TableId, Timestamp};
 use smallvec::SmallVec;

@@ -10,10 +10,10 @@
 //! in the table's replication group, so that an unavailable shard of the table cannot block the schema.
 
 use super::{reject, unreadable};
-use crate::encoding::{Reader, put_bytes};
-use crate::error::{At, Error};
 use crate::result;
 use crate::row::{Batch, CellWrite, Header, Row, RowWrite, Write, name_of};
+use cql_value::encoding::{Reader, put_bytes};
+use cql_value::error::{At, Error};
 use protocol::{Blob, Bytes, Execution, Key, PartitionReader, TableId};
 use smallvec::smallvec;
 

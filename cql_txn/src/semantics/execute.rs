@@ -6,12 +6,12 @@ use super::meter::Meter;
 use super::size::Failure;
 use super::slots::Slots;
 use super::{returned, writes};
-use crate::ast::Comparison;
-use crate::error::{At, Error};
 use crate::plan::{ColumnRef, Part, Plan, Returning, Test};
 use crate::result;
 use crate::row::captured;
-use crate::value::Type;
+use cql_syntax::ast::Comparison;
+use cql_value::Type;
+use cql_value::error::{At, Error};
 use protocol::{Bytes, Execution, Key, Timestamp};
 use std::borrow::Cow;
 

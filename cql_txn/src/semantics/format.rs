@@ -1,13 +1,13 @@
 //! Implements the row store's [`RowFormat`] for user tables, the schema, the roles, request ids and registers.
 
 use super::CqlSemantics;
-use crate::index::Definition;
 use crate::once::{self, REQUESTS_TABLE};
 use crate::register::{self, REGISTERS_TABLE};
 use crate::roles::ROLES_TABLE;
 use crate::row::{self, Header};
-use crate::schema::{SCHEMA_TABLE, SchemaLog, stored_version};
 use crate::version1;
+use cql_schema::index_terms::Definition;
+use cql_schema::{SCHEMA_TABLE, SchemaLog, stored_version};
 use protocol::{
     Bytes, Entry, EntryList, HEADER, Hlc, Indexer, IsVoid, Purge, RowFormat, SOLE_ENTRY, Span, TableId, Timestamp,
     UnknownFormat,
@@ -109,7 +109,7 @@ impl RowFormat for CqlSemantics {
 
     fn indexer(&self, definition: &[u8]) -> Option<Indexer> {
         let definition = Definition::decode(definition)?;
-        Some(Box::new(move |key, name, value| definition.terms(key, name, value)))
+        Some(Box::new(move |key, name, value| crate::index::terms(&definition, key, name, value)))
     }
 
     fn purge_due(&self, table: TableId, name: &[u8], value: &[u8], purged: Hlc) -> Option<Hlc> {

@@ -3,12 +3,12 @@
 use super::returned;
 use super::size::{self, Failure};
 use super::slots::Slots;
-use crate::error::{At, Error};
 use crate::expr::{Datum, Evaluator};
 use crate::plan::{ColumnRef, Logic, Part, Plan, Value};
 use crate::result;
 use crate::template::ttl_of;
-use crate::value::integer;
+use cql_value::error::{At, Error};
+use cql_value::integer;
 use protocol::Blob;
 use std::borrow::Cow;
 

@@ -4,9 +4,9 @@
 
 use super::collect::is_whole_key;
 use super::slots::READ;
-use crate::encoding::{Reader, put_bytes, put_count, put_nullable};
 use crate::plan::{Fetched, Op, Part, Plan, PlanTable, PlanWrite, Read, ReadMode, Slice, Value, WriteKind, fetched_of};
 use crate::row::{WrittenRow, written_rows};
+use cql_value::encoding::{Reader, put_bytes, put_count, put_nullable};
 use protocol::bundle::Bundling;
 use protocol::{Blob, Key};
 

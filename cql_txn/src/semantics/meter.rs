@@ -1,6 +1,6 @@
 //! Counts the work of one execution. The counts decide the outcome of a metered plan, so they are part of its format.
 
-use crate::error::{At, Error};
+use cql_value::error::{At, Error};
 use std::cell::Cell;
 
 /// The most work of a metered plan. A unit is about one byte that is copied, compared or searched.

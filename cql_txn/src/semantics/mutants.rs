@@ -3,9 +3,9 @@
 
 use super::CqlSemantics;
 use super::slots::Slots;
-use crate::ast::Comparison;
 use crate::once::REQUESTS_TABLE;
 use crate::plan::{Op, Part, Plan, PlanTable, Test, Value, WriteKind};
+use cql_syntax::ast::Comparison;
 use protocol::bundle::{Bundle, Bundling};
 use protocol::{Blob, Bytes, Execution, Key, MemoryPartition, Mutant, PartitionReader, Semantics, Timestamp, TxnId};
 
@@ -80,7 +80,7 @@ impl MutantSemantics {
         let mut plan = Plan::decode(&body.bytes, body.version)?;
         change(&mut plan);
         let mut tables = Vec::new();
-        crate::encoding::put_count(&mut tables, plan.tables.len());
+        cql_value::encoding::put_count(&mut tables, plan.tables.len());
         plan.tables.iter().for_each(|table: &PlanTable<'_>| table.put(&mut tables));
         Some(Blob { bytes: plan.steps.encode(&tables).into(), ..body.clone() })
     }

@@ -4,11 +4,11 @@ mod page;
 
 use super::size::{self, Failure};
 use super::slots::{Found, Slots, part_of};
-use crate::ast::Function;
-use crate::error::{At, Error};
 use crate::plan::{Columns, Filter, Item, Name, PageLimit, Part, Plan, PlanTable, Returning};
 use crate::result::{self, Partial, Portion};
-use crate::value::{Type, add, average, zero};
+use cql_syntax::ast::Function;
+use cql_value::error::{At, Error};
+use cql_value::{Type, add, average, zero};
 use page::Fit;
 use protocol::Blob;
 use std::borrow::Cow;

@@ -3,8 +3,8 @@
 //! A plan can name one stored value thousands of times, so its outcome can be gigabytes although the plan and its data
 //! are small. The coordinator refuses every outcome above its [`SizeLimits`], but only once it is built.
 
-use crate::error::{At, Error};
 use crate::result;
+use cql_value::error::{At, Error};
 use protocol::SizeLimits;
 
 /// The most bytes of result, or of writes, that an execution builds. An outcome that is only a little too large is

@@ -5,11 +5,11 @@
 //! budget ends with one more byte: 1 if the budget kept it from returning a further row, otherwise 0.
 
 use super::meter::{LOOKUP, Meter};
-use crate::encoding::Reader;
-use crate::error::Error;
 use crate::plan::{ColumnRef, Part, Plan, PlanTable, Read};
 use crate::row::seconds_of;
-use crate::value::{Type, element, field, partition_component, parts};
+use cql_value::encoding::Reader;
+use cql_value::error::Error;
+use cql_value::{Type, element, field, partition_component, parts};
 use protocol::{Bytes, Key, Timestamp};
 use smallvec::{SmallVec, smallvec};
 use std::borrow::Cow;

@@ -4,10 +4,10 @@
 //! element or field. An item is null if its element does not expire or its field is null.
 
 use super::slots::{Found, Slots};
-use crate::ast::Function;
 use crate::plan::{CELLS, Item, Part, TIME_TO_LIVE, WRITE_TIME};
 use crate::row::Cell;
-use crate::value::{Type, nullable_list};
+use cql_syntax::ast::Function;
+use cql_value::{Type, nullable_list};
 use std::borrow::Cow;
 
 /// The result of `item`, one of these functions, for a row that `read` returned.

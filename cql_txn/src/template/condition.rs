@@ -2,9 +2,9 @@
 
 use super::source::Filled;
 use super::{Fetch, Filling, ReferenceUse, Source};
-use crate::ast::Comparison;
-use crate::error::{At, Error};
 use crate::plan::{ColumnRef, Columns, Read, ReadMode, Returning, Slice, Test};
+use cql_syntax::ast::Comparison;
+use cql_value::error::{At, Error};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 

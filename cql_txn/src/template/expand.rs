@@ -2,9 +2,9 @@
 
 use super::source::{KEY_MAX, KeyPart, Known, Value};
 use super::{PartitionUse, RowsUse, TableUse, Template, slices};
-use crate::ast::Comparison;
-use crate::error::{At, Error};
 use crate::plan::{Slice, Slices};
+use cql_syntax::ast::Comparison;
+use cql_value::error::{At, Error};
 use protocol::{Key, Token};
 use smallvec::{SmallVec, smallvec};
 use std::borrow::Cow;

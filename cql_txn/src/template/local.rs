@@ -2,9 +2,9 @@
 
 use super::{ReturningUse, Template, Value};
 use crate::Row;
-use crate::ast::Comparison;
-use crate::error::Error;
 use crate::plan::{Filter, FilterKind};
+use cql_syntax::ast::Comparison;
+use cql_value::error::Error;
 use std::borrow::Cow;
 
 impl Template {

@@ -1,8 +1,8 @@
 //! Binds values to the branches and expressions of a transaction.
 
 use super::{Filling, ItemUse};
-use crate::error::{At, Error};
 use crate::plan::{Item, Logic, Part};
+use cql_value::error::{At, Error};
 
 #[derive(Clone, PartialEq, Debug, Default)]
 pub(crate) struct LogicUse {

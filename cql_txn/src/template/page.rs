@@ -3,9 +3,9 @@
 use super::expand::{self, successor};
 use super::size::PlanSize;
 use super::{FilledPlan, Filling, ItemUse, KeyPart, LimitUse, ReturningUse, Template, Value};
-use crate::error::Error;
 use crate::index::RowTerm;
 use crate::plan::{Header, PageLimit, Returning, Slice, Slices, Steps};
+use cql_value::error::Error;
 use protocol::{Blob, ClusterVersion, Key};
 use std::borrow::Cow;
 

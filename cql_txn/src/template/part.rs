@@ -2,10 +2,10 @@
 
 use super::TableUse;
 use super::stored::add_reads;
-use crate::encoding::put_count;
 use crate::plan::{Columns, Op, Plan, PlanTable, ReadMode, Slices};
-use crate::schema::Storage;
-use crate::value::Type;
+use cql_schema::Storage;
+use cql_value::Type;
+use cql_value::encoding::put_count;
 use protocol::Blob;
 
 /// The plan with which `storage` runs the part of `body` that concerns the keys for whose index `is_taken` holds.

@@ -2,11 +2,11 @@
 
 use super::source::Filled;
 use super::{Choices, PartitionUse, ReturningUse, Source, TableUse, Template, Value};
-use crate::ast::Comparison;
-use crate::error::{At, Error};
-use crate::index::Definition;
 use crate::plan::{Filter, FilterKind};
-use crate::value::{components, elements};
+use cql_schema::index_terms::Definition;
+use cql_syntax::ast::Comparison;
+use cql_value::error::{At, Error};
+use cql_value::{components, elements};
 use protocol::{TableId, Token};
 use std::borrow::Cow;
 

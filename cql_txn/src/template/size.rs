@@ -2,8 +2,8 @@
 //!
 //! IN repeats a statement's values for each row that it names, so a small request can give a plan of gigabytes.
 
-use crate::error::{At, Error};
 use crate::plan::{Assigned, Part, Read, Slice, Value};
+use cql_value::error::{At, Error};
 use std::cell::Cell;
 
 /// The limit for a caller that has none of its own.

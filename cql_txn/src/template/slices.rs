@@ -4,8 +4,8 @@
 
 use super::expand::{lower_end, successor};
 use super::{KeyPart, Value};
-use crate::ast::Comparison;
-use crate::error::Error;
+use cql_syntax::ast::Comparison;
+use cql_value::error::Error;
 
 /// An inclusive start and an exclusive end; `None` is unbounded.
 pub(super) type Range = (Vec<u8>, Option<Vec<u8>>);

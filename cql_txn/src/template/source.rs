@@ -1,9 +1,9 @@
 //! Sources of values (constants and bind markers) and their evaluation.
 
 use super::Filling;
-use crate::encoding::Reader;
-use crate::error::{At, Error};
-use crate::value::{Type, components, composite, elements};
+use cql_value::encoding::Reader;
+use cql_value::error::{At, Error};
+use cql_value::{Type, components, composite, elements};
 use smallvec::{SmallVec, smallvec};
 use std::borrow::Cow;
 

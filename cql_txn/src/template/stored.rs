@@ -4,7 +4,7 @@ use super::TableUse;
 use crate::plan::{
     Assigned, CELLS, Columns, FEW_ROWS, Op, PlanWrite, ROW_TIMES, Read, ReadMode, Slice, Slices, WriteKind,
 };
-use crate::schema::Storage;
+use cql_schema::Storage;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 

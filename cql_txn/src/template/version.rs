@@ -2,8 +2,8 @@
 //!
 //! The version is supplied each time values are bound, so a statement prepared during an upgrade stays valid.
 
-use crate::error::Error;
 use crate::plan::Header;
+use cql_value::error::Error;
 use protocol::ClusterVersion;
 
 #[derive(Clone, PartialEq, Debug, Default)]

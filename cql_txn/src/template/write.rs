@@ -3,9 +3,9 @@
 use super::size::ENTRY_BYTES;
 use super::source::Filled;
 use super::{Filling, PartUse, PartitionUse, ReferenceUse, RowsUse, Source, Value};
-use crate::error::{At, Error};
 use crate::plan::{Assigned, EXPIRIES, Op, PlanWrite, Value as PlanValue, WriteKind};
-use crate::value::integer;
+use cql_value::error::{At, Error};
+use cql_value::integer;
 use std::borrow::Cow;
 use std::sync::Arc;
 

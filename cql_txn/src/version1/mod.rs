@@ -2,6 +2,5 @@
 //!
 //! Version 1 plans are not here: a statement that needs nothing newer is encoded as one at every cluster version.
 
-pub(crate) mod ddl;
 pub(crate) mod rows;
 pub(crate) mod scan;

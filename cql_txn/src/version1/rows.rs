@@ -7,9 +7,9 @@
 //!
 //! The cells are encoded as they are now. None has a path, and no tombstone has an expiry.
 
-use crate::encoding::Reader;
 use crate::once::Record;
 use crate::row::{Cell, Cells, DELETED, Deletions, EXPIRES, Header, LIVE, StoredRow, name_of};
+use cql_value::encoding::Reader;
 use protocol::{Bytes, Entry};
 
 /// The entries of a partition, in order; `None` if it cannot be decoded.

@@ -4,9 +4,9 @@
 //! paging state   1 | rows left u32 | partition key
 //! ```
 
-use crate::error::Error;
 use crate::scan::{Row, Running};
-use crate::value::{Type, zero};
+use cql_value::error::Error;
+use cql_value::{Type, zero};
 
 /// The first byte of a paging state.
 const PAGING_STATE: u8 = 1;

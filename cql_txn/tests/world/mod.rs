@@ -168,6 +168,6 @@ pub(crate) fn shown(ty: &cql_txn::Type, value: Option<&[u8]>) -> String {
         ("boolean", Some(value)) => (value != [0]).to_string(),
         ("int", Some(value)) => i32::from_be_bytes(value.try_into().expect("int")).to_string(),
         ("bigint" | "counter", Some(value)) => i64::from_be_bytes(value.try_into().expect("bigint")).to_string(),
-        (_, Some(value)) => value.iter().map(|byte| format!("{byte:02x}")).collect(),
+        (_, Some(value)) => hex::encode(value),
     }
 }

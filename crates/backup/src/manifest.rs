@@ -158,7 +158,7 @@ fn seal(format: u32, contents: &impl Serialize, writer: Option<BackupId>) -> Vec
 }
 
 fn hex_digest(bytes: &[u8]) -> String {
-    Sha256::digest(bytes).iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(Sha256::digest(bytes))
 }
 
 impl Manifest {

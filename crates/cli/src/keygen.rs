@@ -13,6 +13,7 @@ use files::{NewFile, write_all};
 use folder::Folder;
 use node::Error;
 use node::keys::{SystemRandom, new_keys, request, validity};
+use operator::admin_secret_path;
 use protocol::NodeId;
 use settings::Config;
 use std::fmt::Write;
@@ -166,10 +167,6 @@ fn node_files(config: &Config, nodes: &[auth::keygen::NodeFiles]) -> Vec<NewFile
         files.push(NewFile::secret(paths.ecdh_key_file, node.agreement.expose()));
     }
     files
-}
-
-pub(super) fn admin_secret_path(admin_public: &Path) -> PathBuf {
-    admin_public.with_file_name("admin.secret")
 }
 
 fn advice(drawn: Option<&Config>) -> String {

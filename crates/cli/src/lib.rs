@@ -3,7 +3,6 @@
 mod backup;
 mod check_config;
 mod config;
-mod confirm;
 mod cql;
 mod demo;
 mod dev;
@@ -30,18 +29,12 @@ mod workload;
 pub use line::main;
 
 use node::Error;
-use std::io::Write;
+use operator::say;
 
 /// Exit code for success.
 const OK: u8 = 0;
 /// Exit code for a failed operation or check.
 const FAILED: u8 = 1;
-
-/// Writes to standard output. Errors such as a closed pipe are ignored, so they do not change the exit code.
-fn say(text: &str) {
-    let mut out = std::io::stdout().lock();
-    let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
-}
 
 /// A runtime on the calling thread.
 fn runtime() -> Result<tokio::runtime::Runtime, Error> {

@@ -37,7 +37,7 @@ enum Command {
     /// Add, remove, replace and list the nodes of a running cluster. Exit code 1: the change was refused.
     Node(Box<crate::members::Args>),
     /// Take, verify and restore backups. Exit code 1: the backup is damaged or incomplete, or was refused.
-    Backup(Box<crate::backup::Args>),
+    Backup(Box<backup_tool::Args>),
     /// Print the committed changes of tables with cdc = true, one JSON line for each transaction.
     /// Exit code 1: a table has no feed, or changes after the cursor are gone.
     Feed(Box<crate::feed::Args>),

@@ -2,13 +2,13 @@
 //!
 //! The changes of one command are checked together, confirmed, and then committed in one epoch.
 
-use super::confirm::Confirm;
-use super::status::with_tls_defaults;
 use super::{OK, say};
 use client::{ConnectOptions, Connection};
 use client_args::{Security, SecurityArgs};
 use cluster::{Change, Listing, Member, NodeRow, Request, State};
 use node::Error;
+use operator::Confirm;
+use operator::with_tls_defaults;
 use protocol::{Bytes, NodeId};
 use serde::de::DeserializeOwned;
 use settings::{Config, Mac};

@@ -1,10 +1,10 @@
 //! `accordd rebuild`: restores a node's lost data from the other replicas.
 
 use super::OK;
-use super::confirm::Confirm;
 use cluster::Doubt;
 use node::Error;
 use node::{self, NodeSetup, RebuildReport, abort_on_panic};
+use operator::Confirm;
 use settings::Config;
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -1,11 +1,12 @@
 //! `accordd repair`: makes nodes compare their quorum and hardened tables with their peers, and fetch what they lack.
 
-use super::hardened::administrator_of;
-use super::status::with_tls_defaults;
 use super::{FAILED, OK, say};
 use client::{ConnectOptions, Connection};
 use client_args::{Security, SecurityArgs};
 use node::Error;
+use operator::administrator_of;
+use operator::ask;
+use operator::with_tls_defaults;
 use protocol::NodeId;
 use quorum::message::{RepairProgress, Reply, Request};
 use settings::Config;
@@ -119,16 +120,5 @@ async fn follow(
         }
         request = Request::RepairProgress;
         sleep(POLL_PERIOD).await;
-    }
-}
-
-/// Sends a request to a node. A refusal is an error.
-pub(super) async fn ask(connection: &Connection, request: &Request) -> Result<Reply, String> {
-    let mut bytes = Vec::new();
-    quorum::encode(request, &mut bytes);
-    match quorum::decode(&connection.relay(&bytes, None).await.map_err(|error| error.to_string())?) {
-        Some(Reply::Refused(why)) => Err(why),
-        Some(reply) => Ok(reply),
-        None => Err("the reply is malformed".to_owned()),
     }
 }

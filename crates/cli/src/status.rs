@@ -14,11 +14,12 @@ use caught::Caught;
 use client_args::SecurityArgs;
 use node::Error;
 use node::verdict::Condition;
+use operator::with_tls_defaults;
 use protocol::{Epoch, NodeId, Token, Topology};
 use query::{Link, Member, NodeStatus, Peer, Target, query};
 use risk::{Risk, risk};
 use serde::Serialize;
-use settings::{Config, TlsMode};
+use settings::Config;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -184,26 +185,6 @@ fn follow(members: &[Member], targets: &mut Vec<Target>) -> bool {
         }
     }
     before != kept || kept != targets.len()
-}
-
-/// Fills in the TLS options that the configuration implies. A node's certificate is also valid as a client's.
-pub(super) fn with_tls_defaults(mut args: SecurityArgs, config: &Config, node: NodeId) -> SecurityArgs {
-    let uses_tls = match config.tls.clients {
-        TlsMode::Off => false,
-        // During a rolling restart, some nodes do not accept TLS yet.
-        TlsMode::Optional => args.tls_options().is_some(),
-        TlsMode::Required => true,
-    };
-    if uses_tls {
-        args.tls_ca.get_or_insert_with(|| config.tls_settings(node).ca_file);
-    }
-    if config.tls.client_certificates == TlsMode::Required && args.tls_cert.is_none() {
-        let mut nodes = config.cluster.nodes.iter().map(|entry| config.tls_settings(NodeId(entry.id)));
-        if let Some(local) = nodes.find(|settings| settings.key_file.exists()) {
-            (args.tls_cert, args.tls_key) = (Some(local.cert_file), Some(local.key_file));
-        }
-    }
-    args
 }
 
 async fn query_all(targets: &mut Vec<Target>, timeout: Duration) -> Vec<NodeStatus> {

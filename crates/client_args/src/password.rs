@@ -40,11 +40,10 @@ fn read(file: impl Read) -> Result<String, String> {
     if bytes.len() > BYTES_MAX {
         return Err(format!("larger than {BYTES_MAX} bytes; it must contain only the password"));
     }
-    let (text, _, is_malformed) = encoding_rs::UTF_8.decode(&bytes);
     // UTF-32, and UTF-16 without a byte-order mark, decode with NULs.
-    if is_malformed || text.contains('\0') {
-        return Err("unsupported text encoding; save it as UTF-8".to_owned());
-    }
+    let text = files::decode_text(&bytes, false)
+        .filter(|text| !text.contains('\0'))
+        .ok_or("unsupported text encoding; save it as UTF-8")?;
     match text.trim_end_matches(['\r', '\n']) {
         "" => Err("empty; it must contain the password".to_owned()),
         text if text.contains(['\r', '\n']) => Err("more than one line; it must contain only the password".to_owned()),

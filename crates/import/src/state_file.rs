@@ -3,8 +3,7 @@
 use crate::Error;
 use crate::progress::Progress;
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 pub(crate) struct StateFile {
@@ -32,15 +31,9 @@ impl StateFile {
 
     /// After a crash the file is the old or the new one. Either is a valid place to continue.
     pub(crate) fn save(&self, progress: &Progress) -> Result<(), Error> {
-        let write = || -> io::Result<()> {
-            let partial = beside(&self.path, "partial");
-            // Paging states contain primary keys.
-            let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&partial)?;
-            file.write_all(&progress.encode())?;
-            file.sync_all()?;
-            fs::rename(partial, &self.path)
-        };
-        write().map_err(|error| self.failed(&error))
+        // Paging states contain primary keys.
+        files::replace_private(&self.path, |file| file.write_all(&progress.encode()))
+            .map_err(|error| self.failed(&error))
     }
 
     pub(crate) fn remove(self) -> Result<(), Error> {

@@ -188,10 +188,7 @@ pub(crate) async fn catalog(side: &Side) -> Result<Catalog, Error> {
 pub(crate) async fn table_ids(side: &Side) -> Result<BTreeMap<String, String>, Error> {
     let tables = entries(side, "SELECT keyspace_name, table_name, id FROM system_schema.tables").await?;
     let name = |entry: &Entry| format!("{}.{}", entry.text("keyspace_name"), entry.text("table_name"));
-    Ok(tables
-        .iter()
-        .map(|entry| (name(entry), entry.bytes("id").iter().map(|byte| format!("{byte:02x}")).collect()))
-        .collect())
+    Ok(tables.iter().map(|entry| (name(entry), hex::encode(entry.bytes("id")))).collect())
 }
 
 async fn keyspaces(side: &Side) -> Result<BTreeMap<String, Keyspace>, Error> {

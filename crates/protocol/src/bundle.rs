@@ -14,6 +14,7 @@
 use crate::bytes::{Blob, Bytes};
 use crate::invariant;
 use crate::key::{Key, TableId};
+use crate::reader::Reader;
 use crate::semantics::{Execution, KeyReader, Semantics, SizeLimits, UnknownFormat};
 use crate::timestamp::{Epoch, Timestamp, TxnId};
 use smallvec::SmallVec;
@@ -88,25 +89,8 @@ fn put_blob(out: &mut Vec<u8>, blob: &Blob) {
     put_bytes(out, &blob.bytes);
 }
 
-struct Reader<'a>(&'a [u8]);
-
-impl<'a> Reader<'a> {
-    fn take(&mut self, count: usize) -> Option<&'a [u8]> {
-        self.0.split_off(..count)
-    }
-
-    fn byte(&mut self) -> Option<u8> {
-        self.0.split_off_first().copied()
-    }
-
-    fn bytes(&mut self) -> Option<&'a [u8]> {
-        let length = u32::from_be_bytes(self.take(4)?.try_into().ok()?);
-        self.take(length as usize)
-    }
-
-    fn blob(&mut self) -> Option<Blob> {
-        Some(Blob { kind: self.byte()?, version: self.byte()?, bytes: Bytes::copy_of(self.bytes()?) })
-    }
+fn take_blob(from: &mut Reader<'_>) -> Option<Blob> {
+    Some(Blob { kind: from.u8()?, version: from.u8()?, bytes: Bytes::copy_of(from.u32_prefixed()?) })
 }
 
 /// Makes a bundle of members, each with its sorted keys. Returns its sorted keys and its body.
@@ -131,8 +115,8 @@ pub fn join<'a>(members: impl ExactSizeIterator<Item = (&'a [Key], &'a Blob)> + 
 /// The results of a bundle's members, each `None` if it was deferred. It is empty if `result` is not that of a bundle.
 pub fn results(result: &Blob) -> Vec<Option<Blob>> {
     let mut from = Reader(&result.bytes);
-    let count = from.byte().filter(|_| (result.kind, result.version) == (KIND, VERSION)).unwrap_or(0);
-    let results = (0..count).map(|_| if from.byte()? == 0 { Some(None) } else { from.blob().map(Some) });
+    let count = from.u8().filter(|_| (result.kind, result.version) == (KIND, VERSION)).unwrap_or(0);
+    let results = (0..count).map(|_| if from.u8()? == 0 { Some(None) } else { take_blob(&mut from).map(Some) });
     results.collect::<Option<_>>().unwrap_or_default()
 }
 
@@ -140,14 +124,14 @@ pub fn results(result: &Blob) -> Vec<Option<Blob>> {
 pub fn any_table(body: &Blob, test: impl Fn(u8, u8, TableId) -> bool) -> bool {
     let search = || {
         let mut from = Reader(&body.bytes);
-        let key_count = usize::from(from.byte()?);
+        let key_count = usize::from(from.u8()?);
         let keys: &[[u8; KEY_BYTES]] = from.take(key_count * KEY_BYTES)?.as_chunks().0;
-        for _ in 0..from.byte()? {
-            let own = from.byte()?;
+        for _ in 0..from.u8()? {
+            let own = from.u8()?;
             let own = from.take(own.into())?;
-            let kind = from.byte()?;
-            let version = from.byte()?;
-            from.bytes()?;
+            let kind = from.u8()?;
+            let version = from.u8()?;
+            from.u32_prefixed()?;
             for index in own {
                 let table = TableId(u32::from_be_bytes(*keys.get(usize::from(*index))?.last_chunk()?));
                 if test(kind, version, table) {
@@ -174,14 +158,14 @@ impl<'a> Bundle<'a> {
             return None;
         }
         let mut from = Reader(&body.bytes);
-        let key_count = usize::from(from.byte()?);
+        let key_count = usize::from(from.u8()?);
         let keys = from.take(key_count * KEY_BYTES)?.as_chunks().0;
-        let count = from.byte()?;
+        let count = from.u8()?;
         let mut members = Vec::with_capacity(count.into());
         for _ in 0..count {
-            let own = from.byte()?;
+            let own = from.u8()?;
             let own = from.take(own.into()).filter(|own| own.iter().all(|index| usize::from(*index) < key_count))?;
-            members.push((own, from.blob().filter(|body| body.kind != KIND)?));
+            members.push((own, take_blob(&mut from).filter(|body| body.kind != KIND)?));
         }
         from.0.is_empty().then_some(Self { keys, members })
     }
@@ -232,10 +216,10 @@ impl<'a> Bundle<'a> {
             for index in own.iter().map(|index| usize::from(*index)) {
                 let key = &data[index].0;
                 // A blind bundle has no data.
-                let read = if unread[index].byte() == Some(0) {
+                let read = if unread[index].u8() == Some(0) {
                     None
                 } else {
-                    Some(unread[index].bytes().unwrap_or_default())
+                    Some(unread[index].u32_prefixed().unwrap_or_default())
                 };
                 let read = match &written[index] {
                     Some(write) => read.and_then(|read| language.read_after(body, key, read, write)).map(Bytes::from),

@@ -27,6 +27,7 @@ mod node_set;
 mod numbered;
 mod outcome;
 pub mod quorum;
+mod reader;
 mod route;
 mod row_query;
 mod rows;
@@ -69,6 +70,7 @@ pub use latest_deps::{LatestAt, LatestDeps};
 pub use machine::{Inbox, Machine};
 pub use node_set::NodeSet;
 pub use outcome::{ClientOutcome, NotApplied, Path, Shed, Waits};
+pub use reader::Reader;
 pub use route::{Participants, Route, Scope};
 pub use row_query::{ReadId, Requester, RowAnswer, RowQuery};
 pub use rows::{

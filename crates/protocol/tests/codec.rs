@@ -346,7 +346,7 @@ fn the_compact_forms_keep_their_bytes() {
     let deltas = [("delta/full", full_diff(ballot(), Ballot::ZERO)), ("delta/durable", batch)];
     assert!(deltas.iter().all(|(_, diff)| decode_diff(&encoded_diff(diff)).as_ref() == Ok(diff)));
     let all = messages.chain(deltas.map(|(name, diff)| (name, encoded_diff(&diff))));
-    let lines: Vec<String> = all.map(|(name, bytes)| format!("{name} {}", hex(&bytes))).collect();
+    let lines: Vec<String> = all.map(|(name, bytes)| format!("{name} {}", hex::encode(&bytes))).collect();
     assert!(lines.iter().eq(include_str!("golden/compact.txt").lines()), "the forms are now:\n{}", lines.join("\n"));
 }
 
@@ -432,10 +432,6 @@ fn the_fold_of_the_whole_state_is_the_state() {
     assert_eq!(again, command);
 }
 
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 /// Version 1 of a delta, which must still be read.
 fn released(diff: &CommandDiff) -> Vec<u8> {
     let bytes = [vec![1], rmp_serde::to_vec(diff).expect("a delta")].concat();
@@ -447,7 +443,7 @@ fn released(diff: &CommandDiff) -> Vec<u8> {
 #[test]
 fn every_message_kind_and_delta_status_keeps_its_released_bytes() {
     let mut lines: Vec<String> =
-        samples().iter().map(|message| format!("{} {}", message.name(), hex(&encoded(message)))).collect();
+        samples().iter().map(|message| format!("{} {}", message.name(), hex::encode(&encoded(message)))).collect();
     let deltas = Status::ALL
         .iter()
         .map(|status| (format!("{status:?}"), CommandDiff { status: Some(*status), ..CommandDiff::default() }));
@@ -458,7 +454,7 @@ fn every_message_kind_and_delta_status_keeps_its_released_bytes() {
     };
     for (name, diff) in deltas.chain([("full".into(), full_diff(ballot(), Ballot::ZERO)), ("ranges".into(), watermark)])
     {
-        lines.push(format!("delta/{name} {}", hex(&released(&diff))));
+        lines.push(format!("delta/{name} {}", hex::encode(&released(&diff))));
     }
     let golden: Vec<&str> = include_str!("golden/kinds.txt").lines().collect();
     let unpinned: Vec<&str> = lines.iter().map(String::as_str).filter(|line| !golden.contains(line)).collect();
@@ -472,7 +468,11 @@ fn an_index_lookup_follows_the_released_fields_of_a_listing() {
     let index = Some(IndexLookup { id: TableId(5), definition, start, end: None });
     let verb = Verb::ListKeys(ListKeys { range: range(), table: TableId(4), after: None, most: 100, index });
     let message = Message::Request(Request { txn_id: id(20), scope: Scope::nowhere(), verb });
-    assert!(hex(&compact(&message)).ends_with("04c0649405c4020102c40103c0"), "{}", hex(&compact(&message)));
+    assert!(
+        hex::encode(&compact(&message)).ends_with("04c0649405c4020102c40103c0"),
+        "{}",
+        hex::encode(&compact(&message))
+    );
     assert_eq!(decode(&compact(&message)).ok(), Some(message));
 }
 
@@ -484,13 +484,13 @@ fn golden_bytes() {
         verb: Verb::NotAccept(NotAccept { ballot: ballot() }),
     };
     let golden = include_str!("golden/not_accept.hex").trim();
-    assert_eq!(hex(&encoded(&Message::Request(request))), golden);
+    assert_eq!(hex::encode(&encoded(&Message::Request(request))), golden);
     let diff = CommandDiff {
         status: Some(Status::Committed),
         deps: Some((DepsKnown::Committed, deps())),
         ..CommandDiff::default()
     };
-    assert_eq!(hex(&released(&diff)), include_str!("golden/committed_diff.hex").trim());
+    assert_eq!(hex::encode(&released(&diff)), include_str!("golden/committed_diff.hex").trim());
 }
 
 proptest! {

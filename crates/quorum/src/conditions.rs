@@ -14,11 +14,12 @@
 //! old, and that a register which is written later will exist for as long. Both are measured by Accord's execution
 //! times, which never fall for one key.
 
-use crate::hardened::Mutant;
-use crate::{Consistency, Failure, Outcome, Query, Run, RunStep, Submission};
+use crate::{Failure, Outcome, Submission};
 use cql_txn::register::{self, Proposal, RETENTION, State};
 use cql_txn::{At, Class};
 use protocol::{Blob, Entry, Epoch, Hlc, Key, Micros, NodeId, Now, Timestamp, TxnKind, invariant};
+use quorum_protocol::hardened::Mutant;
+use quorum_protocol::{Consistency, Query, Run, RunStep};
 use std::collections::{BTreeMap, VecDeque};
 
 /// The most statements with IF that wait for one partition at one coordinator.

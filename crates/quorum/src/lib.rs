@@ -5,33 +5,32 @@
 //! table the client holds the `Run`, and a [`hardened::Verifier`] checks what the replicas say. [`conditions`] orders
 //! the statements with IF on quorum tables through Accord.
 //!
+//! It re-exports `quorum_protocol`, `hardened_server` and `hardened_client`, so a node needs only this crate.
+//!
 //! The crate does no I/O. See `docs/reference/quorum.md` and `docs/reference/hardened.md`.
 #![deny(missing_docs)]
 
-mod backlog;
-mod codec;
 pub mod conditions;
-mod consistency;
-mod fingerprint;
-mod format;
-pub mod hardened;
-pub mod message;
 pub mod mode_change;
 mod node;
-mod query;
-mod run;
 mod sync_queue;
 
-pub use backlog::{Backlog, Forgery, Ready, Replay, Roots, Sealed, Verification, Verified};
-pub use codec::{decode, encode};
-pub use consistency::Consistency;
-pub use fingerprint::continue_range_read;
-pub use format::Format;
+pub use hardened_server::{Backlog, Forgery, Ready, Replay, Sealed, Verification, Verified};
 pub use node::{Checked, Checking, Internal, Outgoing, Signing, Slices};
 pub use node::{
-    Config, Counts, Culprit, Done, Effect, Evidence, Failure, Input, Interceptor, Node, NodeKeys, Outcome, Page,
+    Config, Counts, Culprit, Done, Effect, Evidence, Failure, Input, Interceptor, Node, NodeKeys, Outcome,
     RangeRequest, Submission,
 };
-pub use query::{Answer, Query};
-pub use run::{Run, RunStep};
+pub use quorum_protocol::hardened::Roots;
+pub use quorum_protocol::merkle::Page;
+pub use quorum_protocol::{
+    Answer, Consistency, Format, Query, Run, RunStep, continue_range_read, decode, encode, message,
+};
 pub use sync_queue::SyncQueue;
+
+/// Hardened tables: signed writes, authenticated answers, and the policy that the administrator signs.
+pub mod hardened {
+    pub use hardened_client::*;
+    pub use hardened_server::{Audit, Audited, Auditor, PolicyFormat};
+    pub use quorum_protocol::hardened::*;
+}

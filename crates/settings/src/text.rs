@@ -20,20 +20,10 @@ fn decode(bytes: &[u8]) -> Result<String, String> {
     if bytes.len() as u64 > FILE_MAX {
         return Err(format!("the file is larger than the limit of {FILE_MAX} bytes; check the path"));
     }
-    // These files start with an ASCII character, so a zero byte identifies UTF-16 without a byte-order mark.
-    let text = match bytes {
-        [0xff, 0xfe, ..] | [_, 0, ..] => utf16(bytes, u16::from_le_bytes),
-        [0xfe, 0xff, ..] | [0, _, ..] => utf16(bytes, u16::from_be_bytes),
-        _ => String::from_utf8(bytes.to_vec()).ok(),
-    };
+    let text = files::decode_text(bytes, true);
     let text =
         text.filter(|text| !text.contains('\0')).ok_or("the file is not UTF-8 or UTF-16 text; save it as UTF-8")?;
     Ok(text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n"))
-}
-
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<String> {
-    let (units, []) = bytes.as_chunks() else { return None };
-    char::decode_utf16(units.iter().copied().map(unit)).collect::<Result<_, _>>().ok()
 }
 
 #[cfg(test)]

@@ -45,7 +45,6 @@ mod speed;
 mod stats;
 pub mod stress;
 mod sweep;
-mod text_file;
 mod ticker;
 mod window;
 pub mod ycsb;

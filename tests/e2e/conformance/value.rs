@@ -184,7 +184,7 @@ pub(crate) fn show(kind: &ColumnType, raw: Option<&[u8]>) -> String {
             format!("{kind}[{}]", parts.join(", "))
         }),
     };
-    shown.unwrap_or_else(|| format!("0x{}", raw.iter().map(|byte| format!("{byte:02x}")).collect::<String>()))
+    shown.unwrap_or_else(|| format!("0x{}", hex::encode(raw)))
 }
 
 #[cfg(test)]

@@ -93,7 +93,7 @@ impl Replica {
                     self.journal.push(entries);
                     self.step(Input::Done(ticket, Done::Stored));
                 }
-                Ready::Report(input) => self.step(input),
+                Ready::Forged(forgery) => self.step(Input::Forged(forgery)),
                 Ready::Start(Effect::Read(ticket, key, query)) => {
                     self.step(Input::Done(ticket, Done::Read(self.rows.read(&key, &query, NOW.wall))));
                 }

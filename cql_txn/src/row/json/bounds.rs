@@ -4,8 +4,8 @@
 //! which is after those rows.
 
 use super::{put_columns, take_clustering};
-use crate::encoding::Reader;
-use crate::schema::Column;
+use cql_schema::Column;
+use cql_value::encoding::Reader;
 
 /// More than the 0xff bytes at the end of the ordered form of any usual value. A longer run is tried afterwards.
 const PADDING: usize = 64;

@@ -1,10 +1,10 @@
 //! The members of a change that give a row's values, its edits of elements, and their times.
 
 use super::{put_name, separate};
-use crate::encoding::{Reader, hex};
 use crate::row::{Cell, StoredRow};
-use crate::schema::{Column, ColumnKind, Table};
-use crate::value::{Type, put_string};
+use cql_schema::{Column, ColumnKind, Table};
+use cql_value::encoding::Reader;
+use cql_value::{Type, put_string};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
@@ -129,7 +129,7 @@ fn put_element_key(out: &mut String, ty: &Type, path: &[u8], key: Option<&[u8]>)
             return Some(());
         }
         _ => {
-            put_string(out, &hex(path));
+            put_string(out, &hex::encode(path));
             return Some(());
         }
     };
@@ -206,7 +206,7 @@ pub(super) fn put(
             members.positions.push('[');
             for path in content.keys() {
                 separate(&mut members.positions);
-                put_string(&mut members.positions, &hex(path));
+                put_string(&mut members.positions, &hex::encode(path));
             }
             members.positions.push(']');
         }

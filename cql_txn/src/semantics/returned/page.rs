@@ -1,11 +1,11 @@
 //! Builds the result of a paged SELECT that does not fit its page or whose reads stopped at their byte budget.
 
 use super::{Selected, value};
-use crate::encoding::put_bytes;
 use crate::plan::{PageLimit, Plan};
 use crate::result::{self, Partial, Portion, response_size};
 use crate::scan::WHOLE_READ_BYTES;
 use crate::semantics::size::{Failure, put_value};
+use cql_value::encoding::put_bytes;
 
 /// A transaction that has read this many bytes is not repeated with a larger budget.
 const RETRY_BELOW_BYTES: usize = 8 << 20;

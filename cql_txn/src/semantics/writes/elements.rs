@@ -8,7 +8,7 @@
 use super::candidate::{Candidate, Deleted, Stamp, Time};
 use crate::plan::{Op, Part};
 use crate::row::{Cell, CellWrite, Retention};
-use crate::value::{ListPath, Type, entries};
+use cql_value::{ListPath, Type, entries};
 use protocol::Timestamp;
 use std::collections::BTreeMap;
 

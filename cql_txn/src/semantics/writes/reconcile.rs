@@ -9,12 +9,12 @@ use super::elements::Elements;
 use super::stored::{RowId, Stored};
 
 use super::{Building, invalid};
-use crate::error::Error;
 use crate::plan::{Assigned, ColumnRef, Header, Op, Part, PlanColumn, PlanWrite, WriteKind};
 use crate::row::CellWrite;
 use crate::semantics::meter::LOOKUP;
 use crate::semantics::size::{self, Failure};
-use crate::value::{Type, integer};
+use cql_value::error::Error;
+use cql_value::{Type, integer};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 

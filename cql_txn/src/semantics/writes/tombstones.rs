@@ -3,9 +3,9 @@
 use super::candidate::{Deleted, Stamp, Time};
 use super::stored::{RowId, Stored};
 use super::{Building, invalid};
-use crate::error::Error;
 use crate::plan::{FEW_ROWS, Header, PlanWrite, RETAINED_MAX, Returning, Slice, WriteKind};
 use crate::row::{RangeWrite, Retention};
+use cql_value::error::Error;
 use std::collections::BTreeMap;
 
 /// The timestamp of a deletion in BEGIN TRANSACTION, which precedes the transaction's assignments.

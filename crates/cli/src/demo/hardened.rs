@@ -2,7 +2,6 @@
 
 use super::screen::Stop;
 use super::{Args, EXIT_BROKEN, LINK_TIMEOUT, tell};
-use crate::hardened::Administrator;
 use crate::keygen::files::{NewFile, write_all};
 use crate::repair::repair;
 use crate::{OK, say};
@@ -13,6 +12,7 @@ use client_args::Security;
 use node::Error;
 use node::LocalCluster;
 use node::clock::Clock;
+use operator::Administrator;
 use protocol::{Micros, NodeId};
 use serde::Serialize;
 use settings::Config;

@@ -3,30 +3,23 @@
 //! Each signed policy is saved beside the administrator's key before any node gets it. Otherwise a change that reached
 //! only some nodes could be followed by another one with the same epoch.
 
-mod administrator;
-mod links;
 mod losses;
 mod show;
-mod takeover;
 
-pub(crate) use administrator::Administrator;
-pub(crate) use takeover::Takeover;
-
-use super::confirm::Confirm;
-use super::keygen::admin_secret_path;
 use super::keygen::files::{NewFile, write_all};
-use super::status::with_tls_defaults;
 use super::{OK, say};
-use auth::keygen::{parse_admin_public, parse_admin_secret, parse_identity};
+use auth::keygen::parse_identity;
 use client_args::SecurityArgs;
 use node::Error;
 use node::clock::Clock;
 use node::read_key;
+use operator::Confirm;
+use operator::{Administrator, administrator_of, read_saved, save_policy};
 use protocol::{Micros, NodeId};
-use quorum::hardened::{Command, Draft, Member, Plan, Policy};
-use settings::{Config, Mac};
-use std::fs::{self, File};
-use std::io::{self, Write};
+use quorum::hardened::{Command, Draft, Member, Plan};
+use settings::Config;
+use std::fs::File;
+use std::io::{self};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -159,40 +152,6 @@ fn lock(secret_file: &Path) -> io::Result<File> {
     Ok(file)
 }
 
-/// The administrator, and the file of the secret key.
-pub(crate) fn administrator_of<'c>(
-    config: &'c Config,
-    secret_file: Option<PathBuf>,
-    security: &SecurityArgs,
-) -> Result<(Administrator<'c>, PathBuf), Error> {
-    if config.security.mac == Mac::Off {
-        return Err(Error::Config("hardened tables need the nodes' keys, but [security] mac is off".into()));
-    }
-    let public_file = config.paths_of(NodeId(0)).admin_public_file;
-    let secret_file = secret_file.unwrap_or_else(|| admin_secret_path(&public_file));
-    let secret = read_key(&secret_file, parse_admin_secret)?;
-    if secret.public() != read_key(&public_file, parse_admin_public)? {
-        return Err(Error::Config(format!(
-            "{} is not the secret key of {}",
-            secret_file.display(),
-            public_file.display()
-        )));
-    }
-    let tls = |node: NodeId| Some((node, with_tls_defaults(security.clone(), config, node).tls_options()?));
-    let tls = config.cluster.nodes.iter().filter_map(|entry| tls(NodeId(entry.id))).collect();
-    Ok((Administrator { config, secret, tls, accepts_unsigned: true }, secret_file))
-}
-
-fn read_saved(admin: &Administrator<'_>, saved_file: &Path) -> Result<Option<Policy>, Error> {
-    match fs::read(saved_file) {
-        Ok(signed) => {
-            admin.open(&signed).map(Some).map_err(|why| Error::Config(format!("{}: {why}", saved_file.display())))
-        }
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(failed(saved_file)(error)),
-    }
-}
-
 fn failed(path: &Path) -> impl Fn(io::Error) -> Error {
     move |error| Error::Failed(format!("{}: {error}", path.display()))
 }
@@ -261,7 +220,7 @@ async fn administer(admin: &Administrator<'_>, saved_file: &Path, args: &Args) -
 
 fn perform(command: Command, saved_file: &Path, now: Micros) -> Result<(), Error> {
     match command {
-        Command::Save(policy) => save(saved_file, &policy).map_err(failed(saved_file))?,
+        Command::Save(policy) => save_policy(saved_file, &policy)?,
         Command::Published { policy, lacking, holders, unsigned } => {
             say(&format!("policy epoch {} is on {holders} of {} nodes\n", policy.epoch(), holders + lacking.len()));
             for (node, why) in lacking {
@@ -345,11 +304,4 @@ fn change(
         Action::Publish | Action::Show => {}
     }
     Ok(None)
-}
-
-fn save(path: &Path, policy: &Policy) -> io::Result<()> {
-    let staged = path.with_extension("policy.new");
-    let mut file = File::create(&staged)?;
-    file.write_all(policy.signed()).and_then(|()| file.sync_all()).and_then(|()| fs::rename(&staged, path))?;
-    File::open(path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new(".")))?.sync_all()
 }

@@ -5,9 +5,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use auth::ClientKey;
+use hardened_client::Survey;
 use protocol::NodeId;
-use quorum::hardened::{Policy, Survey, faults_tolerated};
-use quorum::message::{Reply, Request};
+use quorum_protocol::hardened::{Policy, faults_tolerated};
+use quorum_protocol::message::{Reply, Request};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -100,7 +101,7 @@ impl Members {
         epoch: u64,
     ) -> Result<Option<Policy>, Error> {
         let mut request = Vec::new();
-        quorum::encode(&Request::GetPolicy(epoch), &mut request);
+        quorum_protocol::encode(&Request::GetPolicy(epoch), &mut request);
         let mut needed = addresses.len() - faults_tolerated(addresses.len());
         let ask = |address: String| {
             let (members, request) = (Arc::clone(self), request.clone());
@@ -127,7 +128,7 @@ impl Members {
 }
 
 fn open(reply: &[u8], key: &ClientKey) -> Result<Option<Policy>, Error> {
-    let Some(Reply::Policy(signed)) = quorum::decode(reply) else {
+    let Some(Reply::Policy(signed)) = quorum_protocol::decode(reply) else {
         return Err(Error::Unexpected { wanted: "policy", got: "another reply" });
     };
     let opened = signed.map(|signed| Policy::open(&signed, &key.admin, Some(key.cluster))).transpose();

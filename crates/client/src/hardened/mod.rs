@@ -20,9 +20,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use auth::ClientKey;
+use hardened_client::{CheckedClock, Verifier};
 use protocol::message::{KeysListed, ListKeys};
 use protocol::{Blob, Key, Micros, NodeId, Now};
-use quorum::hardened::{CheckedClock, Policy, Verifier};
+use quorum_protocol::hardened::Policy;
 use tokio::time::Instant;
 
 use crate::connection::ConnectOptions;

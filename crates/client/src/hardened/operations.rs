@@ -6,9 +6,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use cql_txn::by_timestamp::PartitionChange;
+use hardened_client::{Attempt, Operation, Progress, ProvenRead, Unsigned, Verifier};
 use protocol::{Blob, Epoch, Hlc, Key, NodeId, Now, Timestamp};
-use quorum::hardened::{Attempt, Operation, Progress, ProvenRead, Refusal, Unsigned, Verifier};
-use quorum::{Answer, Query, Run, RunStep};
+use quorum_protocol::hardened::Refusal;
+use quorum_protocol::{Answer, Query, Run, RunStep};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 

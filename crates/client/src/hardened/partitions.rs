@@ -5,8 +5,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use hardened_client::{Listing, ProvenListing, RangeListing};
 use protocol::message::{KeysListed, ListKeys};
-use quorum::hardened::{Listing, Policy, ProvenListing, RangeListing, Refusal};
+use quorum_protocol::hardened::{Policy, Refusal};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
@@ -35,7 +36,7 @@ pub(super) enum Partitions<'a> {
 
 pub(super) fn encoded(list: &ListKeys) -> Vec<u8> {
     let mut bytes = Vec::new();
-    quorum::encode(list, &mut bytes);
+    quorum_protocol::encode(list, &mut bytes);
     bytes
 }
 

@@ -8,9 +8,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use auth::AdminPublic;
+use hardened_client::{ProvenListing, ProvenRead};
 use protocol::{Bytes, Key};
-use quorum::hardened::{Mode, Policy, ProvenListing, ProvenRead};
-use quorum::{Answer, Query};
+use quorum_protocol::hardened::{Mode, Policy};
+use quorum_protocol::{Answer, Query};
 use serde::{Deserialize, Serialize};
 
 use super::operations::Source;
@@ -88,7 +89,7 @@ impl Proof {
     /// The contents of a proof file.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = PREFIX.to_vec();
-        quorum::encode(self, &mut out);
+        quorum_protocol::encode(self, &mut out);
         out
     }
 
@@ -96,7 +97,7 @@ impl Proof {
     pub fn decode(bytes: &[u8]) -> Result<Self, Error> {
         bytes
             .strip_prefix(PREFIX)
-            .and_then(quorum::decode)
+            .and_then(quorum_protocol::decode)
             .ok_or_else(|| wrong("the file is damaged, or is not a proof"))
     }
 

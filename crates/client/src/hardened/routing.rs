@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use cql_txn::ast::{Mutation, Statement, StatementKind, TableName};
 use cql_txn::by_timestamp::PartitionChange;
-use quorum::hardened::{Policy, Survey, Trust};
+use hardened_client::{Survey, Trust};
+use quorum_protocol::hardened::Policy;
 use tokio::time::Instant;
 
 use super::{Hardened, refused};

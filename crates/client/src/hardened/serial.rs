@@ -3,8 +3,8 @@
 use std::sync::{Arc, PoisonError, Weak};
 use std::time::Duration;
 
+use hardened_client::{SerialError, SerialRun, SerialStep};
 use protocol::{Blob, Key};
-use quorum::hardened::{SerialError, SerialRun, SerialStep};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::{Instant, sleep, timeout_at};
 

@@ -3,9 +3,9 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{MutexGuard, PoisonError};
 
+use hardened_client::{Attempt, Sharing};
 use protocol::Key;
-use quorum::hardened::{Attempt, Sharing};
-use quorum::{Answer, Query};
+use quorum_protocol::{Answer, Query};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 

@@ -4,8 +4,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
 
+use hardened_client::{Unsigned, Verifier};
 use protocol::Entry;
-use quorum::hardened::{Unsigned, Verifier};
 use tokio::sync::oneshot;
 
 use super::Hardened;

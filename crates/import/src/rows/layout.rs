@@ -144,7 +144,7 @@ pub(super) fn shown(ty: &Type, value: &[u8]) -> String {
     }
     // JSON has no NaN or infinity.
     if text.is_empty() || text == "null" {
-        text = value.iter().take(SHOWN_MAX).fold("0x".to_owned(), |text, byte| format!("{text}{byte:02x}"));
+        text = format!("0x{}", hex::encode(&value[..value.len().min(SHOWN_MAX)]));
     }
     shortened(text)
 }

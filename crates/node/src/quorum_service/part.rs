@@ -166,7 +166,7 @@ impl Part {
                 Ready::Write(_, key, entries) | Ready::Merge(key, entries) => {
                     self.rows.merge(&key, &entries).map_err(|error| error.to_string())?;
                 }
-                Ready::Report(input) => self.results.push(input),
+                Ready::Forged(forgery) => self.results.push(Input::Forged(forgery)),
                 Ready::Start(Waiting::Read { ticket, key, query, at }) => self.start_read(ticket, key, query, at),
                 Ready::Start(Waiting::Visit(visit)) => {
                     // Checkpoints and refills rely on the journal's end being above all that they have seen.
@@ -255,6 +255,6 @@ impl Part {
     }
 
     pub(super) fn count(&self, counts: &mut Counts) {
-        self.backlog.count(counts);
+        counts.add_backlog(&self.backlog);
     }
 }

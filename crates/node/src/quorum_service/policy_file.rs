@@ -1,7 +1,7 @@
 //! The signed policy on disk. It holds the bytes that the administrator signed, so it needs no checksum.
 
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 
 pub(super) fn path(data_dir: &Path) -> PathBuf {
@@ -19,13 +19,7 @@ pub(super) fn read(data_dir: &Path) -> io::Result<Option<Vec<u8>>> {
 
 /// Replaces the policy atomically and durably.
 pub(super) fn write(data_dir: &Path, signed: &[u8]) -> io::Result<()> {
-    let path = path(data_dir);
-    let dir = data_dir.join("hardened");
-    fs::create_dir_all(&dir)?;
-    let mut file = File::create(path.with_extension("new"))?;
-    file.write_all(signed)?;
-    file.sync_all()?;
-    fs::rename(path.with_extension("new"), path)?;
-    File::open(&dir)?.sync_all()?;
+    fs::create_dir_all(data_dir.join("hardened"))?;
+    files::replace(&path(data_dir), |file| file.write_all(signed))?;
     File::open(data_dir)?.sync_all()
 }

@@ -13,7 +13,7 @@ use cql_txn::{Schema, SchemaLog};
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -121,15 +121,11 @@ impl Files {
     /// Replaces a file atomically and durably.
     fn write(&self, name: &str, value: &[u8]) -> io::Result<()> {
         let path = self.dir.join(name);
-        let sync = |dir: &Path| File::open(dir)?.sync_all();
         let is_first = !path.exists();
         fs::create_dir_all(&self.dir)?;
-        let mut file = File::create(path.with_extension("new"))?;
-        file.write_all(&[value, &xxh3_64(value).to_be_bytes()].concat()).and_then(|()| file.sync_all())?;
-        fs::rename(path.with_extension("new"), path)?;
-        sync(&self.dir)?;
+        files::replace(&path, |file| file.write_all(&[value, &xxh3_64(value).to_be_bytes()].concat()))?;
         if is_first && let Some(data_dir) = self.dir.parent() {
-            sync(data_dir)?;
+            File::open(data_dir)?.sync_all()?;
         }
         Ok(())
     }

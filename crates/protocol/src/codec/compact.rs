@@ -18,6 +18,7 @@
 //! Writing fails for a value that has no compact form. It is then written in version 1.
 
 use super::DecodeError;
+use crate::Reader;
 use crate::message::{
     Accept, AcceptKind, AcceptOutcome, AcceptReply, Apply, ApplyOutcome, ApplyReply, Backlog, Commit, CommitOutcome,
     CommitReply, EphemeralReadDeps, GetEphemeralReadDeps, INFORM_DURABLE, InformDurable, Message, PreAccept,
@@ -43,8 +44,8 @@ struct Writer<'a> {
     own_time: Timestamp,
 }
 
-struct Reader<'a> {
-    rest: &'a [u8],
+struct Decoder<'a> {
+    rest: Reader<'a>,
     keys: SmallVec<[Key; KNOWN_KEYS_MAX]>,
     own_time: Timestamp,
 }
@@ -54,7 +55,7 @@ trait Field: Sized {
     fn put<'a>(&'a self, to: &mut Writer<'a>) -> Option<()>;
 
     /// `None` if the bytes are invalid.
-    fn take(from: &mut Reader<'_>) -> Option<Self>;
+    fn take(from: &mut Decoder<'_>) -> Option<Self>;
 }
 
 impl<'a> Writer<'a> {
@@ -90,12 +91,10 @@ impl<'a> Writer<'a> {
     }
 }
 
-impl<'a> Reader<'a> {
+impl<'a> Decoder<'a> {
     #[inline]
     fn raw<const N: usize>(&mut self) -> Option<&'a [u8; N]> {
-        let (bytes, rest) = self.rest.split_first_chunk()?;
-        self.rest = rest;
-        Some(bytes)
+        self.rest.array()
     }
 
     /// Fails unless the rest has that many items of `item_min` bytes, so that a forged count cannot exhaust memory.
@@ -106,7 +105,7 @@ impl<'a> Reader<'a> {
             let [byte] = *self.raw()?;
             count |= u64::from(byte & 0x7f) << shift;
             if byte < 0x80 {
-                return usize::try_from(count).ok().filter(|count| *count <= self.rest.len() / item_min);
+                return usize::try_from(count).ok().filter(|count| *count <= self.rest.0.len() / item_min);
             }
         }
         None
@@ -144,7 +143,7 @@ macro_rules! field {
             }
 
             #[inline]
-            fn take($from: &mut Reader<'_>) -> Option<Self> {
+            fn take($from: &mut Decoder<'_>) -> Option<Self> {
                 $take
             }
         }
@@ -203,7 +202,7 @@ field!(DepSet, |set, to| to.list(set.as_slice()), |from| {
 
 field!(Bytes, |bytes, to| to.count(bytes.len()).map(|()| to.out.extend_from_slice(bytes)), |from| {
     let length = from.count(1)?;
-    from.rest.split_off(..length).map(Self::copy_of)
+    from.rest.take(length).map(Self::copy_of)
 });
 
 field!(
@@ -254,7 +253,7 @@ impl<T: Field> Field for Option<T> {
         self.iter().try_for_each(|value| value.put(to))
     }
 
-    fn take(from: &mut Reader<'_>) -> Option<Self> {
+    fn take(from: &mut Decoder<'_>) -> Option<Self> {
         if bool::take(from)? { T::take(from).map(Some) } else { Some(None) }
     }
 }
@@ -264,7 +263,7 @@ impl<T: Field> Field for Vec<T> {
         to.list(self)
     }
 
-    fn take(from: &mut Reader<'_>) -> Option<Self> {
+    fn take(from: &mut Decoder<'_>) -> Option<Self> {
         from.few::<[T; 0]>(2).map(SmallVec::into_vec)
     }
 }
@@ -275,7 +274,7 @@ impl<A: Field, B: Field> Field for (A, B) {
         self.1.put(to)
     }
 
-    fn take(from: &mut Reader<'_>) -> Option<Self> {
+    fn take(from: &mut Decoder<'_>) -> Option<Self> {
         Some((A::take(from)?, B::take(from)?))
     }
 }
@@ -330,7 +329,7 @@ macro_rules! verbs {
             }
         }
 
-        fn $take(kind: u8, from: &mut Reader<'_>) -> Option<$type> {
+        fn $take(kind: u8, from: &mut Decoder<'_>) -> Option<$type> {
             match kind {
                 $($verb::KIND => $verb::take(from).map($type::$verb),)+
                 _ => None,
@@ -412,11 +411,11 @@ delta!(
     10 durability, 11 also_durable
 );
 
-fn whole<T>(body: &[u8], take: impl FnOnce(&mut Reader<'_>) -> Option<T>) -> Result<T, DecodeError> {
-    let from = &mut Reader { rest: body, keys: SmallVec::new(), own_time: Timestamp::NONE };
+fn whole<T>(body: &[u8], take: impl FnOnce(&mut Decoder<'_>) -> Option<T>) -> Result<T, DecodeError> {
+    let from = &mut Decoder { rest: Reader(body), keys: SmallVec::new(), own_time: Timestamp::NONE };
     match take(from) {
         Some(value) if from.rest.is_empty() => Ok(value),
         Some(_) => Err(DecodeError::Trailing),
-        None => Err(DecodeError::Body(format!("invalid or cut off at byte {}", body.len() - from.rest.len()))),
+        None => Err(DecodeError::Body(format!("invalid or cut off at byte {}", body.len() - from.rest.0.len()))),
     }
 }

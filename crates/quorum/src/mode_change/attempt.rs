@@ -1,13 +1,13 @@
 //! Copies one frozen range into Accord.
 
-use super::PageRequest;
 use super::copier::{Target, Task, TaskResult, View};
-use crate::Page;
-use crate::hardened::Mutant;
 use cql_txn::mode_change::{Batch, Converter};
 use cql_txn::{Outcome, decode_result};
 use protocol::message::{EntryPosition, ListKeys};
 use protocol::{Key, Micros, NodeSet, Range, Token};
+use quorum_protocol::hardened::Mutant;
+use quorum_protocol::merkle::Page;
+use quorum_protocol::message::PageRequest;
 use std::collections::VecDeque;
 
 /// After this long, an attempt ends as soon as it has copied a partition, unless its first page was slow to come.

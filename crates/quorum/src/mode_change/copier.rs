@@ -3,14 +3,14 @@
 //! Every node runs a copier. The lowest that is up freezes ranges, and any thaws one whose owner it does not hear. Two
 //! nodes that both take themselves for the lowest only void each other's steps.
 
-use super::PageRequest;
 use super::attempt::{Attempt, size_of_entry};
-use crate::Page;
-use crate::hardened::Mutant;
 use cql_txn::mode_change::{Frozen, ModeChange, step_body};
 use cql_txn::{ChangeKind, Outcome, Schema, decode_result, schema_key};
 use protocol::message::{EntryPosition, KeysListed, ListKeys};
 use protocol::{Blob, Key, Micros, NodeId, NodeSet, Range, TableId, Token, Topology, invariant};
+use quorum_protocol::hardened::Mutant;
+use quorum_protocol::merkle::Page;
+use quorum_protocol::message::PageRequest;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

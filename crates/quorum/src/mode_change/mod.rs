@@ -20,21 +20,5 @@ mod routes;
 
 pub use copier::{Copier, Task, TaskResult, View};
 pub use listing::{ListLeg, RoutedList};
+pub use quorum_protocol::message::PageRequest;
 pub use routes::{Leg, Route, Routed, Routes};
-
-use protocol::message::EntryPosition;
-use protocol::{Epoch, Range};
-use serde::{Deserialize, Serialize};
-
-/// Asks a replica for a page of a table that is changing its mode.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct PageRequest {
-    /// The start of the page. It also names the table.
-    pub from: EntryPosition,
-    /// The tokens of which the page has the entries that the replica holds.
-    pub range: Range,
-    /// The last epoch that has changed a shard. A replica with another placement refuses.
-    pub reshaped: Epoch,
-    /// The step that has frozen the range. Without one, the replica does not fence it, and the page is only an estimate.
-    pub step: Option<u64>,
-}

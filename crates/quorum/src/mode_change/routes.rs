@@ -2,11 +2,11 @@
 //!
 //! A coordinator's schema may be old. That is safe: a converted range stays converted, and the replicas refuse the rest.
 
-use crate::{Run, RunStep};
 use cql_txn::mode_change::plan_part;
 use cql_txn::{CqlSemantics, Schema, Storage};
 use protocol::message::ListKeys;
 use protocol::{Blob, Key, Range, Semantics, TableId, Timestamp, Token};
+use quorum_protocol::{Run, RunStep};
 use rustc_hash::FxHashMap;
 use std::sync::Arc;
 

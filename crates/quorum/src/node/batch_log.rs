@@ -5,11 +5,11 @@
 //! MessagePack. A tombstone removes it.
 
 use super::context::Context;
-use crate::codec::encoded;
-use crate::message::{Status, Write};
-use crate::query::{Answer, Query};
 use cql_txn::by_timestamp::{self, CellChange, Grace, RowChange};
 use protocol::{Bytes, Entry, Key, Micros, Range, SOLE_ENTRY, TableId};
+use quorum_protocol::codec::encoded;
+use quorum_protocol::message::{Status, Write};
+use quorum_protocol::query::{Answer, Query};
 use std::collections::BTreeMap;
 
 pub(super) const TABLE: TableId = TableId(3);
@@ -127,16 +127,17 @@ pub(super) fn query() -> Query {
 /// The write that has logged a batch, and the batch's own. `None` if the batch was removed or has expired.
 pub(super) fn open(key: &Key, answer: &[u8]) -> Option<(Write, Writes)> {
     let entries = Answer::decode(TABLE, &query(), answer)?.entries;
-    let (format, writes): (u8, Writes) = crate::decode(by_timestamp::first_value(&entries.first()?.1)?)?;
+    let (format, writes): (u8, Writes) = quorum_protocol::decode(by_timestamp::first_value(&entries.first()?.1)?)?;
     (format == FORMAT).then(|| (Write { key: key.clone(), entries, is_relayed: true, auth: None }, writes))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Config, Consistency, Effect, Failure, Input, Node, Outcome, Slices, Submission};
+    use crate::{Config, Effect, Failure, Input, Node, Outcome, Slices, Submission};
     use cql_txn::Schema;
     use protocol::{Epoch, NodeId, Now, Token, Topology};
+    use quorum_protocol::Consistency;
     use std::sync::Arc;
 
     const ONLY: NodeId = NodeId(1);

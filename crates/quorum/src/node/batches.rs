@@ -16,12 +16,12 @@ use super::coordinator::{Coordinator, ReplicaOrder, fail};
 use super::quorums::{Quorums, Shortfall};
 use super::write::Then;
 use super::{Done, Effect, Failure, Outcome, PERIOD};
-use crate::Consistency;
-use crate::hardened::Mutant;
-use crate::message::Write;
 use cql_txn::{Storage, by_timestamp};
 use protocol::message::{EntryPosition, FetchEntries};
 use protocol::{Entry, Key, Micros, NodeSet, Token, invariant};
+use quorum_protocol::Consistency;
+use quorum_protocol::hardened::Mutant;
+use quorum_protocol::message::Write;
 use std::collections::{BTreeMap, VecDeque};
 
 /// The most bytes of a batch in the log. With the cells' timestamps it may be larger than its statement.

@@ -2,9 +2,9 @@
 
 use super::context::Context;
 use super::{Culprit, Input};
-use crate::hardened::{Crypto, Policy};
-use crate::message::{Auth, Digest, Response, Status};
 use protocol::{Key, TableId};
+use quorum_protocol::hardened::{Crypto, Policy};
+use quorum_protocol::message::{Auth, Digest, Response, Status};
 use std::sync::Arc;
 
 /// A response whose signature is yet to be verified.

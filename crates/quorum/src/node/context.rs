@@ -7,12 +7,12 @@ use super::refill::Refills;
 use super::slices::{Content, Internal, Slices};
 use super::sources::{Comparison, Merges};
 use super::{Config, Counts, Culprit, Effect, Evidence};
-use crate::hardened::{Crypto, Policy, Rules};
-use crate::message::{Interval, Message};
 use auth::ClusterId;
 use cql_txn::mode_change::ModeChange;
 use cql_txn::{Schema, Storage};
 use protocol::{Bytes, ClusterVersion, Micros, NodeId, NodeSet, Now, TableId, Topology};
+use quorum_protocol::hardened::{Crypto, Policy, Rules};
+use quorum_protocol::message::{Interval, Message};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 

@@ -6,11 +6,10 @@
 
 use super::context::{Context, Origin};
 use super::{Done, Effect};
-use crate::hardened::Mutant;
-use crate::message::{Message, Status};
-use crate::mode_change::PageRequest;
 use protocol::message::{FetchEntries, ListKeys};
 use protocol::{Range, TableId, Token};
+use quorum_protocol::hardened::Mutant;
+use quorum_protocol::message::{Message, PageRequest, Status};
 use std::collections::BTreeMap;
 
 /// The most pages that a replica reads at once. A cluster usually has one copier, which asks for one.

@@ -15,9 +15,9 @@ use super::batch_log;
 use super::context::Context;
 use super::interface::Effect;
 use super::sources::{Comparison, Target, kind_of};
-use crate::hardened::{Mutant, Policy, faults_tolerated, quorum_size};
 use cql_txn::Storage;
 use protocol::{Epoch, Key, NodeId, NodeSet, Shard, TableId, Topology, invariant};
+use quorum_protocol::hardened::{Mutant, Policy, faults_tolerated, quorum_size};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

@@ -9,10 +9,10 @@ use super::coordinator::Coordinator;
 use super::quorums::Quorums;
 use super::slices::Content;
 use super::write::Then;
-use crate::codec::encoded;
-use crate::message::Write;
 use cql_txn::Storage;
 use protocol::{Bytes, NodeId, NodeSet, invariant};
+use quorum_protocol::codec::encoded;
+use quorum_protocol::message::Write;
 use std::collections::BTreeMap;
 
 /// The format byte, the time in microseconds since 1970 at which the hint expires, and the write.
@@ -95,7 +95,7 @@ impl Coordinator {
         target.in_flight = hints.len();
         target.is_drained &= hints.is_empty();
         for (number, bytes) in hints {
-            match crate::decode::<Hint<Write>>(&bytes) {
+            match quorum_protocol::decode::<Hint<Write>>(&bytes) {
                 Some((FORMAT, expiry, mut write)) if context.now.wall.0 < expiry => {
                     if Storage::is_hardened(write.key.table) {
                         // Under another policy, the replica might refuse a valid write for good.

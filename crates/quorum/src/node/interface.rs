@@ -1,14 +1,15 @@
 //! The inputs and effects of a [`super::Node`].
 
-use super::{Checked, Checking, Internal, Outgoing, Page, RangeRequest, Signing};
-use crate::hardened::{Audit, Audited, Policy};
-use crate::message::Message;
-use crate::mode_change::PageRequest;
-use crate::{Answer, Consistency, Forgery, Query};
+use super::{Checked, Checking, Internal, Outgoing, RangeRequest, Signing};
 use auth::{AdminPublic, ClusterId, NodeSecrets};
 use cql_txn::Schema;
+use hardened_server::{Audit, Audited, Forgery};
 use protocol::message::{FetchEntries, KeysListed, ListKeys, RangeRead, ReadRange};
 use protocol::{Blob, Bytes, Entry, Key, Micros, NodeId, NodeSet, TableId, Topology};
+use quorum_protocol::hardened::Policy;
+use quorum_protocol::merkle::Page;
+use quorum_protocol::message::{Message, PageRequest};
+use quorum_protocol::{Answer, Consistency, Query};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -61,7 +62,7 @@ pub enum Submission {
     ReadRange(Box<RangeRequest>),
     /// Like `List` on all replicas, which then refuse writes to the table for 15 s. Only for cluster version 2.
     Fence(ListKeys),
-    /// An encoded [`crate::message::Request`].
+    /// An encoded [`quorum_protocol::message::Request`].
     Relay {
         /// The bytes from the client.
         request: Vec<u8>,
@@ -129,7 +130,7 @@ pub enum Outcome {
     Listed(KeysListed),
     /// What the replicas of a range agree on, and the other partitions as unread.
     RangeRead(RangeRead),
-    /// An encoded [`crate::message::Reply`].
+    /// An encoded [`quorum_protocol::message::Reply`].
     Relayed(Vec<u8>),
     /// No result.
     Failed(Failure),
@@ -165,7 +166,7 @@ pub enum Input {
     Submit(u64, Submission),
     /// The result of the effect with this ticket.
     Done(u64, Done),
-    /// A [`crate::Backlog`] has dropped a write.
+    /// A [`hardened_server::Backlog`] has dropped a write.
     Forged(Forgery),
     /// The result of [`Effect::Sign`].
     Signed(Outgoing),
@@ -239,7 +240,7 @@ pub enum Effect {
     /// Answer the submission with this number.
     Answer(u64, Outcome),
     /// Merge entries into a partition. Later reads must see them. If [`super::Node::sealed`] knows the ticket, they must
-    /// pass through a [`crate::Backlog`].
+    /// pass through a [`hardened_server::Backlog`].
     Write(u64, Key, Vec<Entry>),
     /// Answer an encoded query.
     Read(u64, Key, Bytes),
@@ -333,6 +334,12 @@ pub struct Counts {
 }
 
 impl Counts {
+    /// Adds the signatures that `backlog` has verified.
+    pub fn add_backlog<T>(&mut self, backlog: &crate::Backlog<T>) {
+        self.verifications += backlog.verifications();
+        self.background_verifications += backlog.background_verifications();
+    }
+
     /// Adds the counters of another slice.
     pub fn add(&mut self, other: &Self) {
         self.writes += other.writes;

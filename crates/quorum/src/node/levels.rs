@@ -6,9 +6,9 @@
 use super::Failure;
 use super::context::Context;
 use super::coordinator::ReplicaOrder;
-use crate::Consistency;
-use crate::hardened::Mutant;
 use protocol::{NodeId, NodeSet};
+use quorum_protocol::Consistency;
+use quorum_protocol::hardened::Mutant;
 use smallvec::{SmallVec, smallvec};
 
 /// Sets of replicas, each with the number of them that must answer.

@@ -10,7 +10,6 @@ mod handover;
 mod hints;
 mod interface;
 mod levels;
-mod merkle;
 mod pages;
 mod peer_times;
 mod policy;
@@ -31,20 +30,19 @@ pub use checking::{Checked, Checking};
 pub use interface::{
     Config, Counts, Culprit, Done, Effect, Evidence, Failure, Input, Interceptor, NodeKeys, Outcome, Submission,
 };
-pub use merkle::Page;
 pub use range::RangeRequest;
 pub use signing::{Outgoing, Signing};
 pub use slices::{Internal, Slices};
 
-use crate::codec::encoded;
-use crate::hardened::Policy;
-use crate::message::{MALFORMED, Message, Reply, Request};
-use crate::{Backlog, Roots, Sealed};
 use context::Context;
 use coordinator::Coordinator;
 use cql_txn::Storage;
+use hardened_server::{Backlog, Sealed};
 use policy::Sender;
 use protocol::{Micros, NodeId, Now, invariant};
+use quorum_protocol::codec::encoded;
+use quorum_protocol::hardened::{Policy, Roots};
+use quorum_protocol::message::{MALFORMED, Message, Reply, Request};
 use repair::Repair;
 use replica::Replica;
 use shared_replica::SharedReplica;
@@ -52,11 +50,6 @@ use std::sync::Arc;
 
 /// The interval of background work: gossip of the policy, hints and repair.
 const PERIOD: Micros = Micros::from_secs(1);
-
-/// Whether `scope`, which is `keyspace` or `keyspace.table`, includes a table.
-pub(crate) fn is_in_scope(scope: &str, keyspace: &str, table: &str) -> bool {
-    scope.split_once('.').map_or(scope == keyspace, |named| named == (keyspace, table))
-}
 
 /// The state machine. It trusts no message about a hardened table, and nothing about those depends on Accord.
 pub struct Node {
@@ -134,7 +127,7 @@ impl Node {
     }
 
     /// Turns on a deliberate bug.
-    pub fn set_mutant(&mut self, mutant: Option<crate::hardened::Mutant>) {
+    pub fn set_mutant(&mut self, mutant: Option<quorum_protocol::hardened::Mutant>) {
         self.context.crypto.set_mutant(mutant);
     }
 
@@ -180,7 +173,7 @@ impl Node {
     }
 
     /// The state of the running or the last repair.
-    pub fn repair_progress(&self) -> crate::message::RepairProgress {
+    pub fn repair_progress(&self) -> quorum_protocol::message::RepairProgress {
         self.repair.progress()
     }
 
@@ -219,7 +212,7 @@ impl Node {
                 self.receive(from, message);
             }
             Input::Submit(ticket, Submission::Relay { request, is_operator, connection }) => {
-                self.relay(ticket, crate::decode(&request), is_operator, Sender::Connection(connection))
+                self.relay(ticket, quorum_protocol::decode(&request), is_operator, Sender::Connection(connection))
             }
             Input::Submit(ticket, submission) => coordinator.submit(context, ticket, submission),
             Input::Done(ticket, done) if repair.waits_for(ticket) => repair.on_done(context, ticket, done),
@@ -350,7 +343,7 @@ impl Node {
                 return replica.list_signed(context, ticket, list, &nonce, &auth);
             }
             Some(Request::Order(order)) => match gossip.check_order(context, from, &order) {
-                Ok(()) => return self.relay(ticket, crate::decode(&order.request), true, from),
+                Ok(()) => return self.relay(ticket, quorum_protocol::decode(&order.request), true, from),
                 Err(why) => Reply::Refused(why.to_owned()),
             },
             Some(Request::Repair(_) | Request::RepairProgress) if !is_operator => {

@@ -2,11 +2,11 @@
 
 use super::context::{Context, Origin};
 use super::coordinator::fail;
-use super::{Effect, Failure, Outcome, Page};
-use crate::format::Format;
-use crate::message::Message;
-use crate::mode_change::PageRequest;
+use super::{Effect, Failure, Outcome};
 use protocol::{Micros, NodeSet};
+use quorum_protocol::format::Format;
+use quorum_protocol::merkle::Page;
+use quorum_protocol::message::{Message, PageRequest};
 use std::collections::BTreeMap;
 
 struct Collecting {

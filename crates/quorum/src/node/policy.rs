@@ -2,9 +2,9 @@
 
 use super::Effect;
 use super::context::{Budgets, Context, NO_KEYS};
-use crate::hardened::{Attestation, Order, Policy};
-use crate::message::{MALFORMED, Message, Reply};
 use protocol::{Bytes, Micros, NodeId, NodeSet};
+use quorum_protocol::hardened::{Attestation, Order, Policy};
+use quorum_protocol::message::{MALFORMED, Message, Reply};
 use std::sync::Arc;
 
 /// What sending a policy costs a peer's budget, and what a wrong signature of the administrator costs its sender's.

@@ -7,9 +7,9 @@
 use super::Failure;
 use super::context::Context;
 use super::levels::Demands;
-use crate::Consistency;
-use crate::hardened::Mutant;
 use protocol::{Epoch, Key, NodeSet, Placement};
+use quorum_protocol::Consistency;
+use quorum_protocol::hardened::Mutant;
 use smallvec::smallvec;
 
 pub(super) struct Quorums {

@@ -11,13 +11,13 @@ use super::context::{Context, Origin};
 use super::coordinator::{Coordinator, ReplicaOrder, fail};
 use super::levels::Counting;
 use super::{Effect, Failure, Outcome};
-use crate::Consistency;
-use crate::codec::encoded;
-use crate::fingerprint::{self, Condition, Fingerprints, Task, UNKNOWN};
-use crate::hardened::Mutant;
-use crate::message::Message;
 use protocol::message::{KeysListed, ListKeys, RangeDeps, RangePart, RangeRead, ReadRange};
 use protocol::{Blob, Key, Micros, NodeId, NodeSet, Range, Timestamp, invariant};
+use quorum_protocol::Consistency;
+use quorum_protocol::codec::encoded;
+use quorum_protocol::fingerprint::{self, Condition, Fingerprints, Task, UNKNOWN};
+use quorum_protocol::hardened::Mutant;
+use quorum_protocol::message::Message;
 use std::collections::BTreeMap;
 
 /// A round may take this part of the coordinator's timeout.

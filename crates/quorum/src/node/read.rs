@@ -10,13 +10,13 @@ use super::levels::Counting;
 use super::quorums::Quorums;
 use super::write::Then;
 use super::{Culprit, Effect, Failure, Outcome};
-use crate::hardened::screen::{Judge, Merger, Screened, agreed, answer_of};
-use crate::hardened::{Mode, Resolver};
-use crate::message::{Digest, Form, Interval, Message, Read, Reply, Response, Status, Write};
-use crate::query::{Answer, Query, point};
 use cql_txn::Storage;
 use protocol::message::EntryPosition;
 use protocol::{Bytes, Entry, HEADER, NodeId, NodeSet, Span, invariant};
+use quorum_protocol::hardened::screen::{Judge, Merger, Screened, agreed, answer_of};
+use quorum_protocol::hardened::{Mode, Resolver};
+use quorum_protocol::message::{Digest, Form, Interval, Message, Read, Reply, Response, Status, Write};
+use quorum_protocol::query::{Answer, Query, point};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Round {

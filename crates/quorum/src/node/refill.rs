@@ -19,9 +19,9 @@ use super::context::Context;
 use super::handover::hardened_sources;
 use super::interface::Effect;
 use super::sources::{Comparison, Sources, Target, kind_of};
-use crate::hardened::{Mutant, faults_tolerated};
 use cql_txn::Storage;
 use protocol::{Micros, NodeId, NodeSet, Shard, TableId};
+use quorum_protocol::hardened::{Mutant, faults_tolerated};
 use std::collections::BTreeSet;
 
 /// The most tables that [`Effect::Refilled`] names.

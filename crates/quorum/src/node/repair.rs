@@ -4,16 +4,17 @@
 //! tables are verified by both sides; a peer that sends a forged one has therefore lied.
 
 use super::context::{Budgets, Context, Origin};
-use super::merkle::{LEAVES, Page, PageEntry};
 use super::peer_times::PeerTimes;
 use super::sources::{Comparison, Fill};
-use super::{Culprit, Done, Effect, is_in_scope};
-use crate::format::Format;
-use crate::hardened::{Audit, Audited, Mode, Policy, faults_tolerated};
-use crate::message::{Digest, Interval, Message, RepairProgress, Source};
+use super::{Culprit, Done, Effect};
 use cql_txn::Storage;
+use hardened_server::{Audit, Audited};
 use protocol::message::{EntryPosition, FetchEntries};
 use protocol::{Key, Micros, NodeId, Range, StreamPace, TableId, Token, invariant, paranoid};
+use quorum_protocol::format::Format;
+use quorum_protocol::hardened::{Mode, Policy, faults_tolerated, is_in_scope};
+use quorum_protocol::merkle::{LEAVES, Page, PageEntry};
+use quorum_protocol::message::{Digest, Interval, Message, RepairProgress, Source};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 

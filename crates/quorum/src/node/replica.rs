@@ -1,20 +1,19 @@
 //! Serves reads and writes. For a hardened table, it checks each request itself and authenticates its answer.
 
-use super::batch_log;
 use super::context::{Budgets, Context, Origin};
 use super::fence::PageServer;
-use super::{Culprit, Done, Effect, Outgoing, Signing};
-use crate::codec::encoded;
-use crate::format::Format;
-use crate::hardened::envelope::{envelopes, standing};
-use crate::hardened::screen::{Judge, Verdict, stripped};
-use crate::hardened::{CUSTODIAN, Crypto, ENVELOPES_MAX, Mode, Mutant, Policy, Rules, Standing, is_register};
-use crate::message::{Auth, Digest, Form, Message, Read, Response, Statement, Status, Write};
-use crate::query::Query;
-use crate::{Forgery, Sealed};
+use super::{Culprit, Done, Effect, Outgoing, Signing, batch_log};
 use cql_txn::Storage;
+use hardened_server::{Forgery, Sealed};
 use protocol::message::{ListKeys, ReadRange};
 use protocol::{Bytes, Key, Micros, NodeId, TableId, invariant, paranoid};
+use quorum_protocol::codec::encoded;
+use quorum_protocol::format::Format;
+use quorum_protocol::hardened::envelope::{envelopes, standing};
+use quorum_protocol::hardened::screen::{Judge, Verdict, stripped};
+use quorum_protocol::hardened::{CUSTODIAN, Crypto, ENVELOPES_MAX, Mode, Mutant, Policy, Rules, Standing, is_register};
+use quorum_protocol::message::{Auth, Digest, Form, Message, Read, Response, Statement, Status, Write};
+use quorum_protocol::query::Query;
 use rustc_hash::FxHashMap;
 use std::collections::BTreeMap;
 use std::sync::Arc;

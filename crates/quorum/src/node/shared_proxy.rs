@@ -2,9 +2,9 @@
 
 use super::context::Context;
 use super::coordinator::{Coordinator, Operation, reply};
-use crate::hardened::SHARED_READS_MAX;
-use crate::message::{Form, MALFORMED, Message, Reply, Response, SharedRead, Status};
 use protocol::NodeSet;
+use quorum_protocol::hardened::SHARED_READS_MAX;
+use quorum_protocol::message::{Form, MALFORMED, Message, Reply, Response, SharedRead, Status};
 
 pub(super) struct Relaying {
     ticket: u64,

@@ -7,11 +7,11 @@ use super::context::{Context, Origin};
 use super::replica::{PENDING_MAX, Pending, check_reader, refuse, respond, rules_for, sealer};
 use super::slices::{Content, Internal};
 use super::{Done, Effect};
-use crate::hardened::screen::stripped;
-use crate::hardened::{Crypto, Mode, SHARED_READS_MAX, SharedAnswers};
-use crate::message::{Digest, Form, SharedRead, Statement, Status};
-use crate::query::Query;
 use protocol::{Bytes, Key, NodeId, TableId, invariant};
+use quorum_protocol::hardened::screen::stripped;
+use quorum_protocol::hardened::{Crypto, Mode, SHARED_READS_MAX, SharedAnswers};
+use quorum_protocol::message::{Digest, Form, SharedRead, Statement, Status};
+use quorum_protocol::query::Query;
 use rustc_hash::FxHashMap;
 use std::collections::BTreeMap;
 

@@ -3,9 +3,9 @@
 use super::Input;
 use super::context::{Context, Origin};
 use super::coordinator::reply;
-use crate::hardened::{Crypto, Policy};
-use crate::message::{Digest, Message, Reply, Response};
 use protocol::TableId;
+use quorum_protocol::hardened::{Crypto, Policy};
+use quorum_protocol::message::{Digest, Message, Reply, Response};
 use std::sync::Arc;
 
 /// A response and its receiver.

@@ -6,16 +6,15 @@
 //! confirms, attests or announces it, and no request that follows one of those is served under an older view. For the
 //! same reason, the host must pass a listing, a range read or a scan through the queue of each slice that it reads.
 
-use super::batch_log;
 use super::fence::Fences;
 use super::handover::Handover;
 use super::refill::Refills;
 use super::shared_replica::Member;
-use super::{Effect, Evidence, Input, Node, Submission};
-use crate::hardened::{Mutant, Policy};
-use crate::message::{Digest, Interval, Message, Request, SharedRead};
+use super::{Effect, Evidence, Input, Node, Submission, batch_log};
 use cql_txn::Storage;
 use protocol::{Bytes, Key, Micros, NodeId, TableId, Token, invariant};
+use quorum_protocol::hardened::{Mutant, Policy};
+use quorum_protocol::message::{Digest, Interval, Message, Request, SharedRead};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -119,7 +118,7 @@ impl Slices {
             Input::DataCentres(members) => return to_all(&|| Input::DataCentres(members.clone())),
             Input::Tick => return to_all(&|| Input::Tick),
             Input::Submit(number, Submission::Relay { request, .. }) if Request::is_read_or_write(request) => {
-                let request = crate::decode(request);
+                let request = quorum_protocol::decode(request);
                 let slice = match &request {
                     Some(Request::Write { write, .. }) => Some(self.of_key(&write.key)),
                     Some(Request::Read { read, .. }) => Some(self.of_key(&read.key)),

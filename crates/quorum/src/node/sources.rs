@@ -4,10 +4,10 @@
 //! so each page names its sender's epoch, and a change of this node's placement discards all progress.
 
 use super::context::Context;
-use crate::message::Source;
 use cql_txn::Storage;
 use protocol::message::EntryPosition;
 use protocol::{Key, Micros, NodeId, NodeSet, Range, Shard, TableId, Token};
+use quorum_protocol::message::Source;
 use std::collections::BTreeMap;
 
 /// The least time between two attempts to merge a table from one peer.

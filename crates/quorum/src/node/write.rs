@@ -6,9 +6,9 @@ use super::context::Context;
 use super::coordinator::{Coordinator, Operation, fail, reply};
 use super::quorums::{Quorums, Shortfall};
 use super::{Effect, Failure, Outcome};
-use crate::hardened::Mutant;
-use crate::message::{Message, Reply, Response, Status, Write};
 use protocol::{NodeId, NodeSet, invariant, paranoid};
+use quorum_protocol::hardened::Mutant;
+use quorum_protocol::message::{Message, Reply, Response, Status, Write};
 
 /// Who waits for a write.
 pub(super) enum Then {

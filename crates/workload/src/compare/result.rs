@@ -7,7 +7,6 @@ use serde_json::Value;
 
 use crate::error::Error;
 use crate::measure::{Measure, Metrics};
-use crate::text_file;
 use crate::ticker::SeriesPoint;
 
 /// The fields of a run report that a comparison uses.
@@ -24,7 +23,7 @@ const IGNORED_OPTIONS: [&str; 3] = ["seed", "keyspace", "trace_every"];
 impl RunResult {
     pub(super) fn read(path: &Path) -> Result<Self, Error> {
         let fail = |reason: String| Error::Result { path: path.to_owned(), reason };
-        let text = text_file::read(path).map_err(|error| fail(error.to_string()))?;
+        let text = files::read_text(path).map_err(|error| fail(error.to_string()))?;
         serde_json::from_str(&text).map_err(|error| fail(format!("not a run report: {error}")))
     }
 

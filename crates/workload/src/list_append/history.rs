@@ -7,7 +7,6 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
-use crate::text_file;
 
 /// All operations of a finished run. `accordd sim check` verifies the saved file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,7 +66,7 @@ impl History {
     /// *Errors*: [`Error::History`], with the line and column of a parse error.
     pub fn load(path: &Path) -> Result<Self, Error> {
         let fail = |reason: String| Error::History { path: path.to_owned(), reason };
-        let text = text_file::read(path).map_err(|error| fail(error.to_string()))?;
+        let text = files::read_text(path).map_err(|error| fail(error.to_string()))?;
         serde_json::from_str(&text).map_err(|error| fail(error.to_string()))
     }
 }

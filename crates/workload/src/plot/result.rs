@@ -6,7 +6,6 @@ use std::path::Path;
 use serde::Deserialize;
 
 use crate::error::Error;
-use crate::text_file;
 
 /// The report fields used by plots; see [`RunReport`](crate::RunReport) for their meaning.
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -89,7 +88,7 @@ pub(crate) struct Sample {
 impl RunResult {
     /// Reads a report. Returns [`Error::Plot`] if the file is unreadable or is not a run report.
     pub(crate) fn read(path: &Path, name: Option<String>) -> Result<Self, Error> {
-        let text = text_file::read(path).map_err(|error| Error::plot(path, error.to_string()))?;
+        let text = files::read_text(path).map_err(|error| Error::plot(path, error.to_string()))?;
         let result = Self::parse(&text).map_err(|reason| Error::plot(path, reason))?;
         Ok(Self { name, ..result })
     }

@@ -2,7 +2,7 @@
 //! unknown outcome.
 
 use std::collections::BTreeSet;
-use std::io::{BufWriter, Write};
+use std::io::Write;
 use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -11,7 +11,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
 use crate::simplebank::plan::{Account, Transaction};
-use crate::text_file;
 
 /// Maximum number of customers in a ledger. Each takes 48 bytes of memory.
 const CUSTOMERS_MAX: u64 = 50_000_000;
@@ -157,13 +156,11 @@ impl Ledger {
     /// The file has a JSON header line, one line per changed customer (the id and six numbers), and a final `end COUNT`
     /// line.
     pub fn save(&self, path: &Path) -> Result<(), Error> {
-        let temporary = path.with_extension("partial");
-        let written = self.write(&temporary).and_then(|()| std::fs::rename(&temporary, path));
+        let written = files::replace(path, |file| self.write(file));
         written.map_err(|error| Error::Ledger { path: path.to_owned(), reason: error.to_string() })
     }
 
-    fn write(&self, path: &Path) -> std::io::Result<()> {
-        let mut file = BufWriter::new(std::fs::File::create(path)?);
+    fn write(&self, file: &mut dyn Write) -> std::io::Result<()> {
         writeln!(file, "{}", serde_json::to_string(&self.head)?)?;
         let mut count = 0u64;
         for (id, entry) in self.entries.iter().enumerate() {
@@ -173,8 +170,7 @@ impl Ledger {
                 count += 1;
             }
         }
-        writeln!(file, "end {count}")?;
-        file.into_inner().map_err(std::io::IntoInnerError::into_error)?.sync_all()
+        writeln!(file, "end {count}")
     }
 
     /// Reads a file written by [`Ledger::save`].
@@ -182,7 +178,7 @@ impl Ledger {
     /// *Errors*: [`Error::Ledger`] if a line is malformed or the file is truncated.
     pub fn load(path: &Path) -> Result<Self, Error> {
         let fail = |reason: String| Error::Ledger { path: path.to_owned(), reason };
-        let text = text_file::read(path).map_err(|error| fail(error.to_string()))?;
+        let text = files::read_text(path).map_err(|error| fail(error.to_string()))?;
         let mut lines = text.lines();
         let first = lines.next().unwrap_or_default();
         let head: Head = serde_json::from_str(first).map_err(|error| fail(format!("line 1: {error}")))?;

@@ -16,7 +16,6 @@ use crate::simplebank::init::init;
 use crate::simplebank::rows::{Customer, Reader};
 use crate::simplebank::run::{run, workload_info};
 use crate::sweep::{Point, PointReport, SweepArgs, SweepReport, plan};
-use crate::text_file;
 
 /// Runs a sweep. Points that already have a report are skipped, so an interrupted sweep resumes.
 ///
@@ -93,7 +92,7 @@ fn kept(path: &Path, point: &Point) -> Result<Option<Metrics>, Error> {
         workload: serde_json::Value,
         totals: Metrics,
     }
-    let text = match text_file::read(path) {
+    let text = match files::read_text(path) {
         Ok(text) => text,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(file_error(path, error)),
@@ -115,10 +114,8 @@ fn kept(path: &Path, point: &Point) -> Result<Option<Metrics>, Error> {
 
 /// Writes a report atomically.
 fn save(path: &Path, result: RunReport) -> Result<(), Error> {
-    let temporary = path.with_extension("partial");
     let text = Report::Run(Box::new(result)).json();
-    let written = std::fs::write(&temporary, text).and_then(|()| std::fs::rename(&temporary, path));
-    written.map_err(|error| file_error(path, error))
+    files::replace(path, |file| file.write_all(text.as_bytes())).map_err(|error| file_error(path, error))
 }
 
 fn file_error(path: &Path, error: impl ToString) -> Error {

@@ -44,7 +44,7 @@ impl Workers {
     /// The counters of the backlog and of the slices after the first.
     pub(super) fn counts(&self) -> Counts {
         let mut counts = Counts::default();
-        self.backlog.count(&mut counts);
+        counts.add_backlog(&self.backlog);
         for (machine, _) in &self.others {
             counts.add(&machine.counts());
         }
@@ -160,9 +160,9 @@ impl World {
                     self.merge(node, &key, &entries);
                     self.step(node, Input::Done(ticket, Done::Stored));
                 }
-                Ready::Report(input) => {
+                Ready::Forged(forgery) => {
                     self.report.add("forged writes dropped", 1);
-                    self.step(node, input);
+                    self.step(node, Input::Forged(forgery));
                 }
                 Ready::Start(effect) => self.read_rows(node, effect),
             }

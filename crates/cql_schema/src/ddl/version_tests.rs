@@ -1,0 +1,104 @@
+//! DDL at each cluster version, and the pinned bytes of the version 2 formats.
+
+use super::*;
+use crate::{Setting, TransactionalMode, testing};
+use ClusterVersion::{V1, V2};
+
+fn run(schema: &Schema, text: &str, version: ClusterVersion) -> Result<Schema, Error> {
+    let body = testing::ddl(schema, text).encode(schema, version)?;
+    assert!(body.version <= version as u8, "{text}");
+    Schema::decode(&apply_body(schema, &body)?.0.encode())
+}
+
+fn run_all(texts: &[&str], version: ClusterVersion) -> Schema {
+    let keyspace = "CREATE KEYSPACE bank WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 1}";
+    [keyspace].iter().chain(texts).fold(Schema::new(1), |schema, text| run(&schema, text, version).expect(text))
+}
+
+#[test]
+fn version_1_accepts_what_the_first_release_accepts() {
+    let setup = ["CREATE TYPE a (x int)", "CREATE TYPE b (x frozen<a>)", "CREATE TABLE t (p int PRIMARY KEY, v int)"];
+    for (text, class) in [
+        ("DROP TYPE a", Class::Invalid),
+        ("CREATE TYPE c (x a)", Class::Invalid),
+        ("ALTER TABLE t ADD w list<counter>", Class::Invalid),
+        ("ALTER TABLE t ADD w frozen<int>", Class::Syntax),
+        ("ALTER TABLE t WITH gc_grace_seconds = -1 AND default_time_to_live = 0", Class::Config),
+    ] {
+        assert_eq!(run(&run_all(&setup, V1), text, V1).expect(text).version, 5, "{text}");
+        assert_eq!(run(&run_all(&setup, V2), text, V2).expect_err(text).class, class, "{text}");
+    }
+}
+
+#[test]
+fn features_unknown_to_the_first_release_wait_for_version_2() {
+    let schema = run_all(&["CREATE TABLE t (p int PRIMARY KEY, v int,) WITH memtable = 'default'"], V1);
+    assert_eq!(schema.table("bank", "t").unwrap().transactional_mode, TransactionalMode::Full);
+    for text in [
+        "ALTER TABLE t WITH default_time_to_live = 60",
+        "CREATE TABLE u (p int PRIMARY KEY) WITH default_time_to_live = 60",
+        "ALTER TABLE t DROP IF EXISTS v",
+        "ALTER TABLE t RENAME IF EXISTS p TO q",
+    ] {
+        assert!(run(&schema, text, V1).expect_err(text).message.contains("cluster version 2"), "{text}");
+        assert_eq!(run(&schema, text, V2).expect(text).version, schema.version + 1);
+    }
+}
+
+#[test]
+fn timeuuid_columns_get_the_signed_order_from_version_2() {
+    use cql_value::Type;
+    for (version, expected) in [(V1, Type::TimeUuid), (V2, Type::SignedTimeUuid)] {
+        let schema =
+            run_all(&["CREATE TABLE t (p timeuuid PRIMARY KEY)", "ALTER TABLE t ADD e set<timeuuid>"], version);
+        let table = schema.table("bank", "t").unwrap();
+        assert_eq!(table.column("p").unwrap().ty, expected);
+        assert_eq!(table.column("e").unwrap().ty, Type::Set(Box::new(expected)));
+    }
+}
+
+#[test]
+fn a_schema_with_unvalidated_definitions_stays_usable() {
+    let create = "CREATE TABLE IF NOT EXISTS t (p int PRIMARY KEY) WITH caching = 'x' AND gc_grace_seconds = 'y'";
+    let schema = run_all(&[create, "CREATE TYPE z (x int)", "CREATE TYPE a (x z)", "DROP TYPE z"], V1);
+    assert_eq!(schema.table("bank", "t").unwrap().settings(), Setting::defaults());
+    assert_eq!(run(&schema, create, V2).unwrap(), schema);
+    let types = schema.keyspaces["bank"].types_in_dependency_order();
+    let fields: Vec<String> = types.iter().flat_map(|ty| ty.field_declarations()).map(|(_, ty)| ty).collect();
+    assert_eq!(fields, ["int", "frozen<z>"]);
+}
+
+#[test]
+fn a_table_cannot_use_a_type_that_was_dropped_concurrently() {
+    let schema = run_all(&["CREATE TYPE a (x int)"], V2);
+    let create = testing::ddl(&schema, "CREATE TABLE t (p int PRIMARY KEY, v list<frozen<a>>)");
+    let error = apply_ddl(&run(&schema, "DROP TYPE a", V2).unwrap(), &create).unwrap_err();
+    assert_eq!(error.message, "type bank.a was dropped or altered by a concurrent statement");
+}
+
+#[test]
+fn nested_user_types_cannot_expand_without_bound() {
+    let create = |name: &str, field: &str| format!("CREATE TYPE {name} (x tuple<{}>)", [field; 1000].join(", "));
+    let schema = run_all(&[&create("a", "int")], V2);
+    let error = testing::resolve(&schema, &create("b", "a")).unwrap_err();
+    assert!(error.message.contains("expand to more than"), "{error}");
+}
+
+#[test]
+fn version_2_formats_are_pinned() {
+    let schema = testing::schema();
+    for (text, change) in [
+        (
+            "ALTER TABLE t WITH default_time_to_live = 60",
+            &b"\x81\xa4With\x92\xc0\x81\xb4default_time_to_live\xa260"[..],
+        ),
+        ("ALTER TABLE t DROP IF EXISTS v", &b"\x81\xacDropIfExists\x91\xa1v"[..]),
+        ("ALTER TABLE t RENAME IF EXISTS p TO q", b"\x81\xaeRenameIfExists\x91\x92\xa1p\xa1q"),
+    ] {
+        let body = testing::ddl(&schema, text).encode(&schema, V2).unwrap();
+        assert_eq!(
+            (body.version, body.bytes.to_vec()),
+            (2, [b"\x81\xaaAlterTable\x94\xa4bank\xa1t\xc2", change].concat())
+        );
+    }
+}

@@ -1,0 +1,79 @@
+//! Which tables the feed captures, and when the schema has changed. It needs cluster version 3.
+
+use super::options::parse_boolean;
+use super::{Schema, Storage, Table};
+use crate::ddl::Change;
+use protocol::{Hlc, Timestamp};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+pub(crate) const CDC: &str = "cdc";
+
+/// The stored option which shows that `cdc` was set at cluster version 3. Earlier coordinators ignore `cdc`, so it could
+/// not take effect at one point of an upgrade. No statement can name this option.
+const CAPTURE: &str = "cdc:capture";
+
+/// The part of the schema that concerns the feed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct FeedState {
+    /// The execution time of the last change to the schema; zero if no table has ever been captured.
+    pub changed_at: Hlc,
+    /// Whether all transactional tables are captured, for a continuous backup.
+    pub captures_all: bool,
+}
+
+impl FeedState {
+    pub(super) fn is_unused(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+/// Whether `options` set `cdc = true`.
+pub(crate) fn asks_for_feed(options: &BTreeMap<String, String>) -> bool {
+    options.get(CDC).and_then(|text| parse_boolean(text)) == Some(true)
+}
+
+/// Makes `cdc = true` in `options` take effect. Returns whether that changed them.
+pub(crate) fn activate_feed(options: &mut BTreeMap<String, String>) -> bool {
+    asks_for_feed(options) && options.insert(CAPTURE.to_owned(), "true".to_owned()).is_none()
+}
+
+impl Table {
+    /// Whether consumers of the feed get the changes of this table.
+    pub fn has_feed(&self) -> bool {
+        self.is_marked_for_feed() && self.storage() == Storage::Accord
+    }
+
+    /// Sets `cdc = false`.
+    pub fn remove_feed(&mut self) {
+        self.options.retain(|name, _| name != CDC && name != CAPTURE);
+    }
+
+    fn is_marked_for_feed(&self) -> bool {
+        self.options.contains_key(CAPTURE) && asks_for_feed(&self.options)
+    }
+}
+
+impl Schema {
+    /// Whether replicas keep the writes to `table` for the feed or for a continuous backup.
+    pub fn captures(&self, table: &Table) -> bool {
+        table.has_feed() || (self.feed.captures_all && table.storage() == Storage::Accord)
+    }
+
+    /// Records the time of the statement that has made `change`, once any table is captured.
+    pub fn stamp(&mut self, change: &Change, at: Timestamp) {
+        let has_feed = self.table(&change.keyspace, &change.table).is_some_and(Table::is_marked_for_feed);
+        if has_feed || !self.feed.is_unused() {
+            self.feed.changed_at = at.hlc();
+        }
+    }
+
+    /// Makes `cdc` lose its effect, for a cluster below version 3.
+    pub fn remove_feeds(&mut self) {
+        self.feed = FeedState::default();
+        let marked = self.tables().filter(|(_, table)| table.options.contains_key(CAPTURE));
+        for (keyspace, table) in Vec::from_iter(marked.map(|(of, table)| (of.name.clone(), table.name.clone()))) {
+            self.keyspaces[&keyspace].tables[&table].options.remove(CAPTURE);
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! The DDL statements that every node can execute at cluster version 1.
+
+use crate::ddl::{Ddl, TableChange};
+use crate::options::{self, DEFAULT_TTL};
+use crate::{Setting, Table};
+use cql_value::Type;
+use cql_value::error::{At, Error};
+
+/// Options that the first release refuses, and that can therefore be validated at every cluster version.
+const LATER_OPTIONS: [&str; 5] = ["auto_repair", DEFAULT_TTL, "extensions", "id", "memtable"];
+
+/// Refuses what a node of the first release could not execute, and accepts all that it accepts.
+pub(crate) fn validate(ddl: &Ddl) -> Result<(), Error> {
+    let too_early = |what: &str| {
+        Error::invalid(
+            At::NOWHERE,
+            format!("{what} requires cluster version 2; upgrade and start every node, then retry"),
+        )
+    };
+    if let Some(feature) = later_feature(ddl) {
+        return Err(too_early(feature));
+    }
+    let (Ddl::CreateTable { table: Table { options, .. }, .. }
+    | Ddl::AlterTable { change: TableChange::With { options, .. }, .. }) = ddl
+    else {
+        return Ok(());
+    };
+    for (name, text) in options.iter().filter(|(name, _)| LATER_OPTIONS.contains(&name.as_str())) {
+        // A node of the first release would coordinate writes that never expire.
+        if options::parse(name, text)? != Setting::Int(0) && name == DEFAULT_TTL {
+            return Err(too_early(DEFAULT_TTL));
+        }
+    }
+    Ok(())
+}
+
+/// Whether a body of version 1 may hold the statement.
+pub(crate) fn can_encode(ddl: &Ddl) -> bool {
+    later_feature(ddl).is_none()
+}
+
+/// The part of the statement that the first release cannot decode, if any.
+fn later_feature(ddl: &Ddl) -> Option<&'static str> {
+    let is_new = |ty: &Type| ty.has(&|ty| matches!(ty, Type::Duration | Type::Vector(..)));
+    let has_new_type = match ddl {
+        Ddl::AlterTable { change: TableChange::DropIfExists(_) | TableChange::RenameIfExists(_), .. } => {
+            return Some("IF EXISTS on a column");
+        }
+        Ddl::CreateTable { table, .. } if table.columns.iter().any(|column| column.ty == Type::Counter) => {
+            return Some("a counter");
+        }
+        Ddl::AlterTable { change: TableChange::AddChecked { .. } | TableChange::Check { .. }, .. } => {
+            return Some("a CHECK constraint");
+        }
+        Ddl::AlterTable { change: TableChange::BeginModeChange { .. } | TableChange::ModeStep { .. }, .. } => {
+            return Some("changing the mode of a table with rows");
+        }
+        Ddl::AlterType { .. } => return Some("ALTER TYPE"),
+        Ddl::CreateIndex { .. } | Ddl::DropIndex { .. } => return Some("an index"),
+        Ddl::CaptureAll(_) => return Some("a continuous backup"),
+        Ddl::CreateTable { table: Table { columns, .. }, .. }
+        | Ddl::AlterTable { change: TableChange::Add { columns, .. }, .. } => {
+            columns.iter().any(|column| is_new(&column.ty))
+        }
+        Ddl::CreateType { ty, .. } => ty.fields.iter().any(|(_, field)| is_new(field)),
+        _ => false,
+    };
+    has_new_type.then_some("a duration or vector").or_else(|| ddl.v2_keyspace_feature())
+}

@@ -1,0 +1,62 @@
+//! Warnings about options that are stored, but do not do what they do in Cassandra.
+
+use crate::ddl::{Ddl, TableChange};
+use crate::feed::asks_for_feed;
+use crate::{Schema, Setting, Storage, TransactionalMode, options};
+use protocol::ClusterVersion;
+use std::collections::BTreeMap;
+
+/// The table options on which applications rely, each with what accordd does instead. Others only tune Cassandra.
+const WITHOUT_EFFECT: [(&str, &str); 2] = [
+    ("fast_path", "the option of the keyspace applies"),
+    ("read_repair", "a read always repairs the replicas that it has asked"),
+];
+
+impl Ddl {
+    /// What the client should know although the statement succeeds. Default values, which every schema dump has, give none.
+    pub fn warnings(&self) -> Vec<String> {
+        match self {
+            Self::CreateKeyspace { durable_writes: false, .. }
+            | Self::AlterKeyspace { durable_writes: Some(false), .. } => {
+                vec!["durable_writes = false has no effect: every write goes to the journal".to_owned()]
+            }
+            Self::CreateTable { table, .. } => of_options(&table.options),
+            Self::AlterTable { change: TableChange::With { options, .. }, .. } => of_options(options),
+            _ => Vec::new(),
+        }
+    }
+
+    /// The warning for a `cdc = true` that starts no feed.
+    pub fn feed_warning(&self, schema: &Schema, cluster: ClusterVersion) -> Option<String> {
+        let (options, is_transactional) = match self {
+            Self::CreateTable { table, .. } => (&table.options, table.storage() == Storage::Accord),
+            Self::AlterTable { keyspace, name, change: TableChange::With { mode, options }, .. } => {
+                let table = schema.table(keyspace, name)?;
+                let becomes = *mode == Some(TransactionalMode::Full) || table.mode_change().is_some();
+                (options, becomes || table.storage() == Storage::Accord)
+            }
+            _ => return None,
+        };
+        let why = if !is_transactional {
+            "only transactional tables have a feed"
+        } else if cluster < ClusterVersion::V3 {
+            "the feed needs cluster version 3; set the option again after the upgrade"
+        } else {
+            return None;
+        };
+        asks_for_feed(options).then(|| format!("cdc = true is stored but has no effect: {why}"))
+    }
+}
+
+fn of_options(given: &BTreeMap<String, String>) -> Vec<String> {
+    let mut warnings = Vec::new();
+    let defaults = Setting::defaults();
+    for (name, value) in options::settings(given) {
+        if let Some((_, instead)) = WITHOUT_EFFECT.iter().find(|(known, _)| *known == name)
+            && !defaults.iter().any(|(known, default)| *known == name && *default == value)
+        {
+            warnings.push(format!("{name} = {value} is stored but has no effect: {instead}"));
+        }
+    }
+    warnings
+}

@@ -1,0 +1,84 @@
+//! Parses the constraints of a column.
+
+use super::Parser;
+use crate::ast::{Constraint, ConstraintKind, Name};
+use crate::lexer::Symbol;
+use cql_value::error::Error;
+
+/// The most constraints of one column.
+const CONSTRAINTS_MAX: usize = 32;
+
+/// Parses the stored text of a column's constraints.
+pub fn parse_constraints(text: &str) -> Result<Vec<Constraint>, Error> {
+    let mut parser = Parser::new(text)?;
+    let constraints = parser.constraints()?;
+    parser.expect_end().map(|()| constraints)
+}
+
+impl Parser<'_> {
+    /// Parses `[NOT NULL] [CHECK constraint AND …]`.
+    pub(super) fn column_constraints(&mut self) -> Result<Vec<Constraint>, Error> {
+        let mut constraints = Vec::new();
+        if self.is_word("not") {
+            constraints.push(self.constraint()?);
+        }
+        if self.accept_word("check")? {
+            constraints.extend(self.constraints()?);
+        }
+        if constraints.len() > CONSTRAINTS_MAX {
+            return Err(too_many(&constraints[CONSTRAINTS_MAX]));
+        }
+        Ok(constraints)
+    }
+
+    fn constraints(&mut self) -> Result<Vec<Constraint>, Error> {
+        let mut constraints = vec![self.constraint()?];
+        while self.accept_word("and")? {
+            let next = self.constraint()?;
+            if constraints.len() == CONSTRAINTS_MAX {
+                return Err(too_many(&next));
+            }
+            constraints.push(next);
+        }
+        if self.is_word("or") {
+            return Err(Error::syntax(self.token.at, "constraints can be combined only with AND"));
+        }
+        Ok(constraints)
+    }
+
+    fn constraint(&mut self) -> Result<Constraint, Error> {
+        let at = self.token.at;
+        if self.accept_word("not")? {
+            return self.expect_word("null").map(|()| Constraint { kind: ConstraintKind::NotNull, at });
+        }
+        if self.accept(Symbol::Open)? {
+            let message = "a constraint follows its column's type and has no parentheses, as in `n int CHECK n > 0`";
+            return Err(Error::syntax(at, message));
+        }
+        let name = self.name("a column or constraint function")?;
+        let is_call = self.accept(Symbol::Open)?;
+        if is_call && !self.accept(Symbol::Close)? {
+            let name = name.text.to_ascii_uppercase();
+            return Err(Error::syntax(
+                self.token.at,
+                format!("a constraint applies to its own column; write {name}()"),
+            ));
+        }
+        let kind = match self.attempt(Self::comparison) {
+            Ok(comparison) if is_call => ConstraintKind::Function(name, comparison, self.signed()?),
+            Ok(comparison) => ConstraintKind::Compare(name, comparison, self.signed()?),
+            Err(_) if name.text == "json" => ConstraintKind::Json,
+            Err(_) => return Err(unknown(&name)),
+        };
+        Ok(Constraint { kind, at })
+    }
+}
+
+fn too_many(first_excess: &Constraint) -> Error {
+    Error::invalid(first_excess.at, format!("a column cannot have more than {CONSTRAINTS_MAX} constraints"))
+}
+
+fn unknown(name: &Name) -> Error {
+    let message = format!("constraint {} needs a comparison; only NOT NULL and JSON stand alone", name.text);
+    Error::invalid(name.at, message)
+}

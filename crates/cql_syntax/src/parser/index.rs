@@ -1,0 +1,50 @@
+//! Parses CREATE INDEX.
+
+use super::Parser;
+use crate::ast::{CreateIndex, IndexTarget};
+use crate::lexer::{Kind, Symbol};
+use cql_value::error::Error;
+
+impl Parser<'_> {
+    /// Parses the rest of a statement that starts with CREATE, from CUSTOM or INDEX on.
+    pub(super) fn create_index(&mut self) -> Result<CreateIndex, Error> {
+        let is_custom = self.accept_word("custom")?;
+        self.expect_word("index")?;
+        let if_not_exists = self.if_not_exists()?;
+        let name = if self.is_word("on") { None } else { Some(self.name("an index")?) };
+        self.expect_word("on")?;
+        let table = self.table_name()?;
+        self.expect(Symbol::Open)?;
+        let target = self.index_target()?;
+        let column = self.name("a column")?;
+        if target.is_some() {
+            self.expect(Symbol::Close)?;
+        }
+        if self.is(Symbol::Comma) {
+            return Err(self.refused("indexes on several columns"));
+        }
+        self.expect(Symbol::Close)?;
+        let class = if self.accept_word("using")? { Some(self.option_constant()?) } else { None };
+        if is_custom && class.is_none() {
+            return Err(Error::config(self.token.at, "a CUSTOM index needs USING 'StorageAttachedIndex'"));
+        }
+        let mut options = Vec::new();
+        if self.accept_word("with")? {
+            self.expect_word("options")?;
+            self.expect(Symbol::Eq)?;
+            options = self.option_map()?;
+        }
+        Ok(CreateIndex { name, if_not_exists, table, column, target, class, options })
+    }
+
+    /// Consumes `KEYS(`, `VALUES(`, `ENTRIES(` or `FULL(`, if one is next.
+    fn index_target(&mut self) -> Result<Option<IndexTarget>, Error> {
+        let is_call = self.second().0 == Kind::Symbol(Symbol::Open);
+        let target = IndexTarget::ALL.into_iter().find(|target| is_call && self.is_word(target.name()));
+        if target.is_some() {
+            self.advance()?;
+            self.advance()?;
+        }
+        Ok(target)
+    }
+}

@@ -1,0 +1,73 @@
+//! The similarity of two vectors of floats.
+
+use super::Type;
+use serde::{Deserialize, Serialize};
+
+/// A measure of similarity. A higher score means more similar.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub enum Similarity {
+    /// The cosine of the angle between the vectors.
+    #[default]
+    Cosine,
+    /// The dot product.
+    DotProduct,
+    /// The Euclidean distance.
+    Euclidean,
+}
+
+impl Similarity {
+    /// The measure with this name in an index option or after `similarity_`.
+    pub fn named(name: &str) -> Option<Self> {
+        match &*name.to_ascii_lowercase() {
+            "cosine" => Some(Self::Cosine),
+            "dot_product" => Some(Self::DotProduct),
+            "euclidean" => Some(Self::Euclidean),
+            _ => None,
+        }
+    }
+
+    /// Cassandra's score of two serialized vectors of one dimension. It is NaN for the cosine of a zero vector.
+    pub fn score(self, left: &[u8], right: &[u8]) -> f32 {
+        let pairs = floats(left).zip(floats(right));
+        let score = match self {
+            Self::Cosine => {
+                let mut product = 0.0;
+                let mut left_square = 0.0;
+                let mut right_square = 0.0;
+                for (left, right) in pairs {
+                    product += left * right;
+                    left_square += left * left;
+                    right_square += right * right;
+                }
+                (1.0 + product / f64::sqrt(left_square * right_square)) / 2.0
+            }
+            Self::DotProduct => (1.0 + pairs.map(|(left, right)| left * right).sum::<f64>()) / 2.0,
+            Self::Euclidean => 1.0 / (1.0 + pairs.map(|(left, right)| (left - right) * (left - right)).sum::<f64>()),
+        };
+        score as f32
+    }
+
+    /// Fails if no vector has a score against `vector`.
+    pub fn check(self, vector: &[u8]) -> Result<(), String> {
+        if self == Self::Cosine && floats(vector).all(|element| element == 0.0) {
+            return Err("a vector of zeros has no cosine similarity".to_owned());
+        }
+        Ok(())
+    }
+}
+
+fn floats(vector: &[u8]) -> impl Iterator<Item = f64> {
+    vector.as_chunks().0.iter().map(|bytes| f32::from_be_bytes(*bytes).into())
+}
+
+/// Whether no element of a vector of floats is infinite or NaN.
+pub fn is_finite_vector(vector: &[u8]) -> bool {
+    floats(vector).all(f64::is_finite)
+}
+
+impl Type {
+    /// Whether this is `vector<float, N>`.
+    pub fn is_float_vector(&self) -> bool {
+        matches!(self.unfrozen(), Self::Vector(of, _) if **of == Self::Float)
+    }
+}

@@ -1,0 +1,26 @@
+//! The clients of hardened tables, which trust no single node.
+//!
+//! A [`Verifier`] signs writes and checks what the replicas answer. A [`SerialRun`] runs a statement on a serial table.
+//! The administrator changes the policy with a [`Draft`] and publishes it with a [`Rollout`].
+//!
+//! The crate does no I/O; the `client` crate sends the requests. See `docs/reference/hardened.md`.
+#![deny(missing_docs)]
+
+mod admin;
+mod clock;
+mod countersign;
+mod proof;
+mod range_listing;
+mod rollout;
+mod serial;
+mod survey;
+mod verifier;
+
+pub use admin::Draft;
+pub use clock::CheckedClock;
+pub use proof::ProvenRead;
+pub use range_listing::RangeListing;
+pub use rollout::{Command, Plan, Rollout};
+pub use serial::{Bodies, SerialError, SerialRun, SerialStep};
+pub use survey::{Survey, Trust};
+pub use verifier::{Attempt, Grouped, Listing, Operation, Progress, ProvenListing, Sharing, Unsigned, Verifier};

@@ -1,0 +1,36 @@
+//! Encodings. Messages are MessagePack. Bytes that are hashed or signed have fixed big-endian layouts instead, because
+//! MessagePack has several encodings of one value.
+
+use serde::{Deserialize, Serialize};
+
+/// Deeper than any valid message.
+const DEPTH_MAX: usize = 16;
+
+/// Appends `value` as MessagePack.
+pub fn encode(value: &impl Serialize, out: &mut Vec<u8>) {
+    rmp_serde::encode::write(out, value).expect("encoding into a vector cannot fail");
+}
+
+/// `value` as MessagePack.
+pub fn encoded(value: &impl Serialize) -> Vec<u8> {
+    let mut out = Vec::with_capacity(256);
+    encode(value, &mut out);
+    out
+}
+
+/// Decodes one MessagePack value.
+pub fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Option<T> {
+    let mut deserializer = rmp_serde::Deserializer::from_read_ref(bytes);
+    deserializer.set_max_depth(DEPTH_MAX);
+    T::deserialize(&mut deserializer).ok()
+}
+
+/// Appends a length and the bytes.
+pub(crate) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
+    out.extend_from_slice(&length(bytes));
+    out.extend_from_slice(bytes);
+}
+
+pub(crate) fn length(bytes: &[u8]) -> [u8; 4] {
+    u32::try_from(bytes.len()).expect("messages are far below 4 GiB").to_be_bytes()
+}

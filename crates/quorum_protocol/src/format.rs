@@ -1,0 +1,112 @@
+//! Connects both kinds of table to the row store.
+
+use crate::hardened::{Rules, envelope};
+use crate::query::Query;
+use cql_txn::{Storage, by_timestamp};
+use protocol::{
+    Blob, Bytes, Entry, Execution, Hlc, Key, PartitionReader, Purge, RangeReader, RowFormat, Semantics, Span, TableId,
+    Timestamp, TxnId, UnknownFormat,
+};
+
+/// The entries of quorum and hardened tables. The body of a read is an encoded [`Query`].
+///
+/// No entry is void: a tombstone must reach the replicas that lack it.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Format;
+
+impl Format {
+    /// Merges two values of an entry. It never fails, so that no peer can stop a node by what it writes.
+    pub fn merged(table: TableId, name: &[u8], one: &[u8], other: &[u8]) -> Bytes {
+        let merged = match Storage::is_hardened(table) {
+            true => envelope::merge(one, other),
+            false => by_timestamp::merge_entries(name, one, other),
+        };
+        merged.unwrap_or_else(|| Bytes::copy_of(one.max(other)))
+    }
+
+    /// Like [`Self::merged`], but follows the revocations in `rules`.
+    pub fn merged_under(table: TableId, rules: Option<&Rules>, name: &[u8], one: &[u8], other: &[u8]) -> Bytes {
+        let merged = rules.filter(|rules| rules.has_custodian()).and_then(|of| envelope::merge_under(of, one, other));
+        merged.unwrap_or_else(|| Self::merged(table, name, one, other))
+    }
+
+    /// Drops the signed writes that others in the same entry supersede. A store merges only into an existing entry, so
+    /// a lying node could otherwise make replicas with the same writes differ for good.
+    pub fn reduced(table: TableId, rules: Option<&Rules>, mut entries: Vec<Entry>) -> Vec<Entry> {
+        if !Storage::is_hardened(table) {
+            return entries;
+        }
+        for (name, value) in &mut entries {
+            if envelope::envelopes(value).nth(1).is_some() {
+                *value = Self::merged_under(table, rules, name, value, &[]);
+            }
+        }
+        entries
+    }
+
+    /// Whether a lying node's entry is safe to use. The nodes that serve a quorum table are trusted.
+    pub fn is_valid(table: TableId, name: &[u8], value: &[u8]) -> bool {
+        !Storage::is_hardened(table) || envelope::is_valid(name, value)
+    }
+
+    /// The size that counts against the limit of an answer. It is equal on replicas that have the same writes.
+    pub(crate) fn weight(table: TableId, value: &[u8]) -> usize {
+        if Storage::is_hardened(table) { envelope::weight(value) } else { value.len() }
+    }
+}
+
+impl RowFormat for Format {
+    fn entries(&self, table: TableId, _: Timestamp, _: &[u8]) -> Result<Vec<Entry>, UnknownFormat> {
+        Err(UnknownFormat(format!("a transaction's write to quorum table {}", table.0)))
+    }
+
+    fn split(&self, table: TableId, _: &[u8]) -> Result<Vec<Entry>, UnknownFormat> {
+        Err(UnknownFormat(format!("a whole partition of quorum table {}", table.0)))
+    }
+
+    fn merge(&self, table: TableId, name: &[u8], one: &[u8], other: &[u8]) -> Result<Bytes, UnknownFormat> {
+        Ok(Self::merged(table, name, one, other))
+    }
+
+    fn indexer(&self, definition: &[u8]) -> Option<protocol::Indexer> {
+        cql_txn::CqlSemantics.indexer(definition)
+    }
+
+    fn deleted_spans(&self, table: TableId, header: &[u8], horizon: Hlc) -> Vec<Span> {
+        if Storage::is_hardened(table) { Vec::new() } else { by_timestamp::spans_due(header, horizon.0) }
+    }
+
+    fn purge<'h>(&self, table: TableId, header: Option<&'h [u8]>, horizon: Hlc) -> Purge<'h> {
+        match Storage::is_hardened(table) {
+            true => {
+                let deleted = envelope::Deleted::new(None, header);
+                Box::new(move |name, value| deleted.purge(name, value))
+            }
+            false => Box::new(move |name, value| by_timestamp::purge_entry(header, name, value, horizon.0)),
+        }
+    }
+
+    fn horizon_may_fall(&self) -> bool {
+        true
+    }
+
+    fn purge_due(&self, table: TableId, name: &[u8], value: &[u8], purged: Hlc) -> Option<Hlc> {
+        let due = if Storage::is_hardened(table) { None } else { by_timestamp::entry_due(name, value) };
+        due.map(|due| Hlc(due.max(purged.0.saturating_add(1))))
+    }
+}
+
+impl Semantics for Format {
+    fn read(&self, body: &Blob, key: &Key, rows: &mut dyn PartitionReader, at: Timestamp) -> Vec<u8> {
+        Query::decode(&body.bytes).map_or_else(Vec::new, |query| query.answer(key.table, rows, at.hlc()))
+    }
+
+    fn conditional_range_reader<'a>(&'a self, body: &'a Blob, condition: &[u8]) -> Option<Box<dyn RangeReader + 'a>> {
+        crate::fingerprint::reader(body, condition)
+    }
+
+    /// The store runs no transactions.
+    fn execute(&self, _: &Blob, _: TxnId, _: Timestamp, _: &[(Key, Bytes)]) -> Execution {
+        Execution::default()
+    }
+}

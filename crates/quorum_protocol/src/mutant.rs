@@ -1,0 +1,122 @@
+//! The deliberate bugs of quorum tables, hardened tables, conditions and changes of mode.
+
+/// A deliberate bug, which the simulator must find. It takes effect only with the feature `mutants`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Mutant {
+    /// The client counts a replica once for each of its statements.
+    SignerCountedTwice,
+    /// Statements do not depend on the nonce of a read.
+    NonceUnchecked,
+    /// A majority is taken for a quorum.
+    MajorityQuorum,
+    /// A MAC of the wrong length counts as valid.
+    FailOpen,
+    /// The MACs of clients and replicas have the same key and no domain tag.
+    DomainTagDropped,
+    /// The digests in the response to a shared read count without the statement that covers them.
+    SharedDigestsUnchecked,
+    /// An answer to a shared read is not compared with the digest that a quorum agrees on.
+    SharedAnswerUnchecked,
+    /// In a move of a quorum table, a replica that stays merges nothing from the others.
+    StayingReplicaSkipsMerge,
+    /// During a move, a write to a quorum table needs only the replicas that its coordinator reads.
+    WriteIgnoresMove,
+    /// A write counts the acknowledgements from before a change of its shard's replicas.
+    StaleAcknowledgementCounts,
+    /// The replica that reads a range of a quorum table ignores the fingerprints of the others.
+    RangeReadIgnoresWitnesses,
+    /// A range read leaves out the partitions that its reader lacks.
+    RangeReadSkipsLacking,
+    /// A replica that has lost its rows takes itself for complete.
+    RefillSkipped,
+    /// A replica serves reads while it refills.
+    RefillingReplicaReads,
+    /// A replica merges a write whose MAC is valid and whose signature is wrong.
+    ForgedWriteMerged,
+    /// A read does not wait for the acknowledged writes that are yet to be verified.
+    ReadOvertakesWrite,
+    /// A node confirms a policy before its other slices have it.
+    ViewSharedLate,
+    /// A reader returns a frozen write that less than a quorum has.
+    FrozenWriteCounts,
+    /// A replica takes a frozen client's writes from a peer.
+    FrozenWriteRelayed,
+    /// A revocation countersigns nothing.
+    CountersignSkipped,
+    /// A listing of partitions relies on one replica.
+    ListingTrustsOne,
+    /// A listing goes on beyond the end of the shortest page of its quorum.
+    ListingIgnoresCut,
+    /// A listing takes the pages of the first quorum, however short or padded they are.
+    ListingTakesFirstQuorum,
+    /// A range deletion is signed without its end.
+    RangeEndDropped,
+    /// A deletion of all rows is signed as one of the partition, which has the static columns too.
+    RangeDeletesStatics,
+    /// An assignment to a collection keeps its older elements.
+    ClearingDropped,
+    /// A value is signed without its expiry.
+    ExpiryDropped,
+    /// A move ends without waiting for the new replicas.
+    MoveEndsUnfilled,
+    /// A survey takes the latest of the members' times.
+    LatestClockTrusted,
+    /// An attestation counts without its signature.
+    AttestationUnchecked,
+    /// A policy counts as published whatever the members answer.
+    PublishedAtOnce,
+    /// A policy counts as published without a quorum of each shard.
+    ShardsUncounted,
+    /// A writer of a serial table proposes its own write although another is waiting for the same place.
+    PendingProposalIgnored,
+    /// It does so although an accepted proposal shows that the place has been taken.
+    LaterProposalIgnored,
+    /// It commits without checking that its ballot is still the highest.
+    ChoiceUnconfirmed,
+    /// It does not check whether another writer has committed its proposal.
+    OutcomeUnchecked,
+    /// It does not store the rows of the last commit before its own.
+    EarlierRowsSkipped,
+    /// A reader of a serial table ignores the writes in the last commit.
+    CommitNotOverlaid,
+    /// It takes rows that are newer than the commit that it has read.
+    NewerRowsTaken,
+    /// A change of mode copies a range from a majority of its replicas.
+    CopyReadsMajority,
+    /// It reads a range before the replicas have persisted the freeze.
+    FenceNotPersisted,
+    /// A replica serves the page of a frozen range without fencing it.
+    PageNotFenced,
+    /// A replica does not fence the frozen ranges after a restart or a move.
+    FenceForgotten,
+    /// A transaction of an earlier step of the change passes the guard.
+    LateCopyApplies,
+    /// A step does not delete what an earlier one has copied.
+    EarlierCopyKept,
+    /// A step repeats a transaction whose outcome is unknown.
+    UnknownCopyRepeated,
+    /// No node thaws a range whose owner has failed.
+    AbandonedRangeStaysFrozen,
+    /// A statement with IF, or a serial read, does not store the write that it finds in the register.
+    PendingWriteSkipped,
+    /// One that writes nothing does not check the register again after it has read the rows.
+    RowsUnconfirmed,
+    /// A conditional write takes no account of the timestamp in the register.
+    RegisterTimestampIgnored,
+    /// It takes no account of the timestamp that an expired register may have had.
+    ExpiredTimestampIgnored,
+    /// It takes a register that was absent twice for unchanged, however long ago the first time was.
+    AbsenceTrustedForEver,
+    /// It is acknowledged at its own level, without a majority.
+    CommitBelowMajority,
+    /// A logged batch is written once its coordinator alone has logged it.
+    BatchLoggedAlone,
+    /// A batch leaves the log as soon as its level is reached.
+    BatchRemovedEarly,
+    /// A replay skips the tables that have become transactional.
+    LateWriteSkipped,
+    /// A local level counts the replicas of all data centres, but needs only as many as the local one requires.
+    RemoteReplicaCounts,
+    /// A refill merges a majority of all replicas, but not of its own data centre.
+    RefillIgnoresDataCentre,
+}
