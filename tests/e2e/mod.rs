@@ -7,6 +7,7 @@ mod bank;
 mod bundles;
 mod catch_up;
 mod cli;
+mod client_examples;
 mod clock;
 pub(crate) mod cluster;
 mod command_logins;

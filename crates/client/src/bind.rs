@@ -10,9 +10,11 @@ const UNSET: i32 = -2;
 /// One bound value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Bind {
+    /// A null. Writing it deletes the value of the column.
     Null,
     /// Leaves the column unchanged. The server rejects it where a value is required, such as in a key.
     Unset,
+    /// A serialized value, as [`crate::int`] and the other encoders produce it.
     Bytes(Vec<u8>),
 }
 

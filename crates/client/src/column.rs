@@ -11,42 +11,71 @@ const DEPTH_MAX: usize = 16;
 /// One column of a result, or one marker of a prepared statement.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Column {
+    /// The keyspace of the column's table.
     pub keyspace: String,
+    /// The table that the column belongs to.
     pub table: String,
+    /// The name of the column or marker, or its alias.
     pub name: String,
+    /// The type, which determines how values are serialized.
     pub kind: ColumnType,
 }
 
-/// CQL type of a column.
+/// CQL type of a column. Numbers are serialized in big-endian order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ColumnType {
+    /// A type without a protocol id, such as a vector, by its Java class name.
     Custom(String),
+    /// US-ASCII text.
     Ascii,
+    /// A signed 64-bit integer.
     Bigint,
+    /// Arbitrary bytes.
     Blob,
+    /// One byte, which is zero for false.
     Boolean,
+    /// A counter, read as a signed 64-bit integer.
     Counter,
+    /// A 32-bit scale, followed by the unscaled value as a varint.
     Decimal,
+    /// A 64-bit IEEE 754 number.
     Double,
+    /// A 32-bit IEEE 754 number.
     Float,
+    /// A signed 32-bit integer.
     Int,
+    /// Milliseconds since 1970, as a signed 64-bit integer.
     Timestamp,
+    /// A UUID of any version, in 16 bytes.
     Uuid,
+    /// UTF-8 text; also called `varchar`.
     Text,
+    /// An integer of any length, in two's complement.
     Varint,
+    /// A UUID of version 1, which contains a time.
     Timeuuid,
+    /// An IPv4 address in 4 bytes, or an IPv6 address in 16.
     Inet,
+    /// Days as an unsigned 32-bit integer, in which 2³¹ is 1970-01-01.
     Date,
+    /// Nanoseconds since midnight, as a signed 64-bit integer.
     Time,
+    /// A signed 16-bit integer.
     Smallint,
+    /// A signed 8-bit integer.
     Tinyint,
+    /// Months, days and nanoseconds, as three variable-length integers.
     Duration,
+    /// A list, with the type of its elements.
     List(Box<Self>),
+    /// A map, with the types of its keys and of its values.
     Map(Box<Self>, Box<Self>),
+    /// A set, with the type of its members.
     Set(Box<Self>),
     /// A user-defined type: keyspace, name, fields in order.
     Udt(String, String, Vec<(String, Self)>),
+    /// A tuple, with the types of its components in order.
     Tuple(Vec<Self>),
 }
 

@@ -32,7 +32,9 @@ pub(crate) struct Local {
 /// User name and password for SASL PLAIN authentication.
 #[derive(Clone)]
 pub struct Credentials {
+    /// The name of a role that may log in.
     pub user: String,
+    /// The password. It is sent unencrypted unless the connection uses TLS.
     pub password: String,
 }
 
@@ -45,7 +47,9 @@ impl std::fmt::Debug for Credentials {
 /// Connection settings.
 #[derive(Clone, Debug)]
 pub struct ConnectOptions {
+    /// The protocol version to speak.
     pub version: Version,
+    /// The login, for a node that requires one.
     pub credentials: Option<Credentials>,
     /// Timeout for the TCP connection and the handshake together.
     pub connect_timeout: Duration,

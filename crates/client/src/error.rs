@@ -20,64 +20,147 @@ pub enum Class {
 pub enum Error {
     /// The TCP connection failed or timed out.
     #[error("{address}: cannot connect: {reason}; check that the node is running and that this is its client port")]
-    Connect { address: String, reason: String },
+    Connect {
+        /// The node's address, as `host:port`.
+        address: String,
+        /// Why the connection failed.
+        reason: String,
+    },
     /// Credentials are missing or were rejected.
     #[error("{address}: authentication failed: {reason}")]
-    Auth { address: String, reason: String },
+    Auth {
+        /// The node's address, as `host:port`.
+        address: String,
+        /// Why the login failed.
+        reason: String,
+    },
     /// The handshake was interrupted or violated the protocol.
     #[error("{address}: handshake failed: {reason}")]
-    Handshake { address: String, reason: String },
+    Handshake {
+        /// The node's address, as `host:port`.
+        address: String,
+        /// What went wrong in the handshake.
+        reason: String,
+    },
     /// The node belongs to a different cluster than the session's other nodes.
     #[error("{address}: belongs to cluster {got:?}, not {wanted:?}; check the contact points")]
-    OtherCluster { address: String, wanted: String, got: String },
+    OtherCluster {
+        /// The node's address, as `host:port`.
+        address: String,
+        /// The cluster name of the session's other nodes.
+        wanted: String,
+        /// The cluster name that this node reported.
+        got: String,
+    },
     /// No node of the session has a live connection.
     #[error("no live connection to any of {nodes} nodes; last failure: {last}")]
-    NoConnection { nodes: usize, last: String },
+    NoConnection {
+        /// The number of connections that the session tries to keep open.
+        nodes: usize,
+        /// The most recent failure of one of them.
+        last: String,
+    },
     /// The request was never written to the socket.
     #[error("request not sent: {reason}")]
-    NotSent { reason: String },
+    NotSent {
+        /// What prevented the request from being sent.
+        reason: String,
+    },
     /// The connection closed after the request was written and before its response arrived.
     #[error("connection lost after the request was sent, outcome unknown: {reason}")]
-    ConnectionLost { reason: String },
+    ConnectionLost {
+        /// Why the connection closed.
+        reason: String,
+    },
     /// The request timed out on the client.
     #[error("no response within {after:?}, outcome unknown")]
-    Timeout { after: Duration },
+    Timeout {
+        /// The timeout that applied to the request.
+        after: Duration,
+    },
     /// The server answered with an error.
     #[error("{0}")]
     Server(Box<ServerError>),
     /// A response body is malformed.
     #[error("malformed response: {what} at byte {at} of the body")]
-    Decode { what: &'static str, at: usize },
+    Decode {
+        /// The field that could not be read.
+        what: &'static str,
+        /// Its offset in the body, in bytes.
+        at: usize,
+    },
     /// A received envelope or segment is malformed; the connection is closed.
     #[error("malformed stream: {reason}")]
-    Stream { reason: String },
+    Stream {
+        /// What is wrong with the envelope or segment.
+        reason: String,
+    },
     /// A part of a request is longer than the protocol can carry.
     #[error("{what} of {length} bytes or items exceeds the protocol's limit of {max}")]
-    TooLong { what: &'static str, length: usize, max: usize },
+    TooLong {
+        /// The part that is too long.
+        what: &'static str,
+        /// Its length, in bytes or items.
+        length: usize,
+        /// The protocol's limit, in the same unit.
+        max: usize,
+    },
     /// The response type does not match the request.
     #[error("unexpected response: expected {wanted}, got {got}")]
-    Unexpected { wanted: &'static str, got: &'static str },
+    Unexpected {
+        /// The kind of response that the request calls for.
+        wanted: &'static str,
+        /// The kind that arrived.
+        got: &'static str,
+    },
     /// A value cannot be decoded as the requested type.
     #[error("cannot decode a value of {length} bytes as {wanted}")]
-    Value { wanted: &'static str, length: usize },
+    Value {
+        /// The requested CQL type.
+        wanted: &'static str,
+        /// The length of the value, in bytes.
+        length: usize,
+    },
     /// The number of bound values differs from the number of markers.
     #[error("statement has {wanted} markers but {got} values were bound")]
-    ValueCount { wanted: usize, got: usize },
+    ValueCount {
+        /// The number of markers in the statement.
+        wanted: usize,
+        /// The number of bound values.
+        got: usize,
+    },
     /// A connection or session option is invalid.
     #[error("invalid session options: {reason}")]
-    Options { reason: String },
+    Options {
+        /// Which option is invalid, and why.
+        reason: String,
+    },
     /// The TLS handshake failed, or the server refused the client certificate.
     #[error("{address}: TLS handshake failed: {reason}")]
-    Tls { address: String, reason: String },
+    Tls {
+        /// The node's address, as `host:port`.
+        address: String,
+        /// Why the handshake failed.
+        reason: String,
+    },
     /// A certificate, key or CA file is unusable.
     #[error("invalid TLS options: {reason}")]
-    TlsOptions { reason: String },
+    TlsOptions {
+        /// Which file is unusable, and why.
+        reason: String,
+    },
     /// No quorum of a hardened table's replicas has confirmed the request.
     #[error("not confirmed by a quorum, so the outcome of a write is unknown: {reason}")]
-    Unverified { reason: String },
+    Unverified {
+        /// Why the confirmation is missing.
+        reason: String,
+    },
     /// The client key, the policy or a proof is not valid.
     #[error("{reason}")]
-    Key { reason: String },
+    Key {
+        /// Which of them is invalid, and why.
+        reason: String,
+    },
 }
 
 impl Error {
@@ -145,38 +228,78 @@ pub enum Detail {
     /// The code has no extra fields, or they were malformed.
     None,
     /// Replicas needed and replicas known to be alive.
-    Unavailable { required: i32, alive: i32 },
+    Unavailable {
+        /// The number of replicas that the request needs.
+        required: i32,
+        /// The number that the coordinator knows to be alive.
+        alive: i32,
+    },
     /// Replica responses received and required before the timeout. The write type is empty for reads.
-    Timeout { received: i32, required: i32, write_type: String },
+    Timeout {
+        /// The number of replicas that answered in time.
+        received: i32,
+        /// The number of answers that the request needs.
+        required: i32,
+        /// The kind of write, such as `SIMPLE`, `BATCH` or `CAS`.
+        write_type: String,
+    },
     /// The statement id the server does not know.
-    Unprepared { id: Vec<u8> },
+    Unprepared {
+        /// The id that the request gave.
+        id: Vec<u8>,
+    },
     /// The existing keyspace or table. `table` is empty for a keyspace.
-    AlreadyExists { keyspace: String, table: String },
+    AlreadyExists {
+        /// The name of the keyspace.
+        keyspace: String,
+        /// The name of the table.
+        table: String,
+    },
 }
 
 /// Error code of the native protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ErrorCode {
+    /// An internal error of the node.
     ServerError,
+    /// The request violates the native protocol.
     ProtocolError,
+    /// The login was refused.
     BadCredentials,
+    /// Too few replicas are reachable. Retry after a pause.
     Unavailable,
+    /// The node has no capacity for the request. Retry after a pause.
     Overloaded,
+    /// The node is not serving requests, for example because it is stopping. Use another.
     IsBootstrapping,
+    /// A TRUNCATE failed.
     TruncateError,
+    /// A write did not finish in time, and may still be applied.
     WriteTimeout,
+    /// A read did not finish in time.
     ReadTimeout,
+    /// Replicas failed to serve a read.
     ReadFailure,
+    /// A function in the statement failed.
     FunctionFailure,
+    /// Some replicas failed to store a write. Others may have stored it.
     WriteFailure,
+    /// Cassandra could not write to its change data capture log.
     CdcWriteFailure,
+    /// A conditional write may or may not have been applied.
     CasWriteUnknown,
+    /// The statement cannot be parsed.
     SyntaxError,
+    /// The role lacks a permission, which the message names.
     Unauthorized,
+    /// The statement parses but is not valid, for example because it names an unknown column.
     Invalid,
+    /// The options of a keyspace or table are invalid.
     ConfigError,
+    /// The keyspace or table to be created exists.
     AlreadyExists,
+    /// The node does not know the statement id. A [`crate::Session`] prepares the statement again by itself.
     Unprepared,
     /// A code this client does not know.
     Other(i32),

@@ -8,7 +8,9 @@ pub(crate) use cql_wire::envelope::{flag, opcode, set_stream};
 /// Protocol version of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Version {
+    /// Version 4, which sends envelopes directly on the socket.
     V4,
+    /// Version 5, which wraps envelopes in segments with checksums.
     V5,
 }
 

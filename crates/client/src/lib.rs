@@ -1,13 +1,59 @@
-//! A minimal client for versions 4 and 5 of the Cassandra native protocol.
+//! The Rust client of accordd. It speaks versions 4 and 5 of the Cassandra native protocol, and runs on tokio.
 //!
-//! [`Connection`] pipelines requests over one socket. [`Session`] adds routing over several nodes, reconnection and a
-//! statement cache. Neither retries a request that may have been applied; use [`Error::class`] to decide.
+//! | type | use it for |
+//! |---|---|
+//! | [`Session`] | an application: it routes requests over several nodes, reconnects, and caches prepared statements |
+//! | [`Connection`] | one socket to one node, with pipelined requests and named or unset values |
+//! | [`Feed`] | the committed changes of tables with `cdc = true` |
+//! | [`Hardened`] | signed writes and verified reads of hardened tables; pass it to [`Session::connect_with_key`] |
 //!
-//! `query` and `execute` return the whole result, which the server limits in size. `query_page` and `execute_page` return
-//! one [`Page`] of a result of any size.
+//! # Running statements
 //!
-//! [`Hardened`] signs the writes and verifies the reads of hardened tables. [`Session::connect_with_key`] uses it for those
-//! tables.
+//! Open one session with [`Session::connect`], and clone it for each task. List every node in [`SessionOptions`], because
+//! a session connects only to those. Put a login into [`ConnectOptions::credentials`], and use [`Session::connect_with_tls`]
+//! for TLS.
+//!
+//! [`Session::query`] runs a text. For a statement that runs often, call [`Session::prepare`] and then [`Session::execute`].
+//! Name each table with its keyspace, because `USE` affects only one connection.
+//!
+//! A [`Value`] holds serialized bytes, or `None` for null. Make one for each `?` with [`int`], [`bigint`], [`text`],
+//! [`boolean`] or [`bytes`]. Read a result through [`Response::rows`] and the methods of [`Row`].
+//!
+//! The examples below run against the single node of `accordd dev`, so their replication factor is 1. Use 3 in production.
+//!
+//! # Transactions and retries
+//!
+//! The client never repeats a write that may have been applied. After an error, [`Error::class`] tells the two cases apart:
+//!
+//! - [`Class::DefiniteNo`]: this attempt was not applied, so sending it again is safe.
+//! - [`Class::Unknown`]: it may have been applied. Sending `balance -= 10` again could subtract 20.
+//!
+//! A request id makes both cases safe. Choose 16 random bytes for each operation, and send them with every attempt in the
+//! [`Payload`], under the key `accord.request_id`.
+//!
+//! ```no_run
+#![doc = include_str!("../examples/transfer.rs")]
+//! ```
+//!
+//! # Paging
+//!
+//! `query` and `execute` return the whole result, which the server limits in size. [`Session::query_page`] and
+//! [`Session::execute_page`] return one [`Page`] of a result of any size.
+//!
+//! ```no_run
+#![doc = include_str!("../examples/paging.rs")]
+//! ```
+//!
+//! # Following changes
+//!
+//! [`Session::feed`] returns one [`FeedEvent`] for each committed transaction, in serial order. It continues through another
+//! node if one fails. To get the existing rows first, start at [`FeedStart::Snapshot`].
+//!
+//! ```no_run
+#![doc = include_str!("../examples/follow.rs")]
+//! ```
+
+#![deny(missing_docs)]
 
 mod bind;
 mod column;

@@ -28,23 +28,35 @@ mod parameter {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Consistency {
+    /// For writes: one replica. Unlike in Cassandra, a hint does not count.
     Any,
+    /// One replica.
     One,
+    /// Two replicas.
     Two,
+    /// Three replicas.
     Three,
     #[default]
+    /// A majority of the replicas.
     Quorum,
+    /// Every replica.
     All,
+    /// A majority of the replicas in the coordinator's data centre.
     LocalQuorum,
+    /// A majority of the replicas in each data centre.
     EachQuorum,
+    /// For reads: a majority, ordered with the conditional writes of the partition.
     Serial,
+    /// Cassandra's variant of [`Self::Serial`] for one data centre.
     LocalSerial,
+    /// One replica in the coordinator's data centre.
     LocalOne,
 }
 
 /// Per-request settings.
 #[derive(Clone, Debug, Default)]
 pub struct RequestOptions {
+    /// How many replicas of a quorum table must answer.
     pub consistency: Consistency,
     /// Custom payload to send; empty sends none.
     pub payload: Payload,

@@ -12,9 +12,11 @@ use crate::wire::Reader;
 /// A successful result with its custom payload and warnings.
 #[derive(Debug, Clone)]
 pub struct Response {
+    /// The result of the statement.
     pub answer: Answer,
     /// Custom payload of the response; empty if there was none.
     pub payload: Payload,
+    /// The server's warnings, for example that an increment of a null value wrote nothing.
     pub warnings: Vec<String>,
 }
 
@@ -43,10 +45,15 @@ impl Response {
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum Answer {
+    /// The statement succeeded and returns no rows.
     Void,
+    /// The rows of a SELECT, or the outcome of a conditional write.
     Rows(Rows),
+    /// The keyspace that a USE has selected for the connection.
     SetKeyspace(String),
+    /// A DDL statement has changed the schema.
     SchemaChange(SchemaChange),
+    /// The answer to a PREPARE request.
     Prepared(Prepared),
 }
 
@@ -69,6 +76,7 @@ pub struct SchemaChange {
     pub change: String,
     /// `KEYSPACE`, `TABLE`, `TYPE`, `FUNCTION` or `AGGREGATE`.
     pub target: String,
+    /// The keyspace that has changed, or that holds the object.
     pub keyspace: String,
     /// Name of the object; empty for a keyspace.
     pub name: String,

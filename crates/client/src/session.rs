@@ -27,6 +27,7 @@ pub struct SessionOptions {
     pub contacts: Vec<String>,
     /// Connections per node, at least 1.
     pub connections_per_node: usize,
+    /// The login, timeouts and limits of each connection.
     pub connect: ConnectOptions,
 }
 

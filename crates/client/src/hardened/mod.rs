@@ -39,6 +39,7 @@ use partitions::Partitions;
 pub struct HardenedOptions {
     /// The credentials are not used: the key authenticates each request.
     pub connect: ConnectOptions,
+    /// The TLS settings; `None` connects in plain text.
     pub tls: Option<TlsOptions>,
     /// The most concurrent writes that share one signature, from 1 to 64.
     pub writes_per_signature: usize,
@@ -48,6 +49,7 @@ pub struct HardenedOptions {
 }
 
 impl HardenedOptions {
+    /// Options with 64 writes per signature, and without `verified_only`.
     pub fn new(connect: ConnectOptions, tls: Option<TlsOptions>) -> Self {
         Self { connect, tls, writes_per_signature: 64, verified_only: false }
     }
@@ -65,7 +67,9 @@ pub struct HardenedCounts {
     pub hedges: u64,
     /// Pages of partition keys that scans have asked the replicas of a shard for.
     pub listings: u64,
+    /// Signatures that the client has made. Concurrent writes share one.
     pub signatures: u64,
+    /// Signatures that the client has verified.
     pub verifications: u64,
     /// The nodes that were involved in failed requests recently, by id, with a weight. This proves nothing.
     pub suspects: BTreeMap<u32, u64>,
@@ -184,6 +188,7 @@ impl Hardened {
         self.refresh_if_older(Duration::ZERO).await;
     }
 
+    /// The current counters of this client and its clones.
     pub fn counts(&self) -> HardenedCounts {
         let verifier = self.verifier();
         HardenedCounts {
