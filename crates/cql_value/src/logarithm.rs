@@ -1,6 +1,6 @@
 //! `exp`, `log` and `log10` of a `decimal` or `varint`.
 //!
-//! A result has as many significant digits as its argument, and at least [`DIGITS_MIN`].
+//! A result has as many significant digits as its argument, and at least `DIGITS_MIN`.
 
 use super::Type;
 use super::arithmetic::{convert, round_last_digit, shifted};

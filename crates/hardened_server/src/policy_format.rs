@@ -14,7 +14,7 @@ use std::sync::Arc;
 /// A replica may hold a write that the revocation does not countersign. If that displaced a later write with a lower
 /// timestamp, the replica would acknowledge what it does not keep.
 ///
-/// The function returns the replica's policy. It must follow [`quorum::Effect::SavePolicy`] before any later write.
+/// The function returns the replica's policy. It must follow `quorum::Effect::SavePolicy` before any later write.
 #[derive(Clone, Copy, Debug)]
 pub struct PolicyFormat<P>(pub P);
 

@@ -39,7 +39,7 @@ pub enum TermKind {
     Text(String),
     /// `true` or `false`
     Boolean(bool),
-    /// A bind marker, as an index into [`Statement::markers`].
+    /// A bind marker, as an index into [`Statement::markers`](super::Statement::markers).
     Marker(usize),
     /// `function(terms)`
     Call(Name, Vec<Term>),

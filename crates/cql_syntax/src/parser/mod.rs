@@ -1,6 +1,6 @@
 //! A recursive-descent parser with one token of lookahead. The tree keeps text positions for error messages.
 //!
-//! The recursive rules (values and types) stop at a depth of [`DEPTH_MAX`].
+//! The recursive rules (values and types) stop at a depth of `DEPTH_MAX`.
 
 mod check;
 mod ddl;

@@ -391,7 +391,7 @@ impl<'h> Deleted<'h> {
         entry(envelopes(value).filter(|of| of.open().is_some_and(|body| body.timestamp > deleted)))
     }
 
-    /// Like [`Self::purge`], by the rules of [`merge_under`]. The entry may have been merged under earlier rules.
+    /// Like `Self::purge`, by the rules of `merge_under`. The entry may have been merged under earlier rules.
     pub fn purge_under(&self, rules: &Rules, name: &[u8], value: &Bytes) -> Option<Bytes> {
         let of_valid = Self::at(&self.valid, name);
         let of_frozen = of_valid.max(Self::at(&self.frozen, name));

@@ -1,7 +1,7 @@
 //! Plots run reports.
 //!
-//! Reports are read ([`result`]), grouped into curves ([`features`]) and turned into a [`Figure`](figure::Figure).
-//! [`layout`] positions the elements, and [`svg`] or [`html`] renders them. Rendering uses no clock, randomness or
+//! Reports are read (`result`), grouped into curves (`features`) and turned into a `Figure`.
+//! `layout` positions the elements, and `svg` or `html` renders them. Rendering uses no clock, randomness or
 //! system font, so the same reports always produce the same bytes.
 
 use std::path::Path;
