@@ -347,7 +347,7 @@ fn no_source_file_exceeds_the_line_limit() {
 }
 
 fn documents() -> impl Iterator<Item = PathBuf> {
-    let top = ["README.md", "CONTRIBUTING.md", "CHANGELOG.md"].map(|name| root().join(name));
+    let top = ["README.md", "CONTRIBUTING.md", "CHANGELOG.md", "SECURITY.md"].map(|name| root().join(name));
     top.into_iter().chain(files(&root().join("docs"), ".md"))
 }
 
