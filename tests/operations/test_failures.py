@@ -16,15 +16,11 @@ from .support import TIMEOUT_S, Nodes, OperationsTest, replication
 KEYS = range(12)
 HOUR_S = 3600
 
-# The rows that need a file system of their own or a prepared journal, and the tests that follow them.
+# The rows that need a file system of their own, and the test that follows them.
 DISK_TEST = ("tests/e2e/disk.rs", "node_with_a_full_disk_refuses_writes_and_resumes_automatically")
 FOLLOWED_ELSEWHERE = {
     "A disk is full": DISK_TEST,
     "Two of three disks are full": DISK_TEST,
-    "An earlier release ran with one fast clock": (
-        "tests/e2e/clock.rs",
-        "a_node_whose_journal_is_a_day_ahead_starts_and_is_ready_after_a_rebuild",
-    ),
 }
 
 

@@ -1,5 +1,5 @@
 //! Which keys a store serves, and how it follows changes of the topology and the schema. See
-//! `docs/operate/membership.md`.
+//! `docs/reference/moves.md`.
 //!
 //! Ownership depends on the epoch of a transaction's id. A new replica ignores older transactions, also as
 //! dependencies: their writes reach it in the streamed rows, and it serves no read until then.

@@ -1,4 +1,4 @@
-//! Consistent online backups. See `docs/operate/backup.md`.
+//! Consistent online backups. See `docs/reference/backups.md`.
 //!
 //! A [`Barrier`] chooses a point of the transaction order, and finds replicas that together hold exactly the writes
 //! before it. A [`Merge`] joins their pages into one sorted stream, which is stored as parts and a [`Manifest`].

@@ -1,4 +1,4 @@
-//! The cluster's metadata and its changes. See `docs/operate/membership.md`.
+//! The cluster's metadata and its changes. See `docs/reference/moves.md`.
 //!
 //! Each epoch of the [`Metadata`] replaces the previous one by a compare-and-set transaction. Every node runs an
 //! [`Agent`], a pure state machine that spreads the metadata and the schema, streams rows and proposes the next epoch.

@@ -1,4 +1,4 @@
-//! Decides the next epoch. `docs/operate/membership.md` explains why each step is safe.
+//! Decides the next epoch. `docs/reference/moves.md` explains why each step is safe.
 //!
 //! ```text
 //! stable ─ begin ─▶ learning ─ promote ─▶ joint ─ cut over ─▶ stable

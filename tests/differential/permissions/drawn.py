@@ -41,7 +41,7 @@ def draw_statement(rng: Random) -> str:
 
 
 async def differs_deliberately(cassandra: Server, role: str, statement: str) -> bool:
-    """Whether `disabled-role` or `superuser-role` of docs/reference/cql.md applies. The scripts test those."""
+    """Whether `disabled-role` or `superuser-role` of listed.py applies. The scripts test those."""
 
     async def names(listing: str) -> list[str]:
         return [(row[0] or b"").decode() for row in (await cassandra.admin.query(listing)).rows]

@@ -1,5 +1,5 @@
-//! Serves the requests of `accordd backup`. The `backup` crate has the rules, and `docs/operate/backup.md` explains
-//! them.
+//! Serves the requests of `accordd backup`. The `backup` crate has the rules, and `docs/reference/backups.md`
+//! explains them.
 
 mod changes;
 mod load;

@@ -1,5 +1,5 @@
 //! Runs the `cluster` crate's agent, which keeps the node's topology and schema current. See
-//! `docs/operate/membership.md`.
+//! `docs/reference/moves.md`.
 
 mod discover;
 mod files;
