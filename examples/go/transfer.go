@@ -19,7 +19,8 @@ import (
 // final comment, gocql would send the text and drop the bound values.
 const transfer = `BEGIN TRANSACTION
   LET payer = (SELECT balance FROM example.accounts WHERE id = ?);
-  IF payer.balance >= ? THEN
+  LET payee = (SELECT balance FROM example.accounts WHERE id = ?);
+  IF payer.balance >= ? AND payee.balance IS NOT NULL THEN
     UPDATE example.accounts SET balance -= ? WHERE id = ?;
     UPDATE example.accounts SET balance += ? WHERE id = ?;
   END IF
@@ -69,7 +70,7 @@ func main() {
 		check(session.Query("INSERT INTO example.accounts (id, balance) VALUES (?, 100) IF NOT EXISTS", account).Exec())
 	}
 
-	query := session.Query(transfer, payer, amount, amount, payer, amount, payee)
+	query := session.Query(transfer, payer, payee, amount, amount, payer, amount, payee)
 	requestID := gocql.MustRandomUUID()
 	check(executeOnce(query, requestID))
 	check(executeOnce(query, requestID)) // A duplicate changes nothing.

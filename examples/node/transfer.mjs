@@ -11,7 +11,8 @@ const { Client, errors, types } = cassandra;
 const TRANSFER = `
   BEGIN TRANSACTION
     LET payer = (SELECT balance FROM example.accounts WHERE id = ?);
-    IF payer.balance >= ? THEN
+    LET payee = (SELECT balance FROM example.accounts WHERE id = ?);
+    IF payer.balance >= ? AND payee.balance IS NOT NULL THEN
       UPDATE example.accounts SET balance -= ? WHERE id = ?;
       UPDATE example.accounts SET balance += ? WHERE id = ?;
     END IF
@@ -55,7 +56,7 @@ try {
     await client.execute("INSERT INTO example.accounts (id, balance) VALUES (?, 100) IF NOT EXISTS", [account]);
   }
 
-  const values = [payer, amount, amount, payer, amount, payee];
+  const values = [payer, payee, amount, amount, payer, amount, payee];
   const requestId = types.Uuid.random();
   await executeOnce(TRANSFER, values, requestId);
   await executeOnce(TRANSFER, values, requestId); // A duplicate changes nothing.

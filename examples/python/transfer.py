@@ -16,7 +16,8 @@ from cassandra.query import BoundStatement
 TRANSFER = """
     BEGIN TRANSACTION
       LET payer = (SELECT balance FROM example.accounts WHERE id = ?);
-      IF payer.balance >= ? THEN
+      LET payee = (SELECT balance FROM example.accounts WHERE id = ?);
+      IF payer.balance >= ? AND payee.balance IS NOT NULL THEN
         UPDATE example.accounts SET balance -= ? WHERE id = ?;
         UPDATE example.accounts SET balance += ? WHERE id = ?;
       END IF
@@ -50,7 +51,7 @@ def main(contact: str = "127.0.0.1:9042") -> None:
         for account in (payer, payee):
             session.execute("INSERT INTO example.accounts (id, balance) VALUES (%s, 100) IF NOT EXISTS", [account])
 
-        transfer = session.prepare(TRANSFER).bind([payer, amount, amount, payer, amount, payee])
+        transfer = session.prepare(TRANSFER).bind([payer, payee, amount, amount, payer, amount, payee])
         request_id = uuid.uuid4()
         execute_once(session, transfer, request_id)
         execute_once(session, transfer, request_id)  # A duplicate changes nothing.

@@ -22,7 +22,8 @@ public final class Transfer {
       """
       BEGIN TRANSACTION
         LET payer = (SELECT balance FROM example.accounts WHERE id = ?);
-        IF payer.balance >= ? THEN
+        LET payee = (SELECT balance FROM example.accounts WHERE id = ?);
+        IF payer.balance >= ? AND payee.balance IS NOT NULL THEN
           UPDATE example.accounts SET balance -= ? WHERE id = ?;
           UPDATE example.accounts SET balance += ? WHERE id = ?;
         END IF
@@ -73,7 +74,7 @@ public final class Transfer {
       }
 
       long amount = 10;
-      var transfer = session.prepare(TRANSFER).bind(payer, amount, amount, payer, amount, payee);
+      var transfer = session.prepare(TRANSFER).bind(payer, payee, amount, amount, payer, amount, payee);
       UUID requestId = UUID.randomUUID();
       executeOnce(session, transfer, requestId);
       executeOnce(session, transfer, requestId); // A duplicate changes nothing.
