@@ -65,6 +65,17 @@ jobs:
           rustup toolchain install "$version" --profile minimal --no-self-update
           cargo "+$version" build --workspace --locked
 
+  rustdoc:
+    if: github.event_name != 'schedule'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    container: rust:1.95.0-bookworm
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: RUSTDOCFLAGS='-D warnings' cargo doc --locked --workspace --no-deps
+
   dependencies:
     runs-on: ubuntu-24.04
     timeout-minutes: 15
@@ -120,7 +131,7 @@ jobs:
 
   # The only job that may write. It runs none of the repository's code.
   publish:
-    needs: [test, oldest-rust, dependencies, dist]
+    needs: [test, oldest-rust, rustdoc, dependencies, dist]
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:

@@ -22,6 +22,7 @@ FILES = {
     "usr/share/doc/accordd/CHANGELOG.md",
     "usr/share/doc/accordd/CONTRIBUTING.md",
     "usr/share/doc/accordd/LICENSE",
+    "usr/share/doc/accordd/SECURITY.md",
     "usr/share/doc/accordd/README.md",
     "usr/share/doc/accordd/copyright",
     "usr/share/fish/vendor_completions.d/accordd.fish",
