@@ -65,7 +65,7 @@ jobs:
           rustup toolchain install "$version" --profile minimal --no-self-update
           cargo "+$version" build --workspace --locked
 
-  rustdoc:
+  lints:
     if: github.event_name != 'schedule'
     runs-on: ubuntu-24.04
     timeout-minutes: 20
@@ -74,6 +74,8 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+      - run: rustup component add clippy
+      - run: cargo clippy --locked --workspace --features mutants,fuzz/libfuzzer --all-targets -- -D warnings
       - run: RUSTDOCFLAGS='-D warnings' cargo doc --locked --workspace --no-deps
 
   dependencies:
@@ -131,7 +133,7 @@ jobs:
 
   # The only job that may write. It runs none of the repository's code.
   publish:
-    needs: [test, oldest-rust, rustdoc, dependencies, dist]
+    needs: [test, oldest-rust, lints, dependencies, dist]
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:

@@ -5,6 +5,7 @@
 //! (`tests/fuzz/corpus/<target>/`).
 
 mod alloc;
+pub mod chosen;
 mod corpus;
 mod export;
 mod replay;
