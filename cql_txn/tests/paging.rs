@@ -421,7 +421,7 @@ fn the_paged_formats_are_pinned() {
         hex::encode(&bound.body.bytes),
         hex::encode(&data),
         hex::encode(&result),
-        hex::encode(&pager.state(text, &[], 1)),
+        hex::encode(pager.state(text, &[], 1)),
     ];
     assert_eq!(found, [PLAN, DATA, RESULT, STATE]);
 }

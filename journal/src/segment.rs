@@ -193,7 +193,7 @@ mod tests {
         record::encode(&mut delta, &head, b"hello");
         let golden = include_str!("../tests/golden/journal.hex");
         let lines: Vec<&str> = golden.lines().filter(|line| !line.starts_with('#')).collect();
-        assert_eq!(lines, [hex::encode(&header().encode()), hex::encode(&mark), hex::encode(&delta)]);
+        assert_eq!(lines, [hex::encode(header().encode()), hex::encode(&mark), hex::encode(&delta)]);
     }
 
     #[test]

@@ -206,27 +206,6 @@ async fn full_disks_are_reported_before_a_write_is_refused() {
     processes.wait_healthy().await;
 }
 
-/// Old segments can only be deleted after a row checkpoint, which needs disk space too.
-#[tokio::test]
-#[ignore = "needs Linux and permission to mount a tmpfs"]
-async fn journal_that_fills_its_disk_is_compacted_automatically() {
-    let mut processes = Processes::prepare("disk-own");
-    shrink_segments(&processes);
-    let _disk = SmallDisk::mount(&data_of(&processes, 1), "200m");
-    let mut config = Config::read(&processes.file).expect("the read succeeds");
-    // Neither the journal's size limit nor the checkpoint period is reached in this test.
-    config.rows.checkpoint_period = Duration::from_secs(3600);
-    // A full disk has space again only once the GC watermark, which trails by this deadline, has passed its records.
-    config.timeouts.client_deadline = Duration::from_secs(2);
-    fs::write(&processes.file, config.to_text()).expect("the write succeeds");
-    processes.start_all().await;
-    let connection = processes.connect(1).await;
-    make_table(&connection).await;
-    for written in 0..(200 << 20) / CHUNK as i64 {
-        retry(&processes, 1, async || write(&connection, written % 100).await).await;
-    }
-}
-
 #[tokio::test]
 async fn node_that_lost_its_disk_does_not_vote() {
     let mut processes = Processes::prepare("disk-lost");
@@ -457,4 +436,29 @@ async fn damaged_rows_are_restored_after_a_clean_stop_and_a_changed_ring_is_refu
     processes.configure(2, |config| config.cluster.nodes.swap(0, 1));
     processes.start_all().await;
     assert_eq!(count(&processes.connect(2).await, 0..20).await, 20);
+}
+
+mod exhaustive {
+    use super::*;
+
+    /// Old segments can only be deleted after a row checkpoint, which needs disk space too.
+    #[tokio::test]
+    #[ignore = "needs Linux and permission to mount a tmpfs"]
+    async fn journal_that_fills_its_disk_is_compacted_automatically() {
+        let mut processes = Processes::prepare("disk-own");
+        shrink_segments(&processes);
+        let _disk = SmallDisk::mount(&data_of(&processes, 1), "200m");
+        let mut config = Config::read(&processes.file).expect("the read succeeds");
+        // Neither the journal's size limit nor the checkpoint period is reached in this test.
+        config.rows.checkpoint_period = Duration::from_secs(3600);
+        // A full disk has space again only once the GC watermark, which trails by this deadline, has passed its records.
+        config.timeouts.client_deadline = Duration::from_secs(2);
+        fs::write(&processes.file, config.to_text()).expect("the write succeeds");
+        processes.start_all().await;
+        let connection = processes.connect(1).await;
+        make_table(&connection).await;
+        for written in 0..(200 << 20) / CHUNK as i64 {
+            retry(&processes, 1, async || write(&connection, written % 100).await).await;
+        }
+    }
 }

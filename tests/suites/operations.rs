@@ -10,13 +10,11 @@ python_suites! { unittest, "needs tests/drivers/install python":
 }
 
 python_tests! { backup = "tests.operations.test_backup.BackupTest":
-    a_backup_under_load_survives_a_kill_and_restores_into_other_sizes,
     schema_roles_counters_indexes_and_quorum_tables_are_restored,
     a_row_that_is_larger_than_a_request_is_restored,
     hardened_tables_are_restored_for_the_same_administrator_and_clients,
     an_interrupted_backup_and_restore_continue,
     a_damaged_or_incomplete_backup_is_refused_before_anything_changes,
-    a_backup_goes_to_s3_and_back,
 }
 
 python_tests! { backup_clocks = "tests.operations.test_backup_faults.ClockTest":
@@ -127,5 +125,13 @@ mod exhaustive {
 
     python_suites! { unittest, "needs Python, dpkg-dev and cargo-deb":
         package = "tests.operations.test_package",
+    }
+
+    python_suites! { unittest, "needs tests/drivers/install python":
+        backup_under_load = "tests.operations.test_backup.BackupTest.test_a_backup_under_load_survives_a_kill_and_restores_into_other_sizes",
+    }
+
+    python_suites! { unittest, "needs Python and SeaweedFS":
+        backup_to_s3 = "tests.operations.test_backup.BackupTest.test_a_backup_goes_to_s3_and_back",
     }
 }

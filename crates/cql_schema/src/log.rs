@@ -222,6 +222,7 @@ mod tests {
     use crate::testing;
     use proptest::prelude::*;
     use protocol::ClusterVersion;
+    use std::sync::LazyLock;
 
     /// The writes of `count` statements, and the schema after each.
     fn history(count: usize, version: ClusterVersion) -> Vec<(Bytes, Schema)> {
@@ -269,7 +270,8 @@ mod tests {
 
         #[test]
         fn writes_in_any_order_give_only_schemas_that_have_existed(order in Just(Vec::from_iter(0..=40)).prop_shuffle()) {
-            let history = history(40, ClusterVersion::V3);
+            static HISTORY: LazyLock<Vec<(Bytes, Schema)>> = LazyLock::new(|| history(40, ClusterVersion::V3));
+            let history = &*HISTORY;
             let merge = |one: Vec<u8>, at: &usize| SchemaLog::merge(&one, &history[*at].0).unwrap();
             let mut stored = history[order[0]].0.to_vec();
             for at in order.iter().chain(&order[..5]) {

@@ -175,7 +175,7 @@ fn one_of(text: &str, choices: &[&str]) -> Result<Setting, Error> {
 }
 
 fn uuid(text: &str) -> Result<Setting, Error> {
-    let bytes = hex::decode(&text.replace('-', "")).ok().and_then(|bytes| bytes.try_into().ok());
+    let bytes = hex::decode(text.replace('-', "")).ok().and_then(|bytes| bytes.try_into().ok());
     bytes.map(Setting::Uuid).ok_or_else(|| wrong_value("a uuid", text))
 }
 

@@ -443,7 +443,7 @@ fn released(diff: &CommandDiff) -> Vec<u8> {
 #[test]
 fn every_message_kind_and_delta_status_keeps_its_released_bytes() {
     let mut lines: Vec<String> =
-        samples().iter().map(|message| format!("{} {}", message.name(), hex::encode(&encoded(message)))).collect();
+        samples().iter().map(|message| format!("{} {}", message.name(), hex::encode(encoded(message)))).collect();
     let deltas = Status::ALL
         .iter()
         .map(|status| (format!("{status:?}"), CommandDiff { status: Some(*status), ..CommandDiff::default() }));
@@ -454,7 +454,7 @@ fn every_message_kind_and_delta_status_keeps_its_released_bytes() {
     };
     for (name, diff) in deltas.chain([("full".into(), full_diff(ballot(), Ballot::ZERO)), ("ranges".into(), watermark)])
     {
-        lines.push(format!("delta/{name} {}", hex::encode(&released(&diff))));
+        lines.push(format!("delta/{name} {}", hex::encode(released(&diff))));
     }
     let golden: Vec<&str> = include_str!("golden/kinds.txt").lines().collect();
     let unpinned: Vec<&str> = lines.iter().map(String::as_str).filter(|line| !golden.contains(line)).collect();
@@ -469,9 +469,9 @@ fn an_index_lookup_follows_the_released_fields_of_a_listing() {
     let verb = Verb::ListKeys(ListKeys { range: range(), table: TableId(4), after: None, most: 100, index });
     let message = Message::Request(Request { txn_id: id(20), scope: Scope::nowhere(), verb });
     assert!(
-        hex::encode(&compact(&message)).ends_with("04c0649405c4020102c40103c0"),
+        hex::encode(compact(&message)).ends_with("04c0649405c4020102c40103c0"),
         "{}",
-        hex::encode(&compact(&message))
+        hex::encode(compact(&message))
     );
     assert_eq!(decode(&compact(&message)).ok(), Some(message));
 }
@@ -484,13 +484,13 @@ fn golden_bytes() {
         verb: Verb::NotAccept(NotAccept { ballot: ballot() }),
     };
     let golden = include_str!("golden/not_accept.hex").trim();
-    assert_eq!(hex::encode(&encoded(&Message::Request(request))), golden);
+    assert_eq!(hex::encode(encoded(&Message::Request(request))), golden);
     let diff = CommandDiff {
         status: Some(Status::Committed),
         deps: Some((DepsKnown::Committed, deps())),
         ..CommandDiff::default()
     };
-    assert_eq!(hex::encode(&released(&diff)), include_str!("golden/committed_diff.hex").trim());
+    assert_eq!(hex::encode(released(&diff)), include_str!("golden/committed_diff.hex").trim());
 }
 
 proptest! {

@@ -13,9 +13,12 @@ fn default_seeds_detect_the_bugs_of_clocks_rebuilds_and_backups() {
 }
 
 #[test]
-fn default_seeds_detect_the_bugs_of_moves() {
+fn default_seeds_detect_the_bugs_of_moves_that_have_no_script() {
+    let scripts = include_str!("../src/world/changes/scripts.rs");
     for mutant in OF_DEFAULT_SEEDS.into_iter().filter(|mutant| mutant.is_of_topology()) {
-        search_transactions(mutant);
+        if !scripts.contains(&format!("(Mutant::{mutant:?}, ")) {
+            search_transactions(mutant);
+        }
     }
 }
 
@@ -28,4 +31,16 @@ fn default_seeds_detect_the_bugs_of_quorum_and_hardened_tables() {
         search_quorum_tables(mutant, |options| options.table.is_none() && options.disk_losses > 0);
     }
     search_quorum_tables(Mutant::RefillSkipped, |options| options.table.is_some() && options.disk_losses > 0);
+}
+
+mod exhaustive {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs an optimised build"]
+    fn default_seeds_detect_the_bugs_of_moves() {
+        for mutant in OF_DEFAULT_SEEDS.into_iter().filter(|mutant| mutant.is_of_topology()) {
+            search_transactions(mutant);
+        }
+    }
 }

@@ -81,24 +81,6 @@ fn assert_each_misbehaviour_is_harmless(extent: Extent) {
 }
 
 #[test]
-fn each_variant_survives_all_misbehaviours_at_once() {
-    let mut runs = Vec::new();
-    for (mode, proxy_verifies) in
-        [(Mode::FullSym, false), (Mode::HalfSym, false), (Mode::PublicKey, false), (Mode::PublicKey, true)]
-    {
-        for resolver in [Resolver::Proxy, Resolver::Client] {
-            for unit in [Unit::Row, Unit::Column] {
-                let (seed, table) =
-                    (runs.len() as u64, hardened::Options { proxy_verifies, resolver, unit, ..table(mode) });
-                let options = quiet(seed, if seed % 3 == 0 { 7 } else { 4 }, table, 60);
-                runs.push(Options { misbehaviours: Misbehaviour::ALL.to_vec(), has_faults: true, ..options });
-            }
-        }
-    }
-    passing(runs);
-}
-
-#[test]
 fn drawn_seeds_pass_and_reach_the_slow_paths() {
     assert_drawn_seeds_reach_the_slow_paths(Extent::UntilCovered);
 }
@@ -263,5 +245,24 @@ mod exhaustive {
     fn drawn_seeds_find_the_bugs_of_moves_and_refills() {
         // In CI, scripts and the default seeds detect the same bugs.
         assert_drawn_seeds_find_the_bugs_of_moves_and_refills();
+    }
+
+    #[test]
+    #[ignore = "needs an optimised build"]
+    fn each_variant_survives_all_misbehaviours_at_once() {
+        let mut runs = Vec::new();
+        for (mode, proxy_verifies) in
+            [(Mode::FullSym, false), (Mode::HalfSym, false), (Mode::PublicKey, false), (Mode::PublicKey, true)]
+        {
+            for resolver in [Resolver::Proxy, Resolver::Client] {
+                for unit in [Unit::Row, Unit::Column] {
+                    let (seed, table) =
+                        (runs.len() as u64, hardened::Options { proxy_verifies, resolver, unit, ..table(mode) });
+                    let options = quiet(seed, if seed % 3 == 0 { 7 } else { 4 }, table, 60);
+                    runs.push(Options { misbehaviours: Misbehaviour::ALL.to_vec(), has_faults: true, ..options });
+                }
+            }
+        }
+        passing(runs);
     }
 }

@@ -23,3 +23,7 @@ mod scripted;
 mod serial;
 mod serial_model;
 mod shrink;
+
+/// The simulator allocates a lot, and the program uses this allocator too.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -45,9 +45,13 @@ fn assert_reordering_is_safe(seeds: u64) {
 
 #[test]
 fn sim_swarm_is_clean() {
-    let summary = clean(Generator::Swarm, 300);
+    assert_swarms_are_clean(100);
+}
+
+fn assert_swarms_are_clean(seeds: u64) {
+    let summary = clean(Generator::Swarm, seeds);
     assert!(summary.counters.get("crash") > 0 && summary.counters.get("eviction reload") > 0);
-    assert_eq!(summary.distinct_traces(), 300);
+    assert_eq!(summary.distinct_traces() as u64, seeds);
 }
 
 /// Every fault class occurs, and a quorum finishes its work while the other nodes are dead, cannot send or cannot
@@ -74,7 +78,11 @@ fn assert_storms_are_clean_and_complete(seeds: u64) {
 
 #[test]
 fn lost_disks_are_rebuilt_with_every_replication_factor() {
-    let summary = clean(Generator::LostDisk, 200);
+    assert_lost_disks_are_rebuilt(80);
+}
+
+fn assert_lost_disks_are_rebuilt(seeds: u64) {
+    let summary = clean(Generator::LostDisk, seeds);
     for factor in [1, 2, 3, 5] {
         assert!(summary.counters.get(&format!("disk lost with factor {factor}")) > 0, "{factor}");
     }
@@ -154,5 +162,17 @@ mod exhaustive {
     #[ignore = "needs an optimised build"]
     fn more_repeated_seeds() {
         assert_seeds_repeat(100);
+    }
+
+    #[test]
+    #[ignore = "needs an optimised build"]
+    fn more_swarms() {
+        assert_swarms_are_clean(300);
+    }
+
+    #[test]
+    #[ignore = "needs an optimised build"]
+    fn more_lost_disks() {
+        assert_lost_disks_are_rebuilt(200);
     }
 }

@@ -68,12 +68,12 @@ macro_rules! mixed_test {
     };
 }
 
-mixed_test!(a_node_is_added_and_another_replaced, minutes = 0, (Some(Kind::Add), Kind::Replace));
 mixed_test!(the_factor_changes_and_a_disk_is_lost, minutes = 0, (Some(Kind::Factor), Kind::LostDisk));
 
 mod exhaustive {
     use super::{Kind, isolate, setting};
 
+    mixed_test!(a_node_is_added_and_another_replaced, minutes = 0, (Some(Kind::Add), Kind::Replace));
     mixed_test!(
         mixed_faults_cause_no_anomaly_and_the_cluster_heals_unaided,
         minutes = setting("TORTURE_MINUTES", 0),
