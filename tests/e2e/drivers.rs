@@ -91,12 +91,6 @@ fn python_and_cqlsh_log_in_with_and_without_tls() {
 }
 
 #[test]
-#[ignore = "needs tests/drivers/install java"]
-fn java_logs_in_with_and_without_tls() {
-    run("logins.py", &["java"]);
-}
-
-#[test]
 #[ignore = "needs tests/drivers/install go"]
 fn gocql_logs_in_with_and_without_tls() {
     run("logins.py", &["gocql"]);
@@ -114,7 +108,7 @@ fn python_cqlengine_syncs_models_and_queries_by_index() {
     run("run.py", &["cqlengine"]);
 }
 
-/// Frameworks on top of the drivers, and the driver that takes long to build.
+/// Frameworks on top of the drivers, and what takes long to build or to start.
 mod exhaustive {
     use super::run;
 
@@ -134,5 +128,11 @@ mod exhaustive {
     #[ignore = "needs tests/drivers/install rust"]
     fn rust_scylla_driver_runs_a_bank() {
         run("run.py", &["scylla"]);
+    }
+
+    #[test]
+    #[ignore = "needs tests/drivers/install java"]
+    fn java_logs_in_with_and_without_tls() {
+        run("logins.py", &["java"]);
     }
 }

@@ -116,19 +116,6 @@ async fn wait_shorter(processes: &Processes, dirs: &[PathBuf], most: u64) {
     }
 }
 
-/// Otherwise a node that keeps crashing before its first checkpoint would replay a longer journal each time.
-#[tokio::test]
-async fn restarted_node_compacts_before_the_checkpoint_period_ends() {
-    let (mut processes, connection) = cluster("restarts", Duration::from_secs(3600)).await;
-    overwrite(&connection, 64, 200, 8 << 10).await;
-    let dirs: Vec<PathBuf> = (1..=3).map(|node| data_dir(&processes, node)).collect();
-    let least = dirs.iter().map(|dir| size(&dir.join("journal"))).min().unwrap_or_default();
-    assert!(least > 6 * SEGMENT, "the journals are too short to test compaction");
-    (0..3).for_each(|index| processes.kill(index));
-    processes.start_all().await;
-    wait_shorter(&processes, &dirs, least - SEGMENT).await;
-}
-
 /// Garbage collection pauses while a replica is down, so the replica can fetch every write when it returns.
 #[tokio::test]
 async fn garbage_collection_waits_for_a_stopped_replica() {
@@ -143,4 +130,21 @@ async fn garbage_collection_waits_for_a_stopped_replica() {
     processes.kill(0);
     let connection = processes.connect(2).await;
     assert_eq!(numbers(&connection, 50).await, vec![60; 50], "{}", processes.logs());
+}
+
+mod exhaustive {
+    use super::*;
+
+    /// Otherwise a node that keeps crashing before its first checkpoint would replay a longer journal each time.
+    #[tokio::test]
+    async fn restarted_node_compacts_before_the_checkpoint_period_ends() {
+        let (mut processes, connection) = cluster("restarts", Duration::from_secs(3600)).await;
+        overwrite(&connection, 64, 200, 8 << 10).await;
+        let dirs: Vec<PathBuf> = (1..=3).map(|node| data_dir(&processes, node)).collect();
+        let least = dirs.iter().map(|dir| size(&dir.join("journal"))).min().unwrap_or_default();
+        assert!(least > 6 * SEGMENT, "the journals are too short to test compaction");
+        (0..3).for_each(|index| processes.kill(index));
+        processes.start_all().await;
+        wait_shorter(&processes, &dirs, least - SEGMENT).await;
+    }
 }

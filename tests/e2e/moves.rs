@@ -175,32 +175,36 @@ async fn lowering_and_raising_the_factor_keeps_the_writes_that_a_replica_has_mis
     }
 }
 
-#[tokio::test]
-async fn small_journals_are_reclaimed_and_a_move_ends_while_one_clock_is_an_hour_slow() {
-    const SEGMENT: u64 = 13 << 20;
-    const LARGE_ROWS: i64 = 1200;
-    let mut processes = Processes::prepare_with("slow-clock", 3, |config| {
-        hurry(config);
-        config.client_port.envelope_max = 1 << 20;
-        config.limits.txn_max = 512 << 10;
-        config.journal.segment_size = SEGMENT;
-        config.journal.max_bytes = 4 * SEGMENT;
-        config.rows.checkpoint_period = Duration::from_millis(500);
-    });
-    // Node 1 leads the sync points.
-    let clock = ShiftedClock::of(&mut processes, 0);
-    processes.start_all().await;
-    let second = processes.connect(1).await;
-    run(&second, &format!("CREATE KEYSPACE k {}", simple(3))).await;
-    run(&second, "CREATE TABLE k.t (id int PRIMARY KEY, v text)").await;
-    clock.set(-3600.0);
+mod exhaustive {
+    use super::*;
 
-    // The rows fill each journal more than twice.
-    let value = "v".repeat(50_000);
-    for id in 0..LARGE_ROWS {
-        insist(&second, &format!("INSERT INTO k.t (id, v) VALUES ({id}, '{value}')")).await;
+    #[tokio::test]
+    async fn small_journals_are_reclaimed_and_a_move_ends_while_one_clock_is_an_hour_slow() {
+        const SEGMENT: u64 = 13 << 20;
+        const LARGE_ROWS: i64 = 1200;
+        let mut processes = Processes::prepare_with("slow-clock", 3, |config| {
+            hurry(config);
+            config.client_port.envelope_max = 1 << 20;
+            config.limits.txn_max = 512 << 10;
+            config.journal.segment_size = SEGMENT;
+            config.journal.max_bytes = 4 * SEGMENT;
+            config.rows.checkpoint_period = Duration::from_millis(500);
+        });
+        // Node 1 leads the sync points.
+        let clock = ShiftedClock::of(&mut processes, 0);
+        processes.start_all().await;
+        let second = processes.connect(1).await;
+        run(&second, &format!("CREATE KEYSPACE k {}", simple(3))).await;
+        run(&second, "CREATE TABLE k.t (id int PRIMARY KEY, v text)").await;
+        clock.set(-3600.0);
+
+        // The rows fill each journal more than twice.
+        let value = "v".repeat(50_000);
+        for id in 0..LARGE_ROWS {
+            insist(&second, &format!("INSERT INTO k.t (id, v) VALUES ({id}, '{value}')")).await;
+        }
+        insist(&second, &format!("ALTER KEYSPACE k {}", simple(2))).await;
+        processes.wait_stable(&["normal"; 3]).await;
+        assert_eq!(count(&second, "k.t").await, LARGE_ROWS);
     }
-    insist(&second, &format!("ALTER KEYSPACE k {}", simple(2))).await;
-    processes.wait_stable(&["normal"; 3]).await;
-    assert_eq!(count(&second, "k.t").await, LARGE_ROWS);
 }

@@ -164,29 +164,6 @@ async fn the_scrub_stops_a_node_with_damaged_rows_and_its_next_start_restores_th
     assert_eq!(stored(&processes.connect(2).await, "t", 0..10).await, Vec::from_iter(0..10));
 }
 
-#[tokio::test]
-#[ignore = "needs Linux and permission to mount a tmpfs"]
-async fn node_with_a_full_disk_resumes_its_checkpoint_and_catch_up() {
-    let mut processes = Processes::prepare("rows-full");
-    let disk = SmallDisk::mount(&processes.data_dir(2), "256m");
-    let connection = start(&mut processes, &["t"], |_| {}).await;
-    // A node that cannot store the last epoch of the keyspace's move does not begin to catch up.
-    processes.wait_stable(&["normal"; 3]).await;
-    processes.signal(2, "STOP");
-    insert(&connection, "t", 0..400, "").await;
-    disk.fill();
-    processes.signal(2, "CONT");
-    processes.wait_until(|| processes.log(2).contains("takes no writes")).await;
-    assert!(metric(&processes, 2, "accordd_row_stored_bytes").await < 400 * SIZE as u64);
-    disk.free();
-    wait_for_metric(&processes, 2, "accordd_row_stored_bytes", |bytes| bytes > 400 * SIZE as u64).await;
-    processes.wait_healthy().await;
-    processes.kill(0);
-    let connection = processes.connect(2).await;
-    insert(&connection, "t", 400..401, "").await;
-    assert_eq!(stored(&connection, "t", 0..401).await, Vec::from_iter(0..401));
-}
-
 /// The sorted partition keys of the rows with `v = value`, and the number of partitions that the replicas read for them.
 async fn look_up(processes: &Processes, value: i32) -> (Vec<i32>, u64) {
     let reads = async || {
@@ -235,4 +212,31 @@ async fn an_index_is_stored_and_spares_the_reads_of_other_partitions() {
     (0..3).for_each(|index| processes.kill(index));
     processes.start_all().await;
     assert_eq!([look_up(&processes, 7).await.0, look_up(&processes, 1).await.0], [vec![1, 7], vec![501]]);
+}
+
+mod exhaustive {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "needs Linux and permission to mount a tmpfs"]
+    async fn node_with_a_full_disk_resumes_its_checkpoint_and_catch_up() {
+        let mut processes = Processes::prepare("rows-full");
+        let disk = SmallDisk::mount(&processes.data_dir(2), "256m");
+        let connection = start(&mut processes, &["t"], |_| {}).await;
+        // A node that cannot store the last epoch of the keyspace's move does not begin to catch up.
+        processes.wait_stable(&["normal"; 3]).await;
+        processes.signal(2, "STOP");
+        insert(&connection, "t", 0..400, "").await;
+        disk.fill();
+        processes.signal(2, "CONT");
+        processes.wait_until(|| processes.log(2).contains("takes no writes")).await;
+        assert!(metric(&processes, 2, "accordd_row_stored_bytes").await < 400 * SIZE as u64);
+        disk.free();
+        wait_for_metric(&processes, 2, "accordd_row_stored_bytes", |bytes| bytes > 400 * SIZE as u64).await;
+        processes.wait_healthy().await;
+        processes.kill(0);
+        let connection = processes.connect(2).await;
+        insert(&connection, "t", 400..401, "").await;
+        assert_eq!(stored(&connection, "t", 0..401).await, Vec::from_iter(0..401));
+    }
 }

@@ -84,12 +84,6 @@ fn migrate(net: &str, test: &str) {
     run(unittest(test).env("ACCORDD_CASSANDRA", &cassandra.host));
 }
 
-#[test]
-#[ignore = "needs Python, Java 17 and Maven"]
-fn live_import() {
-    migrate("13", "tests.migration.test_import");
-}
-
 mod exhaustive {
     use super::*;
     use std::time::{SystemTime, UNIX_EPOCH};
@@ -119,5 +113,11 @@ mod exhaustive {
                 run(differential(options, seed).args(["--cassandra", &cassandra.host]));
             }
         }
+    }
+
+    #[test]
+    #[ignore = "needs Python, Java 17 and Maven"]
+    fn live_import() {
+        migrate("13", "tests.migration.test_import");
     }
 }

@@ -35,7 +35,6 @@ python_tests! { backup_locations = "tests.operations.test_backup_faults.Location
 python_tests! { salvage = "tests.operations.test_backup_faults.SalvageTest":
     the_last_of_three_disks_gives_tables_schema_and_roles_to_a_new_cluster,
     the_commands_that_fail_without_a_majority_point_to_the_salvage,
-    a_rebuild_waits_for_the_node_with_the_last_copy_which_the_salvage_reads_too,
     a_node_that_was_killed_under_load_gives_whole_transactions,
     a_lost_shard_is_reported_with_the_transactions_that_it_tears,
     hardened_tables_are_salvaged_for_nodes_with_new_keys,
@@ -77,8 +76,6 @@ python_tests! { table_of_failures = "tests.operations.test_failures.TableTest":
 
 python_tests! { failures = "tests.operations.test_failures.FailureTest":
     a_dead_node_is_fenced_and_then_another_loses_its_disk,
-    the_node_that_blocks_a_shard_is_rebuilt,
-    a_rebuild_waits_for_the_fenced_node_of_a_blocked_shard,
     a_dead_node_returns_and_is_removed_when_it_dies_again,
     a_disk_is_lost_with_three_two_and_one_replicas,
     a_joining_node_is_lost,
@@ -97,7 +94,6 @@ python_tests! { feed = "tests.operations.test_feed.FeedTest":
     mistakes_and_missing_permissions_get_clear_errors,
     the_size_limit_removes_old_changes_for_good_and_stops_no_write,
     the_loss_of_an_only_replica_is_an_error_for_the_consumers_of_its_tables_alone,
-    a_killed_consumer_keeps_an_exact_copy_through_kills_a_rebuild_and_a_new_node,
 }
 
 python_tests! { health = "tests.operations.test_health.HealthTest":
@@ -128,6 +124,10 @@ mod exhaustive {
     }
 
     python_suites! { unittest, "needs tests/drivers/install python":
+        feed_through_kills = "tests.operations.test_feed.FeedTest.test_a_killed_consumer_keeps_an_exact_copy_through_kills_a_rebuild_and_a_new_node",
+        rebuild_of_a_blocking_node = "tests.operations.test_failures.FailureTest.test_the_node_that_blocks_a_shard_is_rebuilt",
+        rebuild_beside_a_fenced_node = "tests.operations.test_failures.FailureTest.test_a_rebuild_waits_for_the_fenced_node_of_a_blocked_shard",
+        salvage_of_the_last_copy = "tests.operations.test_backup_faults.SalvageTest.test_a_rebuild_waits_for_the_node_with_the_last_copy_which_the_salvage_reads_too",
         backup_under_load = "tests.operations.test_backup.BackupTest.test_a_backup_under_load_survives_a_kill_and_restores_into_other_sizes",
     }
 

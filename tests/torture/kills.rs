@@ -57,11 +57,6 @@ async fn kills_lose_no_acknowledged_write() {
     run_kills(setting("TORTURE_KILLS", 4), None).await;
 }
 
-#[tokio::test]
-async fn stores_are_split_for_more_workers_between_kills() {
-    run_kills(setting("TORTURE_KILLS", 7), Some(&[4, 8, 3])).await;
-}
-
 /// With `workers`, each restart of a node has the next of these numbers.
 async fn run_kills(kills: usize, workers: Option<&[u16]>) {
     let name = if workers.is_some() { "splits" } else { "kills" };
@@ -87,9 +82,16 @@ async fn run_kills(kills: usize, workers: Option<&[u16]>) {
 }
 
 mod exhaustive {
+    use super::*;
+
     #[tokio::test]
     #[ignore = "needs about two minutes"]
     async fn many_kills_lose_no_acknowledged_write() {
-        super::run_kills(super::setting("TORTURE_KILLS", 30), None).await;
+        run_kills(setting("TORTURE_KILLS", 30), None).await;
+    }
+
+    #[tokio::test]
+    async fn stores_are_split_for_more_workers_between_kills() {
+        run_kills(setting("TORTURE_KILLS", 7), Some(&[4, 8, 3])).await;
     }
 }

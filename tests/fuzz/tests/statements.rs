@@ -185,21 +185,33 @@ fn the_statements_and_edits_that_share_a_clause_do_not_copy_it() {
     check(&format!("BEGIN BATCH USING TIMESTAMP {}5 {updates} APPLY BATCH", "0".repeat(1_000_000))).unwrap();
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig { cases: 32, max_shrink_iters: 0, failure_persistence: None, ..ProptestConfig::default() })]
+macro_rules! random_statements {
+    ($cases:literal) => {
+        proptest! {
+            #![proptest_config(ProptestConfig { cases: $cases, max_shrink_iters: 0, failure_persistence: None, ..ProptestConfig::default() })]
 
-    #[test]
-    fn selects_stay_within_the_budgets(text in a_select()) {
-        check(&text)?;
-    }
+            #[test]
+            fn selects_stay_within_the_budgets(text in a_select()) {
+                check(&text)?;
+            }
 
-    #[test]
-    fn transactions_stay_within_the_budgets(text in prop_oneof![a_selecting_transaction(), a_condition()]) {
-        check(&text)?;
-    }
+            #[test]
+            fn transactions_stay_within_the_budgets(text in prop_oneof![a_selecting_transaction(), a_condition()]) {
+                check(&text)?;
+            }
 
-    #[test]
-    fn writes_stay_within_the_budgets(text in prop_oneof![3 => an_update(), 1 => a_batch()]) {
-        check(&text)?;
-    }
+            #[test]
+            fn writes_stay_within_the_budgets(text in prop_oneof![3 => an_update(), 1 => a_batch()]) {
+                check(&text)?;
+            }
+        }
+    };
+}
+
+random_statements!(8);
+
+mod exhaustive {
+    use super::*;
+
+    random_statements!(32);
 }

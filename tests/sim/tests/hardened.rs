@@ -80,16 +80,11 @@ fn assert_each_misbehaviour_is_harmless(extent: Extent) {
     }
 }
 
-#[test]
-fn drawn_seeds_pass_and_reach_the_slow_paths() {
-    assert_drawn_seeds_reach_the_slow_paths(Extent::UntilCovered);
-}
-
-fn assert_drawn_seeds_reach_the_slow_paths(extent: Extent) {
+fn assert_drawn_seeds_reach_the_slow_paths() {
     let paths = ["crashes", "read repairs", "hints delivered", "entries repaired", "further queries", "MAC fallbacks"];
     let shared = ["shared reads", "shared reads repeated", "lies about shared reads"];
     let all = [&paths[..], &["nodes caught", "clients caught", "proven reads"], &shared].concat();
-    assert_reach((0..30).map(|seed| Options::of_seed(seed, None)), &all, extent);
+    assert_reach((0..30).map(|seed| Options::of_seed(seed, None)), &all, Extent::All);
 }
 
 #[test]
@@ -224,8 +219,8 @@ mod exhaustive {
 
     #[test]
     #[ignore = "needs an optimised build"]
-    fn more_drawn_seeds() {
-        assert_drawn_seeds_reach_the_slow_paths(Extent::All);
+    fn drawn_seeds_pass_and_reach_the_slow_paths() {
+        assert_drawn_seeds_reach_the_slow_paths();
     }
 
     #[test]

@@ -74,7 +74,8 @@ public final class Transfer {
       }
 
       long amount = 10;
-      var transfer = session.prepare(TRANSFER).bind(payer, payee, amount, amount, payer, amount, payee);
+      var transfer =
+          session.prepare(TRANSFER).bind(payer, payee, amount, amount, payer, amount, payee);
       UUID requestId = UUID.randomUUID();
       executeOnce(session, transfer, requestId);
       executeOnce(session, transfer, requestId); // A duplicate changes nothing.

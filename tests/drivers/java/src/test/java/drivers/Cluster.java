@@ -13,7 +13,7 @@ final class Cluster {
 
   private Cluster() {}
 
-  /** Uses the driver's defaults, except for the request timeout that docs/reference/drivers.md advises. */
+  /** Uses the driver's defaults, except for the request timeout that the manual advises. */
   static CqlSessionBuilder sessionBuilder() {
     var config =
         DriverConfigLoader.programmaticBuilder()
