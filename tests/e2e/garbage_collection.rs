@@ -143,7 +143,9 @@ mod exhaustive {
         let dirs: Vec<PathBuf> = (1..=3).map(|node| data_dir(&processes, node)).collect();
         let least = dirs.iter().map(|dir| size(&dir.join("journal"))).min().unwrap_or_default();
         assert!(least > 6 * SEGMENT, "the journals are too short to test compaction");
-        (0..3).for_each(|index| processes.kill(index));
+        for index in 0..3 {
+            processes.kill(index);
+        }
         processes.start_all().await;
         wait_shorter(&processes, &dirs, least - SEGMENT).await;
     }

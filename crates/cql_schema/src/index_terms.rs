@@ -88,7 +88,8 @@ impl Definition {
 
     /// The term of one element. For an index on the whole value, both arguments are that value.
     pub fn element_term(&self, key: &[u8], value: &[u8]) -> Vec<u8> {
-        let (keys, values) = (self.ty.contained(true), self.ty.contained(false));
+        let keys = self.ty.contained(true);
+        let values = self.ty.contained(false);
         match (self.target, self.ty.unfrozen()) {
             (IndexTarget::Full, _) => term([(Some(&self.ty), &self.analyzer.apply(value))]),
             (IndexTarget::Keys, _) => term([(keys, &self.analyzer.apply(key))]),

@@ -11,7 +11,8 @@ impl Keyspace {
     /// whole schema if it cannot resolve one name.
     pub fn types_in_dependency_order(&self) -> Vec<&UserType> {
         let columns = self.tables.values().flat_map(|table| &table.columns);
-        let (mut seen, mut ordered) = (BTreeSet::new(), Vec::new());
+        let mut seen = BTreeSet::new();
+        let mut ordered = Vec::new();
         for user in self.types.values().chain(columns.flat_map(|column| column.ty.named_user_types())) {
             self.visit(user, &mut seen, &mut ordered);
         }

@@ -8,7 +8,8 @@ use cql_value::error::{Class, Error};
 use cql_value::{Analyzer, Similarity};
 
 pub(super) fn create(create: &CreateIndex, current: Option<&str>) -> Result<Ddl, Error> {
-    let (keyspace, at) = (keyspace_of(&create.table, current)?, create.column.at);
+    let keyspace = keyspace_of(&create.table, current)?;
+    let at = create.column.at;
     if let Some(name) = &create.name {
         check_name(name, "secondary index", TABLE_NAME_MAX, Class::Config)?;
     }
@@ -52,7 +53,8 @@ pub(super) fn create(create: &CreateIndex, current: Option<&str>) -> Result<Ddl,
 }
 
 pub(super) fn drop(drop: &DropTable, schema: &Schema, current: Option<&str>) -> Result<Ddl, Error> {
-    let (keyspace, name) = (keyspace_of(&drop.table, current)?, drop.table.name.text.clone());
+    let keyspace = keyspace_of(&drop.table, current)?;
+    let name = drop.table.name.text.clone();
     let table = schema.keyspaces.get(&keyspace).and_then(|of| of.index(&name)).map(|(table, _)| table.name.clone());
     Ok(Ddl::DropIndex { keyspace, table, name, if_exists: drop.if_exists })
 }
