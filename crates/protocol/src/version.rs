@@ -12,18 +12,21 @@ pub enum ClusterVersion {
     V2 = 2,
     /// Adds the messages and records for clock faults and lost disks.
     V3 = 3,
+    /// Adds the formats that keep the features of version 3 right beside each other.
+    V4 = 4,
 }
 
 impl ClusterVersion {
     /// The newest version that this build supports.
-    pub const LATEST: Self = Self::V3;
+    pub const LATEST: Self = Self::V4;
 
     /// The newest version of this build that is not above `number`, which a peer has reported.
     pub const fn at_most(number: u8) -> Self {
         match number {
             0 | 1 => Self::V1,
             2 => Self::V2,
-            3.. => Self::V3,
+            3 => Self::V3,
+            4.. => Self::V4,
         }
     }
 }

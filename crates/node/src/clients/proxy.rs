@@ -250,7 +250,9 @@ impl Backend for NodeProxy {
             let active = *node.view.cluster_version.borrow();
             match active {
                 ClusterVersion::V1 => node.schema.agreement_v1.when_agreed(version, Box::new(|| tell(()))),
-                ClusterVersion::V2 | ClusterVersion::V3 => node.topology.when_agreed(version, || tell(())),
+                ClusterVersion::V2 | ClusterVersion::V3 | ClusterVersion::V4 => {
+                    node.topology.when_agreed(version, || tell(()))
+                }
             }
         };
         self.ask(wait, Box::new(|()| agreed()));
