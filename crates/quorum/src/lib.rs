@@ -13,6 +13,7 @@
 pub mod conditions;
 pub mod mode_change;
 mod node;
+pub mod statement;
 mod sync_queue;
 
 pub use hardened_server::{Backlog, Forgery, Ready, Replay, Sealed, Verification, Verified};

@@ -109,6 +109,10 @@ pub enum Mutant {
     AbsenceTrustedForEver,
     /// It is acknowledged at its own level, without a majority.
     CommitBelowMajority,
+    /// It is acknowledged while the register may keep it for longer than the table keeps a deletion.
+    ReleaseNotAwaited,
+    /// The time of a coordinator's statements does not follow a correction of the calendar time.
+    StatementTimeNeverFalls,
     /// A logged batch is written once its coordinator alone has logged it.
     BatchLoggedAlone,
     /// A batch leaves the log as soon as its level is reached.

@@ -45,6 +45,7 @@ use cql_txn::Schema;
 use inbox::Inboxes;
 use protocol::{Micros, NodeId};
 use quorum::message::{Message, PREFIX};
+use quorum::statement::StatementClock;
 use quorum::{Counts, Culprit, Evidence, Input, Interceptor, NodeKeys, Outcome, Submission};
 use row_store::disk::RowStore;
 use rustc_hash::FxHashMap;
@@ -53,7 +54,6 @@ use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
 use std::rc::{Rc, Weak};
-use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::task::spawn_local;
@@ -161,8 +161,7 @@ pub(crate) struct QuorumService {
     inboxes: Arc<Inboxes>,
     waiting: RefCell<FxHashMap<u64, Answered>>,
     last_number: Cell<u64>,
-    /// The last time that a statement got on any worker, in microseconds.
-    last_time: Arc<AtomicU64>,
+    statement_clock: Arc<StatementClock>,
     /// Coordinates the transactions. A node that serves only hardened tables has none.
     worker: OnceCell<Weak<Worker>>,
     conditions: RefCell<ConditionHost>,

@@ -15,11 +15,11 @@ use arc_swap::ArcSwap;
 use cql_txn::Schema;
 use protocol::Topology;
 use quorum::conditions::Conditions;
+use quorum::statement::StatementClock;
 use quorum::{Input, Node};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use tracing::warn;
 
 /// What all workers' parts of the service share.
@@ -29,7 +29,7 @@ struct Shared {
     inboxes: Arc<Inboxes>,
     links: Links,
     schema: Option<Arc<ArcSwap<Schema>>>,
-    last_time: Arc<AtomicU64>,
+    statement_clock: Arc<StatementClock>,
 }
 
 /// One worker's part of the service, before it runs. Its jobs wait meanwhile.
@@ -87,7 +87,7 @@ impl QuorumService {
         let machine = new_machine(&stores.setup, &cluster.topology, is_incomplete, signed)?;
         let machines = machine.split(inboxes.slices, Some(Arc::new(SharedRoots::default())));
         let may_have_batches = stores.get(0).is_some();
-        let shared = Shared { stores, inboxes, links: links.clone(), schema, last_time: Arc::default() };
+        let shared = Shared { stores, inboxes, links: links.clone(), schema, statement_clock: Arc::default() };
         let mut others = Vec::new();
         for (machine, mailbox) in machines.into_iter().zip(mailboxes) {
             others.push(QuorumWorker { shared: shared.clone(), slice: others.len(), machine, mailbox });
@@ -109,7 +109,7 @@ impl QuorumWorker {
 
     /// Only the first worker has `fatal`.
     fn run(self, fatal: Option<Fatal>) -> Rc<QuorumService> {
-        let Shared { stores, inboxes, links, schema, last_time } = self.shared;
+        let Shared { stores, inboxes, links, schema, statement_clock } = self.shared;
         let conditions = Conditions::new(stores.setup.id, micros(stores.setup.config.quorum.timeout));
         let service = Rc::new(QuorumService {
             id: stores.setup.id,
@@ -119,7 +119,7 @@ impl QuorumWorker {
             inboxes,
             waiting: RefCell::default(),
             last_number: Cell::new(0),
-            last_time,
+            statement_clock,
             worker: OnceCell::new(),
             conditions: RefCell::new(ConditionHost::new(conditions)),
             hardened: Arc::new(ArcSwap::from_pointee(Schema::hardened(1))),

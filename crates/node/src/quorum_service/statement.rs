@@ -5,35 +5,22 @@ use cql_server::{Error, Form, NewTxn, QuorumOptions, Shortfall, WriteType};
 use protocol::message::{ListKeys, RangeRead};
 use protocol::{Blob, Epoch, Hlc, NodeSet, Range, TableId, Timestamp, Token, TxnKind};
 use quorum::mode_change::PageRequest;
-use quorum::{Consistency, Failure, Outcome, Page, RangeRequest, Run, RunStep, Submission};
-use std::cell::RefCell;
+use quorum::statement::{self, Kind, Part, Statement, Writing};
+use quorum::{Consistency, Failure, Outcome, Page, RangeRequest, Run, Submission};
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
-use std::sync::atomic::Ordering::Relaxed;
 use tokio::sync::oneshot;
 
 /// A statement in flight, shared by the callbacks of its partitions.
 struct Running {
     service: Rc<QuorumService>,
-    run: Run,
-    options: QuorumOptions,
-    is_write: bool,
-    /// Whether its writes go through the batch log.
-    is_logged: bool,
-    /// The reads or writes of the current step that have not ended.
-    pending: usize,
-    /// The replicas required and alive for a partition whose write was not sent.
-    unavailable: Option<(usize, usize)>,
-    /// Whether the write of some partition has succeeded.
-    has_written: bool,
-    /// Both are present once the statement writes.
-    result: Option<Blob>,
-    write_type: Option<WriteType>,
+    consistency: u16,
+    statement: RefCell<Statement>,
     /// Taken by the result or the first error.
-    answer: Option<Answered>,
+    answer: Cell<Option<Answered>>,
 }
 
 type Answered = Box<dyn FnOnce(Result<Blob, Error>)>;
-type Shared = Rc<RefCell<Running>>;
 
 /// The level at which the replicas of a statement are counted. That of a serial read applies to its listings.
 pub(super) fn level_of(options: QuorumOptions) -> Consistency {
@@ -109,26 +96,21 @@ impl QuorumService {
         if matches!(options.form, Form::Conditional | Form::SerialRead) {
             return self.run_serial(txn, options, answer);
         }
-        self.last_time.fetch_max(self.clock.calendar().wall.0.saturating_sub(1), Relaxed);
-        let at = Timestamp::new(Epoch(0), Hlc(self.last_time.fetch_add(1, Relaxed) + 1), 0, self.id);
-        let is_logged = options.form == Form::Logged && txn.keys.len() > 1;
-        let run = Run::new(txn.body, txn.keys, at, options.timestamp.unwrap_or(at.hlc().0.cast_signed()));
-        let service = Rc::clone(self);
-        let is_write = txn.kind == TxnKind::Write;
-        let answer: Box<dyn FnOnce(_)> = Box::new(answer);
-        advance(&Rc::new(RefCell::new(Running {
-            service,
-            run,
-            options,
-            is_write,
-            is_logged,
-            pending: 0,
-            unavailable: None,
-            has_written: false,
-            result: None,
-            write_type: None,
-            answer: Some(answer),
-        })));
+        let time = self.statement_clock.next(self.clock.calendar().wall).0;
+        let kind = match txn.kind {
+            TxnKind::Write if options.form == Form::Logged && txn.keys.len() > 1 => Kind::LoggedBatch,
+            TxnKind::Write => Kind::Write,
+            _ => Kind::Read,
+        };
+        let at = Timestamp::new(Epoch(0), Hlc(time), 0, self.id);
+        let run = Run::new(txn.body, txn.keys, at, options.timestamp.unwrap_or(time.cast_signed()));
+        let running = Rc::new(Running {
+            service: Rc::clone(self),
+            consistency: options.consistency,
+            statement: RefCell::new(Statement::new(run, kind, level_of(options))),
+            answer: Cell::new(Some(Box::new(answer))),
+        });
+        running.step(None);
     }
 
     /// Lists partitions of a quorum table, and with a `body` reads them.
@@ -187,97 +169,35 @@ impl QuorumService {
     }
 }
 
-/// Starts the next step, or answers the client.
-fn advance(shared: &Shared) {
-    let running = &mut *shared.borrow_mut();
-    let service = Rc::clone(&running.service);
-    let consistency = level_of(running.options);
-    match running.result.is_none().then(|| running.run.step()) {
-        Some(Err(error)) => return running.finish(Err(error.into())),
-        Some(Ok(RunStep::Read(queries))) => {
-            running.pending = queries.len();
-            // A write that reads first does so at its own level, except that ANY cannot read.
-            let consistency = if running.is_write && consistency.0 == 0 { Consistency::ONE } else { consistency };
-            for (index, query) in queries {
-                let shared = Rc::clone(shared);
-                let read = Submission::Read(running.run.key(index).clone(), query.clone(), consistency);
-                service.submit(read, move |outcome| match outcome {
-                    Outcome::Found(answer) => {
-                        shared.borrow_mut().run.found(index, query, answer);
-                        end_part(&shared, Outcome::Written);
-                    }
-                    other => end_part(&shared, other),
-                });
-            }
-        }
-        Some(Ok(RunStep::Done(executed))) if running.is_logged && !executed.changes.is_empty() => {
-            running.pending = 1;
-            running.result = Some(executed.result);
-            running.write_type = Some(WriteType::Batch);
-            let changes = executed.changes.into_iter();
-            let writes = changes.map(|(index, change)| (running.run.key(index).clone(), change.into_entries()));
-            let shared = Rc::clone(shared);
-            let batch = Submission::Batch(writes.collect(), consistency, executed.default_timestamp);
-            service.submit(batch, move |outcome| end_part(&shared, outcome));
-        }
-        Some(Ok(RunStep::Done(executed))) => {
-            running.pending = executed.changes.len();
-            running.write_type = Some(if running.pending > 1 { WriteType::UnloggedBatch } else { WriteType::Simple });
-            running.result = Some(executed.result);
-            for (index, change) in executed.changes {
-                let shared = Rc::clone(shared);
-                let key = running.run.key(index).clone();
-                service.submit(Submission::Write(key, change.into_entries(), consistency), move |outcome| {
-                    end_part(&shared, outcome)
-                });
-            }
-        }
-        None => {}
-    }
-    if running.pending == 0
-        && let Some(result) = running.result.take()
-    {
-        running.finish(Ok(result));
-    }
-}
-
-/// Ends one read or write of the current step.
-fn end_part(shared: &Shared, outcome: Outcome) {
-    let mut running = shared.borrow_mut();
-    running.pending -= 1;
-    let is_writing = running.result.is_some();
-    match outcome {
-        Outcome::Failed(Failure::Unavailable { required, alive }) if is_writing => {
-            running.unavailable = Some((required, alive));
-        }
-        Outcome::Failed(failure) => running.fail(failure),
-        _ => running.has_written |= is_writing,
-    }
-    if let Some((required, alive)) = running.unavailable
-        && running.pending == 0
-    {
-        // Unavailable tells the client that nothing was written.
-        let failure = if running.has_written {
-            Failure::Timeout { required, received: 0 }
-        } else {
-            Failure::Unavailable { required, alive }
-        };
-        running.fail(failure);
-    }
-    if running.pending == 0 && running.answer.is_some() {
-        drop(running);
-        advance(shared);
-    }
-}
-
 impl Running {
-    fn fail(&mut self, failure: Failure) {
-        self.finish(Err(error_of(failure, self.options.consistency, self.write_type)));
+    /// Starts the statement or passes it an outcome, and answers the client if that ends it.
+    fn step(self: &Rc<Self>, outcome: Option<(Part, Outcome)>) {
+        let submit = &mut |part, submission| {
+            let running = Rc::clone(self);
+            self.service.submit(submission, move |outcome| running.step(Some((part, outcome))));
+        };
+        let ended = match outcome {
+            None => self.statement.borrow_mut().start(submit),
+            Some((part, outcome)) => self.statement.borrow_mut().on_outcome(part, outcome, submit),
+        };
+        if let Some(result) = ended
+            && let Some(answer) = self.answer.take()
+        {
+            answer(result.map_err(|error| self.client_error(error)));
+        }
     }
 
-    fn finish(&mut self, result: Result<Blob, Error>) {
-        if let Some(answer) = self.answer.take() {
-            answer(result);
+    fn client_error(&self, error: statement::Error) -> Error {
+        let write_type = |writing| match writing {
+            Writing::Partition => WriteType::Simple,
+            Writing::Partitions => WriteType::UnloggedBatch,
+            Writing::Batch => WriteType::Batch,
+        };
+        match error {
+            statement::Error::Rejected(error) => error.into(),
+            statement::Error::Replicas(failure, writing) => {
+                error_of(failure, self.consistency, writing.map(write_type))
+            }
         }
     }
 }
