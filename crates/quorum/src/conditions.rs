@@ -10,6 +10,9 @@
 //! therefore seen exactly the decided writes, and the statement takes effect at step 3. Each write has a higher timestamp
 //! than the one that it replaces in the register, so the rows order them alike whatever the clocks.
 //!
+//! A write that stays in its register is stored again by the next statement. That would undo a deletion which has been
+//! purged meanwhile. So where the register may outlast a deletion, the client is answered only after step 4 has ended.
+//!
 //! An idle register expires. A coordinator that finds none knows that all earlier timestamps are at least [`RETENTION`]
 //! old, and that a register which is written later will exist for as long. Both are measured by Accord's execution
 //! times, which never fall for one key.
@@ -119,6 +122,17 @@ struct Decision {
     timestamp: i64,
     entries: Vec<Entry>,
     result: Blob,
+    /// Whether the register keeps the write for longer than the table keeps a deletion.
+    outlasts_deletions: bool,
+}
+
+/// A write that is decided.
+#[derive(Debug)]
+struct Commit {
+    timestamp: i64,
+    result: Result<Blob, Error>,
+    /// Whether the answer waits until the write has left the register.
+    awaits_release: bool,
 }
 
 /// What a statement waits for.
@@ -134,8 +148,12 @@ enum Phase {
     /// The registers again. If they are unchanged, this is its result.
     Confirming(Result<Blob, Error>),
     Deciding(Decision),
-    /// The write with this timestamp. The statement then has this result.
-    Committing(i64, Blob),
+    /// The replicas of the write.
+    Committing(Commit),
+    /// The transaction that drops the write from the register.
+    Releasing(Commit),
+    /// The transactions that drop the writes that it has found. It then has this result.
+    ReleasingFound(Result<Blob, Error>),
 }
 
 /// What the transactions of a phase have shown, the best first.
@@ -308,7 +326,7 @@ impl Conditions {
     }
 
     /// Drops a write that a majority has from its register. If that fails, the next statement stores the write again.
-    fn finish(&mut self, partition: &Key, version: i64) {
+    fn release_in_background(&mut self, partition: &Key, version: i64) {
         self.last_ticket += 1;
         let transaction =
             Transaction { kind: TxnKind::Write, key: register::key_of(partition), body: register::finish(version) };
@@ -331,22 +349,23 @@ impl Conditions {
                 (Phase::Queued, _) => self.check_level(number, active),
                 (Phase::Finishing, _) => Phase::Reading(Box::new(self.run_of(active))),
                 (Phase::Reading(run), _) => self.read(number, active, run),
-                (Phase::Confirming(result), _) => {
-                    for (key, state) in active.statement.keys.iter().zip(&active.states) {
-                        if let Some(version) = state.version.filter(|_| !state.pending.is_empty()) {
-                            self.finish(key, version);
-                        }
-                    }
-                    return Some(result);
-                }
-                (Phase::Deciding(Decision { timestamp, entries, result }), _) => {
+                (Phase::Confirming(result), _) => self.release_found(number, active, result),
+                (Phase::ReleasingFound(result), _) => return Some(result),
+                (Phase::Deciding(Decision { timestamp, entries, result, outlasts_deletions }), _) => {
                     let level = active.statement.commit.expect("only a statement with IF writes");
                     self.submit(number, active, Submission::Commit(active.statement.keys[0].clone(), entries, level));
-                    Phase::Committing(timestamp, result)
+                    let awaits_release = outlasts_deletions && !self.has(Mutant::ReleaseNotAwaited);
+                    Phase::Committing(Commit { timestamp, result: Ok(result), awaits_release })
                 }
-                (Phase::Committing(timestamp, result), _) => {
-                    self.finish(&active.statement.keys[0], timestamp);
-                    return Some(Ok(result));
+                (Phase::Committing(commit), _) if !commit.awaits_release => {
+                    self.release_in_background(&active.statement.keys[0], commit.timestamp);
+                    return Some(commit.result);
+                }
+                (Phase::Releasing(commit), _) if !commit.awaits_release => return Some(commit.result),
+                (Phase::Releasing(_), _) if self.now.mono > active.deadline => return Some(Err(Error::Unknown)),
+                (Phase::Committing(commit) | Phase::Releasing(commit), _) => {
+                    self.transact(number, active, 0, TxnKind::Write, register::finish(commit.timestamp));
+                    Phase::Releasing(commit)
                 }
             };
         }
@@ -377,6 +396,17 @@ impl Conditions {
             }
         }
         Phase::Finishing
+    }
+
+    /// The client learns of the writes that the statement has found, so no later statement may store them again.
+    fn release_found(&mut self, number: u64, active: &mut Active, result: Result<Blob, Error>) -> Phase {
+        for index in 0..active.states.len() {
+            let state = &active.states[index];
+            if let Some(version) = state.version.filter(|_| !state.pending.is_empty()) {
+                self.transact(number, active, index, TxnKind::Write, register::finish(version));
+            }
+        }
+        Phase::ReleasingFound(result)
     }
 
     fn run_of(&self, active: &Active) -> Run {
@@ -410,7 +440,8 @@ impl Conditions {
             Err(error) => return self.confirm(number, active, Err(Error::Rejected(error))),
         };
         let change = executed.changes.remove(&0).unwrap_or_default();
-        let keep = Micros::from_secs(change.grace.seconds.into()).max(KEEP_MIN).0;
+        let grace = Micros::from_secs(change.grace.seconds.into());
+        let keep = grace.max(KEEP_MIN).0;
         let entries = change.into_entries();
         if entries.is_empty() {
             return self.confirm(number, active, Ok(executed.result));
@@ -424,7 +455,7 @@ impl Conditions {
         let timestamp = run.timestamp();
         let body = register::decide(version, Proposal { before, timestamp, keep, entries: &entries });
         self.transact(number, active, 0, TxnKind::Write, body);
-        Phase::Deciding(Decision { timestamp, entries, result: executed.result })
+        Phase::Deciding(Decision { timestamp, entries, result: executed.result, outlasts_deletions: grace < KEEP_MIN })
     }
 
     /// Replicas answer at different moments, so the rows may have had a later write without an earlier one.
@@ -446,8 +477,8 @@ impl Active {
     fn on_outcome(&mut self, request: Request, outcome: Outcome) -> Result<(), Error> {
         match (&mut self.phase, outcome) {
             (Phase::Checking, Outcome::Failed(failure)) => return Err(Error::Level(failure)),
-            (Phase::Committing(..), Outcome::Failed(Failure::BelowLevel { required, received })) => {
-                return Err(Error::BelowLevel { required, received });
+            (Phase::Committing(commit), Outcome::Failed(Failure::BelowLevel { required, received })) => {
+                commit.result = Err(Error::BelowLevel { required, received });
             }
             (Phase::Committing(..), Outcome::Failed(_)) => return Err(Error::Unknown),
             (_, Outcome::Failed(failure)) => return Err(Error::Replicas(failure)),
@@ -460,7 +491,17 @@ impl Active {
     }
 
     fn on_verdict(&mut self, index: usize, verdict: Verdict, window: u64) -> Result<(), Error> {
+        if let Phase::Releasing(commit) = &mut self.phase {
+            // The write has taken effect, so the statement must neither start again nor claim that it has not.
+            match verdict {
+                Verdict::Executed(_) => commit.awaits_release = false,
+                Verdict::Refused(_) => return Err(Error::Unknown),
+                Verdict::Unknown | Verdict::Invalidated => {}
+            }
+            return Ok(());
+        }
         let result = match verdict {
+            Verdict::Executed(_) if matches!(self.phase, Phase::ReleasingFound(_)) => return Ok(()),
             Verdict::Executed(result) => result,
             Verdict::Refused(error) => return Err(error),
             Verdict::Unknown if matches!(self.phase, Phase::Deciding(_)) => return Err(Error::Unknown),

@@ -69,7 +69,8 @@ fn client_error(error: conditions::Error, options: QuorumOptions) -> Error {
             timeout(message, 1, 0, restarts)
         }
         conditions::Error::Unknown => {
-            let message = "outcome unknown: the write may or may not be applied; read the row at SERIAL";
+            let message = "outcome unknown: the write may be applied, now or later; repeat it only if its condition \
+                           prevents a second application";
             timeout(message.to_owned(), 1, 0, 0)
         }
         conditions::Error::BelowLevel { required, received } => Error::QuorumWriteTimeout {
