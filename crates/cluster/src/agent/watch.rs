@@ -3,7 +3,7 @@
 use super::Agent;
 use crate::steps::fencing::{RETURN_FACTOR, is_unwanted, pressure};
 use crate::steps::{Obstacle, Urgency};
-use crate::{MovePhase, Pressure, Register, State, Status};
+use crate::{Cluster, MovePhase, Pressure, Register, State, Status};
 use protocol::{Epoch, Hooks, Micros, NodeId, NodeSet, Now};
 use std::collections::BTreeMap;
 
@@ -21,11 +21,15 @@ pub(super) struct Watch {
     progressed_at: Micros,
 }
 
-fn obstacle_of(status: Option<&Status>, epoch: Epoch) -> Option<Obstacle> {
+fn obstacle_of(node: NodeId, status: Option<&Status>, cluster: &Cluster, schema: u64) -> Option<Obstacle> {
+    // A new replica cannot have the rows of all quorum tables before it has stored the schema that lists them.
+    let lacks_tables = |status: &Status| {
+        status.schema < schema && status.streamed != cluster.move_stage() && cluster.successors().contains(node)
+    };
     match status {
         None => Some(Obstacle::Silent),
         Some(status) if !status.is_able => Some(Obstacle::Unable),
-        Some(status) if status.stores.epoch < epoch => Some(Obstacle::OldEpoch),
+        Some(status) if status.stores.epoch < cluster.epoch() || lacks_tables(status) => Some(Obstacle::Outdated),
         Some(status) if status.is_behind => Some(Obstacle::CatchingUp),
         Some(_) => None,
     }
@@ -48,7 +52,7 @@ impl<H: Hooks> Agent<H> {
         let listening_since = self.peers.listening_since();
         let before = std::mem::take(&mut watch.obstacles);
         for (node, _) in cluster.metadata.nodes() {
-            let Some(obstacle) = obstacle_of(statuses.get(&node), cluster.epoch()) else { continue };
+            let Some(obstacle) = obstacle_of(node, statuses.get(&node), cluster, self.schema.version) else { continue };
             // A node that crashes at every start alternates between obstacles. Catching up is progress, though.
             let is_catching_up = |obstacle| obstacle == Obstacle::CatchingUp;
             let since = match before.get(&node) {
@@ -218,7 +222,7 @@ impl<H: Hooks> Agent<H> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Change, Cluster, Config, Input, Local, Member, Message, Metadata, Stored};
+    use crate::{Change, Config, Input, Local, Member, Message, Metadata, Stored};
     use protocol::{Hlc, NoHooks, NodeClock, StoreReport, Topology};
     use std::sync::Arc;
 

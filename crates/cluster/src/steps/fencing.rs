@@ -13,7 +13,7 @@ pub(crate) const RETURN_FACTOR: u64 = 10;
 
 /// The obstacles of a node that does not vote, and those of a node that makes no progress.
 const DOWN: [Obstacle; 2] = [Obstacle::Silent, Obstacle::Unable];
-const FAILED: [Obstacle; 3] = [Obstacle::Silent, Obstacle::Unable, Obstacle::OldEpoch];
+const FAILED: [Obstacle; 3] = [Obstacle::Silent, Obstacle::Unable, Obstacle::Outdated];
 
 /// Why a node holds garbage collection back.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -22,8 +22,8 @@ pub(crate) enum Obstacle {
     Silent,
     /// See [`crate::Status::is_able`].
     Unable,
-    /// It has not adopted the current epoch.
-    OldEpoch,
+    /// It has not adopted the current epoch, or it receives rows and has not stored the current schema.
+    Outdated,
     /// It lacks transactions that the others have applied.
     CatchingUp,
 }
@@ -34,7 +34,7 @@ impl Obstacle {
         match self {
             Self::Silent => "is down or unreachable",
             Self::Unable => "cannot vote (check its disk, its clock and its log)",
-            Self::OldEpoch => "has not stored the current metadata",
+            Self::Outdated => "has not stored the current metadata",
             Self::CatchingUp => "is fetching transactions that it missed",
         }
     }
@@ -86,7 +86,7 @@ impl<H: Hooks> Planner<'_, H> {
         let is_pressing = pressure >= Pressure::High || is_unwanted(self.metadata(), node);
         match obstacle {
             Obstacle::CatchingUp => pressure == Pressure::Critical || is_gone,
-            Obstacle::Unable | Obstacle::OldEpoch if self.hooks.mutant(Mutant::OnlySilenceFences) => false,
+            Obstacle::Unable | Obstacle::Outdated if self.hooks.mutant(Mutant::OnlySilenceFences) => false,
             _ => (lasted >= fence_after && is_pressing) || is_gone,
         }
     }
@@ -226,7 +226,7 @@ mod tests {
                 cluster: &cluster,
                 schema: &cql_txn::Schema::new(3),
                 statuses: &statuses,
-                obstacles: [3, 4].map(|node| (NodeId(node), (Obstacle::OldEpoch, Micros(0)))).into(),
+                obstacles: [3, 4].map(|node| (NodeId(node), (Obstacle::Outdated, Micros(0)))).into(),
                 urgency: Urgency { fence_after: Micros(1), down_after: Micros(1), is_move_stalled: false },
                 matching: None,
                 allows_learners: true,
@@ -241,7 +241,7 @@ mod tests {
 
     #[test]
     fn a_node_that_votes_is_spared_while_another_is_down() {
-        for voting in [Obstacle::CatchingUp, Obstacle::OldEpoch] {
+        for voting in [Obstacle::CatchingUp, Obstacle::Outdated] {
             assert_eq!(bypassed_first(&[(1, voting, 30)]), [1]);
             assert_eq!(bypassed_first(&[(1, voting, 30), (3, Obstacle::Silent, 30)]), [3]);
             assert_eq!(bypassed_first(&[(1, voting, 30), (3, Obstacle::Silent, 5)]), [0; 0]);
