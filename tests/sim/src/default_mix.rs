@@ -4,6 +4,7 @@
 //! options cannot reach the bug, and the long ones that change the cluster unless the bug needs that.
 
 use crate::faults::{Fault, Leftover};
+use crate::features::Feature;
 use crate::hardened;
 use crate::mutants::Search;
 use crate::options::{Language, Options, Overrides};
@@ -35,6 +36,13 @@ pub fn search_quorum_tables(mutant: QuorumMutant, may_reach: impl Fn(&hardened::
     search(&format!("{mutant:?}"), &overrides, &["Q-DURABLE", "Q-FRESH"], may_reach);
 }
 
+/// Panics unless a mixed default seed with the `needed` feature detects the bug by the `checker`.
+pub fn search_mixed(mutant: QuorumMutant, needed: Feature, checker: &str) {
+    let default = Overrides::default();
+    let may_reach = |seed| default.mixed_features(seed).is_some_and(|features| features.has(needed));
+    search(&format!("{mutant:?}"), &Overrides { quorum_mutant: Some(mutant), ..default }, &[checker], may_reach);
+}
+
 /// Panics unless a default seed of transactions detects the bug.
 pub fn search_transactions(mutant: Mutant) {
     let default = Overrides::default();
@@ -46,7 +54,7 @@ pub fn search_transactions(mutant: Mutant) {
 fn may_reach(mutant: Mutant, seed: u64) -> bool {
     let options = Options::of_seed(seed, &Overrides::default());
     let founding = if let Language::Reshape(founding) = &options.language { Some(founding) } else { None };
-    if founding.is_some() != mutant.is_of_topology() {
+    if founding.is_some() != mutant.is_of_topology() || options.mix().is_some() {
         return false;
     }
     let faults = || options.storm.planned.iter().map(|planned| planned.fault);

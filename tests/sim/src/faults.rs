@@ -207,8 +207,9 @@ impl Storm {
     }
 
     /// Makes half of the plans keep the cluster time under leaps of the system clocks, and adds leftovers to a third.
+    /// A plan that keeps the cluster time already goes on doing so.
     pub(crate) fn add_clock_faults(&mut self, rng: &mut Rng, nodes: &[NodeId], span: u64) {
-        self.keeps_time = rng.percent(50);
+        self.keeps_time |= rng.percent(50);
         if self.keeps_time {
             self.classes.insert(FaultClass::ClockLeap);
             for _ in 0..1 + rng.below(3) {

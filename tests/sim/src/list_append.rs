@@ -8,8 +8,8 @@ use protocol::{
     TableId, Timestamp, TxnId, UnknownFormat,
 };
 
-/// Kind byte of a body.
-const BODY: u8 = 1;
+/// Kind byte of a body. CQL has no such kind.
+pub(crate) const BODY: u8 = 65;
 /// Kind byte of a result.
 const RESULT: u8 = 2;
 

@@ -159,6 +159,7 @@ impl Search {
         // List-append exposes protocol bugs, but only the CQL workload exposes language bugs.
         let work = Some(if mutant.is_of_language() { Work::Cql } else { Work::ListAppend });
         let overrides = Overrides {
+            features: crate::Features::default(),
             reorder: 0,
             generator: Some(self.generator),
             layout: self.layout,

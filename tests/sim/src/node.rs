@@ -319,7 +319,7 @@ impl SimNode {
 }
 
 /// Wall-clock time at the start of a run. It is non-zero so that clock offsets can be negative.
-const WALL_START: u64 = 1_000_000_000;
+pub(crate) const WALL_START: u64 = 1_000_000_000;
 
 /// A run with leaps of the clocks starts ten days later.
 const LEAP_MARGIN: u64 = 864_000_000_000;

@@ -2,10 +2,12 @@
 
 mod machines;
 mod mix;
+mod mixed;
 
 use crate::checker::Rng;
 use crate::cql::Cql;
 use crate::faults::{Fault, FaultClass, Planned, Storm};
+use crate::features::Features;
 use crate::layout::Layout;
 use crate::list_append::ListAppend;
 use crate::reshape::{Founding, ListsAndSchema};
@@ -44,6 +46,8 @@ pub enum Generator {
     Reshape,
     /// Quorum and hardened tables instead of transactions; see [`crate::hardened`].
     Quorum,
+    /// Like `Reshape`, with a subset of all features on the same nodes; see [`crate::Feature`].
+    Mixed,
 }
 
 impl Generator {
@@ -76,7 +80,7 @@ impl Language {
         match self {
             Self::ListAppend => Arc::new(ListAppend),
             Self::Cql(cql) => cql.semantics(),
-            Self::Reshape(_) => Arc::new(cluster::WithMetadata(ListsAndSchema)),
+            Self::Reshape(founding) => Arc::new(cluster::WithMetadata(ListsAndSchema::of(founding))),
         }
     }
 
@@ -84,7 +88,7 @@ impl Language {
         match self {
             Self::ListAppend => Arc::new(ListAppend),
             Self::Cql(_) => Arc::new(cql_txn::CqlSemantics),
-            Self::Reshape(_) => Arc::new(cluster::WithMetadata(ListsAndSchema)),
+            Self::Reshape(founding) => Arc::new(cluster::WithMetadata(ListsAndSchema::of(founding))),
         }
     }
 }
@@ -117,6 +121,8 @@ pub struct Overrides {
     pub has_feed: bool,
     /// Whether coordinators form bundles, for which the run gets more clients.
     pub has_bundles: Option<bool>,
+    /// The features that a mixed run has besides those that its seed draws.
+    pub features: Features,
     /// Runs this numbered variation of the seed's schedule.
     pub variation: Option<u32>,
     /// The window of the reorder buffer, in ticks.
@@ -141,6 +147,11 @@ pub struct Options {
     pub(crate) topology: Arc<Topology>,
     #[serde(skip)]
     pub(crate) mutant: Option<Mutant>,
+    #[serde(skip)]
+    pub(crate) quorum_mutant: Option<quorum::hardened::Mutant>,
+    /// Empty unless the run is mixed.
+    #[serde(default, skip_serializing_if = "Features::is_empty")]
+    pub(crate) features: Features,
     #[serde(skip)]
     pub(crate) judges: Option<&'static [&'static str]>,
     pub(crate) store_count: u16,
@@ -237,7 +248,10 @@ fn placeholder_topology() -> Arc<Topology> {
 impl Options {
     /// Generates all parameters for `seed`.
     pub(crate) fn of_seed(seed: u64, overrides: &Overrides) -> Self {
-        let overrides = &overrides.with_lost_disk(seed);
+        if let Some(features) = overrides.mixed_features(seed) {
+            return Self::mixed(seed, overrides, features);
+        }
+        let overrides = &overrides.with_feed(seed).with_lost_disk(seed);
         let options = Self::draw(&mut stream(seed, 1), overrides).with_mix(seed, overrides);
         let options = options.with_language(&mut stream(seed, 7), overrides);
         if options.yields_to_changes(seed, overrides) {
@@ -263,7 +277,7 @@ impl Options {
 
     /// Whether the writes to `key` go into the feed.
     pub(crate) fn captures(&self, key: &protocol::Key) -> bool {
-        self.has_feed && crate::rows::is_captured(key, self.group())
+        self.has_feed && crate::rows::is_captured(key, (self.group(), self.mix().is_some()))
     }
 
     /// Whether recovery can starve active transactions, in which case liveness is not checked. Eager recovery, which
@@ -309,7 +323,8 @@ impl Options {
             Generator::Orphan => options.make_orphan(rng),
             Generator::Storm => options.make_storm(rng, 4000),
             Generator::Lagging => options.make_lagging(rng),
-            Generator::Swarm | Generator::Island | Generator::Calm | Generator::Reshape | Generator::Quorum => {}
+            Generator::Swarm | Generator::Island | Generator::Calm => {}
+            Generator::Reshape | Generator::Quorum | Generator::Mixed => {}
         }
         options
     }
@@ -377,6 +392,8 @@ impl Options {
             language: Language::ListAppend,
             topology: Arc::new(layout.topology()),
             mutant: None,
+            quorum_mutant: None,
+            features: Features::default(),
             judges: None,
             store_count: [1, 2, 4][rng.index(3)],
             workers: 1,

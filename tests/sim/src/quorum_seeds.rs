@@ -1,4 +1,4 @@
-//! Hands a share of the default seeds to the simulator of quorum and hardened tables.
+//! The default seeds that run only quorum or hardened tables, with lying nodes.
 
 use crate::hardened::{self, Check};
 use crate::options::{Generator, Overrides};
@@ -24,7 +24,7 @@ impl Overrides {
     }
 }
 
-fn code_of(check: Check) -> &'static str {
+pub(crate) fn code_of(check: Check) -> &'static str {
     match check {
         Check::Authenticity => "Q-AUTH",
         Check::Freshness => "Q-FRESH",
@@ -34,19 +34,27 @@ fn code_of(check: Check) -> &'static str {
         Check::Liveness => "Q-LIVE",
         Check::Convergence => "Q-CONV",
         Check::Cost => "Q-COST",
+        Check::Cluster => "Q-CLUSTER",
     }
 }
 
-/// Runs one seed. That simulator does not hash its events, so the hash of its report stands for them.
-pub(crate) fn run(options: &hardened::Options, print: Option<&mut dyn FnMut(&str)>) -> SeedReport {
-    let report = hardened::run_traced(options, print);
-    let mut counters = Counters::default();
-    counters.add(if options.table.is_some() { "hardened seeds" } else { "quorum seeds" }, 1);
-    counters.add("quorum: statements", report.operations);
+/// Adds the counts of the tables' `report`.
+pub(crate) fn count(options: &hardened::Options, report: &hardened::Report, counters: &mut Counters) {
+    let statements =
+        if options.table.is_some() { "statements on hardened tables" } else { "statements that quorums served" };
+    counters.add(statements, report.operations);
     counters.add("quorum: lies", report.acted.values().sum());
     for (name, count) in &report.counts {
         counters.add(&format!("quorum: {name}"), *count);
     }
+}
+
+/// Runs one seed. The events of the tables are not hashed, so the hash of their report stands for them.
+pub(crate) fn run(options: &hardened::Options, print: Option<&mut dyn FnMut(&str)>) -> SeedReport {
+    let report = hardened::run_traced(options, print);
+    let mut counters = Counters::default();
+    counters.add(if options.table.is_some() { "hardened seeds" } else { "quorum seeds" }, 1);
+    count(options, &report, &mut counters);
     let hash = protocol::murmur3(format!("{report:?}").as_bytes()).cast_unsigned();
     let violation = report.violations.into_iter().next();
     SeedReport {

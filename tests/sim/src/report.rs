@@ -1,6 +1,7 @@
 //! Results and statistics of simulator runs.
 
 use crate::faults::FaultClass;
+use crate::features::{Feature, Pairs};
 use protocol::{Note, Path, RecoveryBranch};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -41,6 +42,11 @@ impl Counters {
     /// Returns the value of the counter `name`.
     pub fn get(&self, name: &str) -> u64 {
         self.0.get(name).copied().unwrap_or(0)
+    }
+
+    /// The counters by name.
+    pub fn iter(&self) -> impl Iterator<Item = (&str, u64)> {
+        self.0.iter().map(|(name, count)| (name.as_str(), *count))
     }
 
     /// Returns the coverage counters that are still zero: paths, recovery branches, fault classes, blind writes, range
@@ -119,6 +125,7 @@ pub struct Summary {
     pub counters: Counters,
     /// Failing seeds and their violations.
     pub failures: Vec<(u64, Violation)>,
+    pairs: Pairs,
     shapes: BTreeSet<u64>,
     rests: Vec<u64>,
 }
@@ -131,6 +138,7 @@ impl Summary {
         self.txns += report.txns;
         self.events_max = self.events_max.max(report.events);
         self.counters.merge(&report.counters);
+        self.pairs.add_run(&report.counters);
         self.shapes.insert(report.shape_hash);
         self.rests.extend(report.rest);
         if let Some(violation) = report.violation {
@@ -145,6 +153,7 @@ impl Summary {
         self.txns += other.txns;
         self.events_max = self.events_max.max(other.events_max);
         self.counters.merge(&other.counters);
+        self.pairs.merge(&other.pairs);
         self.shapes.extend(other.shapes);
         self.rests.extend(other.rests);
         self.failures.extend(other.failures);
@@ -156,6 +165,11 @@ impl Summary {
         rests.sort_unstable();
         let last = rests.len().checked_sub(1)?;
         Some([rests[last / 2], rests[last * 99 / 100], rests[last]])
+    }
+
+    /// The pairs of features that no run has used together.
+    pub fn unmet_pairs(&self) -> Vec<(Feature, Feature)> {
+        self.pairs.unmet()
     }
 
     /// How many different orders of events were seen.

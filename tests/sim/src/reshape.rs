@@ -3,11 +3,13 @@
 use crate::checker::Rng;
 use crate::faults::{Fault, FaultClass, Planned, Tail};
 use crate::layout::Layout;
-use crate::list_append::ListAppend;
+use crate::list_append::{self, ListAppend};
+use crate::mixed::{self, Mix};
 use crate::options::{Language, Options, Overrides};
 use crate::world::stream;
 use cluster::{Cluster, Member, Metadata, Site};
-use cql_txn::{Action, CqlSemantics, SCHEMA_TABLE, Schema};
+use cql_txn::{Action, CqlSemantics, Schema};
+use protocol::bundle::{Bundle, Bundling};
 use protocol::{
     Blob, Bytes, Entry, Execution, Hlc, IsVoid, Key, NodeId, PartitionReader, Purge, RowFormat, Semantics, Span,
     TableId, Timestamp, TxnId, UnknownFormat,
@@ -19,12 +21,12 @@ use std::sync::Arc;
 const DEFAULT_PERCENT: u32 = 2;
 
 /// The random stream of a run's founding and faults.
-const STREAM: u64 = 40;
+pub(crate) const STREAM: u64 = 40;
 
 /// The CQL table `lists.cells`, whose rows are also deleted. It is the first table of the schema.
 pub(crate) const CELLS: TableId = TableId(64);
 
-/// The kind of a CQL plan in these runs, because list-append has its usual one.
+/// The kind of a plan on that table, which joins no bundle. The checkers of the lists take apart only their own.
 pub(crate) const CELLS_BODY: u8 = 64;
 
 /// The cluster as it is founded.
@@ -39,11 +41,22 @@ pub(crate) struct Founding {
     pub(crate) allows_learners: bool,
     /// The percentage of the agents' disk jobs that fail during the faults.
     pub(crate) job_failure_percent: u32,
+    /// It has only the number of the nodes, of which the first are the founders.
+    pub(crate) layout: Layout,
+    /// The data centre of each node.
+    pub(crate) sites: [&'static str; 7],
+    pub(crate) mix: Option<Mix>,
+}
+
+/// The node `id` in a cluster with one data centre.
+#[cfg(test)]
+pub(crate) fn member(id: NodeId) -> Member {
+    member_in(id, "dc")
 }
 
 /// The node `id`. There are two racks.
-pub(crate) fn member(id: NodeId) -> Member {
-    let site = Site { data_centre: "dc".to_owned(), rack: format!("rack{}", id.0 % 2) };
+pub(crate) fn member_in(id: NodeId, data_centre: &str) -> Member {
+    let site = Site { data_centre: data_centre.to_owned(), rack: format!("rack{}", id.0 % 2) };
     Member { peer_addr: format!("{id}:1"), client_addr: format!("{id}:2"), site, ..Member::default() }
 }
 
@@ -62,7 +75,11 @@ fn altered(schema: &Schema, statement: &str) -> Schema {
 impl Founding {
     /// A cluster of the first `count` nodes, with `factor` replicas of the lists and journals that never fill.
     pub(crate) fn new(count: u32, factor: u32) -> Self {
-        let members = Vec::from_iter((1..=count).map(|id| (NodeId(id), member(NodeId(id)))));
+        Self::in_sites(count, factor, ["dc"; 7])
+    }
+
+    pub(crate) fn in_sites(count: u32, factor: u32, sites: [&'static str; 7]) -> Self {
+        let members = Vec::from_iter((1..=count).map(NodeId).zip(sites).map(|(id, site)| (id, member_in(id, site))));
         let ring = Metadata::even_ring(&Vec::from_iter(members.iter().map(|(id, _)| (*id, Site::default()))), 1);
         let cluster =
             Metadata::first(members.into_iter().collect(), &ring).and_then(Cluster::new).expect("a valid ring");
@@ -76,6 +93,9 @@ impl Founding {
             journal_max: u64::MAX,
             allows_learners: true,
             job_failure_percent: 0,
+            layout: Layout::Seven,
+            sites,
+            mix: None,
         }
     }
 
@@ -99,16 +119,21 @@ impl Options {
         is_free && matches!(self.language, Language::ListAppend) && stream(seed, 42).percent(DEFAULT_PERCENT)
     }
 
-    /// Starts from `founding`, with seven nodes in all.
+    /// Starts from `founding`.
     pub(crate) fn found(&mut self, founding: Founding) {
-        self.layout = Layout::Seven;
+        self.layout = founding.layout;
         self.topology = Arc::clone(&founding.cluster.topology);
         self.language = Language::Reshape(Arc::new(founding));
     }
 
     /// Restores the founding of `seed`, which a case file does not store and a run changes.
     pub(crate) fn found_again(&mut self, seed: u64) {
-        self.found(Founding::draw(&mut stream(seed, STREAM)));
+        let rng = &mut stream(seed, STREAM);
+        self.found(if self.features.is_empty() {
+            Founding::draw(rng)
+        } else {
+            Founding::draw_mixed(seed, rng, self.features)
+        });
     }
 
     /// Founds a cluster on some of seven nodes, and spreads a few hundred transactions over a long storm.
@@ -137,15 +162,33 @@ impl Options {
     }
 }
 
-/// List-append, and CQL for the schema and for [`CELLS`].
-pub(crate) struct ListsAndSchema;
+/// List-append, and CQL for the schema, for [`CELLS`] and for the tables of a mixed run.
+pub(crate) struct ListsAndSchema {
+    /// The tables that are created after this one hold lists.
+    last_of_cql: TableId,
+}
+
+impl ListsAndSchema {
+    pub(crate) fn of(founding: &Founding) -> Self {
+        Self { last_of_cql: if founding.mix.is_some() { mixed::LISTS } else { CELLS } }
+    }
+
+    fn format(&self, table: TableId) -> &'static dyn RowFormat {
+        let is_created_later = table > self.last_of_cql && table != cql_txn::REQUESTS_TABLE;
+        if table == list_append::table() || is_created_later { &ListAppend } else { &CqlSemantics }
+    }
+}
 
 /// The language of `body`, and the body as that language knows it.
 fn language(body: &Blob) -> (&'static dyn Semantics, Cow<'_, Blob>) {
     match body.kind {
-        cql_txn::BLOB_DDL => (&CqlSemantics, Cow::Borrowed(body)),
+        list_append::BODY => (&ListAppend, Cow::Borrowed(body)),
         CELLS_BODY => (&CqlSemantics, Cow::Owned(Blob { kind: cql_txn::BLOB_PLAN, ..body.clone() })),
-        _ => (&ListAppend, Cow::Borrowed(body)),
+        // All members of a bundle have one replication group, and so one language.
+        _ if Bundle::open(body).is_some_and(|of| of.bodies().all(|member| member.kind == list_append::BODY)) => {
+            (&ListAppend, Cow::Borrowed(body))
+        }
+        _ => (&CqlSemantics, Cow::Borrowed(body)),
     }
 }
 
@@ -157,10 +200,6 @@ pub(crate) fn persisted_schema(before: &Schema, value: &[u8]) -> Arc<Schema> {
         "the persisted changes follow the persisted schema"
     );
     schema.into()
-}
-
-fn format(table: TableId) -> &'static dyn RowFormat {
-    if table == SCHEMA_TABLE || table == CELLS { &CqlSemantics } else { &ListAppend }
 }
 
 impl Semantics for ListsAndSchema {
@@ -178,9 +217,8 @@ impl Semantics for ListsAndSchema {
         language.is_blind(&body)
     }
 
-    fn bundling(&self, body: &Blob) -> protocol::bundle::Bundling {
-        let is_on_lists = !matches!(body.kind, cql_txn::BLOB_DDL | CELLS_BODY);
-        if is_on_lists { ListAppend.bundling(body) } else { protocol::bundle::Bundling::Never }
+    fn bundling(&self, body: &Blob) -> Bundling {
+        if body.kind == CELLS_BODY { Bundling::Never } else { language(body).0.bundling(body) }
     }
 
     fn size_limits(&self, body: &Blob) -> protocol::SizeLimits {
@@ -196,30 +234,30 @@ impl Semantics for ListsAndSchema {
 
 impl RowFormat for ListsAndSchema {
     fn entries(&self, table: TableId, at: Timestamp, write: &[u8]) -> Result<Vec<Entry>, UnknownFormat> {
-        format(table).entries(table, at, write)
+        self.format(table).entries(table, at, write)
     }
 
     fn split(&self, table: TableId, partition: &[u8]) -> Result<Vec<Entry>, UnknownFormat> {
-        format(table).split(table, partition)
+        self.format(table).split(table, partition)
     }
 
     fn merge(&self, table: TableId, name: &[u8], one: &[u8], other: &[u8]) -> Result<Bytes, UnknownFormat> {
-        format(table).merge(table, name, one, other)
+        self.format(table).merge(table, name, one, other)
     }
 
     fn deleted_spans(&self, table: TableId, header: &[u8], horizon: Hlc) -> Vec<Span> {
-        format(table).deleted_spans(table, header, horizon)
+        self.format(table).deleted_spans(table, header, horizon)
     }
 
     fn is_void<'h>(&self, table: TableId, header: Option<&'h [u8]>) -> IsVoid<'h> {
-        format(table).is_void(table, header)
+        self.format(table).is_void(table, header)
     }
 
     fn purge<'h>(&self, table: TableId, header: Option<&'h [u8]>, horizon: Hlc) -> Purge<'h> {
-        format(table).purge(table, header, horizon)
+        self.format(table).purge(table, header, horizon)
     }
 
     fn purge_due(&self, table: TableId, name: &[u8], value: &[u8], purged: Hlc) -> Option<Hlc> {
-        format(table).purge_due(table, name, value, purged)
+        self.format(table).purge_due(table, name, value, purged)
     }
 }

@@ -33,13 +33,15 @@ pub(crate) struct SimRows {
     builds_without_rows: bool,
     /// The horizon of the files when the store started.
     horizon: Hlc,
-    /// The replication group whose writes are kept for the feed.
-    captured_group: Option<u8>,
+    /// Which writes are kept for the feed; see [`is_captured`].
+    captured: Option<(u8, bool)>,
 }
 
-/// Whether `key` is of the workload, whose keys have this `group`.
-pub(crate) fn is_captured(key: &Key, group: u8) -> bool {
-    key.routing.group == group && ![cql_txn::SCHEMA_TABLE, cluster::METADATA_TABLE].contains(&key.table)
+/// Whether `key` is of the workload, whose keys have this `group`, or of a table that a mixed run adds.
+pub(crate) fn is_captured(key: &Key, (group, is_mixed): (u8, bool)) -> bool {
+    let is_of_workload =
+        key.routing.group == group && ![cql_txn::SCHEMA_TABLE, cluster::METADATA_TABLE].contains(&key.table);
+    is_of_workload || is_mixed && [crate::mixed::EVENTS, crate::mixed::LISTS].contains(&key.table)
 }
 
 /// Files that hold `entries`.
@@ -71,15 +73,14 @@ impl SimRows {
             indexes,
             builds_without_rows,
             horizon,
-            captured_group: options.has_feed.then(|| options.group()),
+            captured: options.has_feed.then(|| (options.group(), options.mix().is_some())),
         }
     }
 
     pub(crate) fn apply(&mut self, at: Timestamp, writes: &[(Key, Bytes)]) {
         self.rows.apply(at, writes).expect(KNOWN);
         // The workloads' writes have no wrapper that asks for a change.
-        for (key, write) in writes.iter().filter(|(key, _)| self.captured_group.is_some_and(|of| is_captured(key, of)))
-        {
+        for (key, write) in writes.iter().filter(|(key, _)| self.captured.is_some_and(|of| is_captured(key, of))) {
             let partition = protocol::ChangeKey::new(protocol::ChangeKind::Rows, at, key).encode();
             let change = Key { table: protocol::CHANGES_TABLE, partition, routing: key.routing };
             self.rows.merge(&change, &[(Bytes::default(), write.clone())]).expect(KNOWN);

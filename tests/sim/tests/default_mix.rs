@@ -2,7 +2,8 @@
 #![cfg(feature = "mutants")]
 
 use quorum::hardened::Mutant;
-use sim::default_mix::{search_quorum_tables, search_transactions};
+use sim::Feature;
+use sim::default_mix::{search_mixed, search_quorum_tables, search_transactions};
 use sim::mutants::OF_DEFAULT_SEEDS;
 
 #[test]
@@ -31,6 +32,18 @@ fn default_seeds_detect_the_bugs_of_quorum_and_hardened_tables() {
         search_quorum_tables(mutant, |options| options.table.is_none() && options.disk_losses > 0);
     }
     search_quorum_tables(Mutant::RefillSkipped, |options| options.table.is_some() && options.disk_losses > 0);
+}
+
+#[test]
+fn default_seeds_detect_the_bugs_where_features_meet() {
+    search_mixed(Mutant::StatementTimeNeverFalls, Feature::QuorumTables, "Q-ROWS");
+}
+
+/// Scripts kill these too. This shows that the checks of the random runs can fail.
+#[test]
+fn default_seeds_detect_bugs_of_conditions_and_levels() {
+    search_mixed(Mutant::PendingWriteSkipped, Feature::Conditions, "Q-SERIAL");
+    search_mixed(Mutant::RemoteReplicaCounts, Feature::QuorumTables, "Q-ROWS");
 }
 
 mod exhaustive {

@@ -13,7 +13,7 @@ mod default_mix;
 mod feed;
 mod hardened;
 mod hardened_mutants;
-mod mode_change;
+mod mixed;
 mod mutants;
 mod quorum_ranges;
 mod refills;

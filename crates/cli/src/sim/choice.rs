@@ -68,6 +68,8 @@ pub(super) enum GeneratorName {
     Reshape,
     /// Quorum and hardened tables instead of transactions, as `sim hardened` runs them. Other choices do not apply.
     Quorum,
+    /// Storms under a subset of all features: every kind of table, conditions, batches, changes of mode, the feed, backups, moves and lost disks.
+    Mixed,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -144,6 +146,7 @@ impl From<GeneratorName> for Generator {
             GeneratorName::Lagging => Self::Lagging,
             GeneratorName::Reshape => Self::Reshape,
             GeneratorName::Quorum => Self::Quorum,
+            GeneratorName::Mixed => Self::Mixed,
         }
     }
 }

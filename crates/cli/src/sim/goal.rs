@@ -64,6 +64,7 @@ impl Goal {
             want(&branch, count + supplied(&branch), self.branches);
         }
         short.extend(summary.counters.missing().into_iter().filter(|name| supplied(name) == 0));
+        short.extend(summary.unmet_pairs().iter().map(|(one, other)| format!("{one:?} never met {other:?}")));
         short
     }
 }

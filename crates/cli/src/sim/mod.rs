@@ -21,7 +21,7 @@ use super::{FAILED, OK, say};
 use choice::Choice;
 use node::Error;
 use seeds::parse_seed;
-use sim::{SeedReport, run_seed};
+use sim::{Feature, SeedReport, run_seed};
 use std::fmt::Write;
 use std::path::PathBuf;
 
@@ -120,8 +120,10 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
         #[cfg(feature = "mutants")]
         Action::Mutants(args) => Ok(mutants::run(args)),
         Action::Hardened(args) => Ok(hardened::run(args)),
-        Action::ModeChange(args) => Ok(quorum_tables::run(args, "mode-change", sim::mode_change::run)),
-        Action::Conditions(args) => Ok(quorum_tables::run(args, "conditions", |seed| sim::conditions::run(seed, None))),
+        Action::ModeChange(args) => Ok(quorum_tables::run(args, "mode-change", &[Feature::ModeChange])),
+        Action::Conditions(args) => {
+            Ok(quorum_tables::run(args, "conditions", &[Feature::Conditions, Feature::BatchLog]))
+        }
         Action::Selftest(args) => Ok(selftest(args)),
         Action::Check(args) => check::run(args),
     }

@@ -1,9 +1,9 @@
-//! `accordd sim conditions` and `accordd sim mode-change`: the simulators of quorum tables in which Accord is a model.
+//! `accordd sim conditions` and `accordd sim mode-change`: the mixed runs that have these features.
 
 use super::hardened::VIOLATION;
 use super::seeds::{self, parse_seed};
 use super::{OK, crash, say};
-use sim::conditions::Report;
+use sim::{Feature, Generator, Overrides, Summary, run_seed};
 
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct Args {
@@ -12,6 +12,9 @@ pub(super) struct Args {
     /// First seed. Defaults to the current time.
     #[arg(long, value_name = "SEED", value_parser = parse_seed)]
     from: Option<u64>,
+    /// Print every event.
+    #[arg(long)]
+    trace: bool,
 }
 
 /// The command that runs one seed again.
@@ -19,28 +22,31 @@ pub(super) fn replay_command(name: &str, seed: u64) -> String {
     format!("accordd sim {name} --from {seed} --seeds 1")
 }
 
-/// Runs the sub-command `name`, whose simulator is `run_seed`.
-pub(super) fn run(args: &Args, name: &'static str, run_seed: fn(u64) -> Report) -> u8 {
+/// Runs the sub-command `name`, all of whose seeds have the `features`.
+pub(super) fn run(args: &Args, name: &'static str, features: &[Feature]) -> u8 {
     let from = args.from.unwrap_or_else(seeds::fresh);
     say(&format!("seeds from {from}\n"));
-    let mut sum = Report::default();
-    let mut passed = 0;
-    let mut failed = 0;
+    let features = features.iter().copied().collect();
+    let overrides = Overrides { generator: Some(Generator::Mixed), features, ..Overrides::default() };
+    let mut summary = Summary::default();
     for seed in seeds::span(from, args.seeds) {
         crash::running_quorum_tables(name, seed);
-        let report = run_seed(seed);
-        sum.add(&report);
-        match report.violation {
-            Some(violation) => {
-                failed += 1;
-                say(&format!("FAILED seed {seed}: {violation}\n  {}\n", replay_command(name, seed)));
-            }
-            None => passed += 1,
+        let mut print = |line: &str| say(&format!("{line}\n"));
+        let report = run_seed(seed, &overrides, args.trace.then_some(&mut print));
+        if let Some(found) = &report.violation {
+            say(&format!(
+                "FAILED seed {seed}: {}: {}\n  {}\n",
+                found.checker,
+                found.verdict,
+                replay_command(name, seed)
+            ));
         }
+        summary.take(report);
     }
-    for (what, count) in &sum.counts {
+    for (what, count) in summary.counters.iter() {
         say(&format!("{count:>10}  {what}\n"));
     }
-    say(&format!("{passed} passed, {failed} failed\n"));
+    let failed = summary.failures.len() as u64;
+    say(&format!("{} passed, {failed} failed\n", summary.seeds - failed));
     if failed == 0 { OK } else { VIOLATION }
 }

@@ -178,6 +178,9 @@ fn describe(summary: &Summary, rare: &Counters, failures: &[Failure], jobs: usiz
     } else {
         let _ = writeln!(text, "missing: {}", missing.join(", "));
     }
+    let unmet = Vec::from_iter(summary.unmet_pairs().iter().map(|(one, other)| format!("{one:?} and {other:?}")));
+    let unmet = if unmet.is_empty() { "none".to_owned() } else { unmet.join(", ") };
+    let _ = writeln!(text, "pairs of features that never met: {unmet}");
     let _ = writeln!(text, "directed tier: {}", directed::describe(rare));
     for (seed, choice, found) in failures {
         let _ = writeln!(text, "FAILED seed {seed}: {}: {}", found.checker, found.verdict);

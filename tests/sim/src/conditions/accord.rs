@@ -1,33 +1,54 @@
-//! A model of Accord: one copy of the rows, and one order of execution.
+//! Runs the transactions of a script, one at a time, on three nodes of the simulated world.
 
-use cql_txn::CqlSemantics;
-use protocol::{Blob, Epoch, Hlc, Key, MemoryPartition, NodeId, Semantics, Timestamp, TxnId, TxnKind};
-use quorum::conditions::Transaction;
-use std::collections::BTreeMap;
+use crate::faults::ClockError;
+use crate::layout::Layout;
+use crate::mixed::Mix;
+use crate::options::{Generator, Options, TICK};
+use crate::reshape::Founding;
+use crate::script::Setting;
+use crate::world::World;
+use protocol::{Blob, ClientOutcome, Key, NodeId, TxnKind};
 
-#[derive(Debug, Default)]
-pub(super) struct Accord {
-    rows: BTreeMap<Key, MemoryPartition>,
-    /// The last execution time.
-    clock: u64,
-}
+const COORDINATOR: NodeId = NodeId(1);
+const RESERVATION_TICKS: u64 = 200;
+
+pub(super) struct Accord(World<'static>);
 
 impl Accord {
-    /// Executes a transaction whose coordinator proposes `time`. An ephemeral read takes that time, and leaves no trace.
-    pub(super) fn execute(&mut self, Transaction { kind, key, body }: &Transaction, time: u64) -> Blob {
-        let is_ordered = *kind != TxnKind::EphemeralRead;
-        if is_ordered {
-            self.clock = time.max(self.clock + 1);
+    /// Starts with all clocks at `time` or a little later.
+    pub(super) fn new(time: u64) -> Self {
+        let mut options = Options { generator: Generator::Reshape, ..Setting::default().options() };
+        options.found(Founding {
+            layout: Layout::Three,
+            mix: Some(Mix::idle(0, String::new())),
+            ..Founding::new(3, 3)
+        });
+        let offset = time.cast_signed() - crate::node::WALL_START.cast_signed();
+        options.storm.clocks = vec![ClockError { offset, drift: 0 }; 3];
+        Self(World::new(7, options, None))
+    }
+
+    /// Executes a transaction at `time` or later, and returns its result.
+    pub(super) fn execute(&mut self, (kind, keys, body): (TxnKind, &[Key], &Blob), time: u64) -> Blob {
+        let world = &mut self.0;
+        let now = world.time;
+        let lag = time.saturating_sub(world.node(COORDINATOR).now(now).wall.0);
+        for node in &mut world.nodes {
+            node.clock_error.offset += lag.cast_signed();
         }
-        let at = Timestamp::new(Epoch(1), Hlc(if is_ordered { self.clock } else { time }), 0, NodeId(0));
-        let rows = self.rows.entry(key.clone()).or_default();
-        rows.purge(&CqlSemantics, key.table, Hlc(self.clock.saturating_sub(1)));
-        let data = CqlSemantics.read(body, key, &mut &*rows, at);
-        let execution = CqlSemantics.execute(body, TxnId::NONE, at, &[(key.clone(), data.into())]);
-        assert!(*kind == TxnKind::Write || execution.writes.is_empty(), "a read writes nothing");
-        for (_, write) in &execution.writes {
-            rows.apply(&CqlSemantics, key.table, at, write).expect("a known format");
+        if lag > 0 {
+            // An id stays within its node's reservation of clock values, which follows a jump only when it is used.
+            world.run_for_at_most(lag.min(RESERVATION_TICKS * TICK), |_| false);
         }
-        execution.result
+        // The script places its tables by a topology of its own.
+        let group = world.options.group();
+        let placed = |key: &Key| Key::with_token(group, key.routing.token, key.table, &key.partition);
+        let number = world.begin_body(COORDINATOR, (kind, keys.iter().map(placed).collect(), body.clone()));
+        world.run_for_at_most(10_000_000, |world| world.answers.contains_key(&number));
+        assert_eq!(world.ghost.violation, None);
+        match world.answers.get(&number) {
+            Some(ClientOutcome::Applied { result, at, .. }) if at.hlc().0 >= time => result.clone(),
+            other => panic!("a transaction at {time} is {other:?} without a fault"),
+        }
     }
 }

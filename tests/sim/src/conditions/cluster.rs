@@ -1,7 +1,8 @@
-//! The nodes, and the events that are in flight between them. A script or a random run decides when each happens.
+//! The nodes, and the events that are in flight between them. A script decides when each happens.
 
 use super::accord::Accord;
 use crate::hardened::{Store, after_ddl};
+use crate::world::ints;
 use cql_txn::by_timestamp::late_write;
 use cql_txn::{Bound, Schema, decode_result};
 use protocol::message::FetchEntries;
@@ -59,27 +60,27 @@ pub enum Reply {
 }
 
 #[derive(Default)]
-pub(super) struct Host {
+struct Host {
     machines: Option<(Node, Conditions)>,
-    pub(super) store: Store,
+    store: Store,
     hints: BTreeMap<(NodeId, u64), Bytes>,
     /// Names its process.
     run: u64,
-    pub(super) topology: Option<Arc<Topology>>,
+    topology: Option<Arc<Topology>>,
     /// The peers that it takes for connected.
-    pub(super) live: NodeSet,
+    live: NodeSet,
     skew: i64,
     is_incomplete: bool,
 }
 
-/// A cluster with the quorum tables `t` and `b`.
+/// A cluster with the quorum tables `t` and `b`, and `brief`, which keeps deletions for one second.
 pub struct Cluster {
-    pub(super) hosts: Vec<Host>,
-    pub(super) data_centres: Vec<NodeSet>,
-    pub(super) shards: Vec<Shard>,
-    pub(super) epoch: Epoch,
-    pub(super) moving: Epoch,
-    pub(super) time: Micros,
+    hosts: Vec<Host>,
+    data_centres: Vec<NodeSet>,
+    shards: Vec<Shard>,
+    epoch: Epoch,
+    moving: Epoch,
+    time: Micros,
     /// In the order of their creation.
     pub events: Vec<Event>,
     /// By the number of the request.
@@ -92,18 +93,7 @@ pub struct Cluster {
     last_number: u64,
 }
 
-fn ints(value: Option<Vec<u8>>) -> Vec<i32> {
-    let value = value.unwrap_or_default();
-    let words = value.as_chunks().0.iter().map(|word| i32::from_be_bytes(*word));
-    match value.len() {
-        1 => vec![value[0].into()],
-        4 => words.collect(),
-        // A list has its count, and each element its length.
-        _ => words.skip(2).step_by(2).collect(),
-    }
-}
-
-pub(crate) fn rows_of(result: &Blob) -> Vec<Vec<Vec<i32>>> {
+fn rows_of(result: &Blob) -> Vec<Vec<Vec<i32>>> {
     match decode_result(result).expect("a result").outcome {
         cql_txn::Outcome::Rows(rows) => rows.into_iter().map(|row| row.into_iter().map(ints).collect()).collect(),
         cql_txn::Outcome::Void => Vec::new(),
@@ -121,7 +111,8 @@ impl Cluster {
         let table = |name| format!("CREATE TABLE q.{name} {COLUMNS} WITH transactional_mode = 'off'");
         let keyspace =
             "CREATE KEYSPACE q WITH replication = {'class': 'NetworkTopologyStrategy', 'east': 3}".to_owned();
-        let schema = [keyspace, table("t"), table("b")].iter().fold(Schema::new(3), |of, text| after_ddl(&of, text));
+        let statements = [keyspace, table("t"), table("b"), table("brief") + " AND gc_grace_seconds = 1"];
+        let schema = statements.iter().fold(Schema::new(3), |of, text| after_ddl(&of, text));
         let whole = Range::whole(schema.keyspaces["q"].replication.group());
         let ranges = [Range { end: Token(0), ..whole }, Range { start: Some(Token(0)), ..whole }];
         let shards = ranges.into_iter().zip(&layout.replicas);
@@ -136,7 +127,7 @@ impl Cluster {
             replies: BTreeMap::new(),
             accord_skew: 0,
             schema: Arc::new(schema),
-            accord: Accord::default(),
+            accord: Accord::new(START),
             mutant,
             last_number: 0,
         };
@@ -158,7 +149,7 @@ impl Cluster {
         self.hosts[node.0 as usize].machines.as_ref().map(|(node, _)| node)
     }
 
-    pub(super) fn running(&self) -> NodeSet {
+    fn running(&self) -> NodeSet {
         self.nodes().iter().filter(|node| self.node(*node).is_some()).collect()
     }
 
@@ -242,6 +233,14 @@ impl Cluster {
         }
     }
 
+    /// Removes from all stores what has expired, and what has been deleted for long enough.
+    pub fn purge(&mut self) {
+        for node in self.nodes().iter() {
+            let wall = self.now(node).wall;
+            self.hosts[node.0 as usize].store.purge(wall);
+        }
+    }
+
     /// Performs the events that `is_due` selects, including those that follow from them.
     pub fn deliver(&mut self, is_due: impl Fn(&Event) -> bool) {
         while let Some(index) = self.events.iter().position(&is_due) {
@@ -259,7 +258,7 @@ impl Cluster {
         self.deliver(|_| true);
     }
 
-    pub(super) fn perform(&mut self, event: Event) {
+    fn perform(&mut self, event: Event) {
         match event {
             Event::Message { from, to, epoch, message } => {
                 // As in a real node: the sender may not know the replicas that a shard has now.
@@ -290,8 +289,11 @@ impl Cluster {
         }
     }
 
-    fn execute(&mut self, transaction: &Transaction) -> Blob {
-        self.accord.execute(transaction, (START + self.time.0).saturating_add_signed(self.accord_skew))
+    fn execute(&mut self, Transaction { kind, key, body }: &Transaction) -> Blob {
+        self.accord.execute(
+            (*kind, std::slice::from_ref(key), body),
+            (START + self.time.0).saturating_add_signed(self.accord_skew),
+        )
     }
 
     fn give_conditions(&mut self, node: NodeId, input: conditions::Input) {

@@ -1,16 +1,9 @@
-//! The simulator of conditions, logged batches and local consistency levels on quorum tables.
+//! Scripts of conditions, logged batches and local consistency levels on quorum tables.
 //!
-//! It runs real [`quorum::Node`]s and [`quorum::conditions::Conditions`]. Accord is a model that executes the real
-//! transaction bodies one at a time, late or never, and may lose their outcomes. The main simulator checks that Accord
-//! behaves like that.
+//! A test decides when each message, transaction and outcome arrives at the real [`quorum::Node`]s and
+//! [`quorum::conditions::Conditions`]. The random runs of these features are the mixed ones of the simulated world.
 
 mod accord;
 mod cluster;
-pub(crate) mod history;
-mod run;
-mod workload;
 
 pub use cluster::{Cluster, Event, Layout, Reply, TIMEOUT};
-pub use run::{Report, run};
-
-pub(crate) use cluster::rows_of;

@@ -5,8 +5,7 @@ use super::clients::REQUEST_TIMEOUT;
 use super::convergence::encoded;
 use super::forger::invented;
 use super::setup::{CLUSTER, LYING_CLIENT};
-use super::statement::Statement;
-use super::world::{Event, MILLISECOND, PARTITIONS, SECOND, World};
+use super::world::{Event, MILLISECOND, SECOND, World};
 use super::{Check, Misbehaviour, Setup};
 use protocol::message::{KeysListed, ListKeys};
 use protocol::{Bytes, NodeId, TableId};
@@ -300,23 +299,10 @@ impl World {
         }
     }
 
-    /// Runs until the revocation and the last schema change have ended, while the liars go on. They can hold up a move.
-    pub(super) fn finish_revocation(&mut self) {
-        let revokes = self.options.has(Misbehaviour::Revoked);
-        let is_done = |Self { administrator, .. }: &Self| {
-            administrator.has_revoked == revokes && administrator.job != Some(Job::SchemaChange)
-        };
-        if !self.run_until(300 * SECOND, is_done) {
-            self.fail(Check::Liveness, format!("the administrator's {:?} does not end", self.administrator.job));
-        }
-        if !revokes {
-            return;
-        }
-        // The workload may have ended before the revocation, and would then miss what that has lost.
-        for partition in 0..PARTITIONS {
-            let session = self.add_session();
-            self.begin(session, (partition, Statement::ALL_ROWS), None);
-        }
-        self.finish_statements();
+    /// Describes the revocation or the schema change that has not ended.
+    pub(super) fn unfinished_command(&self) -> Option<String> {
+        let Administrator { has_revoked, job, .. } = &self.administrator;
+        let is_done = *has_revoked == self.options.has(Misbehaviour::Revoked) && *job != Some(Job::SchemaChange);
+        (!is_done).then(|| format!("the administrator's {job:?} does not end"))
     }
 }

@@ -353,8 +353,12 @@ impl World {
     pub(super) fn finish_task(&mut self, session: usize) {
         self.report.operations += 1;
         // Moves and refills take seconds, and the statements must go on meanwhile.
-        let pause_max =
-            if self.options.is_disrupted() { 200 * SECOND / self.options.operations.max(1) } else { 20 * MILLISECOND };
+        let operations = self.options.operations.max(1);
+        let pause_max = match &self.surroundings {
+            Some(surroundings) => 2 * surroundings.span * self.sessions.len() as u64 / operations,
+            None if self.options.is_disrupted() => 200 * SECOND / operations,
+            None => 20 * MILLISECOND,
+        };
         let pause = self.rng.below(pause_max);
         self.schedule(pause, Event::Resume(session));
     }
@@ -364,15 +368,15 @@ impl World {
         self.sessions.iter().filter_map(Session::began_at).any(|began_at| began_at < time)
     }
 
-    /// Runs until the clients have completed all their statements.
-    pub(super) fn finish_statements(&mut self) {
-        let healed_at = self.time;
-        let is_done = |world: &Self| world.report.operations >= world.options.operations.max(world.begun);
-        while !self.run_until(SECOND, is_done) && self.report.violations.is_empty() {
-            let is_late = |began_at: u64| self.time > began_at.max(healed_at) + STATEMENT_TIMEOUT;
-            if let Some(session) = self.sessions.iter().find(|session| session.began_at().is_some_and(is_late)) {
-                self.fail(Check::Liveness, session.describe());
-            }
+    pub(super) fn has_ended_statements(&self) -> bool {
+        self.report.operations >= self.options.operations.max(self.begun)
+    }
+
+    /// Fails if a statement has taken too long since the faults ended at `healed_at`.
+    pub(super) fn check_statements_end(&mut self, healed_at: u64) {
+        let is_late = |began_at: u64| self.time > began_at.max(healed_at) + STATEMENT_TIMEOUT;
+        if let Some(session) = self.sessions.iter().find(|session| session.began_at().is_some_and(is_late)) {
+            self.fail(Check::Liveness, session.describe());
         }
     }
 }

@@ -1,12 +1,11 @@
-//! The end of a run: the replicas must become equal.
+//! Repairs, after which the replicas must be equal.
 
+use super::Check;
 use super::host::OPERATOR;
-use super::statement::Statement;
-use super::world::{MILLISECOND, PARTITIONS, SECOND, World};
-use super::{Check, Convergence};
+use super::world::{PARTITIONS, World};
 use protocol::NodeId;
 use quorum::message::{Reply, Request};
-use quorum::{Consistency, Input, Outcome, Submission};
+use quorum::{Input, Outcome, Submission};
 
 impl World {
     /// The reply of a node to its operator; `None` while the node is down.
@@ -24,44 +23,7 @@ impl World {
         self.ask(node, &Request::Repair(vec![scope.to_owned()]));
     }
 
-    fn await_repairs(&mut self) {
-        let deadline = self.time + 600 * SECOND;
-        for node in self.nodes() {
-            while let Some(Reply::Repair(progress)) = self.ask(node, &Request::RepairProgress)
-                && progress.remaining > 0
-                && self.report.violations.is_empty()
-            {
-                self.run_until(100 * MILLISECOND, |_| false);
-                if self.time > deadline {
-                    self.fail(Check::Liveness, format!("the repair of node {} hangs: {progress:?}", node.0));
-                }
-            }
-        }
-    }
-
-    pub(super) fn converge(&mut self) {
-        // The liars stop, because they could hand a withheld write to one replica at any time.
-        self.adversary.intensity = 0;
-        self.run_until(3 * SECOND, |_| false);
-        if self.options.is_disrupted() {
-            self.finish_disruptions();
-        }
-        match self.options.convergence {
-            Convergence::Repair => {
-                self.await_repairs();
-                self.nodes().for_each(|node| self.begin_repair(node));
-                self.await_repairs();
-            }
-            Convergence::Hints => _ = self.run_until(60 * SECOND, |world| world.host(NodeId(0)).hints.is_empty()),
-            Convergence::Reads => {
-                for partition in 0..PARTITIONS {
-                    self.begin(0, (partition, Statement::ALL_ROWS), Some(Consistency::ALL));
-                    self.finish_statements();
-                    // The session pauses after each statement.
-                    self.run_until(100 * MILLISECOND, |_| false);
-                }
-            }
-        }
+    pub(super) fn check_convergence(&mut self) {
         for partition in 0..PARTITIONS {
             let key = self.key(partition);
             let replicas = self.correct_replicas(&key);

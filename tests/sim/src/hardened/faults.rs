@@ -1,7 +1,7 @@
 //! The network, and the faults that involve no lie.
 
 use super::Convergence;
-use super::world::{Event, MILLISECOND, World};
+use super::world::{Event, MILLISECOND, Output, World};
 use protocol::{NodeId, NodeSet};
 use quorum::message::Message;
 use quorum::{Input, Outcome, Submission};
@@ -33,6 +33,9 @@ impl World {
             return;
         }
         let epoch = self.host(from).metadata.topology.epoch();
+        if self.surroundings.is_some() {
+            return self.outputs.push(Output::Send(from, to, epoch, bytes.to_vec()));
+        }
         for mut delay in self.deliveries() {
             if self.loss == 0 {
                 let last = self.links.entry((from, to)).or_default();

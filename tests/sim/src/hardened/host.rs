@@ -2,14 +2,15 @@
 
 mod workers;
 
+use super::beside_accord::FIRST_TICKET;
 use super::moves::Metadata;
 use super::setup::LYING_CLIENT;
-use super::world::{Event, MILLISECOND, World};
+use super::world::{Event, MILLISECOND, Output, World};
 use super::{Check, Forger, Misbehaviour, Setup, Store};
 use crate::checker::Rng;
 use cql_txn::Storage;
 use protocol::message::ListKeys;
-use protocol::{Bytes, Entry, Epoch, Key, NodeId};
+use protocol::{Bytes, Entry, Epoch, Key, Micros, NodeId};
 use quorum::message::Message;
 use quorum::{Config, Culprit, Done, Effect, Evidence, Input, Interceptor, Node, Outcome, Sealed, Slices, Submission};
 use std::collections::BTreeMap;
@@ -20,6 +21,8 @@ use workers::Workers;
 pub(super) const OPERATOR: u64 = 0;
 
 const HINTS_PER_LOAD: usize = 16;
+
+const TICK_PERIOD: u64 = 10 * MILLISECOND;
 
 /// A node and its disk.
 pub(super) struct Host {
@@ -64,6 +67,12 @@ impl Host {
         }
     }
 
+    /// The batches in the log of a node that runs.
+    pub(super) fn batches_held(&self) -> u64 {
+        let others = self.workers.as_ref().map_or(0, |workers| workers.counts().batches_held);
+        self.node.as_ref().map_or(0, |first| first.counts().batches_held) + others
+    }
+
     /// The rows on the disk, and those in memory.
     fn stores(&mut self) -> impl Iterator<Item = &mut Store> {
         std::iter::once(&mut self.store).chain(self.workers.as_mut().map(|workers| &mut workers.rows))
@@ -72,11 +81,11 @@ impl Host {
 
 impl World {
     pub(super) fn host(&self, node: NodeId) -> &Host {
-        &self.hosts[node.0 as usize]
+        &self.hosts[(node.0 - self.first_node) as usize]
     }
 
     pub(super) fn host_mut(&mut self, node: NodeId) -> &mut Host {
-        &mut self.hosts[node.0 as usize]
+        &mut self.hosts[(node.0 - self.first_node) as usize]
     }
 
     /// Starts a node unless it is running.
@@ -84,14 +93,24 @@ impl World {
         if self.host(node).node.is_some() {
             return;
         }
+        self.boot(node);
+        let Metadata { topology, moving } = self.host(node).metadata.clone();
+        self.step(node, Input::Topology(topology, moving));
+        self.step(node, Input::Schema(Arc::clone(&self.setup.schema)));
+        self.step(node, Input::SchemaConfirmed);
+        self.announce_links();
+    }
+
+    /// Makes the state machines of a node from its disk.
+    pub(super) fn boot(&mut self, node: NodeId) {
         self.say(|_| format!("^^ {node} starts"));
         let first_id = self.rng.next_u64() >> 1;
         let host = self.host(node);
-        let Metadata { topology, moving } = host.metadata.clone();
         let config = Config {
             first_id,
-            topology: Arc::clone(&topology),
+            topology: Arc::clone(&host.metadata.topology),
             hint_window: self.hint_window,
+            repair_period: self.surroundings.as_ref().map_or(Micros(0), |of| of.repair_period),
             is_incomplete: host.is_incomplete,
             ..self.setup.config(node)
         };
@@ -107,11 +126,6 @@ impl World {
         let (first, workers) = Workers::start(machine, slices, &host.store);
         host.node = Some(first);
         host.workers = Some(workers);
-        self.start_agent(node);
-        self.step(node, Input::Topology(topology, moving));
-        self.step(node, Input::Schema(Arc::clone(&self.setup.schema)));
-        self.step(node, Input::SchemaConfirmed);
-        self.announce_links();
     }
 
     pub(super) fn stop(&mut self, node: NodeId) {
@@ -128,6 +142,7 @@ impl World {
             ("hints delivered", counts.hints_delivered),
             ("entries repaired", counts.entries_repaired),
             ("MAC fallbacks", counts.mac_fallbacks),
+            ("batches that were replayed", counts.batches_replayed),
             ("refusals", counts.refusals),
             ("signatures", counts.signatures),
             ("verifications", counts.verifications),
@@ -138,21 +153,17 @@ impl World {
     }
 
     pub(super) fn tick(&mut self) {
-        let is_periodic = self.time.is_multiple_of(1000 * MILLISECOND);
+        let is_periodic = self.time % (1000 * MILLISECOND) < TICK_PERIOD;
         for node in self.nodes() {
             let Host { node: first, workers, .. } = self.host(node);
-            if is_periodic
-                || first.as_ref().is_some_and(Node::is_busy)
-                || workers.as_ref().is_some_and(Workers::is_busy)
-            {
+            let is_busy = first.as_ref().is_some_and(Node::is_busy) || workers.as_ref().is_some_and(Workers::is_busy);
+            let is_paused = self.surroundings.as_ref().is_some_and(|of| of.paused.contains(node));
+            if (is_periodic || is_busy) && !is_paused {
                 self.step(node, Input::Tick);
-            }
-            if self.time.is_multiple_of(super::agents::STEP) {
-                self.step_agent(node, None);
             }
         }
         self.poll_administrator();
-        self.schedule(10 * MILLISECOND, Event::Tick);
+        self.schedule(TICK_PERIOD, Event::Tick);
     }
 
     pub(super) fn on_message(&mut self, from: NodeId, to: NodeId, epoch: Epoch, bytes: &[u8]) {
@@ -215,6 +226,10 @@ impl World {
                 to.iter().for_each(|to| self.send_bytes(node, to, &bytes));
             }
             Effect::Answer(OPERATOR, outcome) => self.host_mut(node).told = Some(outcome),
+            Effect::Answer(ticket @ FIRST_TICKET.., outcome) => self.outputs.push(Output::Answer(ticket, outcome)),
+            Effect::Transact(ticket, key, body) if self.surroundings.is_some() => {
+                self.outputs.push(Output::Transact(node, ticket, key, body));
+            }
             Effect::Answer(ticket, outcome) => {
                 self.say(|_| format!("   {node} answers request {ticket}: {outcome:?}"));
                 self.send_outcome(ticket, outcome);
@@ -305,7 +320,7 @@ impl World {
                 let page = if self.is_liar(node) { self.lie_in_listing(&list, page) } else { page };
                 Input::Done(ticket, Done::Listed(page))
             }
-            Effect::List(ticket, _) => Input::Done(ticket, Done::Refused),
+            Effect::List(ticket, list) => Input::Done(ticket, Done::Listed(self.rows(node).list(&list))),
             other => unreachable!("{other:?} reads no rows"),
         };
         self.step(node, input);

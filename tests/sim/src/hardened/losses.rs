@@ -18,16 +18,22 @@ impl World {
         self.hosts.iter().filter(|host| host.is_incomplete[usize::from(self.options.table.is_some())]).count()
     }
 
-    fn survives_another_loss(&self) -> bool {
+    pub(super) fn survives_another_loss(&self) -> bool {
         if self.options.table.is_some() {
             // The lost disk takes the place of one liar, and so does the new replica of a move.
             return self.incomplete_count() == 0
                 && (self.adversary.nodes.is_empty() || self.policy.moving().is_none())
                 && !self.has_statement_from_before(self.losses.refilled_at);
         }
-        // A write is on a majority, of which one replica must remain.
-        let sets = self.workload_shards().flat_map(|shard| &shard.placements).flat_map(Placement::sets);
-        self.incomplete_count() < sets.map(|set| set.nodes.len() / 2).min().unwrap_or(0)
+        self.quorums_survive_another_loss(self.group)
+    }
+
+    /// A write to a quorum table is on a majority, of which one replica must remain.
+    pub(super) fn quorums_survive_another_loss(&self, group: u8) -> bool {
+        let shards = self.moves.newest.topology.shards().iter().filter(|shard| shard.range.group == group);
+        let sets = shards.flat_map(|shard| &shard.placements).flat_map(Placement::sets);
+        let incomplete = self.hosts.iter().filter(|host| host.is_incomplete[0]).count();
+        incomplete < sets.map(|set| set.nodes.len() / 2).min().unwrap_or(0)
     }
 
     /// Stops a node, empties its stores and starts it again later.
@@ -36,6 +42,14 @@ impl World {
             return;
         }
         let node = self.any_correct_node();
+        self.wipe(node);
+        self.announce_links();
+        let downtime = [0, self.rng.below(600 * MILLISECOND)][self.rng.index(2)];
+        self.schedule(downtime, Event::Restart(node));
+    }
+
+    /// Stops a node and empties its stores.
+    pub(crate) fn wipe(&mut self, node: NodeId) {
         self.say(|_| format!("!! {node} loses its disk"));
         self.report.add("disks lost", 1);
         self.losses.times.push(self.time);
@@ -45,9 +59,6 @@ impl World {
         host.hints.clear();
         host.policy = Bytes::default();
         host.is_incomplete = [true; 2];
-        self.announce_links();
-        let downtime = [0, self.rng.below(600 * MILLISECOND)][self.rng.index(2)];
-        self.schedule(downtime, Event::Restart(node));
     }
 
     pub(super) fn on_refilled(&mut self, node: NodeId, is_hardened: bool) {

@@ -107,7 +107,7 @@ misbehaviours! {
 
 impl Misbehaviour {
     /// Those of a client.
-    pub(super) const OF_CLIENT: &[Self] = &[
+    pub(crate) const OF_CLIENT: &[Self] = &[
         Self::WrongSeal,
         Self::WrongSeals,
         Self::WrongSignature,

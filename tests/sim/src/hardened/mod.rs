@@ -1,16 +1,20 @@
-//! The simulator of quorum and hardened tables.
+//! The part of the simulated world that serves quorum and hardened tables.
 //!
 //! It runs real [`quorum::Node`]s and verifying clients on a faulty network, while up to f nodes and one client lie.
 //! Disks are lost, and members and replication factors change. One seed determines the table's options, the
 //! faults, the lies and the workload.
+//!
+//! In a run of these tables alone, this part draws its own faults and Accord is idle. Otherwise its nodes are those
+//! that run Accord, and share their faults; see [`beside_accord`].
 
 mod acknowledged;
 mod administrator;
-mod agents;
+mod beside_accord;
 mod chain;
 mod clients;
 mod clocks;
 mod convergence;
+mod ending;
 mod faults;
 mod forger;
 mod history;
@@ -34,12 +38,15 @@ mod statement;
 mod store;
 mod world;
 
+pub(crate) use beside_accord::{FIRST_TICKET, Surroundings};
+pub use ending::run;
+pub(crate) use ending::run_traced;
 pub use forger::Forger;
 pub use misbehaviour::Misbehaviour;
 pub use options::{Convergence, Options};
 pub use report::{Check, Report, Violation};
 pub use setup::Setup;
 pub(crate) use setup::after_ddl;
+pub(crate) use setup::{COLUMNS, TIMEOUT};
 pub use store::Store;
-pub use world::run;
-pub(crate) use world::run_traced;
+pub(crate) use world::{Event, Output, World as Tables};

@@ -1,11 +1,9 @@
 //! Changes of the members and of the replication factor.
 //!
-//! For a quorum table without [`super::agents`], the world takes their steps, on their conditions. Each node learns of
-//! an epoch at a time of its own. The [`super::administrator`] moves a hardened table.
+//! Where no agents run, this module takes their steps for a quorum table, on their conditions and to arbitrary replicas.
+//! Each node learns of an epoch at a time of its own. The [`super::administrator`] moves a hardened table.
 
-use super::Check;
-use super::agents::Agents;
-use super::world::{Event, MILLISECOND, SECOND, World};
+use super::world::{Event, MILLISECOND, World};
 use protocol::{Epoch, NodeId, NodeSet, Placement, Replicas, Shard, Topology};
 use quorum::{Input, Node};
 use std::sync::Arc;
@@ -38,7 +36,7 @@ impl World {
     }
 
     pub(super) fn workload_shards(&self) -> impl Iterator<Item = &Shard> {
-        self.placement().shards().iter().filter(|shard| usize::from(shard.range.group) == self.options.replicas)
+        self.placement().shards().iter().filter(|shard| shard.range.group == self.group)
     }
 
     /// Gives the quorum table its first factor and members.
@@ -68,40 +66,25 @@ impl World {
         let mut map = self.moves.newest.topology.map().clone();
         map.epoch = Epoch(map.epoch.0 + 1);
         map.reshaped = map.epoch;
-        for shard in map.shards.iter_mut().filter(|shard| usize::from(shard.range.group) == self.options.replicas) {
+        for shard in map.shards.iter_mut().filter(|shard| shard.range.group == self.group) {
             change(shard, map.epoch);
         }
         self.moves.newest.topology = Arc::new(Topology::new(map).expect("valid shards"));
     }
 
     pub(super) fn disrupt(&mut self) {
-        if self.has_faults && self.rng.percent(5) {
+        if self.has_faults && self.surroundings.is_none() && self.rng.percent(5) {
             self.lose_disk();
         }
         let may_begin = self.has_faults && self.moves.begun < self.options.moves && self.rng.percent(10);
         if self.options.table.is_some() {
             self.advance_policy(may_begin);
-        } else if self.agents.is_some() {
-            self.prompt_agents(may_begin);
         } else {
             self.spread_metadata();
             self.advance_metadata(may_begin);
         }
         let pause = self.rng.below(100 * MILLISECOND);
         self.schedule(pause, Event::Disrupt);
-    }
-
-    fn prompt_agents(&mut self, may_begin: bool) {
-        for node in self.nodes() {
-            if self.is_reachable(node) && self.rng.percent(20) {
-                self.apply_registers(node);
-            }
-        }
-        // Some changes arrive in the midst of a move.
-        if may_begin && (self.agents.as_ref().is_some_and(Agents::is_stable) || self.rng.percent(20)) {
-            self.moves.begun += 1;
-            self.request_change();
-        }
     }
 
     fn is_reachable(&self, node: NodeId) -> bool {
@@ -214,25 +197,11 @@ impl World {
         self.begin_move(joining, leaving);
     }
 
-    fn is_undisturbed(&self) -> bool {
+    pub(super) fn is_undisturbed(&self) -> bool {
         let is_current = |node| self.has_newest_epoch(node) && self.has_newest_policy(node);
         self.nodes().all(|node| is_current(node) && self.host(node).is_incomplete == [false; 2])
             && self.moves.newest.moving == Epoch(0)
             && !self.administrator.is_busy()
-            && self.agents.as_ref().is_none_or(Agents::is_stable)
             && self.workload_shards().all(|shard| shard.placements.len() == 1)
-    }
-
-    /// Runs until the last move and the last refill have ended, with no help from an operator.
-    pub(super) fn finish_disruptions(&mut self) {
-        if !self.run_until(300 * SECOND, Self::is_undisturbed) {
-            let nodes = self.hosts.iter().filter_map(|host| host.node.as_ref());
-            let waits = Vec::from_iter(nodes.map(|node| node.refill_wait().or(node.move_wait())));
-            self.fail(Check::Liveness, format!("a move or a refill does not end: {waits:?}"));
-        }
-        if let Some(agents) = &mut self.agents {
-            agents.is_over = true;
-        }
-        self.check_acknowledged("all moves and refills");
     }
 }

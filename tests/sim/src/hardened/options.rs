@@ -34,7 +34,8 @@ pub struct Options {
     pub disk_losses: usize,
     /// The most changes of the members or the replication factor, if there are faults.
     pub moves: usize,
-    /// Whether the cluster's agents move a quorum table. Otherwise the world takes their steps, to arbitrary replicas.
+    /// Whether the cluster's agents move a quorum table, through Accord. Otherwise the simulator takes their steps, to
+    /// arbitrary replicas.
     pub has_agents: bool,
     /// The most changes of the hardened tables' definitions, if there are faults.
     pub schema_changes: usize,
@@ -122,7 +123,8 @@ impl Options {
         self.disk_losses + self.moves > 0
     }
 
-    pub(super) fn runs_agents(&self) -> bool {
+    /// Whether the run needs Accord, which stores the cluster's metadata.
+    pub(crate) fn runs_agents(&self) -> bool {
         self.has_agents && self.table.is_none() && self.moves > 0
     }
 

@@ -24,6 +24,8 @@ pub enum Check {
     Convergence,
     /// Without faults, Full-Sym mode verifies no signature.
     Cost,
+    /// A check of Accord or of the cluster's agents, in a run that has those.
+    Cluster,
 }
 
 /// A failed check.

@@ -3,8 +3,9 @@
 use super::administrator::CLOCK_ERROR;
 use super::clocks::SHIFTED_CLIENT;
 use super::statement::{ROWS, Statement};
-use super::world::{MILLISECOND, PARTITIONS, SECOND, World};
-use super::{Check, Convergence, Misbehaviour, Options};
+use super::world::{MILLISECOND, PARTITIONS, SECOND};
+use super::{Check, Convergence, Misbehaviour, Options, Tables};
+use crate::world::World;
 use protocol::{Micros, NodeId};
 use quorum::hardened::Mutant;
 
@@ -32,22 +33,26 @@ fn calm(mutant: Option<Mutant>) -> Options {
     }
 }
 
-fn started(options: Options) -> World {
-    let mut world = World::new(options);
-    world.hint_window = Micros(0);
-    world.start();
-    world.adversary.intensity = 100;
+fn started(options: Options) -> World<'static> {
+    let mut world = World::of_tables(Tables::new(options), None);
+    world.with_tables(|tables| {
+        tables.hint_window = Micros(0);
+        tables.start();
+        tables.adversary.intensity = 100;
+    });
     world
 }
 
-impl World {
+impl World<'_> {
     fn perform_as(&mut self, client: usize, partition: i32, statement: Statement) {
-        let session = self.add_session();
-        self.sessions[session].client = client;
-        self.begin(session, (partition, statement), None);
+        self.with_tables(|tables| {
+            let session = tables.add_session();
+            tables.sessions[session].client = client;
+            tables.begin(session, (partition, statement), None);
+        });
         self.finish_statements();
         // The next timestamp is higher, also that of another client.
-        self.run_until(20 * MILLISECOND, |_| false);
+        self.run_tables_until(20 * MILLISECOND, |_| false);
     }
 
     fn perform_all(&mut self, statements: &[Statement]) {
@@ -58,21 +63,24 @@ impl World {
 
     /// Runs `work` while `node` is down. It gets no hints.
     fn without(&mut self, node: NodeId, work: impl FnOnce(&mut Self)) {
-        self.stop(node);
-        self.announce_links();
+        self.with_tables(|tables| {
+            tables.stop(node);
+            tables.announce_links();
+        });
         work(self);
-        self.restart(node);
+        self.with_tables(|tables| tables.restart(node));
     }
 }
 
-fn assert_found(mutant: Mutant, check: Check, script: impl Fn(Options) -> World) {
-    let checks =
-        |mutant| Vec::from_iter(script(calm(mutant)).report.violations.into_iter().map(|of| (of.check, of.what)));
+fn assert_found(mutant: Mutant, check: Check, script: impl Fn(Options) -> World<'static>) {
+    let checks = |mutant| {
+        Vec::from_iter(script(calm(mutant)).tables().report.violations.iter().map(|of| (of.check, of.what.clone())))
+    };
     assert_eq!(checks(None), []);
     assert_eq!(checks(Some(mutant)).first().map(|(check, _)| *check), Some(check), "{mutant:?}");
 }
 
-fn statements(all: &[Statement]) -> impl Fn(Options) -> World {
+fn statements(all: &[Statement]) -> impl Fn(Options) -> World<'static> {
     |options| {
         let mut world = started(options);
         world.perform_all(all);
@@ -103,9 +111,9 @@ fn an_assignment_replaces_the_elements() {
 fn a_value_expires() {
     assert_found(Mutant::ExpiryDropped, Check::Authenticity, |options| {
         let mut world = started(options);
-        let expiry = world.now(0).wall.0 / SECOND + 1;
+        let expiry = world.tables().now(0).wall.0 / SECOND + 1;
         world.perform_all(&[Statement::Expiring { row: 3, value: 7, expiry }, Statement::ALL_ROWS]);
-        world.run_until(2 * SECOND, |_| false);
+        world.run_tables_until(2 * SECOND, |_| false);
         world.perform_all(&[Statement::ALL_ROWS]);
         world
     });
@@ -121,10 +129,12 @@ fn a_scan_finds_the_partitions_that_the_first_replica_lacks() {
             }
         });
         // Only the replica that has missed the writes answers at first.
-        for node in (1..world.hosts.len() as u32).map(NodeId) {
-            world.stop(node);
-            world.schedule(SECOND, super::world::Event::Restart(node));
-        }
+        world.with_tables(|tables| {
+            for node in tables.nodes().skip(1) {
+                tables.stop(node);
+                tables.schedule(SECOND, super::Event::Restart(node));
+            }
+        });
         world.perform_all(&[WHOLE_TABLE]);
         world
     });
@@ -134,12 +144,14 @@ fn a_scan_finds_the_partitions_that_the_first_replica_lacks() {
 fn a_move_waits_for_its_new_replica() {
     assert_found(Mutant::MoveEndsUnfilled, Check::Durability, |options| {
         let mut world = started(Options { moves: 1, ..options });
-        let replicas = world.policy.replicas(&world.key(0), Micros(0));
+        let replicas = world.tables().policy.replicas(&world.tables().key(0), Micros(0));
         world.without(replicas[0], |world| world.perform_all(&[INSERT]));
-        world.isolated = world.nodes().find(|node| !replicas.contains(node));
-        world.begin_move(None, Some(replicas[1]));
-        world.run_until(SECOND, |_| false);
-        world.isolated = None;
+        world.with_tables(|tables| {
+            tables.isolated = tables.nodes().find(|node| !replicas.contains(node));
+            tables.begin_move(None, Some(replicas[1]));
+        });
+        world.run_tables_until(SECOND, |_| false);
+        world.with_tables(|tables| tables.isolated = None);
         world.finish_disruptions();
         world.perform_all(&[Statement::ALL_ROWS]);
         world
@@ -152,8 +164,10 @@ fn a_liar_cannot_set_the_clock_of_a_client() {
         let mut world = started(Options { liars: 1, misbehaviours: vec![Misbehaviour::StaleValue], ..options });
         // The liar's time is ahead at even times.
         assert_eq!(world.time, 0);
-        world.clients[SHIFTED_CLIENT].clock_shift = -CLOCK_ERROR;
-        assert!(world.check_clock(SHIFTED_CLIENT));
+        world.with_tables(|tables| {
+            tables.clients[SHIFTED_CLIENT].clock_shift = -CLOCK_ERROR;
+            assert!(tables.check_clock(SHIFTED_CLIENT));
+        });
         world.perform_as(SHIFTED_CLIENT, 0, INSERT);
         world.perform_all(&[Statement::ALL_ROWS]);
         world
@@ -166,8 +180,8 @@ fn a_schema_change_waits_for_a_quorum_of_signed_answers() {
         let mut world = started(options);
         world.without(NodeId(0), |world| {
             world.without(NodeId(1), |world| {
-                world.change_schema();
-                world.run_until(2 * SECOND, |_| false);
+                world.with_tables(Tables::change_schema);
+                world.run_tables_until(2 * SECOND, |_| false);
             });
         });
         world.finish_revocation();
@@ -179,13 +193,14 @@ fn a_schema_change_waits_for_a_quorum_of_signed_answers() {
 fn a_column_that_is_dropped_and_added_again_is_empty() {
     let mut world = started(calm(None));
     for change in 0..4 {
-        world.change_schema();
+        world.with_tables(Tables::change_schema);
         world.finish_revocation();
         if change == 0 {
             world.perform_all(&[Statement::SetStatic { column: 1, value: 7 }, Statement::Static { column: 1 }]);
         }
     }
     world.perform_all(&[Statement::Static { column: 2 }]);
-    assert_eq!(world.report.violations, []);
-    assert_eq!((world.report.count("schema changes"), world.report.operations), (4, 3));
+    let report = &world.tables().report;
+    assert_eq!(report.violations, []);
+    assert_eq!((report.count("schema changes"), report.operations), (4, 3));
 }

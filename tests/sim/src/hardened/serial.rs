@@ -20,9 +20,6 @@ const WRITE: &str = "BEGIN BATCH UPDATE t SET a = :value WHERE p = :p AND c = 0 
                      UPDATE t SET a = :value WHERE p = :p AND c = :set_row; \
                      DELETE FROM t WHERE p = :p AND c = :deleted_row; APPLY BATCH";
 
-/// How long the statements may stand still after the network has healed.
-const STALL_MAX: u64 = 60 * SECOND;
-
 struct Session {
     verifier: Verifier,
     clock_error: i64,
@@ -284,16 +281,8 @@ impl World {
         self.send_serial(session, task);
     }
 
-    /// Runs until the serial statements have ended, while the lies go on.
-    pub(super) fn finish_serial_statements(&mut self) {
-        while !self.serial.sessions.is_empty()
-            && self.serial.ended < self.options.serial_operations
-            && self.report.violations.is_empty()
-        {
-            let ended = self.serial.ended;
-            if !self.run_until(STALL_MAX, |world| world.serial.ended > ended) {
-                self.fail(Check::Liveness, "the serial statements hang".to_owned());
-            }
-        }
+    /// The serial statements that have not ended.
+    pub(super) fn serial_statements_left(&self) -> u64 {
+        if self.serial.sessions.is_empty() { 0 } else { self.options.serial_operations - self.serial.ended }
     }
 }

@@ -19,9 +19,11 @@ pub(super) const LYING_CLIENT: u32 = 4;
 pub(super) const SKEW_MS: u32 = 50;
 
 /// How long a coordinator waits for replicas.
-pub(super) const TIMEOUT: Micros = Micros::from_millis(200);
+pub(crate) const TIMEOUT: Micros = Micros::from_millis(200);
 
-const COLUMNS: &str = "(p int, c int, a bigint, b bigint, m map<int, bigint>, s bigint STATIC, PRIMARY KEY (p, c))";
+/// The columns of the tables on which this part's clients work.
+pub(crate) const COLUMNS: &str =
+    "(p int, c int, a bigint, b bigint, m map<int, bigint>, s bigint STATIC, PRIMARY KEY (p, c))";
 
 /// A predictable source of keys. Its keys protect nothing.
 struct KeyRng(Rng);
@@ -77,9 +79,15 @@ pub struct Setup {
 impl Setup {
     /// A cluster of up to eight `nodes`, whose hardened tables have these options.
     pub fn new(nodes: usize, replicas: usize, options: Options) -> Self {
-        let ring: Vec<_> = (0..).map(NodeId).zip(Topology::even_tokens(nodes)).collect();
-        let members = ring.iter().zip(&KEYS.nodes).map(|(&(id, token), secrets)| {
-            (id, Member { token, address: String::new(), keys: secrets.public_keys().encode().into(), until: u64::MAX })
+        Self::counting_from(0, nodes, replicas, options)
+    }
+
+    /// Like [`Self::new`], but the nodes count from `first`.
+    pub(super) fn counting_from(first: u32, nodes: usize, replicas: usize, options: Options) -> Self {
+        let ring: Vec<_> = (first..).map(NodeId).zip(Topology::even_tokens(nodes)).collect();
+        let members = ring.iter().map(|&(id, token)| {
+            let keys = Self::node_secrets(id).public_keys().encode().into();
+            (id, Member { token, address: String::new(), keys, until: u64::MAX })
         });
         let keyspace = |name| {
             let replication = format!("{{'class': 'SimpleStrategy', 'replication_factor': {replicas}}}");

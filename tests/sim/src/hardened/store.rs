@@ -58,6 +58,13 @@ impl Store {
         rows.iter().filter_map(|(name, value)| Some((name.clone(), purge(name, value)?))).collect()
     }
 
+    /// Does what a merge of the row files does.
+    pub(crate) fn purge(&mut self, wall: Micros) {
+        let purged =
+            self.0.keys().map(|key| (key.clone(), MemoryPartition(self.purged(key, wall).into_iter().collect())));
+        self.0 = purged.collect();
+    }
+
     /// Performs [`quorum::Effect::Scan`], with pages of `size` entries.
     pub fn scan(&self, table: TableId, fetch: &FetchEntries, size: usize, wall: Micros) -> Page {
         let keys = self.0.keys().filter(|key| key.table == table && fetch.covers(key.routing));

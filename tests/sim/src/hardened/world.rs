@@ -1,8 +1,8 @@
-//! The state of a run, and its event loop.
+//! The state of the nodes, the clients and the liars, and their events.
 
 use super::acknowledged::Acknowledged;
 use super::administrator::Administrator;
-use super::agents::{AgentEvent, Agents};
+use super::beside_accord::Surroundings;
 use super::clients::{Client, Session};
 use super::history::History;
 use super::host::Host;
@@ -15,7 +15,7 @@ use super::sharing::SharedReads;
 use super::statement::Planner;
 use super::{Check, Convergence, Misbehaviour, Options, Report, Setup, Store, Violation};
 use crate::checker::Rng;
-use protocol::{Bytes, Entry, Epoch, Key, Micros, NodeId, NodeSet, Now, TableId};
+use protocol::{Blob, Bytes, Entry, Epoch, Key, Micros, NodeId, NodeSet, Now, TableId};
 use quorum::hardened::{Crypto, Policy, envelope};
 use quorum::message::{Response, Write};
 use quorum::{Effect, Outcome, Replay, Sealed, Submission, Verification};
@@ -28,16 +28,12 @@ pub(super) const SECOND: u64 = 1_000_000;
 /// The wall clock at the start of a run.
 const START: u64 = 1_800_000_000 * SECOND;
 
-/// The faults end at this time at the latest.
-const FAULTS_END: u64 = 20 * SECOND;
-
 /// The partitions of the workload are numbered from zero to below this.
 pub(super) const PARTITIONS: i32 = 6;
 
-pub(super) enum Event {
+pub(crate) enum Event {
     /// An encoded message arrives, from the first node at the second, with the sender's epoch.
     Message(NodeId, NodeId, Epoch, Vec<u8>),
-    Agent(NodeId, AgentEvent),
     /// A request with its ticket arrives at a node.
     Request(NodeId, u64, Submission),
     /// The outcome of a request, or its timeout, arrives at the client.
@@ -67,6 +63,34 @@ pub(super) enum Event {
     Revoke,
 }
 
+impl Event {
+    /// The node whose process handles the event.
+    pub(crate) fn node(&self) -> Option<NodeId> {
+        match self {
+            Self::Message(_, node, ..)
+            | Self::Request(node, ..)
+            | Self::Disk(node, ..)
+            | Self::Turn(node, _)
+            | Self::Verification(node, ..) => Some(*node),
+            _ => None,
+        }
+    }
+}
+
+/// Something for the rest of the world to do.
+pub(crate) enum Output {
+    /// Pass this event back at this time.
+    Schedule(u64, Event),
+    /// Add a line to the trace.
+    Say(String),
+    /// Deliver an [`Event::Message`] with these fields over the network that Accord uses.
+    Send(NodeId, NodeId, Epoch, Vec<u8>),
+    /// A node has answered a submission of the rest of the world.
+    Answer(u64, Outcome),
+    /// Perform this node's [`Effect::Transact`].
+    Transact(NodeId, u64, Key, Blob),
+}
+
 /// What the liars share.
 #[derive(Default)]
 pub(super) struct Adversary {
@@ -85,7 +109,7 @@ pub(super) struct Adversary {
     pub(super) plots: BTreeMap<u64, Plot>,
 }
 
-pub(super) struct World {
+pub(crate) struct World {
     pub(super) options: Options,
     pub(super) setup: Setup,
     /// The newest policy that the administrator has signed.
@@ -93,12 +117,20 @@ pub(super) struct World {
     /// All that the administrator has signed.
     pub(super) signed_policies: Vec<Bytes>,
     pub(super) table: TableId,
+    /// The replication group of that table.
+    pub(super) group: u8,
     pub(super) planner: Planner,
     pub(super) rng: Rng,
-    pub(super) time: u64,
-    events: BTreeMap<(u64, u64), Event>,
+    pub(crate) time: u64,
+    /// The true time at the start of the run.
+    pub(super) wall_start: u64,
+    pub(crate) outputs: Vec<Output>,
+    /// `None` in a run of these tables alone.
+    pub(super) surroundings: Option<Surroundings>,
     last_number: u64,
+    /// In the order of their ids, from that of the `first_node`.
     pub(super) hosts: Vec<Host>,
+    pub(super) first_node: u32,
     /// When the last message on each link arrives.
     pub(super) links: BTreeMap<(NodeId, NodeId), u64>,
     /// The percentage of messages that are lost, and the node that is cut off from its peers.
@@ -107,7 +139,6 @@ pub(super) struct World {
     pub(super) has_faults: bool,
     pub(super) hint_window: Micros,
     pub(super) moves: Moves,
-    pub(super) agents: Option<Agents>,
     pub(super) losses: Losses,
     pub(super) administrator: Administrator,
     /// The lying client comes last, and has no sessions.
@@ -125,33 +156,8 @@ pub(super) struct World {
     permitted: BTreeSet<i64>,
     /// Tells which journalled writes a restart would keep.
     pub(super) replay: Option<Replay>,
-    pub(super) report: Report,
-    /// The lines of the trace, if one is wanted.
-    trace: Option<Vec<String>>,
-}
-
-/// Simulates one cluster until its clients have finished and its replicas have converged, or until a check fails.
-pub fn run(options: &Options) -> Report {
-    run_traced(options, None)
-}
-
-/// Like [`run`]. `print` gets a line for each fault, change of the replicas, refill, request and write.
-pub(crate) fn run_traced(options: &Options, print: Option<&mut dyn FnMut(&str)>) -> Report {
-    let mut world = World::new(options.clone());
-    world.trace = print.is_some().then(|| vec![format!("{options:?}")]);
-    world.start();
-    world.run_until(FAULTS_END, |world| 4 * world.begun >= 3 * world.options.operations);
-    world.heal();
-    world.finish_statements();
-    world.finish_serial_statements();
-    world.finish_revocation();
-    world.converge();
-    if let Some(print) = print {
-        for line in world.trace.iter().flatten() {
-            print(line);
-        }
-    }
-    world.finish()
+    pub(crate) report: Report,
+    pub(crate) is_traced: bool,
 }
 
 fn hashes(key: &Key, entries: &[Entry]) -> Vec<i64> {
@@ -166,6 +172,11 @@ impl World {
         let has_spare = options.has(Misbehaviour::OutsiderAck) || rng.percent(10) || options.is_disrupted();
         let nodes = options.replicas + usize::from(has_spare);
         let setup = Setup::new(nodes, options.replicas, options.table.unwrap_or_default());
+        Self::with_setup(options, setup, rng)
+    }
+
+    pub(super) fn with_setup(options: Options, setup: Setup, mut rng: Rng) -> Self {
+        let nodes = setup.policy.members();
         let (schema, keyspace) =
             if options.table.is_some() { (setup.policy.definitions(), "h") } else { (&setup.schema, "q") };
         let hint_window = match options.convergence {
@@ -179,18 +190,21 @@ impl World {
             signed_policies: vec![setup.policy.signed().clone()],
             hint_window: Micros(hint_window),
             moves: Moves::new(Arc::clone(&setup.topology)),
-            agents: None,
             losses: Losses::default(),
             administrator: Administrator::default(),
             acknowledged: Vec::new(),
             table: schema.table(keyspace, "t").expect("the table of the workload").id,
+            group: schema.keyspaces[keyspace].replication.group(),
             planner: Planner::new(schema, keyspace),
             time: 0,
-            events: BTreeMap::new(),
+            wall_start: START,
+            outputs: Vec::new(),
+            surroundings: None,
             last_number: 0,
             serial: Serial::default(),
             shared: SharedReads::default(),
-            hosts: (0..nodes).map(|_| Host::new(&mut rng, &setup)).collect(),
+            hosts: nodes.keys().map(|_| Host::new(&mut rng, &setup)).collect(),
+            first_node: nodes.keys().next().expect("a policy has members").0,
             links: BTreeMap::new(),
             loss: 0,
             isolated: None,
@@ -204,7 +218,7 @@ impl World {
             permitted: BTreeSet::new(),
             replay: None,
             report: Report { seeds: 1, ..Report::default() },
-            trace: None,
+            is_traced: false,
             options,
             setup,
             rng,
@@ -214,18 +228,22 @@ impl World {
     pub(super) fn start(&mut self) {
         self.choose_liars();
         if self.options.is_disrupted() {
-            if self.options.runs_agents() {
-                self.found_cluster();
-            } else if self.options.table.is_none() {
+            if self.options.table.is_none() {
                 self.draw_first_placement();
             }
             self.schedule(0, Event::Disrupt);
         }
         self.nodes().for_each(|node| self.restart(node));
+        self.start_clients();
+    }
+
+    pub(super) fn start_clients(&mut self) {
         self.start_sessions();
         self.start_serial_sessions();
         self.schedule(0, Event::Tick);
-        self.schedule(0, Event::Fault);
+        if self.surroundings.is_none() {
+            self.schedule(0, Event::Fault);
+        }
         self.schedule(0, Event::Attack);
         if self.options.has(Misbehaviour::Revoked) {
             let delay = self.rng.below(self.options.operations * MILLISECOND);
@@ -233,11 +251,11 @@ impl World {
         }
     }
 
-    fn choose_liars(&mut self) {
+    pub(super) fn choose_liars(&mut self) {
         let lies = &self.options.misbehaviours;
         if lies.iter().any(|lie| !Misbehaviour::OF_CLIENT.contains(lie)) {
             // The first replica of a partition is its preferred proxy.
-            let mut replicas = self.policy.replicas(&self.key(0), Micros(START));
+            let mut replicas = self.policy.replicas(&self.key(0), Micros(self.wall_start));
             let turns = self.rng.index(replicas.len() - 1);
             replicas[1..].rotate_left(turns);
             let liars = self.options.liars.saturating_sub(usize::from(self.options.is_disrupted()));
@@ -246,12 +264,12 @@ impl World {
         self.adversary.intensity = [30, 70, 100][self.rng.index(3)];
         self.adversary.keys = KEYS.nodes.iter().map(|secrets| Crypto::new(CLUSTER, Some(secrets.clone()))).collect();
         if let Some(node) = self.adversary.nodes.iter().last().filter(|_| self.options.has(Misbehaviour::WrongClock)) {
-            self.hosts[node.0 as usize].clock_error = if self.rng.percent(50) { 600_000_000 } else { -600_000_000 };
+            self.host_mut(node).clock_error = if self.rng.percent(50) { 600_000_000 } else { -600_000_000 };
         }
     }
 
     pub(super) fn nodes(&self) -> impl Iterator<Item = NodeId> + use<> {
-        (0..self.hosts.len() as u32).map(NodeId)
+        (self.first_node..).take(self.hosts.len()).map(NodeId)
     }
 
     pub(super) fn is_liar(&self, node: NodeId) -> bool {
@@ -268,12 +286,12 @@ impl World {
     }
 
     pub(super) fn key(&self, partition: i32) -> Key {
-        Key::new(self.options.replicas as u8, self.table, &partition.to_be_bytes())
+        Key::new(self.group, self.table, &partition.to_be_bytes())
     }
 
     /// The time on a clock that is off by `error` microseconds.
     pub(super) fn now(&self, error: i64) -> Now {
-        Now { mono: Micros(self.time), wall: Micros((START + self.time).saturating_add_signed(error)) }
+        Now { mono: Micros(self.time), wall: Micros((self.wall_start + self.time).saturating_add_signed(error)) }
     }
 
     /// A number that no other call returns. It is never zero.
@@ -283,25 +301,14 @@ impl World {
     }
 
     pub(super) fn schedule(&mut self, delay: u64, event: Event) {
-        let serial = self.unique();
-        self.events.insert((self.time + delay, serial), event);
+        // Clients take their values and nonces from these numbers too, so they spread over the run.
+        self.last_number += 1;
+        self.outputs.push(Output::Schedule(self.time + delay, event));
     }
 
-    /// Handles events for up to `duration`, and returns whether `is_done` ended that.
-    pub(super) fn run_until(&mut self, duration: u64, is_done: impl Fn(&Self) -> bool) -> bool {
-        let end = self.time + duration;
-        while self.report.violations.is_empty() && self.time < end && !is_done(self) {
-            let ((time, _), event) = self.events.pop_first().expect("ticks never end");
-            self.time = time;
-            self.handle(event);
-        }
-        is_done(self)
-    }
-
-    fn handle(&mut self, event: Event) {
+    pub(crate) fn handle(&mut self, event: Event) {
         match event {
             Event::Message(from, to, epoch, bytes) => self.on_message(from, to, epoch, &bytes),
-            Event::Agent(node, event) => self.on_agent_event(node, event),
             Event::Request(node, ticket, submission) => self.on_request(node, ticket, submission),
             Event::Outcome(ticket, outcome) if self.serial.waits_for(ticket) => self.on_serial_outcome(ticket, outcome),
             Event::Outcome(ticket, outcome) if self.shared.waits_for(ticket) => self.on_shared_outcome(ticket, outcome),
@@ -345,9 +352,8 @@ impl World {
     }
 
     pub(super) fn say(&mut self, text: impl FnOnce(&Self) -> String) {
-        if let Some(mut trace) = self.trace.take() {
-            trace.push(format!("{:>10.3} {}", self.time as f64 / 1000.0, text(self)));
-            self.trace = Some(trace);
+        if self.is_traced {
+            self.outputs.push(Output::Say(text(self)));
         }
     }
 
@@ -359,7 +365,8 @@ impl World {
         }
     }
 
-    fn finish(mut self) -> Report {
+    /// Stops the nodes, and runs the last checks.
+    pub(super) fn finish(&mut self) {
         for node in self.nodes() {
             self.check_replay(node);
             self.stop(node);
@@ -373,6 +380,5 @@ impl World {
         if is_full_sym && self.options.is_fault_free() && verifications > 0 {
             self.fail(Check::Cost, format!("{verifications} signatures were verified"));
         }
-        self.report
     }
 }

@@ -74,7 +74,9 @@ impl World<'_> {
         let stored = Stored { cluster, schema, progress: cluster::Progress::default() };
         self.hosts = self.options.node_ids().into_iter().map(|node| self.new_host(node, stored.clone())).collect();
         self.options.node_ids().into_iter().for_each(|node| self.start_agent(node));
-        self.after(1, Event::Change);
+        if self.options.mix().is_none() || self.options.features.has(crate::Feature::Moves) {
+            self.after(1, Event::Change);
+        }
     }
 
     fn new_host(&self, node: NodeId, stored: Stored) -> Host {
@@ -112,6 +114,7 @@ impl World<'_> {
         let host = self.new_host(node, Stored { schema, ..stored.clone() });
         *self.host(node) = Host { stored, ..host };
         self.reset_topologies(node);
+        self.start_tables_of(node);
         let incarnation = self.node(node).incarnation;
         self.on_agent_event(node, AgentEvent::Step(incarnation));
     }
@@ -150,6 +153,7 @@ impl World<'_> {
             return;
         }
         let allows_learners = self.founding().allows_learners;
+        let others_streamed = self.tables_streamed(node);
         let host = &mut self.hosts[index];
         let report = || {
             let stores = state.stores.iter().map(|store| store.machine.report()).reduce(StoreReport::join);
@@ -161,7 +165,7 @@ impl World<'_> {
                 is_able: true,
                 is_behind: matches!(state.workers[0].coordinator.catch_up_status(), CatchUpStatus::Behind { .. }),
                 pressure: host.pressure,
-                others_streamed: host.agent.cluster().move_stage(),
+                others_streamed,
             }
         };
         // As in a real node, a peer's status meets the last report of the stores and not a fresh one.
@@ -191,7 +195,10 @@ impl World<'_> {
                 }
                 self.give_stores(node, || StoreInput::Dropped(dropped.clone()));
             }
-            Effect::Publish(schema) => self.host(node).published = schema,
+            Effect::Publish(schema) => {
+                self.host(node).published = schema;
+                self.follow_schema(node);
+            }
             Effect::Propose(job, proposal) => {
                 self.check_proposal(node);
                 self.propose(node, job, proposal);

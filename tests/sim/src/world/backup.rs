@@ -3,6 +3,7 @@
 use super::salvage::Salvaging;
 use super::{Event, World, stream};
 use crate::checker::{Outcome, Rng};
+use crate::features::Feature;
 use crate::ghost::Decision;
 use crate::hooks::SimHooks;
 use crate::options::{Generator, Language, TICK};
@@ -109,10 +110,11 @@ impl World<'_> {
         }
         let mut rng = stream(seed, 70);
         let fault_end = self.options.fault_end.max(1);
+        let has_backups = self.options.mix().map(|_| self.options.features.has(Feature::Backups));
         let mut draw = |percent| {
             let span = [40, 400, fault_end][rng.index(3)];
             let plan = vec![rng.below(span), rng.next_u64() >> 1];
-            if rng.percent(percent) { plan } else { Vec::new() }
+            if has_backups.unwrap_or(rng.percent(percent)) { plan } else { Vec::new() }
         };
         if let [delay, seed] = self.tape.decide(|| "backup".to_owned(), &[], || draw(BACKUP_PERCENT))[..] {
             self.backups.rng = Rng::from_seed(seed);

@@ -14,11 +14,12 @@ use crate::checker::Rng;
 use crate::list_append::Operation;
 use crate::network::Network;
 use crate::options::Options;
-use crate::reshape::{member, simple};
+use crate::reshape::{member_in, simple};
 use cluster::{Change, Cluster, Input, Job, Member, Proposal, State};
 use coordinator::CoordinatorInput;
 use cql_txn::{Outcome, Schema};
-use protocol::{Blob, ClientOutcome, Epoch, Key, NodeId, NodeSet, RequestId, Shard, TableId, TxnKind};
+use protocol::message::{ListKeys, RangeRead};
+use protocol::{Blob, ClientOutcome, Epoch, Key, NodeId, NodeSet, NotApplied, RequestId, Shard, TableId, TxnKind};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -32,6 +33,8 @@ enum Purpose {
     Cell,
     /// An access to a table, with whether its drop had been acknowledged.
     Probe(TableId, bool),
+    /// A transaction or a listing with this ticket of the quorum tables.
+    Tables(u64),
 }
 
 pub(super) struct Changes {
@@ -116,7 +119,8 @@ impl World<'_> {
         let choice = rng.below(40);
         let factor = [1, 2, 2, 3, 3, 3, 3, 5][rng.index(8)];
         let delay = 1 + rng.below(150);
-        let add = |state| Some(Input::Change(0, Change::Add(one, Member { state, ..member(one) })));
+        let member = member_in(one, self.founding().sites[one.0 as usize - 1]);
+        let add = |state| Some(Input::Change(0, Change::Add(one, Member { state, ..member })));
         self.after(delay, Event::Change);
         self.write_cell(anywhere);
         match choice {
@@ -125,6 +129,7 @@ impl World<'_> {
             4..6 => self.step_agent(at, add(State::Replacing(other))),
             6 => self.step_agent(at, Some(Input::Change(0, Change::Remove(one)))),
             7 => self.lose_some_disk(),
+            8..10 if self.has_live_tables() => self.alter_factor_of_tables(at, factor),
             8..11 => self.write_cell(at),
             11 => self.run_ddl(at, &format!("ALTER KEYSPACE lists WITH {}", simple(factor))),
             12 => self.run_ddl(at, &format!("ALTER KEYSPACE lists WITH fast_path = {{'size': {factor}}}")),
@@ -136,9 +141,28 @@ impl World<'_> {
         }
     }
 
-    fn start(&mut self, node: NodeId, purpose: Purpose, (kind, keys, body): (TxnKind, Vec<Key>, Blob)) {
-        let request = RequestId(CHANGES | self.changes.purposes.len() as u64);
+    fn request_for(&mut self, purpose: Purpose) -> RequestId {
         self.changes.purposes.push(purpose);
+        RequestId(CHANGES | (self.changes.purposes.len() - 1) as u64)
+    }
+
+    pub(super) fn start_for_tables(&mut self, node: NodeId, ticket: u64, txn: (TxnKind, Vec<Key>, Blob)) {
+        self.start(node, Purpose::Tables(ticket), txn);
+    }
+
+    pub(super) fn list_for_tables(&mut self, node: NodeId, ticket: u64, list: ListKeys) {
+        let request = self.request_for(Purpose::Tables(ticket));
+        self.give_coordinator(node, CoordinatorInput::List { request, list, body: None });
+    }
+
+    pub(super) fn on_change_listed(&mut self, request: RequestId, listed: Result<RangeRead, NotApplied>) {
+        if let Purpose::Tables(ticket) = self.changes.purposes[request.0 as u32 as usize] {
+            self.on_listed_for_tables(ticket, listed);
+        }
+    }
+
+    fn start(&mut self, node: NodeId, purpose: Purpose, (kind, keys, body): (TxnKind, Vec<Key>, Blob)) {
+        let request = self.request_for(purpose);
         self.give_coordinator(node, CoordinatorInput::Begin { request, kind, keys, body, is_traced: false });
     }
 
@@ -146,7 +170,7 @@ impl World<'_> {
         self.start(node, Purpose::Proposal(job), (TxnKind::Write, keys, body));
     }
 
-    fn run_ddl(&mut self, node: NodeId, text: &str) {
+    pub(super) fn run_ddl(&mut self, node: NodeId, text: &str) {
         let schema = Arc::clone(&self.host(node).published);
         let prepared = cql_txn::parse(text).and_then(|parsed| cql_txn::prepare(&parsed, &schema, None));
         let bound = prepared.and_then(|prepared| prepared.bind(&[], &schema)).expect(text);
@@ -170,6 +194,7 @@ impl World<'_> {
     pub(super) fn on_change_answered(&mut self, node: NodeId, request: RequestId, outcome: &ClientOutcome) {
         let result = if let ClientOutcome::Applied { result, .. } = outcome { Some(result) } else { None };
         let input = match (self.changes.purposes[request.0 as u32 as usize], result) {
+            (Purpose::Tables(ticket), _) => return self.on_transacted(ticket, outcome),
             (Purpose::Proposal(job), _) => Input::Proposed(job, result.cloned()),
             (Purpose::Ddl, Some(result)) => match cql_txn::decode_result(result).map(|result| result.outcome) {
                 Ok(Outcome::Schema(_, version)) => Input::AwaitSchema(version, version),

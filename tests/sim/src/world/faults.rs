@@ -139,12 +139,17 @@ impl World<'_> {
             | Event::Reduce(node, ..)
             | Event::Synced(node, ..)
             | Event::Loaded(node, ..) => Some(*node),
+            Event::Tables(event) => event.node(),
             _ => None,
         }
     }
 
     /// Returns the time until which `event` is deferred because its node is paused.
     pub(super) fn held_until(&self, event: &Event) -> Option<u64> {
+        // Without Accord the tables have nodes of their own.
+        if matches!(event, Event::Tables(_)) && !self.has_live_tables() {
+            return None;
+        }
         let stall = self.nodes[Self::actor_of(event)?.0 as usize - 1].stall;
         (stall.step.is_none() && stall.until > self.time).then_some(stall.until)
     }

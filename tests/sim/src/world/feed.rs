@@ -128,7 +128,8 @@ impl World<'_> {
 
     /// Starts to read up to the clock of `node`. There is no delay, so that transactions race with the read.
     pub(crate) fn read_feed(&mut self, node: NodeId) {
-        let scope = (vec![Range::whole(self.options.group())], Vec::new());
+        let groups = std::iter::once(self.options.group()).chain(self.tables_group());
+        let scope = (groups.map(Range::whole).collect(), Vec::new());
         let from = self.consumer.cursor;
         let bytes = [1, 200, 1 << 20][self.consumer.rng.index(3)];
         let start = |env: &mut Env<'_, SimHooks>| {

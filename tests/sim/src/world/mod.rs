@@ -21,6 +21,7 @@ mod restore;
 mod row_io;
 mod salvage;
 mod scripts;
+mod tables;
 mod traps;
 mod turns;
 mod unnamed;
@@ -28,6 +29,7 @@ mod workers;
 
 pub(crate) use heal::Away;
 pub(crate) use rebuild::RebuildProcess;
+pub(crate) use tables::ints;
 pub(crate) use traps::{Death, KillPoint, Trap};
 
 use crate::checker::Rng;
@@ -92,6 +94,7 @@ enum Event {
     Ask(u32),
     Backup(backup::BackupEvent),
     Feed(feed::FeedEvent),
+    Tables(Box<tables::TableEvent>),
     /// Notifies node `to` that its link to `about` broke or reconnected.
     LinkChanged {
         to: NodeId,
@@ -176,6 +179,9 @@ pub(crate) struct World<'a> {
     /// One for each node; empty unless the topology changes.
     hosts: Vec<agents::Host>,
     changes: changes::Changes,
+    /// The quorum and hardened tables, if the run has any.
+    pub(crate) tables: Option<Box<crate::hardened::Tables>>,
+    mixed: tables::Mixed,
     clocks: clocks::Clocks,
     outcome_queries: outcomes::OutcomeQueries,
     /// Unanswered transactions, by operation number.
@@ -248,6 +254,8 @@ impl<'a> World<'a> {
             rebuilding: None,
             hosts: Vec::new(),
             changes: changes::Changes::new(seed, &options),
+            tables: None,
+            mixed: tables::Mixed::new(seed, &options),
             clocks: clocks::Clocks::new(seed),
             backups: backup::Backups::new(seed),
             listings: listing::Listings::new(seed, &options),
@@ -271,7 +279,9 @@ impl<'a> World<'a> {
             options,
         };
         world.plan(&mut stream(seed, 6));
-        world.plan_backups(seed);
+        if world.options.mix().is_none() {
+            world.plan_backups(seed);
+        }
         world.plan_feed();
         world.plan_sync_points(&mut stream(seed, 9));
         world.found_cluster();
@@ -354,19 +364,9 @@ impl<'a> World<'a> {
     /// Runs until virtual time `end` or until the event queue is empty.
     pub(crate) fn run_until(&mut self, end: u64) {
         while self.queue.peek().is_some_and(|Reverse(next)| next.time <= end) {
-            let Some(Reverse(Queued { time, event, .. })) = self.queue.pop() else { return };
-            self.time = time;
-            self.events += 1;
-            if self.events.is_multiple_of(bounds::PERIOD) {
-                self.check_bounds();
-            }
-            if self.events - self.clocks.events > self.events_max() {
-                self.ghost.report_livelock(format!("the cluster is not quiescent after {} events", self.events));
-            }
-            if self.ghost.violation.is_some() {
+            if !self.take_next() {
                 return;
             }
-            self.take(event);
         }
         if end != u64::MAX {
             // Advance over the idle period, because scripts read the current time.
@@ -374,9 +374,29 @@ impl<'a> World<'a> {
         }
     }
 
+    /// Handles the next event. Returns false if there is none, or a check has failed before it.
+    fn take_next(&mut self) -> bool {
+        let Some(Reverse(Queued { time, event, .. })) = self.queue.pop() else { return false };
+        self.time = time;
+        self.events += 1;
+        if self.events.is_multiple_of(bounds::PERIOD) {
+            self.check_bounds();
+        }
+        if self.events - self.clocks.events - self.mixed.events > self.events_max() {
+            self.ghost.report_livelock(format!("the cluster is not quiescent after {} events", self.events));
+        }
+        let is_clean = self.ghost.violation.is_none();
+        if is_clean {
+            self.take(event);
+        }
+        is_clean
+    }
+
     fn events_max(&self) -> u64 {
         let epochs = self.changes.epoch_count().min(EPOCHS_MAX);
-        EVENTS_MAX + EVENTS_PER_TXN_MAX * self.workload.ops.len() as u64 + EVENTS_PER_EPOCH_MAX * epochs
+        let txns =
+            self.workload.ops.len() as u64 + self.options.mix().map_or(0, |mix| mix.statements + mix.cells.operations);
+        EVENTS_MAX + EVENTS_PER_TXN_MAX * txns + EVENTS_PER_EPOCH_MAX * epochs
     }
 
     /// Reads every key, which makes lagging replicas catch up, and then runs the final checks.
@@ -519,6 +539,7 @@ impl<'a> World<'a> {
             Event::Ask(number) => self.ask(number),
             Event::Backup(event) => self.on_backup_event(event),
             Event::Feed(event) => self.on_feed_event(event),
+            Event::Tables(event) => self.on_table_event(*event),
             Event::LinkChanged { to, about } => self.on_link_changed(to, about),
         }
     }

@@ -54,6 +54,7 @@ fn is_planned(event: &Event) -> bool {
     use Event::{Change, Client, Crash, Fault, List, Restart, Settle};
     matches!(event, Fault(_) | Crash(..) | Restart(_) | Client(..) | Change | List | Settle(_))
         || matches!(event, Event::Feed(super::feed::FeedEvent::Poll))
+        || matches!(event, Event::Tables(event) if event.is_planned())
 }
 
 impl World<'_> {
@@ -141,7 +142,7 @@ impl World<'_> {
         self.end_hold();
     }
 
-    fn begin_hold(&mut self, healthy: NodeSet) {
+    pub(super) fn begin_hold(&mut self, healthy: NodeSet) {
         let queued = std::mem::take(&mut self.queue).into_sorted_vec().into_iter().rev();
         let (planned, others): (Vec<_>, Vec<_>) = queued.partition(|Reverse(queued)| is_planned(&queued.event));
         self.queue = others.into();
@@ -149,7 +150,7 @@ impl World<'_> {
         self.progress.hold = Some(Hold { since: self.time, healthy, postponed });
     }
 
-    fn end_hold(&mut self) {
+    pub(super) fn end_hold(&mut self) {
         let Some(Hold { since, postponed, .. }) = self.progress.hold.take() else { return };
         self.trace.say(self.time, || "++ the faults go on".to_owned());
         let length = self.time - since;

@@ -5,7 +5,7 @@ use crate::faults::Tail;
 use crate::workload::Begun;
 use coordinator::CoordinatorInput;
 use protocol::message::Message;
-use protocol::{NodeId, TxnKind};
+use protocol::{Blob, Key, NodeId, TxnKind};
 
 impl World<'_> {
     pub(crate) fn begin_scripted(&mut self, node: NodeId, reads: u8, appends: u8) -> u32 {
@@ -20,6 +20,12 @@ impl World<'_> {
         self.events += 1;
         let begun = self.workload.scripted(&self.options, event, 1 << key, 0);
         self.begin_numbered(node, Begun { kind: TxnKind::EphemeralRead, ..begun })
+    }
+
+    /// Starts a transaction of any language, which the history takes for one without keys. Returns its number.
+    pub(crate) fn begin_body(&mut self, node: NodeId, (kind, keys, body): (TxnKind, Vec<Key>, Blob)) -> u32 {
+        let begun = self.workload.scripted(&self.options, self.events, 0, 0);
+        self.begin_numbered(node, Begun { kind, keys, body, ..begun })
     }
 
     fn begin_numbered(&mut self, node: NodeId, begun: Begun) -> u32 {

@@ -162,6 +162,9 @@ impl World<'_> {
                     self.unnamed.add(node, request.0 as u32, txn_id.kind(), body);
                 }
             }
+            Effect::Listed { request, listed } if super::changes::is_change(request) => {
+                self.on_change_listed(request, listed)
+            }
             Effect::Listed { request, listed } => self.listed(request, listed),
             Effect::Propagate(propagate) => {
                 for store in 0..self.options.store_count {

@@ -7,9 +7,6 @@ mod registers;
 use protocol::{NodeId, NodeSet};
 use quorum::hardened::Mutant;
 use sim::conditions::{Cluster, Event, Layout, Reply};
-use std::collections::BTreeMap;
-
-const SEEDS: u64 = 12;
 
 const A: NodeId = NodeId(0);
 const B: NodeId = NodeId(1);
@@ -43,43 +40,4 @@ fn reply(cluster: &mut Cluster, number: u64) -> Reply {
 fn assert_only_the_mutant_fails(mutant: Mutant, fails: fn(Option<Mutant>) -> bool) {
     assert!(fails(Some(mutant)), "the script does not expose {mutant:?}");
     assert!(!fails(None), "the script fails without {mutant:?}");
-}
-
-#[test]
-fn random_runs_are_linearizable_and_keep_batches_whole() {
-    let mut counts = BTreeMap::<&str, u64>::new();
-    for seed in 0..SEEDS {
-        let report = sim::conditions::run(seed, None);
-        assert_eq!(report.violation, None, "seed {seed}");
-        for (what, count) in report.counts {
-            *counts.entry(what).or_default() += count;
-        }
-    }
-    for what in [
-        "conditions that applied",
-        "conditions that were false",
-        "conditions with an unknown outcome",
-        "serial reads",
-        "batches that were replayed",
-        "batches that applied without an acknowledgement",
-        "reads of a batch",
-        "moves",
-        "lost nodes",
-        "conversions",
-    ] {
-        assert!(counts.get(what).is_some_and(|count| *count > 0), "no {what}: {counts:?}");
-    }
-}
-
-/// The scripts kill every mutant. This shows that the checks of the random runs can fail too.
-#[test]
-fn random_runs_detect_injected_bugs() {
-    for mutant in [Mutant::PendingWriteSkipped, Mutant::RemoteReplicaCounts] {
-        assert!((0..SEEDS).any(|seed| sim::conditions::run(seed, Some(mutant)).violation.is_some()), "{mutant:?}");
-    }
-}
-
-#[test]
-fn a_seed_gives_the_same_run_twice() {
-    assert_eq!(sim::conditions::run(1, None), sim::conditions::run(1, None));
 }

@@ -3,7 +3,7 @@
 use super::{A, B, C, assert_only_the_mutant_fails, cluster_of, involves, is_message, nodes, reply};
 use cql_txn::register::RETENTION;
 use protocol::{Micros, NodeId, NodeSet, TxnKind};
-use quorum::conditions::Error;
+use quorum::conditions::{Error, Verdict};
 use quorum::hardened::Mutant;
 use quorum::message::Message;
 use quorum::{Consistency, Failure};
@@ -135,6 +135,46 @@ fn a_write_at_one_is_on_a_majority_before_it_leaves_the_register() {
         cluster.connect(&NodeSet::new());
         read(cluster, "v").is_empty()
     });
+}
+
+/// Whether a serial read brings back a row that a client has learned of and then deleted. Its coordinator loses the first
+/// transaction that would drop the write from the register.
+fn returns_after_its_deletion(mutant: Option<Mutant>) -> bool {
+    let cluster = &mut cluster_of(&[3], mutant);
+    let number =
+        cluster.serial(A, "INSERT INTO brief (p, c, v) VALUES (0, 1, 10) IF NOT EXISTS", Some(Consistency::ALL));
+    cluster.deliver(|event| !is_register_write(event));
+    let writes = std::cell::Cell::new(0);
+    cluster.deliver(|event| !is_register_write(event) || writes.replace(1) == 0);
+    let Some(Event::Transaction { node, run, ticket, .. }) = cluster.events.pop() else { panic!("no release") };
+    cluster.events.push(Event::Verdict { node, run, ticket, is_of_log: false, verdict: Verdict::Invalidated });
+    assert!(is_applied(cluster, number));
+    let deletion = cluster.write(B, "DELETE FROM brief WHERE p = 0 AND c = 1", Consistency::ALL);
+    reply(cluster, deletion);
+    cluster.settle(3);
+    cluster.purge();
+    let number = cluster.serial(C, "SELECT v FROM brief WHERE p = 0", None);
+    !values(cluster, number).is_empty()
+}
+
+#[test]
+fn an_acknowledged_write_is_not_stored_again_after_its_deletion_is_purged() {
+    assert_only_the_mutant_fails(Mutant::ReleaseNotAwaited, returns_after_its_deletion);
+}
+
+#[test]
+fn a_write_that_a_serial_read_has_found_leaves_the_register_before_the_answer() {
+    let cluster = &mut cluster_of(&[3], None);
+    insert(cluster, A, 1, 10);
+    cluster.deliver(|event| !is_register_write(event));
+    cluster.deliver(|event| !is_message(event));
+    cluster.events.clear();
+    cluster.stop(A);
+    cluster.connect(&NodeSet::new());
+    let number = cluster.serial(C, "SELECT v FROM t WHERE p = 0", None);
+    cluster.deliver(|event| !is_register_write(event));
+    assert!(!cluster.replies.contains_key(&number));
+    assert_eq!(values(cluster, number), [10]);
 }
 
 #[test]

@@ -37,6 +37,7 @@ impl World<'_> {
             self.node(node).workers[worker].adopts_at = self.time + self.changes.rng.below(most + 1) * TICK;
             self.give_worker(node, worker, CoordinatorInput::Topology(Arc::clone(topology)));
         }
+        self.follow_cluster(node, cluster);
         for (from, message) in self.host(node).gate.open(cluster.epoch()) {
             self.deliver(from, node, message);
         }

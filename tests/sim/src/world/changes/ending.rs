@@ -44,6 +44,9 @@ fn depends_on(cluster: &Cluster, node: NodeId) -> bool {
 impl World<'_> {
     /// Runs the faults and the changes, waits until the cluster is stable, and stops the agents.
     pub(in crate::world) fn run_changes(&mut self) {
+        if self.options.mix().is_some() {
+            self.found_tables();
+        }
         let mut fenced = NodeSet::new();
         while self.is_faulty() && self.ghost.violation.is_none() {
             self.run_until((self.time + POLL_TICKS * TICK).min(self.fault_end()));
@@ -60,7 +63,10 @@ impl World<'_> {
         while is_out(self) && self.ghost.violation.is_none() {
             self.run_until(self.time + POLL_TICKS * TICK);
         }
-        if let Some((node, outage)) = self.draw_absent().filter(|_| self.ghost.violation.is_none()) {
+        let has_moves = self.options.mix().is_none() || self.options.features.has(crate::Feature::Moves);
+        if !has_moves {
+            self.rebuild_lost_disk();
+        } else if let Some((node, outage)) = self.draw_absent().filter(|_| self.ghost.violation.is_none()) {
             self.begin_outage(node, outage);
             self.alter_factor_beside(node);
             self.await_moves_without(node);
@@ -116,7 +122,7 @@ impl World<'_> {
         }
     }
 
-    pub(super) fn newest_schema(&self) -> &Arc<Schema> {
+    pub(in crate::world) fn newest_schema(&self) -> &Arc<Schema> {
         let schemas = self.hosts.iter().map(|host| host.agent.schema());
         schemas.max_by_key(|schema| schema.version).expect("there are nodes")
     }
@@ -160,7 +166,7 @@ impl World<'_> {
         Some(format!("the pressure on {} is {:?} without {absent}: {:?}", node.id, host.pressure, cluster.metadata))
     }
 
-    pub(super) fn await_stable(&mut self) {
+    pub(in crate::world) fn await_stable(&mut self) {
         self.await_quiet(|world| match world.instability() {
             Some(why) => Some(("T-META", why)),
             None => Some(("T-CONV", world.divergent_cell()?)),
@@ -169,6 +175,10 @@ impl World<'_> {
 
     pub(super) fn finish_changes(&mut self) {
         self.await_stable();
+        if self.has_live_tables() && self.ghost.violation.is_none() {
+            self.finish_tables();
+            self.await_stable();
+        }
         self.changes.is_over = true;
         self.options.topology = Arc::clone(&self.newest_cluster().topology);
     }

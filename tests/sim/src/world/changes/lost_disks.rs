@@ -18,11 +18,12 @@ fn has_only_copy(cluster: &Cluster, node: NodeId) -> bool {
 impl World<'_> {
     /// Whether every acknowledged write would survive the loss of the disk of `node`.
     pub(in crate::world) fn may_lose_disk(&self, node: NodeId) -> bool {
-        !self.nodes.iter().any(|node| node.is_lost) && !has_only_copy(&self.newest_cluster(), node)
+        let is_only_loss = !self.nodes.iter().any(|node| node.is_lost);
+        is_only_loss && !has_only_copy(&self.newest_cluster(), node) && self.tables_may_lose_disk()
     }
 
     /// Prefers a new replica, because a planned fault rarely hits one.
-    pub(super) fn lose_some_disk(&mut self) {
+    pub(in crate::world) fn lose_some_disk(&mut self) {
         let node = match self.any_receiver() {
             Some(node) if self.changes.rng.percent(70) => node,
             _ => self.any_member(),

@@ -253,6 +253,27 @@ fn a_move_names_the_node_that_it_waits_for_and_ends_without_it() {
 }
 
 #[test]
+fn a_move_of_quorum_tables_ends_without_a_new_node_that_cannot_store_the_schema() {
+    let script = |mutant| {
+        let mix = Some(crate::mixed::Mix::idle(1, simple(3)));
+        let mut scene = Scene::new(Founding { mix, ..Founding::new(3, 3) }, mutant);
+        scene.world.found_tables();
+        scene.settle()?;
+        scene.add(4);
+        scene.until_world("the move", |world| world.hosts[3].agent.cluster().is_learning())?;
+        let epoch = scene.world.newest_cluster().epoch();
+        scene.world.begin_outage(NodeId(4), Outage::FailingFiles);
+        scene.world.run_ddl(NodeId(1), "CREATE TABLE q.late (p int PRIMARY KEY) WITH transactional_mode = 'off'");
+        scene.run_for(1500)?;
+        assert_eq!(scene.world.newest_cluster().epoch(), epoch, "node 4 lacks only the schema");
+        assert!(scene.waits_for(1).starts_with("node 4, which has not stored"), "{}", scene.waits_for(1));
+        scene.world.await_moves_without(NodeId(4));
+        scene.checked()
+    };
+    check(script, &[]);
+}
+
+#[test]
 fn a_move_says_when_it_stops_waiting_for_a_dead_node() {
     const SECOND: u64 = 1_000_000;
     for is_removed in [false, true] {

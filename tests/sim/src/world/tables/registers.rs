@@ -1,11 +1,13 @@
-//! Checks that the statements on one partition are linearizable.
+//! Checks that the statements with IF and the serial reads of one partition are linearizable (Q-SERIAL).
 //!
 //! Each write appends its id to a list, so the final list is the only possible order of the writes. That gives each
 //! statement its place, and it remains to compare those places with the conditions and with real time.
 
+use std::collections::BTreeMap;
+
 /// What a client has learned from a statement.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Seen {
+pub(super) enum Seen {
     /// The write of this id has taken effect.
     Applied(i32),
     /// It may take effect, at any later time.
@@ -19,13 +21,44 @@ pub(crate) enum Seen {
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Operation {
-    /// Both count the clients' events.
-    pub(crate) start: u64,
-    pub(crate) end: u64,
+pub(super) struct Operation {
+    pub(super) start: u64,
+    pub(super) end: u64,
     /// For a write that must follow a certain one, or be the first.
-    pub(crate) expected: Option<Option<i32>>,
-    pub(crate) seen: Seen,
+    pub(super) expected: Option<Option<i32>>,
+    pub(super) seen: Seen,
+}
+
+/// The operations on each partition.
+#[derive(Default)]
+pub(super) struct Registers {
+    histories: BTreeMap<i32, Vec<Operation>>,
+    /// The last write to each partition that a client has heard of.
+    pub(super) last: BTreeMap<i32, i32>,
+}
+
+impl Registers {
+    pub(super) fn record(&mut self, partition: i32, operation: Operation) {
+        let last = match &operation.seen {
+            Seen::Applied(id) => Some(*id),
+            Seen::Unknown(_) | Seen::NotApplied(_) => None,
+            Seen::Refused(_, last) => *last,
+            Seen::Read(writes) => writes.last().copied(),
+        };
+        self.last.extend(last.map(|last| (partition, last)));
+        self.histories.entry(partition).or_default().push(operation);
+    }
+
+    /// Call it after a last read of each partition.
+    pub(super) fn check(&self) -> Result<(), String> {
+        for (partition, history) in &self.histories {
+            let Some(Operation { seen: Seen::Read(order), .. }) = history.last() else {
+                unreachable!("the last operation is a read");
+            };
+            check(history, order).map_err(|why| format!("in partition {partition}, {why}"))?;
+        }
+        Ok(())
+    }
 }
 
 /// The place of an operation: 2n + 1 for the write with index n, and 2n for one that saw n writes.
@@ -53,7 +86,7 @@ fn place_of(operation: &Operation, order: &[i32]) -> Result<Option<usize>, &'sta
 }
 
 /// `order` is the final list.
-pub(crate) fn check(history: &[Operation], order: &[i32]) -> Result<(), String> {
+fn check(history: &[Operation], order: &[i32]) -> Result<(), String> {
     let mut placed = Vec::new();
     for operation in history {
         let place = place_of(operation, order).map_err(|why| format!("{why}: {operation:?} in {order:?}"))?;

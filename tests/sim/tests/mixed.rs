@@ -1,0 +1,70 @@
+//! Random runs in which the same nodes serve every kind of table.
+
+use sim::{Feature, Features, Generator, Overrides, Summary, run_seed};
+
+fn mixed(features: &[Feature]) -> Overrides {
+    let features = Features::from_iter(features.iter().copied());
+    Overrides { generator: Some(Generator::Mixed), features, ..Overrides::default() }
+}
+
+/// Runs seeds until `unmet` finds nothing, and fails if that takes more than `seeds_max`.
+fn assert_met(overrides: &Overrides, seeds_max: u64, unmet: impl Fn(&Summary) -> Vec<String>) {
+    let mut summary = Summary::default();
+    while !unmet(&summary).is_empty() {
+        assert!(summary.seeds < seeds_max, "{seeds_max} seeds never reach {:?}", unmet(&summary));
+        summary.take(run_seed(summary.seeds + 1, overrides, None));
+        assert_eq!(summary.failures, []);
+    }
+}
+
+fn uncounted(summary: &Summary, names: &[&str]) -> Vec<String> {
+    names.iter().filter(|name| summary.counters.get(name) == 0).map(|name| (*name).to_owned()).collect()
+}
+
+#[test]
+fn every_pair_of_features_meets() {
+    assert_met(&mixed(&[]), 100, |summary| summary.unmet_pairs().iter().map(|pair| format!("{pair:?}")).collect());
+}
+
+#[test]
+fn conditions_are_linearizable_and_batches_stay_whole_under_faults() {
+    let expected = [
+        "batches that were whole or absent",
+        "conditions that applied",
+        "conditions that were false",
+        "conditions with an unknown outcome",
+        "disk rebuilt",
+        "episodes beside batches",
+        "quorum: batches that were replayed",
+        "quorum: moves by agents",
+        "reads at a level per data centre",
+        "serial reads",
+    ];
+    assert_met(&mixed(&[Feature::Conditions, Feature::BatchLog]), 40, |summary| uncounted(summary, &expected));
+}
+
+#[test]
+fn a_change_of_mode_keeps_every_write_under_faults() {
+    let expected = [
+        "batches in several legs",
+        "conditions that Accord applied during a change of mode",
+        "conditions that quorums applied during a change of mode",
+        "disk rebuilt",
+        "listings of a quorum table",
+        "quorum: moves by agents",
+        "ranges converted",
+        "ranges converted in part",
+        "ranges thawed",
+        "statements routed to Accord",
+        "steps of a copier with an unknown outcome",
+        "waits for a frozen range",
+        "writes of logged batches through Accord",
+    ];
+    assert_met(&mixed(&[Feature::ModeChange]), 100, |summary| uncounted(summary, &expected));
+}
+
+#[test]
+fn a_seed_gives_the_same_mixed_run_twice() {
+    let all = mixed(&Feature::ALL);
+    assert_eq!(run_seed(1, &all, None), run_seed(1, &all, None));
+}
