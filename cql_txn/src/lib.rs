@@ -58,9 +58,12 @@ pub mod by_timestamp {
         CellChange, Grace, LIVENESS, PartitionChange, RangeChange, RowChange, entry_due, first_value, merge_entries,
         newest_timestamp, purge_entry, spans_due,
     };
-    pub use crate::row::clustering_of;
-    pub use crate::row::late::late_write;
-    pub use crate::semantics::by_timestamp::{Executed, execute, execute_conditional, rows_wanted, writes};
+    pub use crate::row::late::{Receipt, Replay, late_write};
+    pub use crate::row::{Undecodable, check_entry, clustering_of, keep_both};
+    pub use crate::semantics::by_timestamp::{
+        Executed, WriteOrigin, execute, execute_conditional, rows_wanted, writes,
+    };
+    pub use crate::template::partition_plans;
 }
 
 /// What the change of a table from `'off'` to `'full'` needs of the language. It requires cluster version 3.
@@ -105,6 +108,9 @@ pub const BLOB_VERSION: u8 = 1;
 
 /// Version of a plan, with or without a request id, that needs [`protocol::ClusterVersion::V2`].
 pub const PLAN_VERSION_2: u8 = 2;
+
+/// Version of the body of a [`by_timestamp::Receipt::replay`]. It needs [`protocol::ClusterVersion::V4`].
+pub const LATE_WRITE_VERSION_2: u8 = 2;
 
 /// Flag in the version of a plan whose work is limited. It needs [`protocol::ClusterVersion::V3`].
 pub const PLAN_METERED: u8 = 0x80;

@@ -5,7 +5,7 @@
 //! same id, even on different coordinators, so the later one always sees the earlier.
 //!
 //! Ids are spread over 65,536 partitions of a reserved table. Each id is an entry, which the row store purges once it
-//! has expired.
+//! has expired. The receipts of logged batches are request ids too; see [`crate::row::late`].
 //!
 //! ```text
 //! name    1 | request id 16
@@ -56,17 +56,47 @@ impl Once {
         let Some(group) = keys.iter().map(|key| key.routing.group).max().filter(|_| kind == TxnKind::Write) else {
             return Ok(());
         };
-        let mut bytes = Vec::with_capacity(HEAD + body.bytes.len());
-        bytes.extend_from_slice(&self.request_id);
-        bytes.extend_from_slice(&self.statement);
-        bytes.extend_from_slice(&self.retention.to_be_bytes());
-        bytes.extend_from_slice(&body.bytes);
-        *body = Blob { kind: crate::BLOB_ONCE, version: body.version, bytes: bytes.into() };
+        *body = self.wrap(body);
         let key = self.key(group);
         if let Err(at) = keys.binary_search(&key) {
             keys.insert(at, key);
         }
         Ok(())
+    }
+
+    /// `plan` with this request id.
+    pub(crate) fn wrap(&self, plan: &Blob) -> Blob {
+        let mut bytes = Vec::with_capacity(HEAD + plan.bytes.len());
+        self.put(&mut bytes);
+        bytes.extend_from_slice(&plan.bytes);
+        Blob { kind: crate::BLOB_ONCE, version: plan.version, bytes: bytes.into() }
+    }
+
+    pub(crate) fn put(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&self.request_id);
+        out.extend_from_slice(&self.statement);
+        out.extend_from_slice(&self.retention.to_be_bytes());
+    }
+
+    pub(crate) fn take(from: &mut Reader<'_>) -> Option<Self> {
+        Some(Self { request_id: *from.array()?, statement: *from.array()?, retention: from.u32()? })
+    }
+
+    /// The request id of a plan or of a batch's replay.
+    pub(crate) fn of_body(body: &Blob) -> Option<Self> {
+        if (body.kind, body.version) == (crate::BLOB_LATE_WRITE, crate::LATE_WRITE_VERSION_2) {
+            return Self::take(&mut Reader(&body.bytes));
+        }
+        open(body).map(|(once, _)| once)
+    }
+
+    /// The write that stores this id with the `result` of a transaction that executes at `at`.
+    pub(crate) fn write(&self, at: Timestamp, result: &Blob) -> Bytes {
+        let expires = at.hlc().0.saturating_add(u64::from(self.retention) * 1_000_000);
+        let mut write = Vec::new();
+        Record { request_id: &self.request_id, statement: &self.statement, expires, result: &result.bytes }
+            .put(&mut write);
+        write.into()
     }
 
     /// The partition that stores this id in replication group `group`.
@@ -85,8 +115,7 @@ pub(crate) fn open(body: &Blob) -> Option<(Once, &[u8])> {
         return None;
     }
     let mut from = Reader(&body.bytes);
-    let (request_id, statement, retention) = (*from.array()?, *from.array()?, from.u32()?);
-    Some((Once { request_id, statement, retention }, from.0))
+    Some((Once::take(&mut from)?, from.0))
 }
 
 /// The stored record of one request id.
@@ -148,7 +177,7 @@ const UNREADABLE: u8 = 3;
 
 /// Looks up the request id of `body` as of `at`. Returns a status byte, followed by the record if the id is taken.
 pub(crate) fn read(body: &Blob, rows: &mut dyn PartitionReader, at: Timestamp) -> Vec<u8> {
-    let Some((once, _)) = open(body) else { return vec![UNREADABLE] };
+    let Some(once) = Once::of_body(body) else { return vec![UNREADABLE] };
     let (mut out, mut live) = (vec![FREE], 0);
     rows.scan(&Span::default(), false, &mut |_, value| {
         match Record::open(value) {
@@ -163,6 +192,16 @@ pub(crate) fn read(body: &Blob, rows: &mut dyn PartitionReader, at: Timestamp) -
         out[0] == FREE
     });
     if out[0] == FREE && live >= BUCKET_MAX { vec![FULL] } else { out }
+}
+
+/// The stored result in what [`read`] has returned, if the id is taken. The outer `None` means that it cannot be used.
+pub(crate) fn result_in(data: &[u8]) -> Option<Option<Blob>> {
+    let mut from = Reader(data);
+    match from.u8()? {
+        FREE => Some(None),
+        TAKEN => Some(Some(result::blob(Record::take(&mut from)?.result.to_vec()))),
+        _ => None,
+    }
 }
 
 /// Executes the plan with `run` unless the id is already taken. `data` includes the request-id partition. If `run`
@@ -197,11 +236,8 @@ pub(crate) fn execute(
     if execution.result.bytes.len() > RESULT_MAX {
         return refused("with a request id, a transaction may return 64 KiB: select less, or send none");
     }
-    let expires = at.hlc().0.saturating_add(u64::from(once.retention) * 1_000_000);
-    let (request_id, statement) = (&once.request_id, &once.statement);
-    let mut write = Vec::new();
-    Record { request_id, statement, expires, result: &execution.result.bytes }.put(&mut write);
+    let write = once.write(at, &execution.result);
     let place = execution.writes.partition_point(|(other, _)| *other < key);
-    execution.writes.insert(place, (key, write.into()));
+    execution.writes.insert(place, (key, write));
     Ok(execution)
 }

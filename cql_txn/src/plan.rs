@@ -382,6 +382,13 @@ impl Steps<'_> {
     pub(crate) fn version(&self) -> u8 {
         if self.header.is_some() { crate::PLAN_VERSION_2 } else { crate::BLOB_VERSION }
     }
+
+    /// Whether the plan's other writes survive `deletion` although they have its timestamp. In a batch with IF, Cassandra
+    /// dates partition and range deletions just before them.
+    pub(crate) fn is_dated_before_writes(&self, deletion: &PlanWrite<'_>) -> bool {
+        let is_clustered_row = deletion.kind == WriteKind::DeleteRow && !deletion.clustering.is_empty();
+        matches!(self.returning, Returning::Conditional { .. }) && !is_clustered_row
+    }
 }
 
 #[derive(Clone, PartialEq, Debug)]
@@ -417,6 +424,12 @@ impl Slice<'_> {
                 Some(Cow::Owned([&prefix[..last], &[prefix[last] + 1]].concat()))
             }
         }
+    }
+
+    /// The start and the end of the range tombstone that deletes the slice. It spares the static row, which has the empty
+    /// clustering key.
+    pub(crate) fn deleted_range(&self) -> (Vec<u8>, Option<Vec<u8>>) {
+        (self.start().max(&[0]).to_vec(), self.end().map(Vec::from))
     }
 
     /// Whether the slice contains `clustering`, which must not precede the slice's start.

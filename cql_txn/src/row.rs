@@ -24,11 +24,22 @@
 //!
 //! Ordered bytes drop a decimal's trailing zeros. Such a clustering value is also stored as written, in a cell with the
 //! clustering column's id and an expiry of 0, so that the cell never keeps its row alive.
+//!
+//! Every kind of table, the feed and the batch log take their rules from here:
+//!
+//! | rule | implementation |
+//! |---|---|
+//! | which of two writes to a cell wins by timestamp | [`rank`] |
+//! | which of two stored cells wins | `merge.rs` |
+//! | what a deletion covers | [`Deletions`], and [`Cell::is_replaced_by`] for the elements of a column |
+//! | what is live at a time | [`Row`] |
+//! | what cannot be decoded | `damage.rs` |
 
 pub(crate) mod by_timestamp;
 pub(crate) mod captured;
 mod compose;
 mod convert;
+mod damage;
 mod deletions;
 mod fetched;
 mod header;
@@ -43,6 +54,8 @@ mod write;
 
 pub(crate) use compose::{WrittenRow, compose, written_rows};
 pub use convert::{Batch, Converter};
+pub(crate) use damage::has_known_format;
+pub use damage::{Undecodable, check_entry, keep_both};
 pub(crate) use deletions::{Deletions, Retention};
 pub(crate) use header::Header;
 pub(crate) use merge::{merge, merge_rows};
@@ -116,6 +129,15 @@ fn flag(is_set: bool, flag: u8) -> u8 {
     if is_set { flag } else { 0 }
 }
 
+/// Cassandra's order of the writes to one cell. The greatest wins: the higher timestamp, then a tombstone, then a value
+/// with a TTL, then the later expiry, then the greater bytes.
+pub(crate) fn rank<T>(timestamp: T, expiry: Option<u64>, value: Option<&[u8]>) -> Rank<'_, T> {
+    (timestamp, value.is_none(), expiry, value)
+}
+
+/// See [`rank`].
+pub(crate) type Rank<'a, T> = (T, bool, Option<u64>, Option<&'a [u8]>);
+
 /// A cell, or the liveness marker that an INSERT puts on a row.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Cell<'a> {
@@ -169,6 +191,17 @@ impl<'a> Cell<'a> {
         self.shown.unwrap_or_else(|| hlc_of(self.version).cast_signed())
     }
 
+    /// Whether `whole`, the id of a column and the version of its own cell, covers this element.
+    fn is_replaced_by(&self, (column, version): (u16, &Version)) -> bool {
+        self.column == column && self.version < version
+    }
+
+    /// The tombstone that the whole value of a collection implies, just before its elements. It ends with the value, and
+    /// at the second `until` at the latest.
+    pub(crate) fn implied_tombstone(&self, until: u64) -> Retention {
+        Retention { timestamp: self.write_time().saturating_sub(1), until: self.expiry.unwrap_or(u64::MAX).min(until) }
+    }
+
     /// Whether this is a tombstone that no reader sees.
     fn is_plain_tombstone(&self) -> bool {
         self.value.is_none() && self.expiry.is_none()
@@ -180,7 +213,7 @@ impl<'a> Cell<'a> {
 }
 
 /// Encoded cells. Iteration stops in front of one that cannot be decoded.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Cells<'a>(pub(crate) &'a [u8]);
 
 impl<'a> Iterator for Cells<'a> {
@@ -202,7 +235,7 @@ impl Cells<'_> {
 }
 
 /// The value of a row's entry.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct StoredRow<'a> {
     deletions: Deletions<'a>,
     live: Option<Cell<'a>>,

@@ -6,6 +6,7 @@
 pub(crate) mod by_timestamp;
 mod collect;
 mod copy;
+mod edits;
 mod execute;
 mod format;
 mod logic;
@@ -58,7 +59,8 @@ impl Semantics for CqlSemantics {
             (
                 crate::BLOB_ROLES | crate::BLOB_COPY | crate::BLOB_REGISTER | crate::BLOB_LATE_WRITE,
                 crate::BLOB_VERSION,
-            ) => Ok(()),
+            )
+            | (crate::BLOB_LATE_WRITE, crate::LATE_WRITE_VERSION_2) => Ok(()),
             (kind, version) => Err(UnknownFormat(format!("a transaction of kind {kind}, format version {version}"))),
         }
     }
@@ -82,7 +84,7 @@ impl Semantics for CqlSemantics {
         match reads_of(body) {
             Some(reads) => reads.collect(key, rows, at),
             None if body.kind == crate::BLOB_REGISTER => register::read(&body.bytes, rows, at).unwrap_or_default(),
-            None if body.kind == crate::BLOB_LATE_WRITE => late::winners(&body.bytes, rows, at).unwrap_or_default(),
+            None if body.kind == crate::BLOB_LATE_WRITE => late::read(body, rows, at).unwrap_or_default(),
             None => Vec::new(),
         }
     }
@@ -139,13 +141,7 @@ impl Semantics for CqlSemantics {
             return register::execute(&body.bytes, data).unwrap_or_else(|| reject(&unreadable(body)));
         }
         if body.kind == crate::BLOB_LATE_WRITE {
-            return match data {
-                // Its sender cannot know whether the table is captured by now.
-                [(key, write)] if !write.is_empty() => {
-                    Execution { writes: vec![(key.clone(), captured::wrap(write))], result: result::void(&[]) }
-                }
-                _ => reject(&unreadable(body)),
-            };
+            return late::execute(body, at, data).unwrap_or_else(|| reject(&unreadable(body)));
         }
         let run = |plan: &[u8], data: &[(Key, Bytes)]| {
             let Some(plan) = Plan::decode(plan, body.version) else { return Ok(reject(&unreadable(body))) };

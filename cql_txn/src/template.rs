@@ -17,7 +17,7 @@ mod write;
 pub(crate) use condition::{AppliedUse, ConditionUse, Expectation, TestUse, compared_with_null};
 pub(crate) use logic::LogicUse;
 pub(crate) use page::PageRead;
-pub use part::plan_part;
+pub use part::{partition_plans, plan_part};
 pub(crate) use scan::{FilterUse, IndexUse, ScanUse, TokenUse};
 pub(crate) use size::PLAN_BYTES_MAX;
 pub use source::Value;

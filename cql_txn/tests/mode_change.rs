@@ -94,7 +94,7 @@ fn copy(world: &mut World, merged: &Replica, batch_bytes: usize) -> usize {
     let mut converter = Converter::new(batch_bytes);
     for (key, rows) in merged {
         for (name, value) in &rows.0 {
-            converter.add(key, name, value);
+            converter.add(key, name, value).unwrap();
         }
     }
     let batches = Vec::from_iter(std::iter::from_fn(|| converter.pop()));
@@ -267,7 +267,7 @@ fn late_write(world: &World, text: &str, timestamp: i64, is_replay: bool) -> (Ve
     let data = [(keys[0].clone(), read.into())];
     let mut executed = by_timestamp::execute(&body, world.now(), timestamp, &data).unwrap();
     let entries = executed.changes.remove(&0).unwrap().into_entries();
-    let default_timestamp = executed.default_timestamp.filter(|_| !is_replay);
+    let default_timestamp = (!is_replay && !executed.origin.has_own_timestamps).then_some(timestamp);
     (keys, by_timestamp::late_write(&table(world), &entries, default_timestamp))
 }
 

@@ -345,7 +345,29 @@ class Interruptions(ModeChange):
         self.cql(2, "QUORUM", f"BEGIN BATCH {updates.replace('+', '-')} DELETE FROM q.done WHERE p = 0 APPLY BATCH")
         self.assertEqual(self.cql(3, "QUORUM", "SELECT l FROM q.t"), [(None,)] * 100)
         self.assertEqual(self.cql(3, "QUORUM", "SELECT p FROM q.done"), [])
+        self.check_batches_act_as_their_statements_do_alone()
         self.assertIsNotNone(self.progress())
+
+    def check_batches_act_as_their_statements_do_alone(self) -> None:
+        """Writes q.done and a converted partition of q.t, with and without a quorum table in the same batch."""
+        self.nodes.cql("CREATE TABLE q.plain (p int PRIMARY KEY, n int) WITH transactional_mode = 'off'")
+        self.nodes.cql("ALTER TABLE q.done ADD (n int, l list<int>)")
+        # The copy begins with the lowest token.
+        [(converted,)] = self.cql(1, "QUORUM", "SELECT p FROM q.t LIMIT 1")
+
+        def in_batch(text: str) -> str:
+            return f"BEGIN BATCH {text}; UPDATE q.plain USING TIMESTAMP 5 SET n = 1 WHERE p = 0 APPLY BATCH"
+
+        for table, row in [("q.done", "p = 1"), ("q.t", f"p = {converted} AND c = 1")]:
+            for n in range(1, 7):
+                text = f"UPDATE {table} SET l = l + [{n}], l = [{-n}] + l WHERE {row}"
+                self.cql(1 + n % 3, "QUORUM", text if n % 2 else in_batch(text))
+            ordered = [*range(-6, 0), *range(1, 7)]
+            self.assertEqual(self.cql(3, "QUORUM", f"SELECT l FROM {table} WHERE {row}"), [(ordered,)])
+            for text, expected in [(f"UPDATE {table} SET n = 2", [(2,)]), (f"DELETE FROM {table}", [])]:
+                self.cql(2, "QUORUM", f"UPDATE {table} USING TIMESTAMP {2**62} SET n = 1 WHERE {row}")
+                self.cql(1, "QUORUM", in_batch(f"{text} WHERE {row}"))
+                self.assertEqual(self.cql(3, "QUORUM", f"SELECT n FROM {table} WHERE {row}"), expected)
 
     def succeed(self, *words: str) -> None:
         result = self.command(*words)

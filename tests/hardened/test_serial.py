@@ -73,6 +73,12 @@ class SerialTest(FourNodesTest):
         rows = [tuple(row) for row in session.execute("SELECT p, c, l, m FROM k.s")]
         self.assertEqual(rows, [(1, 1, [3, 2], {"c": 3}), (2, 0, None, None), (2, 2, [5], None)])
 
+        # The writes of a batch with IF survive its deletion of a range or of the partition.
+        for c, deleted, expected in [(3, "AND c > 0", [(0, None), (3, [3])]), (4, "", [(4, [4])])]:
+            insert = f"INSERT INTO k.s (p, c, l) VALUES (2, {c}, [{c}]) IF NOT EXISTS"
+            session.execute(f"BEGIN BATCH DELETE FROM k.s WHERE p = 2 {deleted}; {insert}; APPLY BATCH")
+            self.assertEqual([tuple(row) for row in session.execute("SELECT c, l FROM k.s WHERE p = 2")], expected)
+
     def test_two_gateways_count_exactly_while_a_node_is_killed(self):
         sessions = [self.gateway()[1] for _ in range(2)]
         sessions[0].execute("INSERT INTO k.s (p, c, n) VALUES (1, 1, 0)")

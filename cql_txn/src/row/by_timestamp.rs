@@ -9,7 +9,7 @@
 //! `until` is the second since 1970 from which a tombstone or an expired value may be purged; zero is never.
 
 use super::deletions::Deletions;
-use super::{Cell, Header, MICROS_PER_SECOND, StoredRow, Version, clustering_of, name_of};
+use super::{Cell, Header, MICROS_PER_SECOND, Retention, StoredRow, Undecodable, Version, clustering_of, name_of};
 use protocol::{Bytes, Entry, HEADER, Span};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -37,7 +37,7 @@ pub struct CellChange<'a> {
 impl CellChange<'_> {
     /// Of two writes to one cell, the one with the greater rank wins.
     pub fn rank(&self) -> impl Ord + '_ {
-        (self.timestamp, self.value.is_none(), self.expiry, self.value.as_deref())
+        super::rank(self.timestamp, self.expiry, self.value.as_deref())
     }
 }
 
@@ -94,7 +94,7 @@ impl Grace {
     }
 }
 
-pub(super) fn timestamp_of(version: &Version) -> i64 {
+fn timestamp_of(version: &Version) -> i64 {
     super::hlc_of(version).cast_signed()
 }
 
@@ -108,6 +108,18 @@ pub(super) fn is_over(version: &Version, horizon: u64) -> bool {
     end_of(version).is_some_and(|end| end <= horizon)
 }
 
+/// The retained tombstone that stands for a tombstone of this version in a transactional table. It ends when the quorum
+/// table would have purged that.
+pub(super) fn retention_of(version: &Version) -> Retention {
+    Retention { timestamp: timestamp_of(version), until: end_of(version).map_or(0, |end| end / MICROS_PER_SECOND) }
+}
+
+/// A cell of a quorum table with the write time and expiry that it has in a transactional one.
+pub(super) fn converted(cell: Cell<'_>) -> Cell<'_> {
+    let Retention { timestamp, until } = retention_of(cell.version);
+    Cell { shown: Some(timestamp), expiry: if cell.value.is_some() { cell.expiry } else { Some(until) }, ..cell }
+}
+
 impl RowChange<'_> {
     /// The value of the row's entry.
     pub fn encode(mut self, grace: Grace) -> Bytes {
@@ -115,14 +127,14 @@ impl RowChange<'_> {
         let cell = |of: &CellChange<'_>| of.column.wrapping_add(1);
         self.cells.sort_unstable_by(|a, b| (cell(a), &a.path, b.rank()).cmp(&(cell(b), &b.path, a.rank())));
         self.cells.dedup_by(|loser, winner| (loser.column, &loser.path) == (winner.column, &winner.path));
-        self.cells.retain(|of| Some(of.timestamp) > self.deleted);
         let size = self.cells.iter().map(|of| 32 + of.value.as_ref().map_or(0, |value| value.len()));
         let mut out = Vec::with_capacity(32 + size.sum::<usize>());
         let deleted = self.deleted.map(|timestamp| grace.version(timestamp, true, None));
         let live = self.cells.first().filter(|first| first.column == LIVENESS);
         let version = live.map(|live| grace.version(live.timestamp, false, live.expiry));
         let marker = live.zip(version.as_ref()).map(|(live, version)| Cell::liveness(version, None, live.expiry));
-        StoredRow::put_head(Deletions { plain: deleted.as_ref(), records: &[] }, marker, &mut out);
+        let deletions = Deletions { plain: deleted.as_ref(), records: &[] };
+        StoredRow::put_head(deletions, marker.filter(|marker| !deletions.plain_covers(marker)), &mut out);
         let mut whole = None;
         for of in &self.cells[usize::from(live.is_some())..] {
             let (value, path) = (of.value.as_deref(), of.path.as_deref());
@@ -130,9 +142,10 @@ impl RowChange<'_> {
             if path.is_none() {
                 whole = Some((of.column, version));
             }
-            if !whole.is_some_and(|(column, whole)| column == of.column && version < whole) {
-                Cell { column: of.column, path, version: &version, shown: None, expiry: of.expiry, value }
-                    .put(&mut out);
+            let cell = Cell { column: of.column, path, version: &version, shown: None, expiry: of.expiry, value };
+            let is_replaced = whole.as_ref().is_some_and(|(column, whole)| cell.is_replaced_by((*column, whole)));
+            if !is_replaced && !deletions.plain_covers(&cell) {
+                cell.put(&mut out);
             }
         }
         out.into()
@@ -166,27 +179,21 @@ pub fn merge_entries(name: &[u8], one: &[u8], other: &[u8]) -> Option<Bytes> {
     super::merge(name, one, other).map(Bytes::from)
 }
 
-/// What remains of an entry at `horizon`, a time in microseconds. Nothing remains of one that cannot be decoded.
-pub fn purge_entry(header: Option<&[u8]>, name: &[u8], value: &Bytes, horizon: u64) -> Option<Bytes> {
+/// What remains of an entry at `horizon`, a time in microseconds, if anything.
+pub fn purge_entry(
+    header: Option<&[u8]>,
+    name: &[u8],
+    value: &Bytes,
+    horizon: u64,
+) -> Result<Option<Bytes>, Undecodable> {
     let Some(clustering) = clustering_of(name) else {
-        return Header::open(Some(value)).filter(|_| name == HEADER)?.purge_by_timestamp(horizon);
+        return Header::open(Some(value)).filter(|_| name == HEADER).ok_or(Undecodable)?.purge_by_timestamp(horizon);
     };
-    let outer = Header::open(header).and_then(|header| header.covering(clustering)).unwrap_or_default();
-    let row = StoredRow::open(value)?;
+    let outer = Header::open(header).and_then(|header| header.covering(clustering)).ok_or(Undecodable)?;
+    let row = StoredRow::open(value).ok_or(Undecodable)?;
     let is_kept = |cell: &Cell<'_>| !is_over(cell.version, horizon) && !outer.plain_covers(cell);
     let plain = row.deletions.plain.filter(|at| !is_over(at, horizon) && Some(*at) > outer.plain);
-    let (mut cells, mut is_whole, mut remains) = (row.cells, plain == row.deletions.plain, plain.is_some());
-    for cell in row.live.into_iter().chain(&mut cells) {
-        is_whole &= is_kept(&cell);
-        remains |= is_kept(&cell) && !cell.is_key_as_written();
-    }
-    if !cells.end(remains)? || is_whole {
-        return remains.then(|| value.clone());
-    }
-    let mut out = Vec::with_capacity(value.len());
-    StoredRow::put_head(Deletions { plain, records: &[] }, row.live.filter(is_kept), &mut out);
-    row.cells.filter(is_kept).for_each(|cell| cell.put(&mut out));
-    Some(out.into())
+    super::purge::retain(value, row, Deletions { plain, records: &[] }, is_kept, |_| false)
 }
 
 /// The lowest horizon at which a part of the entry can be purged.
@@ -210,8 +217,12 @@ pub fn newest_timestamp(name: &[u8], value: &[u8], limit: i64) -> Option<i64> {
 }
 
 /// The value of the first cell in a row's entry, unless that is a tombstone.
-pub fn first_value(entry: &[u8]) -> Option<&[u8]> {
-    StoredRow::open(entry)?.cells.next()?.value
+pub fn first_value(entry: &[u8]) -> Result<Option<&[u8]>, Undecodable> {
+    let mut cells = StoredRow::open(entry).ok_or(Undecodable)?.cells;
+    match cells.next() {
+        Some(first) => Ok(first.value),
+        None => cells.end(None).ok_or(Undecodable),
+    }
 }
 
 /// The rows to purge before `header` is purged at `horizon`.

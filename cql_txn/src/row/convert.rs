@@ -4,12 +4,9 @@
 //! quorum table would have purged it. No write has data that a tombstone covers, so the writes of a partition, and even
 //! of a row, may be spread over several transactions that run in order.
 
-use super::by_timestamp::{end_of, purge_entry};
-use super::{
-    Cell, CellWrite, Header, MICROS_PER_SECOND, RangeWrite, Retention, RowWrite, StoredRow, Version, Write,
-    clustering_of, hlc_of,
-};
-use protocol::{Bytes, Key, invariant};
+use super::by_timestamp::{converted, purge_entry, retention_of};
+use super::{CellWrite, Header, RangeWrite, RowWrite, StoredRow, Undecodable, Write, clustering_of};
+use protocol::{Bytes, HEADER, Key, invariant};
 use std::collections::VecDeque;
 
 /// The most partitions in a batch.
@@ -48,21 +45,6 @@ pub struct Converter {
     batches: VecDeque<Batch>,
 }
 
-fn retention_of(version: &Version) -> Retention {
-    let until = end_of(version).map_or(0, |end| end / MICROS_PER_SECOND);
-    Retention { timestamp: hlc_of(version).cast_signed(), until }
-}
-
-fn write_of(cell: &Cell<'_>) -> CellWrite {
-    CellWrite {
-        column: cell.column,
-        path: cell.path.map(Vec::from),
-        value: cell.value.map(Vec::from),
-        shown: Some(cell.write_time()),
-        expiry: if cell.value.is_some() { cell.expiry } else { Some(retention_of(cell.version).until) },
-    }
-}
-
 impl Converter {
     /// Makes batches of about `bytes_max`.
     pub fn new(bytes_max: usize) -> Self {
@@ -75,35 +57,36 @@ impl Converter {
     }
 
     /// Adds the next entry of the table, merged from all replicas. Returns whether it has added a row.
-    pub fn add(&mut self, key: &Key, name: &[u8], value: &Bytes) -> bool {
-        let Some(clustering) = clustering_of(name) else {
-            self.add_header(key, value);
-            return false;
-        };
+    pub fn add(&mut self, key: &Key, name: &[u8], value: &Bytes) -> Result<bool, Undecodable> {
+        if name == HEADER {
+            return self.add_header(key, value).map(|()| false);
+        }
+        let clustering = clustering_of(name).ok_or(Undecodable)?;
         // A replica has applied only its own header to its rows.
         let header = self.header.as_ref().filter(|(of, _)| of == key).map(|(_, header)| &**header);
-        let Some(value) = purge_entry(header, name, value, 0) else { return false };
-        let Some(stored) = StoredRow::open(&value) else { return false };
+        let Some(value) = purge_entry(header, name, value, 0)? else { return Ok(false) };
+        let stored = StoredRow::open(&value).ok_or(Undecodable)?;
         let row = self.row(key, clustering, clustering.len());
         row.retention = stored.deletions.plain.map(retention_of);
-        row.live = stored.live.is_some();
-        row.live_expiry = stored.live.and_then(|live| live.expiry);
-        row.live_shown = stored.live.map(|live| live.write_time());
+        if let Some(live) = &stored.live {
+            row.set_liveness(live);
+        }
         for cell in stored.cells {
             let size = cell.path.map_or(0, <[u8]>::len) + cell.value.map_or(0, <[u8]>::len);
-            self.row(key, clustering, size).cells.push(write_of(&cell));
+            self.row(key, clustering, size).cells.push(CellWrite::from(&converted(cell)));
         }
-        true
+        Ok(true)
     }
 
-    fn add_header(&mut self, key: &Key, value: &Bytes) {
+    fn add_header(&mut self, key: &Key, value: &Bytes) -> Result<(), Undecodable> {
         self.header = Some((key.clone(), value.clone()));
-        let Some(header) = Header::open(Some(value)) else { return };
-        for (start, end, version) in header.ranges_by_timestamp().unwrap_or_default() {
+        let ranges = Header::open(Some(value)).and_then(|header| header.ranges_by_timestamp());
+        for (start, end, version) in ranges.ok_or(Undecodable)? {
             let retention = Some(retention_of(version));
             let range = RangeWrite { start: start.to_vec(), end: end.map(Vec::from), retention };
             self.partition(key, start.len() + end.map_or(0, <[u8]>::len)).ranges.push(range);
         }
+        Ok(())
     }
 
     /// The write to `key` in a batch that takes `size` more bytes.

@@ -13,7 +13,7 @@
 
 use super::by_timestamp::{end_of, is_over};
 use super::deletions::{Deletions, Record, Retained};
-use super::{FORMAT, Version, hlc_of, span_of};
+use super::{FORMAT, Undecodable, Version, hlc_of, span_of};
 use cql_value::encoding::{Reader, put_bytes};
 use protocol::{Bytes, Span};
 
@@ -162,12 +162,12 @@ impl<'a> Header<'a> {
         header
     }
 
-    pub(super) fn purge_by_timestamp(&self, horizon: u64) -> Option<Bytes> {
+    pub(super) fn purge_by_timestamp(&self, horizon: u64) -> Result<Option<Bytes>, Undecodable> {
         let mut out = Builder::new(self.segments.len());
-        for (start, deletions) in self.decode()? {
+        for (start, deletions) in self.decode().ok_or(Undecodable)? {
             out.push(start, Deletions { plain: deletions.plain.filter(|at| !is_over(at, horizon)), records: &[] });
         }
-        (!out.offsets.is_empty()).then(|| out.finish(0).into())
+        Ok((!out.offsets.is_empty()).then(|| out.finish(0).into()))
     }
 
     pub(super) fn due_by_timestamp(&self) -> Option<u64> {

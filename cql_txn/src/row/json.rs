@@ -4,7 +4,7 @@ mod bounds;
 mod cells;
 
 use super::deletions::Deletions;
-use super::{Header, StoredRow, captured, clustering_of};
+use super::{Header, Row, StoredRow, captured, clustering_of};
 use cql_schema::{Column, Table};
 use cql_value::encoding::Reader;
 use cql_value::{partition_component, put_string};
@@ -123,15 +123,14 @@ impl<'a> ChangeJson<'a> {
         (name, value): (&[u8], &[u8]),
         now: u64,
     ) -> Option<()> {
-        let row = StoredRow::open(value)?;
-        let outer = Header::open(header)?.covering(clustering_of(name)?)?;
-        let is_current = |cell: &super::Cell<'_>| !row.deletions.covers(cell) && !outer.covers(cell);
-        let live = row.live.filter(|live| is_current(live) && live.expiry.is_none_or(|expiry| expiry > now));
-        let mut columns = cells::by_column(self.table, row, is_current)?;
-        columns.retain_mut(|column| column.keep_live(now));
+        let row = Row::open(&Header::open(header)?, clustering_of(name)?, value, now)?;
+        let live = row.liveness();
+        let mut columns =
+            cells::by_column(self.table, row.stored, |cell| cell.value.is_some() && row.is_visible(cell))?;
+        columns.retain_mut(cells::ColumnCells::make_whole);
         if live.is_some() || !columns.is_empty() {
             self.begin(out, if live.is_some() { "insert" } else { "update" });
-            self.put_key(out, partition, &self.clustering(name, row)?);
+            self.put_key(out, partition, &self.clustering(name, row.stored)?);
             cells::put(out, &columns, live, None)?;
             out.push('}');
         }

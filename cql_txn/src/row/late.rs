@@ -1,187 +1,159 @@
-//! A transaction that applies a write to a quorum table after its partition has become transactional.
+//! The transactions with which a logged batch writes a partition that Accord serves.
+//!
+//! The coordinator's *first attempt* runs the batch's own statements for the partition, so they have the effect that they
+//! have alone. A *replay* has only the batch's entries, and must lose to later writes; see [`winners`]. Both store a
+//! [`Receipt`], and whichever executes second writes nothing. Below cluster version 4 there are no receipts, and the first
+//! attempt too has only the entries.
 //!
 //! ```text
-//! body   0, or 1 | default timestamp 8 | gc_grace_seconds u32 | count | (column u16 | type)* | entries
+//! version 1  0, or 1 | default timestamp 8 | rest
+//! version 2  request id 16 | digest 16 | retention 4 | began 20 | default timestamp 8 | was transactional u8 | rest
+//! rest       gc_grace_seconds u32 | count | (column u16 | type)* | entries
 //! ```
 //!
-//! Each cell competes with the stored one as if its statement had USING TIMESTAMP, and each deletion becomes a retained
-//! tombstone. List elements keep their paths, so a repeated write changes nothing. The types are those of the non-frozen
-//! columns, which a transaction may have stored as one cell.
+//! The types are those of the non-frozen columns, which a transaction may have stored as one cell.
 
-use super::by_timestamp::{end_of, purge_entry, timestamp_of};
-use super::{
-    Cell, CellWrite, Header, MICROS_PER_SECOND, RangeWrite, Retention, Row, RowWrite, StoredRow, Version, Write,
-    clustering_of, seconds_of,
-};
+mod winners;
+
+use super::{StoredRow, captured, clustering_of, seconds_of};
+use crate::once::{self, Once, REQUESTS_TABLE};
 use crate::register::{put_entries, put_version, take_entries, take_version};
+use crate::result::{self, Outcome};
 use cql_schema::Table;
 use cql_value::Type;
 use cql_value::encoding::{Reader, put_count};
-use protocol::{Blob, Bytes, Entry, HEADER, PartitionReader, Timestamp};
+use protocol::{Blob, Bytes, Entry, Execution, Key, PartitionReader, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
+use winners::Late;
 
-/// The body of the transaction. Its only key is the partition.
+/// The digests in a receipt. They differ so that a first attempt fails if a replay has overtaken it: the replay may have
+/// lost to stored data, so the client must not be told that the batch has had its effect.
+const FIRST_ATTEMPT: [u8; 16] = [0; 16];
+const REPLAY: [u8; 16] = [1; 16];
+
+/// The request id which records that a batch has written one partition. It needs [`protocol::ClusterVersion::V4`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Receipt {
+    /// Unique to the batch and the partition.
+    pub id: [u8; 16],
+    /// How long it is kept, in seconds. The batch must have expired by then.
+    pub retention: u32,
+}
+
+/// What a replay needs to know of its batch.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Replay {
+    /// The [`crate::by_timestamp::WriteOrigin::at`].
+    pub began: Timestamp,
+    /// The write time of its statements without USING TIMESTAMP.
+    pub timestamp: i64,
+    /// Whether Accord has served the partition since before the batch was logged. Otherwise the copy of a change of mode
+    /// may have brought the batch's write, without a receipt.
+    pub was_transactional: bool,
+}
+
+impl Receipt {
+    /// The keys and the body of the first attempt. `plan` comes from [`crate::by_timestamp::partition_plans`].
+    pub fn first_attempt(self, key: Key, plan: &Blob) -> (Vec<Key>, Blob) {
+        (self.keys(key), self.once(FIRST_ATTEMPT).wrap(plan))
+    }
+
+    /// The keys and the body of a replay.
+    pub fn replay(self, key: Key, table: &Table, entries: &[Entry], replay: Replay) -> (Vec<Key>, Blob) {
+        let mut bytes = Vec::new();
+        self.once(REPLAY).put(&mut bytes);
+        bytes.extend_from_slice(&replay.began.to_bytes());
+        bytes.extend_from_slice(&replay.timestamp.to_be_bytes());
+        bytes.push(u8::from(replay.was_transactional));
+        put_rest(&mut bytes, table, entries);
+        let body = Blob { kind: crate::BLOB_LATE_WRITE, version: crate::LATE_WRITE_VERSION_2, bytes: bytes.into() };
+        (self.keys(key), body)
+    }
+
+    fn once(self, statement: [u8; 16]) -> Once {
+        Once { request_id: self.id, statement, retention: self.retention }
+    }
+
+    /// Each receipt is a partition of its own beside `key`, so it adds neither replicas nor conflicts.
+    fn keys(self, key: Key) -> Vec<Key> {
+        let mut keys = vec![Key::with_token(key.routing.group, key.routing.token, REQUESTS_TABLE, &self.id), key];
+        keys.sort_unstable();
+        keys
+    }
+}
+
+/// The body of version 1. Its only key is the partition.
 ///
-/// With the `default_timestamp` of all its statements, the write takes the time of the transaction if that is later. Like
-/// any write without USING TIMESTAMP, it then wins over earlier transactions although its client's clock is behind.
+/// With the `default_timestamp` of all its statements, the write takes the time of the transaction if that is later. It
+/// then wins over earlier transactions although its client's clock is behind.
 pub fn late_write(table: &Table, entries: &[Entry], default_timestamp: Option<i64>) -> Blob {
     let mut bytes = Vec::new();
     put_version(&mut bytes, default_timestamp);
-    bytes.extend_from_slice(&table.gc_grace().to_be_bytes());
+    put_rest(&mut bytes, table, entries);
+    Blob { kind: crate::BLOB_LATE_WRITE, version: crate::BLOB_VERSION, bytes: bytes.into() }
+}
+
+fn put_rest(out: &mut Vec<u8>, table: &Table, entries: &[Entry]) {
+    out.extend_from_slice(&table.gc_grace().to_be_bytes());
     let rows = entries.iter().filter(|(name, _)| clustering_of(name).is_some());
     let cells = rows.filter_map(|(_, value)| StoredRow::open(value)).flat_map(|row| row.cells);
     let written = BTreeSet::from_iter(cells.map(|cell| cell.column));
     let open =
         Vec::from_iter(table.columns.iter().filter(|column| column.ty.is_open() && written.contains(&column.id)));
-    put_count(&mut bytes, open.len());
+    put_count(out, open.len());
     for column in open {
-        bytes.extend_from_slice(&column.id.to_be_bytes());
-        column.ty.put(&mut bytes);
+        out.extend_from_slice(&column.id.to_be_bytes());
+        column.ty.put(out);
     }
-    put_entries(&mut bytes, entries);
-    Blob { kind: crate::BLOB_LATE_WRITE, version: crate::BLOB_VERSION, bytes: bytes.into() }
+    put_entries(out, entries);
 }
 
-/// The head of a body, at one execution time.
-struct Late {
-    /// What is added to every timestamp.
-    delay: i64,
-    /// The second until which a deletion at the execution time is retained.
-    retained_until: u64,
-    types: BTreeMap<u16, Type>,
-}
-
-/// The encoded write with what wins against `rows`; `None` if an entry cannot be decoded.
-pub(crate) fn winners(body: &[u8], rows: &mut dyn PartitionReader, at: Timestamp) -> Option<Vec<u8>> {
-    let mut from = Reader(body);
-    let late = Late::take(&mut from, at)?;
-    let entries = take_entries(from)?;
-    let own_header = entries.first().filter(|(name, _)| **name == *HEADER).map(|(_, value)| &**value);
-    let mut write = Write::default();
-    for (start, end, version) in Header::open(own_header)?.ranges_by_timestamp()? {
-        let retention = Some(late.retention_of(version));
-        write.ranges.push(RangeWrite { start: start.to_vec(), end: end.map(Vec::from), retention });
+/// The encoded write with what wins against the partition `rows`; `None` if the body or a row cannot be decoded.
+pub(crate) fn read(body: &Blob, rows: &mut dyn PartitionReader, at: Timestamp) -> Option<Vec<u8>> {
+    let mut from = Reader(&body.bytes);
+    let mut delay = 0;
+    let mut replay = None;
+    if body.version == crate::BLOB_VERSION {
+        delay = take_version(&mut from)?.map_or(0, |default| at.hlc().0.cast_signed().saturating_sub(default).max(0));
+    } else {
+        Once::take(&mut from)?;
+        let began = Timestamp::from_bytes(from.array()?).ok()?;
+        let timestamp = from.u64()?.cast_signed();
+        replay = Some(Replay { began, timestamp, was_transactional: from.u8()? != 0 });
     }
-    let header = rows.get(HEADER);
-    let header = Header::open(header.as_deref())?;
-    for (name, value) in &entries {
-        let Some(clustering) = clustering_of(name) else { continue };
-        // What a transaction writes survives its own deletions, so the cells that those cover are left out here.
-        let Some(value) = purge_entry(own_header, name, value, 0) else { continue };
-        let stored = rows.get(name);
-        let stored = match &stored {
-            Some(stored) => Row::open(&header, clustering, stored, seconds_of(at))?,
-            None => Row::absent(&header, clustering, seconds_of(at))?,
-        };
-        let row = late.row_write(StoredRow::open(&value)?, &stored)?;
-        if row.live || row.retention.is_some() || !row.cells.is_empty() {
-            write.rows.push(row);
-        }
+    let retained_until = seconds_of(at) + u64::from(from.u32()?);
+    let mut types = BTreeMap::new();
+    for _ in 0..from.count_of(3)? {
+        types.insert(from.u16()?, Type::take_from(&mut from)?);
     }
+    let write = Late { at, delay, replay, retained_until, types }.write(&take_entries(from)?, rows)?;
     Some(write.encode(crate::PLAN_VERSION_2))
 }
 
-fn beats(new: &Cell<'_>, stored: &Cell<'_>) -> bool {
-    (new.write_time(), new.value.is_none(), new.expiry, new.value)
-        > (stored.write_time(), stored.value.is_none(), stored.expiry, stored.value)
-}
-
-fn cell_write(cell: &Cell<'_>) -> CellWrite {
-    CellWrite {
-        column: cell.column,
-        path: cell.path.map(Vec::from),
-        value: cell.value.map(Vec::from),
-        shown: Some(cell.write_time()),
-        expiry: cell.expiry,
-    }
-}
-
-impl Late {
-    fn take(from: &mut Reader<'_>, at: Timestamp) -> Option<Self> {
-        let delay = take_version(from)?.map_or(0, |default| at.hlc().0.cast_signed().saturating_sub(default).max(0));
-        let retained_until = seconds_of(at) + u64::from(from.u32()?);
-        let mut types = BTreeMap::new();
-        for _ in 0..from.count_of(3)? {
-            types.insert(from.u16()?, Type::take_from(from)?);
+/// The data of the partition is what [`read`] has returned, or empty. Returns `None` if the transaction must be rejected.
+pub(crate) fn execute(body: &Blob, at: Timestamp, data: &[(Key, Bytes)]) -> Option<Execution> {
+    let result = result::void(&[]);
+    let mut writes = Vec::with_capacity(2);
+    let (key, write) = if body.version == crate::BLOB_VERSION {
+        let [partition] = data else { return None };
+        partition
+    } else {
+        let [one, other] = data else { return None };
+        let ((receipt, found), partition) = if one.0.table == REQUESTS_TABLE { (one, other) } else { (other, one) };
+        // A first attempt that was rejected has a receipt too, but has written nothing.
+        if let Some(earlier) = once::result_in(found)?
+            && result::decode_result(&earlier).ok()?.outcome == Outcome::Void
+        {
+            return Some(Execution { writes, result });
         }
-        Some(Self { delay, retained_until, types })
-    }
-
-    fn retention_of(&self, version: &Version) -> Retention {
-        let timestamp = timestamp_of(version).saturating_add(self.delay);
-        Retention { timestamp, until: end_of(version).unwrap_or(0) / MICROS_PER_SECOND }
-    }
-
-    /// A cell of a quorum table in the form of a transactional one.
-    fn converted<'c>(&self, cell: Cell<'c>) -> Cell<'c> {
-        let Retention { timestamp, until } = self.retention_of(cell.version);
-        Cell { shown: Some(timestamp), expiry: if cell.value.is_some() { cell.expiry } else { Some(until) }, ..cell }
-    }
-
-    fn row_write(&self, new: StoredRow<'_>, stored: &Row<'_>) -> Option<RowWrite> {
-        let mut row = RowWrite {
-            clustering: Bytes::copy_of(stored.clustering),
-            retention: new.deletions.plain.map(|version| self.retention_of(version)),
-            ..RowWrite::default()
-        };
-        let deleted = stored.tombstone().map(|tombstone| tombstone.write_time());
-        let is_undeleted = |cell: &Cell<'_>| Some(cell.write_time()) > deleted;
-        let live = new.live.map(|live| self.converted(live)).filter(is_undeleted);
-        if let Some(live) = live.filter(|live| stored.liveness().is_none_or(|old| beats(live, &old))) {
-            row.live = true;
-            row.live_expiry = live.expiry;
-            row.live_shown = live.shown;
-        }
-        let cells: Vec<Cell<'_>> = new.cells.map(|cell| self.converted(cell)).filter(is_undeleted).collect();
-        for column in cells.chunk_by(|one, next| one.column == next.column) {
-            let first = &column[0];
-            if !first.is_key_as_written() {
-                row.cells.extend(self.column_writes(column, stored)?);
-            } else if stored.key_as_written(first.column).is_none() {
-                row.cells.push(CellWrite::key_as_written(first.column, first.value.map(Vec::from)));
-            }
-        }
-        Some(row)
-    }
-
-    /// The cells to write for one column, in order. `new` is not empty.
-    fn column_writes(&self, new: &[Cell<'_>], stored: &Row<'_>) -> Option<Vec<CellWrite>> {
-        let old: Vec<Cell<'_>> = stored.cells(new[0].column).collect();
-        let (Some(ty), Some(whole @ Cell { path: None, value: Some(value), .. })) =
-            (self.types.get(&new[0].column), old.first())
-        else {
-            return Some(column_writes(new, &old, false));
-        };
-        // A whole value stands for its elements, and for a tombstone just before them.
-        let elements = ty.split(value)?.into_iter();
-        let mut elements = Vec::from_iter(elements.map(|of| (of.path, ty.pack_element(of.key, of.value))));
-        elements.sort_unstable();
-        let until = whole.expiry.unwrap_or(u64::MAX).min(self.retained_until);
-        let shown = Some(whole.write_time().saturating_sub(1));
-        let mut parts = vec![Cell { value: None, shown, expiry: Some(until), ..*whole }];
-        for (path, value) in &elements {
-            parts.push(Cell { path: Some(path), value: Some(value), ..*whole });
-        }
-        Some(column_writes(new, &parts, true))
-    }
-}
-
-/// What wins of `new` against `old`. If `is_split`, the column is stored as one cell, which any winner replaces.
-fn column_writes<'c>(new: &[Cell<'c>], old: &[Cell<'c>], is_split: bool) -> Vec<CellWrite> {
-    let cleared = old.first().filter(|first| first.path.is_none()).map(Cell::write_time);
-    let wins = |cell: &&Cell<'c>| {
-        let rival = old.binary_search_by(|of| of.path.cmp(&cell.path)).ok().map(|index| &old[index]);
-        rival.is_none_or(|rival| beats(cell, rival)) && (cell.path.is_none() || Some(cell.write_time()) > cleared)
+        writes.push((receipt.clone(), Once::of_body(body)?.write(at, &result)));
+        partition
     };
-    let mut winners: Vec<Cell<'c>> = new.iter().filter(wins).copied().collect();
-    if is_split && winners.first().is_some_and(|first| first.path.is_some()) {
-        winners.insert(0, old[0]);
+    if write.is_empty() {
+        return None;
     }
-    // The column's own cell replaces all stored elements, so those with a newer timestamp are written again.
-    if let Some(whole) = winners.first().filter(|first| first.path.is_none()).map(Cell::write_time) {
-        winners.extend(old.iter().filter(|of| of.path.is_some() && of.write_time() > whole));
-        winners.sort_by_key(|cell| cell.path);
-        winners.dedup_by_key(|cell| cell.path);
-    }
-    winners.iter().map(cell_write).collect()
+    // Its sender cannot know whether the table is captured by now.
+    writes.push((key.clone(), captured::wrap(write)));
+    writes.sort_unstable_by(|one, other| one.0.cmp(&other.0));
+    Some(Execution { writes, result })
 }

@@ -22,7 +22,7 @@ pub(crate) fn merge_rows(one: &[u8], other: &[u8], out: &mut Vec<u8>) -> Option<
     let is_kept = |cell: &Cell<'_>| !deletions.plain_covers(cell);
     StoredRow::put_head(deletions, newer(one.live, other.live).filter(is_kept), out);
     let (mut left, mut right) = (one.cells.next(), other.cells.next());
-    let mut whole: Option<Cell<'_>> = None;
+    let mut whole = None;
     loop {
         let order = match (&left, &right) {
             (Some(left), Some(right)) => (left.column, left.path).cmp(&(right.column, right.path)),
@@ -33,10 +33,9 @@ pub(crate) fn merge_rows(one: &[u8], other: &[u8], out: &mut Vec<u8>) -> Option<
         let second = if order.is_ge() { std::mem::replace(&mut right, other.cells.next()) } else { None };
         let Some(cell) = newer(first, second) else { return one.cells.end(other.cells.end(())?) };
         if cell.path.is_none() {
-            whole = Some(cell);
+            whole = Some((cell.column, cell.version));
         }
-        let is_replaced = whole.is_some_and(|whole| whole.column == cell.column && cell.version < whole.version);
-        if !is_replaced && is_kept(&cell) {
+        if !whole.is_some_and(|whole| cell.is_replaced_by(whole)) && is_kept(&cell) {
             cell.put(out);
         }
     }

@@ -1,7 +1,7 @@
 //! Removes what no reader can see any more: tombstones, and deleted and expired cells.
 
 use super::deletions::{Deletions, Record, Retained};
-use super::{Cell, Header, MICROS_PER_SECOND, StoredRow, clustering_of, hlc_of};
+use super::{Cell, Header, MICROS_PER_SECOND, StoredRow, Undecodable, clustering_of, hlc_of};
 use protocol::{Bytes, HEADER};
 use smallvec::SmallVec;
 
@@ -16,14 +16,18 @@ pub(crate) fn is_void(header: &Header<'_>, name: &[u8], value: &[u8]) -> bool {
     check().unwrap_or(false)
 }
 
-/// What remains of an entry at `horizon`. A value that cannot be decoded is kept.
-pub(crate) fn purge(header: &Header<'_>, name: &[u8], value: &Bytes, horizon: u64) -> Option<Bytes> {
-    let purged = match clustering_of(name) {
-        Some(clustering) => header.covering(clustering).and_then(|outer| purge_row(value, outer, horizon)),
-        None if name == HEADER => Header::open(Some(value)).and_then(|header| header.purge(horizon)),
-        None => None,
-    };
-    purged.unwrap_or_else(|| Some(value.clone()))
+/// What remains of an entry at `horizon`, if anything.
+pub(crate) fn purge(
+    header: &Header<'_>,
+    name: &[u8],
+    value: &Bytes,
+    horizon: u64,
+) -> Result<Option<Bytes>, Undecodable> {
+    match clustering_of(name) {
+        Some(clustering) => purge_row(value, header.covering(clustering).ok_or(Undecodable)?, horizon),
+        None if name == HEADER => Header::open(Some(value)).and_then(|header| header.purge(horizon)).ok_or(Undecodable),
+        None => Err(Undecodable),
+    }
 }
 
 /// The lowest horizon at which `cell` can be dropped. Older versions of it must have been merged by then.
@@ -36,22 +40,42 @@ fn end_of(cell: &Cell<'_>, deletions: [Deletions<'_>; 2]) -> Option<u64> {
     Some(expiry.saturating_mul(MICROS_PER_SECOND).max(merged))
 }
 
-/// The inner `None` means that nothing remains; the outer, that the row cannot be decoded.
-fn purge_row(value: &Bytes, outer: Deletions<'_>, horizon: u64) -> Option<Option<Bytes>> {
-    let mut row = StoredRow::open(value)?;
+fn purge_row(value: &Bytes, outer: Deletions<'_>, horizon: u64) -> Result<Option<Bytes>, Undecodable> {
+    let row = StoredRow::open(value).ok_or(Undecodable)?;
     let is_kept = |cell: &Cell<'_>| end_of(cell, [row.deletions, outer]).is_none_or(|end| end > horizon);
     let records: Vec<Record> = row.deletions.retained().filter(|of| of.end() > horizon).map(Retained::encode).collect();
     let deletions = Deletions { plain: row.deletions.plain.filter(|at| hlc_of(at) >= horizon), records: &records };
-    let live = row.live.filter(is_kept);
+    // The rest of the row may be merged later.
+    retain(value, row, deletions, is_kept, |key_as_written| hlc_of(key_as_written.version) >= horizon)
+}
+
+/// `row`, which is stored as `value`, with only `deletions` and the cells for which `is_kept` holds; `None` if nothing
+/// remains. A clustering value as written goes with the rest of its row, unless it `stays_alone`.
+pub(super) fn retain(
+    value: &Bytes,
+    row: StoredRow<'_>,
+    deletions: Deletions<'_>,
+    is_kept: impl Fn(&Cell<'_>) -> bool,
+    stays_alone: impl Fn(&Cell<'_>) -> bool,
+) -> Result<Option<Bytes>, Undecodable> {
+    let mut cells = row.cells;
+    let mut is_unchanged = deletions == row.deletions;
+    let mut remains = !deletions.is_empty();
+    for cell in row.live.into_iter().chain(&mut cells) {
+        let is_kept = is_kept(&cell);
+        is_unchanged &= is_kept;
+        remains |= is_kept && (!cell.is_key_as_written() || stays_alone(&cell));
+    }
+    cells.end(()).ok_or(Undecodable)?;
+    if !remains || is_unchanged {
+        return Ok(remains.then(|| value.clone()));
+    }
     let mut out = Vec::with_capacity(value.len());
-    StoredRow::put_head(deletions, live, &mut out);
-    let mut remains = live.is_some() || !deletions.is_empty();
-    for cell in row.cells.by_ref().filter(is_kept) {
-        // A clustering value as written goes with the rest of its row.
-        remains |= !cell.is_key_as_written() || hlc_of(cell.version) >= horizon;
+    StoredRow::put_head(deletions, row.live.filter(&is_kept), &mut out);
+    for cell in row.cells.filter(&is_kept) {
         cell.put(&mut out);
     }
-    row.cells.end(remains.then(|| if out.len() == value.len() { value.clone() } else { out.into() }))
+    Ok(Some(out.into()))
 }
 
 /// The lowest horizon at which an entry is worth purging: when all of a row can be dropped, or a quarter of its bytes.

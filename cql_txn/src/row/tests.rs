@@ -85,10 +85,8 @@ fn header(partition: &MemoryPartition) -> Header<'_> {
 fn read(partition: &MemoryPartition, now: u64) -> Seen {
     let header = header(partition);
     let row = |key: &'static [u8]| {
-        let row = match partition.0.get(&name_of(key)[..]) {
-            Some(value) => Row::open(&header, key, value, now).unwrap(),
-            None => Row::absent(&header, key, now).unwrap(),
-        };
+        let value = partition.0.get(&name_of(key)[..]).map(|value| &**value);
+        let row = Row::of_entry(&header, key, value, now).unwrap();
         let live = row.liveness().map(|live| Cell { column: LIVENESS, ..live });
         let cells = live.into_iter().chain(row.cells(0)).chain(row.cells(1)).map(|cell| {
             let [path, value] = [cell.path, cell.value].map(|bytes| bytes.map(<[u8]>::to_vec));

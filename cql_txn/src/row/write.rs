@@ -88,6 +88,19 @@ impl CellWrite {
     }
 }
 
+impl From<&Cell<'_>> for CellWrite {
+    /// The write that stores `cell` with its write time and expiry.
+    fn from(cell: &Cell<'_>) -> Self {
+        Self {
+            column: cell.column,
+            path: cell.path.map(Vec::from),
+            value: cell.value.map(Vec::from),
+            shown: Some(cell.write_time()),
+            expiry: cell.expiry,
+        }
+    }
+}
+
 impl Write {
     /// Encodes the write in the format that has the number of its plan's version.
     pub(crate) fn encode(&self, format: u8) -> Vec<u8> {
@@ -108,6 +121,13 @@ impl Write {
 }
 
 impl RowWrite {
+    /// Sets the liveness marker, with the write time and expiry of `live`.
+    pub(super) fn set_liveness(&mut self, live: &Cell<'_>) {
+        self.live = true;
+        self.live_expiry = live.expiry;
+        self.live_shown = Some(live.write_time());
+    }
+
     fn put(&self, out: &mut Vec<u8>) {
         put_bytes(out, &self.clustering);
         let (expiry, shown) = if self.live { (self.live_expiry, self.live_shown) } else { (None, None) };

@@ -3,18 +3,20 @@
 //! Its writes do not depend on stored data, because replicas resolve them by timestamp. As in Cassandra, only list edits
 //! by index or value read first. The caller of a plan with conditions orders it against the partition's other such plans.
 
+use super::edits::{Edit, ElementWrite, ListEnds};
 use super::returned;
 use super::slots::Slots;
 use crate::check::Checker;
-use crate::plan::{Assigned, ColumnRef, Op, Part, Plan, PlanColumn, PlanWrite, ReadMode, Value, WriteKind, fetched_of};
+use crate::plan::{
+    Assigned, ColumnRef, Op, Part, Plan, PlanColumn, PlanWrite, ReadMode, Slice, Value, WriteKind, fetched_of,
+};
 use crate::row::Cell;
 use crate::row::by_timestamp::{CellChange, Grace, LIVENESS, PartitionChange, RangeChange};
 use cql_value::error::{At, Error};
-use cql_value::{ListPath, Type, add, entries};
+use cql_value::{Type, add};
 use protocol::{Blob, Bytes, Hlc, Key, SizeLimits, Timestamp};
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
-
-const MALFORMED: &str = "the value does not fit the type of the column";
 
 /// The changes of a statement, by the index of their key, and its result.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -23,8 +25,21 @@ pub struct Executed {
     pub changes: BTreeMap<usize, PartitionChange>,
     /// For [`crate::decode_result`].
     pub result: Blob,
-    /// The write time of the changes, unless a statement has USING TIMESTAMP.
-    pub default_timestamp: Option<i64>,
+    /// What has made the changes.
+    pub origin: WriteOrigin,
+}
+
+/// The plan that has made some changes, and its times. The batch log needs them for the partitions that Accord serves.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct WriteOrigin {
+    /// The body of the plan.
+    pub plan: Blob,
+    /// When it ran.
+    pub at: Timestamp,
+    /// The write time of its statements without USING TIMESTAMP.
+    pub timestamp: i64,
+    /// Whether any of its statements has USING TIMESTAMP.
+    pub has_own_timestamps: bool,
 }
 
 /// Executes `body` on the `data` that [`protocol::Semantics::read`] returned for each of its keys. `timestamp` is the
@@ -53,14 +68,14 @@ fn run(
 ) -> Result<Executed, Error> {
     let plan = Plan::decode(&body.bytes, body.version).ok_or_else(|| super::unreadable(body))?;
     let slots = Slots::open(&plan, data, at)?;
+    // The flag keeps the paths of list elements apart from those of the node's other statements.
+    let at = if is_conditional { Timestamp::new(at.epoch(), Hlc(timestamp.cast_unsigned()), 1, at.node()) } else { at };
     let mut builder = Builder {
         plan: &plan,
         slots: &slots,
-        // The flag keeps the paths of list elements apart from those of the node's other statements.
-        at: if is_conditional { Timestamp::new(at.epoch(), Hlc(timestamp.cast_unsigned()), 1, at.node()) } else { at },
         timestamp,
         is_conditional,
-        added: 0,
+        ends: ListEnds::new(at),
         changes: BTreeMap::new(),
         warnings: Vec::new(),
     };
@@ -78,8 +93,9 @@ fn run(
     }
     let result = returned::result(&plan, &slots, is_applied, &builder.warnings)
         .map_err(|failure| failure.into_error(SizeLimits::LARGE))?;
-    let default_timestamp = plan.steps.writes.iter().all(|write| write.shown.is_none()).then_some(timestamp);
-    Ok(Executed { changes: builder.changes, result, default_timestamp })
+    let has_own_timestamps = plan.steps.writes.iter().any(|write| write.shown.is_some());
+    let origin = WriteOrigin { plan: body.clone(), at, timestamp, has_own_timestamps };
+    Ok(Executed { changes: builder.changes, result, origin })
 }
 
 /// Whether the plan has writes.
@@ -95,12 +111,10 @@ pub fn rows_wanted(body: &Blob) -> Option<u32> {
 struct Builder<'p> {
     plan: &'p Plan<'p>,
     slots: &'p Slots<'p>,
-    at: Timestamp,
     timestamp: i64,
     /// Whether it runs a statement with IF on a quorum table.
     is_conditional: bool,
-    /// The number of list elements that the plan has added.
-    added: i32,
+    ends: ListEnds,
     changes: BTreeMap<usize, PartitionChange>,
     warnings: Vec<String>,
 }
@@ -135,10 +149,8 @@ impl<'p> Builder<'p> {
     fn write(&mut self, write: &'p PlanWrite<'p>, checker: &Checker<'_>) -> Result<(), Error> {
         let (plan, timestamp) = (self.plan, write.shown.unwrap_or(self.timestamp));
         let expiry = write.expiry(self.slots.now);
-        // In a batch with IF, Cassandra dates partition and range deletions just before the batch's writes.
-        let is_clustered_row = write.kind == WriteKind::DeleteRow && !write.clustering.is_empty();
-        let deleted_at = timestamp - i64::from(self.is_conditional && !is_clustered_row);
-        let range = |start: &[u8], end| RangeChange { start: start.to_vec(), end, timestamp: deleted_at };
+        let deleted_at = timestamp - i64::from(plan.steps.is_dated_before_writes(write));
+        let range = |(start, end)| RangeChange { start, end, timestamp: deleted_at };
         match write.kind {
             WriteKind::Update => {}
             WriteKind::Insert => {
@@ -149,11 +161,9 @@ impl<'p> Builder<'p> {
                 let row = self.change(write).row(&write.clustering);
                 row.deleted = row.deleted.max(Some(deleted_at));
             }
-            WriteKind::DeletePartition => self.change(write).ranges.push(range(&[], None)),
+            WriteKind::DeletePartition => self.change(write).ranges.push(range((Vec::new(), None))),
             WriteKind::DeleteFound(read) => {
-                // The empty clustering key is the static row.
-                let slices = plan.steps.reads[read].slices.iter();
-                let ranges = slices.map(|slice| range(slice.start().max(&[0]), slice.end().map(Vec::from)));
+                let ranges = plan.steps.reads[read].slices.iter().map(Slice::deleted_range).map(range);
                 self.change(write).ranges.extend(ranges);
             }
         }
@@ -198,9 +208,8 @@ impl<'p> Builder<'p> {
         mut cells: Cells<'_>,
     ) -> Result<(), String> {
         let (ty, operand) = (&column.ty, if let Value::Bytes(bytes) = &assigned.value { Some(&**bytes) } else { None });
-        let list = |builder: &Self, cells: &Cells<'_>| builder.list(write, column, assigned.column, cells.out);
-        match (assigned.op, operand) {
-            (Op::KeepKey, _) => {
+        match assigned.op {
+            Op::KeepKey => {
                 // An existing row keeps its spelling. That needs this write's timestamp, to survive the same deletions.
                 let stored = assigned.read.and_then(|read| self.slots.rows(read).next());
                 let spelling = stored.map_or(operand, |row| row.values().next().flatten());
@@ -213,58 +222,42 @@ impl<'p> Builder<'p> {
                     "a value that is computed from a row needs a table with transactional_mode = 'full'".to_owned()
                 );
             }
-            (Op::Delete, _) => cells.put(None, None),
-            (Op::Set, _) if !ty.is_open() => cells.put(None, operand.map(Vec::from)),
-            _ if !ty.is_open() => {
+            _ if ty.is_open() => self.edit(write, column, assigned, operand, cells)?,
+            Op::Delete => cells.put(None, None),
+            Op::Set => cells.put(None, operand.map(Vec::from)),
+            _ => {
                 return Err(
                     "arithmetic needs a transactional table; here, compute the new value in the client".to_owned()
                 );
-            }
-            (Op::Set, _) => {
-                // An overwrite deletes only older elements, so two overwrites at one timestamp add up.
-                Cells { timestamp: cells.timestamp.saturating_sub(1), out: cells.out, ..cells }.put(None, None);
-                operand.map_or(Ok(()), |value| self.add(ty, value, false, &mut cells))?;
-            }
-            (Op::Add | Op::Prepend | Op::Subtract, None) => {}
-            (Op::Add | Op::Prepend, Some(value)) => self.add(ty, value, assigned.op == Op::Prepend, &mut cells)?,
-            (Op::Subtract, Some(value)) => {
-                let mut removed = entries(value, 1).ok_or(MALFORMED)?;
-                removed.sort_unstable();
-                let paths: Vec<Vec<u8>> = if let Type::List(_) = ty {
-                    let found = list(self, &cells).into_iter();
-                    found
-                        .filter(|(_, value)| removed.binary_search(&&value[..]).is_ok())
-                        .map(|(path, _)| path)
-                        .collect()
-                } else {
-                    removed.iter().map(|key| ty.key_path(key)).collect::<Option<_>>().ok_or(MALFORMED)?
-                };
-                paths.into_iter().for_each(|path| cells.put(Some(path), None));
-            }
-            (Op::Put, _) => {
-                let (path, key): (_, &[u8]) = match (ty, &assigned.part) {
-                    (Type::List(_), Part::Element(index)) => (nth(list(self, &cells), index)?, &[]),
-                    (_, Part::Element(key)) => (ty.key_path(key).ok_or(MALFORMED)?, key),
-                    (_, Part::Field(number)) => (number.to_be_bytes().to_vec(), &[]),
-                    (_, Part::Whole) => return Err(MALFORMED.to_owned()),
-                };
-                cells.put(Some(path), operand.map(|value| ty.pack_element(key, value)));
             }
         }
         Ok(())
     }
 
-    fn add(&mut self, ty: &Type, value: &[u8], in_front: bool, cells: &mut Cells<'_>) -> Result<(), String> {
-        let elements = ty.split(value).ok_or(MALFORMED)?;
-        let first = self.added;
-        self.added += elements.len() as i32;
-        for (index, element) in (0..).zip(elements) {
-            let path = match ty {
-                Type::List(_) if in_front => ListPath::Prepended(self.at, index - self.added).encode(),
-                Type::List(_) => ListPath::Appended(self.at, first + index).encode(),
-                _ => element.path,
-            };
-            cells.put(Some(path), Some(ty.pack_element(element.key, element.value)));
+    /// Applies an assignment to a non-frozen collection or user type.
+    fn edit(
+        &mut self,
+        write: &PlanWrite<'_>,
+        column: &PlanColumn<'_>,
+        assigned: &Assigned<'_>,
+        operand: Option<&[u8]>,
+        mut cells: Cells<'_>,
+    ) -> Result<(), String> {
+        let ty = &column.ty;
+        let list = OnceCell::new();
+        let visible = || {
+            let list = list.get_or_init(|| self.list(write, column, assigned.column, cells.out));
+            list.iter().map(|(path, value)| (&path[..], &value[..]))
+        };
+        let mut ends = self.ends;
+        let edit = Edit::of(ty, (assigned.op, &assigned.part, operand), &mut ends, visible)?;
+        self.ends = ends;
+        let Some(Edit { clears_before, elements }) = edit else { return Ok(()) };
+        if let Some(before) = clears_before {
+            Cells { timestamp: cells.timestamp.saturating_sub(before.into()), out: cells.out, ..cells }.put(None, None);
+        }
+        for ElementWrite { path, key, value } in elements {
+            cells.put(Some(path), value.map(|value| ty.pack_element(key, value)));
         }
         Ok(())
     }
@@ -297,14 +290,5 @@ impl<'p> Builder<'p> {
         let deleted = all.first().filter(|first| first.path.is_none()).map(|first| first.timestamp);
         let live = all.into_iter().filter(|cell| Some(cell.timestamp) > deleted);
         live.filter_map(|cell| Some((cell.path?, cell.value?.into_owned()))).collect()
-    }
-}
-
-/// The path of the list element with this index.
-fn nth(mut list: Vec<(Vec<u8>, Vec<u8>)>, index: &[u8]) -> Result<Vec<u8>, String> {
-    let index = i32::from_be_bytes(index.try_into().map_err(|_| MALFORMED)?);
-    match usize::try_from(index).ok().filter(|index| *index < list.len()) {
-        Some(index) => Ok(list.swap_remove(index).0),
-        None => Err(format!("list index {index} is out of range")),
     }
 }

@@ -105,10 +105,7 @@ impl Reading<'_> {
     fn put_stored(&self, rows: &mut dyn PartitionReader, out: &mut Vec<u8>) -> Option<usize> {
         let Some(clustering) = self.read.slices.first().map(Slice::start) else { return Some(0) };
         let entry = rows.get(&name_of(clustering));
-        let row = match &entry {
-            Some(value) => Row::open(&self.header, clustering, value, self.now)?,
-            None => Row::absent(&self.header, clustering, self.now)?,
-        };
+        let row = Row::of_entry(&self.header, clustering, entry.as_deref(), self.now)?;
         put_bytes(out, clustering);
         for column in self.read.columns.iter() {
             let (what, index) = fetched_of(column);
@@ -121,7 +118,7 @@ impl Reading<'_> {
                 _ => put_cells(cells.take(1).filter(|cell| cell.path.is_none()), out),
             }
         }
-        Some(1)
+        row.end(1)
     }
 
     /// Appends the row of a [`ReadMode::Retained`] read, if any, and returns the number of rows.
@@ -138,7 +135,11 @@ impl Reading<'_> {
         let has_statics = table.clustering_count > 0;
         let fetches_statics = read.columns.iter().any(|column| table.columns[fetched_of(column).1].is_static);
         let mut entry = if has_statics && fetches_statics { rows.get(SOLE_ENTRY) } else { None };
-        let (mut count, is_cut) = self.put_rows(rows, self.statics(entry.as_deref())?, out)?;
+        let statics = self.statics(entry.as_deref())?;
+        let (mut count, is_cut) = self.put_rows(rows, statics.as_ref(), out)?;
+        if let Some(statics) = &statics {
+            statics.end(())?;
+        }
         if count == 0 && has_statics {
             let is_whole = read.mode == ReadMode::Select && read.slices.contains(&Slice::Prefix(Cow::Borrowed(&[])));
             if is_whole && !fetches_statics {
@@ -148,9 +149,12 @@ impl Reading<'_> {
                 let has_value = |column| statics.values(table.columns[fetched_of(column).1].id).next().is_some();
                 read.mode != ReadMode::Select && read.columns.iter().any(has_value)
             };
-            if let Some(statics) = self.statics(entry.as_deref())?.filter(|statics| is_whole || is_tested(statics)) {
-                self.put_row(&statics, Some(&statics), out);
-                count = 1;
+            if let Some(statics) = self.statics(entry.as_deref())? {
+                if is_whole || is_tested(&statics) {
+                    self.put_row(&statics, Some(&statics), out);
+                    count = 1;
+                }
+                statics.end(())?;
             }
         }
         Some((count, is_cut))
@@ -159,14 +163,17 @@ impl Reading<'_> {
     /// The static row, if it has a value.
     fn statics<'r>(&'r self, entry: Option<&'r [u8]>) -> Option<Option<Row<'r>>> {
         let Some(entry) = entry else { return Some(None) };
-        Some(Some(Row::open(&self.header, &[], entry, self.now)?).filter(|row| row.exists_without(self.dropped)))
+        let row = Row::open(&self.header, &[], entry, self.now)?;
+        let exists = row.exists_without(self.dropped);
+        row.end(())?;
+        Some(exists.then_some(row))
     }
 
     /// Appends the rows in the read's slices. Returns their number, and whether the budget left one out.
     fn put_rows(
         &self,
         rows: &mut dyn PartitionReader,
-        statics: Option<Row<'_>>,
+        statics: Option<&Row<'_>>,
         out: &mut Vec<u8>,
     ) -> Option<(usize, bool)> {
         let Self { read, table, .. } = self;
@@ -184,12 +191,12 @@ impl Reading<'_> {
             if is_live && !is_static && self.term.is_none_or(|term| term.is_in(self.key, &row)) {
                 is_cut = count > 0 && read.budget.is_some_and(|budget| out.len() - start >= budget as usize);
                 if is_cut {
-                    return Some(false);
+                    return row.end(false);
                 }
-                self.put_row(&row, statics.as_ref(), out);
+                self.put_row(&row, statics, out);
                 count += 1;
             }
-            Some(count < limit && out.len() <= ReadOk::BYTES_MAX)
+            row.end(count < limit && out.len() <= ReadOk::BYTES_MAX)
         };
         let mut goes_on = Some(limit > 0);
         let mut slices = read.slices.iter();

@@ -37,14 +37,21 @@ impl Batch {
     }
 }
 
+/// The data of a guard that cannot be decoded.
+const UNREADABLE: &[u8] = &[0];
+
 /// The stored step if `key` is the guard; otherwise nothing.
 pub(super) fn read(key: &Key, rows: &mut dyn PartitionReader) -> Vec<u8> {
-    let mut stored = || {
-        let entry = rows.get(&name_of(&[]))?;
-        let row = Row::open(&Header::open(None)?, &[], &entry, 0)?;
-        row.values(STEP_COLUMN).next()?.value.map(Vec::from)
+    if key.table != GUARDS_TABLE {
+        return Vec::new();
+    }
+    let entry = rows.get(&name_of(&[]));
+    let stored = || {
+        let row = Row::of_entry(&Header::open(None)?, &[], entry.as_deref(), 0)?;
+        let step = row.values(STEP_COLUMN).next().and_then(|cell| cell.value);
+        row.end(step.unwrap_or_default())
     };
-    if key.table == GUARDS_TABLE { stored().unwrap_or_default() } else { Vec::new() }
+    stored().unwrap_or(UNREADABLE).to_vec()
 }
 
 pub(super) fn execute(body: &Blob, data: &[(Key, Bytes)]) -> Execution {
@@ -59,6 +66,9 @@ fn run(body: &[u8], data: &[(Key, Bytes)]) -> Option<Execution> {
         if key.table != GUARDS_TABLE {
             writes.push((key.clone(), Bytes::copy_of(from.bytes()?)));
             continue;
+        }
+        if **stored == *UNREADABLE {
+            return Some(reject(&Error::server("the guard of the change of mode cannot be decoded")));
         }
         if Reader(stored).u64() > Some(step) {
             return Some(reject(&Error::invalid(At::NOWHERE, "a later step of the change of mode has begun")));
@@ -87,5 +97,13 @@ mod tests {
         let (_, claim) = Batch::default().transaction(3, key.table, 5);
         let writes = execute(&claim, &[(guard, Bytes::default())]).writes;
         assert_eq!(*writes[0].1, [2, 0, 0, 0, 1, 0, 0, 1, 8, 0, 0, 0, 0, 0, 0, 0, 5]);
+    }
+
+    #[test]
+    fn a_guard_that_cannot_be_decoded_lets_no_step_write() {
+        let (keys, claim) = Batch::default().transaction(3, TableId(64), 5);
+        let rows = protocol::MemoryPartition([(Bytes::copy_of(&name_of(&[])), Bytes::copy_of(&[2, 0, 0, 0]))].into());
+        let data = read(&keys[0], &mut &rows);
+        assert_eq!(execute(&claim, &[(keys[0].clone(), data.into())]).writes, []);
     }
 }

@@ -4,7 +4,7 @@ use super::CqlSemantics;
 use crate::once::{self, REQUESTS_TABLE};
 use crate::register::{self, REGISTERS_TABLE};
 use crate::roles::ROLES_TABLE;
-use crate::row::{self, Header};
+use crate::row::{self, Header, Undecodable};
 use crate::version1;
 use cql_schema::index_terms::Definition;
 use cql_schema::{SCHEMA_TABLE, SchemaLog, stored_version};
@@ -60,9 +60,24 @@ impl RowFormat for CqlSemantics {
             ROLES_TABLE => greater(one, other, stored_version),
             REQUESTS_TABLE => greater(one, other, once::expiry),
             REGISTERS_TABLE => register::merge(one, other),
-            _ => row::merge(name, one, other).map(Bytes::from),
+            _ => row::merge(name, one, other).map(Bytes::from).or_else(|| {
+                let is_damaged = row::has_known_format(one) && row::has_known_format(other);
+                is_damaged.then(|| row::keep_both(name, one, other))
+            }),
         };
-        merged.ok_or_else(|| UnknownFormat(format!("a stored row of table {}", table.0)))
+        merged.ok_or_else(|| unknown_row(table))
+    }
+
+    fn check(&self, table: TableId, name: &[u8], value: &[u8]) -> Result<(), UnknownFormat> {
+        let is_decodable = match table {
+            SCHEMA_TABLE => SchemaLog::open(value).is_some(),
+            ROLES_TABLE => stored_version(value).is_some(),
+            REQUESTS_TABLE | REGISTERS_TABLE => expiry(table, value).is_some(),
+            // These are writes and gaps, which the feed decodes.
+            protocol::CHANGES_TABLE => true,
+            _ => row::check_entry(name, value).is_ok(),
+        };
+        if is_decodable { Ok(()) } else { Err(unknown_row(table)) }
     }
 
     fn merge_in_place(
@@ -99,7 +114,9 @@ impl RowFormat for CqlSemantics {
 
     fn purge<'h>(&self, table: TableId, header: Option<&'h [u8]>, horizon: Hlc) -> Purge<'h> {
         match header_of(table, header) {
-            Some(header) => Box::new(move |name, value| row::purge(&header, name, value, horizon.0)),
+            Some(header) => Box::new(move |name, value| {
+                row::purge(&header, name, value, horizon.0).unwrap_or_else(|Undecodable| Some(value.clone()))
+            }),
             None => Box::new(move |_, value| {
                 let is_expired = expiry(table, value).is_some_and(|at| at <= horizon.0);
                 (!is_expired).then(|| value.clone())
@@ -120,6 +137,10 @@ impl RowFormat for CqlSemantics {
         };
         due.map(|due| Hlc(due.max(purged.0.saturating_add(1))))
     }
+}
+
+fn unknown_row(table: TableId) -> UnknownFormat {
+    UnknownFormat(format!("a stored row of table {}", table.0))
 }
 
 /// Whether `table` is a user table.

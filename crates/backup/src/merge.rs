@@ -86,7 +86,7 @@ impl Merge {
         Ok(())
     }
 
-    /// The next entry, or `None` if a page is wanted first. Fails if two values cannot be merged.
+    /// The next entry, or `None` if a page is wanted first. Fails if a value cannot be decoded.
     pub fn next(&mut self, rules: &mut Rules<'_>) -> Result<Option<(EntryPosition, Bytes)>, String> {
         loop {
             // The next page of that source may start below every entry that is known.
@@ -118,8 +118,8 @@ impl Merge {
         let mut merged = None::<Bytes>;
         let mut last = None;
         let mut holders = Vec::with_capacity(4);
-        for source in
-            self.sources.values_mut().filter(|source| source.queue.front().is_some_and(|piece| piece.at == *at))
+        for (node, source) in
+            self.sources.iter_mut().filter(|(_, source)| source.queue.front().is_some_and(|piece| piece.at == *at))
         {
             let value = source.queue.pop_front().map(|piece| piece.bytes);
             holders.push(source);
@@ -128,7 +128,15 @@ impl Merge {
                 continue;
             }
             last = value;
-            merged = match (merged, last.as_ref().and_then(|value| (rules.screen)(at, value))) {
+            let screened = last.as_ref().and_then(|value| (rules.screen)(at, value));
+            if screened.as_ref().is_some_and(|value| rules.format.check(at.key.table, &at.name, value).is_err()) {
+                return Err(format!(
+                    "node {} has a row that cannot be decoded, in table {} at token {}; if all nodes run the release of \
+                     this program, rebuild that node",
+                    node.0, at.key.table.0, at.key.routing.token.0
+                ));
+            }
+            merged = match (merged, screened) {
                 (Some(one), Some(other)) => {
                     Some(rules.format.merge(at.key.table, &at.name, &one, &other).map_err(|error| error.to_string())?)
                 }
@@ -153,6 +161,8 @@ mod tests {
     use proptest::prelude::*;
     use protocol::{Entry, Purge, TableId, Timestamp, Token, UnknownFormat};
 
+    const DAMAGED: u8 = 99;
+
     /// A value is one byte, and the higher wins. A header deletes the values up to its own.
     struct Highest;
 
@@ -167,6 +177,10 @@ mod tests {
 
         fn merge(&self, _: TableId, _: &[u8], one: &[u8], other: &[u8]) -> Result<Bytes, UnknownFormat> {
             Ok(Bytes::copy_of(one.max(other)))
+        }
+
+        fn check(&self, _: TableId, _: &[u8], value: &[u8]) -> Result<(), UnknownFormat> {
+            if value == [DAMAGED] { Err(UnknownFormat(String::new())) } else { Ok(()) }
         }
 
         fn purge<'h>(&self, _: TableId, header: Option<&'h [u8]>, _: Hlc) -> Purge<'h> {
@@ -224,6 +238,18 @@ mod tests {
                 prop_assert_eq!(found, expected);
             }
         }
+
+    #[test]
+    fn a_value_that_cannot_be_decoded_fails_the_stream_and_names_its_node() {
+        let replicas = [1, DAMAGED].map(|value| Replica::from([((7, Some(1)), value)]));
+        let mut merge = merge_of(2, None);
+        for (node, fetch) in merge.wanted() {
+            merge.take(node, page(&replicas[node.0 as usize], &fetch, 1)).unwrap();
+        }
+        let mut rules = Rules { format: &Highest, horizon: Hlc(0), screen: &mut |_, value| Some(value.clone()) };
+        let error = merge.next(&mut rules).unwrap_err();
+        assert!(error.starts_with("node 1 has a row that cannot be decoded, in table 64 at token 7"), "{error}");
+    }
 
     #[test]
     fn pages_that_go_backwards_or_nowhere_are_refused() {

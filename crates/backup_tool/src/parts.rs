@@ -41,12 +41,21 @@ pub(super) struct Screen {
     auditor: Option<(Arc<Policy>, Auditor)>,
     clock: Clock,
     invalid: u64,
+    /// For a salvage, the number of copies of rows that it has left out because they cannot be decoded.
+    undecodable: Option<u64>,
 }
 
 impl Screen {
     /// For the schema and the roles, of which nothing is purged.
     pub(super) fn of_registers() -> Self {
-        Self { format: &node::LANGUAGE, horizon: Hlc(0), auditor: None, clock: Clock::start(), invalid: 0 }
+        Self {
+            format: &node::LANGUAGE,
+            horizon: Hlc(0),
+            auditor: None,
+            clock: Clock::start(),
+            invalid: 0,
+            undecodable: None,
+        }
     }
 
     pub(super) fn new(stage: Stage, manifest: &Manifest, policy: Option<&Arc<Policy>>) -> Self {
@@ -60,10 +69,23 @@ impl Screen {
         Self { format: &quorum::Format, horizon, auditor, ..screen }
     }
 
+    /// Goes on without a copy that cannot be decoded, because a salvage cannot wait for its node to be rebuilt.
+    pub(super) fn salvaging(self) -> Self {
+        Self { undecodable: Some(0), ..self }
+    }
+
     /// See [`Merge::next`].
     pub(super) fn next(&mut self, merge: &mut Merge) -> Result<Option<(EntryPosition, Bytes)>, Error> {
         let mut screen = |at: &EntryPosition, value: &Bytes| {
-            let Some((policy, auditor)) = &mut self.auditor else { return Some(value.clone()) };
+            let Some((policy, auditor)) = &mut self.auditor else {
+                if let Some(count) = &mut self.undecodable
+                    && self.format.check(at.key.table, &at.name, value).is_err()
+                {
+                    *count += 1;
+                    return None;
+                }
+                return Some(value.clone());
+            };
             // The rows of a dropped table are not invalid.
             policy.rules(at.key.table)?;
             let valid = auditor.valid(self.clock.now().wall, &at.key, &at.name, value);
@@ -76,6 +98,11 @@ impl Screen {
     }
 
     pub(super) fn warn(&self) {
+        if let Some(count @ 1..) = self.undecodable {
+            eprintln!(
+                "warning: left out {count} copies of rows that cannot be decoded; writes that only they held are lost"
+            );
+        }
         let invalid = self.invalid;
         if invalid > 0 {
             eprintln!(

@@ -204,7 +204,8 @@ impl Remnant {
     async fn copy(&self, writer: &Writer, stage: Stage, manifest: &mut Manifest) -> Result<(), Error> {
         let Some((schema, topology)) = self.tables(stage) else { return Ok(()) };
         let mut merge = Merge::new(self.assign(stage, topology), None);
-        let mut screen = Screen::new(stage, manifest, self.policy.as_ref().filter(|_| stage == Stage::Hardened));
+        let mut screen =
+            Screen::new(stage, manifest, self.policy.as_ref().filter(|_| stage == Stage::Hardened)).salvaging();
         let mut parts = Parts::new(writer, stage, schema);
         while !parts.is_over() {
             parts.add(self.next(stage, &mut merge, &mut screen).await?, manifest).await?;

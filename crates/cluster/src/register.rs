@@ -222,6 +222,13 @@ impl<L: RowFormat> RowFormat for WithMetadata<L> {
         }
     }
 
+    fn check(&self, table: TableId, name: &[u8], value: &[u8]) -> Result<(), UnknownFormat> {
+        match table {
+            METADATA_TABLE => open(value).map(drop).ok_or_else(|| UnknownFormat("the cluster metadata".to_owned())),
+            _ => self.0.check(table, name, value),
+        }
+    }
+
     fn is_void_entry(&self, table: TableId, header: Option<&[u8]>, name: &[u8], value: &[u8]) -> bool {
         table != METADATA_TABLE && self.0.is_void_entry(table, header, name, value)
     }

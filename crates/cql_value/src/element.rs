@@ -44,6 +44,13 @@ impl ListPath {
         };
         [&[kind], at, &index.to_be_bytes()].concat()
     }
+
+    /// The path that the element at `path` would have if it had been added at `to`; `None` unless it was added at `from`.
+    pub fn moved(path: &[u8], from: Timestamp, to: Timestamp) -> Option<Vec<u8>> {
+        let index = i32::from_be_bytes(*path.last_chunk()?);
+        let end = [Self::Prepended, Self::Appended].into_iter().find(|end| end(from, index).encode() == path)?;
+        Some(end(to, index).encode())
+    }
 }
 
 impl Type {

@@ -32,6 +32,10 @@ impl<P: Fn() -> Option<Arc<Policy>> + Send + Sync + 'static> RowFormat for Polic
         Ok(Format::merged_under(table, policy.as_ref().and_then(|policy| policy.rules(table)), name, one, other))
     }
 
+    fn check(&self, table: TableId, name: &[u8], value: &[u8]) -> Result<(), UnknownFormat> {
+        Format.check(table, name, value)
+    }
+
     fn purge<'h>(&self, table: TableId, header: Option<&'h [u8]>, horizon: Hlc) -> Purge<'h> {
         let Some(policy) = (self.0)().filter(|policy| policy.rules(table).is_some_and(Rules::has_custodian)) else {
             return Format.purge(table, header, horizon);

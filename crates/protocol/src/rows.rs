@@ -142,7 +142,14 @@ pub trait RowFormat: Send + Sync + 'static {
     fn split(&self, table: TableId, partition: &[u8]) -> Result<Vec<Entry>, UnknownFormat>;
 
     /// Merges two values of one entry. Must be commutative, associative and idempotent in what reads return.
+    ///
+    /// An error stops the node. If a value is only damaged, the result should instead keep both and fail [`Self::check`].
     fn merge(&self, table: TableId, name: &[u8], one: &[u8], other: &[u8]) -> Result<Bytes, UnknownFormat>;
+
+    /// Fails if reads cannot decode the entry. It is for callers that copy entries without reading them.
+    fn check(&self, _table: TableId, _name: &[u8], _value: &[u8]) -> Result<(), UnknownFormat> {
+        Ok(())
+    }
 
     /// Like [`Self::merge`], but replaces `one`. It need not allocate, because `scratch` may be overwritten.
     fn merge_in_place(
@@ -180,8 +187,8 @@ pub trait RowFormat: Send + Sync + 'static {
     /// Removes deleted data, expired data and tombstones below `horizon` from the entries of one partition.
     ///
     /// The returned function maps a name and value to what remains, or to `None` if nothing does. It keeps a value that
-    /// it cannot decode. It is called for the header itself only after it was called for all entries in the header's
-    /// [`Self::deleted_spans`], at the same horizon.
+    /// it cannot decode, so that reads go on failing. It is called for the header itself only after it was called for all
+    /// entries in the header's [`Self::deleted_spans`], at the same horizon.
     fn purge<'h>(&self, _table: TableId, _header: Option<&'h [u8]>, _horizon: Hlc) -> Purge<'h> {
         Box::new(|_, value| Some(value.clone()))
     }

@@ -4,3 +4,4 @@ mod administration_formats;
 mod element_formats;
 mod hardened_formats;
 mod messages;
+mod rows;

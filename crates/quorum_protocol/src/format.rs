@@ -2,6 +2,7 @@
 
 use crate::hardened::{Rules, envelope};
 use crate::query::Query;
+use cql_txn::by_timestamp::Undecodable;
 use cql_txn::{Storage, by_timestamp};
 use protocol::{
     Blob, Bytes, Entry, Execution, Hlc, Key, PartitionReader, Purge, RangeReader, RowFormat, Semantics, Span, TableId,
@@ -17,11 +18,10 @@ pub struct Format;
 impl Format {
     /// Merges two values of an entry. It never fails, so that no peer can stop a node by what it writes.
     pub fn merged(table: TableId, name: &[u8], one: &[u8], other: &[u8]) -> Bytes {
-        let merged = match Storage::is_hardened(table) {
-            true => envelope::merge(one, other),
-            false => by_timestamp::merge_entries(name, one, other),
-        };
-        merged.unwrap_or_else(|| Bytes::copy_of(one.max(other)))
+        if Storage::is_hardened(table) {
+            return envelope::merge(one, other).unwrap_or_else(|| Bytes::copy_of(one.max(other)));
+        }
+        by_timestamp::merge_entries(name, one, other).unwrap_or_else(|| by_timestamp::keep_both(name, one, other))
     }
 
     /// Like [`Self::merged`], but follows the revocations in `rules`.
@@ -68,6 +68,14 @@ impl RowFormat for Format {
         Ok(Self::merged(table, name, one, other))
     }
 
+    fn check(&self, table: TableId, name: &[u8], value: &[u8]) -> Result<(), UnknownFormat> {
+        let is_decodable = match Storage::is_hardened(table) {
+            true => envelope::is_valid(name, value),
+            false => by_timestamp::check_entry(name, value).is_ok(),
+        };
+        if is_decodable { Ok(()) } else { Err(UnknownFormat(format!("a stored row of table {}", table.0))) }
+    }
+
     fn indexer(&self, definition: &[u8]) -> Option<protocol::Indexer> {
         cql_txn::CqlSemantics.indexer(definition)
     }
@@ -82,7 +90,10 @@ impl RowFormat for Format {
                 let deleted = envelope::Deleted::new(None, header);
                 Box::new(move |name, value| deleted.purge(name, value))
             }
-            false => Box::new(move |name, value| by_timestamp::purge_entry(header, name, value, horizon.0)),
+            false => Box::new(move |name, value| {
+                let purged = by_timestamp::purge_entry(header, name, value, horizon.0);
+                purged.unwrap_or_else(|Undecodable| Some(value.clone()))
+            }),
         }
     }
 

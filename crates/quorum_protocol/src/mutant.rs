@@ -81,6 +81,8 @@ pub enum Mutant {
     CommitNotOverlaid,
     /// It takes rows that are newer than the commit that it has read.
     NewerRowsTaken,
+    /// In a batch with IF on a serial table, a deletion of the partition or a range covers the batch's own writes.
+    SerialDeletionHidesInsert,
     /// A change of mode copies a range from a majority of its replicas.
     CopyReadsMajority,
     /// It reads a range before the replicas have persisted the freeze.
@@ -115,6 +117,10 @@ pub enum Mutant {
     BatchRemovedEarly,
     /// A replay skips the tables that have become transactional.
     LateWriteSkipped,
+    /// A logged batch adds list elements to a transactional partition by its coordinator's time.
+    BatchAppendsOutOfOrder,
+    /// Its write to a transactional partition loses to a value whose write time lies in the future.
+    BatchLosesToFutureWrite,
     /// A local level counts the replicas of all data centres, but needs only as many as the local one requires.
     RemoteReplicaCounts,
     /// A refill merges a majority of all replicas, but not of its own data centre.

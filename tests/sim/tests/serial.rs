@@ -160,6 +160,40 @@ fn a_deletion_of_the_partition_spares_the_registers() {
 }
 
 #[test]
+fn the_writes_of_a_batch_with_a_condition_survive_its_deletion_of_the_partition_or_a_range() {
+    let inserted: &[[i64; 2]] = &[[1, 7]];
+    for (deletion, condition, expected) in [
+        ("", "IF a = 1", inserted),
+        ("AND c >= 0", "IF a = 1", inserted),
+        ("AND c = 1", "IF a = 1", &[]),
+        ("", "", &[]),
+        ("AND c >= 0", "", &[]),
+    ] {
+        // With a slow clock, the batch gets the lowest timestamp that may follow the last commit.
+        for lag in [0, 60].map(Micros::from_secs) {
+            let mut script = Script::new(None);
+            script.run(&swap("null", 1));
+            script.now.wall = script.now.wall - lag;
+            script.run(&format!(
+                "BEGIN BATCH DELETE a FROM t WHERE p = 1 AND c = 0 {condition}; DELETE FROM t WHERE p = 1 {deletion}; \
+                 INSERT INTO t (p, c, a) VALUES (1, 1, 7); APPLY BATCH"
+            ));
+            assert_eq!(script.run(ALL_ROWS), expected, "{deletion} {condition}");
+            assert!(is_applied(&script.run(&swap("null", 2))));
+        }
+    }
+}
+
+#[test]
+fn ordinary_seeds_notice_a_deletion_that_hides_the_writes_of_its_batch() {
+    let drawn = (0..40).map(|seed| Options::of_seed(seed, None));
+    let serial = drawn.filter(|options| options.table.is_some() && options.serial_operations > 0);
+    let mut violations = serial
+        .flat_map(|options| run(&Options { mutant: Some(Mutant::SerialDeletionHidesInsert), ..options }).violations);
+    assert!(violations.any(|violation| violation.what.contains("partition -10")));
+}
+
+#[test]
 fn a_writer_with_a_slow_clock_still_replaces_the_last_write() {
     let mut script = Script::new(None);
     script.run(&swap("null", 1));
@@ -297,6 +331,8 @@ fn conditions_hold_against_all_misbehaviours() {
     for path in [
         "conditions that held",
         "conditions that failed",
+        "serial batches that deleted a range",
+        "serial batches that deleted the partition",
         "serial reads",
         "serial pauses",
         "serial statements abandoned",

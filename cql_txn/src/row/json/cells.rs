@@ -46,11 +46,8 @@ pub(super) fn by_column<'a>(
 }
 
 impl<'a> ColumnCells<'a> {
-    /// Turns the cells into the value that a reader sees at the second `now`. Returns false if that is null.
-    pub(super) fn keep_live(&mut self, now: u64) -> bool {
-        for cell in self.whole.iter_mut().chain(&mut self.elements) {
-            cell.value.take_if(|_| cell.expiry.is_some_and(|expiry| expiry <= now));
-        }
+    /// Takes the cells for the column's whole value. Returns false if that is null.
+    pub(super) fn make_whole(&mut self) -> bool {
         self.replaces = true;
         if self.column.ty.is_open() {
             return self.content().is_none_or(|content| !content.is_empty());

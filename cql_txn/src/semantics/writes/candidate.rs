@@ -1,16 +1,15 @@
 //! The order of competing writes to one cell, which is Cassandra's.
 
-use crate::row::{Cell, CellWrite};
+use crate::row::{Cell, CellWrite, rank};
+use std::cmp::Ordering;
 
 /// A write timestamp in microseconds, widened so that there are values beyond every timestamp that a client can send.
 pub(super) type Time = i128;
 
-/// One write to a cell or collection element. The greatest wins: the higher timestamp, then a tombstone, then a value
-/// with a TTL, then the later expiry, then the greater bytes.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+/// One write to a cell or collection element. The one with the greatest [`rank`] wins.
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Candidate {
     pub(super) time: Time,
-    is_tombstone: bool,
     /// For a tombstone, until when it is retained.
     pub(super) expiry: Option<u64>,
     pub(super) value: Option<Vec<u8>>,
@@ -18,11 +17,24 @@ pub(super) struct Candidate {
     pub(super) is_timed: bool,
 }
 
+impl Ord for Candidate {
+    fn cmp(&self, other: &Self) -> Ordering {
+        let own = rank(self.time, self.expiry, self.value.as_deref());
+        own.cmp(&rank(other.time, other.expiry, other.value.as_deref())).then(self.is_timed.cmp(&other.is_timed))
+    }
+}
+
+impl PartialOrd for Candidate {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
 impl Candidate {
     /// A stored cell that holds `value`.
     pub(super) fn stored(cell: &Cell<'_>, value: Option<&[u8]>) -> Self {
         let (time, value) = (cell.write_time().into(), value.map(<[u8]>::to_vec));
-        Self { time, is_tombstone: value.is_none(), expiry: cell.expiry, value, is_timed: true }
+        Self { time, expiry: cell.expiry, value, is_timed: true }
     }
 
     /// Whether this write may replace the `stored` cell, whose retained tombstones reach up to `deleted`. A write
@@ -60,7 +72,7 @@ impl Stamp {
     pub(super) fn write(self, value: Option<&[u8]>) -> Candidate {
         let Self { time, is_timed, .. } = self;
         let expiry = if value.is_some() { self.expiry } else { self.is_retained.then_some(self.until) };
-        Candidate { time, is_tombstone: value.is_none(), expiry, value: value.map(<[u8]>::to_vec), is_timed }
+        Candidate { time, expiry, value: value.map(<[u8]>::to_vec), is_timed }
     }
 
     /// The newest write time of the stored data that a deletion with this stamp removes.

@@ -8,7 +8,8 @@
 use super::candidate::{Candidate, Deleted, Stamp, Time};
 use crate::plan::{Op, Part};
 use crate::row::{Cell, CellWrite, Retention};
-use cql_value::{ListPath, Type, entries};
+use crate::semantics::edits::{Edit, ElementWrite, ListEnds, MALFORMED};
+use cql_value::Type;
 use protocol::Timestamp;
 use std::collections::BTreeMap;
 
@@ -22,7 +23,6 @@ struct Written {
 
 pub(super) struct Elements<'t> {
     ty: &'t Type,
-    at: Timestamp,
     /// The stored elements and retained tombstones that were read, sorted by path.
     stored: Vec<Written>,
     /// The column's stored tombstone, or the one that a stored whole value implies.
@@ -36,8 +36,7 @@ pub(super) struct Elements<'t> {
     statement: usize,
     /// How far the current statement has deleted the whole column.
     statement_deleted: Option<Time>,
-    /// The numbers of list elements that the plan has prepended and appended.
-    added: (i32, i32),
+    ends: ListEnds,
     /// What the plan's deletions of the row or column remove.
     deleted: Deleted,
     /// The tombstone that the plan's overwrites and deletions of the column leave for later writes.
@@ -55,14 +54,13 @@ impl<'t> Elements<'t> {
     pub(super) fn new(ty: &'t Type, at: Timestamp, deleted: Deleted, blocked: Option<Time>) -> Self {
         Self {
             ty,
-            at,
             stored: Vec::new(),
             stored_tombstone: None,
             blocked,
             own: Vec::new(),
             statement: 0,
             statement_deleted: None,
-            added: (0, 0),
+            ends: ListEnds::new(at),
             deleted,
             tombstone: None,
             is_rewritten: false,
@@ -82,8 +80,8 @@ impl<'t> Elements<'t> {
                 (None, Some(whole)) => {
                     let elements = self.ty.split(whole).ok_or(MALFORMED)?;
                     self.stored.extend(elements.into_iter().map(|of| written(of.path, of.key, Some(of.value))));
-                    let tombstone = Retention { timestamp: timestamp.saturating_sub(1), until: end.min(until) };
-                    (self.stored_tombstone, self.is_rewritten) = (Some(tombstone), true);
+                    self.stored_tombstone = Some(cell.implied_tombstone(until));
+                    self.is_rewritten = true;
                 }
                 (Some(path), None) => self.stored.push(written(path.to_vec(), &[], None)),
                 (Some(path), Some(packed)) => {
@@ -115,24 +113,20 @@ impl<'t> Elements<'t> {
         operand: Option<&[u8]>,
         stamp: Stamp,
     ) -> Result<(), String> {
-        match (op, operand) {
-            (Op::Delete, _) => {
-                self.clear(stamp, stamp.is_retained);
-                self.statement_deleted = Some(stamp.reach());
-            }
-            (Op::Set, value) => {
-                let before = self.own.len();
-                value.map_or(Ok(()), |value| self.add(value, false, stamp))?;
-                // An overwrite deletes only older elements, so two overwrites at one timestamp add up.
-                self.clear(Stamp { time: stamp.time - 1, ..stamp }, stamp.is_retained || self.own.len() > before);
-            }
-            (Op::Put, value) => {
-                let (path, key) = self.path(part)?;
-                self.push(path, key, stamp.write(value));
-            }
-            (Op::Add | Op::Prepend, Some(value)) => self.add(value, op == Op::Prepend, stamp)?,
-            (Op::Subtract, Some(value)) => self.subtract(value, stamp)?,
-            (Op::Add | Op::Prepend | Op::Subtract, None) | (Op::KeepKey, _) => return Ok(()),
+        let mut ends = self.ends;
+        let edit = Edit::of(self.ty, (op, part, operand), &mut ends, || self.visible())?;
+        self.ends = ends;
+        let Some(Edit { clears_before, elements }) = edit else { return Ok(()) };
+        let known = self.own.len();
+        for ElementWrite { path, key, value } in elements {
+            self.push(path, key, stamp.write(value));
+        }
+        if let Some(before) = clears_before {
+            let has_added = self.own.len() > known;
+            self.clear(Stamp { time: stamp.time - Time::from(before), ..stamp }, stamp.is_retained || has_added);
+        }
+        if op == Op::Delete {
+            self.statement_deleted = Some(stamp.reach());
         }
         self.is_timed = self.is_timed.max(Some(stamp.is_timed));
         self.is_retained |= stamp.is_retained;
@@ -192,59 +186,12 @@ impl<'t> Elements<'t> {
         }
     }
 
-    fn add(&mut self, value: &[u8], in_front: bool, stamp: Stamp) -> Result<(), String> {
-        let elements = self.ty.split(value).ok_or(MALFORMED)?;
-        let (count, (prepended, appended)) = (elements.len() as i32, self.added);
-        self.added = if in_front { (prepended + count, appended) } else { (prepended, appended + count) };
-        for (index, element) in (0..).zip(elements) {
-            let path = match self.ty {
-                Type::List(_) if in_front => ListPath::Prepended(self.at, index - prepended - count).encode(),
-                Type::List(_) => ListPath::Appended(self.at, index + appended).encode(),
-                _ => element.path,
-            };
-            self.push(path, element.key, stamp.write(Some(element.value)));
-        }
-        Ok(())
-    }
-
-    fn subtract(&mut self, value: &[u8], stamp: Stamp) -> Result<(), String> {
-        let mut removed = entries(value, 1).ok_or(MALFORMED)?;
-        let paths: Vec<Vec<u8>> = if let Type::List(_) = self.ty {
-            // Cassandra matches list elements by their bytes: removing 1.0 leaves 1.00.
-            removed.sort_unstable();
-            let is_removed = |value: &[u8]| removed.binary_search(&value).is_ok();
-            let matching = self.visible().into_iter().filter(|of| of.write.value.as_deref().is_some_and(is_removed));
-            matching.map(|of| of.path.clone()).collect()
-        } else {
-            removed.iter().map(|key| self.ty.key_path(key)).collect::<Option<_>>().ok_or(MALFORMED)?
-        };
-        paths.into_iter().for_each(|path| self.push(path, &[], stamp.write(None)));
-        Ok(())
-    }
-
-    /// The path and key of an element or field.
-    fn path<'k>(&self, part: &'k Part<'_>) -> Result<(Vec<u8>, &'k [u8]), String> {
-        match (self.ty, part) {
-            (Type::List(_), Part::Element(index)) => {
-                let index = i32::from_be_bytes((**index).try_into().map_err(|_| MALFORMED)?);
-                let list = self.visible();
-                match usize::try_from(index).ok().and_then(|index| list.get(index)) {
-                    Some(element) => Ok((element.path.clone(), &[])),
-                    None => Err(format!("list index {index} is out of range")),
-                }
-            }
-            (_, Part::Element(key)) => Ok((self.ty.key_path(key).ok_or(MALFORMED)?, key)),
-            (Type::User(_), Part::Field(number)) => Ok((number.to_be_bytes().to_vec(), &[])),
-            _ => Err(MALFORMED.to_owned()),
-        }
-    }
-
-    /// The list as the current statement sees it: the stored elements with the statement's own earlier operations
-    /// applied. The writes of other statements are not visible.
-    fn visible(&self) -> Vec<&Written> {
-        let mut list = winners(self.stored.iter(), self.own[self.statement..].iter());
-        list.retain(|of| of.write.value.is_some() && Some(of.write.time) > self.statement_deleted);
-        list
+    /// The paths and values of the list as the current statement sees it: the stored elements with the statement's own
+    /// earlier operations applied. The writes of other statements are not visible.
+    fn visible(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        let list = winners(self.stored.iter(), self.own[self.statement..].iter()).into_iter();
+        let undeleted = list.filter(|of| Some(of.write.time) > self.statement_deleted);
+        undeleted.filter_map(|of| Some((&*of.path, of.write.value.as_deref()?)))
     }
 }
 
@@ -262,5 +209,3 @@ fn winners<'w>(stored: impl Iterator<Item = &'w Written>, own: impl Iterator<Ite
     }
     winners.into_values().collect()
 }
-
-const MALFORMED: &str = "the value does not match the type of the column";

@@ -3,7 +3,7 @@
 use super::candidate::{Deleted, Stamp, Time};
 use super::stored::{RowId, Stored};
 use super::{Building, invalid};
-use crate::plan::{FEW_ROWS, Header, PlanWrite, RETAINED_MAX, Returning, Slice, WriteKind};
+use crate::plan::{FEW_ROWS, Header, PlanWrite, RETAINED_MAX, Slice, WriteKind};
 use crate::row::{RangeWrite, Retention};
 use cql_value::error::Error;
 use std::collections::BTreeMap;
@@ -88,12 +88,8 @@ impl<'p> Building<'p> {
             }
             // A few row tombstones cost less than a range tombstone, which every read of the partition must search.
             WriteKind::DeleteFound(read) if retention.is_some() || self.slots.rows(read).len() > FEW_ROWS as usize => {
-                let ranges = self.plan.steps.reads[read].slices.iter().map(|slice| RangeWrite {
-                    // The empty clustering key is the static row.
-                    start: slice.start().max(&[0]).to_vec(),
-                    end: slice.end().map(Vec::from),
-                    retention,
-                });
+                let ranges = self.plan.steps.reads[read].slices.iter().map(Slice::deleted_range);
+                let ranges = ranges.map(|(start, end)| RangeWrite { start, end, retention });
                 self.partition(write.key).ranges.extend(ranges);
             }
             _ => self.deletion(write),
@@ -115,12 +111,12 @@ impl<'p> Building<'p> {
 
     /// The timestamp up to which a DELETE of rows covers the plan's other writes.
     fn deletion_time(&self, header: &Header, write: &PlanWrite<'_>, stamp: Stamp) -> Time {
-        let is_clustered_row = write.kind == WriteKind::DeleteRow && !write.clustering.is_empty();
-        match self.plan.steps.returning {
-            _ if header.is_transaction => BEFORE_ASSIGNMENTS,
-            // In a batch with IF, Cassandra dates partition and range deletions just before the batch's writes.
-            Returning::Conditional { .. } if !is_clustered_row => BEFORE_ASSIGNMENTS + 1,
-            _ => stamp.time,
+        if header.is_transaction {
+            BEFORE_ASSIGNMENTS
+        } else if self.plan.steps.is_dated_before_writes(write) {
+            BEFORE_ASSIGNMENTS + 1
+        } else {
+            stamp.time
         }
     }
 }

@@ -25,8 +25,8 @@ use serde::{Deserialize, Serialize};
 /// The signer in a body that is not signed yet.
 const UNSIGNED: u32 = 0;
 
-/// A proposal's rows are written one microsecond before its timestamp, and collections are cleared two before. A deletion
-/// of the partition therefore spares the registers.
+/// A proposal's rows are written one microsecond before its timestamp. Collections are cleared two before, and so are
+/// the ranges of a batch with IF. A deletion of the partition therefore spares the registers.
 pub(super) const SPACING: u64 = 2;
 
 /// The limits of one proposal. It is written together with the rows of the one before, and read together with that.

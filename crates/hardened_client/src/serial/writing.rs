@@ -181,7 +181,12 @@ impl Writing {
         Ok(match run.step()? {
             RunStep::Read(queries) => self.enter(Phase::Rows(run), SerialStep::Read(queries)),
             RunStep::Done(mut executed) => match executed.changes.remove(&0) {
-                Some(change) => {
+                Some(mut change) => {
+                    if self.has(Mutant::SerialDeletionHidesInsert) {
+                        for range in &mut change.ranges {
+                            range.timestamp = run.timestamp();
+                        }
+                    }
                     self.enter(Phase::Prepare(run.at().hlc().0, executed.result), SerialStep::Prepare(change))
                 }
                 None => SerialStep::Done(executed.result),

@@ -388,7 +388,7 @@ impl QuorumActor {
                 let inboxes = Arc::clone(&self.inboxes);
                 spawn_blocking(move || inboxes.give(Input::Done(ticket, Done::Audited(audit.run()))));
             }
-            Effect::Transact(ticket, key, body) => self.service.write_through_accord(ticket, key, body),
+            Effect::Transact(ticket, keys, body) => self.service.write_through_accord(ticket, keys, body),
             Effect::Sign(signing) => self.signatures.push_back(Box::new(|| signing.run())),
             Effect::Check(checking) => self.signatures.push_back(Box::new(|| checking.run())),
             Effect::Pass(slice, internal) => self.inboxes.push(slice, Job::Input(Input::Internal(internal))),

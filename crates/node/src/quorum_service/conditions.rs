@@ -108,9 +108,11 @@ impl QuorumService {
                 Effect::Submit(ticket, submission) => {
                     self.submit(submission, move |outcome| service.step_conditions(Input::Outcome(ticket, outcome)));
                 }
-                Effect::Transact(ticket, transaction) => self.transact(transaction, move |verdict| {
-                    service.step_conditions(Input::Verdict(ticket, verdict));
-                }),
+                Effect::Transact(ticket, Transaction { kind, key, body }) => {
+                    self.transact(kind, vec![key], body, move |verdict| {
+                        service.step_conditions(Input::Verdict(ticket, verdict));
+                    })
+                }
                 Effect::Answer(number, result) => {
                     let answer = self.conditions.borrow_mut().waiting.remove(&number);
                     if let Some(answer) = answer {
@@ -122,16 +124,16 @@ impl QuorumService {
     }
 
     /// Performs [`quorum::Effect::Transact`].
-    pub(super) fn write_through_accord(self: &Rc<Self>, ticket: u64, key: Key, body: Blob) {
+    pub(super) fn write_through_accord(self: &Rc<Self>, ticket: u64, keys: Vec<Key>, body: Blob) {
         let service = Rc::clone(self);
-        self.transact(Transaction { kind: TxnKind::Write, key, body }, move |verdict| {
+        self.transact(TxnKind::Write, keys, body, move |verdict| {
             let is_void = |result| decode_result(result).is_ok_and(|result| result.outcome == Outcome::Void);
             let is_applied = matches!(&verdict, Verdict::Executed(result) if is_void(result));
             service.push(quorum::Input::Done(ticket, if is_applied { Done::Stored } else { Done::Refused }));
         });
     }
 
-    fn transact(&self, Transaction { kind, key, body }: Transaction, then: impl FnOnce(Verdict) + 'static) {
+    fn transact(&self, kind: TxnKind, keys: Vec<Key>, body: Blob, then: impl FnOnce(Verdict) + 'static) {
         let Some(worker) = self.worker.get().and_then(std::rc::Weak::upgrade) else {
             let why = "this node is starting or stopping; use another node";
             return then(Verdict::Refused(conditions::Error::Overloaded(why.to_owned())));
@@ -139,7 +141,7 @@ impl QuorumService {
         let txn = NewTxn {
             kind: if kind == TxnKind::Write { kind } else { TxnKind::Read },
             ephemeral_candidate: kind == TxnKind::EphemeralRead,
-            keys: vec![key],
+            keys,
             body,
             wants_trace: false,
             quorum: None,

@@ -217,7 +217,7 @@ fn advance(shared: &Shared) {
             let changes = executed.changes.into_iter();
             let writes = changes.map(|(index, change)| (running.run.key(index).clone(), change.into_entries()));
             let shared = Rc::clone(shared);
-            let batch = Submission::Batch(writes.collect(), consistency, executed.default_timestamp);
+            let batch = Submission::Batch(writes.collect(), consistency, executed.origin);
             service.submit(batch, move |outcome| end_part(&shared, outcome));
         }
         Some(Ok(RunStep::Done(executed))) => {

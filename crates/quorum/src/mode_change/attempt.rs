@@ -229,7 +229,10 @@ impl Attempt {
         self.due_at.get_or_insert((self.began + FREEZE_TIME).max(now + prepared));
         for (at, value) in &page.entries {
             self.bytes += size_of_entry(at, value);
-            let rows = u64::from(self.converter.add(&at.key, &at.name, value));
+            let Ok(rows) = self.converter.add(&at.key, &at.name, value).map(u64::from) else {
+                let token = at.key.routing.token.0;
+                return self.abort(format!("the refill of a replica whose row at token {token} cannot be decoded"));
+            };
             match self.open_rows.back_mut() {
                 Some((token, count)) if *token == at.key.routing.token => *count += rows,
                 _ => self.open_rows.push_back((at.key.routing.token, rows)),

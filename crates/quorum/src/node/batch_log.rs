@@ -1,15 +1,16 @@
 //! The batches that this node holds for their coordinators.
 //!
 //! Each is a partition of a reserved table in the store of quorum tables, with one cell. Those partitions are outside
-//! the ring: no move, repair, refill or backup copies them. The cell's value is a format byte and the batch's writes in
-//! MessagePack. A tombstone removes it.
+//! the ring: no move, repair, refill or backup copies them. The cell's value is a format byte, the batch's writes and in
+//! format 2 its [`Terms`], in MessagePack. A tombstone removes it.
 
 use super::context::Context;
-use cql_txn::by_timestamp::{self, CellChange, Grace, RowChange};
-use protocol::{Bytes, Entry, Key, Micros, Range, SOLE_ENTRY, TableId};
+use cql_txn::by_timestamp::{self, CellChange, Grace, Receipt, Replay, RowChange, Undecodable};
+use protocol::{Bytes, Entry, Key, Micros, Range, SOLE_ENTRY, TableId, Timestamp};
 use quorum_protocol::codec::encoded;
 use quorum_protocol::message::{Status, Write};
 use quorum_protocol::query::{Answer, Query};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 pub(super) const TABLE: TableId = TableId(3);
@@ -18,6 +19,9 @@ pub(super) const TABLE: TableId = TableId(3);
 pub(super) const RANGE: Range = Range::whole(0);
 
 const FORMAT: u8 = 1;
+
+/// The format with [`Terms`]. It needs cluster version 4.
+const FORMAT_2: u8 = 2;
 
 /// The most batches in a node's log, and their size. Each slice has an equal part, but takes one batch of any size.
 const BATCHES_MAX: usize = 1 << 18;
@@ -30,6 +34,39 @@ const KEEP_MIN: Micros = Micros::from_secs(3600);
 const PAUSE_MAX: Micros = Micros::from_secs(60);
 
 pub(super) type Writes = Vec<(Key, Vec<Entry>)>;
+
+/// What all attempts at a batch agree on, so that only one of them writes a partition that Accord serves.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(super) struct Terms {
+    /// See [`Replay`].
+    pub(super) began: Timestamp,
+    pub(super) timestamp: i64,
+    /// How long the receipts are kept, in seconds.
+    pub(super) retention: u32,
+    /// For each write, whether Accord served its partition when the batch was logged.
+    pub(super) is_transactional: Vec<bool>,
+}
+
+impl Terms {
+    /// The receipt for the write with this `index` of the batch that is logged under `key`.
+    pub(super) fn receipt(&self, key: &Key, index: usize) -> Receipt {
+        let name = key.partition.iter().fold(0, |name: u128, byte| name << 8 | u128::from(*byte));
+        Receipt { id: (name << 32 | index as u128).to_be_bytes(), retention: self.retention }
+    }
+
+    pub(super) fn replay(&self, index: usize) -> Replay {
+        Replay { began: self.began, timestamp: self.timestamp, was_transactional: self.is_transactional[index] }
+    }
+}
+
+/// A batch, and the write that logs it.
+#[derive(Debug)]
+pub(super) struct Logged {
+    pub(super) record: Write,
+    pub(super) writes: Writes,
+    /// Absent if it was logged below cluster version 4.
+    pub(super) terms: Option<Terms>,
+}
 
 #[derive(Debug)]
 struct Held {
@@ -66,9 +103,14 @@ impl BatchLog {
     }
 }
 
-/// Adds a stored batch to the index. It is due once its coordinator has had the time to log and to write it.
+/// No node replays a batch sooner than this after it has begun. Its coordinator has then had the time to log and write it.
+pub(super) fn replay_delay(context: &Context) -> Micros {
+    context.config.timeout + context.config.timeout
+}
+
+/// Adds a stored batch to the index.
 pub(super) fn hold(context: &mut Context, key: &Key, bytes: usize) {
-    let pause = context.config.timeout + context.config.timeout;
+    let pause = replay_delay(context);
     let log = &mut context.batch_log;
     if !log.held.contains_key(key) {
         log.bytes += bytes;
@@ -82,7 +124,7 @@ pub(super) fn admit(context: &mut Context, write: &Write) -> Result<(), Status> 
     if context.schema.is_none() {
         return Err(Status::Outdated);
     }
-    let Some(value) = write.entries.first().and_then(|(_, row)| by_timestamp::first_value(row)) else {
+    let Some(value) = value_in(&write.entries).map_err(|Undecodable| Status::Invalid)? else {
         context.batch_log.remove(&write.key);
         return Ok(());
     };
@@ -97,16 +139,47 @@ pub(super) fn admit(context: &mut Context, write: &Write) -> Result<(), Status> 
     Ok(())
 }
 
+/// The value of a batch's cell; `None` if it is absent or removed.
+fn value_in(entries: &[Entry]) -> Result<Option<&[u8]>, Undecodable> {
+    entries.first().map_or(Ok(None), |(_, row)| by_timestamp::first_value(row))
+}
+
 fn row(now: Micros, cell: CellChange<'_>) -> Vec<Entry> {
     let grace = Grace { now: now.0 / 1_000_000, seconds: 0 };
     vec![(Bytes::copy_of(SOLE_ENTRY), RowChange { deleted: None, cells: vec![cell] }.encode(grace))]
 }
 
-/// The write that logs a new batch. It leaves no hint, because the batch is finished before one would arrive.
-pub(super) fn record(context: &mut Context, writes: &Writes) -> Write {
+/// How long a batch stays in the log if no replay succeeds.
+fn lifetime(context: &Context, writes: &Writes) -> Micros {
     let graces = writes.iter().filter_map(|(key, _)| Some(context.tables.get(&key.table)?.gc_grace));
-    let expiry = context.now.wall + graces.min().unwrap_or(KEEP_MIN).max(KEEP_MIN);
-    let value = Some(encoded(&(FORMAT, writes)).into());
+    graces.min().unwrap_or(KEEP_MIN).max(KEEP_MIN)
+}
+
+/// The [`Terms::retention`] of a new batch. The margin is for a replay in flight, and for clocks that differ.
+pub(super) fn retention(context: &Context, writes: &Writes) -> u32 {
+    u32::try_from((lifetime(context, writes) + KEEP_MIN).0 / 1_000_000).unwrap_or(u32::MAX)
+}
+
+fn encode(writes: &Writes, terms: Option<&Terms>) -> Vec<u8> {
+    match terms {
+        Some(terms) => encoded(&(FORMAT_2, writes, terms)),
+        None => encoded(&(FORMAT, writes)),
+    }
+}
+
+fn decode(value: &[u8]) -> Option<(Writes, Option<Terms>)> {
+    let (writes, terms) = match quorum_protocol::decode::<(u8, Writes, Terms)>(value) {
+        Some((FORMAT_2, writes, terms)) if terms.is_transactional.len() == writes.len() => (writes, Some(terms)),
+        Some(_) => return None,
+        None => (quorum_protocol::decode::<(u8, Writes)>(value).filter(|(format, _)| *format == FORMAT)?.1, None),
+    };
+    Some((writes, terms))
+}
+
+/// The write that logs a new batch. It leaves no hint, because the batch is finished before one would arrive.
+pub(super) fn record(context: &mut Context, writes: &Writes, terms: Option<&Terms>) -> Write {
+    let expiry = context.now.wall + lifetime(context, writes);
+    let value = Some(encode(writes, terms).into());
     let cell = CellChange { column: 0, path: None, timestamp: 0, expiry: Some(expiry.0 / 1_000_000), value };
     let name = [&context.config.id.0.to_be_bytes()[..], &context.next_id().to_be_bytes()].concat();
     let key = Key::new(RANGE.group, TABLE, &name);
@@ -124,11 +197,15 @@ pub(super) fn query() -> Query {
     Query::of_name(SOLE_ENTRY)
 }
 
-/// The write that has logged a batch, and the batch's own. `None` if the batch was removed or has expired.
-pub(super) fn open(key: &Key, answer: &[u8]) -> Option<(Write, Writes)> {
-    let entries = Answer::decode(TABLE, &query(), answer)?.entries;
-    let (format, writes): (u8, Writes) = quorum_protocol::decode(by_timestamp::first_value(&entries.first()?.1)?)?;
-    (format == FORMAT).then(|| (Write { key: key.clone(), entries, is_relayed: true, auth: None }, writes))
+/// The batch in the answer to [`query`]; `None` if it was removed or has expired.
+pub(super) fn open(key: &Key, answer: &[u8]) -> Result<Option<Logged>, Undecodable> {
+    let entries = Answer::decode(TABLE, &query(), answer).ok_or(Undecodable)?.entries;
+    let Some(value) = value_in(&entries)? else { return Ok(None) };
+    let (writes, terms) = decode(value).ok_or(Undecodable)?;
+    for (name, value) in writes.iter().flat_map(|(_, entries)| entries) {
+        by_timestamp::check_entry(name, value)?;
+    }
+    Ok(Some(Logged { record: Write { key: key.clone(), entries, is_relayed: true, auth: None }, writes, terms }))
 }
 
 #[cfg(test)]
@@ -170,7 +247,7 @@ mod tests {
         let mut effects = Vec::new();
         node.step(
             Now::default(),
-            Input::Submit(1, Submission::Batch(writes(bytes), Consistency::ONE, None)),
+            Input::Submit(1, Submission::Batch(writes(bytes), Consistency::ONE, by_timestamp::WriteOrigin::default())),
             &mut effects,
         );
         match effects.pop() {
@@ -207,10 +284,10 @@ mod tests {
     fn a_slice_holds_its_part_of_the_batches_and_still_takes_their_replays() {
         let mut context = node().context;
         context.slices = Slices::new(64);
-        let large = record(&mut context, &writes(9 << 20));
+        let large = record(&mut context, &writes(9 << 20), None);
         assert_eq!(admit(&mut context, &large), Ok(()), "an empty slice takes a batch of any size");
         context.batch_log.remove(&large.key);
-        let records = Vec::from_iter((0..=262_144 / 64).map(|_| record(&mut context, &writes(1))));
+        let records = Vec::from_iter((0..=262_144 / 64).map(|_| record(&mut context, &writes(1), None)));
         let (last, others) = records.split_last().unwrap();
         assert!(others.iter().all(|write| admit(&mut context, write).is_ok()));
         assert_eq!(admit(&mut context, last), Err(Status::Busy));
@@ -221,9 +298,27 @@ mod tests {
     fn the_value_of_a_batch_is_pinned() {
         let entries = vec![(Bytes::copy_of(b"n"), Bytes::copy_of(b"v"))];
         let writes: Writes = vec![(Key::with_token(3, Token(7), TableId(64), b"k"), entries)];
-        assert_eq!(
-            encoded(&(FORMAT, &writes)),
-            b"\x92\x01\x91\x92\x93\x92\x03\x07\x40\xc4\x01k\x91\x92\xc4\x01n\xc4\x01v"
-        );
+        let pinned = b"\x91\x92\x93\x92\x03\x07\x40\xc4\x01k\x91\x92\xc4\x01n\xc4\x01v";
+        assert_eq!(encode(&writes, None), [b"\x92\x01", &pinned[..]].concat());
+        let terms = Terms { began: Timestamp::NONE, timestamp: 5, retention: 6, is_transactional: vec![true] };
+        let with_terms = [b"\x93\x02", &pinned[..], b"\x94\xc4\x14", &[0; 20], b"\x05\x06\x91\xc3"].concat();
+        assert_eq!(encode(&writes, Some(&terms)), with_terms);
+        assert_eq!(terms.receipt(&key(0x0102), 3).id, 0x0102_0000_0003_u128.to_be_bytes());
+        for terms in [None, Some(terms)] {
+            assert_eq!(decode(&encode(&writes, terms.as_ref())), Some((writes.clone(), terms)));
+        }
+    }
+
+    #[test]
+    fn a_batch_that_cannot_be_decoded_is_not_taken_for_removed() {
+        let mut context = node().context;
+        let opened = |entries| open(&key(0), &Answer { entries, cut: None }.encode()).map(|logged| logged.is_some());
+        let removed = removal(&context, key(0)).entries;
+        let intact = record(&mut context, &vec![(key(1), removed.clone())], None).entries;
+        assert_eq!(opened(intact.clone()), Ok(true));
+        assert_eq!(opened(removed), Ok(false));
+        let (name, row) = &intact[0];
+        assert_eq!(opened(vec![(name.clone(), Bytes::copy_of(&row[..row.len() - 1]))]), Err(Undecodable));
+        assert_eq!(opened(record(&mut context, &writes(1), None).entries), Err(Undecodable));
     }
 }

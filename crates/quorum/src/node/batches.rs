@@ -8,17 +8,19 @@
 //! nodes hold the batch, and the loss of any one node leaves all of the batch or none. Writes carry their timestamps, so
 //! a repeated one changes nothing.
 //!
-//! A partition that Accord serves gets its write by a transaction, a [`by_timestamp::late_write`].
+//! A partition that Accord serves gets its write by a transaction. A [`by_timestamp::Receipt`] makes a repeated one change
+//! nothing.
 
-use super::batch_log::{self, Writes};
+use super::batch_log::{self, Logged, Terms, Writes};
 use super::context::Context;
 use super::coordinator::{Coordinator, ReplicaOrder, fail};
 use super::quorums::{Quorums, Shortfall};
 use super::write::Then;
 use super::{Done, Effect, Failure, Outcome, PERIOD};
-use cql_txn::{Storage, by_timestamp};
+use cql_txn::by_timestamp::{self, Undecodable, WriteOrigin};
+use cql_txn::{Storage, Table};
 use protocol::message::{EntryPosition, FetchEntries};
-use protocol::{Entry, Key, Micros, NodeSet, Token, invariant};
+use protocol::{Blob, ClusterVersion, Entry, Key, Micros, NodeSet, Token, invariant};
 use quorum_protocol::Consistency;
 use quorum_protocol::hardened::Mutant;
 use quorum_protocol::message::Write;
@@ -34,11 +36,14 @@ const REPLAYS_MAX: usize = 16;
 /// The most transactions of one batch in flight, so that a large batch does not overload Accord.
 const TRANSACTIONS_MAX: usize = 64;
 
+/// The most partitions of one batch whose plans wait in memory. Making them decodes the plan of the whole batch once.
+const PLANS_MAX: usize = 1024;
+
 /// The request for a new batch.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub(super) struct Client {
     pub(super) ticket: u64,
-    pub(super) default_timestamp: Option<i64>,
+    pub(super) origin: WriteOrigin,
 }
 
 /// The write to one partition of a batch that is logged.
@@ -47,6 +52,8 @@ struct Unsent {
     index: usize,
     key: Key,
     entries: Vec<Entry>,
+    /// The batch's statements for this partition alone, once its first attempt through Accord is near.
+    plan: Option<Blob>,
 }
 
 /// A write of a batch.
@@ -80,9 +87,11 @@ struct Partition {
 struct Batch {
     /// The client that has no answer yet.
     ticket: Option<u64>,
-    is_replay: bool,
     /// A replay has none, because it must lose to the writes that have followed the batch.
-    default_timestamp: Option<i64>,
+    origin: Option<WriteOrigin>,
+    terms: Option<Terms>,
+    /// No other node replays the batch before this time.
+    replayed_from: Micros,
     level: Consistency,
     /// The batch's key in the logs of the `holders`.
     key: Key,
@@ -97,6 +106,43 @@ struct Batch {
     /// The partitions that wait for a transaction, and the number of those in flight.
     converted: Vec<Unsent>,
     transactions: usize,
+}
+
+impl Batch {
+    /// Whether the first attempt must leave a converted partition to a replay. Another replay may have written it while it
+    /// was still served by quorums, which leaves no receipt.
+    fn may_be_overtaken(&self, index: usize, now: Micros) -> bool {
+        let was_converted_since = self.terms.as_ref().is_some_and(|terms| !terms.is_transactional[index]);
+        self.origin.is_some() && was_converted_since && now >= self.replayed_from
+    }
+
+    /// Takes the next partition that waits for a transaction.
+    fn next_converted(&mut self) -> Option<Unsent> {
+        if let Some(origin) = self.origin.as_ref().filter(|_| self.terms.is_some())
+            && self.converted.last()?.plan.is_none()
+        {
+            let first = self.converted.len().saturating_sub(PLANS_MAX);
+            let next = &mut self.converted[first..];
+            let plans = by_timestamp::partition_plans(&origin.plan, &Vec::from_iter(next.iter().map(|of| &of.key)));
+            for (unsent, plan) in next.iter_mut().zip(plans.unwrap_or_default()) {
+                unsent.plan = Some(plan);
+            }
+        }
+        self.converted.pop()
+    }
+
+    /// The keys and the body of the transaction that writes a partition of `table`.
+    fn transaction(&self, table: &Table, Unsent { index, key, entries, plan }: Unsent) -> (Vec<Key>, Blob) {
+        let Some(terms) = &self.terms else {
+            let default_timestamp = self.origin.as_ref().filter(|of| !of.has_own_timestamps).map(|of| of.timestamp);
+            return (vec![key], by_timestamp::late_write(table, &entries, default_timestamp));
+        };
+        let receipt = terms.receipt(&self.key, index);
+        match plan {
+            Some(plan) => receipt.first_attempt(key, &plan),
+            None => receipt.replay(key, table, &entries, terms.replay(index)),
+        }
+    }
 }
 
 /// What a ticket of the host is for.
@@ -198,6 +244,18 @@ fn is_frozen(context: &Context, key: &Key) -> bool {
     frozen.is_some_and(|frozen| key.routing.token <= frozen.through)
 }
 
+/// `None` if not all nodes can read them yet.
+fn terms_of(context: &Context, origin: &WriteOrigin, writes: &Writes) -> Option<Terms> {
+    let is_mutated =
+        context.crypto.has(Mutant::BatchAppendsOutOfOrder) || context.crypto.has(Mutant::BatchLosesToFutureWrite);
+    (context.version >= Some(ClusterVersion::V4) && !is_mutated).then(|| Terms {
+        began: origin.at,
+        timestamp: origin.timestamp,
+        retention: batch_log::retention(context, writes),
+        is_transactional: writes.iter().map(|(key, _)| storage_of(context, key) == Some(Storage::Accord)).collect(),
+    })
+}
+
 fn members(context: &Context) -> NodeSet {
     context.config.topology.nodes().iter().map(|(node, _)| *node).collect()
 }
@@ -231,12 +289,13 @@ impl Coordinator {
     ) -> Result<(), Failure> {
         invariant!(!writes.is_empty(), "a batch without writes needs no log");
         check_available(context, &writes, level)?;
-        let record = batch_log::record(context, &writes);
+        let terms = terms_of(context, &client.origin, &writes);
+        let record = batch_log::record(context, &writes, terms.as_ref());
         if record.entries.iter().any(|(_, value)| value.len() > BATCH_BYTES_MAX) {
             return Err(Failure::Invalid(TOO_LARGE));
         }
         context.counts.batches_logged += 1;
-        self.log(context, Some(client), level, record, writes);
+        self.log(context, Some(client), level, Logged { record, writes, terms });
         Ok(())
     }
 
@@ -257,17 +316,17 @@ impl Coordinator {
         context: &mut Context,
         client: Option<Client>,
         level: Consistency,
-        record: Write,
-        writes: Writes,
+        Logged { record, writes, terms }: Logged,
     ) {
         let id = context.next_id();
         let holders = self.holders(context, &record.key);
         let needed = if context.crypto.has(Mutant::BatchLoggedAlone) { 1 } else { holders.len().min(2) };
         let quorums = Quorums::among(holders.clone(), needed, &NodeSet::new());
         let batch = Batch {
-            ticket: client.map(|client| client.ticket),
-            is_replay: client.is_none(),
-            default_timestamp: client.and_then(|client| client.default_timestamp),
+            ticket: client.as_ref().map(|client| client.ticket),
+            origin: client.map(|client| client.origin),
+            terms,
+            replayed_from: context.now.mono + batch_log::replay_delay(context),
             level,
             key: record.key.clone(),
             holders,
@@ -305,11 +364,12 @@ impl Coordinator {
         // A node that is cut off waits, because it may be the only one that holds the batch.
         let has_holders = self.holders(context, key).len() >= members(context).len().min(2);
         match batch_log::open(key, answer) {
-            Some((record, writes)) if has_holders && check_available(context, &writes, Consistency::ONE).is_ok() => {
-                return self.log(context, None, Consistency::ONE, record, writes);
+            Ok(Some(logged)) if has_holders && check_available(context, &logged.writes, Consistency::ONE).is_ok() => {
+                return self.log(context, None, Consistency::ONE, logged);
             }
-            Some(_) => {}
-            None => context.batch_log.remove(key),
+            // A damaged batch stays in the count of those that this node holds. Its other holders replay it.
+            Ok(Some(_)) | Err(Undecodable) => {}
+            Ok(None) => context.batch_log.remove(key),
         }
         self.batches.replays -= 1;
     }
@@ -344,7 +404,8 @@ impl Coordinator {
         let partition = |(key, _): &(Key, _)| Partition { key: key.clone(), is_acknowledged: false, is_safe: false };
         batch.partitions.extend(writes.iter().map(partition));
         let deadline = context.now.mono + context.config.timeout;
-        let unsent = writes.into_iter().enumerate().map(|(index, (key, entries))| Unsent { index, key, entries });
+        let unsent =
+            writes.into_iter().enumerate().map(|(index, (key, entries))| Unsent { index, key, entries, plan: None });
         self.send_parts(context, id, unsent.collect(), deadline);
     }
 
@@ -359,6 +420,9 @@ impl Coordinator {
                 None => self.end_part(context, part, true),
                 Some(Storage::Accord) if context.crypto.has(Mutant::LateWriteSkipped) => {
                     self.end_part(context, part, true)
+                }
+                Some(Storage::Accord) if batch.may_be_overtaken(write.index, context.now.mono) => {
+                    self.end_part(context, part, false)
                 }
                 Some(Storage::Accord) => batch.converted.push(write),
                 Some(_) if is_frozen(context, &write.key) && context.now.mono < deadline => frozen.push(write),
@@ -390,18 +454,18 @@ impl Coordinator {
         let Some(schema) = context.schema.clone() else { return };
         while let Some(batch) = self.batches.active.get_mut(&id)
             && batch.transactions < TRANSACTIONS_MAX
-            && let Some(Unsent { index, key, entries }) = batch.converted.pop()
+            && let Some(unsent) = batch.next_converted()
         {
-            let part = Part { batch: id, index: Some(index) };
-            let Some((_, table)) = schema.tables().find(|(_, table)| table.id == key.table) else {
+            let part = Part { batch: id, index: Some(unsent.index) };
+            let Some((_, table)) = schema.tables().find(|(_, table)| table.id == unsent.key.table) else {
                 // It was dropped or truncated meanwhile.
                 self.end_part(context, part, true);
                 continue;
             };
             batch.transactions += 1;
-            let body = by_timestamp::late_write(table, &entries, batch.default_timestamp);
+            let (keys, body) = batch.transaction(table, unsent);
             let ticket = self.batches.ticket_for(context, Awaited::Transaction(part));
-            context.out.push(Effect::Transact(ticket, key, body));
+            context.out.push(Effect::Transact(ticket, keys, body));
         }
     }
 
@@ -451,9 +515,10 @@ impl Coordinator {
     fn end_batch(&mut self, context: &mut Context, id: u64) {
         let Some(batch) = self.batches.active.remove(&id) else { return };
         invariant!(batch.ticket.is_none(), "a batch ends only after its client has an answer");
-        self.batches.replays -= usize::from(batch.is_replay);
+        let is_replay = batch.origin.is_none();
+        self.batches.replays -= usize::from(is_replay);
         if batch.at_risk == 0 {
-            context.counts.batches_replayed += u64::from(batch.is_replay);
+            context.counts.batches_replayed += u64::from(is_replay);
             let removal = batch_log::removal(context, batch.key);
             self.write(context, removal, Quorums::all(batch.holders), Then::Nothing);
         }

@@ -166,8 +166,8 @@ impl Coordinator {
                 context.out.push(Effect::Answer(ticket, Outcome::Written));
                 Ok(())
             }
-            Submission::Batch(writes, consistency, default_timestamp) => {
-                self.submit_batch(context, Client { ticket, default_timestamp }, writes, consistency)
+            Submission::Batch(writes, consistency, origin) => {
+                self.submit_batch(context, Client { ticket, origin }, writes, consistency)
             }
             Submission::Read(mut key, query, consistency) => {
                 // The keyspace that a direct driver sees may have another replication factor than the policy's.

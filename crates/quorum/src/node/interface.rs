@@ -77,9 +77,8 @@ pub enum Submission {
     Commit(Key, Vec<Entry>, Consistency),
     /// Sends nothing. The outcome is `Written` if enough replicas for a `Commit` are connected.
     CheckCommit(Key, Consistency),
-    /// Writes to several partitions of quorum tables through the batch log. Requires cluster version 3. The last
-    /// field is the [`cql_txn::by_timestamp::Executed::default_timestamp`].
-    Batch(Vec<(Key, Vec<Entry>)>, Consistency, Option<i64>),
+    /// Writes to several partitions of quorum tables through the batch log. Requires cluster version 3.
+    Batch(Vec<(Key, Vec<Entry>)>, Consistency, cql_txn::by_timestamp::WriteOrigin),
 }
 
 /// Why a submission failed.
@@ -275,8 +274,9 @@ pub enum Effect {
     SavePolicy(Arc<Policy>),
     /// Store evidence. It may be lost.
     Accuse(Evidence),
-    /// Run this body as a transaction that writes the key. The result is `Stored` if it has executed, else `Refused`.
-    Transact(u64, Key, Blob),
+    /// Run this body as a transaction that writes these sorted keys. The result is `Stored` if it has executed and was
+    /// not rejected, else `Refused`.
+    Transact(u64, Vec<Key>, Blob),
 }
 
 /// Sits between a node and its host, to make the node lie in a simulation, a demo or a benchmark.

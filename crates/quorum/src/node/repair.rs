@@ -10,7 +10,7 @@ use super::{Culprit, Done, Effect};
 use cql_txn::Storage;
 use hardened_server::{Audit, Audited};
 use protocol::message::{EntryPosition, FetchEntries};
-use protocol::{Key, Micros, NodeId, Range, StreamPace, TableId, Token, invariant, paranoid};
+use protocol::{Key, Micros, NodeId, Range, RowFormat, StreamPace, TableId, Token, invariant, paranoid};
 use quorum_protocol::format::Format;
 use quorum_protocol::hardened::{Mode, Policy, faults_tolerated, is_in_scope};
 use quorum_protocol::merkle::{LEAVES, Page, PageEntry};
@@ -409,6 +409,10 @@ impl Repair {
         {
             context.accuse(Culprit::Node(from), "sent a malformed page in a repair", &[]);
             self.note_failure(context, &session, "the node sent a malformed page");
+        } else if !Storage::is_hardened(start.key.table)
+            && entries.iter().any(|(at, value)| Format.check(at.key.table, &at.name, value).is_err())
+        {
+            self.note_failure(context, &session, "the node has a row that cannot be decoded");
         } else if session.has_sent_leaves {
             let rules = context.rules(start.key.table);
             let entries = Vec::from_iter(entries.into_iter().filter_map(|entry| session.page.news(rules, entry)));

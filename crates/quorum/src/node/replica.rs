@@ -6,7 +6,7 @@ use super::{Culprit, Done, Effect, Outgoing, Signing, batch_log};
 use cql_txn::Storage;
 use hardened_server::{Forgery, Sealed};
 use protocol::message::{ListKeys, ReadRange};
-use protocol::{Bytes, Key, Micros, NodeId, TableId, invariant, paranoid};
+use protocol::{Bytes, Key, Micros, NodeId, RowFormat, TableId, invariant, paranoid};
 use quorum_protocol::codec::encoded;
 use quorum_protocol::format::Format;
 use quorum_protocol::hardened::envelope::{envelopes, standing};
@@ -89,8 +89,11 @@ impl Replica {
     pub(super) fn write(&mut self, context: &mut Context, origin: Origin, write: Write) {
         let audience = |auth: &Auth| Audience::new(auth, context.crypto.write_digest(&write, auth));
         let pending = Pending { audience: write.auth.as_ref().map(audience), ..Pending::new(origin, write.key.table) };
+        let is_damaged = |(name, value): &(Bytes, Bytes)| Format.check(write.key.table, name, value).is_err();
         let checked = match Storage::is_hardened(write.key.table) {
             true => self.check_signed(context, &pending, &write),
+            // A read repair would otherwise spread one replica's damaged row to the others.
+            false if write.entries.iter().any(is_damaged) => Err(Status::Invalid),
             false if write.key.table == batch_log::TABLE => batch_log::admit(context, &write).map(|()| None),
             false if self.kept_empty.get(&write.key.table).is_some_and(|until| context.now.mono < *until) => {
                 Err(Status::Busy)

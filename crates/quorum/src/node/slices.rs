@@ -116,6 +116,7 @@ impl Slices {
             Input::Schema(schema) => return to_all(&|| Input::Schema(Arc::clone(schema))),
             Input::Live(live) => return to_all(&|| Input::Live(live.clone())),
             Input::DataCentres(members) => return to_all(&|| Input::DataCentres(members.clone())),
+            Input::Version(version) => return to_all(&|| Input::Version(*version)),
             Input::Tick => return to_all(&|| Input::Tick),
             Input::Submit(number, Submission::Relay { request, .. }) if Request::is_read_or_write(request) => {
                 let request = quorum_protocol::decode(request);

@@ -378,7 +378,8 @@ impl Cluster {
                     message: message.clone(),
                 }));
             }
-            Effect::Transact(ticket, key, body) => {
+            Effect::Transact(ticket, keys, body) => {
+                let [key] = <[Key; 1]>::try_from(keys).expect("below cluster version 4 a batch has no receipts");
                 let transaction = Transaction { kind: TxnKind::Write, key, body };
                 self.events.push(Event::Transaction { node, run: host.run, ticket, transaction });
             }
@@ -429,7 +430,7 @@ impl Cluster {
         let changes = executed.changes.into_iter();
         let mut writes: Vec<_> = changes.map(|(index, change)| (keys[index].clone(), change.into_entries())).collect();
         if writes.len() > 1 {
-            return self.submit(node, Submission::Batch(writes, level, executed.default_timestamp));
+            return self.submit(node, Submission::Batch(writes, level, executed.origin));
         }
         let (key, entries) = writes.remove(0);
         self.submit(node, Submission::Write(key, entries, level))

@@ -1,7 +1,7 @@
 //! The history of a partition whose writes are all conditional, and the checks that it is linearizable.
 //!
 //! A write replaces one value of row 0 with a unique one, so the applied writes form a chain. It also sets one further row
-//! and may delete another, so a snapshot shows which writes it includes.
+//! and may delete another, so a snapshot shows which writes it includes. Some writes first delete a range or the partition.
 
 use super::Check;
 use std::collections::BTreeMap;
@@ -28,6 +28,27 @@ pub(super) struct Chain {
     begun: BTreeMap<i64, Link>,
     /// The values that some client has seen applied, and their predecessors.
     applied: Vec<i64>,
+}
+
+/// What a write deletes besides its one row. The rows that it sets survive that.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Clearing {
+    Nothing,
+    /// The rows below [`Self::RANGE_END`].
+    Range,
+    Partition,
+}
+
+impl Clearing {
+    pub(super) const RANGE_END: i32 = 3;
+
+    pub(super) fn of(value: i64) -> Self {
+        match value % 11 {
+            8 => Self::Range,
+            9 => Self::Partition,
+            _ => Self::Nothing,
+        }
+    }
 }
 
 /// The row that a write sets besides row 0, and the one that it deletes.
@@ -100,6 +121,11 @@ impl Chain {
         let mut expected = BTreeMap::new();
         for (value, depth) in self.applied[..depth].iter().zip(1..) {
             let [set, deleted] = rows_of(*value, depth);
+            match Clearing::of(*value) {
+                Clearing::Nothing => {}
+                Clearing::Range => expected.retain(|row, _| *row >= Clearing::RANGE_END),
+                Clearing::Partition => expected.clear(),
+            }
             expected.extend([(0, *value), (set, *value)]);
             expected.remove(&deleted);
         }

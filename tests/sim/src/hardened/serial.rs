@@ -1,7 +1,7 @@
 //! Correct clients that compare and set. They run beside the others on partitions of their own, and sometimes crash.
 
 use super::Check;
-use super::chain::{Chain, NONE, Violation};
+use super::chain::{Chain, Clearing, NONE, Violation};
 use super::clients::REQUEST_TIMEOUT;
 use super::history::Row;
 use super::setup::LYING_CLIENT;
@@ -16,9 +16,12 @@ use std::sync::Arc;
 pub(super) const PARTITIONS: [i32; 2] = [-100, -101];
 
 const READ: &str = "SELECT c, a FROM t WHERE p = ?";
-const WRITE: &str = "BEGIN BATCH UPDATE t SET a = :value WHERE p = :p AND c = 0 IF a = :expected; \
+const WRITE: &str = "UPDATE t SET a = :value WHERE p = :p AND c = 0 IF a = :expected; \
                      UPDATE t SET a = :value WHERE p = :p AND c = :set_row; \
-                     DELETE FROM t WHERE p = :p AND c = :deleted_row; APPLY BATCH";
+                     DELETE FROM t WHERE p = :p AND c = :deleted_row;";
+
+/// The statement that a batch has for each [`Clearing`], in the order of its variants.
+const CLEARINGS: [&str; 3] = ["", "DELETE FROM t WHERE p = :p AND c < :range_end;", "DELETE FROM t WHERE p = :p;"];
 
 /// How long the statements may stand still after the network has healed.
 const STALL_MAX: u64 = 60 * SECOND;
@@ -52,8 +55,8 @@ enum Request {
 
 #[derive(Default)]
 pub(super) struct Serial {
-    /// The table's schema as if it were serial, with the read and the write.
-    statements: Option<(Schema, Prepared, Prepared)>,
+    /// The table's schema as if it were serial, with the read and a write for each of [`CLEARINGS`].
+    statements: Option<(Schema, Prepared, [Prepared; CLEARINGS.len()])>,
     sessions: Vec<Session>,
     /// The session that waits for each ticket.
     waiting: BTreeMap<u64, usize>,
@@ -92,9 +95,11 @@ impl World {
         }
         let mut schema = Schema::clone(self.policy.definitions());
         schema.keyspaces.get_mut("h").and_then(|of| of.tables.get_mut("t")).expect("the table").make_serial();
-        let [read, write] = [READ, WRITE]
-            .map(|text| cql_txn::prepare(&cql_txn::parse(text).expect(text), &schema, Some("h")).expect(text));
-        self.serial.statements = Some((schema, read, write));
+        let prepare =
+            |text: &str| cql_txn::prepare(&cql_txn::parse(text).expect(text), &schema, Some("h")).expect(text);
+        let read = prepare(READ);
+        let writes = CLEARINGS.map(|clearing| prepare(&format!("BEGIN BATCH {WRITE} {clearing} APPLY BATCH")));
+        self.serial.statements = Some((schema, read, writes));
         for session in 0..2 + self.rng.index(3) {
             self.serial.sessions.push(Session {
                 verifier: self.setup.verifier(1 + session as u32 % (LYING_CLIENT - 1)),
@@ -126,12 +131,13 @@ impl World {
         let chain = &mut self.serial.chains[partition];
         let floor = chain.floor();
         let [set, deleted] = value.map_or([0; 2], |value| chain.begin(value, expected));
-        let (schema, read, write) = self.serial.statements.as_ref().expect("the statements are prepared");
-        let prepared = if value.is_some() { write } else { read };
+        let (schema, read, writes) = self.serial.statements.as_ref().expect("the statements are prepared");
+        let prepared = value.map_or(read, |value| &writes[Clearing::of(value) as usize]);
         let bytes = Vec::from_iter(prepared.variables().iter().map(|marker| match &*marker.name {
             "value" => value.map(|value| value.to_be_bytes().to_vec()),
             "expected" => (expected != NONE).then(|| expected.to_be_bytes().to_vec()),
             "set_row" => Some(set.to_be_bytes().to_vec()),
+            "range_end" => Some(Clearing::RANGE_END.to_be_bytes().to_vec()),
             "deleted_row" => Some(deleted.to_be_bytes().to_vec()),
             _ => Some(PARTITIONS[partition].to_be_bytes().to_vec()),
         }));
@@ -203,6 +209,11 @@ impl World {
         };
         if number(&rows[0][0]) == 1 {
             self.report.add("conditions that held", 1);
+            match Clearing::of(value) {
+                Clearing::Nothing => {}
+                Clearing::Range => self.report.add("serial batches that deleted a range", 1),
+                Clearing::Partition => self.report.add("serial batches that deleted the partition", 1),
+            }
             return chain.observe(value, task.floor + 1).map(|_| value);
         }
         self.report.add("conditions that failed", 1);

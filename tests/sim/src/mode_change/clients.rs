@@ -229,7 +229,7 @@ impl World {
                 running.result = Some(executed.result);
                 let changes = executed.changes.into_iter();
                 let writes = changes.map(|(index, change)| (statement.keys[index].clone(), change.into_entries()));
-                submissions.push((Submission::Batch(writes.collect(), level, executed.default_timestamp), None));
+                submissions.push((Submission::Batch(writes.collect(), level, executed.origin), None));
             }
             Some(RunStep::Done(executed)) => {
                 running.result = Some(executed.result);

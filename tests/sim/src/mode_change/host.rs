@@ -277,10 +277,10 @@ impl World {
             Effect::Refilled { .. } => host.is_incomplete = false,
             Effect::Send(_, _) if host.faults.is_isolated || host.faults.is_mute => {}
             Effect::Send(to, message) => self.send(node, &to, &message),
-            Effect::Transact(ticket, key, body) => {
+            Effect::Transact(ticket, keys, body) => {
                 let requester = Requester::BatchLog(node, host.incarnation, ticket);
                 self.report.count("writes of logged batches through Accord");
-                self.transact(node, Txn { keys: vec![key], body }, requester);
+                self.transact(node, Txn { keys, body }, requester);
             }
             other => unreachable!("a quorum table has no effect {other:?}"),
         }

@@ -79,7 +79,9 @@ fn stored(writes: &[Entry]) -> Partition {
 /// The rows in the format of a quorum table, without tombstones and what they cover.
 fn live(partition: &Partition) -> Partition {
     let header = partition.get(HEADER).map(|header| &**header);
-    let live = partition.iter().map(|(name, value)| Some((name.clone(), purge_entry(header, name, value, u64::MAX)?)));
+    let live = partition
+        .iter()
+        .map(|(name, value)| Some((name.clone(), purge_entry(header, name, value, u64::MAX).unwrap()?)));
     live.flatten().collect()
 }
 

@@ -1,0 +1,294 @@
+//! Two nodes with their rows in memory: batches that also write a transactional table, and damaged rows.
+
+use cql_txn::by_timestamp::Executed;
+use cql_txn::mode_change::plan_part;
+use cql_txn::{Action, Bound, CqlSemantics, Schema, Storage, decode_result};
+use protocol::message::EntryPosition;
+use protocol::{
+    Blob, Bytes, ClusterVersion, Epoch, Hlc, Key, MemoryPartition, Micros, NodeId, Now, RowFormat, Semantics,
+    Timestamp, Token, Topology, TxnId,
+};
+use quorum::hardened::Mutant;
+use quorum::{
+    Config, Consistency, Done, Effect, Format, Input, Node, Outcome, Page, Query, Run, RunStep, Slices, Submission,
+};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+const NODES: [NodeId; 2] = [NodeId(0), NodeId(1)];
+
+type Rows = BTreeMap<Key, MemoryPartition>;
+
+struct Cluster {
+    schema: Arc<Schema>,
+    nodes: Vec<Node>,
+    stores: [Rows; 2],
+    /// The rows of Accord, which runs each transaction at once.
+    accord: Rows,
+    /// The kind and version of the body of each transaction that a node has run.
+    bodies: Vec<(u8, u8)>,
+    /// Whether the nodes learn that their transactions have executed.
+    is_accord_heard: bool,
+    now: Now,
+}
+
+fn schema() -> Schema {
+    let mut schema = Schema::new(2);
+    for text in [
+        "CREATE KEYSPACE k WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 2}",
+        "CREATE TABLE k.q (p int PRIMARY KEY, v int) WITH transactional_mode = 'off'",
+        "CREATE TABLE k.t (p int PRIMARY KEY, v int, l list<int>) WITH transactional_mode = 'full' AND keep_deletions = true",
+    ] {
+        let prepared = cql_txn::prepare(&cql_txn::parse(text).unwrap(), &schema, None).unwrap();
+        let Action::Ddl(ddl) = prepared.action() else { panic!("{text} is no DDL") };
+        schema = cql_txn::apply_ddl(&schema, ddl).unwrap().0;
+    }
+    schema
+}
+
+impl Cluster {
+    fn new(version: ClusterVersion, mutant: Option<Mutant>) -> Self {
+        let topology = Arc::new(Topology::ring(Epoch(1), &[(NODES[0], Token(0)), (NODES[1], Token(1))]).unwrap());
+        let node = |id: NodeId| {
+            let config = Config {
+                id,
+                topology: Arc::clone(&topology),
+                stream_rate: 1 << 20,
+                keys: None,
+                timeout: Micros::from_secs(1),
+                hint_window: Micros(0),
+                repair_period: Micros::from_secs(2),
+                first_id: 0,
+                is_incomplete: [false; 2],
+            };
+            let mut node = Node::new(config, None).unwrap();
+            node.set_mutant(mutant);
+            node
+        };
+        let mut cluster = Self {
+            schema: Arc::new(schema()),
+            nodes: NODES.map(node).into(),
+            stores: Default::default(),
+            accord: Rows::new(),
+            bodies: Vec::new(),
+            is_accord_heard: true,
+            now: Now { mono: Micros(0), wall: Micros::from_secs(1_800_000_000) },
+        };
+        for node in NODES {
+            cluster.give(node, Input::Schema(Arc::clone(&cluster.schema)));
+            cluster.give(node, Input::SchemaConfirmed);
+            cluster.give(node, Input::Version(version));
+            cluster.give(node, Input::Live(NODES.into_iter().collect()));
+        }
+        cluster
+    }
+
+    /// Performs all effects that follow from `input`. Returns the answer to a submission.
+    fn give(&mut self, node: NodeId, input: Input) -> Option<Outcome> {
+        let mut answer = None;
+        let mut inputs = VecDeque::from([(node, input)]);
+        while let Some((node, input)) = inputs.pop_front() {
+            let mut effects = Vec::new();
+            self.nodes[node.0 as usize].step(self.now, input, &mut effects);
+            for effect in effects {
+                match effect {
+                    Effect::Answer(_, outcome) => answer = Some(outcome),
+                    Effect::Send(to, message) => {
+                        inputs.extend(to.iter().map(|to| (to, Input::Message(node, message.clone()))));
+                    }
+                    other => inputs.extend(self.perform(node, other).map(|input| (node, input))),
+                }
+            }
+        }
+        answer
+    }
+
+    fn perform(&mut self, node: NodeId, effect: Effect) -> Option<Input> {
+        let store = &mut self.stores[node.0 as usize];
+        Some(match effect {
+            Effect::Write(ticket, key, entries) => {
+                let rows = &mut store.entry(key.clone()).or_default().0;
+                for (name, new) in entries {
+                    let merged = rows.get(&name).map(|old| Format::merged(key.table, &name, old, &new));
+                    rows.insert(name, merged.unwrap_or(new));
+                }
+                Input::Done(ticket, Done::Stored)
+            }
+            Effect::Read(ticket, key, query) => {
+                let rows = store.get(&key).cloned().unwrap_or_default();
+                let answer = Query::decode(&query).unwrap().answer(key.table, &mut &rows, Hlc(self.now.wall.0));
+                Input::Done(ticket, Done::Read(answer.into()))
+            }
+            Effect::Scan(ticket, table, fetch) => {
+                let mut page = Page::default();
+                for (key, rows) in store.iter().filter(|(key, _)| key.table == table && fetch.covers(key.routing)) {
+                    let at = |name: &Bytes| EntryPosition { key: key.clone(), name: name.clone(), offset: 0 };
+                    page.entries.extend(rows.0.iter().map(|(name, value)| (at(name), value.clone())));
+                }
+                Input::Done(ticket, Done::Scanned(page))
+            }
+            Effect::Transact(ticket, keys, body) => {
+                self.bodies.push((body.kind, body.version));
+                let is_applied = self.transact(&keys, &body) == cql_txn::Outcome::Void;
+                Input::Done(ticket, if is_applied && self.is_accord_heard { Done::Stored } else { Done::Refused })
+            }
+            _ => return None,
+        })
+    }
+
+    fn time(&mut self, epoch: u64) -> Timestamp {
+        self.now.wall = self.now.wall + Micros(10);
+        Timestamp::new(Epoch(epoch), Hlc(self.now.wall.0), 0, NODES[0])
+    }
+
+    fn wait(&mut self, seconds: u64) {
+        for _ in 0..seconds {
+            self.now = Now { mono: self.now.mono + Micros::from_secs(1), wall: self.now.wall + Micros::from_secs(1) };
+            for node in NODES {
+                self.give(node, Input::Tick);
+            }
+        }
+    }
+
+    fn transact(&mut self, keys: &[Key], body: &Blob) -> cql_txn::Outcome {
+        let at = self.time(1);
+        let empty = MemoryPartition::default();
+        let read = |key: &Key| CqlSemantics.read(body, key, &mut self.accord.get(key).unwrap_or(&empty), at).into();
+        let data = Vec::from_iter(keys.iter().map(|key| (key.clone(), read(key))));
+        let execution = CqlSemantics.execute(body, TxnId::NONE, at, &data);
+        for (key, write) in execution.writes {
+            self.accord.entry(key.clone()).or_default().apply(&CqlSemantics, key.table, at, &write).unwrap();
+        }
+        decode_result(&execution.result).unwrap().outcome
+    }
+
+    fn bind(&self, text: &str) -> Bound {
+        let prepared = cql_txn::prepare(&cql_txn::parse(text).unwrap(), &self.schema, Some("k")).unwrap();
+        prepared.bind(&[], &self.schema).unwrap()
+    }
+
+    fn alone(&mut self, text: &str) -> cql_txn::Outcome {
+        let Bound { keys, body, .. } = self.bind(text);
+        self.transact(&keys, &body)
+    }
+
+    /// The numbers in the only value that a SELECT of the transactional table returns.
+    fn numbers(&mut self, column: &str, p: usize) -> Vec<i32> {
+        let found = self.alone(&format!("SELECT {column} FROM t WHERE p = {p}"));
+        let cql_txn::Outcome::Rows(rows) = found else { panic!("{found:?}") };
+        let value = rows.into_iter().flatten().flatten().next().unwrap_or_default();
+        let numbers = value.as_chunks().0.iter().map(|bytes| i32::from_be_bytes(*bytes));
+        // A list has a count, and a length before each element.
+        if column == "l" { numbers.skip(2).step_by(2).collect() } else { numbers.collect() }
+    }
+
+    fn execute(&mut self, text: &str) -> (Vec<Key>, Executed) {
+        let Bound { keys, body, .. } = self.bind(text);
+        let body = plan_part(&body, Storage::Quorum, |_| true).unwrap();
+        let at = self.time(0);
+        let step = Run::new(body, keys.clone(), at, at.hlc().0.cast_signed()).step();
+        let RunStep::Done(executed) = step.unwrap() else { panic!("the batch reads") };
+        (keys, executed)
+    }
+
+    /// Runs `text` in a batch that also writes the quorum table. Returns whether that is acknowledged.
+    fn in_batch(&mut self, text: &str) -> bool {
+        let (keys, executed) =
+            self.execute(&format!("BEGIN BATCH {text}; UPDATE q SET v = 1 WHERE p = 0; APPLY BATCH"));
+        let writes = executed.changes.into_iter().map(|(index, change)| (keys[index].clone(), change.into_entries()));
+        let batch = Submission::Batch(writes.collect(), Consistency::ALL, executed.origin);
+        self.give(NODES[0], Input::Submit(1, batch)) == Some(Outcome::Written)
+    }
+
+    fn batches_held(&self) -> u64 {
+        self.nodes.iter().map(|node| node.counts().batches_held).sum()
+    }
+}
+
+fn appends_in_order(mutant: Option<Mutant>) -> bool {
+    let mut cluster = Cluster::new(ClusterVersion::V4, mutant);
+    for n in [1, 3, 5] {
+        cluster.alone(&format!("UPDATE t SET l = l + [{n}] WHERE p = 0"));
+        assert!(cluster.in_batch(&format!("UPDATE t SET l = l + [{}] WHERE p = 0", n + 1)));
+    }
+    cluster.numbers("l", 0) == [1, 2, 3, 4, 5, 6]
+}
+
+fn wins_over_a_future_write_time(mutant: Option<Mutant>) -> bool {
+    let mut cluster = Cluster::new(ClusterVersion::V4, mutant);
+    cluster.alone("UPDATE t USING TIMESTAMP 4000000000000000 SET v = 1 WHERE p IN (0, 1)");
+    assert!(cluster.in_batch("UPDATE t SET v = 2 WHERE p = 0; DELETE FROM t WHERE p = 1"));
+    cluster.numbers("v", 0) == [2] && cluster.numbers("v", 1).is_empty()
+}
+
+#[test]
+fn a_batch_appends_in_order_and_wins_over_a_future_write_time() {
+    assert!(appends_in_order(None));
+    assert!(wins_over_a_future_write_time(None));
+    if cfg!(feature = "mutants") {
+        assert!(!appends_in_order(Some(Mutant::BatchAppendsOutOfOrder)));
+        assert!(!wins_over_a_future_write_time(Some(Mutant::BatchLosesToFutureWrite)));
+    }
+}
+
+#[test]
+fn a_replay_has_the_form_of_the_version_at_which_its_batch_was_logged_and_changes_nothing_twice() {
+    for (version, replay) in [(ClusterVersion::V3, (9, 1)), (ClusterVersion::V4, (9, 2))] {
+        let mut cluster = Cluster::new(version, None);
+        cluster.is_accord_heard = false;
+        assert!(!cluster.in_batch("UPDATE t SET v = 1, l = l + [1] WHERE p = 0"));
+        assert_eq!(cluster.bodies.remove(0).0, if version == ClusterVersion::V3 { 9 } else { cql_txn::BLOB_ONCE });
+        cluster.alone("UPDATE t SET v = 2, l = l + [2] WHERE p = 0");
+        cluster.is_accord_heard = true;
+        for node in NODES {
+            cluster.give(node, Input::Version(ClusterVersion::V4));
+        }
+        cluster.wait(4);
+        assert_eq!((cluster.batches_held(), &cluster.bodies[..]), (0, &[replay][..]));
+        assert_eq!([cluster.numbers("v", 0), cluster.numbers("l", 0)], [vec![2], vec![1, 2]]);
+    }
+}
+
+#[test]
+fn each_of_many_partitions_gets_its_own_statements() {
+    let mut cluster = Cluster::new(ClusterVersion::V4, None);
+    let updates = Vec::from_iter((0..1100).map(|p| format!("UPDATE t SET l = l + [{p}] WHERE p = {p}")));
+    assert!(cluster.in_batch(&updates.join("; ")));
+    assert!(cluster.bodies.iter().all(|(kind, _)| *kind == cql_txn::BLOB_ONCE));
+    assert!((0..1100).all(|p| cluster.numbers("l", p) == [p as i32]));
+}
+
+#[test]
+fn every_slice_learns_the_cluster_version() {
+    let mut told = Vec::new();
+    Slices::new(3).distribute(Input::Version(ClusterVersion::V4), |slice, _| told.push(slice));
+    assert_eq!(told, [0, 1, 2]);
+}
+
+#[test]
+fn a_damaged_row_fails_reads_and_is_neither_purged_nor_spread() {
+    let mut cluster = Cluster::new(ClusterVersion::V4, None);
+    assert!(cluster.in_batch("UPDATE t SET v = 1 WHERE p = 0"));
+    let Bound { keys, body, .. } = cluster.bind("SELECT v FROM q WHERE p = 0");
+    let key = &keys[0];
+    let intact = cluster.stores[0][key].clone();
+    let (name, value) = intact.0.first_key_value().unwrap();
+    let damaged = Bytes::copy_of(&value[..value.len() - 1]);
+    assert_eq!(Format.purge(key.table, None, Hlc(u64::MAX))(name, &damaged), Some(damaged.clone()));
+    cluster.stores[1].get_mut(key).unwrap().0.insert(name.clone(), damaged.clone());
+
+    let mut run = Run::new(body, keys.clone(), cluster.time(0), 0);
+    let Ok(RunStep::Read(mut queries)) = run.step() else { panic!("a SELECT reads") };
+    let query = queries.remove(0).1;
+    let read = |level| Input::Submit(1, Submission::Read(key.clone(), query.clone(), level));
+    let Some(Outcome::Found(answer)) = cluster.give(NODES[1], read(Consistency::ONE)) else { panic!("no answer") };
+    run.found(0, query.clone(), answer);
+    assert_eq!(run.step().unwrap_err().class, cql_txn::Class::Server);
+    assert!(matches!(cluster.give(NODES[0], read(Consistency::ALL)), Some(Outcome::Failed(_))));
+
+    // Both nodes repair themselves, and the second gets the intact row beside its damaged one.
+    cluster.wait(6);
+    assert_eq!(cluster.stores[0][key], intact);
+    assert_eq!(cluster.stores[1][key].0[name], Format::merged(key.table, name, &damaged, value));
+    assert!(Format.check(key.table, name, &cluster.stores[1][key].0[name]).is_err());
+}
