@@ -149,6 +149,33 @@ fn converted_rows_read_and_resist_late_writes_as_they_did_under_quorums() {
 }
 
 #[test]
+fn both_modes_spell_a_decimal_clustering_value_alike() {
+    let insert = |c: &str, timestamp: u8| format!("INSERT INTO t (p, c) VALUES (1, {c}) USING TIMESTAMP {timestamp}");
+    let batch = |first: &str, second: &str| format!("BEGIN BATCH {first}; {second}; APPLY BATCH");
+    let deletion = |rows: &str| format!("DELETE FROM t USING TIMESTAMP 2 WHERE p = 1 {rows}");
+    for (texts, scale) in [
+        (vec![batch(&insert("1", 1), &insert("1.0", 1))], 0),
+        (vec![batch(&insert("1.0", 1), &insert("1.00", 2))], 1),
+        (vec![insert("1.0", 1), batch(&insert("1", 3), &insert("1.00", 3))], 1),
+        (vec![insert("1.0", 1), batch(&insert("1.00", 3), &deletion(""))], 2),
+        (vec![insert("1.0", 1), batch(&deletion("AND c > 0"), &insert("1", 3))], 0),
+        (vec![insert("1.0", 1), batch(&deletion("AND c > 1"), &insert("1", 3))], 1),
+    ] {
+        let mut world = world();
+        let mut replica = Replica::new();
+        for text in &texts {
+            let bound = bind(&world, text);
+            run_on(&mut replica, &world, &bound);
+            run_routed(&mut world, bound);
+        }
+        let read = bind(&world, "SELECT c FROM t WHERE p = 1");
+        let expected = Outcome::Rows(vec![vec![Some(vec![0, 0, 0, scale, 10u8.pow(scale.into())])]]);
+        assert_eq!(run_on(&mut replica, &world, &read), expected, "{texts:?}");
+        assert_eq!(run_routed(&mut world, read), expected, "{texts:?}");
+    }
+}
+
+#[test]
 fn a_routed_plan_is_the_one_that_the_transactional_table_gets() {
     let mut changed = world();
     changed.ok(ALTER);

@@ -6,6 +6,7 @@
 use super::edits::{Edit, ElementWrite, ListEnds};
 use super::returned;
 use super::slots::Slots;
+use super::writes::Deletions;
 use crate::check::Checker;
 use crate::plan::{
     Assigned, ColumnRef, Op, Part, Plan, PlanColumn, PlanWrite, ReadMode, Slice, Value, WriteKind, fetched_of,
@@ -76,6 +77,8 @@ fn run(
         timestamp,
         is_conditional,
         ends: ListEnds::new(at),
+        spellings: BTreeMap::new(),
+        deletions: None,
         changes: BTreeMap::new(),
         warnings: Vec::new(),
     };
@@ -115,6 +118,10 @@ struct Builder<'p> {
     /// Whether it runs a statement with IF on a quorum table.
     is_conditional: bool,
     ends: ListEnds,
+    /// The clustering values as written, by the index of the key, the clustering key and the index of the column.
+    spellings: BTreeMap<(usize, &'p [u8], usize), Option<&'p [u8]>>,
+    /// Present once a spelling has needed it.
+    deletions: Option<Deletions<'p>>,
     changes: BTreeMap<usize, PartitionChange>,
     warnings: Vec<String>,
 }
@@ -200,20 +207,33 @@ impl<'p> Builder<'p> {
         add(ty, &old, operand, assigned.op == Op::Subtract).map(Some)
     }
 
+    /// How a row spells a clustering value. As in a transaction, an existing row keeps its spelling unless the plan deletes
+    /// it, and a new one takes that of the plan's first statement.
+    fn spelling(
+        &mut self,
+        write: &'p PlanWrite<'p>,
+        assigned: &Assigned<'_>,
+        given: Option<&'p [u8]>,
+    ) -> Option<&'p [u8]> {
+        let is_deleted =
+            self.deletions.get_or_insert_with(|| Deletions::of(self.plan)).has((write.key, &write.clustering));
+        let stored = assigned.read.filter(|_| !is_deleted).and_then(|read| self.slots.rows(read).next());
+        let spelling = stored.map_or(given, |row| row.values().next().flatten());
+        *self.spellings.entry((write.key, &write.clustering, assigned.column)).or_insert(spelling)
+    }
+
     fn assign(
         &mut self,
-        write: &PlanWrite<'_>,
+        write: &'p PlanWrite<'p>,
         column: &PlanColumn<'_>,
-        assigned: &Assigned<'_>,
+        assigned: &'p Assigned<'p>,
         mut cells: Cells<'_>,
     ) -> Result<(), String> {
         let (ty, operand) = (&column.ty, if let Value::Bytes(bytes) = &assigned.value { Some(&**bytes) } else { None });
         match assigned.op {
             Op::KeepKey => {
-                // An existing row keeps its spelling. That needs this write's timestamp, to survive the same deletions.
-                let stored = assigned.read.and_then(|read| self.slots.rows(read).next());
-                let spelling = stored.map_or(operand, |row| row.values().next().flatten());
-                if let Some(spelling) = spelling {
+                // The spelling needs this write's timestamp, to survive the same deletions.
+                if let Some(spelling) = self.spelling(write, assigned, operand) {
                     Cells { expiry: Some(0), ..cells }.put(None, Some(spelling.to_vec()));
                 }
             }

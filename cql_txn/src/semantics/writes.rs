@@ -11,6 +11,8 @@ mod reconcile;
 mod stored;
 mod tombstones;
 
+pub(super) use tombstones::Deletions;
+
 use super::size::{self, Failure};
 use super::slots::Slots;
 use crate::check::Checker;

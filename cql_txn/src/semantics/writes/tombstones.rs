@@ -3,7 +3,7 @@
 use super::candidate::{Deleted, Stamp, Time};
 use super::stored::{RowId, Stored};
 use super::{Building, invalid};
-use crate::plan::{FEW_ROWS, Header, PlanWrite, RETAINED_MAX, Slice, WriteKind};
+use crate::plan::{FEW_ROWS, Header, Plan, PlanWrite, RETAINED_MAX, Slice, WriteKind};
 use crate::row::{RangeWrite, Retention};
 use cql_value::error::Error;
 use std::collections::BTreeMap;
@@ -13,13 +13,39 @@ const BEFORE_ASSIGNMENTS: Time = Time::MIN;
 
 /// The deletions of a plan.
 #[derive(Default)]
-pub(super) struct Deletions<'p> {
+pub(in crate::semantics) struct Deletions<'p> {
     partitions: BTreeMap<usize, Deleted>,
     rows: BTreeMap<RowId<'p>, Deleted>,
     ranges: BTreeMap<usize, Vec<(&'p [Slice<'p>], Deleted)>>,
 }
 
-impl Deletions<'_> {
+impl<'p> Deletions<'p> {
+    /// Which rows the plan deletes, whatever the timestamps.
+    pub(in crate::semantics) fn of(plan: &'p Plan<'p>) -> Self {
+        let mut deletions = Self::default();
+        for write in &plan.steps.writes {
+            deletions.add(plan, write, Deleted { own: Some(Time::MAX), stored: Some(Time::MAX) });
+        }
+        deletions
+    }
+
+    /// Whether a deletion covers a row that is not the static one.
+    pub(in crate::semantics) fn has(&self, row: RowId<'_>) -> bool {
+        self.covering(row, false).own.is_some()
+    }
+
+    fn add(&mut self, plan: &'p Plan<'p>, write: &'p PlanWrite<'p>, deleted: Deleted) {
+        let add = |known: &mut Deleted| *known = known.and(deleted);
+        match write.kind {
+            WriteKind::Update | WriteKind::Insert => {}
+            WriteKind::DeleteRow => add(self.rows.entry((write.key, &write.clustering)).or_default()),
+            WriteKind::DeletePartition => add(self.partitions.entry(write.key).or_default()),
+            WriteKind::DeleteFound(read) => {
+                self.ranges.entry(write.key).or_default().push((&plan.steps.reads[read].slices, deleted));
+            }
+        }
+    }
+
     /// What the deletions remove from a row. Only a partition deletion covers the static row.
     pub(super) fn covering(&self, row @ (key, clustering): RowId<'_>, is_static: bool) -> Deleted {
         let partition = self.partitions.get(&key).copied().unwrap_or_default();
@@ -40,18 +66,13 @@ impl<'p> Building<'p> {
     pub(super) fn tombstones(&mut self, header: &Header, stored: &Stored<'_>) -> Result<Deletions<'p>, Error> {
         let mut deletions = Deletions::default();
         for write in &self.plan.steps.writes {
+            if matches!(write.kind, WriteKind::Update | WriteKind::Insert) {
+                continue;
+            }
             let stamp = self.stamp(write);
             let deleted = Deleted { own: Some(self.deletion_time(header, write, stamp)), stored: Some(stamp.reach()) };
-            let add = |known: &mut Deleted| *known = known.and(deleted);
+            deletions.add(self.plan, write, deleted);
             let retention = write.shown.map(|timestamp| Retention { timestamp, until: stamp.until });
-            match write.kind {
-                WriteKind::Update | WriteKind::Insert => continue,
-                WriteKind::DeleteRow => add(deletions.rows.entry((write.key, &write.clustering)).or_default()),
-                WriteKind::DeletePartition => add(deletions.partitions.entry(write.key).or_default()),
-                WriteKind::DeleteFound(read) => {
-                    deletions.ranges.entry(write.key).or_default().push((&self.plan.steps.reads[read].slices, deleted));
-                }
-            }
             self.check_retained(write, stored)?;
             self.tombstone(write, retention);
             if write.keeps_deletions {
