@@ -111,6 +111,9 @@ pub fn rows_wanted(body: &Blob) -> Option<u32> {
     super::decode_reads(body)?.steps.reads.iter().try_fold(0, |most, read| Some(read.limit?.max(most)))
 }
 
+/// The index of a key, a clustering key, and the index of a column.
+type CellId<'p> = (usize, &'p [u8], usize);
+
 struct Builder<'p> {
     plan: &'p Plan<'p>,
     slots: &'p Slots<'p>,
@@ -118,8 +121,8 @@ struct Builder<'p> {
     /// Whether it runs a statement with IF on a quorum table.
     is_conditional: bool,
     ends: ListEnds,
-    /// The clustering values as written, by the index of the key, the clustering key and the index of the column.
-    spellings: BTreeMap<(usize, &'p [u8], usize), Option<&'p [u8]>>,
+    /// The clustering values as written.
+    spellings: BTreeMap<CellId<'p>, Option<&'p [u8]>>,
     /// Present once a spelling has needed it.
     deletions: Option<Deletions<'p>>,
     changes: BTreeMap<usize, PartitionChange>,

@@ -215,7 +215,7 @@ impl QuorumService {
         self.push(Input::SchemaConfirmed);
     }
 
-    /// Sets the cluster version to which the node attests.
+    /// Sets the cluster version to which the node attests, and whose formats its batches have.
     pub(crate) fn follow_version(&self, active: protocol::ClusterVersion) {
         if self.version.replace(Some(active)) != Some(active) {
             self.push(Input::Version(active));

@@ -14,7 +14,7 @@ use crate::quorum_service::QuorumService;
 use crate::storage::log::NodeLog;
 use command_store::actor::StoreReplies;
 use coordinator::actor::{RequestQueue, Submission, Submitted};
-use cql_server::{Answer, Caller, Listed, NewTxn, QuorumOptions, Reason, TxnOutcome};
+use cql_server::{Answer, Caller, Form, Listed, NewTxn, QuorumOptions, Reason, TxnOutcome};
 use protocol::message::{ListKeys, RangeRead};
 use protocol::{NotApplied, Tell, TxnId, TxnKind, TxnTrace};
 use quorum::message::Request;
@@ -115,6 +115,10 @@ impl Worker {
     }
 
     fn run_on_quorum_tables(self: &Rc<Self>, txn: NewTxn, options: QuorumOptions, pending: PendingAnswer) {
+        if options.form == Form::Logged {
+            // The version decides the format in which the batch is logged.
+            self.quorum.follow_version(*self.view.cluster_version.borrow());
+        }
         if self.needs_routing(txn.keys.iter().map(|key| key.table)) {
             let worker = Rc::clone(self);
             return pending.send_later(async move { worker.route(txn, options).await });

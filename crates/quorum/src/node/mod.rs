@@ -237,7 +237,8 @@ impl Node {
             Input::Hints(to, hints) => coordinator.deliver_hints(context, to, hints),
             Input::Schema(schema) => context.set_schema(schema),
             Input::SchemaConfirmed => context.confirm_tables(false),
-            Input::Version(version) => context.version = Some(version),
+            // Several workers report it, and it never falls.
+            Input::Version(version) => context.version = context.version.max(Some(version)),
             Input::NeverWritten => context.skip_quorum_refill(),
             Input::Topology(topology, moving) => context.set_topology(topology, moving),
             Input::Live(live) => {
