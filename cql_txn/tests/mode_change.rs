@@ -94,7 +94,7 @@ fn copy(world: &mut World, merged: &Replica, batch_bytes: usize) -> usize {
     let mut converter = Converter::new(batch_bytes);
     for (key, rows) in merged {
         for (name, value) in &rows.0 {
-            converter.add(key, name, value);
+            converter.add(key, name, value).unwrap();
         }
     }
     let batches = Vec::from_iter(std::iter::from_fn(|| converter.pop()));
@@ -145,6 +145,33 @@ fn converted_rows_read_and_resist_late_writes_as_they_did_under_quorums() {
         run_routed(&mut world, late);
         let row = bind(&world, "SELECT v FROM t WHERE p = 1 AND c = 3");
         assert_eq!(run_routed(&mut world, row), Outcome::Rows(vec![vec![Some(vec![0, 0, 0, 9])]]));
+    }
+}
+
+#[test]
+fn both_modes_spell_a_decimal_clustering_value_alike() {
+    let insert = |c: &str, timestamp: u8| format!("INSERT INTO t (p, c) VALUES (1, {c}) USING TIMESTAMP {timestamp}");
+    let batch = |first: &str, second: &str| format!("BEGIN BATCH {first}; {second}; APPLY BATCH");
+    let deletion = |rows: &str| format!("DELETE FROM t USING TIMESTAMP 2 WHERE p = 1 {rows}");
+    for (texts, scale) in [
+        (vec![batch(&insert("1", 1), &insert("1.0", 1))], 0),
+        (vec![batch(&insert("1.0", 1), &insert("1.00", 2))], 1),
+        (vec![insert("1.0", 1), batch(&insert("1", 3), &insert("1.00", 3))], 1),
+        (vec![insert("1.0", 1), batch(&insert("1.00", 3), &deletion(""))], 2),
+        (vec![insert("1.0", 1), batch(&deletion("AND c > 0"), &insert("1", 3))], 0),
+        (vec![insert("1.0", 1), batch(&deletion("AND c > 1"), &insert("1", 3))], 1),
+    ] {
+        let mut world = world();
+        let mut replica = Replica::new();
+        for text in &texts {
+            let bound = bind(&world, text);
+            run_on(&mut replica, &world, &bound);
+            run_routed(&mut world, bound);
+        }
+        let read = bind(&world, "SELECT c FROM t WHERE p = 1");
+        let expected = Outcome::Rows(vec![vec![Some(vec![0, 0, 0, scale, 10u8.pow(scale.into())])]]);
+        assert_eq!(run_on(&mut replica, &world, &read), expected, "{texts:?}");
+        assert_eq!(run_routed(&mut world, read), expected, "{texts:?}");
     }
 }
 
@@ -267,7 +294,7 @@ fn late_write(world: &World, text: &str, timestamp: i64, is_replay: bool) -> (Ve
     let data = [(keys[0].clone(), read.into())];
     let mut executed = by_timestamp::execute(&body, world.now(), timestamp, &data).unwrap();
     let entries = executed.changes.remove(&0).unwrap().into_entries();
-    let default_timestamp = executed.default_timestamp.filter(|_| !is_replay);
+    let default_timestamp = (!is_replay && !executed.origin.has_own_timestamps).then_some(timestamp);
     (keys, by_timestamp::late_write(&table(world), &entries, default_timestamp))
 }
 

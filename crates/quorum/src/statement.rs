@@ -158,7 +158,7 @@ impl Statement {
         let changes = executed.changes.into_iter();
         let writes = changes.map(|(index, change)| (self.run.key(index).clone(), change.into_entries()));
         let writing = if self.kind == Kind::LoggedBatch {
-            submit(Part(None), Submission::Batch(writes.collect(), self.level, executed.default_timestamp));
+            submit(Part(None), Submission::Batch(writes.collect(), self.level, executed.origin));
             self.pending = 1;
             Writing::Batch
         } else {

@@ -227,8 +227,8 @@ impl World {
             }
             Effect::Answer(OPERATOR, outcome) => self.host_mut(node).told = Some(outcome),
             Effect::Answer(ticket @ FIRST_TICKET.., outcome) => self.outputs.push(Output::Answer(ticket, outcome)),
-            Effect::Transact(ticket, key, body) if self.surroundings.is_some() => {
-                self.outputs.push(Output::Transact(node, ticket, key, body));
+            Effect::Transact(ticket, keys, body) if self.surroundings.is_some() => {
+                self.outputs.push(Output::Transact(node, ticket, keys, body));
             }
             Effect::Answer(ticket, outcome) => {
                 self.say(|_| format!("   {node} answers request {ticket}: {outcome:?}"));

@@ -88,7 +88,7 @@ pub(crate) enum Output {
     /// A node has answered a submission of the rest of the world.
     Answer(u64, Outcome),
     /// Perform this node's [`Effect::Transact`].
-    Transact(NodeId, u64, Key, Blob),
+    Transact(NodeId, u64, Vec<Key>, Blob),
 }
 
 /// What the liars share.

@@ -142,7 +142,7 @@ impl World<'_> {
             Output::Say(text) => self.trace.say(self.time, || text),
             Output::Send(from, to, epoch, bytes) => self.send_about_tables(from, to, epoch, &bytes),
             Output::Answer(ticket, outcome) => self.tables_after(0, TableEvent::Answer(ticket, outcome)),
-            Output::Transact(node, ticket, key, body) => self.write_for_batch_log(node, ticket, vec![key], body),
+            Output::Transact(node, ticket, keys, body) => self.write_for_batch_log(node, ticket, keys, body),
         }
     }
 
