@@ -226,8 +226,8 @@ fn a_batch_appends_in_order_and_wins_over_a_future_write_time() {
     assert!(appends_in_order(None));
     assert!(wins_over_a_future_write_time(None));
     if cfg!(feature = "mutants") {
-        assert!(!appends_in_order(Some(Mutant::BatchAppendsOutOfOrder)));
-        assert!(!wins_over_a_future_write_time(Some(Mutant::BatchLosesToFutureWrite)));
+        assert!(!appends_in_order(Some(Mutant::BatchWritesByTimestamp)));
+        assert!(!wins_over_a_future_write_time(Some(Mutant::BatchWritesByTimestamp)));
     }
 }
 

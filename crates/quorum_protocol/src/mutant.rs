@@ -121,10 +121,9 @@ pub enum Mutant {
     BatchRemovedEarly,
     /// A replay skips the tables that have become transactional.
     LateWriteSkipped,
-    /// A logged batch adds list elements to a transactional partition by its coordinator's time.
-    BatchAppendsOutOfOrder,
-    /// Its write to a transactional partition loses to a value whose write time lies in the future.
-    BatchLosesToFutureWrite,
+    /// A logged batch writes a transactional partition by its coordinator's time. Its list elements are then out of order,
+    /// and it loses to a write time in the future.
+    BatchWritesByTimestamp,
     /// A local level counts the replicas of all data centres, but needs only as many as the local one requires.
     RemoteReplicaCounts,
     /// A refill merges a majority of all replicas, but not of its own data centre.

@@ -16,12 +16,13 @@ use quorum::hardened::Mutant as QuorumMutant;
 /// Every bug must be detected by one of this many default seeds.
 const SEEDS_MAX: u64 = 100_000;
 
-/// Panics unless a seed that `may_reach` the bug fails one of `checkers` with it, and passes without it.
-fn search(name: &str, overrides: &Overrides, checkers: &[&str], may_reach: impl Fn(u64) -> bool) {
+/// Panics unless a seed that `may_reach` the bug fails one of `checkers` with it, and passes without it. The verdict must
+/// contain `symptom`.
+fn search(name: &str, overrides: &Overrides, (checkers, symptom): (&[&str], &str), may_reach: impl Fn(u64) -> bool) {
     for (count, seed) in (1..).zip((1..=SEEDS_MAX).filter(|seed| may_reach(*seed))) {
         let Some(found) = run_seed(seed, overrides, None).violation else { continue };
         assert_eq!(run_seed(seed, &Overrides::default(), None).violation, None, "seed {seed} without {name}");
-        if checkers.contains(&found.checker) {
+        if checkers.contains(&found.checker) && found.verdict.contains(symptom) {
             return println!("{name}: seed {seed}, {}, after {count} runs", found.checker);
         }
     }
@@ -33,14 +34,19 @@ pub fn search_quorum_tables(mutant: QuorumMutant, may_reach: impl Fn(&hardened::
     let default = Overrides::default();
     let may_reach = |seed| default.quorum_options(seed).is_some_and(|options| may_reach(&options));
     let overrides = Overrides { quorum_mutant: Some(mutant), ..default };
-    search(&format!("{mutant:?}"), &overrides, &["Q-DURABLE", "Q-FRESH"], may_reach);
+    search(&format!("{mutant:?}"), &overrides, (&["Q-DURABLE", "Q-FRESH", "Q-SERIAL"], ""), may_reach);
 }
 
-/// Panics unless a mixed default seed with the `needed` feature detects the bug by the `checker`.
-pub fn search_mixed(mutant: QuorumMutant, needed: Feature, checker: &str) {
+/// Panics unless a mixed default seed with the `needed` feature detects the bug by the `checker`, with the `symptom`.
+pub fn search_mixed(mutant: QuorumMutant, needed: Feature, checker: &str, symptom: &str) {
     let default = Overrides::default();
     let may_reach = |seed| default.mixed_features(seed).is_some_and(|features| features.has(needed));
-    search(&format!("{mutant:?}"), &Overrides { quorum_mutant: Some(mutant), ..default }, &[checker], may_reach);
+    search(
+        &format!("{mutant:?}"),
+        &Overrides { quorum_mutant: Some(mutant), ..default },
+        (&[checker], symptom),
+        may_reach,
+    );
 }
 
 /// Panics unless a default seed of transactions detects the bug.
@@ -48,7 +54,7 @@ pub fn search_transactions(mutant: Mutant) {
     let default = Overrides::default();
     let overrides = Overrides { mutant: Some(mutant), ..default };
     let may_reach = |seed| default.quorum_options(seed).is_none() && may_reach(mutant, seed);
-    search(&format!("{mutant:?}"), &overrides, Search::of(mutant).checkers, may_reach);
+    search(&format!("{mutant:?}"), &overrides, (Search::of(mutant).checkers, ""), may_reach);
 }
 
 fn may_reach(mutant: Mutant, seed: u64) -> bool {

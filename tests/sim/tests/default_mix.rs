@@ -36,14 +36,18 @@ fn default_seeds_detect_the_bugs_of_quorum_and_hardened_tables() {
 
 #[test]
 fn default_seeds_detect_the_bugs_where_features_meet() {
-    search_mixed(Mutant::StatementTimeNeverFalls, Feature::QuorumTables, "Q-ROWS");
+    search_mixed(Mutant::StatementTimeNeverFalls, Feature::QuorumTables, "Q-ROWS", "");
+    for symptom in ["the list of", "the value of"] {
+        search_mixed(Mutant::BatchWritesByTimestamp, Feature::BatchLog, "Q-BATCH", symptom);
+    }
+    search_quorum_tables(Mutant::SerialDeletionHidesInsert, |options| options.serial_operations > 0);
 }
 
 /// Scripts kill these too. This shows that the checks of the random runs can fail.
 #[test]
 fn default_seeds_detect_bugs_of_conditions_and_levels() {
-    search_mixed(Mutant::PendingWriteSkipped, Feature::Conditions, "Q-SERIAL");
-    search_mixed(Mutant::RemoteReplicaCounts, Feature::QuorumTables, "Q-ROWS");
+    search_mixed(Mutant::PendingWriteSkipped, Feature::Conditions, "Q-SERIAL", "");
+    search_mixed(Mutant::RemoteReplicaCounts, Feature::QuorumTables, "Q-ROWS", "");
 }
 
 mod exhaustive {

@@ -246,8 +246,7 @@ fn is_frozen(context: &Context, key: &Key) -> bool {
 
 /// `None` if not all nodes can read them yet.
 fn terms_of(context: &Context, origin: &WriteOrigin, writes: &Writes) -> Option<Terms> {
-    let is_mutated =
-        context.crypto.has(Mutant::BatchAppendsOutOfOrder) || context.crypto.has(Mutant::BatchLosesToFutureWrite);
+    let is_mutated = context.crypto.has(Mutant::BatchWritesByTimestamp);
     (context.version >= Some(ClusterVersion::V4) && !is_mutated).then(|| Terms {
         began: origin.at,
         timestamp: origin.timestamp,

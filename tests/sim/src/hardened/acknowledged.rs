@@ -2,7 +2,7 @@
 
 use super::Check;
 use super::statement::Statement;
-use super::world::World;
+use super::tables::Tables;
 use protocol::{Entry, Key, NodeId};
 use quorum::hardened::quorum_size;
 
@@ -15,7 +15,7 @@ pub(super) struct Acknowledged {
     pub(super) ended_at: u64,
 }
 
-impl World {
+impl Tables {
     pub(super) fn acknowledge(&mut self, write: Acknowledged) {
         self.say(|world| {
             let has = |node: &NodeId| world.host(*node).store.includes(&write.key, &write.entries, world.now(0).wall);

@@ -5,7 +5,7 @@ use super::clients::REQUEST_TIMEOUT;
 use super::convergence::encoded;
 use super::forger::invented;
 use super::setup::{CLUSTER, LYING_CLIENT};
-use super::world::{Event, MILLISECOND, SECOND, World};
+use super::tables::{Event, MILLISECOND, SECOND, Tables};
 use super::{Check, Misbehaviour, Setup};
 use protocol::message::{KeysListed, ListKeys};
 use protocol::{Bytes, NodeId, TableId};
@@ -59,7 +59,7 @@ pub(super) fn is_void(policy: &Policy, table: TableId) -> bool {
     policy.rules(table).is_some_and(|rules| rules.grant(LYING_CLIENT).write_until == 0)
 }
 
-impl World {
+impl Tables {
     /// Revokes the lying client and perhaps a lying node.
     pub(super) fn revoke(&mut self) {
         self.administrator.clock_error = [0, CLOCK_ERROR, -CLOCK_ERROR][self.rng.index(3)];

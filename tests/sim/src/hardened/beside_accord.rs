@@ -4,7 +4,7 @@
 //! schema and metadata it has. No node lies, because the other kinds of table do not tolerate that.
 
 use super::moves::Metadata;
-use super::world::{Event, World};
+use super::tables::{Event, Tables};
 use super::{Options, Setup};
 use crate::checker::Rng;
 use cluster::{Cluster, State};
@@ -33,7 +33,7 @@ fn metadata_of(cluster: &Cluster) -> Metadata {
     Metadata { topology: Arc::clone(&cluster.topology), moving: cluster.move_stage() }
 }
 
-impl World {
+impl Tables {
     /// The tables of the nodes from 1 to `nodes`, which are yet to start. `schema` has the quorum table `q.t`.
     pub(crate) fn beside_accord(
         options: Options,

@@ -5,7 +5,7 @@ use super::history::{Floors, Row, STATIC_ROW};
 use super::scans::Scanning;
 use super::setup::TIMEOUT;
 use super::statement::{COLUMNS, FIRST_ELEMENT, Statement, run_of};
-use super::world::{Event, MILLISECOND, PARTITIONS, SECOND, World};
+use super::tables::{Event, MILLISECOND, PARTITIONS, SECOND, Tables};
 use super::{Check, Convergence};
 use crate::checker::Rng;
 use cql_txn::by_timestamp::Executed;
@@ -91,7 +91,7 @@ struct Task {
     operation: Option<Operation>,
 }
 
-impl World {
+impl Tables {
     pub(super) fn start_sessions(&mut self) {
         for client in 0..self.clients.len() - 1 {
             self.clients[client].verifier.crypto.set_mutant(self.options.mutant);

@@ -3,7 +3,7 @@
 use super::Setup;
 use super::administrator::CLOCK_ERROR;
 use super::convergence::encoded;
-use super::world::World;
+use super::tables::Tables;
 use protocol::{Micros, Now};
 use quorum::hardened::Survey;
 use quorum::message::Request;
@@ -12,7 +12,7 @@ use std::sync::Arc;
 /// The index of that client.
 pub(super) const SHIFTED_CLIENT: usize = 1;
 
-impl World {
+impl Tables {
     fn local_now(&self, client: usize) -> Now {
         self.now(self.clients[client].clock_error + self.clients[client].clock_shift)
     }

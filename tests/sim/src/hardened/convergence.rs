@@ -2,12 +2,12 @@
 
 use super::Check;
 use super::host::OPERATOR;
-use super::world::{PARTITIONS, World};
+use super::tables::{PARTITIONS, Tables};
 use protocol::NodeId;
 use quorum::message::{Reply, Request};
 use quorum::{Input, Outcome, Submission};
 
-impl World {
+impl Tables {
     /// The reply of a node to its operator; `None` while the node is down.
     pub(super) fn ask(&mut self, node: NodeId, request: &Request) -> Option<Reply> {
         self.step(

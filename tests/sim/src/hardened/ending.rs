@@ -1,7 +1,7 @@
 //! Runs the tables' clients to their end, and then lets the replicas converge.
 
 use super::statement::Statement;
-use super::world::{MILLISECOND, PARTITIONS, SECOND};
+use super::tables::{MILLISECOND, PARTITIONS, SECOND};
 use super::{Check, Convergence, Misbehaviour, Options, Report, Tables, Violation};
 use crate::script::Setting;
 use crate::world::World;

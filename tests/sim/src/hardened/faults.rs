@@ -1,12 +1,12 @@
 //! The network, and the faults that involve no lie.
 
 use super::Convergence;
-use super::world::{Event, MILLISECOND, Output, World};
+use super::tables::{Event, MILLISECOND, Output, Tables};
 use protocol::{NodeId, NodeSet};
 use quorum::message::Message;
 use quorum::{Input, Outcome, Submission};
 
-impl World {
+impl Tables {
     pub(super) fn latency(&mut self) -> u64 {
         100 + self.rng.below(900)
     }

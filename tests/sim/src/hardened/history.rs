@@ -2,7 +2,7 @@
 
 use super::Check;
 use super::statement::{COLUMNS, FIRST_ELEMENT, ROWS, Statement};
-use super::world::SECOND;
+use super::tables::SECOND;
 use protocol::Micros;
 use std::collections::{BTreeMap, BTreeSet};
 

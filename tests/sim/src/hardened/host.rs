@@ -5,7 +5,7 @@ mod workers;
 use super::beside_accord::FIRST_TICKET;
 use super::moves::Metadata;
 use super::setup::LYING_CLIENT;
-use super::world::{Event, MILLISECOND, Output, World};
+use super::tables::{Event, MILLISECOND, Output, Tables};
 use super::{Check, Forger, Misbehaviour, Setup, Store};
 use crate::checker::Rng;
 use cql_txn::Storage;
@@ -79,7 +79,7 @@ impl Host {
     }
 }
 
-impl World {
+impl Tables {
     pub(super) fn host(&self, node: NodeId) -> &Host {
         &self.hosts[(node.0 - self.first_node) as usize]
     }

@@ -1,7 +1,7 @@
 //! Lost disks, as many at once as the replicas can survive.
 
 use super::Store;
-use super::world::{Event, MILLISECOND, World};
+use super::tables::{Event, MILLISECOND, Tables};
 use protocol::{Bytes, NodeId, Placement};
 
 #[derive(Default)]
@@ -12,7 +12,7 @@ pub(super) struct Losses {
     refilled_at: u64,
 }
 
-impl World {
+impl Tables {
     /// The nodes that may lack rows of the workload's table.
     pub(super) fn incomplete_count(&self) -> usize {
         self.hosts.iter().filter(|host| host.is_incomplete[usize::from(self.options.table.is_some())]).count()

@@ -7,7 +7,7 @@ use super::forger::{rewritten, single};
 use super::lying_proxy::{high_s_twin, with_proofs};
 use super::setup::{LYING_CLIENT, SKEW_MS};
 use super::statement::{ROWS, Statement};
-use super::world::{MILLISECOND, PARTITIONS, SECOND, World};
+use super::tables::{MILLISECOND, PARTITIONS, SECOND, Tables};
 use protocol::{Bytes, NodeSet};
 use quorum::hardened::{Scheme, Verifier, envelope, faults_tolerated};
 use quorum::message::{Auth, Request, Write};
@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 const FLOOD: usize = 20;
 
-impl World {
+impl Tables {
     fn rogue(&mut self) -> &mut Verifier {
         &mut self.clients[LYING_CLIENT as usize - 1].verifier
     }

@@ -2,7 +2,7 @@
 
 use super::Misbehaviour::{self, *};
 use super::setup::KEYS;
-use super::world::{Event, MILLISECOND, World};
+use super::tables::{Event, MILLISECOND, Tables};
 use protocol::{NodeId, TableId};
 use quorum::hardened::Draft;
 use quorum::hardened::envelope::{self, Envelope};
@@ -10,7 +10,7 @@ use quorum::message::{Message, Write};
 
 const UNASKED: &[Misbehaviour] = &[PoisonedRepair, ReplayedWrite, ForgedHint, ForgedPolicy, CorruptTree, ForgedStream];
 
-impl World {
+impl Tables {
     pub(super) fn attack(&mut self) {
         if self.adversary.intensity == 0 {
             return;

@@ -5,7 +5,7 @@ use super::convergence::encoded;
 use super::forger::{forge_last, rewritten};
 use super::lying_replica::{altered, edited};
 use super::store::unsigned;
-use super::world::{Event, MILLISECOND, PARTITIONS, World};
+use super::tables::{Event, MILLISECOND, PARTITIONS, Tables};
 use protocol::{Bytes, Key, NodeId};
 use quorum::hardened::envelope::{self, Envelope};
 use quorum::hardened::{Crypto, quorum_size};
@@ -66,7 +66,7 @@ impl Plot {
     }
 }
 
-impl World {
+impl Tables {
     /// Returns whether the liar has taken the request.
     pub(super) fn lie_as_proxy(&mut self, proxy: NodeId, ticket: u64, submission: &Submission) -> bool {
         let Submission::Relay { request, .. } = submission else { return false };

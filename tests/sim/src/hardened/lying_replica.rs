@@ -3,7 +3,7 @@
 use super::Misbehaviour::{self, *};
 use super::forger::{forge_last, forged, single};
 use super::setup::{LYING_CLIENT, TIMEOUT};
-use super::world::{Event, World};
+use super::tables::{Event, Tables};
 use protocol::message::EntryPosition;
 use protocol::{Bytes, Entry, Key, NodeId, NodeSet};
 use quorum::hardened::{Scheme, envelope};
@@ -12,7 +12,7 @@ use quorum::{Answer, Effect, Outcome, Query};
 
 const WRITES_KEPT: usize = 64;
 
-impl World {
+impl Tables {
     /// Returns the message for the node, unless the liar has consumed it.
     pub(super) fn lie_on_message(&mut self, from: NodeId, node: NodeId, mut message: Message) -> Option<Message> {
         if self.host(node).clock_error.abs() > 1_000_000 {

@@ -36,7 +36,7 @@ mod setup;
 mod sharing;
 mod statement;
 mod store;
-mod world;
+mod tables;
 
 pub(crate) use beside_accord::{FIRST_TICKET, Surroundings};
 pub use ending::run;
@@ -49,4 +49,4 @@ pub use setup::Setup;
 pub(crate) use setup::after_ddl;
 pub(crate) use setup::{COLUMNS, TIMEOUT};
 pub use store::Store;
-pub(crate) use world::{Event, Output, World as Tables};
+pub(crate) use tables::{Event, Output, Tables};

@@ -3,7 +3,7 @@
 //! Where no agents run, this module takes their steps for a quorum table, on their conditions and to arbitrary replicas.
 //! Each node learns of an epoch at a time of its own. The [`super::administrator`] moves a hardened table.
 
-use super::world::{Event, MILLISECOND, World};
+use super::tables::{Event, MILLISECOND, Tables};
 use protocol::{Epoch, NodeId, NodeSet, Placement, Replicas, Shard, Topology};
 use quorum::{Input, Node};
 use std::sync::Arc;
@@ -29,7 +29,7 @@ impl Moves {
     }
 }
 
-impl World {
+impl Tables {
     /// The newest placement of the workload's table.
     pub(super) fn placement(&self) -> &Topology {
         if self.options.table.is_some() { self.policy.topology() } else { &self.moves.newest.topology }

@@ -3,7 +3,7 @@
 use super::clients::{REQUEST_TIMEOUT, row_of};
 use super::history::{Floors, Row};
 use super::statement::Statement;
-use super::world::{Event, MILLISECOND, PARTITIONS, World};
+use super::tables::{Event, MILLISECOND, PARTITIONS, Tables};
 use super::{Check, serial};
 use cql_txn::{Bound, Scan, ScanStep};
 use protocol::message::{KeysListed, ListKeys};
@@ -37,7 +37,7 @@ struct Asking {
     tickets: BTreeSet<u64>,
 }
 
-impl World {
+impl Tables {
     /// A scan of some tokens.
     pub(super) fn draw_scan(&mut self) -> Statement {
         let mut bound = |widest: i64| match self.rng.below(4) {

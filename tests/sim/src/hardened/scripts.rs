@@ -3,7 +3,7 @@
 use super::administrator::CLOCK_ERROR;
 use super::clocks::SHIFTED_CLIENT;
 use super::statement::{ROWS, Statement};
-use super::world::{MILLISECOND, PARTITIONS, SECOND};
+use super::tables::{MILLISECOND, PARTITIONS, SECOND};
 use super::{Check, Convergence, Misbehaviour, Options, Tables};
 use crate::world::World;
 use protocol::{Micros, NodeId};

@@ -5,7 +5,7 @@ use super::chain::{Chain, Clearing, NONE, Violation};
 use super::clients::REQUEST_TIMEOUT;
 use super::history::Row;
 use super::setup::LYING_CLIENT;
-use super::world::{Event, MILLISECOND, SECOND, World};
+use super::tables::{Event, MILLISECOND, SECOND, Tables};
 use cql_txn::{Prepared, Schema, Value};
 use protocol::{Blob, Entry};
 use quorum::hardened::{Operation, Progress, SerialError, SerialRun, SerialStep, Verifier};
@@ -85,7 +85,7 @@ fn number(value: &Option<Vec<u8>>) -> i64 {
     value.iter().flatten().fold(0, |all, byte| all << 8 | i64::from(*byte))
 }
 
-impl World {
+impl Tables {
     pub(super) fn start_serial_sessions(&mut self) {
         if self.options.table.is_none() || self.options.serial_operations == 0 {
             return;

@@ -4,7 +4,7 @@ use super::Misbehaviour::{self, *};
 use super::clients::REQUEST_TIMEOUT;
 use super::convergence::encoded;
 use super::lying_replica::altered;
-use super::world::{Event, MILLISECOND, World};
+use super::tables::{Event, MILLISECOND, Tables};
 use protocol::{Bytes, Key, NodeId};
 use quorum::hardened::{Crypto, SharedAnswers, Sharing, quorum_size};
 use quorum::message::{Digest, Reply, Response, SharedRead, Statement, Status};
@@ -35,7 +35,7 @@ impl SharedReads {
     }
 }
 
-impl World {
+impl Tables {
     pub(super) fn queue_shared(&mut self, session: usize, key: Key, query: Query) {
         let client = self.sessions[session].client;
         let unsent = self.shared.unsent.entry(client).or_default();

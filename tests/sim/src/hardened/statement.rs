@@ -1,6 +1,6 @@
 //! The CQL statements of the workload, on a table `(p, c, a, b, m, s)` with the primary key `(p, c)`.
 
-use super::world::SECOND;
+use super::tables::SECOND;
 use crate::checker::Rng;
 use cql_txn::{Bound, Page, Paging, Prepared, Scan, ScanStep, Scanned, Schema, Value};
 use protocol::{ClusterVersion, Epoch, Hlc, Micros, NodeId, Timestamp};

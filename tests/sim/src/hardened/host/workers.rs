@@ -1,6 +1,6 @@
 //! The workers of a node, and the backlog in front of its rows.
 
-use crate::hardened::world::{Event, PARTITIONS, World};
+use crate::hardened::tables::{Event, PARTITIONS, Tables};
 use crate::hardened::{Check, Store};
 use protocol::{Entry, Key, NodeId};
 use quorum::{Backlog, Counts, Done, Effect, Input, Node, Ready, Replay, Sealed, Slices, Verification};
@@ -52,7 +52,7 @@ impl Workers {
     }
 }
 
-impl World {
+impl Tables {
     fn workers(&mut self, node: NodeId) -> Option<&mut Workers> {
         self.host_mut(node).workers.as_mut()
     }

@@ -106,9 +106,12 @@ impl World<'_> {
         self.counters.add("episodes beside batches", 1);
         let found = Vec::from_iter(rows.into_iter().next().unwrap_or(vec![None; 2]).into_iter().map(ints));
         let expected = &self.mixed.clients.episodes[index].expected;
-        if found != expected {
-            let verdict = format!("partition {index} of q.lists has {found:?}, and its writes give {expected:?}");
-            self.ghost.violate("Q-BATCH", verdict);
+        for ((column, found), expected) in ["value", "list"].iter().zip(found).zip(expected) {
+            if found != *expected {
+                let verdict =
+                    format!("the {column} of q.lists at {index} is {found:?}, and its writes give {expected:?}");
+                self.ghost.violate("Q-BATCH", verdict);
+            }
         }
     }
 }

@@ -109,7 +109,7 @@ pub(super) struct Adversary {
     pub(super) plots: BTreeMap<u64, Plot>,
 }
 
-pub(crate) struct World {
+pub(crate) struct Tables {
     pub(super) options: Options,
     pub(super) setup: Setup,
     /// The newest policy that the administrator has signed.
@@ -166,7 +166,7 @@ fn hashes(key: &Key, entries: &[Entry]) -> Vec<i64> {
     all.map(|(name, of)| protocol::murmur3(&[&table[..], &key.partition, name, of.body, of.proof].concat())).collect()
 }
 
-impl World {
+impl Tables {
     pub(super) fn new(options: Options) -> Self {
         let mut rng = Rng::from_seed(options.seed);
         let has_spare = options.has(Misbehaviour::OutsiderAck) || rng.percent(10) || options.is_disrupted();
