@@ -213,6 +213,21 @@ class FeedTest(OperationsTest):
         self.assert_fails(1, "has no feed", "feed", "k.plain", nodes.config, *nodes.login)
         self.assert_fails(2, "cannot be used with", "feed", "k.a", "--snapshot", f"--from={cursor}")
 
+    def test_now_skips_no_write_after_all_nodes_have_restarted(self):
+        nodes = Nodes(self.box, "cluster", 3).start()
+        nodes.cql(f"CREATE KEYSPACE k {replication(3)}; CREATE TABLE k.t (p int PRIMARY KEY) WITH cdc = true")
+        nodes.kill(*nodes.ids)
+        nodes.start()
+        cursors = []
+        for node in nodes.ids:
+            asked = self.box.run("feed", "k.t", "--from=now", "--until=now", f"--contact={nodes.contact(node)}")
+            cursors.append(json.loads(asked.splitlines()[0])["cursor"])
+            writer = f"--contact={nodes.contact(node % 3 + 1)}"
+            self.box.run("cql", writer, "--timeout=60", "-e", f"INSERT INTO k.t (p) VALUES ({node})")
+        for node, cursor in zip(nodes.ids, cursors, strict=True):
+            events = self.feed(nodes, "k.t", f"--from={cursor}")
+            self.assertEqual([it["key"]["p"] for event in events for it in event["changes"]], list(range(node, 4)))
+
     def test_the_size_limit_removes_old_changes_for_good_and_stops_no_write(self):
         nodes = Nodes(
             self.box, "cluster", 1, '[feed]\nmax_bytes = "200KiB"\n[rows]\ncheckpoint_period = "200ms"'

@@ -92,6 +92,7 @@ python_tests! { feed = "tests.operations.test_feed.FeedTest":
     a_copy_from_the_start_or_from_a_snapshot_under_load_equals_the_table,
     each_member_of_a_bundle_is_an_event_and_a_large_transaction_is_whole,
     mistakes_and_missing_permissions_get_clear_errors,
+    now_skips_no_write_after_all_nodes_have_restarted,
     the_size_limit_removes_old_changes_for_good_and_stops_no_write,
     the_loss_of_an_only_replica_is_an_error_for_the_consumers_of_its_tables_alone,
 }

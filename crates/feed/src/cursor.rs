@@ -72,6 +72,9 @@ pub enum Position {
     },
     /// After the rows of a snapshot, among the transactions that have run meanwhile. Those set absolute values, so the
     /// consumer has the exact state once it has applied them all.
+    ///
+    /// With `next` at `end` there is nothing to replay, and the consumer waits until that time is resolved. That is the
+    /// second step of [`Self::Now`].
     Replaying {
         /// The next transaction.
         next: Cursor,

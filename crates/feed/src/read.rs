@@ -188,10 +188,19 @@ impl Read {
         (Hlc(delayed - delayed % PERIOD.0), Micros(PERIOD.0 - delayed % PERIOD.0))
     }
 
+    /// The time that `now` has come to stand for, while the replicas have yet to resolve it.
+    fn chosen_point(&self) -> Option<Hlc> {
+        match self.request.position {
+            Position::Replaying { next, end: Some(end) } if next == Cursor::before(end) => Some(end),
+            _ => None,
+        }
+    }
+
     /// The first change that the consumer lacks; `None` if that depends on the time.
     fn cursor(&self, context: &Context<'_>) -> Result<Option<Cursor>, Error> {
         match self.request.position {
             Position::Now | Position::Snapshot | Position::Replaying { end: None, .. } => Ok(None),
+            _ if self.chosen_point().is_some() => Ok(None),
             Position::Oldest => Ok(Some(Cursor::before(context.floor.max(self.after_gap)))),
             Position::Scanning { began: cursor, .. }
             | Position::Replaying { next: cursor, .. }
@@ -263,13 +272,20 @@ impl Read {
             until,
             tables: Vec::new(),
             bytes: 0,
-            close: Hlc(0),
+            close: self.chosen_point().unwrap_or_default(),
         };
         self.waiting = Waiting::Point(Round::start(read, env)?);
         Ok(None)
     }
 
     fn on_point<H: Hooks>(&mut self, merged: &Merged, env: &mut Env<'_, H>, context: &mut Context<'_>) -> Outcome {
+        if let Some(point) = self.chosen_point() {
+            if merged.resolved < point {
+                return self.retry(env.now.mono, RETRY_PAUSE);
+            }
+            let cursor = Cursor::before(point);
+            return self.answer(Content::Point(cursor), &[], Position::At(cursor), true);
+        }
         let point = Hlc(merged.highest.max(env.clock.read(env.now)).0 + 1);
         let cursor = Cursor::before(point);
         self.request.position = match self.request.position {
@@ -277,7 +293,13 @@ impl Read {
             // A write that was bound before its table was captured could still execute after the point.
             _ if merged.enforced < context.schema.version => return self.retry(env.now.mono, RETRY_PAUSE),
             Position::Snapshot => Position::Scanning { began: cursor, next: None },
-            _ => return self.answer(Content::Point(cursor), &[], Position::At(cursor), true),
+            // The full backup that follows has every write below the point.
+            _ if self.request.selection.is_none() => {
+                return self.answer(Content::Point(cursor), &[], Position::At(cursor), true);
+            }
+            // The clock of another coordinator may be behind the point, by seconds after a restart. Its next write
+            // would execute below the point, and be skipped, unless the replicas have stopped voting for such times.
+            _ => Position::Replaying { next: cursor, end: Some(point) },
         };
         self.plan(env, context)
     }
