@@ -10,6 +10,7 @@ from contextlib import suppress
 from .support import TIMEOUT_S, Nodes, OperationsTest, replication, wait_until
 
 QUESTION = "This cannot be undone. Continue? [y/N]"
+THREE_COPIES = f"CREATE KEYSPACE k {replication(3)}"
 
 
 class CommandTest(OperationsTest):
@@ -63,7 +64,9 @@ class CommandTest(OperationsTest):
     def test_an_addition_says_what_it_waits_for(self) -> None:
         nodes = Nodes(self.box, "cluster", 1).start()
         (self.box.dir / "cluster/new.toml").write_text(nodes.config_text([2]))
-        self.box.run("keygen", "--config=cluster/new.toml", "--add=2")
+        advice = self.box.run("keygen", "--config=cluster/new.toml", "--add=2")
+        self.assertRegex(advice, "(?s)accordd node add.*accordd node replace OLD NEW")
+        self.assert_fails(1, "but there is one; choose 1, or add nodes", "cql", *nodes.contacts(), "-e", THREE_COPIES)
         adding = self.box.spawn("add.log", "node", "--config=cluster/new.toml", *nodes.contacts(), "add", "2")
         self.box.await_output(adding, "add.log", "; it waits for node 2, which is down or unreachable")
 
@@ -75,7 +78,7 @@ class CommandTest(OperationsTest):
         rebuilding.kill()
         rebuilding.wait()
         serving = nodes.serve(2)
-        self.box.await_output(serving, "cluster/2.log", "run `accordd node add 2`")
+        self.box.await_output(serving, "cluster/2.log", "run `accordd node add 2`, or `accordd node replace OLD 2`")
         self.box.run("node", "--config=cluster/2.toml", "add", "2", "--no-wait")
         self.box.await_output(serving, "cluster/2.log", "node 2 is ready")
 

@@ -125,7 +125,9 @@ fn add_nodes(mut config: Config, file: &Path, args: &Args) -> Result<String, Err
             folder::CONFIG_FILE
         );
     }
-    Ok(text + "Next, start the node and run `accordd node add`, in either order.\n")
+    Ok(text
+        + "Next, start the node and run `accordd node add`, in either order.\n\
+               If it replaces another node, run `accordd node replace OLD NEW` instead of `node add`.\n")
 }
 
 /// A minimal configuration with only the ids, and key paths in `out`.

@@ -38,9 +38,15 @@ pub(crate) fn fit_replication(
     };
     let check = |factor: u8, most: usize, place: String| match usize::from(factor) <= most {
         true => Ok(()),
-        false => Err(Error::Config(format!(
-            "keyspace {name}: replication factor {factor} needs {factor} nodes{place}; choose 1 to {most}"
-        ))),
+        false => {
+            let advice = if most == 1 {
+                "there is one; choose 1".to_owned()
+            } else {
+                format!("there are {most}; choose 1 to {most}")
+            };
+            let problem = format!("keyspace {name}: replication factor {factor} needs {factor} nodes{place}");
+            Err(Error::Config(format!("{problem}, but {advice}, or add nodes")))
+        }
     };
     electorate.data_centres.iter().try_for_each(|named| size_of(named).map(drop))?;
     let Some((_, replication)) = ddl.replication_mut() else { return Ok(None) };

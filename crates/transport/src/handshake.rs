@@ -44,7 +44,9 @@ pub enum HandshakeFailure {
     WrongCluster { node: u32, found: ClusterDigest, expected: ClusterDigest },
     #[error("node {node} uses MAC suite {found}, but this node uses {expected}; set the same [security] mac on both")]
     SuiteMismatch { node: u32, found: u8, expected: u8 },
-    #[error("node {0} is not a member of this cluster; if it is new, run `accordd node add {0}`")]
+    #[error(
+        "node {0} is not a member of this cluster; if it is new, run `accordd node add {0}` or `accordd node replace OLD {0}`"
+    )]
     NotConfigured(u32),
     #[error("the peer has this node's id {0}; either two nodes share an id or a peer_addr points to this node")]
     OwnId(u32),

@@ -101,7 +101,11 @@ pub(crate) async fn wait_for_cluster(setup: &NodeSetup) -> Result<Option<Cluster
                 }
                 Ok(Err(_)) => {
                     is_unknown = true;
-                    format!("it does not know this node or its keys; run `accordd node add {}`", setup.id.0)
+                    let id = setup.id.0;
+                    format!(
+                        "it does not know this node or its keys; run `accordd node add {id}`, or \
+                         `accordd node replace OLD {id}` if this node replaces another"
+                    )
                 }
                 Err(why) => why,
             };
