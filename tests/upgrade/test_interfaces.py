@@ -38,7 +38,9 @@ class Interfaces(unittest.TestCase):
         self.assertEqual(released - command_line(NEW), set())
 
     def test_exit_codes_are_unchanged(self):
-        self.assertEqual(exit_codes(NEW), self.released("exit-codes"))
+        # The releases reported a missing directory as intact.
+        corrected = {"probe-rows missing: 0": "probe-rows missing: 1"}
+        self.assertEqual(exit_codes(NEW), {corrected.get(line, line) for line in self.released("exit-codes")})
 
     def test_released_metrics_routes_tables_and_json_fields_exist(self):
         released = self.released("runtime-names")

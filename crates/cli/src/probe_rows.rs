@@ -20,7 +20,7 @@ pub(crate) struct Args {
 /// Verifies the checksums and reads every row.
 ///
 /// # Errors
-/// [`Error::Failed`] if a file is damaged or unreadable.
+/// [`Error::Failed`] if a file is damaged or unreadable, or there is no row store.
 pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     if args.attached {
         std::thread::spawn(|| {
@@ -32,5 +32,10 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     let read_all = |tables: Tables| tables.scan(&Span::default(), false).try_for_each(|entry| entry.map(drop));
     let read = Tables::read(&args.dir, Verify::All).and_then(read_all);
     read.map_err(|error| Error::Failed(error.to_string()))?;
+    // A node reads a directory without this file as a new store. Here it means a wrong path, or that all rows are lost.
+    if !args.dir.join("current").exists() {
+        let dir = args.dir.display();
+        return Err(Error::Failed(format!("{dir} holds no row store; give the folder `rows` of a node's data_dir")));
+    }
     Ok(OK)
 }
