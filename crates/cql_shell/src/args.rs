@@ -26,7 +26,7 @@ pub struct Args {
     #[arg(long, value_name = "FILE", requires = "key")]
     pub save_proof: Option<PathBuf>,
     /// Run these statements and exit.
-    #[arg(long, short, value_name = "TEXT", conflicts_with = "file")]
+    #[arg(long, short, value_name = "TEXT", conflicts_with = "file", allow_hyphen_values = true)]
     pub execute: Option<String>,
     /// Run the statements in this file (UTF-8, or UTF-16 with a byte-order mark) and exit.
     #[arg(long, short, value_name = "FILE")]

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use client::{
     Answer, Binds, ClientKey, ConnectOptions, Connection, Credentials, Error, Hardened, HardenedOptions,
-    HardenedStatement, Page, Proof, RequestOptions, Response, TlsOptions, Version,
+    HardenedStatement, Page, Payload, Proof, RequestOptions, Response, TlsOptions, Version,
 };
 use client_args::Security;
 
@@ -109,6 +109,9 @@ impl Link {
         if let Some(statement) = hardened {
             return self.run_hardened(&statement, options, page).await;
         }
+        if let Some(response) = self.use_without_login(text).await {
+            return Ok(response);
+        }
         let mut outcome = self.live().await?.query_page(text, Binds::Values(&[]), options, page).await;
         if matches!(outcome, Err(Error::NotSent { .. })) {
             outcome = self.live().await?.query_page(text, Binds::Values(&[]), options, page).await;
@@ -117,6 +120,22 @@ impl Link {
             self.follow_use(text, answer);
         }
         outcome
+    }
+
+    /// Runs USE of a keyspace with hardened tables, if the nodes take only the shell's key.
+    async fn use_without_login(&mut self, text: &str) -> Option<Response> {
+        let hardened = self.hardened.clone().filter(|_| self.user().is_none())?;
+        let keyspace = Hardened::keyspace_of_use(text)?;
+        self.live().await.err()?;
+        let is_known = || hardened.policy().definitions().keyspaces.contains_key(&keyspace);
+        if !is_known() {
+            hardened.refresh().await;
+        }
+        if !is_known() {
+            return None;
+        }
+        self.keyspace = Some(keyspace.clone());
+        Some(Response { answer: Answer::SetKeyspace(keyspace), payload: Payload::default(), warnings: Vec::new() })
     }
 
     /// With a key, the keyspace decides which hardened table a name means, so a node's answer must not choose it.
@@ -155,7 +174,7 @@ impl Link {
         if let Some(refusal) = &self.refusal {
             return Err(refusal.clone());
         }
-        let mut last = Error::Options { reason: "at least one contact point is needed".to_owned() };
+        let mut failure = Error::Options { reason: "at least one contact point is needed".to_owned() };
         for contact in &self.contacts {
             match Connection::connect_with_tls(contact, &self.options, self.tls.as_ref()).await {
                 Ok(connection) => {
@@ -167,10 +186,12 @@ impl Link {
                     self.refusal = Some(error.clone());
                     return Err(error);
                 }
-                Err(error) => last = error,
+                // The answer of a running node says more than the silence of another.
+                Err(error) if is_answer(&error) || !is_answer(&failure) => failure = error,
+                Err(_) => {}
             }
         }
-        Err(last)
+        Err(failure)
     }
 
     async fn use_keyspace(&self, connection: &Connection) -> Result<(), Error> {
@@ -178,4 +199,9 @@ impl Link {
         connection.query(&format!("USE {}", name(keyspace)), &[], &RequestOptions::default()).await?;
         Ok(())
     }
+}
+
+/// Whether a node has been reached, and has refused the connection.
+fn is_answer(error: &Error) -> bool {
+    !matches!(error, Error::Connect { .. } | Error::Options { .. })
 }
