@@ -68,7 +68,22 @@ class HealthTest(OperationsTest):
         report = self.status()[1]
         self.assertRegex(report["writes"]["text"], "^1 of 3 nodes down and 2 not voting: writes are stopped")
         self.assertNotIn("salvage", " ".join(report["problems"]))
+        self.assertIn("start node 2; the other nodes wait for it", report["problems"])
         self.assertFalse(self.attempt(f"CREATE KEYSPACE k {replication(3)}"))
+
+    def test_a_first_start_with_logins_names_the_missing_node(self) -> None:
+        nodes = Nodes.with_logins(self.box, "cluster", 3, "secret")
+        for node in (1, 2):
+            nodes.serve(node)
+
+        def problems() -> str:
+            report = self.box.attempt("status", nodes.config, *nodes.login, "--json", "--timeout=20").stdout
+            return " | ".join(json.loads(report)["problems"])
+
+        wait_until("both nodes name the third", lambda: problems().count("every node has run: start node 3") == 2)
+        self.assertIn("start node 3; the other nodes wait for it", problems())
+        self.assertNotRegex(problems(), "upgrade|rebuild|salvage")
+        self.assert_fails(1, "start node 3", "cql", nodes.config, *nodes.login, "-e", "DESCRIBE KEYSPACES")
 
     def test_a_dead_node_and_the_garbage_collection_that_waits_for_it(self) -> None:
         nodes = self.start(3)

@@ -99,6 +99,7 @@ python_tests! { feed = "tests.operations.test_feed.FeedTest":
 
 python_tests! { health = "tests.operations.test_health.HealthTest":
     writes_are_stopped_until_the_founders_are_admitted,
+    a_first_start_with_logins_names_the_missing_node,
     a_dead_node_and_the_garbage_collection_that_waits_for_it,
     a_move_that_does_not_end_says_what_it_waits_for,
     the_pages_of_a_quorum_table_are_progress_of_a_move,

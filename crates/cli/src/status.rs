@@ -257,7 +257,11 @@ impl Report {
         problems.extend(self.caught_lying.iter().map(Caught::describe));
         // A majority that is only waiting for its admission is not lost.
         let is_starting = self.up > self.down && self.nodes.iter().any(|node| node.has(Condition::NotAdmitted));
-        if self.writes.is_stopped && self.down > 0 && !is_starting {
+        if is_starting || self.nodes.iter().any(NodeStatus::waits_for_nodes) {
+            for node in self.nodes.iter().filter(|node| !node.up && !node.refused) {
+                problems.push(format!("start node {}; the other nodes wait for it", node.id));
+            }
+        } else if self.writes.is_stopped && self.down > 0 {
             let advice = "start or rebuild the nodes that are down; if a majority is lost for good, see `accordd backup salvage --help`";
             problems.push(advice.to_owned());
         }

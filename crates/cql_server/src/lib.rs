@@ -68,3 +68,4 @@ pub use port::{ClientPort, PortHandle};
 pub use security::{Caller, Security};
 pub use statistics::{Call, Label, SlowStatement, StatementTotals, Statistics, StatisticsConfig, Totals};
 pub use system::feed::FeedQuery;
+pub use version1::WAITS_FOR_NODES;

@@ -3,6 +3,7 @@
 use super::problems::{self, Problem};
 use client::{ConnectOptions, Connection, ErrorCode, RequestOptions, Row, Rows};
 use client_args::Security;
+use cql_server::WAITS_FOR_NODES;
 use node::verdict::{Condition, Level, TAKES_NO_WRITES, not_normal};
 use protocol::ClusterVersion;
 use serde::Serialize;
@@ -115,6 +116,11 @@ impl NodeStatus {
     /// Whether the node has refused this command's role, which asking again cannot change.
     pub(super) fn refuses_role(&self) -> bool {
         self.refused && !self.reason.as_ref().is_some_and(|reason| reason.contains(ROLES_UNCONFIRMED))
+    }
+
+    /// Whether the node refuses logins only because its cluster has yet to start whole.
+    pub(super) fn waits_for_nodes(&self) -> bool {
+        self.refused && self.reason.as_ref().is_some_and(|reason| reason.contains(WAITS_FOR_NODES))
     }
 
     /// Whether the node is short of space.

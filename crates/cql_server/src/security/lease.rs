@@ -87,7 +87,7 @@ pub(crate) async fn keep(server: Rc<Server>, access: Arc<Access>) {
 }
 
 async fn renew(server: &Server, access: &Access, admin: &mut AdminSetup) -> Result<(), Error> {
-    crate::version1::check_logins(server.backend().cluster_version())?;
+    crate::version1::check_logins(server.backend())?;
     let mut read_at = read(server, access).await?;
     if admin.must_reset || access.roles.catalog().version() == 0 {
         admin.run(server, access).await?;
