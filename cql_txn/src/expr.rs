@@ -194,7 +194,7 @@ impl Evaluator {
                 return Ok(Some(vec![0].into()));
             }
         }
-        let value = match function.of_empty(&values).filter(|_| !self.is_replicated) {
+        let value = match function.of_empty(&values, self.is_replicated) {
             Some(value) => value,
             None => function.apply(&values, self.moment.as_ref(), self.calls).inspect_err(|_| {
                 self.failure = function.failure().map(Box::new);

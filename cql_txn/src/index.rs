@@ -16,7 +16,7 @@ use crate::template::IndexUse;
 use cql_schema::index_terms::{Definition, Location, TERM_MAX, term};
 use cql_syntax::ast::{Comparison, IndexTarget};
 use cql_value::encoding::{Reader, put_bytes};
-use cql_value::partition_component;
+use cql_value::{components, partition_component};
 use protocol::message::IndexLookup;
 use protocol::{Blob, Bytes, Key, TableId};
 
@@ -91,6 +91,10 @@ impl IndexUse {
         for Filter { kind, values, .. } in self.filters.iter().map(|index| &filters[*index]) {
             let (comparison, term) = match (kind, &values[..]) {
                 (FilterKind::Compare(comparison), [value]) => (*comparison, term([(Some(&definition.ty), value)])),
+                (FilterKind::Tuple(comparison, _), [tuple]) => match components(tuple, 1).as_deref() {
+                    Some([Some(value)]) => (*comparison, term([(Some(&definition.ty), *value)])),
+                    _ => continue,
+                },
                 (_, [value]) => (Comparison::Eq, definition.element_term(value, value)),
                 (_, [key, value]) => (Comparison::Eq, definition.element_term(key, value)),
                 _ => continue,
@@ -112,7 +116,9 @@ impl FilterKind {
     /// Whether an index with this target finds the rows that pass this filter with one value.
     pub(crate) fn is_served_by(self, target: IndexTarget) -> bool {
         match self {
-            Self::Compare(comparison) => target == IndexTarget::Full && comparison != Comparison::Ne,
+            Self::Compare(comparison) | Self::Tuple(comparison, 1) => {
+                target == IndexTarget::Full && comparison != Comparison::Ne
+            }
             Self::Contains => target == IndexTarget::Values,
             Self::ContainsKey => target == IndexTarget::Keys,
             Self::Entry => target == IndexTarget::Entries,

@@ -32,8 +32,8 @@ mod version1;
 pub use bind::{Action, Bound, ColumnSpec, Prepared, TableAccess, prepare, prepare_at, prepare_local};
 pub use cql_schema::ddl::{Change, ChangeKind, Ddl, TableChange, TypeChange, apply_ddl};
 pub use cql_schema::{
-    BLOB_DDL, ChangedTables, Column, ColumnKind, DroppedColumn, Electorate, FeedState, HARDENED_OPTIONS, Index,
-    Keyspace, Layout, Replication, SCHEMA_TABLE, Schema, SchemaLog, Setting, Storage, Table, TransactionalMode,
+    BLOB_DDL, ChangedTables, Column, ColumnKind, Commented, DroppedColumn, Electorate, FeedState, HARDENED_OPTIONS,
+    Index, Keyspace, Layout, Replication, SCHEMA_TABLE, Schema, SchemaLog, Setting, Storage, Table, TransactionalMode,
     schema_key,
 };
 pub use cql_syntax::ast::IndexTarget;

@@ -26,15 +26,22 @@ pub(crate) struct Ranking {
     #[serde(with = "serde_bytes")]
     pub(crate) vector: Vec<u8>,
     pub(crate) count: u32,
-    /// The bits of a score that `count` earlier rows have reached, if any have.
+    /// The bits of a score that `count` earlier rows have exceeded, if any have.
     pub(crate) floor: Option<u32>,
 }
 
 impl Ranking {
     /// Returns `None` for a row that no search finds, such as one without a vector.
-    pub(crate) fn score<'v>(&self, mut row: impl Iterator<Item = Option<&'v [u8]>>) -> Option<f32> {
-        let score = self.similarity.score(row.nth(self.position)??, &self.vector);
-        (!score.is_nan()).then_some(score)
+    pub(crate) fn rank<'v>(&self, mut row: impl Iterator<Item = Option<&'v [u8]>>) -> Option<f64> {
+        let rank = self.similarity.rank(row.nth(self.position)??, &self.vector);
+        (!rank.is_nan()).then_some(rank)
+    }
+
+    /// The ranking for further rows, once `count` rows have reached `rank`.
+    pub(crate) fn above(self, rank: f64) -> Self {
+        // A better row may have the same score, so the floor is the score below it.
+        let floor = self.similarity.score_of_rank(rank).next_down();
+        Self { floor: floor.is_finite().then_some(floor.to_bits()), ..self }
     }
 
     pub(crate) fn attach(&self, inner: &Blob) -> Blob {
@@ -53,37 +60,37 @@ impl Ranking {
     }
 }
 
-/// The best scores among consecutive rows at a replica.
+/// The best ranks among consecutive rows at a replica.
 pub(crate) struct Leaders {
     ranking: Ranking,
     /// In descending order.
-    scores: Vec<f32>,
+    ranks: Vec<f64>,
 }
 
 impl Leaders {
     pub(crate) fn new(ranking: Ranking) -> Self {
-        Self { ranking, scores: Vec::new() }
+        Self { ranking, ranks: Vec::new() }
     }
 
-    /// Removes the rows that enough earlier ones beat or equal. Among equal scores the coordinator prefers the earlier
+    /// Removes the rows that enough earlier ones beat or equal. Among equal ranks the coordinator prefers the earlier
     /// row too.
     pub(crate) fn prune(&mut self, portion: &mut Portion) {
         let count = self.ranking.count as usize;
         let floor = self.ranking.floor.map(f32::from_bits);
         portion.retain(|row| {
-            let Some(score) = self.ranking.score(row.values()) else { return false };
-            let rank = self.scores.partition_point(|better| *better >= score);
-            if rank == count || floor.is_some_and(|floor| score <= floor) {
+            let Some(rank) = self.ranking.rank(row.values()) else { return false };
+            let place = self.ranks.partition_point(|better| *better >= rank);
+            if place == count || floor.is_some_and(|floor| self.ranking.similarity.score_of_rank(rank) <= floor) {
                 return false;
             }
-            self.scores.insert(rank, score);
-            self.scores.truncate(count);
+            self.ranks.insert(place, rank);
+            self.ranks.truncate(count);
             true
         });
     }
 
     /// Starts another part of the result. The coordinator may discard the earlier parts, so their rows do not count.
     pub(crate) fn restart(&mut self) {
-        self.scores.clear();
+        self.ranks.clear();
     }
 }

@@ -151,7 +151,7 @@ impl Form {
 
     fn compare(&self, left: &Row, right: &Row) -> Ordering {
         if self.nearest.is_some() {
-            return compare(&Type::Float, &right[0], &left[0]);
+            return compare(&Type::Double, &right[0], &left[0]);
         }
         let each = self.order.iter().zip(left.iter().zip(right)).map(|((_, ty, descends), (left, right))| {
             let descends = if left.is_none() || right.is_none() { self.is_reversed } else { *descends };
@@ -273,8 +273,8 @@ impl Projection {
         aggregates: &[Option<Vec<u8>>],
     ) -> Result<(Row, Row), Error> {
         let inputs = self.form.inputs(row, aggregates);
-        let key = match self.ranking.as_ref().map(|ranking| ranking.score(row.iter().copied())) {
-            Some(Some(score)) => vec![Some(score.to_be_bytes().to_vec())],
+        let key = match self.ranking.as_ref().map(|ranking| ranking.rank(row.iter().copied())) {
+            Some(Some(rank)) => vec![Some(rank.to_be_bytes().to_vec())],
             // The selectors of a row that no search finds must not fail the statement.
             Some(None) => return Ok((vec![None], Vec::new())),
             None => evaluate(&mut self.evaluator, self.form.order.iter().map(|(expr, ..)| expr), &inputs)?,
@@ -348,7 +348,10 @@ impl Projection {
         let ranking = self.ranking.clone()?;
         self.trim();
         let last = self.gathered.get(ranking.count as usize - 1).and_then(|(key, _)| key[0].as_deref());
-        Some(Ranking { floor: last.and_then(|score| score.try_into().ok()).map(u32::from_be_bytes), ..ranking })
+        Some(match last.and_then(|rank| rank.try_into().ok()) {
+            Some(rank) => ranking.above(f64::from_be_bytes(rank)),
+            None => ranking,
+        })
     }
 
     pub(crate) fn gathered_bytes(&self) -> usize {

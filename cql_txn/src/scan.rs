@@ -438,9 +438,7 @@ impl Scan {
 
     /// A full page has a paging state even if no row follows, because some clients go on until a page is short.
     fn fills_page(&self, rows: usize) -> bool {
-        self.version >= ClusterVersion::V2
-            && !self.gathers()
-            && self.page_size.is_some_and(|size| rows == size as usize)
+        self.version >= ClusterVersion::V2 && self.page_size.is_some_and(|size| rows == size as usize)
     }
 
     fn paging_state(&self, prepared: &Prepared, text: &str, position: Position, left: Option<u32>) -> Vec<u8> {

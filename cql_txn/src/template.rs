@@ -202,6 +202,8 @@ struct Filling<'f> {
     shares_reads: bool,
     /// Whether all who read the tables know empty values: nodes at version 3, but not the clients of hardened tables.
     takes_empty: bool,
+    /// The same for empty elements and fields, which need version 4.
+    takes_empty_parts: bool,
     /// For each [`PartitionUse`], the indices of its keys, ordered by partition key value.
     key_indices: Vec<expand::KeyIndices>,
     /// For each [`ReadUse`], the index of its first read in the plan.
@@ -239,13 +241,14 @@ impl Template {
         }
         let is_strict = version >= ClusterVersion::V2;
         let header = self.versions.header.as_ref().filter(|_| is_strict).map(Cow::Borrowed);
+        let has_hardened = self.tables.iter().any(|table| table.storage == cql_schema::Storage::Hardened);
         let mut filling = Filling {
             values,
             is_strict,
             is_v2: header.is_some(),
             shares_reads: version >= ClusterVersion::V3,
-            takes_empty: version >= ClusterVersion::V3
-                && self.tables.iter().all(|table| table.storage != cql_schema::Storage::Hardened),
+            takes_empty: version >= ClusterVersion::V3 && !has_hardened,
+            takes_empty_parts: version >= ClusterVersion::V4 && !has_hardened,
             key_indices,
             first_reads: Vec::with_capacity(self.reads.len()),
             size: PlanSize::new(bytes_max),

@@ -23,6 +23,8 @@ fn bank() -> World {
 fn each_form_accepts_and_refuses_values() {
     for (definition, accepted, others) in [
         ("int CHECK v > -1 AND v <= 5 AND v != 3", &["0", "5"][..], &["-1", "3", "6", "null"][..]),
+        ("double CHECK v > 0", &["0.1", "Infinity"], &["0", "NaN"]),
+        ("float CHECK v <= 0", &["-Infinity"], &["NaN", "blobAsFloat(0xffc00000)"]),
         ("decimal CHECK v = 1.0", &["1.00"], &["1.01"]),
         ("timestamp CHECK v >= '2024-01-01'", &["'2024-01-01'"], &["'2023-12-31 23:59'"]),
         ("text CHECK LENGTH() < 3", &["'éé'"], &["'abc'", "''", "null"]),

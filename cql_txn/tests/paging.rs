@@ -460,3 +460,23 @@ fn groups_distinct_partitions_and_averages_do_not_depend_on_the_page_size() {
         }
     }
 }
+
+#[test]
+fn a_full_last_page_of_groups_has_a_paging_state() {
+    let mut pager = Pager::new("ASC");
+    for n in 0..8 {
+        pager.insert([n / 4, n % 4 / 2, n % 2, n], 0);
+    }
+    for (rest, size, expected) in [
+        ("GROUP BY k, a", 2, &[2, 2, 0][..]),
+        ("GROUP BY k, a", 3, &[3, 1]),
+        ("GROUP BY k", 2, &[2, 0]),
+        ("WHERE k = 1 GROUP BY k, a", 2, &[2, 0]),
+        ("WHERE k IN (0, 1) GROUP BY k, a", 4, &[4, 0]),
+        ("GROUP BY k, a LIMIT 4", 2, &[2, 2]),
+        ("", 1, &[1]),
+    ] {
+        let pages = pager.pages(&format!("SELECT count(*) FROM t {rest}"), Some(size));
+        assert_eq!(Vec::from_iter(pages.iter().map(Vec::len)), expected, "{rest} in pages of {size}");
+    }
+}

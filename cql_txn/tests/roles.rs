@@ -1,6 +1,9 @@
 //! Role commands as transactions: their formats, their atomicity with DDL, and their limits.
 
-use cql_txn::roles::{self, ADMIN, Actor, Catalog, Command, RoleStatement, Secret, roles_key};
+use crate::world::World;
+use cql_txn::roles::{
+    self, ADMIN, Actor, Catalog, Command, Need, Permission, Resource, RoleStatement, Secret, roles_key,
+};
 use cql_txn::{Class, CqlSemantics, Outcome, Schema, decode_result, schema_key};
 use protocol::{ClusterVersion, Key, MemoryPartition, RowFormat, SOLE_ENTRY, Semantics, Timestamp, TxnId};
 use std::collections::BTreeMap;
@@ -79,7 +82,7 @@ impl Replica {
     }
 
     fn grants(&self, role: &str) -> Vec<String> {
-        self.catalog().role(role).unwrap().grants.keys().map(roles::Resource::path).collect()
+        self.catalog().role(role).unwrap().grants.keys().map(Resource::path).collect()
     }
 }
 
@@ -167,5 +170,21 @@ fn no_mistyped_statement_echoes_its_password() {
             let shown = format!("{:?}", roles::parse(&mistyped, None).unwrap());
             assert!(!shown.contains("zq") && !shown.contains('~'), "{mistyped}: {shown}");
         }
+    }
+}
+
+#[test]
+fn a_copy_needs_select_on_its_source_and_a_comment_needs_alter() {
+    let tables = Resource::AllTables("bank".into());
+    let table = Resource::Table("bank".into(), "t".into());
+    let mut world = World::new();
+    world.ok("CREATE TABLE t (a int PRIMARY KEY)");
+    for (text, expected) in [
+        ("CREATE TABLE u LIKE t", vec![Need::new(Permission::Create, &tables), Need::new(Permission::Select, &table)]),
+        ("COMMENT ON KEYSPACE bank IS 'x'", vec![Need::new(Permission::Alter, &Resource::Keyspace("bank".into()))]),
+        ("COMMENT ON FIELD u.a IS 'x'", vec![Need::new(Permission::Alter, &tables)]),
+        ("COMMENT ON COLUMN t.a IS 'x'", vec![Need::new(Permission::Alter, &table)]),
+    ] {
+        assert_eq!(Need::of(&world.prepare(text).unwrap()), expected, "{text}");
     }
 }

@@ -101,6 +101,22 @@ fn the_index_option_chooses_the_measure() {
 }
 
 #[test]
+fn vectors_whose_scores_round_to_the_same_float_keep_their_order() {
+    for (measure, query) in [("euclidean", "[48.1, 11.5]"), ("cosine", "[48.1, 11.5]"), ("dot_product", "[-1e-9, 0]")] {
+        // Enough partitions for several range reads, of which the later ones get a floor.
+        for (count, width) in [(12, 1), (300, 1), (300, 300)] {
+            let mut pager = pager(measure);
+            for number in 0..count {
+                let text = format!("INSERT INTO d (p, c, v) VALUES ({}, {number}, ?)", number / width);
+                pager.world.run(&text, &[Value::Bytes(&bytes([48.1 + number as f32 * 0.00001, 11.5]))]).unwrap();
+            }
+            let text = format!("SELECT c FROM d ORDER BY v ANN OF {query} LIMIT 3");
+            assert_eq!(numbers(&mut pager, &text), [0, 1, 2], "{measure}, {count} rows");
+        }
+    }
+}
+
+#[test]
 fn replicas_return_only_rows_that_can_be_among_the_best() {
     let mut pager = pager("euclidean");
     fill(&mut pager, 1000, 1);

@@ -352,7 +352,6 @@ ZONE = r"(?!Nowhere)[A-Za-z/_ ]*([+-](0\d|1[0-8])(:?[0-5]\d){0,2})?|Etc/GMT\+5"
 VALUES = (
     Rule("empty-value", REFUSED, cql=r"v_(tuple|list|set|map)\)", when=binds_bytes(0)),
     Rule("empty-value", REFUSED, cql=r"""VALUES \(0, (''|\$\$\$\$)\)|"v_\w+": ""\}"""),
-    Rule("empty-value", REFUSED, cql=r"v_(tuple|list|set|map)\) VALUES \(0, \?", ours="must have 4 bytes, got 0$"),
     Rule("impossible-time", REFUSED, cql=r"-(02-(29|30|31)|11-31)", ours="not a valid timestamp"),
     Rule(
         "impossible-time", REFUSED, cql=r"v_time\) VALUES \(0, ((\(bigint\) )?\?|toUnix)", ours="a time must be between"

@@ -225,7 +225,14 @@ fn scripts_run_in_any_line_ending_and_unicode_encoding(shell: &Shell) {
 fn described_keyspace_loads_again(shell: &Shell) {
     shell.printed("CREATE TYPE bank.\"Owner\" (name text)");
     shell.printed("CREATE TABLE bank.cards (id int PRIMARY KEY, o frozen<\"Owner\">) WITH default_time_to_live = 60");
+    shell.printed(
+        "-- Text that starts like an option.
+         COMMENT ON KEYSPACE bank IS 'it''s; all'; COMMENT ON TYPE bank.\"Owner\" IS 'a type';
+         COMMENT ON FIELD bank.\"Owner\".name IS 'a field'; COMMENT ON COLUMN bank.cards.o IS 'a column';",
+    );
     let copy = shell.printed("DESCRIBE KEYSPACE bank").replace(" bank", " copy");
+    assert_eq!(copy.matches("\nCOMMENT ON ").count(), 4, "{copy}");
+    assert_eq!(shell.run(&["-e", "-- only a comment"]).status.code(), Some(0));
     assert!(copy.contains("default_time_to_live = 60"), "{copy}");
     shell.printed(&copy);
     assert_eq!(shell.printed("DESCRIBE KEYSPACE copy"), copy);

@@ -12,6 +12,8 @@ from ..launcher import LOGINS, TIMEOUT_S
 from .base import VARIANTS, FourNodesTest
 from .cluster import NODES
 
+DROP_AS_OF = "ALTER TABLE k.t DROP v USING TIMESTAMP 5"
+
 
 class HardenedTest(FourNodesTest):
     def test_every_variant_survives_changing_quorums_and_a_kill_of_all_nodes(self):
@@ -118,7 +120,9 @@ class HardenedTest(FourNodesTest):
         self.assert_fails("may not write", *self.shell(write, "reader.key"))
         self.assert_fails("may not read", *self.shell("SELECT v FROM k.pk WHERE p = 1", "reader.key"))
         self.assert_fails("future", *self.shell(write + " USING TIMESTAMP 9000000000000000"))
-        self.cql(write)
+        self.cql("USE k; " + write.replace("k.t", "t"))
+        self.assert_fails("requires authentication", *self.shell("USE other"))
+        self.assert_fails("USING TIMESTAMP", "hardened", "--config=cluster.toml", "ddl", DROP_AS_OF)
         nodes.admin("revoke", "app")
         self.assert_fails("may not write", *self.shell(write))
         self.assertEqual(self.cql(read, "reader.key"), ["a"])

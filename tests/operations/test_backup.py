@@ -26,6 +26,7 @@ CREATE KEYSPACE k {replication(3)};
 CREATE TYPE k.point (x int, y int);
 CREATE TABLE k.t (p int, c int, s text STATIC, v text, at frozen<point>, tags set<text>, PRIMARY KEY (p, c));
 CREATE INDEX ON k.t (v);
+COMMENT ON KEYSPACE k IS 'all'; COMMENT ON FIELD k.point.x IS 'east'; COMMENT ON COLUMN k.t.v IS 'a value';
 CREATE TABLE k.counts (p int PRIMARY KEY, n counter);
 CREATE TABLE k.q (p int, c int, v text, PRIMARY KEY (p, c)) WITH transactional_mode = 'off';
 CREATE TABLE k.gone (p int PRIMARY KEY);
@@ -167,6 +168,7 @@ class BackupTest(OperationsTest):
         self.assert_fails(1, "incorrect", "cql", *new.contacts(), *new.login, "-e", QUERIES)
         new.login = old.login
         self.assertEqual(new.cql(f"CONSISTENCY QUORUM; {QUERIES} DESCRIBE KEYSPACE k"), expected)
+        self.assertEqual(sum(line.startswith("COMMENT ON") for line in expected), 3)
         self.assertEqual(new.cql("SELECT c FROM k.t WHERE v = 'a'", *reader), ["1"])
         self.assert_fails(1, "permission", "cql", *new.contacts(), *reader, "-e", "SELECT * FROM k.counts")
         self.assertIn(int(new.cql("SELECT ttl(v) FROM k.t WHERE p = 1 AND c = 2")[0]), range(80_000, 86_401))
@@ -175,7 +177,9 @@ class BackupTest(OperationsTest):
 
         # The journal does not hold the restored rows, so a node that has lost them must not start.
         new.kill(1)
+        self.box.run("probe-rows", "new/data/node-1/rows")
         shutil.rmtree(self.box.dir / "new/data/node-1/rows")
+        self.assert_fails(1, "holds no row store", "probe-rows", "new/data/node-1/rows")
         self.assert_fails(1, "accordd rebuild", "serve", "--config=new/1.toml", "--node=1")
 
     def test_a_row_that_is_larger_than_a_request_is_restored(self) -> None:

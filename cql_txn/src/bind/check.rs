@@ -56,18 +56,42 @@ pub(super) fn of_writes(tables: &[UsedTable<'_>]) -> Result<Vec<Check>, Error> {
     for (index, used) in tables.iter().enumerate().filter(|(_, used)| used.is_written && used.table.has_checks()) {
         for column in &used.table.columns {
             for constraint in used.table.constraints(column)? {
-                checks.push(Check {
+                let check = Check {
                     table: index,
                     column: column.id,
                     is_static: column.kind == ColumnKind::Static,
                     name: column.name.clone(),
                     rule: rule(column, &constraint)?,
                     text: Constraints { all: &[constraint], column: Some(&column.name) }.to_string(),
-                });
+                };
+                for rule in excluding_nan(&column.ty, &check.rule) {
+                    checks.push(Check { rule, ..check.clone() });
+                }
+                checks.push(check);
             }
         }
     }
     Ok(checks)
+}
+
+/// The further rules that keep NaN from passing a bound, or `!= NaN` from passing a NaN with other bits.
+///
+/// A plan compares floats by their total order, in which a NaN lies beyond the infinity of its sign. Bounds at the
+/// infinities therefore exclude it, and nodes of every release enforce those alike.
+fn excluding_nan(ty: &Type, rule: &Rule) -> Vec<Rule> {
+    let (least, greatest) = match ty {
+        Type::Float => (f32::NEG_INFINITY.to_be_bytes().to_vec(), f32::INFINITY.to_be_bytes().to_vec()),
+        Type::Double => (f64::NEG_INFINITY.to_be_bytes().to_vec(), f64::INFINITY.to_be_bytes().to_vec()),
+        _ => return Vec::new(),
+    };
+    match rule {
+        Rule::Compare(Comparison::Gt | Comparison::Ge, _) => vec![Rule::Compare(Comparison::Le, greatest)],
+        Rule::Compare(Comparison::Lt | Comparison::Le, _) => vec![Rule::Compare(Comparison::Ge, least)],
+        Rule::Compare(Comparison::Ne, bound) if ty.compare(bound, &greatest).is_gt() => {
+            vec![Rule::Compare(Comparison::Ge, least), Rule::Compare(Comparison::Le, greatest)]
+        }
+        _ => Vec::new(),
+    }
 }
 
 fn rule(column: &Column, constraint: &Constraint) -> Result<Rule, Error> {

@@ -59,13 +59,13 @@ impl<'a> Binder<'a> {
 
     /// The index of the first equality that has one, or else of the first bound.
     pub(super) fn best_index(&self, table: usize, filters: &[FilterUse]) -> Option<IndexUse> {
-        let is_bound = |filter: &&FilterUse| matches!(filter.kind, FilterKind::Compare(of) if of != Comparison::Eq);
+        let is_bound = |filter: &&FilterUse| matches!(filter.kind, FilterKind::Compare(of) | FilterKind::Tuple(of, _) if of != Comparison::Eq);
         let best = filters.iter().filter(|filter| self.index_for(table, filter).is_some()).min_by_key(is_bound)?;
         let index = self.index_for(table, best)?;
         let mut served: Vec<usize> =
             (0..filters.len()).filter(|at| self.index_for(table, &filters[*at]) == Some(index)).collect();
         // Each of two CONTAINS may be met by another element, so only bounds narrow each other.
-        if !matches!(best.kind, FilterKind::Compare(_)) {
+        if !matches!(best.kind, FilterKind::Compare(_) | FilterKind::Tuple(..)) {
             served.truncate(1);
         }
         Some(IndexUse { id: index.id, definition: Definition::of(self.tables[table].table, index)?, filters: served })

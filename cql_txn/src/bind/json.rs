@@ -5,7 +5,7 @@ use super::{Binder, ColumnSpec};
 use crate::template::{Source, Value as Bind};
 use cql_schema::Schema;
 use cql_syntax::ast::{Json, Name, Operand, Term, TermKind};
-use cql_value::error::{At, Error};
+use cql_value::error::{At, Class, Error};
 use cql_value::{Type, is_same_number};
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -99,6 +99,8 @@ impl JsonRow {
 pub(super) struct JsonValue {
     source: Source,
     spec: ColumnSpec,
+    /// The spelling of the function in the statement.
+    function: String,
     at: At,
 }
 
@@ -106,7 +108,8 @@ impl Binder<'_> {
     /// Binds `fromJson(text)` as a value for `spec`.
     pub(super) fn json_value(&mut self, spec: &ColumnSpec, name: &Name, text: &Term) -> Result<Source, Error> {
         let argument = ColumnSpec { name: format!("arg0(system.{})", name.text), ty: Type::Text, ..spec.clone() };
-        let value = JsonValue { source: self.source_of(argument, text)?, spec: spec.clone(), at: name.at };
+        let source = self.source_of(argument, text)?;
+        let value = JsonValue { source, spec: spec.clone(), function: name.text.clone(), at: name.at };
         Ok(Source::Marker { index: self.hide(1, Extra::FromJson(value), name.at)?, ty: spec.ty.clone() })
     }
 }
@@ -115,7 +118,11 @@ impl JsonValue {
     pub(super) fn value(&self, values: &[Bind<'_>], schema: &Schema) -> Result<Given, Error> {
         let Some(text) = self.source.bytes(values, self.at)? else { return Ok(Given::Null) };
         let text = String::from_utf8_lossy(&text);
-        value_of(&self.spec, parse(&text).map_err(|why| Error::invalid(self.at, why))?, schema, self.at)
+        let json = parse(&text).map_err(|why| Error::invalid(self.at, why));
+        json.and_then(|json| value_of(&self.spec, json, schema, self.at)).map_err(|error| {
+            let class = Class::FunctionFailure { function: self.function.clone(), arguments: vec!["text".to_owned()] };
+            Error { class, ..error }
+        })
     }
 }
 

@@ -55,7 +55,7 @@ pub fn prepare_at(
     if let Some(action) = schema_action(&statement.kind, schema, keyspace)? {
         return match statement.markers.first() {
             Some(marker) => Err(Error::syntax(marker.at, "a schema statement cannot contain bind markers")),
-            None => Ok(Prepared::without_template(action, schema.version).with_drop_time(&statement.kind)),
+            None => Ok(Prepared::without_template(action, schema.version).with_clauses(&statement.kind, keyspace)),
         };
     }
     let mut binder = Binder { version, ..Binder::new(schema, keyspace, &statement.markers) };

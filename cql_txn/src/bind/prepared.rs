@@ -9,7 +9,7 @@ use crate::semantics::CqlSemantics;
 use crate::template::{FilledPlan, KeyPart, PLAN_BYTES_MAX, PageRead, ReturningUse, Template, Value};
 use cql_schema::ddl::Ddl;
 use cql_schema::{Schema, Storage, schema_key};
-use cql_syntax::ast::{AlterTable, Alteration, StatementKind};
+use cql_syntax::ast::{AlterTable, Alteration, CopyTable, StatementKind};
 use cql_value::Type;
 use cql_value::error::{At, Error};
 use protocol::{Blob, ClusterVersion, Key, Semantics, Timestamp, TxnId, TxnKind};
@@ -155,13 +155,26 @@ impl Prepared {
         Self { action, variables, result, key_markers, accesses, schema_version, template, extras, drop_time: None }
     }
 
-    pub(super) fn with_drop_time(self, statement: &StatementKind) -> Self {
+    /// Keeps the clauses of a schema statement that its [`Ddl`] lacks.
+    pub(super) fn with_clauses(self, statement: &StatementKind, current: Option<&str>) -> Self {
         match statement {
             StatementKind::AlterTable(AlterTable { change: Alteration::Drop { timestamp, .. }, .. }) => {
                 Self { drop_time: *timestamp, ..self }
             }
+            StatementKind::CopyTable(CopyTable { source, .. }) => {
+                let keyspace =
+                    source.keyspace.as_ref().map(|name| &*name.text).or(current).unwrap_or_default().to_owned();
+                let source =
+                    TableAccess { keyspace, table: source.name.text.clone(), is_read: true, is_written: false };
+                Self { accesses: vec![source], ..self }
+            }
             _ => self,
         }
+    }
+
+    /// The USING TIMESTAMP of a statement that drops columns.
+    pub fn drop_time(&self) -> Option<i64> {
+        self.drop_time
     }
 
     pub(super) fn with_extras(self, extras: Vec<Extra>) -> Self {
@@ -238,6 +251,9 @@ impl Prepared {
 
     /// Fails if the statement is not valid in a cluster at `version`. Binding repeats this check.
     pub fn check_version(&self, version: ClusterVersion) -> Result<(), Error> {
+        if let Action::Ddl(ddl) = &self.action {
+            ddl.check_v4(version)?;
+        }
         self.template.versions.check(version)
     }
 

@@ -2,7 +2,7 @@
 
 use super::expression::{Scope, Typed, is_untyped, unbracketed, unknown_type};
 use super::label::selector_label;
-use super::select::{column_term, is_fixed};
+use super::select::{column_term, is_fixed, ordered_columns};
 use super::{Binder, ColumnSpec};
 use crate::expr::Expr;
 use crate::nearest::NEAREST_MAX;
@@ -44,11 +44,11 @@ impl Binder<'_> {
             specs.push(ColumnSpec { name: alias.as_ref().map_or(name, |alias| alias.text.clone()), ty, ..place });
         }
         self.group_by(table, select)?;
-        for (name, descends) in select.clauses.order_by.iter().filter(|_| is_sorted) {
+        for (name, descends) in ordered_columns(select).into_iter().filter(|_| is_sorted) {
             let Typed { expr, ty } = self.row_value(table, &column_term(&name.text, name.at))?;
-            self.form().order.push((expr, ty, *descends));
+            self.form().order.push((expr, ty, descends));
             let mut clustering = self.tables[table].table.clustering().iter();
-            let is_reversed = clustering.any(|column| column.name == name.text && column.descending) != *descends;
+            let is_reversed = clustering.any(|column| column.name == name.text && column.descending) != descends;
             self.form().is_reversed = is_reversed;
         }
         if let Some((column, vector)) = select.clauses.nearest.as_deref() {

@@ -288,10 +288,10 @@ impl Binder<'_> {
         let mut clustering = self.tables[table].table.clustering().iter();
         // A column that is restricted to one value may be left out.
         let mut reversed = Vec::new();
-        for (name, descends) in &select.clauses.order_by {
+        for (name, descends) in ordered_columns(select) {
             let next = clustering.find(|column| column.name == name.text || !is_fixed(select, &column.name));
             match next.filter(|column| column.name == name.text) {
-                Some(column) => reversed.push(column.descending != *descends),
+                Some(column) => reversed.push(column.descending != descends),
                 None => {
                     let message = "ORDER BY must name clustering columns in primary key order";
                     return Err(Error::invalid(name.at, message));
@@ -329,6 +329,19 @@ impl Binder<'_> {
 
 pub(super) fn column_term(name: &str, at: At) -> Term {
     Term { kind: TermKind::Column(Name { text: name.to_owned(), at }), at }
+}
+
+/// The columns of ORDER BY, each with whether it descends. As in Cassandra, a column that is named twice has its first
+/// place and its last direction.
+pub(super) fn ordered_columns(select: &Select) -> Vec<(&Name, bool)> {
+    let mut columns: Vec<(&Name, bool)> = Vec::new();
+    for (name, descends) in &select.clauses.order_by {
+        match columns.iter_mut().find(|(known, _)| known.text == name.text) {
+            Some((_, direction)) => *direction = *descends,
+            None => columns.push((name, *descends)),
+        }
+    }
+    columns
 }
 
 /// Whether the column is restricted to one value.

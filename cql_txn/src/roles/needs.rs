@@ -1,6 +1,7 @@
 //! The permissions that reads, writes and DDL statements need.
 
 use crate::{Action, Prepared};
+use cql_schema::Commented;
 use cql_schema::ddl::Ddl;
 use cql_syntax::roles::Permission::{self, Alter, Create, Drop, Modify, Select};
 use cql_syntax::roles::Resource::{self, AllKeyspaces, AllTables, Keyspace, Table};
@@ -21,10 +22,10 @@ impl Need {
 
     /// Everything that `prepared` needs, whichever of its conditions hold.
     pub fn of(prepared: &Prepared) -> Vec<Self> {
-        if let Action::Ddl(ddl) = prepared.action() {
-            return vec![Self::of_ddl(ddl)];
-        }
         let mut needs = Vec::new();
+        if let Action::Ddl(ddl) = prepared.action() {
+            needs.push(Self::of_ddl(ddl));
+        }
         for access in prepared.accesses() {
             let table = Table(access.keyspace.clone(), access.table.clone());
             needs.extend(access.is_written.then(|| Self::new(Modify, &table)));
@@ -50,6 +51,11 @@ impl Need {
             Ddl::DropType { keyspace, .. } => (Drop, AllTables(keyspace.clone())),
             Ddl::DropTable { keyspace, name, .. } => (Drop, Table(keyspace.clone(), name.clone())),
             Ddl::AlterTable { keyspace, name, .. } => (Alter, Table(keyspace.clone(), name.clone())),
+            Ddl::Comment { keyspace, subject, .. } => match subject {
+                Commented::Keyspace => (Alter, Keyspace(keyspace.clone())),
+                Commented::Type(_) | Commented::Field(..) => (Alter, AllTables(keyspace.clone())),
+                Commented::Column(table, _) => (Alter, Table(keyspace.clone(), table.clone())),
+            },
             Ddl::Truncate { keyspace, name } => (Modify, Table(keyspace.clone(), name.clone())),
         };
         Self::new(permission, &resource)

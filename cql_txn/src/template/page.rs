@@ -79,6 +79,7 @@ impl Template {
             is_v2: true,
             shares_reads: false,
             takes_empty: false,
+            takes_empty_parts: false,
             key_indices,
             first_reads: vec![0],
             size,

@@ -113,10 +113,19 @@ impl Source {
         {
             return Ok(Filled::Bytes(Cow::Borrowed(&[])));
         }
-        self.value(filling.values, at)
+        self.stored_value(filling, at)
+    }
+
+    /// Like [`Self::value`] outside the primary key, where elements and fields may be empty values too.
+    pub(super) fn stored_value<'v>(&'v self, filling: &Filling<'v>, at: At) -> Result<Filled<'v>, Error> {
+        self.checked_value(filling.values, at, filling.takes_empty_parts)
     }
 
     pub(super) fn value<'v>(&'v self, values: &[Value<'v>], at: At) -> Result<Filled<'v>, Error> {
+        self.checked_value(values, at, false)
+    }
+
+    fn checked_value<'v>(&'v self, values: &[Value<'v>], at: At, takes_empty: bool) -> Result<Filled<'v>, Error> {
         match self {
             Self::Null => Ok(Filled::Null),
             Self::Bytes(bytes) => Ok(Filled::Bytes(Cow::Borrowed(bytes))),
@@ -125,14 +134,14 @@ impl Source {
                 Value::NotSet => Ok(Filled::NotSet),
                 Value::Bytes(bytes) => {
                     let place = *index + 1;
-                    let value = ty.canonical(bytes);
+                    let value = if takes_empty { ty.canonical_or_empty(bytes) } else { ty.canonical(bytes) };
                     value.map(Filled::Bytes).map_err(|why| Error::invalid(at, format!("bound value {place}: {why}")))
                 }
             },
             Self::Composite { ty, parts } => {
                 let mut filled = Vec::with_capacity(parts.len());
                 for part in parts {
-                    filled.push(match part.value(values, at)? {
+                    filled.push(match part.checked_value(values, at, takes_empty)? {
                         Filled::Bytes(bytes) => Some(bytes),
                         Filled::Null => None,
                         Filled::NotSet => {

@@ -163,10 +163,10 @@ fn expiry_of(second: i64, at: At) -> Result<Option<u32>, Error> {
 
 impl AssignmentUse {
     fn operand_value<'v>(&self, source: &'v Source, filling: &Filling<'v>) -> Result<Filled<'v>, Error> {
-        if self.op == Op::Set && self.part == PartUse::Whole {
-            source.column_value(filling, self.at)
-        } else {
-            source.value(filling.values, self.at)
+        match self.op {
+            Op::Set if self.part == PartUse::Whole => source.column_value(filling, self.at),
+            Op::Put => source.stored_value(filling, self.at),
+            _ => source.value(filling.values, self.at),
         }
     }
 
@@ -190,7 +190,7 @@ impl AssignmentUse {
                 }
                 _ => PlanValue::Null,
             },
-            OperandUse::Elements(source) => match source.value(filling.values, self.at)? {
+            OperandUse::Elements(source) => match source.stored_value(filling, self.at)? {
                 Filled::Bytes(bytes) => PlanValue::Bytes(bytes),
                 Filled::Null | Filled::NotSet => return Ok(None),
             },

@@ -86,6 +86,9 @@ impl Restore {
         if version < protocol::ClusterVersion::V3 {
             self.schema.remove_feeds();
         }
+        if version < protocol::ClusterVersion::V4 {
+            self.schema.remove_comments();
+        }
         self
     }
 

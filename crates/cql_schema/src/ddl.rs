@@ -7,6 +7,7 @@ pub mod mode_change;
 mod user_type;
 mod v2;
 mod v3;
+mod v4;
 mod validate;
 #[cfg(test)]
 mod version_tests;
@@ -16,7 +17,7 @@ pub use user_type::TypeChange;
 pub use v2::apply_ddl;
 
 use crate::version1;
-use crate::{Keyspace, Replication, Schema, Table, decode_exactly};
+use crate::{Commented, Keyspace, Replication, Schema, Table, decode_exactly};
 use cql_syntax::ast::IndexTarget;
 use cql_value::UserType;
 use cql_value::encoding::{Reader, put_bytes};
@@ -35,12 +36,15 @@ pub(crate) const DDL_V2: u8 = 2;
 /// Like [`DDL_V2`], with deeper types, constraints, vector indexes and analyzers. Only statements that may need it use it.
 pub(crate) const DDL_V3: u8 = 3;
 
+/// Like [`DDL_V3`], with comments and with the indexes of a new table. Only statements that need it use it.
+pub(crate) const DDL_V4: u8 = 4;
+
 /// Flag in the version of a body that may write itself in place of the whole schema. It needs cluster version 3.
 const DDL_LOGGED: u8 = 0x80;
 
 /// Whether this build can execute a body of this version.
 pub fn is_known(version: u8) -> bool {
-    matches!(version & !DDL_LOGGED, DDL_V1 | DDL_V2 | DDL_V3)
+    matches!(version & !DDL_LOGGED, DDL_V1 | DDL_V2 | DDL_V3 | DDL_V4)
 }
 
 /// See [`crate::SchemaLog`].
@@ -94,7 +98,8 @@ pub enum Ddl {
         keyspace: String,
         /// `IF NOT EXISTS`
         if_not_exists: bool,
-        /// The table definition. The id is assigned when the statement executes.
+        /// The table definition. The id is assigned when the statement executes. Since version 4 it may have indexes,
+        /// which then get their ids too, and a suffix if their name is taken.
         table: Table,
     },
     /// DROP TABLE
@@ -183,6 +188,15 @@ pub enum Ddl {
     },
     /// Sets [`crate::FeedState::captures_all`], since version 3. No statement has this form.
     CaptureAll(bool),
+    /// COMMENT ON anything but a table, since version 4.
+    Comment {
+        /// The keyspace.
+        keyspace: String,
+        /// The object in it.
+        subject: Commented,
+        /// `None` removes the comment.
+        text: Option<String>,
+    },
 }
 
 /// The effect of a DDL statement, which the client port reports in a SCHEMA_CHANGE result.
@@ -221,7 +235,7 @@ pub fn apply_body(schema: &Schema, body: &Blob) -> Result<(Schema, Change), Erro
     match (body.version & !DDL_LOGGED, Ddl::decode(&body.bytes)) {
         (DDL_V1, Some(ddl)) if version1::can_encode(&ddl) => apply_common(schema, &ddl),
         (DDL_V2, Some(ddl)) => v3::apply_at_v2(schema, &ddl),
-        (DDL_V3, Some(ddl)) => apply_ddl(schema, &ddl),
+        (DDL_V3 | DDL_V4, Some(ddl)) => apply_ddl(schema, &ddl),
         _ => Err(Error::server("this DDL statement cannot be read by this build")),
     }
 }
@@ -250,6 +264,7 @@ fn apply_common(schema: &Schema, ddl: &Ddl) -> Result<(Schema, Change), Error> {
             let was_on = std::mem::replace(&mut next.feed.captures_all, *is_on);
             Ok(Change::of(if was_on == *is_on { ChangeKind::Nothing } else { ChangeKind::Updated }, "", ""))
         }
+        Ddl::Comment { keyspace, subject, text } => next.set_comment(keyspace, subject, text.as_deref()),
         Ddl::DropIndex { keyspace, table, name, if_exists } => {
             next.drop_index(keyspace, table.as_deref(), name, *if_exists)
         }
@@ -261,7 +276,7 @@ fn apply_common(schema: &Schema, ddl: &Ddl) -> Result<(Schema, Change), Error> {
 }
 
 impl Change {
-    fn of(kind: ChangeKind, keyspace: &str, table: &str) -> Self {
+    pub(crate) fn of(kind: ChangeKind, keyspace: &str, table: &str) -> Self {
         Self { kind, keyspace: keyspace.to_owned(), table: table.to_owned() }
     }
 
@@ -282,6 +297,7 @@ impl Change {
 impl Ddl {
     /// Validates the statement and encodes it as a transaction body that every node of the cluster can execute.
     pub fn encode(&self, schema: &Schema, cluster: ClusterVersion) -> Result<Blob, Error> {
+        self.check_v4(cluster)?;
         self.validate(schema, cluster)?;
         if cluster >= ClusterVersion::V3
             && let Some(online) = self.with_online_mode()
@@ -322,6 +338,7 @@ impl Ddl {
         let version = match self {
             // Both versions execute these alike.
             Self::DropKeyspace { .. } | Self::DropTable { .. } | Self::Truncate { .. } => DDL_V1,
+            _ if self.v4_feature().is_some() => DDL_V4,
             _ if cluster >= ClusterVersion::V3 && (feature.is_some() || self.may_deepen()) => DDL_V3,
             _ if feature.is_some() => return Err(v3::needs_version_3(&feature.unwrap_or_default())),
             _ if cluster == ClusterVersion::V1 => DDL_V1,
@@ -386,6 +403,7 @@ impl Schema {
             durable_writes,
             tables: OrdMap::new(),
             types: OrdMap::new(),
+            comments: OrdMap::new(),
         };
         self.next_keyspace += 1;
         self.keyspaces.insert(name.to_owned(), keyspace);
@@ -413,8 +431,11 @@ impl Schema {
         if count >= TABLES_MAX {
             return Err(invalid(format!("there are {TABLES_MAX} tables already; drop one first")));
         }
-        tables.insert(table.name.clone(), Table { id, ..table.clone() });
+        tables.insert(table.name.clone(), Table { id, indexes: Vec::new(), ..table.clone() });
         self.next_table += 1;
+        for index in &table.indexes {
+            self.copy_index(keyspace, table, index)?;
+        }
         Ok(Change::of(ChangeKind::Created, keyspace, &table.name))
     }
 
@@ -430,12 +451,12 @@ impl Schema {
         }
     }
 
-    fn keyspace_mut(&mut self, name: &str) -> Result<&mut Keyspace, Error> {
+    pub(crate) fn keyspace_mut(&mut self, name: &str) -> Result<&mut Keyspace, Error> {
         self.keyspaces.get_mut(name).ok_or_else(|| invalid(format!("keyspace {name} does not exist")))
     }
 }
 
-fn invalid(message: String) -> Error {
+pub(crate) fn invalid(message: String) -> Error {
     Error::invalid(At::NOWHERE, message)
 }
 

@@ -33,6 +33,11 @@ pub struct Index {
 }
 
 impl Index {
+    /// The name of an index whose statement gives none, unless that name is taken.
+    pub(crate) fn default_name(table: &str, column: &str) -> String {
+        format!("{table}_{column}_idx").replace(|next: char| !next.is_ascii_alphanumeric() && next != '_', "")
+    }
+
     /// The indexed column of `table`.
     pub(crate) fn column_in<'t>(&self, table: &'t Table) -> Option<&'t Column> {
         table.columns.iter().find(|column| column.id == self.column)

@@ -104,8 +104,7 @@ impl Definition {
 pub fn term<const N: usize>(values: [(Option<&Type>, &[u8]); N]) -> Vec<u8> {
     let mut term = Vec::new();
     for (ty, value) in values {
-        // An empty value sorts first, and so does the empty term.
-        if let Some(ty) = ty.filter(|ty| !(value.is_empty() && ty.may_be_empty())) {
+        if let Some(ty) = ty {
             ty.put_ordered(&mut term, value, false);
         }
     }

@@ -7,6 +7,7 @@
 #![deny(missing_docs)]
 
 mod check;
+mod comments;
 pub mod ddl;
 mod difference;
 mod dropped;
@@ -24,6 +25,7 @@ mod types;
 mod version1;
 mod warnings;
 
+pub use comments::Commented;
 pub use difference::ChangedTables;
 pub use dropped::DroppedColumn;
 pub use feed::FeedState;
@@ -101,6 +103,10 @@ pub struct Keyspace {
     pub tables: OrdMap<String, Table>,
     /// The types by name.
     pub types: OrdMap<String, UserType>,
+    /// The comments on the keyspace, its types and their fields, which [`Self::comment`] reads. A keyspace without any is
+    /// encoded as in the first release.
+    #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
+    pub comments: OrdMap<String, String>,
 }
 
 impl Keyspace {
@@ -236,6 +242,7 @@ impl Schema {
                 durable_writes: true,
                 tables: OrdMap::new(),
                 types: OrdMap::new(),
+                comments: OrdMap::new(),
             });
             let (next_column, transactional_mode, name) =
                 (columns.len() as u16, TransactionalMode::Full, name.to_owned());

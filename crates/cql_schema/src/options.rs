@@ -128,7 +128,21 @@ pub(crate) fn parse(name: &str, text: &str) -> Result<Setting, Error> {
     let Some((.., parse)) = OPTIONS.iter().find(|(known, ..)| *known == name) else {
         return Err(Error::syntax(At::NOWHERE, format!("unknown table option {name}")));
     };
-    parse(text).map_err(|error| Error { message: format!("table option {name}: {}", error.message), ..error })
+    parse(text).map_err(|error| of_option(name, error))
+}
+
+/// Checks the value that a statement gives to option `name`. That is stricter than [`parse`], which must go on reading
+/// what earlier releases have stored.
+pub(crate) fn check(name: &str, text: &str) -> Result<(), Error> {
+    parse(name, text)?;
+    if name == "compression" {
+        maps::check_compression(text).map_err(|error| of_option(name, error))?;
+    }
+    Ok(())
+}
+
+fn of_option(name: &str, error: Error) -> Error {
+    Error { message: format!("table option {name}: {}", error.message), ..error }
 }
 
 fn wrong_type(expected: &str, text: &str) -> Error {

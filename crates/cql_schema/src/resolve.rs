@@ -1,5 +1,7 @@
 //! Resolves parsed DDL statements and checks their structure. Conflicts with the current schema are found at execution.
 
+mod comment;
+mod copy;
 mod index;
 mod keyspace;
 pub mod types;
@@ -43,6 +45,8 @@ pub fn ddl(
             let table = table(create, schema, &keyspace, stored_text)?;
             Ddl::CreateTable { keyspace, if_not_exists: create.if_not_exists, table }
         }
+        StatementKind::CopyTable(copy) => copy::table(copy, schema, keyspace)?,
+        StatementKind::Comment(comment) => comment::resolve(comment, keyspace)?,
         StatementKind::DropTable(drop) => {
             let keyspace = keyspace_of(&drop.table, keyspace)?;
             Ddl::DropTable { keyspace, name: drop.table.name.text.clone(), if_exists: drop.if_exists }

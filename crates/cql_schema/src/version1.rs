@@ -55,6 +55,7 @@ fn later_feature(ddl: &Ddl) -> Option<&'static str> {
         Ddl::AlterTable { change: TableChange::BeginModeChange { .. } | TableChange::ModeStep { .. }, .. } => {
             return Some("changing the mode of a table with rows");
         }
+        Ddl::Comment { .. } => return Some("a comment on anything but a table"),
         Ddl::AlterType { .. } => return Some("ALTER TYPE"),
         Ddl::CreateIndex { .. } | Ddl::DropIndex { .. } => return Some("an index"),
         Ddl::CaptureAll(_) => return Some("a continuous backup"),

@@ -47,8 +47,8 @@ impl<'a> Batch<'a> {
             statements.push((sent, usize::from(count)));
         }
         let parameters = Parameters::decode(reader, version)?;
-        let Parameters { keyspace, quorum, .. } = parameters;
-        if parameters != (Parameters { keyspace, quorum, ..Parameters::default() }) {
+        let Parameters { keyspace, quorum, sets_now, .. } = parameters;
+        if parameters != (Parameters { keyspace, quorum, sets_now, ..Parameters::default() }) {
             return Err(Error::Protocol("BATCH flags must not request values, paging or skipped metadata".into()));
         }
         Ok(Self { opening, statements, parameters: Parameters { values, ..parameters } })

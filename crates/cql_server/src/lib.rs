@@ -26,6 +26,7 @@ pub mod fuzzing;
 mod group;
 mod heavy;
 mod load;
+mod local_reply;
 mod members;
 mod negotiate;
 mod outbox;

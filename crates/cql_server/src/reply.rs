@@ -289,7 +289,7 @@ impl Reply {
         self.meter.record((&self.server, self.permit.outbox()), &self.statement, (&self.details, self.quorum), error);
         self.server.security().audit_request(self.permit.outbox(), Some(&self.statement), error);
         if let Some(traced) = &self.traced {
-            self.details.summary = error.map_or_else(|| "answered".to_owned(), |error| format!("refused: {error}"));
+            self.details.summary = TraceDetails::summary_of(error);
             self.server.traced(traced.finish(self.server.backend().now_us(), &self.details));
         }
     }

@@ -6,7 +6,7 @@ use crate::heavy;
 use crate::reply::{Reply, dropped, not_applied, unknown};
 use crate::server::Server;
 use crate::statement::{Plan, Statement};
-use cql_txn::{Bound, Outcome, Prepared, Scan, ScanStep, Scanned, TxnResult, decode_result};
+use cql_txn::{Bound, Outcome, Prepared, Row, Scan, ScanStep, Scanned, TxnResult, decode_result};
 use protocol::message::{KeysListed, ListKeys, RangeRead};
 use protocol::{Blob, TxnKind};
 use std::rc::Rc;
@@ -30,6 +30,19 @@ const STEPS_AFTER_INPUT_MAX: usize = 16;
 /// Runs `scan` and answers its client when it is done.
 pub(crate) fn begin(server: Rc<Server>, statement: Arc<Statement>, reply: Reply, scan: Scan) {
     resume(server, statement, reply, scan, None);
+}
+
+/// Runs `scan` for a request that needs its rows before it can be answered with `reply`.
+pub(crate) async fn rows(
+    server: &Rc<Server>,
+    statement: &Statement,
+    reply: &mut Reply,
+    scan: Scan,
+) -> Result<Vec<Row>, Error> {
+    match run(server, statement, reply, scan, None).await? {
+        Found::Page(page) => Ok(page.rows),
+        Found::Whole(_) => Err(Error::Server("internal error: a scan of a whole table ran as one transaction".into())),
+    }
 }
 
 /// Like [`begin`], with the outcome of an attempt that was not the whole answer.

@@ -1,7 +1,7 @@
 //! Computes the SCHEMA_CHANGE events between two schemas.
 
 use crate::response::SchemaChange;
-use cql_txn::{Change, ChangeKind, Ddl, Keyspace, Schema};
+use cql_txn::{Change, ChangeKind, Commented, Ddl, Keyspace, Schema};
 use imbl::ordmap::{DiffItem, OrdMap};
 
 const CREATED: &str = "CREATED";
@@ -33,6 +33,9 @@ impl SchemaChange {
         Some(match ddl {
             Some(Ddl::CreateType { ty, .. }) => Self::of_type(CREATED, &ty.keyspace, &ty.name),
             Some(Ddl::AlterType { keyspace, name, .. }) => Self::of_type(UPDATED, keyspace, name),
+            Some(Ddl::Comment { keyspace, subject: Commented::Type(name) | Commented::Field(name, _), .. }) => {
+                Self::of_type(UPDATED, keyspace, name)
+            }
             Some(Ddl::DropType { keyspace, name, .. }) => Self::of_type(DROPPED, keyspace, name),
             _ => {
                 let object = (!change.table.is_empty()).then(|| ("TABLE", change.table.clone()));

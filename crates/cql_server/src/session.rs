@@ -5,6 +5,7 @@ mod handshake;
 mod quorum;
 mod retry;
 mod statistics;
+mod timed_drop;
 
 use crate::backend::{NewTxn, VirtualTable};
 use crate::batch::{Batch, Sent, TEXT_FACTOR};
@@ -14,12 +15,13 @@ use crate::envelope::{Header, Prefix, opcode};
 use crate::error::Error;
 use crate::heavy;
 use crate::load::Weight;
+use crate::local_reply::LocalReply;
 use crate::members::{check_origin, fit_replication};
 use crate::outbox::{Outbox, Subscriptions};
 use crate::payload::RequestOptions;
 use crate::reply::{Reply, ReplyOptions, not_applied};
 use crate::request::{Parameters, Request};
-use crate::response::{Metadata, put_prepared, put_rows, put_set_keyspace, put_void};
+use crate::response::{Metadata, put_prepared, put_set_keyspace, put_void};
 use crate::scan;
 use crate::security::{login, logins_are_off, role_statement};
 use crate::server::{Server, size_of_values};
@@ -28,7 +30,6 @@ use crate::statistics::Meter;
 use crate::system::{
     Describe, Filter, Source, SystemSelect, View, VirtualRead, estimates, is_system_keyspace, outcomes, views,
 };
-use crate::wire_type::Cell;
 use access::{Lapse, User};
 use cql_txn::roles::{Command, RoleStatement};
 use cql_txn::{Ddl, Once, Paging, ScanStep, Schema, Storage, Value};
@@ -191,7 +192,7 @@ impl Session {
             }
             Request::Register(types) => self.register(stream, &types)?,
             Request::Query { text, parameters } => self.query(stream, text, &parameters, asked)?,
-            Request::Prepare { text, keyspace } => self.prepare(stream, text, keyspace)?,
+            Request::Prepare { text, keyspace } => self.prepare(stream, text, keyspace, asked)?,
             Request::Execute { id, result_metadata_id, parameters } => {
                 let schema = self.schema();
                 let statement = self.server.statements().prepared(id, self.target(&schema))?;
@@ -269,7 +270,7 @@ impl Session {
         )
     }
 
-    fn prepare(&mut self, stream: i16, text: &str, keyspace: Option<&str>) -> Result<(), Error> {
+    fn prepare(&mut self, stream: i16, text: &str, keyspace: Option<&str>, asked: RequestOptions) -> Result<(), Error> {
         self.revalidate()?;
         let schema = self.server.backend().schema();
         let target = self.target(&schema);
@@ -283,7 +284,7 @@ impl Session {
         self.metadata.record_prepare(&statement);
         let version = self.outbox.version();
         let write = |body: &mut Vec<u8>| put_prepared(body, &statement.as_prepared(), version);
-        self.outbox.send(stream, opcode::RESULT, Prefix::NONE, write);
+        self.local_reply(&statement, ReplyOptions { stream, metadata: Metadata::Full, asked }).send(&[], write);
         Ok(())
     }
 
@@ -309,23 +310,18 @@ impl Session {
         };
         match statement.plan() {
             Plan::System(select) if select.feed().is_some() => {
-                self.read_feed(select, statement, values, parameters.page, manner)
+                self.read_feed(select, values, parameters.page, self.local_reply(statement, manner))
             }
             Plan::System(_) | Plan::Describe(_) | Plan::Use(_) | Plan::Roles(_) if parameters.page.state.is_some() => {
                 Err(no_page())
             }
-            Plan::System(select) => self.read_system(select, statement, values, manner),
-            Plan::Describe(describe) => self.describe(describe, statement, manner),
-            Plan::Use(keyspace) => self.use_keyspace(keyspace, schema, manner.stream),
-            Plan::ResetStatistics(_, record) => self.reset_statistics(*record, manner.stream),
+            Plan::System(select) => self.read_system(select, values, self.local_reply(statement, manner)),
+            Plan::Describe(describe) => self.describe(describe, &self.local_reply(statement, manner)),
+            Plan::Use(keyspace) => self.use_keyspace(keyspace, schema, &self.local_reply(statement, manner)),
+            Plan::ResetStatistics(_, record) => self.reset_statistics(*record, &self.local_reply(statement, manner)),
             Plan::AlterSystemKeyspace(name) => {
                 let warnings = [format!("ALTER KEYSPACE {name} has no effect: the cluster places its own data")];
-                self.outbox.send(
-                    manner.stream,
-                    opcode::RESULT,
-                    Prefix { warnings: &warnings, ..Prefix::NONE },
-                    put_void,
-                );
+                self.local_reply(statement, manner).send(&warnings, put_void);
                 Ok(())
             }
             Plan::Roles(parsed) => self.run_on_roles(parsed, statement, values, manner),
@@ -389,6 +385,7 @@ impl Session {
                 if ddl.is_some_and(Ddl::changes_grants) {
                     bound = Command::Ddl(self.outbox.actor().cloned(), bound.body).bind(schema.largest_group);
                 }
+                let timed_drop = self.timed_drop(prepared, schema)?;
                 let mut reply = begin(bound.kind, bound.body.bytes.len())?;
                 reply.projection = bound.projection.take();
                 for warning in statement.ddl().map(Ddl::warnings).unwrap_or_default() {
@@ -406,6 +403,10 @@ impl Session {
                 }
                 let leaves_quorum = ddl.and_then(|ddl| ddl.leaves_quorum(schema));
                 let txn = NewTxn { leaves_quorum, ..reply.txn(bound) };
+                if let Some(timed_drop) = timed_drop {
+                    timed_drop.submit(Rc::clone(&self.server), reply, txn);
+                    return Ok(());
+                }
                 let deliver = move |answer, txn_trace| reply.deliver(answer, txn_trace);
                 heavy::submit(&self.server, txn, Box::new(deliver));
                 Ok(())
@@ -453,18 +454,12 @@ impl Session {
         Ok(())
     }
 
-    fn read_system(
-        &self,
-        select: &SystemSelect,
-        statement: &Arc<Statement>,
-        values: &[Value<'_>],
-        manner: ReplyOptions,
-    ) -> Result<(), Error> {
+    fn read_system(&self, select: &SystemSelect, values: &[Value<'_>], reply: LocalReply) -> Result<(), Error> {
         let wanted = Filter::new(values, self.server.moment());
         match select.source() {
             Source::Port(rows) => {
                 let rows = select.pick(&wanted, &rows(&View::of(self.server.backend())))?;
-                self.send_rows(statement, manner, &rows);
+                reply.send_rows(&rows);
             }
             Source::Traces(rows) => {
                 // A trace contains statement text, so reading those of other roles takes a grant.
@@ -474,35 +469,35 @@ impl Session {
                     }
                     _ => rows(self.server.traces()),
                 };
-                self.send_rows(statement, manner, &select.pick(&wanted, &rows)?);
+                reply.send_rows(&select.pick(&wanted, &rows)?);
             }
             Source::Roles(rows) => {
                 let (access, user) =
                     self.server.security().access.as_ref().zip(self.user.as_ref()).ok_or_else(logins_are_off)?;
                 let rows = select.pick(&wanted, &rows(&access.roles.catalog(), user.rights()))?;
-                self.send_rows(statement, manner, &rows);
+                reply.send_rows(&rows);
             }
             Source::Node(table) => {
                 let permit = self.server.admit(&self.outbox)?;
-                let read = VirtualRead::new(permit, Arc::clone(statement), manner, wanted);
+                let read = VirtualRead::new(permit, reply, wanted);
                 self.server.backend().snapshot(table, Box::new(move |rows| read.deliver(&rows)));
             }
             Source::Clients => {
-                self.send_rows(statement, manner, &select.pick(&wanted, &views::clients(self.server.clients()))?);
+                reply.send_rows(&select.pick(&wanted, &views::clients(self.server.clients()))?);
             }
             Source::Statistics(record) => {
-                self.send_rows(statement, manner, &select.pick(&wanted, &self.statistics_rows(select, record))?);
+                reply.send_rows(&select.pick(&wanted, &self.statistics_rows(select, record))?);
             }
-            Source::LargestPartitions => self.read_largest_partitions(statement, manner, wanted)?,
+            Source::LargestPartitions => self.read_largest_partitions(reply, wanted)?,
             Source::Settings => {
-                let read = VirtualRead::new(self.server.admit(&self.outbox)?, Arc::clone(statement), manner, wanted);
+                let read = VirtualRead::new(self.server.admit(&self.outbox)?, reply, wanted);
                 let answer = move |rows: Vec<_>| read.deliver(&views::settings(&rows));
                 self.server.backend().snapshot(VirtualTable::Settings, Box::new(answer));
             }
             Source::Estimates => {
                 let (permit, server, table) =
                     (self.server.admit(&self.outbox)?, Rc::clone(&self.server), select.table());
-                let read = VirtualRead::new(permit, Arc::clone(statement), manner, wanted);
+                let read = VirtualRead::new(permit, reply, wanted);
                 let answer = move |sizes: Vec<_>| read.deliver(&estimates::rows(table, server.backend(), &sizes));
                 self.server.backend().snapshot(VirtualTable::TableSizes, Box::new(answer));
             }
@@ -511,7 +506,7 @@ impl Session {
                 let (id, text) = outcomes::asked_for(select, &wanted)?;
                 check_origin(id, &self.server.backend().nodes())?;
                 let permit = self.server.admit(&self.outbox)?;
-                let read = VirtualRead::new(permit, Arc::clone(statement), manner, wanted);
+                let read = VirtualRead::new(permit, reply, wanted);
                 let answer = move |txn_outcome| read.deliver(&[outcomes::row(text, &txn_outcome)]);
                 self.server.backend().lookup_outcome(id, Box::new(answer));
             }
@@ -519,27 +514,22 @@ impl Session {
         Ok(())
     }
 
-    fn describe(&self, describe: &Describe, statement: &Statement, manner: ReplyOptions) -> Result<(), Error> {
-        let rows = describe.rows(&View::of(self.server.backend()))?;
-        self.send_rows(statement, manner, &rows);
+    fn describe(&self, describe: &Describe, reply: &LocalReply) -> Result<(), Error> {
+        reply.send_rows(&describe.rows(&View::of(self.server.backend()))?);
         Ok(())
     }
 
-    /// Sends rows that the port computed itself.
-    fn send_rows(&self, statement: &Statement, manner: ReplyOptions, rows: &[Vec<Cell>]) {
-        if let Some(columns) = statement.columns() {
-            let write = |body: &mut Vec<u8>| put_rows(body, columns, manner.metadata, rows);
-            self.outbox.send(manner.stream, opcode::RESULT, Prefix::NONE, write);
-        }
+    fn local_reply(&self, statement: &Arc<Statement>, manner: ReplyOptions) -> LocalReply {
+        LocalReply::new(&self.server, &self.outbox, statement, manner)
     }
 
-    fn use_keyspace(&mut self, keyspace: &str, schema: &Schema, stream: i16) -> Result<(), Error> {
+    fn use_keyspace(&mut self, keyspace: &str, schema: &Schema, reply: &LocalReply) -> Result<(), Error> {
         if !schema.keyspaces.contains_key(keyspace) && !is_system_keyspace(keyspace) {
             return Err(Error::Missing(format!("keyspace {keyspace} does not exist")));
         }
         self.keyspace = Some(keyspace.into());
         self.client.state().keyspace = Some(keyspace.to_owned());
-        self.outbox.send(stream, opcode::RESULT, Prefix::NONE, |body| put_set_keyspace(body, keyspace));
+        reply.send(&[], |body| put_set_keyspace(body, keyspace));
         Ok(())
     }
 }

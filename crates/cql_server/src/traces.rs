@@ -2,6 +2,7 @@
 //!
 //! A driver may read a session and its events from any node, so the coordinator sends each trace to all other nodes.
 
+use crate::error::Error;
 use crate::wire::truncate;
 use cql_txn::Moment;
 use cql_txn::roles::Actor;
@@ -125,6 +126,13 @@ pub(crate) struct TraceDetails {
     pub(crate) txn_trace: Option<Box<TxnTrace>>,
     /// A short summary of the response.
     pub(crate) summary: String,
+}
+
+impl TraceDetails {
+    /// The [`Self::summary`] of a response that is a result, or this error.
+    pub(crate) fn summary_of(error: Option<&Error>) -> String {
+        error.map_or_else(|| "answered".to_owned(), |error| format!("refused: {error}"))
+    }
 }
 
 /// The activities of a transaction, each with its elapsed microseconds.

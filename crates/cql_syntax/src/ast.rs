@@ -35,6 +35,10 @@ pub enum StatementKind {
     DropKeyspace(DropKeyspace),
     /// `CREATE TABLE`
     CreateTable(CreateTable),
+    /// `CREATE TABLE … LIKE`
+    CopyTable(CopyTable),
+    /// `COMMENT ON` anything but a table, whose comment is an option.
+    Comment(Comment),
     /// `DROP TABLE`
     DropTable(DropTable),
     /// `ALTER TABLE`

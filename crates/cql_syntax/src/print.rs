@@ -64,6 +64,8 @@ impl Printer<'_, '_> {
                 self.name(&drop.name)
             }
             StatementKind::CreateTable(create) => self.create_table(create),
+            StatementKind::CopyTable(copy) => self.copy_table(copy),
+            StatementKind::Comment(comment) => self.comment(comment),
             StatementKind::DropTable(drop) => {
                 self.text(if drop.if_exists { "DROP TABLE IF EXISTS " } else { "DROP TABLE " })?;
                 self.table(&drop.table)

@@ -1,8 +1,17 @@
 //! Cassandra's class names for types. The native protocol describes `duration` and `vector` by them.
 
-use super::Type;
+use super::{SIMPLE, Type};
+
+/// The Java package of Cassandra's types, which a statement may leave out.
+pub const CLASS_PACKAGE: &str = "org.apache.cassandra.db.marshal.";
 
 impl Type {
+    /// The scalar type whose class has this name, without the package.
+    pub fn of_class(name: &str) -> Option<Self> {
+        let mut scalars = SIMPLE.iter().map(|(ty, ..)| ty);
+        scalars.find(|ty| ty.class_name().strip_prefix(CLASS_PACKAGE) == Some(name)).cloned()
+    }
+
     pub(super) fn class_name(&self) -> String {
         let list = |types: Vec<&Self>| types.into_iter().map(Self::class_name).collect::<Vec<_>>().join(",");
         let name = match self {
@@ -40,6 +49,6 @@ impl Type {
             Self::Uuid => "UUIDType".to_owned(),
             Self::VarInt => "IntegerType".to_owned(),
         };
-        format!("org.apache.cassandra.db.marshal.{name}")
+        format!("{CLASS_PACKAGE}{name}")
     }
 }

@@ -123,7 +123,7 @@ pub fn field<'v>(ty: &Type, value: &'v [u8], number: usize) -> Option<&'v [u8]> 
 
 /// Builds a collection, tuple or user type value from its parts; `None` is null.
 ///
-/// *Errors*: a collection element is null.
+/// *Errors*: a collection element is null, or an empty value is where [`Type::canonical_or_empty`] allows none.
 pub fn composite(ty: &Type, parts: Vec<Option<Cow<'_, [u8]>>>) -> Result<Vec<u8>, String> {
     if matches!(ty.unfrozen(), Type::Tuple(_) | Type::User(_)) {
         return Ok(build_components(&parts));
@@ -131,6 +131,15 @@ pub fn composite(ty: &Type, parts: Vec<Option<Cow<'_, [u8]>>>) -> Result<Vec<u8>
     let Some(parts) = parts.into_iter().collect::<Option<Vec<_>>>() else {
         return Err("null cannot be an element of a collection".to_owned());
     };
+    let has_misplaced_empty = match ty.unfrozen() {
+        Type::Set(of) => parts.iter().any(|element| of.has_empty_part(element)),
+        Type::Map(of) => parts.iter().step_by(2).any(|key| of.0.has_empty_part(key)),
+        Type::Vector(of, _) => parts.iter().any(|part| part.is_empty() && of.may_be_empty() || of.has_empty_part(part)),
+        _ => false,
+    };
+    if has_misplaced_empty {
+        return Err("a value of zero bytes cannot be inside a vector, a set element or a map key".to_owned());
+    }
     Ok(match ty.unfrozen() {
         Type::Set(of) => sorted_set(of, parts),
         Type::Vector(of, _) => vector::build(of, &parts),

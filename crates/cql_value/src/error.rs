@@ -40,9 +40,9 @@ pub enum Class {
     },
     /// An internal error, such as data that this build cannot decode (0x0000).
     Server,
-    /// An arithmetic operator has failed (0x1400). The outcome of a transaction has [`Self::Invalid`] instead.
+    /// An arithmetic operator or `fromJson` has failed (0x1400). The outcome of a transaction has [`Self::Invalid`] instead.
     FunctionFailure {
-        /// Cassandra's name of the operator.
+        /// Cassandra's name of the operator or function.
         function: String,
         /// The names of its operands' types.
         arguments: Vec<String>,

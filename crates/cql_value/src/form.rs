@@ -11,7 +11,7 @@ impl Type {
     }
 
     /// Whether Cassandra accepts zero bytes for this type, although they are no value of it. Such an empty value sorts
-    /// first. Only a whole column outside the primary key can hold one, because keys have no encoding for it.
+    /// first. The primary key cannot hold one, because keys have no encoding for it.
     pub fn may_be_empty(&self) -> bool {
         let is_number =
             matches!(self, Self::Int | Self::BigInt | Self::VarInt | Self::Decimal | Self::Float | Self::Double);
@@ -23,22 +23,57 @@ impl Type {
     ///
     /// *Errors*: `bytes` is not a valid value of this type.
     pub fn canonical<'v>(&self, bytes: &'v [u8]) -> Result<Cow<'v, [u8]>, String> {
+        self.canonical_form(bytes, false)
+    }
+
+    /// Like [`Self::canonical`], but the value, its elements and its fields may be [empty](Self::may_be_empty). The
+    /// elements of a vector may not, and neither may the parts of a set element or map key.
+    pub fn canonical_or_empty<'v>(&self, bytes: &'v [u8]) -> Result<Cow<'v, [u8]>, String> {
+        self.canonical_form(bytes, true)
+    }
+
+    /// Whether `value` has an [empty value](Self::may_be_empty) as an element or field, at any depth.
+    pub(super) fn has_empty_part(&self, value: &[u8]) -> bool {
+        let is_or_has = |ty: &Self, part: &[u8]| part.is_empty() && ty.may_be_empty() || ty.has_empty_part(part);
+        let items = |width| entries(value, width).unwrap_or_default();
         match self.unfrozen() {
+            Self::List(of) | Self::Set(of) => items(1).iter().any(|item| is_or_has(of, item)),
+            Self::Map(of) => items(2).chunks(2).any(|pair| is_or_has(&of.0, pair[0]) || is_or_has(&of.1, pair[1])),
+            Self::Tuple(_) | Self::User(_) => {
+                let types = collection::parts(self);
+                let fields = collection::components(value, types.len()).unwrap_or_default();
+                types.iter().zip(fields).any(|(ty, field)| field.is_some_and(|field| is_or_has(ty, field)))
+            }
+            _ => false,
+        }
+    }
+
+    /// The canonical form of a set element or map key. Its path can stand for an empty value, but not for one with an
+    /// empty part.
+    fn canonical_key<'v>(&self, bytes: &'v [u8], takes_empty: bool) -> Result<Cow<'v, [u8]>, String> {
+        self.canonical_form(bytes, takes_empty && bytes.is_empty())
+    }
+
+    fn canonical_form<'v>(&self, bytes: &'v [u8], takes_empty: bool) -> Result<Cow<'v, [u8]>, String> {
+        match self.unfrozen() {
+            _ if takes_empty && bytes.is_empty() && self.may_be_empty() => Ok(Cow::Borrowed(bytes)),
             Self::List(of) => {
                 let items = entries(bytes, 1).ok_or_else(|| self.malformed())?;
-                let items = items.iter().map(|item| of.canonical(item)).collect::<Result<Vec<_>, _>>()?;
+                let items =
+                    items.iter().map(|item| of.canonical_form(item, takes_empty)).collect::<Result<Vec<_>, _>>()?;
                 Ok(borrow_if_equal(bytes, collection::build(&items, 1)))
             }
             Self::Set(of) => {
                 let items = entries(bytes, 1).ok_or_else(|| self.malformed())?;
-                let items = items.iter().map(|item| of.canonical(item)).collect::<Result<Vec<_>, _>>()?;
+                let items =
+                    items.iter().map(|item| of.canonical_key(item, takes_empty)).collect::<Result<Vec<_>, _>>()?;
                 Ok(borrow_if_equal(bytes, collection::sorted_set(of, items)))
             }
             Self::Map(of) => {
                 let items = entries(bytes, 2).ok_or_else(|| self.malformed())?;
                 let mut pairs = Vec::with_capacity(items.len() / 2);
                 for pair in items.as_chunks::<2>().0 {
-                    pairs.push((of.0.canonical(pair[0])?, of.1.canonical(pair[1])?));
+                    pairs.push((of.0.canonical_key(pair[0], takes_empty)?, of.1.canonical_form(pair[1], takes_empty)?));
                 }
                 Ok(borrow_if_equal(bytes, collection::sorted_map(&of.0, pairs)))
             }
@@ -51,8 +86,8 @@ impl Type {
                 Some(duration) => Ok(borrow_if_equal(bytes, duration.encode())),
                 None => Err("a duration must consist of months, days and nanoseconds with the same sign".to_owned()),
             },
-            Self::Tuple(of) => components(self, of.iter(), bytes),
-            Self::User(of) => components(self, of.fields.iter().map(|(_, ty)| ty), bytes),
+            Self::Tuple(of) => components(self, of.iter(), bytes, takes_empty),
+            Self::User(of) => components(self, of.fields.iter().map(|(_, ty)| ty), bytes, takes_empty),
             Self::VarInt => Self::VarInt.check_scalar(bytes).map(|()| Cow::Borrowed(without_padding(bytes))),
             Self::Decimal => {
                 Self::Decimal.check_scalar(bytes)?;
@@ -116,13 +151,14 @@ fn components<'v, 't>(
     ty: &Type,
     of: impl ExactSizeIterator<Item = &'t Type>,
     bytes: &'v [u8],
+    takes_empty: bool,
 ) -> Result<Cow<'v, [u8]>, String> {
     let count = of.len();
     let found = collection::components(bytes, count).ok_or_else(|| ty.malformed())?;
     let mut checked = Vec::with_capacity(count);
     for (ty, value) in of.zip(found) {
         checked.push(match value {
-            Some(value) => Some(ty.canonical(value)?),
+            Some(value) => Some(ty.canonical_form(value, takes_empty)?),
             None => None,
         });
     }

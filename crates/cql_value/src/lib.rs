@@ -28,6 +28,7 @@ mod vint;
 mod zone;
 
 pub use analyzer::Analyzer;
+pub use class::CLASS_PACKAGE;
 pub use code::DEPTH_MAX;
 pub use collection::{components, composite, element, elements, entries, field, nullable_list, parts};
 pub use duration::Duration;

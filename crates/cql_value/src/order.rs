@@ -6,6 +6,7 @@ use super::{Type, parts, vector};
 use crate::encoding::Reader;
 use num_bigint::BigInt;
 use std::cmp::Ordering;
+use std::ops::ControlFlow;
 
 impl Type {
     /// Compares two valid values of this type.
@@ -56,15 +57,22 @@ impl Type {
     /// Appends the sortable encoding of `value`, inverted if `descending`. Stored clustering keys use this encoding.
     ///
     /// No encoding is a prefix of another, so a key with several components compares as one byte string.
+    ///
+    /// The exception is an [empty value](Self::may_be_empty), which no clustering key has. The output ends where one
+    /// begins, so that it still sorts before all other values in that place.
     pub fn put_ordered(&self, out: &mut Vec<u8>, value: &[u8], descending: bool) {
         let start = out.len();
-        self.put_ascending(out, value);
+        let _ = self.put_ascending(out, value);
         if descending {
             out[start..].iter_mut().for_each(|byte| *byte = !*byte);
         }
     }
 
-    fn put_ascending(&self, out: &mut Vec<u8>, value: &[u8]) {
+    /// Breaks at an empty value.
+    fn put_ascending(&self, out: &mut Vec<u8>, value: &[u8]) -> ControlFlow<()> {
+        if value.is_empty() && self.may_be_empty() {
+            return ControlFlow::Break(());
+        }
         let start = out.len();
         match self.unfrozen() {
             Self::BigInt
@@ -98,20 +106,25 @@ impl Type {
                 out.extend_from_slice(&uuid_rank(value).to_be_bytes());
                 out.extend(flip_signs(value));
             }
-            Self::List(of) | Self::Set(of) => put_items(out, &[of], value),
-            Self::Map(of) => put_items(out, &[&of.0, &of.1], value),
+            Self::List(of) | Self::Set(of) => put_items(out, &[of], value)?,
+            Self::Map(of) => put_items(out, &[&of.0, &of.1], value)?,
             Self::Tuple(_) | Self::User(_) => {
                 let types = parts(self);
                 for (ty, value) in types.iter().zip(components(value, types.len()).unwrap_or_default()) {
                     out.push(u8::from(value.is_some()));
-                    value.into_iter().for_each(|value| ty.put_ascending(out, value));
+                    if let Some(value) = value {
+                        ty.put_ascending(out, value)?;
+                    }
                 }
             }
             Self::Vector(of, dimension) => {
-                vector::items(of, *dimension, value).into_iter().flatten().for_each(|item| of.put_ascending(out, item));
+                for item in vector::items(of, *dimension, value).unwrap_or_default() {
+                    of.put_ascending(out, item)?;
+                }
             }
             _ => put_bytes(out, value),
         }
+        ControlFlow::Continue(())
     }
 
     /// Decodes a value written by [`Self::put_ordered`]. A decimal loses its trailing zeros.
@@ -306,12 +319,13 @@ fn take_decimal(from: &mut Reader<'_>, flip: u8) -> Option<Vec<u8>> {
     Some(value).filter(|value| decimal(value).1 == scale)
 }
 
-fn put_items(out: &mut Vec<u8>, types: &[&Type], value: &[u8]) {
+fn put_items(out: &mut Vec<u8>, types: &[&Type], value: &[u8]) -> ControlFlow<()> {
     for (at, item) in entries(value, types.len()).unwrap_or_default().iter().enumerate() {
         out.push(1);
-        types[at % types.len()].put_ascending(out, item);
+        types[at % types.len()].put_ascending(out, item)?;
     }
     out.push(0);
+    ControlFlow::Continue(())
 }
 
 fn take_items(from: &mut Reader<'_>, types: &[&Type], flip: u8) -> Option<Vec<u8>> {

@@ -3,6 +3,9 @@
 use super::Type;
 use serde::{Deserialize, Serialize};
 
+/// Below this squared distance of two unit vectors, their cosine has too few significant digits to rank them.
+const CLOSE_DIRECTIONS: f64 = 1e-6;
+
 /// A measure of similarity. A higher score means more similar.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub enum Similarity {
@@ -31,18 +34,42 @@ impl Similarity {
         let pairs = floats(left).zip(floats(right));
         let score = match self {
             Self::Cosine => {
-                let mut product = 0.0;
-                let mut left_square = 0.0;
-                let mut right_square = 0.0;
-                for (left, right) in pairs {
-                    product += left * right;
-                    left_square += left * left;
-                    right_square += right * right;
-                }
+                let (product, left_square, right_square) = products(pairs);
                 (1.0 + product / f64::sqrt(left_square * right_square)) / 2.0
             }
             Self::DotProduct => (1.0 + pairs.map(|(left, right)| left * right).sum::<f64>()) / 2.0,
-            Self::Euclidean => 1.0 / (1.0 + pairs.map(|(left, right)| (left - right) * (left - right)).sum::<f64>()),
+            Self::Euclidean => 1.0 / (1.0 + squared_distance(pairs)),
+        };
+        score as f32
+    }
+
+    /// A number that rises with the similarity. Unlike a score, it tells close vectors apart, because it is not added
+    /// to 1 and not rounded to 32 bits. It is NaN if the score is.
+    pub fn rank(self, left: &[u8], right: &[u8]) -> f64 {
+        let pairs = || floats(left).zip(floats(right));
+        match self {
+            Self::Cosine => {
+                let (product, left_square, right_square) = products(pairs());
+                let rank = 2.0 * product / f64::sqrt(left_square * right_square) - 2.0;
+                if rank.is_nan() || rank < -CLOSE_DIRECTIONS {
+                    return rank;
+                }
+                // The same number is the squared distance of the unit vectors, which loses no digits by cancellation.
+                let left_length = left_square.sqrt();
+                let right_length = right_square.sqrt();
+                -squared_distance(pairs().map(|(left, right)| (left / left_length, right / right_length)))
+            }
+            Self::DotProduct => pairs().map(|(left, right)| left * right).sum(),
+            Self::Euclidean => -squared_distance(pairs()),
+        }
+    }
+
+    /// The score of two vectors with this [rank](Self::rank), apart from rounding. It never falls as the rank rises.
+    pub fn score_of_rank(self, rank: f64) -> f32 {
+        let score = match self {
+            Self::Cosine => 1.0 + rank / 4.0,
+            Self::DotProduct => (1.0 + rank) / 2.0,
+            Self::Euclidean => 1.0 / (1.0 - rank),
         };
         score as f32
     }
@@ -54,6 +81,23 @@ impl Similarity {
         }
         Ok(())
     }
+}
+
+/// The dot product of two vectors, and that of each with itself.
+fn products(pairs: impl Iterator<Item = (f64, f64)>) -> (f64, f64, f64) {
+    let mut product = 0.0;
+    let mut left_square = 0.0;
+    let mut right_square = 0.0;
+    for (left, right) in pairs {
+        product += left * right;
+        left_square += left * left;
+        right_square += right * right;
+    }
+    (product, left_square, right_square)
+}
+
+fn squared_distance(pairs: impl Iterator<Item = (f64, f64)>) -> f64 {
+    pairs.map(|(left, right)| (left - right) * (left - right)).sum()
 }
 
 fn floats(vector: &[u8]) -> impl Iterator<Item = f64> {

@@ -91,6 +91,11 @@ impl Draft {
             {
                 return Err("hardened and hardened_options cannot change; create a new table".to_owned());
             }
+            StatementKind::AlterTable(AlterTable { change: Alteration::Drop { timestamp: Some(_), .. }, .. }) => {
+                return Err(
+                    "DROP removes all values of a hardened column, also newer ones; remove USING TIMESTAMP".into()
+                );
+            }
             _ => None,
         };
         let prepared = cql_txn::prepare(&parsed, &self.schema, None).map_err(|error| error.to_string())?;

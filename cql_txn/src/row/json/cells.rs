@@ -137,6 +137,10 @@ fn put_element_key(out: &mut String, ty: &Type, path: &[u8], key: Option<&[u8]>)
         of.put_exact_json(out, key);
         return Some(());
     }
+    if path.is_empty() && of.may_be_empty() {
+        of.put_exact_json(out, Some(&[]));
+        return Some(());
+    }
     // A path lacks the null fields at the end of a user type, each of which is a zero byte.
     let fields = if let Type::User(user) = of.unfrozen() { user.fields.len() } else { 0 };
     let padded = [path, &vec![0; fields]].concat();

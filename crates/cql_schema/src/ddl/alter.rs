@@ -137,6 +137,7 @@ impl Schema {
         if let Some(table) = user {
             return Err(invalid(format!("type {name} is used by table {keyspace}.{}", table.name)));
         }
+        of.remove_type_comments(name);
         match of.types.remove(name) {
             Some(_) => Ok(Change::of(ChangeKind::Updated, keyspace, "")),
             None if if_exists => Ok(Change::of(ChangeKind::Nothing, keyspace, "")),
@@ -237,6 +238,7 @@ impl Table {
         }
         let column = self.columns.remove(index);
         self.set_checks(column.id, "");
+        self.set_column_comment(column.id, None);
         Ok(())
     }
 

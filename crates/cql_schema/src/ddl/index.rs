@@ -2,7 +2,7 @@
 
 use super::alter::unknown;
 use super::{Change, ChangeKind, Ddl, invalid};
-use crate::{Column, ColumnKind, Index, Schema, Table};
+use crate::{Column, ColumnKind, Index, Keyspace, Schema, Table};
 use cql_syntax::ast::IndexTarget;
 use cql_value::error::Error;
 use cql_value::{Analyzer, Type};
@@ -48,18 +48,31 @@ impl Schema {
                 "there can be {TABLE_INDEXES_MAX} indexes on a table and {INDEXES_MAX} in all; drop one first"
             )));
         }
-        let name = name.clone().unwrap_or_else(|| {
-            let base = format!("{table_name}_{}_idx", column.name)
-                .replace(|next: char| !next.is_ascii_alphanumeric() && next != '_', "");
-            let mut names = (0..).map(|number| if number == 0 { base.clone() } else { format!("{base}_{number}") });
-            names.find(|name| of.index(name).is_none()).unwrap_or_default()
-        });
+        let name = name.clone().unwrap_or_else(|| free_name(of, &Index::default_name(table_name, &column.name)));
         let index = Index { id, name, column: column.id, target, class: class.clone(), options: options.clone() };
         if let Some(table) = of.tables.get_mut(table_name) {
             table.indexes.insert(table.indexes.partition_point(|other| other.name < index.name), index);
         }
         self.next_table += 1;
         Ok(Change::of(ChangeKind::Updated, keyspace, table_name))
+    }
+
+    /// Creates one of the indexes in the definition of a table that has just been created.
+    pub(super) fn copy_index(&mut self, keyspace: &str, definition: &Table, index: &Index) -> Result<(), Error> {
+        let column = index.column_in(definition);
+        let column = column.ok_or_else(|| invalid(format!("index {} has no column", index.name)))?;
+        let create = Ddl::CreateIndex {
+            keyspace: keyspace.to_owned(),
+            table: definition.name.clone(),
+            name: Some(free_name(&self.keyspaces[keyspace], &index.name)),
+            if_not_exists: false,
+            column: column.name.clone(),
+            // Only the index of a collection can name its target.
+            target: column.ty.contained(false).is_some().then_some(index.target),
+            class: index.class.clone(),
+            options: index.options.clone(),
+        };
+        self.create_index(&create, true).map(drop)
     }
 
     pub(super) fn drop_index(
@@ -106,6 +119,12 @@ impl Table {
             None => Ok(()),
         }
     }
+}
+
+/// `base`, or else the first name with a number after it that no index of `keyspace` has.
+fn free_name(keyspace: &Keyspace, base: &str) -> String {
+    let mut names = (0..).map(|number| if number == 0 { base.to_owned() } else { format!("{base}_{number}") });
+    names.find(|name| keyspace.index(name).is_none()).unwrap_or_default()
 }
 
 /// Checks that the options suit the column. A body before version 3 has only options that suit any.

@@ -4,7 +4,7 @@
 //! the first release accepts. These checks are not part of the DDL format and may change between builds.
 
 use super::{Ddl, TableChange, TypeChange, invalid};
-use crate::{Column, Keyspace, Schema, Setting, Storage, Table, TransactionalMode, options};
+use crate::{Column, Commented, Keyspace, Schema, Setting, Storage, Table, TransactionalMode, options};
 use cql_value::Type;
 use cql_value::error::{At, Class, Error};
 use protocol::{ClusterVersion, TableId};
@@ -29,6 +29,7 @@ impl Ddl {
             Self::AlterTable { keyspace, name, .. }
             | Self::Truncate { keyspace, name }
             | Self::CreateIndex { keyspace, table: name, .. }
+            | Self::Comment { keyspace, subject: Commented::Column(name, _), .. }
             | Self::DropTable { keyspace, name, .. } => {
                 schema.keyspaces.get(keyspace).zip(schema.table(keyspace, name))
             }
@@ -87,6 +88,9 @@ impl Ddl {
                 "a hardened table cannot have an index, because a lying replica could leave rows out of it".to_owned(),
             ));
         }
+        if matches!(self, Self::Comment { subject, .. } if !matches!(subject, Commented::Column(..))) {
+            return Err(invalid("the policy holds comments only on hardened tables and their columns".to_owned()));
+        }
         if self.has_checks() {
             return Err(invalid(
                 "a hardened table cannot have constraints, because only clients could enforce them".to_owned(),
@@ -130,7 +134,7 @@ impl Ddl {
 }
 
 fn check_options(given: &BTreeMap<String, String>, mut current: BTreeMap<String, String>) -> Result<(), Error> {
-    given.iter().try_for_each(|(name, text)| options::parse(name, text).map(drop))?;
+    given.iter().try_for_each(|(name, text)| options::check(name, text))?;
     let bounds = ["min_index_interval", "max_index_interval"];
     current.extend(given.clone());
     let settings = BTreeMap::from_iter(options::settings(&current));

@@ -1,12 +1,13 @@
-//! DDL at each cluster version, and the pinned bytes of the version 2 formats.
+//! DDL at each cluster version, and the pinned bytes of the version 2 and 4 formats.
 
 use super::*;
 use crate::{Setting, TransactionalMode, testing};
-use ClusterVersion::{V1, V2};
+use ClusterVersion::{V1, V2, V3, V4};
 
 fn run(schema: &Schema, text: &str, version: ClusterVersion) -> Result<Schema, Error> {
     let body = testing::ddl(schema, text).encode(schema, version)?;
-    assert!(body.version <= version as u8, "{text}");
+    let flags = if version >= V3 { DDL_LOGGED } else { 0 };
+    assert!(body.version & !flags <= version as u8, "{text}");
     Schema::decode(&apply_body(schema, &body)?.0.encode())
 }
 
@@ -100,5 +101,58 @@ fn version_2_formats_are_pinned() {
             (body.version, body.bytes.to_vec()),
             (2, [b"\x81\xaaAlterTable\x94\xa4bank\xa1t\xc2", change].concat())
         );
+    }
+}
+
+const COMMENTED: [&str; 7] = [
+    "CREATE TYPE u (a int)",
+    "CREATE TABLE t (p int PRIMARY KEY, v int)",
+    "CREATE INDEX ON t (v)",
+    "COMMENT ON KEYSPACE bank IS 'k'",
+    "COMMENT ON TYPE u IS 't'",
+    "COMMENT ON FIELD u.a IS 'f'",
+    "COMMENT ON COLUMN t.v IS 'c'",
+];
+
+#[test]
+fn comments_and_copied_indexes_wait_for_version_4() {
+    let old = run_all(&COMMENTED[..3], V3);
+    for text in COMMENTED[3..].iter().chain(&["CREATE TABLE c LIKE t WITH INDEXES"]) {
+        assert!(run(&old, text, V3).expect_err(text).message.contains("cluster version 4"), "{text}");
+    }
+    run(&old, "CREATE TABLE c LIKE t WITH COMMENTS", V3).unwrap();
+    let mut commented = run_all(&COMMENTED, V4);
+    commented.remove_comments();
+    assert_eq!(commented.keyspaces, old.keyspaces);
+}
+
+#[test]
+fn a_column_comment_ends_with_its_column_and_is_copied_on_request() {
+    let changes = ["ALTER TABLE t RENAME p TO q", "CREATE TABLE bare LIKE t", "CREATE TABLE c LIKE t WITH COMMENTS"];
+    let mut schema = run_all(&[&COMMENTED[..], &["COMMENT ON COLUMN t.p IS 'key'"], &changes].concat(), V4);
+    for text in ["ALTER TABLE t DROP v", "ALTER TABLE t ADD v int", "TRUNCATE t"] {
+        schema = run(&schema, "DROP INDEX IF EXISTS t_v_idx", V4).and_then(|schema| run(&schema, text, V4)).unwrap();
+    }
+    for (table, expected) in [("t", [Some("key"), None]), ("bare", [None, None]), ("c", [Some("key"), Some("c")])] {
+        let table = schema.table("bank", table).unwrap();
+        assert_eq!(Vec::from_iter(table.columns.iter().map(|column| table.column_comment(column))), expected);
+    }
+}
+
+#[test]
+fn version_4_formats_are_pinned() {
+    let schema = run_all(&COMMENTED, V4);
+    for (text, expected) in [
+        ("COMMENT ON KEYSPACE bank IS NULL", &b"\x81\xa7Comment\x93\xa4bank\xa8Keyspace\xc0"[..]),
+        ("COMMENT ON TYPE u IS 'x'", b"\x81\xa7Comment\x93\xa4bank\x81\xa4Type\xa1u\xa1x"),
+        ("COMMENT ON FIELD u.a IS 'x'", b"\x81\xa7Comment\x93\xa4bank\x81\xa5Field\x92\xa1u\xa1a\xa1x"),
+        ("COMMENT ON COLUMN t.v IS 'x'", b"\x81\xa7Comment\x93\xa4bank\x81\xa6Column\x92\xa1t\xa1v\xa1x"),
+    ] {
+        let body = testing::ddl(&schema, text).encode(&schema, V4).unwrap();
+        assert_eq!((body.version & !DDL_LOGGED, &body.bytes[..]), (4, expected), "{text}");
+    }
+    let stored = schema.encode();
+    for expected in [&b"\x83\xa9field:0:u\xa1f\xa8keyspace\xa1k\xa6type:u\xa1t"[..], b"\xa9comment:1\xa1c"] {
+        assert!(stored.windows(expected.len()).any(|part| part == expected), "{stored:?}");
     }
 }

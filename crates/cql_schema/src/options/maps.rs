@@ -101,6 +101,18 @@ const COMPRESSORS: &[(&str, &[Rules])] = &[
     ("ZstdDictionaryCompressor", &[COMPRESSION, ZSTD]),
 ];
 
+/// The sub-options of `compression` that have an older name.
+const RENAMED_COMPRESSION: [(&str, &str); 2] =
+    [("sstable_compression", "class"), ("chunk_length_kb", "chunk_length_in_kb")];
+
+/// The greatest valid value of the sub-options of `compression` that have one.
+const COMPRESSION_MAXIMA: [(&str, f64); 4] = [
+    ("chunk_length_in_kb", 1_048_576.0),
+    ("chunk_length_kb", 1_048_576.0),
+    ("compression_level", 22.0),
+    ("lz4_high_compressor_level", 17.0),
+];
+
 pub(super) fn caching(text: &str) -> Result<Setting, Error> {
     let mut entries = entries(text)?;
     check(&entries, &[&[("keys", Rule::OneOf(&["ALL", "NONE"])), ("rows_per_partition", Rule::Any)]])?;
@@ -126,7 +138,7 @@ pub(super) fn compaction(text: &str) -> Result<Setting, Error> {
 
 pub(super) fn compression(text: &str) -> Result<Setting, Error> {
     let mut entries = entries(text)?;
-    for (old, new) in [("sstable_compression", "class"), ("chunk_length_kb", "chunk_length_in_kb")] {
+    for (old, new) in RENAMED_COMPRESSION {
         if let Some(value) = entries.remove(old) {
             entries.entry(new.to_owned()).or_insert(value);
         }
@@ -139,6 +151,37 @@ pub(super) fn compression(text: &str) -> Result<Setting, Error> {
     entries.remove("enabled");
     set_defaults(&mut entries, &[("chunk_length_in_kb", "16")]);
     Ok(Setting::Map(entries))
+}
+
+/// Refuses sub-options of `compression` that contradict each other, or that ask for the impossible.
+pub(super) fn check_compression(text: &str) -> Result<(), Error> {
+    let entries = entries(text)?;
+    if parse_option_map(text).is_some_and(|given| given.len() > entries.len()) {
+        return Err(Error::syntax(At::NOWHERE, "a sub-option is given twice"));
+    }
+    let refuse = |why: String| Err(Error::config(At::NOWHERE, why));
+    for (old, new) in RENAMED_COMPRESSION {
+        if entries.contains_key(old) && entries.contains_key(new) {
+            return refuse(format!("{old} is the old name of {new}; give only one of them"));
+        }
+    }
+    let is_disabled = entries.get("enabled").is_some_and(|value| value.eq_ignore_ascii_case("false"));
+    if is_disabled && let Some(other) = entries.keys().find(|name| *name != "enabled") {
+        return refuse(format!("'enabled': 'false' allows no other sub-option; remove {other}"));
+    }
+    if entries.get("class").is_some_and(String::is_empty) {
+        return refuse("class is empty; write {'enabled': 'false'} to turn compression off".to_owned());
+    }
+    let number = |name: &str| entries.get(name).and_then(|value| value.parse::<f64>().ok());
+    if let Some(ratio) = number("min_compress_ratio").filter(|ratio| *ratio > 0.0 && *ratio < 1.0) {
+        return Err(wrong_value("0 or at least 1 for min_compress_ratio", &ratio.to_string()));
+    }
+    for (name, most) in COMPRESSION_MAXIMA {
+        if number(name).is_some_and(|value| value > most) {
+            return Err(wrong_value(&format!("at most {most} for {name}"), &entries[name]));
+        }
+    }
+    Ok(())
 }
 
 /// Cassandra accepts any map here and discards it: only server plug-ins can set extensions.

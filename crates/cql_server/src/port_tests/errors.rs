@@ -120,6 +120,16 @@ fn a_request_that_sets_now_in_seconds_is_served_with_a_warning() {
             assert!(matches!(warnings[..], [only] if only.starts_with("now_in_seconds is ignored")), "{warnings:?}");
             assert_eq!(client.query(text).await.flags, 0, "{text}");
         }
+        // A logged batch of one statement as text.
+        let mut batch = vec![0, 0, 1, 0];
+        batch.put_bytes(Some(WRITE.as_bytes()));
+        batch.put_u16(0);
+        batch.put_u16(1);
+        batch.put_i32(0x100);
+        batch.put_i32(1_700_000_000);
+        client.send(6, opcode::BATCH, &batch).await;
+        let answer = client.receive().await;
+        assert_eq!((answer.opcode, answer.flags), (opcode::RESULT, flag::WARNINGS));
     });
 }
 
@@ -149,7 +159,14 @@ fn an_untraced_request_gets_no_trace() {
 fn a_traced_request_returns_the_id_of_a_readable_session() {
     with_port(PortConfig::default(), async |port| {
         let mut client = Client::with_table(&port, 4).await;
-        for (text, told) in [(WRITE, &b"answered"[..]), ("INSERT INTO k.t (a) VALUES ('x')", b"")] {
+        for (text, told) in [
+            (WRITE, &b"answered"[..]),
+            ("SELECT key FROM system.local", b"answered"),
+            ("SELECT * FROM system_views.settings", b"answered"),
+            ("DESCRIBE KEYSPACES", b"answered"),
+            ("USE k", b"answered"),
+            ("INSERT INTO k.t (a) VALUES ('x')", b""),
+        ] {
             let envelope = client.envelope(1, flag::TRACING, opcode::QUERY, &client.query_body(text));
             client.send_envelopes(&envelope).await;
             let answer = client.receive().await;
@@ -159,7 +176,7 @@ fn a_traced_request_returns_the_id_of_a_readable_session() {
             let hex = format!("{:032x}", u128::from_be_bytes(*id));
             let id = [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-");
             let sessions = client.query(&format!("SELECT * FROM system_traces.sessions WHERE session_id = {id}")).await;
-            assert!(sessions.body.windows(WRITE.len()).any(|part| part == WRITE.as_bytes()));
+            assert!(sessions.body.windows(text.len()).any(|part| part == text.as_bytes()), "{text}");
             let events = client.query(&format!("SELECT * FROM system_traces.events WHERE session_id = {id}")).await;
             assert!(events.body.windows(told.len()).any(|part| part == told));
             let other = id.replace(&hex[..8], "00000000");

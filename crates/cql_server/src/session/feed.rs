@@ -3,22 +3,19 @@
 use super::Session;
 use crate::error::Error;
 use crate::load::Weight;
-use crate::reply::ReplyOptions;
-use crate::statement::Statement;
+use crate::local_reply::LocalReply;
 use crate::system::feed::FeedRead;
 use crate::system::{Filter, SystemSelect};
 use cql_txn::{Page, Value};
 use protocol::ClusterVersion;
-use std::sync::Arc;
 
 impl Session {
     pub(super) fn read_feed(
         &self,
         select: &SystemSelect,
-        statement: &Arc<Statement>,
         values: &[Value<'_>],
         page: Page<'_>,
-        manner: ReplyOptions,
+        reply: LocalReply,
     ) -> Result<(), Error> {
         let Some(shape) = select.feed() else { return Ok(()) };
         let read = FeedRead::new(select, shape, &Filter::new(values, self.server.moment()), page)?;
@@ -30,8 +27,12 @@ impl Session {
             return Err(Error::Invalid(why.into()));
         }
         let permit = self.server.admit_weighing(&self.outbox, Weight { bytes: 0, returns_rows: true })?;
-        let target = (permit, Arc::clone(statement), manner);
-        self.server.backend().read_feed(read.query.clone(), Box::new(move |page| read.deliver(target, page)));
+        let query = read.query.clone();
+        let answer = move |page| {
+            read.deliver(&reply, page);
+            drop(permit);
+        };
+        self.server.backend().read_feed(query, Box::new(answer));
         Ok(())
     }
 }

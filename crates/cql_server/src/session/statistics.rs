@@ -2,8 +2,8 @@
 
 use super::Session;
 use crate::backend::{VirtualRow, VirtualTable};
-use crate::envelope::{Prefix, opcode};
 use crate::error::Error;
+use crate::local_reply::LocalReply;
 use crate::reply::ReplyOptions;
 use crate::request::Parameters;
 use crate::response::put_void;
@@ -46,20 +46,15 @@ impl Session {
         statistics::rows(self.server.group().statistics(), (select.table(), record), reader)
     }
 
-    pub(super) fn reset_statistics(&self, record: Record, stream: i16) -> Result<(), Error> {
+    pub(super) fn reset_statistics(&self, record: Record, reply: &LocalReply) -> Result<(), Error> {
         self.server.group().statistics().reset(record);
-        self.outbox.send(stream, opcode::RESULT, Prefix::NONE, put_void);
+        reply.send(&[], put_void);
         Ok(())
     }
 
     /// Answers with the partitions of the tables that the client may read.
-    pub(super) fn read_largest_partitions(
-        &self,
-        statement: &Arc<Statement>,
-        manner: ReplyOptions,
-        wanted: Filter,
-    ) -> Result<(), Error> {
-        let read = VirtualRead::new(self.server.admit(&self.outbox)?, Arc::clone(statement), manner, wanted);
+    pub(super) fn read_largest_partitions(&self, reply: LocalReply, wanted: Filter) -> Result<(), Error> {
+        let read = VirtualRead::new(self.server.admit(&self.outbox)?, reply, wanted);
         let reader = self.user.as_ref().map(|user| Arc::clone(user.rights()));
         let answer = move |mut rows: Vec<VirtualRow>| {
             rows.retain(|row| reader.as_ref().is_none_or(|rights| statistics::may_see_key(rights, row)));

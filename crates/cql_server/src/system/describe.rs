@@ -6,7 +6,7 @@ use super::tables::{self, ColumnKind, SystemTable};
 use crate::error::Error;
 use crate::response::ColumnSpec;
 use crate::wire_type::{Cell, WireType, text};
-use cql_txn::{Index, Keyspace, Table, UserType, quote_name, quote_text};
+use cql_txn::{Commented, Index, Keyspace, Table, UserType, quote_name, quote_text};
 use std::fmt::Write;
 
 /// The target of a DESCRIBE statement. Names are unquoted.
@@ -218,7 +218,11 @@ fn table(view: &View<'_>, keyspace: &str, name: &str) -> Option<Vec<Vec<Cell>>> 
 
 /// The table and its indexes.
 fn user_table(keyspace: &str, table: &Table) -> impl Iterator<Item = Vec<Cell>> {
-    std::iter::once(user_definition(keyspace, table).row())
+    let mut statement = user_definition(keyspace, table).statement();
+    for column in &table.columns {
+        put_comment(&mut statement, "COLUMN", &[keyspace, &table.name, &column.name], table.column_comment(column));
+    }
+    std::iter::once(element(keyspace, "table", &table.name, statement))
         .chain(table.indexes.iter().map(move |index| index_row(keyspace, table, index)))
 }
 
@@ -245,8 +249,16 @@ fn index_row(keyspace: &str, table: &Table, index: &Index) -> Vec<Cell> {
 }
 
 fn user_type(view: &View<'_>, keyspace: &str, name: &str) -> Option<Vec<Vec<Cell>>> {
-    let ty = view.schema().keyspaces.get(keyspace)?.types.get(name)?;
-    Some(vec![type_row(keyspace, ty)])
+    let keyspace = view.schema().keyspaces.get(keyspace)?;
+    Some(vec![type_row(keyspace, keyspace.types.get(name)?)])
+}
+
+/// Appends the statement that gives a comment to the object with this qualified name. As in Cassandra, it shares the row
+/// of the statement that creates the object.
+fn put_comment(statements: &mut String, kind: &str, name: &[&str], comment: Option<&str>) {
+    let Some(comment) = comment else { return };
+    let name = Vec::from_iter(name.iter().map(|part| quote_name(part))).join(".");
+    let _ = write!(statements, "\nCOMMENT ON {kind} {name} IS {};", quote_text(comment));
 }
 
 /// Describes only the tables of a system keyspace, because no CREATE KEYSPACE can create it.
@@ -256,9 +268,11 @@ fn system_keyspace(name: &'static str) -> impl Iterator<Item = Vec<Cell>> {
 
 fn user_keyspace(view: &View<'_>, keyspace: &Keyspace, is_only: bool) -> Vec<Vec<Cell>> {
     let of = keyspace.name.as_str();
-    let mut rows = vec![element(of, "keyspace", of, create_keyspace(view, keyspace))];
+    let mut statement = create_keyspace(view, keyspace);
+    put_comment(&mut statement, "KEYSPACE", &[of], keyspace.comment(&Commented::Keyspace));
+    let mut rows = vec![element(of, "keyspace", of, statement)];
     if !is_only {
-        rows.extend(keyspace.types_in_dependency_order().into_iter().map(|ty| type_row(of, ty)));
+        rows.extend(keyspace.types_in_dependency_order().into_iter().map(|ty| type_row(keyspace, ty)));
         rows.extend(keyspace.tables.values().flat_map(|table| user_table(of, table)));
     }
     rows
@@ -283,11 +297,18 @@ fn create_keyspace(view: &View<'_>, keyspace: &Keyspace) -> String {
     )
 }
 
-fn type_row(keyspace: &str, ty: &UserType) -> Vec<Cell> {
+fn type_row(keyspace: &Keyspace, ty: &UserType) -> Vec<Cell> {
+    let of = keyspace.name.as_str();
     let fields: Vec<String> =
         ty.field_declarations().map(|(name, ty)| format!("    {} {ty}", quote_name(name))).collect();
-    let name = format!("{}.{}", quote_name(keyspace), quote_name(&ty.name));
-    element(keyspace, "type", &ty.name, format!("CREATE TYPE {name} (\n{}\n);", fields.join(",\n")))
+    let mut statement =
+        format!("CREATE TYPE {}.{} (\n{}\n);", quote_name(of), quote_name(&ty.name), fields.join(",\n"));
+    put_comment(&mut statement, "TYPE", &[of, &ty.name], keyspace.comment(&Commented::Type(ty.name.clone())));
+    for (field, _) in &ty.fields {
+        let comment = keyspace.comment(&Commented::Field(ty.name.clone(), field.clone()));
+        put_comment(&mut statement, "FIELD", &[of, &ty.name, field], comment);
+    }
+    element(of, "type", &ty.name, statement)
 }
 
 fn user_definition<'a>(keyspace: &'a str, table: &'a Table) -> TableDefinition<'a> {

@@ -2,16 +2,12 @@
 
 use super::select::{Filter, SystemSelect};
 use super::tables::{SystemColumn, clustering, partition, regular};
-use crate::admission::Permit;
-use crate::envelope::{Prefix, opcode};
 use crate::error::Error;
-use crate::reply::ReplyOptions;
-use crate::response::put_page;
-use crate::statement::{Plan, Statement};
+use crate::local_reply::LocalReply;
+use crate::statement::Plan;
 use crate::wire_type::{Cell, WireType, text};
 use cql_txn::ast::{self, Clauses, Select, TermKind};
 use feed::{Event, Position, Selection};
-use std::sync::Arc;
 
 pub(super) const COLUMNS: &[SystemColumn] = &[
     partition("tables", WireType::TEXT),
@@ -113,16 +109,12 @@ impl FeedRead {
     }
 
     /// Responds with `page`.
-    pub(crate) fn deliver(
-        self,
-        (permit, statement, manner): (Permit, Arc<Statement>, ReplyOptions),
-        page: Result<feed::Page, Error>,
-    ) {
-        let (Plan::System(select), Some(columns)) = (statement.plan(), statement.columns()) else { return };
+    pub(crate) fn deliver(self, reply: &LocalReply, page: Result<feed::Page, Error>) {
+        let Plan::System(select) = reply.statement.plan() else { return };
         let Some(shape) = select.feed() else { return };
         let page = match page {
             Ok(page) => page,
-            Err(error) => return permit.outbox().send_error(manner.stream, Prefix::NONE, &error),
+            Err(error) => return reply.fail(&error),
         };
         // The paging state does not count rows, so a query with a limit ends with its first events.
         let next = page.next.filter(|_| shape.limit.is_none() || page.events.is_empty()).map(|next| next.to_state());
@@ -136,7 +128,6 @@ impl FeedRead {
             shape.columns.iter().map(cell).collect()
         };
         let rows = Vec::from_iter(page.events.iter().map(row));
-        let write = |body: &mut Vec<u8>| put_page(body, columns, manner.metadata, &rows, next.as_deref());
-        permit.outbox().send(manner.stream, opcode::RESULT, Prefix::NONE, write);
+        reply.send_page(&rows, next.as_deref());
     }
 }

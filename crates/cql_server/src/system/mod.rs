@@ -3,6 +3,7 @@
 //! Reads are answered from memory and run no transaction.
 
 pub(crate) mod auth;
+mod comments;
 mod describe;
 pub(crate) mod estimates;
 pub(crate) mod feed;

@@ -435,11 +435,12 @@ pub(super) mod tests {
     #[test]
     fn every_row_has_a_cell_for_every_column() {
         with_view(|view| {
-            for table in tables::ordinary() {
+            for table in tables::all() {
                 let rows = match table.source {
                     tables::Source::Port(rows) => rows(view),
                     tables::Source::Roles(_) | tables::Source::Estimates => continue,
                     tables::Source::Traces(rows) => rows(&Traces::with_one()),
+                    _ if tables::VIRTUAL_KEYSPACES.contains(&table.keyspace) => continue,
                     _ => panic!("{} is not computed by the port", table.name),
                 };
                 assert!(rows.iter().all(|row| row.len() == table.columns.len()), "{}.{}", table.keyspace, table.name);
@@ -452,9 +453,10 @@ pub(super) mod tests {
         with_view(|view| {
             let names: Vec<Cell> = virtual_tables(view).into_iter().map(|row| row[1].clone()).collect();
             assert!(names.contains(&text("blocked_by")) && names.len() == tables::of_node().count(), "{names:?}");
-            let keyspaces = [text("accord"), text("system_views")];
+            let keyspaces = [text("accord"), text("system_views"), text("system_virtual_schema")];
             assert!(virtual_columns(view).iter().all(|row| keyspaces.contains(&row[0]) && row[7].is_some()));
-            assert!(tables(view).iter().chain(&columns(view)).all(|row| row[0] != text("accord")));
+            let ordinary = [super::keyspaces(view), tables(view), columns(view)].concat();
+            assert!(ordinary.iter().all(|row| !keyspaces.contains(&row[0])));
         });
     }
 

@@ -101,11 +101,11 @@ const TRACES: &str = "system_traces";
 const VIRTUAL: &str = "system_virtual_schema";
 /// The keyspace of the virtual tables that expose a node's state.
 pub(super) const NODE_KEYSPACE: &str = "accord";
-pub(super) const VIRTUAL_KEYSPACES: [&str; 2] = [NODE_KEYSPACE, views::KEYSPACE];
+pub(super) const VIRTUAL_KEYSPACES: [&str; 3] = [NODE_KEYSPACE, views::KEYSPACE, VIRTUAL];
 
 /// The system keyspaces that `system_schema.keyspaces` lists.
 pub(crate) fn described_keyspaces() -> impl Iterator<Item = &'static str> {
-    ["system", auth::KEYSPACE, "system_schema", TRACES, VIRTUAL].into_iter()
+    ["system", auth::KEYSPACE, "system_schema", TRACES].into_iter()
 }
 
 /// All system keyspaces that have tables, including the virtual ones.
@@ -129,7 +129,7 @@ pub(crate) fn ordinary() -> impl Iterator<Item = &'static SystemTable> {
 
 /// The virtual tables, which `system_virtual_schema` describes.
 pub(crate) fn of_node() -> impl Iterator<Item = &'static SystemTable> {
-    virtual_tables::TABLES.iter().chain(views::TABLES)
+    virtual_tables::TABLES.iter().chain(views::TABLES).chain(VIRTUAL_SCHEMA)
 }
 
 const fn table(
@@ -177,9 +177,12 @@ static TABLES: &[SystemTable] = &[
     table(("system_schema", "column_masks"), SCHEMA_MASKS, empty),
     traced("events", traces::EVENTS, traces::events),
     traced("sessions", traces::SESSIONS, traces::sessions),
+];
+
+static VIRTUAL_SCHEMA: &[SystemTable] = &[
+    table((VIRTUAL, "columns"), SCHEMA_COLUMNS, rows::virtual_columns),
     table((VIRTUAL, "keyspaces"), &[partition("keyspace_name", T)], rows::virtual_keyspaces),
     table((VIRTUAL, "tables"), VIRTUAL_TABLES, rows::virtual_tables),
-    table((VIRTUAL, "columns"), SCHEMA_COLUMNS, rows::virtual_columns),
 ];
 
 const LOCAL: &[SystemColumn] = &[

@@ -1,5 +1,6 @@
 //! The virtual tables of `system_views` that tools for Cassandra read.
 
+use super::comments;
 use super::statistics::MEBIBYTES;
 use super::tables::{Source, SystemColumn, SystemTable, clustering, partition, regular};
 use crate::backend::{Field, SizeTable, VirtualRow, VirtualTable};
@@ -32,6 +33,13 @@ pub(super) static TABLES: &[SystemTable] = &[
         columns: MEBIBYTES,
         comment: "the largest partition of each table on this node",
         source: Source::Node(VirtualTable::Sizes(SizeTable::MaxPartitionSize)),
+    },
+    SystemTable {
+        keyspace: KEYSPACE,
+        name: "schema_comments",
+        columns: comments::COLUMNS,
+        comment: "the comments on keyspaces, tables, columns, types and fields",
+        source: Source::Port(comments::rows),
     },
     SystemTable {
         keyspace: KEYSPACE,

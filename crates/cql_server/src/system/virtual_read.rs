@@ -4,53 +4,40 @@ use super::select::{Filter, SystemSelect};
 use super::tables::SystemColumn;
 use crate::admission::Permit;
 use crate::backend::{Field, VirtualRow};
-use crate::envelope::{Prefix, opcode};
 use crate::error::Error;
-use crate::reply::ReplyOptions;
-use crate::response::put_rows;
-use crate::statement::{Plan, Statement};
+use crate::local_reply::LocalReply;
+use crate::statement::Plan;
 use crate::wire_type::{Cell, WireType, bigint, boolean, int, text};
-use std::sync::Arc;
 
 /// A pending read of a virtual table. If dropped unanswered, it tells the client that the node is stopping.
 pub(crate) struct VirtualRead {
     /// Counts the request as in flight until the response is queued.
-    permit: Permit,
-    statement: Arc<Statement>,
-    manner: ReplyOptions,
+    _permit: Permit,
+    reply: LocalReply,
     wanted: Filter,
     is_answered: bool,
 }
 
 impl VirtualRead {
-    pub(crate) fn new(permit: Permit, statement: Arc<Statement>, manner: ReplyOptions, wanted: Filter) -> Self {
-        Self { permit, statement, manner, wanted, is_answered: false }
+    pub(crate) fn new(permit: Permit, reply: LocalReply, wanted: Filter) -> Self {
+        Self { _permit: permit, reply, wanted, is_answered: false }
     }
 
     /// Responds with the rows that match the statement.
     pub(crate) fn deliver(mut self, rows: &[VirtualRow]) {
-        let statement = Arc::clone(&self.statement);
-        let (Plan::System(select), Some(columns)) = (statement.plan(), statement.columns()) else { return };
-        match cells(select, rows).and_then(|rows| select.pick(&self.wanted, &rows)) {
-            Ok(rows) => {
-                self.is_answered = true;
-                let write = |body: &mut Vec<u8>| put_rows(body, columns, self.manner.metadata, &rows);
-                self.permit.outbox().send(self.manner.stream, opcode::RESULT, Prefix::NONE, write);
-            }
-            Err(error) => self.fail(&error),
-        }
-    }
-
-    fn fail(&mut self, error: &Error) {
+        let Plan::System(select) = self.reply.statement.plan() else { return };
         self.is_answered = true;
-        self.permit.outbox().send_error(self.manner.stream, Prefix::NONE, error);
+        match cells(select, rows).and_then(|rows| select.pick(&self.wanted, &rows)) {
+            Ok(rows) => self.reply.send_rows(&rows),
+            Err(error) => self.reply.fail(&error),
+        }
     }
 }
 
 impl Drop for VirtualRead {
     fn drop(&mut self) {
         if !self.is_answered {
-            self.fail(&Error::Stopping("this node is stopping; query another node".into()));
+            self.reply.fail(&Error::Stopping("this node is stopping; query another node".into()));
         }
     }
 }

@@ -63,6 +63,45 @@ impl CreateTable {
     }
 }
 
+/// `CREATE TABLE … LIKE`
+#[derive(Clone, PartialEq, Debug)]
+pub struct CopyTable {
+    /// The name of the new table.
+    pub table: TableName,
+    /// `IF NOT EXISTS`
+    pub if_not_exists: bool,
+    /// The table after LIKE.
+    pub source: TableName,
+    /// `WITH INDEXES`
+    pub with_indexes: bool,
+    /// `WITH COMMENTS`
+    pub with_comments: bool,
+    /// The options that replace those of `source`.
+    pub options: Vec<TableOption>,
+}
+
+/// `COMMENT ON … IS …`
+#[derive(Clone, PartialEq, Debug)]
+pub struct Comment {
+    /// What gets the comment.
+    pub subject: CommentSubject,
+    /// `None` is `NULL`, which removes the comment.
+    pub text: Option<String>,
+}
+
+/// The object after COMMENT ON.
+#[derive(Clone, PartialEq, Debug)]
+pub enum CommentSubject {
+    /// `KEYSPACE name`
+    Keyspace(Name),
+    /// `TYPE name`
+    Type(TableName),
+    /// `FIELD type.name`
+    Field(TableName, Name),
+    /// `COLUMN table.name`
+    Column(TableName, Name),
+}
+
 /// A column of CREATE TABLE.
 #[derive(Clone, PartialEq, Debug)]
 pub struct ColumnDefinition {

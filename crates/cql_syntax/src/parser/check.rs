@@ -2,7 +2,7 @@
 
 use super::Parser;
 use crate::ast::{Constraint, ConstraintKind, Name};
-use crate::lexer::Symbol;
+use crate::lexer::{Kind, Symbol};
 use cql_value::error::Error;
 
 /// The most constraints of one column.
@@ -29,6 +29,44 @@ impl Parser<'_> {
             return Err(too_many(&constraints[CONSTRAINTS_MAX]));
         }
         Ok(constraints)
+    }
+
+    /// Fails at SQL's `CHECK (…)`, `CHECK column > …` or `CONSTRAINT name CHECK (…)` in the place of a column. Both
+    /// words are valid names of columns too.
+    pub(super) fn refuse_table_constraint(&self) -> Result<(), Error> {
+        let mut ahead = self.lexer;
+        let mut next = || ahead.next_token().map_or((Kind::End, ""), |token| (token.kind, ahead.slice(token)));
+        let is_any = |word: &str, words: &[&str]| words.iter().any(|known| word.eq_ignore_ascii_case(known));
+        let is_constraint = if self.is_word("check") {
+            match [next(), next()] {
+                [(Kind::Symbol(Symbol::Open), _), _] => true,
+                [(_, ty), (_, "<")] => !is_any(ty, &["frozen", "list", "map", "set", "tuple", "vector"]),
+                [_, (_, test)] => is_any(test, &["(", "=", "!=", "<=", ">", ">=", "in", "between"]),
+            }
+        } else {
+            self.is_word("constraint")
+                && matches!([next(), next(), next()], [_, (_, word), (_, "(")] if is_any(word, &["check"]))
+        };
+        if is_constraint {
+            let message = "a table cannot have a constraint of its own; put it after the type of one column, as in \
+                           `n int CHECK n > 0`, or run ALTER TABLE t ALTER n CHECK n > 0";
+            return Err(Error::syntax(self.token.at, message));
+        }
+        Ok(())
+    }
+
+    /// The error for a test that WHERE has and a constraint lacks, if one is next.
+    fn unsupported_test(&self) -> Option<Error> {
+        let advice = match &*self.slice().to_ascii_lowercase() {
+            _ if self.token.kind != Kind::Word => return None,
+            "in" => "IN; write bounds as in `n >= 1 AND n <= 3`, or for text REGEXP() = 'a|b'",
+            "not" => "NOT IN or NOT LIKE; write `n != 1 AND n != 2`, or for text REGEXP() != 'a|b'",
+            "between" => "BETWEEN; write `n >= 1 AND n <= 3`",
+            "like" => "LIKE; write REGEXP() = 'a.*'",
+            "is" => "IS; write NOT NULL after the type",
+            _ => return None,
+        };
+        Some(Error::syntax(self.token.at, format!("a constraint cannot use {advice}")))
     }
 
     fn constraints(&mut self) -> Result<Vec<Constraint>, Error> {
@@ -68,7 +106,7 @@ impl Parser<'_> {
             Ok(comparison) if is_call => ConstraintKind::Function(name, comparison, self.signed()?),
             Ok(comparison) => ConstraintKind::Compare(name, comparison, self.signed()?),
             Err(_) if name.text == "json" => ConstraintKind::Json,
-            Err(_) => return Err(unknown(&name)),
+            Err(_) => return Err(self.unsupported_test().unwrap_or_else(|| unknown(&name))),
         };
         Ok(Constraint { kind, at })
     }

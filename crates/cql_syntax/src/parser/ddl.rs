@@ -2,8 +2,9 @@
 
 use super::{Parser, unquote};
 use crate::ast::{
-    AlterTable, AlterType, Alteration, ColumnDefinition, CreateKeyspace, CreateTable, CreateType, DropKeyspace,
-    DropTable, Name, OptionValue, PrimaryKey, StatementKind, TableOption, TypeAlteration, TypeName,
+    AlterTable, AlterType, Alteration, ColumnDefinition, CopyTable, CreateKeyspace, CreateTable, CreateType,
+    DropKeyspace, DropTable, Name, OptionValue, PrimaryKey, StatementKind, TableName, TableOption, TypeAlteration,
+    TypeName,
 };
 use crate::lexer::{Kind, Symbol};
 use cql_value::error::Error;
@@ -22,7 +23,12 @@ impl Parser<'_> {
             return self.create_keyspace().map(StatementKind::CreateKeyspace);
         }
         if self.accept_word("table")? || self.accept_word("columnfamily")? {
-            return self.create_table().map(StatementKind::CreateTable);
+            let if_not_exists = self.if_not_exists()?;
+            let table = self.table_name()?;
+            if self.accept_word("like")? {
+                return self.copy_table(table, if_not_exists).map(StatementKind::CopyTable);
+            }
+            return self.create_table(table, if_not_exists).map(StatementKind::CreateTable);
         }
         if self.accept_word("type")? {
             return self.create_type().map(StatementKind::CreateType);
@@ -126,20 +132,6 @@ impl Parser<'_> {
         Ok(Alteration::Check { if_exists, column, constraints })
     }
 
-    /// Parses the rest of `COMMENT ON TABLE name IS 'text'`, which is another way to set the `comment` option.
-    pub(super) fn comment_on(&mut self) -> Result<StatementKind, Error> {
-        self.expect_word("on")?;
-        if !self.accept_word("table")? {
-            return Err(self.unsupported("COMMENT ON anything but a table"));
-        }
-        let table = self.table_name()?;
-        self.expect_word("is")?;
-        let name = Name { text: "comment".to_owned(), at: self.token.at };
-        let text = if self.accept_word("null")? { String::new() } else { self.option_constant()? };
-        let change = Alteration::With(vec![TableOption { name, value: OptionValue::Scalar(text) }]);
-        Ok(StatementKind::AlterTable(AlterTable { table, if_exists: false, change }))
-    }
-
     /// Consumes the commas after a column or field, and returns whether another follows. Spare commas are allowed.
     fn has_next_definition(&mut self) -> Result<bool, Error> {
         let has_comma = self.is(Symbol::Comma);
@@ -201,6 +193,9 @@ impl Parser<'_> {
     }
 
     pub(super) fn type_name(&mut self) -> Result<TypeName, Error> {
+        if matches!(self.token.kind, Kind::Text | Kind::DollarText) {
+            return self.quoted_class();
+        }
         let name = match self.is_word("set") {
             true => Name { text: "set".to_owned(), at: self.advance()?.at },
             false => self.name("a type")?,
@@ -269,9 +264,30 @@ impl Parser<'_> {
         Ok(options)
     }
 
-    fn create_table(&mut self) -> Result<CreateTable, Error> {
-        let if_not_exists = self.if_not_exists()?;
-        let table = self.table_name()?;
+    /// Parses all that follows LIKE.
+    fn copy_table(&mut self, table: TableName, if_not_exists: bool) -> Result<CopyTable, Error> {
+        let source = self.table_name()?;
+        let mut copy =
+            CopyTable { table, if_not_exists, source, with_indexes: false, with_comments: false, options: Vec::new() };
+        let mut has_next = self.accept_word("with")?;
+        while has_next {
+            if self.accept_word("indexes")? {
+                copy.with_indexes = true;
+            } else if self.accept_word("comments")? {
+                copy.with_comments = true;
+            } else if self.accept_word("security")? {
+                // No table has any to copy.
+                self.expect_word("labels")?;
+            } else {
+                self.check_list_limit(copy.options.len())?;
+                copy.options.push(self.option()?);
+            }
+            has_next = self.accept_word("and")?;
+        }
+        Ok(copy)
+    }
+
+    fn create_table(&mut self, table: TableName, if_not_exists: bool) -> Result<CreateTable, Error> {
         let (mut columns, mut primary_key) = (Vec::new(), None);
         self.expect(Symbol::Open)?;
         loop {
@@ -302,6 +318,7 @@ impl Parser<'_> {
     }
 
     fn column_definition(&mut self) -> Result<ColumnDefinition, Error> {
+        self.refuse_table_constraint()?;
         let name = self.name("a column")?;
         let type_name = self.type_name()?;
         let is_static = self.accept_word("static")?;

@@ -3,6 +3,8 @@
 //! The recursive rules (values and types) stop at a depth of `DEPTH_MAX`.
 
 mod check;
+mod class;
+mod comment;
 mod ddl;
 mod expression;
 mod index;
@@ -150,6 +152,13 @@ impl<'a> Parser<'a> {
         const LATER: [&str; 3] = ["describe", "desc", "batch"];
         if LATER.iter().any(|word| self.is_word(word)) {
             return Err(self.unsupported("this statement"));
+        }
+        if self.is_word("show") {
+            let message = "CQL has no SHOW; write DESCRIBE TABLES, DESCRIBE KEYSPACES or DESCRIBE TABLE name";
+            return Err(Error::syntax(self.token.at, message));
+        }
+        if ["start", "commit", "rollback", "abort", "end", "savepoint"].iter().any(|word| self.is_word(word)) {
+            return Err(self.open_transaction());
         }
         Err(self
             .unexpected("a statement such as SELECT, INSERT, UPDATE, DELETE, BEGIN TRANSACTION, CREATE, DROP or USE"))

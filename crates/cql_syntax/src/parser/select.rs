@@ -102,6 +102,11 @@ impl Parser<'_> {
 
     fn order_by(&mut self, clauses: &mut Clauses) -> Result<(), Error> {
         let mut orders = self.list(|parser| {
+            if parser.at_call() {
+                let message = "ORDER BY takes clustering columns, and no functions; to get the most similar vectors, \
+                               write ORDER BY column ANN OF vector LIMIT n";
+                return Err(Error::syntax(parser.token.at, message));
+            }
             let column = parser.name("a column")?;
             let mut vector = None;
             if parser.accept_word("ann")? {

@@ -13,9 +13,26 @@ impl Parser<'_> {
         if self.is_word("batch") || self.is_word("unlogged") || self.is_word("counter") {
             return self.batch(at).map(StatementKind::Batch);
         }
+        if self.at_statement_end() || self.is_word("work") {
+            return Err(self.open_transaction());
+        }
         self.expect_word("transaction")?;
+        if self.at_statement_end() {
+            return Err(self.open_transaction());
+        }
         self.in_transaction = true;
         self.transaction(at).map(StatementKind::Transaction)
+    }
+
+    fn at_statement_end(&self) -> bool {
+        self.is(Symbol::Semicolon) || self.token.kind == Kind::End
+    }
+
+    /// The error for SQL's statements that begin or end a transaction of several requests.
+    pub(super) fn open_transaction(&self) -> Error {
+        let message = "a transaction is one statement, and none stays open; send BEGIN TRANSACTION, its reads and \
+                       writes, and COMMIT TRANSACTION together";
+        Error::syntax(self.token.at, message)
     }
 
     fn batch(&mut self, at: At) -> Result<Batch, Error> {
@@ -55,7 +72,9 @@ impl Parser<'_> {
         if !self.accept_word("commit")? && !self.accept_word("apply")? {
             return Err(self.unexpected("INSERT, UPDATE, DELETE, IF or COMMIT TRANSACTION"));
         }
-        self.expect_word("transaction")?;
+        if !self.accept_word("transaction")? {
+            return Err(self.unexpected("TRANSACTION, as in COMMIT TRANSACTION,"));
+        }
         Ok(Transaction { lets, returning, body, counts_static_row: false, at })
     }
 

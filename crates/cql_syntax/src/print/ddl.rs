@@ -2,8 +2,8 @@
 
 use super::Printer;
 use crate::ast::{
-    AlterTable, AlterType, Alteration, ColumnDefinition, Constraint, ConstraintKind, CreateIndex, CreateTable,
-    CreateType, Name, OptionValue, TableOption, TypeAlteration, TypeName,
+    AlterTable, AlterType, Alteration, ColumnDefinition, Comment, CommentSubject, Constraint, ConstraintKind,
+    CopyTable, CreateIndex, CreateTable, CreateType, Name, OptionValue, TableOption, TypeAlteration, TypeName,
 };
 use std::fmt::{self, Write as _};
 
@@ -166,6 +166,43 @@ impl Printer<'_, '_> {
         self.each(&create.clustering_order, ", ", Self::ordered)?;
         self.text(")")?;
         self.options(" AND ", &create.options)
+    }
+
+    pub(super) fn copy_table(&mut self, copy: &CopyTable) -> fmt::Result {
+        self.text(if copy.if_not_exists { "CREATE TABLE IF NOT EXISTS " } else { "CREATE TABLE " })?;
+        self.table(&copy.table)?;
+        self.text(" LIKE ")?;
+        self.table(&copy.source)?;
+        let mut word = " WITH ";
+        for (is_set, part) in [(copy.with_indexes, "INDEXES"), (copy.with_comments, "COMMENTS")] {
+            if is_set {
+                write!(self.f, "{word}{part}")?;
+                word = " AND ";
+            }
+        }
+        self.options(word, &copy.options)
+    }
+
+    pub(super) fn comment(&mut self, comment: &Comment) -> fmt::Result {
+        let (kind, parent, name) = match &comment.subject {
+            CommentSubject::Keyspace(name) => ("KEYSPACE", None, Some(name)),
+            CommentSubject::Type(ty) => ("TYPE", Some(ty), None),
+            CommentSubject::Field(ty, name) => ("FIELD", Some(ty), Some(name)),
+            CommentSubject::Column(table, name) => ("COLUMN", Some(table), Some(name)),
+        };
+        write!(self.f, "COMMENT ON {kind} ")?;
+        if let Some(parent) = parent {
+            self.table(parent)?;
+        }
+        if let Some(name) = name {
+            self.text(if parent.is_some() { "." } else { "" })?;
+            self.name(name)?;
+        }
+        self.text(" IS ")?;
+        match &comment.text {
+            Some(text) => self.string(text),
+            None => self.text("NULL"),
+        }
     }
 
     pub(super) fn options(&mut self, first: &str, options: &[TableOption]) -> fmt::Result {

@@ -1,0 +1,65 @@
+//! The response to a request that runs no transaction, such as a read of a system table.
+
+use crate::envelope::{Prefix, opcode};
+use crate::error::Error;
+use crate::outbox::Outbox;
+use crate::reply::ReplyOptions;
+use crate::response::put_page;
+use crate::server::Server;
+use crate::statement::Statement;
+use crate::traces::{TraceDetails, Traced};
+use crate::wire_type::Cell;
+use std::rc::Rc;
+use std::sync::Arc;
+
+/// A pending response, with the trace of its request if the client has asked for one.
+pub(crate) struct LocalReply {
+    server: Rc<Server>,
+    outbox: Rc<Outbox>,
+    pub(crate) statement: Arc<Statement>,
+    manner: ReplyOptions,
+    traced: Option<Traced>,
+}
+
+impl LocalReply {
+    pub(crate) fn new(
+        server: &Rc<Server>,
+        outbox: &Rc<Outbox>,
+        statement: &Arc<Statement>,
+        manner: ReplyOptions,
+    ) -> Self {
+        let traced = manner.asked.session.then(|| server.trace(outbox, &statement.redacted_text()));
+        Self { server: Rc::clone(server), outbox: Rc::clone(outbox), statement: Arc::clone(statement), manner, traced }
+    }
+
+    /// Sends a result with the body that `write` appends.
+    pub(crate) fn send(&self, warnings: &[String], write: impl FnOnce(&mut Vec<u8>)) {
+        let prefix = Prefix { warnings, ..self.end_trace(None) };
+        self.outbox.send(self.manner.stream, opcode::RESULT, prefix, write);
+    }
+
+    /// Sends all rows of the statement.
+    pub(crate) fn send_rows(&self, rows: &[Vec<Cell>]) {
+        self.send_page(rows, None);
+    }
+
+    /// Sends rows of the statement, and the paging state of the `next` ones.
+    pub(crate) fn send_page(&self, rows: &[Vec<Cell>], next: Option<&[u8]>) {
+        match self.statement.columns() {
+            Some(columns) => self.send(&[], |body| put_page(body, columns, self.manner.metadata, rows, next)),
+            None => self.fail(&Error::Server("internal error: rows without result columns".into())),
+        }
+    }
+
+    pub(crate) fn fail(&self, error: &Error) {
+        self.outbox.send_error(self.manner.stream, self.end_trace(Some(error)), error);
+    }
+
+    /// Stores the trace before the response is sent, so that it exists when the client queries it.
+    fn end_trace(&self, error: Option<&Error>) -> Prefix<'static> {
+        let Some(traced) = &self.traced else { return Prefix::NONE };
+        let details = TraceDetails { summary: TraceDetails::summary_of(error), ..TraceDetails::default() };
+        self.server.traced(traced.finish(self.server.backend().now_us(), &details));
+        Prefix { tracing: Some(traced.id()), ..Prefix::NONE }
+    }
+}
