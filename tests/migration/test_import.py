@@ -83,6 +83,7 @@ class ImportTest(MigrationTest):
             """CREATE MATERIALIZED VIEW lossy.by_v AS SELECT * FROM lossy.base WHERE v IS NOT NULL AND p IS NOT NULL
                PRIMARY KEY (v, p)""",
             "COMMENT ON COLUMN lossy.base.v IS 'a; comment'",
+            "SECURITY LABEL ON COLUMN lossy.base.v IS 'private'",
             "CREATE ROLE 'O/\"; x' WITH LOGIN = true AND PASSWORD = 'secret'",
             "GRANT SELECT ON lossy.t TO 'O/\"; x'",
         )
@@ -97,13 +98,15 @@ class ImportTest(MigrationTest):
                 "materialized view lossy.by_v",
             ):
                 self.assertRegex(report, f"(?m)^loss: {loss}")
-            self.assertIn("note: keyspace lossy: security labels, and comments", report)
+            self.assertIn("note: keyspace lossy: security labels are left out", report)
         self.assertFalse(
             (await self.target.run("SELECT * FROM system_schema.keyspaces WHERE keyspace_name = 'lossy'")).rows
         )
         self.assertEqual(len((await self.target.run("LIST ROLES")).rows), 1)
 
         self.assertNotIn("$2a$", await self.command(0, *lossy, "--accept-losses"))
+        described = (await self.target.run("DESCRIBE TABLE lossy.base")).rows[0][-1] or b""
+        self.assertIn(b"COMMENT ON COLUMN lossy.base.v IS 'a; comment';", described)
         reader = self.target_link(Login('O/"; x', "secret"))
         await reader.run("SELECT * FROM lossy.t")
         with self.assertRaisesRegex(ServerError, "MODIFY"):

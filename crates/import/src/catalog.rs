@@ -29,6 +29,8 @@ pub(crate) struct Catalog {
     pub(crate) has_element_times: bool,
     /// Whether they take a frozen collection, which early releases of Cassandra 3 and 4 refuse.
     pub(crate) has_frozen_times: bool,
+    /// Whether it is an accordd cluster that takes comments on more than tables, as from cluster version 4 on.
+    pub(crate) takes_comments: bool,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -39,8 +41,8 @@ pub(crate) struct Keyspace {
     pub(crate) types: BTreeMap<String, Vec<(String, String)>>,
     pub(crate) tables: BTreeMap<String, Table>,
     pub(crate) unsupported: Vec<Unsupported>,
-    /// Whether DESCRIBE prints comments or security labels as statements of their own.
-    pub(crate) has_annotations: bool,
+    /// The COMMENT ON and SECURITY LABEL statements of DESCRIBE.
+    pub(crate) annotations: Vec<String>,
 }
 
 /// A view, function, aggregate or trigger.

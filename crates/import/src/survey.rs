@@ -161,13 +161,13 @@ pub(crate) async fn catalog(side: &Side) -> Result<Catalog, Error> {
         catalog.is_accordd || accepts(side, "SELECT writetime(member_of) FROM system_auth.roles").await?;
     catalog.has_frozen_times =
         catalog.is_accordd || accepts(side, "SELECT writetime(replication) FROM system_schema.keyspaces").await?;
+    catalog.takes_comments = catalog.is_accordd && accepts(side, "COMMENT ON KEYSPACE k IS NULL").await?;
     catalog.keyspaces = keyspaces(side).await?;
     for (name, keyspace) in catalog.keyspaces.iter_mut().filter(|(name, _)| !is_system(name)) {
         for entry in optional_entries(side, &format!("DESCRIBE KEYSPACE {}", quoted(name))).await? {
             let text = entry.text("create_statement");
-            let (first, rest) = first_statement(&text);
-            keyspace.has_annotations |=
-                [first, rest].iter().any(|text| text.starts_with("COMMENT ON") || text.starts_with("SECURITY LABEL"));
+            keyspace.annotations.extend(annotations(&text));
+            let (first, _) = first_statement(&text);
             // The name is in quotes if it needs them.
             if let Some(table) = keyspace.tables.get_mut(entry.text("name").trim_matches('"'))
                 && first.starts_with("CREATE TABLE")
@@ -182,6 +182,19 @@ pub(crate) async fn catalog(side: &Side) -> Result<Catalog, Error> {
         Err(error) => return Err(error),
     }
     Ok(catalog)
+}
+
+/// The comments and security labels among the statements of a row of DESCRIBE.
+fn annotations(mut text: &str) -> Vec<String> {
+    let mut found = Vec::new();
+    while !text.is_empty() {
+        let (statement, rest) = first_statement(text);
+        if statement.starts_with("COMMENT ON") || statement.starts_with("SECURITY LABEL") {
+            found.push(statement.to_owned());
+        }
+        text = rest;
+    }
+    found
 }
 
 /// The id of each table, by `keyspace.table`.

@@ -12,7 +12,7 @@ pub(super) fn printed(kind: &StatementKind) -> String {
     Statement { kind: kind.clone(), markers: Vec::new() }.to_string()
 }
 
-fn parse(text: &str) -> Result<StatementKind, String> {
+pub(super) fn parse(text: &str) -> Result<StatementKind, String> {
     cql_txn::parse(text).map(|statement| statement.kind).map_err(|error| error.message)
 }
 

@@ -2,6 +2,7 @@
 //!
 //! The plan holds only what the target lacks, so it is empty once the target has all of it.
 
+mod comments;
 mod definition;
 mod replication;
 mod roles;

@@ -1,7 +1,7 @@
 //! Plans the keyspaces, types, tables, indexes and constraints.
 
 use super::definition::{self, applied, printed};
-use super::{Mode, Plan, Step, Wishes, covers, replication};
+use super::{Mode, Plan, Step, Wishes, comments, covers, replication};
 use crate::catalog::{Catalog, Keyspace, Table, map_literal, quoted};
 use crate::rows::{Column, Layout};
 use cql_txn::ast::{
@@ -81,9 +81,6 @@ impl Planner<'_> {
             let options = format!("replication = {option} AND durable_writes = {}", keyspace.durable_writes);
             self.plan.step(subject.clone(), format!("CREATE KEYSPACE IF NOT EXISTS {} WITH {options}", quoted(name)));
         }
-        if keyspace.has_annotations {
-            self.plan.note(&subject, "security labels, and comments on anything but tables, are left out");
-        }
         for (type_name, outcome) in definition::add_types(&mut self.schema, &self.existing, name, &keyspace.types) {
             let subject = format!("type {name}.{type_name}");
             match outcome {
@@ -100,6 +97,7 @@ impl Planner<'_> {
                     .loss(&format!("table {name}.{table_name}"), &format!("neither it nor its rows are copied: {why}"));
             }
         }
+        comments::plan(self.plan, name, keyspace, self.target, &self.schema);
         for object in &keyspace.unsupported {
             if object.table.as_ref().is_none_or(|table| self.wishes.takes_table(name, table)) {
                 self.plan.loss(

@@ -59,6 +59,32 @@ fn types_come_in_the_order_of_their_use_and_a_second_plan_is_empty() {
 }
 
 #[test]
+fn comments_follow_their_objects_unless_the_target_has_its_own_or_takes_none() {
+    let annotated = |texts: &[&str]| {
+        let mut catalog = Catalog { takes_comments: true, ..catalog(vec![("t", table("int"))]) };
+        catalog.keyspaces.get_mut("k").unwrap().annotations = texts.iter().map(ToString::to_string).collect();
+        catalog
+    };
+    let source = annotated(&[
+        "COMMENT ON KEYSPACE k IS 'a'",
+        "COMMENT ON TABLE k.t IS 'b'",
+        "COMMENT ON COLUMN k.t.v IS 'c'",
+        "COMMENT ON COLUMN k.left_out.v IS 'd'",
+        "SECURITY LABEL ON COLUMN k.t.v IS 'e'",
+    ]);
+    let first = planned(&source, &Catalog { takes_comments: true, ..catalog(vec![]) });
+    assert_eq!(
+        made(&first.steps),
+        ["keyspace k", "table k.t", "the comment on keyspace k", "the comment on column k.t.v"]
+    );
+    assert_eq!(first.notes[0], "keyspace k: security labels are left out");
+    let second = planned(&source, &annotated(&["COMMENT ON KEYSPACE k IS 'its own'"]));
+    assert_eq!(made(&second.steps), ["the comment on column k.t.v"]);
+    let older = planned(&source, &catalog(vec![]));
+    assert!(older.steps.len() == 2 && older.notes[1].contains("need cluster version 4"), "{:?}", older.notes);
+}
+
+#[test]
 fn everything_that_cannot_be_carried_over_is_reported() {
     let sasi = map(&[("target", "v"), ("class_name", "org.apache.cassandra.index.sasi.SASIIndex")]);
     let options = map(&[("cdc", "true"), ("memtable", "'sharded'"), ("default_time_to_live", "60")]);
