@@ -92,12 +92,14 @@ python_tests! { feed = "tests.operations.test_feed.FeedTest":
     a_copy_from_the_start_or_from_a_snapshot_under_load_equals_the_table,
     each_member_of_a_bundle_is_an_event_and_a_large_transaction_is_whole,
     mistakes_and_missing_permissions_get_clear_errors,
+    now_skips_no_write_after_all_nodes_have_restarted,
     the_size_limit_removes_old_changes_for_good_and_stops_no_write,
     the_loss_of_an_only_replica_is_an_error_for_the_consumers_of_its_tables_alone,
 }
 
 python_tests! { health = "tests.operations.test_health.HealthTest":
     writes_are_stopped_until_the_founders_are_admitted,
+    a_first_start_with_logins_names_the_missing_node,
     a_dead_node_and_the_garbage_collection_that_waits_for_it,
     a_move_that_does_not_end_says_what_it_waits_for,
     the_pages_of_a_quorum_table_are_progress_of_a_move,
