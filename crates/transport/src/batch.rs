@@ -21,6 +21,8 @@ pub enum BatchError {
     Trailing { announced: u32, left: usize },
     #[error("frame is too short to hold the sender's status")]
     NoStatus,
+    #[error("frame announces no message, but is not the next piece of one")]
+    StrayPiece,
 }
 
 impl<'a> Batch<'a> {

@@ -29,7 +29,7 @@ pub struct LinkCounters {
     pub messages: Counter,
     /// Messages that [`crate::Link::try_send`] refused because the queue was full.
     pub refused_new: Counter,
-    /// Messages that [`crate::Link::send`] dropped because the queue had reached the frame size limit.
+    /// Other messages that were refused, because they were too long or the queue had reached its hard limit.
     pub refused_full: Counter,
     /// Messages and bytes dropped because the peer was lost or could not be reached.
     pub dropped_messages: Counter,

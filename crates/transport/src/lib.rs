@@ -4,8 +4,9 @@
 //! - [`Listener`] accepts configured, authenticated peers and passes each frame to an [`Inbound`] as a [`Batch`].
 //! - [`Endpoint`] holds what they share: the key ring, the process's incarnation and the limits.
 //!
-//! The crate uses plain tokio tasks. Delivery is at most once, and ordered within a connection. Messages lost with a
-//! connection are counted; the consensus protocol's timers resend them.
+//! The crate uses plain tokio tasks. Delivery is at most once. It is ordered within a connection, except for messages
+//! that are held or have 2 MiB or more. Messages lost with a connection are counted; the consensus
+//! protocol's timers resend them.
 
 mod backoff;
 mod batch;
@@ -15,10 +16,12 @@ mod endpoint;
 mod error;
 mod frame;
 mod handshake;
+mod held;
 mod hello;
 mod link;
 mod link_task;
 mod listener;
+mod pieces;
 mod queue;
 mod receive;
 mod registry;
@@ -40,6 +43,7 @@ pub use handshake::HandshakeFailure;
 pub use link::{Link, SendError, link};
 pub use link_task::LinkTask;
 pub use listener::{Inbound, Listener};
+pub use pieces::MESSAGE_MAX;
 pub use protocol::handshake::{
     Candidate, FrameStatus, Introduction, LinkState, Profile, Refusal, RefusalKind, RunPosition, Versions,
 };

@@ -2,9 +2,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use tokio::sync::Notify;
+use tracing::{info, warn};
 
 use crate::queue::{Priority, Queue};
-use crate::{Endpoint, Error, LinkCounters, LinkState, LinkTask, Refusal, RefusalKind, Versions};
+use crate::{Endpoint, Error, LinkCounters, LinkState, LinkTask, MESSAGE_MAX, Refusal, RefusalKind, Versions};
 
 /// Why a message did not enter a link's queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -25,6 +26,7 @@ pub enum SendError {
 #[derive(Debug)]
 pub struct Link {
     peer: u32,
+    endpoint: Arc<Endpoint>,
     shared: Arc<Shared>,
 }
 
@@ -73,23 +75,51 @@ pub(crate) fn unchecked_link(endpoint: Arc<Endpoint>, peer: u32, address: String
         counters: LinkCounters::default(),
         connection: Mutex::default(),
     });
-    let task = LinkTask::new(endpoint, peer, address, Arc::clone(&shared));
-    (Link { peer, shared }, task)
+    let task = LinkTask::new(Arc::clone(&endpoint), peer, address, Arc::clone(&shared));
+    (Link { peer, endpoint, shared }, task)
 }
 
 impl Link {
     /// Queues a message of a transaction in flight, such as a reply or commit. The queue may grow to one full frame. On
-    /// an error the message is dropped and counted.
+    /// an error the message is dropped, counted and logged.
     pub fn send(&self, message: &[u8]) -> Result<(), SendError> {
-        self.push(message, Priority::InFlight).inspect_err(|_| {
-            self.shared.counters.refused_full.add(1);
-        })
+        self.push(message, Priority::InFlight).inspect_err(|error| self.note_refusal(*error))
+    }
+
+    /// Like [`Self::send`], for a message that no timer repeats. If the queue is full, up to 64 MiB of such messages wait
+    /// beside it. From cluster version 4, one of up to [`MESSAGE_MAX`] is sent in pieces.
+    pub fn send_or_hold(&self, message: &[u8]) -> Result<(), SendError> {
+        let queue = &self.shared.queue;
+        let max = if message.len() <= queue.standard_max() || !self.takes_oversized() {
+            queue.standard_max()
+        } else if self.has_version_4() {
+            queue.whole_max().max(MESSAGE_MAX)
+        } else {
+            queue.whole_max()
+        };
+        let too_long = SendError::TooLong { len: message.len(), max };
+        let pushed = if message.len() <= max { queue.push_or_hold(message) } else { Err(too_long) };
+        if pushed.inspect_err(|error| self.note_refusal(*error))? {
+            self.shared.wake.notify_one();
+        }
+        Ok(())
+    }
+
+    fn note_refusal(&self, error: SendError) {
+        let count = self.shared.counters.refused_full.add(1);
+        // Log only at powers of two, because an overload refuses many.
+        if count.is_power_of_two() && error != SendError::Closed {
+            warn!(peer = self.peer, count, "dropped a message to node {}: {error}", self.peer);
+        }
     }
 
     /// Queues a message for new work. Fails if more than `queue_max` bytes would be queued or being written.
     pub fn try_send(&self, message: &[u8]) -> Result<(), SendError> {
-        self.push(message, Priority::New).inspect_err(|_| {
-            self.shared.counters.refused_new.add(1);
+        self.push(message, Priority::New).inspect_err(|error| {
+            let count = self.shared.counters.refused_new.add(1);
+            if count.is_power_of_two() && *error != SendError::Closed {
+                info!(peer = self.peer, count, "skipped a message of low priority to node {}: {error}", self.peer);
+            }
         })
     }
 
@@ -128,6 +158,13 @@ impl Link {
     /// False if the peer runs a build that closes the connection on a frame above its `frame_max`.
     pub fn takes_oversized(&self) -> bool {
         self.supported_version().is_none_or(|version| version >= 3)
+    }
+
+    /// Whether the peer may be sent the formats of cluster version 4. A node that serves only hardened tables has no
+    /// cluster version, and goes by the peer's build.
+    pub fn has_version_4(&self) -> bool {
+        let own = self.endpoint.versions();
+        own.active >= 4 || own.is_hardened_only && self.supported_version().is_some_and(|version| version >= 4)
     }
 
     /// The newest cluster version that the peer's build supports, while it is connected.

@@ -176,7 +176,7 @@ impl LinkTask {
     }
 
     async fn write(&self, stream: &mut Stream, sealer: &mut Sealer, wire: u16, taken: Taken) -> Result<(), Failure> {
-        let Taken { mut frame, count } = taken;
+        let Taken { mut frame, count, ended } = taken;
         let payload = frame.len() - HEADER_LEN;
         let written = self.write_frame(stream, sealer, wire, &mut frame, count).await;
         let counters = &self.shared.counters;
@@ -184,9 +184,9 @@ impl LinkTask {
             Ok(()) => {
                 counters.frames.add(1);
                 counters.bytes.add(frame.len() as u64);
-                counters.messages.add(u64::from(count));
+                counters.messages.add(u64::from(ended));
             }
-            Err(_) => self.count_dropped(count, payload),
+            Err(_) => self.count_dropped(ended, payload),
         }
         self.shared.queue.written(frame);
         written
@@ -213,10 +213,10 @@ impl LinkTask {
     /// Drops the queued messages, which would be stale after a reconnect. Returns their number.
     fn drop_queue(&self) -> u32 {
         let mut dropped = 0;
-        while let Some(Taken { frame, count }) = self.shared.queue.take() {
-            self.count_dropped(count, frame.len() - HEADER_LEN);
+        while let Some(Taken { frame, ended, .. }) = self.shared.queue.take() {
+            self.count_dropped(ended, frame.len() - HEADER_LEN);
             self.shared.queue.written(frame);
-            dropped += count;
+            dropped += ended;
         }
         dropped
     }

@@ -6,6 +6,7 @@ use auth::frame::{HEADER_LEN, MAC_LEN};
 
 use crate::FrameStatus;
 use crate::batch::PREFIX;
+use crate::held::Held;
 use crate::link::SendError;
 
 /// A buffer that has grown beyond this size is shrunk after its frame is written.
@@ -17,6 +18,9 @@ const LARGE_BYTES: usize = 32 << 10;
 
 /// A message of this size gets a frame of its own. It then cannot fill the queue for the small ones.
 const BULK_BYTES: usize = 2 << 20;
+
+/// The size of a piece, and of a frame of several held messages.
+const HELD_FRAME_BYTES: usize = 1 << 20;
 
 /// The messages queued for one peer, already laid out as a frame payload. One buffer is filled while another is
 /// written.
@@ -41,8 +45,10 @@ struct State {
     /// The frames of the bulk messages, each with its hash, and the size of their payloads.
     bulk: VecDeque<(Taken, u64)>,
     bulk_bytes: usize,
-    /// Whether the last frame that was taken had a bulk message.
+    held: Held,
+    /// Whether the last frame that was taken had bulk or held messages, and whether the last such frame had held ones.
     was_bulk: bool,
+    was_held: bool,
     /// The hashes of the large messages in `waiting`, and of those being written. A collision is like a lost message.
     large: Vec<u64>,
     large_in_flight: Vec<u64>,
@@ -53,7 +59,10 @@ struct State {
 #[derive(Debug)]
 pub(crate) struct Taken {
     pub(crate) frame: Vec<u8>,
+    /// The whole messages in it.
     pub(crate) count: u32,
+    /// The messages that end in it. That includes one whose last piece it has.
+    pub(crate) ended: u32,
 }
 
 /// Selects the queue limit that applies to a message.
@@ -71,6 +80,22 @@ impl State {
         self.large.contains(&hash)
             || self.large_in_flight.contains(&hash)
             || self.bulk.iter().any(|(_, queued)| *queued == hash)
+            || self.held.has(hash)
+    }
+
+    /// The next frame of bulk or of held messages, which take turns.
+    fn take_bulk(&mut self, payload_max: usize) -> Option<Taken> {
+        if (self.bulk.is_empty() || !self.was_held)
+            && let Some(taken) = self.held.take(HELD_FRAME_BYTES.min(payload_max), &mut self.large_in_flight)
+        {
+            self.was_held = true;
+            return Some(taken);
+        }
+        let (taken, hash) = self.bulk.pop_front()?;
+        self.bulk_bytes -= taken.frame.len() - HEADER_LEN;
+        self.large_in_flight.push(hash);
+        self.was_held = false;
+        Some(taken)
     }
 }
 
@@ -83,7 +108,9 @@ impl Queue {
             in_flight: 0,
             bulk: VecDeque::new(),
             bulk_bytes: 0,
+            held: Held::default(),
             was_bulk: false,
+            was_held: false,
             large: Vec::new(),
             large_in_flight: Vec::new(),
             closed: false,
@@ -96,16 +123,60 @@ impl Queue {
         self.payload_max - PREFIX
     }
 
+    /// The longest message that fits a frame of its own.
+    pub(crate) fn whole_max(&self) -> usize {
+        self.standard_max().max(self.oversized_max)
+    }
+
+    fn hash_of(&self, message: &[u8]) -> Option<u64> {
+        (message.len() >= LARGE_BYTES).then(|| self.hasher.hash_one(message))
+    }
+
     /// Appends a message. Returns true if the caller must wake the writer.
     pub(crate) fn push(&self, message: &[u8], priority: Priority) -> Result<bool, SendError> {
+        let hash = self.hash_of(message);
+        self.append(&mut self.lock(), message, hash, priority)
+    }
+
+    /// Like [`Self::push`], but holds a message for which there is no space, or which must travel in pieces.
+    pub(crate) fn push_or_hold(&self, message: &[u8]) -> Result<bool, SendError> {
+        let hash = self.hash_of(message);
+        let state = &mut *self.lock();
+        let is_split = message.len() > self.whole_max();
+        // Under a steady overload, large messages that went ahead would leave the held ones little of the bandwidth.
+        let waits_its_turn = hash.is_some() && state.held.bytes() > 0 && !state.held.is_full();
+        if !is_split && !waits_its_turn {
+            match self.append(state, message, hash, Priority::InFlight) {
+                Err(SendError::Full) => {}
+                result => return result,
+            }
+        }
+        if state.closed {
+            return Err(SendError::Closed);
+        }
+        if hash.is_some_and(|hash| state.holds(hash)) {
+            return Ok(false);
+        }
+        if state.held.is_full() {
+            return Err(SendError::Full);
+        }
+        state.held.push(message, hash, is_split);
+        Ok(true)
+    }
+
+    fn append(
+        &self,
+        state: &mut State,
+        message: &[u8],
+        hash: Option<u64>,
+        priority: Priority,
+    ) -> Result<bool, SendError> {
         let needed = PREFIX + message.len();
-        let max = self.standard_max().max(self.oversized_max);
+        let max = self.whole_max();
         let len = match u32::try_from(message.len()) {
             Ok(len) if message.len() <= max => len,
             _ => return Err(SendError::TooLong { len: message.len(), max }),
         };
-        let hash = (message.len() >= LARGE_BYTES).then(|| self.hasher.hash_one(message));
-        let mut state = self.lock();
         if state.closed {
             return Err(SendError::Closed);
         }
@@ -120,7 +191,7 @@ impl Queue {
             frame.resize(HEADER_LEN, 0);
             frame.extend_from_slice(&len.to_be_bytes());
             frame.extend_from_slice(message);
-            state.bulk.push_back((Taken { frame, count: 1 }, hash));
+            state.bulk.push_back((Taken { frame, count: 1, ended: 1 }, hash));
             state.bulk_bytes += needed;
             return Ok(true);
         }
@@ -139,16 +210,14 @@ impl Queue {
         Ok(state.count == 1)
     }
 
-    /// Removes the messages of the next frame, or returns `None` if the queue is empty. Bulk messages take turns with
-    /// the others, so that neither kind holds the other up for long.
+    /// Removes the messages of the next frame, or returns `None` if the queue is empty. Bulk and held messages take
+    /// turns with the others, so that neither kind holds the other up for long.
     pub(crate) fn take(&self) -> Option<Taken> {
         let state = &mut *self.lock();
         if (state.count == 0 || !state.was_bulk)
-            && let Some((taken, hash)) = state.bulk.pop_front()
+            && let Some(taken) = state.take_bulk(self.payload_max)
         {
             state.in_flight = taken.frame.len() - HEADER_LEN;
-            state.bulk_bytes -= state.in_flight;
-            state.large_in_flight.push(hash);
             state.was_bulk = true;
             return Some(taken);
         }
@@ -160,7 +229,8 @@ impl Queue {
         let frame = std::mem::replace(&mut state.waiting, if next.is_empty() { vec![0; HEADER_LEN] } else { next });
         state.in_flight = frame.len() - HEADER_LEN;
         state.large_in_flight.append(&mut state.large);
-        Some(Taken { frame, count: std::mem::take(&mut state.count) })
+        let count = std::mem::take(&mut state.count);
+        Some(Taken { frame, count, ended: count })
     }
 
     /// Returns a written frame's buffer for reuse.
@@ -178,7 +248,7 @@ impl Queue {
     /// Payload bytes waiting or being written.
     pub(crate) fn len(&self) -> usize {
         let state = self.lock();
-        state.waiting.len() - HEADER_LEN + state.bulk_bytes + state.in_flight
+        state.waiting.len() - HEADER_LEN + state.bulk_bytes + state.held.bytes() + state.in_flight
     }
 
     /// Refuses further messages but keeps the queued ones.
@@ -198,6 +268,7 @@ mod tests {
 
     use super::*;
     use crate::Batch;
+    use crate::held::HELD_MAX;
 
     fn messages(taken: &Taken) -> Vec<Vec<u8>> {
         let payload = Payload { bytes: &taken.frame[HEADER_LEN..], count: taken.count };
@@ -236,6 +307,51 @@ mod tests {
         }
         assert!(frames == [[bulk(1)], [b"small".to_vec()], [bulk(2)]]);
         assert_eq!(queue.len(), 0);
+    }
+
+    #[test]
+    fn messages_that_meet_a_full_queue_are_held_and_share_frames() {
+        let queue = Queue::new(20, 30, 0);
+        for byte in 0..5 {
+            queue.push_or_hold(&[byte; 10]).unwrap();
+        }
+        assert_eq!(queue.push(&[9; 10], Priority::InFlight), Err(SendError::Full));
+        let mut frames = Vec::new();
+        while let Some(taken) = queue.take() {
+            frames.push(Vec::from_iter(messages(&taken).iter().map(|message| message[0])));
+            queue.written(taken.frame);
+        }
+        assert_eq!(frames, [vec![2, 3], vec![0, 1], vec![4]]);
+        assert_eq!(queue.len(), 0);
+    }
+
+    #[test]
+    fn pieces_take_turns_with_small_messages_and_are_not_repeated() {
+        let queue = Queue::new(100, LARGE_BYTES, 0);
+        let long = vec![7; 2 * LARGE_BYTES];
+        let mut frames = Vec::new();
+        queue.push_or_hold(&long).unwrap();
+        while let Some(taken) = queue.take() {
+            assert_eq!(queue.push_or_hold(&long), Ok(false));
+            if frames.is_empty() {
+                queue.push_or_hold(b"small").unwrap();
+            }
+            frames.push((taken.count, taken.ended));
+            queue.written(taken.frame);
+        }
+        assert_eq!(frames, [(0, 0), (1, 1), (0, 0), (0, 1)]);
+        assert_eq!(queue.len(), 0);
+    }
+
+    #[test]
+    fn held_messages_have_a_limit_that_leaves_small_ones_their_space() {
+        let queue = Queue::new(100, 100, 0);
+        // They are small enough to need no hash.
+        let message = vec![0; LARGE_BYTES - 1];
+        let accepted = (0..4096).take_while(|_| queue.push_or_hold(&message).is_ok()).count();
+        assert!((HELD_MAX..HELD_MAX + 2 * LARGE_BYTES).contains(&queue.len()), "{accepted} messages");
+        assert_eq!(queue.push_or_hold(&message), Err(SendError::Full));
+        assert_eq!(queue.push_or_hold(b"small"), Ok(true));
     }
 
     #[test]

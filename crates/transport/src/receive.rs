@@ -12,6 +12,7 @@ use tracing::{info, warn};
 use crate::counters::InboundCounters;
 use crate::handshake::Accepted;
 use crate::listener::{Inbound, Port};
+use crate::pieces::{self, Assembly};
 use crate::registry::{Arrival, Registration};
 use crate::version1;
 use crate::{Batch, BatchError, CutError, FrameDecoder, FrameStatus};
@@ -107,6 +108,7 @@ async fn read_frames(
 ) -> End {
     counters.connections.add(1);
     let mut cutter = FrameDecoder::new(endpoint.settings.received_max());
+    let mut assembly = Assembly::default();
     loop {
         let read = tokio::select! {
             biased;
@@ -129,7 +131,8 @@ async fn read_frames(
             return End::Unknown(accepted.peer.node);
         }
         accepted.opener.set_epoch_floor(endpoint.epoch_floor());
-        if let Err(end) = take_frames(inbound, counters, &mut cutter, &mut accepted, endpoint.versions().active) {
+        let active = endpoint.versions().active;
+        if let Err(end) = take_frames(inbound, counters, &mut cutter, &mut assembly, &mut accepted, active) {
             return end;
         }
     }
@@ -140,6 +143,7 @@ fn take_frames(
     inbound: &impl Inbound,
     counters: &InboundCounters,
     cutter: &mut FrameDecoder,
+    assembly: &mut Assembly,
     accepted: &mut Accepted,
     active: u8,
 ) -> Result<(), End> {
@@ -147,37 +151,43 @@ fn take_frames(
         counters.uncuttable.add(1);
         End::Cut(error)
     };
+    let malformed = |error| {
+        counters.malformed.add(1);
+        End::Batch(error)
+    };
     while let Some(frame) = cutter.next_frame().map_err(uncuttable)? {
         let payload = accepted.opener.open(frame).map_err(|refused| {
             counters.count_refused(&refused);
             End::Refused(refused)
         })?;
         let mut status = FrameStatus::default();
-        let batch = payload.try_map(|payload| parse(payload, accepted.wire, &mut status)).map_err(|error| {
-            counters.malformed.add(1);
-            End::Batch(error)
-        })?;
+        let payload = payload.try_map(|payload| take_status(payload, accepted.wire, &mut status)).map_err(malformed)?;
+        let is_piece = pieces::is_piece(payload.get());
+        let whole = if is_piece { assembly.add(payload.get().bytes).map_err(malformed)? } else { None };
+        let assembled = Payload { bytes: whole.as_deref().unwrap_or_default(), count: u32::from(whole.is_some()) };
+        let batch = payload.try_map(|own| Batch::parse(if is_piece { assembled } else { own })).map_err(malformed)?;
         if status.versions.supported < active {
             return Err(End::Outdated);
         }
         inbound.on_frame(accepted.peer, status);
-        if !batch.get().is_empty() {
+        if is_piece || !batch.get().is_empty() {
             counters.frames.add(1);
             counters.bytes.add(frame.len() as u64);
+        }
+        if !batch.get().is_empty() {
             counters.messages.add(batch.get().len() as u64);
-
             inbound.deliver(batch.from(), batch);
         }
     }
     Ok(())
 }
 
-/// Parses the messages of a payload, and stores the sender's status in `status` if the wire version has one.
-fn parse<'a>(payload: Payload<'a>, wire: u16, status: &mut FrameStatus) -> Result<Batch<'a>, BatchError> {
+/// Moves the sender's status from the payload to `status`, if the wire version has one.
+fn take_status<'a>(payload: Payload<'a>, wire: u16, status: &mut FrameStatus) -> Result<Payload<'a>, BatchError> {
     if version1::is_wire(wire) {
-        return Batch::parse(payload);
+        return Ok(payload);
     }
     let (bytes, trailer) = payload.bytes.split_last_chunk().ok_or(BatchError::NoStatus)?;
     *status = FrameStatus::decode(trailer);
-    Batch::parse(Payload { bytes, ..payload })
+    Ok(Payload { bytes, ..payload })
 }

@@ -285,3 +285,37 @@ fn cluster_version_2_closes_open_links_with_an_older_build() {
         }
     });
 }
+
+#[test]
+fn a_message_beyond_the_frame_limit_arrives_in_pieces_from_cluster_version_4() {
+    on_one_thread(async {
+        let nodes = TestCluster::new(2);
+        let settings = Settings { queue_max: 1000, frame_max: 4000, ..test_settings() };
+        let one = endpoint(nodes.ring(1), settings.clone());
+        let two = endpoint(nodes.ring(2), settings);
+        let activate = |active| {
+            let versions = Versions { supported: 4, required: active, active, ..Versions::default() };
+            for node in [&one, &two] {
+                node.introduce_as(Introduction::default(), Profile { versions, ..Profile::default() });
+            }
+        };
+        activate(3);
+        let port = Port::open(&two, "127.0.0.1:0").await;
+        let link = connect(&one, 2, &port.address);
+        until(|| link.connected_to().is_some()).await;
+        let long = Vec::from_iter((0..10_000u32).map(|at| (at % 251) as u8));
+        assert!(matches!(link.send_or_hold(&long), Err(SendError::TooLong { len: 10_000, .. })));
+        assert_eq!(link.counters().refused_full.get(), 1);
+
+        activate(4);
+        link.send_or_hold(&long).unwrap();
+        link.send(b"small").unwrap();
+        link.send_or_hold(&long[1..]).unwrap();
+        port.inbox.wait_for(3).await;
+        assert!(port.inbox.take() == [(1, b"small".to_vec()), (1, long.clone()), (1, long[1..].to_vec())]);
+        until(|| link.counters().messages.get() == 3).await;
+        assert_eq!(link.counters().bytes.get(), port.counters.peer(1).bytes.get());
+        let beyond = vec![0; transport::MESSAGE_MAX + 1];
+        assert!(matches!(link.send_or_hold(&beyond), Err(SendError::TooLong { max: transport::MESSAGE_MAX, .. })));
+    });
+}
