@@ -1,4 +1,4 @@
-//! Sends a request in pieces, because a row can be larger than any request that a node accepts.
+//! Sends a request or a reply in pieces, because a row can be larger than any message of the client port.
 
 use crate::part;
 use protocol::Bytes;
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// The size of a piece. A request of up to twice this size is sent whole.
 const PIECE_BYTES: usize = 512 << 10;
 
-/// Consecutive bytes of an encoded request.
+/// Consecutive bytes of an encoded request or reply.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Piece {
     /// A hash of the request, which tells the pieces of two commands apart.
@@ -33,7 +33,7 @@ pub fn split(request: &[u8]) -> impl Iterator<Item = Piece> {
     })
 }
 
-/// The one request that a node is receiving in pieces. A first piece replaces it.
+/// The one request or reply that is arriving in pieces. A first piece replaces it.
 #[derive(Debug, Default)]
 pub struct Assembly {
     hash: i64,
@@ -66,9 +66,11 @@ mod tests {
     fn a_piece_is_pinned() {
         let piece = Piece { hash: 1, length: 5, offset: 3, bytes: Bytes::copy_of(b"ab") };
         assert_eq!(
-            cluster::encode(&[], &crate::wire::Request::Piece(piece)),
+            cluster::encode(&[], &crate::wire::Request::Piece(piece.clone())),
             b"\x81\xa5Piece\x94\x01\x05\x03\xc4\x02ab"
         );
+        assert_eq!(cluster::encode(&[], &crate::wire::Reply::Piece(piece)), b"\x81\xa5Piece\x94\x01\x05\x03\xc4\x02ab");
+        assert_eq!(cluster::encode(&[], &crate::wire::Request::NextPiece), b"\xa9NextPiece");
     }
 
     #[test]

@@ -5,22 +5,21 @@
 
 use crate::{BackupId, Manifest};
 use cluster::{Cluster, Metadata, State};
-use cql_txn::{Layout, Replication, Schema};
+use cql_txn::{Keyspace, Layout, Replication, Schema};
 use std::collections::BTreeSet;
 
 /// What the names of the keyspaces start with while the backup is restored.
 pub fn staging_prefix(backup: BackupId) -> String {
-    format!("restoring_{backup}_")
+    Keyspace::staging_prefix(backup.0)
 }
 
 /// The backup whose restore has staged the keyspaces of `schema`, and has not given them their names.
 pub fn unfinished_restore(schema: &Schema) -> Option<BackupId> {
-    schema.keyspaces.keys().find_map(|name| staged_by(name))
+    schema.unfinished_restore().map(BackupId)
 }
 
 pub(crate) fn staged_by(keyspace: &str) -> Option<BackupId> {
-    let backup = BackupId(u64::from_str_radix(keyspace.split('_').nth(1)?, 16).ok()?);
-    keyspace.starts_with(&staging_prefix(backup)).then_some(backup)
+    Keyspace::staged_by(keyspace).map(BackupId)
 }
 
 /// A digest of the replicas of all keyspaces. `None` while one lacks its shards, moves or has a fenced replica, because

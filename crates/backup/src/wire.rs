@@ -14,6 +14,9 @@ pub const PREFIX: [u8; 2] = [0xd2, 1];
 /// How long a node stays paused if the command does not resume it.
 pub const PAUSE_MAX: Micros = Micros::from_secs(2);
 
+/// Why a [`Request::Install`] has had no effect, if another may succeed.
+pub const SCHEMA_CHANGED: &str = "the schema has changed meanwhile";
+
 /// A request to one node.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Request {
@@ -64,6 +67,8 @@ pub enum Request {
         /// The version of the roles that the command has.
         roles: u64,
     },
+    /// Asks for what follows the last [`Reply::Piece`] on this connection. It needs cluster version 4.
+    NextPiece,
 }
 
 impl Request {
@@ -96,6 +101,8 @@ pub enum Reply {
     Changes(Changes),
     /// Why the cluster no longer has all changes from that time on.
     Gap(String),
+    /// A piece of an answer that exceeds the limits of the client port. It needs cluster version 4.
+    Piece(Piece),
 }
 
 /// What a continuous backup reads at a time.

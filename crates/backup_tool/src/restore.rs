@@ -193,7 +193,7 @@ fn check_old_nodes_are_shut_out(nodes: &Nodes, manifest: &Manifest, has_hardened
     }
 }
 
-fn incomplete(nodes: &Nodes) -> Error {
+pub(super) fn incomplete(nodes: &Nodes) -> Error {
     nodes.error("the restore is incomplete; run the same command again once all nodes are up")
 }
 
@@ -204,7 +204,7 @@ pub(super) async fn require(nodes: &mut Nodes, requests: Vec<(NodeId, Request)>)
     if nodes.ask_each(requests).await.len() == count { Ok(()) } else { Err(incomplete(nodes)) }
 }
 
-pub(super) async fn install(nodes: &mut Nodes, schema: &Schema, roles: Bytes) -> Result<(), Error> {
+async fn install(nodes: &mut Nodes, schema: &Schema, roles: Bytes) -> Result<(), Error> {
     let node = nodes.available().iter().next().ok_or_else(|| incomplete(nodes))?;
     require(nodes, vec![(node, Request::Install { schema: schema.encode().into(), roles })]).await
 }

@@ -18,6 +18,7 @@ mod mode_change;
 pub(crate) mod options;
 mod replication;
 pub mod resolve;
+mod staging;
 #[cfg(test)]
 mod testing;
 mod types;

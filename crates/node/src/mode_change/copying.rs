@@ -118,9 +118,7 @@ pub(crate) async fn run_copier(node: Rc<NodeBackend>) {
     let mut copier = Copier::new(node.view.node, node.view.config.cluster.stream_rate, now());
     loop {
         let view = view_of(&node);
-        // A restore installs its tables before it has loaded their rows.
-        let may_copy = !node.is_stopping() && backup::unfinished_restore(&view.schema).is_none();
-        let task = if may_copy { copier.poll(now(), &view) } else { None };
+        let task = if node.is_stopping() { None } else { copier.poll(now(), &view) };
         node.mode_changes.update(now(), &copier, &view);
         match task {
             Some(task) => {

@@ -111,6 +111,11 @@ impl Attempt {
         self.is_over
     }
 
+    /// Ends the attempt with what it has copied so far.
+    pub(super) fn interrupt(&mut self) {
+        self.is_over = true;
+    }
+
     pub(super) fn is_late(&self, now: Micros) -> bool {
         self.due_at.is_some_and(|due_at| now >= due_at)
     }

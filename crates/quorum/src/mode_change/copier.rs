@@ -2,10 +2,13 @@
 //!
 //! Every node runs a copier. The lowest that is up freezes ranges, and any thaws one whose owner it does not hear. Two
 //! nodes that both take themselves for the lowest only void each other's steps.
+//!
+//! No range is copied during a restore. That installs its tables before it has loaded their rows, and it ends by replacing
+//! the schema that it has last seen. A restore may be paused for any time, so a range that is frozen when it begins thaws.
 
 use super::attempt::{Attempt, size_of_entry};
 use cql_txn::mode_change::{Frozen, ModeChange, step_body};
-use cql_txn::{ChangeKind, Outcome, Schema, decode_result, schema_key};
+use cql_txn::{ChangeKind, Keyspace, Outcome, Schema, decode_result, schema_key};
 use protocol::message::{EntryPosition, KeysListed, ListKeys};
 use protocol::{Blob, Key, Micros, NodeId, NodeSet, Range, TableId, Token, Topology, invariant};
 use quorum_protocol::hardened::Mutant;
@@ -154,6 +157,8 @@ pub struct Copier {
     /// The changes in the schema of `listed_version`, by table id.
     targets: Vec<Target>,
     listed_version: u64,
+    /// Whether that schema has an unfinished restore.
+    is_restoring: bool,
     /// The newest version of the schema that a transaction has seen. The copier decides nothing by an older one.
     seen_version: u64,
     range_bytes: u64,
@@ -178,6 +183,7 @@ impl Copier {
             phase: Phase::Idle,
             targets: Vec::new(),
             listed_version: 0,
+            is_restoring: false,
             seen_version: 0,
             range_bytes: 0,
             resume_at: now,
@@ -203,6 +209,9 @@ impl Copier {
     /// Completes "the change of `table` waits for ...", if this node knows of an obstacle.
     pub fn waits_for(&self, view: &View, table: TableId) -> Option<String> {
         let target = self.targets.iter().find(|target| target.table == table)?;
+        if self.is_restoring {
+            return Some("the end of a restore".to_owned());
+        }
         let failure = self.failure.as_ref().filter(|(of, _)| *of == table).map(|(_, why)| why.clone());
         view.replicas(target.horizon(view)).err().or(failure)
     }
@@ -213,11 +222,15 @@ impl Copier {
         let (phase, task) = match std::mem::replace(&mut self.phase, Phase::Idle) {
             Phase::Idle if view.schema.version < self.seen_version => return None,
             Phase::Idle => self.thaw(now, view).or_else(|| self.probe(now, view))?,
+            Phase::Freezing(_) if self.is_restoring => return None,
             Phase::Freezing(target) => {
                 let task = target.store(&view.schema)?;
                 (Phase::Freezing(target), task)
             }
             Phase::Copying(mut attempt) => {
+                if self.is_restoring {
+                    attempt.interrupt();
+                }
                 let task = attempt.poll(now, view);
                 if !attempt.is_over() {
                     self.phase = Phase::Copying(attempt);
@@ -235,6 +248,7 @@ impl Copier {
         if std::mem::replace(&mut self.listed_version, schema.version) == schema.version {
             return;
         }
+        self.is_restoring = schema.unfinished_restore().is_some();
         let targets = schema.mode_changes().map(|(keyspace, table, change)| Target {
             keyspace: keyspace.name.clone(),
             name: table.name.clone(),
@@ -249,7 +263,9 @@ impl Copier {
     /// Ends the freeze of a range that no node copies: its owner is not heard, or is this node, which is idle.
     fn thaw(&mut self, now: Micros, view: &View) -> Option<(Phase, Task)> {
         let is_absent = |owner: NodeId| owner == self.node || !view.persisted.contains_key(&owner);
-        let abandoned = self.targets.iter().find_map(|target| {
+        // A table that is being restored has no clients, and its restore fails if it changes.
+        let mut served = self.targets.iter().filter(|target| Keyspace::staged_by(&target.keyspace).is_none());
+        let abandoned = served.find_map(|target| {
             Some((target, target.change.frozen.map(|frozen| frozen.owner).filter(|owner| is_absent(*owner))?))
         });
         let Some((target, owner)) = abandoned.filter(|_| self.mutant != Some(Mutant::AbandonedRangeStaysFrozen)) else {
@@ -266,7 +282,7 @@ impl Copier {
 
     /// Begins a step of the first table whose next replicas are all up. The table of the last failure comes last.
     fn probe(&self, now: Micros, view: &View) -> Option<(Phase, Task)> {
-        if now < self.resume_at || view.persisted.keys().next() != Some(&self.node) {
+        if self.is_restoring || now < self.resume_at || view.persisted.keys().next() != Some(&self.node) {
             return None;
         }
         let failed = self.failure.as_ref().map(|(table, _)| *table);
