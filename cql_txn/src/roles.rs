@@ -6,6 +6,7 @@
 mod apply;
 mod catalog;
 pub(crate) mod command;
+mod hardened;
 mod list;
 mod needs;
 mod rights;
@@ -15,5 +16,6 @@ pub use command::{Command, ROLES_TABLE, roles_key};
 pub use cql_syntax::roles::{
     GrantFilter, Listing, Permission, Permissions, Resource, RoleChange, RoleOptions, RoleStatement, Secret, parse,
 };
+pub use hardened::is_object_of;
 pub use needs::Need;
 pub use rights::Rights;

@@ -1,6 +1,8 @@
 //! Role commands as transactions: their formats, their atomicity with DDL, and their limits.
 
-use cql_txn::roles::{self, ADMIN, Actor, Catalog, Command, RoleStatement, Secret, roles_key};
+use cql_txn::roles::{
+    self, ADMIN, Actor, Catalog, Command, Need, Permission, Resource, RoleStatement, Secret, roles_key,
+};
 use cql_txn::{Class, CqlSemantics, Outcome, Schema, decode_result, schema_key};
 use protocol::{ClusterVersion, Key, MemoryPartition, RowFormat, SOLE_ENTRY, Semantics, Timestamp, TxnId};
 use std::collections::BTreeMap;
@@ -35,15 +37,16 @@ impl Replica {
         Catalog::decode(&self.rows[&roles_key(1)].0[SOLE_ENTRY]).unwrap()
     }
 
+    fn schema(&self) -> Schema {
+        self.rows.get(&schema_key(1)).map_or(Schema::new(1), |stored| Schema::decode(&stored.0[SOLE_ENTRY]).unwrap())
+    }
+
     fn command(&self, actor: Option<Actor>, text: &str) -> Command {
         if let Some(statement) = roles::parse(text, None) {
             let RoleStatement::Change { change, .. } = statement.unwrap() else { panic!("{text}") };
             return Command::Change(actor.unwrap(), change);
         }
-        let schema = self
-            .rows
-            .get(&schema_key(1))
-            .map_or(Schema::new(1), |stored| Schema::decode(&stored.0[SOLE_ENTRY]).unwrap());
+        let schema = self.schema();
         let prepared = cql_txn::prepare(&cql_txn::parse(text).unwrap(), &schema, None).unwrap();
         let version = if self.is_v2 { ClusterVersion::V2 } else { ClusterVersion::LATEST };
         Command::Ddl(actor, prepared.bind_at(&[], None, &schema, version).unwrap().body)
@@ -51,6 +54,20 @@ impl Replica {
 
     fn run(&mut self, role: &str, text: &str) -> Result<Outcome, Class> {
         self.execute(&self.command(self.catalog().actor(role), text))
+    }
+
+    /// Runs a GRANT or REVOKE as cluster version 4 does.
+    fn grant(&mut self, role: &str, text: &str, has_hardened_tables: bool) -> Result<Outcome, Class> {
+        let Command::Change(actor, change) = self.command(self.catalog().actor(role), text) else { panic!("{text}") };
+        self.execute(&Command::ChangeGrant(actor, change, has_hardened_tables))
+    }
+
+    /// Whether `role` may read a table `k.t` that is ordinary, and one that is hardened.
+    fn may_read(&self, role: &str) -> [bool; 2] {
+        let catalog = self.catalog();
+        let rights = catalog.rights(&catalog.actor(role).unwrap()).unwrap();
+        let need = Need::new(Permission::Select, &Resource::Table("k".into(), "t".into()));
+        [rights.check(&need).is_ok(), rights.check_hardened(&need, &self.schema()).is_ok()]
     }
 
     fn execute(&mut self, command: &Command) -> Result<Outcome, Class> {
@@ -79,7 +96,7 @@ impl Replica {
     }
 
     fn grants(&self, role: &str) -> Vec<String> {
-        self.catalog().role(role).unwrap().grants.keys().map(roles::Resource::path).collect()
+        self.catalog().role(role).unwrap().grants.keys().map(Resource::path).collect()
     }
 }
 
@@ -134,6 +151,79 @@ fn grants_begin_and_end_with_their_table() {
     assert_eq!(replica.run(ADMIN, "GRANT SELECT ON k.t TO b"), Err(Class::Invalid));
     replica.run(ADMIN, "DROP KEYSPACE k").unwrap();
     assert!(replica.grants("a").is_empty());
+}
+
+#[test]
+fn a_creator_gets_no_right_on_hardened_tables_and_can_pass_none_on() {
+    for (created, resource) in [(KEYSPACE, "KEYSPACE k"), (TABLE, "k.t")] {
+        let mut replica = Replica::with(&["CREATE USER a", "CREATE USER b", "CREATE USER member", "GRANT a TO member"]);
+        if created == TABLE {
+            replica.run(ADMIN, KEYSPACE).unwrap();
+        }
+        // Earlier releases have stored the creator's grant in the same way.
+        replica.run("a", created).unwrap();
+        assert!(!replica.catalog().needs_version_4());
+        assert_eq!(["a", "member"].map(|role| replica.may_read(role)), [[true, false]; 2], "{resource}");
+
+        // The policy does not have the name yet.
+        replica.grant("a", &format!("GRANT SELECT ON {resource} TO b"), false).unwrap();
+        assert_eq!(replica.may_read("b"), [true, false], "{resource}");
+        replica.grant("a", &format!("REVOKE UNMASK ON {resource} FROM a"), false).unwrap();
+        replica.grant("a", &format!("REVOKE AUTHORIZE ON {resource} FROM a"), false).unwrap();
+        assert_eq!(replica.may_read("a"), [true, false], "{resource}");
+
+        assert_eq!(replica.grant(ADMIN, &format!("GRANT SELECT ON {resource} TO b"), true), Ok(Outcome::Void));
+        assert_eq!(["a", "b"].map(|role| replica.may_read(role)), [[true, false], [true, true]], "{resource}");
+        replica.grant(ADMIN, &format!("REVOKE SELECT ON {resource} FROM b"), true).unwrap();
+        assert_eq!(replica.may_read("b"), [false; 2], "{resource}");
+    }
+}
+
+#[test]
+fn the_owner_of_a_keyspace_manages_only_its_ordinary_tables() {
+    let mut replica = Replica::with(&["CREATE USER a", "CREATE USER b"]);
+    replica.run("a", KEYSPACE).unwrap();
+    assert_eq!(replica.grant("a", "GRANT SELECT ON k.t TO a", true), Err(Class::Unauthorized));
+    for role in ["a", "b"] {
+        replica.grant("a", &format!("GRANT SELECT ON ALL TABLES IN KEYSPACE k TO {role}"), true).unwrap();
+        assert_eq!(replica.may_read(role), [true, false], "{role}");
+    }
+    replica.grant(ADMIN, "GRANT SELECT ON KEYSPACE k TO b", true).unwrap();
+    assert_eq!(replica.grant("a", "REVOKE SELECT ON KEYSPACE k FROM b", true), Err(Class::Unauthorized));
+    assert_eq!(replica.may_read("b"), [true; 2]);
+
+    replica.grant(ADMIN, "GRANT ALL ON KEYSPACE k TO a", true).unwrap();
+    replica.grant("a", "REVOKE SELECT ON KEYSPACE k FROM b", true).unwrap();
+    assert_eq!(["a", "b"].map(|role| replica.may_read(role)), [[true, true], [true, false]]);
+    replica.run("a", "DROP KEYSPACE k").unwrap();
+    assert_eq!(replica.may_read("a"), [false; 2]);
+    assert!(!replica.catalog().needs_version_4());
+}
+
+#[test]
+fn grants_of_cluster_version_3_still_cover_hardened_tables_unless_a_creator_may_have_got_them() {
+    let mut replica = Replica::with(&["CREATE USER all_of_k", "CREATE USER reader", "CREATE USER all_of_everything"]);
+    replica.run(ADMIN, "GRANT ALL ON ALL KEYSPACES TO all_of_everything").unwrap();
+    for text in ["GRANT ALL ON KEYSPACE k TO all_of_k", "GRANT SELECT ON k.t TO reader"] {
+        let Command::Change(actor, change) = replica.command(replica.catalog().actor(ADMIN), text) else { panic!() };
+        replica.execute(&Command::ChangeHardened(actor, change)).unwrap();
+    }
+    let roles = ["all_of_k", "reader", "all_of_everything"];
+    assert_eq!(roles.map(|role| replica.may_read(role)[1]), [true; 3]);
+    replica.run(ADMIN, KEYSPACE).unwrap();
+    assert_eq!(roles.map(|role| replica.may_read(role)[1]), [false, true, true]);
+}
+
+#[test]
+fn the_bytes_of_a_grant_of_cluster_version_4_are_pinned() {
+    let mut replica = Replica::with(&["CREATE USER r"]);
+    replica.run("r", KEYSPACE).unwrap();
+    replica.transcript.clear();
+    replica.grant(ADMIN, "GRANT SELECT ON KEYSPACE k TO r", true).unwrap();
+    let body = "body 81ab4368616e67654772616e749392a561646d696e0181a54772616e74930881a84b65797370616365a16ba172c3";
+    assert_eq!(replica.transcript.lines().next(), Some(body));
+    let stored = replica.catalog().encode();
+    assert!(stored.ends_with(b"\x81\x81\xa8Keyspace\xa1k\xcd\x03\x3f\x81\x81\xa8Keyspace\xa1k\x08"), "{stored:x?}");
 }
 
 #[test]

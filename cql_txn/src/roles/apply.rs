@@ -61,6 +61,7 @@ impl Catalog {
                 };
                 for role in self.roles.values_mut() {
                     role.grants.retain(|other, _| !is_gone(other));
+                    role.hardened.retain(|other, _| !is_gone(other));
                 }
             }
             _ => {}

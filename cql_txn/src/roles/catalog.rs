@@ -34,6 +34,10 @@ pub struct Role {
     pub member_of: BTreeSet<String>,
     /// The permissions granted directly to this role. No set is empty.
     pub grants: BTreeMap<Resource, Permissions>,
+    /// For some of those grants, the part that covers hardened tables. It requires [`protocol::ClusterVersion::V4`], and is
+    /// not encoded if it is empty.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub hardened: BTreeMap<Resource, Permissions>,
 }
 
 /// All roles at one version.

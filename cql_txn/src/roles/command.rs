@@ -36,13 +36,17 @@ pub enum Command {
     /// Like `Change`, for a grant on hardened tables, which the stored schema lacks. The client port has checked that they
     /// exist. It requires [`protocol::ClusterVersion::V3`].
     ChangeHardened(Actor, RoleChange),
+    /// A GRANT or REVOKE in a keyspace, which records whether the grant covers hardened tables. The flag says that the
+    /// client port has found such tables there. It requires [`protocol::ClusterVersion::V4`].
+    ChangeGrant(Actor, RoleChange, bool),
 }
 
 impl Command {
     /// The transaction that runs this command.
     pub fn bind(&self, largest_group: u8) -> Bound {
         let is_read = matches!(self, Self::ReadIfNewer(_));
-        let uses_schema = matches!(self, Self::Change(..) | Self::Ddl(..) | Self::ChangeHardened(..));
+        let uses_schema =
+            matches!(self, Self::Change(..) | Self::Ddl(..) | Self::ChangeHardened(..) | Self::ChangeGrant(..));
         let bytes = rmp_serde::to_vec(self).expect("encoding a role command into a vector cannot fail");
         Bound {
             kind: if is_read { TxnKind::Read } else { TxnKind::Write },
@@ -87,6 +91,12 @@ pub(crate) fn execute(body: &Blob, at: protocol::Timestamp, data: &[(Key, Bytes)
             old.rights(actor).ok_or_else(|| actor.revoked())?.check_change(change, &old)?;
             let schema = if matches!(command, Command::Change(..)) { Some(schema()?) } else { None };
             execution.result = result::void(new.apply(actor, change, schema.as_ref())?.as_slice());
+        }
+        Command::ChangeGrant(actor, change, has_hardened_tables) => {
+            let rights = old.rights(actor).ok_or_else(|| actor.revoked())?;
+            rights.check_change(change, &old)?;
+            let warning = new.change_grant(&rights, change, &schema()?, *has_hardened_tables)?;
+            execution.result = result::void(warning.as_slice());
         }
         Command::Ddl(actor, ddl) => {
             let (mut schema, change) = apply_body(&schema()?, ddl)?;

@@ -1,5 +1,6 @@
 //! Decides what a logged-in role may do.
 
+use super::hardened::HardenedRights;
 use super::{Actor, Catalog, Need};
 use cql_syntax::roles::Permission::{self, Alter, Authorize, Create, Drop, Select};
 use cql_syntax::roles::{Permissions, Resource, RoleChange, RoleOptions};
@@ -14,6 +15,7 @@ pub struct Rights {
     is_superuser: bool,
     held: BTreeSet<String>,
     grants: BTreeMap<Resource, Permissions>,
+    pub(super) hardened: HardenedRights,
 }
 
 impl Catalog {
@@ -26,11 +28,16 @@ impl Catalog {
             let all = grants.entry(resource.clone()).or_default();
             *all = *all | *permissions;
         }
+        let mut hardened = HardenedRights::default();
+        for role in held.values() {
+            hardened.add(role);
+        }
         Some(Rights {
             actor: actor.clone(),
             is_superuser: held.values().any(|role| role.is_superuser),
             held: held.into_keys().map(str::to_owned).collect(),
             grants,
+            hardened,
         })
     }
 }

@@ -268,6 +268,11 @@ pub trait Backend: 'static {
     /// An immutable snapshot of this node's current schema.
     fn schema(&self) -> Arc<Schema>;
 
+    /// Like [`Self::schema`], without the keyspaces and tables of the policy, and with the tables that those hide.
+    fn ordinary_schema(&self) -> Arc<Schema> {
+        self.schema()
+    }
+
     /// The node's access control. The port calls this once. The node must install each write to the roles key in it.
     fn security(&self) -> Security {
         Security::default()

@@ -209,7 +209,8 @@ impl Session {
     fn authorize(&mut self, statement: &Statement) -> Result<(), Error> {
         self.revalidate()?;
         let Some(user) = &self.user else { return Ok(()) };
-        Ok(statement.needs().iter().try_for_each(|need| user.rights().check(need))?)
+        statement.needs().iter().try_for_each(|need| user.rights().check(need))?;
+        crate::security::hardened::authorize(statement, user.rights(), self.server.backend())
     }
 
     fn revalidate(&mut self) -> Result<(), Error> {
@@ -295,9 +296,6 @@ impl Session {
         manner: ReplyOptions,
     ) -> Result<(), Error> {
         self.authorize(statement)?;
-        if let Some((ddl, user)) = statement.ddl().zip(self.user.as_ref()) {
-            crate::security::hardened::check_creation(ddl, schema, user.rights())?;
-        }
         let reordered;
         let values = match &parameters.names {
             Some(names) => {

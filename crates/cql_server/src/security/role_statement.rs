@@ -9,7 +9,6 @@ use crate::system::auth;
 use access::{Access, User, password};
 use cql_txn::Outcome;
 use cql_txn::roles::{Command, RoleChange, RoleStatement, Secret};
-use protocol::ClusterVersion;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -70,10 +69,9 @@ async fn command(
     user.rights().check_change(&change, &access.roles.catalog())?;
     if let RoleChange::Grant { resource, .. } | RoleChange::Revoke { resource, .. } = &change {
         auth::check_system_table(resource)?;
-        let backend = server.backend();
-        if backend.cluster_version() >= ClusterVersion::V3 && hardened::is_hardened(resource, &backend.schema()) {
-            return Ok(Command::ChangeHardened(user.rights().actor().clone(), change));
-        }
+    }
+    if let Some(command) = hardened::grant_command(&change, user.rights(), server.backend())? {
+        return Ok(command);
     }
     if let Some(hash) = change.hash() {
         password::check_imported(&hash.0).map_err(Error::Invalid)?;

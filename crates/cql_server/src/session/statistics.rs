@@ -61,8 +61,12 @@ impl Session {
     ) -> Result<(), Error> {
         let read = VirtualRead::new(self.server.admit(&self.outbox)?, Arc::clone(statement), manner, wanted);
         let reader = self.user.as_ref().map(|user| Arc::clone(user.rights()));
+        let schema = self.server.backend().schema();
+        let ordinary = self.server.backend().ordinary_schema();
         let answer = move |mut rows: Vec<VirtualRow>| {
-            rows.retain(|row| reader.as_ref().is_none_or(|rights| statistics::may_see_key(rights, row)));
+            if let Some(rights) = &reader {
+                rows.retain(|row| statistics::may_see_key(rights, row, &schema, &ordinary));
+            }
             read.deliver(&rows);
         };
         self.server.backend().snapshot(VirtualTable::Sizes(crate::SizeTable::LargestPartitions), Box::new(answer));

@@ -5,6 +5,7 @@ use crate::backend::{Field, VirtualRow};
 use crate::statistics::{Record, SlowStatement, StatementTotals, Statistics};
 use crate::wire::Put;
 use crate::wire_type::{Cell, WireType, bigint, inet, text};
+use cql_txn::Schema;
 use cql_txn::ast::{Statement, StatementKind};
 use cql_txn::roles::{Actor, Need, Permission, Resource, Rights};
 
@@ -101,14 +102,15 @@ pub(crate) fn rows(
     }
 }
 
-/// Whether `reader` may read the table that a row of `largest_partitions` is about.
-pub(crate) fn may_see_key(reader: &Rights, row: &VirtualRow) -> bool {
+/// Whether `reader` may read the table that a row of `largest_partitions` is about. `ordinary` lacks the hardened
+/// tables of `schema`.
+pub(crate) fn may_see_key(reader: &Rights, row: &VirtualRow, schema: &Schema, ordinary: &Schema) -> bool {
     let name = |wanted| match row.iter().find(|(column, _)| *column == wanted) {
         Some((_, Field::Text(name))) => Some(name.clone()),
         _ => None,
     };
     let (Some(keyspace), Some(table)) = (name("keyspace_name"), name("table_name")) else { return false };
-    reader.check(&Need::new(Permission::Select, &Resource::Table(keyspace, table))).is_ok()
+    crate::security::hardened::may_read(reader, &Resource::Table(keyspace, table), schema, ordinary)
 }
 
 fn count(value: u64) -> Cell {

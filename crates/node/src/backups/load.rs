@@ -3,7 +3,7 @@
 use super::{STOPPING, off_thread};
 use crate::LANGUAGE;
 use crate::topology::Host;
-use backup::wire::Mark;
+use backup::wire::{Mark, SCHEMA_CHANGED};
 use backup::{BackupId, Stage, staging_prefix};
 use cluster::Proposal;
 use cql_server::{Answer, NewTxn};
@@ -101,6 +101,11 @@ pub(super) async fn install(host: &Host, schema: &[u8], roles: &[u8]) -> Result<
     if schema.largest_group != host.backend.view.cluster.load().metadata.group {
         return Err("the schema is for another cluster".to_owned());
     }
+    if roles.as_ref().is_some_and(Catalog::needs_version_4)
+        && *host.backend.view.cluster_version.borrow() < ClusterVersion::V4
+    {
+        return Err("the backup's roles need cluster version 4; upgrade all nodes, or pass --skip-roles".to_owned());
+    }
     let Proposal { keys, body } = Proposal::install(&schema, roles.as_ref());
     let txn = NewTxn::write(keys, body);
     let (answered, answer) = oneshot::channel();
@@ -108,7 +113,7 @@ pub(super) async fn install(host: &Host, schema: &[u8], roles: &[u8]) -> Result<
     host.backend.worker.submit(txn, move |answer, _| drop(answered.send(answer)));
     match answer.await {
         Ok(Answer::Applied { result, .. }) if Proposal::is_installed(&result) => {}
-        Ok(Answer::Applied { .. }) => return Err("the schema has changed meanwhile".to_owned()),
+        Ok(Answer::Applied { .. }) => return Err(SCHEMA_CHANGED.to_owned()),
         Ok(Answer::NotApplied { text, .. }) => return Err(text),
         _ => return Err("it is not known whether the schema was installed".to_owned()),
     }

@@ -161,6 +161,10 @@ impl Backend for NodeProxy {
         Arc::clone(&combined.get_or_insert_with(|| (versions, Arc::new(schema.with_hardened(&hardened)))).1)
     }
 
+    fn ordinary_schema(&self) -> Arc<Schema> {
+        self.view.schema.load_full()
+    }
+
     fn security(&self) -> Security {
         self.view.security.clone()
     }
