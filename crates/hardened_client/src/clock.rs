@@ -5,6 +5,9 @@ use protocol::{Micros, Now};
 /// A smaller step of the local clock, or difference from the members' time, is ignored.
 const TOLERANCE: Micros = Micros::from_secs(1);
 
+/// A correction is confirmed this often. It may be the members' clocks that are wrong, and those are corrected in the end.
+const CORRECTION_AGE_MAX: Micros = Micros::from_secs(1);
+
 /// Turns the local time into one that agrees with the members.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct CheckedClock {
@@ -12,6 +15,8 @@ pub struct CheckedClock {
     offset: Option<i64>,
     /// What is added to the local wall clock.
     correction: i64,
+    /// The monotonic time of the last check.
+    checked_at: Micros,
 }
 
 fn offset_of(now: Now) -> i64 {
@@ -24,9 +29,15 @@ impl CheckedClock {
         self.offset.is_none_or(|offset| offset.abs_diff(offset_of(local)) > TOLERANCE.0)
     }
 
+    /// Whether the members must be asked before the next statement takes its time.
+    pub fn needs_check(&self, local: Now) -> bool {
+        self.is_in_doubt(local) || self.correction != 0 && local.mono >= self.checked_at + CORRECTION_AGE_MAX
+    }
+
     /// Takes the [`super::Survey::time`] of a survey between two local times. Without one, the local clock counts.
     pub fn check(&mut self, (asked, answered): (Now, Now), time: Option<Micros>) {
         self.offset = Some(offset_of(answered));
+        self.checked_at = answered.mono;
         let earliest = answered.wall.0.saturating_sub((answered.mono - asked.mono + TOLERANCE).0);
         let is_plausible = |time: &Micros| (earliest..=(answered.wall + TOLERANCE).0).contains(&time.0);
         let wrong_by = |time: Micros| time.0.cast_signed().saturating_sub(answered.wall.0.cast_signed());
@@ -69,6 +80,17 @@ mod tests {
             clock.check((now, now), Some(local(seconds, 0).wall));
             assert_eq!((clock.now(now), clock.is_in_doubt(now)), (local(seconds, 0), false));
         }
+    }
+
+    #[test]
+    fn a_correction_ends_once_the_members_clocks_are_corrected() {
+        let mut clock = CheckedClock::default();
+        clock.check((local(0, 0), local(0, 0)), Some(local(0, 3600).wall));
+        assert_eq!((clock.now(local(0, 0)), clock.needs_check(local(0, 0))), (local(0, 3600), false));
+        assert!(clock.needs_check(local(1, 0)));
+        assert_eq!(clock.now(local(1, 0)), local(1, 3600), "it holds if the members do not answer");
+        clock.check((local(1, 0), local(1, 0)), Some(local(1, 0).wall));
+        assert_eq!((clock.now(local(900, 0)), clock.needs_check(local(900, 0))), (local(900, 0), false));
     }
 
     #[test]

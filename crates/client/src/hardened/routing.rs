@@ -113,7 +113,7 @@ impl Hardened {
 
     /// Call it before a statement takes its time. If too few members answer, the local clock counts.
     pub(super) async fn check_clock(&self) {
-        if !self.clock().is_in_doubt(self.local_now()) {
+        if !self.clock().needs_check(self.local_now()) {
             return;
         }
         let last = self.inner.surveyed.lock().await;

@@ -9,7 +9,8 @@
 use protocol::{Micros, NodeId, Now};
 use std::collections::BTreeMap;
 
-/// For each member that has offered writes from the future, their highest lead over the monotonic clock.
+/// For each member that has offered writes from the future, their highest lead over the monotonic clock. It is kept only
+/// until the move or the refill ends.
 #[derive(Debug, Default)]
 pub(super) struct PeerTimes(BTreeMap<NodeId, u64>);
 

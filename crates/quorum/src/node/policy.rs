@@ -98,7 +98,9 @@ impl Gossip {
     /// Succeeds once for an order that the administrator has signed for this node.
     pub(super) fn check_order(&mut self, context: &Context, from: Sender, order: &Order) -> Result<(), &'static str> {
         let keys = context.config.keys.as_ref().ok_or(NO_KEYS)?;
-        if order.at <= self.ordered_at || order.at.abs_diff(context.now.wall.0) > ORDER_AGE_MAX.0 {
+        // An order from before the clocks were set back is outdated by its own time, and must not outdate the later ones.
+        let is_repeated = order.at <= self.ordered_at && self.ordered_at <= (context.now.wall + ORDER_AGE_MAX).0;
+        if is_repeated || order.at.abs_diff(context.now.wall.0) > ORDER_AGE_MAX.0 {
             return Err("the signed request is outdated");
         }
         if !self.signatures.allows(&from, context.now) {

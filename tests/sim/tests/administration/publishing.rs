@@ -144,3 +144,18 @@ fn an_order_holds_once_and_for_one_node() {
         assert_eq!(matches!(cluster.ask(0, node, &order(at)), Reply::Repair(_)), is_served);
     }
 }
+
+#[test]
+fn an_order_holds_once_after_the_clocks_were_set_back() {
+    let mut cluster = Cluster::new(4, None);
+    let id = cluster.policy.cluster();
+    let repair = encoded(&Request::Repair(Vec::new()));
+    let order = |at| Request::Order(Order::new(Setup::admin(), (id, NodeId(1)), Micros(at), &repair));
+    let wrong = START + 3_600_000_000;
+    for (clock, at, is_served) in
+        [(wrong, wrong, true), (START, wrong, false), (START, START, true), (START, START, false)]
+    {
+        cluster.now.wall = Micros(clock);
+        assert_eq!(matches!(cluster.ask(0, 1, &order(at)), Reply::Repair(_)), is_served, "{clock} {at}");
+    }
+}
