@@ -175,10 +175,32 @@ impl Draft {
     /// [`super::Rollout`] countersigns its writes and ends the revocation. Requires cluster version 3.
     pub fn freeze(&mut self, client: &str, scope: Option<&str>, admin: &AdminSecret) -> Result<(), String> {
         let client = self.client(client)?;
+        self.freeze_grants(scope, admin, |holder, _| holder == client)
+    }
+
+    /// Like [`Self::freeze`], for all write access that has ended by time before `now`. The holder of such a key can still
+    /// sign a write with an earlier timestamp, which no replica or reader can tell from one that was made in time.
+    pub fn freeze_expired(&mut self, now: Micros, admin: &AdminSecret) -> Result<(), String> {
+        self.freeze_grants(None, admin, |_, grant| grant.write_until <= now.0)
+    }
+
+    /// Freezes the grants of write access that `is_chosen` accepts with the id of their client.
+    fn freeze_grants(
+        &mut self,
+        scope: Option<&str>,
+        admin: &AdminSecret,
+        is_chosen: impl Fn(u32, &Grant) -> bool,
+    ) -> Result<(), String> {
         let mut has_frozen = false;
         self.change(scope, |rules| {
-            if let Some(grant) = rules.grants.get_mut(&client).filter(|grant| grant.write_until > 0) {
-                grant.is_frozen = true;
+            let mut needs_custodian = false;
+            for (client, grant) in &mut rules.grants {
+                if grant.write_until > 0 && is_chosen(*client, grant) {
+                    grant.is_frozen = true;
+                    needs_custodian = true;
+                }
+            }
+            if needs_custodian {
                 has_frozen = true;
                 rules.grants.insert(CUSTODIAN, Grant { read_until: u64::MAX, write_until: u64::MAX, is_frozen: false });
             }

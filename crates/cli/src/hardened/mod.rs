@@ -16,7 +16,7 @@ use node::read_key;
 use operator::Confirm;
 use operator::{Administrator, administrator_of, read_saved, save_policy};
 use protocol::{Micros, NodeId};
-use quorum::hardened::{Command, Draft, Member, Plan};
+use quorum::hardened::{Command, Draft, Member, Plan, Policy};
 use settings::Config;
 use std::fs::File;
 use std::io::{self};
@@ -106,7 +106,7 @@ pub(crate) enum Action {
         #[arg(long, value_name = "ID")]
         to: Option<u32>,
     },
-    /// Send the newest policy to the nodes again, and finish an interrupted revocation.
+    /// Send the newest policy to the nodes again, finish an interrupted revocation, and revoke expired write access.
     Publish,
     /// Print the members, clients, tables and access lists.
     Show,
@@ -163,16 +163,22 @@ async fn administer(admin: &Administrator<'_>, saved_file: &Path, args: &Args) -
     let newest = survey.newest().cloned();
     let none = || Error::Config("there is no policy yet; create a table with `accordd hardened ddl`".into());
     let now = survey.time().unwrap_or_else(|| Clock::start().now().wall);
+    let has_expired = newest.as_ref().is_some_and(|policy| show::ended_by_time(policy, now).next().is_some());
     let policy = match action {
         Action::Show => {
             let policy = newest.ok_or_else(none)?;
             say(&show::text(&policy, now));
-            for name in show::ended_by_time(&policy, now) {
-                eprintln!(
-                    "warning: write access of client {name} has ended by time; `revoke` it to stop backdated writes"
-                );
-            }
+            warn_of_expired(&policy, now);
             return Ok(());
+        }
+        Action::Publish if has_expired && survey.allows_freezing() => {
+            let current = newest.ok_or_else(none)?;
+            for name in show::ended_by_time(&current, now) {
+                eprintln!("revoking the write access of client {name} that has ended by time");
+            }
+            let mut draft = Draft::after(&current);
+            draft.freeze_expired(now, &admin.secret).map_err(Error::Config)?;
+            Arc::new(draft.sign(&admin.secret).map_err(Error::Config)?)
         }
         Action::Publish | Action::Move { from: None, to: None } => newest.ok_or_else(none)?,
         _ => {
@@ -202,6 +208,9 @@ async fn administer(admin: &Administrator<'_>, saved_file: &Path, args: &Args) -
         ends_move: matches!(action, Action::Move { .. }),
         ..admin.plan()?
     };
+    if survey.allows_freezing() {
+        warn_of_expired(&policy, now);
+    }
     let was_frozen = policy.has_frozen();
     let ends_revocations = plan.ends_revocations;
     if was_frozen && ends_revocations {
@@ -216,6 +225,15 @@ async fn administer(admin: &Administrator<'_>, saved_file: &Path, args: &Args) -
         eprintln!("warning: a revocation has not ended; run `accordd hardened publish`");
     }
     Ok(())
+}
+
+fn warn_of_expired(policy: &Policy, now: Micros) {
+    for name in show::ended_by_time(policy, now) {
+        eprintln!(
+            "warning: write access of client {name} has ended by time; `revoke` it to stop backdated writes, or run \
+             `publish`, which revokes all such access"
+        );
+    }
 }
 
 fn perform(command: Command, saved_file: &Path, now: Micros) -> Result<(), Error> {

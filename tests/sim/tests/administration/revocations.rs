@@ -1,7 +1,9 @@
 //! A revocation keeps every write that counted, and lets no other in.
 
 use super::script::{Cluster, LIAR, OTHER, REVOKED, assert_only_the_mutant_fails};
+use protocol::Micros;
 use quorum::hardened::{Command, Mutant, Progress, Refusal};
+use sim::hardened::Setup;
 
 /// Node 3 misses an update, a deletion and the revocation, and is then among the only replicas that answer.
 fn loses_writes(mutant: Option<Mutant>) -> bool {
@@ -56,6 +58,29 @@ fn a_revoked_key_cannot_backdate_a_write() {
     cluster.pass_seconds(2);
     cluster.run_only(&[0, 2, 3]);
     assert_eq!(cluster.read(1), Ok(Some(1)));
+}
+
+#[test]
+fn an_expired_key_can_backdate_a_write_only_until_its_grant_is_revoked() {
+    for is_revoked in [false, true] {
+        let mut cluster = Cluster::new(4, None);
+        let period = (cluster.now.wall, cluster.now.wall + Micros::from_secs(60));
+        cluster.sign(|draft| draft.grant(&format!("client{REVOKED}"), "h", true, period).unwrap());
+        cluster.roll_out(|_, _| None).unwrap();
+        assert_eq!(cluster.write(REVOKED, 1, 9, Some(1)), Progress::Written);
+        let backdated = cluster.signed(REVOKED, 1, 5, Some(2));
+        cluster.pass_seconds(120);
+        if is_revoked {
+            let now = cluster.now.wall;
+            cluster.sign(|draft| draft.freeze_expired(now, Setup::admin()).unwrap());
+            assert_eq!(cluster.roll_out(|_, _| None), Ok(1));
+        }
+        for node in 1..4 {
+            cluster.relay(node, 1, &backdated);
+        }
+        assert_eq!(cluster.read(1), Ok(Some(if is_revoked { 1 } else { 2 })));
+        assert_eq!(cluster.write(OTHER, 2, 1, Some(3)), Progress::Written);
+    }
 }
 
 /// Runs `attack` and reads between the countersigning and the last policy. Returns whether a value was read that is gone
