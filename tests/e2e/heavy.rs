@@ -2,7 +2,6 @@
 
 use crate::e2e::cluster::processes::Processes;
 use crate::e2e::cluster::raw::{self, Raw};
-use crate::e2e::tls::support::wait_metric;
 use client::{ConnectOptions, Connection, Consistency, Error, ErrorCode, RequestOptions, Response, Value, bytes};
 use std::io::Write;
 use std::sync::Arc;
@@ -211,10 +210,7 @@ async fn values_of_16_megabytes_pass_the_smallest_segments_and_frames_and_surviv
     let value: Vec<u8> = (0..16_000_000u32).map(|at| b'a' + (at % 23) as u8).collect();
     let all = RequestOptions { consistency: Consistency::All, ..RequestOptions::default() };
     for table in ["t", "q"] {
-        // The transaction's Apply may still fill a link, which then drops a quorum table's write.
-        for peer in [2, 3] {
-            wait_metric(&cluster.processes, 0, &format!("link_queued_bytes{{peer=\"{peer}\"}}"), 0).await;
-        }
+        // The transaction's Apply may still fill a link when the quorum table's write comes.
         let text = format!("UPDATE k.{table} SET s = ? WHERE id = 1");
         cluster.connection.query(&text, &[bytes(&value)], &all).await.expect("written");
     }

@@ -19,6 +19,7 @@ mod drivers;
 mod garbage_collection;
 mod hardened;
 mod heavy;
+mod large_rows;
 mod limits;
 mod logins;
 mod lost_disk;

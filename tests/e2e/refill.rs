@@ -55,7 +55,7 @@ fn readiness(processes: &Processes, index: usize) -> String {
     asked.map(|_| response).unwrap_or_default()
 }
 
-async fn wait_ready(processes: &Processes, index: usize) {
+pub(super) async fn wait_ready(processes: &Processes, index: usize) {
     processes.wait_until(|| readiness(processes, index).starts_with("HTTP/1.1 200")).await;
 }
 

@@ -131,6 +131,63 @@ class TrustTest(FourNodesTest):
         denied = {("denied", "eve", name) for name in ("repair", "node", "backup")}
         self.assertLessEqual(denied | {("operation", "admin", "repair"), ("operation", "admin", "backup")}, seen)
 
+    def test_the_creator_of_an_ordinary_name_gets_no_right_on_hardened_tables(self):
+        nodes = self.begin(LOGINS)
+        admin = self.driver(nodes.client_port(1), "admin", "sesame")
+        for role in ("eve", "friend"):
+            admin.execute(f"CREATE ROLE {role} WITH LOGIN = true AND PASSWORD = 'sesame'")
+        admin.execute("GRANT CREATE ON ALL KEYSPACES TO eve")
+        eve, friend = (self.driver(nodes.client_port(1), role, "sesame") for role in ("eve", "friend"))
+        eve.execute(f"CREATE KEYSPACE early {REPLICATION}")
+        eve.execute("CREATE TABLE early.own (p int PRIMARY KEY)")
+        eve.execute("GRANT SELECT ON KEYSPACE early TO friend")
+
+        table = "CREATE TABLE {}.t (p int PRIMARY KEY, v text) WITH hardened = true"
+        keyspaces = (f"CREATE KEYSPACE {name} {REPLICATION}" for name in ("early", "empty"))
+        nodes.admin("ddl", *keyspaces, table.format("early"))
+        self.assertRaises(Unauthorized, eve.execute, f"CREATE KEYSPACE empty {REPLICATION}")
+        nodes.admin("grant", "app", "early")
+        self.cql("INSERT INTO early.t (p, v) VALUES (1, 'secret')")
+        self.assertRaises(Unauthorized, eve.execute, "GRANT SELECT ON early.t TO eve")
+        eve.execute("GRANT SELECT ON ALL TABLES IN KEYSPACE early TO eve")
+        for session in (eve, friend):
+            self.assertEqual(session.execute("SELECT p FROM early.own").all(), [])
+            for read in ("SELECT v FROM early.t WHERE p = 1", "SELECT v FROM early.t"):
+                self.assertRaises(Unauthorized, session.execute, read)
+
+        admin.execute("GRANT SELECT ON KEYSPACE early TO friend")
+        self.assertEqual(friend.execute("SELECT v FROM early.t WHERE p = 1").one().v, "secret")
+        self.assertRaises(Unauthorized, eve.execute, "SELECT v FROM early.t WHERE p = 1")
+
+    def test_publish_revokes_write_access_that_has_expired(self):
+        nodes = self.begin()
+        nodes.admin("grant", "app", "k", "--days=1")
+        self.cql("INSERT INTO k.t (p, c, v) VALUES (1, 1, 'a')")
+        nodes.admin("add-client", "reader", "--out=reader.key", "--read=k")
+        nodes.kill(1, 2, 3, 4)
+        clock = Clock(self.nodes.dir / "shift")
+        clock.shift(2 * 86400)
+        self.enterContext(mock.patch.dict(nodes.box.env, clock.env))
+        nodes.start(1, 2, 3, 4)
+        show = ("hardened", "--config=cluster.toml", "show")
+        self.assertIn("has ended by time", nodes.attempt(*show).stderr)
+        self.assertIn("countersigned 1 writes", nodes.admin("publish"))
+        self.assertNotIn("has ended by time", nodes.attempt(*show).stderr)
+        self.assertEqual(self.cql("SELECT v FROM k.t WHERE p = 1", "reader.key"), ["a"])
+
+    def test_a_row_that_exceeds_an_answer_is_refused_at_once_and_can_be_replaced(self):
+        nodes = self.begin()
+        columns = [f"v{number}" for number in range(5)]
+        definition = f"(p int PRIMARY KEY, {', '.join(f'{column} text' for column in columns)})"
+        nodes.admin("ddl", f"CREATE TABLE k.wide {definition} WITH hardened = true")
+        nodes.admin("grant", "app", "k.wide")
+        _, session = self.gateway()
+        for column in columns:
+            session.execute(session.prepare(f"UPDATE k.wide SET {column} = ? WHERE p = 1"), ["x" * 1_400_000])
+        self.assert_fails("too large to be read", *self.shell("SELECT p FROM k.wide WHERE p = 1"))
+        self.cql("DELETE FROM k.wide WHERE p = 1; INSERT INTO k.wide (p, v0) VALUES (1, 'a')")
+        self.assertEqual(self.cql("SELECT v0 FROM k.wide WHERE p = 1"), ["a"])
+
     def test_the_administrator_repairs_nodes_that_cannot_check_logins(self):
         nodes = self.begin(f'{LOGINS}\n[quorum]\nhardened_only = true\nhint_window = "0s"')
         nodes.kill(4)

@@ -21,6 +21,9 @@ use tokio::time::{Instant, timeout_at};
 const TIMEOUT: Duration = Duration::from_secs(20);
 const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// How long all pieces of one answer may take.
+const PIECES_TIMEOUT: Duration = Duration::from_secs(300);
+
 /// How long a node may take to pause. The others are paused meanwhile, and must be resumed before that lapses.
 const PAUSE_TIMEOUT: Duration = Duration::from_micros(PAUSE_MAX.0 / 2);
 
@@ -61,9 +64,25 @@ async fn takes_pieces(connection: &Connection) -> bool {
     matches!(reply, Ok(Reply::Version(number)) if number >= ClusterVersion::V3 as u8)
 }
 
+/// Sends a request, and fetches all pieces of its answer.
 async fn relay(connection: &Connection, request: &[u8], limit: Duration) -> Result<Reply, String> {
-    let reply = connection.relay(request, Some(limit)).await.map_err(plain)?;
-    let reply: Result<Reply, String> = cluster::decode(&reply).ok_or("the node does not serve backups")?;
+    let mut reply = decode(&connection.relay(request, Some(limit)).await.map_err(plain)?)?;
+    let mut assembly = pieces::Assembly::default();
+    // A node could otherwise send pieces for ever.
+    let deadline = Instant::now() + PIECES_TIMEOUT;
+    while let Reply::Piece(piece) = &reply {
+        if let Some(whole) = assembly.add(piece).map_err(|_| "its answer is malformed, or has a row above 256 MiB")? {
+            return decode(&whole);
+        }
+        let left = deadline.checked_duration_since(Instant::now()).ok_or("its answer takes too long")?;
+        let next = cluster::encode(&PREFIX, &Request::NextPiece);
+        reply = decode(&connection.relay(&next, Some(TIMEOUT.min(left))).await.map_err(plain)?)?;
+    }
+    Ok(reply)
+}
+
+fn decode(reply: &[u8]) -> Result<Reply, String> {
+    let reply: Result<Reply, String> = cluster::decode(reply).ok_or("the node does not serve backups")?;
     reply.map_err(plain)
 }
 

@@ -18,7 +18,7 @@ use protocol::{Bytes, Entry, Key, Micros, NodeId, NodeSet, Now, invariant};
 use quorum_protocol::codec::encoded;
 use quorum_protocol::hardened::screen::{Judge, Merger, agreed, answer_of};
 use quorum_protocol::hardened::{CUSTODIAN, Crypto, Mutant, Policy, Refusal, Rules, faults_tolerated};
-use quorum_protocol::message::{Auth, Digest, Read, Reply, Request, Response, Status, Write};
+use quorum_protocol::message::{ANSWER_TOO_LARGE, Auth, Digest, Read, Reply, Request, Response, Status, Write};
 use quorum_protocol::query::{Answer, Query};
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
@@ -74,6 +74,8 @@ pub struct Operation {
     rounds: usize,
     /// Whether all proxies have failed once.
     has_paused: bool,
+    /// The proxies that have said that the answers are too large.
+    oversized: NodeSet,
     /// What proxies said about their failures. It is not verified.
     unverified_reason: Option<String>,
 }
@@ -213,6 +215,7 @@ impl Verifier {
             tried: NodeSet::new(),
             rounds: 0,
             has_paused: false,
+            oversized: NodeSet::new(),
             unverified_reason: None,
         })
     }
@@ -341,6 +344,9 @@ impl Verifier {
         let responses = match reply.map(quorum_protocol::decode) {
             Ok(Some(Reply::Responses(responses))) if responses.len() <= op.replicas.len() => responses,
             Ok(Some(Reply::Refused(why))) | Err(why) => {
+                if let Some(proxy) = op.proxy.filter(|_| why == ANSWER_TOO_LARGE) {
+                    op.oversized.insert(proxy);
+                }
                 op.unverified_reason = Some(why.chars().take(300).collect());
                 Vec::new()
             }
@@ -418,6 +424,8 @@ impl Verifier {
             return Some(Progress::Refused(Refusal::Future));
         } else if is_own && is_refused(Status::Invalid) {
             return Some(Progress::Refused(Refusal::Invalid("the replicas refuse the request as invalid")));
+        } else if op.oversized.len() > faults {
+            return Some(Progress::Refused(Refusal::Invalid(ANSWER_TOO_LARGE)));
         } else if op.with_status(Status::Ok).count() < self.quorum(op.rules()) {
             return None;
         }

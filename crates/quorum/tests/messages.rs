@@ -6,7 +6,7 @@ use protocol::{Blob, Bytes, Key, NodeId, NodeSet, Range, TableId, Token, Topolog
 use quorum::Page;
 use quorum::hardened::{Crypto, SharedAnswers};
 use quorum::message::{
-    Auth, Digest, Form, Interval, Message, Read, RepairProgress, Reply, Request, Response, SharedRead, Source,
+    Auth, Cause, Digest, Form, Interval, Message, Read, RepairProgress, Reply, Request, Response, SharedRead, Source,
     Statement, Status, Write,
 };
 use quorum::mode_change::PageRequest;
@@ -122,6 +122,17 @@ fn the_source_of_a_page_follows_the_released_fields() {
     message.encode(&mut bytes);
     assert_eq!(to_hex(&bytes), format!("d00181a8436f6d70617265649507c0c420{}909205c3", "09".repeat(32)));
     assert_eq!(Message::decode(&bytes), Some(message));
+}
+
+#[test]
+fn the_notice_of_a_dropped_message_keeps_its_bytes() {
+    for (cause, name) in [(Cause::Crowded, &b"\xa7Crowded"[..]), (Cause::TooLarge, b"\xa8TooLarge")] {
+        let message = Message::Dropped { id: 7, cause };
+        let mut bytes = Vec::new();
+        message.encode(&mut bytes);
+        assert_eq!(bytes, [b"\xd0\x01\x81\xa7Dropped\x92\x07", name].concat());
+        assert_eq!(Message::decode(&bytes), Some(message));
+    }
 }
 
 #[test]

@@ -12,6 +12,14 @@ pub const PREFIX: [u8; 2] = [0xd0, 1];
 /// Why a node refuses a request that it cannot decode, such as one of a later release.
 pub const MALFORMED: &str = "the request is malformed";
 
+/// Why a quorum table's read fails if a replica cannot send its answer.
+pub const ROW_TOO_LARGE: &str = "a row is too large to pass between nodes: the limit is 256 MiB, or 40 MiB before cluster \
+                                 version 4; delete the row, or overwrite its largest columns";
+
+/// Why a hardened table's read fails if the answers exceed 6 MiB. A client recognizes the text in [`Reply::Refused`].
+pub const ANSWER_TOO_LARGE: &str =
+    "a hardened row is too large to be read: an answer may have 6 MiB; delete the row, or write all of it again";
+
 /// The most bytes of an answer from a hardened table.
 const DATA_MAX: usize = 6 << 20;
 
@@ -143,7 +151,12 @@ pub struct Response {
 impl Response {
     /// Whether the response can be passed on. A lying replica could otherwise make its proxy's reply too large to send.
     pub fn is_small(&self) -> bool {
-        self.statement.proof.len() <= 512 && self.data.as_ref().is_none_or(|data| data.len() <= DATA_MAX)
+        self.statement.proof.len() <= 512 && !self.has_too_much_data()
+    }
+
+    /// Whether its answer exceeds the limit for hardened tables.
+    pub fn has_too_much_data(&self) -> bool {
+        self.data.as_ref().is_some_and(|data| data.len() > DATA_MAX)
     }
 }
 
@@ -165,6 +178,15 @@ pub struct Source {
     pub epoch: u64,
     /// False while it refills the table.
     pub is_complete: bool,
+}
+
+/// Why a node has not passed a message on.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Cause {
+    /// A queue was full. Another attempt may succeed.
+    Crowded,
+    /// The message exceeds the limit of a link.
+    TooLarge,
 }
 
 /// A message between nodes. A reply has the `id` of its request.
@@ -207,9 +229,50 @@ pub enum Message {
     FetchPage { id: u64, request: PageRequest },
     /// The reply to `FetchPage`; `None` if the replica refuses.
     Page { id: u64, page: Option<Page> },
+    /// Stands in for the reply to any request, if that reply or the request was dropped. A host also makes one in the
+    /// name of a peer. Sending one requires cluster version 4.
+    Dropped { id: u64, cause: Cause },
+}
+
+/// Which end of a message waits, and for which request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Waiter {
+    /// The message is a request.
+    Sender(u64),
+    /// It is a reply.
+    Receiver(u64),
 }
 
 impl Message {
+    /// The node that must get [`Self::Dropped`] if this message is not passed on.
+    pub fn waiter(&self) -> Option<Waiter> {
+        match *self {
+            Self::Write { id, .. }
+            | Self::Read { id, .. }
+            | Self::SharedRead { id, .. }
+            | Self::List { id, .. }
+            | Self::Compare { id, .. }
+            | Self::ReadRange { id, .. }
+            | Self::FetchPage { id, .. } => Some(Waiter::Sender(id)),
+            Self::Response { id, .. }
+            | Self::Listed { id, .. }
+            | Self::Compared { id, .. }
+            | Self::RangeRead { id, .. }
+            | Self::Page { id, .. } => Some(Waiter::Receiver(id)),
+            Self::Epoch(_) | Self::Policy(_) | Self::Dropped { .. } => None,
+        }
+    }
+
+    /// The partition of the largest entry in a write or a page.
+    pub fn largest_partition(&self) -> Option<&Key> {
+        let entries = match self {
+            Self::Write { write, .. } => return Some(&write.key),
+            Self::Compared { entries, .. } | Self::Page { page: Some(Page { entries, .. }), .. } => entries,
+            _ => return None,
+        };
+        entries.iter().max_by_key(|(_, value)| value.len()).map(|(at, _)| &at.key)
+    }
+
     /// Whether it is a request on a quorum table, whose replicas the sender has chosen by the cluster's metadata.
     pub fn depends_on_topology(&self) -> bool {
         match self {

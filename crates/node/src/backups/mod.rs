@@ -2,6 +2,7 @@
 //! explains them.
 
 mod changes;
+mod large_replies;
 mod load;
 mod pins;
 mod stopped;
@@ -28,16 +29,30 @@ const MALFORMED: &str = "the request is malformed, or from another version of ac
 /// Serves a request that starts with the prefix's kind, and calls `answer` once.
 pub(crate) fn relay(host: Option<Rc<Host>>, request: Vec<u8>, caller: Caller, answer: impl FnOnce(Vec<u8>) + 'static) {
     spawn_local(async move {
-        let reply = match host {
+        let reply = match &host {
             None => Err(STOPPING.to_owned()),
             Some(host) if !caller.is_operator => {
                 host.backend.view.security.audit_operation(&caller, "backup", Some(NOT_SUPERUSER));
                 Err(NOT_SUPERUSER.to_owned())
             }
-            Some(host) => admit(&host, request, &caller).await,
+            Some(host) => admit(host, request, &caller).await,
         };
-        answer(off_thread(move || Ok(cluster::encode(&[], &reply))).await.unwrap_or_default());
+        let encoded = off_thread(move || Ok(cluster::encode(&[], &reply))).await.unwrap_or_default();
+        match host.filter(|host| large_replies::is_too_large(&encoded, host.backend.view.config.client_port.output_max))
+        {
+            Some(host) => answer(cluster::encode(&[], &first_piece(&host, caller.connection, encoded).await)),
+            None => answer(encoded),
+        }
     });
+}
+
+/// Begins to send an encoded answer in pieces.
+async fn first_piece(host: &Host, connection: u64, encoded: Vec<u8>) -> Result<Reply, String> {
+    if *host.backend.view.cluster_version.borrow() < ClusterVersion::V4 {
+        return Err("a row exceeds 64 MiB or [client_port] output_max, which needs cluster version 4".to_owned());
+    }
+    let pieces = off_thread(move || Ok(backup::pieces::split(&encoded).collect())).await?;
+    host.backend.pins.large_replies.begin(connection, pieces)
 }
 
 /// Runs work that would hold up the node's thread.
@@ -58,6 +73,9 @@ async fn admit(host: &Rc<Host>, request: Vec<u8>, caller: &Caller) -> Result<Rep
         let whole = host.backend.pins.assembly.borrow_mut().add(piece)?;
         let Some(whole) = whole else { return Ok(Reply::Done) };
         request = decode(whole).await?;
+    }
+    if request == Request::NextPiece {
+        return host.backend.pins.large_replies.next(caller.connection);
     }
     let operation = operation_of(&request);
     let reply = serve(host, request).await;
@@ -115,7 +133,7 @@ async fn serve(host: &Rc<Host>, request: Request) -> Result<Reply, String> {
         Request::Install { schema, roles } => load::install(host, &schema, &roles).await.map(done),
         Request::Capture(is_on) => changes::capture(host, is_on).await.map(done),
         Request::Changes { from, roles } => changes::read(host, from, roles).await,
-        Request::Piece(_) => Err(MALFORMED.to_owned()),
+        Request::Piece(_) | Request::NextPiece => Err(MALFORMED.to_owned()),
     }
 }
 

@@ -47,6 +47,7 @@ pub(crate) struct Pins {
     /// Each request in progress holds a clone.
     pub(super) serving: Rc<()>,
     pub(super) assembly: RefCell<backup::pieces::Assembly>,
+    pub(super) large_replies: super::large_replies::LargeReplies,
 }
 
 impl Pins {

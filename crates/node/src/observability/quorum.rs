@@ -48,6 +48,7 @@ pub(super) fn add_samples(list: &mut List, service: &QuorumService) {
             "Token ranges that replicas read for this node's scans",
         ),
         ("accordd_quorum_refusals_total", counts.refusals, "Requests that this replica refused"),
+        ("accordd_quorum_dropped_messages_total", status.dropped, "Messages to and from peers that this node dropped"),
         (
             "accordd_quorum_conditional_writes_total",
             counts.conditional_writes,

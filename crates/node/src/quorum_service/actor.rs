@@ -222,7 +222,9 @@ impl QuorumActor {
             }
             _ if self.is_stopped => {}
             Job::Input(input) => return self.step(now, input),
-            Job::Message(_, epoch, message) if epoch < self.oldest_epoch && message.depends_on_topology() => {}
+            Job::Message(from, epoch, message) if epoch < self.oldest_epoch && message.depends_on_topology() => {
+                self.service.note_dropped(from, "that node has not learned of a move");
+            }
             Job::Message(from, _, message) => return self.step(now, Input::Message(from, message)),
             Job::Answer(number, outcome) => self.service.answer(number, outcome),
             Job::Perform(effect, sealed) => return self.perform(now, effect, sealed),
@@ -343,14 +345,7 @@ impl QuorumActor {
     fn perform(&mut self, now: Now, effect: Effect, sealed: Option<Sealed>) -> Result<(), String> {
         let slices = self.inboxes.slices;
         match effect {
-            Effect::Send(to, message) => {
-                self.buffer.clear();
-                message.encode(&mut self.buffer);
-                // A full link drops the message, like a lost packet.
-                for node in to.iter() {
-                    self.service.links.with(node, |link| link.send(&self.buffer));
-                }
-            }
+            Effect::Send(to, message) => self.service.send(&to, &message, &mut self.buffer),
             Effect::Answer(number, outcome) if slices.of_id(number) == self.slice => {
                 self.service.answer(number, outcome)
             }

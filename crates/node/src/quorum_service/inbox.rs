@@ -9,11 +9,15 @@ use quorum::message::Message;
 use quorum::{Counts, Effect, Evidence, Input, Outcome, Sealed, Slices, Verified};
 use row_store::JobResult;
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use tokio::sync::oneshot;
 
 /// A peer's message is dropped while this many bytes of them wait for a worker. All other jobs belong to a request that
 /// the client port or a state machine has admitted.
 const MESSAGE_BYTES_MAX: usize = 128 << 20;
+
+/// The limit for the notices of dropped messages, which come when the queue is full.
+const NOTICE_BYTES_MAX: usize = MESSAGE_BYTES_MAX + (16 << 20);
 
 /// What a message counts for besides its bytes.
 const MESSAGE_COST: usize = 256;
@@ -56,16 +60,18 @@ struct Inbox {
 pub(super) struct Inboxes {
     pub(super) slices: Slices,
     inboxes: Vec<Inbox>,
+    dropped: AtomicU64,
 }
 
 impl Inboxes {
     pub(super) fn new(actors: Vec<Addr<QuorumActor>>) -> Self {
         let inbox = |actor| Inbox { queue: Mutex::default(), actor, counts: Mutex::default() };
-        Self { slices: Slices::new(actors.len()), inboxes: actors.into_iter().map(inbox).collect() }
+        let slices = Slices::new(actors.len());
+        Self { slices, inboxes: actors.into_iter().map(inbox).collect(), dropped: AtomicU64::new(0) }
     }
 
     pub(super) fn push(&self, slice: usize, job: Job) {
-        self.push_sized(slice, job, 0);
+        self.push_sized(slice, job, 0, usize::MAX);
     }
 
     /// Queues `input` for the slices that it concerns.
@@ -73,15 +79,21 @@ impl Inboxes {
         self.slices.distribute(input, |slice, input| self.push(slice, Job::Input(input)));
     }
 
-    /// Queues a message of `size` bytes, or drops it like a lost packet.
-    pub(super) fn deliver(&self, from: NodeId, epoch: Epoch, message: Message, size: usize) {
-        self.push_sized(self.slices.of_message(&message), Job::Message(from, epoch, message), size + MESSAGE_COST);
+    /// Queues a message of `size` bytes. Returns false if the queue is full.
+    pub(super) fn deliver(&self, from: NodeId, epoch: Epoch, message: Message, size: usize) -> bool {
+        let slice = self.slices.of_message(&message);
+        let limit = if matches!(message, Message::Dropped { .. }) { NOTICE_BYTES_MAX } else { MESSAGE_BYTES_MAX };
+        self.push_sized(slice, Job::Message(from, epoch, message), size + MESSAGE_COST, limit)
     }
 
-    fn push_sized(&self, slice: usize, job: Job, message_bytes: usize) {
+    /// Returns false if `limit` bytes of messages are waiting.
+    fn push_sized(&self, slice: usize, job: Job, message_bytes: usize, limit: usize) -> bool {
         let mut queue = lock(&self.inboxes[slice].queue);
-        if queue.is_closed || (message_bytes > 0 && queue.message_bytes >= MESSAGE_BYTES_MAX) {
-            return;
+        if queue.is_closed {
+            return true;
+        }
+        if queue.message_bytes >= limit {
+            return false;
         }
         queue.message_bytes += message_bytes;
         queue.jobs.push(job);
@@ -90,6 +102,16 @@ impl Inboxes {
         if is_first {
             self.wake(slice);
         }
+        true
+    }
+
+    pub(super) fn count_dropped(&self) {
+        self.dropped.fetch_add(1, Relaxed);
+    }
+
+    /// The messages to and from peers that the node has dropped.
+    pub(super) fn dropped(&self) -> u64 {
+        self.dropped.load(Relaxed)
     }
 
     /// Makes the actor of `slice` take a turn.

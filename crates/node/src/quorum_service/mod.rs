@@ -12,6 +12,7 @@
 mod actor;
 pub(crate) mod completeness;
 mod conditions;
+mod delivery;
 mod first;
 mod gather;
 mod inbox;
@@ -44,7 +45,6 @@ use cql_server::Caller;
 use cql_txn::Schema;
 use inbox::Inboxes;
 use protocol::{Micros, NodeId};
-use quorum::message::{Message, PREFIX};
 use quorum::{Counts, Culprit, Evidence, Input, Interceptor, NodeKeys, Outcome, Submission};
 use row_store::disk::RowStore;
 use rustc_hash::FxHashMap;
@@ -57,7 +57,6 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::task::spawn_local;
-use tracing::debug;
 
 /// What the service takes from the node's setup.
 pub(crate) struct QuorumSetup {
@@ -116,6 +115,8 @@ pub(crate) struct QuorumStatus {
     pub(crate) counts: Counts,
     /// The requests that each worker has served as a replica.
     pub(crate) served: Vec<u64>,
+    /// The messages to and from peers that the node has dropped.
+    pub(crate) dropped: u64,
     pub(crate) epoch: u64,
     pub(crate) repair: quorum::message::RepairProgress,
     merged_pages: u64,
@@ -159,6 +160,9 @@ pub(crate) struct QuorumService {
     /// The worker's slice.
     slice: usize,
     inboxes: Arc<Inboxes>,
+    /// How many of the peers' messages this worker has not handled, and how many rows were too large for it to send.
+    unhandled: Cell<u64>,
+    oversized: Cell<u64>,
     waiting: RefCell<FxHashMap<u64, Answered>>,
     last_number: Cell<u64>,
     /// The last time that a statement got on any worker, in microseconds.
@@ -252,18 +256,6 @@ impl QuorumService {
         self.policy_members.borrow().clone()
     }
 
-    /// Takes a message that a peer has sent in `epoch`, if it is of this service's kind.
-    pub(crate) fn takes(&self, from: NodeId, epoch: protocol::Epoch, bytes: &[u8]) -> bool {
-        if bytes.first() != PREFIX.first() {
-            return false;
-        }
-        match Message::decode(bytes) {
-            Some(message) => self.inboxes.deliver(from, epoch, message, bytes.len()),
-            None => debug!(peer = from.0, "dropped a malformed message about a quorum table"),
-        }
-        true
-    }
-
     /// Calls `answer` once on this worker with the outcome, unless the node stops first.
     fn submit(&self, submission: Submission, answer: impl FnOnce(Outcome) + 'static) {
         self.last_number.set(self.inboxes.slices.next_id(self.slice, self.last_number.get()));
@@ -290,7 +282,7 @@ impl QuorumService {
 
     pub(crate) fn status(&self) -> QuorumStatus {
         let caught = self.evidence.borrow().iter().map(|(culprit, records)| (*culprit, records.len() as u64)).collect();
-        let mut status = QuorumStatus { caught, ..self.status.borrow().clone() };
+        let mut status = QuorumStatus { caught, dropped: self.inboxes.dropped(), ..self.status.borrow().clone() };
         for counts in self.inboxes.counts() {
             status.counts.add(&counts);
             status.served.push(counts.served);

@@ -15,9 +15,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 use tokio::sync::Notify;
 use tokio::task::{spawn_blocking, spawn_local};
+use tracing::warn;
 
 /// Writes are refused while this many bytes wait for the journal.
 const UNWRITTEN_MAX: usize = 64 << 20;
+
+/// The buffer of a larger record is freed once that is in the batch.
+const BUFFER_KEPT_MAX: usize = 1 << 20;
 
 /// The most reads that wait for the disk, and the most that one thread runs in sequence.
 const JOBS_MAX: usize = 8192;
@@ -42,6 +46,8 @@ pub(super) struct Part {
     buffer: Vec<u8>,
     /// How large the batch may grow in this turn. Finding out takes a lock that all workers share.
     batch_max: Option<usize>,
+    /// The writes that were too large for the journal.
+    oversized: u64,
     unsynced: SyncQueue<Input>,
     /// Notified after each turn that leaves results in `unsynced`.
     waits: Rc<Notify>,
@@ -98,6 +104,7 @@ impl Part {
             backlog,
             buffer: Vec::new(),
             batch_max: None,
+            oversized: 0,
             unsynced: SyncQueue::default(),
             waits,
             new_jobs: Vec::new(),
@@ -131,14 +138,35 @@ impl Part {
             let has_space = log.capacity() == Capacity::Ample && buffers.shortage().is_none();
             if has_space { UNWRITTEN_MAX.saturating_sub(log.pending_bytes()) / self.inboxes.slices.count() } else { 0 }
         });
+        if self.batch.size() >= batch_max {
+            return false;
+        }
         self.buffer.clear();
         quorum::encode(&(key, entries), &mut self.buffer);
-        let is_added = self.batch.size() < batch_max
-            && self.batch.push(Kind::ENTRIES, RECORD_VERSION, 0, &[0; 20], &self.buffer).is_ok();
+        let size = self.buffer.len();
+        let is_added = self.batch.push(Kind::ENTRIES, RECORD_VERSION, 0, &[0; 20], &self.buffer).is_ok();
+        if self.buffer.capacity() > BUFFER_KEPT_MAX {
+            self.buffer = Vec::new();
+        }
         if is_added {
             self.unsynced.on_write(key.routing.token, Input::Done(ticket, Done::Stored));
+        } else {
+            self.log_oversized(key, size);
         }
         is_added
+    }
+
+    /// Logs only at powers of two, because a refill tries again and again.
+    fn log_oversized(&mut self, key: &Key, size: usize) {
+        self.oversized += 1;
+        if self.oversized.is_power_of_two() {
+            warn!(
+                table = key.table.0,
+                "refused a write of {size} bytes to the partition with the token {}: a row may have 256 MiB, and a \
+                 quarter of [journal] max_bytes",
+                key.routing.token.0
+            );
+        }
     }
 
     pub(super) fn read(&mut self, ticket: u64, key: Key, query: Bytes, at: Hlc) -> Result<(), String> {

@@ -52,6 +52,8 @@ struct SideThread {
     inboxes: Arc<Inboxes>,
     stored_bytes: Arc<AtomicU64>,
     queued_bytes: Arc<AtomicU64>,
+    /// The hints and records of evidence for which there was no space.
+    dropped: Arc<AtomicU64>,
 }
 
 pub(super) struct SideStore {
@@ -65,9 +67,9 @@ impl SideStore {
         let dir = setup.data_dir.join("hints");
         let probe = setup.probe.clone();
         let hints_max = setup.config.quorum.hints_max;
-        let (stored_bytes, queued_bytes) = Default::default();
+        let (stored_bytes, queued_bytes, dropped) = Default::default();
         let mut store = Self {
-            side_thread: SideThread { dir, probe, hints_max, inboxes, stored_bytes, queued_bytes },
+            side_thread: SideThread { dir, probe, hints_max, inboxes, stored_bytes, queued_bytes, dropped },
             thread: None,
         };
         if store.side_thread.dir.exists() {
@@ -98,6 +100,8 @@ impl SideStore {
         if self.side_thread.queued_bytes.load(Relaxed) < QUEUED_MAX {
             self.side_thread.queued_bytes.fetch_add(bytes as u64, Relaxed);
             let _ = self.started().send(request);
+        } else {
+            self.side_thread.note_dropped("the disk does not keep up");
         }
     }
 
@@ -202,6 +206,14 @@ impl SideThread {
         }
     }
 
+    /// Logs only at powers of two, because every write to a node that is down may come here.
+    fn note_dropped(&self, why: &str) {
+        let count = self.dropped.fetch_add(1, Relaxed) + 1;
+        if count.is_power_of_two() {
+            warn!(count, "a hint is not stored, because {why}; `accordd repair` makes up for lost hints");
+        }
+    }
+
     fn tell(&self, job: Job) {
         self.inboxes.push(0, job);
     }
@@ -241,7 +253,9 @@ impl SideThread {
     fn serve(&self, Trees { db, hints, evidence }: &Trees, request: Request) -> sled::Result<Vec<(u64, Bytes)>> {
         let mut loaded = Vec::new();
         match request {
-            Request::SaveHint(_, hint) if self.stored_bytes.load(Relaxed) + hint.len() as u64 > self.hints_max => {}
+            Request::SaveHint(_, hint) if self.stored_bytes.load(Relaxed) + hint.len() as u64 > self.hints_max => {
+                self.note_dropped("the hints have reached [quorum] hints_max");
+            }
             Request::SaveHint(to, hint) => {
                 self.stored_bytes.fetch_add(hint.len() as u64, Relaxed);
                 hints.insert(hint_key(to, db.generate_id()?), hint)?;

@@ -117,6 +117,8 @@ impl QuorumWorker {
             links,
             slice: self.slice,
             inboxes,
+            unhandled: Cell::new(0),
+            oversized: Cell::new(0),
             waiting: RefCell::default(),
             last_number: Cell::new(0),
             last_time,

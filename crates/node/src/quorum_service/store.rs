@@ -135,7 +135,13 @@ impl Stores {
         let QuorumSetup { config, owner, .. } = &self.setup;
         let memory = config.quorum_rows().memory();
         let journal_dir = dir.join("journal");
-        let options = config.journal_options(*owner, crate::entropy::number().map_err(text)?);
+        let mut options = config.journal_options(*owner, crate::entropy::number().map_err(text)?);
+        // A row that a repair or a restore brings is one record, so that a crash leaves all of it or none. It must leave
+        // the journal the space to go on, and each slice may append one after it has found the queue short.
+        let share = usize::try_from(options.max_bytes / 4).unwrap_or(usize::MAX);
+        options.oversized_max = options.oversized_max.max(transport::MESSAGE_MAX.min(share));
+        let appended_at_once = self.slices.count().saturating_mul(options.oversized_max);
+        options.pending_max = options.pending_max.saturating_add(appended_at_once);
         let row_options = RowOptions { block_cache_bytes: memory.block_cache, ..config.row_options(dir, *owner) };
         journal::Disk::make_dir(&RealDisk, dir).map_err(text)?;
         let log = VerifiedLog::read(&journal_dir, &options, Arc::new(RealDisk)).map_err(text)?;

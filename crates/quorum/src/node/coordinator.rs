@@ -17,7 +17,7 @@ use protocol::message::{KeysListed, ListKeys};
 use protocol::{Bytes, Entry, Key, Micros, NodeId, NodeSet, invariant, paranoid};
 use quorum_protocol::Consistency;
 use quorum_protocol::codec::encoded;
-use quorum_protocol::message::{Message, Read, Reply, Response, Write};
+use quorum_protocol::message::{Cause, Message, Read, Reply, Response, Write};
 use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -54,6 +54,19 @@ pub(super) struct Listing {
     keys: KeysListed,
     /// The index query that reads the keys next.
     then: Option<Box<RangeRequest>>,
+}
+
+impl Listing {
+    /// Returns whether too few replicas remain.
+    fn on_dropped(&mut self, node: NodeId) -> bool {
+        if self.answered.contains(node) {
+            return false;
+        }
+        for (nodes, _) in &mut self.shards {
+            nodes.remove(node);
+        }
+        self.shards.iter().any(|(nodes, required)| nodes.len() < *required)
+    }
 }
 
 #[derive(Default)]
@@ -315,13 +328,33 @@ impl Coordinator {
         }
     }
 
+    /// Stops waiting for a replica whose reply will not come.
+    pub(super) fn on_dropped(&mut self, context: &mut Context, (from, id): Origin, cause: Cause) {
+        self.pages.on_dropped(context, (from, id), cause);
+        self.on_range_read(context, (from, id), None);
+        if self.checking.contains(&(id, from)) {
+            return;
+        }
+        let (is_ready, is_hopeless) = match self.operations.get_mut(&id) {
+            Some(Operation::Write(writing)) => (writing.on_dropped(from, cause), false),
+            Some(Operation::Read(reading)) => (reading.on_dropped(from, cause), false),
+            Some(Operation::SharedRead(relaying)) => (relaying.on_dropped(from), false),
+            Some(Operation::List(listing)) => (false, listing.on_dropped(from)),
+            None => return,
+        };
+        self.avoid(context, from);
+        if is_ready || is_hopeless {
+            self.advance(context, id, is_hopeless);
+        }
+    }
+
     fn advance(&mut self, context: &mut Context, id: u64, is_late: bool) {
         match self.operations.remove(&id) {
             Some(Operation::Write(writing)) => self.advance_write(context, id, writing, is_late),
             Some(Operation::Read(reading)) => self.advance_read(context, id, reading, is_late),
             Some(Operation::SharedRead(relaying)) => self.advance_shared(context, id, relaying, is_late),
             Some(Operation::List(Listing { ticket, shards, answered, .. })) => {
-                invariant!(is_late, "a listing fails only at its deadline");
+                invariant!(is_late, "a listing fails only once it cannot succeed");
                 let counts = shards.iter().map(|(nodes, required)| (nodes.count_in(&answered), *required));
                 let (received, required) =
                     counts.filter(|(received, required)| received < required).min().unwrap_or_default();

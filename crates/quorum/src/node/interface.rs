@@ -235,7 +235,7 @@ pub struct Evidence {
 /// Something for the host to do. It must answer each ticket with one [`Input::Done`].
 #[derive(Debug)]
 pub enum Effect {
-    /// Send a message to other nodes. It may be lost.
+    /// Send a message to other nodes. It may be lost. A host that drops it must tell its [`Message::waiter`].
     Send(NodeSet, Message),
     /// Answer the submission with this number.
     Answer(u64, Outcome),

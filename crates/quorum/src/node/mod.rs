@@ -296,6 +296,10 @@ impl Node {
             Message::Policy(signed) => gossip.on_policy(context, Sender::Peer(from), &signed),
             Message::FetchPage { id, request } => replica.pages.serve(context, (from, id), request),
             Message::Page { id, page } => coordinator.pages.on_page(context, (from, id), page),
+            Message::Dropped { id, cause } => {
+                repair.on_dropped(context, (from, id), cause);
+                coordinator.on_dropped(context, (from, id), cause);
+            }
         }
         for (node, interval) in std::mem::take(&mut context.to_challenge) {
             if context.is_first() {

@@ -3,23 +3,37 @@
 use super::context::{Context, Origin};
 use super::coordinator::fail;
 use super::{Effect, Failure, Outcome};
-use protocol::{Micros, NodeSet};
+use protocol::{Micros, NodeSet, TableId};
 use quorum_protocol::format::Format;
 use quorum_protocol::merkle::Page;
-use quorum_protocol::message::{Message, PageRequest};
+use quorum_protocol::message::{Cause, Message, PageRequest, ROW_TOO_LARGE};
 use std::collections::BTreeMap;
+
+/// A page with an entry of this size may be late although its replica is well.
+const LARGE_ENTRY_BYTES: usize = 4 << 20;
+
+/// The longest wait for the pages of a table with such entries.
+const LARGE_TIMEOUT_MAX: Micros = Micros::from_secs(60);
 
 struct Collecting {
     ticket: u64,
     required: usize,
     waiting: NodeSet,
     merged: Page,
+    table: TableId,
+    began: Micros,
     deadline: Micros,
 }
 
-/// The collections in flight, by the id of their request. The copier has one at a time.
 #[derive(Default)]
-pub(super) struct Pages(BTreeMap<u64, Collecting>);
+pub(super) struct Pages {
+    /// By the id of their request. The copier has one at a time.
+    collections: BTreeMap<u64, Collecting>,
+    /// The id, the table and the start of the collections that have timed out within [`LARGE_TIMEOUT_MAX`].
+    expired: Vec<(u64, TableId, Micros)>,
+    /// The last table of which a large page has come too late, and how long its pages may take since.
+    large_timeout: Option<(TableId, Micros)>,
+}
 
 impl Collecting {
     fn fail(self, context: &mut Context) {
@@ -45,7 +59,7 @@ fn merge(mut one: Page, mut other: Page) -> Page {
 
 impl Pages {
     pub(super) fn is_busy(&self) -> bool {
-        !self.0.is_empty()
+        !self.collections.is_empty()
     }
 
     pub(super) fn collect(&mut self, context: &mut Context, ticket: u64, replicas: NodeSet, request: PageRequest) {
@@ -55,13 +69,36 @@ impl Pages {
             return fail(context, ticket, Failure::Unavailable { required, alive });
         }
         let id = context.next_id();
-        let deadline = context.now.mono + context.config.timeout;
+        let table = request.from.key.table;
+        let began = context.now.mono;
+        let large_timeout = self.large_timeout.filter(|(of, _)| *of == table).map(|(_, timeout)| timeout);
+        let deadline = began + context.config.timeout.max(large_timeout.unwrap_or_default());
         context.send(replicas.clone(), Message::FetchPage { id, request });
-        self.0.insert(id, Collecting { ticket, required, waiting: replicas, merged: Page::default(), deadline });
+        let merged = Page::default();
+        self.collections.insert(id, Collecting { ticket, required, waiting: replicas, merged, table, began, deadline });
+    }
+
+    /// Allows more time for a table whose rows take longer to send than a client may wait. No copy would succeed otherwise.
+    fn on_late_page(&mut self, context: &Context, id: u64, page: Option<Page>) {
+        let is_large = page.is_some_and(|page| page.entries.iter().any(|(_, value)| value.len() >= LARGE_ENTRY_BYTES));
+        if is_large && let Some((_, table, began)) = self.expired.iter().find(|(of, ..)| *of == id) {
+            let taken = context.now.mono - *began;
+            self.large_timeout = Some((*table, LARGE_TIMEOUT_MAX.min(taken + taken)));
+        }
+    }
+
+    pub(super) fn on_dropped(&mut self, context: &mut Context, (from, id): Origin, cause: Cause) {
+        let is_awaited = self.collections.get(&id).is_some_and(|collecting| collecting.waiting.contains(from));
+        if is_awaited && let Some(collecting) = self.collections.remove(&id) {
+            match cause {
+                Cause::Crowded => collecting.fail(context),
+                Cause::TooLarge => fail(context, collecting.ticket, Failure::Invalid(ROW_TOO_LARGE)),
+            }
+        }
     }
 
     pub(super) fn on_page(&mut self, context: &mut Context, (from, id): Origin, page: Option<Page>) {
-        let Some(mut collecting) = self.0.remove(&id) else { return };
+        let Some(mut collecting) = self.collections.remove(&id) else { return self.on_late_page(context, id, page) };
         if collecting.waiting.contains(from) {
             let Some(page) = page else { return collecting.fail(context) };
             collecting.waiting.remove(from);
@@ -70,16 +107,18 @@ impl Pages {
         if collecting.waiting.is_empty() {
             context.out.push(Effect::Answer(collecting.ticket, Outcome::Page(collecting.merged)));
         } else {
-            self.0.insert(id, collecting);
+            self.collections.insert(id, collecting);
         }
     }
 
     /// Stops waiting for replicas that are slow or have disconnected.
     pub(super) fn expire(&mut self, context: &mut Context) {
-        for (id, collecting) in std::mem::take(&mut self.0) {
+        self.expired.retain(|(.., began)| context.now.mono < *began + LARGE_TIMEOUT_MAX);
+        for (id, collecting) in std::mem::take(&mut self.collections) {
             if context.now.mono < collecting.deadline && collecting.waiting.iter().all(|node| context.is_live(node)) {
-                self.0.insert(id, collecting);
+                self.collections.insert(id, collecting);
             } else {
+                self.expired.push((id, collecting.table, collecting.began));
                 collecting.fail(context);
             }
         }

@@ -14,7 +14,8 @@ use cql_txn::Storage;
 use protocol::message::EntryPosition;
 use protocol::{Bytes, Entry, HEADER, NodeId, NodeSet, Span, invariant};
 use quorum_protocol::hardened::screen::{Judge, Merger, Screened, agreed, answer_of};
-use quorum_protocol::hardened::{Mode, Resolver};
+use quorum_protocol::hardened::{Mode, Resolver, faults_tolerated};
+use quorum_protocol::message::{ANSWER_TOO_LARGE, Cause, ROW_TOO_LARGE};
 use quorum_protocol::message::{Digest, Form, Interval, Message, Read, Reply, Response, Status, Write};
 use quorum_protocol::query::{Answer, Query, point};
 
@@ -36,6 +37,8 @@ pub(super) struct Reading {
     round: Round,
     waiting: NodeSet,
     responses: Vec<Response>,
+    /// The replicas whose answers are too large to be passed on.
+    oversized: NodeSet,
     /// The digests of the first round, if they differed.
     differing: Vec<(NodeId, Digest)>,
     /// Whether the round has taken so long that it does not wait for replicas beyond those needed.
@@ -56,6 +59,7 @@ impl Reading {
             round: Round::Digests,
             waiting: NodeSet::new(),
             responses: Vec::new(),
+            oversized: NodeSet::new(),
             differing: Vec::new(),
             is_speculating: false,
             is_monotonic: false,
@@ -111,9 +115,28 @@ impl Reading {
             );
         } else if (!self.is_hardened() || response.is_small()) && is_counted {
             self.responses.push(response);
+        } else if self.is_hardened() && response.has_too_much_data() {
+            self.oversized.insert(node);
         }
         invariant!(self.responses.len() + self.waiting.len() <= self.replicas.len(), "a replica answers a round once");
         self.waiting.is_empty() || self.responses.len() >= self.needed
+    }
+
+    /// Like [`Self::take`], for a replica whose response will not come.
+    pub(super) fn on_dropped(&mut self, node: NodeId, cause: Cause) -> bool {
+        if !self.waiting.remove(node) {
+            return false;
+        }
+        if cause == Cause::TooLarge {
+            self.oversized.insert(node);
+        }
+        self.waiting.is_empty()
+    }
+
+    /// Whether a read that has too few answers fails because of their size. Some replicas of a hardened table may lie.
+    fn is_too_large(&self) -> bool {
+        let liars = if self.is_hardened() { faults_tolerated(self.replicas.len()) } else { 0 };
+        self.oversized.len() > liars
     }
 
     /// The quorums that must still get `answer` if only `holders` have it. During a move, later reads may ask other
@@ -311,8 +334,15 @@ impl Coordinator {
                 reading.differing.clear();
                 self.ask_all(context, reading, Round::Resolved);
             }
+            _ if reading.read.auth.is_some() && reading.is_too_large() => {
+                reply(context, ticket, &Reply::Refused(ANSWER_TOO_LARGE.to_owned()))
+            }
             _ if reading.read.auth.is_some() => reply(context, ticket, &Reply::Responses(reading.responses)),
             _ if !is_over => self.keep(id, Operation::Read(reading)),
+            _ if reading.is_too_large() => {
+                let why = if reading.is_hardened() { ANSWER_TOO_LARGE } else { ROW_TOO_LARGE };
+                fail(context, ticket, Failure::Invalid(why))
+            }
             _ => fail(context, ticket, Failure::Timeout { required: reading.needed, received: usable }),
         }
     }

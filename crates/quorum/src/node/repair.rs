@@ -14,7 +14,7 @@ use protocol::{Key, Micros, NodeId, Range, StreamPace, TableId, Token, invariant
 use quorum_protocol::format::Format;
 use quorum_protocol::hardened::{Mode, Policy, faults_tolerated, is_in_scope};
 use quorum_protocol::merkle::{LEAVES, Page, PageEntry};
-use quorum_protocol::message::{Digest, Interval, Message, RepairProgress, Source};
+use quorum_protocol::message::{Cause, Digest, Interval, Message, RepairProgress, Source};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
@@ -212,6 +212,10 @@ impl Repair {
 
     fn start_next(&mut self, context: &mut Context) {
         let mut work = if self.is_running() { Vec::new() } else { context.review() };
+        // The peers' clocks may be corrected before the next move.
+        if context.refill_wait.is_none() && context.move_wait.is_none() {
+            self.peer_times = PeerTimes::default();
+        }
         if !work.is_empty() {
             // Peers take turns, so that one which stalls does not hold up the others.
             let Comparison { peer, name, first, fill } = work.swap_remove(self.turn % work.len());
@@ -377,6 +381,18 @@ impl Repair {
         self.sessions.remove(&id);
         self.start_next(context);
         false
+    }
+
+    /// Ends a comparison whose page is too large. After any other loss, the request is repeated.
+    pub(super) fn on_dropped(&mut self, context: &mut Context, (from, id): Origin, cause: Cause) {
+        let is_awaited = self.sessions.get(&id).is_some_and(|session| session.peer == from && session.is_asking);
+        if cause == Cause::TooLarge
+            && is_awaited
+            && let Some(session) = self.sessions.remove(&id)
+        {
+            self.note_failure(context, &session, "the node has a row that is too large to send; its log names the row");
+            self.start_next(context);
+        }
     }
 
     /// Handles a page that [`Self::takes_page`] has accepted.

@@ -2,7 +2,7 @@
 
 use super::context::Context;
 use super::coordinator::{Coordinator, Operation, reply};
-use protocol::NodeSet;
+use protocol::{NodeId, NodeSet};
 use quorum_protocol::hardened::SHARED_READS_MAX;
 use quorum_protocol::message::{Form, MALFORMED, Message, Reply, Response, SharedRead, Status};
 
@@ -33,6 +33,11 @@ impl Relaying {
             self.responses.push(response);
         }
         self.waiting.is_empty() || self.is_served()
+    }
+
+    /// Like [`Self::take`], for a replica whose response will not come.
+    pub(super) fn on_dropped(&mut self, node: NodeId) -> bool {
+        self.waiting.remove(node) && self.waiting.is_empty()
     }
 
     fn is_served(&self) -> bool {

@@ -99,7 +99,7 @@ impl Slices {
             Message::Write { write, .. } => self.of_key(&write.key),
             Message::Read { read, .. } => self.of_key(&read.key),
             Message::SharedRead { read, .. } => self.of_shared(read),
-            Message::Response { id, .. } => self.of_id(*id),
+            Message::Response { id, .. } | Message::Dropped { id, .. } => self.of_id(*id),
             _ => 0,
         }
     }

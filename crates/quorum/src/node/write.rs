@@ -6,9 +6,10 @@ use super::context::Context;
 use super::coordinator::{Coordinator, Operation, fail, reply};
 use super::quorums::{Quorums, Shortfall};
 use super::{Effect, Failure, Outcome};
+use cql_txn::Storage;
 use protocol::{NodeId, NodeSet, invariant, paranoid};
 use quorum_protocol::hardened::Mutant;
-use quorum_protocol::message::{Message, Reply, Response, Status, Write};
+use quorum_protocol::message::{Cause, Message, ROW_TOO_LARGE, Reply, Response, Status, Write};
 
 /// Who waits for a write.
 pub(super) enum Then {
@@ -30,6 +31,10 @@ pub(super) struct Writing {
     stored: NodeSet,
     /// The replicas that neither have the write nor have refused it for good.
     missing: NodeSet,
+    /// Those of them for which a full queue has dropped the write or its acknowledgement.
+    crowded: NodeSet,
+    /// Whether it is too large for the link to some replica.
+    is_too_large: bool,
     /// Whether the missing replicas get a hint.
     is_hinted: bool,
     then: Then,
@@ -70,6 +75,39 @@ impl Writing {
         }
         self.waiting.is_empty() || !matches!(self.then, Then::Nothing) && self.is_acknowledged()
     }
+
+    /// Like [`Self::take`], for a replica whose response will not come.
+    pub(super) fn on_dropped(&mut self, node: NodeId, cause: Cause) -> bool {
+        if !self.waiting.remove(node) {
+            return false;
+        }
+        match cause {
+            Cause::Crowded => {
+                self.crowded.insert(node);
+            }
+            Cause::TooLarge => {
+                // A hint would be as large, and would hold up the later ones.
+                self.missing.remove(node);
+                self.is_too_large = true;
+            }
+        }
+        self.waiting.is_empty()
+    }
+
+    /// The replicas that get a hint once the write is over.
+    fn hinted(&self) -> NodeSet {
+        if !self.is_hinted {
+            NodeSet::new()
+        } else if !self.stored.is_empty() {
+            self.missing.clone()
+        } else if Storage::is_hardened(self.write.key.table) {
+            // What no replica has accepted may be an unauthenticated client's junk.
+            NodeSet::new()
+        } else {
+            // The others may be refusing it because its client has to write through Accord instead.
+            self.crowded.clone()
+        }
+    }
 }
 
 impl Coordinator {
@@ -78,9 +116,18 @@ impl Coordinator {
         let waiting: NodeSet = quorums.replicas.iter().filter(|node| context.is_live(*node)).collect();
         context.send(waiting.clone(), Message::Write { id, write: write.clone() });
         let is_hinted = !write.is_relayed && !matches!(then, Then::Hint(..));
-        let stored = NodeSet::new();
-        let missing = quorums.replicas.clone();
-        self.advance_write(context, id, Writing { write, quorums, waiting, stored, missing, is_hinted, then }, false);
+        let writing = Writing {
+            write,
+            waiting,
+            stored: NodeSet::new(),
+            missing: quorums.replicas.clone(),
+            crowded: NodeSet::new(),
+            is_too_large: false,
+            quorums,
+            is_hinted,
+            then,
+        };
+        self.advance_write(context, id, writing, false);
     }
 
     /// Answers a client. A move relies on the write having the quorums of the shard as it is at this moment.
@@ -97,6 +144,10 @@ impl Coordinator {
         match renewed {
             Some(quorums) if !is_late => {
                 self.write(context, writing.write.clone(), quorums, Then::Answer(ticket, outcome))
+            }
+            // The client of a write must learn that some replicas may have it. That of a read need not.
+            None if writing.is_too_large && writing.write.is_relayed => {
+                fail(context, ticket, Failure::Invalid(ROW_TOO_LARGE))
             }
             None if writing.quorums.has_majorities(stored) => {
                 fail(context, ticket, Failure::BelowLevel { required, received: found })
@@ -140,11 +191,8 @@ impl Coordinator {
         if !is_over {
             return self.keep(id, Operation::Write(writing));
         }
-        // What no replica has accepted may be an unauthenticated client's junk.
-        if writing.is_hinted && !writing.stored.is_empty() {
-            for node in writing.missing.iter() {
-                self.hints.save(context, node, &writing.write);
-            }
+        for node in writing.hinted().iter() {
+            self.hints.save(context, node, &writing.write);
         }
     }
 }

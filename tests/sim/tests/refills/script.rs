@@ -1,13 +1,14 @@
-//! Nodes whose messages arrive at once, unless the test holds them back. They store no hints.
+//! Nodes whose messages arrive at once, unless the test holds them back or drops them. By default they store no hints.
 
 use cql_txn::by_timestamp::{CellChange, PartitionChange};
 use protocol::message::EntryPosition;
-use protocol::{Bytes, Epoch, Key, Micros, NodeId, NodeSet, Now, Range, Replicas, Shard, ShardMap, Topology};
+use protocol::{Bytes, Epoch, Key, Micros, NodeId, NodeSet, Now, Range, Replicas, Shard, ShardMap, Token, Topology};
 use quorum::hardened::{Mutant, Operation, Options, Progress, Verifier};
-use quorum::message::{Interval, Message};
+use quorum::message::{Cause, Interval, Message, Waiter};
+use quorum::mode_change::PageRequest;
 use quorum::{Config, Consistency, Done, Effect, Input, Node, Outcome, Query, Submission};
 use sim::hardened::{Setup, Store};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 const NODES: u32 = 4;
@@ -24,6 +25,12 @@ pub(super) struct Host {
     pub(super) doubtful: Vec<String>,
     /// How far its wall clock is behind.
     pub(super) lag: Micros,
+    /// It counts from the next start.
+    pub(super) hint_window: Micros,
+    /// By target and number.
+    pub(super) hints: BTreeMap<(NodeId, u64), Bytes>,
+    /// Whether it refuses all writes.
+    pub(super) is_full: bool,
 }
 
 pub(super) struct Script {
@@ -40,6 +47,8 @@ pub(super) struct Script {
     /// The messages to these nodes are held back.
     pub(super) slow: NodeSet,
     held: Vec<(NodeId, Input)>,
+    /// Why the links drop a message, if they do.
+    pub(super) drops: fn(&Message) -> Option<Cause>,
     /// The outcome of the last submission.
     pub(super) outcome: Option<Outcome>,
     client: Verifier,
@@ -63,6 +72,15 @@ fn change() -> PartitionChange {
     change
 }
 
+/// The node that learns of a message, and what it gets.
+fn arrival(from: NodeId, to: NodeId, message: &Message, dropped: Option<Cause>) -> Option<(NodeId, Input)> {
+    let Some(cause) = dropped else { return Some((to, Input::Message(from, message.clone()))) };
+    Some(match message.waiter()? {
+        Waiter::Sender(id) => (from, Input::Message(to, Message::Dropped { id, cause })),
+        Waiter::Receiver(id) => (to, Input::Message(from, Message::Dropped { id, cause })),
+    })
+}
+
 impl Script {
     /// Four nodes, which all have the hardened table. The quorum table is on the `replicas`.
     pub(super) fn new(replicas: &[u32], mutant: Option<Mutant>) -> Self {
@@ -79,6 +97,7 @@ impl Script {
             time: Micros(0),
             slow: NodeSet::new(),
             held: Vec::new(),
+            drops: |_| None,
             outcome: None,
             nonce: 0,
         };
@@ -104,7 +123,7 @@ impl Script {
         let host = &self.hosts[id as usize];
         let config = Config {
             topology: self.topology(),
-            hint_window: Micros(0),
+            hint_window: host.hint_window,
             first_id: self.time.0 << 16,
             is_incomplete: host.is_incomplete,
             ..self.setup.config(NodeId(id))
@@ -159,6 +178,7 @@ impl Script {
             for effect in effects {
                 let mut done = |ticket, done| inputs.push_back((id, Input::Done(ticket, done)));
                 match effect {
+                    Effect::Write(ticket, ..) if host.is_full => done(ticket, Done::Refused),
                     Effect::Write(ticket, key, entries) => {
                         host.store.write(&key, &entries);
                         done(ticket, Done::Stored);
@@ -169,7 +189,7 @@ impl Script {
                     }
                     Effect::Audit(ticket, audit) => done(ticket, Done::Audited(audit.run())),
                     Effect::Send(to, message) => {
-                        inputs.extend(to.iter().map(|to| (to, Input::Message(id, message.clone()))))
+                        inputs.extend(to.iter().filter_map(|to| arrival(id, to, &message, (self.drops)(&message))))
                     }
                     Effect::Answer(_, outcome) => self.outcome = Some(outcome),
                     Effect::Retain { is_hardened, kept } => host.store.retain(is_hardened, &kept),
@@ -178,7 +198,18 @@ impl Script {
                         host.is_incomplete[usize::from(is_hardened)] = false;
                         host.doubtful.extend(doubtful);
                     }
-                    Effect::LoadHints(_) => {}
+                    Effect::SaveHint(to, hint) => {
+                        let number = host.hints.keys().map(|(_, number)| number + 1).max().unwrap_or(0);
+                        host.hints.insert((to, number), hint.into());
+                    }
+                    Effect::LoadHints(to) => {
+                        let hints = host.hints.range((to, 0)..=(to, u64::MAX));
+                        let hints = hints.map(|((_, number), hint)| (*number, hint.clone())).collect();
+                        inputs.push_back((id, Input::Hints(to, hints)));
+                    }
+                    Effect::DropHints(to, numbers) => {
+                        host.hints.retain(|(target, number), _| *target != to || !numbers.contains(number))
+                    }
                     other => panic!("unexpected effect {other:?}"),
                 }
             }
@@ -202,7 +233,11 @@ impl Script {
 
     /// Lets ten seconds pass. The nodes in `paused` get no tick.
     pub(super) fn wait_without(&mut self, paused: &[u32]) {
-        for _ in 0..100 {
+        self.pass_tenths(100, paused);
+    }
+
+    pub(super) fn pass_tenths(&mut self, tenths: u32, paused: &[u32]) {
+        for _ in 0..tenths {
             self.time = self.time + Micros::from_millis(100);
             for id in (0..NODES).filter(|id| !paused.contains(id)) {
                 self.give(id, Input::Tick);
@@ -294,13 +329,28 @@ impl Script {
     }
 
     pub(super) fn write_at(&mut self, coordinator: u32, partition: u8, level: Consistency) -> bool {
-        let write = Submission::Write(self.key(partition), change().into_entries(), level);
-        self.submit(coordinator, write) == Some(Outcome::Written)
+        self.try_write(coordinator, partition, level) == Some(Outcome::Written)
+    }
+
+    /// The outcome of a write, if it has one at once.
+    pub(super) fn try_write(&mut self, coordinator: u32, partition: u8, level: Consistency) -> Option<Outcome> {
+        self.submit(coordinator, Submission::Write(self.key(partition), change().into_entries(), level))
+    }
+
+    pub(super) fn try_read(&mut self, coordinator: u32, partition: u8, level: Consistency) -> Option<Outcome> {
+        self.submit(coordinator, Submission::Read(self.key(partition), Query::of_name(ROW), level))
+    }
+
+    /// Asks all replicas for the first page of the quorum table, as a change of mode does.
+    pub(super) fn try_pages(&mut self, coordinator: u32) -> Option<Outcome> {
+        let from = EntryPosition::start_of(Key::with_token(GROUP, Token(i64::MIN), self.key(0).table, &[]));
+        let request = PageRequest { from, range: Range::whole(GROUP), reshaped: self.epoch, step: None };
+        self.submit(coordinator, Submission::Pages(self.shard.nodes().clone(), request))
     }
 
     /// Whether a read finds the row; `None` if it gives no result at once.
     pub(super) fn read(&mut self, coordinator: u32, partition: u8, level: Consistency) -> Option<bool> {
-        match self.submit(coordinator, Submission::Read(self.key(partition), Query::of_name(ROW), level))? {
+        match self.try_read(coordinator, partition, level)? {
             Outcome::Found(answer) => Some(!answer.entries.is_empty()),
             _ => None,
         }
@@ -351,12 +401,16 @@ impl Script {
         self.perform(operation) == Progress::Written
     }
 
-    pub(super) fn read_hardened(&mut self, partition: u8) -> Option<bool> {
+    pub(super) fn try_read_hardened(&mut self, partition: u8) -> Progress {
         let key = self.hardened_key(partition);
         let now = self.now();
         self.nonce += 1;
         let operation = self.client.read(now, &key, Query::of_name(ROW), [self.nonce; 16], false).unwrap();
-        match self.perform(operation) {
+        self.perform(operation)
+    }
+
+    pub(super) fn read_hardened(&mut self, partition: u8) -> Option<bool> {
+        match self.try_read_hardened(partition) {
             Progress::Found(answer, _) => Some(!answer.entries.is_empty()),
             _ => None,
         }
