@@ -9,8 +9,9 @@
 //!
 //! The lost process casts no more votes, so each answer is valid by itself, and the lowest of a node's answers counts.
 //!
-//! A fenced node is asked but not awaited, unless a shard of this node needs it. The replicas stopped waiting for it
-//! only after a long silence, and its coordinations have timed out or been recovered since.
+//! A fenced node is asked but not awaited, unless a shard of this node needs it. It may still run and coordinate, and
+//! hold a lost vote for an id ahead of all other clocks. A replica votes only for ids within the maximum skew of its
+//! clock, so that skew is added to the other answers until the fenced node has given its own.
 //!
 //! An earlier release answers `Close` with its clock and not with its reservation. The maximum skew is added to that.
 
@@ -144,7 +145,13 @@ impl Survey {
         if self.required.iter().any(|node| self.answers.get(&node).and_then(Answers::bound).is_none()) {
             return None;
         }
-        let bounds = self.answers.iter().filter_map(|(node, answers)| Some((*node, answers.bound()?)));
+        let mut fenced = self.config.topology.map().fenced.iter().filter(|node| *node != self.config.node);
+        let has_all_fenced = fenced.all(|node| self.answers.get(&node).and_then(Answers::bound).is_some());
+        let margin = if has_all_fenced { Micros(0) } else { self.config.max_clock_skew };
+        let bounds = self.answers.iter().filter_map(|(node, answers)| {
+            let unheard = Hlc(answers.issued?.0.saturating_add(margin.0));
+            Some((*node, answers.bound()?.max(unheard)))
+        });
         Some(bounds.max_by_key(|(_, bound)| *bound).unwrap_or((self.config.node, Hlc(1))))
     }
 
@@ -206,6 +213,7 @@ fn recorded_before(counts: &Settled, period: Micros) -> Hlc {
 mod tests {
     use super::*;
     use protocol::message::{Closed, Period};
+    use protocol::{Replicas, ShardMap};
 
     const SECOND: u64 = 1_000_000;
 
@@ -250,5 +258,19 @@ mod tests {
         answer(&mut survey, 2, ClusterVersion::V2, 50, &[]);
         answer(&mut survey, 3, ClusterVersion::V3, 102, &[]);
         assert_eq!(survey.bound(), Some((NodeId(2), Hlc(110 * SECOND + LEAD.0))));
+    }
+
+    #[test]
+    fn the_bound_covers_the_ids_of_a_fenced_node_that_does_not_answer() {
+        let mut survey = survey_of_node_1();
+        let fenced = NodeSet::from_iter([NodeId(3)]);
+        let replicas = Replicas { fenced: fenced.clone(), ..Replicas::of((1..=3).map(NodeId).collect()) };
+        let shards = vec![Shard::new(Range::whole(3), replicas)];
+        let map = ShardMap { fenced, shards, ..survey.config.topology.map().clone() };
+        survey.set_topology(Arc::new(Topology::new(map).unwrap()));
+        answer(&mut survey, 2, ClusterVersion::V3, 100, &[]);
+        assert_eq!(survey.bound(), Some((NodeId(2), Hlc(110 * SECOND))));
+        answer(&mut survey, 3, ClusterVersion::V3, 104, &[]);
+        assert_eq!(survey.bound(), Some((NodeId(3), Hlc(104 * SECOND))));
     }
 }
