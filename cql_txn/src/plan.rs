@@ -321,6 +321,11 @@ impl PlanWrite<'_> {
     pub(crate) fn expiry(&self, now: u64) -> Option<u64> {
         self.ttl.map(|ttl| if EXPIRIES.contains(&ttl) { u64::from(ttl) } else { now + u64::from(ttl) })
     }
+
+    /// The second of USING EXPIRY.
+    pub(crate) fn fixed_expiry(&self) -> Option<u32> {
+        self.ttl.filter(|ttl| EXPIRIES.contains(ttl))
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

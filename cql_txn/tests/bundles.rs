@@ -123,12 +123,57 @@ fn only_plans_of_cluster_version_3_join_and_only_plain_updates_share_keys() {
         ("DELETE FROM t WHERE p = 0 AND c = 0", Bundling::Apart),
         ("UPDATE t SET l += [1] WHERE p = 0 AND c = 0", Bundling::Apart),
         ("UPDATE t USING TIMESTAMP 1 SET v = 1 WHERE p = 0 AND c = 0", Bundling::Apart),
+        ("UPDATE t USING TTL 1 SET v = 1 WHERE p = 0 AND c = 0", Bundling::Shared),
+        ("UPDATE t USING EXPIRY 0 SET v = 1 WHERE p = 0 AND c = 0", Bundling::Shared),
+        ("UPDATE t USING EXPIRY 1700000000 SET v = 1 WHERE p = 0 AND c = 0", Bundling::Apart),
         ("DROP TABLE n", Bundling::Never),
     ] {
         world.version = ClusterVersion::V3;
         assert_eq!(CqlSemantics.bundling(&bind(&world, text).body), expected, "{text}");
         world.version = ClusterVersion::V2;
         assert_eq!(CqlSemantics.bundling(&bind(&world, text).body), Bundling::Never, "{text}");
+    }
+}
+
+/// Runs two statements on one partition as a coordinator does if they arrive together. Returns the second's result.
+fn run_together(world: &mut World, texts: [&str; 2]) -> TxnResult {
+    let members = texts.map(|text| bind(world, text));
+    if members.iter().any(|member| CqlSemantics.bundling(&member.body) != Bundling::Shared) {
+        world.run_bound(&members[0]).unwrap();
+        return world.run_bound(&members[1]).unwrap();
+    }
+    run_bundle(world, &members).remove(1).unwrap_or_else(|| world.run_bound(&members[1]).unwrap())
+}
+
+#[test]
+fn a_member_sees_the_expiry_and_the_times_of_an_earlier_write() {
+    const NOW: u64 = 1_700_000_000;
+    let row = "p = 0 AND c = 0";
+    let usings = [NOW - 3600, NOW, NOW + 1].map(|second| format!("EXPIRY {second}"));
+    let mut writes = Vec::new();
+    for using in usings.iter().map(String::as_str).chain(["TTL 1", "TTL 0"]) {
+        writes.push(format!("UPDATE t USING {using} SET v = 100 WHERE {row}"));
+        writes.push(format!("INSERT INTO t (p, c, v) VALUES (0, 0, 100) USING {using}"));
+        writes.push(format!("INSERT INTO t (p, c) VALUES (0, 0) USING {using}"));
+        writes.push(transaction(&format!("UPDATE t USING {using} SET v += 90 WHERE {row};")));
+    }
+    let readers = [
+        format!("UPDATE t SET v = v + 1 WHERE {row} IF v = 100"),
+        format!("UPDATE t SET w = 'w' WHERE {row} IF EXISTS"),
+        "INSERT INTO t (p, c, v) VALUES (0, 0, 5) IF NOT EXISTS".to_owned(),
+        transaction(&format!("SELECT c, v FROM t WHERE {row}; UPDATE t SET v += 1 WHERE {row};")),
+        transaction(&format!("SELECT ttl(v), writetime(v) FROM t WHERE {row}; UPDATE t SET w = 'w' WHERE {row};")),
+    ];
+    for write in &writes {
+        for reader in &readers {
+            let [mut together, mut alone] = [world(), world()];
+            together.wait(NOW);
+            alone.wait(NOW);
+            alone.ok(write);
+            assert_eq!(run_together(&mut together, [write, reader]), alone.ok(reader), "{write}; {reader}");
+            let all = "SELECT c, v, w, ttl(v) FROM t WHERE p = 0";
+            assert_eq!(together.rows_of(all), alone.rows_of(all), "{write}; {reader}");
+        }
     }
 }
 

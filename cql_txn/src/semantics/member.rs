@@ -1,6 +1,7 @@
 //! Plans as members of a [`protocol::bundle`]: which may join one, and how they see the writes of earlier members.
 //!
-//! [`read_after`] decides which members are deferred, so its rules are part of the format of a bundle.
+//! [`read_after`] decides which members are deferred, so its rules are part of the format of a bundle. Only the
+//! coordinator runs [`bundling`], which keeps apart the plans for which those rules would give a wrong result.
 
 use super::collect::is_whole_key;
 use super::slots::READ;
@@ -25,7 +26,7 @@ pub(super) fn bundling(body: &Blob) -> Bundling {
     }
 }
 
-/// Whether the plan reads and sets only whole values in single rows.
+/// Whether the plan reads and sets only whole values in single rows, and each value is live when it is written.
 fn can_share(plan: &Plan<'_>) -> bool {
     let table_of = |key: usize| &plan.tables[plan.steps.keys[key].table];
     let is_plain_read = |read: &Read<'_>| {
@@ -37,7 +38,10 @@ fn can_share(plan: &Plan<'_>) -> bool {
             && read.columns.iter().map(fetched_of).all(is_value)
     };
     let is_plain_write = |write: &PlanWrite<'_>| {
+        // `read_after` takes every written value for live. The execution time is not known yet, so any fixed expiry may
+        // have passed by then. A TTL ends after the execution time.
         matches!(write.kind, WriteKind::Update | WriteKind::Insert)
+            && write.fixed_expiry().is_none()
             && write.assignments.iter().all(|assigned| {
                 let column = &table_of(write.key).columns[assigned.column];
                 matches!(assigned.op, Op::Set | Op::Add | Op::Subtract)

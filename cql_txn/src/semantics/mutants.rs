@@ -47,7 +47,15 @@ impl Semantics for MutantSemantics {
     }
 
     fn bundling(&self, body: &Blob) -> Bundling {
-        CqlSemantics.bundling(body)
+        if self.0 != Mutant::MemberReadsExpired {
+            return CqlSemantics.bundling(body);
+        }
+        let without_expiries = self.mutated(body, |plan| {
+            for write in &mut plan.steps.writes {
+                write.ttl = None;
+            }
+        });
+        CqlSemantics.bundling(without_expiries.as_ref().unwrap_or(body))
     }
 
     fn read_after(&self, body: &Blob, key: &Key, data: &[u8], write: &[u8]) -> Option<Vec<u8>> {

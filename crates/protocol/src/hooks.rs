@@ -159,13 +159,15 @@ pub enum Mutant {
     MemberMissesWrite,
     /// Language: of two members of a bundle that write one cell, the first wins.
     FirstMemberWins,
+    /// Language: a member of a bundle sees a value that an earlier member has written with an expiry in the past.
+    MemberReadsExpired,
     /// A new index counts as built without the rows that were stored before it.
     IndexBuiltWithoutRows,
 }
 
 impl Mutant {
     /// Every mutant.
-    pub const ALL: [Self; 78] = [
+    pub const ALL: [Self; 79] = [
         Self::ApplyBeforeDependencies,
         Self::FastQuorumMinusOne,
         Self::RecoveryIgnoresFastRejects,
@@ -243,6 +245,7 @@ impl Mutant {
         Self::RequestIdIgnored,
         Self::MemberMissesWrite,
         Self::FirstMemberWins,
+        Self::MemberReadsExpired,
         Self::IndexBuiltWithoutRows,
     ];
 

@@ -132,7 +132,9 @@ impl Search {
             | Mutant::NullComparesTrue
             | Mutant::InsertWithoutLiveness
             | Mutant::LastStatementLost => (Swarm, None, 200, &["T-REPLAY"]),
-            Mutant::MemberMissesWrite | Mutant::FirstMemberWins => (Swarm, None, 5000, &["T-REPLAY"]),
+            Mutant::MemberMissesWrite | Mutant::FirstMemberWins | Mutant::MemberReadsExpired => {
+                (Swarm, None, 5000, &["T-REPLAY"])
+            }
             Mutant::RequestIdIgnored => (Swarm, None, 1000, &["T-REPLAY"]),
             Mutant::IndexBuiltWithoutRows => (Swarm, None, 1000, &["T-INDEX"]),
         };
@@ -180,6 +182,7 @@ impl Search {
                     | Mutant::BundledReadIgnoresDeps
                     | Mutant::MemberMissesWrite
                     | Mutant::FirstMemberWins
+                    | Mutant::MemberReadsExpired
             )),
             quorum_mutant: None,
             mutant: Some(mutant),
