@@ -70,7 +70,7 @@ impl FanIn {
         };
         let answers_apart = matches!(
             request.verb,
-            Verb::RecoverAwait(_) | Verb::CommitInvalidate(_) | Verb::Forget(_) | Verb::Missed(_)
+            Verb::RecoverAwait(_) | Verb::Split(_) | Verb::CommitInvalidate(_) | Verb::Forget(_) | Verb::Missed(_)
         );
         let ticket = if stores.len() <= 1 || answers_apart { SINGLE } else { self.open(stores.len()) };
         if let Some((last, others)) = stores.split_last() {

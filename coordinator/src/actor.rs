@@ -8,8 +8,8 @@ use crate::{CatchUpStatus, Coordinator, CoordinatorInput, CoordinatorSnapshot};
 use actix::{Actor, AsyncContext, Context, Handler, Message, MessageResult, SpawnHandle};
 use protocol::message::{ListKeys, Message as PeerMessage, RangeRead, Reply, ReplyVerb};
 use protocol::{
-    BatchNumber, Blob, Budget, ClientOutcome, Effect, Effects, Inbox, Key, Machine, Micros, NoHooks, NodeClock, NodeId,
-    NodeSet, NotApplied, Note, Now, Propagate, RequestId, Tell, TxnId, TxnKind, TxnTrace,
+    BatchNumber, Blob, Budget, ClientOutcome, ClusterVersion, Effect, Effects, Inbox, Key, Machine, Micros, NoHooks,
+    NodeClock, NodeId, NodeSet, NotApplied, Note, Now, Propagate, RequestId, Tell, TxnId, TxnKind, TxnTrace,
 };
 use rustc_hash::FxHashMap;
 use std::cell::RefCell;
@@ -158,6 +158,8 @@ pub struct CoordinatorCallbacks {
     pub output: Box<dyn Fn(Output)>,
     /// Reads the clocks.
     pub now: Rc<dyn Fn() -> Now>,
+    /// Reads the active cluster version.
+    pub version: Box<dyn Fn() -> ClusterVersion>,
     /// Receives events for metrics.
     pub note: Rc<dyn Fn(Note)>,
     /// Called after each turn with the remaining admission capacity, and the error for requests beyond it.
@@ -206,6 +208,9 @@ impl CoordinatorActor {
         let mut effects = std::mem::take(&mut self.effects);
         effects.restart(BatchNumber::default());
         let now = (self.callbacks.now)();
+        if self.machine.version() < ClusterVersion::LATEST {
+            self.machine.raise_version((self.callbacks.version)());
+        }
         self.machine.turn(now, &self.clock, inbox, &mut effects);
         for effect in effects.drain() {
             self.perform(effect);

@@ -60,7 +60,8 @@ impl QuietFrontier {
             self.frontier.retain(|(id, at)| !(*id < passed.0 && *at < passed.1));
         }
         // A write covers only lower ids, so no earlier write covers this entry.
-        self.frontier.push(passed);
+        // A bundle that is applied early and not durable must stay among the deps, and no write covers the highest time.
+        self.frontier.push(if entry.is_durable { passed } else { (entry.id, Timestamp::MAX) });
     }
 }
 
@@ -132,4 +133,31 @@ fn count(backlog: &mut Backlog, id: TxnId, unapplied: TxnId) {
     backlog.count += 1;
     backlog.max_age = backlog.max_age.max(age);
     backlog.sum_age = backlog.sum_age.saturating_add(age);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use protocol::{Epoch, NodeId, TxnShape};
+
+    fn id(hlc: u64) -> TxnId {
+        TxnId::new(Epoch(1), Hlc(hlc), NodeId(1), TxnShape::default())
+    }
+
+    #[test]
+    fn bundle_that_is_applied_early_stays_a_dependency_until_it_is_durable_and_slows_no_vote() {
+        let applied = |hlc| Entry { status: EntryStatus::Applied, is_durable: true, ..Entry::transitive(id(hlc)) };
+        let mut cfk = CommandsForKey::default();
+        cfk.update(Entry { is_durable: false, is_applied_early: true, ..applied(1) }, |_| false);
+        for hlc in 2..100 {
+            cfk.update(applied(hlc), |_| false);
+        }
+        let next = |cfk: &CommandsForKey| cfk.conflicts(id(100), id(100).as_timestamp(), true);
+        let with_bundle = Conflicts { deps: DepSet::stable([id(1), id(99)]), backlog: None };
+        assert_eq!((next(&cfk), cfk.active_len()), (with_bundle.clone(), 0));
+        assert_eq!(cfk.collect_below(Hlc(50)).len(), 48);
+        assert_eq!(next(&cfk), with_bundle);
+        cfk.update(applied(1), |_| false);
+        assert_eq!(next(&cfk).deps, DepSet::stable([id(99)]));
+    }
 }

@@ -75,6 +75,8 @@ pub struct Entry {
     pub deps: Option<DepSet>,
     /// Whether this replica's vote was a soft reject. Not persisted.
     pub is_soft_rejected: bool,
+    /// Whether this is a bundle that is applied at this key, and not yet at all keys of the store.
+    pub is_applied_early: bool,
 }
 
 impl Entry {
@@ -86,17 +88,20 @@ impl Entry {
             at: id.as_timestamp(),
             deps: None,
             is_soft_rejected: false,
+            is_applied_early: false,
         }
     }
 
     /// The projection of `command` onto `key`.
     pub fn project(id: TxnId, command: &Command, key: &Key) -> Self {
-        Self::with_deps(id, command, command.deps().at(key))
+        Self::with_deps(id, command, key, command.deps().at(key))
     }
 
-    /// The projection of `command` onto a key at which it has `deps`.
-    pub(crate) fn with_deps(id: TxnId, command: &Command, deps: Option<&DepSet>) -> Self {
+    /// The projection of `command` onto a `key` at which it has `deps`.
+    pub(crate) fn with_deps(id: TxnId, command: &Command, key: &Key, deps: Option<&DepSet>) -> Self {
+        let is_applied_early = command.is_applied_early(key) && !command.status().is_terminal();
         let status = match command.status() {
+            _ if is_applied_early => EntryStatus::Applied,
             Status::NotDefined => EntryStatus::Transitive,
             Status::PreAccepted if command.deps_known() == DepsKnown::FromCoordinator => {
                 EntryStatus::PreAcceptedWithDeps
@@ -117,6 +122,7 @@ impl Entry {
             at: command.execute_at().unwrap_or(id.as_timestamp()),
             deps: has_deps.then(|| deps.cloned().unwrap_or_default()),
             is_soft_rejected: false,
+            is_applied_early,
         }
     }
 
@@ -126,16 +132,22 @@ impl Entry {
         self.status == EntryStatus::NotAccepted || (self.is_soft_rejected && self.status < EntryStatus::Accepted)
     }
 
-    /// Whether the entry is final: applied and durable, or invalidated.
-    fn is_quiet(&self) -> bool {
+    /// Whether the entry is applied and durable, or invalidated.
+    fn is_final(&self) -> bool {
         self.gc_state() != GcState::Open
+    }
+
+    /// Whether hot paths can pass over the entry. A bundle may wait at another key for as long as an outage lasts, and
+    /// each vote would otherwise visit all transactions since.
+    fn is_quiet(&self) -> bool {
+        self.is_final() || self.is_applied_early
     }
 
     /// The state that replicas compare before garbage collection.
     pub(crate) fn gc_state(&self) -> GcState {
         match self.status {
             EntryStatus::Invalidated => GcState::Invalidated,
-            EntryStatus::Applied if self.is_durable => GcState::Applied,
+            EntryStatus::Applied if self.is_durable && !self.is_applied_early => GcState::Applied,
             _ => GcState::Open,
         }
     }
@@ -143,8 +155,8 @@ impl Entry {
 
 /// The transactions at one key.
 ///
-/// Entries are unique and sorted by id. The first `quiet` entries, the quiet prefix, are applied and durable, or
-/// invalidated. Hot paths visit only the rest.
+/// Entries are unique and sorted by id. The first `quiet` entries, the quiet prefix, are applied and durable,
+/// applied early, or invalidated. Hot paths visit only the rest.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct CommandsForKey {
     entries: entries::Entries,
@@ -225,8 +237,10 @@ impl CommandsForKey {
                     entry.id
                 );
                 let is_soft_rejected = self.entries[at].is_soft_rejected;
-                self.entries[at] = Entry { is_soft_rejected, ..entry };
-                if at < self.quiet {
+                let entry = Entry { is_soft_rejected, ..entry };
+                let changes_quiet = at < self.quiet && self.entries[at] != entry;
+                self.entries[at] = entry;
+                if changes_quiet {
                     self.recount_quiet(at);
                 }
             }
@@ -254,7 +268,7 @@ impl CommandsForKey {
     /// Removes the final entries whose id and execution time are below the GC watermark `bound`, and returns their ids.
     pub(crate) fn collect_below(&mut self, bound: Hlc) -> Vec<TxnId> {
         // An entry that executes above the watermark may still be evidence in the recovery of a transaction there.
-        let is_over = |entry: &Entry| entry.is_quiet() && entry.id.hlc() < bound && entry.at.hlc() < bound;
+        let is_over = |entry: &Entry| entry.is_final() && entry.id.hlc() < bound && entry.at.hlc() < bound;
         let old = self.entries_below(bound);
         let collected: Vec<TxnId> = old.iter().filter(|entry| is_over(entry)).map(|entry| entry.id).collect();
         if !collected.is_empty() {
@@ -263,10 +277,14 @@ impl CommandsForKey {
             self.entries.remove_from_prefix(old_len, is_over);
             self.quiet -= quiet_removed;
             self.quiet_writes.remove_below(bound);
+            if self.entries_below(bound).iter().any(|entry| entry.is_applied_early) {
+                // Such an entry stays, so the frontier must keep it.
+                self.recount_quiet(self.quiet);
+            }
             self.extend_quiet();
             paranoid!(
                 self.entries[..self.quiet].iter().all(Entry::is_quiet),
-                "the quiet prefix has only final entries"
+                "the quiet prefix has only quiet entries"
             );
             paranoid!(
                 self.quiet_writes == deps::QuietFrontier::of(&self.entries[..self.quiet]),

@@ -239,6 +239,7 @@ impl Pair {
             at,
             deps: if has_deps { new_deps() } else { None },
             is_soft_rejected: false,
+            is_applied_early: false,
         })
     }
 

@@ -50,7 +50,7 @@ impl<H: Hooks> CommandStore<H> {
         let is_free = self.is_free_with(id, apply.execute_at, &deps);
         if is_free {
             // Storing and applying in one step saves a journal record.
-            self.write_rows(turn, id, apply.execute_at, &apply.outcome, &deps);
+            self.write_rows(turn, (id, command), apply.execute_at, &apply.outcome, &deps);
         }
         let diff = CommandDiff {
             status: Some(if is_free { Status::Applied } else { Status::PreApplied }),
@@ -67,6 +67,7 @@ impl<H: Hooks> CommandStore<H> {
             self.update(turn, id, scope, diff);
             self.schedule(turn.now.mono, id);
             self.run_now(turn, id);
+            self.watch_outcome(id, turn.now.mono);
         }
         Some(ApplyOutcome::Stored)
     }

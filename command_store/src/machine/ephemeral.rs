@@ -99,10 +99,14 @@ impl EphemeralReads {
         }
     }
 
-    /// Queries the rows for the reads whose last blocker was `id`.
-    fn release(&mut self, id: TxnId, out: &mut Effects) {
+    /// Ends the waits for `id` of the reads at whose keys it `is_done`, and queries the rows if it was the last blocker.
+    pub(super) fn release(&mut self, id: TxnId, is_done: impl Fn(&Key) -> bool, out: &mut Effects) {
         for waiting in self.waiting.remove(&id).unwrap_or_default() {
             let Some(read) = self.reads.get_mut(&waiting) else { continue };
+            if !read.keys.iter().all(&is_done) {
+                self.waiting.entry(id).or_default().push(waiting);
+                continue;
+            }
             read.waits_for.remove(&id);
             if read.waits_for.is_empty() {
                 out.push(read.query());
@@ -207,7 +211,7 @@ impl<H: Hooks> CommandStore<H> {
 
     /// Resumes the reads that waited for `id`, which is now applied or invalidated.
     pub(super) fn release_ephemeral_reads(&mut self, turn: &mut Turn<'_>, id: TxnId) {
-        self.ephemeral_reads.release(id, turn.out);
+        self.ephemeral_reads.release(id, |_| true, turn.out);
     }
 
     pub(super) fn on_ephemeral_data(&mut self, turn: &mut Turn<'_>, id: ReadId, data: Vec<(Key, Bytes)>) {

@@ -3,8 +3,8 @@
 use super::{CommandStore, ReadRequest, Turn};
 use protocol::message::{ReadOk, ReadSuperseded, Reply, ReplyVerb};
 use protocol::{
-    Bytes, CommandDiff, DepSet, Deps, Effect, Hooks, Key, Micros, Mutant, Outcome, Participants, ReadId, RowQuery,
-    Scope, Status, Timestamp, TxnId, invariant,
+    Bytes, Command, CommandDiff, DepSet, Deps, Effect, Hooks, Key, Micros, Mutant, Outcome, Participants, ReadId,
+    RowQuery, Scope, Status, Timestamp, TxnId, invariant,
 };
 use smallvec::SmallVec;
 use std::collections::BTreeSet;
@@ -28,7 +28,10 @@ impl<H: Hooks> CommandStore<H> {
             protocol::prefetch_rest(&self.keys, own.as_slice().iter());
             let deps = deps_at(&key).cloned().unwrap_or_default();
             let Some(cfk) = self.keys.get_mut(&key) else { continue };
-            if cfk.is_ready(id, at, &deps) || self.hooks.mutant(Mutant::ApplyBeforeDependencies) {
+            if tracked.command.is_applied_early(&key)
+                || cfk.is_ready(id, at, &deps)
+                || self.hooks.mutant(Mutant::ApplyBeforeDependencies)
+            {
                 continue;
             }
             cfk.wait(id, at);
@@ -38,7 +41,7 @@ impl<H: Hooks> CommandStore<H> {
             }
             waiting_on.insert(key);
         }
-        if waiting_on.is_empty() {
+        if waiting_on.is_empty() || tracked.is_split() {
             self.runnable.push_back(id);
         }
         tracked.waiting_on = waiting_on;
@@ -76,12 +79,21 @@ impl<H: Hooks> CommandStore<H> {
     }
 
     fn run_one(&mut self, turn: &mut Turn<'_>, id: TxnId) {
-        if !self.is_free(id) {
-            return;
-        }
-        match self.commands.get(&id).map(|tracked| tracked.command.status()) {
-            Some(Status::Stable) => self.ask_rows(turn, id),
-            Some(Status::PreApplied) => self.apply_now(turn, id),
+        let Some(tracked) = self.commands.get(&id).filter(|tracked| tracked.is_scheduled) else { return };
+        let is_free = tracked.waiting_on.is_empty();
+        let is_split = tracked.is_split();
+        match tracked.command.status() {
+            Status::PreApplied if is_free => self.apply_now(turn, id),
+            Status::PreApplied if is_split => self.apply_ready_keys(turn, id),
+            Status::Stable => {
+                if is_split {
+                    self.apply_ready_keys(turn, id);
+                    self.read_ready_keys(turn, id);
+                }
+                if is_free {
+                    self.ask_rows(turn, id);
+                }
+            }
             _ => {}
         }
     }
@@ -91,21 +103,42 @@ impl<H: Hooks> CommandStore<H> {
         let (Some(at), Some(scope)) = (tracked.command.execute_at(), tracked.command.scope().cloned()) else { return };
         invariant!(tracked.is_scheduled && tracked.waiting_on.is_empty(), "{id} is being applied before its deps");
         if let Some(outcome) = tracked.command.outcome() {
-            self.write_rows(turn, id, at, outcome, tracked.command.deps());
+            self.write_rows(turn, (id, &tracked.command), at, outcome, tracked.command.deps());
         }
         self.refuse_readers(turn, id);
         self.update(turn, id, &scope, CommandDiff { status: Some(Status::Applied), ..CommandDiff::default() });
     }
 
-    /// The outcome's writes to the keys that this store owns. A store also owns the transactions of a retired placement,
+    /// Those of `writes` to the keys that this store owns. A store also owns the transactions of a retired placement,
     /// but has received their writes as streamed rows; it has no `deps` for those keys.
-    pub(super) fn own_writes(&self, id: TxnId, outcome: &Outcome, deps: &Deps) -> SmallVec<[(Key, Bytes); 2]> {
+    pub(super) fn own_writes(&self, id: TxnId, writes: &[(Key, Bytes)], deps: &Deps) -> SmallVec<[(Key, Bytes); 2]> {
         let mut deps_at = deps.cursor();
-        outcome.writes.iter().filter(|(key, _)| self.owns(id, key) && deps_at(key).is_some()).cloned().collect()
+        writes.iter().filter(|(key, _)| self.owns(id, key) && deps_at(key).is_some()).cloned().collect()
     }
 
-    pub(super) fn write_rows(&self, turn: &mut Turn<'_>, id: TxnId, at: Timestamp, outcome: &Outcome, deps: &Deps) {
-        let writes = self.own_writes(id, outcome, deps);
+    /// The store's own writes of `outcome`, without those that `command` has applied early.
+    pub(super) fn remaining_writes(
+        &self,
+        (id, command): (TxnId, &Command),
+        outcome: &Outcome,
+        deps: &Deps,
+    ) -> SmallVec<[(Key, Bytes); 2]> {
+        let mut writes = self.own_writes(id, &outcome.writes, deps);
+        if command.parts().is_some() {
+            writes.retain(|(key, _)| !command.is_applied_early(key));
+        }
+        writes
+    }
+
+    pub(super) fn write_rows(
+        &self,
+        turn: &mut Turn<'_>,
+        command: (TxnId, &Command),
+        at: Timestamp,
+        outcome: &Outcome,
+        deps: &Deps,
+    ) {
+        let writes = self.remaining_writes(command, outcome, deps);
         if !writes.is_empty() {
             turn.out.push(Effect::WriteRows { at, writes });
         }
@@ -141,11 +174,19 @@ impl<H: Hooks> CommandStore<H> {
         }
     }
 
-    pub(super) fn on_data(&mut self, turn: &mut Turn<'_>, id: TxnId, data: Vec<(Key, Bytes)>) {
+    pub(super) fn on_data(&mut self, turn: &mut Turn<'_>, id: TxnId, mut data: Vec<(Key, Bytes)>) {
         let Some(tracked) = self.commands.get_mut(&id) else { return };
         tracked.rows_asked = false;
         if tracked.command.status() != Status::Stable {
             return self.refuse_readers(turn, id);
+        }
+        if let Some(parts) = tracked.command.parts().filter(|_| !self.hooks.mutant(Mutant::SplitKeyReadAgain)) {
+            // The rows of these keys may have the bundle's own writes by now, and later ones.
+            for (key, read) in &mut data {
+                if let Some(stored) = parts.data_at(key) {
+                    *read = stored.clone();
+                }
+            }
         }
         let read = ReadOk::of(data);
         // A privileged coordinator treats the data as proof that the decision is durable in its own journal.

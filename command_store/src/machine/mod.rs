@@ -28,6 +28,7 @@ mod reorder;
 mod replay;
 mod rewrite;
 mod snapshot;
+mod split;
 mod sync_point;
 mod update;
 mod wait;
@@ -144,6 +145,10 @@ pub(crate) struct Tracked {
     readers: SmallVec<[ReadRequest; 1]>,
     /// Whether a row read is in flight.
     rows_asked: bool,
+    /// The coordinators that read a split bundle key by key.
+    split_reads: Option<Box<split::SplitReads>>,
+    /// Whether the command is in `late_outcomes`.
+    is_late_outcome: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -182,6 +187,8 @@ pub struct CommandStore<H> {
     transitive_keys: BTreeMap<TxnId, SmallVec<[Key; 2]>>,
     /// Unblocked transactions that are waiting to be read or applied.
     runnable: VecDeque<TxnId>,
+    /// The bundles that have an outcome and are blocked, each once, with the time at which they are split.
+    late_outcomes: VecDeque<(Micros, TxnId)>,
     /// RecoverAwait requests, by the transaction they wait for.
     waiters: BTreeMap<TxnId, Vec<Waiter>>,
     ephemeral_reads: EphemeralReads,
@@ -231,6 +238,7 @@ impl<H: Hooks> CommandStore<H> {
             keys: KeyMap::default(),
             transitive_keys: BTreeMap::new(),
             runnable: VecDeque::new(),
+            late_outcomes: VecDeque::new(),
             waiters: BTreeMap::new(),
             ephemeral_reads: EphemeralReads::default(),
             loading: Loading::default(),
@@ -286,8 +294,10 @@ impl<H: Hooks> CommandStore<H> {
     /// The ids of all applied entries in ascending order, including evicted commands. Used by checkers.
     pub fn applied_ids(&self) -> Vec<TxnId> {
         let entries = self.keys.values().flat_map(|cfk| cfk.entries());
-        let mut ids: Vec<TxnId> =
-            entries.filter(|entry| entry.status == EntryStatus::Applied).map(|entry| entry.id).collect();
+        let mut ids: Vec<TxnId> = entries
+            .filter(|entry| entry.status == EntryStatus::Applied && !entry.is_applied_early)
+            .map(|entry| entry.id)
+            .collect();
         ids.sort_unstable();
         ids.dedup();
         ids
@@ -309,6 +319,9 @@ impl<H: Hooks> CommandStore<H> {
             StoreInput::InformDurable(inform) => self.learn_durable(turn, &inform.ids, inform.durability),
             StoreInput::Rows(RowAnswer::Data { id, data }) if id.txn_id.kind() == TxnKind::EphemeralRead => {
                 self.on_ephemeral_data(turn, id, data);
+            }
+            StoreInput::Rows(RowAnswer::Data { id, data }) if id.serial == split::READ_SERIAL => {
+                self.on_split_data(turn, id.txn_id, data);
             }
             StoreInput::Rows(RowAnswer::Data { id, data }) => self.on_data(turn, id.txn_id, data),
             StoreInput::Rows(RowAnswer::Reply { requester: Requester { node, ticket, txn_id }, verb }) => {
@@ -361,6 +374,7 @@ impl<H: Hooks> CommandStore<H> {
             Verb::NotAccept(not_accept) => self.on_not_accept(turn, reply_to, scope, not_accept),
             Verb::Commit(commit) => self.on_commit(turn, reply_to, scope, commit),
             Verb::Stable(stable) => self.on_stable(turn, reply_to, scope, stable),
+            Verb::Split(split) => self.on_split(turn, reply_to, &scope, split),
             Verb::Apply(apply) => self.on_apply(turn, reply_to, scope, apply),
             Verb::CommitInvalidate(_) => self.on_commit_invalidate(turn, reply_to.txn_id, &scope),
             Verb::BeginRecovery(begin) => self.on_begin_recovery(turn, reply_to, scope, begin),
@@ -426,6 +440,7 @@ impl<H: Hooks> CommandStore<H> {
         }
         self.serve_due(&mut turn);
         self.serve_paused(&mut turn);
+        self.split_late_outcomes(&mut turn);
         self.run(&mut turn, RUN_MAX);
         self.evict_finished();
         self.collect_queued_keys(GC_KEYS_MAX);
@@ -445,7 +460,9 @@ impl<H: Hooks> Machine for CommandStore<H> {
     fn next_wakeup(&self) -> Option<Micros> {
         let is_idle = self.runnable.is_empty() && self.gc_queue.is_empty();
         if is_idle {
-            self.progress.next_due().into_iter().chain(self.reorder.next_due()).chain(self.pauses.next_due()).min()
+            let late_outcome = self.late_outcomes.front().map(|(due, _)| *due);
+            let timers = [self.progress.next_due(), self.reorder.next_due(), self.pauses.next_due(), late_outcome];
+            timers.into_iter().flatten().min()
         } else {
             Some(Micros(0))
         }

@@ -3,7 +3,7 @@
 use super::{CommandStore, StoreConfig, Tracked};
 use crate::cfk::{Entry, EntryStatus};
 use protocol::{
-    Bytes, Command, CommandDiff, Durability, Hooks, Key, Micros, Scope, Semantics, Status, Timestamp, TxnId,
+    Bytes, Command, CommandDiff, Durability, Hooks, Key, Micros, Mutant, Scope, Semantics, Status, Timestamp, TxnId,
     UnknownFormat,
 };
 use std::sync::Arc;
@@ -52,6 +52,10 @@ impl<H: Hooks> Replay<H> {
             // record, and the node may since have erased their rows and received them again without a tombstone.
             let is_copy = diff.durability.is_some();
             store.reapply(id, is_copy, apply)?;
+        } else if let Some(parts) = diff.parts.as_ref().filter(|parts| !parts.applied.is_empty()) {
+            // Only a copy has both parts and a status.
+            let is_copy = diff.status.is_some() || store.hooks.mutant(Mutant::SplitNotReplayed);
+            store.reapply_early(id, if is_copy { &[] } else { &parts.applied }, apply)?;
         }
         store.raise(id, diff);
         let command = &store.commands[&id].command;
@@ -104,7 +108,13 @@ impl<H: Hooks> CommandStore<H> {
         let command = &self.commands[&id].command;
         let (Some(at), Some(outcome)) = (command.execute_at(), command.outcome()) else { return Ok(()) };
         self.latest_write = self.latest_write.max(at.hlc());
-        if is_copy { Ok(()) } else { apply(at, &self.own_writes(id, outcome, command.deps())) }
+        if is_copy { Ok(()) } else { apply(at, &self.remaining_writes((id, command), outcome, command.deps())) }
+    }
+
+    fn reapply_early(&mut self, id: TxnId, keys: &[Key], apply: Reapply<'_>) -> Result<(), UnknownFormat> {
+        let Some(at) = self.known(id).execute_at() else { return Ok(()) };
+        self.latest_write = self.latest_write.max(at.hlc());
+        apply(at, &self.writes_at(id, keys))
     }
 
     /// Restores `max_conflict`. Later votes must exceed every time that was ever voted, proposed or decided.
@@ -137,6 +147,7 @@ impl<H: Hooks> CommandStore<H> {
         }
         if matches!(status, Status::Stable | Status::PreApplied) {
             self.schedule(now, id);
+            self.watch_outcome(id, now);
         }
     }
 }

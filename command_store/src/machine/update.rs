@@ -76,7 +76,7 @@ impl<H: Hooks> CommandStore<H> {
         let mut entries: SmallVec<[_; 2]> = SmallVec::new();
         let mut deps_at = command.deps().cursor();
         for key in own {
-            entries.push((key, Entry::with_deps(id, command, deps_at(key))));
+            entries.push((key, Entry::with_deps(id, command, key, deps_at(key))));
         }
         drop(deps_at);
 
@@ -241,6 +241,8 @@ impl<H: Hooks> CommandStore<H> {
                 let scope = self.commands.get(&id).and_then(|tracked| tracked.command.scope());
                 let index = scope.map_or(0, |scope| self.index_in_home_shard(scope));
                 self.progress.reset_backoff(id, now, index);
+            } else if tracked.command.can_split() {
+                self.on_key_ready(id, now);
             }
         }
     }

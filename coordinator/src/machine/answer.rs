@@ -16,10 +16,10 @@ const RESTARTS_MAX: u32 = 3;
 impl Subject {
     /// Sends `outcome` to the client, unless the client has already been answered.
     pub(super) fn answer<H: Hooks>(&mut self, env: &mut Env<'_, H>, outcome: ClientOutcome) {
-        let Some(request) = self.client.take() else { return };
         if !self.members.is_empty() {
-            return self.answer_members(env, &outcome);
+            return self.answer_members(env, &outcome, u32::MAX);
         }
+        let Some(request) = self.client.take() else { return };
         let mut txn_trace = self.txn_trace.take();
         if let Some(txn_trace) = &mut txn_trace {
             txn_trace.end(env.now.mono);
@@ -40,7 +40,7 @@ impl Subject {
 
     /// When the waiting client times out, regardless of the phase. Never, if there is no client or no transaction body.
     pub(super) fn client_timeout(&self) -> Micros {
-        if self.client.is_some() && self.txn.is_some() { self.deadline } else { Micros(u64::MAX) }
+        if self.client.is_some() && self.txn.is_some() { self.first_deadline } else { Micros(u64::MAX) }
     }
 
     /// Answers the client if its deadline has passed. The coordination continues, and its outcome is retained for
@@ -49,13 +49,19 @@ impl Subject {
         if self.client_timeout() > env.now.mono {
             return;
         }
-        if self.txn_id.kind() == TxnKind::EphemeralRead {
+        let outcome = if self.txn_id.kind() == TxnKind::EphemeralRead {
             // An ephemeral read has no effects, so it can always be reported as not applied.
-            self.answer(env, ClientOutcome::NotApplied(NotApplied::Unavailable));
+            ClientOutcome::NotApplied(NotApplied::Unavailable)
         } else {
             env.outcomes.track_unresolved(self, env.now.mono);
-            self.answer(env, ClientOutcome::Unknown);
+            ClientOutcome::Unknown
+        };
+        if self.members.is_empty() {
+            return self.answer(env, outcome);
         }
+        let late = self.waiting_members().filter(|(_, member)| member.deadline <= env.now.mono);
+        let late = late.fold(0, |members, (index, _)| members | 1 << index);
+        self.answer_members(env, &outcome, late);
     }
 
     /// Reports that the transaction executed at `at`. If no client is waiting, retains the outcome for a later lookup.
@@ -119,6 +125,7 @@ impl Subject {
             arrived_at: env.now.mono,
             deadline: self.deadline,
             is_retry: true,
+            was_bundled: false,
             is_ephemeral: false,
             company: None,
             held: 0,

@@ -22,12 +22,19 @@ impl CoordinatorConfig {
     pub(super) fn queue_timeout(&self) -> Micros {
         Micros(self.client_deadline.0 / QUEUE_SHARE)
     }
+
+    /// The time that a member of a bundle needs before its deadline to run again. It is less than a retry needs, because
+    /// the member has not failed by itself.
+    pub(super) fn rerun_time(&self) -> Micros {
+        self.rpc_timeout.min(self.queue_timeout())
+    }
 }
 
 impl<H: Hooks> Coordinator<H> {
     /// Starts, queues or rejects a new client transaction.
     pub(super) fn arrive(&mut self, turn: (Now, &NodeClock), out: &mut Effects, mut arrival: Arrival) {
-        if self.live_count.max(self.queues.active_count()) + self.queues.len() >= self.config.in_flight_max {
+        let in_flight = self.live_count.max(self.queues.active_count()) + self.queues.len();
+        if in_flight >= self.config.in_flight_max && !arrival.was_bundled {
             return refuse(out, arrival.request, NotApplied::Overloaded);
         }
         if arrival.keys.is_empty() {
@@ -81,6 +88,9 @@ impl<H: Hooks> Coordinator<H> {
     /// Whether a retry has enough time left. If not, the client gets a definite "not applied" instead of risking a
     /// timeout.
     fn has_time_to_retry(&self, arrival: &Arrival, now: Now) -> bool {
+        if arrival.was_bundled {
+            return now.mono + self.config.rerun_time() < arrival.deadline;
+        }
         !arrival.is_retry || now.mono + self.config.queue_timeout() < arrival.deadline
     }
 
@@ -149,21 +159,25 @@ impl<H: Hooks> Coordinator<H> {
             return self.refuse_admitted(out, &arrival, &[], &NotApplied::Misplaced);
         }
         let groups = super::reshape::groups(&self.config, &self.hooks, self.config.topology.epoch(), &arrival.keys);
-        // While the members were queued, a keyspace may have been dropped or a shard may have begun to move.
-        if !members.is_empty() && (!is_placed || is_ephemeral && groups.len() > 1) {
+        // While the members were queued, a keyspace may have been dropped or their replicas may have come to differ.
+        let is_outdated = |member: &Arrival| member.company.is_some_and(|of| of.epoch != self.config.topology.epoch());
+        if members.first().is_some_and(|first| is_outdated(first) || !is_placed || is_ephemeral && groups.len() > 1) {
             for member in members {
                 self.begin(turn, out, member, Vec::new());
             }
             return;
         }
+        // With more than three replicas, the recovery of a privileged bundle could have to wait for a blocked conflict.
+        let may_be_privileged = !is_ephemeral
+            && (!protocol::bundle::can_split(&arrival.body) || groups.iter().all(|group| group.replica_count() == 3));
         let shape = TxnShape {
             domain: Domain::Key,
             kind: if kind == TxnKind::EphemeralRead && !is_ephemeral { TxnKind::Read } else { kind },
             cardinality: if arrival.keys.len() == 1 { Cardinality::One } else { Cardinality::Any },
             medium_path: self.config.medium_path,
-            fast_path: match is_ephemeral {
-                true => FastPathKind::Unoptimised,
-                false => privileged::choose(&self.config, &groups, self.laggards.nodes()),
+            fast_path: match may_be_privileged {
+                true => privileged::choose(&self.config, &groups, self.laggards.nodes()),
+                false => FastPathKind::Unoptimised,
             },
         };
         let Some(id) = self.config.new_id(turn, shape) else {
@@ -189,6 +203,7 @@ impl<H: Hooks> Coordinator<H> {
         let mut subject = Subject::live(id, route, Txn { body }, groups, request, deadline);
         subject.txn_trace = txn_trace;
         subject.stopwatch = Stopwatch::start(arrived_at, turn.0.mono);
+        subject.first_deadline = members.iter().map(|member| member.deadline).min().unwrap_or(deadline);
         subject.members = members;
         subject.holds_slots = true;
         subject.is_retry = is_retry;

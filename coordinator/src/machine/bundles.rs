@@ -3,11 +3,13 @@
 //! No transaction waits for company. A member that is deferred, or whose bundle has no effect, runs again alone.
 
 use super::queues::Arrival;
+use super::slow_keys::Delay;
 use super::subject::Subject;
 use super::{Coordinator, Env};
 use protocol::bundle::{self, Bundling};
 use protocol::{
-    ClientOutcome, Effect, Effects, Hooks, Key, Mutant, NodeClock, NotApplied, Note, Now, TxnKind, TxnTrace,
+    ClientOutcome, ClusterVersion, Effect, Effects, Epoch, Hooks, Key, Mutant, NodeClock, NotApplied, Note, Now,
+    RequestId, TxnId, TxnKind, TxnTrace,
 };
 use rustc_hash::FxBuildHasher;
 use smallvec::SmallVec;
@@ -26,8 +28,11 @@ const SEARCHED_MAX: usize = 32;
 /// Which transactions may be in a bundle with one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Company {
-    /// A hash of its kind and its replicas. With equal replicas, no member's fate depends on another's nodes.
+    /// A hash of its kind, its replicas and its first slow key. With equal replicas, no member's fate depends on
+    /// another's nodes.
     pub(super) class: u64,
+    /// The epoch in which it has those replicas. It is part of the hash.
+    pub(super) epoch: Epoch,
     /// See [`Bundling::Shared`].
     pub(super) shares_keys: bool,
 }
@@ -64,17 +69,26 @@ impl Forming {
 }
 
 impl<H: Hooks> Coordinator<H> {
+    /// For simulation: the client request that waits for the transaction or member `id`.
+    pub fn request_of(&self, id: TxnId) -> Option<RequestId> {
+        let (whole, index) = bundle::split_id(id);
+        let subject = &self.coordinations.get(&whole)?.subject;
+        index.map_or(subject.client, |index| subject.members.get(index).map(|member| member.request))
+    }
+
     /// `None` if `arrival` must run alone.
     pub(super) fn company_of(&self, arrival: &Arrival) -> Option<Company> {
         let is_small = arrival.body.bytes.len() <= MEMBER_BODY_MAX && arrival.keys.len() <= MEMBER_KEYS_MAX;
         if self.config.bundle_max < 2
             || arrival.is_retry
+            || arrival.was_bundled
             || !is_small
             || (arrival.kind == TxnKind::EphemeralRead && !arrival.is_ephemeral)
         {
             return None;
         }
         let mut replicas = SmallVec::<[u64; MEMBER_KEYS_MAX]>::new();
+        let mut has_sole_replica = false;
         for (index, key) in arrival.keys.iter().enumerate() {
             let shard = self.config.topology.shard_of(key.routing)?;
             if shard.is_closed
@@ -84,16 +98,34 @@ impl<H: Hooks> Coordinator<H> {
                 return None;
             }
             let nodes: SmallVec<[u32; 8]> = shard.nodes().iter().map(|node| node.0).collect();
+            has_sole_replica |= nodes.len() == 1;
             replicas.push(FxBuildHasher.hash_one((&nodes[..], key.routing.group)));
         }
         replicas.sort_unstable();
         replicas.dedup();
-        let class = FxBuildHasher.hash_one((&replicas[..], arrival.kind as u8));
+        // After the loss of that replica, a recovery reads its keys as empty. The outcome would then contradict a part
+        // that the other shards have applied.
+        if has_sole_replica && replicas.len() > 1 {
+            return None;
+        }
+        let mut slow_token = None;
+        // A bundle of ephemeral reads waits for no key.
+        if !self.slow_keys.is_empty() && !arrival.is_ephemeral && !self.hooks.mutant(Mutant::BundleWaitsWhole) {
+            for key in &arrival.keys {
+                match self.slow_keys.delay_at(key) {
+                    Some(Delay::Blocked) => return None,
+                    Some(Delay::Slow) => slow_token = slow_token.or(Some(key.routing.token.0)),
+                    None => {}
+                }
+            }
+        }
+        let epoch = self.config.topology.epoch();
+        let class = FxBuildHasher.hash_one((&replicas[..], arrival.kind as u8, epoch.0, slow_token));
         match self.semantics.bundling(&arrival.body) {
             Bundling::Never => None,
             // It may read many rows, which would delay the other members.
             Bundling::Apart if arrival.is_ephemeral => None,
-            bundling => Some(Company { class, shares_keys: bundling == Bundling::Shared }),
+            bundling => Some(Company { class, epoch, shares_keys: bundling == Bundling::Shared }),
         }
     }
 
@@ -130,7 +162,9 @@ impl<H: Hooks> Coordinator<H> {
                 }
                 Err(members) => members,
             };
-            let (keys, body) = bundle::join(members.iter().map(|member| (&member.keys[..], &member.body)));
+            let (keys, mut body) = bundle::join(members.iter().map(|member| (&member.keys[..], &member.body)));
+            let waits_whole = self.hooks.mutant(Mutant::BundleWaitsWhole);
+            body.version = bundle::body_version(if waits_whole { ClusterVersion::V3 } else { self.config.version });
             let is_traced = members.iter().any(|member| member.txn_trace.is_some());
             let whole = Arrival {
                 request: members[0].request,
@@ -140,8 +174,9 @@ impl<H: Hooks> Coordinator<H> {
                 keys,
                 body,
                 arrived_at: turn.0.mono,
-                deadline: members.iter().map(|member| member.deadline).min().unwrap_or_default(),
+                deadline: members.iter().map(|member| member.deadline).max().unwrap_or_default(),
                 is_retry: false,
+                was_bundled: false,
                 is_ephemeral: members[0].is_ephemeral,
                 company: None,
             };
@@ -152,8 +187,20 @@ impl<H: Hooks> Coordinator<H> {
 }
 
 impl Subject {
-    /// Answers each member of this bundle with its part of `outcome`, or runs it again if it had no effect.
-    pub(super) fn answer_members<H: Hooks>(&mut self, env: &mut Env<'_, H>, outcome: &ClientOutcome) {
+    /// Answers each waiting member that has a bit in `chosen` with its result in `outcome`, or runs it again if it had no
+    /// effect.
+    pub(super) fn answer_members<H: Hooks>(&mut self, env: &mut Env<'_, H>, outcome: &ClientOutcome, chosen: u32) {
+        if self.members.is_empty() {
+            return;
+        }
+        let chosen = chosen & !self.answered;
+        self.answered |= chosen;
+        match self.waiting_members().map(|(_, member)| member.deadline).min() {
+            Some(deadline) => self.first_deadline = deadline,
+            None => self.client = None,
+        }
+        // If the bundle has failed for lack of replicas, a member alone takes as long to fail, and would time out.
+        let needed = env.config.rerun_time() + (env.now.mono - self.stopwatch.began_at);
         let mut results = match outcome {
             ClientOutcome::Applied { result, .. } => bundle::results(result),
             _ => Vec::new(),
@@ -162,13 +209,17 @@ impl Subject {
             results.clear();
         }
         let mut results = results.into_iter();
-        let shared = self.txn_trace.take();
+        let shared = &self.txn_trace;
         for (index, member) in self.members.iter_mut().enumerate() {
+            let result = results.next().flatten();
+            if chosen >> index & 1 == 0 {
+                continue;
+            }
             let txn_id = bundle::member_id(self.txn_id, index);
             let mut txn_trace =
                 member.txn_trace.take().zip(shared.as_ref()).map(|(own, shared)| Box::new(own.within(shared)));
-            let has_time = env.now.mono + env.config.queue_timeout() < member.deadline;
-            let outcome = match (outcome, results.next().flatten()) {
+            let has_time = env.now.mono + needed < member.deadline;
+            let outcome = match (outcome, result) {
                 (&ClientOutcome::Applied { path, at, .. }, Some(result)) => {
                     let waits = self.stopwatch.waits_of_member(member.arrived_at, env.now.mono);
                     ClientOutcome::Applied { result, path, at, waits }
@@ -183,7 +234,7 @@ impl Subject {
                         body: member.body.clone(),
                         txn_trace: txn_trace.map(|txn_trace| Box::new(txn_trace.begin_again())),
                         arrived_at: env.now.mono,
-                        is_retry: true,
+                        was_bundled: true,
                         held: 0,
                         ..*member
                     });

@@ -1,7 +1,7 @@
 //! Coordinator settings and their defaults.
 
 use protocol::message::PERIOD;
-use protocol::{Micros, NodeId, Topology};
+use protocol::{ClusterVersion, Micros, NodeId, Topology};
 use protocol::{NodeClock, Now, TxnId, TxnShape};
 use std::sync::Arc;
 
@@ -24,9 +24,11 @@ pub struct CoordinatorConfig {
     pub node: NodeId,
     /// The shards and their replicas.
     pub topology: Arc<Topology>,
+    /// The active cluster version, which decides the format of bundles.
+    pub version: ClusterVersion,
     /// Minimum time after which a replica that has not voted counts as slow.
     pub slow_pre_accept: Micros,
-    /// Time after which a read is also sent to another replica.
+    /// Time after which a read is also sent to another replica, and a bundle is split.
     pub slow_read: Micros,
     /// Base interval for resending unanswered requests. It grows with each attempt.
     pub rpc_timeout: Micros,
@@ -94,6 +96,7 @@ impl CoordinatorConfig {
         Self {
             node,
             topology,
+            version: ClusterVersion::LATEST,
             slow_pre_accept: Micros::from_millis(50),
             slow_read: Micros::from_millis(100),
             rpc_timeout: Micros::from_millis(500),

@@ -50,6 +50,9 @@ impl RecoveryReplies {
 
     /// Whether some group cannot have formed a fast quorum. Setting `heeds_later` to false injects a bug.
     pub(super) fn is_voted_out(&self, subject: &Subject, heeds_later: bool) -> bool {
+        if subject.needs_all_votes() && self.iter().any(|ok| !ok.accepts_fast_path) {
+            return true;
+        }
         let kind = subject.txn_id.shape().fast_path;
         subject
             .groups

@@ -5,6 +5,8 @@
 //! serve the read.
 
 use super::persist::Persisting;
+use super::slow_keys::Delay;
+use super::split::Executed;
 use super::subject::Subject;
 use super::{Env, Phase, Transition};
 use protocol::message::{CommitOutcome, ReplyVerb, Stable, StableKind, StableReply, Verb};
@@ -27,18 +29,31 @@ pub(super) struct Decision {
 /// The phase that waits for read data.
 #[derive(Debug)]
 pub(super) struct Executing {
-    decision: Decision,
-    readers: NodeSet,
-    data: BTreeMap<Key, Bytes>,
+    pub(super) decision: Decision,
+    pub(super) readers: NodeSet,
+    pub(super) data: BTreeMap<Key, Bytes>,
+    /// Set once a bundle has been split.
+    pub(super) executed: Option<Box<Executed>>,
+    /// Whether another node drives the bundle, and this one executes it only to answer its own clients.
+    pub(super) is_observing: bool,
     /// Whether the decision may be sent to other nodes. A privileged fast-path decision must first be in the local
     /// journal.
-    can_announce: bool,
+    pub(super) can_announce: bool,
     attempt: u32,
     pub(super) due: Micros,
 }
 
 impl Executing {
     pub(super) fn start<H: Hooks>(subject: &mut Subject, env: &mut Env<'_, H>, decision: Decision) -> Transition {
+        Transition::Enter(Phase::Execute(Self::begin(subject, env, decision)))
+    }
+
+    /// Executes a stable bundle beside its coordinator. That needs no promise, because the outcome is not distributed.
+    pub(super) fn observe<H: Hooks>(subject: &mut Subject, env: &mut Env<'_, H>, decision: Decision) -> Transition {
+        Transition::Enter(Phase::Execute(Self { is_observing: true, ..Self::begin(subject, env, decision) }))
+    }
+
+    fn begin<H: Hooks>(subject: &mut Subject, env: &mut Env<'_, H>, decision: Decision) -> Self {
         invariant!(
             decision.kind != StableKind::Fast
                 || (subject.ballot.is_zero() && decision.execute_at == subject.txn_id.as_timestamp()),
@@ -60,11 +75,13 @@ impl Executing {
             true => subject.groups.iter().filter_map(first).collect(),
             false => [env.config.node].into_iter().collect(),
         };
-        let phase = Self { decision, readers, data: BTreeMap::new(), can_announce, attempt: 0, due };
+        let data = BTreeMap::new();
+        let phase =
+            Self { decision, readers, data, executed: None, is_observing: false, can_announce, attempt: 0, due };
         let to = if env.config.thrifty_stable || !can_announce { phase.readers.clone() } else { subject.replicas() };
         let verb = Verb::Stable(phase.stable(phase.decision.kind, subject, !subject.ballot.is_zero()));
         env.send(to, subject.request(verb));
-        Transition::Enter(Phase::Execute(phase))
+        phase
     }
 
     /// Executes a blind write without a read round. Every voter must already have applied all its deps.
@@ -78,10 +95,11 @@ impl Executing {
             txn_trace.follows(&decision.deps);
         }
         let data: Vec<(Key, Bytes)> = subject.scope.keys().iter().map(|key| (key.clone(), Bytes::default())).collect();
-        decision.conclude(subject, env, &data)
+        env.slow_keys.executed(subject.scope.keys(), false);
+        decision.conclude(subject, env, &data, true)
     }
 
-    fn stable(&self, kind: StableKind, subject: &Subject, with_txn: bool) -> Stable {
+    pub(super) fn stable(&self, kind: StableKind, subject: &Subject, with_txn: bool) -> Stable {
         let is_slow = kind == StableKind::Slow;
         Stable {
             kind,
@@ -102,8 +120,9 @@ impl Executing {
     ) -> Transition {
         match verb {
             ReplyVerb::ReadOk(read) if read.data.iter().map(|(key, _)| key).eq(subject.scope.keys()) => {
-                return self.decision.conclude(subject, env, &read.data);
+                return self.conclude(subject, env, &read.data);
             }
+            ReplyVerb::SplitRead(read) if self.can_announce => return self.on_split_read(subject, env, read),
             ReplyVerb::ReadOk(read) => {
                 self.data.extend(read.data);
                 if subject.scope.keys().iter().all(|key| self.data.contains_key(key)) {
@@ -137,6 +156,9 @@ impl Executing {
             {
                 self.can_announce = true;
                 self.ask_another(subject, env, None);
+                if self.attempt > 0 {
+                    self.split(subject, env);
+                }
             }
             _ => {}
         }
@@ -159,6 +181,14 @@ impl Executing {
     }
 
     pub(super) fn on_timer<H: Hooks>(&mut self, subject: &mut Subject, env: &mut Env<'_, H>) -> Transition {
+        if self.is_observing && subject.client.is_none() {
+            return Transition::End;
+        }
+        if self.attempt > 0 {
+            for key in subject.scope.keys().iter().filter(|key| !self.data.contains_key(key)) {
+                env.slow_keys.mark(key, Delay::Blocked, env.now.mono);
+            }
+        }
         // A read may wait long for its deps, so retry for longer while a client is waiting.
         let attempts_max = env.config.attempts_max * if subject.client.is_some() { 8 } else { 2 };
         if self.attempt >= attempts_max {
@@ -174,6 +204,7 @@ impl Executing {
         for node in self.readers.iter().collect::<Vec<_>>() {
             self.send_full(subject, env, node);
         }
+        self.split(subject, env);
         Transition::Stay
     }
 
@@ -205,15 +236,26 @@ impl Executing {
         has_another
     }
 
-    fn run<H: Hooks>(&mut self, subject: &mut Subject, env: &mut Env<'_, H>) -> Transition {
+    pub(super) fn run<H: Hooks>(&mut self, subject: &mut Subject, env: &mut Env<'_, H>) -> Transition {
         let data: Vec<(Key, Bytes)> = std::mem::take(&mut self.data).into_iter().collect();
-        self.decision.conclude(subject, env, &data)
+        self.conclude(subject, env, &data)
+    }
+
+    fn conclude<H: Hooks>(&self, subject: &mut Subject, env: &mut Env<'_, H>, data: &[(Key, Bytes)]) -> Transition {
+        env.slow_keys.executed(subject.scope.keys(), self.attempt > 0);
+        self.decision.conclude(subject, env, data, !self.is_observing)
     }
 }
 
 impl Decision {
-    /// Executes the transaction on `data`, answers the client, and sends the outcome to the replicas.
-    fn conclude<H: Hooks>(&self, subject: &mut Subject, env: &mut Env<'_, H>, data: &[(Key, Bytes)]) -> Transition {
+    /// Executes the transaction on `data`, answers the client, and if it `persists` sends the outcome to the replicas.
+    fn conclude<H: Hooks>(
+        &self,
+        subject: &mut Subject,
+        env: &mut Env<'_, H>,
+        data: &[(Key, Bytes)],
+        persists: bool,
+    ) -> Transition {
         invariant!(data.len() >= subject.scope.keys().len(), "{} executes on the data of all its keys", subject.txn_id);
         let Some(txn) = &subject.txn else { return Transition::End };
         if !env.out.require_format(env.semantics, txn) {
@@ -221,6 +263,9 @@ impl Decision {
         }
         let outcome = Arc::new(outcome_of(env.semantics, &txn.body, subject.txn_id, self.execute_at, data));
         subject.applied(env, self.execute_at, &outcome, self.path);
+        if !persists {
+            return Transition::End;
+        }
         Persisting::start(subject, env, self.execute_at, self.deps.clone(), outcome)
     }
 }

@@ -1,6 +1,7 @@
 //! Polls replicas with `CheckStatus` to learn whether a transaction is decided, has an active coordinator, or needs
 //! recovery or invalidation.
 
+use super::execute::{Decision, Executing};
 use super::invalidate::{Invalidating, commit_invalidate};
 use super::subject::Subject;
 use super::{Env, Phase, Transition};
@@ -223,9 +224,32 @@ impl Inquiring {
         if subject.client.is_none() {
             return Transition::End;
         }
+        if let Some(decision) = self.stable_bundle(subject)
+            && let Some(ballot) = env.ballot_above(subject.ballot.max(subject.highest_promise))
+        {
+            // The whole outcome may wait for a key that the client's member does not have.
+            subject.ballot = ballot;
+            return Executing::observe(subject, env, decision);
+        }
         let mut next = Self { due: env.now.mono + env.config.rpc_timeout, ..Self::blank(subject) };
         next.due = next.due.min(subject.deadline);
         Transition::Enter(Phase::Inquire(next))
+    }
+
+    /// The decision, if the transaction is a bundle that can be split, is stable at all keys and has no outcome.
+    fn stable_bundle(&self, subject: &Subject) -> Option<Decision> {
+        if !subject.can_split() || subject.scope.route().is_none() {
+            return None;
+        }
+        let is_truncated = self.slices.iter().any(|slice| slice.status == Status::Truncated);
+        match learned(&self.slices, None)? {
+            Learned::Stable(Stable { kind, execute_at, deps, .. })
+                if !is_truncated && deps.covers(subject.scope.keys()) =>
+            {
+                Some(Decision { kind, execute_at, deps, path: Path::Recovery })
+            }
+            _ => None,
+        }
     }
 
     fn blank(subject: &Subject) -> Self {

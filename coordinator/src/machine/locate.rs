@@ -4,6 +4,7 @@
 //! transaction that no node knows cannot take effect once every node has raised its admission watermark above the id.
 //! Its age decides only when they are asked to, because their clocks may be behind the coordinator's.
 
+use super::bundles::outcome_of_member;
 use super::inquire::Inquiring;
 use super::subject::Subject;
 use super::{Coordinator, Env, Phase, Transition};
@@ -32,8 +33,12 @@ pub(super) struct Closure {
 
 impl Lookup {
     fn answer_unknown(self, out: &mut Effects) {
+        self.answer(out, ClientOutcome::Unknown);
+    }
+
+    fn answer(self, out: &mut Effects, outcome: ClientOutcome) {
         let Self { request, txn_id, .. } = self;
-        out.push(Effect::Answer { request, txn_id: Some(txn_id), outcome: ClientOutcome::Unknown, txn_trace: None });
+        out.push(Effect::Answer { request, txn_id: Some(txn_id), outcome, txn_trace: None });
     }
 }
 
@@ -56,12 +61,21 @@ impl<H: Hooks> Coordinator<H> {
             // The existing coordination may be another lookup of the same id.
             if !self.coordinations.contains_key(&protocol::bundle::split_id(lookup.txn_id).0) {
                 self.ask(turn, out, lookup);
+            } else if let Some(outcome) = self.outcome_in_split_bundle(lookup.txn_id) {
+                lookup.answer(out, outcome);
             } else if turn.0.mono < lookup.deadline {
                 self.lookups.push(lookup);
             } else {
                 lookup.answer_unknown(out);
             }
         }
+    }
+
+    /// The outcome of the member `id`, if this node has split its bundle and executed its part.
+    fn outcome_in_split_bundle(&self, id: TxnId) -> Option<ClientOutcome> {
+        let (bundle, index) = protocol::bundle::split_id(id);
+        let Phase::Execute(phase) = &self.coordinations.get(&bundle)?.phase else { return None };
+        Some(outcome_of_member(phase.outcome_with_member(index?)?, index?))
     }
 }
 

@@ -27,7 +27,9 @@ mod queues;
 mod range;
 mod recover;
 mod reshape;
+mod slow_keys;
 mod snapshot;
+mod split;
 mod stabilise;
 mod stopwatch;
 mod subject;
@@ -47,6 +49,7 @@ use progress_checks::ProgressChecks;
 use protocol::Topology;
 use queues::{Arrival, Queues};
 use range::ReadingRange;
+use slow_keys::SlowKeys;
 use subject::Subject;
 
 pub use catch_up::CatchUpStatus;
@@ -55,9 +58,9 @@ pub use snapshot::{ActiveCoordination, CoordinatorSnapshot};
 
 use protocol::message::{CheckStatusReply, ListKeys, Message, Reply, ReplyVerb};
 use protocol::{
-    Ballot, Blob, Cardinality, Domain, Effect, Effects, Hlc, Hooks, Inbox, Key, Machine, Micros, Mutant, NodeClock,
-    NodeId, NodeSet, NotApplied, Note, Now, ProgressCheck, Range, RequestId, Route, Scope, Semantics, Status,
-    TimerWheel, TxnId, TxnKind, TxnShape, TxnTrace, invariant, paranoid,
+    Ballot, Blob, Cardinality, ClusterVersion, Domain, Effect, Effects, Hlc, Hooks, Inbox, Key, Machine, Micros,
+    Mutant, NodeClock, NodeId, NodeSet, NotApplied, Note, Now, ProgressCheck, Range, RequestId, Route, Scope,
+    Semantics, Status, TimerWheel, TxnId, TxnKind, TxnShape, TxnTrace, invariant, paranoid,
 };
 use smallvec::SmallVec;
 use std::sync::Arc;
@@ -153,6 +156,7 @@ struct Env<'a, H> {
     durable: &'a mut DurableNotices,
     outcomes: &'a mut RetainedOutcomes,
     laggards: &'a mut Laggards,
+    slow_keys: &'a mut SlowKeys,
     retries: &'a mut Vec<Arrival>,
     closure: &'a mut Closure,
 }
@@ -219,6 +223,7 @@ pub struct Coordinator<H> {
     durable: DurableNotices,
     outcomes: RetainedOutcomes,
     laggards: Laggards,
+    slow_keys: SlowKeys,
     /// Client transactions that another node invalidated, to be retried under a new id.
     retries: Vec<Arrival>,
     /// Outcome lookups that wait for a local coordination of the same transaction to end.
@@ -244,10 +249,21 @@ impl<H: Hooks> Coordinator<H> {
             durable: DurableNotices::default(),
             outcomes: RetainedOutcomes::default(),
             laggards: Laggards::default(),
+            slow_keys: SlowKeys::default(),
             retries: Vec::new(),
             lookups: Vec::new(),
             closure: Closure::default(),
         }
+    }
+
+    /// The cluster version that the coordinator uses.
+    pub fn version(&self) -> ClusterVersion {
+        self.config.version
+    }
+
+    /// Uses the formats of `version` from now on.
+    pub fn raise_version(&mut self, version: ClusterVersion) {
+        self.config.version = self.config.version.max(version);
     }
 
     /// Number of active and queued coordinations.
@@ -267,7 +283,8 @@ impl<H: Hooks> Coordinator<H> {
 
     /// Whether `asker` can leave `id` to this node. If both are only checking its status, the lower node id proceeds.
     pub fn is_coordinating(&self, id: TxnId, asker: NodeId) -> bool {
-        self.coordinations.get(&id).is_some_and(|work| match work.phase {
+        self.coordinations.get(&id).is_some_and(|work| match &work.phase {
+            Phase::Execute(phase) => !phase.is_observing,
             Phase::Locate(_) => false,
             Phase::Inquire(_) => self.config.node < asker,
             _ => true,
@@ -335,6 +352,7 @@ impl<H: Hooks> Coordinator<H> {
             durable: &mut self.durable,
             outcomes: &mut self.outcomes,
             laggards: &mut self.laggards,
+            slow_keys: &mut self.slow_keys,
             retries: &mut self.retries,
             closure: &mut self.closure,
         };
@@ -366,6 +384,7 @@ impl<H: Hooks> Coordinator<H> {
             durable: &mut self.durable,
             outcomes: &mut self.outcomes,
             laggards: &mut self.laggards,
+            slow_keys: &mut self.slow_keys,
             retries: &mut self.retries,
             closure: &mut self.closure,
         };
@@ -392,6 +411,7 @@ impl<H: Hooks> Coordinator<H> {
             self.live_count -= 1;
             subject.release_slots(&mut self.queues);
         }
+        subject.release_answered(&mut self.queues);
         invariant!(is_waited_for || !subject.holds_slots, "{} holds admission slots only for a waiting client", id.0);
         if is_over {
             self.due.cancel(*due, id.0);
@@ -414,8 +434,9 @@ impl<H: Hooks> Coordinator<H> {
         if coordination.subject.client.is_some() {
             self.live_count -= 1;
         }
-        let others = coordination.subject.members.iter().skip(1).map(|member| member.request);
-        let clients = coordination.subject.client.into_iter().chain(others).collect();
+        let alone = coordination.subject.client.filter(|_| coordination.subject.members.is_empty());
+        let members = coordination.subject.waiting_members().map(|(_, member)| member.request);
+        let clients = alone.into_iter().chain(members).collect();
         coordination.subject.release_slots(&mut self.queues);
         self.progress_checks.leave(&coordination.phase);
         self.coordinations.remove(&id.0);
@@ -434,6 +455,7 @@ impl<H: Hooks> Machine for Coordinator<H> {
     type Input = CoordinatorInput;
 
     fn turn(&mut self, now: Now, hlc: &NodeClock, inbox: Inbox<CoordinatorInput>, out: &mut Effects) {
+        self.slow_keys.expire(now.mono);
         // A client request may first have to wait for a clock reservation.
         let timeout = Micros(self.config.client_deadline.0 / 2);
         for input in self.arrivals.admit((now, hlc), inbox, timeout) {
@@ -450,6 +472,7 @@ impl<H: Hooks> Machine for Coordinator<H> {
                         arrived_at: now.mono,
                         deadline,
                         is_retry: false,
+                        was_bundled: false,
                         is_ephemeral: false,
                         company: None,
                         held: 0,

@@ -5,6 +5,7 @@
 use super::invalidate::NotAccepting;
 use super::privileged::OwnVote;
 use super::propose::{After, Proposal, Proposing};
+use super::slow_keys::Delay;
 use super::subject::Subject;
 use super::{Env, Transition};
 use crate::machine::execute::{Decision, Executing};
@@ -30,7 +31,9 @@ impl PreAccepting {
         invariant!(subject.ballot.is_zero(), "PreAccept of {} started at a recovery ballot", subject.txn_id);
         let kind = subject.txn_id.shape().fast_path;
         let spared = usize::from(env.hooks.mutant(Mutant::FastQuorumMinusOne));
-        let mut tracker = FastPathTracker::new(subject.groups.clone(), kind, env.config.fast_path).sparing(spared);
+        let is_unanimous = subject.needs_all_votes() && !env.hooks.mutant(Mutant::BundleTakesFastQuorum);
+        let tracker = FastPathTracker::new(subject.groups.clone(), kind, env.config.fast_path);
+        let mut tracker = tracker.sparing(spared).unanimous(is_unanimous);
         tracker.delay(env.laggards.nodes());
         let own = OwnVote::first(kind, env.hooks.mutant(Mutant::PrivilegedTellsFirst));
         let due = env.now.mono + env.laggards.late_threshold(env.config.slow_pre_accept);
@@ -145,6 +148,10 @@ impl PreAccepting {
         invariant!(!self.oks.is_empty() || env.hooks.has_mutant(), "no path is chosen without a vote");
         if let Some(shed) = self.shed(env) {
             env.note(Note::Shed);
+            // The votes do not say which key of a bundle has the backlog. Its members run again alone, and show it.
+            for key in subject.scope.keys().iter().filter(|_| subject.members.is_empty()) {
+                env.slow_keys.mark(key, Delay::Blocked, env.now.mono);
+            }
             if env.hooks.mutant(Mutant::ShedUnsettled) {
                 subject.not_applied(env, NotApplied::Shed(shed));
                 return Transition::End;

@@ -27,6 +27,8 @@ pub(super) struct Arrival {
     pub(super) deadline: Micros,
     /// Whether this is the retry of an invalidated transaction.
     pub(super) is_retry: bool,
+    /// Whether it runs again because its bundle had no effect for it. It has been admitted, so a full queue takes it.
+    pub(super) was_bundled: bool,
     /// An ephemeral read is never a dependency, so it needs no slot at its key.
     pub(super) is_ephemeral: bool,
     /// `None` if it runs alone.
@@ -200,7 +202,9 @@ impl Queues {
             arrival.keys.is_sorted_by(|a, b| a < b),
             "keys must be acquired in ascending order to avoid deadlock"
         );
-        if let Some(backlog) = self.excess(&arrival) {
+        if !arrival.was_bundled
+            && let Some(backlog) = self.excess(&arrival)
+        {
             return Admission::Never(arrival, backlog);
         }
         self.arrival_count += 1;
@@ -391,6 +395,7 @@ mod tests {
             arrived_at: Micros(0),
             deadline: Micros(0),
             is_retry: false,
+            was_bundled: false,
             is_ephemeral: false,
             company: None,
             held: 0,

@@ -107,7 +107,7 @@ impl Recovering {
     fn finish_found<H: Hooks>(&self, subject: &mut Subject, env: &mut Env<'_, H>, found: RecoveredState) -> Transition {
         let bare = found.latest.keys_below(DepsKnown::Proposed);
         let waits = self.oks.waits(&bare, AwaitUntil::HasDecidedExecuteAt);
-        if waits.is_empty() {
+        if waits.is_empty() || needs_no_wait(subject, env.hooks) {
             return found.finish(subject, env);
         }
         env.note(Note::Recovery(RecoveryBranch::AwaitedBareKeys));
@@ -143,12 +143,25 @@ impl Recovering {
         if heeds_later {
             waits.extend(self.oks.later_coordinators(subject));
         }
-        if waits.is_empty() {
+        if waits.is_empty() || needs_no_wait(subject, env.hooks) {
             env.note(Note::Recovery(RecoveryBranch::ProposedAtId));
             return propose_at_id(subject, env, deps);
         }
         Awaiting::start(subject, env, waits, AfterAwait::ProposeAtId(deps))
     }
+}
+
+/// Whether the transaction is a bundle of cluster version 4, whose members must not wait for each other's conflicts.
+///
+/// Its fast path needs all replicas, or a privileged coordinator and one more of three. That replaces both purposes of
+/// the waits:
+///
+/// - Unless the replies rule the fast path out, a majority has voted for the id. Every conflict that executes later
+///   meets one of those replicas, and so has the bundle among its deps, as on the medium path.
+/// - A conflict with a lower id that the fast path did not wait for reached all those voters after the bundle. Their
+///   votes rule out its own fast path in any recovery, even if this one adds it to the bundle's deps.
+fn needs_no_wait(subject: &Subject, hooks: &impl Hooks) -> bool {
+    subject.can_split() && !hooks.mutant(Mutant::BundleRecoveryWaits)
 }
 
 /// Proposes execution at the transaction id, which matches any fast-path decision.

@@ -1,4 +1,4 @@
-//! Measures how long a client's transaction waits for others. No decision depends on it.
+//! Measures how long a client's transaction waits for others.
 
 use protocol::{Micros, Waits};
 
@@ -6,7 +6,7 @@ use protocol::{Micros, Waits};
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Stopwatch {
     arrived_at: Micros,
-    began_at: Micros,
+    pub(super) began_at: Micros,
     /// Whether a vote has reported a conflicting transaction that was unapplied or later.
     pub(super) has_conflict: bool,
     blocked_since: Option<Micros>,

@@ -23,12 +23,19 @@ pub(super) struct Subject {
     pub(super) client: Option<RequestId>,
     /// If this is a bundle, its members. They are answered in place of `client`, and hold the slots.
     pub(super) members: Vec<Arrival>,
+    /// A bit for each member that has been answered, or runs again.
+    pub(super) answered: u32,
+    /// A bit for each of those that has released its slots.
+    released: u32,
     /// If `client` has looked up one member of a bundle, its position.
     pub(super) asked_member: Option<usize>,
     /// The trace, if the client requested one.
     pub(super) txn_trace: Option<Box<TxnTrace>>,
     pub(super) stopwatch: Stopwatch,
+    /// When the last waiting client times out.
     pub(super) deadline: Micros,
+    /// When the first does. Each member of a bundle keeps its own deadline.
+    pub(super) first_deadline: Micros,
     /// The decided execution time, if a reply has revealed it.
     pub(super) known_at: Option<Timestamp>,
     /// The highest promised ballot seen in any reply.
@@ -55,10 +62,13 @@ impl Subject {
             groups,
             client: None,
             members: Vec::new(),
+            answered: 0,
+            released: 0,
             asked_member: None,
             txn_trace: None,
             stopwatch: Stopwatch::default(),
             deadline,
+            first_deadline: deadline,
             known_at: None,
             highest_promise: Ballot::ZERO,
             restarts: 0,
@@ -113,14 +123,39 @@ impl Subject {
         if self.members.is_empty() {
             queues.leave(if self.txn_id.kind() == TxnKind::EphemeralRead { &[] } else { self.scope.keys() });
         }
-        for member in std::mem::take(&mut self.members) {
-            queues.leave(member.counted());
+        self.answered = u32::MAX;
+        self.release_answered(queues);
+        self.members = Vec::new();
+    }
+
+    /// Releases the slots of the members that no longer wait for this bundle.
+    pub(super) fn release_answered(&mut self, queues: &mut Queues) {
+        let new = self.answered & !std::mem::replace(&mut self.released, self.answered);
+        if new != 0 {
+            for (_, member) in self.members.iter().enumerate().filter(|(index, _)| new >> index & 1 == 1) {
+                queues.leave(member.counted());
+            }
         }
     }
 
-    /// The number of client transactions that this one runs.
+    /// The members that wait for this bundle, with their positions.
+    pub(super) fn waiting_members(&self) -> impl Iterator<Item = (usize, &Arrival)> {
+        self.members.iter().enumerate().filter(|(index, _)| self.answered >> index & 1 == 0)
+    }
+
+    /// The number of client transactions that wait for this one.
     pub(super) fn client_count(&self) -> usize {
-        self.members.len().max(1)
+        if self.members.is_empty() { 1 } else { self.waiting_members().count() }
+    }
+
+    /// Whether the transaction is a bundle of cluster version 4.
+    pub(super) fn can_split(&self) -> bool {
+        self.txn.as_ref().is_some_and(|txn| protocol::bundle::can_split(&txn.body))
+    }
+
+    /// Whether the fast path needs the vote of every replica that is not fenced. The recovery then waits for nothing.
+    pub(super) fn needs_all_votes(&self) -> bool {
+        self.can_split() && !self.txn_id.shape().fast_path.is_privileged()
     }
 
     /// Records that a replica has promised `ballot`.

@@ -37,6 +37,8 @@ pub struct FastPathTracker {
     done: SmallVec<[Option<GroupResult>; 2]>,
     kind: FastPathKind,
     is_fast_enabled: bool,
+    /// Whether the fast path also needs the votes of all other replicas that are not fenced.
+    is_unanimous: bool,
     succeeded: NodeSet,
     fast: NodeSet,
     failed: NodeSet,
@@ -53,6 +55,7 @@ impl FastPathTracker {
             groups,
             kind,
             is_fast_enabled,
+            is_unanimous: false,
             succeeded: NodeSet::new(),
             fast: NodeSet::new(),
             failed: NodeSet::new(),
@@ -64,6 +67,11 @@ impl FastPathTracker {
     /// Reduces each fast quorum by `spared` votes, to inject a bug.
     pub fn sparing(self, spared: usize) -> Self {
         Self { spared, ..self }
+    }
+
+    /// With `is_unanimous`, a group takes the fast path only if all its nodes vote for the id.
+    pub fn unanimous(self, is_unanimous: bool) -> Self {
+        Self { is_unanimous, ..self }
     }
 
     /// Stops counting votes as fast, including those already received.
@@ -140,7 +148,8 @@ impl FastPathTracker {
     fn result_of(&self, group: &VotingGroup) -> Option<GroupResult> {
         let fast_votes = self.fast.count_in(&group.electorate);
         let fast_quorum = group.fast_quorum(self.kind) - self.spared;
-        if fast_votes >= fast_quorum {
+        let lacks_a_vote = self.is_unanimous && self.fast.count_in(&group.nodes) < group.nodes.len();
+        if fast_votes >= fast_quorum && !lacks_a_vote {
             paranoid!(
                 self.spared > 0 || self.succeeded.count_in(&group.nodes) >= group.slow_quorum(),
                 "a fast quorum intersects every recovery quorum"
@@ -151,7 +160,12 @@ impl FastPathTracker {
         let voted = self.succeeded.count_in(&group.electorate);
         let fast_failures = voted - fast_votes + self.failed.count_in(&group.electorate);
         let is_fast_impossible = !self.is_fast_enabled || fast_failures + fast_quorum > group.electorate.len();
-        let is_abandoned = self.delayed.count_in(&group.electorate) > 0;
+        let is_doubtful = |node: NodeId| {
+            let is_against = self.succeeded.contains(node) && !self.fast.contains(node);
+            is_against || self.failed.contains(node) || self.delayed.contains(node)
+        };
+        let is_abandoned =
+            self.delayed.count_in(&group.electorate) > 0 || (self.is_unanimous && group.nodes.iter().any(is_doubtful));
         if self.succeeded.count_in(&group.nodes) < group.slow_quorum() || !(is_fast_impossible || is_abandoned) {
             return None;
         }

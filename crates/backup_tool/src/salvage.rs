@@ -123,7 +123,7 @@ impl Remnant {
         for node in nodes.values() {
             node.read_journal(&mut salvage)?;
         }
-        let mut salvaged = salvage.decide(&NoHooks);
+        let mut salvaged = salvage.decide(&node::LANGUAGE, &NoHooks);
         for completion in std::mem::take(&mut salvaged.completions) {
             if let Some(node) = nodes.get_mut(&completion.node) {
                 node.complete(&completion)?;

@@ -4,6 +4,8 @@
 //! If that is not possible, or the member is large, it is *deferred*: it has no effect, and its coordinator runs it again
 //! alone. No member can therefore change what another returns, except as a transaction before it could.
 //!
+//! A bundle that waits at some of its keys is *split*, so that only the members that need those keys wait: see [`Parts`].
+//!
 //! ```text
 //! body     key count u8 | (token 8 | table 4)* | member count u8 | (key count u8 | key index u8* | blob)*
 //! data     for each member that has the key: 0 if it has read too much, or 1 | length u32 | what it has read
@@ -11,17 +13,24 @@
 //! blob     kind u8 | version u8 | length u32 | bytes
 //! ```
 
+mod parts;
+
+pub use parts::{Parts, execute_parts};
+
 use crate::bytes::{Blob, Bytes};
 use crate::invariant;
 use crate::key::{Key, TableId};
 use crate::reader::Reader;
 use crate::semantics::{Execution, KeyReader, Semantics, SizeLimits, UnknownFormat};
 use crate::timestamp::{Epoch, Timestamp, TxnId};
+use crate::version::ClusterVersion;
 use smallvec::SmallVec;
 
 /// The kind of a bundle's body and of its result. No language may use it otherwise.
 pub const KIND: u8 = 32;
 const VERSION: u8 = 1;
+/// A body of this version has the same layout and outcome. It may be split, and its recovery awaits no other transaction.
+const SPLITTABLE: u8 = 2;
 
 /// The most members, and the most keys that they have together, with repeats.
 pub const MEMBERS_MAX: usize = 32;
@@ -67,6 +76,17 @@ pub fn split_id(id: TxnId) -> (TxnId, Option<usize>) {
     (id.in_epoch(Epoch(id.epoch().0 % MEMBER_EPOCHS)), position.checked_sub(1))
 }
 
+/// The version of the bodies that all nodes of a cluster at `cluster` can run.
+pub fn body_version(cluster: ClusterVersion) -> u8 {
+    if cluster >= ClusterVersion::V4 { SPLITTABLE } else { VERSION }
+}
+
+/// Whether `body` is that of a bundle of cluster version 4.
+#[inline]
+pub fn can_split(body: &Blob) -> bool {
+    (body.kind, body.version) == (KIND, SPLITTABLE)
+}
+
 /// Whether a body could not tell two keys apart, so that they must not be in one bundle.
 pub fn collide(one: &Key, other: &Key) -> bool {
     (one.routing.token, one.table) == (other.routing.token, other.table) && one != other
@@ -93,7 +113,7 @@ fn take_blob(from: &mut Reader<'_>) -> Option<Blob> {
     Some(Blob { kind: from.u8()?, version: from.u8()?, bytes: Bytes::copy_of(from.u32_prefixed()?) })
 }
 
-/// Makes a bundle of members, each with its sorted keys. Returns its sorted keys and its body.
+/// Makes a bundle of members, each with its sorted keys. Returns its sorted keys and its body, in the newest version.
 pub fn join<'a>(members: impl ExactSizeIterator<Item = (&'a [Key], &'a Blob)> + Clone) -> (Vec<Key>, Blob) {
     let mut keys: Vec<Key> = members.clone().flat_map(|(keys, _)| keys).cloned().collect();
     invariant!(members.len() <= MEMBERS_MAX && keys.len() <= KEYS_MAX, "a bundle stays within its limits");
@@ -109,7 +129,7 @@ pub fn join<'a>(members: impl ExactSizeIterator<Item = (&'a [Key], &'a Blob)> + 
         out.extend(own.iter().map(|key| keys.partition_point(|other| other < key) as u8));
         put_blob(&mut out, body);
     }
-    (keys, Blob { kind: KIND, version: VERSION, bytes: out.into() })
+    (keys, Blob { kind: KIND, version: SPLITTABLE, bytes: out.into() })
 }
 
 /// The results of a bundle's members, each `None` if it was deferred. It is empty if `result` is not that of a bundle.
@@ -154,7 +174,7 @@ pub struct Bundle<'a> {
 impl<'a> Bundle<'a> {
     /// Returns `None` if `body` is no bundle, or is malformed.
     pub fn open(body: &'a Blob) -> Option<Self> {
-        if (body.kind, body.version) != (KIND, VERSION) {
+        if body.kind != KIND || !matches!(body.version, VERSION | SPLITTABLE) {
             return None;
         }
         let mut from = Reader(&body.bytes);
@@ -173,6 +193,11 @@ impl<'a> Bundle<'a> {
     /// The bodies of the members, in order.
     pub fn bodies(&self) -> impl Iterator<Item = &Blob> {
         self.members.iter().map(|(_, body)| body)
+    }
+
+    /// For each member in order, the indices of its keys among those of the bundle.
+    pub fn key_indices(&self) -> impl Iterator<Item = &'a [u8]> {
+        self.members.iter().map(|(own, _)| *own)
     }
 
     /// See [`Semantics::check_format`].
@@ -291,6 +316,11 @@ mod tests {
         let blob = b"\x01\x02\0\0\0\x02ab";
         assert_eq!(*body.bytes, [&[2][..], &name(5), &name(6), &[2, 1, 1], blob, &[2, 0, 1], blob].concat());
         assert!(joined == keys && Bundle::open(&body).unwrap().bodies().eq([&member, &member]));
+        assert_eq!((body.kind, body.version), (32, 2));
+        for (cluster, version) in [(ClusterVersion::V3, 1), (ClusterVersion::V4, 2)] {
+            let body = Blob { version: body_version(cluster), ..body.clone() };
+            assert_eq!((body.version, can_split(&body), Bundle::open(&body).is_some()), (version, version == 2, true));
+        }
         for length in 0..body.bytes.len() {
             assert!(Bundle::open(&Blob { bytes: Bytes::copy_of(&body.bytes[..length]), ..body.clone() }).is_none());
         }

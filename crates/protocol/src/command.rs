@@ -1,10 +1,12 @@
 //! A command, the record of one transaction at one command store, and the journal deltas that change it.
 
+use crate::bundle::{self, Parts};
 use crate::bytes::{Blob, Bytes};
 use crate::deps::Deps;
 use crate::key::Key;
 use crate::paranoid;
 use crate::route::{Route, Scope};
+use crate::semantics::Semantics;
 use crate::status::{DepsKnown, Durability, Status};
 use crate::timestamp::{Ballot, Timestamp, TxnId};
 use crate::txn::Txn;
@@ -45,6 +47,7 @@ pub struct Command {
     deps: Deps,
     outcome: Option<Arc<Outcome>>,
     durability: Durability,
+    parts: Option<Arc<Parts>>,
 }
 
 /// The changed fields of a [`Command`], as appended to the journal. `None` means unchanged.
@@ -77,6 +80,9 @@ pub struct CommandDiff {
     /// Other commands that reach `durability`. A delta that has them sets no other field.
     #[serde(skip)]
     pub also_durable: Option<Vec<TxnId>>,
+    /// What to add to the parts of a split bundle. It needs cluster version 4.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub parts: Option<Arc<Parts>>,
 }
 
 impl CommandDiff {
@@ -157,6 +163,37 @@ impl Command {
         self.durability
     }
 
+    /// Whether the transaction is a bundle that may be split.
+    #[inline]
+    pub fn can_split(&self) -> bool {
+        self.txn.as_ref().is_some_and(|txn| bundle::can_split(&txn.body))
+    }
+
+    /// What the store keeps of a split bundle.
+    #[inline]
+    pub fn parts(&self) -> Option<&Parts> {
+        self.parts.as_deref()
+    }
+
+    /// Whether the store has applied this bundle at `key` before it could at all its keys.
+    #[inline]
+    pub fn is_applied_early(&self, key: &Key) -> bool {
+        self.parts().is_some_and(|parts| parts.applied.binary_search(key).is_ok())
+    }
+
+    /// The writes of the outcome, or without one those of the stored parts. `language` must know the body's format.
+    pub fn known_writes(&self, id: TxnId, language: &dyn Semantics) -> Vec<(Key, Bytes)> {
+        if let Some(outcome) = &self.outcome {
+            return outcome.writes.clone();
+        }
+        match (&self.txn, self.execute_at, self.route(), self.parts()) {
+            (Some(txn), Some(at), Some(route), Some(parts)) => {
+                bundle::execute_parts(language, &txn.body, (id, at), route.keys(), &parts.data).writes
+            }
+            _ => Vec::new(),
+        }
+    }
+
     /// Whether this replica's stored vote could be part of a fast-path quorum for `id`.
     pub fn accepts_fast_path(&self, id: TxnId) -> bool {
         if id.shape().fast_path.is_privileged() {
@@ -233,6 +270,13 @@ impl Command {
         if let Some(durability) = diff.durability {
             self.durability = self.durability.max(durability);
         }
+        if let Some(added) = &diff.parts {
+            Arc::make_mut(self.parts.get_or_insert_default()).merge(added);
+        }
+        // No read is served once the outcome is known, and both together may not fit into one record.
+        if let Some(parts) = self.parts.as_mut().filter(|_| self.outcome.is_some()) {
+            Arc::make_mut(parts).data = Vec::new();
+        }
     }
 
     /// The whole state as a single delta, which journal compaction copies forward.
@@ -250,6 +294,7 @@ impl Command {
             outcome: self.outcome.clone(),
             durability: (self.durability != Durability::NotDurable).then_some(self.durability),
             also_durable: None,
+            parts: self.parts.clone(),
         };
         paranoid!(Self::replayed(&diff) == *self, "compaction copies the whole state of a command");
         diff

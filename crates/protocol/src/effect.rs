@@ -189,6 +189,8 @@ pub enum Note {
     Bundled,
     /// A member of a bundle had no effect, and runs again alone.
     Unbundled,
+    /// Some members of a bundle executed while the others still waited for their keys.
+    BundleSplit,
     /// A message about a transaction from beyond the clock-skew bound was refused.
     ClockSkew,
     /// All replicas of some shards agreed to advance the GC watermark.

@@ -55,6 +55,22 @@ pub enum Mutant {
     BundleRetriedWhole,
     /// A bundle of ephemeral reads takes the data of a key at which its reader has missed a write.
     BundledReadIgnoresDeps,
+    /// All members of a bundle wait if one of its keys is blocked.
+    BundleWaitsWhole,
+    /// A key of a split bundle is applied although a member links it to a key that is blocked.
+    SplitIgnoresLinks,
+    /// A replica applies a part of a bundle without waiting for the dependencies at its keys.
+    SplitSkipsWait,
+    /// A bundle reads the rows of a key at which it is already applied.
+    SplitKeyReadAgain,
+    /// Replay leaves out the writes of the parts of a split bundle.
+    SplitNotReplayed,
+    /// A replica that has the outcome of a bundle applies it only once all its keys are ready.
+    OutcomeNeverSplit,
+    /// The recovery of a bundle waits for conflicting transactions.
+    BundleRecoveryWaits,
+    /// A bundle takes the fast path without the votes of all replicas, on which its recovery relies.
+    BundleTakesFastQuorum,
     /// An ephemeral read does not wait for its dependencies.
     EphemeralReadSkipsWait,
     /// An ephemeral read returns its first-round data although another replica has collected a later write.
@@ -167,7 +183,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// Every mutant.
-    pub const ALL: [Self; 79] = [
+    pub const ALL: [Self; 87] = [
         Self::ApplyBeforeDependencies,
         Self::FastQuorumMinusOne,
         Self::RecoveryIgnoresFastRejects,
@@ -191,6 +207,14 @@ impl Mutant {
         Self::ListsOneReplica,
         Self::BundleRetriedWhole,
         Self::BundledReadIgnoresDeps,
+        Self::BundleWaitsWhole,
+        Self::SplitIgnoresLinks,
+        Self::SplitSkipsWait,
+        Self::SplitKeyReadAgain,
+        Self::SplitNotReplayed,
+        Self::OutcomeNeverSplit,
+        Self::BundleRecoveryWaits,
+        Self::BundleTakesFastQuorum,
         Self::RangeReadIgnoresDeps,
         Self::RangeReadPassesDeps,
         Self::EphemeralReadSkipsWait,

@@ -97,6 +97,17 @@ fn verbs() -> Vec<Verb> {
             bytes: 9,
             close: Hlc(7),
         }),
+        Verb::Split(Split {
+            stable: Stable {
+                kind: StableKind::Full,
+                ballot: ballot(),
+                execute_at: at(),
+                deps: deps(),
+                txn: Some(txn()),
+                readers: [NodeId(1)].into_iter().collect(),
+            },
+            data: parts().data,
+        }),
     ]
 }
 
@@ -227,7 +238,12 @@ fn reply_verbs() -> Vec<ReplyVerb> {
             enforced: 3,
             gap_end: Hlc(2),
         }),
+        ReplyVerb::SplitRead(SplitRead { data: parts().data, waiting: vec![key(2)] }),
     ]
+}
+
+fn parts() -> bundle::Parts {
+    bundle::Parts { data: vec![(key(1), Bytes::copy_of(b"row"))], applied: vec![key(1)] }
 }
 
 fn traced() -> TraceSession {
@@ -343,7 +359,10 @@ fn any_number_of_keys_and_dependencies_comes_back_equal() {
 fn the_compact_forms_keep_their_bytes() {
     let batch = CommandDiff { also_durable: Some(vec![id(1), id(2)]), ..CommandDiff::durable(Durability::Majority) };
     let messages = compact_samples().into_iter().map(|message| (message.name(), compact(&message)));
-    let deltas = [("delta/full", full_diff(ballot(), Ballot::ZERO)), ("delta/durable", batch)];
+    let split = CommandDiff { parts: Some(Arc::new(parts())), ..CommandDiff::default() };
+    // Version 1 serves for a command with many dependencies.
+    assert_eq!(released(&split)[1], 0x9c, "the parts are a twelfth field");
+    let deltas = [("delta/full", full_diff(ballot(), Ballot::ZERO)), ("delta/durable", batch), ("delta/parts", split)];
     assert!(deltas.iter().all(|(_, diff)| decode_diff(&encoded_diff(diff)).as_ref() == Ok(diff)));
     let all = messages.chain(deltas.map(|(name, diff)| (name, encoded_diff(&diff))));
     let lines: Vec<String> = all.map(|(name, bytes)| format!("{name} {}", hex::encode(&bytes))).collect();
@@ -397,6 +416,7 @@ fn full_diff(promised: Ballot, accepted: Ballot) -> CommandDiff {
         outcome: Some(outcome()),
         durability: Some(Durability::Majority),
         also_durable: None,
+        parts: None,
     }
 }
 

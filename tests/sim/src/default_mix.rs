@@ -64,6 +64,8 @@ fn may_reach(mutant: Mutant, seed: u64) -> bool {
             // Fencing needs three replicas, which a smaller cluster rarely reaches.
             founding.is_some_and(|founding| founding.cluster.metadata.members.len() > 2)
         }
+        Mutant::BundleWaitsWhole => options.has_bundles && options.has_holds && options.can_lose_one_shard(),
+        Mutant::MemberReadsExpired => options.has_bundles && matches!(options.language, Language::Cql(_)),
         Mutant::BackupTrustsClocks => backups().0,
         Mutant::SalvageTakesOnlyRows => backups().1,
         Mutant::RestoreResumesAtHighestMark => backups() != (false, false),

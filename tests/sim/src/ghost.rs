@@ -4,15 +4,16 @@
 //! The checker codes are defined in `docs/internals/correctness.md`. Quorum sizes are computed independently of the
 //! code under test.
 
+mod applies;
 mod votes;
 
 use crate::report::Violation;
 use command_store::Slices;
-use protocol::bundle::{self, split_id};
-use protocol::message::{AcceptOutcome, CommitOutcome, Reply, ReplyVerb, Request, StableKind, Verb};
+use protocol::bundle::{self, Bundle, Parts, split_id};
+use protocol::message::{AcceptOutcome, CommitOutcome, Reply, ReplyVerb, Request, Split, StableKind, Verb};
 use protocol::{
-    Ballot, ClientOutcome, CommandDiff, Deps, FastPathKind, Hlc, Key, NodeId, NodeSet, Outcome, Path, Range, Route,
-    Shard, Status, StoreId, Timestamp, Topology, TxnId, TxnTrace, VotingGroup,
+    Ballot, Blob, Bytes, ClientOutcome, CommandDiff, Deps, FastPathKind, Hlc, Key, NodeId, NodeSet, Outcome, Path,
+    Range, Route, Semantics, Shard, Status, StoreId, Timestamp, Topology, TxnId, TxnTrace, VotingGroup,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,6 +28,10 @@ pub(crate) enum Decision {
 #[derive(Default)]
 pub(crate) struct TxnGhost {
     pub(crate) route: Option<Route>,
+    /// If it is a bundle, the keys of each member.
+    members: Vec<Vec<Key>>,
+    /// If it is a bundle, its body and the parts that any store has journalled.
+    split: Option<(Blob, Parts)>,
     pub(crate) decided: Option<Decision>,
     /// Whether a coordinator completed the fast or medium path, after which the transaction must execute at its id.
     is_decided_at_id: bool,
@@ -40,6 +45,25 @@ pub(crate) struct TxnGhost {
     pub(crate) outcome: Option<Arc<Outcome>>,
     /// The stable dependencies recorded by each store.
     pub(crate) stable: BTreeMap<(NodeId, StoreId), Deps>,
+}
+
+impl TxnGhost {
+    /// The keys of each client transaction that it runs.
+    pub(crate) fn client_keys(&self) -> impl Iterator<Item = &[Key]> {
+        let alone = self.route.as_ref().filter(|_| self.members.is_empty());
+        alone.map(Route::keys).into_iter().chain(self.members.iter().map(Vec::as_slice))
+    }
+
+    /// The writes of its outcome. Until a replica has that, those of the parts of a split bundle.
+    pub(crate) fn writes(&self, id: TxnId, language: &dyn Semantics) -> Vec<(Key, Bytes)> {
+        match (&self.outcome, &self.split, &self.route, self.decided) {
+            (Some(outcome), ..) => outcome.writes.clone(),
+            (None, Some((body, parts)), Some(route), Some(Decision::Commit(at))) => {
+                bundle::execute_parts(language, body, (id, at), route.keys(), &parts.data).writes
+            }
+            _ => Vec::new(),
+        }
+    }
 }
 
 type At = (NodeId, StoreId);
@@ -56,6 +80,8 @@ pub(crate) struct Ghost {
     /// Ids and ballots seen, with the request they were issued for.
     issued: BTreeMap<Timestamp, Issue>,
     applied: BTreeMap<At, BTreeSet<TxnId>>,
+    /// The keys at which a store has applied a split bundle ahead of its other keys.
+    applied_early: BTreeSet<(At, TxnId, Key)>,
     /// The committed transactions, in the order of their decisions.
     commits: Vec<(TxnId, Timestamp)>,
     /// For each store, how many of `commits` it has been compared with, and those that it may still have to apply.
@@ -125,7 +151,14 @@ impl Ghost {
             Verb::Forget(forget) => {
                 self.gc_watermarks.extend(forget.ranges.iter().map(|range| (*range, forget.bound)));
             }
-            Verb::Stable(stable) => {
+            Verb::PreAccept(pre_accept) => {
+                if let Some(bundle) = Bundle::open(&pre_accept.txn.body) {
+                    let key = |index: &u8| request.scope.keys()[usize::from(*index)].clone();
+                    self.txn(id).members = bundle.key_indices().map(|own| own.iter().map(key).collect()).collect();
+                    self.txn(id).split.get_or_insert_with(|| (pre_accept.txn.body.clone(), Parts::default()));
+                }
+            }
+            Verb::Stable(stable) | Verb::Split(Split { stable, .. }) => {
                 // Below a shard's floor, the placement that voted may be retired, and no replica acts on the message.
                 let shard = |key: &Key| self.topologies.get(&node).and_then(|topology| topology.shard_of(key.routing));
                 let is_open = |key: &Key| shard(key).is_none_or(|shard| id.hlc() >= shard.gc_floor);
@@ -155,7 +188,9 @@ impl Ghost {
                 txn.is_proposed = true;
                 true
             }
-            Verb::Stable(_) | Verb::Apply(_) if verb.ballot().is_zero() && id.shape().fast_path.is_privileged() => {
+            Verb::Stable(_) | Verb::Split(_) | Verb::Apply(_)
+                if verb.ballot().is_zero() && id.shape().fast_path.is_privileged() =>
+            {
                 txn.is_decided_at_id || txn.is_proposed
             }
             _ => true,
@@ -283,7 +318,7 @@ impl Ghost {
                     self.txn(id).committed.entry(reply.ballot).or_default().insert(node);
                 }
             }
-            ReplyVerb::ReadOk(_) if self.txn(id).decided == Some(Decision::Invalidate) => {
+            ReplyVerb::ReadOk(_) | ReplyVerb::SplitRead(_) if self.txn(id).decided == Some(Decision::Invalidate) => {
                 self.violate("I16", format!("{node} serves a read of {id}, which is invalidated"));
             }
             ReplyVerb::ReadOk(_) => self.on_local_decision(node, id, reply.ballot),
@@ -326,6 +361,7 @@ impl Ghost {
             self.check_fast_vote(at, id);
         }
         self.record_time(at, id, diff);
+        self.on_applied_early(at, id, diff);
         let Some(status) = diff.status else { return };
         match status {
             Status::Invalidated => self.decide(id, Decision::Invalidate, at),
@@ -435,81 +471,6 @@ impl Ghost {
                 at.0, at.1
             );
             self.violate("I20", verdict);
-        }
-    }
-
-    /// Checks that the store has already applied all committed conflicting transactions that execute before `id`.
-    fn on_applied(&mut self, at: At, id: TxnId) {
-        let Some(Decision::Commit(time)) = self.txn(id).decided else { return };
-        let own: Vec<Key> = self.own_keys(at, id);
-        let (seen, mut unapplied) = self.unapplied.remove(&at).unwrap_or_default();
-        let applied = self.applied.entry(at).or_default();
-        applied.insert(id);
-        let is_local = |key: &Key| self.place.as_ref().is_some_and(|(slices, _)| slices.store_of(key.routing) == at.1);
-        let may_be_local = |id| self.txns[id].route.as_ref().is_none_or(|route| route.keys().iter().any(is_local));
-        unapplied.retain(|(other, _)| *other != id);
-        unapplied.extend(self.commits[seen..].iter().filter(|(new, _)| !applied.contains(new) && may_be_local(new)));
-        let local = own.iter().filter(|key| is_local(key));
-        let shards = local.filter_map(|key| Some((key, self.topology_of(at)?.shard_of(key.routing)?)));
-        let mut missing = None;
-        for (key, shard) in shards {
-            let has_key = |other| self.txns[&other].route.as_ref().is_some_and(|route| route.keys().contains(key));
-            let is_missing = |(other, other_time): &&(TxnId, Timestamp)| {
-                *other_time < time && takes_part(shard, at.0, *other) && conflict(id, *other) && has_key(*other)
-            };
-            missing = missing.or(unapplied.iter().find(is_missing).map(|(other, _)| *other));
-        }
-        self.unapplied.insert(at, (self.commits.len(), unapplied));
-        if let Some(missing) = missing {
-            self.violate("I4", format!("{} {} applies {id} before {missing}, which executes earlier", at.0, at.1));
-        }
-    }
-
-    /// Returns the keys of `id` that the store owns, taken from its stable dependencies.
-    fn own_keys(&self, at: At, id: TxnId) -> Vec<Key> {
-        let deps = self.txns.get(&id).and_then(|txn| txn.stable.get(&at));
-        deps.map_or_else(Vec::new, |deps| deps.sets().iter().map(|(key, _)| key.clone()).collect())
-    }
-
-    /// Checks that a store applies the writes to `key` in increasing timestamp order.
-    pub(crate) fn on_write(&mut self, at: At, key: &Key, time: Timestamp) {
-        let last = self.last_write.entry((at, key.clone())).or_default();
-        let before = std::mem::replace(last, time);
-        if before >= time {
-            self.violate("I3", format!("{} {} writes {key:?} at {time} after {before}", at.0, at.1));
-        }
-    }
-
-    /// Resets the ghost state of `node` to its replayed journal. Applies that were not synced are lost and will be
-    /// repeated.
-    pub(crate) fn on_restart<'a>(
-        &mut self,
-        node: NodeId,
-        applied: impl Iterator<Item = (StoreId, BTreeSet<TxnId>)>,
-        has_truncated: impl Fn(StoreId, TxnId, &[Key]) -> bool,
-        deltas: impl Iterator<Item = (StoreId, TxnId, &'a CommandDiff)>,
-    ) {
-        self.times.retain(|at, _| at.0 != node);
-        self.unapplied.retain(|at, _| at.0 != node);
-        deltas.for_each(|(store, id, diff)| self.record_time((node, store), id, diff));
-        self.last_write.retain(|((of, _), _), _| *of != node);
-        for (store, mut ids) in applied {
-            // Garbage-collected transactions still count as applied, although the store has no record of them.
-            let before = self.applied.remove(&(node, store)).unwrap_or_default();
-            let routes = &self.txns;
-            let keys = |id: &TxnId| routes.get(id).and_then(|txn| txn.route.as_ref()).map_or(&[][..], Route::keys);
-            ids.extend(before.into_iter().filter(|id| has_truncated(store, *id, keys(id))));
-            self.applied.insert((node, store), ids);
-        }
-    }
-
-    /// Records that `node` was rebuilt from its peers' rows, which include all transactions that they applied.
-    pub(crate) fn on_rebuilt(&mut self, node: NodeId, store_count: u16) {
-        let elsewhere = self.applied.iter().filter(|(at, _)| at.0 != node).flat_map(|(_, ids)| ids.iter().copied());
-        let applied: BTreeSet<TxnId> = elsewhere.collect();
-        self.unapplied.retain(|at, _| at.0 != node);
-        for store in 0..store_count {
-            self.applied.insert((node, StoreId(store)), applied.clone());
         }
     }
 

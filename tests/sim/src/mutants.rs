@@ -24,7 +24,9 @@ pub const BLACK_BOX: &[&str] = &[
 ];
 
 /// The bugs that the tests find with the default seeds, so that no test need use their own generators.
-pub const OF_DEFAULT_SEEDS: [Mutant; 14] = [
+pub const OF_DEFAULT_SEEDS: [Mutant; 16] = [
+    Mutant::BundleWaitsWhole,
+    Mutant::MemberReadsExpired,
     Mutant::RebuildTrustsOwnClock,
     Mutant::RebuildAwaitsLostVotes,
     Mutant::RebuildAbortsUndecided,
@@ -109,6 +111,16 @@ impl Search {
             Mutant::RangeReadIgnoresDeps | Mutant::RangeReadPassesDeps => (Swarm, None, 100_000, &["T-RANGE"]),
             Mutant::BundleRetriedWhole => (Swarm, None, 500, &["I16", "T-DSG"]),
             Mutant::BundledReadIgnoresDeps => (Swarm, None, 100_000, &["T-DSG", "T-RANGE"]),
+            Mutant::BundleWaitsWhole => (Storm, Some(Layout::FiveOverlapping), 500, &["T-LIVE"]),
+            Mutant::OutcomeNeverSplit | Mutant::BundleRecoveryWaits => {
+                (Storm, Some(Layout::FiveOverlapping), 1_000_000, &["T-LIVE"])
+            }
+            Mutant::SplitIgnoresLinks | Mutant::SplitKeyReadAgain => {
+                (Swarm, None, 2000, &["I10", "I16", "I19", "T-DSG", "T-CONV"])
+            }
+            Mutant::SplitSkipsWait => (Swarm, None, 2000, &["I3", "I4"]),
+            Mutant::SplitNotReplayed => (Swarm, None, 2000, &["T-JRN", "T-CONV", "I19"]),
+            Mutant::BundleTakesFastQuorum => (Island, five, 1_000_000, &["I1", "I7"]),
             Mutant::ListsOneReplica => (Swarm, None, 500, &["T-RANGE"]),
             Mutant::ForgottenIsUnheard | Mutant::SettledByOne => (Swarm, None, 2000, LOST),
             Mutant::BarrierSkipped
@@ -174,12 +186,23 @@ impl Search {
             sheds: Some(mutant == Mutant::ShedUnsettled),
             workers: Some(1),
             has_counters: Some(false),
-            has_holds: Some(false),
+            has_holds: Some(matches!(
+                mutant,
+                Mutant::BundleWaitsWhole | Mutant::OutcomeNeverSplit | Mutant::BundleRecoveryWaits
+            )),
             has_feed: self.checkers == ["T-FEED"],
             has_bundles: Some(matches!(
                 mutant,
                 Mutant::BundleRetriedWhole
                     | Mutant::BundledReadIgnoresDeps
+                    | Mutant::BundleWaitsWhole
+                    | Mutant::SplitIgnoresLinks
+                    | Mutant::SplitSkipsWait
+                    | Mutant::SplitKeyReadAgain
+                    | Mutant::SplitNotReplayed
+                    | Mutant::OutcomeNeverSplit
+                    | Mutant::BundleRecoveryWaits
+                    | Mutant::BundleTakesFastQuorum
                     | Mutant::MemberMissesWrite
                     | Mutant::FirstMemberWins
                     | Mutant::MemberReadsExpired

@@ -97,6 +97,9 @@ impl SimNode {
         let stores: Vec<SimStore> =
             (0..options.store_count).map(|store| empty_store(options, id, StoreId(store))).collect();
         let wall_start = if options.storm.keeps_time { LEAP_MARGIN + WALL_START } else { WALL_START };
+        // USING EXPIRY takes no time before 1990, so only a later clock can have passed one.
+        let has_expiries = options.has_bundles && matches!(options.language, Language::Cql(_));
+        let wall_start = wall_start + if has_expiries { crate::cql::EXPIRY_START * 1_000_000 } else { 0 };
         let resume_at = Hlc(wall_start - WALL_START);
         let workers = Worker::start_all(options, id, 0, resume_at);
         // A node that resumes from an earlier run has that reservation in its journal, also after a crash.

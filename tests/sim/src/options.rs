@@ -1,5 +1,6 @@
 //! The parameters of a run, generated from its seed.
 
+mod bundles;
 mod machines;
 mod mix;
 
@@ -155,6 +156,9 @@ pub struct Options {
     pub(crate) has_feed: bool,
     #[serde(default)]
     pub(crate) has_bundles: bool,
+    /// Whether bundles have the format of cluster version 3, and so are never split.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_old_bundles: bool,
     pub(crate) is_batched: bool,
     pub(crate) txn_count: u32,
     pub(crate) client_count: u32,
@@ -384,6 +388,7 @@ impl Options {
             has_holds: false,
             has_feed: false,
             has_bundles: false,
+            has_old_bundles: false,
             is_batched: rng.percent(67),
             txn_count: if is_long { 60 + rng.below(140) as u32 } else { 2 + rng.below(span) as u32 },
             client_count: if is_long { 4 + rng.below(12) as u32 } else { 1 + rng.below(4) as u32 },

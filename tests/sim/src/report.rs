@@ -51,6 +51,7 @@ impl Counters {
         let reads = ["BlindWrite", "keys listed", "range reads", "partition read in a range", "Shed"];
         let reads =
             reads.into_iter().chain(["Bundle", "Unbundled", "ephemeral read in a bundle", "cql members share a key"]);
+        let reads = reads.chain(["BundleSplit", "bundle applied early", "progress checked beside a blocked key"]);
         let mixed = ["store called directly", "progress checked beside faulty nodes", "restore continued"];
         let others = reads.chain(mixed).chain(["quorum seeds", "hardened seeds"]).map(str::to_owned);
         let faults = FaultClass::ALL.map(FaultClass::counter);

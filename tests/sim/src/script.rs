@@ -72,6 +72,8 @@ pub struct Setting {
     pub is_privileged: bool,
     /// A coordinator runs one transaction per key at a time, and bundles those that have waited for it.
     pub has_bundles: bool,
+    /// Whether load shedding starts at a backlog of two or three transactions.
+    pub sheds: bool,
     /// Whether replicas capture all writes.
     pub has_feed: bool,
     /// Ticks after which a PreAccept is refused as expired.
@@ -100,6 +102,7 @@ impl Default for Setting {
             is_fast: true,
             is_privileged: false,
             has_bundles: false,
+            sheds: false,
             has_feed: false,
             expire: 1 << 40,
             progress: 500,
@@ -151,6 +154,7 @@ impl Setting {
             is_eager: false,
             is_ephemeral: true,
             has_bundles: self.has_bundles,
+            sheds: self.sheds,
             has_feed: self.has_feed,
             key_in_flight_max: self.has_bundles.into(),
             ..Options::draw(&mut Rng::from_seed(7), &overrides)
@@ -326,8 +330,13 @@ impl Script {
     /// Drops the original coordination of transaction `number`, as a crash would.
     pub fn kill_coordination(&mut self, number: u32) {
         if let Some(id) = self.txn_id(number) {
-            self.world.kill_coordination(id.node(), id, Ballot::ZERO);
+            self.world.kill_coordination(id.node(), protocol::bundle::split_id(id).0, Ballot::ZERO);
         }
+    }
+
+    /// Asks `node` for the outcome of transaction `number`. A definite one becomes its [`Self::answer`].
+    pub fn look_up(&mut self, node: u32, number: u32) {
+        self.world.ask_at(NodeId(node), number);
     }
 
     /// The id assigned to transaction `number`.

@@ -20,7 +20,10 @@ const SCHEDULES: [(Mutant, &str); 7] = [
 ];
 
 /// The bugs that no random search finds within a test's time.
-const ONLY_SCRIPTED: [Mutant; 15] = [
+const ONLY_SCRIPTED: [Mutant; 18] = [
+    Mutant::BundleTakesFastQuorum,
+    Mutant::OutcomeNeverSplit,
+    Mutant::BundleRecoveryWaits,
     Mutant::HolesReplayed,
     Mutant::FencedBeforeOthersApply,
     Mutant::EarlyReadMissesCollected,
@@ -39,7 +42,8 @@ const ONLY_SCRIPTED: [Mutant; 15] = [
 ];
 
 /// The bugs that need hundreds of seeds, or dozens of long ones. They have scripts, and only the exhaustive tier searches for them.
-const SLOW_TO_FIND: [Mutant; 6] = [
+const SLOW_TO_FIND: [Mutant; 7] = [
+    Mutant::SplitKeyReadAgain,
     Mutant::StaleRowsKept,
     Mutant::BlindWriteSkipsWait,
     Mutant::PreAcceptOverwritesAccepted,

@@ -13,6 +13,9 @@
 //! | is unknown | | no | left out, and listed as [`LossKind::Omitted`] |
 //! | is unknown, or writes to a shard without a source | | perhaps | listed as [`LossKind::Partial`] |
 //!
+//! A split bundle without an outcome is treated as one whose outcome is that of its stored parts. If it has other parts and
+//! is not left out, it is listed as [`LossKind::Partial`].
+//!
 //! Only an outcome is ever added, and an outcome exists only for a committed transaction. A write is added only above
 //! the key's GC watermark, so no purged deletion covers it. Nothing is decided by a vote or a clock. What the survivors
 //! have no record of cannot be listed; [`Remains`] and [`Sources::unlisted`] say where that may be.
@@ -21,9 +24,10 @@ mod sources;
 
 pub use sources::{Remains, ShardSources, Sources, Survivor};
 
+use protocol::bundle::{self, Parts};
 use protocol::{
-    Bytes, Command, CommandDiff, DepSet, Hlc, Hooks, Key, Mutant, NodeId, Outcome, Scope, Status, StoreId, Timestamp,
-    TxnId, TxnKind,
+    Bytes, Command, CommandDiff, DepSet, Execution, Hlc, Hooks, Key, Mutant, NodeId, Outcome, Scope, Semantics, Status,
+    StoreId, Timestamp, Txn, TxnId, TxnKind,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -82,6 +86,8 @@ struct Known {
     /// The execution time, if it is decided.
     at: Option<Timestamp>,
     outcome: Option<Arc<Outcome>>,
+    /// The body and the stored parts of a split bundle, unless a survivor has its outcome.
+    split: Option<(Txn, Parts)>,
     /// The final dependencies at each key, as a source of that key has stored them.
     deps: BTreeMap<Key, DepSet>,
     /// The keys at which the backup has the transaction and everything before it.
@@ -125,7 +131,7 @@ impl Salvage {
 
     fn learn(&mut self, (node, store, id): (NodeId, StoreId, TxnId), command: &Command) {
         let status = command.status();
-        if let Some(at) = command.execute_at().filter(|_| command.outcome().is_some()) {
+        if let Some(at) = command.execute_at().filter(|_| command.outcome().is_some() || command.parts().is_some()) {
             self.latest = self.latest.max(at.hlc());
         }
         if self.finished.contains(&id) {
@@ -140,6 +146,9 @@ impl Salvage {
         if let Some(outcome) = command.outcome() {
             known.keys.extend(outcome.writes.iter().map(|(key, _)| key.clone()));
             known.outcome = Some(Arc::clone(outcome));
+            known.split = None;
+        } else if let (Some(txn), Some(parts), None) = (command.txn(), command.parts(), &known.outcome) {
+            known.split.get_or_insert_with(|| (txn.clone(), Parts::default())).1.merge(parts);
         }
         for (key, deps) in command.deps().sets().iter().filter(|_| status >= Status::Stable) {
             // Dependencies leave out what garbage collection has removed. A source had applied that when it stored them,
@@ -148,7 +157,7 @@ impl Salvage {
                 known.deps.entry(key.clone()).or_insert_with(|| deps.clone());
             }
             let is_source = self.sources.of(key.routing).any(|(source, held)| (source, held.store) == (node, store));
-            if status == Status::Applied && is_source {
+            if (status == Status::Applied || command.is_applied_early(key)) && is_source {
                 known.applied.insert(key.clone());
             }
         }
@@ -160,10 +169,18 @@ impl Salvage {
         }
     }
 
-    /// Call it after all journals have been read.
-    pub fn decide(mut self, hooks: &impl Hooks) -> Salvaged {
+    /// Call it after all journals have been read. `language` must know the formats of their transactions.
+    pub fn decide(mut self, language: &dyn Semantics, hooks: &impl Hooks) -> Salvaged {
         for (place, command) in std::mem::take(&mut self.open) {
             self.learn(place, &command);
+        }
+        for (id, known) in &mut self.known {
+            if let (Some((txn, parts)), Some(at)) = (&known.split, known.at) {
+                let keys = Vec::from_iter(known.keys.iter().cloned());
+                let Execution { writes, result } =
+                    bundle::execute_parts(language, &txn.body, (*id, at), &keys, &parts.data);
+                known.outcome = Some(Arc::new(Outcome { writes, result }));
+            }
         }
         let mut order = Vec::from_iter(self.known.iter().map(|(id, known)| (known.at, *id)));
         order.sort_unstable();
@@ -191,14 +208,19 @@ impl Salvage {
         let (Some(at), Some(outcome)) = (known.at, &known.outcome) else {
             return Some(if known.applied.is_empty() { LossKind::Omitted } else { LossKind::Partial });
         };
+        let is_executed = |key: &Key| known.split.as_ref().is_none_or(|(_, parts)| parts.data_at(key).is_some());
         let is_ready = |key: &&Key| {
             let has_deps = |deps: &DepSet| deps.iter().all(|dep| self.is_satisfied(dep.id, key, at));
-            known.applied.contains(*key) || (source(key).is_some() && known.deps.get(*key).is_some_and(has_deps))
+            known.applied.contains(*key)
+                || (is_executed(key) && source(key).is_some() && known.deps.get(*key).is_some_and(has_deps))
         };
         let ready: BTreeSet<Key> = known.keys.iter().filter(is_ready).cloned().collect();
         let mut loss = (ready != known.keys && !outcome.writes.is_empty()).then_some(LossKind::Dependent);
         if loss.is_some() && !outcome.writes.iter().any(|(key, _)| known.applied.contains(key)) {
             return Some(LossKind::Omitted);
+        }
+        if !known.keys.iter().all(is_executed) {
+            loss = Some(LossKind::Partial);
         }
         for write in outcome.writes.iter().filter(|(key, _)| !known.applied.contains(key)) {
             match source(&write.0) {
@@ -252,7 +274,7 @@ mod tests {
             ..CommandDiff::default()
         };
         salvage.read(node, StoreId(0), id, &diff);
-        salvage.decide(&NoHooks)
+        salvage.decide(&cql_txn::CqlSemantics, &NoHooks)
     }
 
     #[test]

@@ -50,6 +50,7 @@ fn choice(layout: LayoutName, variation: Option<u32>) -> Choice {
         privileged: Some(false),
         shedding: Some(false),
         workers: Some(1),
+        bundles: Some(false),
         variation,
         ..Choice::default()
     }

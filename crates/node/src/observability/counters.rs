@@ -230,6 +230,7 @@ impl Counters {
             bundles: of(Note::Bundle),
             bundled: of(Note::Bundled),
             unbundled: of(Note::Unbundled),
+            bundles_split: of(Note::BundleSplit),
             bad_messages: self.bad_messages.get(),
             unsent_messages: self.unsent.get(),
         }
@@ -267,6 +268,8 @@ pub struct ProtocolCounts {
     pub bundled: u64,
     /// The members that ran again alone.
     pub unbundled: u64,
+    /// The bundles of which some members executed while others waited.
+    pub bundles_split: u64,
     /// Peer messages that could not be decoded.
     pub bad_messages: u64,
     /// Messages that could not be queued on their link.
@@ -292,6 +295,7 @@ impl std::ops::Add for ProtocolCounts {
             bundles: self.bundles + other.bundles,
             bundled: self.bundled + other.bundled,
             unbundled: self.unbundled + other.unbundled,
+            bundles_split: self.bundles_split + other.bundles_split,
             bad_messages: self.bad_messages + other.bad_messages,
             unsent_messages: self.unsent_messages + other.unsent_messages,
         }

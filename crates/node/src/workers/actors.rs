@@ -130,7 +130,9 @@ impl Parts {
     ) -> CoordinatorActor {
         let view = &self.view;
         let time = self.time;
-        let config = view.config.coordinator_config(view.node, Arc::clone(&view.cluster.load().topology));
+        let mut config = view.config.coordinator_config(view.node, Arc::clone(&view.cluster.load().topology));
+        let version = view.cluster_version.clone();
+        config.version = *version.borrow();
         let switch = Rc::clone(switch);
         let workers = Arc::clone(&self.workers);
         let callbacks = CoordinatorCallbacks {
@@ -140,6 +142,7 @@ impl Parts {
                 failpoint::hit("coordinator");
                 time.now()
             }),
+            version: Box::new(move || *version.borrow()),
             note: self.note(index),
             capacity: Box::new(move |places, why| {
                 let refused = workers.handles[index].capacity.set(places, &why);

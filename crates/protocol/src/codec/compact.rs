@@ -19,6 +19,7 @@
 
 use super::DecodeError;
 use crate::Reader;
+use crate::bundle::Parts;
 use crate::message::{
     Accept, AcceptKind, AcceptOutcome, AcceptReply, Apply, ApplyOutcome, ApplyReply, Backlog, Commit, CommitOutcome,
     CommitReply, EphemeralReadDeps, GetEphemeralReadDeps, INFORM_DURABLE, InformDurable, Message, PreAccept,
@@ -187,6 +188,10 @@ field!(Ballot, |ballot, to| to.time_unless(Timestamp::NONE, ballot.as_timestamp(
 });
 field!(Arc<[TxnId]>, |ids, to| to.list(ids), |from| from.few::<[TxnId; 16]>(2).map(|ids| ids[..].into()));
 field!(Arc<Outcome>, |outcome, to| Outcome::put(outcome, to), |from| Outcome::take(from).map(Self::new));
+field!(Arc<Parts>, |parts, to| parts.data.put(to).and_then(|()| parts.applied.put(to)), |from| {
+    // A key that has been written out before takes one byte.
+    Some(Self::new(Parts { data: Field::take(from)?, applied: from.few::<[Key; 0]>(1)?.into_vec() }))
+});
 field!(
     NodeSet,
     |nodes, to| {
@@ -408,7 +413,7 @@ macro_rules! delta {
 
 delta!(
     0 status, 1 promised, 2 accepted, 3 scope, 4 txn, 5 execute_at, 6 rejected, 7 privileged_vote, 8 deps, 9 outcome,
-    10 durability, 11 also_durable
+    10 durability, 11 also_durable, 12 parts
 );
 
 fn whole<T>(body: &[u8], take: impl FnOnce(&mut Decoder<'_>) -> Option<T>) -> Result<T, DecodeError> {

@@ -15,6 +15,7 @@ mod recount_page;
 mod recover;
 mod resolved;
 mod rows;
+mod split;
 mod sync_point;
 mod traced;
 
@@ -35,6 +36,7 @@ pub use recover::{
 
 pub use resolved::{ReadResolved, ResolvedPage};
 pub use rows::{EntriesFetched, EntryPosition, FetchEntries, Piece};
+pub use split::{Split, SplitRead};
 pub use sync_point::{Close, Closed, Forget, Missed, PERIOD, Period, Recount, Recounted, Settle, Settled};
 pub use traced::{TraceEvent, TraceSession};
 
@@ -183,6 +185,7 @@ verb_enum! {
         GetRangeDeps = 27,
         ReadRange = 28,
         ReadResolved = 29,
+        Split = 30,
     }
 }
 
@@ -213,6 +216,7 @@ verb_enum! {
         RangeDeps = 90,
         RangeRead = 91,
         ResolvedPage = 92,
+        SplitRead = 93,
     }
 }
 
@@ -267,6 +271,7 @@ impl Verb {
             Self::NotAccept(not_accept) => not_accept.ballot,
             Self::Commit(commit) => commit.ballot,
             Self::Stable(stable) => stable.ballot,
+            Self::Split(split) => split.stable.ballot,
             Self::Apply(apply) => apply.ballot,
             Self::BeginRecovery(begin) => begin.ballot,
             Self::BeginInvalidation(begin) => begin.ballot,
@@ -294,6 +299,7 @@ impl ReplyVerb {
             Self::RecoverNack(nack) => nack.refusal == RecoverRefusal::Retired,
             Self::PreAcceptNack(_)
             | Self::ReadOk(_)
+            | Self::SplitRead(_)
             | Self::ReadSuperseded(_)
             | Self::EphemeralReadDeps(_)
             | Self::Unavailable(_)

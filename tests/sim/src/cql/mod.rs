@@ -26,6 +26,9 @@ use value::Given;
 /// The replication group of every key. Simulated topologies have only one.
 const GROUP: u8 = 1;
 
+/// The first second of 1990, which is the earliest expiry. A run with bundles starts some time after it.
+pub(crate) const EXPIRY_START: u64 = 631_152_000;
+
 /// Counters that must be non-zero after a run of many seeds.
 pub(crate) const COUNTED: [&str; 15] = [
     "cql seeds",

@@ -3,8 +3,8 @@
 use super::value::{Type, Value};
 use crate::checker::Rng;
 
-/// A year. The reference retains deletions for ever, and a run with leaps of the clocks starts ten days after its first rows.
-const GC_GRACE_SECONDS: u32 = 365 * 86_400;
+/// The reference retains deletions for ever, and a run with expiries starts twenty years after its first rows.
+const GC_GRACE_SECONDS: u32 = 30 * 365 * 86_400;
 
 /// The keyspace of every generated table.
 pub(crate) const KEYSPACE: &str = "k";

@@ -7,8 +7,6 @@ use protocol::NodeId;
 /// Percentages of all runs, of the CQL runs, and of the runs with long outages.
 const WORKERS_PERCENT: u32 = 30;
 const COUNTERS_PERCENT: u32 = 40;
-/// Of the runs without an island.
-const BUNDLES_PERCENT: u32 = 12;
 /// A hold lets open transactions finish, which hides the bugs that need one fault right after another.
 const HOLDS_PERCENT: u32 = 30;
 
@@ -24,19 +22,6 @@ impl Options {
         self.has_counters = overrides.has_counters.unwrap_or(has_counters);
         let has_outages = matches!(self.generator, Generator::Storm | Generator::Reshape | Generator::LostDisk);
         self.has_holds = has_outages && overrides.has_holds.unwrap_or(stream(seed, 92).percent(HOLDS_PERCENT));
-        self
-    }
-
-    /// A bundle forms only if several transactions wait at one coordinator.
-    pub(super) fn with_bundles(mut self, seed: u64, overrides: &Overrides) -> Self {
-        let rng = &mut stream(seed, 93);
-        self.has_bundles = !self.has_island() && overrides.has_bundles.unwrap_or(rng.percent(BUNDLES_PERCENT));
-        if self.has_bundles {
-            self.client_count = self.client_count.max(8 + rng.below(12) as u32);
-            self.txn_count = self.txn_count.max(2 * self.client_count);
-            self.key_in_flight_max = [1, 1, 2][rng.index(3)];
-            self.under_way_max = [0, 0, 4][rng.index(3)];
-        }
         self
     }
 

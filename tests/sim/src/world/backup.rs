@@ -340,7 +340,7 @@ impl World<'_> {
         let mut ordered = Vec::from_iter(attempt.committed.iter().map(|(id, at)| (*at, *id)));
         ordered.sort_unstable();
         for (at, id) in ordered {
-            for (key, write) in self.ghost.txns[&id].outcome.iter().flat_map(|outcome| &outcome.writes) {
+            for (key, write) in &self.ghost.txns[&id].writes(id, &*self.options.language.semantics()) {
                 expected.entry(key.clone()).or_default().apply(&*format, key.table, at, write).expect("a known format");
             }
         }

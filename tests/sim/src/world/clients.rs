@@ -31,7 +31,7 @@ impl World<'_> {
             return self.client_again(client, generation, &up);
         }
         let generation = self.workload.advance(client);
-        let node = self.workload.pick(&up);
+        let node = self.options.node_of(client, self.time / TICK, &up, self.workload.pick(&up));
         let drawn_from = self.workload.rng_state();
         let begun = self.workload.begin(&self.options, client, self.events, &mut self.counters);
         let timeout = self.workload.timeout();
@@ -103,9 +103,15 @@ impl World<'_> {
             for (index, body) in bundle.bodies().enumerate() {
                 self.match_id(node, member_id(id, index), body);
             }
-        } else if let Some(number) = self.unnamed.claim(node, id, body) {
+        } else if let Some(number) = self.claim(node, id, body) {
             self.ids.insert(number, id);
         }
+    }
+
+    /// Returns the operation behind `id`, the first time that `node` sends it.
+    pub(super) fn claim(&mut self, node: NodeId, id: TxnId, body: &Blob) -> Option<u32> {
+        let request = self.node(node).worker_for(split_id(id).0).coordinator.request_of(id);
+        self.unnamed.claim(node, id, body, request.map(|request| request.0 as u32))
     }
 
     pub(super) fn client_answer(&mut self, request: RequestId, id: Option<TxnId>, outcome: &ClientOutcome) {
@@ -130,7 +136,8 @@ impl World<'_> {
         }
         if let Some(client) = self.workload.answered(request, outcome, self.events) {
             let generation = self.workload.advance(client);
-            let pause = self.tape.number(|| format!("pause {client}"), 1, || self.workload.pause(&self.options));
+            let draw = || self.options.pause_of(client, self.time / TICK, self.workload.pause(&self.options));
+            let pause = self.tape.number(|| format!("pause {client}"), 1, draw);
             self.after(pause, Event::Client(client, generation));
         }
     }

@@ -283,7 +283,11 @@ impl<'a> World<'a> {
     fn plan(&mut self, faults: &mut Rng) {
         for client in 0..self.workload.client_count() {
             let spread = if self.options.hears_bare_quorum { 6 } else { 40 };
-            let delay = self.tape.number(|| format!("start {client}"), 0, || faults.below(spread));
+            let delay = self.tape.number(
+                || format!("start {client}"),
+                0,
+                || self.options.start_of(client, faults.below(spread)),
+            );
             self.after(delay, Event::Client(client, 0));
         }
         let losses = u32::from(self.options.has_permanent_loss);

@@ -38,12 +38,16 @@ impl World<'_> {
 
     /// Sends an outcome query to a random running node.
     pub(super) fn ask(&mut self, number: u32) {
-        let Some(txn_id) = self.ids.get(&number).copied() else { return };
         let up: Vec<NodeId> = self.nodes.iter().filter(|node| node.is_up).map(|node| node.id).collect();
-        if up.is_empty() || self.has_definite_outcome(number) {
+        if up.is_empty() || !self.ids.contains_key(&number) || self.has_definite_outcome(number) {
             return;
         }
         let node = up[self.outcome_queries.rng.index(up.len())];
+        self.ask_at(node, number);
+    }
+
+    pub(crate) fn ask_at(&mut self, node: NodeId, number: u32) {
+        let Some(txn_id) = self.ids.get(&number).copied() else { return };
         self.counters.add("outcome asked", 1);
         self.trace.say(self.time, || format!("** outcome query for {txn_id} at {node}"));
         let early = if self.ghost.is_decided(txn_id) { 0 } else { EARLY };

@@ -5,13 +5,13 @@
 //! still lost and coordinations killed, except among the healthy nodes. Those must then serve every key of which they
 //! have a majority. The plan goes on afterwards where it stopped, so no fault is left out.
 
-use super::{Event, Queued, World, applied_ids};
+use super::{Event, Queued, World};
 use crate::list_append::key_of;
 use crate::node::SimNode;
 use crate::options::{Language, TICK};
 use protocol::{Key, NodeId, NodeSet, Replicas, TxnId};
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// In ticks: for how long a set of nodes must be healthy before it is checked, and the step of a check.
 const WATCH_TICKS: u64 = 50;
@@ -48,6 +48,14 @@ struct Probe {
     /// The operation of the last attempt, and the earliest time of the next.
     last: Option<u32>,
     next_at: u64,
+}
+
+impl Probe {
+    /// The node that gets the next attempt.
+    fn node_in(&self, healthy: &NodeSet) -> NodeId {
+        let nth = (u64::from(self.number) + self.tries) as usize % healthy.len();
+        healthy.iter().nth(nth).expect("an index of the set")
+    }
 }
 
 fn is_planned(event: &Event) -> bool {
@@ -119,6 +127,7 @@ impl World<'_> {
         self.counters.add("progress checked beside faulty nodes", (healthy.len() < self.nodes.len()).into());
         let since = self.time;
         self.begin_hold(healthy.clone());
+        self.accompany(&probes, &healthy);
         while !probes.is_empty() && self.ghost.violation.is_none() {
             for probe in &mut probes {
                 self.retry(probe, &healthy);
@@ -168,20 +177,38 @@ impl World<'_> {
         self.options.key_numbers().into_iter().map(probe).collect()
     }
 
-    /// Tries the next healthy node once the last attempt has failed. A list is appended to, and a partition is read.
+    /// Uses each excused key that has a majority together with the first attempts, so that they may share a bundle.
+    fn accompany(&mut self, due: &[Probe], healthy: &NodeSet) {
+        let mut blocked = self.probes();
+        blocked.retain(|probe| self.has_majority(healthy, &probe.key) && due.iter().all(|due| due.key != probe.key));
+        if blocked.is_empty() || !self.options.has_bundles {
+            return;
+        }
+        self.counters.add("progress checked beside a blocked key", 1);
+        for (probe, beside) in blocked.iter().zip(due.iter().cycle()) {
+            self.attempt(probe.number, beside.node_in(healthy));
+        }
+    }
+
+    /// Tries the next healthy node once the last attempt has failed.
     fn retry(&mut self, probe: &mut Probe, healthy: &NodeSet) {
         if self.time < probe.next_at || probe.last.is_some_and(|op| !self.answers.contains_key(&op)) {
             return;
         }
-        let begun = match self.options.language {
-            Language::Cql(_) => self.workload.closing_read(&self.options, probe.number, self.events),
-            _ => self.workload.scripted(&self.options, self.events, 1 << probe.number, 1 << probe.number),
-        };
-        let nth = (u64::from(probe.number) + probe.tries) as usize % healthy.len();
+        probe.last = Some(self.attempt(probe.number, probe.node_in(healthy)));
         probe.tries += 1;
-        probe.last = Some(begun.request.0 as u32);
         probe.next_at = self.time + probe.tries * WATCH_TICKS * TICK;
-        self.begin(healthy.iter().nth(nth).expect("an index of the set"), begun);
+    }
+
+    /// Appends to the list with this number, or reads the partition. Returns the operation.
+    fn attempt(&mut self, number: u32, node: NodeId) -> u32 {
+        let begun = match self.options.language {
+            Language::Cql(_) => self.workload.closing_read(&self.options, number, self.events),
+            _ => self.workload.scripted(&self.options, self.events, 1 << number, 1 << number),
+        };
+        let operation = begun.request.0 as u32;
+        self.begin(node, begun);
+        operation
     }
 
     /// Of the sets of faultless nodes whose links all work, the one with a majority of the most keys.
@@ -220,22 +247,23 @@ impl World<'_> {
         !nodes.is_empty() && nodes.iter().all(agrees)
     }
 
-    /// Keeps the keys that `healthy` must serve. A key is excused if it lacks a majority, or if it may wait for an
-    /// unfinished transaction that also has such a key.
+    /// Keeps the keys that `healthy` must serve. A key is excused if it lacks a majority, or if it may wait for a
+    /// client's unfinished transaction that also has such a key. A bundle links no keys that its members do not.
     fn keep_due(&self, probes: &mut Vec<Probe>, healthy: &NodeSet) {
         let routes = self.ghost.txns.iter().filter(|(id, _)| !id.kind().is_sync_point());
-        let routes = routes.filter_map(|(id, txn)| Some((*id, txn.route.as_ref()?.keys())));
+        let routes = routes.flat_map(|(id, txn)| txn.client_keys().map(|keys| (*id, keys)));
         let routes = Vec::from_iter(routes.filter(|(_, keys)| keys.len() > 1));
         let known = BTreeSet::from_iter(routes.iter().flat_map(|(_, keys)| *keys));
         let mut excused = BTreeSet::from_iter(known.into_iter().filter(|key| !self.has_majority(healthy, key)));
-        let mut applied = BTreeMap::new();
-        let mut is_finished = |id: TxnId, key: &Key| {
+        let is_finished = |id: TxnId, key: &Key| {
             let store = usize::from(self.options.slices().store_of(key.routing).0);
             let nodes = healthy.iter().map(|node| &self.nodes[node.0 as usize - 1]);
             nodes.filter(|node| node.topology.replicates(node.id, key)).all(|node| {
-                let state = &node.stores[store];
-                state.machine.has_truncated(id, std::slice::from_ref(key))
-                    || applied.entry((node.id, store)).or_insert_with(|| applied_ids(state)).contains(&id)
+                let machine = &node.stores[store].machine;
+                let entry = machine.commands_for_key(key).and_then(|cfk| cfk.get(id));
+                entry.is_some_and(|entry| entry.status.is_done())
+                    || machine.command(id).is_some_and(|command| command.status().is_terminal())
+                    || machine.has_truncated(id, std::slice::from_ref(key))
             })
         };
         let mut count = 0;

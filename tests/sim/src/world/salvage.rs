@@ -92,8 +92,13 @@ impl World<'_> {
         state.log.extend(lost);
         let mut logged = BTreeSet::new();
         for record in &log {
-            if let Record::Delta(_, _, _, diff) = record {
-                let writes = diff.outcome.iter().flat_map(|outcome| &outcome.writes);
+            if let Record::Delta(store, _, id, diff) = record {
+                let mut early = Vec::new();
+                if let Some(parts) = &diff.parts {
+                    early = state.load(*store, *id).known_writes(*id, &*self.options.language.semantics());
+                    early.retain(|(key, _)| parts.applied.contains(key));
+                }
+                let writes = diff.outcome.iter().flat_map(|outcome| &outcome.writes).chain(&early);
                 logged.extend(writes.filter(|(key, _)| key.table == table()).flat_map(|(_, write)| decode_list(write)));
             }
         }
@@ -122,7 +127,7 @@ impl World<'_> {
             }
             rows.insert(node, disk.rows);
         }
-        let salvaged = salvage.decide(&SimHooks::with_mutant(self.options.mutant));
+        let salvaged = salvage.decide(&*self.options.language.semantics(), &SimHooks::with_mutant(self.options.mutant));
         for completion in &salvaged.completions {
             let store = usize::from(self.options.slices().store_of(completion.write.0.routing).0);
             if let Some(stores) = rows.get_mut(&completion.node) {
@@ -212,15 +217,12 @@ impl World<'_> {
     fn committed_appends(&self) -> Vec<Append<'_>> {
         let mut appends = Vec::new();
         for (id, txn) in &self.ghost.txns {
-            let (Some(Decision::Commit(at)), Some(outcome), Some(route)) = (txn.decided, &txn.outcome, &txn.route)
-            else {
-                continue;
-            };
-            if let Some((_, write)) =
-                outcome.writes.first().filter(|_| route.keys().iter().all(|key| key.table == table()))
-            {
-                let written = outcome.writes.iter().map(|(key, _)| key).collect();
-                let numbers = outcome.writes.iter().map(|(key, write)| (key, decode_list(write))).collect();
+            let (Some(Decision::Commit(at)), Some(route)) = (txn.decided, &txn.route) else { continue };
+            let writes = txn.writes(*id, &*self.options.language.semantics());
+            if let Some((_, write)) = writes.first().filter(|_| route.keys().iter().all(|key| key.table == table())) {
+                let write_to = |key| Some((key, decode_list(&writes.iter().find(|(written, _)| written == key)?.1)));
+                let numbers: BTreeMap<&Key, Vec<u32>> = route.keys().iter().filter_map(write_to).collect();
+                let written = numbers.keys().copied().collect();
                 appends.push(Append {
                     id: *id,
                     at,

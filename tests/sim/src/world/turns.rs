@@ -65,6 +65,9 @@ impl World<'_> {
                 if !txn_id.kind().is_sync_point() {
                     self.ghost.on_append(at, txn_id, &diff);
                 }
+                if diff.parts.as_ref().is_some_and(|parts| !parts.applied.is_empty()) {
+                    self.counters.add("bundle applied early", 1);
+                }
                 self.node(node).log.push(Record::Delta(store, appended, txn_id, Box::new(diff)));
             }
             Effect::Reply { to, ticket, reply, after } => {
@@ -185,10 +188,10 @@ impl World<'_> {
                 self.match_id(node, request.txn_id, &pre_accept.txn.body);
             }
             if let Verb::GetEphemeralReadDeps(get) = &request.verb {
-                self.unnamed.claim(node, request.txn_id, &get.txn.body);
+                self.claim(node, request.txn_id, &get.txn.body);
                 for (index, body) in Bundle::open(&get.txn.body).iter().flat_map(Bundle::bodies).enumerate() {
                     self.counters.add("ephemeral read in a bundle", 1);
-                    self.unnamed.claim(node, member_id(request.txn_id, index), body);
+                    self.claim(node, member_id(request.txn_id, index), body);
                 }
             }
             let incarnation = self.node(node).incarnation;

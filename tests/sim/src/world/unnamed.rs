@@ -24,12 +24,15 @@ impl Unnamed {
 
     /// Removes and returns the operation that `id` names. Each id claims at most one, because reads can have equal bodies.
     ///
-    /// A coordinator may run an ephemeral read as an ordinary one, so an operation of another kind is the second choice.
-    pub(super) fn claim(&mut self, node: NodeId, id: TxnId, body: &Blob) -> Option<u32> {
+    /// It is `known` if the coordinator still runs it. Otherwise the kind decides between equal bodies. A coordinator may
+    /// run an ephemeral read as an ordinary one, so an operation of another kind is the second choice.
+    pub(super) fn claim(&mut self, node: NodeId, id: TxnId, body: &Blob, known: Option<u32>) -> Option<u32> {
         if self.claimed.contains(&id) {
             return None;
         }
-        let fits = |operation: &Operation| operation.node == node && operation.body == *body;
+        let fits = |operation: &Operation| {
+            operation.node == node && operation.body == *body && known.is_none_or(|number| operation.number == number)
+        };
         let of_kind = self.operations.iter().position(|operation| fits(operation) && operation.kind == id.kind());
         let at = of_kind.or_else(|| self.operations.iter().position(fits))?;
         self.claimed.insert(id);
@@ -58,9 +61,13 @@ mod tests {
         for (number, kind) in [(1, TxnKind::EphemeralRead), (2, TxnKind::Read), (3, TxnKind::EphemeralRead)] {
             unnamed.add(node, number, kind, body.clone());
         }
-        assert_eq!(unnamed.claim(node, id(1, TxnKind::Read), &body), Some(2));
-        assert_eq!(unnamed.claim(node, id(2, TxnKind::EphemeralRead), &body), Some(1));
-        assert_eq!(unnamed.claim(node, id(2, TxnKind::EphemeralRead), &body), None);
-        assert_eq!(unnamed.claim(node, id(3, TxnKind::Read), &body), Some(3));
+        assert_eq!(unnamed.claim(node, id(1, TxnKind::Read), &body, None), Some(2));
+        assert_eq!(unnamed.claim(node, id(2, TxnKind::EphemeralRead), &body, None), Some(1));
+        assert_eq!(unnamed.claim(node, id(2, TxnKind::EphemeralRead), &body, None), None);
+        assert_eq!(unnamed.claim(node, id(3, TxnKind::Read), &body, None), Some(3));
+        for number in [4, 5] {
+            unnamed.add(node, number, TxnKind::Read, body.clone());
+        }
+        assert_eq!(unnamed.claim(node, id(4, TxnKind::Read), &body, Some(5)), Some(5));
     }
 }

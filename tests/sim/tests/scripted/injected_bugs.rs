@@ -6,7 +6,14 @@ use sim::Mutant;
 use std::panic::catch_unwind;
 
 /// Each scenario with a bug that it must detect.
-pub(crate) const CAUGHT: [(fn(), Mutant); 41] = [
+pub(crate) const CAUGHT: [(fn(), Mutant); 48] = [
+    (member_does_not_wait_for_the_blocked_key_of_another, Mutant::BundleWaitsWhole),
+    (member_does_not_wait_for_the_blocked_key_of_another, Mutant::SplitKeyReadAgain),
+    (key_that_a_member_links_to_a_blocked_one_keeps_waiting, Mutant::SplitIgnoresLinks),
+    (split_bundle_survives_a_power_cut_at_any_time, Mutant::SplitNotReplayed),
+    (outcome_of_a_bundle_is_applied_at_the_keys_that_are_ready, Mutant::OutcomeNeverSplit),
+    (recovery_of_a_bundle_does_not_wait_for_a_blocked_conflict, Mutant::BundleRecoveryWaits),
+    (answered_bundle_is_recovered_by_a_replica_that_has_not_voted, Mutant::BundleTakesFastQuorum),
     (blind_write_is_acknowledged_only_after_its_dependencies_are_applied, Mutant::BlindWriteSkipsWait),
     (late_pre_accept_leaves_an_accepted_proposal_alone, Mutant::PreAcceptOverwritesAccepted),
     (late_transaction_executes_after_the_time_that_the_feed_has_passed, Mutant::FeedClosesNothing),

@@ -4,6 +4,7 @@ mod assignment;
 mod branches;
 mod conditional;
 mod mutation;
+mod plain;
 mod read;
 
 use super::reference::PartitionId;
@@ -72,8 +73,10 @@ pub(super) fn statement(rng: &mut Rng, cql: &Cql, options: &Options) -> Text {
     let is_one = places.len() == 1;
     let has_counters = cql.tables[places[0].0].has_counters;
     let form = rng.index(100);
+    let is_plain = options.has_bundles && rng.percent(plain::PERCENT);
     let mut draw = Draw::new(rng, cql, places);
     match (is_read, form) {
+        _ if is_plain => draw.on_plain_values(is_read),
         (true, 0..25) if is_one => draw.plain_select(),
         (false, 0..8) if is_one => draw.plain_mutation(),
         // A write to counters takes no IF.

@@ -15,6 +15,8 @@ pub(super) struct Stamp {
     pub(super) time: i64,
     /// Whether it comes from USING TIMESTAMP.
     pub(super) is_explicit: bool,
+    /// See [`Element::expires`].
+    pub(super) expires: Option<i64>,
 }
 
 impl Stamp {
@@ -43,7 +45,7 @@ impl Changes {
             column.delete(self.of_stored.latest(&id.partition, id.clustering(tables)));
         }
         self.inserts.sort_by_key(|(.., stamp)| stamp.time);
-        for (id, row, Stamp { time, is_explicit }) in self.inserts {
+        for (id, row, Stamp { time, is_explicit, .. }) in self.inserts {
             let (own, retained) = (self.of_own.latest(&id, Some(&row)), before.deletions.latest(&id, Some(&row)));
             let key = (id, row);
             let stored = retained.max(before.inserts.get(&key).copied()).filter(|_| is_explicit);
@@ -95,8 +97,8 @@ impl ColumnChanges {
     }
 
     pub(super) fn write(&mut self, key: Value, value: Option<Value>) {
-        let Stamp { time, is_explicit } = self.stamp;
-        let element = Element { value, time };
+        let Stamp { time, is_explicit, expires } = self.stamp;
+        let element = Element { value, time, expires };
         let stored = self.stored.elements.get(&key).map(Element::rank);
         self.has_explicit |= is_explicit;
         if !is_explicit || Some(element.rank()) > stored {

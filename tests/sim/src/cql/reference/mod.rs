@@ -66,7 +66,7 @@ pub(crate) enum Stop {
 pub(crate) struct Reference<'m> {
     tables: &'m [Table],
     stored: Stored,
-    /// What reads see of `stored`.
+    /// What reads see of `stored` once all that can expire has done so.
     partitions: Partitions,
 }
 
@@ -106,11 +106,12 @@ impl<'m> Reference<'m> {
     /// Executes `statement` at `time`. Fails if the reference does not support it.
     pub(crate) fn run(&mut self, statement: &Statement, binds: &[Given], time: i64) -> Result<Replayed, &'static str> {
         let is_batch = matches!(statement.kind, StatementKind::Batch(_));
-        let run = Run { time, is_batch, ..self.reader(binds) };
+        let unexpired = self.stored.has_expired(i64::MAX).then(|| self.stored.visible(self.tables, time));
+        let run = Run { time, is_batch, before: unexpired.as_ref().unwrap_or(&self.partitions), ..self.reader(binds) };
         match run.statement(&statement.kind) {
             Ok(Done { answer, after, dropped, condition, relies_on_null, branches }) => {
                 if let Some(after) = after {
-                    (self.partitions, self.stored) = (after.visible(self.tables), after);
+                    (self.partitions, self.stored) = (after.visible(self.tables, i64::MAX), after);
                 }
                 Ok(Replayed { answer, dropped, condition, relies_on_null, branches })
             }

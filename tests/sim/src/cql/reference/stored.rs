@@ -27,9 +27,15 @@ impl CellId {
 pub(super) struct Element {
     pub(super) value: Option<Value>,
     pub(super) time: i64,
+    /// The time in microseconds from which the value is gone.
+    pub(super) expires: Option<i64>,
 }
 
 impl Element {
+    pub(super) fn is_expired(&self, now: i64) -> bool {
+        self.expires.is_some_and(|expires| expires <= now)
+    }
+
     /// The higher timestamp wins, then a deletion, then the greater serialized value.
     pub(super) fn rank(&self) -> (i64, bool, Option<Vec<u8>>) {
         (self.time, self.value.is_none(), self.value.as_ref().map(Value::encoded))
@@ -49,6 +55,13 @@ impl Column {
     pub(super) fn delete(&mut self, time: Option<i64>) {
         self.elements.retain(|_, element| Some(element.time) > time);
         self.cleared = self.cleared.filter(|cleared| Some(*cleared) > time);
+    }
+
+    /// What is left at `now`.
+    pub(super) fn at(&self, now: i64) -> Self {
+        let mut column = self.clone();
+        column.elements.retain(|_, element| !element.is_expired(now));
+        column
     }
 
     fn cell(&self, ty: &Type) -> Option<Cell> {
@@ -88,15 +101,20 @@ pub(super) struct Stored {
 }
 
 impl Stored {
-    /// The rows that reads see.
-    pub(super) fn visible(&self, tables: &[Table]) -> Partitions {
+    /// Whether any value has expired at `now`, or ever will if that is the highest time.
+    pub(super) fn has_expired(&self, now: i64) -> bool {
+        self.columns.values().flat_map(|column| column.elements.values()).any(|element| element.is_expired(now))
+    }
+
+    /// The rows that reads see at `now`.
+    pub(super) fn visible(&self, tables: &[Table], now: i64) -> Partitions {
         let mut state = Partitions::new();
         for (id, row) in self.inserts.keys() {
             state.entry(id.clone()).or_default().rows.entry(row.clone()).or_default().is_inserted = true;
         }
         for (id, stored) in &self.columns {
             let column = &tables[id.partition.0].columns[id.column];
-            if let Some(cell) = stored.cell(&column.ty) {
+            if let Some(cell) = stored.at(now).cell(&column.ty) {
                 state.entry(id.partition.clone()).or_default().cells(column.role, &id.row).insert(id.column, cell);
             }
         }

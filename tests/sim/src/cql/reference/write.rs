@@ -5,7 +5,7 @@ use super::stored::{CellId, Stored};
 use super::{Run, Stop, clauses};
 use crate::cql::table::{Column, Role};
 use crate::cql::value::{Given, Type, Value, value_of};
-use cql_txn::ast::{Assignment, AssignmentOp, Insert, Mutation, Operand, Part, Relation, RelationTest, Term};
+use cql_txn::ast::{Assignment, AssignmentOp, Insert, Mutation, Operand, Part, Relation, RelationTest, Term, Using};
 
 /// The key columns of an INSERT as a WHERE clause, and the values that it assigns to the other columns.
 pub(super) type Inserted = (Vec<Relation>, Vec<(usize, Given)>);
@@ -25,7 +25,8 @@ impl Run<'_> {
         let is_conditional = mutations.iter().any(|mutation| clauses(mutation).1.is_some());
         for (statement, mutation) in mutations.iter().enumerate() {
             let shown = self.shown_time(clauses(mutation).0.timestamp.as_ref().or(time))?.filter(|_| !is_conditional);
-            let stamp = Stamp { time: shown.unwrap_or(self.time), is_explicit: shown.is_some() };
+            let expires = self.expires(clauses(mutation).0)?;
+            let stamp = Stamp { time: shown.unwrap_or(self.time), is_explicit: shown.is_some(), expires };
             let (table, of) = self.target(mutation)?;
             let (rows, operations) = (of.rows(&self.tables[table]), self.operations(table, mutation)?);
             for key in &of.partitions {
@@ -58,7 +59,21 @@ impl Run<'_> {
 
     fn changes_of(&self, cell: &CellId) -> ColumnChanges {
         let deleted = self.history.deletions.latest(&cell.partition, cell.clustering(self.tables));
-        ColumnChanges::new(self.history.columns.get(cell).cloned().unwrap_or_default(), deleted)
+        ColumnChanges::new(
+            self.history.columns.get(cell).map(|column| column.at(self.time)).unwrap_or_default(),
+            deleted,
+        )
+    }
+
+    /// When the values of a statement expire. That is always at the start of a second.
+    fn expires(&self, using: &Using) -> Result<Option<i64>, Stop> {
+        const SECOND: i64 = 1_000_000;
+        match using.ttl.as_ref().map(|term| value_of(term, &Type::BigInt, self.binds)) {
+            None => Ok(None),
+            Some(Some(Value::Integer(second @ 1..))) if using.is_expiry => Ok(Some(second * SECOND)),
+            Some(Some(Value::Integer(ttl @ 1..))) => Ok(Some((self.time / SECOND + ttl) * SECOND)),
+            Some(_) => Err(Stop::Unsupported("this TTL")),
+        }
     }
 
     fn shown_time(&self, term: Option<&Term>) -> Result<Option<i64>, Stop> {
