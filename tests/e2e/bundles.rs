@@ -1,10 +1,10 @@
 //! Bundles and range reads on three processes: they are used, and clients cannot tell.
 
 use crate::e2e::catch_up::metric;
-use crate::e2e::cluster::processes::Processes;
+use crate::e2e::cluster::processes::{Processes, WAIT_TIMEOUT};
 use client::{Class, Connection, Error, Payload, RequestOptions, Response};
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 async fn run(connection: &Connection, text: &str) -> Result<Response, Error> {
     let timeout = Some(Duration::from_secs(90));
@@ -74,6 +74,98 @@ async fn increments_of_one_row_share_bundles_and_each_gets_its_own_result() {
     let bundles = metric(&processes, 0, "accordd_bundles_total").await;
     let members = metric(&processes, 0, "accordd_bundled_total").await;
     assert!(members > 600 && members > 4 * bundles, "{members} transactions in {bundles} bundles");
+}
+
+/// The keys of `k.t` below this are blocked, of this many.
+const BLOCKED: i32 = 5;
+const KEYS: i32 = 2000;
+
+/// Runs `text(key)` for every key of `k.t`, in bursts of 100. Returns the keys at which it has failed.
+async fn in_bursts(connection: &Connection, text: fn(i32) -> String) -> Vec<i32> {
+    let mut blocked = Vec::new();
+    let mut failed = Vec::new();
+    for burst in 0..KEYS / 100 {
+        let start = |key: i32| {
+            let connection = connection.clone();
+            (key, tokio::spawn(async move { run(&connection, &text(key)).await }))
+        };
+        for (key, request) in Vec::from_iter((burst..KEYS).step_by(KEYS as usize / 100).map(start)) {
+            if key < BLOCKED {
+                // The next burst does not wait for its timeout.
+                blocked.push((key, request));
+            } else if request.await.expect("no panic").is_err() {
+                failed.push(key);
+            }
+        }
+    }
+    for (key, request) in blocked {
+        failed.extend(request.await.expect("no panic").is_err().then_some(key));
+    }
+    failed
+}
+
+#[tokio::test]
+async fn blocked_keys_fail_no_other_member_of_their_bundles() {
+    let mut processes = Processes::prepare_with("bundle-blocked", 3, |config| {
+        config.timeouts.client_deadline = Duration::from_secs(4);
+    });
+    processes.start_all().await;
+    let connections = [processes.connect(0).await, processes.connect(1).await, processes.connect(2).await];
+    let lonely =
+        format!("UPDATE s.t SET v = 1 WHERE p IN ({})", Vec::from_iter((0..30).map(|p| p.to_string())).join(","));
+    for text in [
+        "CREATE KEYSPACE k WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 3}",
+        "CREATE KEYSPACE s WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 1}",
+        "CREATE TABLE k.t (p int PRIMARY KEY, v int)",
+        "CREATE TABLE s.t (p int PRIMARY KEY, v int)",
+    ] {
+        run(&connections[2], text).await.expect(text);
+    }
+
+    // The transaction has rows on every node. It waits for the stopped one, and then loses its coordinator and a shard.
+    let keys_before = metric(&processes, 0, "accordd_conflict_keys").await;
+    processes.signal(1, "STOP");
+    let text =
+        format!("BEGIN TRANSACTION UPDATE k.t SET v = 0 WHERE p IN (0, 1, 2, 3, 4); {lonely}; COMMIT TRANSACTION");
+    let doomed = connections[2].clone();
+    let orphan = tokio::spawn(async move { run(&doomed, &text).await });
+    while metric(&processes, 0, "accordd_conflict_keys").await <= keys_before {
+        assert!(!orphan.is_finished(), "{:?}", orphan.await);
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    processes.kill(2);
+    processes.signal(1, "CONT");
+
+    let write = |key| format!("UPDATE k.t SET v = {key} WHERE p = {key}");
+    let increment = |key| format!("BEGIN TRANSACTION UPDATE k.t SET v += 1 WHERE p = {key}; COMMIT TRANSACTION");
+    let read = |key| format!("SELECT v FROM k.t WHERE p = {key}");
+    let failed = tokio::join!(
+        in_bursts(&connections[0], write),
+        in_bursts(&connections[1], increment),
+        in_bursts(&connections[1], read)
+    );
+    let blocked = Vec::from_iter(0..BLOCKED);
+    assert_eq!(failed, (blocked.clone(), blocked.clone(), blocked));
+    assert!(metric(&processes, 0, "accordd_bundles_split_total").await > 0);
+
+    // The split bundles end as a whole, and keep the results of their parts.
+    let free = format!(
+        "SELECT sum(v) FROM k.t WHERE p IN ({})",
+        Vec::from_iter((BLOCKED..KEYS).map(|p| p.to_string())).join(",")
+    );
+    let before = int_of(&run(&connections[1], &free).await.expect("the other keys are readable"));
+    let written: i32 = (BLOCKED..KEYS).sum();
+    assert!((written..=written + KEYS - BLOCKED).contains(&before), "{before}");
+    processes.kill(0);
+    processes.start(0);
+    processes.start(2);
+    let restarted = processes.connect(0).await;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
+    while let Err(error) = run(&restarted, "SELECT v FROM k.t WHERE p IN (0, 1, 2, 3, 4)").await {
+        assert!(Instant::now() < deadline, "{error}");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    assert_eq!(int_of(&run(&restarted, &free).await.expect("read")), before);
 }
 
 #[tokio::test]
