@@ -18,6 +18,14 @@ impl Ghost {
         if let Some((_, known)) = &mut self.txn(id).split {
             known.merge(parts);
         }
+        // A part relies on a privileged coordinator's own Stable record as an outcome does, so that record counts from now on.
+        let is_local_decision = at.0 == id.node() && id.shape().fast_path.is_privileged();
+        if is_local_decision
+            && self.txn(id).stable.contains_key(&at)
+            && let Some(time) = self.times.get(&at).and_then(|times| times.get(&id)).copied()
+        {
+            self.decide(id, Decision::Commit(time), at);
+        }
         if !matches!(self.txn(id).decided, Some(Decision::Commit(_))) {
             self.violate("I4", format!("{} {} applies a part of {id}, which is not committed", at.0, at.1));
         }
