@@ -5,13 +5,13 @@
 
 mod bank;
 mod bundles;
-mod catch_up;
+pub(crate) mod catch_up;
 mod cli;
 mod client_examples;
 mod clock;
 pub(crate) mod cluster;
 mod command_logins;
-mod conformance;
+pub(crate) mod conformance;
 mod cqlsh;
 mod data_dir;
 mod disk;

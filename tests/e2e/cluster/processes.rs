@@ -28,6 +28,11 @@ const BLOCK: u16 = 8;
 const BLOCKS: u16 = 125;
 const METRICS: u16 = 1_000;
 
+/// The program that [`Processes::start`] runs.
+pub(crate) fn node_program() -> PathBuf {
+    std::env::var_os(OTHER_PROGRAM).unwrap_or(PROGRAM.into()).into()
+}
+
 /// The processes of one cluster. Dropping it kills them.
 pub(crate) struct Processes {
     pub(crate) dir: TempDir,
@@ -173,7 +178,7 @@ impl Processes {
 
     /// Starts a node with extra environment variables.
     pub(crate) fn start_with(&mut self, index: usize, environment: &[(&str, &str)]) {
-        let mut node = Command::new(std::env::var_os(OTHER_PROGRAM).unwrap_or(PROGRAM.into()));
+        let mut node = Command::new(node_program());
         node.envs(environment.iter().copied());
         self.spawn(index, node, "serve", &[]);
     }

@@ -10,7 +10,7 @@ mod format;
 mod literal;
 mod order;
 mod run;
-mod value;
+pub(crate) mod value;
 
 use crate::e2e::cluster::{TempDir, three_nodes};
 use run::Runner;

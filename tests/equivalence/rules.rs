@@ -1,0 +1,95 @@
+//! The permitted differences between paths. Each rule is a row of the table in `docs/reference/table-kinds.md`.
+//!
+//! A rule is decided by the statements alone, and excuses no wrong row: the baseline leaves out the same statement.
+
+use super::path::{Companion, Path, Table};
+use super::shape::Shape;
+use super::statement::{Body, Kind, Mutation, Partitions, Statement};
+use super::times::Start;
+
+listed! {
+    Rule {
+        // See `omission`.
+        FutureWriteTime, ExpiredValue, ForgottenDeletion,
+        // See `refusal`.
+        Transactions, HardenedConditions, HardenedTimestamps, HardenedEmptyValues,
+        SerialTimestamps, SerialPartitions, SerialArithmetic,
+        // See `takes_shape`.
+        Counters,
+        // The write is sent alone, because `Wrap::holds` fails.
+        BatchContents,
+        // The error of a batch that runs in two parts counts as that of the part which has failed.
+        BatchInParts,
+        // The order of the write times in a row is not compared.
+        BundleWriteTime,
+    }
+}
+
+/// Whether the path can have a table of this shape. Otherwise [`Rule::Counters`] applies.
+pub(super) fn takes_shape(path: &Path, shape: &Shape) -> bool {
+    let writes_quorum_table = path.wraps.iter().any(|wrap| wrap.companion() == Some(Companion::Quorum));
+    !shape.has_counters || path.table.is_transactional() && !writes_quorum_table
+}
+
+/// Why the path may answer Invalid. The statement is sent in any case, and is compared if it succeeds.
+pub(super) fn refusal(path: &Path, statement: &Statement, start: Start) -> Option<Rule> {
+    let table = path.table_in(statement.phase);
+    let is_out_of_range = |mutation: &Mutation| {
+        mutation.timestamp.is_some_and(|(timestamp, _)| !(0..start.hardened_limit()).contains(&timestamp))
+    };
+    let writes_both = !statement.is_read() && statement.partitions() == Partitions::Both;
+    match table {
+        _ if table.is_transactional() => None,
+        _ if matches!(statement.body, Body::Transaction(..)) => Some(Rule::Transactions),
+        Table::Hardened | Table::Serial if statement.has(Kind::AssignEmpty) => Some(Rule::HardenedEmptyValues),
+        Table::Hardened if statement.is_conditional() => Some(Rule::HardenedConditions),
+        Table::Hardened if statement.mutations().iter().any(is_out_of_range) => Some(Rule::HardenedTimestamps),
+        Table::Serial if statement.has_timestamp() => Some(Rule::SerialTimestamps),
+        Table::Serial if writes_both => Some(Rule::SerialPartitions),
+        Table::Serial if statement.has(Kind::Arithmetic) => Some(Rule::SerialArithmetic),
+        _ => None,
+    }
+}
+
+/// Why the path does not run a statement after the `earlier` writes that it has run.
+pub(super) fn omission(path: &Path, earlier: &[&Statement], statement: &Statement, start: Start) -> Option<Rule> {
+    let table = path.table_in(statement.phase);
+    for new in statement.mutations() {
+        let mut rivals = earlier.iter().flat_map(|earlier| earlier.mutations()).filter(|old| old.overlaps(new));
+        if let Some(rule) = rivals.find_map(|old| conflict(table, old, new, start)) {
+            return Some(rule);
+        }
+    }
+    None
+}
+
+/// Why `new` may win against `old` on only one of `table` and the baseline.
+fn conflict(table: Table, old: &Mutation, new: &Mutation, start: Start) -> Option<Rule> {
+    let old_time = old.timestamp.map_or(start.present(), |(timestamp, _)| timestamp);
+    let sets_values = matches!(new.verb, Kind::Insert | Kind::Update);
+    let is_backdated = sets_values && new.timestamp.is_some_and(|(timestamp, _)| timestamp <= old_time);
+    match table {
+        Table::Quorum | Table::Hardened if new.timestamp.is_none() && old_time > start.present() => {
+            Some(Rule::FutureWriteTime)
+        }
+        Table::Quorum | Table::Hardened if is_backdated && old.has(Kind::PastExpiry) => Some(Rule::ExpiredValue),
+        Table::Forgetful if is_backdated && old.timestamp.is_none() && deletes(old) => Some(Rule::ForgottenDeletion),
+        _ => None,
+    }
+}
+
+fn deletes(mutation: &Mutation) -> bool {
+    let puts_null = mutation.parts.iter().any(|part| part.text.ends_with("= null"));
+    !matches!(mutation.verb, Kind::Insert | Kind::Update)
+        || puts_null
+        || [Kind::AssignNull, Kind::AssignCollection, Kind::RemoveElements].into_iter().any(|kind| mutation.has(kind))
+}
+
+#[test]
+fn the_manual_has_one_row_for_each_rule() {
+    let manual = include_str!("../../docs/reference/table-kinds.md");
+    let rows = manual.lines().filter(|line| line.starts_with('|')).skip(2);
+    let name_of = |row: &'static str| row.split_once("<!-- rule: ")?.1.split_once(" -->").map(|(name, _)| name);
+    let listed = Vec::from_iter(rows.map(|row| name_of(row).unwrap_or(row)));
+    assert_eq!(listed, Vec::from_iter(Rule::ALL.iter().map(|rule| format!("{rule:?}"))));
+}
