@@ -83,12 +83,13 @@ pub(super) const BASELINE: Path = Path {
 const QUORUM_WRAPS: &[Wrap] =
     &[Wrap::Alone, Wrap::Logged(Companion::Quorum), Wrap::Unlogged(Companion::Quorum), Wrap::Conditional];
 
-const RESTORED: Path = Path { event: Some(Event::Restore), one_in: [5, 7], proofs: &[Proof::Restored], ..BASELINE };
+const RESTORED: Path = Path { event: Some(Event::Restore), one_in: [5, 11], proofs: &[Proof::Restored], ..BASELINE };
 
 pub(super) static PATHS: &[Path] = &[
     Path {
         name: "transactional",
         table: Table::Forgetful,
+        one_in: [1, 3],
         proofs: &[Proof::SeveralPages, Proof::Scan, Proof::TableScan, Proof::ReadInTransaction],
         ..BASELINE
     },
@@ -109,6 +110,7 @@ pub(super) static PATHS: &[Path] = &[
             Wrap::Conditional,
             Wrap::Transaction,
         ],
+        one_in: [1, 3],
         proofs: &[
             Proof::LoggedBatch,
             Proof::UnloggedBatch,
@@ -134,6 +136,7 @@ pub(super) static PATHS: &[Path] = &[
     Path {
         name: "quorum",
         table: Table::Quorum,
+        one_in: [1, 3],
         proofs: &[Proof::SeveralPages, Proof::SerialRead, Proof::Scan, Proof::TableScan, Proof::IndexRead],
         ..BASELINE
     },
@@ -148,6 +151,7 @@ pub(super) static PATHS: &[Path] = &[
         name: "hardened",
         table: Table::Hardened,
         wraps: &[Wrap::Alone, Wrap::Alone, Wrap::Logged(Companion::Hardened), Wrap::Unlogged(Companion::Hardened)],
+        one_in: [1, 3],
         proofs: &[Proof::LoggedBatch, Proof::UnloggedBatch, Proof::SeveralPages, Proof::Scan, Proof::TableScan],
         ..BASELINE
     },
@@ -181,7 +185,7 @@ pub(super) static PATHS: &[Path] = &[
         name: "move",
         table: Table::Indexed,
         event: Some(Event::Move),
-        one_in: [3, 5],
+        one_in: [3, 7],
         proofs: &[Proof::TransactionDuringEvent, Proof::TransactionAfterEvent],
         ..BASELINE
     },
@@ -189,7 +193,7 @@ pub(super) static PATHS: &[Path] = &[
         name: "quorum-move",
         table: Table::Quorum,
         event: Some(Event::Move),
-        one_in: [3, 5],
+        one_in: [3, 7],
         proofs: &[Proof::QuorumWriteDuringEvent],
         ..BASELINE
     },

@@ -49,6 +49,13 @@ pub(super) struct Run<'a> {
     pub(super) fault: Option<String>,
 }
 
+/// Whether a bundled path sends both in one burst. The first writes of a case have bursts of their own, because a member
+/// of a bundle runs alone if an earlier member has created its row.
+fn go_together(one: &Statement, other: &Statement) -> bool {
+    let is_alike = one.is_read() && other.is_read() || one.always_writes() && other.always_writes();
+    is_alike && (one.phase == Phase::Before) == (other.phase == Phase::Before)
+}
+
 impl<'a> Run<'a> {
     /// A run of the statements with these indexes, in this order.
     pub(super) fn new(path: &'static Path, place: Place<'a>, start: Start, pending: VecDeque<usize>) -> Self {
@@ -82,13 +89,8 @@ impl<'a> Run<'a> {
                 pace.wait(self.case().number, taken, count).await;
             }
             let first = self.statement(self.pending[0]);
-            let joins = |run: &Self| {
-                let next = run.statement(run.pending[0]);
-                run.path.is_bundled
-                    && (first.is_read() && next.is_read() || first.always_writes() && next.always_writes())
-            };
             let mut burst = Vec::from_iter(self.pending.pop_front());
-            while is_due(self) && joins(self) {
+            while self.path.is_bundled && is_due(self) && go_together(first, self.statement(self.pending[0])) {
                 burst.extend(self.pending.pop_front());
             }
             taken += burst.len();
