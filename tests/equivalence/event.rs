@@ -16,8 +16,8 @@ use tokio::time::{Instant, timeout_at};
 /// How many runs of one group are active at once, unless they are paced.
 const RUNS_MAX: usize = 96;
 
-/// The partitions of 1 KiB that make a table change its mode in at least four steps.
-const BALLAST: i64 = 56;
+/// The partitions of 1 KiB that make a table change its mode in at least seven steps.
+const BALLAST: i64 = 112;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Event {
