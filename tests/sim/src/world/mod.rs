@@ -22,6 +22,7 @@ mod row_io;
 mod salvage;
 mod scripts;
 mod tables;
+mod trace;
 mod traps;
 mod turns;
 mod unnamed;
@@ -49,6 +50,7 @@ use protocol::message::Message;
 use protocol::{BatchNumber, ClientOutcome, Effects, NodeId, StoreId, TxnId};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+use trace::{Trace, shown, shown_diff};
 
 /// A run that exceeds this base limit plus the per-transaction limit is reported as a livelock.
 const EVENTS_MAX: u64 = 200_000;
@@ -125,27 +127,6 @@ impl PartialOrd for Queued {
 impl Ord for Queued {
     fn cmp(&self, other: &Self) -> std::cmp::Ordering {
         (self.time, self.sequence).cmp(&(other.time, other.sequence))
-    }
-}
-
-/// Rolling hashes of a run, and an optional sink for the text trace.
-struct Trace<'a> {
-    hash: u64,
-    shape: u64,
-    print: Option<&'a mut dyn FnMut(&str)>,
-}
-
-impl Trace<'_> {
-    fn mix(&mut self, time: u64, parts: &[u64]) {
-        let fold = |hash: u64, part: u64| (hash ^ part).wrapping_mul(0x0100_0000_01b3).rotate_left(23);
-        self.shape = parts.iter().fold(self.shape, |hash, part| fold(hash, *part));
-        self.hash = parts.iter().fold(fold(self.hash, time), |hash, part| fold(hash, *part));
-    }
-
-    fn say(&mut self, time: u64, text: impl FnOnce() -> String) {
-        if let Some(print) = &mut self.print {
-            print(&format!("{:>10.3} {}", time as f64 / 1000.0, text()));
-        }
     }
 }
 
@@ -579,34 +560,4 @@ fn name_of<'n>(
         let subject = subject.map_or_else(|| "?".to_owned(), |(number, _)| number.to_string());
         format!("{from}->{to} {} {subject}", message.name())
     }
-}
-
-fn shown(message: &Message) -> String {
-    match message {
-        Message::Request(request) => format!("{} {:?}", request.txn_id, request.verb),
-        Message::Reply(reply) => format!("{} {:?} {:?}", reply.txn_id, reply.ballot, reply.verb),
-        Message::InformDurable(inform) => format!("{inform:?}"),
-        Message::InformTraced(session) => format!("{session:?}"),
-    }
-}
-
-fn shown_diff(diff: &protocol::CommandDiff) -> String {
-    let mut shown = String::new();
-    if let Some(status) = diff.status {
-        shown += &format!("{status:?} ");
-    }
-    if let Some(promised) = diff.promised {
-        shown += &format!("promised {promised:?} ");
-    }
-    if let Some(at) = diff.execute_at {
-        shown += &format!("at {at} ");
-    }
-    if let Some((known, deps)) = &diff.deps {
-        let ids: Vec<TxnId> = deps.ids().collect();
-        shown += &format!("{known:?} {ids:?} ");
-    }
-    if let Some(durability) = diff.durability {
-        shown += &format!("{durability:?}");
-    }
-    shown
 }
