@@ -262,11 +262,14 @@ fn a_move_of_quorum_tables_ends_without_a_new_node_that_cannot_store_the_schema(
         scene.add(4);
         scene.until_world("the move", |world| world.hosts[3].agent.cluster().is_learning())?;
         let epoch = scene.world.newest_cluster().epoch();
+        let began = scene.world.time;
         scene.world.begin_outage(NodeId(4), Outage::FailingFiles);
         scene.world.run_ddl(NodeId(1), "CREATE TABLE q.late (p int PRIMARY KEY) WITH transactional_mode = 'off'");
-        scene.run_for(1500)?;
+        while !scene.waits_for(1).starts_with("node 4, which has not stored") {
+            assert!(scene.world.time < began + WAIT_TICKS * TICK, "{}", scene.waits_for(1));
+            scene.run_for(POLL_TICKS)?;
+        }
         assert_eq!(scene.world.newest_cluster().epoch(), epoch, "node 4 lacks only the schema");
-        assert!(scene.waits_for(1).starts_with("node 4, which has not stored"), "{}", scene.waits_for(1));
         scene.world.await_moves_without(NodeId(4));
         scene.checked()
     };
