@@ -75,6 +75,8 @@ pub struct CoordinatorConfig {
     pub inform_delay: Micros,
     /// A vote further in the future than this counts as a failure, so that one fast clock cannot advance the others.
     pub max_clock_skew: Micros,
+    /// How far the ids of a fenced node that does not answer may be ahead of all other clocks. A rebuild waits for this long.
+    pub fenced_lead: Micros,
     /// Sync points cover only transactions older than this. Their clients have been answered by then.
     pub sync_point_lag: Micros,
     /// Length of the periods over which replicas compare applied transactions. Must be equal on all nodes.
@@ -120,6 +122,7 @@ impl CoordinatorConfig {
             eager_recovery: false,
             inform_delay: Micros::from_millis(5),
             max_clock_skew: Micros::from_secs(10),
+            fenced_lead: Micros::from_secs(10),
             sync_point_lag: Micros::from_secs(12),
             period: PERIOD,
             unheard_after: Micros::from_secs(20),

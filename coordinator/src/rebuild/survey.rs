@@ -147,7 +147,7 @@ impl Survey {
         }
         let mut fenced = self.config.topology.map().fenced.iter().filter(|node| *node != self.config.node);
         let has_all_fenced = fenced.all(|node| self.answers.get(&node).and_then(Answers::bound).is_some());
-        let margin = if has_all_fenced { Micros(0) } else { self.config.max_clock_skew };
+        let margin = if has_all_fenced { Micros(0) } else { self.config.fenced_lead };
         let bounds = self.answers.iter().filter_map(|(node, answers)| {
             let unheard = Hlc(answers.issued?.0.saturating_add(margin.0));
             Some((*node, answers.bound()?.max(unheard)))

@@ -178,6 +178,7 @@ impl Config {
             client_deadline: micros(timeouts.client_deadline),
             inform_delay: micros(timeouts.inform_delay),
             max_clock_skew: self.max_clock_skew(),
+            fenced_lead: self.max_clock_skew(),
             unheard_after: self.pre_accept_timeout() + self.max_clock_skew(),
             outcome_retention: micros(limits.outcome_retention),
             attempts_max: limits.attempts_max,
