@@ -86,7 +86,7 @@ group! { rolling_from_version_3:
 }
 
 group! { long_rollback_to_version_3:
-    full_rollback = "tests.upgrade.test_rolling_v3.Rollback.test_all_nodes_go_back_after_an_upgrade_and_a_rebuild",
+    full_rollback = "tests.upgrade.test_rolling_v3.Rollback.test_the_upgraded_nodes_go_back_after_a_rebuild",
 }
 
 /// Declares a module with groups of tests for one release.

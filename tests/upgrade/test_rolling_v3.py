@@ -150,11 +150,12 @@ class Rollback(unittest.TestCase):
             self.assertEqual(cluster.metric(1, "accordd_quorum_read_repairs_total"), 0)
             assert_no_node_complains(cluster)
 
-    @only_if(RELEASED_VERSION == CURRENT_VERSION)
-    def test_all_nodes_go_back_after_an_upgrade_and_a_rebuild(self):
+    def test_the_upgraded_nodes_go_back_after_a_rebuild(self):
         settings = {"timeouts.client_deadline": "8s", "quorum.timeout": "5s", "quorum.hint_window": "0s"}
         with released_cluster(settings=settings) as cluster:
-            cluster.restart(NEW, {})
+            # Node 3 keeps the cluster version.
+            cluster.shut_down(1, 2)
+            cluster.start(NEW, 1, 2)
             with cluster.session(1) as session:
                 dataset_v2.create(session, factor=3)
                 dataset_v3.create(session, factor=3)
