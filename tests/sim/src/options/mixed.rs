@@ -29,7 +29,7 @@ impl Overrides {
     /// Whether the seed alone chooses the kind of run.
     fn is_free(&self) -> bool {
         let is_of_language = self.mutant.is_some_and(Mutant::is_of_language);
-        self.generator.is_none() && self.layout.is_none() && self.work.is_none() && !is_of_language
+        self.generator.is_none() && self.layout.is_none() && self.work != Some(Work::Cql) && !is_of_language
     }
 
     pub(super) fn with_feed(&self, seed: u64) -> Self {
