@@ -43,15 +43,16 @@ fn default_seeds_detect_the_bugs_where_features_meet() {
     search_quorum_tables(Mutant::SerialDeletionHidesInsert, |options| options.serial_operations > 0);
 }
 
-/// Scripts kill these too. This shows that the checks of the random runs can fail.
-#[test]
-fn default_seeds_detect_bugs_of_conditions_and_levels() {
-    search_mixed(Mutant::PendingWriteSkipped, Feature::Conditions, "Q-SERIAL", "");
-    search_mixed(Mutant::RemoteReplicaCounts, Feature::QuorumTables, "Q-ROWS", "");
-}
-
 mod exhaustive {
     use super::*;
+
+    /// Scripts kill these too. This shows that the checks of the random runs can fail.
+    #[test]
+    #[ignore = "needs an optimised build"]
+    fn default_seeds_detect_bugs_of_conditions_and_levels() {
+        search_mixed(Mutant::PendingWriteSkipped, Feature::Conditions, "Q-SERIAL", "");
+        search_mixed(Mutant::RemoteReplicaCounts, Feature::QuorumTables, "Q-ROWS", "");
+    }
 
     #[test]
     #[ignore = "needs an optimised build"]
