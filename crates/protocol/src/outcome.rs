@@ -65,7 +65,7 @@ pub enum NotApplied {
     Rejected,
     /// The backlog on the transaction's keys was too large, and it was durably invalidated.
     Shed(Shed),
-    /// Not enough replicas could be asked, and nothing was sent.
+    /// Not enough replicas could be asked, or a read was not answered in time.
     Unavailable,
     /// The transaction's keys belong to no shard of this cluster.
     Misplaced,
@@ -94,7 +94,10 @@ impl fmt::Display for NotApplied {
             Self::Invalidated => "the transaction was invalidated and has no effect; it is safe to try again",
             Self::Rejected => "the transaction reached a replica too late and was invalidated; it is safe to try again",
             Self::Shed(shed) => return shed.fmt(f),
-            Self::Unavailable => "not enough replicas are reachable, and nothing was sent",
+            Self::Unavailable => {
+                "not enough replicas are reachable, or the read has waited too long for a blocked transaction \
+                 (see accord.blocked_by); nothing was applied"
+            }
             Self::Misplaced => "the keyspace has no replicas yet, or has been dropped",
             Self::Unheard => "no node has a record of the transaction and its id has expired; it has no effect",
         })
