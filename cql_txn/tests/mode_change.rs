@@ -176,6 +176,36 @@ fn both_modes_spell_a_decimal_clustering_value_alike() {
 }
 
 #[test]
+fn both_modes_spell_a_decimal_element_of_a_batch_alike() {
+    for (first, second, expected) in [
+        ("e += {1}", "e += {1.0}", "{1}"),
+        ("e += {1.00}", "e = {1}", "{1.00}"),
+        ("m[1] = 5", "m[1.0] = 3", "{1: 5}"),
+        ("m[1.0] = 3", "m[1] = 5", "{1: 5}"),
+        ("m[1.0] = 5", "m[1.00] = 5", "{1.0: 5}"),
+    ] {
+        let mut world = world();
+        world.ok(
+            "CREATE TABLE d (p int PRIMARY KEY, e set<decimal>, m map<decimal, int>) WITH transactional_mode = 'off'",
+        );
+        let mut replica = Replica::new();
+        let column = &first[..1];
+        for text in [
+            format!("BEGIN BATCH UPDATE d SET {first} WHERE p = 1; UPDATE d SET {second} WHERE p = 1; APPLY BATCH"),
+            format!("UPDATE d SET {column} = {expected} WHERE p = 2"),
+        ] {
+            let bound = bind(&world, &text);
+            run_on(&mut replica, &world, &bound);
+            run_routed(&mut world, bound);
+        }
+        let [batched, alone] = [1, 2].map(|p| bind(&world, &format!("SELECT {column} FROM d WHERE p = {p}")));
+        let expected = run_on(&mut replica, &world, &alone);
+        assert_eq!(run_on(&mut replica, &world, &batched), expected, "{first}; {second}");
+        assert_eq!(run_routed(&mut world, batched), expected, "{first}; {second}");
+    }
+}
+
+#[test]
 fn a_routed_plan_is_the_one_that_the_transactional_table_gets() {
     let mut changed = world();
     changed.ok(ALTER);

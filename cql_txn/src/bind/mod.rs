@@ -321,7 +321,8 @@ impl<'a> UsedTable<'a> {
     }
 }
 
-fn has_decimal(ty: &Type) -> bool {
+/// Whether two values of the type can be equal although their bytes differ.
+pub(crate) fn has_decimal(ty: &Type) -> bool {
     match ty.unfrozen() {
         Type::Decimal => true,
         Type::List(of) | Type::Set(of) | Type::Vector(of, _) => has_decimal(of),

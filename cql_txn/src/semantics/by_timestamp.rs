@@ -7,6 +7,7 @@ use super::edits::{Edit, ElementWrite, ListEnds};
 use super::returned;
 use super::slots::Slots;
 use super::writes::Deletions;
+use crate::bind::has_decimal;
 use crate::check::Checker;
 use crate::plan::{
     Assigned, ColumnRef, Op, Part, Plan, PlanColumn, PlanWrite, ReadMode, Slice, Value, WriteKind, fetched_of,
@@ -93,6 +94,7 @@ fn run(
             }
             builder.write(write, &checker)?;
         }
+        builder.drop_respelled_elements();
     }
     let result = returned::result(&plan, &slots, is_applied, &builder.warnings)
         .map_err(|failure| failure.into_error(SizeLimits::LARGE))?;
@@ -150,6 +152,24 @@ impl Cells<'_> {
     }
 }
 
+fn drop_ties(column: &PlanColumn<'_>, cells: &mut Vec<CellChange<'static>>) {
+    let mut winners = BTreeMap::new();
+    let mut is_kept = vec![true; cells.len()];
+    for (index, cell) in cells.iter().enumerate().filter(|(_, cell)| cell.column == column.id && cell.path.is_some()) {
+        let Some((_, value)) = cell.value.as_deref().and_then(|packed| column.ty.unpack_element(packed)) else {
+            continue;
+        };
+        let winner = winners.entry((&cell.path, cell.timestamp, cell.expiry)).or_insert((index, value));
+        if value > winner.1 {
+            is_kept[winner.0] = false;
+            *winner = (index, value);
+        }
+        is_kept[index] = winner.0 == index;
+    }
+    let mut is_kept = is_kept.into_iter();
+    cells.retain(|_| is_kept.next() == Some(true));
+}
+
 impl<'p> Builder<'p> {
     fn change(&mut self, write: &PlanWrite<'_>) -> &mut PartitionChange {
         let grace = Grace { now: self.slots.now, seconds: write.grace.unwrap_or_default() };
@@ -200,6 +220,20 @@ impl<'p> Builder<'p> {
             self.change(write).row(clustering).cells.extend(cells);
         }
         Ok(())
+    }
+
+    /// Keeps one of the writes to an element that tie in their times. As in a transaction, that is the first with the
+    /// greatest value. A replica would also compare how they spell a decimal in the element's key.
+    fn drop_respelled_elements(&mut self) {
+        let plan = self.plan;
+        for (key, change) in &mut self.changes {
+            let columns = plan.tables[plan.steps.keys[*key].table].columns.iter();
+            for column in columns.filter(|column| column.ty.is_open() && has_decimal(&column.ty)) {
+                for row in change.rows.values_mut() {
+                    drop_ties(column, &mut row.cells);
+                }
+            }
+        }
     }
 
     /// The result of `+=` or `-=` on a number or text; `None` if the stored value is null.
