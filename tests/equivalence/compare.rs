@@ -5,7 +5,7 @@ use super::coverage::Fact;
 use super::event::{Event, advance};
 use super::path::{BASELINE, BASELINE_KEYSPACE, KEYSPACE, Path};
 use super::render::Place;
-use super::rules::Rule;
+use super::rules::{Rule, may_respell};
 use super::run::Run;
 use super::script::script;
 use super::statement::{Case, Phase};
@@ -68,6 +68,12 @@ fn judge(run: Run<'_>, baseline: &Run<'_>, verdict: &mut Verdict) {
         }
         if run.path.is_bundled && own.outcome.agrees_with(&other.outcome, false) {
             verdict.facts.push(Fact::Rule(Rule::BundleWriteTime));
+            continue;
+        }
+        if may_respell(run.path, &run.case().statements[..=own.index])
+            && own.outcome.without_scales().agrees_with(&other.outcome.without_scales(), true)
+        {
+            verdict.facts.push(Fact::Rule(Rule::DecimalScale));
             continue;
         }
         differing = Some(own.index);

@@ -3,6 +3,7 @@
 use super::times::Start;
 use crate::e2e::conformance::value::{parts, show};
 use client::{Column, ColumnType, ErrorCode, Row, Rows, decode_bigint, decode_int};
+use cql_value::Type;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
@@ -86,6 +87,25 @@ fn cells(columns: &[Column], row: Row<'_>, context: Context) -> Vec<Cell> {
     columns.iter().enumerate().map(cell).collect()
 }
 
+/// Bytes that are equal for values that differ only in the scales of decimals that are part of a key.
+fn without_scale(kind: &ColumnType, raw: &[u8], is_key: bool) -> Vec<u8> {
+    if *kind == ColumnType::Decimal && is_key && !raw.is_empty() {
+        return Type::Set(Box::new(Type::Decimal)).key_path(raw).expect("a set has paths");
+    }
+    let Some(parts) = parts(kind, raw) else { return raw.to_vec() };
+    let mut bytes = Vec::new();
+    for (position, (part_kind, part)) in parts.into_iter().enumerate() {
+        let is_element = match kind {
+            ColumnType::Set(_) => true,
+            ColumnType::Map(..) => position % 2 == 0,
+            _ => false,
+        };
+        let part = part.map(|part| without_scale(part_kind, part, is_key || is_element));
+        bytes.extend(format!("{part:?}").bytes());
+    }
+    bytes
+}
+
 impl Cell {
     fn without_order(&self) -> Self {
         let Self::Times(Times(times)) = self else { return self.clone() };
@@ -106,6 +126,20 @@ impl Outcome {
         if let Self::Rows(_, rows) = self {
             rows.retain(|row| row[0] == Cell::Partition(Some(0)));
         }
+    }
+
+    /// The outcome without the scales of the decimals in clustering values, set elements and map keys.
+    pub(super) fn without_scales(&self) -> Self {
+        let Self::Rows(columns, rows) = self else { return self.clone() };
+        let mut rows = rows.clone();
+        for row in &mut rows {
+            for (Column { name, kind, .. }, cell) in columns.iter().zip(row) {
+                if let Cell::Value(Some(raw)) = cell {
+                    *raw = without_scale(kind, raw, name.starts_with('c'));
+                }
+            }
+        }
+        Self::Rows(Arc::clone(columns), rows)
     }
 
     pub(super) fn has_rows(&self) -> bool {

@@ -22,6 +22,8 @@ listed! {
         BatchInParts,
         // The order of the write times in a row is not compared.
         BundleWriteTime,
+        // See `may_respell`. The scales of decimals in keys are not compared.
+        DecimalScale,
     }
 }
 
@@ -61,6 +63,12 @@ pub(super) fn omission(path: &Path, earlier: &[&Statement], statement: &Statemen
         }
     }
     None
+}
+
+/// Whether timestamps decide which of two equal decimals a key keeps, in a case with these `statements`. Replicas merge
+/// in any order, so they cannot keep the spelling that came first.
+pub(super) fn may_respell(path: &Path, statements: &[Statement]) -> bool {
+    matches!(path.table, Table::Quorum | Table::Hardened) && statements.iter().any(Statement::has_timestamp)
 }
 
 /// Why `new` may win against `old` on only one of `table` and the baseline.
