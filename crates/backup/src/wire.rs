@@ -2,11 +2,12 @@
 //! `Result<Reply, String>`; both are MessagePack.
 
 use crate::pieces::Piece;
-use crate::{BackupId, Round, Stage};
+use crate::{BackupId, Groups, Round, Stage};
 use protocol::message::{EntriesFetched, FetchEntries};
 use protocol::{Bytes, Entry, Epoch, Hlc, Key, Micros, NodeId, Timestamp};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
+use std::collections::BTreeSet;
 
 /// The kind and version of a request.
 pub const PREFIX: [u8; 2] = [0xd2, 1];
@@ -69,6 +70,21 @@ pub enum Request {
     },
     /// Asks for what follows the last [`Reply::Piece`] on this connection. It needs cluster version 4.
     NextPiece,
+    /// Like [`Self::Changes`] for some groups. It may also be answered by [`Reply::Hindered`], and by [`Reply::Gap`] only
+    /// if all groups have one. It needs cluster version 4.
+    ChangesOf {
+        /// Whose rows to read. The changes to the schema come in any case.
+        groups: Groups,
+        /// As in [`Self::Changes`].
+        from: Option<Timestamp>,
+        /// As in [`Self::Changes`].
+        roles: u64,
+    },
+    /// Like [`Self::Pin`], but probes do not wait for the transactions that have only keys of these groups. It needs
+    /// cluster version 4.
+    PinWithout(BackupId, BTreeSet<u8>),
+    /// Tells the node what a continuous backup can restore. It needs cluster version 4.
+    Report(CaptureReport),
 }
 
 impl Request {
@@ -103,6 +119,34 @@ pub enum Reply {
     Gap(String),
     /// A piece of an answer that exceeds the limits of the client port. It needs cluster version 4.
     Piece(Piece),
+    /// One of the groups cannot be read, while the others may be.
+    Hindered(Hindrance),
+}
+
+/// Why the changes of one group cannot be read.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Hindrance {
+    /// The group.
+    pub group: u8,
+    /// The cause, with the names of the keyspaces.
+    pub why: String,
+    /// Present if the changes before this time are lost for good. A request from this time on does not need them.
+    pub lost_until: Option<Hlc>,
+}
+
+/// The state of a continuous backup. Its command sends it to all nodes at least once in each period.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct CaptureReport {
+    /// The last moment at which all tables can be restored.
+    pub restorable: Option<Hlc>,
+    /// The point of the last full backup that has all tables.
+    pub full: Option<Hlc>,
+    /// The intended time between two segments.
+    pub period: Micros,
+    /// The intended time between two full backups.
+    pub full_period: Micros,
+    /// What the command is waiting for, one cause to a line.
+    pub problems: Vec<String>,
 }
 
 /// What a continuous backup reads at a time.

@@ -133,6 +133,7 @@ async fn serve(host: &Rc<Host>, request: Request) -> Result<Reply, String> {
         Request::Install { schema, roles } => load::install(host, &schema, &roles).await.map(done),
         Request::Capture(is_on) => changes::capture(host, is_on).await.map(done),
         Request::Changes { from, roles } => changes::read(host, from, roles).await,
+        Request::ChangesOf { .. } | Request::PinWithout(..) | Request::Report(_) => Err(MALFORMED.to_owned()),
         Request::Piece(_) | Request::NextPiece => Err(MALFORMED.to_owned()),
     }
 }
