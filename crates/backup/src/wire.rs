@@ -141,10 +141,10 @@ pub struct CaptureReport {
     pub restorable: Option<Hlc>,
     /// The point of the last full backup that has all tables.
     pub full: Option<Hlc>,
-    /// The intended time between two segments.
-    pub period: Micros,
-    /// The intended time between two full backups.
-    pub full_period: Micros,
+    /// The intended time between two segments, in microseconds.
+    pub period_us: u64,
+    /// The intended time between two full backups, in microseconds.
+    pub full_period_us: u64,
     /// What the command is waiting for, one cause to a line.
     pub problems: Vec<String>,
 }
