@@ -22,7 +22,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("hardened_client", &["protocol", "auth", "cql_txn", "quorum_protocol"]),
     ("quorum", &["protocol", "auth", "cql_txn", "quorum_protocol", "hardened_server", "hardened_client"]),
     ("cluster", &["protocol", "coordinator", "cql_txn"]),
-    ("backup", &["protocol", "cluster", "command_store", "cql_txn"]),
+    ("backup", &["protocol", "cluster", "command_store", "cql_txn", "feed"]),
     ("feed", &["protocol", "cql_txn"]),
     ("cql_wire", &[]),
     ("access", &["cql_txn"]),

@@ -38,6 +38,14 @@ tests:
       - { series: 'accordd_caught_lying{instance="bad",node="4"}', values: 3x20 }
       - { series: 'accordd_tls_certificate_expiry_seconds{instance="bad"}', values: 86400x20 }
       - { series: 'accordd_tls_certificate_expiry_seconds{instance="good"}', values: 8640000x20 }
+      - { series: 'accordd_problems{instance="bad",condition="backup_silent",level="degraded"}', values: 1x20 }
+      - { series: 'accordd_backup_restorable_age_seconds{instance="bad"}', values: 600+60x20 }
+      - { series: 'accordd_problems{instance="good",condition="backup_silent",level="degraded"}', values: 0x19 1 }
+      - { series: 'accordd_backup_restorable_age_seconds{instance="good"}', values: 12x20 }
+      - { series: 'accordd_problems{instance="bad",condition="full_backup_overdue",level="degraded"}', values: 1x20 }
+      - { series: 'accordd_backup_full_age_seconds{instance="bad"}', values: 200000x20 }
+      - { series: 'accordd_problems{instance="good",condition="full_backup_overdue",level="degraded"}', values: 0x19 1 }
+      - { series: 'accordd_backup_full_age_seconds{instance="good"}', values: 80000x20 }
     promql_expr_test:
       - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
         eval_time: 20m
@@ -56,3 +64,5 @@ tests:
           - { labels: '{alertname="AccorddClockSkew",instance="bad"}', value: 1 }
           - { labels: '{alertname="AccorddCaughtLying",instance="bad"}', value: 1 }
           - { labels: '{alertname="AccorddCertificateExpiring",instance="bad"}', value: 1 }
+          - { labels: '{alertname="AccorddBackupBehind",instance="bad"}', value: 1 }
+          - { labels: '{alertname="AccorddFullBackupOverdue",instance="bad"}', value: 1 }

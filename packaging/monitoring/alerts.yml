@@ -18,7 +18,8 @@ groups:
       - alert: AccorddDegraded
         expr: >
           accordd_problems{level="degraded",
-          condition!~"node_fenced|gc_stalled|move_stalled|transaction_blocked|journal_nearly_full|caught_lying"} > 0
+          condition!~"node_fenced|gc_stalled|move_stalled|transaction_blocked|journal_nearly_full|caught_lying",
+          condition!~"backup_silent|backup_behind|full_backup_overdue"} > 0
         for: 2m
         labels: { severity: warning }
         annotations:
@@ -87,3 +88,19 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires within 14 days. Run accordd keygen --tls --renew."
+      - alert: AccorddBackupBehind
+        expr: >
+          accordd_backup_restorable_age_seconds
+          and ignoring (condition, level) accordd_problems{condition=~"backup_silent|backup_behind"} > 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} knows of no restorable moment in the last {{ $value | humanizeDuration }}. accordd status says why."
+      - alert: AccorddFullBackupOverdue
+        expr: >
+          accordd_backup_full_age_seconds
+          and ignoring (condition, level) accordd_problems{condition="full_backup_overdue"} > 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} knows of no full backup in the last {{ $value | humanizeDuration }}. accordd status says why."

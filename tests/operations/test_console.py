@@ -201,6 +201,7 @@ class PageTest(OperationsTest):
         ]
         state["listing"]["nodes"][0] |= {"streamed_shards": 2, "streaming_shards": 5, "rack": MARKUP}
         report["blocked"] = 2
+        report["capture"] = "no full backup is known"
         state["cluster_name"] = MARKUP
         page = self.browse(color_scheme="dark")
         page.route("**/cluster/*", lambda route: route.fulfill(json=state))
@@ -208,6 +209,7 @@ class PageTest(OperationsTest):
         chain = ["B Stable, begun by node 2", "C PreAccepted, begun by node 2"]
         expect(page.locator("#blocked ol").first.locator("li")).to_have_text(chain)
         expect(page.locator("#work")).to_contain_text("node 1 has 2 of 5 shards")
+        expect(page.locator("#work")).to_contain_text("node 1: no full backup is known")
         expect(page.locator("h1")).to_have_text(MARKUP)
         self.finish(page, "blocked")
 

@@ -213,6 +213,53 @@ class FeedTest(OperationsTest):
         self.assert_fails(1, "has no feed", "feed", "k.plain", nodes.config, *nodes.login)
         self.assert_fails(2, "cannot be used with", "feed", "k.a", "--snapshot", f"--from={cursor}")
 
+    def test_a_consumer_that_starts_during_an_outage_waits_and_sees_renamed_fields(self):
+        nodes = Nodes.with_logins(self.box, "cluster", 1, "secret")
+        mistyped = self.box.spawn("mistyped.log", "feed", "k.t", nodes.config, "--user=admin", "--password=typo")
+        self.box.await_output(mistyped, "mistyped.log", "still trying")
+        nodes.start().cql(f"""CREATE KEYSPACE k {replication(1)}; CREATE TYPE k.point (x int, y int);
+            CREATE TYPE k.line (ends list<frozen<point>>);
+            CREATE TABLE k.t (p int PRIMARY KEY, l frozen<line>) WITH cdc = true;
+            ALTER TYPE k.point RENAME x TO z; ALTER TYPE k.point RENAME y TO x; ALTER TYPE k.point RENAME z TO y""")
+        self.assertEqual(mistyped.wait(TIMEOUT_S), 1)
+        self.assertIn("authentication failed", self.box.read("mistyped.log"))
+        nodes.kill(1)
+        consumer = self.box.spawn("feed.log", "feed", "k.t", "--until=now", nodes.config, *nodes.login)
+        self.box.await_output(consumer, "feed.log", "still trying")
+        nodes.start()
+        self.assertEqual(consumer.wait(TIMEOUT_S), 0, self.box.read("feed.log"))
+        events = [json.loads(line) for line in self.box.read("feed.log").splitlines() if line.startswith("{")]
+        types = [change["types"] for event in events for change in event["changes"]]
+        self.assertEqual(["".join(field["name"] for field in it["point"]) for it in types], ["xy", "zy", "zx", "yx"])
+        self.assertEqual(types[0]["line"], [{"name": "ends", "type": "list<frozen<point>>"}])
+
+    def test_no_cursor_passes_a_restore(self):
+        def cursor(nodes):
+            return "--from=" + self.feed(nodes, "k.t", "--from=now")[-1]["cursor"]
+
+        def keys(nodes, *start):
+            return [it["key"]["p"] for event in self.feed(nodes, "k", *start) for it in event["changes"] if "key" in it]
+
+        old = Nodes(self.box, "old", 1).start()
+        old.cql(f"CREATE KEYSPACE k {replication(1)}; CREATE TABLE k.t (p int PRIMARY KEY) WITH cdc = true")
+        before = cursor(old)
+        old.cql("INSERT INTO k.t (p) VALUES (1)")
+        self.box.run(*old.backup("create", "b"))
+        new = Nodes(self.box, "new", 1, like=old).start()
+        self.box.run(*new.backup("restore", "b"))
+        new.cql("INSERT INTO k.t (p) VALUES (2)")
+        self.assertEqual((keys(new), sorted(keys(new, "--snapshot"))), ([2], [1, 2]))
+        for start in (before, cursor(old)):
+            self.assert_fails(1, "after a restore, start again", "feed", "k.t", start, "--until=now", new.config)
+        self.assertEqual(keys(new, cursor(new)), [])
+
+        self.box.run(*old.backup("restore", "b", "--table=k.t", "--as=k.copy"))
+        self.assertEqual(keys(old, before), [1])
+        old.cql("DROP TABLE k.t")
+        self.box.run(*old.backup("restore", "b", "--table=k.t", "--as=k.t"))
+        self.assert_fails(1, "table k.t was restored", "feed", "k", before, "--until=now", old.config)
+        self.assertEqual(keys(old, "--snapshot"), [1])
+
     def test_now_skips_no_write_after_all_nodes_have_restarted(self):
         nodes = Nodes(self.box, "cluster", 3).start()
         nodes.cql(f"CREATE KEYSPACE k {replication(3)}; CREATE TABLE k.t (p int PRIMARY KEY) WITH cdc = true")

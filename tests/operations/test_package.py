@@ -13,9 +13,11 @@ ROOT = Path(__file__).resolve().parents[2]
 NOBODY = 65534
 # Besides the man pages and the manual.
 FILES = {
+    "lib/systemd/system/accordd-backup.service",
     "lib/systemd/system/accordd.service",
     "usr/bin/accordd",
     "usr/share/accordd/alerts.yml",
+    "usr/share/accordd/backup.env",
     "usr/share/accordd/dashboard.json",
     "usr/share/accordd/reference.toml",
     "usr/share/bash-completion/completions/accordd",

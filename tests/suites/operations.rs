@@ -89,6 +89,8 @@ python_tests! { failures = "tests.operations.test_failures.FailureTest":
 
 python_tests! { feed = "tests.operations.test_feed.FeedTest":
     events_describe_each_kind_of_change_in_order,
+    a_consumer_that_starts_during_an_outage_waits_and_sees_renamed_fields,
+    no_cursor_passes_a_restore,
     a_copy_from_the_start_or_from_a_snapshot_under_load_equals_the_table,
     each_member_of_a_bundle_is_an_event_and_a_large_transaction_is_whole,
     mistakes_and_missing_permissions_get_clear_errors,

@@ -3,7 +3,7 @@
 use super::{CommandStoreActor, Log};
 use crate::Cut;
 use actix::{Context, Handler, Message, MessageResult};
-use protocol::{Bytes, Hlc, Key, Timestamp};
+use protocol::{Bytes, Hlc, Key, RoutingKey, Timestamp};
 use std::collections::BTreeMap;
 
 /// A recording is abandoned once it has this many bytes.
@@ -12,12 +12,15 @@ const BYTES_MAX: usize = 256 << 20;
 /// The execution time and the local writes of a transaction.
 pub type Recorded = (Timestamp, Vec<(Key, Bytes)>);
 
+type KeyFilter = Box<dyn Fn(RoutingKey) -> bool + Send>;
+
 struct Recording {
     /// Only writes below it are kept.
     point: Hlc,
     /// In the order in which they were applied.
     writes: Vec<Recorded>,
     bytes: usize,
+    is_awaited: KeyFilter,
 }
 
 /// By a number that the node chooses. The node limits how many there are.
@@ -38,20 +41,20 @@ impl Recordings {
     }
 }
 
-/// Starts the recording with this number.
+/// Starts the recording with this number. Its probes count the unfinished writes to the keys that pass the filter.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct StartRecording(pub u64);
+pub struct StartRecording(pub u64, pub KeyFilter);
 
 impl<L: Log> Handler<StartRecording> for CommandStoreActor<L> {
     type Result = ();
 
-    fn handle(&mut self, StartRecording(number): StartRecording, _: &mut Context<Self>) {
+    fn handle(&mut self, StartRecording(number, is_awaited): StartRecording, _: &mut Context<Self>) {
         self.0
             .borrow_mut()
             .recordings
             .0
-            .insert(number, Recording { point: Hlc(u64::MAX), writes: Vec::new(), bytes: 0 });
+            .insert(number, Recording { point: Hlc(u64::MAX), writes: Vec::new(), bytes: 0, is_awaited });
     }
 }
 
@@ -76,7 +79,7 @@ impl<L: Log> Handler<ProbeRecording> for CommandStoreActor<L> {
             recording.point = point;
             recording.writes.retain(|(at, _)| at.hlc() < point);
         }
-        let cut = runner.machine.cut(recording.point);
+        let cut = runner.machine.cut_of(recording.point, &recording.is_awaited);
         let highest = cut.highest.max(runner.clock.read((runner.callbacks.now)()));
         MessageResult(Some((recording.writes.len() as u64, Cut { highest, ..cut })))
     }

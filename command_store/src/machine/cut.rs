@@ -2,7 +2,7 @@
 
 use super::CommandStore;
 use crate::cfk::{Entry, EntryStatus};
-use protocol::{Epoch, Hlc, Hooks, TxnKind};
+use protocol::{Epoch, Hlc, Hooks, RoutingKey, TxnKind};
 
 /// A store's transactions relative to the point of a backup.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -18,6 +18,11 @@ pub struct Cut {
 impl<H: Hooks> CommandStore<H> {
     /// Takes time in proportion to the keys that have transactions in memory.
     pub fn cut(&self, point: Hlc) -> Cut {
+        self.cut_of(point, &|_| true)
+    }
+
+    /// Like [`Self::cut`], but counts unfinished writes only on the keys for which `is_awaited` holds.
+    pub fn cut_of(&self, point: Hlc, is_awaited: &dyn Fn(RoutingKey) -> bool) -> Cut {
         let is_unfinished = |entry: &&Entry| match entry.status {
             _ if entry.id.kind() != TxnKind::Write || entry.id.hlc() >= point => false,
             // A majority has witnessed every committed transaction, so a mere dependency need not be waited for.
@@ -26,9 +31,12 @@ impl<H: Hooks> CommandStore<H> {
         };
         let highest = self.latest_write.max(self.watermarks.max_in_rows());
         let mut cut = Cut { epoch: self.config.topology.epoch(), highest, unfinished: 0 };
-        for cfk in self.keys.values() {
+        for (key, cfk) in self.keys.iter() {
             cut.highest = cut.highest.max(cfk.max_conflict().hlc());
-            cut.unfinished += cfk.entries().iter().rev().take(cfk.active_len()).filter(is_unfinished).count() as u64;
+            if is_awaited(key.routing) {
+                cut.unfinished +=
+                    cfk.entries().iter().rev().take(cfk.active_len()).filter(is_unfinished).count() as u64;
+            }
         }
         cut
     }

@@ -9,6 +9,7 @@ use cql_schema::{Column, Table};
 use cql_value::encoding::Reader;
 use cql_value::{partition_component, put_string};
 use protocol::{EntryList, HEADER, Timestamp};
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 /// The writes in a captured one, each with the index of its transaction among those that share an execution time.
@@ -67,7 +68,7 @@ impl<'a> ChangeJson<'a> {
         Self { table, names, list: EntryList::default() }
     }
 
-    /// Appends an object about the table itself, with its columns.
+    /// Appends an object about the table itself, with its columns and their user types.
     pub fn put_definition(&self, out: &mut String, op: &str) {
         self.begin(out, op);
         let _ = write!(out, ",\"cdc\":{},\"columns\":[", self.table.has_feed());
@@ -86,7 +87,38 @@ impl<'a> ChangeJson<'a> {
             };
             let _ = write!(out, ",\"kind\":\"{kind}\"}}");
         }
-        out.push_str("]}");
+        out.push(']');
+        self.put_user_types(out);
+        out.push('}');
+    }
+
+    /// Appends the user types that the columns have at any depth, if there are any.
+    fn put_user_types(&self, out: &mut String) {
+        let mut types = BTreeMap::new();
+        let mut unvisited = Vec::from_iter(self.table.columns.iter().flat_map(|column| column.ty.named_user_types()));
+        while let Some(user) = unvisited.pop() {
+            if types.insert(&user.name, user).is_none() {
+                unvisited.extend(user.fields.iter().flat_map(|(_, ty)| ty.named_user_types()));
+            }
+        }
+        if types.is_empty() {
+            return;
+        }
+        out.push_str(",\"types\":{");
+        for (name, user) in types {
+            put_name(out, name);
+            out.push('[');
+            for (field, ty) in user.field_declarations() {
+                separate(out);
+                out.push_str("{\"name\":");
+                put_string(out, field);
+                out.push_str(",\"type\":");
+                put_string(out, &ty);
+                out.push('}');
+            }
+            out.push(']');
+        }
+        out.push('}');
     }
 
     /// Appends what one transaction wrote to a partition at `at`. Its deletions come first, because they cover only

@@ -1,106 +1,260 @@
-//! The schemas through which a restore takes one table into a cluster that is in use.
+//! The schemas through which a restore takes one table or one keyspace into a cluster that is in use.
 //!
-//! The rows are loaded into a new table in a keyspace of its own, which shares the shards of the target keyspace. One
-//! transaction then moves the table there, so that no client sees it partly restored.
+//! The rows are loaded into new tables in a staging keyspace. For a table, that keyspace shares the shards of the target
+//! keyspace. One transaction then moves the table or renames the keyspace, so that no client sees it partly restored.
 
+use crate::restore::{check_factors, simple_replication, staged_by};
 use crate::{BackupId, TableName, staging_prefix};
-use cql_txn::{Keyspace, Schema, Table, is_system_keyspace};
-use protocol::{Entry, Key, TableId};
+use cluster::Metadata;
+use cql_txn::{Keyspace, Schema, Table, is_system_keyspace, quote_name};
+use protocol::{ClusterVersion, Entry, Key, TableId};
+use std::collections::BTreeMap;
 
-/// One table of a backup, and its new name.
+/// One table or keyspace of a backup, and its new name.
 #[derive(Debug)]
 pub struct Graft {
+    /// As the backup has it, with only the tables to restore.
     source: Keyspace,
-    table: Table,
-    target: TableName,
+    /// The keyspace that has the tables in the end.
+    keyspace: String,
+    /// The new name of the only table; `None` if the whole keyspace is restored.
+    table: Option<String>,
     staging: String,
+    version: ClusterVersion,
+}
+
+/// Where the rows of a [`Graft`] are loaded.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Place {
+    /// The ids of the staged tables, by their ids in the backup.
+    tables: BTreeMap<TableId, TableId>,
+    group: u8,
+}
+
+impl Place {
+    /// The new id of the backup's table `old`, if that is restored.
+    pub fn table(&self, old: TableId) -> Option<TableId> {
+        self.tables.get(&old).copied()
+    }
+
+    /// The replication group of the new tables.
+    pub fn group(&self) -> u8 {
+        self.group
+    }
+}
+
+fn check_name(kind: &str, name: &str) -> Result<(), String> {
+    if (1..=48).contains(&name.len()) && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_') {
+        return Ok(());
+    }
+    Err(format!("the new name of a {kind} has 1 to 48 letters, digits and underscores"))
 }
 
 impl Graft {
     /// `schema` has only the table to restore.
     pub fn new(backup: BackupId, schema: &Schema, target: TableName) -> Result<Self, String> {
         let (source, table) = schema.tables().next().ok_or("the backup has no such table")?;
-        let is_name =
-            |name: &str| (1..=48).contains(&name.len()) && name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_');
-        if !is_name(&target.1) {
-            return Err("the new name of a table has 1 to 48 letters, digits and underscores".to_owned());
-        }
-        let staging = staging_prefix(backup) + &target.0;
-        Ok(Self { source: source.clone(), table: table.clone(), target, staging })
+        check_name("table", &target.1)?;
+        let tables = [(table.name.clone(), table.clone())].into_iter().collect();
+        Self::to(backup, Keyspace { tables, ..source.clone() }, target.0, Some(target.1))
     }
 
-    /// The names of the table's indexes. They are left out, because the original table may still have them.
+    /// `schema` has only the keyspace to restore. `factor` replaces its replication.
+    pub fn of_keyspace(
+        backup: BackupId,
+        schema: &Schema,
+        new_name: String,
+        factor: Option<u8>,
+    ) -> Result<Self, String> {
+        let mut source = schema.keyspaces.values().next().ok_or("the backup has no such keyspace")?.clone();
+        check_name("keyspace", &new_name)?;
+        // A keyspace of the first release is placed by its factor alone, whatever data centre it names.
+        if factor.is_some() || source.replication.layout.is_none() {
+            source.replication = simple_replication(factor.unwrap_or(source.replication.factor), 0);
+        }
+        Self::to(backup, source, new_name, None)
+    }
+
+    fn to(backup: BackupId, source: Keyspace, keyspace: String, table: Option<String>) -> Result<Self, String> {
+        if staged_by(&keyspace).is_some() {
+            return Err(format!("{} is the name of an unfinished restore; choose another", keyspace.escape_debug()));
+        }
+        let staging = staging_prefix(backup) + &keyspace;
+        Ok(Self { source, keyspace, table, staging, version: ClusterVersion::LATEST })
+    }
+
+    /// Fits the tables to a cluster of this version.
+    #[must_use]
+    pub fn at_version(self, version: ClusterVersion) -> Self {
+        Self { version, ..self }
+    }
+
+    /// Fails if the cluster has too few nodes for the new keyspace.
+    pub fn check_nodes(&self, metadata: &Metadata) -> Result<(), String> {
+        if self.table.is_some() { Ok(()) } else { check_factors(&self.source, metadata) }
+    }
+
+    /// The indexes of a single table. They are left out, because the original table may still have their names.
     pub fn omitted_indexes(&self) -> impl Iterator<Item = &str> {
-        self.table.indexes.iter().map(|index| &*index.name)
+        self.source.indexes().filter(|_| self.table.is_some()).map(|(_, index)| &*index.name)
     }
 
-    fn target_keyspace<'s>(&self, current: &'s Schema) -> Result<&'s Keyspace, String> {
-        let keyspace = self.target.0.escape_debug();
-        let name = &self.target.1;
-        let found = match current.keyspaces.get(&self.target.0) {
-            Some(found) => found,
-            None if is_system_keyspace(&self.target.0) => {
-                return Err(format!("{keyspace} is a system keyspace; choose another"));
+    /// What the operator should know about the feeds and the types of the new tables.
+    pub fn warnings(&self, current: &Schema) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for table in self.source.tables.values() {
+            let name = format!("{}.{}", self.keyspace, self.new_name(table));
+            let name = name.escape_debug();
+            if table.has_feed() && self.keeps_feed(table) {
+                warnings
+                    .push(format!("the feed lacks the restored rows of {name}; start its consumers from a snapshot"));
+            } else if table.has_feed() {
+                warnings.push(format!("table {name} has cdc = false"));
             }
-            None => return Err(format!("keyspace {keyspace} does not exist; create it first")),
-        };
-        if found.tables.contains_key(name) {
-            return Err(format!("table {keyspace}.{name} exists; choose another name"));
+            let target = current.keyspaces.get(&self.keyspace).filter(|_| self.keyspace == self.source.name);
+            if target.and_then(|target| table.with_types_of(target).ok()).is_some_and(|fitted| fitted != *table) {
+                warnings.push(format!(
+                    "table {name} has its user types as they are now; fields are matched by position, and new ones are null"
+                ));
+            }
         }
-        let mut used = self.table.columns.iter().flat_map(|column| column.ty.named_user_types());
-        match used.find(|ty| found.types.get(&ty.name) != Some(ty)) {
-            None => Ok(found),
-            Some(ty) => Err(format!(
-                "the table needs the type {}.{} as it was then; restore it into that keyspace, or into a new cluster",
-                self.source.name.escape_debug(),
-                ty.name.escape_debug()
-            )),
+        warnings
+    }
+
+    fn new_name<'a>(&'a self, table: &'a Table) -> &'a str {
+        self.table.as_deref().unwrap_or(&table.name)
+    }
+
+    /// A restored table with a feed sends its consumers to a snapshot. A copy beside the original must not do that to the
+    /// consumers of the keyspace. Below cluster version 4, some nodes would let a consumer go on without the rows.
+    fn keeps_feed(&self, table: &Table) -> bool {
+        let is_copy = self.table.as_ref().is_some_and(|name| *name != table.name || self.keyspace != self.source.name);
+        !is_copy && self.version >= ClusterVersion::V4
+    }
+
+    /// `table` with the user types of `target`.
+    fn fitted(&self, table: &Table, target: &Keyspace) -> Result<Table, String> {
+        table.with_types_of(target).map_err(|ty| {
+            format!(
+                "keyspace {} has no type {} that reads the table's values; restore the table with the types that it had, \
+                 by `restore --keyspace {} --as NEW_KEYSPACE`",
+                target.name.escape_debug(),
+                ty.escape_debug(),
+                quote_name(&self.source.name)
+            )
+        })
+    }
+
+    /// The keyspace that gets a single table. Fails if the new name cannot be taken.
+    fn target<'s>(&self, current: &'s Schema) -> Result<Option<&'s Keyspace>, String> {
+        let keyspace = self.keyspace.escape_debug();
+        match (current.keyspaces.get(&self.keyspace), &self.table) {
+            (None, _) if is_system_keyspace(&self.keyspace) => {
+                Err(format!("{keyspace} is a system keyspace; choose another"))
+            }
+            (None, Some(_)) => Err(format!("keyspace {keyspace} does not exist; create it first")),
+            (Some(_), None) => Err(format!("keyspace {keyspace} exists; choose another name")),
+            (Some(found), Some(name)) if found.tables.contains_key(name) => {
+                Err(format!("table {keyspace}.{name} exists; choose another name"))
+            }
+            (found, _) => Ok(found),
         }
     }
 
-    /// The schema under which the rows are loaded, as the version after `current`; `None` if that has the table already.
+    /// The staging keyspace before it has its ids.
+    fn template(&self, target: Option<&Keyspace>) -> Result<Keyspace, String> {
+        let mut template = match target {
+            Some(target) => Keyspace { tables: self.source.tables.clone(), ..target.clone() },
+            None => self.source.with_types_in(&self.keyspace),
+        };
+        template.name.clone_from(&self.staging);
+        for (_, mut table) in std::mem::take(&mut template.tables) {
+            if !self.keeps_feed(&table) {
+                table.remove_feed();
+            }
+            if let Some(target) = target {
+                let name = self.new_name(&table).to_owned();
+                table = Table { name, indexes: Vec::new(), ..self.fitted(&table, target)? };
+            }
+            template.tables.insert(table.name.clone(), table);
+        }
+        Ok(template)
+    }
+
+    /// Whether an unfinished restore of another state to the same name has staged `keyspace`.
+    fn supersedes(&self, keyspace: &Keyspace) -> bool {
+        keyspace.name != self.staging
+            && staged_by(&keyspace.name).is_some_and(|other| keyspace.name == staging_prefix(other) + &self.keyspace)
+            && self.table.as_ref().is_none_or(|name| keyspace.tables.keys().all(|staged| staged == name))
+    }
+
+    /// The schema under which the rows are loaded, as the version after `current`; `None` if that is it already.
     pub fn staged(&self, current: &Schema) -> Result<Option<Schema>, String> {
-        let target = self.target_keyspace(current)?;
-        if self.place(current).is_some() {
+        let target = self.target(current)?;
+        let template = self.template(target)?;
+        let mut staged = current.clone();
+        for superseded in current.keyspaces.values().filter(|keyspace| self.supersedes(keyspace)) {
+            staged.keyspaces.remove(&superseded.name);
+        }
+        // Since the last attempt, the target keyspace may have been created again, or another factor chosen.
+        let can_continue = self.place(current).is_some_and(|place| match target {
+            Some(target) => target.replication.group() == place.group,
+            None => current.keyspaces[&self.staging].replication.options == template.replication.options,
+        });
+        if !can_continue {
+            staged.keyspaces.remove(&self.staging);
+            staged.add_staged(template, target.is_some()).map_err(|error| error.to_string())?;
+        } else if staged.keyspaces.len() == current.keyspaces.len() {
             return Ok(None);
         }
-        let mut staged = current.clone();
+        if self.version < ClusterVersion::V4 {
+            staged.remove_comments();
+        }
         staged.version += 1;
-        let (id, table_id) = staged.take_ids();
-        let mut table = Table { id: table_id, name: self.target.1.clone(), indexes: Vec::new(), ..self.table.clone() };
-        // A consumer would get later changes without the rows.
-        table.remove_feed();
-        let tables = [(table.name.clone(), table)].into_iter().collect();
-        staged
-            .keyspaces
-            .insert(self.staging.clone(), Keyspace { id, name: self.staging.clone(), tables, ..target.clone() });
         Ok(Some(staged))
     }
 
-    /// The id and the replication group of the staged table.
-    pub fn place(&self, current: &Schema) -> Option<(TableId, u8)> {
-        let table = current.table(&self.staging, &self.target.1)?;
-        Some((table.id, current.keyspaces[&self.staging].replication.group()))
+    /// The ids and the replication group of the staged tables; `None` if one is missing.
+    pub fn place(&self, current: &Schema) -> Option<Place> {
+        self.place_in(current.keyspaces.get(&self.staging)?)
     }
 
-    /// Moves the table's entries to its [`Self::place`], and removes all others.
-    pub fn relocate(&self, (table, group): (TableId, u8), entries: &mut Vec<(Key, Entry)>) {
-        entries.retain(|(key, _)| key.table == self.table.id);
+    fn place_in(&self, keyspace: &Keyspace) -> Option<Place> {
+        let ids = |table: &Table| Some((table.id, keyspace.tables.get(self.new_name(table))?.id));
+        let tables = self.source.tables.values().map(ids).collect::<Option<_>>()?;
+        Some(Place { tables, group: keyspace.replication.group() })
+    }
+
+    /// Moves the entries of the tables to their [`Self::place`], and removes all others.
+    pub fn relocate(&self, place: &Place, entries: &mut Vec<(Key, Entry)>) {
+        entries.retain(|(key, _)| place.tables.contains_key(&key.table));
         for (key, _) in entries {
-            key.table = table;
-            key.routing.group = group;
+            key.table = place.tables[&key.table];
+            key.routing.group = place.group;
         }
     }
 
     /// The schema that ends the restore, as the version after `current`. The rows must have been loaded at `place`.
-    pub fn published(&self, current: &Schema, place: (TableId, u8)) -> Result<Schema, String> {
-        let is_intact =
-            self.place(current) == Some(place) && self.target_keyspace(current)?.replication.group() == place.1;
+    pub fn published(&self, current: &Schema, place: &Place) -> Result<Schema, String> {
+        let target = self.target(current)?;
+        let is_intact = self.place(current).as_ref() == Some(place)
+            && target.is_none_or(|target| target.replication.group() == place.group);
         let mut schema = current.clone();
         schema.version += 1;
         let staged = schema.keyspaces.remove(&self.staging).filter(|_| is_intact);
         let staged = staged.ok_or("the keyspace was dropped or truncated meanwhile")?;
-        schema.keyspaces[&self.target.0].tables.extend(staged.tables);
+        if let Some((target, name)) = target.zip(self.table.as_ref()) {
+            // ALTER TYPE does not reach into the staging keyspace.
+            let table = self.fitted(&staged.tables[name], target)?;
+            schema.keyspaces[&self.keyspace].tables.insert(name.clone(), table);
+        } else {
+            schema.keyspaces.insert(self.keyspace.clone(), Keyspace { name: self.keyspace.clone(), ..staged });
+        }
         Ok(schema)
+    }
+
+    /// Whether the tables that were loaded at `place` have their new names.
+    pub fn is_published(&self, current: &Schema, place: &Place) -> bool {
+        current.keyspaces.get(&self.keyspace).and_then(|keyspace| self.place_in(keyspace)).as_ref() == Some(place)
     }
 }

@@ -25,14 +25,17 @@ pub mod part;
 pub mod pieces;
 mod restore;
 pub mod salvage;
+#[cfg(test)]
+mod schema_tests;
 mod segment;
+pub mod serve;
 #[cfg(feature = "storage")]
 pub mod storage;
 pub mod wire;
 
 pub use barrier::{Barrier, BarrierStep, Round};
 pub use coverage::Coverage;
-pub use graft::Graft;
+pub use graft::{Graft, Place};
 pub use groups::Groups;
 pub use load::{Load, LoadRound};
 pub use manifest::{BackupId, Manifest, SalvageRecord, Section, Stage};

@@ -34,6 +34,35 @@ pub fn placement(cluster: &Cluster, schema: &Schema) -> Option<i64> {
     (is_stable && cluster.has_placed(schema)).then(|| protocol::murmur3(&cluster::encode(&[], &starts)))
 }
 
+pub(crate) fn simple_replication(factor: u8, group: u8) -> Replication {
+    let options = [("class", "SimpleStrategy".to_owned()), (Replication::FACTOR, factor.to_string())];
+    let options = options.map(|(name, value)| (name.to_owned(), value)).into();
+    Replication { factor, options, layout: Some(Layout { group, ..Layout::default() }) }
+}
+
+/// Fails if the cluster has too few nodes for the replicas of `keyspace`.
+pub(crate) fn check_factors(keyspace: &Keyspace, metadata: &Metadata) -> Result<(), String> {
+    let mut factors = Vec::new();
+    // A keyspace of the first release may have any name for its only data centre.
+    if keyspace.replication.layout.is_some() {
+        factors.extend(keyspace.replication.data_centres().map(|(name, of)| (Some(name), of)));
+    }
+    factors.push((None, keyspace.replication.factor));
+    for (site, wanted) in factors {
+        let nodes = metadata.nodes().filter(|(_, member)| member.state == State::Normal);
+        let count = nodes.filter(|(_, member)| site.is_none_or(|name| name == member.site.data_centre)).count();
+        if count < usize::from(wanted) {
+            let location = site.map(|name| format!(" in data centre {name:?}")).unwrap_or_default();
+            return Err(format!(
+                "keyspace {} has {wanted} replicas{location}, where this cluster has {count} nodes; pass a \
+                 --replication-factor that fits",
+                keyspace.name.escape_debug()
+            ));
+        }
+    }
+    Ok(())
+}
+
 /// The schema of a backup, fitted to a new cluster.
 #[derive(Debug)]
 pub struct Restore {
@@ -46,35 +75,14 @@ impl Restore {
     pub fn new(manifest: &Manifest, metadata: &Metadata, factor: Option<u8>) -> Result<Self, String> {
         let mut schema = Schema::decode(&manifest.schema).map_err(|error| error.to_string())?;
         schema.largest_group = metadata.group;
-        schema.feed.captures_all = false;
-        let count = |data_centre: Option<&str>| {
-            let nodes = metadata.nodes().filter(|(_, member)| member.state == State::Normal);
-            nodes.filter(|(_, member)| data_centre.is_none_or(|name| name == member.site.data_centre)).count()
-        };
+        schema.feed.lineage = Some(manifest.id.0);
         for name in Vec::from_iter(schema.keyspaces.keys().cloned()) {
             let keyspace = &mut schema.keyspaces[&name];
             if let Some(factor) = factor {
-                let options = [("class", "SimpleStrategy".to_owned()), (Replication::FACTOR, factor.to_string())];
-                let options = options.map(|(name, value)| (name.to_owned(), value)).into();
                 // The group is a part of every key.
-                let layout = Some(Layout { group: keyspace.replication.group(), ..Layout::default() });
-                keyspace.replication = Replication { factor, options, layout };
+                keyspace.replication = simple_replication(factor, keyspace.replication.group());
             }
-            let mut factors = Vec::new();
-            // A keyspace of the first release may have any name for its only data centre.
-            if keyspace.replication.layout.is_some() {
-                factors.extend(keyspace.replication.data_centres().map(|(name, of)| (Some(name), of)));
-            }
-            factors.push((None, keyspace.replication.factor));
-            if let Some((site, wanted)) = factors.into_iter().find(|(site, wanted)| count(*site) < usize::from(*wanted))
-            {
-                let location = site.map(|name| format!(" in data centre {name:?}")).unwrap_or_default();
-                return Err(format!(
-                    "keyspace {} has {wanted} replicas{location}, where this cluster has {} nodes; pass a --replication-factor that fits",
-                    keyspace.name.escape_debug(),
-                    count(site)
-                ));
-            }
+            check_factors(keyspace, metadata)?;
         }
         Ok(Self { schema, prefix: staging_prefix(manifest.id) })
     }
@@ -87,6 +95,16 @@ impl Restore {
         }
         if version < protocol::ClusterVersion::V4 {
             self.schema.remove_comments();
+            self.schema.feed.lineage = None;
+        }
+        self
+    }
+
+    /// Makes the feed's cursors differ from those after any other restore of this backup.
+    #[must_use]
+    pub fn begun_at(mut self, now: protocol::Hlc) -> Self {
+        if let Some(lineage) = &mut self.schema.feed.lineage {
+            *lineage ^= now.0;
         }
         self
     }
@@ -101,12 +119,15 @@ impl Restore {
         });
         staged.keyspaces = renamed.collect();
         staged.version = current.version;
+        // A capture may start or stop at any time.
+        staged.feed = current.feed;
         if staged == *current {
             return Ok(None);
         }
         // Nodes remove the rows of every table id that was dropped.
         if current.keyspaces.is_empty() && current.dropped_tables().assigned.is_empty() {
             staged.version += 1;
+            staged.feed = self.schema.feed.replacing(current.feed);
             return Ok(Some(staged));
         }
         Err(match current.keyspaces.keys().next() {
@@ -119,7 +140,9 @@ impl Restore {
                 )
             }
             Some(name) => {
-                format!("the cluster has the keyspace {name}; a restore needs a new cluster, or --table with --as")
+                format!(
+                    "the cluster has the keyspace {name}; a restore needs a new cluster, or --table or --keyspace with --as"
+                )
             }
             None => "the cluster has had tables; a restore needs a new cluster".to_owned(),
         })
@@ -129,7 +152,13 @@ impl Restore {
     pub fn published(&self, current: &Schema) -> Schema {
         let mut schema = Schema::clone(&self.schema);
         schema.version = current.version + 1;
+        schema.feed = schema.feed.replacing(current.feed);
         schema
+    }
+
+    /// Whether `current` has exactly the keyspaces with which this restore ends.
+    pub fn is_published(&self, current: &Schema) -> bool {
+        current.keyspaces == self.schema.keyspaces
     }
 }
 

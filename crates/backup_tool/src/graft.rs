@@ -43,8 +43,8 @@ pub(super) async fn run(mut nodes: Nodes, source: &Source, target: &TableName) -
     let placement = await_placement(&mut nodes).await?;
     let unfinished = |why: String| Error::Failed(format!("the restore is incomplete: {why}"));
     let place = graft.place(&nodes.schema).ok_or_else(|| unfinished("its keyspace was dropped".to_owned()))?;
-    load(&mut nodes, source, (id, placement), None, |entries| graft.relocate(place, entries)).await?;
-    install(&mut nodes, |current| graft.published(current, place).map(Some).map_err(unfinished)).await?;
+    load(&mut nodes, source, (id, placement), None, |entries| graft.relocate(&place, entries)).await?;
+    install(&mut nodes, |current| graft.published(current, &place).map(Some).map_err(unfinished)).await?;
     for index in graft.omitted_indexes() {
         eprintln!("warning: the new table lacks the index {}; create it under another name", plain(index));
     }

@@ -1,14 +1,21 @@
 //! `accordd feed`: prints the committed changes of tables as JSON lines.
 
-use client::{Feed, FeedEvent, FeedStart, Session, SessionOptions};
+use client::{Feed, FeedEvent, FeedStart, Session, SessionOptions, TlsOptions};
 use client_args::SecurityArgs;
 use node::Error;
 use std::io::{BufWriter, ErrorKind, Write};
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
+use tokio::net::lookup_host;
+use tokio::time::sleep;
 
 /// The time between two warnings while the cluster is unavailable.
 const WARNING_PERIOD: Duration = Duration::from_secs(10);
+
+const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
+
+/// The words of a failed handshake with a node that is stopping, or that cannot check a login yet.
+const PASSING_FAILURES: [&str; 4] = ["closed the connection", "read: ", "write: ", "retry"];
 
 /// Options of `feed`.
 #[derive(Debug, clap::Args)]
@@ -53,7 +60,7 @@ async fn follow(args: &Args) -> Result<(), Error> {
     let security = security.resolve().map_err(|error| Error::Config(format!("feed: {error}")))?;
     let mut options = SessionOptions::new(contacts);
     options.connect.credentials = security.credentials;
-    let session = Session::connect_with_tls(options, security.tls.as_ref()).await.map_err(|error| failed(&error))?;
+    let session = connect(&options, security.tls.as_ref()).await?;
     let tables = args.tables.join(",");
     let open = |start| session.feed(&tables, start).retrying_for(WARNING_PERIOD);
     let end = match args.until {
@@ -81,6 +88,38 @@ async fn follow(args: &Args) -> Result<(), Error> {
             Ok(()) if !is_last => {}
             _ => return Ok(()),
         }
+    }
+}
+
+/// Waits until a node takes the connection.
+async fn connect(options: &SessionOptions, tls: Option<&TlsOptions>) -> Result<Session, Error> {
+    let mut warned_at: Option<Instant> = None;
+    loop {
+        let error = match Session::connect_with_tls(options.clone(), tls).await {
+            Err(error) if is_outage(&error, &options.contacts).await => error,
+            result => return result.map_err(|error| failed(&error)),
+        };
+        if warned_at.is_none_or(|at| at.elapsed() >= WARNING_PERIOD) {
+            eprintln!("warning: {}; still trying", failed(&error));
+            warned_at = Some(Instant::now());
+        }
+        sleep(RECONNECT_PAUSE).await;
+    }
+}
+
+/// Whether a failure to connect may pass without a change to the options.
+async fn is_outage(error: &client::Error, contacts: &[String]) -> bool {
+    match error {
+        client::Error::Connect { .. } => {
+            for contact in contacts {
+                if lookup_host(contact).await.is_ok() {
+                    return true;
+                }
+            }
+            false
+        }
+        client::Error::Handshake { reason, .. } => PASSING_FAILURES.iter().any(|words| reason.contains(words)),
+        other => Feed::is_transient(other),
     }
 }
 

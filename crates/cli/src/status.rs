@@ -3,6 +3,7 @@
 //! Each node judges its own health (`node::verdict`). This command merges those verdicts, and adds what only an outside
 //! observer sees: the nodes that do not answer, and what follows from comparing the nodes' reports.
 
+mod capture;
 mod caught;
 mod problems;
 mod query;
@@ -10,6 +11,7 @@ mod risk;
 mod screen;
 
 use super::say;
+use capture::Capture;
 use caught::Caught;
 use client_args::SecurityArgs;
 use node::Error;
@@ -69,6 +71,7 @@ struct Report {
     problems: Vec<String>,
     caught_lying: Vec<Caught>,
     mode_changes: Vec<query::ModeChange>,
+    continuous_backup: Option<Capture>,
     nodes: Vec<NodeStatus>,
 }
 
@@ -224,8 +227,18 @@ impl Report {
         let (down, caught_lying) = (nodes.len() - up, Caught::all(&nodes));
         // The lowest node that is up copies, so it knows best what a change waits for.
         let mode_changes = nodes.iter().find(|node| node.up).map(|node| node.mode_changes.clone()).unwrap_or_default();
-        let mut report =
-            Self { cluster, level, up, down, writes, problems: Vec::new(), caught_lying, mode_changes, nodes };
+        let mut report = Self {
+            cluster,
+            level,
+            up,
+            down,
+            writes,
+            problems: Vec::new(),
+            caught_lying,
+            mode_changes,
+            continuous_backup: Capture::latest(&nodes),
+            nodes,
+        };
         report.problems = report.find_problems();
         if report.level == Level::Well && !report.problems.is_empty() {
             report.level = Level::Degraded;

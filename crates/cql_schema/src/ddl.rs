@@ -4,6 +4,7 @@ mod alter;
 mod index;
 mod keyspace;
 pub mod mode_change;
+mod restored;
 mod user_type;
 mod v2;
 mod v3;

@@ -20,9 +20,23 @@ pub struct FeedState {
     pub changed_at: Hlc,
     /// Whether all transactional tables are captured, for a continuous backup.
     pub captures_all: bool,
+    /// Identifies the restore that has filled the cluster, whose id the source of the backup may have too. Cursors depend
+    /// on it. It needs cluster version 4.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lineage: Option<u64>,
 }
 
 impl FeedState {
+    /// The state of a restored schema when it replaces one with the `current` state, whose capture goes on.
+    #[must_use]
+    pub fn replacing(self, current: Self) -> Self {
+        Self {
+            changed_at: self.changed_at.max(current.changed_at),
+            captures_all: current.captures_all,
+            lineage: current.lineage.or(self.lineage),
+        }
+    }
+
     pub(super) fn is_unused(&self) -> bool {
         *self == Self::default()
     }
@@ -49,7 +63,7 @@ impl Table {
         self.options.retain(|name, _| name != CDC && name != CAPTURE);
     }
 
-    fn is_marked_for_feed(&self) -> bool {
+    pub(crate) fn is_marked_for_feed(&self) -> bool {
         self.options.contains_key(CAPTURE) && asks_for_feed(&self.options)
     }
 }

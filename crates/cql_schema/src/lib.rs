@@ -273,13 +273,6 @@ impl Schema {
             && !tables.any(|known| known.id == table || known.indexes.iter().any(|index| index.id == table))
     }
 
-    /// Takes a keyspace id and a table id that have never been used.
-    pub fn take_ids(&mut self) -> (u32, TableId) {
-        self.next_keyspace += 1;
-        self.next_table += 1;
-        (self.next_keyspace - 1, TableId(self.next_table - 1))
-    }
-
     /// How many tables there are in all keyspaces.
     pub(crate) fn table_count(&self) -> usize {
         self.keyspaces.values().map(|keyspace| keyspace.tables.len()).sum()

@@ -6,11 +6,22 @@
 //! ```
 
 use crate::Error;
+use cql_txn::Schema;
 use protocol::message::EntryPosition;
-use protocol::{Hlc, Timestamp, change_time, first_time_at, murmur3, time_of_change};
+use protocol::{Hlc, Hooks, Mutant, Timestamp, change_time, first_time_at, murmur3, time_of_change};
 use serde::{Deserialize, Serialize};
 
 const STATE_VERSION: u8 = 1;
+
+/// What stands for the cluster with this id and this schema in the checksums of its cursors.
+pub fn issuer(cluster: &[u8; 16], schema: &Schema, hooks: &impl Hooks) -> [u8; 16] {
+    match schema.feed.lineage {
+        Some(lineage) if !hooks.mutant(Mutant::FeedIgnoresRestore) => {
+            (u128::from_be_bytes(*cluster) ^ u128::from(lineage)).to_be_bytes()
+        }
+        _ => *cluster,
+    }
+}
 
 /// A place between two transactions.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
@@ -32,7 +43,7 @@ impl Cursor {
         Self { at, member: member.saturating_add(1) }
     }
 
-    /// The text for a consumer of the cluster with this id.
+    /// The text for a consumer of the cluster with this [`issuer`].
     pub fn encode(self, cluster: &[u8; 16]) -> String {
         const DIGITS: &[u8; 16] = b"0123456789abcdef";
         let mut bytes = [0; 16 + 15];

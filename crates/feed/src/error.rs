@@ -9,7 +9,10 @@ pub enum Error {
     #[error("{0}")]
     Invalid(String),
     /// The cursor is damaged or foreign.
-    #[error("the start must be 'oldest', 'now', 'snapshot' or a whole cursor from the feed of this cluster")]
+    #[error(
+        "the start must be 'oldest', 'now', 'snapshot' or a whole cursor from the feed of this cluster; after a \
+         restore, start again from a snapshot"
+    )]
     BadCursor,
     /// The paging state is damaged or foreign.
     #[error("the paging state is not from this query of the feed")]
@@ -29,6 +32,9 @@ pub enum Error {
          a snapshot"
     )]
     Gap(Hlc),
+    /// A selected table has got rows that are not in the feed.
+    #[error("table {0} was restored from a backup after the cursor; start again from a snapshot")]
+    Restored(String),
     /// A continuous backup was stopped at some time after the cursor.
     #[error("the cluster has not captured all tables since the cursor")]
     NotCaptured,

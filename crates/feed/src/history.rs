@@ -1,8 +1,9 @@
 //! The versions of the schema, as the feed has captured them. A node keeps one history for all its consumers.
 
 use crate::{Batch, Error};
-use cql_txn::{Schema, SchemaLog};
-use protocol::{Bytes, ChangeKey, Hlc, Timestamp, first_time_at};
+use cql_txn::{Keyspace, Schema, SchemaLog};
+use protocol::{Bytes, ChangeKey, Hlc, TableId, Timestamp, first_time_at};
+use std::collections::BTreeSet;
 
 /// The schema from one execution time on.
 #[derive(Clone, Debug)]
@@ -11,6 +12,13 @@ pub(crate) struct Version {
     pub(crate) schema: Schema,
     /// The encoded [`ChangeKey`] and the write that have made it.
     pub(crate) change: (Bytes, Bytes),
+    /// The tables that were staged by a restore in the version before. Those that now have a real name are new to clients.
+    pub(crate) were_staged: BTreeSet<TableId>,
+}
+
+fn staged_tables(schema: &Schema) -> BTreeSet<TableId> {
+    let staged = schema.keyspaces.values().filter(|keyspace| Keyspace::staged_by(&keyspace.name).is_some());
+    staged.flat_map(|keyspace| keyspace.tables.values()).map(|table| table.id).collect()
 }
 
 /// The last version before the feed's floor, and all later ones up to some time.
@@ -35,9 +43,10 @@ impl History {
                 continue;
             }
             let known = self.versions.last().map(|last| &last.schema);
+            let were_staged = known.map(staged_tables).unwrap_or_default();
             let schema = Schema::newest(known, &write).map_err(|_| unreadable())?;
             match schema.filter(|schema| Some(schema.version) == SchemaLog::version_of(&write)) {
-                Some(schema) => self.versions.push(Version { at, schema, change: (key, write) }),
+                Some(schema) => self.versions.push(Version { at, schema, change: (key, write), were_staged }),
                 // Replicas have removed the changes before it, and keep a later one that is whole.
                 None if at.hlc() < floor => self.versions.clear(),
                 None => return Err(unreadable()),

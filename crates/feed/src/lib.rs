@@ -4,26 +4,32 @@
 //! Replicas keep each captured write under its execution time. A [`Round`] asks enough of them for a page, and finds
 //! the time below which it is complete; [`coverage`] explains why. A [`Tail`] joins pages into whole transactions. A
 //! [`Read`] serves one request of a consumer, with the schemas of a [`History`], and [`Answer::render`] writes its
-//! JSON.
+//! JSON. A [`CaptureRead`] serves one request of a continuous backup.
 //!
 //! The crate performs no I/O, and reads no clock.
 #![deny(missing_docs)]
 
+mod capture;
 pub mod coverage;
 mod cursor;
 mod error;
 mod history;
 mod read;
+mod reader;
 mod render;
 pub mod retention;
 mod round;
 mod selection;
 mod tail;
+#[cfg(test)]
+mod tests;
 
-pub use cursor::{Cursor, Position};
+pub use capture::{CaptureRead, Captured};
+pub use cursor::{Cursor, Position, issuer};
 pub use error::Error;
 pub use history::History;
-pub use read::{Answer, Context, Read, Request};
+pub use read::{Answer, Read, Request};
+pub use reader::{Context, Reader};
 pub use render::{Event, Page};
 pub use round::{Env, Merged, Round};
 pub use selection::Selection;

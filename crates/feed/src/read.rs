@@ -1,44 +1,28 @@
 //! Serves one request of a consumer: decides what to ask the replicas for, and when to answer.
 
-mod shards;
+mod restores;
+pub(crate) mod shards;
 
 use crate::history::Version;
-use crate::{Batch, Cursor, Env, Error, History, Merged, Position, Round, Selection, Tail};
-use cql_txn::{Schema, schema_key};
-use protocol::message::{EntryPosition, FetchEntries, PERIOD, Piece, ReadResolved, Reply};
-use protocol::{Bytes, ChangeLog, Hlc, Hooks, Key, Micros, NodeId, Range, TableId, Timestamp, Token, first_time_at};
+use crate::reader::{PAGE_BYTES, RETRY_PAUSE, WAIT_MAX, probe};
+use crate::{Batch, Context, Cursor, Env, Error, History, Merged, Position, Reader, Round, Selection, Tail};
+use protocol::message::{EntryPosition, FetchEntries, Piece, ReadResolved, Reply};
+use protocol::{
+    Bytes, ChangeLog, Hlc, Hooks, Key, Micros, Mutant, NodeId, Range, TableId, Timestamp, Token, first_time_at,
+};
 
-/// How long a request waits for something new. It is below the 2 s after which the Java driver gives a request up.
-const WAIT_MAX: Micros = Micros::from_millis(1500);
-
-/// The pause before replicas are asked again for a time that they had not resolved.
-const RETRY_PAUSE: Micros = Micros::from_millis(50);
-
-/// The most bytes of changes that one request asks a node for, and what it expects a transaction to have.
-const PAGE_BYTES: usize = 2 << 20;
+/// The bytes of changes that a request expects a transaction to have.
 const TRANSACTION_BYTES: usize = 160;
 
 /// What a consumer asks for.
 #[derive(Clone, Debug)]
 pub struct Request {
-    /// `None` is everything that is captured, for a continuous backup.
-    pub selection: Option<Selection>,
+    /// The tables.
+    pub selection: Selection,
     /// Where to start.
     pub position: Position,
     /// The most events that the consumer takes.
     pub events_max: usize,
-}
-
-/// What a node knows about the feed.
-pub struct Context<'a> {
-    /// The schema that the node's clients use.
-    pub schema: &'a Schema,
-    /// The node's history.
-    pub history: &'a mut History,
-    /// The floor in the metadata of [`Env::topology`].
-    pub floor: Hlc,
-    /// Only times that are this far in the past are resolved, so that few transactions lose the fast path.
-    pub delay: Micros,
 }
 
 #[derive(Debug)]
@@ -75,20 +59,6 @@ impl Answer {
     pub fn next(&self) -> &Position {
         &self.next
     }
-
-    /// The versions of the schema that were in force during its changes.
-    pub fn schemas(&self) -> impl Iterator<Item = &Schema> {
-        self.versions.iter().map(|version| &version.schema)
-    }
-
-    /// The changes to the schema and to rows as they are stored, in the order of execution.
-    pub fn into_batch(self) -> Option<Batch> {
-        let Content::Changes { from, mut batch } = self.content else { return None };
-        let schemas = self.versions.into_iter().filter(|version| version.at >= from.at);
-        batch.changes.extend(schemas.map(|version| version.change));
-        batch.changes.sort_by(|one, other| one.0[1..].cmp(&other.0[1..]));
-        Some(batch)
-    }
 }
 
 #[derive(Debug)]
@@ -109,20 +79,18 @@ pub struct Read {
     waiting: Waiting,
     /// The end of a gap in some shard. The request reads only up to there, which may not need that shard.
     before_gap: Option<Hlc>,
-    /// The end of a gap that [`Position::Oldest`] has skipped.
+    /// The end of a gap, or the time of a restore, to which [`Position::Oldest`] has skipped.
     after_gap: Hlc,
+    /// The version of the node's schema when a request from [`Position::Oldest`] first looked at it.
+    first_version: Option<u64>,
 }
 
 type Outcome = Result<Option<Answer>, Error>;
 
-impl Read {
-    /// Call [`Self::advance`] next.
-    pub fn new(request: Request, now: Micros) -> Self {
-        Self { request, deadline: now + WAIT_MAX, waiting: Waiting::Until(now), before_gap: None, after_gap: Hlc(0) }
-    }
+impl Reader for Read {
+    type Output = Answer;
 
-    /// Takes a reply to one of its requests.
-    pub fn take(&mut self, from: NodeId, reply: Reply) {
+    fn take(&mut self, from: NodeId, reply: Reply) {
         match &mut self.waiting {
             Waiting::Until(_) => {}
             Waiting::Point(round) | Waiting::Entries(round) => round.take(from, reply),
@@ -130,8 +98,7 @@ impl Read {
         }
     }
 
-    /// When [`Self::advance`] has something to do without a reply.
-    pub fn due(&self, now: Micros) -> Micros {
+    fn due(&self, now: Micros) -> Micros {
         match &self.waiting {
             Waiting::Until(time) => *time,
             Waiting::Point(round) | Waiting::Entries(round) => round.due(now),
@@ -139,12 +106,7 @@ impl Read {
         }
     }
 
-    /// Call it after each reply, and at [`Self::due`]. Returns the result once.
-    pub fn advance<H: Hooks>(
-        &mut self,
-        env: &mut Env<'_, H>,
-        context: &mut Context<'_>,
-    ) -> Option<Result<Answer, Error>> {
+    fn advance<H: Hooks>(&mut self, env: &mut Env<'_, H>, context: &mut Context<'_>) -> Option<Result<Answer, Error>> {
         let outcome = match &mut self.waiting {
             Waiting::Until(time) if *time > env.now.mono => return None,
             Waiting::Until(_) => self.plan(env, context),
@@ -165,6 +127,14 @@ impl Read {
             outcome => outcome.transpose(),
         }
     }
+}
+
+impl Read {
+    /// Call [`Reader::advance`] next.
+    pub fn new(request: Request, now: Micros) -> Self {
+        let waiting = Waiting::Until(now);
+        Self { request, deadline: now + WAIT_MAX, waiting, before_gap: None, after_gap: Hlc(0), first_version: None }
+    }
 
     fn answer(&self, content: Content, versions: &[Version], next: Position, is_caught_up: bool) -> Outcome {
         Ok(Some(Answer { request: self.request.clone(), content, versions: versions.to_vec(), next, is_caught_up }))
@@ -180,12 +150,6 @@ impl Read {
             Position::At(cursor) => self.answer(Content::Point(cursor), &[], Position::At(cursor), true),
             unfinished => self.answer(Content::Pending, &[], unfinished, false),
         }
-    }
-
-    /// Replicas count their unfinished transactions by period, so they resolve whole periods.
-    fn bound<H>(env: &Env<'_, H>, context: &Context<'_>) -> (Hlc, Micros) {
-        let delayed = env.clock.read(env.now).0.saturating_sub(context.delay.0);
-        (Hlc(delayed - delayed % PERIOD.0), Micros(PERIOD.0 - delayed % PERIOD.0))
     }
 
     /// The time that `now` has come to stand for, while the replicas have yet to resolve it.
@@ -216,7 +180,7 @@ impl Read {
 
     fn plan<H: Hooks>(&mut self, env: &mut Env<'_, H>, context: &mut Context<'_>) -> Outcome {
         let Some(cursor) = self.cursor(context)? else { return self.ask_for_point(env, context) };
-        let (bound, until_next) = Self::bound(env, context);
+        let (bound, until_next) = context.bound(env);
         if bound <= cursor.at.hlc() {
             return self.retry(env.now.mono, until_next);
         }
@@ -227,15 +191,8 @@ impl Read {
     }
 
     fn ask_for_schemas<H: Hooks>(&mut self, bound: Hlc, env: &mut Env<'_, H>, context: &Context<'_>) -> Outcome {
-        let scope = (vec![Self::schema_range(context)], Vec::new());
-        let times = (context.history.through(), bound);
-        self.waiting = Waiting::Schemas(Tail::start(ChangeLog::Schema, scope, times, PAGE_BYTES as u32, env)?);
+        self.waiting = Waiting::Schemas(context.read_schemas(bound, env)?);
         Ok(None)
-    }
-
-    fn schema_range(context: &Context<'_>) -> Range {
-        let routing = schema_key(context.schema.largest_group).routing;
-        Range { group: routing.group, start: Some(Token(routing.token.0 - 1)), end: routing.token }
     }
 
     fn on_schemas<H: Hooks>(&mut self, batch: Batch, env: &mut Env<'_, H>, context: &mut Context<'_>) -> Outcome {
@@ -250,12 +207,12 @@ impl Read {
     }
 
     fn ask_for_point<H: Hooks>(&mut self, env: &mut Env<'_, H>, context: &Context<'_>) -> Outcome {
-        let selection = self.request.selection.as_ref();
-        match (selection, &self.request.position) {
-            (Some(selection), Position::Snapshot) => selection.check(context.schema, std::iter::empty())?,
+        let selection = &self.request.selection;
+        match self.request.position {
+            Position::Snapshot => selection.check(context.schema, std::iter::empty())?,
             // A consumer may ask where the retained changes of a dropped table end.
-            (Some(selection), Position::Now) => {
-                let (bound, _) = Self::bound(env, context);
+            Position::Now => {
+                let (bound, _) = context.bound(env);
                 let checked = selection.check(context.schema, context.history.schemas());
                 if checked.is_err() && context.history.through().hlc() < bound {
                     return self.ask_for_schemas(bound, env, context);
@@ -265,16 +222,8 @@ impl Read {
             _ => {}
         }
         let mut ranges = shards::current(selection, context.schema);
-        ranges.push(Self::schema_range(context));
-        let until = ChangeLog::Rows.position(first_time_at(Hlc(0)));
-        let read = ReadResolved {
-            fetch: FetchEntries { ranges, from: None },
-            until,
-            tables: Vec::new(),
-            bytes: 0,
-            close: self.chosen_point().unwrap_or_default(),
-        };
-        self.waiting = Waiting::Point(Round::start(read, env)?);
+        ranges.push(context.schema_range());
+        self.waiting = Waiting::Point(probe(ranges, self.chosen_point().unwrap_or_default(), env)?);
         Ok(None)
     }
 
@@ -293,10 +242,6 @@ impl Read {
             // A write that was bound before its table was captured could still execute after the point.
             _ if merged.enforced < context.schema.version => return self.retry(env.now.mono, RETRY_PAUSE),
             Position::Snapshot => Position::Scanning { began: cursor, next: None },
-            // The full backup that follows has every write below the point.
-            _ if self.request.selection.is_none() => {
-                return self.answer(Content::Point(cursor), &[], Position::At(cursor), true);
-            }
             // The clock of another coordinator may be behind the point, by seconds after a restart. Its next write
             // would execute below the point, and be skipped, unless the replicas have stopped voting for such times.
             _ => Position::Replaying { next: cursor, end: Some(point) },
@@ -305,21 +250,30 @@ impl Read {
     }
 
     /// The history must be known beyond `cursor`.
-    fn ask_for_content<H: Hooks>(&mut self, cursor: Cursor, env: &mut Env<'_, H>, context: &Context<'_>) -> Outcome {
-        let selection = self.request.selection.as_ref();
-        if let Some(selection) = selection {
-            selection.check(context.schema, context.history.schemas())?;
-        }
+    fn ask_for_content<H: Hooks>(
+        &mut self,
+        mut cursor: Cursor,
+        env: &mut Env<'_, H>,
+        context: &Context<'_>,
+    ) -> Outcome {
+        let selection = &self.request.selection;
+        selection.check(context.schema, context.history.schemas())?;
         let mut until = context.history.through().hlc();
-        let since = context.history.since(cursor.at);
-        if selection.is_none() {
-            // A backup gets all changes up to the end of the capture.
-            if let Some(end) = since.iter().find(|version| !version.schema.feed.captures_all) {
-                until = until.min(end.at.hlc());
+        let is_oldest = self.request.position == Position::Oldest;
+        if is_oldest {
+            // The consumer would get a cursor from just before a restore that has already ended.
+            if restores::may_be_unknown(selection, context, *self.first_version.get_or_insert(context.schema.version)) {
+                return self.retry(env.now.mono, RETRY_PAUSE);
             }
-            if until <= cursor.at.hlc() || since.first().is_none_or(|first| first.at >= cursor.at) {
-                return Err(Error::NotCaptured);
+            if let Some(time) = restores::last(selection, context.history, cursor) {
+                self.after_gap = time;
+                self.before_gap.take_if(|end| *end <= time);
+                cursor = Cursor::before(time);
             }
+        } else if !env.hooks.mutant(Mutant::FeedIgnoresRestore)
+            && let Some(time) = restores::next(selection, context.history, cursor)?
+        {
+            until = until.min(time);
         }
         match &self.request.position {
             Position::Scanning { next, .. } => return self.ask_for_entries(cursor, next.clone(), env, context),
@@ -328,7 +282,6 @@ impl Read {
         }
         until = self.before_gap.map_or(until, |end| until.min(end));
         let times = (cursor.at, until);
-        let is_oldest = self.request.position == Position::Oldest;
         let scope = shards::of_interval(selection, context.history, times, env.topology, is_oldest)?;
         if scope.0.is_empty() {
             return self.on_changes(Batch { changes: Vec::new(), through: first_time_at(until) }, env, context);
@@ -363,7 +316,7 @@ impl Read {
             Position::Replaying { end: Some(end), .. } if after.at.hlc() < end => {
                 (Position::Replaying { next: after, end: Some(end) }, false)
             }
-            _ => (Position::At(after), after.at.hlc() >= Self::bound(env, context).0),
+            _ => (Position::At(after), after.at.hlc() >= context.bound(env).0),
         };
         let versions = context.history.between(from.at, batch.through);
         self.answer(Content::Changes { from, batch }, versions, next, is_caught_up)
@@ -372,8 +325,7 @@ impl Read {
     /// The version of the schema before `at`, and its selected tables with their replication groups.
     fn tables_at<'h>(&self, at: Timestamp, history: &'h History) -> (&'h [Version], Vec<(TableId, u8)>) {
         let version = history.between(at, at);
-        let tables =
-            self.request.selection.iter().zip(version).flat_map(|(selection, of)| selection.tables(&of.schema));
+        let tables = version.iter().flat_map(|of| self.request.selection.tables(&of.schema));
         (version, tables.map(|(keyspace, table)| (table.id, keyspace.replication.group())).collect())
     }
 
@@ -390,7 +342,7 @@ impl Read {
         };
         // The consumer has sent the position, and may read only the tables that it has named.
         let (table, group) = tables.iter().find(|(table, _)| *table == from.key.table).ok_or(Error::BadState)?;
-        shards::of_interval(self.request.selection.as_ref(), context.history, (began.at, Hlc(0)), env.topology, false)?;
+        shards::of_interval(&self.request.selection, context.history, (began.at, Hlc(0)), env.topology, false)?;
         let fetch =
             FetchEntries { ranges: vec![Range::whole(*group)], from: Some(EntryPosition { offset: 0, ..from }) };
         let until = start_of(TableId(table.0 + 1));

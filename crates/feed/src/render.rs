@@ -46,7 +46,7 @@ impl Answer {
     /// Takes time in proportion to the content, which may be several megabytes.
     pub fn render(self, cluster: &[u8; 16]) -> Result<Page, Error> {
         let Self { request, content, versions, next, is_caught_up } = self;
-        let selection = request.selection.as_ref().ok_or(Error::BadState)?;
+        let selection = &request.selection;
         let is_snapshot = matches!(request.position, Position::Scanning { .. } | Position::Replaying { .. });
         let mut writer = Writer { cluster, selection, is_snapshot, events: Vec::new(), bytes: 0 };
         match (content, &request.position) {

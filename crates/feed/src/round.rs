@@ -14,6 +14,18 @@ const SLOW: Micros = Micros::from_millis(300);
 /// The time after which a round without enough answers fails.
 const TIMEOUT: Micros = Micros::from_secs(5);
 
+/// Why a round fails that the node itself cannot start.
+pub(crate) const NO_TIME: &str = "the node has no time";
+
+/// A remark such as ` (node 3 is down)`.
+fn listed(state: &str, nodes: &NodeSet) -> String {
+    match &Vec::from_iter(nodes.iter().map(|node| node.0.to_string()))[..] {
+        [] => String::new(),
+        [only] => format!(" (node {only} is {state})"),
+        several => format!(" (nodes {} are {state})", several.join(", ")),
+    }
+}
+
 /// What the node knows, and the messages that it has to send.
 pub struct Env<'a, H> {
     /// The time.
@@ -67,14 +79,17 @@ impl Round {
     pub fn start<H: Hooks>(read: ReadResolved, env: &mut Env<'_, H>) -> Result<Self, Error> {
         let overlapping = read.fetch.ranges.iter().flat_map(|range| env.topology.shards_in(*range));
         let shards = Vec::from_iter(BTreeMap::from_iter(overlapping).into_values().cloned());
-        let unavailable = |why: &str| Error::Unavailable(why.to_owned());
-        let id = env.clock.txn_id(env.now, ReadResolved::shape()).ok_or_else(|| unavailable("the node has no time"))?;
+        let id = env.clock.txn_id(env.now, ReadResolved::shape());
+        let id = id.ok_or_else(|| Error::Unavailable(NO_TIME.to_owned()))?;
         let mut first = NodeSet::new();
         for shard in &shards {
             let deciders = coverage::deciders(shard);
             let mut candidates = env.nodes.iter().filter(|node| deciders.contains(**node));
             while !coverage::suffices(shard, &first, env.hooks) {
-                let next = candidates.next().ok_or_else(|| unavailable("too few replicas of a shard are up"))?;
+                let Some(next) = candidates.next() else {
+                    let down = listed("down", &deciders.without(&first));
+                    return Err(Error::Unavailable(format!("too few replicas of a shard are up{down}")));
+                };
                 first = first.union(&NodeSet::from_iter([*next]));
             }
         }
@@ -107,9 +122,13 @@ impl Round {
         self.awaited = self.awaited.union(&NodeSet::from_iter([node]));
     }
 
+    pub(crate) fn is_answered_by(&self, reply: &Reply) -> bool {
+        reply.txn_id == self.id
+    }
+
     /// Takes a reply. One to another round is ignored.
     pub fn take(&mut self, from: NodeId, reply: Reply) {
-        if reply.txn_id != self.id || !self.awaited.contains(from) {
+        if !self.is_answered_by(&reply) || !self.awaited.contains(from) {
             return;
         }
         self.awaited = self.awaited.without(&NodeSet::from_iter([from]));
@@ -144,7 +163,9 @@ impl Round {
             }
         }
         let Some(resolved) = resolved else {
-            let why = self.refusal.take().unwrap_or_else(|| "too few replicas of a shard have answered".to_owned());
+            let silent = listed("silent", &self.awaited);
+            let why =
+                self.refusal.take().unwrap_or_else(|| format!("too few replicas of a shard have answered{silent}"));
             return Some(Err(Error::Unavailable(why)));
         };
         Some(Ok(self.merge(resolved)))

@@ -42,6 +42,10 @@ impl Tail {
         self.round.take(from, reply);
     }
 
+    pub(crate) fn is_answered_by(&self, reply: &Reply) -> bool {
+        self.round.is_answered_by(reply)
+    }
+
     /// See [`Round::due`].
     pub fn due(&self, now: Micros) -> Micros {
         self.round.due(now)

@@ -155,6 +155,10 @@ pub enum Mutant {
     FeedTrustsMajority,
     /// Feed: a rebuild does not record that a shard has lost its changes.
     FeedHidesGap,
+    /// Feed: a cursor from before a restore, or from the source of the backup, is accepted.
+    FeedIgnoresRestore,
+    /// A continuous backup gets no changes while one replication group cannot be read.
+    CaptureNeedsAllGroups,
     /// Language: an increment of null counts from zero.
     NullCountsAsZero,
     /// Language: the last condition of a transaction is ignored.
@@ -183,7 +187,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// Every mutant.
-    pub const ALL: [Self; 87] = [
+    pub const ALL: [Self; 89] = [
         Self::ApplyBeforeDependencies,
         Self::FastQuorumMinusOne,
         Self::RecoveryIgnoresFastRejects,
@@ -259,6 +263,8 @@ impl Mutant {
         Self::FeedPassesUnfinished,
         Self::FeedTrustsMajority,
         Self::FeedHidesGap,
+        Self::FeedIgnoresRestore,
+        Self::CaptureNeedsAllGroups,
         Self::NullCountsAsZero,
         Self::ConditionDropped,
         Self::SeesOwnWrite,

@@ -136,6 +136,7 @@ impl Search {
             Mutant::FeedClosesNothing | Mutant::FeedPassesUnfinished | Mutant::FeedTrustsMajority => {
                 (Swarm, None, 5000, &["T-FEED"])
             }
+            Mutant::FeedIgnoresRestore | Mutant::CaptureNeedsAllGroups => (Reshape, None, 500, &["T-FEED"]),
             Mutant::FeedHidesGap => (LostDisk, None, 500, &["T-FEED"]),
             Mutant::SeesOwnWrite => (Swarm, None, 1000, &["T-REPLAY"]),
             Mutant::NullCountsAsZero

@@ -20,7 +20,7 @@ const SCHEDULES: [(Mutant, &str); 7] = [
 ];
 
 /// The bugs that no random search finds within a test's time.
-const ONLY_SCRIPTED: [Mutant; 18] = [
+const ONLY_SCRIPTED: [Mutant; 20] = [
     Mutant::BundleTakesFastQuorum,
     Mutant::OutcomeNeverSplit,
     Mutant::BundleRecoveryWaits,
@@ -34,6 +34,8 @@ const ONLY_SCRIPTED: [Mutant; 18] = [
     Mutant::FeedPassesUnfinished,
     Mutant::FeedTrustsMajority,
     Mutant::FeedHidesGap,
+    Mutant::FeedIgnoresRestore,
+    Mutant::CaptureNeedsAllGroups,
     Mutant::StableForgetsProposal,
     Mutant::NoSimpleWait,
     Mutant::UnstableCounts,

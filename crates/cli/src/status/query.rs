@@ -1,5 +1,6 @@
 //! Reads one node's status over CQL, from `system.local` and the `accord` keyspace.
 
+use super::capture::Capture;
 use super::problems::{self, Problem};
 use client::{ConnectOptions, Connection, ErrorCode, RequestOptions, Row, Rows};
 use client_args::Security;
@@ -30,7 +31,7 @@ pub(super) enum Link {
 }
 
 /// The name, labels and value of a row of `accord.metrics`.
-type Sample = (String, String, i64);
+pub(super) type Sample = (String, String, i64);
 
 /// What every release that lacks `accordd_build_info` in `accord.metrics` calls itself.
 const VERSION_WITHOUT_BUILD_INFO: &str = "0.1.0";
@@ -68,6 +69,9 @@ pub(super) struct NodeStatus {
     /// The tables that are changing their mode.
     #[serde(skip)]
     pub(super) mode_changes: Vec<ModeChange>,
+    /// What it knows of a continuous backup.
+    #[serde(skip)]
+    pub(super) capture: Option<Capture>,
     /// The members that this node knows.
     #[serde(skip)]
     pub(super) members: Vec<Member>,
@@ -251,6 +255,7 @@ async fn read_status(target: &mut Target, timeout: Duration) -> Result<NodeStatu
         figures: Some(figures),
         problems,
         mode_changes: mode_changes.unwrap_or_default(),
+        capture: Capture::of(&samples),
         critical: critical_nodes(&samples),
         has_cluster_time: samples
             .iter()

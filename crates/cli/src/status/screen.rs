@@ -11,6 +11,9 @@ pub(super) fn screen(report: &Report) -> String {
     let Report { cluster, nodes, up, down, level, .. } = report;
     let mut text = format!("cluster {cluster:?}: {up} up, {down} down; {}\n", level.name());
     let _ = writeln!(text, "writes: {}", report.writes.text);
+    if let Some(capture) = report.continuous_backup {
+        let _ = writeln!(text, "continuous backup: {}", capture.describe());
+    }
     for ModeChange { keyspace, table, percent, rows, waits_for } in &report.mode_changes {
         let obstacle = waits_for.as_ref().map(|obstacle| format!("; it waits for {obstacle}")).unwrap_or_default();
         let _ = writeln!(text, "{keyspace}.{table} is changing to 'full': {percent} %, {rows} rows{obstacle}");

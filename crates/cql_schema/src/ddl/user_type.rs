@@ -140,7 +140,7 @@ fn check_growth(keyspace: &Keyspace, name: &str, field: &Type) -> Result<(), Err
 
 /// Whether the new field would change the keys or paths under which the column's values are stored, or give them no
 /// order. The path of an element leaves out null fields at its very end.
-fn is_in_stored_key(column: &Column, name: &str, field: &Type) -> bool {
+pub(super) fn is_in_stored_key(column: &Column, name: &str, field: &Type) -> bool {
     let is_sorted = |ty: &Type| {
         ty.contained(true)
             .or(ty.contained(false).filter(|_| matches!(ty, Type::Set(_))))

@@ -2,27 +2,20 @@
 
 use crate::history::Version;
 use crate::{Error, History, Selection};
-use cql_txn::{Keyspace, Schema, Table, quote_name};
+use cql_txn::{Schema, quote_name};
 use protocol::{Hlc, Range, TableId, Timestamp, Topology, first_time_at};
 use std::collections::{BTreeMap, BTreeSet};
 
-fn tables<'s>(selection: Option<&Selection>, schema: &'s Schema) -> Vec<(&'s Keyspace, &'s Table)> {
-    match selection {
-        Some(selection) => selection.tables(schema),
-        None => schema.tables().filter(|(_, table)| schema.captures(table)).collect(),
-    }
-}
-
 /// The ranges of the selected tables that `schema` has.
-pub(super) fn current(selection: Option<&Selection>, schema: &Schema) -> Vec<Range> {
-    let groups = BTreeSet::from_iter(tables(selection, schema).iter().map(|(of, _)| of.replication.group()));
+pub(super) fn current(selection: &Selection, schema: &Schema) -> Vec<Range> {
+    let groups = BTreeSet::from_iter(selection.tables(schema).iter().map(|(of, _)| of.replication.group()));
     groups.into_iter().map(Range::whole).collect()
 }
 
 /// The ranges and the sorted tables that may have selected changes from `from` to before `until`. Fails if the cluster has
 /// removed the shards of some, unless it `skips_lost` ones.
 pub(super) fn of_interval(
-    selection: Option<&Selection>,
+    selection: &Selection,
     history: &History,
     (from, until): (Timestamp, Hlc),
     topology: &Topology,
@@ -33,20 +26,15 @@ pub(super) fn of_interval(
     // The first version in which each group is needed, and a keyspace of that group.
     let mut groups = BTreeMap::new();
     for (index, version) in history.between(from, first_time_at(until).max(from)).iter().enumerate() {
-        for (keyspace, table) in tables(selection, &version.schema) {
+        for (keyspace, table) in selection.tables(&version.schema) {
             ids.insert(table.id);
             groups.entry(keyspace.replication.group()).or_insert((index, &keyspace.name));
         }
     }
     let mut ranges = Vec::new();
     for (group, (index, keyspace)) in groups {
-        let is_unused = |of: &&Version| of.schema.keyspaces.values().all(|of| of.replication.group() != group);
-        let floor = topology.shards_in(Range::whole(group)).map(|(_, shard)| shard.gc_floor).max();
-        // Unused shards are removed once the GC watermark has passed their transactions. Those of a later keyspace in the
-        // same group start from that watermark, and may have other replicas.
-        let is_lost =
-            all[index..].iter().find(is_unused).is_some_and(|of| floor.is_none_or(|floor| floor > of.at.hlc()));
-        match floor {
+        let is_lost = is_lost(group, &all[index..], topology);
+        match topology.shards_in(Range::whole(group)).next() {
             _ if is_lost && !skips_lost => return Err(Error::KeyspaceDropped(quote_name(keyspace).to_string())),
             None if is_lost => {}
             None => return Err(Error::Unavailable(format!("keyspace {} has no replicas", quote_name(keyspace)))),
@@ -54,4 +42,13 @@ pub(super) fn of_interval(
         }
     }
     Ok((ranges, ids.into_iter().collect()))
+}
+
+/// Whether the cluster has removed the shards that `group` had in the first of `versions`.
+pub(crate) fn is_lost(group: u8, versions: &[Version], topology: &Topology) -> bool {
+    let is_unused = |of: &&Version| of.schema.keyspaces.values().all(|of| of.replication.group() != group);
+    let floor = topology.shards_in(Range::whole(group)).map(|(_, shard)| shard.gc_floor).max();
+    // Unused shards are removed once the GC watermark has passed their transactions. Those of a later keyspace in the
+    // same group start from that watermark, and may have other replicas.
+    versions.iter().find(is_unused).is_some_and(|of| floor.is_none_or(|floor| floor > of.at.hlc()))
 }

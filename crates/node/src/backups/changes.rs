@@ -2,10 +2,11 @@
 
 use super::STOPPING;
 use crate::topology::Host;
-use backup::wire::{Changes, Reply};
+use backup::Groups;
+use backup::serve::{changes_reply, read_changes};
+use backup::wire::Reply;
 use cql_server::{Answer, NewTxn};
 use cql_txn::{Ddl, Outcome, decode_result, schema_key};
-use feed::{Cursor, Position};
 use protocol::{ClusterVersion, Timestamp};
 use tokio::sync::oneshot;
 use tracing::info;
@@ -38,28 +39,17 @@ pub(super) async fn capture(host: &Host, is_on: bool) -> Result<(), String> {
     agreement.await.map_err(|_| STOPPING.to_owned())
 }
 
-pub(super) async fn read(host: &Host, from: Option<Timestamp>, known_roles: u64) -> Result<Reply, String> {
+pub(super) async fn read(
+    host: &Host,
+    groups: &Groups,
+    from: Option<Timestamp>,
+    known_roles: u64,
+) -> Result<Reply, String> {
     check_version(host)?;
     let backend = &host.backend;
-    let position = from.map_or(Position::Now, |at| Position::At(Cursor { at, member: 0 }));
-    let request = feed::Request { selection: None, position, events_max: usize::MAX };
-    let answer = match crate::feeds::read(backend, request).await {
-        Ok(answer) => answer,
-        Err(feed::Error::TooOld) => return Ok(Reply::Gap("the cluster no longer retains the next changes".to_owned())),
-        Err(feed::Error::NotCaptured) => return Ok(Reply::Gap("the capture was stopped".to_owned())),
-        Err(feed::Error::Gap(_)) => return Ok(Reply::Gap("a node has lost the only replica of some rows".to_owned())),
-        Err(feed::Error::KeyspaceDropped(name)) => {
-            return Ok(Reply::Gap(format!("keyspace {name} was dropped before its last changes were read")));
-        }
-        Err(error) => return Err(error.to_string()),
-    };
+    let result = crate::feeds::run(backend, read_changes(groups, from, backend.time.now().mono)).await;
     let catalog = backend.view.security.access.as_ref().map(|access| access.roles.catalog());
     let seen_at = backend.topology.clock.read(backend.time.now());
-    let is_bypassed = answer.schemas().any(|schema| backup::bypasses_feed(schema).next().is_some());
-    Ok(Reply::Changes(Changes {
-        next: if let Position::At(next) = answer.next() { Some(next.at) } else { None },
-        roles: catalog.filter(|of| of.version() > known_roles).map(|catalog| (seen_at, catalog.encode().into())),
-        is_bypassed,
-        changes: answer.into_batch().map(|batch| batch.changes).unwrap_or_default(),
-    }))
+    let roles = catalog.filter(|of| of.version() > known_roles).map(|catalog| (seen_at, catalog.encode().into()));
+    changes_reply(result, roles)
 }

@@ -1,17 +1,16 @@
 //! A node's part in a restore: it takes entries, remembers how far it has come, and installs schemas.
 
 use super::{STOPPING, off_thread};
-use crate::LANGUAGE;
 use crate::topology::Host;
+use backup::serve::{check_load, installed};
 use backup::wire::{Mark, SCHEMA_CHANGED};
-use backup::{BackupId, Stage, staging_prefix};
+use backup::{BackupId, Stage};
 use cluster::Proposal;
 use cql_server::{Answer, NewTxn};
+use cql_txn::Schema;
 use cql_txn::roles::Catalog;
-use cql_txn::{REQUESTS_TABLE, Schema};
-use protocol::{ClusterVersion, Entry, Hlc, Key, RowFormat};
+use protocol::{ClusterVersion, Entry, Hlc, Key};
 use quorum::hardened::Auditor;
-use std::collections::BTreeSet;
 use tokio::sync::oneshot;
 use tracing::info;
 
@@ -66,28 +65,8 @@ pub(super) async fn load(
     let cluster = backend.view.cluster.load_full();
     let schema = backend.schema.current();
     let node = backend.view.node;
-    if backup::placement(&cluster, &schema) != Some(placement) {
-        return Err("the replicas of the keyspaces have changed".to_owned());
-    }
-    let checked = off_thread(move || {
-        let prefix = staging_prefix(id);
-        let staged = schema.tables().filter(|(keyspace, table)| keyspace.name.starts_with(&prefix) && stage.has(table));
-        let ids = staged.flat_map(|(keyspace, table)| {
-            let requests = (stage == Stage::Transactional).then_some(REQUESTS_TABLE);
-            requests.into_iter().chain([table.id]).map(|id| (id, keyspace.replication.group()))
-        });
-        let ids: BTreeSet<_> = ids.collect();
-        let is_valid = |(key, (name, value)): &(Key, Entry)| {
-            ids.contains(&(key.table, key.routing.group))
-                && cluster.topology.reads(node, key)
-                && (stage == Stage::Quorum || LANGUAGE.merge(key.table, name, value, value).is_ok())
-        };
-        if entries.iter().all(is_valid) {
-            Ok(entries)
-        } else {
-            Err("an entry is not of a table that is being restored here".to_owned())
-        }
-    });
+    let checked =
+        off_thread(move || check_load(&cluster, &schema, node, (id, placement), stage, &entries).map(|()| entries));
     match stage {
         Stage::Transactional => host.rows.ingest(checked.await?).await.ok_or_else(|| STOPPING.to_owned()),
         _ => backend.quorum.load(checked.await?).await,
@@ -106,6 +85,7 @@ pub(super) async fn install(host: &Host, schema: &[u8], roles: &[u8]) -> Result<
     {
         return Err("the backup's roles need cluster version 4; upgrade all nodes, or pass --skip-roles".to_owned());
     }
+    let schema = installed(schema, &host.backend.schema.current());
     let Proposal { keys, body } = Proposal::install(&schema, roles.as_ref());
     let txn = NewTxn::write(keys, body);
     let (answered, answer) = oneshot::channel();

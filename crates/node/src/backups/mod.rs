@@ -5,17 +5,20 @@ mod changes;
 mod large_replies;
 mod load;
 mod pins;
+pub(crate) mod reports;
 mod stopped;
 
 pub(crate) use pins::Pins;
 pub use stopped::StoppedNode;
 
 use crate::topology::Host;
-use backup::Stage;
+use backup::serve::without_hindrance;
 use backup::wire::{Description, PREFIX, Reply, Request, page_message};
+use backup::{Groups, Stage};
 use cql_server::Caller;
 use protocol::message::FetchEntries;
 use protocol::{Bytes, ClusterVersion, Hlc};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use tokio::task::{spawn_blocking, spawn_local};
 
@@ -88,7 +91,7 @@ async fn admit(host: &Rc<Host>, request: Vec<u8>, caller: &Caller) -> Result<Rep
 /// The entry in the audit log, if the request begins a step of a backup or a restore.
 fn operation_of(request: &Request) -> Option<String> {
     match request {
-        Request::Pin(id) => Some(format!("backup {id}: snapshot")),
+        Request::Pin(id) | Request::PinWithout(id, _) => Some(format!("backup {id}: snapshot")),
         Request::Page(id, stage, fetch) if fetch.from.is_none() => Some(format!("backup {id}: read {stage:?} tables")),
         Request::SignedPage(id, fetch, _) if fetch.from.is_none() => Some(format!("backup {id}: read Hardened tables")),
         Request::Mark(mark) => Some(format!("restore {}: {} parts loaded", mark.backup, mark.parts)),
@@ -109,7 +112,8 @@ async fn serve(host: &Rc<Host>, request: Request) -> Result<Reply, String> {
     let done = |()| Reply::Done;
     match request {
         Request::Describe => describe(host).await.map(Reply::Described),
-        Request::Pin(id) => pins.pin(host, id).await.map(done),
+        Request::Pin(id) => pins.pin(host, id, BTreeSet::new()).await.map(done),
+        Request::PinWithout(id, omitted) => pins.pin(host, id, omitted).await.map(done),
         Request::Probe(id, point) => pins.probe(host, id, point).await.map(Reply::Probed),
         Request::Version => Ok(Reply::Version(*host.backend.view.cluster_version.borrow() as u8)),
         Request::Pause(id) => pins.pause(host, id).await.map(Reply::Probed),
@@ -132,8 +136,12 @@ async fn serve(host: &Rc<Host>, request: Request) -> Result<Reply, String> {
         }
         Request::Install { schema, roles } => load::install(host, &schema, &roles).await.map(done),
         Request::Capture(is_on) => changes::capture(host, is_on).await.map(done),
-        Request::Changes { from, roles } => changes::read(host, from, roles).await,
-        Request::ChangesOf { .. } | Request::PinWithout(..) | Request::Report(_) => Err(MALFORMED.to_owned()),
+        Request::Changes { from, roles } => without_hindrance(changes::read(host, &Groups::ALL, from, roles).await?),
+        Request::ChangesOf { groups, from, roles } => changes::read(host, &groups, from, roles).await,
+        Request::Report(report) => {
+            reports::take(&host.backend, report);
+            Ok(Reply::Done)
+        }
         Request::Piece(_) | Request::NextPiece => Err(MALFORMED.to_owned()),
     }
 }

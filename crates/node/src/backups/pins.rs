@@ -12,7 +12,7 @@ use protocol::message::FetchEntries;
 use protocol::{Epoch, Hlc, Token};
 use row_store::{JobRunner, Rows, RowsConfig, Snapshot};
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
@@ -64,7 +64,7 @@ impl Pins {
     }
 
     /// The recording starts before the checkpoint, so each write is in the files or in the recording, or in both.
-    pub(super) async fn pin(&self, host: &Rc<Host>, id: BackupId) -> Result<(), String> {
+    pub(super) async fn pin(&self, host: &Rc<Host>, id: BackupId, omitted: BTreeSet<u8>) -> Result<(), String> {
         if !host.backend.admission.is_admitted() {
             return Err("the other nodes have not admitted this node".to_owned());
         }
@@ -77,8 +77,9 @@ impl Pins {
         }
         self.pins.borrow_mut().insert(id, Pin { files: None, writes: None, used_at: Instant::now() });
         spawn_local(expire(Rc::downgrade(host), id));
+        let is_awaited = backup::serve::awaited_keys(omitted, host.backend.view.cluster.load().metadata.group);
         for store in &host.rows.stores {
-            store.send(StartRecording(id.0)).await.map_err(|_| STOPPING)?;
+            store.send(StartRecording(id.0, Box::new(is_awaited.clone()))).await.map_err(|_| STOPPING)?;
         }
         host.rows.checkpointer.flush_all().await.ok_or(STOPPING)?;
         let pinned = self.with(id, |pin| pin.files.replace(host.rows.rows.snapshot()).is_none().then_some(()));

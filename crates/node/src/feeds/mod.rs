@@ -7,7 +7,7 @@ pub(crate) use trim::keep_retention;
 use crate::clients::backend::NodeBackend;
 use coordinator::actor::Output;
 use cql_server::FeedQuery;
-use feed::{Answer, Context, Env, Error, History, Position, Read, Request};
+use feed::{Context, Env, Error, History, Position, Read, Reader, Request};
 use protocol::message::Reply;
 use protocol::{Micros, NoHooks, NodeId, NodeSet, TxnId};
 use std::cell::{Cell, RefCell};
@@ -30,7 +30,7 @@ type Sends = Vec<(NodeId, protocol::message::Message)>;
 #[derive(Default)]
 pub(crate) struct Feeds {
     history: RefCell<History>,
-    /// By the id of each request's current round.
+    /// By the ids of the rounds of the requests in progress.
     rounds: RefCell<BTreeMap<TxnId, Mailbox>>,
     /// Each request in progress holds a clone.
     serving: Rc<()>,
@@ -56,10 +56,12 @@ pub(crate) async fn serve(node: &NodeBackend, query: FeedQuery) -> Result<feed::
         let why = format!("the node serves at most {READS_MAX} queries of the feed at once; try again or use another");
         return Err(cql_server::Error::Overloaded(why));
     }
-    let cluster = node.view.config.cluster_id().0;
+    let cluster = feed::issuer(&node.view.config.cluster_id().0, &node.schema.current(), &NoHooks);
     let FeedQuery { selection, after, position, events_max } = query;
-    let position = position.map_or_else(|| Position::parse(&after, &cluster), Ok)?;
-    let answer = read(node, Request { selection: Some(selection), position, events_max }).await?;
+    // A paging state does not name its cluster, so the cursor is checked on every page.
+    let start = Position::parse(&after, &cluster)?;
+    let request = Request { selection, position: position.unwrap_or(start), events_max };
+    let answer = run(node, Read::new(request, node.time.now().mono)).await?;
     let rendered = spawn_blocking(move || answer.render(&cluster)).await;
     let page =
         rendered.map_err(|_| cql_server::Error::Stopping("this node is stopping; query another node".into()))??;
@@ -68,22 +70,18 @@ pub(crate) async fn serve(node: &NodeBackend, query: FeedQuery) -> Result<feed::
 }
 
 /// Runs a request to its end, which takes at most a few seconds.
-pub(crate) async fn read(node: &NodeBackend, request: Request) -> Result<Answer, Error> {
+pub(crate) async fn run<R: Reader>(node: &NodeBackend, mut read: R) -> Result<R::Output, Error> {
     let (mailbox, mut replies) = unbounded_channel();
-    let mut read = Read::new(request, node.time.now().mono);
-    let mut round = None;
     loop {
         let (result, sends) = advance(node, &mut read);
-        let next_round = sends.first().and_then(|(_, message)| message.subject());
-        if let Some(ended) = round.take_if(|_| result.is_some() || next_round.is_some()) {
-            node.feeds.rounds.borrow_mut().remove(&ended);
-        }
         if let Some(result) = result {
+            drop(replies);
+            node.feeds.rounds.borrow_mut().retain(|_, mailbox| !mailbox.is_closed());
             return result;
         }
-        if let Some(id) = next_round {
-            round = Some(id);
-            node.feeds.rounds.borrow_mut().insert(id, mailbox.clone());
+        if !sends.is_empty() {
+            let rounds = sends.iter().filter_map(|(_, message)| message.subject());
+            node.feeds.rounds.borrow_mut().extend(rounds.map(|id| (id, mailbox.clone())));
             let sends = sends.into_iter().map(|(to, message)| (NodeSet::from_iter([to]), message)).collect();
             node.worker.switch.borrow_mut().take_output(Output { sends, ..Output::default() });
         }
@@ -95,7 +93,7 @@ pub(crate) async fn read(node: &NodeBackend, request: Request) -> Result<Answer,
     }
 }
 
-fn advance(node: &NodeBackend, read: &mut Read) -> (Option<Result<Answer, Error>>, Sends) {
+fn advance<R: Reader>(node: &NodeBackend, read: &mut R) -> (Option<Result<R::Output, Error>>, Sends) {
     let view = &node.view;
     let cluster = view.cluster.load_full();
     let schema = node.schema.current();

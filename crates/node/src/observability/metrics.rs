@@ -51,6 +51,7 @@ fn add_health(list: &mut List, snapshot: &Snapshot) {
     let backend = &snapshot.backend;
     let facts = snapshot.facts();
     add_verdict(list, &facts);
+    add_capture(list, &facts);
     list.gauge("accordd_gc_watermark_age_microseconds", facts.gc_age.0, "age of this node's lowest GC watermark");
     let help = "time since a move last made progress, or 0 if no data has to move";
     list.gauge("accordd_move_idle_microseconds", facts.move_idle.0, help);
@@ -60,6 +61,23 @@ fn add_health(list: &mut List, snapshot: &Snapshot) {
     list.gauge("accordd_fatal", u64::from(is_fatal), "1 if the node has had a fatal error");
     list.gauge("accordd_uptime_seconds", snapshot.now.mono.0 / 1_000_000, "time since the node started");
     list.gauge("accordd_schema_version", backend.schema.current().version, "schema version in use on this node");
+}
+
+/// The ages are 0 while the capture is off. They count from its start while there is nothing to measure, so that an alert
+/// on an age also fires for a backup that has never worked.
+fn add_capture(list: &mut List, facts: &Facts) {
+    list.gauge("accordd_backup_continuous", facts.capture.is_some().into(), "1 while the capture of all tables is on");
+    let capture = facts.capture.clone().unwrap_or_default();
+    let help = "1 if the continuous backup has reported a moment at which it can restore all tables";
+    list.gauge("accordd_backup_has_restorable", capture.restorable().is_some().into(), help);
+    let help = "1 if the continuous backup has reported a full backup of all tables";
+    list.gauge("accordd_backup_has_full", capture.full().is_some().into(), help);
+    let help = "age of the last moment at which the continuous backup can restore all tables";
+    list.gauge("accordd_backup_restorable_age_microseconds", capture.restorable_age.0, help);
+    let help = "age of the continuous backup's last full backup of all tables";
+    list.gauge("accordd_backup_full_age_microseconds", capture.full_age.0, help);
+    let help = "time since the continuous backup last reported to this node";
+    list.gauge("accordd_backup_report_age_microseconds", capture.report_age.0, help);
 }
 
 /// Adds the verdict on `facts`. Every condition has a series, so that an alert rule can tell zero from absent.

@@ -360,6 +360,7 @@ impl NodeBase {
             spawn_local(build_indexes(Rc::clone(backend), Arc::clone(&self.rows))),
             spawn_local(drop_tables(Rc::clone(backend), backend.worker.workers.stores.clone(), Arc::clone(&self.rows))),
             spawn_local(crate::feeds::keep_retention(Rc::clone(backend), Arc::clone(&self.rows))),
+            spawn_local(crate::backups::reports::keep(Rc::clone(backend), Files::new(&self.data_dir))),
             spawn_local(crate::mode_change::run_copier(Rc::clone(backend))),
             spawn_local(start_sync_points(coordinator.clone().recipient())),
             spawn_local(crate::observability::health::watch::run(Rc::clone(backend))),

@@ -4,9 +4,11 @@
 //! metadata/cluster, metadata/schema    value | XXH3-64 of the value, big-endian
 //! metadata/schema-VERSION              the same, with the changes to the schema that end at that version
 //! metadata/progress, metadata/restore  format=1 | MessagePack | XXH3-64
+//! metadata/capture                     the same, with the last report of a continuous backup
 //! ```
 
 use crate::Error;
+use crate::observability::health::capture::CaptureRecord;
 use backup::wire::Mark;
 use cluster::{Cluster, Progress, Register};
 use cql_txn::{Schema, SchemaLog};
@@ -18,6 +20,7 @@ use std::path::{Path, PathBuf};
 use xxhash_rust::xxh3::xxh3_64;
 
 const REMEDY: &str = "No file was changed. Move the data directory away and run `accordd rebuild`";
+const CAPTURE: &str = "capture";
 const CHANGES: &str = "schema-";
 const PROGRESS: &str = "progress";
 const RESTORE: &str = "restore";
@@ -83,6 +86,15 @@ impl Files {
 
     pub(crate) fn write_restore_mark(&self, mark: &Mark) -> io::Result<()> {
         self.write(RESTORE, &cluster::encode(&PROGRESS_FORMAT, mark))
+    }
+
+    /// `None` while the capture of a continuous backup is off.
+    pub(crate) fn capture_record(&self) -> Result<Option<CaptureRecord>, Error> {
+        self.read(CAPTURE, |value| cluster::decode(value.strip_prefix(&PROGRESS_FORMAT)?)).map(Option::flatten)
+    }
+
+    pub(crate) fn write_capture_record(&self, record: Option<&CaptureRecord>) -> io::Result<()> {
+        self.write(CAPTURE, &cluster::encode(&PROGRESS_FORMAT, &record))
     }
 
     fn read<T>(&self, name: &str, decode: impl FnOnce(&[u8]) -> Option<T>) -> Result<Option<T>, Error> {

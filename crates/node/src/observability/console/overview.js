@@ -225,6 +225,7 @@ function drawWork(reports, { listing }) {
     row("repair", "idle", ({ repair }) => repairLines(repair)),
     row("hints", "none", ({ hint_bytes }) => (hint_bytes > 0 ? [size(hint_bytes)] : [])),
     row("backups", "none in progress", ({ backups }) => (backups > 0 ? [`${backups} in progress`] : [])),
+    row("continuous backup", "none reported", ({ capture }) => (capture ? [capture] : [])),
   ];
   show("work", table(["task", "progress"], rows, ""));
 }

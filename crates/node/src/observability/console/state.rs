@@ -44,6 +44,7 @@ pub(super) async fn collect(observer: &Observer, history: &RefCell<History>) -> 
     state["waits"] = waits(&snapshot).into();
     state["catch_up_remaining"] = backend.health.catch_up_remaining().into();
     state["backups"] = backend.pins.count().into();
+    state["capture"] = crate::backups::reports::facts(backend).map(|capture| capture.ages()).into();
     state["repair"] = json!(quorum.repair);
     state["hint_bytes"] = quorum.hint_bytes.into();
     state["caught"] = caught.collect();

@@ -55,6 +55,8 @@ export interface State extends Heading {
   waits: Wait[];
   catch_up_remaining: number;
   backups: number;
+  /** The ages of the continuous backup, as a sentence. A node of 0.3.0 sends none. */
+  capture?: string | null;
   hint_bytes: number;
   repair: { remaining: number; compared: number; fetched: number; failures: string[] };
   caught: { culprit: string; what: string; at_ms: number; records: number }[];

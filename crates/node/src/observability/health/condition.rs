@@ -80,6 +80,10 @@ conditions! {
     HardenedMove = "hardened_move", Degraded;
     ClientFrozen = "client_frozen", Degraded;
     RestoreUnfinished = "restore_unfinished", Degraded;
+    BackupSilent = "backup_silent", Degraded;
+    BackupBehind = "backup_behind", Degraded;
+    BackupHindered = "backup_hindered", Degraded;
+    FullBackupOverdue = "full_backup_overdue", Degraded;
     CaughtLying = "caught_lying", Degraded;
 }
 

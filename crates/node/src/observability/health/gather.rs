@@ -32,6 +32,7 @@ pub(crate) fn facts(backend: &NodeBackend) -> Facts {
         journal_bytes: backend.log.stats().map_or(0, |stats| stats.live_bytes),
         journal_max_bytes: view.config.journal.max_bytes,
         unfinished_restore: backup::unfinished_restore(&backend.schema.current()),
+        capture: crate::backups::reports::facts(backend),
         mode_change: backend.mode_changes.idle(now.mono),
         ..Facts::default()
     };

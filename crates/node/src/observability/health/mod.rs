@@ -1,5 +1,6 @@
 //! The node's health: the facts that its parts report, and the one verdict on them.
 
+pub(crate) mod capture;
 mod condition;
 mod gather;
 mod progress;
@@ -25,6 +26,7 @@ pub(crate) struct Health {
     fatal: RefCell<Option<String>>,
     move_progress: RefCell<MoveProgress>,
     pub(crate) peer_refusals: PeerRefusals,
+    pub(crate) capture: RefCell<Option<capture::CaptureRecord>>,
 }
 
 impl Health {

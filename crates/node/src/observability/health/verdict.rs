@@ -4,6 +4,7 @@
 //! verdict, so they cannot disagree. Besides the known causes it reports their symptoms, which are failing writes, a
 //! stalled GC watermark and a stalled move. A fault that nothing diagnoses therefore still shows.
 
+pub use super::capture::{CaptureFacts, backup_ages};
 pub use super::condition::{Condition, Level};
 pub use super::tolerance::Tolerance;
 
@@ -97,6 +98,8 @@ pub struct Facts {
     pub frozen_clients: Vec<String>,
     /// The backup whose restore has begun and has not ended.
     pub unfinished_restore: Option<BackupId>,
+    /// The continuous backup, while its capture is on.
+    pub capture: Option<CaptureFacts>,
     /// The number of nodes and clients against which this node has evidence.
     pub caught_lying: usize,
 }
@@ -133,6 +136,9 @@ impl Verdict {
         verdict.judge_members(facts);
         verdict.judge_storage(facts);
         verdict.judge_progress(facts);
+        for (condition, detail) in facts.capture.iter().flat_map(|capture| capture.problems(facts.node)) {
+            verdict.report(condition, None, detail);
+        }
         verdict
     }
 
@@ -327,6 +333,7 @@ fn names(nodes: &NodeSet) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use backup::wire::CaptureReport;
 
     const SECOND: Micros = Micros::from_secs(1);
 
@@ -354,6 +361,8 @@ mod tests {
     /// Facts in which only `condition` holds.
     fn with(condition: Condition) -> Facts {
         let why = Some("why".to_owned());
+        let hour = Micros::from_secs(3600);
+        let capture = CaptureFacts { report: Some(CaptureReport::default()), ..CaptureFacts::default() };
         let mut facts = healthy();
         match condition {
             Condition::Fatal => facts.fatal = why,
@@ -383,6 +392,13 @@ mod tests {
             Condition::HardenedMove => facts.hardened_move = Some(7),
             Condition::ClientFrozen => facts.frozen_clients = vec!["app".to_owned()],
             Condition::RestoreUnfinished => facts.unfinished_restore = Some(BackupId(7)),
+            Condition::BackupSilent => facts.capture = Some(CaptureFacts { report_age: hour, ..capture }),
+            Condition::BackupBehind => facts.capture = Some(CaptureFacts { restorable_age: hour, ..capture }),
+            Condition::FullBackupOverdue => facts.capture = Some(CaptureFacts { full_age: hour, ..capture }),
+            Condition::BackupHindered => {
+                let report = Some(CaptureReport { problems: Vec::from_iter(why), ..CaptureReport::default() });
+                facts.capture = Some(CaptureFacts { report, ..capture });
+            }
             Condition::CaughtLying => facts.caught_lying = 1,
         }
         facts

@@ -16,7 +16,8 @@ const PERIOD: Duration = Duration::from_secs(1);
 const LOG_PERIOD: Micros = Micros::from_secs(60);
 
 /// No event marks the start of these, so no other part of the node logs them.
-const LOGGED: [Condition; 3] = [Condition::DiskFull, Condition::GcStalled, Condition::MoveStalled];
+const LOGGED: [Condition; 4] =
+    [Condition::DiskFull, Condition::GcStalled, Condition::MoveStalled, Condition::BackupSilent];
 
 #[derive(Default)]
 struct Watch {

@@ -1,0 +1,174 @@
+//! Tests of the schemas that restores install.
+
+use crate::{BackupId, Graft, Manifest, Restore, serve};
+use cluster::{Member, Metadata};
+use cql_txn::{Action, Ddl, Schema, SchemaLog, apply_ddl};
+use protocol::{Bytes, ClusterVersion, Hlc, Key, NodeId, TableId, Token};
+use std::collections::{BTreeMap, BTreeSet};
+
+const KEYSPACE: &str = "CREATE KEYSPACE k WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 1}";
+const TYPES: &str = "CREATE TYPE point (x int, y int); CREATE TYPE line (ends list<frozen<point>>)";
+
+fn run(schema: &Schema, statements: &str) -> Schema {
+    let mut schema = schema.clone();
+    for text in statements.split(';') {
+        let prepared = cql_txn::prepare(&cql_txn::parse(text).unwrap(), &schema, Some("k")).unwrap();
+        let Action::Ddl(ddl) = prepared.action() else { panic!("{text} is no DDL") };
+        let body = ddl.encode(&schema, ClusterVersion::LATEST).unwrap();
+        schema = apply_ddl(&schema, &cluster::decode::<Ddl>(&body.bytes).unwrap()).unwrap().0;
+    }
+    schema
+}
+
+fn with_table(columns: &str) -> Schema {
+    run(&Schema::new(1), &format!("{KEYSPACE}; {TYPES}; CREATE TABLE t ({columns}) WITH cdc = true"))
+}
+
+fn one_node() -> Metadata {
+    Metadata::first([(NodeId(1), Member::default())].into(), &[(NodeId(1), Token(0))]).unwrap()
+}
+
+fn table_as(id: u64, backup: &Schema, name: &str) -> Graft {
+    Graft::new(BackupId(id), backup, ("k".to_owned(), name.to_owned())).unwrap()
+}
+
+fn stage(graft: &Graft, current: &Schema) -> Schema {
+    let staged = graft.staged(current).unwrap().unwrap();
+    assert_eq!((staged.version, graft.staged(&staged)), (current.version + 1, Ok(None)));
+    staged
+}
+
+fn publish(graft: &Graft, staged: &Schema) -> Schema {
+    let place = graft.place(staged).unwrap();
+    let published = graft.published(staged, &place).unwrap();
+    assert!(graft.is_published(&published, &place) && !graft.is_published(staged, &place));
+    published
+}
+
+#[test]
+fn a_keyspace_gets_its_own_types_ids_and_group() {
+    let more = "CREATE TABLE q (p int PRIMARY KEY, v int) WITH transactional_mode = 'off'; CREATE INDEX ON q (v)";
+    let backup = run(&with_table("p int PRIMARY KEY, l map<int, frozen<line>>"), more);
+    let graft = |name: &str, factor| Graft::of_keyspace(BackupId(1), &backup, name.to_owned(), factor).unwrap();
+    let copy = graft("copy", None);
+    let staged = stage(&copy, &backup);
+    let schema = publish(&copy, &staged);
+    let restored = &schema.keyspaces["copy"];
+    assert!(!format!("{restored:?}").contains("\"k\""), "{restored:?}");
+    assert!(restored.tables["t"].has_feed() && SchemaLog::open(&staged.encode()).unwrap().captured_as().is_some());
+    let ids = schema.tables().flat_map(|(_, table)| table.indexes.iter().map(|index| index.id).chain([table.id]));
+    assert_eq!(BTreeSet::from_iter(ids).len(), 6);
+    let group = backup.keyspaces["k"].replication.group();
+    assert_ne!(restored.replication.group(), group);
+
+    let entry = |group, table| (Key::new(group, table, b"p"), (Bytes::default(), Bytes::default()));
+    let mut entries = vec![entry(group, backup.table("k", "q").unwrap().id), entry(group, TableId(999))];
+    copy.relocate(&copy.place(&staged).unwrap(), &mut entries);
+    assert_eq!(entries, [entry(restored.replication.group(), restored.tables["q"].id)]);
+
+    assert!(graft("k", None).staged(&backup).unwrap_err().contains("keyspace k exists"));
+    assert!(graft("system", None).staged(&backup).unwrap_err().contains("system keyspace"));
+    assert!(graft("copy", Some(2)).check_nodes(&one_node()).unwrap_err().contains("--replication-factor"));
+    let wider = graft("copy", Some(2));
+    assert_eq!(publish(&wider, &stage(&wider, &staged)).keyspaces["copy"].replication.factor, 2);
+    let own = graft("k", None);
+    let returned = publish(&own, &stage(&own, &run(&backup, "DROP KEYSPACE k")));
+    assert!(returned.has_dropped(backup.table("k", "t").unwrap().id));
+}
+
+#[test]
+fn a_restore_replaces_only_an_unfinished_one_to_the_same_name() {
+    let backup = with_table("p int PRIMARY KEY");
+    let grafts = [table_as(1, &backup, "a"), table_as(2, &backup, "b"), table_as(3, &backup, "a")];
+    let schema = grafts.iter().fold(backup, |schema, graft| stage(graft, &schema));
+    assert_eq!(grafts.each_ref().map(|graft| graft.place(&schema).is_some()), [false, true, true]);
+    assert_eq!(publish(&grafts[1], &publish(&grafts[2], &schema)).unfinished_restore(), None);
+    let recreated = run(&schema, &format!("DROP KEYSPACE k; {KEYSPACE}"));
+    assert!(publish(&grafts[1], &stage(&grafts[1], &recreated)).table("k", "b").is_some());
+}
+
+#[test]
+fn a_table_follows_the_changes_of_its_types_before_and_during_the_restore() {
+    let backup = with_table("p int PRIMARY KEY, u point, l frozen<line>, s set<frozen<point>>");
+    let graft = table_as(1, &backup, "old");
+    let altered = run(&backup, "ALTER TYPE point ADD z text");
+    assert_eq!([&backup, &altered].map(|current| graft.warnings(current).len()), [1, 2]);
+    let schema = publish(&graft, &run(&stage(&graft, &altered), "ALTER TYPE point RENAME x TO w"));
+    assert_eq!(schema.table("k", "old").unwrap().columns, schema.table("k", "t").unwrap().columns);
+}
+
+#[test]
+fn a_type_that_would_misread_the_rows_is_refused() {
+    for (columns, changes) in [
+        ("p frozen<point> PRIMARY KEY", "ALTER TYPE point ADD z int"),
+        ("p int PRIMARY KEY, s set<frozen<line>>", "ALTER TYPE point ADD z int"),
+        ("p int PRIMARY KEY, u point", "DROP TYPE line; DROP TYPE point"),
+        ("p int PRIMARY KEY, u point", "DROP TYPE line; DROP TYPE point; CREATE TYPE point (x int)"),
+        ("p int PRIMARY KEY, u point", "DROP TYPE line; DROP TYPE point; CREATE TYPE point (x int, y text)"),
+    ] {
+        let backup = with_table(columns);
+        let why = table_as(1, &backup, "t").staged(&run(&backup, &format!("DROP TABLE t; {changes}"))).unwrap_err();
+        assert!(why.contains("no type point") && why.contains("restore --keyspace k --as"), "{why}");
+    }
+}
+
+#[test]
+fn a_single_table_keeps_its_feed_only_under_its_own_name() {
+    let backup = with_table("p int PRIMARY KEY");
+    let has_feed = |name, version| {
+        let graft = table_as(1, &backup, name).at_version(version);
+        publish(&graft, &stage(&graft, &run(&backup, "DROP TABLE t"))).table("k", name).unwrap().has_feed()
+    };
+    assert!(has_feed("t", ClusterVersion::V4));
+    assert!(!has_feed("copy", ClusterVersion::V4) && !has_feed("t", ClusterVersion::V3));
+}
+
+fn capturing(schema: &Schema, is_on: bool) -> Schema {
+    apply_ddl(schema, &Ddl::CaptureAll(is_on)).unwrap().0
+}
+
+fn whole(backup: &Schema) -> Restore {
+    let manifest = Manifest {
+        id: BackupId(1),
+        cluster_id: String::new(),
+        cluster_name: String::new(),
+        started_at_us: 0,
+        point_us: 0,
+        sections: BTreeMap::new(),
+        schema: backup.encode().into(),
+        roles: Bytes::default(),
+        policy: Bytes::default(),
+        salvage: None,
+    };
+    Restore::new(&manifest, &one_node(), None).unwrap()
+}
+
+#[test]
+fn a_whole_restore_leaves_the_capture_of_the_new_cluster_alone() {
+    for bits in 0..8 {
+        let [in_backup, before, meanwhile] = [1, 2, 4].map(|bit| bits & bit != 0);
+        let restore = whole(&capturing(&with_table("p int PRIMARY KEY"), in_backup));
+        let staged = restore.staged(&capturing(&Schema::new(1), before)).unwrap().unwrap();
+        assert_eq!(staged.feed.captures_all, before);
+        let current = capturing(&staged, meanwhile);
+        assert_eq!(restore.staged(&current), Ok(None));
+        let published = restore.published(&current);
+        assert_eq!(published.feed.captures_all, meanwhile);
+        assert!(restore.is_published(&published) && !restore.is_published(&current));
+
+        let mut of_old_command = published;
+        of_old_command.remove_feeds();
+        assert_eq!(serve::installed(of_old_command, &current).feed.captures_all, meanwhile);
+    }
+}
+
+#[test]
+fn each_whole_restore_has_its_own_lineage_from_version_4() {
+    let restore = |now| whole(&with_table("p int PRIMARY KEY")).begun_at(Hlc(now));
+    let stage = |restore: Restore| restore.staged(&Schema::new(1)).unwrap().unwrap();
+    let staged = stage(restore(4));
+    assert!(staged.encode().ends_with(b"\x93\x00\xc2\x05"));
+    assert_ne!(staged.feed.lineage, stage(restore(8)).feed.lineage);
+    assert_eq!(restore(8).published(&staged).feed.lineage, staged.feed.lineage, "a repeated command continues");
+    assert_eq!(stage(restore(4).at_version(ClusterVersion::V3)).feed.lineage, None);
+}

@@ -1,0 +1,65 @@
+//! Keeps the last report of a continuous backup for the node's health, also through a restart.
+
+use super::off_thread;
+use crate::clients::backend::NodeBackend;
+use crate::observability::health::capture::{CaptureFacts, CaptureRecord};
+use crate::topology::Files;
+use backup::wire::CaptureReport;
+use protocol::{ClusterVersion, Hlc};
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::time::sleep;
+use tracing::{debug, warn};
+
+/// The record is written at most this often.
+const PERIOD: Duration = Duration::from_secs(1);
+
+/// Below cluster version 4 no command can report, so its silence means nothing.
+fn expects_reports(node: &NodeBackend) -> bool {
+    node.schema.current().feed.captures_all && *node.view.cluster_version.borrow() >= ClusterVersion::V4
+}
+
+fn now(node: &NodeBackend) -> Hlc {
+    Hlc(node.time.now().wall.0)
+}
+
+pub(super) fn take(node: &NodeBackend, report: CaptureReport) {
+    if expects_reports(node) {
+        let now = now(node);
+        node.health.capture.borrow_mut().get_or_insert_with(|| CaptureRecord::new(now)).hear(report, now);
+    }
+}
+
+/// `None` while the capture is off.
+pub(crate) fn facts(node: &NodeBackend) -> Option<CaptureFacts> {
+    let record = node.health.capture.borrow();
+    expects_reports(node).then(|| record.as_ref().map(|record| record.facts(now(node))).unwrap_or_default())
+}
+
+/// Runs until the task is cancelled.
+pub(crate) async fn keep(node: Rc<NodeBackend>, files: Files) {
+    let mut stored = files.capture_record().unwrap_or_else(|_| {
+        warn!("cannot read metadata/capture, so the age of the continuous backup is unknown until its next report");
+        None
+    });
+    node.health.capture.replace(stored.clone());
+    loop {
+        sleep(PERIOD).await;
+        // Until then, the node's schema and its time may be outdated.
+        if !node.health.has_schema() {
+            continue;
+        }
+        let known = node.health.capture.take();
+        let record = expects_reports(&node).then(|| known.unwrap_or_else(|| CaptureRecord::new(now(&node))));
+        node.health.capture.replace(record.clone());
+        if record == stored {
+            continue;
+        }
+        let files = files.clone();
+        let write = move || files.write_capture_record(record.as_ref()).map(|()| record).map_err(|why| why.to_string());
+        match off_thread(write).await {
+            Ok(record) => stored = record,
+            Err(why) => debug!("cannot store the report of the continuous backup yet: {why}"),
+        }
+    }
+}
