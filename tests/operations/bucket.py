@@ -2,8 +2,11 @@
 
 import threading
 from collections.abc import Callable
+from contextlib import suppress
 from hashlib import sha256
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from urllib.parse import parse_qs, urlsplit
+from xml.sax.saxutils import escape
 
 from .support import HOST, Sandbox
 
@@ -15,6 +18,8 @@ class Bucket:
         """Serves until the sandbox is closed, and points the sandbox's commands at itself."""
         self.files: dict[str, bytes] = {}
         self.has_conditions = True
+        # Whether `If-Match` matches only without quotes, as users report of Ceph.
+        self.wants_bare_tags = False
         # Called with the method and the key before a request takes effect. A status that it returns is the reply.
         self.intercept: Callable[[str, str], int | None] = lambda _method, _key: None
         self.lock = threading.Lock()
@@ -35,14 +40,33 @@ class Bucket:
         """Like that of S3, it depends only on the contents."""
         return f'"{sha256(self.files[key]).hexdigest()}"' if key in self.files else None
 
+    def listing(self, prefix: str) -> bytes:
+        """The files and the folders directly below `prefix`."""
+        items = set()
+        for key, contents in self.files.items():
+            if not key.startswith(prefix):
+                continue
+            name, slash, _ = key.removeprefix(prefix).partition("/")
+            if slash:
+                items.add(f"<CommonPrefixes><Prefix>{escape(prefix + name)}/</Prefix></CommonPrefixes>")
+            else:
+                details = f"<Size>{len(contents)}</Size><LastModified>2026-01-01T00:00:00Z</LastModified>"
+                items.add(f"<Contents><Key>{escape(key)}</Key>{details}</Contents>")
+        return f"<ListBucketResult>{''.join(sorted(items))}</ListBucketResult>".encode()
+
     def serve(self, request: BaseHTTPRequestHandler, key: str, body: bytes) -> tuple[int, bytes]:
+        if not key:
+            return 200, self.listing(parse_qs(urlsplit(request.path).query).get("prefix", [""])[0])
         if request.command == "DELETE":
             self.files.pop(key, None)
             return 204, b""
         if request.command != "PUT":
             return (200, self.files[key]) if key in self.files else (404, b"")
         is_unexpected = key in self.files and "If-None-Match" in request.headers
-        is_changed = request.headers.get("If-Match", self.tag(key)) != self.tag(key)
+        tag = self.tag(key)
+        if tag and self.wants_bare_tags:
+            tag = tag.strip('"')
+        is_changed = request.headers.get("If-Match", tag) != tag
         if self.has_conditions and (is_unexpected or is_changed):
             return 412, b""
         self.files[key] = body
@@ -52,7 +76,7 @@ class Bucket:
 def handler_of(bucket: Bucket) -> type[BaseHTTPRequestHandler]:
     class Handler(BaseHTTPRequestHandler):
         def answer(self) -> None:
-            name, _, key = self.path[1:].partition("/")
+            name, _, key = urlsplit(self.path).path[1:].partition("/")
             body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
             status = bucket.intercept(self.command, key)
             with bucket.lock:
@@ -71,6 +95,11 @@ def handler_of(bucket: Bucket) -> type[BaseHTTPRequestHandler]:
             self.end_headers()
             if self.command != "HEAD":
                 self.wfile.write(reply)
+
+        def handle(self) -> None:
+            # A test may kill the command whose request it holds.
+            with suppress(ConnectionError):
+                super().handle()
 
         def log_message(self, format: str, *args: object) -> None:
             """Keeps the requests out of the test's output."""

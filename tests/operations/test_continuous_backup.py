@@ -16,12 +16,16 @@ def micros(text):
     return round(datetime.fromisoformat(text).timestamp() * 10**6)
 
 
-class ContinuousBackupTest(OperationsTest):
+class CaptureTest(OperationsTest):
+    location = "b"
+
     def follow(self, nodes, *options):
-        return self.box.spawn("backup.log", *nodes.backup("continuous", "b", "--period=200ms", "--pace=100", *options))
+        command = nodes.backup("continuous", self.location, "--period=200ms", "--pace=100", *options)
+        return self.box.spawn("backup.log", *command)
 
     def listing(self):
-        return json.loads(self.box.attempt("backup", "list", "b", "--json").stdout or '{"restorable": [], "full": []}')
+        listed = self.box.attempt("backup", "list", self.location, "--json")
+        return json.loads(listed.stdout or '{"restorable": [], "full": []}')
 
     def now(self, nodes):
         """A time of the cluster after all that it has acknowledged."""
@@ -40,6 +44,8 @@ class ContinuousBackupTest(OperationsTest):
         )
         return nodes
 
+
+class ContinuousBackupTest(CaptureTest):
     def test_a_dropped_table_returns_as_it_was_a_second_before(self):
         nodes = self.start(Nodes(self.box, "old", 3))
         self.box.run("workload", "simplebank", "init", *nodes.contacts(), *BANK)

@@ -65,6 +65,14 @@ python_tests! { console_page = "tests.operations.test_console.PageTest":
     waits_streams_surveys_and_any_names_are_drawn,
 }
 
+python_tests! { capture_faults = "tests.operations.test_capture_faults.CaptureFaultsTest":
+    a_hole_fails_verify_and_restore_unless_the_time_is_before_it,
+    a_repeated_restore_continues_and_full_backups_go_on,
+    the_capture_outlasts_a_failing_store_and_a_stopped_cluster,
+    an_encrypted_backup_needs_its_key_only_to_restore,
+    offered_moments_restore_exactly_after_sampled_damage,
+}
+
 python_tests! { continuous_backup = "tests.operations.test_continuous_backup.ContinuousBackupTest":
     a_dropped_table_returns_as_it_was_a_second_before,
     schema_roles_deletions_gaps_and_pruning,
@@ -132,6 +140,8 @@ mod exhaustive {
         rebuild_of_a_blocking_node = "tests.operations.test_failures.FailureTest.test_the_node_that_blocks_a_shard_is_rebuilt",
         rebuild_beside_a_fenced_node = "tests.operations.test_failures.FailureTest.test_a_rebuild_waits_for_the_fenced_node_of_a_blocked_shard",
         salvage_of_the_last_copy = "tests.operations.test_backup_faults.SalvageTest.test_a_rebuild_waits_for_the_node_with_the_last_copy_which_the_salvage_reads_too",
+        any_damage_to_a_backup = "tests.operations.test_capture_faults.CaptureFaultsTest.test_offered_moments_restore_exactly_after_any_damage",
+        long_outage_of_the_store = "tests.operations.test_capture_faults.CaptureFaultsTest.test_an_idle_capture_writes_little_and_outlasts_the_retries_of_a_request",
         backup_under_load = "tests.operations.test_backup.BackupTest.test_a_backup_under_load_survives_a_kill_and_restores_into_other_sizes",
     }
 

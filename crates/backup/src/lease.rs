@@ -25,6 +25,9 @@ pub const FILE: &str = "LOCK";
 /// The interval between renewals.
 pub const RENEWAL_PERIOD: Micros = Micros::from_secs(1);
 
+/// The same for a capture, which runs for months and pays for each request.
+pub const CAPTURE_RENEWAL_PERIOD: Micros = Micros::from_secs(10);
+
 /// How long a lease must be unchanged before it is taken over.
 pub const DURATION: Micros = Micros::from_secs(15);
 

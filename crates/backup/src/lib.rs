@@ -5,18 +5,22 @@
 //! [`Restore`] adapts the schema to a new cluster, and a [`Load`] distributes the parts. After a lost quorum, a
 //! [`salvage`] takes the place of the barrier. A [`lease`] keeps two commands from writing to one bucket prefix.
 //!
-//! A continuous backup adds [`Segment`]s of changes to full backups. [`chain`] decides which times they can restore,
-//! and a [`Moment`] is the state at one of them. A [`Graft`] takes one table into a cluster that is in use.
+//! A continuous backup adds [`Segment`]s of changes to full backups, on a [`schedule`]. The [`Inventory`] of its [`Files`]
+//! says which tables and times it can restore, and a [`Moment`] is the state at one of them. A [`Graft`] takes a table or
+//! a keyspace into a cluster that is in use.
 //!
-//! Only the `storage` module performs I/O.
+//! The crate performs no I/O. `backup_commands` puts these rules together.
 #![deny(missing_docs)]
 
 mod barrier;
-pub mod chain;
 mod coverage;
+mod envelope;
+mod files;
 mod graft;
 mod groups;
+mod inventory;
 pub mod lease;
+pub mod ledger;
 mod load;
 mod manifest;
 mod merge;
@@ -25,21 +29,25 @@ pub mod part;
 pub mod pieces;
 mod restore;
 pub mod salvage;
+pub mod schedule;
 #[cfg(test)]
 mod schema_tests;
 mod segment;
 pub mod serve;
-#[cfg(feature = "storage")]
-pub mod storage;
+mod times;
 pub mod wire;
 
 pub use barrier::{Barrier, BarrierStep, Round};
 pub use coverage::Coverage;
+pub use envelope::{Cipher, Envelope};
+pub use files::{Files, Full};
 pub use graft::{Graft, Place};
 pub use groups::Groups;
+pub use inventory::{Inventory, Obstacle, Offer, Route, Subject};
 pub use load::{Load, LoadRound};
-pub use manifest::{BackupId, Manifest, SalvageRecord, Section, Stage};
+pub use manifest::{BackupId, Manifest, Omission, SalvageRecord, Section, Stage};
 pub use merge::{Merge, Rules};
-pub use moment::{Moment, TableName, bypasses_feed};
+pub use moment::{Choice, Moment, TableName, bypasses_feed};
 pub use restore::{Restore, placement, staging_prefix, unfinished_restore};
-pub use segment::{Segment, Span};
+pub use segment::{Segment, SegmentId};
+pub use times::{Span, Times};

@@ -27,6 +27,8 @@ pub struct Load {
     nodes: Vec<NodeId>,
     loaded: u64,
     total: u64,
+    /// The most parts that a mark counts.
+    marked_max: u64,
 }
 
 impl Load {
@@ -40,7 +42,21 @@ impl Load {
     ) -> Self {
         let marked = marks.values().map(|mark| mark.map_or(0, |mark| mark.parts));
         let loaded = if hooks.mutant(Mutant::RestoreResumesAtHighestMark) { marked.max() } else { marked.min() };
-        Self { backup, placement, nodes: marks.keys().copied().collect(), loaded: loaded.unwrap_or(0), total }
+        Self {
+            backup,
+            placement,
+            nodes: marks.keys().copied().collect(),
+            loaded: loaded.unwrap_or(0),
+            total,
+            marked_max: total,
+        }
+    }
+
+    /// Has every attempt load all that follows the first `parts`. The segments of a moment may differ between two attempts,
+    /// so a count does not say which of them a node has.
+    #[must_use]
+    pub fn skipping_at_most(self, parts: u64) -> Self {
+        Self { loaded: self.loaded.min(parts), marked_max: parts, ..self }
     }
 
     /// The number of parts that need not be given to [`Self::rounds`].
@@ -67,8 +83,10 @@ impl Load {
             }
         }
         self.loaded += 1;
-        if self.loaded.is_multiple_of(PARTS_PER_MARK) || self.loaded == self.total {
-            let mark = Mark { backup: self.backup, parts: self.loaded };
+        if self.loaded.is_multiple_of(PARTS_PER_MARK) && self.loaded < self.marked_max + PARTS_PER_MARK
+            || self.loaded == self.total
+        {
+            let mark = Mark { backup: self.backup, parts: self.loaded.min(self.marked_max) };
             rounds.push(self.nodes.iter().map(|node| (*node, Request::Mark(mark))).collect());
         }
         Some(rounds)

@@ -1,7 +1,7 @@
 //! The manifest, which describes a complete backup. It is JSON with a format number and a checksum.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use protocol::Bytes;
+use protocol::{Bytes, TableId};
 use serde::de::{DeserializeOwned, Error};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sha2::{Digest, Sha256};
@@ -12,6 +12,9 @@ const FORMAT: u32 = 1;
 
 /// The format of a manifest that has [`Manifest::salvage`]. An older build must not restore it without that check.
 const SALVAGE_FORMAT: u32 = 2;
+
+/// The format of a manifest with a field that needs cluster version 4.
+const LATEST_FORMAT: u32 = 3;
 
 /// A random number that tells the files and snapshots of different backups apart.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
@@ -126,6 +129,22 @@ pub struct Manifest {
     /// Present if the backup was read from stopped nodes, and may lack acknowledged writes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub salvage: Option<SalvageRecord>,
+    /// What a continuous backup could not copy.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub omitted: Vec<Omission>,
+    /// The public key for which the parts and the roles are encrypted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub encrypted_for: Option<String>,
+}
+
+/// A table that is in the schema of a backup, but whose rows are not.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Omission {
+    /// The table; `None` stands for all hardened tables.
+    pub table: Option<TableId>,
+    /// The cause.
+    pub why: String,
 }
 
 /// What a salvaged backup remembers of its cluster.
@@ -167,10 +186,22 @@ impl Manifest {
 
     /// The stored form.
     pub fn encode(&self) -> Vec<u8> {
-        seal(if self.salvage.is_some() { SALVAGE_FORMAT } else { FORMAT }, self, None)
+        let format = if !self.omitted.is_empty() || self.encrypted_for.is_some() {
+            LATEST_FORMAT
+        } else if self.salvage.is_some() {
+            SALVAGE_FORMAT
+        } else {
+            FORMAT
+        };
+        seal(format, self, None)
     }
 
-    /// The stored form of a record that contains a manifest, as the command `writer` stores it.
+    /// Why the backup lacks this [`Omission::table`], if it does.
+    pub fn omission(&self, table: Option<TableId>) -> Option<&str> {
+        self.omitted.iter().find(|omission| omission.table == table).map(|omission| &*omission.why)
+    }
+
+    /// The stored form of another record of a backup, as the command `writer` stores it.
     pub fn seal(contents: &impl Serialize, writer: BackupId) -> Vec<u8> {
         seal(FORMAT, contents, Some(writer))
     }
@@ -181,7 +212,7 @@ impl Manifest {
             format!("the file is damaged at line {}, or is not from an accordd backup", error.line())
         };
         let Sealed { format, .. } = serde_json::from_slice::<Sealed<serde::de::IgnoredAny>>(bytes).map_err(damaged)?;
-        if !(FORMAT..=SALVAGE_FORMAT).contains(&format) {
+        if !(FORMAT..=LATEST_FORMAT).contains(&format) {
             return Err(format!("the file has format {format}; use the accordd that wrote it, or a later one"));
         }
         let Sealed { sha256, contents, .. } = serde_json::from_slice::<Sealed<T>>(bytes).map_err(damaged)?;
@@ -224,6 +255,8 @@ mod tests {
             roles: Bytes::copy_of(b"roles"),
             policy: Bytes::default(),
             salvage: None,
+            omitted: Vec::new(),
+            encrypted_for: None,
         }
     }
 
@@ -231,8 +264,8 @@ mod tests {
     fn format_1_is_pinned() {
         assert_eq!(String::from_utf8_lossy(&sample().encode()), String::from_utf8_lossy(PINNED));
         assert_eq!(Manifest::open(PINNED), Ok(sample()));
-        let later = String::from_utf8_lossy(PINNED).replace("\"format\": 1", "\"format\": 3");
-        assert!(Manifest::open::<Manifest>(later.as_bytes()).unwrap_err().contains("format 3"));
+        let later = String::from_utf8_lossy(PINNED).replace("\"format\": 1", "\"format\": 4");
+        assert!(Manifest::open::<Manifest>(later.as_bytes()).unwrap_err().contains("format 4"));
     }
 
     #[test]
@@ -242,6 +275,16 @@ mod tests {
         let text = String::from_utf8_lossy(&manifest.encode()).replace([' ', '\n'], "");
         assert!(text.starts_with(r#"{"format":2,"#), "{text}");
         assert!(text.ends_with(r#""policy":"","salvage":{"losses":["aloss"],"metadata":"bWV0YWRhdGE="}}}"#), "{text}");
+        assert_eq!(Manifest::open(&manifest.encode()), Ok(manifest));
+    }
+
+    #[test]
+    fn format_3_is_pinned() {
+        let omitted = vec![Omission { table: Some(TableId(64)), why: "down".to_owned() }];
+        let manifest = Manifest { omitted, encrypted_for: Some("key".to_owned()), ..sample() };
+        let text = String::from_utf8_lossy(&manifest.encode()).replace([' ', '\n'], "");
+        assert!(text.starts_with(r#"{"format":3,"#), "{text}");
+        assert!(text.ends_with(r#""omitted":[{"table":64,"why":"down"}],"encrypted_for":"key"}}"#), "{text}");
         assert_eq!(Manifest::open(&manifest.encode()), Ok(manifest));
     }
 

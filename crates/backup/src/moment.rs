@@ -1,10 +1,10 @@
 //! The state that a restore produces: a full backup, the changes after it up to some time, and perhaps only some tables.
 
 use crate::restore::staged_by;
-use crate::{BackupId, Manifest, Segment, Stage};
+use crate::{BackupId, Files, Manifest, Segment, SegmentId, Stage, Subject};
 use cluster::Register;
-use cql_txn::{CqlSemantics, REQUESTS_TABLE, Schema, SchemaLog};
-use protocol::{ChangeKey, ChangeKind, Entry, Hlc, Key, RowFormat, TableId};
+use cql_txn::{CqlSemantics, REQUESTS_TABLE, Schema};
+use protocol::{Bytes, ChangeKey, Entry, Hlc, Key, RowFormat, TableId};
 use std::collections::BTreeSet;
 
 /// A keyspace and a table.
@@ -18,100 +18,116 @@ pub fn bypasses_feed(schema: &Schema) -> impl Iterator<Item = TableId> {
     schema.tables().filter(is_bypassed).map(|(_, table)| table.id)
 }
 
+/// The tables that a restore is asked for. The default is all.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Choice {
+    /// Single tables.
+    pub tables: Vec<TableName>,
+    /// Keyspaces with all their transactional and quorum tables.
+    pub keyspaces: Vec<String>,
+}
+
+impl Choice {
+    fn is_all(&self) -> bool {
+        self.tables.is_empty() && self.keyspaces.is_empty()
+    }
+
+    /// Whether `subject` is asked for.
+    pub fn has(&self, subject: &Subject) -> bool {
+        match subject {
+            Subject::Table(name) => self.is_all() || self.keyspaces.contains(&name.0) || self.tables.contains(name),
+            Subject::Hardened => self.is_all(),
+        }
+    }
+
+    /// Identifies the state that `full` gives at `moment`. An interrupted restore continues only with the same state.
+    pub fn state_id(&self, full: &Manifest, moment: Hlc) -> BackupId {
+        if self.is_all() && moment.0 == full.point_us {
+            return full.id;
+        }
+        let mut state = cluster::encode(&[], &(full.id, moment.0, &self.tables));
+        if !self.keyspaces.is_empty() {
+            state = cluster::encode(&state, &self.keyspaces);
+        }
+        BackupId(protocol::murmur3(&state).cast_unsigned())
+    }
+
+    /// Fails if `schema` lacks something that is asked for by name.
+    fn check(&self, schema: &Schema) -> Result<(), String> {
+        let has_keyspace = |name: &str| schema.keyspaces.contains_key(name) && staged_by(name).is_none();
+        for (keyspace, table) in &self.tables {
+            if !has_keyspace(keyspace) || schema.table(keyspace, table).is_none() {
+                let name = format!("{}.{}", keyspace.escape_debug(), table.escape_debug());
+                return Err(format!("the backup has no transactional or quorum table {name} at that time"));
+            }
+        }
+        match self.keyspaces.iter().find(|name| !has_keyspace(name)) {
+            Some(name) => Err(format!("the backup has no keyspace {} at that time", name.escape_debug())),
+            None => Ok(()),
+        }
+    }
+}
+
 /// The schema and the roles at a time, and which entries belong to it.
 #[derive(Debug)]
 pub struct Moment {
-    manifest: Manifest,
-    schema: Schema,
-    /// The execution times of the changes that the full backup lacks.
-    times: std::ops::Range<Hlc>,
-    /// The tables that have got rows which the segments lack.
-    bypassed: BTreeSet<TableId>,
+    /// That of this state. Its sections are those of the full backup.
+    pub manifest: Manifest,
+    /// For each replication group, the time below which its changes have been returned.
+    loaded: Vec<Hlc>,
     /// The stage, table and group of the entries to restore.
     kept: BTreeSet<(Stage, TableId, u8)>,
 }
 
 impl Moment {
-    /// Starts from a full backup. `until` (exclusive) is not before its point.
-    pub fn new(full: &Manifest, until: Hlc) -> Result<Self, String> {
-        let schema = Schema::decode(&full.schema).map_err(|error| error.to_string())?;
-        let bypassed = if until.0 > full.point_us { bypasses_feed(&schema).collect() } else { BTreeSet::new() };
-        Ok(Self { manifest: full.clone(), schema, times: Hlc(full.point_us)..until, bypassed, kept: BTreeSet::new() })
+    /// The chosen tables, except for those that are `left_out`. The [`crate::Route`] of that full backup must offer them.
+    pub fn new(files: &Files, full: usize, moment: Hlc, choice: &Choice, left_out: &[Subject]) -> Result<Self, String> {
+        let full = &files.fulls[full];
+        let mut schema = full.schema.clone();
+        for ((_, version), write) in files.schema_changes.range((full.point(), 0)..(moment, 0)) {
+            if *version > schema.version {
+                let next = Schema::newest(Some(&schema), write).map_err(|error| error.to_string())?;
+                schema = next.ok_or("a version of the schema is missing")?;
+            }
+        }
+        choice.check(&schema)?;
+        let is_kept = |subject: Subject| choice.has(&subject) && !left_out.contains(&subject);
+        for name in Vec::from_iter(schema.keyspaces.keys().cloned()) {
+            let tables = &mut schema.keyspaces[&name].tables;
+            let all = std::mem::take(tables).into_iter();
+            *tables = all.filter(|(table, _)| is_kept(Subject::Table((name.clone(), table.clone())))).collect();
+            let is_wanted = !tables.is_empty() || choice.is_all() || choice.keyspaces.contains(&name);
+            if !is_wanted || staged_by(&name).is_some() {
+                schema.keyspaces.remove(&name);
+            }
+        }
+        let mut kept = BTreeSet::new();
+        for (keyspace, table) in schema.tables() {
+            for stage in Stage::ALL.into_iter().filter(|stage| stage.has(table)) {
+                kept.insert((stage, table.id, keyspace.group_of(table)));
+            }
+            if Stage::Transactional.has(table) {
+                kept.insert((Stage::Transactional, REQUESTS_TABLE, keyspace.group_of(table)));
+            }
+        }
+        let mut manifest = full.manifest.clone();
+        manifest.id = choice.state_id(&full.manifest, moment);
+        manifest.schema = schema.encode().into();
+        manifest.point_us = moment.0;
+        if !is_kept(Subject::Hardened) {
+            manifest.policy = Bytes::default();
+        }
+        Ok(Self { manifest, loaded: vec![full.point(); usize::from(u8::MAX) + 1], kept })
     }
 
-    /// Takes the schema and the roles from the next segment.
-    pub fn follow(&mut self, segment: &Segment) -> Result<(), String> {
-        if segment.cluster_id != self.manifest.cluster_id {
-            return Err("it is of another cluster than the full backup".to_owned());
-        }
-        for (key, write) in &segment.changes {
-            let is_due = |key: &ChangeKey<'_>| key.kind != ChangeKind::Rows && self.times.contains(&key.at.hlc());
-            // Segments may overlap.
-            if !ChangeKey::decode(key).as_ref().is_some_and(is_due)
-                || SchemaLog::version_of(write) <= Some(self.schema.version)
-            {
-                continue;
-            }
-            let next = Schema::newest(Some(&self.schema), write).map_err(|error| error.to_string())?;
-            self.schema = next
-                .filter(|next| next.version == self.schema.version + 1)
-                .ok_or("a version of the schema is missing")?;
-            self.bypassed.extend(bypasses_feed(&self.schema));
-        }
-        for (_, roles) in segment.roles.iter().filter(|(seen_at, _)| *seen_at < self.times.end) {
-            if Register::version_of(roles) > Register::version_of(&self.manifest.roles) {
+    /// Takes the roles from a segment.
+    pub fn follow_roles(&mut self, segment: &Segment) {
+        for (seen_at, roles) in &segment.roles {
+            let is_newer = Register::version_of(roles) > Register::version_of(&self.manifest.roles);
+            if is_newer && seen_at.0 < self.manifest.point_us {
                 self.manifest.roles = roles.clone();
             }
         }
-        Ok(())
-    }
-
-    /// Ends the following, and keeps only `tables`, or all if there are none. Returns a manifest of that state, whose
-    /// sections are those of the full backup.
-    pub fn choose(&mut self, tables: &[TableName]) -> Result<Manifest, String> {
-        let name = |keyspace: &str, table: &str| format!("{keyspace}.{table}").escape_debug().to_string();
-        if let Some((keyspace, table)) = tables.iter().find(|(of, table)| self.schema.table(of, table).is_none()) {
-            return Err(format!(
-                "the backup has no transactional or quorum table {} at that time",
-                name(keyspace, table)
-            ));
-        }
-        for keyspace in Vec::from_iter(self.schema.keyspaces.keys().cloned()) {
-            let chosen = Vec::from_iter(tables.iter().filter(|(of, _)| *of == keyspace).map(|(_, table)| table));
-            if staged_by(&keyspace).is_some() || (!tables.is_empty() && chosen.is_empty()) {
-                self.schema.keyspaces.remove(&keyspace);
-            } else if !tables.is_empty() {
-                let all = &mut self.schema.keyspaces[&keyspace].tables;
-                *all = std::mem::take(all).into_iter().filter(|(name, _)| chosen.contains(&name)).collect();
-            }
-        }
-        for (keyspace, table) in self.schema.tables() {
-            if self.bypassed.contains(&table.id) {
-                return Err(format!(
-                    "table {} has changed its mode or was restored after the last full backup before that time, so the \
-                     changes lack its rows; choose another time, or other tables with --table",
-                    name(&keyspace.name, &table.name)
-                ));
-            }
-            for stage in Stage::ALL.into_iter().filter(|stage| stage.has(table)) {
-                self.kept.insert((stage, table.id, keyspace.group_of(table)));
-            }
-            if Stage::Transactional.has(table) {
-                self.kept.insert((Stage::Transactional, REQUESTS_TABLE, keyspace.group_of(table)));
-            }
-        }
-        let mut manifest = self.manifest.clone();
-        manifest.schema = self.schema.encode().into();
-        manifest.point_us = self.times.end.0;
-        if !tables.is_empty() {
-            manifest.policy = protocol::Bytes::default();
-        }
-        // An interrupted restore continues only with the same state.
-        if !tables.is_empty() || !self.times.is_empty() {
-            let state = cluster::encode(&[], &(manifest.id, manifest.point_us, tables));
-            manifest.id = BackupId(protocol::murmur3(&state).cast_unsigned());
-        }
-        Ok(manifest)
     }
 
     /// Removes the entries of a part that are not restored.
@@ -121,17 +137,24 @@ impl Moment {
     }
 
     /// The entries that the changes of a segment merge into the transactional tables. Load them after the full backup and
-    /// in order, because a node may purge a tombstone as soon as it has it.
-    pub fn entries(&self, segment: &Segment) -> Result<Vec<(Key, Entry)>, String> {
+    /// in order, because a node may purge a tombstone as soon as it has it. For the same reason, a change that
+    /// two segments have is returned only once.
+    pub fn entries(&mut self, id: &SegmentId, segment: &Segment) -> Result<Vec<(Key, Entry)>, String> {
         let mut entries = Vec::new();
         for (key, write) in &segment.changes {
             let key = ChangeKey::decode(key).ok_or("a change is malformed")?;
-            if self.times.contains(&key.at.hlc())
+            let times = self.loaded[usize::from(key.routing.group)]..Hlc(self.manifest.point_us);
+            if times.contains(&key.at.hlc())
+                && id.groups.contains(key.routing.group)
                 && self.kept.contains(&(Stage::Transactional, key.table, key.routing.group))
             {
                 let written = CqlSemantics.entries(key.table, key.at, write).map_err(|error| error.to_string())?;
                 entries.extend(written.into_iter().map(|entry| (key.written(), entry)));
             }
+        }
+        for group in (0..=u8::MAX).filter(|group| id.groups.contains(*group)) {
+            let loaded = &mut self.loaded[usize::from(group)];
+            *loaded = id.span.until.max(*loaded);
         }
         Ok(entries)
     }

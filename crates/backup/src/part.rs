@@ -10,7 +10,7 @@ use protocol::{Entry, Key, invariant, paranoid};
 use sha2::{Digest, Sha256};
 
 const MAGIC: &[u8] = b"accordB\n";
-const VERSION: u8 = 1;
+pub(crate) const VERSION: u8 = 1;
 
 /// The most bytes of a part, and of its body.
 pub const BYTES_MAX: usize = 512 << 20;
@@ -37,7 +37,8 @@ impl PartId {
         format!("{}/{:08}.part", self.stage.name(), self.number)
     }
 
-    fn label(self) -> Vec<u8> {
+    /// What binds the contents to this part.
+    pub fn label(self) -> Vec<u8> {
         [&self.backup.0.to_be_bytes()[..], &[self.stage as u8], &self.number.to_be_bytes()].concat()
     }
 
@@ -47,33 +48,37 @@ impl PartId {
             entries.is_sorted_by_key(|(key, (name, _))| (key.table, key, name)),
             "a part has its entries in the order of the row store"
         );
-        seal(&self.label(), &entries)
+        seal(VERSION, &self.label(), &entries)
     }
 
     /// Checks and reads the stored form.
     pub fn decode(self, bytes: &[u8]) -> Result<Vec<(Key, Entry)>, &'static str> {
-        open(&self.label(), bytes)
+        open(VERSION, &self.label(), bytes)
     }
 }
 
 /// Compresses `contents` and adds a checksum. `label` says which file this is.
-pub(crate) fn seal(label: &[u8], contents: &impl serde::Serialize) -> Result<Vec<u8>, String> {
+pub(crate) fn seal(version: u8, label: &[u8], contents: &impl serde::Serialize) -> Result<Vec<u8>, String> {
     let body = cluster::encode(&[], contents);
     if body.len() > BYTES_MAX / 2 {
         return Err(format!("a row is larger than {} MiB", (BYTES_MAX / 2) >> 20));
     }
     let size = (body.len() as u32).to_be_bytes();
-    let mut bytes = [MAGIC, &[VERSION], label, &size, &lz4_flex::block::compress(&body)].concat();
+    let mut bytes = [MAGIC, &[version], label, &size, &lz4_flex::block::compress(&body)].concat();
     bytes.extend_from_slice(&Sha256::digest(&bytes));
     invariant!(bytes.len() <= BYTES_MAX, "a restore accepts every part that a backup writes");
     Ok(bytes)
 }
 
+pub(crate) fn version_of(bytes: &[u8]) -> Option<u8> {
+    bytes.strip_prefix(MAGIC)?.first().copied()
+}
+
 /// The inverse of [`seal`].
-pub(crate) fn open<T: serde::de::DeserializeOwned>(label: &[u8], bytes: &[u8]) -> Result<T, &'static str> {
+pub(crate) fn open<T: serde::de::DeserializeOwned>(version: u8, label: &[u8], bytes: &[u8]) -> Result<T, &'static str> {
     let intact = bytes.split_last_chunk::<32>().filter(|(signed, sum)| Sha256::digest(signed)[..] == sum[..]);
     let (signed, _) = intact.ok_or("the file is damaged: its checksum is wrong")?;
-    let rest = signed.strip_prefix(MAGIC).and_then(|rest| rest.strip_prefix(&[VERSION]));
+    let rest = signed.strip_prefix(MAGIC).and_then(|rest| rest.strip_prefix(&[version]));
     let rest = rest.ok_or("the file has an unknown format; use the accordd that wrote it, or a later one")?;
     let rest = rest.strip_prefix(label).ok_or("the file is another part, or of another backup")?;
     let decode = || {

@@ -139,6 +139,8 @@ fn whole(backup: &Schema) -> Restore {
         roles: Bytes::default(),
         policy: Bytes::default(),
         salvage: None,
+        omitted: Vec::new(),
+        encrypted_for: None,
     };
     Restore::new(&manifest, &one_node(), None).unwrap()
 }

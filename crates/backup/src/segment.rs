@@ -1,42 +1,90 @@
-//! A file of a continuous backup: all changes of an interval of execution times.
+//! A file of a continuous backup: all changes of an interval of execution times, for all replication groups or for some.
 //!
-//! It is sealed like a [part](crate::part), under the label `changes | from u64 | until u64`.
+//! It is sealed like a [part](crate::part), under the label `changes | from u64 | until u64 | suffix of the name`.
 
-use crate::part;
-use protocol::{Bytes, ChangeKey, Hlc};
+use crate::{Groups, Span, part};
+use protocol::{Bytes, ChangeKey, ChangeKind, Hlc};
 use serde::{Deserialize, Serialize};
 
-/// The execution times from `from` to before `until`.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct Span {
-    /// Inclusive.
-    pub from: Hlc,
-    /// Exclusive.
-    pub until: Hlc,
+/// Which changes a segment has. One that lacks a group needs cluster version 4.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub struct SegmentId {
+    /// Their execution times.
+    pub span: Span,
+    /// Their groups.
+    pub groups: Groups,
 }
 
-impl Span {
+impl SegmentId {
     /// The folder of the segments.
     pub const FOLDER: &str = "changes";
 
-    /// The name of its segment within a continuous backup.
-    pub fn file(self) -> String {
+    /// The name of its file within a continuous backup.
+    pub fn file(&self) -> String {
         format!("{}/{}", Self::FOLDER, self.name())
     }
 
-    fn name(self) -> String {
-        format!("{:020}-{:020}.part", self.from.0, self.until.0)
+    fn name(&self) -> String {
+        format!("{:020}-{:020}{}.part", self.span.from.0, self.span.until.0, self.suffix())
     }
 
-    /// The span of the file with this name in [`Self::FOLDER`], if it is a segment.
+    /// The omitted groups are a bitmap, because a list of them could exceed the length of a file name.
+    fn suffix(&self) -> String {
+        match &self.groups {
+            Groups::Only(group) => format!("-only-{group}"),
+            Groups::AllBut(omitted) => {
+                let Some(last) = omitted.last() else { return String::new() };
+                let mut bitmap = vec![0u8; usize::from(last / 8) + 1];
+                for group in omitted {
+                    bitmap[usize::from(group / 8)] |= 1 << (group % 8);
+                }
+                format!("-without-{}", hex::encode(bitmap))
+            }
+        }
+    }
+
+    /// The segment with this name in [`Self::FOLDER`], if it is one.
     pub fn of_name(name: &str) -> Option<Self> {
-        let (from, until) = name.strip_suffix(".part")?.split_once('-')?;
-        let span = Self { from: Hlc(from.parse().ok()?), until: Hlc(until.parse().ok()?) };
-        (span.from < span.until && span.name() == name).then_some(span)
+        let mut words = name.strip_suffix(".part")?.split('-');
+        let span = Span { from: Hlc(words.next()?.parse().ok()?), until: Hlc(words.next()?.parse().ok()?) };
+        let groups = match words.next() {
+            None => Groups::ALL,
+            Some("only") => Groups::Only(words.next()?.parse().ok()?),
+            Some(_) => {
+                let bitmap = hex::decode(words.next()?).ok()?;
+                let is_set =
+                    |group: &u8| bitmap.get(usize::from(group / 8)).is_some_and(|byte| byte & (1 << (group % 8)) != 0);
+                Groups::AllBut((0..=u8::MAX).filter(is_set).collect())
+            }
+        };
+        let id = Self { span, groups };
+        (span.from < span.until && id.name() == name).then_some(id)
     }
 
-    fn label(self) -> Vec<u8> {
-        [Self::FOLDER.as_bytes(), &self.from.0.to_be_bytes(), &self.until.0.to_be_bytes()].concat()
+    /// What binds the contents to this segment.
+    pub fn label(&self) -> Vec<u8> {
+        let Span { from, until } = self.span;
+        [Self::FOLDER.as_bytes(), &from.0.to_be_bytes(), &until.0.to_be_bytes(), self.suffix().as_bytes()].concat()
+    }
+
+    /// Whether it has the changes to the schema and the roles.
+    pub fn has_schema(&self) -> bool {
+        matches!(self.groups, Groups::AllBut(_))
+    }
+
+    /// Joins neighbours with the same groups. The result is sorted and covers the same changes, but names no files.
+    pub fn joined(mut segments: Vec<Self>) -> Vec<Self> {
+        segments.sort_unstable();
+        let mut joined = Vec::<Self>::new();
+        for next in segments {
+            match joined.iter_mut().rfind(|last| last.groups == next.groups) {
+                Some(last) if next.span.from <= last.span.until => {
+                    last.span.until = last.span.until.max(next.span.until)
+                }
+                _ => joined.push(next),
+            }
+        }
+        joined
     }
 }
 
@@ -53,53 +101,80 @@ pub struct Segment {
 
 impl Segment {
     /// The stored form.
-    pub fn encode(&self, span: Span) -> Result<Vec<u8>, String> {
-        part::seal(&span.label(), self)
+    pub fn encode(&self, id: &SegmentId) -> Result<Vec<u8>, String> {
+        part::seal(part::VERSION, &id.label(), self)
     }
 
     /// Checks and reads the stored form.
-    pub fn decode(span: Span, bytes: &[u8]) -> Result<Self, &'static str> {
-        let segment: Self = part::open(&span.label(), bytes)?;
-        let is_within = |(key, _): &(Bytes, Bytes)| {
-            ChangeKey::decode(key).is_some_and(|key| (span.from..span.until).contains(&key.at.hlc()))
-        };
+    pub fn decode(id: &SegmentId, bytes: &[u8]) -> Result<Self, &'static str> {
+        let segment: Self = part::open(part::VERSION, &id.label(), bytes)?;
+        let is_within =
+            |(key, _): &(Bytes, Bytes)| ChangeKey::decode(key).is_some_and(|key| id.span.contains(key.at.hlc()));
         if segment.changes.iter().all(is_within) { Ok(segment) } else { Err("the file is malformed") }
     }
 
-    /// Moves the changes below `until` and all roles into a new segment.
+    /// The segment without its rows and roles, which is enough to say what a backup can restore.
+    #[must_use]
+    pub fn outline(&self) -> Self {
+        let is_of_schema =
+            |(key, _): &&(Bytes, Bytes)| ChangeKey::decode(key).is_some_and(|key| key.kind != ChangeKind::Rows);
+        let changes = self.changes.iter().filter(is_of_schema).cloned().collect();
+        Self { cluster_id: self.cluster_id.clone(), roles: Vec::new(), changes }
+    }
+
+    /// Moves the changes and the roles below `until` into a new segment. Later roles stay, because a restore that starts
+    /// from a full backup in between would not read them here.
     #[must_use]
     pub fn take_below(&mut self, until: Hlc) -> Self {
         let is_below = |(key, _): &(Bytes, Bytes)| ChangeKey::decode(key).is_none_or(|key| key.at.hlc() < until);
         let later = self.changes.split_off(self.changes.partition_point(is_below));
         let changes = std::mem::replace(&mut self.changes, later);
-        Self { cluster_id: self.cluster_id.clone(), roles: std::mem::take(&mut self.roles), changes }
+        let roles = self.roles.extract_if(.., |(seen_at, _)| *seen_at < until).collect();
+        Self { cluster_id: self.cluster_id.clone(), roles, changes }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use protocol::{ChangeKind, Key, TableId, Token, first_time_at};
+    use protocol::{Key, TableId, Token, first_time_at};
 
     #[test]
     fn a_segment_is_pinned_and_opens_only_under_its_own_name() {
         let span = Span { from: Hlc(5), until: Hlc(7) };
-        assert_eq!(span.file(), "changes/00000000000000000005-00000000000000000007.part");
-        assert_eq!(Span::of_name(&span.name()), Some(span));
-        assert_eq!([Span::of_name("5-7.part"), Span::of_name(&(span.name() + "#1"))], [None, None]);
+        let id = SegmentId { span, groups: Groups::ALL };
+        assert_eq!(id.file(), "changes/00000000000000000005-00000000000000000007.part");
+        assert_eq!(SegmentId::of_name(&id.name()), Some(id.clone()));
+        assert_eq!([SegmentId::of_name("5-7.part"), SegmentId::of_name(&(id.name() + "#1"))], [None, None]);
         let key = Key::with_token(3, Token(1), TableId(64), b"k");
         let change =
             |at| (ChangeKey::new(ChangeKind::Rows, first_time_at(Hlc(at)), &key).encode(), Bytes::copy_of(b"w"));
-        let roles = vec![(Hlc(8), Bytes::copy_of(b"r"))];
+        let roles = vec![(Hlc(6), Bytes::copy_of(b"r")), (Hlc(8), Bytes::copy_of(b"s"))];
         let mut open = Segment { cluster_id: "c".to_owned(), roles, changes: vec![change(6), change(7)] };
-        assert!(Segment::decode(span, &open.encode(span).unwrap()).is_err());
+        assert!(Segment::decode(&id, &open.encode(&id).unwrap()).is_err());
         let segment = open.take_below(span.until);
         assert_eq!((&segment.changes, &open.changes), (&vec![change(6)], &vec![change(7)]));
-        let body = [&b"\x93\xa1c\x91\x92\x08\xc4\x01r\x91\x92\xc4\x1e"[..], &change(6).0, b"\xc4\x01w"].concat();
+        assert_eq!(open.roles.len(), 1);
+        let body = [&b"\x93\xa1c\x91\x92\x06\xc4\x01r\x91\x92\xc4\x1e"[..], &change(6).0, b"\xc4\x01w"].concat();
         assert_eq!(cluster::encode(&[], &segment), body);
-        let bytes = segment.encode(span).unwrap();
+        let bytes = segment.encode(&id).unwrap();
         assert!(bytes.starts_with(b"accordB\n\x01changes\0\0\0\0\0\0\0\x05\0\0\0\0\0\0\0\x07"));
-        assert_eq!(Segment::decode(span, &bytes), Ok(segment));
-        assert!(Segment::decode(Span { until: Hlc(8), ..span }, &bytes).is_err());
+        assert_eq!(Segment::decode(&id, &bytes), Ok(segment));
+        assert!(Segment::decode(&SegmentId { span: Span { until: Hlc(8), ..span }, ..id }, &bytes).is_err());
+    }
+
+    #[test]
+    fn the_groups_are_a_part_of_the_name_and_of_the_label() {
+        let span = Span { from: Hlc(5), until: Hlc(7) };
+        let all = SegmentId { span, groups: Groups::ALL };
+        for (groups, end) in
+            [(Groups::Only(11), "7-only-11.part"), (Groups::AllBut([1, 11].into()), "7-without-0208.part")]
+        {
+            let id = SegmentId { span, groups };
+            assert!(id.name().ends_with(end));
+            assert_eq!(SegmentId::of_name(&id.name()), Some(id.clone()));
+            assert!(Segment::decode(&all, &Segment::default().encode(&id).unwrap()).is_err());
+            assert!(Segment::decode(&id, &Segment::default().encode(&all).unwrap()).is_err());
+        }
     }
 }

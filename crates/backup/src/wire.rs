@@ -18,6 +18,12 @@ pub const PAUSE_MAX: Micros = Micros::from_secs(2);
 /// Why a [`Request::Install`] has had no effect, if another may succeed.
 pub const SCHEMA_CHANGED: &str = "the schema has changed meanwhile";
 
+/// The [`Reply::Gap`] that follows the last change before `accordd backup stop`.
+pub const CAPTURE_STOPPED: &str = "the capture was stopped";
+
+/// Why a node refuses every request of this connection.
+pub const NOT_SUPERUSER: &str = "only a superuser may take or restore a backup";
+
 /// A request to one node.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Request {

@@ -1,163 +1,95 @@
-//! `accordd backup`: takes, verifies, restores and salvages backups. The `backup` crate has the rules and the formats.
+//! `accordd backup`: the options, and the effects of `backup_commands` on a real machine.
 
-mod archive;
-mod continuous;
-mod copy;
-mod create;
-mod graft;
-mod location;
+mod args;
+mod keys;
 mod losses;
-mod nodes;
-mod parts;
-mod point;
-mod restore;
+mod network;
+mod process;
 mod salvage;
-mod source;
-mod trust;
-mod verify;
+mod store;
+mod until;
 
-use backup::storage::{Options, Storage};
-use client_args::SecurityArgs;
-use node::Error;
-use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant, UNIX_EPOCH};
+pub use args::Args;
 
-/// Interval between progress lines.
-const REPORT_PERIOD: Duration = Duration::from_secs(2);
-
-/// Ends the error of a command that lacks a majority.
-const SALVAGE_ADVICE: &str = "if a majority is lost for good, see `accordd backup salvage --help`";
-
-/// Options of `backup`.
-#[derive(Debug, clap::Args)]
-pub struct Args {
-    #[command(subcommand)]
-    action: Action,
-}
-
-/// The sub-commands of `backup`.
-#[derive(Debug, clap::Subcommand)]
-pub(crate) enum Action {
-    /// Copy all tables, the schema and the roles of a running cluster. Run it again to continue after an interruption.
-    Create(create::Args),
-    /// Keep storing the changes of all transactional tables, with a full backup at intervals, until it is interrupted.
-    Continuous(continuous::Args),
-    /// End the capture of all tables that `continuous` has begun.
-    Stop(Target),
-    /// Show what a continuous backup holds, and which times it can restore.
-    List(archive::ListArgs),
-    /// Delete the parts of a continuous backup that only older times need.
-    Prune(archive::PruneArgs),
-    /// Read a whole backup and check it, without a cluster.
-    Verify(Location),
-    /// Verify a backup and load it into a new, running cluster, or one table into any. Run it again to continue after an interruption.
-    Restore(restore::Args),
-    /// After a majority is lost for good: take a backup from the data directories of the stopped nodes that remain.
-    ///
-    /// It first says what may be lost, and asks for confirmation. It changes nothing in the directories. Restore the
-    /// backup into a new cluster with a new id, which the lost nodes can never join.
-    Salvage(salvage::Args),
-}
-
-/// Where a backup is.
-#[derive(Debug, clap::Args)]
-pub(crate) struct Location {
-    /// A directory, or s3://BUCKET/PREFIX with the variables AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and
-    /// AWS_ENDPOINT_URL.
-    pub location: String,
-    /// Without keys in the environment, get credentials for S3 from the cloud's instance or container metadata service.
-    #[arg(long)]
-    pub instance_credentials: bool,
-}
-
-/// How to reach the cluster.
-#[derive(Debug, clap::Args)]
-pub(crate) struct Target {
-    /// A configuration file of the cluster. Hardened tables need it.
-    #[arg(long, value_name = "FILE", required_unless_present = "contacts")]
-    pub config: Option<PathBuf>,
-    /// The client address of a member to ask, instead of the nodes in the file. Repeat for several.
-    #[arg(long = "contact", value_name = "HOST[:PORT]", value_parser = client_args::parse_contact)]
-    pub contacts: Vec<String>,
-    /// Leave out the hardened tables.
-    #[arg(long)]
-    pub skip_hardened: bool,
-    #[command(flatten)]
-    pub security: SecurityArgs,
-}
+use args::{Action, ContinuousArgs, CreateArgs, LocationArgs, ReadArgs, RestoreArgs};
+use backup::Cipher;
+use backup_commands::effects::Administrator;
+use backup_commands::{Env, Error, Location, capture, create, list, prune, restore, verify};
+use keys::Keys;
+use network::KeyHolder;
+use std::rc::Rc;
+use store::Storage;
 
 /// Runs a sub-command.
 ///
 /// # Errors
-/// [`Error::Config`] for an invalid option or location, [`Error::Failed`] for a damaged backup or too few nodes.
-pub async fn run(args: &Args) -> Result<(), Error> {
-    match &args.action {
-        Action::Create(args) => create::run(args).await,
-        Action::Continuous(args) => continuous::run(args).await,
-        Action::Stop(target) => continuous::stop(target).await,
-        Action::List(args) => archive::list(args).await,
-        Action::Prune(args) => archive::prune(args).await,
-        Action::Verify(location) => match archive::Archive::find(location).await? {
-            Some(archive) => archive.verify(location).await,
-            None => verify::run(&location.open(false)?).await,
-        },
-        Action::Restore(args) => restore::run(args).await,
-        Action::Salvage(args) => salvage::run(args).await,
+/// [`node::Error::Config`] for an invalid option or location, [`node::Error::Failed`] for a damaged backup or too few nodes.
+pub async fn run(args: &Args) -> Result<(), node::Error> {
+    dispatch(&process::env(), &args.action).await.map_err(|error| match error {
+        Error::Config(why) => node::Error::Config(why),
+        error => node::Error::Failed(error.to_string()),
+    })
+}
+
+fn from_node(error: node::Error) -> Error {
+    match error {
+        node::Error::Config(why) => Error::Config(why),
+        node::Error::Failed(why) => Error::Failed(why),
     }
 }
 
-impl Location {
-    fn join(&self, folder: &str) -> Self {
-        Self { location: format!("{}/{folder}", self.location.trim_end_matches('/')), ..*self }
-    }
-
-    fn is_missing_directory(&self) -> bool {
-        !self.location.contains("://") && !Path::new(&self.location).exists()
-    }
-
-    fn open(&self, creates: bool) -> Result<Storage, Error> {
-        Storage::open(&self.location, Options { creates, instance_credentials: self.instance_credentials })
-            .map_err(Error::Config)
-    }
-}
-
-/// Prints progress to standard error, at most once per period.
-struct Reporter(Instant);
-
-impl Reporter {
-    fn new() -> Self {
-        Self(Instant::now())
-    }
-
-    fn report(&mut self, line: impl FnOnce() -> String) {
-        if self.0.elapsed() >= REPORT_PERIOD {
-            self.0 = Instant::now();
-            eprintln!("{}", line());
+async fn dispatch(env: &Env, action: &Action) -> Result<(), Error> {
+    match action {
+        Action::Create(args) => create::run(&args.open(env)?, &args.target.resolve(env)?, args.pace).await.map(drop),
+        Action::Continuous(ContinuousArgs { period, full_period, create }) => {
+            let options = capture::Options { period: *period, full_period: *full_period, pace: create.pace };
+            capture::run(&create.open(env)?, &create.target.resolve(env)?, options, process::interrupt()?)
+                .await
+                .map(drop)
         }
+        Action::Stop(target) => capture::stop(&target.resolve(env)?).await,
+        Action::List(args) => {
+            let options = list::Options { json: args.json, quick: args.quick };
+            list::run(&args.location.open(env, false, None)?, options).await.map(drop)
+        }
+        Action::Prune(args) => {
+            let options = prune::Options { keep: args.keep, dry_run: args.dry_run };
+            prune::run(&args.location.open(env, false, None)?, options).await
+        }
+        Action::Verify(args) => verify::run(&args.open(env)?).await,
+        Action::Restore(args) => run_restore(env, args).await,
+        Action::Salvage(args) => salvage::run(env, args).await,
+        Action::Keygen { file } => keys::generate(file),
     }
 }
 
-fn counted(count: u64, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+async fn run_restore(env: &Env, args: &RestoreArgs) -> Result<(), Error> {
+    let options = args.options()?;
+    let config = args.target.config()?;
+    let administrator = config.as_ref().map(|config| {
+        let secret_file = args.admin_secret.clone();
+        Box::new(KeyHolder { config, secret_file, security: &args.target.security, prepared: None })
+            as Box<dyn Administrator>
+    });
+    restore::run(&args.read.open(env)?, &args.target.resolve(env)?, &options, administrator).await.map(drop)
 }
 
-/// Parts hold deletions and partition headers beside the rows, so the number of entries is no row count.
-fn counted_entries(count: u64) -> String {
-    format!("{count} {}", if count == 1 { "entry" } else { "entries" })
+impl LocationArgs {
+    fn open(&self, env: &Env, creates: bool, keys: Option<Keys>) -> Result<Location, Error> {
+        let options = store::Options { creates, instance_credentials: self.instance_credentials };
+        let store = Storage::open(&self.location, options).map_err(Error::Config)?;
+        Ok(Location::new(env.clone(), Rc::new(store), keys.map(|keys| Rc::new(keys) as Rc<dyn Cipher>)))
+    }
 }
 
-fn mebibytes(bytes: u64) -> String {
-    format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20))
+impl CreateArgs {
+    fn open(&self, env: &Env) -> Result<Location, Error> {
+        self.location.open(env, true, self.encrypt_for.as_deref().map(Keys::of_public).transpose()?)
+    }
 }
 
-/// A time in microseconds since 1970, in RFC 3339.
-fn date(micros: u64) -> String {
-    /// The end of the year 9999, the last that the format has.
-    const LAST: u64 = 253_402_300_799_999_999;
-    humantime::format_rfc3339_micros(UNIX_EPOCH + Duration::from_micros(micros.min(LAST))).to_string()
-}
-
-/// Text from a node or a backup, made safe for a terminal.
-fn plain(text: impl ToString) -> String {
-    text.to_string().replace(char::is_control, " ")
+impl ReadArgs {
+    fn open(&self, env: &Env) -> Result<Location, Error> {
+        self.location.open(env, false, self.secret_key.as_deref().map(Keys::read).transpose()?)
+    }
 }

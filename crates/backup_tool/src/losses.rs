@@ -1,9 +1,9 @@
 //! Puts into words what a salvaged backup may lack.
 
 use super::salvage::Remnant;
-use super::{counted, date, plain};
 use backup::Stage;
 use backup::salvage::{Loss, LossKind, Remains};
+use backup_commands::text::{counted, date, plain};
 use cluster::{METADATA_TABLE, State};
 use cql_txn::register::REGISTERS_TABLE;
 use cql_txn::roles::ROLES_TABLE;

@@ -1,18 +1,19 @@
 //! `accordd backup salvage`: takes a backup from the data directories of stopped nodes. [`backup::salvage`] has the rules.
 
-use super::Location;
-use super::create::PROGRESS_FILE;
-use super::location::{Writer, check_unused};
-use super::losses::{self, LOSSES_FILE};
-use super::parts::{Parts, Screen, newest_policy};
-use super::verify::summary;
+use crate::args::LocationArgs;
+use crate::losses::{self, LOSSES_FILE};
+use crate::{from_node, network};
 use backup::salvage::{Salvage, Salvaged};
 use backup::{BackupId, Manifest, Merge, SalvageRecord, Stage};
+use backup_commands::create::PROGRESS_FILE;
+use backup_commands::parts::{Parts, Screen};
+use backup_commands::verify::summary;
+use backup_commands::writer::{Writer, check_unused};
+use backup_commands::{Env, Error, Location};
 use cluster::Cluster;
 use cql_txn::roles::ROLES_TABLE;
 use cql_txn::{SCHEMA_TABLE, Schema};
-use node::clock::Clock;
-use node::{Error, StoppedNode};
+use node::StoppedNode;
 use operator::Confirm;
 use operator::say;
 use protocol::message::EntryPosition;
@@ -20,14 +21,14 @@ use protocol::{Bytes, NoHooks, NodeId, NodeSet, Range, Shard, Topology};
 use quorum::hardened::Policy;
 use settings::Config;
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 /// Options of `backup salvage`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]
-    pub location: Location,
+    pub location: LocationArgs,
     /// A configuration file of the cluster that has lost its quorum.
     #[arg(long, value_name = "FILE")]
     pub config: PathBuf,
@@ -43,6 +44,7 @@ pub(crate) struct Args {
 
 /// All that remains of a cluster.
 pub(super) struct Remnant {
+    env: Env,
     pub(super) nodes: BTreeMap<NodeId, StoppedNode>,
     /// The newest of each.
     pub(super) cluster: Cluster,
@@ -52,32 +54,34 @@ pub(super) struct Remnant {
     pub(super) salvaged: Salvaged,
 }
 
-pub(super) async fn run(args: &Args) -> Result<(), Error> {
-    let config = Config::read(&args.config)?;
-    check_location(args).await?;
-    let remnant = Remnant::read(&config, args).await?;
+pub(super) async fn run(env: &Env, args: &Args) -> Result<(), Error> {
+    let config = Config::read(&args.config).map_err(|error| Error::Config(error.to_string()))?;
+    let location = open_location(env, args).await?;
+    let remnant = Remnant::read(env, &config, args).await?;
     let statements = losses::statements(&remnant);
     say(&format!("{}\n{}", statements.join("\n"), losses::preview(&remnant)));
     let caveat = "The backup may lack acknowledged writes, as described above. The data directories stay as they are.";
-    args.confirm.require_answer(caveat, "Write the backup?")?;
+    args.confirm.require_answer(caveat, "Write the backup?").map_err(from_node)?;
 
     let mut manifest = Manifest {
-        id: BackupId(node::entropy::number()?),
+        id: BackupId(node::entropy::number().map_err(from_node)?),
         cluster_id: config.cluster_id().to_string(),
         cluster_name: config.cluster.name.clone(),
-        started_at_us: Clock::start().now().wall.0,
+        started_at_us: env.now().wall.0,
         point_us: remnant.salvaged.latest.0.saturating_add(1),
         sections: BTreeMap::new(),
         schema: remnant.schema.encode().into(),
         roles: remnant.roles.clone(),
         policy: remnant.policy.as_ref().map(|policy| policy.signed().clone()).unwrap_or_default(),
         salvage: Some(SalvageRecord { losses: statements, metadata: remnant.metadata(&config) }),
+        omitted: Vec::new(),
+        encrypted_for: None,
     };
-    let writer = Writer::lock(&args.location).await?;
+    let writer = Writer::lock(&location).await?;
     let copy = async {
         if let Some(progress) = writer.unfinished(&manifest.cluster_id).await? {
             eprintln!("replacing the unfinished backup {}", progress.manifest.id);
-            writer.delete(PROGRESS_FILE).await?;
+            location.delete(PROGRESS_FILE).await?;
         }
         writer.put(LOSSES_FILE, losses::list(&remnant).into_bytes()).await?;
         for stage in Stage::ALL {
@@ -93,7 +97,7 @@ pub(super) async fn run(args: &Args) -> Result<(), Error> {
 }
 
 /// Refuses a location that cannot take the backup, before the directories are read and without creating it.
-async fn check_location(args: &Args) -> Result<(), Error> {
+async fn open_location(env: &Env, args: &Args) -> Result<Location, Error> {
     let name = &args.location.location;
     if !name.contains("://") {
         let path = std::path::absolute(name).map_err(|error| Error::Config(format!("{name}: {error}")))?;
@@ -102,39 +106,39 @@ async fn check_location(args: &Args) -> Result<(), Error> {
         if let Some(dir) = args.data_dirs.iter().find(is_around) {
             return Err(Error::Config(format!("{name} is inside the data directory {}", dir.display())));
         }
-        if existing.is_dir() && !Path::new(name).exists() {
-            return Ok(());
-        }
     }
-    check_unused(&args.location.open(false)?).await
+    let location = args.location.open(env, true, None)?;
+    check_unused(&location).await?;
+    Ok(location)
 }
 
 impl Remnant {
-    async fn read(config: &Config, args: &Args) -> Result<Self, Error> {
+    async fn read(env: &Env, config: &Config, args: &Args) -> Result<Self, Error> {
         let mut nodes = BTreeMap::new();
         for dir in &args.data_dirs {
             eprintln!("reading {}", dir.display());
-            let node = StoppedNode::open(config, dir, !args.skip_hardened)?;
+            let node = StoppedNode::open(config, dir, !args.skip_hardened).map_err(from_node)?;
             if let Some(other) = nodes.insert(node.id, node) {
                 return Err(Error::Config(format!("two data directories are of node {}; pass the newer", other.id.0)));
             }
         }
         let mut salvage = Salvage::new(nodes.iter().map(|(id, node)| (*id, node.survivor.clone())).collect());
         for node in nodes.values() {
-            node.read_journal(&mut salvage)?;
+            node.read_journal(&mut salvage).map_err(from_node)?;
         }
         let mut salvaged = salvage.decide(&node::LANGUAGE, &NoHooks);
         for completion in std::mem::take(&mut salvaged.completions) {
             if let Some(node) = nodes.get_mut(&completion.node) {
-                node.complete(&completion)?;
+                node.complete(&completion).map_err(from_node)?;
             }
         }
         let newest = nodes.values().map(|node| &node.cluster).max_by_key(|cluster| cluster.epoch());
         let cluster = newest.cloned().ok_or_else(|| Error::Config("pass --data-dir".to_owned()))?;
         let signed = Vec::from_iter(nodes.values().filter_map(|node| node.policy.as_deref()));
-        let policy = if signed.is_empty() { None } else { Some(newest_policy(config, signed.into_iter())?) };
+        let policy =
+            if signed.is_empty() { None } else { Some(network::signer(config)?.newest_policy(signed.into_iter())?) };
         let schema = Schema::new(cluster.metadata.group);
-        let mut remnant = Self { nodes, cluster, schema, roles: Bytes::default(), policy, salvaged };
+        let mut remnant = Self { env: env.clone(), nodes, cluster, schema, roles: Bytes::default(), policy, salvaged };
         remnant.read_registers().await?;
         Ok(remnant)
     }
@@ -143,7 +147,7 @@ impl Remnant {
     async fn read_registers(&mut self) -> Result<(), Error> {
         let mut schemas = Vec::from_iter(self.nodes.values().filter_map(|node| node.schema.clone()));
         let mut merge = Merge::new(self.salvaged.sources.assign(), None);
-        let mut screen = Screen::of_registers();
+        let mut screen = Screen::of_registers(&self.env);
         while let Some((at, value)) = self.next(Stage::Transactional, &mut merge, &mut screen).await?
             && at.key.table <= ROLES_TABLE
         {
@@ -175,6 +179,7 @@ impl Remnant {
     /// The schema and the topology of a stage's tables; `None` without hardened tables.
     pub(super) fn tables(&self, stage: Stage) -> Option<(&Schema, &Topology)> {
         match stage {
+            Stage::Batches => None,
             Stage::Hardened => self.policy.as_ref().map(|policy| (&**policy.definitions(), policy.topology())),
             Stage::Transactional | Stage::Quorum => Some((&self.schema, &*self.cluster.topology)),
         }
@@ -205,7 +210,8 @@ impl Remnant {
         let Some((schema, topology)) = self.tables(stage) else { return Ok(()) };
         let mut merge = Merge::new(self.assign(stage, topology), None);
         let mut screen =
-            Screen::new(stage, manifest, self.policy.as_ref().filter(|_| stage == Stage::Hardened)).salvaging();
+            Screen::new(&self.env, stage, manifest, self.policy.as_ref().filter(|_| stage == Stage::Hardened))
+                .salvaging();
         let mut parts = Parts::new(writer, stage, schema);
         while !parts.is_over() {
             parts.add(self.next(stage, &mut merge, &mut screen).await?, manifest).await?;
@@ -230,7 +236,7 @@ impl Remnant {
                 return Ok(None);
             }
             for (node, fetch) in wanted {
-                let page = self.nodes[&node].page(stage, fetch)?;
+                let page = self.nodes[&node].page(stage, fetch).map_err(from_node)?;
                 merge
                     .take(node, page)
                     .map_err(|why| Error::Failed(format!("node {} cannot be used: {why}", node.0)))?;

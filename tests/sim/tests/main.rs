@@ -23,6 +23,7 @@ mod scripted;
 mod serial;
 mod serial_model;
 mod shrink;
+mod signed_pages;
 
 /// The simulator allocates a lot, and the program uses this allocator too.
 #[global_allocator]

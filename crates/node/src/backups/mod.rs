@@ -13,7 +13,7 @@ pub use stopped::StoppedNode;
 
 use crate::topology::Host;
 use backup::serve::without_hindrance;
-use backup::wire::{Description, PREFIX, Reply, Request, page_message};
+use backup::wire::{Description, NOT_SUPERUSER, PREFIX, Reply, Request, page_message};
 use backup::{Groups, Stage};
 use cql_server::Caller;
 use protocol::message::FetchEntries;
@@ -26,7 +26,6 @@ use tokio::task::{spawn_blocking, spawn_local};
 const REQUESTS_MAX: usize = 16;
 
 const STOPPING: &str = "the node is stopping";
-const NOT_SUPERUSER: &str = "only a superuser may take or restore a backup";
 const MALFORMED: &str = "the request is malformed, or from another version of accordd";
 
 /// Serves a request that starts with the prefix's kind, and calls `answer` once.

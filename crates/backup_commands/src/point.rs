@@ -1,63 +1,65 @@
 //! Runs the [`Barrier`] on the nodes, until they have frozen snapshots at a consistent point.
 
-use super::copy::{Plan, Reader};
-use super::nodes::Nodes;
-use super::parts::Screen;
-use super::{SALVAGE_ADVICE, date};
+use crate::Error;
+use crate::copy::{Plan, Reader};
+use crate::nodes::Nodes;
+use crate::omissions::{self, Tolerance, Troubled};
+use crate::parts::Screen;
+use crate::random_id;
+use crate::text::date;
 use backup::wire::{Reply, Request};
 use backup::{BackupId, Barrier, BarrierStep, Coverage, Manifest, Round, Stage};
 use cql_txn::roles::ROLES_TABLE;
 use cql_txn::{SCHEMA_TABLE, Schema};
-use node::Error;
-use node::clock::Clock;
-use protocol::{Bytes, ClusterVersion, Hlc, NoHooks, NodeSet, TableId};
+use protocol::{Bytes, ClusterVersion, Hlc, Micros, NoHooks, NodeSet, TableId};
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
-use tokio::time::sleep;
 
-const PROBE_PAUSE: Duration = Duration::from_millis(50);
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
+const PROBE_PAUSE: Micros = Micros::from_millis(50);
+const RETRY_PAUSE: Micros = Micros::from_secs(1);
 
 /// How long the search for a consistent point may take.
-const POINT_TIMEOUT: Duration = Duration::from_secs(120);
+const POINT_TIMEOUT: Micros = Micros::from_secs(120);
+
+/// Ends the error of a command that lacks a majority.
+const SALVAGE_ADVICE: &str = "if a majority is lost for good, see `accordd backup salvage --help`";
 
 /// A backup that has no parts yet.
-pub(super) struct Point {
-    pub(super) manifest: Manifest,
+pub(crate) struct Point {
+    pub(crate) manifest: Manifest,
     /// The shards of the transactional tables, and the nodes that have a snapshot of them.
-    pub(super) coverage: Coverage,
-    pub(super) frozen: NodeSet,
+    pub(crate) coverage: Coverage,
+    pub(crate) frozen: NodeSet,
 }
 
 /// Tries to find a point until it succeeds, or too few nodes are left.
-pub(super) async fn find(nodes: &mut Nodes) -> Result<Point, Error> {
-    let deadline = Instant::now() + POINT_TIMEOUT;
+pub(crate) async fn find(nodes: &mut Nodes, tolerance: Option<&Tolerance>) -> Result<Point, Error> {
+    let deadline = nodes.env.now().mono + POINT_TIMEOUT;
     let mut reported = String::new();
     loop {
-        let id = BackupId(node::entropy::number()?);
-        let attempt = attempt(nodes, id, deadline).await;
+        let id = random_id(&nodes.env)?;
+        let attempt = attempt(nodes, id, deadline, tolerance).await;
         if !matches!(attempt, Ok(Ok(_))) {
             nodes.release(id).await;
         }
         match attempt? {
             Ok(point) => {
-                eprintln!("backup {id} has its point at {}", date(point.manifest.point_us));
+                nodes.env.log(&format!("backup {id} has its point at {}", date(point.manifest.point_us)));
                 return Ok(point);
             }
-            Err(why) if Instant::now() >= deadline => return Err(refusal(nodes, &why)),
+            Err(why) if nodes.env.now().mono >= deadline => return Err(refusal(nodes, &why)),
             Err(why) if why == reported => {}
             Err(why) => {
-                eprintln!("waiting: {why}");
+                nodes.env.log(&format!("waiting: {why}"));
                 reported = why;
             }
         }
-        sleep(RETRY_PAUSE).await;
+        nodes.env.sleep(RETRY_PAUSE).await;
         nodes.describe().await?;
     }
 }
 
 /// Fails if too few nodes are up for any attempt to succeed.
-pub(super) fn check_quorums(nodes: &Nodes) -> Result<(), Error> {
+pub(crate) fn check_quorums(nodes: &Nodes) -> Result<(), Error> {
     let Ok(coverage) = Coverage::of_transactions(&nodes.cluster, &nodes.schema) else { return Ok(()) };
     coverage.check(&nodes.available()).map_err(|why| refusal(nodes, &why))
 }
@@ -67,16 +69,27 @@ fn refusal(nodes: &Nodes, why: &str) -> Error {
 }
 
 /// The inner error is a reason to try again.
-async fn attempt(nodes: &mut Nodes, id: BackupId, deadline: Instant) -> Result<Result<Point, String>, Error> {
-    let started_at_us = Clock::start().now().wall.0;
-    let coverage = match Coverage::of_transactions(&nodes.cluster, &nodes.schema) {
+async fn attempt(
+    nodes: &mut Nodes,
+    id: BackupId,
+    deadline: Micros,
+    tolerance: Option<&Tolerance>,
+) -> Result<Result<Point, String>, Error> {
+    let started_at_us = nodes.env.now().wall.0;
+    let troubled = tolerance.map_or_else(Troubled::new, |tolerance| tolerance.troubled(nodes));
+    let coverage = match Coverage::of_transactions(&nodes.cluster, &omissions::without(&nodes.schema, &troubled)) {
         Ok(coverage) => coverage,
         Err(why) => return Ok(Err(why)),
     };
     coverage.check(&nodes.available()).map_err(|why| refusal(nodes, &why))?;
-    let version = nodes.version().await;
+    let version = nodes.version().await?;
     let barrier = Barrier::new(coverage.clone(), nodes.cluster.epoch(), version, &NoHooks);
-    nodes.pin(id, &coverage).await;
+    let pin = if troubled.is_empty() {
+        Request::Pin(id)
+    } else {
+        Request::PinWithout(id, troubled.keys().copied().collect())
+    };
+    nodes.pin(&pin, &coverage).await;
     let (point, frozen) = match freeze(nodes, id, barrier, deadline).await {
         Ok(frozen) => frozen,
         Err(why) => return Ok(Err(why)),
@@ -88,9 +101,9 @@ async fn attempt(nodes: &mut Nodes, id: BackupId, deadline: Instant) -> Result<R
         Some(stored) => Schema::decode(&stored).map_err(|error| Error::Failed(error.to_string()))?,
         None => Schema::new(nodes.cluster.metadata.group),
     };
-    let manifest = Manifest {
+    let mut manifest = Manifest {
         id,
-        cluster_id: source.map(|of| of.cluster_id.clone()).unwrap_or_default(),
+        cluster_id: nodes.cluster_id.clone(),
         cluster_name: source.map(|of| of.cluster_name.clone()).unwrap_or_default(),
         started_at_us,
         point_us: point.0,
@@ -99,14 +112,19 @@ async fn attempt(nodes: &mut Nodes, id: BackupId, deadline: Instant) -> Result<R
         roles: registers.remove(&ROLES_TABLE).unwrap_or_default(),
         policy: Bytes::default(),
         salvage: None,
+        omitted: Vec::new(),
+        encrypted_for: None,
     };
+    if tolerance.is_some() {
+        omissions::record(&mut manifest, &schema, Stage::Transactional, &troubled);
+    }
     // The coverage was computed for the keyspaces that the nodes had described.
     let groups = |schema: &Schema| BTreeSet::from_iter(schema.keyspaces.values().map(|of| of.replication.group()));
     if !groups(&schema).is_subset(&groups(&nodes.schema)) {
         return Ok(Err("a keyspace is being created".to_owned()));
     }
     if version < ClusterVersion::V3 {
-        eprintln!("warning: until all nodes are upgraded, the point is only as exact as their clocks");
+        nodes.env.log("warning: until all nodes are upgraded, the point is only as exact as their clocks");
     }
     Ok(Ok(Point { manifest, coverage, frozen }))
 }
@@ -116,9 +134,8 @@ async fn freeze(
     nodes: &mut Nodes,
     id: BackupId,
     mut barrier: Barrier,
-    deadline: Instant,
+    deadline: Micros,
 ) -> Result<(Hlc, NodeSet), String> {
-    let clock = Clock::start();
     let mut round = barrier.first_round();
     let mut asked = nodes.available();
     let mut failures = String::new();
@@ -131,9 +148,9 @@ async fn freeze(
                 Err(why) => failures += &format!("; node {}: {why}", node.0),
             }
         }
-        match barrier.step(clock.now().mono, probes).map_err(|why| why + &failures)? {
+        match barrier.step(nodes.env.now().mono, probes).map_err(|why| why + &failures)? {
             BarrierStep::Freeze(point, counts) => break (point, counts),
-            BarrierStep::Ask(_, _) if Instant::now() >= deadline => {
+            BarrierStep::Ask(_, _) if nodes.env.now().mono >= deadline => {
                 return Err("earlier transactions do not finish; see `accordd status`".to_owned());
             }
             BarrierStep::Ask(next, remaining) => {
@@ -144,7 +161,7 @@ async fn freeze(
         }
         // Clients wait until the nodes are resumed.
         if !matches!(round, Round::Resume(_)) {
-            sleep(PROBE_PAUSE).await;
+            nodes.env.sleep(PROBE_PAUSE).await;
         }
     };
     nodes.release_soon(id, &asked.without(&counts.keys().copied().collect()));
@@ -164,7 +181,7 @@ async fn registers(
     let plan =
         Plan { backup, stage: Stage::Transactional, coverage, sources: frozen.clone(), signers: None, pace: 100 };
     let mut reader = Reader::new(plan, nodes, None)?;
-    let mut screen = Screen::of_registers();
+    let mut screen = Screen::of_registers(&nodes.env);
     let mut found = BTreeMap::new();
     while let Some((at, value)) = reader.next(nodes, &mut screen).await?
         && at.key.table <= ROLES_TABLE

@@ -1,45 +1,29 @@
 //! Turns the merged entries of one stage into parts, whether they come from running or from stopped nodes.
 
-use super::location::Writer;
-use super::{Reporter, counted_entries, mebibytes, plain};
+use crate::Env;
+use crate::Error;
+use crate::text::{Reporter, counted_entries, mebibytes, plain};
+use crate::writer::Writer;
 use backup::part::{self, PartId};
 use backup::{Manifest, Merge, Rules, Stage};
 use cql_txn::{REQUESTS_TABLE, Schema};
-use node::Error;
-use node::clock::Clock;
 use protocol::message::EntryPosition;
-use protocol::{Bytes, Entry, Hlc, Key, NodeId, RowFormat, TableId};
+use protocol::{Bytes, Entry, Hlc, Key, RowFormat, TableId};
 use quorum::hardened::{Auditor, Policy};
-use settings::Config;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// A part ends once its entries take this many bytes of memory.
-const PART_BYTES: usize = 8 << 20;
-
-pub(super) fn schema_of(manifest: &Manifest) -> Result<Schema, Error> {
+pub(crate) fn schema_of(manifest: &Manifest) -> Result<Schema, Error> {
     Schema::decode(&manifest.schema).map_err(|error| Error::Failed(error.to_string()))
 }
 
-pub(super) fn admin_public(config: &Config) -> Result<auth::AdminPublic, Error> {
-    node::read_key(&config.paths_of(NodeId(0)).admin_public_file, auth::keygen::parse_admin_public)
-}
-
-/// The newest of `signed` that has the signature of the cluster's administrator.
-pub(super) fn newest_policy<'p>(config: &Config, signed: impl Iterator<Item = &'p [u8]>) -> Result<Arc<Policy>, Error> {
-    let admin = admin_public(config)?;
-    let valid = signed.filter_map(|signed| Policy::open(signed, &admin, Some(config.cluster_id())).ok());
-    let unsigned = "no node's policy is signed by this administrator; check admin.public, or pass --skip-hardened";
-    valid.max_by_key(Policy::epoch).map(Arc::new).ok_or_else(|| Error::Config(unsigned.to_owned()))
-}
-
 /// The rules by which the entries of a stage are verified, merged and purged.
-pub(super) struct Screen {
+pub struct Screen {
     format: &'static dyn RowFormat,
     horizon: Hlc,
     /// For hardened tables.
     auditor: Option<(Arc<Policy>, Auditor)>,
-    clock: Clock,
+    env: Env,
     invalid: u64,
     /// For a salvage, the number of copies of rows that it has left out because they cannot be decoded.
     undecodable: Option<u64>,
@@ -47,35 +31,36 @@ pub(super) struct Screen {
 
 impl Screen {
     /// For the schema and the roles, of which nothing is purged.
-    pub(super) fn of_registers() -> Self {
+    pub fn of_registers(env: &Env) -> Self {
         Self {
-            format: &node::LANGUAGE,
+            format: &cluster::WithMetadata(cql_txn::CqlSemantics),
             horizon: Hlc(0),
             auditor: None,
-            clock: Clock::start(),
+            env: env.clone(),
             invalid: 0,
             undecodable: None,
         }
     }
 
-    pub(super) fn new(stage: Stage, manifest: &Manifest, policy: Option<&Arc<Policy>>) -> Self {
-        let screen = Self { horizon: Hlc(manifest.point_us), ..Self::of_registers() };
+    /// For the rows of a stage. Those of hardened tables must be valid under `policy`.
+    pub fn new(env: &Env, stage: Stage, manifest: &Manifest, policy: Option<&Arc<Policy>>) -> Self {
+        let screen = Self { horizon: Hlc(manifest.point_us), ..Self::of_registers(env) };
         if stage == Stage::Transactional {
             return screen;
         }
         // These tables expire by the calendar, which the point may be ahead of. Purging less does no harm.
-        let horizon = screen.horizon.min(Hlc(screen.clock.now().wall.0));
+        let horizon = screen.horizon.min(Hlc(screen.env.now().wall.0));
         let auditor = policy.map(|policy| (Arc::clone(policy), Auditor::new(Arc::clone(policy))));
         Self { format: &quorum::Format, horizon, auditor, ..screen }
     }
 
     /// Goes on without a copy that cannot be decoded, because a salvage cannot wait for its node to be rebuilt.
-    pub(super) fn salvaging(self) -> Self {
+    pub fn salvaging(self) -> Self {
         Self { undecodable: Some(0), ..self }
     }
 
     /// See [`Merge::next`].
-    pub(super) fn next(&mut self, merge: &mut Merge) -> Result<Option<(EntryPosition, Bytes)>, Error> {
+    pub fn next(&mut self, merge: &mut Merge) -> Result<Option<(EntryPosition, Bytes)>, Error> {
         let mut screen = |at: &EntryPosition, value: &Bytes| {
             let Some((policy, auditor)) = &mut self.auditor else {
                 if let Some(count) = &mut self.undecodable
@@ -88,7 +73,7 @@ impl Screen {
             };
             // The rows of a dropped table are not invalid.
             policy.rules(at.key.table)?;
-            let valid = auditor.valid(self.clock.now().wall, &at.key, &at.name, value);
+            let valid = auditor.valid(self.env.now().wall, &at.key, &at.name, value);
             self.invalid += u64::from(valid.as_ref() != Some(value));
             valid
         };
@@ -97,23 +82,24 @@ impl Screen {
             .map_err(Error::Failed)
     }
 
-    pub(super) fn warn(&self) {
+    /// Says what it has left out.
+    pub fn warn(&self) {
         if let Some(count @ 1..) = self.undecodable {
-            eprintln!(
+            self.env.log(&format!(
                 "warning: left out {count} copies of rows that cannot be decoded; writes that only they held are lost"
-            );
+            ));
         }
         let invalid = self.invalid;
         if invalid > 0 {
-            eprintln!(
+            self.env.log(&format!(
                 "warning: left out writes without a valid signature in {invalid} copies of rows; run `accordd repair`"
-            );
+            ));
         }
     }
 }
 
 /// Collects entries, and stores them whenever they fill a part.
-pub(super) struct Parts<'a> {
+pub struct Parts<'a> {
     writer: &'a Writer,
     stage: Stage,
     /// The tables of the stage, by id and group.
@@ -125,7 +111,8 @@ pub(super) struct Parts<'a> {
 }
 
 impl<'a> Parts<'a> {
-    pub(super) fn new(writer: &'a Writer, stage: Stage, schema: &Schema) -> Self {
+    /// It keeps the entries of the tables in `schema`.
+    pub fn new(writer: &'a Writer, stage: Stage, schema: &Schema) -> Self {
         let mut names = BTreeMap::new();
         for (keyspace, table) in schema.tables().filter(|(_, table)| stage.has(table)) {
             names.insert((table.id, keyspace.group_of(table)), plain(format!("{}.{}", keyspace.name, table.name)));
@@ -134,20 +121,24 @@ impl<'a> Parts<'a> {
             }
         }
         let is_over = names.is_empty();
-        Self { writer, stage, names, entries: Vec::new(), bytes: 0, is_over, reporter: Reporter::new() }
+        Self {
+            writer,
+            stage,
+            names,
+            entries: Vec::new(),
+            bytes: 0,
+            is_over,
+            reporter: Reporter::new(&writer.location.env),
+        }
     }
 
     /// Whether the stage has ended, or has no tables.
-    pub(super) fn is_over(&self) -> bool {
+    pub fn is_over(&self) -> bool {
         self.is_over
     }
 
     /// Takes the next entry, or `None` at the end. Returns whether it has stored a part, and added that to `manifest`.
-    pub(super) async fn add(
-        &mut self,
-        entry: Option<(EntryPosition, Bytes)>,
-        manifest: &mut Manifest,
-    ) -> Result<bool, Error> {
+    pub async fn add(&mut self, entry: Option<(EntryPosition, Bytes)>, manifest: &mut Manifest) -> Result<bool, Error> {
         match entry {
             // The rows of a dropped table stay on the nodes for a while.
             Some((at, _)) if !self.names.contains_key(&(at.key.table, at.key.routing.group)) => {}
@@ -158,11 +149,11 @@ impl<'a> Parts<'a> {
             }
             None => self.is_over = true,
         }
-        let is_due = self.is_over || self.bytes >= PART_BYTES;
+        let is_due = self.is_over || self.bytes >= self.writer.location.env.part_bytes();
         let Some((last, _)) = self.entries.last().filter(|_| is_due) else { return Ok(false) };
         let section = manifest.sections.entry(self.stage).or_default();
         let id = PartId { backup: manifest.id, stage: self.stage, number: section.parts };
-        let encoded = id.encode(&self.entries).map_err(Error::Failed)?;
+        let encoded = self.writer.location.stored_part(id, &self.entries)?;
         section.add(&encoded, self.entries.len());
         self.writer.put(&id.file(), encoded).await?;
         self.reporter.report(|| {

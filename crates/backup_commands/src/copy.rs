@@ -1,42 +1,40 @@
 //! Reads the merged entries of one stage from the nodes, and turns to other replicas when one fails.
 
-use super::nodes::Nodes;
-use super::parts::Screen;
-use super::trust::{SignedRound, nonce};
+use crate::Error;
+use crate::nodes::Nodes;
+use crate::parts::Screen;
+use crate::trust::{SignedRound, nonce};
 use backup::wire::{Reply, Request};
 use backup::{BackupId, Coverage, Merge, Stage};
-use node::Error;
 use protocol::message::EntryPosition;
-use protocol::{Bytes, NodeSet};
+use protocol::{Bytes, Micros, NodeSet};
 use quorum::hardened::Policy;
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
-use tokio::time::sleep;
 
 /// Interval at which the snapshots of the nodes that are not being read are renewed.
-const RENEW_PERIOD: Duration = Duration::from_secs(60);
+pub(crate) const RENEW_PERIOD: Micros = Micros::from_secs(60);
 
 /// The longest pause between two rounds of pages.
-const PAUSE_MAX: Duration = Duration::from_secs(2);
+const PAUSE_MAX: Micros = Micros::from_secs(2);
 
 /// What to read.
-pub(super) struct Plan<'a> {
-    pub(super) backup: BackupId,
-    pub(super) stage: Stage,
-    pub(super) coverage: &'a Coverage,
+pub(crate) struct Plan<'a> {
+    pub(crate) backup: BackupId,
+    pub(crate) stage: Stage,
+    pub(crate) coverage: &'a Coverage,
     /// The nodes that may be read.
-    pub(super) sources: NodeSet,
+    pub(crate) sources: NodeSet,
     /// If present, each page must have the signature of its node's key in this policy.
-    pub(super) signers: Option<&'a Policy>,
+    pub(crate) signers: Option<&'a Policy>,
     /// The share of the time that is spent reading, in percent.
-    pub(super) pace: u32,
+    pub(crate) pace: u32,
 }
 
-pub(super) struct Reader<'a> {
+pub(crate) struct Reader<'a> {
     plan: Plan<'a>,
     merge: Merge,
-    paused_at: Instant,
-    renewed_at: Instant,
+    paused_at: Micros,
+    renewed_at: Micros,
 }
 
 impl Plan<'_> {
@@ -50,17 +48,18 @@ impl Plan<'_> {
 }
 
 impl<'a> Reader<'a> {
-    pub(super) fn new(plan: Plan<'a>, nodes: &Nodes, from: Option<EntryPosition>) -> Result<Self, Error> {
-        Ok(Self { merge: plan.merge(nodes, from)?, plan, paused_at: Instant::now(), renewed_at: Instant::now() })
+    pub(crate) fn new(plan: Plan<'a>, nodes: &Nodes, from: Option<EntryPosition>) -> Result<Self, Error> {
+        let now = nodes.env.now().mono;
+        Ok(Self { merge: plan.merge(nodes, from)?, plan, paused_at: now, renewed_at: now })
     }
 
     /// Where to continue after the entries that were returned.
-    pub(super) fn position(&self) -> Option<EntryPosition> {
+    pub(crate) fn position(&self) -> Option<EntryPosition> {
         self.merge.position()
     }
 
     /// The next entry, or `None` at the end.
-    pub(super) async fn next(
+    pub(crate) async fn next(
         &mut self,
         nodes: &mut Nodes,
         screen: &mut Screen,
@@ -69,18 +68,20 @@ impl<'a> Reader<'a> {
             if let Some(entry) = screen.next(&mut self.merge)? {
                 return Ok(Some(entry));
             }
-            let (wanted, Plan { backup, stage, signers, pace, .. }) = (self.merge.wanted(), &self.plan);
+            let wanted = self.merge.wanted();
+            let Plan { backup, stage, signers, pace, .. } = &self.plan;
             if wanted.is_empty() {
                 return Ok(None);
             }
-            sleep((self.paused_at.elapsed() * (100 - pace) / *pace).min(PAUSE_MAX)).await;
-            self.paused_at = Instant::now();
-            if *stage == Stage::Transactional && self.renewed_at.elapsed() > RENEW_PERIOD {
+            let worked = nodes.env.now().mono - self.paused_at;
+            nodes.env.sleep(Micros(worked.0 * u64::from(100 - pace) / u64::from(*pace)).min(PAUSE_MAX)).await;
+            self.paused_at = nodes.env.now().mono;
+            if *stage == Stage::Transactional && self.paused_at - self.renewed_at > RENEW_PERIOD {
                 nodes.try_each(nodes.to_all(&Request::Renew(*backup))).await;
-                self.renewed_at = Instant::now();
+                self.renewed_at = nodes.env.now().mono;
             }
             let mut missing = wanted.len();
-            let nonce = nonce()?;
+            let nonce = nonce(&nodes.env)?;
             let signed = signers.map(|policy| SignedRound { policy, nonce });
             let request = |fetch| match &signed {
                 Some(round) => round.request(*backup, fetch),

@@ -1,0 +1,133 @@
+//! What was found in the location of a backup, and what is missing from it.
+
+use crate::ledger::{FullRecord, Ledger};
+use crate::{Groups, Manifest, Segment, SegmentId, Span, Times};
+use cql_txn::{Schema, SchemaLog};
+use protocol::{Bytes, ChangeKey, ChangeKind, Hlc};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A full backup whose manifest can be read.
+#[derive(Clone, Debug)]
+pub struct Full {
+    /// Its folder; empty if it is the location itself.
+    pub folder: String,
+    /// Its manifest.
+    pub manifest: Manifest,
+    /// The schema in that.
+    pub schema: Schema,
+    /// The first of its parts that is known to be missing or damaged, and what is wrong with it.
+    pub damage: Option<String>,
+}
+
+impl Full {
+    /// It has the transactions that executed before this time.
+    pub fn point(&self) -> Hlc {
+        Hlc(self.manifest.point_us)
+    }
+
+    /// Whether it is intact and has every table, so that no later moment needs an earlier full backup.
+    pub fn is_whole(&self) -> bool {
+        self.damage.is_none() && self.manifest.omitted.is_empty()
+    }
+}
+
+/// The files of a single or a continuous backup, without those that pruning has begun to delete.
+#[derive(Clone, Debug, Default)]
+pub struct Files {
+    /// The full backups in the order of their points.
+    pub fulls: Vec<Full>,
+    /// The segments that are not known to be damaged, sorted.
+    pub segments: Vec<SegmentId>,
+    /// The changes to the schema in those that have been read, by execution time and version.
+    pub schema_changes: BTreeMap<(Hlc, u64), Bytes>,
+    /// What the backup should hold.
+    pub ledger: Ledger,
+}
+
+/// The times for which `segments` have the changes to the schema.
+pub(crate) fn schema_times(segments: &[SegmentId]) -> Times {
+    segments.iter().filter(|id| id.has_schema()).map(|id| id.span).collect()
+}
+
+/// The times for which `segments` have the changes to the rows of a group.
+pub(crate) fn row_times(segments: &[SegmentId], group: u8) -> Times {
+    segments.iter().filter(|id| id.groups.contains(group)).map(|id| id.span).collect()
+}
+
+/// The groups that some segment has left out.
+pub(crate) fn omitted_groups(segments: &[SegmentId]) -> BTreeSet<u8> {
+    let mut groups = BTreeSet::new();
+    for id in segments {
+        if let Groups::AllBut(omitted) = &id.groups {
+            groups.extend(omitted);
+        }
+    }
+    groups
+}
+
+impl Files {
+    /// Takes the changes to the schema from a segment or its outline.
+    pub fn learn(&mut self, segment: &Segment) {
+        for (key, write) in &segment.changes {
+            if let Some(key) = ChangeKey::decode(key).filter(|key| key.kind != ChangeKind::Rows)
+                && let Some(version) = SchemaLog::version_of(write)
+            {
+                self.schema_changes.insert((key.at.hlc(), version), write.clone());
+            }
+        }
+    }
+
+    /// Adds the files that were found to the ledger, which may be missing or behind. A gap that the ledger does not explain
+    /// counts as a lost file.
+    pub fn complete_ledger(&mut self) {
+        for full in &self.fulls {
+            let record = FullRecord { folder: full.folder.clone(), id: Some(full.manifest.id), point: full.point() };
+            self.ledger.fulls.retain(|known| known.id.is_some() || known.folder != record.folder);
+            if self.ledger.fulls.iter().all(|known| known.id != record.id) {
+                self.ledger.fulls.push(record);
+            }
+        }
+        let end = |segments| schema_times(segments).spans().last().map_or(Hlc(0), |span| span.until);
+        let explained = end(&self.ledger.segments).max(self.ledger.restarted_at).max(self.first_point());
+        let unexplained = Times::from(Span { from: explained, until: end(&self.segments) });
+        let mut claimed = std::mem::take(&mut self.ledger.segments);
+        for span in unexplained.without(&schema_times(&self.segments)).spans() {
+            claimed.push(SegmentId { span: *span, groups: Groups::ALL });
+        }
+        claimed.extend_from_slice(&self.segments);
+        self.ledger.segments = SegmentId::joined(claimed);
+    }
+
+    /// No moment needs a change before this time.
+    fn first_point(&self) -> Hlc {
+        self.ledger.fulls.iter().map(|full| full.point).min().unwrap_or(Hlc(u64::MAX))
+    }
+
+    /// The last moment that the backup should hold.
+    pub fn end(&self) -> Option<Hlc> {
+        let ends = self.ledger.segments.iter().filter(|id| id.has_schema()).map(|id| id.span.until);
+        ends.chain(self.ledger.fulls.iter().map(|full| full.point)).max()
+    }
+
+    /// The full backups that were complete, and are now missing or damaged.
+    pub fn lost_fulls(&self) -> impl Iterator<Item = &FullRecord> {
+        let intact = self.fulls.iter().filter(|full| full.damage.is_none());
+        let ids = BTreeSet::from_iter(intact.map(|full| Some(full.manifest.id)));
+        self.ledger.fulls.iter().filter(move |record| !ids.contains(&record.id))
+    }
+
+    /// The times of the changes that were stored, and are now missing or damaged.
+    pub fn holes(&self) -> Times {
+        let claimed = &self.ledger.segments;
+        let mut holes = schema_times(claimed).without(&schema_times(&self.segments)).spans().to_vec();
+        for group in omitted_groups(claimed) {
+            holes.extend(row_times(claimed, group).without(&row_times(&self.segments, group)).spans());
+        }
+        Times::from_iter(holes).within(Span::since(self.first_point()))
+    }
+
+    /// A restore of `moment` needs no change before this time.
+    pub fn first_needed(&self, moment: Hlc) -> Hlc {
+        self.fulls.iter().rfind(|full| full.is_whole() && full.point() <= moment).map_or(Hlc(0), Full::point)
+    }
+}

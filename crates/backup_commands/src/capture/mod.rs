@@ -1,0 +1,294 @@
+//! `accordd backup continuous`: stores the feed of all transactional tables, and full backups at intervals.
+//!
+//! Four tasks run side by side, so that none waits for the trouble of another:
+//!
+//! - The *follower* stores the changes of all replication groups that can be read, and keeps the ledger.
+//! - The *catch-up* stores the changes of the groups that the follower has left out.
+//! - One task takes a full backup whenever [`backup::schedule`] finds one due.
+//! - One tells the nodes what can be restored, and what the others wait for.
+//!
+//! A task repeats a step that has failed for as long as it takes. All that a later run needs is in the files.
+
+mod catch_up;
+mod follower;
+mod fulls;
+mod session;
+mod state;
+
+use crate::effects::Pending;
+use crate::nodes::Nodes;
+use crate::text::{self, date};
+use crate::trust::Attested;
+use crate::writer::{self, Writer};
+use crate::{Archive, Env, Error, Location, Target, create, race, random_id};
+use backup::lease::CAPTURE_RENEWAL_PERIOD;
+use backup::wire::Request;
+use backup::{BackupId, Segment, SegmentId, Span};
+use follower::Follower;
+use futures_util::future::join3;
+use protocol::{ClusterVersion, Hlc, Micros};
+use session::Session;
+use state::{Problems, State, Task};
+use std::cell::{Cell, RefCell};
+
+/// A segment is stored once its changes have this size, before compression.
+const SEGMENT_BYTES: usize = 8 << 20;
+
+/// The longest pause before a step is repeated, and between two reports to the nodes.
+const RETRY_PAUSE_MAX: Micros = Micros::from_secs(1);
+const REPORT_PERIOD_MAX: Micros = Micros::from_secs(10);
+
+/// The shortest of either.
+const PAUSE_MIN: Micros = Micros::from_millis(100);
+
+/// How long an interrupted capture tries to store what it has read.
+const FLUSH_TIMEOUT: Micros = Micros::from_secs(20);
+
+/// How to capture.
+#[derive(Clone, Copy, Debug)]
+pub struct Options {
+    /// The longest time between two segments.
+    pub period: Micros,
+    /// The time between two full backups.
+    pub full_period: Micros,
+    /// The share of the time that a full backup spends copying, in percent.
+    pub pace: u32,
+}
+
+/// Why a capture has ended without an error.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Ending {
+    /// It was interrupted, and the cluster still keeps the changes.
+    Paused,
+    /// [`stop`] has ended it, and the backup has all changes up to then.
+    Stopped,
+}
+
+/// What the tasks share.
+struct Capture {
+    env: Env,
+    location: Location,
+    options: Options,
+    /// It learns the cluster's id and its members from each connection.
+    target: RefCell<Target>,
+    version: Cell<ClusterVersion>,
+    state: RefCell<State>,
+    problems: Problems,
+}
+
+/// `accordd backup stop`.
+pub async fn stop(target: &Target) -> Result<(), Error> {
+    let mut nodes = Nodes::connect(target).await?;
+    if !nodes.schema.feed.captures_all {
+        return Err(Error::Failed("the cluster has no continuous backup to stop; nothing was changed".to_owned()));
+    }
+    switch(&mut nodes, false).await?;
+    target.env.say(
+        "the cluster captures only the tables with cdc = true from now on\n\
+         the backup has the last changes once `accordd backup continuous` has exited with 0\n",
+    );
+    Ok(())
+}
+
+/// Turns the capture on or off through any node.
+async fn switch(nodes: &mut Nodes, is_on: bool) -> Result<(), Error> {
+    for node in nodes.available().iter() {
+        if !nodes.ask_each([(node, Request::Capture(is_on))]).await.is_empty() {
+            return Ok(());
+        }
+    }
+    Err(nodes.error("no node could change the capture"))
+}
+
+/// Runs until the capture is stopped, or `interrupt` ends. It waits through outages, also at its start.
+pub async fn run(
+    location: &Location,
+    target: &Target,
+    options: Options,
+    mut interrupt: Pending<'_, ()>,
+) -> Result<Ending, Error> {
+    let capture = Capture {
+        env: location.env.clone(),
+        location: location.clone(),
+        options,
+        target: RefCell::new(target.clone()),
+        version: Cell::new(ClusterVersion::V2),
+        state: RefCell::default(),
+        problems: Problems::new(&location.env),
+    };
+    let ending = capture.run(&mut interrupt).await?;
+    location.env.say(match ending {
+        Ending::Paused => {
+            "the backup is paused; run the same command to continue it, or `accordd backup stop` to end the capture\n"
+        }
+        Ending::Stopped => "the capture was ended by `accordd backup stop`\n",
+    });
+    Ok(ending)
+}
+
+impl Capture {
+    async fn run(&self, interrupt: &mut Pending<'_, ()>) -> Result<Ending, Error> {
+        let id = random_id(&self.env)?;
+        let mut is_first = true;
+        loop {
+            let interrupted = async {
+                interrupt.as_mut().await;
+                None
+            };
+            let Some(opened) = race(interrupted, async { Some(self.open_in_time(id, is_first).await) }).await else {
+                return Err(Error::Failed("the command was interrupted before it could capture".to_owned()));
+            };
+            let (writer, archive) = opened?;
+            is_first = false;
+            let mut follower = Follower::new(self, &writer);
+            let background = async {
+                let tasks = join3(catch_up::run(self, &writer), fulls::run(self, archive), self.report());
+                Err(race(writer.keep_lease(CAPTURE_RENEWAL_PERIOD), async { match tasks.await.0 {} }).await)
+            };
+            let interrupted = async {
+                interrupt.as_mut().await;
+                Ok(Ending::Paused)
+            };
+            let ending = race(interrupted, race(follower.run(), background)).await;
+            // The store may only have lost the lease's file. Another capture refuses the next attempt.
+            if let Err(Error::Contended(why)) = ending {
+                self.problems.set(Task::Start, why);
+                continue;
+            }
+            let flush = async {
+                let flushed = follower.flush().await;
+                writer.release().await;
+                flushed
+            };
+            let timeout = async {
+                self.env.sleep(FLUSH_TIMEOUT).await;
+                Err(Error::Unavailable("the store has not taken the last changes; run the command again".to_owned()))
+            };
+            return race(flush, timeout).await.and(ending);
+        }
+    }
+
+    /// At the start, only an outage is worth waiting for. Anything else is likely a mistake in the command.
+    async fn open_in_time(&self, id: BackupId, is_first: bool) -> Result<(Writer, Archive), Error> {
+        loop {
+            match self.open(id, is_first).await {
+                Ok(opened) => {
+                    self.problems.clear(Task::Start);
+                    return Ok(opened);
+                }
+                Err(error @ Error::Contended(_)) => return Err(error),
+                Err(error) if is_first && !matches!(error, Error::Unavailable(_)) => return Err(error),
+                Err(error) => self.problems.set(Task::Start, error),
+            }
+            self.pause().await;
+        }
+    }
+
+    async fn open(&self, id: BackupId, is_first: bool) -> Result<(Writer, Archive), Error> {
+        let mut nodes = session::connect(self).await?;
+        if self.version.get() < ClusterVersion::V3 {
+            let why = "a continuous backup needs cluster version 3; finish the upgrade of all nodes first";
+            return Err(Error::Failed(why.to_owned()));
+        }
+        create::check_version(&self.location, self.version.get())?;
+        if let Err(mistake @ Error::Config(_)) = Attested::fetch(&nodes).await {
+            return Err(mistake);
+        }
+        // The first check leaves no lock in a location that is not this capture's.
+        self.survey(&nodes).await?;
+        let (writer, _) = Writer::acquire(&self.location, id).await?;
+        self.location.store.tidy(&self.location.path(SegmentId::FOLDER));
+        let archive = self.survey(&nodes).await?;
+        if is_first {
+            switch(&mut nodes, true).await?;
+        }
+        self.state.replace(State::new(&archive));
+        if let Some(from) = self.state.borrow().stored_until() {
+            self.env.log(&format!("continuing with the changes from {}", date(from.0)));
+        }
+        Ok((writer, archive))
+    }
+
+    /// Finds the last intact segment. Fails unless this capture may continue what the location has.
+    async fn survey(&self, nodes: &Nodes) -> Result<Archive, Error> {
+        let mut archive = Archive::survey(&self.location).await?;
+        let name = self.location.name("");
+        if !archive.is_continuous && self.location.has(backup::Manifest::FILE).await? {
+            return Err(writer::exists(&self.location));
+        }
+        if !archive.is_continuous && self.location.has(create::PROGRESS_FILE).await? {
+            return Err(Error::Failed(format!("{name} has an unfinished single backup; choose another location")));
+        }
+        let check = |cluster_id: &str, encrypted_for: Option<&String>| {
+            if cluster_id != nodes.cluster_id {
+                return Err(Error::Failed(format!("{name} is of another cluster; choose another location")));
+            }
+            self.location.check_same_key(encrypted_for)
+        };
+        let owner = archive.cluster_id();
+        if let Some(full) = archive.files.fulls.iter().rfind(|full| owner == Some(&full.manifest.cluster_id)) {
+            check(&full.manifest.cluster_id, full.manifest.encrypted_for.as_ref())?;
+        }
+        while let Some(last) = state::last_segment(&archive.files).cloned() {
+            archive.read_segments(Span::since(last.span.last())).await?;
+            if archive.files.segments.contains(&last) {
+                match self.location.segment(&last).await {
+                    Ok(read) => check(&read.contents.cluster_id, read.encrypted_for.as_ref())?,
+                    Err(Error::Damaged(why)) => return Err(Error::Unavailable(why)),
+                    Err(error) => return Err(error),
+                }
+                break;
+            }
+        }
+        Ok(archive)
+    }
+
+    fn retry_pause(&self) -> Micros {
+        self.options.period.clamp(PAUSE_MIN, RETRY_PAUSE_MAX)
+    }
+
+    async fn pause(&self) {
+        self.env.sleep(self.retry_pause()).await;
+    }
+
+    fn empty_segment(&self) -> Segment {
+        Segment { cluster_id: self.target.borrow().cluster_id.clone().unwrap_or_default(), ..Segment::default() }
+    }
+
+    async fn store(&self, writer: &Writer, id: SegmentId, segment: &Segment) -> Result<(), Error> {
+        writer.put(&id.file(), self.location.stored_segment(&id, segment)?).await?;
+        self.state.borrow_mut().on_stored(id, segment);
+        Ok(())
+    }
+
+    /// Tells every node the state, for `accordd status` and the alerts.
+    async fn report(&self) {
+        let mut session = Session::new(self);
+        loop {
+            let report = self.state.borrow().report(self.options, self.problems.lines());
+            if let Some(report) = report.filter(|_| self.version.get() >= ClusterVersion::V4) {
+                session.tell_all(&Request::Report(report)).await;
+            } else {
+                session.refresh_version().await;
+            }
+            self.env.sleep(self.options.period.clamp(PAUSE_MIN, REPORT_PERIOD_MAX)).await;
+        }
+    }
+
+    /// After a stop at `end`, waits until the other tasks have done their part. Fails once one of them cannot.
+    async fn finish(&self, end: Hlc) -> Result<(), Error> {
+        let failures = self.problems.failures();
+        while self.state.borrow().restorable().is_none_or(|last| last < end) {
+            if self.problems.failures() > failures + 1 {
+                return Err(Error::Failed(format!(
+                    "the capture was ended by `accordd backup stop`, but the backup cannot restore all tables at {}; see \
+                     `accordd backup list`\n  {}",
+                    text::until(end),
+                    self.problems.lines().join("\n  ")
+                )));
+            }
+            self.pause().await;
+        }
+        Ok(())
+    }
+}

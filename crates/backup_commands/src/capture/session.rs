@@ -1,0 +1,93 @@
+//! The connections of one task of a capture, which it makes again when nodes have failed.
+
+use super::Capture;
+use crate::Error;
+use crate::nodes::Nodes;
+use backup::wire::{Reply, Request};
+use protocol::Micros;
+
+/// After this many retry pauses, a task tries again to reach the nodes that it lacks.
+const PAUSES_PER_RECONNECT: u64 = 10;
+
+/// Connects, and remembers all members as contacts, because those of the command may leave the cluster.
+pub(super) async fn connect(capture: &Capture) -> Result<Nodes, Error> {
+    let target = capture.target.borrow().clone();
+    let nodes = Nodes::connect_quietly(&target).await?;
+    capture.version.set(nodes.version().await?.max(capture.version.get()));
+    let mut target = capture.target.borrow_mut();
+    target.cluster_id = Some(nodes.cluster_id.clone());
+    let mut contacts = nodes.addresses();
+    contacts.extend(Vec::from_iter(target.contacts.drain(..).filter(|known| !contacts.contains(known))));
+    target.contacts = contacts;
+    Ok(nodes)
+}
+
+pub(super) struct Session<'a> {
+    capture: &'a Capture,
+    nodes: Option<Nodes>,
+    connected_at: Micros,
+    /// Chooses the node that is asked first.
+    turn: usize,
+}
+
+impl<'a> Session<'a> {
+    pub(super) fn new(capture: &'a Capture) -> Self {
+        Self { capture, nodes: None, connected_at: Micros(0), turn: 0 }
+    }
+
+    pub(super) async fn nodes(&mut self) -> Result<&mut Nodes, Error> {
+        if self.nodes.as_ref().is_none_or(|nodes| nodes.available().is_empty()) {
+            self.nodes = Some(connect(self.capture).await?);
+            self.connected_at = self.capture.env.now().mono;
+        }
+        Ok(self.nodes.as_mut().expect("the session is connected"))
+    }
+
+    /// The answer of the first node that has one.
+    pub(super) async fn ask(&mut self, request: &Request) -> Result<Reply, Error> {
+        let turn = self.turn;
+        let nodes = self.nodes().await?;
+        let available = Vec::from_iter(nodes.available().iter());
+        for offset in 0..available.len() {
+            let node = available[(turn + offset) % available.len()];
+            if let Some((_, reply)) = nodes.ask_each([(node, request.clone())]).await.pop_first() {
+                return Ok(reply);
+            }
+        }
+        Err(nodes.error("no node can read the changes"))
+    }
+
+    /// Turns to another node. The trouble that one node reports may be that of its own links.
+    pub(super) fn rotate(&mut self) {
+        self.turn += 1;
+        if self.is_old() && self.nodes.as_ref().is_some_and(|nodes| !nodes.has_all()) {
+            self.nodes = None;
+        }
+    }
+
+    fn is_old(&self) -> bool {
+        (self.capture.env.now().mono - self.connected_at).0 >= self.capture.retry_pause().0 * PAUSES_PER_RECONNECT
+    }
+
+    /// Sends a request to all nodes that can be reached, also to those that have returned or joined.
+    pub(super) async fn tell_all(&mut self, request: &Request) {
+        let is_old = self.is_old();
+        let Ok(nodes) = self.nodes().await else { return };
+        nodes.ask_all(request).await;
+        if is_old {
+            if nodes.describe().await.is_err() || !nodes.has_all() {
+                self.nodes = None;
+            }
+            self.connected_at = self.capture.env.now().mono;
+        }
+    }
+
+    /// Notices the end of an upgrade.
+    pub(super) async fn refresh_version(&mut self) {
+        let Ok(nodes) = self.nodes().await else { return };
+        match nodes.version().await {
+            Ok(version) => self.capture.version.set(version.max(self.capture.version.get())),
+            Err(_) => self.nodes = None,
+        }
+    }
+}

@@ -1,0 +1,332 @@
+//! `accordd backup create`: copies the stages of a running cluster into parts, and continues after an interruption.
+
+use crate::Error;
+use crate::copy::{Plan, RENEW_PERIOD, Reader};
+use crate::nodes::Nodes;
+use crate::omissions::{self, Tolerance};
+use crate::parts::{Parts, Screen, schema_of};
+use crate::point::{self, Point};
+use crate::text::plain;
+use crate::trust::Attested;
+use crate::verify::{check_parts, summary};
+use crate::writer::{self, Writer};
+use crate::{Location, Target, race};
+use backup::wire::Request;
+use backup::{Coverage, Manifest, Omission, Stage};
+use cql_txn::Schema;
+use protocol::message::EntryPosition;
+use protocol::{Bytes, ClusterVersion, Key, NodeSet, TableId, Token};
+use quorum::hardened::quorum_size;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// The file that an unfinished backup has in place of its manifest.
+pub const PROGRESS_FILE: &str = "progress.json";
+
+/// The state of an unfinished backup. It is stored after each part.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Progress {
+    /// It counts the parts that are stored.
+    pub manifest: Manifest,
+    /// The shards of the transactional tables, and the nodes that have a snapshot of them.
+    coverage: Coverage,
+    frozen: NodeSet,
+    stage: Stage,
+    /// Where the next part of that stage starts.
+    position: Option<StoredPosition>,
+}
+
+/// The group, the token, the table, the partition key and the entry's name.
+type StoredPosition = (u8, Token, TableId, Vec<u8>, Vec<u8>);
+
+impl Progress {
+    fn position(&self) -> Option<EntryPosition> {
+        let (group, token, table, partition, name) = self.position.as_ref()?;
+        Some(EntryPosition {
+            key: Key::with_token(*group, *token, *table, partition),
+            name: Bytes::copy_of(name),
+            offset: 0,
+        })
+    }
+
+    fn set_position(&mut self, position: Option<EntryPosition>) {
+        self.position = position.map(|EntryPosition { key, name, .. }| {
+            (key.routing.group, key.routing.token, key.table, key.partition.to_vec(), name.to_vec())
+        });
+    }
+}
+
+struct Creation<'a> {
+    pace: u32,
+    /// `None` if the backup must have every table.
+    tolerance: Option<Tolerance>,
+    writer: &'a Writer,
+    nodes: Nodes,
+}
+
+/// Takes a backup, or continues the unfinished one. `pace` is the share of the time spent copying, in percent.
+pub async fn run(location: &Location, target: &Target, pace: u32) -> Result<Manifest, Error> {
+    let manifest = take(location, Nodes::connect(target).await?, pace, None).await?;
+    location.env.say(&format!("{}the backup is complete\n", summary(&manifest)));
+    Ok(manifest)
+}
+
+/// Fails if the command would write a format that some node's build cannot restore.
+pub(crate) fn check_version(location: &Location, version: ClusterVersion) -> Result<(), Error> {
+    if location.public_key().is_some() && version < ClusterVersion::V4 {
+        return Err(Error::Failed(
+            "--encrypt-for needs cluster version 4; finish the upgrade of all nodes first".to_owned(),
+        ));
+    }
+    Ok(())
+}
+
+pub(crate) async fn take(
+    location: &Location,
+    nodes: Nodes,
+    pace: u32,
+    tolerance: Option<Tolerance>,
+) -> Result<Manifest, Error> {
+    check_version(location, nodes.version().await?)?;
+    if tolerance.is_none() {
+        // It fails now, and not after the other tables, if the administrator's key is missing.
+        Attested::fetch(&nodes).await?;
+        if let Some((keyspace, table, _)) = nodes.schema.mode_changes().next() {
+            return Err(Error::Failed(format!(
+                "no backup was taken: table {} is changing its mode; wait until accord.mode_changes is empty",
+                plain(format!("{}.{}", keyspace.name, table.name))
+            )));
+        }
+        // The lock creates the directory. An unfinished backup needs no new point.
+        if let Err(refusal) = point::check_quorums(&nodes)
+            && !location.has(PROGRESS_FILE).await?
+        {
+            writer::check_unused(location).await?;
+            return Err(refusal);
+        }
+    }
+    let writer = Writer::lock(location).await?;
+    writer.write(Box::pin(Creation { pace, tolerance, writer: &writer, nodes }.copy_all())).await
+}
+
+impl Creation<'_> {
+    async fn copy_all(mut self) -> Result<Manifest, Error> {
+        // Once the progress is saved, no earlier command can replace it, and it counts no part of another backup.
+        let mut progress = match self.resume().await? {
+            Some(progress) => self.save(&progress).await.map(|()| progress)?,
+            None => self.begin().await?,
+        };
+        let schema = schema_of(&progress.manifest)?;
+        if progress.stage == Stage::Transactional {
+            let coverage = progress.coverage.clone();
+            let copied = omissions::copied(&progress.manifest, &schema);
+            self.copy(&mut progress, &coverage, &copied, None).await?;
+            self.advance(&mut progress, Stage::Quorum).await?;
+        }
+        self.nodes.release(progress.manifest.id).await;
+        if progress.stage == Stage::Quorum {
+            self.copy_quorum(&mut progress, &schema).await?;
+            self.advance(&mut progress, Stage::Hardened).await?;
+        }
+        if let Err(error) = self.copy_hardened(&mut progress).await {
+            // The next attempt continues here, which is cheaper than another full backup for these tables.
+            if self.tolerance.as_ref().is_none_or(|tolerance| !tolerance.has_failed)
+                || self.nodes.policies().await?.values().all(Option::is_none)
+            {
+                return Err(error);
+            }
+            progress.manifest.sections.remove(&Stage::Hardened);
+            progress.manifest.policy = Bytes::default();
+            progress.manifest.omitted.push(Omission { table: None, why: error.to_string() });
+        }
+        Ok(progress.manifest)
+    }
+
+    async fn begin(&mut self) -> Result<Progress, Error> {
+        let Point { mut manifest, coverage, frozen } = point::find(&mut self.nodes, self.tolerance.as_ref()).await?;
+        manifest.encrypted_for = self.writer.location.public_key();
+        manifest.roles = self.writer.location.stored_roles(manifest.roles)?;
+        let progress = Progress { manifest, coverage, frozen, stage: Stage::Transactional, position: None };
+        if let Err(error) = self.save(&progress).await {
+            // No later attempt would know these snapshots, and a node keeps only a few.
+            self.nodes.release(progress.manifest.id).await;
+            return Err(error);
+        }
+        Ok(progress)
+    }
+
+    async fn copy_quorum(&mut self, progress: &mut Progress, schema: &Schema) -> Result<(), Error> {
+        self.nodes.describe().await?;
+        if let Some(tolerance) = &self.tolerance {
+            omissions::record(&mut progress.manifest, schema, Stage::Quorum, &tolerance.troubled(&self.nodes));
+        }
+        let copied = omissions::copied(&progress.manifest, schema);
+        let coverage = Coverage::of_quorum_tables(&self.nodes.cluster, &copied);
+        self.copy(progress, &coverage, &copied, None).await?;
+        self.nodes.describe().await?;
+        match self.changed_table(&copied) {
+            Some(name) => Err(Error::Failed(format!(
+                "the backup is incomplete: table {name} has changed its mode meanwhile; run the same command again"
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    /// A quorum table of the backup's `schema` that has become transactional, so that the nodes erase its quorum rows.
+    fn changed_table(&self, schema: &Schema) -> Option<String> {
+        let mut tables = schema.tables().filter(|(_, table)| Stage::of(table) == Stage::Quorum);
+        let (keyspace, table) = tables.find(|(_, table)| self.nodes.schema.is_transactional(table.id))?;
+        Some(plain(format!("{}.{}", keyspace.name, table.name)))
+    }
+
+    async fn save(&self, progress: &Progress) -> Result<(), Error> {
+        let mut saved = progress.clone();
+        if saved.manifest.encrypted_for.is_some() {
+            // The position has the key of a row, so an encrypted backup continues only at the start of a stage.
+            saved.position = None;
+            saved.manifest.sections.remove(&saved.stage);
+        }
+        self.writer.put(PROGRESS_FILE, Manifest::seal(&saved, self.writer.id)).await
+    }
+
+    async fn advance(&self, progress: &mut Progress, stage: Stage) -> Result<(), Error> {
+        progress.stage = stage;
+        progress.position = None;
+        self.save(progress).await
+    }
+
+    /// The unfinished backup at the location, if it can be continued.
+    async fn resume(&self) -> Result<Option<Progress>, Error> {
+        let Some(mut progress) = self.writer.unfinished(&self.nodes.cluster_id).await? else { return Ok(None) };
+        self.writer.location.check_same_key(progress.manifest.encrypted_for.as_ref())?;
+        let id = progress.manifest.id;
+        if let Some(why) = self.obstacle(&mut progress).await? {
+            self.nodes.env.log(&format!("the unfinished backup {id} cannot be continued: {why}; starting again"));
+            self.nodes.release(id).await;
+            return Ok(None);
+        }
+        let parts: u64 = progress.manifest.sections.values().map(|section| section.parts).sum();
+        self.nodes.env.log(&format!("continuing backup {id} after {parts} parts"));
+        Ok(Some(progress))
+    }
+
+    /// Why an unfinished backup cannot be continued. It keeps only the nodes that still have the snapshot.
+    async fn obstacle(&self, progress: &mut Progress) -> Result<Option<String>, Error> {
+        let manifest = &progress.manifest;
+        if self.tolerance.is_none() && !manifest.omitted.is_empty() {
+            return Ok(Some("it lacks some tables".to_owned()));
+        }
+        if progress.stage != Stage::Hardened
+            && let Some(name) = self.changed_table(&omissions::copied(manifest, &schema_of(manifest)?))
+        {
+            return Ok(Some(format!("table {name} has changed its mode since it began")));
+        }
+        let renew = || self.nodes.try_each(progress.frozen.iter().map(|node| (node, Request::Renew(manifest.id))));
+        let frozen = renew().await.into_iter().filter(|(_, result)| result.is_ok()).map(|(node, _)| node).collect();
+        if progress.stage == Stage::Transactional && progress.coverage.check(&frozen).is_err() {
+            return Ok(Some("too few nodes still have its snapshot".to_owned()));
+        }
+        // Reading the parts may take longer than a node keeps an unused snapshot.
+        let keep_snapshots = async {
+            loop {
+                self.nodes.env.sleep(RENEW_PERIOD).await;
+                renew().await;
+            }
+        };
+        match race(check_parts(&self.writer.location, manifest), keep_snapshots).await {
+            Err(Error::Damaged(why)) => return Ok(Some(why)),
+            checked => checked?,
+        };
+        progress.frozen = frozen;
+        Ok(None)
+    }
+
+    /// Copies the rest of the current stage. The entries of hardened tables are verified against the `attested` policy.
+    async fn copy(
+        &mut self,
+        progress: &mut Progress,
+        coverage: &Coverage,
+        schema: &Schema,
+        attested: Option<&Attested>,
+    ) -> Result<(), Error> {
+        let stage = progress.stage;
+        let sources = if stage == Stage::Transactional { progress.frozen.clone() } else { self.nodes.available() };
+        let signers = attested.filter(|of| of.signs_pages).map(|of| &*of.policy);
+        let plan = Plan { backup: progress.manifest.id, stage, coverage, sources, signers, pace: self.pace };
+        let mut reader = Reader::new(plan, &self.nodes, progress.position())?;
+        let mut screen = Screen::new(&self.nodes.env, stage, &progress.manifest, attested.map(|of| &of.policy));
+        let mut parts = Parts::new(self.writer, stage, schema);
+        while !parts.is_over() {
+            let entry = reader.next(&mut self.nodes, &mut screen).await?;
+            if parts.add(entry, &mut progress.manifest).await? {
+                progress.set_position(reader.position());
+                self.save(progress).await?;
+            }
+        }
+        screen.warn();
+        Ok(())
+    }
+
+    /// Copies the hardened tables again whenever the policy has changed, because a write that the earlier policy does not
+    /// allow may have replaced one that it does.
+    async fn copy_hardened(&mut self, progress: &mut Progress) -> Result<(), Error> {
+        let mut is_copied = false;
+        loop {
+            let attested = Attested::fetch(&self.nodes).await?;
+            let signed = attested.as_ref().map(|of| of.policy.signed().clone()).unwrap_or_default();
+            if signed != progress.manifest.policy {
+                if self.nodes.available().is_empty() || (attested.is_none() && !self.nodes.target.skip_hardened) {
+                    return Err(self
+                        .nodes
+                        .error("the backup is incomplete: no node has sent the policy; run the same command again"));
+                }
+                progress.manifest.sections.remove(&Stage::Hardened);
+                progress.manifest.policy = signed;
+                self.advance(progress, Stage::Hardened).await?;
+                is_copied = false;
+            }
+            let Some(attested) = attested.filter(|_| !is_copied) else { return Ok(()) };
+            if !attested.signs_pages {
+                self.nodes
+                    .env
+                    .log("warning: before cluster version 3, the nodes do not sign the pages of hardened tables");
+            }
+            let policy = &attested.policy;
+            let groups: BTreeSet<u8> =
+                policy.definitions().tables().map(|(keyspace, table)| keyspace.group_of(table)).collect();
+            let shards = policy.topology().shards().iter().filter(|shard| groups.contains(&shard.range.group));
+            let now = self.nodes.env.now().wall;
+            let parts = shards.map(|shard| {
+                let valid = shard.nodes().iter().filter(|node| policy.is_member(*node, now));
+                (shard.range, valid.collect(), quorum_size(shard.nodes().len()))
+            });
+            let coverage = Coverage(parts.collect());
+            self.copy(progress, &coverage, policy.definitions(), Some(&attested)).await?;
+            is_copied = true;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use backup::BackupId;
+    use protocol::{NodeId, Range};
+
+    #[test]
+    fn the_progress_file_is_pinned() {
+        let manifest = Manifest::open(include_bytes!("../../backup/tests/golden/manifest.json")).expect("a manifest");
+        let frozen: NodeSet = [NodeId(2)].into_iter().collect();
+        let position = Some(EntryPosition::start_of(Key::with_token(11, Token(-2), TableId(64), b"k")));
+        let coverage = Coverage(vec![(Range { group: 11, start: None, end: Token(5) }, frozen.clone(), 1)]);
+        let mut progress = Progress { manifest, coverage, frozen, stage: Stage::Quorum, position: None };
+        progress.set_position(position.clone());
+        let read: Progress = Manifest::open(&Manifest::seal(&progress, BackupId(1))).expect("intact");
+        let text = serde_json::to_string(&read).expect("JSON");
+        let pinned = concat!(
+            r#""coverage":[[{"group":11,"start":null,"end":5},[2],1]],"frozen":[2],"stage":"quorum","position":"#,
+            r#"[11,-2,64,[107],[]]}"#
+        );
+        assert!(text.ends_with(pinned) && read.position() == position, "{text}");
+    }
+}

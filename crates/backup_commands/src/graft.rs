@@ -1,0 +1,94 @@
+//! `accordd backup restore --as`: loads one table or keyspace under a new name into a cluster that is in use.
+
+use crate::loading::{await_placement, install, is_far_behind, load, require, unfinished};
+use crate::nodes::Nodes;
+use crate::parts::schema_of;
+use crate::restore::{NewName, refused};
+use crate::source::Source;
+use crate::text::{date, plain};
+use crate::{Error, Mutant};
+use backup::wire::{Mark, Request};
+use backup::{BackupId, Graft};
+use cql_txn::Schema;
+use protocol::{Bytes, ClusterVersion};
+
+/// Identifies the restore of a state under a name.
+pub(crate) fn id_of(state: BackupId, name: &NewName) -> BackupId {
+    let encoded = match name {
+        NewName::Table(table) => cluster::encode(&[], &(state, table)),
+        NewName::Keyspace(keyspace) => cluster::encode(&[], &(state, keyspace)),
+    };
+    BackupId(protocol::murmur3(&encoded).cast_unsigned())
+}
+
+/// Fails if the cluster cannot take the source. Changes nothing.
+pub(crate) async fn prepare(
+    nodes: &Nodes,
+    source: &Source,
+    name: &NewName,
+    factor: Option<u8>,
+) -> Result<Graft, Error> {
+    let manifest = &source.moment.manifest;
+    let id = id_of(manifest.id, name);
+    let schema = schema_of(manifest)?;
+    let graft = match name {
+        NewName::Table(table) => Graft::new(id, &schema, table.clone()),
+        NewName::Keyspace(keyspace) => Graft::of_keyspace(id, &schema, keyspace.clone(), factor),
+    };
+    let version = nodes.version().await?;
+    let graft = graft.map_err(refused)?.at_version(version);
+    graft.staged(&nodes.schema).map_err(refused)?;
+    graft.check_nodes(&nodes.cluster.metadata).map_err(refused)?;
+    if version < ClusterVersion::V3 {
+        return Err(refused("--as needs cluster version 3; finish the upgrade of all nodes first"));
+    }
+    if !nodes.has_all() {
+        return Err(nodes.error("nothing was changed: a restore needs every node"));
+    }
+    Ok(graft)
+}
+
+pub(crate) async fn run(nodes: &mut Nodes, source: &mut Source, graft: &Graft, name: &NewName) -> Result<(), Error> {
+    let env = nodes.env.clone();
+    let manifest = &source.moment.manifest;
+    let id = id_of(manifest.id, name);
+    if nodes.descriptions.values().any(|of| is_far_behind(of.now.0, manifest)) {
+        let point = date(manifest.point_us);
+        return Err(refused(format!("the backup's time, {point}, is ahead of this cluster's; new writes would lose")));
+    }
+    for warning in graft.warnings(&nodes.schema) {
+        env.log(&format!("warning: {}", plain(warning)));
+    }
+    let staged = |current: &Schema| {
+        let mut staged = graft.staged(current).map_err(refused)?;
+        if let Some(staged) = staged.as_mut().filter(|_| env.mutant(Mutant::RepeatStartsAnother)) {
+            staged.keyspaces.extend(current.keyspaces.clone());
+        }
+        Ok(staged)
+    };
+    if staged(&nodes.schema)?.is_some() {
+        // The marks may be those of an earlier restore of the same table, which was dropped again.
+        require(nodes, nodes.to_members(&Request::Mark(Mark { backup: id, parts: 0 }))).await?;
+        install(nodes, &Bytes::default(), &staged).await?;
+    }
+    let (kind, name) = match name {
+        NewName::Table((keyspace, table)) => ("table", plain(format!("{keyspace}.{table}"))),
+        NewName::Keyspace(keyspace) => ("keyspace", plain(keyspace)),
+    };
+    env.log(&format!("restoring the {kind}; if this is interrupted, run the same command again"));
+    let placement = await_placement(nodes).await?;
+    let place = graft.place(&nodes.schema).ok_or_else(|| unfinished("its keyspace was dropped"))?;
+    load(nodes, source, (id, placement), None, &|entries| graft.relocate(&place, entries)).await?;
+    let published = |current: &Schema| {
+        if graft.is_published(current, &place) {
+            return Ok(None);
+        }
+        graft.published(current, &place).map(Some).map_err(unfinished)
+    };
+    install(nodes, &Bytes::default(), &published).await?;
+    for index in graft.omitted_indexes() {
+        env.log(&format!("warning: the new table lacks the index {}; create it under another name", plain(index)));
+    }
+    env.say(&format!("restored {kind} {name} from backup {}\n{}", source.full.id, source.description()));
+    Ok(())
+}

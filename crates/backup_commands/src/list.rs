@@ -1,0 +1,89 @@
+//! `accordd backup list`: shows what a continuous backup holds, and which tables and times it can restore.
+
+use crate::text::{self, counted, date, mebibytes, plain};
+use crate::{Archive, Error, Location};
+use backup::{Full, Inventory, Span, Subject, Times};
+use serde_json::{Value, json};
+
+/// How to list.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Options {
+    /// Whether to print one JSON object.
+    pub json: bool,
+    /// Whether to trust that the parts of the full backups are intact if they exist.
+    pub quick: bool,
+}
+
+/// Prints the listing, and returns what it offers.
+pub async fn run(location: &Location, options: Options) -> Result<Inventory, Error> {
+    let mut archive = Archive::open_continuous(location).await?;
+    archive.read_all(!options.quick).await?;
+    let inventory = archive.inventory();
+    location.env.say(&if options.json { as_json(&archive, &inventory) } else { as_text(&archive, &inventory) });
+    Ok(inventory)
+}
+
+fn size(full: &Full) -> u64 {
+    full.manifest.sections.values().map(|section| section.bytes).sum()
+}
+
+fn as_json(archive: &Archive, inventory: &Inventory) -> String {
+    let full = |full: &Full| {
+        json!({
+            "folder": full.folder,
+            "id": full.manifest.id,
+            "point": date(full.manifest.point_us),
+            "bytes": size(full),
+            "whole": full.is_whole(),
+        })
+    };
+    let window = |span: &Span| json!({"from": text::until(span.from), "to": text::until(span.last())});
+    let windows = |moments: &Times| Value::from_iter(moments.spans().iter().map(window));
+    let table = |(subject, moments): (Subject, Times)| match subject {
+        Subject::Table((keyspace, table)) => {
+            json!({"keyspace": keyspace, "table": table, "restorable": windows(&moments)})
+        }
+        Subject::Hardened => json!({"hardened": true, "restorable": windows(&moments)}),
+    };
+    let listing = json!({
+        "full": Value::from_iter(archive.files.fulls.iter().map(full)),
+        "unfinished": archive.unfinished(),
+        "segments": archive.files.segments.len(),
+        "restorable": windows(&inventory.whole()),
+        "tables": Value::from_iter(inventory.tables().into_iter().map(table)),
+        "damage": archive.damage(),
+    });
+    format!("{listing}\n")
+}
+
+fn as_text(archive: &Archive, inventory: &Inventory) -> String {
+    let mut out = String::new();
+    for full in &archive.files.fulls {
+        let remark = match &full.damage {
+            Some(_) => ", damaged",
+            None if full.is_whole() => "",
+            None => ", without some tables",
+        };
+        let folder = if full.folder.is_empty() { "." } else { &full.folder };
+        out += &format!("{}: point {}, {}{remark}\n", plain(folder), date(full.point().0), mebibytes(size(full)));
+    }
+    for folder in archive.unfinished() {
+        out += &format!("{}: unfinished\n", plain(folder));
+    }
+    out += &format!("{} of changes\n", counted(archive.files.segments.len() as u64, "segment"));
+    for line in archive.damage() {
+        out += &format!("DAMAGED: {line}\n");
+    }
+    out + &offers(inventory)
+}
+
+/// The moments that restore whole, and those that lack some tables.
+pub(crate) fn offers(inventory: &Inventory) -> String {
+    let whole = inventory.whole();
+    let mut out = text::windows(&whole);
+    for partial in inventory.moments(&|_| false).without(&whole).spans() {
+        let lacking = text::listed(inventory.lacking(*partial).into_iter().map(text::name), ", ");
+        out += &format!("can restore all but {lacking} {}\n", text::window(*partial));
+    }
+    out
+}

@@ -1,0 +1,250 @@
+//! `accordd backup restore`: chooses a state of a backup, verifies it, and loads it into every replica of a new cluster.
+
+use crate::effects::Administrator;
+use crate::loading::{advance_time, await_placement, install, is_far_behind, load, require, unfinished};
+use crate::nodes::Nodes;
+use crate::source::{self, Source, State};
+use crate::text::{date, plain};
+use crate::verify::summary;
+use crate::{Archive, Error, Location, Mutant, Target, graft};
+use auth::IdentityRecord;
+use backup::wire::{Mark, Request};
+use backup::{BackupId, Choice, Graft, Manifest, Restore, Subject, TableName};
+use cluster::{Cluster, Member};
+use cql_txn::{Keyspace, Schema};
+use protocol::{Bytes, ClusterVersion, Hlc, Topology};
+use std::collections::BTreeSet;
+
+/// The name under which a table or a keyspace goes into a cluster that is in use.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum NewName {
+    /// For the one chosen table.
+    Table(TableName),
+    /// For the one chosen keyspace.
+    Keyspace(String),
+}
+
+/// What to restore.
+#[derive(Clone, Debug, Default)]
+pub struct Options {
+    /// The first execution time that is not restored. The default is the end of the backup.
+    pub until: Option<Hlc>,
+    /// The tables.
+    pub choice: Choice,
+    /// `None` needs a new cluster.
+    pub new_name: Option<NewName>,
+    /// Gives the keyspaces SimpleStrategy with this factor.
+    pub replication_factor: Option<u8>,
+    /// Whether the new cluster keeps its roles.
+    pub skip_roles: bool,
+    /// Whether to leave out the hardened tables.
+    pub skip_hardened: bool,
+    /// Whether an earlier moment or fewer tables will do, if the backup has no more.
+    pub accept_loss: bool,
+}
+
+impl Options {
+    pub(crate) fn wants(&self, subject: &Subject) -> bool {
+        self.choice.has(subject) && !(self.skip_hardened && *subject == Subject::Hardened)
+    }
+}
+
+/// What a restore has given.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Restored {
+    /// The transactional tables have the transactions that executed before this time.
+    pub moment: Hlc,
+    /// The point of the full backup.
+    pub point: Hlc,
+    /// The tables that [`Options::accept_loss`] has left out.
+    pub left_out: Vec<Subject>,
+}
+
+/// A restore that the cluster can take.
+enum Prepared<'a> {
+    /// With the topology of the hardened tables.
+    Whole(Box<Restore>, Option<Box<Topology>>),
+    Graft(Box<Graft>, &'a NewName),
+}
+
+pub(crate) fn refused(why: impl ToString) -> Error {
+    Error::Failed(format!("nothing was changed: {}", why.to_string()))
+}
+
+/// Restores, or continues the interrupted restore with the same options. Hardened tables need an `administrator`.
+pub async fn run(
+    location: &Location,
+    target: &Target,
+    options: &Options,
+    mut administrator: Option<Box<dyn Administrator + '_>>,
+) -> Result<Restored, Error> {
+    let mut archive = Archive::open(location).await?;
+    if options.until.is_some() && !archive.is_continuous {
+        let point = date(archive.files.fulls[0].point().0);
+        return Err(Error::Config(format!("--until needs a continuous backup; this one has only {point}")));
+    }
+    let mut nodes = Nodes::connect(target).await?;
+    // The parts are read last, because that takes longest. If they are damaged, an earlier full backup may serve.
+    let (mut source, prepared) = loop {
+        let begun = begun(&archive, &nodes, options);
+        let source = Source::open(&mut archive, options, begun).await?;
+        let prepared = match &options.new_name {
+            Some(name) => Prepared::Graft(
+                Box::new(graft::prepare(&nodes, &source, name, options.replication_factor).await?),
+                name,
+            ),
+            None => prepare(&nodes, &source.moment.manifest, options, administrator.as_mut()).await?,
+        };
+        if archive.read_parts(source.index).await? {
+            break (source, prepared);
+        }
+    };
+    for warning in archive.damage().iter().chain(&source.warnings) {
+        location.env.log(&format!("warning: {warning}"));
+    }
+    nodes.describe().await?;
+    match &prepared {
+        Prepared::Graft(graft, name) => graft::run(&mut nodes, &mut source, graft, name).await?,
+        Prepared::Whole(restore, hardened) => {
+            let hardened = hardened.as_deref().zip(administrator.as_deref());
+            restore_whole(&mut nodes, &mut source, restore, options, hardened).await?;
+        }
+    }
+    Ok(Restored {
+        moment: Hlc(source.moment.manifest.point_us),
+        point: Hlc(source.full.point_us),
+        left_out: source.left_out,
+    })
+}
+
+/// The state that an interrupted run of this command has begun to load.
+fn begun(archive: &Archive, nodes: &Nodes, options: &Options) -> Option<State> {
+    let ids: BTreeSet<BackupId> = match options.new_name {
+        Some(_) => nodes.schema.keyspaces.keys().filter_map(|name| Keyspace::staged_by(name)).map(BackupId).collect(),
+        None => nodes.descriptions.values().filter_map(|of| of.mark).map(|mark| mark.backup).collect(),
+    };
+    if ids.is_empty() || nodes.env.mutant(Mutant::RepeatStartsAnother) {
+        return None;
+    }
+    let id_of = |state| options.new_name.as_ref().map_or(state, |name| graft::id_of(state, name));
+    source::interrupted(archive, options, |state| ids.contains(&id_of(state)))
+}
+
+/// Fails unless the cluster is new, or in the middle of this restore. Changes nothing.
+async fn prepare(
+    nodes: &Nodes,
+    manifest: &Manifest,
+    options: &Options,
+    administrator: Option<&mut Box<dyn Administrator + '_>>,
+) -> Result<Prepared<'static>, Error> {
+    let version = nodes.version().await?;
+    let now = nodes.descriptions.values().map(|of| of.now).max().unwrap_or_default();
+    let restore = Restore::new(manifest, &nodes.cluster.metadata, options.replication_factor).map_err(refused)?;
+    let restore = Box::new(restore.at_version(version).begun_at(now));
+    if let Err(why) = restore.staged(&nodes.schema) {
+        let is_own = nodes.descriptions.values().all(|of| of.mark.is_some_and(|mark| mark.backup == manifest.id));
+        let is_done = is_own && restore.is_published(&nodes.schema);
+        return Err(refused(if is_done {
+            format!("an earlier run has completed this restore, so {why}")
+        } else {
+            why
+        }));
+    }
+    let has_policy = nodes.policies().await?.values().any(Option::is_some);
+    check_nodes(nodes, manifest, version, has_policy).map_err(|why| nodes.error(&refused(why).to_string()))?;
+    let has_hardened = !manifest.policy.is_empty() && !options.skip_hardened;
+    check_old_nodes_are_shut_out(nodes, manifest, has_hardened).map_err(refused)?;
+    if !has_hardened {
+        return Ok(Prepared::Whole(restore, None));
+    }
+    let topology = match administrator.filter(|_| nodes.cluster_id == manifest.cluster_id) {
+        Some(administrator) => administrator.prepare(manifest.policy.to_vec()).await.map_err(|error| error.to_string()),
+        None => Err(format!("they need --config, and a cluster with the id {}", plain(&manifest.cluster_id))),
+    };
+    let topology = topology
+        .map_err(|why| refused(format!("the backup has hardened tables: {why}; --skip-hardened leaves them out")))?;
+    Ok(Prepared::Whole(restore, Some(Box::new(topology))))
+}
+
+async fn restore_whole(
+    nodes: &mut Nodes,
+    source: &mut Source,
+    restore: &Restore,
+    options: &Options,
+    hardened: Option<(&Topology, &dyn Administrator)>,
+) -> Result<(), Error> {
+    let manifest = source.moment.manifest.clone();
+    let is_new = restore.staged(&nodes.schema).map_err(refused)?.is_some();
+    nodes.env.log(&format!(
+        "restoring backup {}; if this is interrupted, the restore stops, and clients do not find its keyspaces until \
+         you run the same command again",
+        manifest.id
+    ));
+    if is_new || nodes.descriptions.values().any(|of| of.mark.is_none()) {
+        require(nodes, nodes.to_members(&Request::Mark(Mark { backup: manifest.id, parts: 0 }))).await?;
+    }
+    advance_time(nodes, &manifest).await?;
+    install(nodes, &Bytes::default(), &|current| restore.staged(current).map_err(refused)).await?;
+    if let Some((_, administrator)) = hardened {
+        administrator.publish().await?;
+    }
+    let placement = await_placement(nodes).await?;
+    load(nodes, source, (manifest.id, placement), hardened.map(|(topology, _)| topology), &|_| ()).await?;
+    let roles = if options.skip_roles { Bytes::default() } else { manifest.roles };
+    let published = |current: &Schema| match restore.staged(current) {
+        Ok(None) => Ok(Some(restore.published(current))),
+        // The last step of an interrupted run may have taken effect late.
+        _ if restore.is_published(current) => Ok(None),
+        _ => Err(unfinished("the schema was changed meanwhile")),
+    };
+    install(nodes, &roles, &published).await?;
+    let note = if roles.is_empty() { "" } else { "; the roles and passwords are now those of the backup" };
+    nodes.env.say(&format!("{}{}the restore is complete{note}\n", summary(&source.full), source.description()));
+    Ok(())
+}
+
+/// Fails unless every member is up, can reach the backup's time, and has nothing that is not from this backup.
+fn check_nodes(nodes: &Nodes, manifest: &Manifest, version: ClusterVersion, has_policy: bool) -> Result<(), String> {
+    let can_advance = version >= ClusterVersion::V3;
+    for (node, _) in nodes.cluster.metadata.nodes() {
+        let id = node.0;
+        let found = nodes.descriptions.get(&node).ok_or("a restore needs every node")?;
+        if !can_advance && is_far_behind(found.now.0, manifest) {
+            let point = date(manifest.point_us);
+            return Err(format!(
+                "the clock of node {id} is behind the backup's time, {point}; correct it, or upgrade all nodes"
+            ));
+        }
+        if let Some(mark) = found.mark.filter(|mark| mark.backup != manifest.id) {
+            return Err(format!("node {id} has data of backup {}; a restore needs a new cluster", mark.backup));
+        }
+    }
+    if has_policy && nodes.descriptions.values().all(|of| of.mark.is_none()) {
+        return Err("the cluster has hardened tables; a restore needs a new cluster".to_owned());
+    }
+    Ok(())
+}
+
+/// A node that was lost before a salvage may return with writes that the backup lacks. Another cluster id keeps it out.
+/// Hardened tables need the old id, and then other keys keep it out.
+fn check_old_nodes_are_shut_out(nodes: &Nodes, manifest: &Manifest, has_hardened: bool) -> Result<(), String> {
+    let Some(salvage) = &manifest.salvage else { return Ok(()) };
+    if nodes.descriptions.values().all(|of| of.cluster_id != manifest.cluster_id) {
+        return Ok(());
+    }
+    if !has_hardened {
+        return Err(
+            "a salvaged backup needs a cluster with a new [cluster] id, which the lost nodes cannot join".to_owned()
+        );
+    }
+    let key = |member: &Member| Some(IdentityRecord::decode(&member.identity).ok()?.claims().agreement);
+    let old_keys = Vec::from_iter(Cluster::decode(&salvage.metadata)?.metadata.members.values().filter_map(key));
+    match nodes.cluster.metadata.nodes().find(|(_, member)| key(member).is_none_or(|key| old_keys.contains(&key))) {
+        None => Ok(()),
+        Some((node, _)) => Err(format!(
+            "with the old cluster id, only new keys keep the lost nodes out, and node {} has none; create the cluster \
+             again with keys from `accordd keygen --add`",
+            node.0
+        )),
+    }
+}

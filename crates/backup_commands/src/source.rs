@@ -1,0 +1,204 @@
+//! Chooses what a restore reads: a full backup, and the segments up to a moment.
+
+use crate::restore::{Options, refused};
+use crate::text::{self, date};
+use crate::verify::parts_of;
+use crate::{Archive, Error, Location};
+use backup::part::PartId;
+use backup::{BackupId, Manifest, Moment, Obstacle, Route, SegmentId, Span, Stage, Subject};
+use protocol::{Entry, Hlc, Key};
+
+/// One file to load.
+#[derive(Clone)]
+pub(crate) enum Piece {
+    Part(PartId),
+    Segment(SegmentId),
+}
+
+impl Piece {
+    pub(crate) fn stage(&self) -> Stage {
+        if let Self::Part(id) = self { id.stage } else { Stage::Transactional }
+    }
+}
+
+/// The index of a full backup, and a moment that it is taken to.
+pub(crate) type State = (usize, Hlc);
+
+pub(crate) struct Source {
+    pub(crate) moment: Moment,
+    /// The index and the manifest of the full backup.
+    pub(crate) index: usize,
+    pub(crate) full: Manifest,
+    /// The tables that were asked for and cannot be restored.
+    pub(crate) left_out: Vec<Subject>,
+    /// In what ways the state is less than was asked for.
+    pub(crate) warnings: Vec<String>,
+    location: Location,
+    folder: String,
+    segments: Vec<SegmentId>,
+    is_continuous: bool,
+}
+
+/// The state that an interrupted restore with the same options has chosen. The backup may have grown since. The cluster
+/// keeps only a digest of that state, so this tries each moment at which the backup has ever ended.
+pub(crate) fn interrupted(archive: &Archive, options: &Options, is_begun: impl Fn(BackupId) -> bool) -> Option<State> {
+    let mut ends = Vec::from_iter(options.until);
+    if options.until.is_none() || options.accept_loss {
+        ends.extend(archive.listed.iter().map(|id| id.span.until));
+        ends.extend(archive.files.fulls.iter().map(|full| full.point()));
+        ends.retain(|end| options.until.is_none_or(|until| *end <= until));
+    }
+    for (index, full) in archive.files.fulls.iter().enumerate().rev().filter(|(_, full)| full.damage.is_none()) {
+        let is_it = |end: &&Hlc| **end >= full.point() && is_begun(options.choice.state_id(&full.manifest, **end));
+        if let Some(end) = ends.iter().find(is_it) {
+            return Some((index, *end));
+        }
+    }
+    None
+}
+
+fn lacking<'r>(route: &'r Route, moment: Hlc, options: &Options) -> Vec<(&'r Subject, &'r Obstacle)> {
+    let wanted = route.offers(moment).filter(|offer| options.wants(&offer.subject));
+    wanted.filter_map(|offer| Some((&offer.subject, offer.obstacle(moment)?))).collect()
+}
+
+impl Source {
+    /// Reads and checks the segments, but not yet the parts. Fails if the backup has less than is asked for, unless the
+    /// options accept that.
+    pub(crate) async fn open(archive: &mut Archive, options: &Options, begun: Option<State>) -> Result<Self, Error> {
+        if let Some((index, moment)) = begun {
+            archive.read_segments(Span { from: archive.files.fulls[index].point(), until: moment }).await?;
+            let route = Route::of(&archive.files, index, Hlc(u64::MAX));
+            if route.moments.contains(moment) && (options.accept_loss || lacking(&route, moment, options).is_empty()) {
+                let mut source = Self::new(archive, options, &route, moment)?;
+                if options.until.or(archive.files.end()) != Some(moment) {
+                    let time = text::until(moment);
+                    source.warnings.push(format!("this continues an interrupted restore, whose time is {time}"));
+                }
+                return Ok(source);
+            }
+        }
+        let wants = |subject: &Subject| options.wants(subject);
+        let asked = options.until.or(archive.files.end()).ok_or_else(|| refused("no full backup is complete yet"))?;
+        archive.read_segments(Span { from: archive.files.first_needed(asked), until: asked }).await?;
+        if let Some(route) = archive.inventory().route(asked, &wants)
+            && (options.accept_loss || lacking(route, asked, options).is_empty())
+        {
+            return Self::new(archive, options, route, asked);
+        }
+        archive.read_segments(Span::since(Hlc(0))).await?;
+        let inventory = archive.inventory();
+        let earlier = inventory.moments(&|_| false).within(Span { from: Hlc(0), until: asked }).last();
+        let Some(moment) = earlier.filter(|_| options.accept_loss) else {
+            return Err(shortfall(archive, options, asked));
+        };
+        let route = inventory.route(moment, &wants).expect("each moment of an inventory has a route");
+        let mut source = Self::new(archive, options, route, moment)?;
+        source.warnings.push(format!(
+            "the changes after {} are LOST, up to {}",
+            text::until(moment),
+            text::until(asked)
+        ));
+        Ok(source)
+    }
+
+    fn new(archive: &Archive, options: &Options, route: &Route, at: Hlc) -> Result<Self, Error> {
+        let full = &archive.files.fulls[route.full];
+        archive.location.check_readable(full.manifest.encrypted_for.as_ref())?;
+        let lacking = lacking(route, at, options);
+        let left_out = Vec::from_iter(lacking.iter().map(|(subject, _)| Subject::clone(subject)));
+        let is_kept = |subject: &Subject| options.wants(subject) && !left_out.contains(subject);
+        let kept = Vec::from_iter(route.offers(at).filter(|offer| is_kept(&offer.subject)));
+        let lacks = lacking.iter().map(|(subject, obstacle)| text::lack(subject, obstacle));
+        if kept.is_empty() && !left_out.is_empty() {
+            let lacks = text::listed(lacks, "\n  ");
+            return Err(refused(format!(
+                "no table can be restored at that time; choose another with --until\n  {lacks}"
+            )));
+        }
+        let mut warnings = Vec::from_iter(lacks.map(|lack| format!("NOT RESTORED: {lack}")));
+        let older = kept.iter().filter(|offer| offer.stage != Stage::Transactional && at > full.point());
+        let older = text::listed(older.map(|offer| text::name(&offer.subject)), ", ");
+        if !older.is_empty() {
+            let point = date(full.point().0);
+            warnings.push(format!(
+                "only transactional tables have changes, so these lack their writes after {point}: {older}"
+            ));
+        }
+        let mut moment = Moment::new(&archive.files, route.full, at, &options.choice, &left_out).map_err(refused)?;
+        let times = Span { from: full.point(), until: at };
+        let segments = Vec::from_iter(archive.files.segments.iter().filter(|id| id.span.overlaps(times)).cloned());
+        for segment in segments.iter().filter_map(|id| archive.roles_in(id)) {
+            moment.follow_roles(segment);
+        }
+        Ok(Self {
+            moment,
+            index: route.full,
+            full: full.manifest.clone(),
+            left_out,
+            warnings,
+            location: archive.location.clone(),
+            folder: full.folder.clone(),
+            segments,
+            is_continuous: archive.is_continuous,
+        })
+    }
+
+    /// The files in the order in which they must be loaded.
+    pub(crate) fn pieces(&self) -> Vec<Piece> {
+        parts_of(&self.full).map(Piece::Part).chain(self.segments.iter().cloned().map(Piece::Segment)).collect()
+    }
+
+    /// Call it once for each segment, in order.
+    pub(crate) async fn entries(&mut self, piece: &Piece) -> Result<Vec<(Key, Entry)>, Error> {
+        match piece {
+            Piece::Part(id) => {
+                let part = self.location.join(&self.folder).part(*id).await?;
+                self.location.check_readable(part.encrypted_for.as_ref())?;
+                let mut entries = part.contents.expect("a readable part has its entries");
+                self.moment.filter(id.stage, &mut entries);
+                Ok(entries)
+            }
+            Piece::Segment(id) => {
+                let segment = self.location.segment(id).await?;
+                self.location.check_readable(segment.encrypted_for.as_ref())?;
+                self.moment.entries(id, &segment.contents).map_err(Error::Failed)
+            }
+        }
+    }
+
+    /// Lines with the time of the state, if changes lead to it, and with the tables that it lacks.
+    pub(crate) fn description(&self) -> String {
+        let mut out = String::new();
+        if self.is_continuous {
+            let until = text::until(Hlc(self.moment.manifest.point_us));
+            let point = date(self.full.point_us);
+            out += &format!("with the changes to transactional tables up to {until}; any others are as of {point}\n");
+        }
+        if !self.left_out.is_empty() {
+            out += &format!("WITHOUT {}\n", text::listed(self.left_out.iter().map(text::name), ", "));
+        }
+        out
+    }
+}
+
+/// Says why the backup cannot restore what is `asked` for, and what it can.
+fn shortfall(archive: &Archive, options: &Options, asked: Hlc) -> Error {
+    let wants = |subject: &Subject| options.wants(subject);
+    let inventory = archive.inventory();
+    let mut causes = archive.damage();
+    let mut advice = String::new();
+    if let Some(route) = inventory.route(asked, &wants) {
+        causes.extend(lacking(route, asked, options).into_iter().map(|(subject, why)| text::lack(subject, why)));
+        advice += "\n--accept-loss restores the other tables";
+    } else if let Some(earlier) = inventory.moments(&|_| false).within(Span { from: Hlc(0), until: asked }).last() {
+        advice += &format!("\n--accept-loss restores {} instead, and loses all later changes", text::until(earlier));
+    }
+    let causes = text::listed(causes, "\n  ");
+    if !archive.is_continuous {
+        return refused(causes + &advice);
+    }
+    let causes = if causes.is_empty() { causes } else { format!("\n  {causes}") };
+    let windows = text::windows(&inventory.moments(&wants)).replace("can restore", "with --until, it can restore");
+    refused(format!("the backup cannot restore {}{causes}\n{}{advice}", text::until(asked), windows.trim_end()))
+}

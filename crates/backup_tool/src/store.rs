@@ -1,0 +1,346 @@
+//! The place of a backup: a directory, or a prefix in a bucket of S3-compatible storage.
+
+use backup_commands::Error;
+use backup_commands::effects::{Condition, Exclusion, FileVersion, Listing, Pending, Store, VersionedFile, Written};
+use backup_commands::text::plain;
+use journal::DirLock;
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::client::{HttpError, HttpErrorKind};
+use object_store::local::LocalFileSystem;
+use object_store::path::Path;
+use object_store::{
+    BackoffConfig, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode, PutPayload, RetryConfig, UpdateVersion,
+};
+use std::cell::Cell;
+use std::io::ErrorKind;
+use std::os::unix::fs::DirBuilderExt;
+use std::time::Duration;
+
+/// How long a request to S3 is retried.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The longest pause between two retries.
+const BACKOFF_MAX: Duration = Duration::from_secs(5);
+
+/// More retries than fit into [`RETRY_TIMEOUT`], since object_store pauses at least 100 ms and stops at either limit.
+const RETRIES_MAX: usize = 1000;
+
+/// The error code of S3, whose status is that of a missing file.
+const NO_BUCKET: &str = "NoSuchBucket";
+
+/// How a location is opened.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Options {
+    /// Whether a missing directory is created when the command locks it.
+    pub creates: bool,
+    /// Whether credentials may come from the cloud's metadata service.
+    pub instance_credentials: bool,
+}
+
+/// An open location.
+pub(crate) struct Storage {
+    store: Box<dyn ObjectStore>,
+    prefix: Path,
+    location: String,
+    is_directory: bool,
+    /// Whether the store wants the entity tag in `If-Match` without its quotes, as some versions of Ceph do.
+    wants_bare_tags: Cell<bool>,
+}
+
+impl Storage {
+    /// Opens a directory or `s3://BUCKET/PREFIX`. S3 is configured by the `AWS_*` environment variables.
+    pub(crate) fn open(location: &str, options: Options) -> Result<Self, String> {
+        let opened = match location.split_once("://") {
+            Some(("s3", rest)) => open_bucket(rest, AmazonS3Builder::from_env(), options),
+            Some(_) => Err("give a directory or s3://BUCKET/PREFIX".to_owned()),
+            None => open_directory(location, options).map_err(|error| error.to_string()),
+        };
+        let (store, prefix) = opened.map_err(|why| format!("{location}: {why}"))?;
+        let is_directory = !location.contains("://");
+        let location = location.trim_end_matches('/').to_owned();
+        Ok(Self { store, prefix, location, is_directory, wants_bare_tags: Cell::new(false) })
+    }
+
+    fn full_name(&self, file: &str) -> String {
+        format!("{}/{file}", self.location)
+    }
+
+    fn path(&self, file: &str) -> Path {
+        self.prefix.parts().chain(file.split('/').filter(|name| !name.is_empty()).map(Into::into)).collect()
+    }
+
+    fn failed(&self, file: &str, error: &object_store::Error) -> Error {
+        let text = plain(format!("{}: {}", self.full_name(file), explain(&error.to_string())));
+        if is_refusal(error) { Error::Failed(text) } else { Error::Unavailable(text) }
+    }
+
+    /// object_store would create the directory again, perhaps on the disk below a mount that is gone.
+    fn check_present(&self) -> Result<(), Error> {
+        if self.is_directory && !std::path::Path::new(&self.full_name("")).is_dir() {
+            return Err(Error::Unavailable(format!("{}: the directory is gone", self.location)));
+        }
+        Ok(())
+    }
+
+    async fn write(&self, file: &str, payload: PutPayload, mode: PutMode) -> Result<Written, Error> {
+        let has_condition = mode != PutMode::Overwrite;
+        match self.store.put_opts(&self.path(file), payload, mode.into()).await {
+            Ok(_) => Ok(Written::Stored),
+            Err(object_store::Error::AlreadyExists { .. } | object_store::Error::Precondition { .. }) => {
+                Ok(Written::Unconfirmed)
+            }
+            Err(error) if is_reply_lost(&error) => Ok(Written::Unconfirmed),
+            Err(error) if has_condition && is_unsupported(&error) => Ok(Written::Unsupported),
+            Err(error) => Err(self.failed(file, &error)),
+        }
+    }
+
+    /// A store that refuses the write although the file is unchanged gets the other spelling of the tag.
+    async fn replace(&self, file: &str, payload: PutPayload, seen: FileVersion) -> Result<Written, Error> {
+        let mode = |is_bare: bool| {
+            let e_tag = seen.tag.as_deref().map(|tag| if is_bare { tag.trim_matches('"') } else { tag }.to_owned());
+            PutMode::Update(UpdateVersion { e_tag, version: seen.id.clone() })
+        };
+        let is_bare = self.wants_bare_tags.get();
+        let written = self.write(file, payload.clone(), mode(is_bare)).await?;
+        if written != Written::Unconfirmed || self.head(file.to_owned()).await?.as_ref() != Some(&seen) {
+            return Ok(written);
+        }
+        let written = self.write(file, payload, mode(!is_bare)).await?;
+        if written == Written::Stored {
+            self.wants_bare_tags.set(!is_bare);
+        }
+        Ok(written)
+    }
+}
+
+fn version_of(meta: &ObjectMeta) -> FileVersion {
+    FileVersion { tag: meta.e_tag.clone(), id: meta.version.clone() }
+}
+
+impl Store for Storage {
+    fn name(&self) -> &str {
+        &self.location
+    }
+
+    fn get(&self, file: String) -> Pending<'_, Result<Option<VersionedFile>, Error>> {
+        Box::pin(async move {
+            let found = match self.store.get(&self.path(&file)).await {
+                Err(error @ object_store::Error::NotFound { .. }) if !error.to_string().contains(NO_BUCKET) => {
+                    return Ok(None);
+                }
+                found => found.map_err(|error| self.failed(&file, &error))?,
+            };
+            if found.meta.size > backup::part::BYTES_MAX as u64 {
+                return Err(Error::Damaged(format!(
+                    "{}: the file is too large to be a part of a backup",
+                    self.full_name(&file)
+                )));
+            }
+            let version = version_of(&found.meta);
+            let bytes = found.bytes().await.map_err(|error| self.failed(&file, &error))?;
+            Ok(Some((bytes.into(), version)))
+        })
+    }
+
+    fn head(&self, file: String) -> Pending<'_, Result<Option<FileVersion>, Error>> {
+        Box::pin(async move {
+            match self.store.head(&self.path(&file)).await {
+                Ok(meta) => Ok(Some(version_of(&meta))),
+                Err(object_store::Error::NotFound { .. }) => Ok(None),
+                Err(error) => Err(self.failed(&file, &error)),
+            }
+        })
+    }
+
+    fn put(&self, file: String, bytes: Vec<u8>, condition: Condition) -> Pending<'_, Result<Written, Error>> {
+        Box::pin(async move {
+            self.check_present()?;
+            let written = match condition {
+                Condition::Always => self.write(&file, bytes.into(), PutMode::Overwrite).await?,
+                Condition::Missing => self.write(&file, bytes.into(), PutMode::Create).await?,
+                Condition::Unchanged(seen) => self.replace(&file, bytes.into(), seen).await?,
+            };
+            // An interrupted write to a directory leaves its staging file, `FILE#N` with the first free number.
+            let mut number = 1;
+            while self.is_directory && std::fs::remove_file(format!("{}#{number}", self.full_name(&file))).is_ok() {
+                number += 1;
+            }
+            Ok(written)
+        })
+    }
+
+    fn delete(&self, file: String) -> Pending<'_, Result<(), Error>> {
+        Box::pin(async move {
+            match self.store.delete(&self.path(&file)).await {
+                Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
+                Err(error) => Err(self.failed(&file, &error)),
+            }
+        })
+    }
+
+    fn list(&self, folder: String) -> Pending<'_, Result<Listing, Error>> {
+        Box::pin(async move {
+            let listed = self.store.list_with_delimiter(Some(&self.path(&folder))).await;
+            let listed = listed.map_err(|error| self.failed(&folder, &error))?;
+            let name = |path: &Path| path.filename().map(str::to_owned);
+            let files = listed.objects.iter().filter_map(|object| name(&object.location)).collect();
+            Ok(Listing { folders: listed.common_prefixes.iter().filter_map(name).collect(), files })
+        })
+    }
+
+    fn lock(&self, folder: &str) -> Result<Exclusion, Error> {
+        if !self.is_directory {
+            return Ok(Exclusion::NeedsLease);
+        }
+        if !folder.is_empty() {
+            self.check_present()?;
+        }
+        let dir = std::path::PathBuf::from(self.full_name(folder));
+        // A backup holds all rows and the password hashes.
+        if let Err(error) = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir) {
+            let text = format!("{}: {error}", dir.display());
+            return Err(if error.kind() == ErrorKind::StorageFull {
+                Error::Unavailable(text)
+            } else {
+                Error::Config(text)
+            });
+        }
+        // The lock file of a backup is empty, or is the lease from a copy of a bucket. That of a node holds a process id.
+        let file = dir.join(backup::lease::FILE);
+        if std::fs::read(&file).is_ok_and(|bytes| !bytes.is_empty() && backup::lease::Lease::decode(&bytes).is_none()) {
+            let file = file.display();
+            return Err(Error::Failed(format!(
+                "{file} belongs to a node's data directory or to another program; choose another location"
+            )));
+        }
+        Ok(match DirLock::acquire(&dir) {
+            Ok(lock) => Exclusion::Locked(Box::new(lock)),
+            Err(journal::Error::Locked { .. }) => Exclusion::Busy,
+            Err(error) => Exclusion::Unprotected(error.to_string()),
+        })
+    }
+
+    fn tidy(&self, folder: &str) {
+        if !self.is_directory {
+            return;
+        }
+        let is_staged = |name: &str| {
+            let Some((file, number)) = name.rsplit_once('#') else { return false };
+            number.parse::<u32>().is_ok() && (file.ends_with(".part") || file.ends_with(".json"))
+        };
+        // What cannot be removed only takes space, and a folder that has other files stays.
+        for entry in std::fs::read_dir(self.full_name(folder)).into_iter().flatten().flatten() {
+            if entry.file_name().to_str().is_some_and(is_staged) {
+                let _ = std::fs::remove_file(entry.path());
+            }
+        }
+        let _ = std::fs::remove_dir(self.full_name(folder));
+    }
+}
+
+/// Whether the cause is in the credentials or the location, and not an outage.
+fn is_refusal(error: &object_store::Error) -> bool {
+    use object_store::Error::{NotFound, PermissionDenied, Unauthenticated};
+    let text = error.to_string();
+    matches!(error, NotFound { .. } | PermissionDenied { .. } | Unauthenticated { .. })
+        || ["400 Bad Request", "403 Forbidden", "Permission denied", NO_BUCKET].iter().any(|words| text.contains(words))
+}
+
+/// Replaces the XML of an error from S3 by its code and message.
+fn explain(error: &str) -> String {
+    let field = |name: &str| Some(error.split_once(&format!("<{name}>"))?.1.split_once('<')?.0);
+    match (field("Code"), field("Message")) {
+        (Some(NO_BUCKET), _) => "the bucket does not exist; check its name, or create it first".to_owned(),
+        (Some(code), Some(message)) => format!("the store answers {code}: {message}"),
+        (Some(code), None) => format!("the store answers {code}"),
+        (None, _) => error.to_owned(),
+    }
+}
+
+/// object_store repeats a conditional write only if it knows that the request was not sent.
+fn is_reply_lost(error: &object_store::Error) -> bool {
+    let first: &(dyn std::error::Error + 'static) = error;
+    let causes = std::iter::successors(Some(first), |cause| cause.source());
+    let mut kinds = causes.filter_map(|cause| cause.downcast_ref::<HttpError>()).map(HttpError::kind);
+    kinds.any(|kind| matches!(kind, HttpErrorKind::Timeout | HttpErrorKind::Interrupted))
+}
+
+/// object_store has no type for the status of a reply.
+fn is_unsupported(error: &object_store::Error) -> bool {
+    let text = error.to_string();
+    matches!(error, object_store::Error::NotImplemented { .. })
+        || text.contains("501 Not Implemented")
+        || text.contains("ETag required")
+}
+
+/// Creates nothing, so that a command which is refused leaves no directory behind.
+fn open_directory(dir: &str, options: Options) -> std::io::Result<(Box<dyn ObjectStore>, Path)> {
+    match std::fs::read_dir(dir) {
+        Err(error) if options.creates && error.kind() == ErrorKind::NotFound => {}
+        opened => drop(opened?),
+    }
+    let dir = std::path::absolute(dir)?;
+    let existing = dir.ancestors().find(|dir| dir.exists()).unwrap_or(&dir);
+    let missing = dir.strip_prefix(existing).map_err(std::io::Error::other)?;
+    let prefix = Path::parse(Vec::from_iter(missing.iter().map(|name| name.to_string_lossy())).join("/"));
+    let store = LocalFileSystem::new_with_prefix(existing).map_err(std::io::Error::other)?.with_fsync(true);
+    Ok((Box::new(store), prefix.map_err(std::io::Error::other)?))
+}
+
+/// Sends no request.
+fn open_bucket(rest: &str, builder: AmazonS3Builder, options: Options) -> Result<(Box<dyn ObjectStore>, Path), String> {
+    let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
+    if bucket.is_empty() || !bucket.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte)) {
+        return Err("the bucket name is not valid; write s3://BUCKET/PREFIX".to_owned());
+    }
+    let value = |key| builder.get_config_value(&key).filter(|value| !value.is_empty());
+    let has_keys = value(AmazonS3ConfigKey::AccessKeyId).and(value(AmazonS3ConfigKey::SecretAccessKey)).is_some();
+    if !has_keys && !options.instance_credentials {
+        return Err("set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or pass --instance-credentials".to_owned());
+    }
+    let endpoint = value(AmazonS3ConfigKey::S3Endpoint).or(value(AmazonS3ConfigKey::Endpoint));
+    let url = endpoint.map(|text| reqwest::Url::parse(&text).ok().filter(|url| url.scheme().starts_with("http")));
+    if url.as_ref().is_some_and(Option::is_none) {
+        return Err("AWS_ENDPOINT_URL must be a URL such as https://s3.example.com".to_owned());
+    }
+    let allows_http = value(AmazonS3ConfigKey::Client(object_store::ClientConfigKey::AllowHttp));
+    if url.flatten().is_some_and(|url| url.scheme() == "http") && allows_http.is_none_or(|text| text == "false") {
+        return Err("the endpoint does not encrypt; use https, or set AWS_ALLOW_HTTP=true".to_owned());
+    }
+    // It fails if the process has a provider already.
+    #[allow(deprecated, reason = "ring has no post-quantum key exchange, but builds much faster than aws-lc")]
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    let backoff = BackoffConfig { max_backoff: BACKOFF_MAX, ..BackoffConfig::default() };
+    let retry = RetryConfig { backoff, max_retries: RETRIES_MAX, retry_timeout: RETRY_TIMEOUT };
+    let store = builder.with_bucket_name(bucket).with_retry(retry).build().map_err(|error| error.to_string())?;
+    Ok((Box::new(store), Path::parse(prefix).map_err(|error| error.to_string())?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_of_the_store_has_no_xml() {
+        let error = "403: <?xml version=\"1.0\"?><Error><Code>AccessDenied</Code><Message>Not yours.</Message></Error>";
+        assert_eq!(explain(error), "the store answers AccessDenied: Not yours.");
+        assert_eq!(explain("timed out"), "timed out");
+    }
+
+    #[test]
+    fn a_bucket_needs_a_valid_name_explicit_credentials_and_consent_to_plain_http() {
+        let local = || AmazonS3Builder::new().with_endpoint("http://127.0.0.1:31999");
+        let keyed = || local().with_access_key_id("key").with_secret_access_key("secret");
+        for (rest, builder, expected) in [
+            ("bucket/prefix", local(), "set AWS_ACCESS_KEY_ID"),
+            ("bucket", local().with_access_key_id("").with_secret_access_key(""), "set AWS_ACCESS_KEY_ID"),
+            ("bucket", keyed(), "AWS_ALLOW_HTTP"),
+            ("bucket", keyed().with_endpoint("127.0.0.1:31999"), "must be a URL"),
+            ("a b/prefix", keyed(), "bucket name"),
+        ] {
+            let refusal = open_bucket(rest, builder, Options { creates: false, instance_credentials: false }).err();
+            assert!(refusal.as_ref().is_some_and(|why| why.contains(expected)), "{rest}: {refusal:?}");
+        }
+    }
+}
