@@ -73,6 +73,12 @@ python_tests! { capture_faults = "tests.operations.test_capture_faults.CaptureFa
     offered_moments_restore_exactly_after_sampled_damage,
 }
 
+python_tests! { capture_health = "tests.operations.test_capture_health.CaptureHealthTest":
+    a_failing_store_and_a_silent_command_are_alarms_until_the_capture_is_stopped,
+    a_keyspace_without_its_replica_is_named_and_catches_up,
+    the_packaged_unit_takes_a_backup_from_which_a_dropped_keyspace_returns,
+}
+
 python_tests! { continuous_backup = "tests.operations.test_continuous_backup.ContinuousBackupTest":
     a_dropped_table_returns_as_it_was_a_second_before,
     schema_roles_deletions_gaps_and_pruning,
@@ -141,6 +147,7 @@ mod exhaustive {
         rebuild_beside_a_fenced_node = "tests.operations.test_failures.FailureTest.test_a_rebuild_waits_for_the_fenced_node_of_a_blocked_shard",
         salvage_of_the_last_copy = "tests.operations.test_backup_faults.SalvageTest.test_a_rebuild_waits_for_the_node_with_the_last_copy_which_the_salvage_reads_too",
         any_damage_to_a_backup = "tests.operations.test_capture_faults.CaptureFaultsTest.test_offered_moments_restore_exactly_after_any_damage",
+        capture_beside_a_blocked_keyspace = "tests.operations.test_capture_health.CaptureHealthTest.test_a_capture_begins_beside_a_blocked_keyspace_and_outlasts_a_lost_replica",
         long_outage_of_the_store = "tests.operations.test_capture_faults.CaptureFaultsTest.test_an_idle_capture_writes_little_and_outlasts_the_retries_of_a_request",
         backup_under_load = "tests.operations.test_backup.BackupTest.test_a_backup_under_load_survives_a_kill_and_restores_into_other_sizes",
     }
