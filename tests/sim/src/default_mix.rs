@@ -60,7 +60,7 @@ pub fn search_transactions(mutant: Mutant) {
 fn may_reach(mutant: Mutant, seed: u64) -> bool {
     let options = Options::of_seed(seed, &Overrides::default());
     let founding = if let Language::Reshape(founding) = &options.language { Some(founding) } else { None };
-    if founding.is_some() != mutant.is_of_topology() || options.mix().is_some() {
+    if founding.is_some() != mutant.is_of_topology() || !options.features.is_empty() {
         return false;
     }
     let faults = || options.storm.planned.iter().map(|planned| planned.fault);

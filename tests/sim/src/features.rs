@@ -30,11 +30,13 @@ pub enum Feature {
     Moves,
     /// The loss and the rebuild of a disk.
     LostDisks,
+    /// A continuous backup, and a restore from it.
+    Capture,
 }
 
 impl Feature {
     /// Every feature.
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 13] = [
         Self::Transactions,
         Self::Bundles,
         Self::QuorumTables,
@@ -47,6 +49,7 @@ impl Feature {
         Self::Backups,
         Self::Moves,
         Self::LostDisks,
+        Self::Capture,
     ];
 
     /// The counter which shows that a run has used the feature, and has not merely turned it on.
@@ -64,6 +67,7 @@ impl Feature {
             Self::Backups => "backup taken",
             Self::Moves => "move begun",
             Self::LostDisks => "disk rebuilt",
+            Self::Capture => "capture: cluster restored",
         }
     }
 }

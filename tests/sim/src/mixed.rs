@@ -132,6 +132,7 @@ impl Founding {
             layout,
             journal_max: if features.has(Feature::Moves) { [150, 600, u64::MAX][rng.index(3)] } else { u64::MAX },
             job_failure_percent: [0, 5, 30][rng.index(3)],
+            has_capture: features.has(Feature::Capture),
             mix: Some(Mix::draw(seed, rng, features, replication)),
             ..founding
         }

@@ -1,6 +1,7 @@
 //! The parameters of a run, generated from its seed.
 
 mod bundles;
+mod capture;
 mod machines;
 mod mix;
 mod mixed;
@@ -49,6 +50,8 @@ pub enum Generator {
     Quorum,
     /// Like `Reshape`, with a subset of all features on the same nodes; see [`crate::Feature`].
     Mixed,
+    /// Like `Storm`, while the commands of a continuous backup run against a faulty store, and are killed.
+    Capture,
 }
 
 impl Generator {
@@ -255,6 +258,9 @@ impl Options {
         if let Some(features) = overrides.mixed_features(seed) {
             return Self::mixed(seed, overrides, features);
         }
+        if overrides.has_capture(seed) {
+            return Self::with_capture(seed, overrides);
+        }
         let overrides = &overrides.with_feed(seed).with_lost_disk(seed);
         let options = Self::draw(&mut stream(seed, 1), overrides).with_mix(seed, overrides);
         let options = options.with_language(&mut stream(seed, 7), overrides);
@@ -328,7 +334,7 @@ impl Options {
             Generator::Storm => options.make_storm(rng, 4000),
             Generator::Lagging => options.make_lagging(rng),
             Generator::Swarm | Generator::Island | Generator::Calm => {}
-            Generator::Reshape | Generator::Quorum | Generator::Mixed => {}
+            Generator::Reshape | Generator::Quorum | Generator::Mixed | Generator::Capture => {}
         }
         options
     }

@@ -25,6 +25,7 @@ pub(crate) const STREAM: u64 = 40;
 
 /// The CQL table `lists.cells`, whose rows are also deleted. It is the first table of the schema.
 pub(crate) const CELLS: TableId = TableId(64);
+pub(crate) const CELLS_COLUMNS: &str = "(k int, c int, v int, PRIMARY KEY (k, c))";
 
 /// The kind of a plan on that table, which joins no bundle. The checkers of the lists take apart only their own.
 pub(crate) const CELLS_BODY: u8 = 64;
@@ -46,6 +47,10 @@ pub(crate) struct Founding {
     /// The data centre of each node.
     pub(crate) sites: [&'static str; 7],
     pub(crate) mix: Option<Mix>,
+    /// Whether the nodes serve backups. The schema then decides which writes they keep for the feed.
+    pub(crate) has_capture: bool,
+    /// The factor by which the intervals of the agents are longer than usual.
+    pub(crate) slowness: u64,
 }
 
 /// The node `id` in a cluster with one data centre.
@@ -65,7 +70,7 @@ pub(crate) fn simple(factor: u64) -> String {
     format!("replication = {{'class': 'SimpleStrategy', 'replication_factor': {factor}}}")
 }
 
-fn altered(schema: &Schema, statement: &str) -> Schema {
+pub(crate) fn altered(schema: &Schema, statement: &str) -> Schema {
     let prepared = cql_txn::parse(statement).and_then(|parsed| cql_txn::prepare(&parsed, schema, None));
     let prepared = prepared.expect(statement);
     let Action::Ddl(ddl) = prepared.action() else { unreachable!("{statement} is DDL") };
@@ -85,7 +90,7 @@ impl Founding {
             Metadata::first(members.into_iter().collect(), &ring).and_then(Cluster::new).expect("a valid ring");
         let schema = Schema::new(cluster.metadata.group);
         let schema = altered(&schema, &format!("CREATE KEYSPACE lists WITH {}", simple(factor.into())));
-        let schema = altered(&schema, "CREATE TABLE lists.cells (k int, c int, v int, PRIMARY KEY (k, c))");
+        let schema = altered(&schema, &format!("CREATE TABLE lists.cells {CELLS_COLUMNS}"));
         assert!(schema.tables().all(|(_, table)| table.id == CELLS), "the table has the id that selects its format");
         Self {
             cluster: Arc::new(cluster),
@@ -96,6 +101,8 @@ impl Founding {
             layout: Layout::Seven,
             sites,
             mix: None,
+            has_capture: false,
+            slowness: 1,
         }
     }
 
@@ -131,8 +138,10 @@ impl Options {
         let rng = &mut stream(seed, STREAM);
         self.found(if self.features.is_empty() {
             Founding::draw(rng)
-        } else {
+        } else if self.features.has(crate::Feature::QuorumTables) {
             Founding::draw_mixed(seed, rng, self.features)
+        } else {
+            Founding::draw_capture(rng)
         });
     }
 
@@ -158,7 +167,8 @@ impl Options {
     /// The replication group of the lists.
     pub(crate) fn group(&self) -> u8 {
         let Language::Reshape(founding) = &self.language else { return 1 };
-        founding.schema.keyspaces["lists"].replication.group()
+        // The new cluster of a restore has no keyspace.
+        founding.schema.keyspaces.get("lists").map_or(1, |lists| lists.replication.group())
     }
 }
 
@@ -166,16 +176,25 @@ impl Options {
 pub(crate) struct ListsAndSchema {
     /// The tables that are created after this one hold lists.
     last_of_cql: TableId,
+    /// If set, those are of CQL too.
+    has_capture: bool,
 }
 
 impl ListsAndSchema {
     pub(crate) fn of(founding: &Founding) -> Self {
-        Self { last_of_cql: if founding.mix.is_some() { mixed::LISTS } else { CELLS } }
+        Self {
+            last_of_cql: if founding.mix.is_some() { mixed::LISTS } else { CELLS },
+            has_capture: founding.has_capture,
+        }
     }
 
     fn format(&self, table: TableId) -> &'static dyn RowFormat {
         let is_created_later = table > self.last_of_cql && table != cql_txn::REQUESTS_TABLE;
-        if table == list_append::table() || is_created_later { &ListAppend } else { &CqlSemantics }
+        if table == list_append::table() || (is_created_later && !self.has_capture) {
+            &ListAppend
+        } else {
+            &CqlSemantics
+        }
     }
 }
 
@@ -221,6 +240,11 @@ impl Semantics for ListsAndSchema {
         if body.kind == CELLS_BODY { Bundling::Never } else { language(body).0.bundling(body) }
     }
 
+    fn evades_capture(&self, body: &Blob, keys: &[Key], is_captured: &dyn Fn(TableId) -> bool) -> bool {
+        let (language, body) = language(body);
+        self.has_capture && language.evades_capture(&body, keys, is_captured)
+    }
+
     fn size_limits(&self, body: &Blob) -> protocol::SizeLimits {
         let (language, body) = language(body);
         language.size_limits(&body)
@@ -235,6 +259,10 @@ impl Semantics for ListsAndSchema {
 impl RowFormat for ListsAndSchema {
     fn entries(&self, table: TableId, at: Timestamp, write: &[u8]) -> Result<Vec<Entry>, UnknownFormat> {
         self.format(table).entries(table, at, write)
+    }
+
+    fn captured_as(&self, table: TableId, write: &[u8]) -> Option<protocol::ChangeKind> {
+        if self.has_capture { self.format(table).captured_as(table, write) } else { None }
     }
 
     fn split(&self, table: TableId, partition: &[u8]) -> Result<Vec<Entry>, UnknownFormat> {

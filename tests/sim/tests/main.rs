@@ -3,6 +3,7 @@
 mod administration;
 mod backlog;
 mod backups;
+mod capture;
 mod changes;
 mod checker_cycles;
 mod checker_large;

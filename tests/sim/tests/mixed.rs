@@ -21,9 +21,20 @@ fn uncounted(summary: &Summary, names: &[&str]) -> Vec<String> {
     names.iter().filter(|name| summary.counters.get(name) == 0).map(|name| (*name).to_owned()).collect()
 }
 
+/// This generator adds a capture only on request, so those pairs have a test of their own.
+fn unmet_pairs(summary: &Summary, has_capture: bool) -> Vec<String> {
+    let pairs = summary.unmet_pairs().into_iter().filter(|(_, other)| (*other == Feature::Capture) == has_capture);
+    pairs.map(|pair| format!("{pair:?}")).collect()
+}
+
+#[test]
+fn a_capture_meets_every_other_feature() {
+    assert_met(&mixed(&Feature::ALL), 40, |summary| unmet_pairs(summary, true));
+}
+
 #[test]
 fn every_pair_of_features_meets() {
-    assert_met(&mixed(&[]), 100, |summary| summary.unmet_pairs().iter().map(|pair| format!("{pair:?}")).collect());
+    assert_met(&mixed(&[]), 100, |summary| unmet_pairs(summary, false));
 }
 
 #[test]

@@ -70,6 +70,8 @@ pub(super) enum GeneratorName {
     Quorum,
     /// Storms under a subset of all features: every kind of table, conditions, batches, changes of mode, the feed, backups, moves and lost disks.
     Mixed,
+    /// Storms while a continuous backup is taken, pruned and restored, with a faulty store and killed commands.
+    Capture,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -147,6 +149,7 @@ impl From<GeneratorName> for Generator {
             GeneratorName::Reshape => Self::Reshape,
             GeneratorName::Quorum => Self::Quorum,
             GeneratorName::Mixed => Self::Mixed,
+            GeneratorName::Capture => Self::Capture,
         }
     }
 }

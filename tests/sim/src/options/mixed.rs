@@ -22,12 +22,13 @@ fn percent_of(feature: Feature) -> u32 {
         Feature::ModeChange | Feature::Feed => 50,
         Feature::Moves | Feature::LostDisks => 40,
         Feature::HardenedTables => 30,
+        Feature::Capture => 10,
     }
 }
 
 impl Overrides {
     /// Whether the seed alone chooses the kind of run.
-    fn is_free(&self) -> bool {
+    pub(super) fn is_free(&self) -> bool {
         let is_of_language = self.mutant.is_some_and(Mutant::is_of_language);
         self.generator.is_none() && self.layout.is_none() && self.work != Some(Work::Cql) && !is_of_language
     }
@@ -48,6 +49,8 @@ impl Overrides {
             match feature {
                 Feature::Bundles => self.has_bundles.unwrap_or(is_drawn),
                 Feature::Feed => self.has_feed || is_drawn,
+                // It replaces the consumer of the feed, and has a generator of its own.
+                Feature::Capture if self.generator.is_some() => self.features.has(*feature),
                 _ => is_drawn,
             }
         };
@@ -58,7 +61,8 @@ impl Overrides {
 impl Options {
     pub(super) fn mixed(seed: u64, overrides: &Overrides, features: Features) -> Self {
         let founding = Founding::draw_mixed(seed, &mut stream(seed, reshape::STREAM), features);
-        Self::founded_on(founding, seed, overrides, features)
+        let options = Self::founded_on(founding, seed, overrides, features);
+        if features.has(Feature::Capture) { options.fitted_to_capture() } else { options }
     }
 
     /// A run in which the cluster's agents move the quorum table of `cells`.
@@ -123,7 +127,7 @@ impl Options {
 
     /// A condition takes a dozen messages in a row, and a range of a change of mode several dozen. At the usual rates of
     /// loss few would end before the faults do.
-    fn soften_storm(&mut self) {
+    pub(super) fn soften_storm(&mut self) {
         self.drop_percent /= 6;
         self.slow_percent /= 8;
         self.death_permille /= 6;
@@ -131,7 +135,7 @@ impl Options {
         self.base = self.base.min(4);
     }
 
-    fn correct_clocks(&mut self) {
+    pub(super) fn correct_clocks(&mut self) {
         let storm = &mut self.storm;
         storm.clocks.clear();
         storm

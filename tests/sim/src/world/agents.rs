@@ -74,7 +74,7 @@ impl World<'_> {
         let stored = Stored { cluster, schema, progress: cluster::Progress::default() };
         self.hosts = self.options.node_ids().into_iter().map(|node| self.new_host(node, stored.clone())).collect();
         self.options.node_ids().into_iter().for_each(|node| self.start_agent(node));
-        if self.options.mix().is_none() || self.options.features.has(crate::Feature::Moves) {
+        if self.options.has_moves() {
             self.after(1, Event::Change);
         }
     }
@@ -83,8 +83,8 @@ impl World<'_> {
         let ticks = |ticks: u64| Micros(ticks * TICK);
         let config = cluster::Config {
             node,
-            heartbeat: ticks(HEARTBEAT),
-            fence_after: ticks(FENCE_AFTER),
+            heartbeat: ticks(HEARTBEAT * self.founding().slowness),
+            fence_after: ticks(FENCE_AFTER * self.founding().slowness),
             stream_rate: 100_000,
             stream_flush: 1000,
             sync_point: (ticks(self.options.lag), ticks(self.options.period)),
@@ -136,11 +136,12 @@ impl World<'_> {
             }
             AgentEvent::Step(incarnation) if self.is_alive(node, incarnation) && !self.changes.is_over => {
                 self.step_agent(node, None);
-                if (self.time / TICK / STEP).is_multiple_of(SETTLE_STEPS) {
+                let step = STEP * self.founding().slowness;
+                if (self.time / TICK / step).is_multiple_of(SETTLE_STEPS) {
                     self.maintain(node);
                     self.measure_pressure(node);
                 }
-                self.after(STEP, Event::Agent(node, AgentEvent::Step(incarnation)));
+                self.after(step, Event::Agent(node, AgentEvent::Step(incarnation)));
             }
             AgentEvent::Step(_) | AgentEvent::Disk(..) | AgentEvent::Failed(..) => {}
         }
@@ -206,6 +207,7 @@ impl World<'_> {
             Effect::Answer(_, result) => {
                 self.counters.add(if result.is_ok() { "change accepted" } else { "change refused" }, 1)
             }
+            Effect::Agreed(waiter) if waiter & super::capture::CALL != 0 => self.on_call_agreed(waiter),
             Effect::Agreed(version) => self.on_agreed(node, version),
             Effect::Stuck(why) => self.ghost.violate("T-META", format!("{node} is stuck: {why}")),
             Effect::Ingest(..)

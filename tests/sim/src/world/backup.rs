@@ -236,7 +236,7 @@ impl World<'_> {
             Round::Resume(point) => (PauseStep::Resume(point), Some(point)),
             Round::Probe(point) => (PauseStep::Check, point),
         };
-        if let Err(why) = self.step_pause(node, step) {
+        if let Err(why) = self.step_pause(node, self.backups.attempts, step) {
             self.counters.add("backup leaves out a node", 1);
             return self.trace.say(time, || format!("bb {node} leaves the backup: {why}"));
         }
@@ -254,8 +254,8 @@ impl World<'_> {
         attempt.probes.insert(node, probe);
     }
 
-    fn step_pause(&mut self, node: NodeId, step: PauseStep) -> Result<(), &'static str> {
-        let (time, number) = (self.time, self.backups.attempts);
+    pub(super) fn step_pause(&mut self, node: NodeId, number: u64, step: PauseStep) -> Result<(), &'static str> {
+        let time = self.time;
         let mut result = Ok(());
         for store in 0..self.node(node).stores.len() {
             let state = self.node(node);
@@ -286,7 +286,7 @@ impl World<'_> {
                 || attempt.round != Some(Round::Pause)
                 || self.backups.rng.percent(70)
             {
-                let _ = self.step_pause(node, PauseStep::End);
+                let _ = self.step_pause(node, self.backups.attempts, PauseStep::End);
             }
         }
         match step {

@@ -35,6 +35,8 @@ enum Purpose {
     Probe(TableId, bool),
     /// A transaction or a listing with this ticket of the quorum tables.
     Tables(u64),
+    /// A request of a backup command, with the version of the schema if it installs one.
+    Call(u64, Option<u64>),
 }
 
 pub(super) struct Changes {
@@ -150,6 +152,16 @@ impl World<'_> {
         self.start(node, Purpose::Tables(ticket), txn);
     }
 
+    pub(super) fn start_for_call(
+        &mut self,
+        node: NodeId,
+        call: u64,
+        installed: Option<u64>,
+        txn: (TxnKind, Vec<Key>, Blob),
+    ) {
+        self.start(node, Purpose::Call(call, installed), txn);
+    }
+
     pub(super) fn list_for_tables(&mut self, node: NodeId, ticket: u64, list: ListKeys) {
         let request = self.request_for(Purpose::Tables(ticket));
         self.give_coordinator(node, CoordinatorInput::List { request, list, body: None });
@@ -183,6 +195,11 @@ impl World<'_> {
         let schema = Arc::clone(&self.host(node).published);
         let side = schema.tables().find(|(keyspace, _)| keyspace.name == "side");
         let Some((keyspace, table)) = side.filter(|_| self.node(node).is_up) else { return };
+        if self.founding().has_capture {
+            // A backup cannot hold a list.
+            return self
+                .run_on_cells(node, &format!("INSERT INTO side.probe (k) VALUES ({})", self.changes.count() % 4));
+        }
         let is_dropped = self.changes.acknowledged.as_ref().is_some_and(|schema| schema.has_dropped(table.id));
         let kind = [TxnKind::Write, TxnKind::Read, TxnKind::EphemeralRead][self.changes.rng.index(3)];
         let number = u32::MAX / 2 + self.changes.count() as u32;
@@ -195,6 +212,7 @@ impl World<'_> {
         let result = if let ClientOutcome::Applied { result, .. } = outcome { Some(result) } else { None };
         let input = match (self.changes.purposes[request.0 as u32 as usize], result) {
             (Purpose::Tables(ticket), _) => return self.on_transacted(ticket, outcome),
+            (Purpose::Call(call, installed), _) => return self.on_call_transacted(node, call, installed, outcome),
             (Purpose::Proposal(job), _) => Input::Proposed(job, result.cloned()),
             (Purpose::Ddl, Some(result)) => match cql_txn::decode_result(result).map(|result| result.outcome) {
                 Ok(Outcome::Schema(_, version)) => Input::AwaitSchema(version, version),

@@ -140,6 +140,7 @@ impl World<'_> {
             | Event::Synced(node, ..)
             | Event::Loaded(node, ..) => Some(*node),
             Event::Tables(event) => event.node(),
+            Event::Capture(event) => event.node(),
             _ => None,
         }
     }

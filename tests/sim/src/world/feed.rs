@@ -93,6 +93,7 @@ impl World<'_> {
                     self.after(pause, Event::Feed(FeedEvent::Poll));
                 }
             }
+            FeedEvent::Reply(from, to, reply) if self.capture.is_some() => self.on_resolved_page(from, to, &reply),
             FeedEvent::Reply(from, to, reply) => self.on_feed_reply(from, to, *reply),
             FeedEvent::Due(number) => {
                 if let Some(reading) = self.consumer.reading.as_mut().filter(|_| number == self.consumer.reads) {

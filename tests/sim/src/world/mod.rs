@@ -3,6 +3,7 @@
 mod agents;
 mod backup;
 mod bounds;
+mod capture;
 mod changes;
 mod clients;
 mod clocks;
@@ -96,6 +97,7 @@ enum Event {
     Ask(u32),
     Backup(backup::BackupEvent),
     Feed(feed::FeedEvent),
+    Capture(Box<capture::CaptureEvent>),
     Tables(Box<tables::TableEvent>),
     /// Notifies node `to` that its link to `about` broke or reconnected.
     LinkChanged {
@@ -153,6 +155,7 @@ pub(crate) struct World<'a> {
     pub(crate) ids: BTreeMap<u32, TxnId>,
     pub(crate) answers: BTreeMap<u32, ClientOutcome>,
     backups: backup::Backups,
+    capture: Option<Box<capture::Capture<'a>>>,
     listings: listing::Listings,
     consumer: feed::Consumer,
     /// The node being rebuilt and the messages that it has received.
@@ -239,6 +242,7 @@ impl<'a> World<'a> {
             mixed: tables::Mixed::new(seed, &options),
             clocks: clocks::Clocks::new(seed),
             backups: backup::Backups::new(seed),
+            capture: capture::Capture::of_run(seed, &options),
             listings: listing::Listings::new(seed, &options),
             consumer: feed::Consumer::new(seed),
             outcome_queries: outcomes::OutcomeQueries::new(stream(seed, 8)),
@@ -288,7 +292,8 @@ impl<'a> World<'a> {
                 self.after(delay, Event::Crash(NodeId(node as u32), nth >= self.options.crashes));
             }
         }
-        if !self.options.has_island() {
+        // The lists have the table id of the roles, whose key a restore uses and a listing would find.
+        if !self.options.has_island() && self.capture.is_none() {
             self.plan_listings();
         }
         self.plan_storm();
@@ -523,6 +528,7 @@ impl<'a> World<'a> {
             }
             Event::Ask(number) => self.ask(number),
             Event::Backup(event) => self.on_backup_event(event),
+            Event::Capture(event) => self.on_capture_event(*event),
             Event::Feed(event) => self.on_feed_event(event),
             Event::Tables(event) => self.on_table_event(*event),
             Event::LinkChanged { to, about } => self.on_link_changed(to, about),

@@ -94,6 +94,7 @@ impl World<'_> {
                 }
                 self.node(node).stores[usize::from(store.0)].rows.apply(time, &writes);
                 self.record_for_backup(node, store, time, &writes);
+                self.record_for_capture(at, time, &writes);
                 self.record_for_feed(time, &writes);
                 self.watch_registers(node, &writes);
             }

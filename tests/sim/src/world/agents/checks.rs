@@ -16,7 +16,8 @@ impl World<'_> {
     /// `node` and the peers that it has heard recently.
     fn heard_by(&self, node: NodeId) -> NodeSet {
         let heard_at = &self.hosts[node.0 as usize - 1].heard_at;
-        let recent = heard_at.iter().filter(|(_, at)| self.time < **at + SILENCE_TICKS * TICK);
+        let recent =
+            heard_at.iter().filter(|(_, at)| self.time < **at + SILENCE_TICKS * self.founding().slowness * TICK);
         recent.map(|(peer, _)| *peer).chain([node]).collect()
     }
 

@@ -25,7 +25,7 @@ impl World<'_> {
         self.run_on_cells(node, &text);
     }
 
-    pub(super) fn run_on_cells(&mut self, node: NodeId, text: &str) {
+    pub(in crate::world) fn run_on_cells(&mut self, node: NodeId, text: &str) {
         if !self.node(node).is_up {
             return;
         }
@@ -34,7 +34,10 @@ impl World<'_> {
         let bound = prepared.and_then(|prepared| prepared.bind(&[], &schema)).expect(text);
         assert_eq!(bound.body.kind, cql_txn::BLOB_PLAN, "{text}");
         self.trace.say(self.time, || format!("** {text} at {node}"));
-        self.start(node, Purpose::Cell, (bound.kind, bound.keys, Blob { kind: CELLS_BODY, ..bound.body }));
+        // Without clients of the lists, a bundle cannot have both languages.
+        let may_bundle = self.founding().has_capture && self.options.txn_count == 0;
+        let kind = if may_bundle { bound.body.kind } else { CELLS_BODY };
+        self.start(node, Purpose::Cell, (bound.kind, bound.keys, Blob { kind, ..bound.body }));
     }
 
     /// Describes a partition that is not the merge of all committed writes on a replica, or that another node keeps.

@@ -47,6 +47,7 @@ impl World<'_> {
         if self.options.mix().is_some() {
             self.found_tables();
         }
+        self.begin_capture();
         let mut fenced = NodeSet::new();
         while self.is_faulty() && self.ghost.violation.is_none() {
             self.run_until((self.time + POLL_TICKS * TICK).min(self.fault_end()));
@@ -63,8 +64,7 @@ impl World<'_> {
         while is_out(self) && self.ghost.violation.is_none() {
             self.run_until(self.time + POLL_TICKS * TICK);
         }
-        let has_moves = self.options.mix().is_none() || self.options.features.has(crate::Feature::Moves);
-        if !has_moves {
+        if !self.options.has_moves() {
             self.rebuild_lost_disk();
         } else if let Some((node, outage)) = self.draw_absent().filter(|_| self.ghost.violation.is_none()) {
             self.begin_outage(node, outage);
@@ -174,11 +174,15 @@ impl World<'_> {
     }
 
     pub(super) fn finish_changes(&mut self) {
-        self.await_stable();
-        if self.has_live_tables() && self.ghost.violation.is_none() {
-            self.finish_tables();
+        if self.has_live_tables() {
             self.await_stable();
+            if self.ghost.violation.is_none() {
+                self.finish_tables();
+            }
         }
+        self.finish_capture();
+        self.await_stable();
+        self.check_capture();
         self.changes.is_over = true;
         self.options.topology = Arc::clone(&self.newest_cluster().topology);
     }

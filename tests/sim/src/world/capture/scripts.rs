@@ -1,0 +1,118 @@
+//! Scripted faults of a continuous backup. Each script passes, and fails with the bugs that it is about.
+
+use super::World;
+use super::grafts::Graft;
+use super::plan::{Action, Plan};
+use crate::layout::Layout;
+use crate::options::{Options, TICK};
+use crate::report::Violation;
+use crate::reshape::Founding;
+use backup::SegmentId;
+use backup_commands::Mutant;
+use protocol::{Micros, NodeId};
+
+type Script = fn(&mut World<'_>);
+
+/// Runs `script` beside a capture that has its first full backup, and then the final checks of a random run.
+fn run(script: Script, of_command: Option<Mutant>, of_node: Option<protocol::Mutant>) -> Option<Violation> {
+    let mut world = World::new(7, Options::calm_capture(Founding::for_capture(Layout::Three, 1), of_node), None);
+    world.capture().plan = Plan { keeps_capturing: true, mutant: of_command, ..Plan::idle() };
+    world.begin_capture();
+    write_for(&mut world, 1);
+    world.await_last_write(world.highest_time());
+    script(&mut world);
+    world.finish_capture();
+    world.await_stable();
+    world.check_capture();
+    world.ghost.violation
+}
+
+fn assert_fails(found: Option<Violation>, symptom: &str) {
+    assert!(found.as_ref().is_some_and(|found| found.verdict.contains(symptom)), "{found:?}");
+}
+
+fn assert_detects(script: Script, mutant: Mutant, symptom: &str) {
+    assert_eq!(run(script, None, None), None);
+    assert_fails(run(script, Some(mutant), None), symptom);
+}
+
+fn wait(world: &mut World<'_>, ticks: u64) {
+    world.run_until(world.time + ticks * TICK);
+}
+
+fn write_for(world: &mut World<'_>, seconds: u64) {
+    for _ in 0..4 * seconds {
+        world.act(Action::Write);
+        wait(world, 250);
+    }
+}
+
+#[test]
+fn verify_fails_without_a_segment_in_the_middle() {
+    let script: Script = |world| {
+        write_for(world, 3);
+        world.damage_files(|files, _| {
+            let second = files.0.keys().filter(|path| path.starts_with(SegmentId::FOLDER)).nth(1)?.clone();
+            files.0.remove(&second).map(|_| format!("{second} is lost"))
+        });
+    };
+    assert_detects(script, Mutant::HoleEndsBackup, "verify passes");
+}
+
+#[test]
+fn a_repeated_restore_leaves_no_keyspace_although_the_backup_has_grown() {
+    let script: Script = |world| {
+        let mut graft = Graft::new(false, world.capture().promises.reported);
+        graft.order(("lists".to_owned(), "cells".to_owned()), None, 3);
+        world.capture().operator.graft = Some(graft);
+        world.act(Action::Graft);
+        assert!(world.run_for_at_most(10_000 * TICK, |world| world.newest_schema().unfinished_restore().is_some()));
+        world.capture().processes.retain(|_, running| running.is_capture());
+        write_for(world, 2);
+        world.act(Action::Graft);
+    };
+    assert_detects(script, Mutant::RepeatStartsAnother, "has left the keyspace");
+}
+
+#[test]
+fn full_backups_go_on_after_a_refused_deletion() {
+    let script: Script = |world| {
+        world.capture().store.refuses_deletion = true;
+        world.await_capture("the capture deletes nothing", |world| !world.capture().store.refuses_deletion);
+    };
+    assert_detects(script, Mutant::FinishedFolderReused, "takes no full backup");
+}
+
+#[test]
+fn a_keyspace_without_its_only_replica_holds_up_no_other() {
+    let script: Script = |world| world.capture().plan.has_last_outage = true;
+    assert_detects(script, Mutant::CaptureWaitsForAll, "healthy keyspace");
+    if cfg!(feature = "mutants") {
+        assert_fails(run(script, None, Some(protocol::Mutant::CaptureNeedsAllGroups)), "healthy keyspace");
+    }
+}
+
+#[test]
+fn pruning_keeps_the_last_full_backup_that_has_all_tables() {
+    let script: Script = |world| {
+        world.take_down(NodeId(3));
+        world.await_capture("the capture leaves nothing out", |world| {
+            world.counters.get("capture: snapshot without a keyspace") > 0
+        });
+        wait(world, 4000);
+        let kept_from = world.time - 1000 * TICK;
+        world.restart(NodeId(3));
+        world.await_last_write(world.highest_time());
+        world.act(Action::Prune(Micros(world.time - kept_from)));
+    };
+    assert_detects(script, Mutant::PruneTrustsLastFull, "the backup has lost");
+}
+
+#[test]
+fn a_restored_cluster_refuses_the_cursors_of_the_old_one() {
+    let script: Script = |world| world.capture().plan.has_consumer = true;
+    assert_eq!(run(script, None, None), None);
+    if cfg!(feature = "mutants") {
+        assert_fails(run(script, None, Some(protocol::Mutant::FeedIgnoresRestore)), "accepts a cursor");
+    }
+}
