@@ -58,6 +58,7 @@ pub mod by_timestamp {
         CellChange, Grace, LIVENESS, PartitionChange, RangeChange, RowChange, entry_due, first_value, merge_entries,
         newest_timestamp, purge_entry, spans_due,
     };
+    pub use crate::row::late::trail::Trail;
     pub use crate::row::late::{Receipt, Replay, late_write};
     pub use crate::row::{Undecodable, check_entry, clustering_of, keep_both};
     pub use crate::semantics::by_timestamp::{
@@ -99,6 +100,9 @@ pub const BLOB_REGISTER: u8 = 8;
 
 /// Blob kind of a [`by_timestamp::late_write`]. It needs [`protocol::ClusterVersion::V3`].
 pub const BLOB_LATE_WRITE: u8 = 9;
+
+/// Blob kind of a [`by_timestamp::Receipt::copy`]. It needs [`protocol::ClusterVersion::V4`].
+pub const BLOB_BATCH_COPY: u8 = 10;
 
 /// Blob kind of a [`mode_change::Batch`]. It needs [`protocol::ClusterVersion::V3`].
 pub const BLOB_COPY: u8 = 28;

@@ -15,6 +15,7 @@
 
 use crate::plan::layout_of;
 use crate::result;
+use crate::row::{captured, late};
 use cql_value::encoding::{Reader, put_bytes};
 use cql_value::error::{At, Error};
 use protocol::{Blob, Bytes, Entry, Execution, Key, PartitionReader, Span, TableId, Timestamp, TxnKind};
@@ -121,11 +122,11 @@ pub(crate) fn open(body: &Blob) -> Option<(Once, &[u8])> {
 /// The stored record of one request id.
 #[derive(Clone, Copy)]
 pub(crate) struct Record<'a> {
-    request_id: &'a [u8; 16],
+    pub(crate) request_id: &'a [u8; 16],
     statement: &'a [u8; 16],
     /// Microseconds on the executeAt clock.
     expires: u64,
-    result: &'a [u8],
+    pub(crate) result: &'a [u8],
 }
 
 impl<'a> Record<'a> {
@@ -142,7 +143,7 @@ impl<'a> Record<'a> {
     }
 
     /// Decodes the value of an entry.
-    fn open(value: &'a [u8]) -> Option<Self> {
+    pub(crate) fn open(value: &'a [u8]) -> Option<Self> {
         let mut from = Reader(value.strip_prefix(&[FORMAT])?);
         Self::take(&mut from).filter(|_| from.is_empty())
     }
@@ -152,6 +153,11 @@ impl<'a> Record<'a> {
         self.put(&mut value);
         (Bytes::copy_of(&name_of(self.request_id)), value.into())
     }
+}
+
+/// Whether the id that is stored under `key` is the receipt of a batch. Only those have a partition of their own.
+pub(crate) fn is_receipt(key: &Key, request_id: &[u8; 16]) -> bool {
+    *key.partition == *request_id
 }
 
 fn name_of(request_id: &[u8; 16]) -> [u8; 17] {
@@ -236,7 +242,10 @@ pub(crate) fn execute(
     if execution.result.bytes.len() > RESULT_MAX {
         return refused("with a request id, a transaction may return 64 KiB: select less, or send none");
     }
-    let write = once.write(at, &execution.result);
+    let mut write = once.write(at, &execution.result);
+    if is_receipt(&key, &once.request_id) && execution.writes.iter().any(|(_, write)| captured::is_captured(write)) {
+        write = late::trail::captured(&write);
+    }
     let place = execution.writes.partition_point(|(other, _)| *other < key);
     execution.writes.insert(place, (key, write));
     Ok(execution)

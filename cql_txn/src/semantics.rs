@@ -60,6 +60,7 @@ impl Semantics for CqlSemantics {
                 crate::BLOB_ROLES | crate::BLOB_COPY | crate::BLOB_REGISTER | crate::BLOB_LATE_WRITE,
                 crate::BLOB_VERSION,
             )
+            | (crate::BLOB_BATCH_COPY, crate::BLOB_VERSION)
             | (crate::BLOB_LATE_WRITE, crate::LATE_WRITE_VERSION_2) => Ok(()),
             (kind, version) => Err(UnknownFormat(format!("a transaction of kind {kind}, format version {version}"))),
         }
@@ -117,7 +118,10 @@ impl Semantics for CqlSemantics {
         if body.kind == bundle::KIND {
             return bundle::LIMITS;
         }
-        if matches!(body.kind, crate::BLOB_COPY | crate::BLOB_REGISTER | crate::BLOB_LATE_WRITE) {
+        if matches!(
+            body.kind,
+            crate::BLOB_COPY | crate::BLOB_REGISTER | crate::BLOB_LATE_WRITE | crate::BLOB_BATCH_COPY
+        ) {
             return SizeLimits::LARGE;
         }
         let is_plan = matches!(body.kind, crate::BLOB_PLAN | crate::BLOB_ONCE | crate::BLOB_INDEXED);
@@ -142,6 +146,9 @@ impl Semantics for CqlSemantics {
         }
         if body.kind == crate::BLOB_LATE_WRITE {
             return late::execute(body, at, data).unwrap_or_else(|| reject(&unreadable(body)));
+        }
+        if body.kind == crate::BLOB_BATCH_COPY {
+            return late::trail::execute(body, at, data).unwrap_or_else(|| reject(&unreadable(body)));
         }
         let run = |plan: &[u8], data: &[(Key, Bytes)]| {
             let Some(plan) = Plan::decode(plan, body.version) else { return Ok(reject(&unreadable(body))) };

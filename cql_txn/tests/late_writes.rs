@@ -4,7 +4,7 @@ use crate::world::World;
 use cql_txn::by_timestamp::{self, Receipt, Replay};
 use cql_txn::mode_change::{Converter, plan_part};
 use cql_txn::{Bound, CqlSemantics, Outcome, Storage, decode_result};
-use protocol::{Blob, Bytes, Entry, Epoch, Key, MemoryPartition, NodeId, Semantics, Timestamp};
+use protocol::{Blob, Bytes, Entry, Epoch, Key, MemoryPartition, NodeId, RowFormat, Semantics, Timestamp, TxnId};
 
 const ROW: &str = "WHERE p = 1 AND c = 1";
 const FUTURE: i64 = 1 << 60;
@@ -252,6 +252,33 @@ fn the_head_of_a_replay_and_the_key_of_its_receipt_are_pinned() {
         hex::encode(&body.bytes),
         "070707070707070707070707070707070101010101010101010101010101010100001c20\
          0000000000000000000000000006000000000002000000000000000501000d2f0000"
+    );
+}
+
+#[test]
+fn what_a_batch_leaves_in_the_captured_changes_is_pinned() {
+    let schema = world(&[]).schema();
+    let table = schema.table("bank", "t").unwrap();
+    let key = Key::new(3, table.id, b"k");
+    let at = Timestamp::new(Epoch(1), protocol::Hlc(6), 0, NodeId(2));
+    let captured = |(keys, body): Transaction| {
+        let read =
+            |key: &Key| (key.clone(), CqlSemantics.read(&body, key, &mut &MemoryPartition::default(), at).into());
+        let mut writes = CqlSemantics.execute(&body, TxnId::NONE, at, &Vec::from_iter(keys.iter().map(read))).writes;
+        assert_eq!(writes.len(), keys.len());
+        writes.retain(|(key, write)| CqlSemantics.captured_as(key.table, write).is_some());
+        writes.pop().map(|(_, write)| hex::encode(write))
+    };
+    let replay = Replay { began: at, timestamp: 5, was_transactional: true };
+    let copy = RECEIPT.copy(&key, b"batch");
+    assert_eq!((copy.1.kind, copy.1.version, &copy.1.bytes[..]), (10, 1, &b"batch"[..]));
+    assert_eq!(captured(RECEIPT.restore(key.clone(), table, &[], replay)), None);
+    assert_eq!(
+        [copy, RECEIPT.replay(key, table, &[], replay)].map(|of| captured(of).unwrap()),
+        [
+            "07070707070707070707070707070707000000000000000000000000000000000000000000000006020000016261746368",
+            "070707070707070707070707070707070101010101010101010101010101010100000001ad27480602000000"
+        ]
     );
 }
 

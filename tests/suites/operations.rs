@@ -17,6 +17,12 @@ python_tests! { backup = "tests.operations.test_backup.BackupTest":
     a_damaged_or_incomplete_backup_is_refused_before_anything_changes,
 }
 
+python_tests! { batch_backup = "tests.operations.test_batch_backup.BatchBackupTest":
+    a_batch_that_waits_in_the_logs_is_completed,
+    batches_during_and_after_a_full_backup_are_whole,
+    a_backup_without_two_batch_logs_is_restored_only_if_the_loss_is_accepted,
+}
+
 python_tests! { backup_clocks = "tests.operations.test_backup_faults.ClockTest":
     a_backup_from_the_future_is_restored_and_later_writes_replace_its_rows,
     a_backup_is_a_prefix_of_a_sequence_while_the_clocks_differ,

@@ -13,6 +13,7 @@
 //!
 //! The types are those of the non-frozen columns, which a transaction may have stored as one cell.
 
+pub(crate) mod trail;
 mod winners;
 
 use super::{StoredRow, captured, clustering_of, seconds_of};
@@ -30,6 +31,9 @@ use winners::Late;
 /// lost to stored data, so the client must not be told that the batch has had its effect.
 const FIRST_ATTEMPT: [u8; 16] = [0; 16];
 const REPLAY: [u8; 16] = [1; 16];
+
+/// The digest of a replay by a restore. Like the other rows of a restore, its writes are not captured.
+const RESTORE: [u8; 16] = [2; 16];
 
 /// The request id which records that a batch has written one partition. It needs [`protocol::ClusterVersion::V4`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -60,14 +64,22 @@ impl Receipt {
 
     /// The keys and the body of a replay.
     pub fn replay(self, key: Key, table: &Table, entries: &[Entry], replay: Replay) -> (Vec<Key>, Blob) {
+        (self.keys(key), self.replay_body(REPLAY, table, entries, replay))
+    }
+
+    /// Like [`Self::replay`], for a table that is being restored.
+    pub fn restore(self, key: Key, table: &Table, entries: &[Entry], replay: Replay) -> (Vec<Key>, Blob) {
+        (self.keys(key), self.replay_body(RESTORE, table, entries, replay))
+    }
+
+    fn replay_body(self, digest: [u8; 16], table: &Table, entries: &[Entry], replay: Replay) -> Blob {
         let mut bytes = Vec::new();
-        self.once(REPLAY).put(&mut bytes);
+        self.once(digest).put(&mut bytes);
         bytes.extend_from_slice(&replay.began.to_bytes());
         bytes.extend_from_slice(&replay.timestamp.to_be_bytes());
         bytes.push(u8::from(replay.was_transactional));
         put_rest(&mut bytes, table, entries);
-        let body = Blob { kind: crate::BLOB_LATE_WRITE, version: crate::LATE_WRITE_VERSION_2, bytes: bytes.into() };
-        (self.keys(key), body)
+        Blob { kind: crate::BLOB_LATE_WRITE, version: crate::LATE_WRITE_VERSION_2, bytes: bytes.into() }
     }
 
     fn once(self, statement: [u8; 16]) -> Once {
@@ -75,8 +87,12 @@ impl Receipt {
     }
 
     /// Each receipt is a partition of its own beside `key`, so it adds neither replicas nor conflicts.
+    fn key(self, key: &Key) -> Key {
+        Key::with_token(key.routing.group, key.routing.token, REQUESTS_TABLE, &self.id)
+    }
+
     fn keys(self, key: Key) -> Vec<Key> {
-        let mut keys = vec![Key::with_token(key.routing.group, key.routing.token, REQUESTS_TABLE, &self.id), key];
+        let mut keys = vec![self.key(&key), key];
         keys.sort_unstable();
         keys
     }
@@ -134,6 +150,8 @@ pub(crate) fn read(body: &Blob, rows: &mut dyn PartitionReader, at: Timestamp) -
 pub(crate) fn execute(body: &Blob, at: Timestamp, data: &[(Key, Bytes)]) -> Option<Execution> {
     let result = result::void(&[]);
     let mut writes = Vec::with_capacity(2);
+    // The sender of a replay cannot know whether the table is captured by now.
+    let is_captured = Once::of_body(body).is_none_or(|once| once.statement != RESTORE);
     let (key, write) = if body.version == crate::BLOB_VERSION {
         let [partition] = data else { return None };
         partition
@@ -146,14 +164,14 @@ pub(crate) fn execute(body: &Blob, at: Timestamp, data: &[(Key, Bytes)]) -> Opti
         {
             return Some(Execution { writes, result });
         }
-        writes.push((receipt.clone(), Once::of_body(body)?.write(at, &result)));
+        let stored = Once::of_body(body)?.write(at, &result);
+        writes.push((receipt.clone(), if is_captured { trail::captured(&stored) } else { stored }));
         partition
     };
     if write.is_empty() {
         return None;
     }
-    // Its sender cannot know whether the table is captured by now.
-    writes.push((key.clone(), captured::wrap(write)));
+    writes.push((key.clone(), if is_captured { captured::wrap(write) } else { write.clone() }));
     writes.sort_unstable_by(|one, other| one.0.cmp(&other.0));
     Some(Execution { writes, result })
 }

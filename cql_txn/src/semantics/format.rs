@@ -42,6 +42,9 @@ impl RowFormat for CqlSemantics {
         if table == SCHEMA_TABLE {
             return SchemaLog::open(write)?.captured_as();
         }
+        if table == REQUESTS_TABLE {
+            return row::late::trail::Trail::of_write(write).map(|_| protocol::ChangeKind::Rows);
+        }
         (row::captured::is_captured(write) && has_rows(table)).then_some(protocol::ChangeKind::Rows)
     }
 

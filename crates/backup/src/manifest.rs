@@ -51,15 +51,25 @@ pub enum Stage {
     Quorum,
     /// Hardened tables.
     Hardened,
+    /// Not a kind of table, but the logged batches that a restore may have to complete. They are copied first.
+    Batches,
 }
 
 impl Stage {
     /// All, in order.
-    pub const ALL: [Self; 3] = [Self::Transactional, Self::Quorum, Self::Hardened];
+    pub const ALL: [Self; 4] = [Self::Transactional, Self::Quorum, Self::Hardened, Self::Batches];
+
+    /// Those that have the rows of tables.
+    pub const OF_TABLES: [Self; 3] = [Self::Transactional, Self::Quorum, Self::Hardened];
+
+    /// What it holds, for messages.
+    pub fn contents(self) -> &'static str {
+        ["transactional tables", "quorum tables", "hardened tables", "logged batches"][self as usize]
+    }
 
     /// The name of the folder with its parts.
     pub fn name(self) -> &'static str {
-        ["transactional", "quorum", "hardened"][self as usize]
+        ["transactional", "quorum", "hardened", "batches"][self as usize]
     }
 
     /// Whether the stage has rows of `table`. Two have while it changes its mode.
@@ -135,6 +145,9 @@ pub struct Manifest {
     /// The public key for which the parts and the roles are encrypted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encrypted_for: Option<String>,
+    /// The nodes whose batch logs are missing, if a batch may have been in no other.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unread_batch_logs: Vec<u32>,
 }
 
 /// A table that is in the schema of a backup, but whose rows are not.
@@ -186,7 +199,8 @@ impl Manifest {
 
     /// The stored form.
     pub fn encode(&self) -> Vec<u8> {
-        let format = if !self.omitted.is_empty() || self.encrypted_for.is_some() {
+        let has_batches = self.sections.contains_key(&Stage::Batches) || !self.unread_batch_logs.is_empty();
+        let format = if has_batches || !self.omitted.is_empty() || self.encrypted_for.is_some() {
             LATEST_FORMAT
         } else if self.salvage.is_some() {
             SALVAGE_FORMAT
@@ -194,6 +208,14 @@ impl Manifest {
             FORMAT
         };
         seal(format, self, None)
+    }
+
+    /// Why a restore may leave a logged batch in part, if it may.
+    pub fn doubt_about_batches(&self) -> Option<String> {
+        let Self { id, unread_batch_logs: nodes, .. } = self;
+        (!nodes.is_empty()).then(|| {
+            format!("backup {id} lacks the batch logs of the nodes {nodes:?}, so it may have a logged batch in part")
+        })
     }
 
     /// Why the backup lacks this [`Omission::table`], if it does.
@@ -257,6 +279,7 @@ mod tests {
             salvage: None,
             omitted: Vec::new(),
             encrypted_for: None,
+            unread_batch_logs: Vec::new(),
         }
     }
 

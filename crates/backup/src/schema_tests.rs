@@ -141,6 +141,7 @@ fn whole(backup: &Schema) -> Restore {
         salvage: None,
         omitted: Vec::new(),
         encrypted_for: None,
+        unread_batch_logs: Vec::new(),
     };
     Restore::new(&manifest, &one_node(), None).unwrap()
 }

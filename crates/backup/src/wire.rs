@@ -91,6 +91,31 @@ pub enum Request {
     PinWithout(BackupId, BTreeSet<u8>),
     /// Tells the node what a continuous backup can restore. It needs cluster version 4.
     Report(CaptureReport),
+    /// A step in the snapshot of the quorum tables. It needs cluster version 4.
+    Quorum(BackupId, QuorumStep),
+    /// Like [`Self::Page`], from that snapshot or from its batches. It needs cluster version 4.
+    QuorumPage(BackupId, Stage, FetchEntries),
+    /// Run an encoded `quorum::backups::MissingWrite` on a table that is being restored. It needs cluster version 4.
+    Complete(BackupId, Bytes),
+}
+
+/// The steps that `quorum::backups` explains, in their order.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum QuorumStep {
+    /// Record the batches that are in the log, and those that enter it.
+    Record,
+    /// Keep the current rows. Fails if the node has a later epoch.
+    Pin(Epoch),
+    /// Record further batches as late ones.
+    Seal,
+    /// Stop recording. Fails if the recording is incomplete.
+    Stop,
+    /// Drop the recording.
+    Discard,
+    /// Extend the lease. Fails if the node has no snapshot.
+    Renew,
+    /// Drop the snapshot.
+    Release,
 }
 
 impl Request {
@@ -238,6 +263,13 @@ mod tests {
         assert_eq!(text(Request::Pause(BackupId(7))), r"\xd2\x01\x81\xa5Pause\xb00000000000000007");
         assert_eq!(text(Request::Resume(BackupId(7), Hlc(3))), r"\xd2\x01\x81\xa6Resume\x92\xb00000000000000007\x03");
         assert_eq!(text(Request::Advance(BackupId(7), Hlc(3))), r"\xd2\x01\x81\xa7Advance\x92\xb00000000000000007\x03");
+    }
+
+    #[test]
+    fn the_steps_of_a_quorum_snapshot_are_pinned() {
+        let text = |step| cluster::encode(&[], &Request::Quorum(BackupId(7), step)).escape_ascii().to_string();
+        assert_eq!(text(QuorumStep::Record), r"\x81\xa6Quorum\x92\xb00000000000000007\xa6Record");
+        assert_eq!(text(QuorumStep::Pin(Epoch(3))), r"\x81\xa6Quorum\x92\xb00000000000000007\x81\xa3Pin\x03");
     }
 
     #[test]

@@ -4,7 +4,7 @@ use crate::Error;
 use crate::nodes::Nodes;
 use crate::parts::Screen;
 use crate::trust::{SignedRound, nonce};
-use backup::wire::{Reply, Request};
+use backup::wire::{QuorumStep, Reply, Request};
 use backup::{BackupId, Coverage, Merge, Stage};
 use protocol::message::EntryPosition;
 use protocol::{Bytes, Micros, NodeSet};
@@ -24,6 +24,8 @@ pub(crate) struct Plan<'a> {
     pub(crate) coverage: &'a Coverage,
     /// The nodes that may be read.
     pub(crate) sources: NodeSet,
+    /// Whether the nodes have snapshots of their quorum tables.
+    pub(crate) has_quorum_snapshot: bool,
     /// If present, each page must have the signature of its node's key in this policy.
     pub(crate) signers: Option<&'a Policy>,
     /// The share of the time that is spent reading, in percent.
@@ -76,8 +78,9 @@ impl<'a> Reader<'a> {
             let worked = nodes.env.now().mono - self.paused_at;
             nodes.env.sleep(Micros(worked.0 * u64::from(100 - pace) / u64::from(*pace)).min(PAUSE_MAX)).await;
             self.paused_at = nodes.env.now().mono;
-            if *stage == Stage::Transactional && self.paused_at - self.renewed_at > RENEW_PERIOD {
+            if *stage != Stage::Hardened && self.paused_at - self.renewed_at > RENEW_PERIOD {
                 nodes.try_each(nodes.to_all(&Request::Renew(*backup))).await;
+                nodes.step_quorum(*backup, QuorumStep::Renew).await;
                 self.renewed_at = nodes.env.now().mono;
             }
             let mut missing = wanted.len();
@@ -85,6 +88,9 @@ impl<'a> Reader<'a> {
             let signed = signers.map(|policy| SignedRound { policy, nonce });
             let request = |fetch| match &signed {
                 Some(round) => round.request(*backup, fetch),
+                None if self.plan.has_quorum_snapshot && matches!(stage, Stage::Quorum | Stage::Batches) => {
+                    Request::QuorumPage(*backup, *stage, fetch)
+                }
                 None => Request::Page(*backup, *stage, fetch),
             };
             let wanted = BTreeMap::from_iter(wanted);

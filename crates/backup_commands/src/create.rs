@@ -6,12 +6,13 @@ use crate::nodes::Nodes;
 use crate::omissions::{self, Tolerance};
 use crate::parts::{Parts, Screen, schema_of};
 use crate::point::{self, Point};
+use crate::quorum_snapshot::QuorumSnapshot;
 use crate::text::plain;
 use crate::trust::Attested;
 use crate::verify::{check_parts, summary};
 use crate::writer::{self, Writer};
 use crate::{Location, Target, race};
-use backup::wire::Request;
+use backup::wire::{QuorumStep, Request};
 use backup::{Coverage, Manifest, Omission, Stage};
 use cql_txn::Schema;
 use protocol::message::EntryPosition;
@@ -34,6 +35,9 @@ pub struct Progress {
     stage: Stage,
     /// Where the next part of that stage starts.
     position: Option<StoredPosition>,
+    /// Absent below cluster version 4, where the quorum tables are read as they are by then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    quorum: Option<QuorumSnapshot>,
 }
 
 /// The group, the token, the table, the partition key and the entry's name.
@@ -117,6 +121,12 @@ impl Creation<'_> {
             None => self.begin().await?,
         };
         let schema = schema_of(&progress.manifest)?;
+        if progress.stage == Stage::Batches {
+            let logs = progress.quorum.clone().unwrap_or_default().logs;
+            self.copy(&mut progress, &logs, &schema, None).await?;
+            self.advance(&mut progress, Stage::Transactional).await?;
+            self.nodes.step_quorum(progress.manifest.id, QuorumStep::Discard).await;
+        }
         if progress.stage == Stage::Transactional {
             let coverage = progress.coverage.clone();
             let copied = omissions::copied(&progress.manifest, &schema);
@@ -127,6 +137,9 @@ impl Creation<'_> {
         if progress.stage == Stage::Quorum {
             self.copy_quorum(&mut progress, &schema).await?;
             self.advance(&mut progress, Stage::Hardened).await?;
+        }
+        if progress.quorum.is_some() {
+            self.nodes.step_quorum(progress.manifest.id, QuorumStep::Release).await;
         }
         if let Err(error) = self.copy_hardened(&mut progress).await {
             // The next attempt continues here, which is cheaper than another full backup for these tables.
@@ -143,13 +156,15 @@ impl Creation<'_> {
     }
 
     async fn begin(&mut self) -> Result<Progress, Error> {
-        let Point { mut manifest, coverage, frozen } = point::find(&mut self.nodes, self.tolerance.as_ref()).await?;
+        let Point { mut manifest, coverage, frozen, quorum } =
+            point::find(&mut self.nodes, self.tolerance.as_ref()).await?;
         manifest.encrypted_for = self.writer.location.public_key();
         manifest.roles = self.writer.location.stored_roles(manifest.roles)?;
-        let progress = Progress { manifest, coverage, frozen, stage: Stage::Transactional, position: None };
+        let stage = if quorum.is_some() { Stage::Batches } else { Stage::Transactional };
+        let progress = Progress { manifest, coverage, frozen, stage, position: None, quorum };
         if let Err(error) = self.save(&progress).await {
             // No later attempt would know these snapshots, and a node keeps only a few.
-            self.nodes.release(progress.manifest.id).await;
+            self.nodes.abandon(progress.manifest.id).await;
             return Err(error);
         }
         Ok(progress)
@@ -161,7 +176,10 @@ impl Creation<'_> {
             omissions::record(&mut progress.manifest, schema, Stage::Quorum, &tolerance.troubled(&self.nodes));
         }
         let copied = omissions::copied(&progress.manifest, schema);
-        let coverage = Coverage::of_quorum_tables(&self.nodes.cluster, &copied);
+        let coverage = match &progress.quorum {
+            Some(quorum) => quorum.rows(&copied),
+            None => Coverage::of_quorum_tables(&self.nodes.cluster, &copied),
+        };
         self.copy(progress, &coverage, &copied, None).await?;
         self.nodes.describe().await?;
         match self.changed_table(&copied) {
@@ -202,7 +220,7 @@ impl Creation<'_> {
         let id = progress.manifest.id;
         if let Some(why) = self.obstacle(&mut progress).await? {
             self.nodes.env.log(&format!("the unfinished backup {id} cannot be continued: {why}; starting again"));
-            self.nodes.release(id).await;
+            self.nodes.abandon(id).await;
             return Ok(None);
         }
         let parts: u64 = progress.manifest.sections.values().map(|section| section.parts).sum();
@@ -223,7 +241,14 @@ impl Creation<'_> {
         }
         let renew = || self.nodes.try_each(progress.frozen.iter().map(|node| (node, Request::Renew(manifest.id))));
         let frozen = renew().await.into_iter().filter(|(_, result)| result.is_ok()).map(|(node, _)| node).collect();
-        if progress.stage == Stage::Transactional && progress.coverage.check(&frozen).is_err() {
+        if matches!(progress.stage, Stage::Batches | Stage::Transactional) && progress.coverage.check(&frozen).is_err()
+        {
+            return Ok(Some("too few nodes still have its snapshot".to_owned()));
+        }
+        let copied = omissions::copied(manifest, &schema_of(manifest)?);
+        if let Some(quorum) = &mut progress.quorum
+            && !quorum.renew(&self.nodes, manifest.id, progress.stage, &copied).await
+        {
             return Ok(Some("too few nodes still have its snapshot".to_owned()));
         }
         // Reading the parts may take longer than a node keeps an unused snapshot.
@@ -231,6 +256,7 @@ impl Creation<'_> {
             loop {
                 self.nodes.env.sleep(RENEW_PERIOD).await;
                 renew().await;
+                self.nodes.step_quorum(manifest.id, QuorumStep::Renew).await;
             }
         };
         match race(check_parts(&self.writer.location, manifest), keep_snapshots).await {
@@ -250,9 +276,23 @@ impl Creation<'_> {
         attested: Option<&Attested>,
     ) -> Result<(), Error> {
         let stage = progress.stage;
-        let sources = if stage == Stage::Transactional { progress.frozen.clone() } else { self.nodes.available() };
+        let sources = match (stage, &progress.quorum) {
+            (Stage::Transactional, _) => progress.frozen.clone(),
+            (Stage::Quorum, Some(quorum)) => quorum.pinned.clone(),
+            (Stage::Batches, Some(quorum)) => quorum.recorded.clone(),
+            _ => self.nodes.available(),
+        };
+        let has_quorum_snapshot = progress.quorum.is_some();
         let signers = attested.filter(|of| of.signs_pages).map(|of| &*of.policy);
-        let plan = Plan { backup: progress.manifest.id, stage, coverage, sources, signers, pace: self.pace };
+        let plan = Plan {
+            backup: progress.manifest.id,
+            stage,
+            coverage,
+            sources,
+            has_quorum_snapshot,
+            signers,
+            pace: self.pace,
+        };
         let mut reader = Reader::new(plan, &self.nodes, progress.position())?;
         let mut screen = Screen::new(&self.nodes.env, stage, &progress.manifest, attested.map(|of| &of.policy));
         let mut parts = Parts::new(self.writer, stage, schema);
@@ -319,7 +359,7 @@ mod tests {
         let frozen: NodeSet = [NodeId(2)].into_iter().collect();
         let position = Some(EntryPosition::start_of(Key::with_token(11, Token(-2), TableId(64), b"k")));
         let coverage = Coverage(vec![(Range { group: 11, start: None, end: Token(5) }, frozen.clone(), 1)]);
-        let mut progress = Progress { manifest, coverage, frozen, stage: Stage::Quorum, position: None };
+        let mut progress = Progress { manifest, coverage, frozen, stage: Stage::Quorum, position: None, quorum: None };
         progress.set_position(position.clone());
         let read: Progress = Manifest::open(&Manifest::seal(&progress, BackupId(1))).expect("intact");
         let text = serde_json::to_string(&read).expect("JSON");

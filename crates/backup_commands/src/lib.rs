@@ -6,6 +6,7 @@
 #![deny(missing_docs)]
 
 mod archive;
+mod batches;
 pub mod capture;
 mod copy;
 pub mod create;
@@ -20,6 +21,7 @@ mod omissions;
 pub mod parts;
 mod point;
 pub mod prune;
+mod quorum_snapshot;
 pub mod restore;
 mod source;
 pub mod text;

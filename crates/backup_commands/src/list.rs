@@ -35,6 +35,7 @@ fn as_json(archive: &Archive, inventory: &Inventory) -> String {
             "point": date(full.manifest.point_us),
             "bytes": size(full),
             "whole": full.is_whole(),
+            "unread_batch_logs": full.manifest.unread_batch_logs,
         })
     };
     let window = |span: &Span| json!({"from": text::until(span.from), "to": text::until(span.last())});
@@ -74,7 +75,16 @@ fn as_text(archive: &Archive, inventory: &Inventory) -> String {
     for line in archive.damage() {
         out += &format!("DAMAGED: {line}\n");
     }
-    out + &offers(inventory)
+    out + &offers(inventory) + &doubts(archive)
+}
+
+/// A line for each full backup that may have a logged batch in part.
+pub(crate) fn doubts(archive: &Archive) -> String {
+    let line = |full: &Full| {
+        let doubt = full.manifest.doubt_about_batches()?;
+        Some(format!("a restore from {} needs --accept-loss: {doubt}\n", plain(&full.folder)))
+    };
+    archive.files.fulls.iter().filter_map(line).collect()
 }
 
 /// The moments that restore whole, and those that lack some tables.

@@ -23,7 +23,7 @@ const INSTALLS_MAX: usize = 100;
 type SchemaStep<'a> = &'a dyn Fn(&Schema) -> Result<Option<Schema>, Error>;
 
 /// Changes the entries of a file before they are sent.
-type Adapter<'a> = &'a dyn Fn(&mut Vec<(Key, Entry)>);
+pub(crate) type Adapter<'a> = &'a dyn Fn(&mut Vec<(Key, Entry)>);
 
 pub(crate) fn is_far_behind(now_us: u64, manifest: &Manifest) -> bool {
     now_us.saturating_add(CLOCK_WAIT_MAX.0) <= manifest.point_us
@@ -55,7 +55,7 @@ pub(crate) fn unfinished(why: impl ToString) -> Error {
     Error::Failed(format!("the restore is incomplete: {}", why.to_string()))
 }
 
-fn incomplete(nodes: &Nodes) -> Error {
+pub(crate) fn incomplete(nodes: &Nodes) -> Error {
     nodes.error("the restore is incomplete; run the same command again once all nodes are up")
 }
 
@@ -121,6 +121,7 @@ pub(crate) async fn load(
     let marks = nodes.descriptions.iter().map(own_mark).collect();
     let mut pieces = source.pieces();
     pieces.retain(|piece| piece.stage() != Stage::Hardened || hardened.is_some());
+    pieces.retain(|piece| piece.stage() != Stage::Batches);
     let total = pieces.len() as u64;
     let parts = pieces.iter().filter(|piece| matches!(piece, Piece::Part(_))).count() as u64;
     let mut load = Load::new(backup, placement, total, &marks, &NoHooks).skipping_at_most(parts);
@@ -143,5 +144,5 @@ pub(crate) async fn load(
     nodes.describe().await?;
     let behind = nodes.descriptions.values().map(|of| source.moment.manifest.point_us.saturating_sub(of.now.0)).max();
     nodes.env.sleep(Micros(behind.unwrap_or(0).min(CLOCK_WAIT_MAX.0))).await;
-    Ok(())
+    source.batches.complete(nodes, source, (backup, placement), adapt).await
 }

@@ -5,7 +5,7 @@ use crate::effects::{Link, Network, Pending};
 use crate::text::plain;
 use crate::trust::Signer;
 use crate::{Env, race};
-use backup::wire::{Description, NOT_SUPERUSER, PAUSE_MAX, PREFIX, Reply, Request};
+use backup::wire::{Description, NOT_SUPERUSER, PAUSE_MAX, PREFIX, QuorumStep, Reply, Request};
 use backup::{BackupId, Coverage, pieces};
 use cluster::Cluster;
 use cql_txn::Schema;
@@ -75,6 +75,7 @@ async fn ask(env: &Env, connection: &Connection, request: &Request) -> Result<Re
         Request::Pin(_) | Request::PinWithout(..) | Request::Mark(_) | Request::Load(..) | Request::Install { .. } => {
             CHECKPOINT_TIMEOUT
         }
+        Request::Quorum(_, QuorumStep::Pin(_)) | Request::Complete(..) => CHECKPOINT_TIMEOUT,
         Request::Pause(_) => PAUSE_TIMEOUT,
         _ => TIMEOUT,
     };
@@ -307,6 +308,17 @@ impl Nodes {
     /// Drops the snapshots of all nodes. One that is not reached lets its snapshot expire.
     pub(crate) async fn release(&self, id: BackupId) {
         self.try_each(self.to_all(&Request::Release(id))).await;
+    }
+
+    /// Also drops the snapshots of the quorum tables.
+    pub(crate) async fn abandon(&self, id: BackupId) {
+        self.release(id).await;
+        self.step_quorum(id, QuorumStep::Release).await;
+    }
+
+    /// Has all nodes take a step whose failure does no harm.
+    pub(crate) async fn step_quorum(&self, id: BackupId, step: QuorumStep) {
+        self.try_each(self.to_all(&Request::Quorum(id, step))).await;
     }
 
     /// Has the nodes pin their files. They record writes from then on, so a straggler is not waited for long.

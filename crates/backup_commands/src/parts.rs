@@ -120,6 +120,10 @@ impl<'a> Parts<'a> {
                 names.insert((REQUESTS_TABLE, keyspace.group_of(table)), "request ids".to_owned());
             }
         }
+        if stage == Stage::Batches {
+            let (table, range) = quorum::backups::LOG;
+            names.insert((table, range.group), "the batch logs".to_owned());
+        }
         let is_over = names.is_empty();
         Self {
             writer,
@@ -162,7 +166,7 @@ impl<'a> Parts<'a> {
             let name = &self.names[&(last.table, last.routing.group)];
             let size = mebibytes(section.bytes);
             let entries = counted_entries(section.entries);
-            format!("{} tables: {entries}, {size}; {percent:.0} % of {name}", self.stage.name())
+            format!("{}: {entries}, {size}; {percent:.0} % of {name}", self.stage.contents())
         });
         self.entries.clear();
         self.bytes = 0;

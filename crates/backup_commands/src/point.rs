@@ -5,6 +5,7 @@ use crate::copy::{Plan, Reader};
 use crate::nodes::Nodes;
 use crate::omissions::{self, Tolerance, Troubled};
 use crate::parts::Screen;
+use crate::quorum_snapshot::{QuorumSnapshot, may_have_batches};
 use crate::random_id;
 use crate::text::date;
 use backup::wire::{Reply, Request};
@@ -29,6 +30,7 @@ pub(crate) struct Point {
     /// The shards of the transactional tables, and the nodes that have a snapshot of them.
     pub(crate) coverage: Coverage,
     pub(crate) frozen: NodeSet,
+    pub(crate) quorum: Option<QuorumSnapshot>,
 }
 
 /// Tries to find a point until it succeeds, or too few nodes are left.
@@ -39,7 +41,7 @@ pub(crate) async fn find(nodes: &mut Nodes, tolerance: Option<&Tolerance>) -> Re
         let id = random_id(&nodes.env)?;
         let attempt = attempt(nodes, id, deadline, tolerance).await;
         if !matches!(attempt, Ok(Ok(_))) {
-            nodes.release(id).await;
+            nodes.abandon(id).await;
         }
         match attempt? {
             Ok(point) => {
@@ -89,6 +91,8 @@ async fn attempt(
     } else {
         Request::PinWithout(id, troubled.keys().copied().collect())
     };
+    let needs_snapshot = |schema: &Schema| version >= ClusterVersion::V4 && may_have_batches(schema);
+    let mut quorum = if needs_snapshot(&nodes.schema) { Some(QuorumSnapshot::begin(nodes, id).await) } else { None };
     nodes.pin(&pin, &coverage).await;
     let (point, frozen) = match freeze(nodes, id, barrier, deadline).await {
         Ok(frozen) => frozen,
@@ -114,6 +118,7 @@ async fn attempt(
         salvage: None,
         omitted: Vec::new(),
         encrypted_for: None,
+        unread_batch_logs: Vec::new(),
     };
     if tolerance.is_some() {
         omissions::record(&mut manifest, &schema, Stage::Transactional, &troubled);
@@ -123,10 +128,15 @@ async fn attempt(
     if !groups(&schema).is_subset(&groups(&nodes.schema)) {
         return Ok(Err("a keyspace is being created".to_owned()));
     }
+    let ended = match &mut quorum {
+        Some(quorum) => quorum.end(nodes, &mut manifest, &schema, tolerance.is_some()).await,
+        None if needs_snapshot(&schema) => Err("a table is being created".to_owned()),
+        None => Ok(()),
+    };
     if version < ClusterVersion::V3 {
         nodes.env.log("warning: until all nodes are upgraded, the point is only as exact as their clocks");
     }
-    Ok(Ok(Point { manifest, coverage, frozen }))
+    Ok(ended.map(|()| Point { manifest, coverage, frozen, quorum }))
 }
 
 /// Returns the point and the frozen nodes. A node that fails a round is left out of this attempt only.
@@ -178,8 +188,15 @@ async fn registers(
 ) -> Result<BTreeMap<TableId, Bytes>, Error> {
     let routing = cql_txn::schema_key(nodes.cluster.metadata.group).routing;
     let coverage = &Coverage(coverage.0.iter().filter(|(range, ..)| range.contains(routing)).cloned().collect());
-    let plan =
-        Plan { backup, stage: Stage::Transactional, coverage, sources: frozen.clone(), signers: None, pace: 100 };
+    let plan = Plan {
+        backup,
+        stage: Stage::Transactional,
+        coverage,
+        sources: frozen.clone(),
+        has_quorum_snapshot: false,
+        signers: None,
+        pace: 100,
+    };
     let mut reader = Reader::new(plan, nodes, None)?;
     let mut screen = Screen::of_registers(&nodes.env);
     let mut found = BTreeMap::new();

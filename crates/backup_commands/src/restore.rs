@@ -1,5 +1,6 @@
 //! `accordd backup restore`: chooses a state of a backup, verifies it, and loads it into every replica of a new cluster.
 
+use crate::batches::Batches;
 use crate::effects::Administrator;
 use crate::loading::{advance_time, await_placement, install, is_far_behind, load, require, unfinished};
 use crate::nodes::Nodes;
@@ -99,6 +100,7 @@ pub async fn run(
             break (source, prepared);
         }
     };
+    source.batches = Batches::find(&nodes, &source, options.accept_loss).await?;
     for warning in archive.damage().iter().chain(&source.warnings) {
         location.env.log(&format!("warning: {warning}"));
     }

@@ -1,11 +1,12 @@
 //! Chooses what a restore reads: a full backup, and the segments up to a moment.
 
+use crate::batches::Batches;
 use crate::restore::{Options, refused};
 use crate::text::{self, date};
 use crate::verify::parts_of;
 use crate::{Archive, Error, Location};
 use backup::part::PartId;
-use backup::{BackupId, Manifest, Moment, Obstacle, Route, SegmentId, Span, Stage, Subject};
+use backup::{BackupId, Manifest, Moment, Obstacle, Route, Segment, SegmentId, Span, Stage, Subject};
 use protocol::{Entry, Hlc, Key};
 
 /// One file to load.
@@ -33,6 +34,7 @@ pub(crate) struct Source {
     pub(crate) left_out: Vec<Subject>,
     /// In what ways the state is less than was asked for.
     pub(crate) warnings: Vec<String>,
+    pub(crate) batches: Batches,
     location: Location,
     folder: String,
     segments: Vec<SegmentId>,
@@ -137,6 +139,7 @@ impl Source {
             full: full.manifest.clone(),
             left_out,
             warnings,
+            batches: Batches::default(),
             location: archive.location.clone(),
             folder: full.folder.clone(),
             segments,
@@ -149,20 +152,29 @@ impl Source {
         parts_of(&self.full).map(Piece::Part).chain(self.segments.iter().cloned().map(Piece::Segment)).collect()
     }
 
+    pub(crate) async fn part(&self, id: PartId) -> Result<Vec<(Key, Entry)>, Error> {
+        let part = self.location.join(&self.folder).part(id).await?;
+        self.location.check_readable(part.encrypted_for.as_ref())?;
+        Ok(part.contents.expect("a readable part has its entries"))
+    }
+
+    pub(crate) async fn segment(&self, id: &SegmentId) -> Result<Segment, Error> {
+        let segment = self.location.segment(id).await?;
+        self.location.check_readable(segment.encrypted_for.as_ref())?;
+        Ok(segment.contents)
+    }
+
     /// Call it once for each segment, in order.
     pub(crate) async fn entries(&mut self, piece: &Piece) -> Result<Vec<(Key, Entry)>, Error> {
         match piece {
             Piece::Part(id) => {
-                let part = self.location.join(&self.folder).part(*id).await?;
-                self.location.check_readable(part.encrypted_for.as_ref())?;
-                let mut entries = part.contents.expect("a readable part has its entries");
+                let mut entries = self.part(*id).await?;
                 self.moment.filter(id.stage, &mut entries);
                 Ok(entries)
             }
             Piece::Segment(id) => {
-                let segment = self.location.segment(id).await?;
-                self.location.check_readable(segment.encrypted_for.as_ref())?;
-                self.moment.entries(id, &segment.contents).map_err(Error::Failed)
+                let segment = self.segment(id).await?;
+                self.moment.entries(id, &segment).map_err(Error::Failed)
             }
         }
     }

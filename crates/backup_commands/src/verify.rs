@@ -18,7 +18,7 @@ pub async fn run(location: &Location) -> Result<(), Error> {
     let env = &location.env;
     let inventory = archive.inventory();
     if archive.is_continuous {
-        env.say(&list::offers(&inventory));
+        env.say(&(list::offers(&inventory) + &list::doubts(&archive)));
     }
     let damage = archive.damage();
     if !damage.is_empty() {
@@ -105,10 +105,13 @@ pub fn summary(manifest: &Manifest) -> String {
     for (stage, Section { parts, entries, bytes, .. }) in &manifest.sections {
         let entries = counted_entries(*entries);
         let parts = counted(*parts, "part");
-        text += &format!("{} tables: {entries}, {} in {parts}\n", stage.name(), mebibytes(*bytes));
+        text += &format!("{}: {entries}, {} in {parts}\n", stage.contents(), mebibytes(*bytes));
     }
     if !manifest.sections.is_empty() {
         text += "entries include deletions and static columns, so there may be fewer rows\n";
+    }
+    if let Some(doubt) = manifest.doubt_about_batches() {
+        text += &format!("{doubt}; a restore needs --accept-loss\n");
     }
     if let Some(salvage) = &manifest.salvage {
         text += "it was salvaged from stopped nodes, and may lack acknowledged writes:\n";

@@ -37,7 +37,7 @@ pub(super) fn statements(remnant: &Remnant) -> Vec<String> {
     let registers = cql_txn::schema_key(remnant.cluster.metadata.group).routing;
     lines.push(format!("schema and roles: {}", transactional(remnant, |range| range.contains(registers), false)));
     let mut used_groups = BTreeSet::new();
-    for stage in Stage::ALL {
+    for stage in Stage::OF_TABLES {
         let Some((schema, topology)) = remnant.tables(stage) else { continue };
         let tables = schema.tables().filter(|(_, table)| stage.has(table));
         for (name, group) in BTreeSet::from_iter(tables.map(|(of, table)| (&of.name, of.group_of(table)))) {

@@ -76,6 +76,7 @@ pub(super) async fn run(env: &Env, args: &Args) -> Result<(), Error> {
         salvage: Some(SalvageRecord { losses: statements, metadata: remnant.metadata(&config) }),
         omitted: Vec::new(),
         encrypted_for: None,
+        unread_batch_logs: Vec::new(),
     };
     let writer = Writer::lock(&location).await?;
     let copy = async {
@@ -84,7 +85,7 @@ pub(super) async fn run(env: &Env, args: &Args) -> Result<(), Error> {
             location.delete(PROGRESS_FILE).await?;
         }
         writer.put(LOSSES_FILE, losses::list(&remnant).into_bytes()).await?;
-        for stage in Stage::ALL {
+        for stage in Stage::OF_TABLES {
             remnant.copy(&writer, stage, &mut manifest).await?;
         }
         Ok(manifest)

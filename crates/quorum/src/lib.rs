@@ -10,6 +10,7 @@
 //! The crate does no I/O. See `docs/reference/quorum.md` and `docs/reference/hardened.md`.
 #![deny(missing_docs)]
 
+pub mod backups;
 pub mod conditions;
 pub mod mode_change;
 mod node;

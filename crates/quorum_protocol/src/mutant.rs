@@ -124,6 +124,14 @@ pub enum Mutant {
     /// A logged batch writes a transactional partition by its coordinator's time. Its list elements are then out of order,
     /// and it loses to a write time in the future.
     BatchWritesByTimestamp,
+    /// A batch adds no copy of itself to the changes of a continuous backup.
+    BatchNotCaptured,
+    /// A restore completes no batch that was logged after the snapshots of the quorum tables.
+    RestoreSkipsLateBatch,
+    /// It completes every recorded batch, also one that began after the backup's point.
+    RestoreAddsLaterBatch,
+    /// It repeats a batch's write to a transactional table although the full backup has its receipt.
+    RestoreIgnoresReceipts,
     /// A local level counts the replicas of all data centres, but needs only as many as the local one requires.
     RemoteReplicaCounts,
     /// A refill merges a majority of all replicas, but not of its own data centre.

@@ -44,6 +44,11 @@ pub(crate) fn is_captured(key: &Key, (group, is_mixed): (u8, bool)) -> bool {
     is_of_workload || is_mixed && [crate::mixed::EVENTS, crate::mixed::LISTS].contains(&key.table)
 }
 
+/// Whether the write is the receipt or the copy of a logged batch, which replicas keep with the changes.
+pub(crate) fn is_of_batch(key: &Key, write: &[u8]) -> bool {
+    key.table == cql_txn::REQUESTS_TABLE && cql_txn::by_timestamp::Trail::of_write(write).is_some()
+}
+
 /// Files that hold `entries`.
 pub(crate) fn files_of(format: &dyn RowFormat, entries: impl IntoIterator<Item = (Key, Entry)>) -> MemoryFiles {
     let (mut buffer, mut files) = (Buffer::default(), MemoryFiles::default());
@@ -80,7 +85,8 @@ impl SimRows {
     pub(crate) fn apply(&mut self, at: Timestamp, writes: &[(Key, Bytes)]) {
         self.rows.apply(at, writes).expect(KNOWN);
         // The workloads' writes have no wrapper that asks for a change.
-        for (key, write) in writes.iter().filter(|(key, _)| self.captured.is_some_and(|of| is_captured(key, of))) {
+        let Some(captured) = self.captured else { return };
+        for (key, write) in writes.iter().filter(|(key, write)| is_captured(key, captured) || is_of_batch(key, write)) {
             let partition = protocol::ChangeKey::new(protocol::ChangeKind::Rows, at, key).encode();
             let change = Key { table: protocol::CHANGES_TABLE, partition, routing: key.routing };
             self.rows.merge(&change, &[(Bytes::default(), write.clone())]).expect(KNOWN);

@@ -1,6 +1,7 @@
 //! Serves the requests of `accordd backup`. The `backup` crate has the rules, and `docs/reference/backups.md`
 //! explains them.
 
+mod batches;
 mod changes;
 mod large_replies;
 mod load;
@@ -91,7 +92,9 @@ async fn admit(host: &Rc<Host>, request: Vec<u8>, caller: &Caller) -> Result<Rep
 fn operation_of(request: &Request) -> Option<String> {
     match request {
         Request::Pin(id) | Request::PinWithout(id, _) => Some(format!("backup {id}: snapshot")),
-        Request::Page(id, stage, fetch) if fetch.from.is_none() => Some(format!("backup {id}: read {stage:?} tables")),
+        Request::Page(id, stage, fetch) | Request::QuorumPage(id, stage, fetch) if fetch.from.is_none() => {
+            Some(format!("backup {id}: read {stage:?} tables"))
+        }
         Request::SignedPage(id, fetch, _) if fetch.from.is_none() => Some(format!("backup {id}: read Hardened tables")),
         Request::Mark(mark) => Some(format!("restore {}: {} parts loaded", mark.backup, mark.parts)),
         Request::Capture(true) => Some("continuous backup: start".to_owned()),
@@ -127,6 +130,12 @@ async fn serve(host: &Rc<Host>, request: Request) -> Result<Reply, String> {
             };
             off_thread(move || pager().map(Reply::Page).map_err(|error| error.to_string())).await
         }
+        Request::Quorum(id, step) => batches::step(host, id, step).await.map(done),
+        Request::QuorumPage(id, stage, fetch) => {
+            let pager = host.backend.quorum.pinned_pager(id, stage, fetch).await?;
+            off_thread(move || pager().map(Reply::Page).map_err(|error| error.to_string())).await
+        }
+        Request::Complete(id, write) => batches::complete(host, id, &write).await.map(done),
         Request::SignedPage(_, fetch, nonce) => signed_page(host, fetch, nonce).await,
         Request::Mark(mark) => load::mark(host, mark).await.map(done),
         Request::Advance(id, point) => load::advance(host, id, point).await.map(done),

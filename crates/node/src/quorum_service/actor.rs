@@ -354,6 +354,7 @@ impl QuorumActor {
                 self.inboxes.push(slices.of_key(key), Job::Perform(effect, sealed));
             }
             Effect::Write(ticket, key, entries) => {
+                self.stores.snapshots.on_write(&key, &entries);
                 if let Some(part) = self.part_for(store_of(key.table), ticket) {
                     part.write(ticket, key, entries, sealed)?;
                 }

@@ -5,11 +5,13 @@ use super::side_store::{EVIDENCE_PER_CULPRIT, SideStore};
 use super::store::{DIRS, Stores};
 use super::upkeep::Upkeep;
 use super::{QuorumService, completeness, policy_file};
+use crate::storage::checkpoint::Checkpointer;
 use crate::{Error, Fatal};
 use arc_swap::ArcSwap;
 use cql_txn::{Schema, Storage};
 use quorum::hardened::Policy;
 use quorum::{Effect, Evidence, Input, Node};
+use row_store::disk::RowStore;
 use std::rc::Rc;
 use std::sync::Arc;
 use tracing::{info, warn};
@@ -58,10 +60,18 @@ impl FirstWorker {
                 let inboxes = &self.service.inboxes;
                 let failed = Arc::clone(inboxes);
                 let fatal = Rc::new(move |why| failed.push(0, Job::Failed(why)));
-                self.upkeeps[index] = Some(Upkeep::start(&self.stores.setup, store, index, inboxes, fatal));
+                let schema = self.schema.as_ref().filter(|_| index == 0);
+                self.upkeeps[index] = Some(Upkeep::start(&self.stores.setup, store, index, inboxes, schema, fatal));
                 self.drop_tables();
             }
         }
+    }
+
+    /// The checkpointer and the row files of the quorum tables, if their store exists.
+    pub(super) fn quorum_files(&mut self) -> Option<(Rc<Checkpointer>, Arc<RowStore>)> {
+        self.keep_new_stores();
+        let upkeep = self.upkeeps[0].as_ref()?;
+        Some((Rc::clone(&upkeep.checkpointer), Arc::clone(&upkeep.store.files)))
     }
 
     /// Lets each store remove the rows of the tables that its schema has dropped or made transactional.
@@ -177,6 +187,7 @@ impl FirstWorker {
 
     pub(super) fn every_second(&mut self, machine: &Node) {
         self.record_positions();
+        self.stores.snapshots.expire();
         self.service.streamed.set(machine.streamed());
         let stores = || self.upkeeps.iter().flatten().map(|upkeep| &upkeep.store);
         let mut status = self.service.status.borrow_mut();

@@ -21,6 +21,7 @@ mod policy_file;
 mod replay;
 mod roots;
 mod side_store;
+mod snapshots;
 mod start;
 mod statement;
 mod store;

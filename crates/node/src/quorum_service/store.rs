@@ -1,5 +1,6 @@
 //! The journal and the row files of each kind of table, which all workers share.
 
+use super::snapshots::Snapshots;
 use super::{QuorumSetup, completeness, replay};
 use crate::lock::lock;
 use crate::storage::buffers::Buffers;
@@ -57,6 +58,7 @@ pub(super) struct Stores {
     pub(super) policy: SharedPolicy,
     /// That of each slice's buffer and cache. It changes with the slice's state machine.
     pub(super) slice_policies: Vec<SharedPolicy>,
+    pub(super) snapshots: Arc<Snapshots>,
 }
 
 fn text(error: impl ToString) -> String {
@@ -75,6 +77,7 @@ impl Stores {
             dirs: DIRS.map(directory),
             setup,
             slices,
+            snapshots: Arc::default(),
             policy: shared(),
             slice_policies: (0..slices.count()).map(|_| shared()).collect(),
         }
@@ -196,6 +199,7 @@ impl Stores {
 
     /// Lets go of both stores, and opens none again.
     pub(super) fn close(&self) {
+        self.snapshots.close();
         for directory in &self.dirs {
             let mut directory = lock(directory);
             directory.open_after = Micros(u64::MAX);

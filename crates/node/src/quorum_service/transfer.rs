@@ -23,7 +23,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(10);
 /// A load is aborted after the store has refused it this often.
 const ATTEMPTS_MAX: usize = 2000;
 
-const STOPPING: &str = "the node is stopping";
+pub(super) const STOPPING: &str = "the node is stopping";
 
 /// What one slice has done with its entries.
 struct Loaded {
@@ -35,7 +35,7 @@ struct Loaded {
 
 impl QuorumService {
     /// Runs a function on the actor of `slice`, unless that has stopped.
-    async fn visit<T: Send + 'static>(
+    pub(super) async fn visit<T: Send + 'static>(
         &self,
         slice: usize,
         visit: impl FnOnce(&mut QuorumActor) -> T + Send + 'static,

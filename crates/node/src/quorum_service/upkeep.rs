@@ -6,6 +6,8 @@ use super::store::Store;
 use crate::clock::Clock;
 use crate::storage::checkpoint::{Checkpointer, RowOwner};
 use crate::{Boxed, Error, Fatal};
+use arc_swap::ArcSwap;
+use cql_txn::Schema;
 use protocol::{Hlc, Range};
 use row_store::{Buffer, Eraser};
 use std::rc::Rc;
@@ -26,11 +28,15 @@ struct Owner {
     slice: usize,
     index: usize,
     clock: Clock,
+    /// Present for the store of quorum tables.
+    schema: Option<Arc<ArcSwap<Schema>>>,
 }
 
 impl RowOwner for Owner {
     fn seal(&self, number: u64) -> Boxed<'_, Option<(Arc<Buffer>, Hlc)>> {
-        let horizon = self.clock.purge_horizon();
+        // A restore loads the writes of logged batches after the rows. Each may have a tombstone that the other needs.
+        let is_restoring = self.schema.as_ref().is_some_and(|schema| schema.load().unfinished_restore().is_some());
+        let horizon = if is_restoring { Hlc(0) } else { self.clock.purge_horizon() };
         Box::pin(self.inboxes.visit_part(self.slice, self.index, move |part| (part.rows.seal(number), horizon)))
     }
 
@@ -47,7 +53,7 @@ pub(super) struct Upkeep {
     pub(super) store: Arc<Store>,
     index: usize,
     inboxes: Arc<Inboxes>,
-    checkpointer: Rc<Checkpointer>,
+    pub(super) checkpointer: Rc<Checkpointer>,
     checkpointing: JoinHandle<()>,
     trimming: JoinHandle<()>,
     erasing: Option<JoinHandle<()>>,
@@ -59,9 +65,11 @@ impl Upkeep {
         store: Arc<Store>,
         index: usize,
         inboxes: &Arc<Inboxes>,
+        schema: Option<&Arc<ArcSwap<Schema>>>,
         fatal: Fatal,
     ) -> Self {
-        let owner = |slice| Owner { inboxes: Arc::clone(inboxes), slice, index, clock: setup.clock };
+        let owner =
+            |slice| Owner { inboxes: Arc::clone(inboxes), slice, index, clock: setup.clock, schema: schema.cloned() };
         // The first slice is sealed last. It has then stopped the erasing of any range that another has written again.
         let owners = (0..inboxes.slices.count()).rev().map(owner).collect();
         let Store { log, durable_rx, files, buffers, .. } = &*store;

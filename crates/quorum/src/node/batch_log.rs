@@ -1,7 +1,7 @@
 //! The batches that this node holds for their coordinators.
 //!
 //! Each is a partition of a reserved table in the store of quorum tables, with one cell. Those partitions are outside
-//! the ring: no move, repair, refill or backup copies them. The cell's value is a format byte, the batch's writes and in
+//! the ring: no move, repair or refill copies them. The cell's value is a format byte, the batch's writes and in
 //! format 2 its [`Terms`], in MessagePack. A tombstone removes it.
 
 use super::context::Context;
@@ -13,10 +13,10 @@ use quorum_protocol::query::{Answer, Query};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-pub(super) const TABLE: TableId = TableId(3);
+pub(crate) const TABLE: TableId = TableId(3);
 
 /// No keyspace has this replication group.
-pub(super) const RANGE: Range = Range::whole(0);
+pub(crate) const RANGE: Range = Range::whole(0);
 
 const FORMAT: u8 = 1;
 
@@ -33,30 +33,34 @@ const KEEP_MIN: Micros = Micros::from_secs(3600);
 /// The pause between two replays of a batch doubles up to this.
 const PAUSE_MAX: Micros = Micros::from_secs(60);
 
-pub(super) type Writes = Vec<(Key, Vec<Entry>)>;
+pub(crate) type Writes = Vec<(Key, Vec<Entry>)>;
 
 /// What all attempts at a batch agree on, so that only one of them writes a partition that Accord serves.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(super) struct Terms {
+pub(crate) struct Terms {
     /// See [`Replay`].
-    pub(super) began: Timestamp,
-    pub(super) timestamp: i64,
+    pub(crate) began: Timestamp,
+    pub(crate) timestamp: i64,
     /// How long the receipts are kept, in seconds.
     pub(super) retention: u32,
     /// For each write, whether Accord served its partition when the batch was logged.
-    pub(super) is_transactional: Vec<bool>,
+    pub(crate) is_transactional: Vec<bool>,
 }
 
 impl Terms {
     /// The receipt for the write with this `index` of the batch that is logged under `key`.
     pub(super) fn receipt(&self, key: &Key, index: usize) -> Receipt {
-        let name = key.partition.iter().fold(0, |name: u128, byte| name << 8 | u128::from(*byte));
-        Receipt { id: (name << 32 | index as u128).to_be_bytes(), retention: self.retention }
+        Receipt { id: (name_of(key) << 32 | index as u128).to_be_bytes(), retention: self.retention }
     }
 
     pub(super) fn replay(&self, index: usize) -> Replay {
         Replay { began: self.began, timestamp: self.timestamp, was_transactional: self.is_transactional[index] }
     }
+}
+
+/// The 96 bits that identify the batch which is logged under `key`.
+pub(crate) fn name_of(key: &Key) -> u128 {
+    key.partition.iter().fold(0, |name, byte| name << 8 | u128::from(*byte))
 }
 
 /// A batch, and the write that logs it.
@@ -200,12 +204,20 @@ pub(super) fn query() -> Query {
 /// The batch in the answer to [`query`]; `None` if it was removed or has expired.
 pub(super) fn open(key: &Key, answer: &[u8]) -> Result<Option<Logged>, Undecodable> {
     let entries = Answer::decode(TABLE, &query(), answer).ok_or(Undecodable)?.entries;
-    let Some(value) = value_in(&entries)? else { return Ok(None) };
+    let Some((_, row)) = entries.first() else { return Ok(None) };
+    let Some((writes, terms)) = open_row(row)? else { return Ok(None) };
+    let record = Write { key: key.clone(), entries, is_relayed: true, auth: None };
+    Ok(Some(Logged { record, writes, terms }))
+}
+
+/// The batch in a row of the log; `None` if it was removed.
+pub(crate) fn open_row(row: &[u8]) -> Result<Option<(Writes, Option<Terms>)>, Undecodable> {
+    let Some(value) = by_timestamp::first_value(row)? else { return Ok(None) };
     let (writes, terms) = decode(value).ok_or(Undecodable)?;
     for (name, value) in writes.iter().flat_map(|(_, entries)| entries) {
         by_timestamp::check_entry(name, value)?;
     }
-    Ok(Some(Logged { record: Write { key: key.clone(), entries, is_relayed: true, auth: None }, writes, terms }))
+    Ok(Some((writes, terms)))
 }
 
 #[cfg(test)]

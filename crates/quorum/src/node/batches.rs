@@ -9,7 +9,7 @@
 //! a repeated one changes nothing.
 //!
 //! A partition that Accord serves gets its write by a transaction. A [`by_timestamp::Receipt`] makes a repeated one change
-//! nothing.
+//! nothing. During a continuous backup, those transactions wait for one that captures the batch; see [`crate::backups`].
 
 use super::batch_log::{self, Logged, Terms, Writes};
 use super::context::Context;
@@ -20,7 +20,7 @@ use super::{Done, Effect, Failure, Outcome, PERIOD};
 use cql_txn::by_timestamp::{self, Undecodable, WriteOrigin};
 use cql_txn::{Storage, Table};
 use protocol::message::{EntryPosition, FetchEntries};
-use protocol::{Blob, ClusterVersion, Entry, Key, Micros, NodeSet, Token, invariant};
+use protocol::{Blob, Bytes, ClusterVersion, Entry, Key, Micros, NodeSet, Token, invariant};
 use quorum_protocol::Consistency;
 use quorum_protocol::hardened::Mutant;
 use quorum_protocol::message::Write;
@@ -38,6 +38,14 @@ const TRANSACTIONS_MAX: usize = 64;
 
 /// The most partitions of one batch whose plans wait in memory. Making them decodes the plan of the whole batch once.
 const PLANS_MAX: usize = 1024;
+
+/// The largest batch that is captured, and the largest that fails if its capture does. Accord may never admit a larger one.
+/// A restore notices that a batch was not captured.
+const CAPTURED_BYTES_MAX: usize = 16 << 20;
+const CAPTURE_REQUIRED_BYTES_MAX: usize = 1 << 20;
+
+/// Takes the place of a partition's index in the id of a captured batch.
+const CAPTURE_INDEX: usize = u32::MAX as usize;
 
 /// The request for a new batch.
 #[derive(Debug)]
@@ -106,6 +114,8 @@ struct Batch {
     /// The partitions that wait for a transaction, and the number of those in flight.
     converted: Vec<Unsent>,
     transactions: usize,
+    /// The batch's row in the log, while a continuous backup needs it and has not got it.
+    uncaptured: Option<Bytes>,
 }
 
 impl Batch {
@@ -152,6 +162,8 @@ enum Awaited {
     Page(EntryPosition),
     Record(Key),
     Transaction(Part),
+    /// The transaction that captures this batch.
+    Capture(u64),
 }
 
 #[derive(Debug, Default)]
@@ -255,6 +267,13 @@ fn terms_of(context: &Context, origin: &WriteOrigin, writes: &Writes) -> Option<
     })
 }
 
+/// See [`Batch::uncaptured`].
+fn row_to_capture(context: &Context, record: &Write) -> Option<Bytes> {
+    let (_, row) = record.entries.first()?;
+    let is_wanted = context.schema.as_ref()?.feed.captures_all && !context.crypto.has(Mutant::BatchNotCaptured);
+    (is_wanted && row.len() <= CAPTURED_BYTES_MAX).then(|| row.clone())
+}
+
 fn members(context: &Context) -> NodeSet {
     context.config.topology.nodes().iter().map(|(node, _)| *node).collect()
 }
@@ -335,6 +354,7 @@ impl Coordinator {
             running: writes.len(),
             converted: Vec::new(),
             transactions: 0,
+            uncaptured: row_to_capture(context, &record),
             writes: Some(writes),
         };
         self.batches.active.insert(id, batch);
@@ -355,6 +375,7 @@ impl Coordinator {
             (Some(Awaited::Record(key)), Done::Read(answer)) => self.replay(context, &key, &answer),
             (Some(Awaited::Record(_)), _) => self.batches.replays -= 1,
             (Some(Awaited::Transaction(part)), done) => self.on_transacted(context, part, matches!(done, Done::Stored)),
+            (Some(Awaited::Capture(id)), done) => self.on_captured(context, id, matches!(done, Done::Stored)),
             (None, _) => {}
         }
     }
@@ -451,6 +472,17 @@ impl Coordinator {
     /// Starts the transactions of converted partitions, up to [`TRANSACTIONS_MAX`].
     fn send_converted(&mut self, context: &mut Context, id: u64) {
         let Some(schema) = context.schema.clone() else { return };
+        if let Some(batch) = self.batches.active.get_mut(&id)
+            && let (Some(row), Some(terms), Some(next)) = (&batch.uncaptured, &batch.terms, batch.converted.last())
+        {
+            if batch.transactions == 0 {
+                batch.transactions = 1;
+                let (keys, body) = terms.receipt(&batch.key, CAPTURE_INDEX).copy(&next.key, row);
+                let ticket = self.batches.ticket_for(context, Awaited::Capture(id));
+                context.out.push(Effect::Transact(ticket, keys, body));
+            }
+            return;
+        }
         while let Some(batch) = self.batches.active.get_mut(&id)
             && batch.transactions < TRANSACTIONS_MAX
             && let Some(unsent) = batch.next_converted()
@@ -465,6 +497,17 @@ impl Coordinator {
             let (keys, body) = batch.transaction(table, unsent);
             let ticket = self.batches.ticket_for(context, Awaited::Transaction(part));
             context.out.push(Effect::Transact(ticket, keys, body));
+        }
+    }
+
+    fn on_captured(&mut self, context: &mut Context, id: u64, is_captured: bool) {
+        let Some(batch) = self.batches.active.get_mut(&id) else { return };
+        batch.transactions -= 1;
+        if batch.uncaptured.take_if(|row| is_captured || row.len() > CAPTURE_REQUIRED_BYTES_MAX).is_some() {
+            return self.send_converted(context, id);
+        }
+        for Unsent { index, .. } in std::mem::take(&mut batch.converted) {
+            self.end_part(context, Part { batch: id, index: Some(index) }, false);
         }
     }
 

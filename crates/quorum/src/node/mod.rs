@@ -1,6 +1,6 @@
 //! One node's part in quorum and hardened tables: coordinator, proxy, replica, hints and repair.
 
-mod batch_log;
+pub(crate) mod batch_log;
 mod batches;
 mod checking;
 mod context;

@@ -7,12 +7,16 @@ use crate::options::{Generator, Options, TICK};
 use crate::reshape::Founding;
 use crate::script::Setting;
 use crate::world::World;
-use protocol::{Blob, ClientOutcome, Key, NodeId, TxnKind};
+use protocol::{Blob, ClientOutcome, Key, NodeId, Timestamp, TxnKind};
 
 const COORDINATOR: NodeId = NodeId(1);
 const RESERVATION_TICKS: u64 = 200;
 
-pub(super) struct Accord(World<'static>);
+pub(super) struct Accord {
+    world: World<'static>,
+    /// The transactions so far, each with its execution time.
+    pub(super) executed: Vec<(Timestamp, Vec<Key>, Blob)>,
+}
 
 impl Accord {
     /// Starts with all clocks at `time` or a little later.
@@ -25,12 +29,12 @@ impl Accord {
         });
         let offset = time.cast_signed() - crate::node::WALL_START.cast_signed();
         options.storm.clocks = vec![ClockError { offset, drift: 0 }; 3];
-        Self(World::new(7, options, None))
+        Self { world: World::new(7, options, None), executed: Vec::new() }
     }
 
     /// Executes a transaction at `time` or later, and returns its result.
     pub(super) fn execute(&mut self, (kind, keys, body): (TxnKind, &[Key], &Blob), time: u64) -> Blob {
-        let world = &mut self.0;
+        let world = &mut self.world;
         let now = world.time;
         let lag = time.saturating_sub(world.node(COORDINATOR).now(now).wall.0);
         for node in &mut world.nodes {
@@ -47,7 +51,10 @@ impl Accord {
         world.run_for_at_most(10_000_000, |world| world.answers.contains_key(&number));
         assert_eq!(world.ghost.violation, None);
         match world.answers.get(&number) {
-            Some(ClientOutcome::Applied { result, at, .. }) if at.hlc().0 >= time => result.clone(),
+            Some(ClientOutcome::Applied { result, at, .. }) if at.hlc().0 >= time => {
+                self.executed.push((*at, keys.to_vec(), body.clone()));
+                result.clone()
+            }
             other => panic!("a transaction at {time} is {other:?} without a fault"),
         }
     }

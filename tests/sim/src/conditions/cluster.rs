@@ -1,5 +1,7 @@
 //! The nodes, and the events that are in flight between them. A script decides when each happens.
 
+pub(super) mod backup;
+
 use super::accord::Accord;
 use crate::hardened::{Store, after_ddl};
 use crate::world::ints;
@@ -44,6 +46,8 @@ pub enum Event {
     Message { from: NodeId, to: NodeId, epoch: Epoch, message: Message },
     /// A transaction that has not executed. Only its coordinator's process `run` can learn the outcome.
     Transaction { node: NodeId, run: u64, ticket: u64, transaction: Transaction },
+    /// The same for a transaction of a logged batch.
+    BatchTransaction { node: NodeId, run: u64, ticket: u64, keys: Vec<Key>, body: Blob },
     /// The outcome of a transaction, which `is_of_log` if a batch has started it.
     Verdict { node: NodeId, run: u64, ticket: u64, is_of_log: bool, verdict: Verdict },
     /// The node learns the current placement.
@@ -71,6 +75,7 @@ struct Host {
     live: NodeSet,
     skew: i64,
     is_incomplete: bool,
+    pin: Option<backup::Pin>,
 }
 
 /// A cluster with the quorum tables `t` and `b`, and `brief`, which keeps deletions for one second.
@@ -258,7 +263,8 @@ impl Cluster {
         self.deliver(|_| true);
     }
 
-    fn perform(&mut self, event: Event) {
+    /// Performs an event that the script has taken from [`Self::events`].
+    pub fn perform(&mut self, event: Event) {
         match event {
             Event::Message { from, to, epoch, message } => {
                 // As in a real node: the sender may not know the replicas that a shard has now.
@@ -270,8 +276,12 @@ impl Cluster {
             }
             Event::Transaction { node, run, ticket, transaction } => {
                 let verdict = Verdict::Executed(self.execute(&transaction));
-                let is_of_log = transaction.body.kind == cql_txn::BLOB_LATE_WRITE;
-                self.events.push(Event::Verdict { node, run, ticket, is_of_log, verdict });
+                self.events.push(Event::Verdict { node, run, ticket, is_of_log: false, verdict });
+            }
+            Event::BatchTransaction { node, run, ticket, keys, body } => {
+                let verdict =
+                    Verdict::Executed(self.accord.execute((TxnKind::Write, &keys, &body), self.accord_time()));
+                self.events.push(Event::Verdict { node, run, ticket, is_of_log: true, verdict });
             }
             Event::Verdict { node, run, .. } if run != self.hosts[node.0 as usize].run => {}
             Event::Verdict { node, ticket, is_of_log: true, verdict, .. } => {
@@ -289,11 +299,12 @@ impl Cluster {
         }
     }
 
+    fn accord_time(&self) -> u64 {
+        (START + self.time.0).saturating_add_signed(self.accord_skew)
+    }
+
     fn execute(&mut self, Transaction { kind, key, body }: &Transaction) -> Blob {
-        self.accord.execute(
-            (*kind, std::slice::from_ref(key), body),
-            (START + self.time.0).saturating_add_signed(self.accord_skew),
-        )
+        self.accord.execute((*kind, std::slice::from_ref(key), body), self.accord_time())
     }
 
     fn give_conditions(&mut self, node: NodeId, input: conditions::Input) {
@@ -350,6 +361,9 @@ impl Cluster {
         let done = |ticket, done| Some(Input::Done(ticket, done));
         match effect {
             Effect::Write(ticket, key, entries) => {
+                if let (Some(pin), Some((_, row))) = (&mut host.pin, entries.first()) {
+                    pin.recording.add(&key, row);
+                }
                 host.store.write(&key, &entries);
                 return done(ticket, Done::Stored);
             }
@@ -381,9 +395,7 @@ impl Cluster {
                 }));
             }
             Effect::Transact(ticket, keys, body) => {
-                let [key] = <[Key; 1]>::try_from(keys).expect("below cluster version 4 a batch has no receipts");
-                let transaction = Transaction { kind: TxnKind::Write, key, body };
-                self.events.push(Event::Transaction { node, run: host.run, ticket, transaction });
+                self.events.push(Event::BatchTransaction { node, run: host.run, ticket, keys, body });
             }
             other => panic!("unexpected effect {other:?}"),
         }
@@ -424,6 +436,7 @@ impl Cluster {
     /// Starts a write without IF, through the batch log if it has several partitions. Returns the number of its reply.
     pub fn write(&mut self, node: NodeId, text: &str, level: Consistency) -> u64 {
         let Bound { body, keys, .. } = self.bind(text);
+        let body = cql_txn::mode_change::plan_part(&body, cql_txn::Storage::Quorum, |_| true).expect(text);
         let wall = self.now(node).wall.0 + self.number();
         let at = Timestamp::new(Epoch(0), Hlc(wall), 0, node);
         let Ok(RunStep::Done(executed)) = Run::new(body, keys.clone(), at, wall.cast_signed()).step() else {

@@ -6,4 +6,5 @@
 mod accord;
 mod cluster;
 
+pub use cluster::backup::{BackupStep, Restored};
 pub use cluster::{Cluster, Event, Layout, Reply, TIMEOUT};

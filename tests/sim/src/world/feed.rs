@@ -194,7 +194,8 @@ impl World<'_> {
     }
 
     pub(super) fn record_for_feed(&mut self, at: Timestamp, writes: &[(Key, Bytes)]) {
-        for (key, write) in writes.iter().filter(|(key, _)| self.options.captures(key)) {
+        let is_of_batch = |key: &Key, write: &Bytes| self.options.has_feed && crate::rows::is_of_batch(key, write);
+        for (key, write) in writes.iter().filter(|(key, write)| self.options.captures(key) || is_of_batch(key, write)) {
             let change = ChangeKey::new(ChangeKind::Rows, at, key).encode();
             if self.consumer.applied.insert(change, write.clone()).is_none() && at < self.consumer.cursor {
                 self.ghost.violate("T-FEED", format!("{key:?} is written at {at}, which the feed has passed"));

@@ -1,5 +1,6 @@
 //! Conditions, logged batches and local consistency levels on quorum tables.
 
+mod backups;
 mod batches;
 mod levels;
 mod registers;

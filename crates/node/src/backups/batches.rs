@@ -1,0 +1,53 @@
+//! A node's part in keeping logged batches whole through a backup and a restore; see [`quorum::backups`].
+
+use super::MALFORMED;
+use crate::topology::Host;
+use backup::wire::QuorumStep;
+use backup::{BackupId, Stage, staging_prefix};
+use cql_server::{Answer, NewTxn};
+use cql_txn::{Outcome, decode_result};
+use protocol::ClusterVersion;
+use quorum::backups::MissingWrite;
+use tokio::sync::oneshot;
+
+fn check_version(host: &Host) -> Result<(), String> {
+    if *host.backend.view.cluster_version.borrow() < ClusterVersion::V4 {
+        return Err("logged batches in a backup need cluster version 4; finish the upgrade of all nodes".to_owned());
+    }
+    Ok(())
+}
+
+pub(super) async fn step(host: &Host, id: BackupId, step: QuorumStep) -> Result<(), String> {
+    check_version(host)?;
+    host.backend.quorum.step_snapshot(id, step).await?;
+    let current = host.backend.view.cluster.load().epoch();
+    match step {
+        // The node may have erased a range that the command expects of it.
+        QuorumStep::Pin(epoch) if current > epoch => Err("the cluster's metadata has changed".to_owned()),
+        _ => Ok(()),
+    }
+}
+
+/// Runs an encoded [`MissingWrite`], if its table is being restored.
+pub(super) async fn complete(host: &Host, id: BackupId, write: &[u8]) -> Result<(), String> {
+    check_version(host)?;
+    let write: MissingWrite = cluster::decode(write).ok_or(MALFORMED)?;
+    let schema = host.backend.schema.current();
+    let staged = schema.tables().find(|(keyspace, table)| {
+        (table.id, keyspace.replication.group()) == (write.key.table, write.key.routing.group)
+            && keyspace.name.starts_with(&staging_prefix(id))
+            && Stage::of(table) == Stage::Transactional
+    });
+    let (_, table) = staged.ok_or("a batch's write is not to a table that is being restored")?;
+    let (keys, body) = write.transaction(table);
+    let (answered, answer) = oneshot::channel();
+    host.backend.worker.submit(NewTxn::write(keys, body), move |answer, _| drop(answered.send(answer)));
+    match answer.await {
+        Ok(Answer::Applied { result, .. }) if decode_result(&result).is_ok_and(|of| of.outcome == Outcome::Void) => {
+            Ok(())
+        }
+        Ok(Answer::Applied { .. }) => Err(format!("a batch's write to table {} is damaged or too large", table.name)),
+        Ok(Answer::NotApplied { text, .. }) => Err(text),
+        _ => Err("cannot confirm that a batch's write was stored".to_owned()),
+    }
+}
