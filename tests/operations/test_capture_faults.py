@@ -8,6 +8,7 @@ import threading
 from base64 import b64decode
 from collections import Counter
 from datetime import datetime, timedelta, timezone
+from hashlib import sha256
 
 from .bucket import Bucket
 from .support import TIMEOUT_S, Nodes, replication, wait_until
@@ -109,6 +110,20 @@ class CaptureFaultsTest(CaptureTest):
         local = datetime.fromtimestamp(0, timezone(timedelta(hours=2))) + timedelta(microseconds=times[0])
         self.assertEqual(self.restored(f"--until={local.isoformat()}"), [0, 1])
         self.assertEqual(self.restored(f"--until={local - timedelta(microseconds=1)}"), [0])
+
+    def test_a_write_below_the_point_that_only_the_changes_have_is_restored(self):
+        self.begin()
+        last = self.write_segment(2)
+        self.stop()
+        # Release 0.3.0 could leave such a full backup after a restart.
+        (file,) = (self.box.dir / "b").glob("*/manifest.json")
+        manifest = json.loads(file.read_text())
+        manifest["contents"]["point_us"] = last + 1
+        manifest["sha256"] = sha256(json.dumps(manifest["contents"], separators=(",", ":")).encode()).hexdigest()
+        file.write_text(json.dumps(manifest))
+        (self.box.dir / "b/ledger.json").unlink()
+        self.box.run("backup", "prune", "b", "--keep=0s")
+        self.assertEqual(self.restored(), [0, 2])
 
     def interrupt(self, bucket, command):
         """Kills a restore once it has begun to load."""

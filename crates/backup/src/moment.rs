@@ -1,11 +1,16 @@
 //! The state that a restore produces: a full backup, the changes after it up to some time, and perhaps only some tables.
 
+use crate::files::row_times;
 use crate::restore::staged_by;
-use crate::{BackupId, Files, Manifest, Segment, SegmentId, Stage, Subject};
+use crate::{BackupId, Files, Manifest, Segment, SegmentId, Span, Stage, Subject};
 use cluster::Register;
 use cql_txn::{CqlSemantics, REQUESTS_TABLE, Schema};
-use protocol::{Bytes, ChangeKey, Entry, Hlc, Key, RowFormat, TableId};
+use protocol::{Bytes, ChangeKey, Entry, Hlc, Key, Micros, RowFormat, TableId};
 use std::collections::BTreeSet;
+
+/// A restore also applies the changes of this long before the point of its full backup, where the segments have them.
+/// Under release 0.3.0, a coordinator whose clock was behind could commit below the point after the snapshot was taken.
+const OVERLAP: Micros = Micros::from_secs(10);
 
 /// A keyspace and a table.
 pub type TableName = (String, String);
@@ -80,6 +85,11 @@ pub struct Moment {
 }
 
 impl Moment {
+    /// The times of the changes that a restore of `moment` applies to the full backup with this `point`.
+    pub fn times(point: Hlc, moment: Hlc) -> Span {
+        Span { from: Hlc(point.0.saturating_sub(OVERLAP.0)), until: moment }
+    }
+
     /// The chosen tables, except for those that are `left_out`. The [`crate::Route`] of that full backup must offer them.
     pub fn new(files: &Files, full: usize, moment: Hlc, choice: &Choice, left_out: &[Subject]) -> Result<Self, String> {
         let full = &files.fulls[full];
@@ -117,7 +127,15 @@ impl Moment {
         if !is_kept(Subject::Hardened) {
             manifest.policy = Bytes::default();
         }
-        Ok(Self { manifest, loaded: vec![full.point(); usize::from(u8::MAX) + 1], kept })
+        let mut loaded = vec![full.point(); usize::from(u8::MAX) + 1];
+        for group in BTreeSet::from_iter(kept.iter().map(|(_, _, group)| *group)) {
+            // Only changes without a gap up to the point are applied again, because a later deletion must follow each write.
+            let overlap = row_times(&files.segments, group).within(Self::times(full.point(), full.point()));
+            if let Some(last) = overlap.spans().last().filter(|last| last.until == full.point()) {
+                loaded[usize::from(group)] = last.from;
+            }
+        }
+        Ok(Self { manifest, loaded, kept })
     }
 
     /// Takes the roles from a segment.

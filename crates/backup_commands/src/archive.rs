@@ -13,7 +13,7 @@ use crate::text::{self, Reporter, date};
 use crate::verify::{EntryCounts, check_parts, parts_of};
 use crate::{Error, Location, Mutant};
 use backup::ledger::{FullRecord, Ledger, Pruned};
-use backup::{BackupId, Files, Full, Inventory, Manifest, Segment, SegmentId, Span, Stage};
+use backup::{BackupId, Files, Full, Inventory, Manifest, Moment, Segment, SegmentId, Span, Stage};
 use futures_util::{StreamExt, stream};
 use protocol::Hlc;
 use std::collections::{BTreeMap, BTreeSet};
@@ -236,10 +236,11 @@ impl Archive {
         let below = below.max(self.pruned_below);
         self.pruned_below = below;
         self.files.fulls.retain(|full| full.point() >= below);
-        self.files.segments.retain(|id| id.span.until > below);
+        let first_applied = Moment::times(below, below).from;
+        self.files.segments.retain(|id| id.span.until > first_applied);
         self.files.schema_changes.retain(|(at, _), _| *at >= below);
         self.files.ledger.trim(below);
-        self.read_segments.retain(|id, _| id.span.until > below);
+        self.read_segments.retain(|id, _| id.span.until > first_applied);
     }
 
     /// Reads and checks the segments that have changes of these `times`.

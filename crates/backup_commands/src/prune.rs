@@ -5,7 +5,7 @@ use crate::text::{self, counted, plain};
 use crate::writer::put_unlocked;
 use crate::{Archive, Error, Location, Mutant, list, random_id};
 use backup::ledger::{Ledger, Pruned};
-use backup::{Manifest, Stage};
+use backup::{Manifest, Moment, Stage};
 use protocol::{Hlc, Micros};
 
 /// What to keep.
@@ -34,7 +34,13 @@ pub async fn run(location: &Location, options: Options) -> Result<(), Error> {
         }
         // A capture continues from the last segment.
         let last = archive.listed.iter().filter(|id| id.has_schema()).max_by_key(|id| id.span.until);
-        segments.extend(archive.listed.iter().filter(|id| id.span.until <= below && Some(*id) != last).cloned());
+        segments.extend(
+            archive
+                .listed
+                .iter()
+                .filter(|id| id.span.until <= Moment::times(below, below).from && Some(*id) != last)
+                .cloned(),
+        );
         if !options.dry_run
             && (archive.has_ledger || archive.pruned_below > Hlc(0) || location.has(Ledger::FILE).await?)
         {

@@ -69,7 +69,7 @@ impl Source {
     /// options accept that.
     pub(crate) async fn open(archive: &mut Archive, options: &Options, begun: Option<State>) -> Result<Self, Error> {
         if let Some((index, moment)) = begun {
-            archive.read_segments(Span { from: archive.files.fulls[index].point(), until: moment }).await?;
+            archive.read_segments(Moment::times(archive.files.fulls[index].point(), moment)).await?;
             let route = Route::of(&archive.files, index, Hlc(u64::MAX));
             if route.moments.contains(moment) && (options.accept_loss || lacking(&route, moment, options).is_empty()) {
                 let mut source = Self::new(archive, options, &route, moment)?;
@@ -82,7 +82,7 @@ impl Source {
         }
         let wants = |subject: &Subject| options.wants(subject);
         let asked = options.until.or(archive.files.end()).ok_or_else(|| refused("no full backup is complete yet"))?;
-        archive.read_segments(Span { from: archive.files.first_needed(asked), until: asked }).await?;
+        archive.read_segments(Moment::times(archive.files.first_needed(asked), asked)).await?;
         if let Some(route) = archive.inventory().route(asked, &wants)
             && (options.accept_loss || lacking(route, asked, options).is_empty())
         {
@@ -128,7 +128,7 @@ impl Source {
             ));
         }
         let mut moment = Moment::new(&archive.files, route.full, at, &options.choice, &left_out).map_err(refused)?;
-        let times = Span { from: full.point(), until: at };
+        let times = Moment::times(full.point(), at);
         let segments = Vec::from_iter(archive.files.segments.iter().filter(|id| id.span.overlaps(times)).cloned());
         for segment in segments.iter().filter_map(|id| archive.roles_in(id)) {
             moment.follow_roles(segment);
