@@ -24,17 +24,6 @@ fn default_seeds_detect_the_bugs_of_moves_that_have_no_script() {
 }
 
 #[test]
-fn default_seeds_detect_the_bugs_of_quorum_and_hardened_tables() {
-    for mutant in [Mutant::StayingReplicaSkipsMerge, Mutant::WriteIgnoresMove] {
-        search_quorum_tables(mutant, |options| options.table.is_none() && options.moves > 0);
-    }
-    for mutant in [Mutant::RefillSkipped, Mutant::RefillingReplicaReads] {
-        search_quorum_tables(mutant, |options| options.table.is_none() && options.disk_losses > 0);
-    }
-    search_quorum_tables(Mutant::RefillSkipped, |options| options.table.is_some() && options.disk_losses > 0);
-}
-
-#[test]
 fn default_seeds_detect_the_bugs_where_features_meet() {
     search_mixed(Mutant::StatementTimeNeverFalls, Feature::QuorumTables, "Q-ROWS", "");
     for symptom in ["the list of", "the value of"] {
@@ -45,6 +34,19 @@ fn default_seeds_detect_the_bugs_where_features_meet() {
 
 mod exhaustive {
     use super::*;
+
+    /// The scripts in `refills` kill these too.
+    #[test]
+    #[ignore = "needs an optimised build"]
+    fn default_seeds_detect_the_bugs_of_quorum_and_hardened_tables() {
+        for mutant in [Mutant::StayingReplicaSkipsMerge, Mutant::WriteIgnoresMove] {
+            search_quorum_tables(mutant, |options| options.table.is_none() && options.moves > 0);
+        }
+        for mutant in [Mutant::RefillSkipped, Mutant::RefillingReplicaReads] {
+            search_quorum_tables(mutant, |options| options.table.is_none() && options.disk_losses > 0);
+        }
+        search_quorum_tables(Mutant::RefillSkipped, |options| options.table.is_some() && options.disk_losses > 0);
+    }
 
     /// Scripts kill these too. This shows that the checks of the random runs can fail.
     #[test]
