@@ -213,7 +213,8 @@ fn assert_none(found: &[String], rule: &str) {
 fn pure_crates_have_no_async_code() {
     let mut found = Vec::new();
     for path in PURE.iter().flat_map(|member| files(&crate_dir(member).join("src"), ".rs")) {
-        if path.ends_with("actor.rs") {
+        // The simulator polls the async functions of `backup_commands` itself, without a runtime.
+        if path.ends_with("actor.rs") || path.parent().is_some_and(|folder| folder.ends_with("world/capture")) {
             continue;
         }
         let text = read(&path);

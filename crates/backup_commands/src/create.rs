@@ -5,7 +5,7 @@ use crate::copy::{Plan, RENEW_PERIOD, Reader};
 use crate::nodes::Nodes;
 use crate::omissions::{self, Tolerance};
 use crate::parts::{Parts, Screen, schema_of};
-use crate::point::{self, Point};
+use crate::point::{self, Point, Purpose};
 use crate::quorum_snapshot::QuorumSnapshot;
 use crate::text::plain;
 use crate::trust::Attested;
@@ -62,6 +62,7 @@ impl Progress {
 
 struct Creation<'a> {
     pace: u32,
+    purpose: Purpose,
     /// `None` if the backup must have every table.
     tolerance: Option<Tolerance>,
     writer: &'a Writer,
@@ -70,7 +71,7 @@ struct Creation<'a> {
 
 /// Takes a backup, or continues the unfinished one. `pace` is the share of the time spent copying, in percent.
 pub async fn run(location: &Location, target: &Target, pace: u32) -> Result<Manifest, Error> {
-    let manifest = take(location, Nodes::connect(target).await?, pace, None).await?;
+    let manifest = take(location, Nodes::connect(target).await?, pace, Purpose::Single, None).await?;
     location.env.say(&format!("{}the backup is complete\n", summary(&manifest)));
     Ok(manifest)
 }
@@ -89,6 +90,7 @@ pub(crate) async fn take(
     location: &Location,
     nodes: Nodes,
     pace: u32,
+    purpose: Purpose,
     tolerance: Option<Tolerance>,
 ) -> Result<Manifest, Error> {
     check_version(location, nodes.version().await?)?;
@@ -110,7 +112,7 @@ pub(crate) async fn take(
         }
     }
     let writer = Writer::lock(location).await?;
-    writer.write(Box::pin(Creation { pace, tolerance, writer: &writer, nodes }.copy_all())).await
+    writer.write(Box::pin(Creation { pace, purpose, tolerance, writer: &writer, nodes }.copy_all())).await
 }
 
 impl Creation<'_> {
@@ -157,7 +159,7 @@ impl Creation<'_> {
 
     async fn begin(&mut self) -> Result<Progress, Error> {
         let Point { mut manifest, coverage, frozen, quorum } =
-            point::find(&mut self.nodes, self.tolerance.as_ref()).await?;
+            point::find(&mut self.nodes, self.purpose, self.tolerance.as_ref()).await?;
         manifest.encrypted_for = self.writer.location.public_key();
         manifest.roles = self.writer.location.stored_roles(manifest.roles)?;
         let stage = if quorum.is_some() { Stage::Batches } else { Stage::Transactional };

@@ -8,6 +8,7 @@
 mod archive;
 mod batches;
 pub mod capture;
+mod closing;
 mod copy;
 pub mod create;
 pub mod effects;
@@ -49,6 +50,9 @@ pub enum Error {
     /// The store or the cluster has an outage, so a later attempt may succeed.
     #[error("{0}")]
     Unavailable(String),
+    /// The store is full.
+    #[error("{0}")]
+    NoSpace(String),
     /// Another command writes to the location.
     #[error("{0}")]
     Contended(String),

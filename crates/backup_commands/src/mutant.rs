@@ -13,4 +13,6 @@ pub enum Mutant {
     CaptureWaitsForAll,
     /// Pruning deletes what the last full backup before the period replaces, also if that lacks a table.
     PruneTrustsLastFull,
+    /// The full backup of a capture ends while writes can still commit below its point.
+    PointLeftOpen,
 }

@@ -1,6 +1,6 @@
 //! Runs the [`Barrier`] on the nodes, until they have frozen snapshots at a consistent point.
 
-use crate::Error;
+use crate::closing::close_below;
 use crate::copy::{Plan, Reader};
 use crate::nodes::Nodes;
 use crate::omissions::{self, Tolerance, Troubled};
@@ -8,6 +8,7 @@ use crate::parts::Screen;
 use crate::quorum_snapshot::{QuorumSnapshot, may_have_batches};
 use crate::random_id;
 use crate::text::date;
+use crate::{Error, Mutant};
 use backup::wire::{Reply, Request};
 use backup::{BackupId, Barrier, BarrierStep, Coverage, Manifest, Round, Stage};
 use cql_txn::roles::ROLES_TABLE;
@@ -24,6 +25,14 @@ const POINT_TIMEOUT: Micros = Micros::from_secs(120);
 /// Ends the error of a command that lacks a majority.
 const SALVAGE_ADVICE: &str = "if a majority is lost for good, see `accordd backup salvage --help`";
 
+/// What a full backup is taken for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    Single,
+    /// Changes continue it.
+    Capture,
+}
+
 /// A backup that has no parts yet.
 pub(crate) struct Point {
     pub(crate) manifest: Manifest,
@@ -34,12 +43,12 @@ pub(crate) struct Point {
 }
 
 /// Tries to find a point until it succeeds, or too few nodes are left.
-pub(crate) async fn find(nodes: &mut Nodes, tolerance: Option<&Tolerance>) -> Result<Point, Error> {
+pub(crate) async fn find(nodes: &mut Nodes, purpose: Purpose, tolerance: Option<&Tolerance>) -> Result<Point, Error> {
     let deadline = nodes.env.now().mono + POINT_TIMEOUT;
     let mut reported = String::new();
     loop {
         let id = random_id(&nodes.env)?;
-        let attempt = attempt(nodes, id, deadline, tolerance).await;
+        let attempt = attempt(nodes, id, deadline, purpose, tolerance).await;
         if !matches!(attempt, Ok(Ok(_))) {
             nodes.abandon(id).await;
         }
@@ -75,6 +84,7 @@ async fn attempt(
     nodes: &mut Nodes,
     id: BackupId,
     deadline: Micros,
+    purpose: Purpose,
     tolerance: Option<&Tolerance>,
 ) -> Result<Result<Point, String>, Error> {
     let started_at_us = nodes.env.now().wall.0;
@@ -94,7 +104,9 @@ async fn attempt(
     let needs_snapshot = |schema: &Schema| version >= ClusterVersion::V4 && may_have_batches(schema);
     let mut quorum = if needs_snapshot(&nodes.schema) { Some(QuorumSnapshot::begin(nodes, id).await) } else { None };
     nodes.pin(&pin, &coverage).await;
-    let (point, frozen) = match freeze(nodes, id, barrier, deadline).await {
+    let closes = purpose == Purpose::Capture && !nodes.env.mutant(Mutant::PointLeftOpen);
+    let closing = closes.then_some((version, &troubled));
+    let (point, frozen) = match freeze(nodes, id, barrier, deadline, closing).await? {
         Ok(frozen) => frozen,
         Err(why) => return Ok(Err(why)),
     };
@@ -139,13 +151,15 @@ async fn attempt(
     Ok(ended.map(|()| Point { manifest, coverage, frozen, quorum }))
 }
 
-/// Returns the point and the frozen nodes. A node that fails a round is left out of this attempt only.
+/// Returns the point and the frozen nodes. A node that fails a round is left out of this attempt only. `closing` has
+/// the arguments of [`close_below`], whose failure is the outer error: the capture must decide again what to leave out.
 async fn freeze(
     nodes: &mut Nodes,
     id: BackupId,
     mut barrier: Barrier,
     deadline: Micros,
-) -> Result<(Hlc, NodeSet), String> {
+    closing: Option<(ClusterVersion, &Troubled)>,
+) -> Result<Result<(Hlc, NodeSet), String>, Error> {
     let mut round = barrier.first_round();
     let mut asked = nodes.available();
     let mut failures = String::new();
@@ -158,13 +172,17 @@ async fn freeze(
                 Err(why) => failures += &format!("; node {}: {why}", node.0),
             }
         }
-        match barrier.step(nodes.env.now().mono, probes).map_err(|why| why + &failures)? {
-            BarrierStep::Freeze(point, counts) => break (point, counts),
-            BarrierStep::Ask(_, _) if nodes.env.now().mono >= deadline => {
-                return Err("earlier transactions do not finish; see `accordd status`".to_owned());
+        match barrier.step(nodes.env.now().mono, probes) {
+            Err(why) => return Ok(Err(why + &failures)),
+            Ok(BarrierStep::Freeze(point, counts)) => break (point, counts),
+            Ok(BarrierStep::Ask(_, _)) if nodes.env.now().mono >= deadline => {
+                return Ok(Err("earlier transactions do not finish; see `accordd status`".to_owned()));
             }
-            BarrierStep::Ask(next, remaining) => {
+            Ok(BarrierStep::Ask(next, remaining)) => {
                 nodes.release_soon(id, &asked.without(&remaining));
+                if let (Round::Resume(point), Some((version, omitted))) = (round, closing) {
+                    close_below(nodes, point, version, omitted).await?;
+                }
                 round = next;
                 asked = remaining;
             }
@@ -176,7 +194,7 @@ async fn freeze(
     };
     nodes.release_soon(id, &asked.without(&counts.keys().copied().collect()));
     let frozen = nodes.ask_each(counts.into_iter().map(|(node, writes)| (node, Request::Freeze(id, writes)))).await;
-    Ok((point, frozen.into_keys().collect()))
+    Ok(Ok((point, frozen.into_keys().collect())))
 }
 
 /// The schema and the roles at the point. Their tables sort before all others.

@@ -6,6 +6,7 @@ use super::state::Task;
 use crate::archive::{folder_at, time_of_folder};
 use crate::nodes::Nodes;
 use crate::omissions::{self, Tolerance};
+use crate::point::Purpose;
 use crate::text::{self, date};
 use crate::trust::Attested;
 use crate::{Archive, Error, Mutant, create};
@@ -70,7 +71,12 @@ impl Fulls<'_> {
         }
         state.borrow_mut().on_listing_begun();
         self.archive.refresh().await?;
-        self.archive.read_segments(Span::since(self.archive.files.first_needed(Hlc(u64::MAX)))).await?;
+        if !state.borrow().is_surveyed {
+            // Reading the parts may take hours, during which the nodes need reports.
+            self.archive.read_segments(Span::since(self.archive.files.first_needed(Hlc(u64::MAX)))).await?;
+            state.borrow_mut().on_listed(&self.archive);
+        }
+        self.archive.read_latest().await?;
         state.borrow_mut().on_listed(&self.archive);
         self.listed_at = Some(env.now().mono);
         problems.clear(Task::Listing);
@@ -104,7 +110,7 @@ impl Fulls<'_> {
         // Even an attempt that fails may have completed the backup, so only the files say what to do next.
         self.listed_at = None;
         self.has_failed_copy = true;
-        let taken = create::take(&inner, nodes, options.pace, tolerance).await;
+        let taken = create::take(&inner, nodes, options.pace, Purpose::Capture, tolerance).await;
         while taken.is_err()
             && env.mutant(Mutant::FinishedFolderReused)
             && inner.has(backup::Manifest::FILE).await != Ok(false)

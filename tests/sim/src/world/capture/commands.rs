@@ -99,7 +99,7 @@ impl World<'_> {
         self.send_to_process(number, Box::new(|| ()));
     }
 
-    /// Runs a command that only reads the store, at once and without faults.
+    /// Runs a command that needs only the store, at once and without faults.
     pub(super) fn inspect<T: 'static>(&mut self, command: impl AsyncFnOnce(Location) -> T + 'static) -> T {
         let mut process = Process::new(self.surroundings(), |of| async move { command(of.location()).await });
         loop {

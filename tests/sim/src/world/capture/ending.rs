@@ -1,11 +1,13 @@
 //! Checks that the commands make progress once the faults are over (T-LIVE), and then stops the capture and restores it.
 
 use super::commands::Command;
+use super::plan::Action;
 use super::{Event, POLL_TICKS, World};
 use crate::faults::Tail;
 use crate::options::TICK;
-use backup::Subject;
-use protocol::{Hlc, NodeId};
+use backup::{Subject, Times};
+use backup_commands::prune;
+use protocol::{Hlc, Micros, NodeId};
 
 /// Ticks within which each step must end.
 const STEP_TICKS_MAX: u64 = 60_000;
@@ -95,6 +97,21 @@ impl World<'_> {
         self.start_command(Command::Stop);
     }
 
+    /// Damages and prunes the stopped backup, which has more files than any during the faults. Returns what it then offers.
+    fn remove_files(&mut self, offered: &Times) -> Times {
+        if !self.capture().promises.is_damaged && self.capture().rng.percent(60) {
+            self.act(Action::DamageFile);
+        }
+        let capture = self.capture();
+        let keep = Micros(capture.rng.below(6000) * TICK);
+        capture.promises.on_pruning(Hlc(offered.last().expect("a moment is offered").0 - keep.0));
+        let options = prune::Options { keep, dry_run: false };
+        if let Err(error) = self.inspect(async move |location| prune::run(&location, options).await) {
+            self.ghost.violate("T-LIVE", format!("without faults, prune fails: {error}"));
+        }
+        self.audit().inventory.whole()
+    }
+
     /// Call it after [`Self::finish_capture`], once the cluster is stable.
     pub(in crate::world) fn check_capture(&mut self) {
         if self.capture.is_none() {
@@ -117,7 +134,8 @@ impl World<'_> {
         if let Err(error) = self.verify_now() {
             self.on_damage_found(&error.to_string());
         }
-        let until = self.draw_until(&offered).expect("a moment is offered");
+        let offered = if self.capture().plan.has_last_removals { self.remove_files(&offered) } else { offered };
+        let until = self.draw_until(&offered).flatten();
         let mut new = self.found_new_cluster(until);
         while !self.restore_into(&mut new) {}
         let capture = self.capture();

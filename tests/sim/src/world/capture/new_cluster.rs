@@ -17,7 +17,7 @@ use crate::options::{Options, TICK};
 use crate::reshape::Founding;
 use crate::rows::SimRows;
 use backup::ledger::Pruned;
-use backup_commands::restore;
+use backup_commands::{Error, restore};
 use cql_txn::Schema;
 use feed::{Cursor, Position};
 use protocol::message::FetchEntries;
@@ -30,6 +30,9 @@ const ATTEMPT_TICKS: u64 = 120_000;
 /// The most attempts with faults.
 const FAULTY_MAX: u64 = 2;
 
+/// The most attempts that fail after those. A node that has just restarted may reject a transaction.
+const RETRIES_MAX: u64 = 2;
+
 /// The advice of a restore that may have only a part of a logged batch.
 const CUT_BATCHES: &str = "--accept-loss restores the backup as it is";
 
@@ -37,6 +40,7 @@ pub(super) struct NewCluster<'a> {
     world: World<'a>,
     order: Order,
     faulty_attempts: u64,
+    retries: u64,
     /// [`World::removals`] at the first attempt.
     removals: (bool, Option<Vec<u8>>),
 }
@@ -71,7 +75,13 @@ impl<'a> World<'a> {
         let replication_factor = Some(1 + capture.rng.below(count.into()) as u8);
         let options = restore::Options { until, replication_factor, ..Default::default() };
         let order = Order::new(options, capture.promises.reported);
-        NewCluster { world, order, faulty_attempts: capture.rng.below(FAULTY_MAX + 1), removals: self.removals() }
+        NewCluster {
+            world,
+            order,
+            faulty_attempts: capture.rng.below(FAULTY_MAX + 1),
+            retries: 0,
+            removals: self.removals(),
+        }
     }
 
     pub(super) fn attempt_new_cluster(&mut self) {
@@ -107,6 +117,11 @@ impl<'a> World<'a> {
             Some(Exit::Restored(restored)) => self.on_restored(&mut new.order, &restored),
             _ if schema.keyspaces.contains_key("lists") => {}
             Some(_) if has_faults => return false,
+            Some(Exit::Failed(Error::Unavailable(_))) if new.retries < RETRIES_MAX => {
+                new.retries += 1;
+                new.world.run_until(new.world.time + 1000 * TICK);
+                return false;
+            }
             // The nodes give no backup their batch logs, which the command rightly notices.
             Some(Exit::Failed(error)) if self.options.mix().is_some() && error.to_string().contains(CUT_BATCHES) => {
                 assert!(!new.order.options.accept_loss, "the command asks for an option that it has");

@@ -5,9 +5,6 @@ use backup_commands::Mutant;
 use feed::retention::Limits;
 use protocol::Micros;
 
-/// The first full backup is rarely complete before this many ticks.
-const WARM_TICKS: u64 = 1500;
-
 #[derive(Clone, Copy, Debug)]
 pub(in crate::world) enum Action {
     Write,
@@ -41,6 +38,8 @@ pub(super) struct Plan {
     pub(super) has_consumer: bool,
     /// Whether one node is taken down after the faults, until the other keyspaces have been captured without it.
     pub(super) has_last_outage: bool,
+    /// Whether the stopped backup is pruned or damaged before its last restore.
+    pub(super) has_last_removals: bool,
     /// Percentages of the requests and replies, and of the commands other than the capture.
     pub(super) store_failure_percent: u32,
     pub(super) call_failure_percent: u32,
@@ -63,6 +62,7 @@ impl Plan {
             feed_delay: Micros::from_millis(250),
             has_consumer: false,
             has_last_outage: false,
+            has_last_removals: false,
             store_failure_percent: 0,
             call_failure_percent: 0,
             delay_percent: 0,
@@ -82,7 +82,8 @@ impl Plan {
             feed_delay: Micros::from_millis([0, 50, 250][rng.index(3)]),
             has_consumer: rng.percent(40),
             has_last_outage: rng.percent(10),
-            store_failure_percent: [0, 0, 1, 4][rng.index(4)],
+            has_last_removals: rng.percent(60),
+            store_failure_percent: [0, 1, 1, 3][rng.index(4)],
             call_failure_percent: [0, 0, 1, 2][rng.index(4)],
             delay_percent: [0, 1, 3][rng.index(3)],
             kill_percent: [0, 40, 70][rng.index(3)],
@@ -119,7 +120,8 @@ fn draw_actions(rng: &mut Rng, span: u64) -> Vec<(u64, Action)> {
         (40, Action::Graft),
         (30, Action::RestoreCluster),
     ];
-    let first = WARM_TICKS.min(span / 2);
+    // The backup needs some seconds to have files.
+    let first = span / 2;
     for (percent, action) in chances {
         if rng.percent(percent) {
             actions.push((first + rng.below(span + 1 - first), action));

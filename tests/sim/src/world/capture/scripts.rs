@@ -116,3 +116,28 @@ fn a_restored_cluster_refuses_the_cursors_of_the_old_one() {
         assert_fails(run(script, None, Some(protocol::Mutant::FeedIgnoresRestore)), "accepts a cursor");
     }
 }
+
+#[test]
+fn a_write_from_a_clock_behind_the_point_of_a_full_backup_is_restored() {
+    let script: Script = |world| {
+        let has_pin =
+            |world: &World<'_>| world.capture.iter().flat_map(|of| of.services.values()).any(|of| !of.pins.is_empty());
+        let await_pin = |world: &mut World<'_>, is_wanted| {
+            assert!(world.run_for_at_most(10_000 * TICK, |world| has_pin(world) == is_wanted));
+        };
+        await_pin(world, false);
+        await_pin(world, true);
+        let pinned_at = world.highest_time();
+        world.shift_clock(NodeId(3), 800_000);
+        await_pin(world, false);
+        world.run_on_cells(NodeId(1), "INSERT INTO lists.cells (k, c, v) VALUES (9, 9, 9)");
+        world.await_capture("the full backup is not continued", |world| {
+            let promises = &world.capture().promises;
+            pinned_at < promises.reported_full && promises.reported_full < promises.reported
+        });
+        let moment = world.capture().promises.reported;
+        let mut new = world.found_new_cluster(Some(moment));
+        while !world.restore_into(&mut new) {}
+    };
+    assert_detects(script, Mutant::PointLeftOpen, "and the history has");
+}

@@ -147,7 +147,9 @@ impl World<'_> {
     /// A request of `process` reaches the store.
     pub(super) fn reach_store(&mut self, process: u64, operation: Operation) {
         let time = self.time;
-        let is_hit = self.is_hit(|plan| plan.store_failure_percent);
+        // Most requests are reads, whose failure leaves nothing behind.
+        let weight = if matches!(operation, Operation::Put(..) | Operation::Delete(..)) { 5 } else { 1 };
+        let is_hit = self.is_hit(|plan| weight * plan.store_failure_percent);
         let capture = self.capture();
         let is_bucket = capture.store.locks.is_none();
         // A directory has no requests in flight once the lock of their process has ended.
