@@ -20,6 +20,8 @@ class Bucket:
         self.has_conditions = True
         # Whether `If-Match` matches only without quotes, as users report of Ceph.
         self.wants_bare_tags = False
+        # With this many files, the bucket takes no write.
+        self.files_max: int | None = None
         # Called with the method and the key before a request takes effect. A status that it returns is the reply.
         self.intercept: Callable[[str, str], int | None] = lambda _method, _key: None
         self.lock = threading.Lock()
@@ -62,6 +64,8 @@ class Bucket:
             return 204, b""
         if request.command != "PUT":
             return (200, self.files[key]) if key in self.files else (404, b"")
+        if self.files_max is not None and len(self.files) >= self.files_max:
+            return 403, b"<Error><Code>QuotaExceeded</Code></Error>"
         is_unexpected = key in self.files and "If-None-Match" in request.headers
         tag = self.tag(key)
         if tag and self.wants_bare_tags:

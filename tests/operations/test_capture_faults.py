@@ -125,6 +125,31 @@ class CaptureFaultsTest(CaptureTest):
         self.box.run("backup", "prune", "b", "--keep=0s")
         self.assertEqual(self.restored(), [0, 2])
 
+    def test_the_capture_notices_an_unmounted_directory_and_a_damaged_part(self):
+        self.begin()
+        self.await_coverage(self.nodes)
+        mounted, away = self.box.dir / "b", self.box.dir / "away"
+        # While the capture waits for the cluster, it has no write in flight.
+        self.nodes.kill(1)
+        self.box.await_output(self.backup, "backup.log", "waits for the cluster")
+        mounted.rename(away)
+        mounted.mkdir()
+        self.nodes.start()
+        during = self.write(1)
+        self.box.await_output(self.backup, "backup.log", "waits for the store")
+        self.assertEqual(list(mounted.iterdir()), [])
+        away.replace(mounted)
+        self.await_coverage(self.nodes)
+        self.assertLess(windows(self.listing(), "t")[-1][0], during)
+
+        (mounted / self.only_full() / "transactional/00000000.part").write_bytes(b"")
+        self.box.run("backup", "stop", self.nodes.config)
+        self.assertEqual(self.backup.wait(TIMEOUT_S), 1)
+        self.assertRegex(self.box.read("backup.log"), "(?s)last moment cannot be restored.*00000000.part")
+        self.backup = self.follow(self.nodes)
+        self.box.await_output(self.backup, "backup.log", "is complete")
+        self.assertEqual(self.restored(), [0, 1])
+
     def interrupt(self, bucket, command):
         """Kills a restore once it has begun to load."""
         reads, arrived, released = Counter(), threading.Event(), threading.Event()
@@ -159,7 +184,8 @@ class CaptureFaultsTest(CaptureTest):
             self.assertIn("continues an interrupted restore", again.stderr)
         self.assertEqual((self.keys("k.u"), self.keys("k.t", new)), ([0, 1], [0, 1]))
         self.assert_fails(1, "an earlier run has completed this restore", *commands[1])
-        self.box.run(*self.restore("--table=k.t", "--as=k.other", f"--until={first - 1}"))
+        other = self.box.attempt(*self.restore("--table=k.t", "--as=k.other", f"--until={first - 1}"))
+        self.assertIn("replaces an interrupted restore", other.stderr)
         self.assertEqual(self.keys("k.other"), [0])
         self.assertNotIn("restoring_", "".join(self.nodes.cql("SELECT keyspace_name FROM system_schema.keyspaces")))
         self.stop()
@@ -194,6 +220,7 @@ class CaptureFaultsTest(CaptureTest):
         self.assert_fails(1, "403", "backup", "prune", self.location, "--keep=0s")
         self.box.run("backup", "verify", self.location)
         bucket.intercept = lambda _method, _key: None
+        bucket.files_max = len(bucket.files)
         self.box.run("backup", "prune", self.location, "--keep=0s")
         self.assertEqual(min(key for key in bucket.files if "full-" in key).split("/")[1], self.only_full())
         self.assertEqual(self.restored(), [0, 1, 2, 3])

@@ -74,6 +74,7 @@ python_tests! { console_page = "tests.operations.test_console.PageTest":
 python_tests! { capture_faults = "tests.operations.test_capture_faults.CaptureFaultsTest":
     a_hole_fails_verify_and_restore_unless_the_time_is_before_it,
     a_write_below_the_point_that_only_the_changes_have_is_restored,
+    the_capture_notices_an_unmounted_directory_and_a_damaged_part,
     a_repeated_restore_continues_and_full_backups_go_on,
     the_capture_outlasts_a_failing_store_and_a_stopped_cluster,
     an_encrypted_backup_needs_its_key_only_to_restore,

@@ -136,7 +136,7 @@ impl Restore {
             }
             Some(name) if name.starts_with("restoring_") => {
                 format!(
-                    "{name} is from the unfinished restore of another backup; finish that one, or use a new cluster"
+                    "{name} is from the unfinished restore of another backup, time or choice of tables; repeat that command, or use a new cluster"
                 )
             }
             Some(name) => {

@@ -288,6 +288,26 @@ impl Archive {
         Ok(full.damage.is_none())
     }
 
+    /// Reads and checks the last whole full backup that is intact, and the segments after it.
+    pub(crate) async fn read_latest(&mut self) -> Result<(), Error> {
+        for index in (0..self.files.fulls.len()).rev() {
+            if self.files.fulls[index].is_whole() && self.read_parts(index).await? {
+                break;
+            }
+        }
+        self.read_segments(Span::since(self.files.first_needed(Hlc(u64::MAX)))).await
+    }
+
+    /// Says so if the loss of the last files would go unnoticed.
+    pub(crate) fn warn_without_ledger(&self) {
+        if self.is_continuous && !self.has_ledger {
+            let name = self.location.name(Ledger::FILE);
+            self.location.env.log(&format!(
+                "warning: without an intact {name}, nothing shows whether the backup has lost its last files"
+            ));
+        }
+    }
+
     /// Reads and checks all segments, and the parts of all full backups if it `reads_parts`.
     pub async fn read_all(&mut self, reads_parts: bool) -> Result<(), Error> {
         self.read_segments(Span::since(Hlc(0))).await?;

@@ -66,7 +66,10 @@ pub(crate) async fn run(nodes: &mut Nodes, source: &mut Source, graft: &Graft, n
         }
         Ok(staged)
     };
-    if staged(&nodes.schema)?.is_some() {
+    if let Some(next) = staged(&nodes.schema)? {
+        if nodes.schema.keyspaces.keys().any(|name| !next.keyspaces.contains_key(name)) {
+            env.log("warning: this replaces an interrupted restore to that name, which had another time or backup");
+        }
         // The marks may be those of an earlier restore of the same table, which was dropped again.
         require(nodes, nodes.to_members(&Request::Mark(Mark { backup: id, parts: 0 }))).await?;
         install(nodes, &Bytes::default(), &staged).await?;

@@ -23,6 +23,7 @@ pub async fn run(location: &Location, options: Options) -> Result<(), Error> {
     archive.read_all(false).await?;
     let mut folders = Vec::new();
     let mut segments = Vec::new();
+    let mut unwritten = None;
     if let Some(first) = first_kept(&mut archive, options.keep).await? {
         let below = archive.files.fulls[first].point();
         let kept = archive.files.fulls[first].folder.clone();
@@ -45,7 +46,11 @@ pub async fn run(location: &Location, options: Options) -> Result<(), Error> {
             && (archive.has_ledger || archive.pruned_below > Hlc(0) || location.has(Ledger::FILE).await?)
         {
             let record = Manifest::seal(&Pruned { below }, random_id(&location.env)?);
-            put_unlocked(location, Pruned::FILE, record).await?;
+            match put_unlocked(location, Pruned::FILE, record.clone()).await {
+                // The deletions make space for the record. Until it follows, `verify` takes them for a loss.
+                Err(Error::NoSpace(_)) => unwritten = Some(record),
+                written => written?,
+            }
         }
         archive.drop_below(below);
     }
@@ -56,6 +61,9 @@ pub async fn run(location: &Location, options: Options) -> Result<(), Error> {
         for id in &segments {
             location.delete(&id.file()).await?;
         }
+    }
+    if let Some(record) = unwritten {
+        put_unlocked(location, Pruned::FILE, record).await?;
     }
     let verb = if options.dry_run { "would delete" } else { "deleted" };
     let fulls = counted(folders.len() as u64, "full backup");

@@ -101,6 +101,9 @@ pub async fn run(
         }
     };
     source.batches = Batches::find(&nodes, &source, options.accept_loss).await?;
+    if options.until.is_none() {
+        archive.warn_without_ledger();
+    }
     for warning in archive.damage().iter().chain(&source.warnings) {
         location.env.log(&format!("warning: {warning}"));
     }

@@ -6,7 +6,7 @@ use crate::text::{self, date};
 use crate::verify::parts_of;
 use crate::{Archive, Error, Location};
 use backup::part::PartId;
-use backup::{BackupId, Manifest, Moment, Obstacle, Route, Segment, SegmentId, Span, Stage, Subject};
+use backup::{BackupId, Choice, Manifest, Moment, Obstacle, Route, Segment, SegmentId, Span, Stage, Subject};
 use protocol::{Entry, Hlc, Key};
 
 /// One file to load.
@@ -202,7 +202,9 @@ fn shortfall(archive: &Archive, options: &Options, asked: Hlc) -> Error {
     let mut advice = String::new();
     if let Some(route) = inventory.route(asked, &wants) {
         causes.extend(lacking(route, asked, options).into_iter().map(|(subject, why)| text::lack(subject, why)));
-        advice += "\n--accept-loss restores the other tables";
+        if route.offers(asked).any(|offer| wants(&offer.subject) && offer.obstacle(asked).is_none()) {
+            advice += "\n--accept-loss restores the other tables";
+        }
     } else if let Some(earlier) = inventory.moments(&|_| false).within(Span { from: Hlc(0), until: asked }).last() {
         advice += &format!("\n--accept-loss restores {} instead, and loses all later changes", text::until(earlier));
     }
@@ -211,6 +213,12 @@ fn shortfall(archive: &Archive, options: &Options, asked: Hlc) -> Error {
         return refused(causes + &advice);
     }
     let causes = if causes.is_empty() { causes } else { format!("\n  {causes}") };
-    let windows = text::windows(&inventory.moments(&wants)).replace("can restore", "with --until, it can restore");
+    let mut offered = inventory.moments(&wants);
+    if options.choice != Choice::default() {
+        let chosen = inventory.tables().into_iter().filter(|(subject, _)| wants(subject));
+        let existing = chosen.flat_map(|(_, moments)| moments.spans().to_vec()).collect();
+        offered = offered.without(&offered.without(&existing));
+    }
+    let windows = text::windows(&offered).replace("can restore", "with --until, it can restore");
     refused(format!("the backup cannot restore {}{causes}\n{}{advice}", text::until(asked), windows.trim_end()))
 }

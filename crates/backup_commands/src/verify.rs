@@ -20,6 +20,7 @@ pub async fn run(location: &Location) -> Result<(), Error> {
     if archive.is_continuous {
         env.say(&(list::offers(&inventory) + &list::doubts(&archive)));
     }
+    archive.warn_without_ledger();
     let damage = archive.damage();
     if !damage.is_empty() {
         return Err(Error::Damaged(format!("the backup is damaged\n  {}", text::listed(damage, "\n  "))));

@@ -45,6 +45,8 @@ pub(crate) struct Storage {
     is_directory: bool,
     /// Whether the store wants the entity tag in `If-Match` without its quotes, as some versions of Ceph do.
     wants_bare_tags: Cell<bool>,
+    /// Whether this command has locked the directory.
+    has_lock: Cell<bool>,
 }
 
 impl Storage {
@@ -58,7 +60,14 @@ impl Storage {
         let (store, prefix) = opened.map_err(|why| format!("{location}: {why}"))?;
         let is_directory = !location.contains("://");
         let location = location.trim_end_matches('/').to_owned();
-        Ok(Self { store, prefix, location, is_directory, wants_bare_tags: Cell::new(false) })
+        Ok(Self {
+            store,
+            prefix,
+            location,
+            is_directory,
+            wants_bare_tags: Cell::new(false),
+            has_lock: Cell::new(false),
+        })
     }
 
     fn full_name(&self, file: &str) -> String {
@@ -71,13 +80,22 @@ impl Storage {
 
     fn failed(&self, file: &str, error: &object_store::Error) -> Error {
         let text = plain(format!("{}: {}", self.full_name(file), explain(&error.to_string())));
-        if is_refusal(error) { Error::Failed(text) } else { Error::Unavailable(text) }
+        if is_out_of_space(error) {
+            Error::NoSpace(text)
+        } else if is_refusal(error) {
+            Error::Failed(text)
+        } else {
+            Error::Unavailable(text)
+        }
     }
 
-    /// object_store would create the directory again, perhaps on the disk below a mount that is gone.
+    /// A mount that is gone leaves an empty directory or none. Files that went there would vanish when it returns.
     fn check_present(&self) -> Result<(), Error> {
-        if self.is_directory && !std::path::Path::new(&self.full_name("")).is_dir() {
-            return Err(Error::Unavailable(format!("{}: the directory is gone", self.location)));
+        let lock = self.full_name(backup::lease::FILE);
+        if self.has_lock.get() && !std::path::Path::new(&lock).exists() {
+            return Err(Error::Unavailable(format!(
+                "{lock} is gone; bring the directory back, or start the command again"
+            )));
         }
         Ok(())
     }
@@ -181,6 +199,7 @@ impl Store for Storage {
 
     fn list(&self, folder: String) -> Pending<'_, Result<Listing, Error>> {
         Box::pin(async move {
+            self.check_present()?;
             let listed = self.store.list_with_delimiter(Some(&self.path(&folder))).await;
             let listed = listed.map_err(|error| self.failed(&folder, &error))?;
             let name = |path: &Path| path.filename().map(str::to_owned);
@@ -193,9 +212,7 @@ impl Store for Storage {
         if !self.is_directory {
             return Ok(Exclusion::NeedsLease);
         }
-        if !folder.is_empty() {
-            self.check_present()?;
-        }
+        self.check_present()?;
         let dir = std::path::PathBuf::from(self.full_name(folder));
         // A backup holds all rows and the password hashes.
         if let Err(error) = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir) {
@@ -215,7 +232,10 @@ impl Store for Storage {
             )));
         }
         Ok(match DirLock::acquire(&dir) {
-            Ok(lock) => Exclusion::Locked(Box::new(lock)),
+            Ok(lock) => {
+                self.has_lock.set(self.has_lock.get() || folder.is_empty());
+                Exclusion::Locked(Box::new(lock))
+            }
             Err(journal::Error::Locked { .. }) => Exclusion::Busy,
             Err(error) => Exclusion::Unprotected(error.to_string()),
         })
@@ -237,6 +257,12 @@ impl Store for Storage {
         }
         let _ = std::fs::remove_dir(self.full_name(folder));
     }
+}
+
+/// The words of the operating system, and the codes of Ceph and MinIO.
+fn is_out_of_space(error: &object_store::Error) -> bool {
+    let text = error.to_string();
+    ["No space left", "quota exceeded", "QuotaExceeded", "StorageFull"].iter().any(|words| text.contains(words))
 }
 
 /// Whether the cause is in the credentials or the location, and not an outage.

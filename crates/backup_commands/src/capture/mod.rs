@@ -85,7 +85,7 @@ pub async fn stop(target: &Target) -> Result<(), Error> {
     switch(&mut nodes, false).await?;
     target.env.say(
         "the cluster captures only the tables with cdc = true from now on\n\
-         the backup has the last changes once `accordd backup continuous` has exited with 0\n",
+         if `accordd backup continuous` is running, it now stores the last changes and exits; if not, the backup lacks them\n",
     );
     Ok(())
 }
@@ -177,7 +177,9 @@ impl Capture {
                     return Ok(opened);
                 }
                 Err(error @ Error::Contended(_)) => return Err(error),
-                Err(error) if is_first && !matches!(error, Error::Unavailable(_)) => return Err(error),
+                Err(error) if is_first && !matches!(error, Error::Unavailable(_) | Error::NoSpace(_)) => {
+                    return Err(error);
+                }
                 Err(error) => self.problems.set(Task::Start, error),
             }
             self.pause().await;
@@ -289,6 +291,26 @@ impl Capture {
             }
             self.pause().await;
         }
-        Ok(())
+        loop {
+            match self.check_end(end).await {
+                Err(outage @ Error::Unavailable(_)) => self.problems.set(Task::Listing, outage),
+                checked => return checked,
+            }
+            self.pause().await;
+        }
+    }
+
+    /// Reads all that a restore of the last moment needs, because the cluster may be deleted next.
+    async fn check_end(&self, end: Hlc) -> Result<(), Error> {
+        let mut archive = Archive::survey(&self.location).await?;
+        archive.read_latest().await?;
+        if archive.inventory().whole().last() >= Some(end) {
+            return Ok(());
+        }
+        Err(Error::Damaged(format!(
+            "the capture was ended by `accordd backup stop`, but its last moment cannot be restored; run this command \
+             again for a new full backup\n  {}",
+            text::listed(archive.damage(), "\n  ")
+        )))
     }
 }

@@ -26,7 +26,7 @@ pub(super) struct State {
     /// The segments that were stored since the last listing began.
     unlisted: Vec<SegmentId>,
     /// Whether the segments since the last whole full backup have been read.
-    is_surveyed: bool,
+    pub(super) is_surveyed: bool,
     /// Whether the cluster has given the follower a time from which it captures.
     pub(super) is_following: bool,
     /// The groups that the follower leaves out.
@@ -144,7 +144,7 @@ impl Task {
             Self::Listing => ("the capture cannot check its files", "the capture has checked its files"),
             Self::Full => ("a full backup is due", "no full backup is due any more"),
             Self::Group(_) => {
-                ("the capture goes on without some tables", "the tables that were left out have caught up")
+                ("the capture goes on without some tables", "the capture no longer leaves those tables out")
             }
         }
     }

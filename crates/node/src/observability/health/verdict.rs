@@ -309,7 +309,7 @@ impl Verdict {
         if let Some(backup) = facts.unfinished_restore {
             let detail = format!(
                 "the restore of backup {backup} has not ended, so clients do not find its keyspaces: \
-                 unless it still runs, run `accordd backup restore` again"
+                 unless it still runs, run `accordd backup restore` again with the same options"
             );
             self.report(Condition::RestoreUnfinished, None, detail);
         }
