@@ -53,10 +53,18 @@ impl Options {
         let mut options = Self::of_seed(seed, overrides);
         options.found(Founding::draw_capture(&mut stream(seed, reshape::STREAM)));
         options.features = Features::from_iter([Feature::Transactions, Feature::Capture]);
-        options.make_storm(rng, 8000);
+        options.make_storm(rng, 6500);
         // The cluster's faults may end early, but the operator needs some seconds of backup to work with.
-        options.fault_end = options.fault_end.max(5000);
+        options.fault_end = options.fault_end.max(4500);
         options.soften_storm();
+        // A restart holds up the feed for seconds, so a whole storm leaves the commands little to do.
+        let kept_percent = [0, 25, 50, 100][rng.index(4)];
+        options.storm.planned.retain(|_| rng.percent(kept_percent));
+        options.storm.links.retain(|_| rng.percent(kept_percent));
+        // The plan of the faults may stand still at its first tick.
+        for period in &mut options.storm.links {
+            period.from = period.from.max(1);
+        }
         if rng.percent(30) {
             let fault = Fault::Crash { tail: Tail::Torn(0), down: Some(1000 + rng.below(4000)) };
             let node = NodeId(1 + rng.below(3) as u32);

@@ -27,6 +27,7 @@ pub(super) use service::CALL;
 use super::{Event, World, stream};
 use crate::checker::Rng;
 use crate::options::{Language, Options, TICK};
+use backup::Manifest;
 use backup::wire::Mark;
 use plan::Plan;
 use process::{Delivery, Peer};
@@ -132,17 +133,33 @@ impl<'a> World<'a> {
     /// Whether a fault happens now, which the plan gives this percentage.
     fn is_hit(&mut self, percent: impl Fn(&Plan) -> u32) -> bool {
         let percent = percent(&self.capture().plan);
-        self.is_faulty() && self.capture().rng.percent(percent)
+        self.is_faulty() && !self.capture().plan.is_warming && self.capture().rng.percent(percent)
     }
 
     /// Schedules the plan, if the run has a capture.
     pub(super) fn begin_capture(&mut self) {
         let Some(capture) = &mut self.capture else { return };
         self.trace.say(self.time, || format!("cc {:?}", capture.plan));
-        for (ticks, action) in std::mem::take(&mut capture.plan.actions) {
+        self.capture_after(0, CaptureEvent::Poll);
+        if self.capture().plan.is_warming {
+            self.warm_up();
+        }
+        for (ticks, action) in std::mem::take(&mut self.capture().plan.actions) {
             self.capture_after(ticks, CaptureEvent::Act(action));
         }
-        self.capture_after(0, CaptureEvent::Poll);
+    }
+
+    /// Holds the faults until the backup can restore something. In a storm that often takes until its end.
+    fn warm_up(&mut self) {
+        self.begin_hold(self.options.node_ids().into_iter().collect());
+        for ticks in [0, 50, 1200, 1800] {
+            self.capture_after(ticks, CaptureEvent::Act(plan::Action::Write));
+        }
+        let has_manifest =
+            |world: &mut Self| world.capture().store.files.0.keys().any(|of| of.ends_with(Manifest::FILE));
+        self.await_capture("the capture takes no first full backup", has_manifest);
+        self.capture().plan.is_warming = false;
+        self.end_hold();
     }
 
     pub(super) fn on_capture_event(&mut self, event: CaptureEvent) {

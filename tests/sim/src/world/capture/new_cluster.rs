@@ -90,7 +90,7 @@ impl<'a> World<'a> {
             let offered = self.audit().inventory.whole();
             begun = self.draw_until(&offered).map(|until| self.found_new_cluster(until));
         }
-        let Some(mut new) = begun else { return };
+        let Some(mut new) = begun else { return self.repeat(Action::RestoreCluster) };
         if !self.restore_into(&mut new) {
             self.capture().operator.new_cluster = Some(new);
             self.repeat(Action::RestoreCluster);
@@ -175,6 +175,7 @@ impl<'a> World<'a> {
         let is_ready = |world: &Self| world.nodes[..members].iter().all(|node| node.is_up);
         self.run_for_at_most(ATTEMPT_TICKS * TICK, is_ready);
         self.options.fault_end = if has_faults { u64::MAX / TICK } else { 0 };
+        self.capture().plan.kills_left = has_faults.into();
         self.capture().store.files = files;
         self.start_command(Command::Restore(order.options.clone()));
         if self.is_hit(|plan| plan.kill_percent) {

@@ -31,6 +31,8 @@ pub(in crate::world) enum Action {
 pub(super) struct Plan {
     /// Whether a capture is started whenever none runs.
     pub(super) keeps_capturing: bool,
+    /// Whether the faults still wait for the first full backup.
+    pub(super) is_warming: bool,
     pub(super) period: Micros,
     pub(super) full_period: Micros,
     pub(super) part_bytes: usize,
@@ -45,6 +47,8 @@ pub(super) struct Plan {
     pub(super) call_failure_percent: u32,
     pub(super) delay_percent: u32,
     pub(super) kill_percent: u32,
+    /// Kills go on after the other faults, because a restore gets far only while all nodes are up.
+    pub(super) kills_left: u64,
     /// Each with its tick.
     pub(super) actions: Vec<(u64, Action)>,
     pub(super) mutant: Option<Mutant>,
@@ -56,6 +60,7 @@ impl Plan {
     pub(super) fn idle() -> Self {
         Self {
             keeps_capturing: false,
+            is_warming: false,
             period: Micros::from_millis(500),
             full_period: Micros::from_secs(3),
             part_bytes: 200,
@@ -67,6 +72,7 @@ impl Plan {
             call_failure_percent: 0,
             delay_percent: 0,
             kill_percent: 0,
+            kills_left: 0,
             actions: Vec::new(),
             mutant: None,
         }
@@ -76,6 +82,7 @@ impl Plan {
     pub(super) fn draw(rng: &mut Rng, span: u64) -> Self {
         Self {
             keeps_capturing: true,
+            is_warming: rng.percent(75),
             period: Micros::from_millis([200, 500, 500, 1500][rng.index(4)]),
             full_period: Micros::from_millis([700, 1500, 3000][rng.index(3)]),
             part_bytes: [1, 300, 1 << 20][rng.index(3)],
@@ -86,7 +93,8 @@ impl Plan {
             store_failure_percent: [0, 1, 1, 3][rng.index(4)],
             call_failure_percent: [0, 0, 1, 2][rng.index(4)],
             delay_percent: [0, 1, 3][rng.index(3)],
-            kill_percent: [0, 40, 70][rng.index(3)],
+            kill_percent: [0, 50, 80][rng.index(3)],
+            kills_left: 6,
             actions: draw_actions(rng, span),
             mutant: None,
         }
@@ -121,7 +129,7 @@ fn draw_actions(rng: &mut Rng, span: u64) -> Vec<(u64, Action)> {
         (30, Action::RestoreCluster),
     ];
     // The backup needs some seconds to have files.
-    let first = span / 2;
+    let first = span / 3;
     for (percent, action) in chances {
         if rng.percent(percent) {
             actions.push((first + rng.below(span + 1 - first), action));
