@@ -18,6 +18,8 @@ pub const BLACK_BOX: &[&str] = &[
     "T-BACKUP",
     "T-SALVAGE",
     "T-RESTORE",
+    "T-CAPTURE",
+    "T-MIRROR",
     "T-LIVE",
     "L1",
     "L2",
@@ -136,7 +138,9 @@ impl Search {
             Mutant::FeedClosesNothing | Mutant::FeedPassesUnfinished | Mutant::FeedTrustsMajority => {
                 (Swarm, None, 5000, &["T-FEED"])
             }
-            Mutant::FeedIgnoresRestore | Mutant::CaptureNeedsAllGroups => (Reshape, None, 500, &["T-FEED"]),
+            Mutant::FeedIgnoresRestore | Mutant::CaptureNeedsAllGroups => {
+                (Generator::Capture, None, 500, &["T-MIRROR", "T-LIVE"])
+            }
             Mutant::FeedHidesGap => (LostDisk, None, 500, &["T-FEED"]),
             Mutant::SeesOwnWrite => (Swarm, None, 1000, &["T-REPLAY"]),
             Mutant::NullCountsAsZero

@@ -28,11 +28,6 @@ fn unmet_pairs(summary: &Summary, has_capture: bool) -> Vec<String> {
 }
 
 #[test]
-fn a_capture_meets_every_other_feature() {
-    assert_met(&mixed(&Feature::ALL), 40, |summary| unmet_pairs(summary, true));
-}
-
-#[test]
 fn every_pair_of_features_meets() {
     assert_met(&mixed(&[]), 100, |summary| unmet_pairs(summary, false));
 }
@@ -77,5 +72,17 @@ fn a_change_of_mode_keeps_every_write_under_faults() {
 #[test]
 fn a_seed_gives_the_same_mixed_run_twice() {
     let all = mixed(&Feature::ALL);
-    assert_eq!(run_seed(1, &all, None), run_seed(1, &all, None));
+    let first = run_seed(1, &all, None);
+    assert_eq!(first.violation, None);
+    assert_eq!(first, run_seed(1, &all, None));
+}
+
+mod exhaustive {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs an optimised build"]
+    fn a_capture_meets_every_other_feature() {
+        assert_met(&mixed(&Feature::ALL), 40, |summary| unmet_pairs(summary, true));
+    }
 }

@@ -93,8 +93,10 @@ impl Capture<'_> {
             return None;
         }
         let mut rng = stream(seed, 142);
+        let mut plan = Plan::draw(&mut rng, options.fault_end);
+        plan.has_consumer |= options.features.has(crate::Feature::Feed);
         Some(Box::new(Self {
-            plan: Plan::draw(&mut rng, options.fault_end),
+            plan,
             store: store::SimStore { locks: rng.percent(50).then(Default::default), ..Default::default() },
             rng,
             last_number: 0,

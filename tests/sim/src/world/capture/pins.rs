@@ -17,7 +17,8 @@ type Recording = Vec<(Timestamp, Vec<(Key, Bytes)>)>;
 pub(super) struct Pin {
     rows: NodeRows,
     omitted: BTreeSet<u8>,
-    point: Hlc,
+    /// The highest time until the command has chosen it.
+    pub(super) point: Hlc,
     /// One for each store; none once the snapshot is frozen.
     recordings: Vec<Recording>,
 }

@@ -9,7 +9,7 @@ use crate::report::Violation;
 use crate::reshape::Founding;
 use backup::SegmentId;
 use backup_commands::Mutant;
-use protocol::{Micros, NodeId};
+use protocol::{Hlc, Micros, NodeId};
 
 type Script = fn(&mut World<'_>);
 
@@ -117,19 +117,25 @@ fn a_restored_cluster_refuses_the_cursors_of_the_old_one() {
     }
 }
 
+/// Runs until the points of the nodes' snapshots are as wanted.
+fn await_points(world: &mut World<'_>, are_wanted: fn(&[Hlc]) -> bool) {
+    assert!(world.run_for_at_most(10_000 * TICK, |world| {
+        let services = world.capture.iter().flat_map(|capture| capture.services.values());
+        are_wanted(&Vec::from_iter(services.flat_map(|service| service.pins.values()).map(|pin| pin.point)))
+    }));
+}
+
 #[test]
 fn a_write_from_a_clock_behind_the_point_of_a_full_backup_is_restored() {
     let script: Script = |world| {
-        let has_pin =
-            |world: &World<'_>| world.capture.iter().flat_map(|of| of.services.values()).any(|of| !of.pins.is_empty());
-        let await_pin = |world: &mut World<'_>, is_wanted| {
-            assert!(world.run_for_at_most(10_000 * TICK, |world| has_pin(world) == is_wanted));
-        };
-        await_pin(world, false);
-        await_pin(world, true);
+        await_points(world, |points| points.is_empty());
+        await_points(world, |points| !points.is_empty());
         let pinned_at = world.highest_time();
-        world.shift_clock(NodeId(3), 800_000);
-        await_pin(world, false);
+        // The clock is ahead only while the point is chosen, so that no sync point raises the others.
+        world.shift_clock(NodeId(3), 2_000_000);
+        await_points(world, |points| points.iter().any(|point| *point < Hlc(u64::MAX)));
+        world.shift_clock(NodeId(3), -2_000_000);
+        await_points(world, |points| points.is_empty());
         world.run_on_cells(NodeId(1), "INSERT INTO lists.cells (k, c, v) VALUES (9, 9, 9)");
         world.await_capture("the full backup is not continued", |world| {
             let promises = &world.capture().promises;
