@@ -77,12 +77,7 @@ fn a_seed_gives_the_same_mixed_run_twice() {
     assert_eq!(first, run_seed(1, &all, None));
 }
 
-mod exhaustive {
-    use super::*;
-
-    #[test]
-    #[ignore = "needs an optimised build"]
-    fn a_capture_meets_every_other_feature() {
-        assert_met(&mixed(&Feature::ALL), 40, |summary| unmet_pairs(summary, true));
-    }
+#[test]
+fn a_capture_meets_every_other_feature() {
+    assert_met(&mixed(&Feature::ALL), 40, |summary| unmet_pairs(summary, true));
 }
