@@ -90,6 +90,10 @@ async fn first_kept(archive: &mut Archive, keep: Micros) -> Result<Option<usize>
         let Some(first) = inventory.first_kept(keep_from) else { return Ok(None) };
         // A damaged backup within the period stays. Its files may still be recovered, and `verify` must report it.
         let first = first.min(by_age.unwrap_or(0));
+        // One that has left out a table replaces no whole one, even if the changes between them lack that table now. The
+        // capture may still store those changes, and if they are lost, `verify` must go on reporting it.
+        let last_whole = archive.files.fulls[..=first].iter().rposition(|full| full.manifest.omitted.is_empty());
+        let first = last_whole.unwrap_or(if archive.damage().is_empty() { first } else { 0 });
         for index in (first..archive.files.fulls.len()).filter(|_| first > 0) {
             if archive.files.fulls[index].damage.is_none() && !archive.read_parts(index).await? {
                 env.log(&format!("warning: {}", archive.files.fulls[index].damage.as_deref().unwrap_or_default()));
@@ -104,7 +108,8 @@ async fn first_kept(archive: &mut Archive, keep: Micros) -> Result<Option<usize>
             let cause = format!("the later full backups up to {} are damaged or lack a table", text::until(keep_from));
             env.log(&format!("warning: {} stays, because {cause}", plain(&full.folder)));
         }
-        let hides_loss = full.point() > keep_from && archive.files.lost_fulls().any(|lost| lost.point < full.point());
+        let replaces_earlier = full.point() <= keep_from && full.manifest.omitted.is_empty();
+        let hides_loss = !replaces_earlier && archive.files.lost_fulls().any(|lost| lost.point < full.point());
         return Ok(if hides_loss { None } else { Some(first) });
     }
 }

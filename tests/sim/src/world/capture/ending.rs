@@ -5,7 +5,7 @@ use super::plan::Action;
 use super::{Event, POLL_TICKS, World};
 use crate::faults::Tail;
 use crate::options::TICK;
-use backup::{Subject, Times};
+use backup::{Span, Subject, Times};
 use backup_commands::prune;
 use protocol::{Hlc, Micros, NodeId};
 
@@ -124,13 +124,14 @@ impl World<'_> {
             return;
         }
         let stopped_at = self.capture().history.last_schema_change();
-        self.capture().promises.on_restorable(stopped_at);
         let offered = self.audit().inventory.whole();
-        if !offered.contains(stopped_at) {
+        // After a gap, a full backup whose point follows the stop has those changes.
+        let Some(last) = offered.within(Span::since(stopped_at)).spans().first().map(|span| span.from) else {
             return self
                 .ghost
                 .violate("T-CAPTURE", format!("the capture has stopped at {stopped_at:?} with {offered:?}"));
-        }
+        };
+        self.capture().promises.on_restorable(last);
         if let Err(error) = self.verify_now() {
             self.on_damage_found(&error.to_string());
         }

@@ -47,14 +47,18 @@ fn write_for(world: &mut World<'_>, seconds: u64) {
     }
 }
 
+fn lose_second_segment(world: &mut World<'_>) {
+    world.damage_files(|files, _| {
+        let second = files.0.keys().filter(|path| path.starts_with(SegmentId::FOLDER)).nth(1)?.clone();
+        files.0.remove(&second).map(|_| format!("{second} is lost"))
+    });
+}
+
 #[test]
 fn verify_fails_without_a_segment_in_the_middle() {
     let script: Script = |world| {
         write_for(world, 3);
-        world.damage_files(|files, _| {
-            let second = files.0.keys().filter(|path| path.starts_with(SegmentId::FOLDER)).nth(1)?.clone();
-            files.0.remove(&second).map(|_| format!("{second} is lost"))
-        });
+        lose_second_segment(world);
     };
     assert_detects(script, Mutant::HoleEndsBackup, "verify passes");
 }
@@ -92,20 +96,36 @@ fn a_keyspace_without_its_only_replica_holds_up_no_other() {
     }
 }
 
+/// Takes a full backup without the keyspace `small`, and later a whole one. Returns a period that starts between them.
+fn omit_a_keyspace(world: &mut World<'_>) -> Micros {
+    world.take_down(NodeId(3));
+    world.await_capture("the capture leaves nothing out", |world| {
+        world.counters.get("capture: snapshot without a keyspace") > 0
+    });
+    wait(world, 4000);
+    let kept_from = world.time - 1000 * TICK;
+    world.restart(NodeId(3));
+    world.await_last_write(world.highest_time());
+    Micros(world.time - kept_from)
+}
+
 #[test]
 fn pruning_keeps_the_last_full_backup_that_has_all_tables() {
     let script: Script = |world| {
-        world.take_down(NodeId(3));
-        world.await_capture("the capture leaves nothing out", |world| {
-            world.counters.get("capture: snapshot without a keyspace") > 0
-        });
-        wait(world, 4000);
-        let kept_from = world.time - 1000 * TICK;
-        world.restart(NodeId(3));
-        world.await_last_write(world.highest_time());
-        world.act(Action::Prune(Micros(world.time - kept_from)));
+        let keep = omit_a_keyspace(world);
+        world.act(Action::Prune(keep));
     };
     assert_detects(script, Mutant::PruneTrustsLastFull, "the backup has lost");
+}
+
+#[test]
+fn pruning_does_not_hide_a_loss_that_reaches_into_its_period() {
+    let script: Script = |world| {
+        let keep = omit_a_keyspace(world);
+        lose_second_segment(world);
+        world.act(Action::Prune(keep));
+    };
+    assert_detects(script, Mutant::PruneTrustsLastFull, "verify passes");
 }
 
 #[test]
@@ -125,25 +145,41 @@ fn await_points(world: &mut World<'_>, are_wanted: fn(&[Hlc]) -> bool) {
     }));
 }
 
+/// Writes right after a full backup whose point is ahead of the clocks.
+fn write_behind_a_point(world: &mut World<'_>) {
+    await_points(world, |points| points.is_empty());
+    await_points(world, |points| !points.is_empty());
+    // The clock is ahead only while the point is chosen, so that no sync point raises the others.
+    world.shift_clock(NodeId(3), 2_000_000);
+    await_points(world, |points| points.iter().any(|point| *point < Hlc(u64::MAX)));
+    world.shift_clock(NodeId(3), -2_000_000);
+    await_points(world, |points| points.is_empty());
+    world.run_on_cells(NodeId(1), "INSERT INTO lists.cells (k, c, v) VALUES (9, 9, 9)");
+    wait(world, 200);
+}
+
+fn restore_last_moment(world: &mut World<'_>) {
+    let moment = world.audit().inventory.whole().last();
+    let mut new = world.found_new_cluster(moment);
+    while !world.restore_into(&mut new) {}
+}
+
 #[test]
-fn a_write_from_a_clock_behind_the_point_of_a_full_backup_is_restored() {
+fn the_full_backup_of_a_capture_has_every_write_below_its_point() {
     let script: Script = |world| {
-        await_points(world, |points| points.is_empty());
-        await_points(world, |points| !points.is_empty());
-        let pinned_at = world.highest_time();
-        // The clock is ahead only while the point is chosen, so that no sync point raises the others.
-        world.shift_clock(NodeId(3), 2_000_000);
-        await_points(world, |points| points.iter().any(|point| *point < Hlc(u64::MAX)));
-        world.shift_clock(NodeId(3), -2_000_000);
-        await_points(world, |points| points.is_empty());
-        world.run_on_cells(NodeId(1), "INSERT INTO lists.cells (k, c, v) VALUES (9, 9, 9)");
-        world.await_capture("the full backup is not continued", |world| {
-            let promises = &world.capture().promises;
-            pinned_at < promises.reported_full && promises.reported_full < promises.reported
-        });
-        let moment = world.capture().promises.reported;
-        let mut new = world.found_new_cluster(Some(moment));
-        while !world.restore_into(&mut new) {}
+        write_behind_a_point(world);
+        restore_last_moment(world);
     };
     assert_detects(script, Mutant::PointLeftOpen, "and the history has");
+}
+
+/// The full backups of release 0.3.0 are those of the mutant.
+#[test]
+fn the_changes_before_an_open_point_supply_the_write_that_its_full_backup_lacks() {
+    let script: Script = |world| {
+        write_behind_a_point(world);
+        wait(world, 3000);
+        restore_last_moment(world);
+    };
+    assert_eq!(run(script, Some(Mutant::PointLeftOpen), None), None);
 }
