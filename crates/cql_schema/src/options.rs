@@ -23,6 +23,9 @@ pub(super) const GC_GRACE_DEFAULT: &str = "864000";
 /// It needs cluster version 3.
 pub(crate) const KEEP_DELETIONS: &str = "keep_deletions";
 
+/// `accordd import` refuses to write to a table that has it. It needs cluster version 4.
+pub(crate) const IMPORT_FINISHED: &str = "import_finished";
+
 /// The longest TTL in seconds: 20 years.
 const TTL_MAX: i32 = 630_720_000;
 
@@ -87,6 +90,7 @@ const OPTIONS: &[(&str, Option<&str>, Parse)] = &[
     ("speculative_retry", Some("99p"), retry_policy),
     ("auto_repair", None, maps::auto_repair),
     (KEEP_DELETIONS, None, boolean),
+    (IMPORT_FINISHED, None, boolean),
 ];
 
 impl Setting {

@@ -1,7 +1,9 @@
-//! Version 4 DDL: comments, and new tables that have indexes from the start. Nodes before cluster version 4 cannot decode
-//! the former, and would store the latter with wrong ids.
+//! Version 4 DDL: comments, new tables that have indexes from the start, and the end of an import. Nodes before cluster
+//! version 4 cannot decode the first, would store the second with wrong ids, and would not show the third.
 
-use super::{Ddl, invalid};
+use super::{Ddl, TableChange, invalid};
+use crate::Table;
+use crate::options::IMPORT_FINISHED;
 use cql_value::error::Error;
 use protocol::ClusterVersion;
 
@@ -12,6 +14,11 @@ impl Ddl {
             Self::Comment { .. } => Some("a comment on anything but a table"),
             Self::CreateTable { table, .. } if !table.indexes.is_empty() => Some("LIKE with INDEXES"),
             Self::CreateTable { table, .. } if table.has_column_comments() => Some("LIKE with COMMENTS"),
+            Self::CreateTable { table: Table { options, .. }, .. }
+            | Self::AlterTable {
+                change: TableChange::With { options, .. } | TableChange::BeginModeChange { options },
+                ..
+            } if options.contains_key(IMPORT_FINISHED) => Some("the table option import_finished"),
             _ => None,
         }
     }

@@ -127,6 +127,19 @@ fn comments_and_copied_indexes_wait_for_version_4() {
 }
 
 #[test]
+fn the_end_of_an_import_waits_for_version_4_and_stays_with_its_table() {
+    let create = "CREATE TABLE t (p int PRIMARY KEY)";
+    let finish = "ALTER TABLE t WITH import_finished = true";
+    let old = run_all(&[create], V3);
+    for text in [finish, "CREATE TABLE u (p int PRIMARY KEY) WITH import_finished = true"] {
+        assert!(run(&old, text, V3).expect_err(text).message.contains("cluster version 4"), "{text}");
+    }
+    let schema = run_all(&[create, finish, "TRUNCATE t", "CREATE TABLE c LIKE t"], V4);
+    let is_finished = |name| schema.table("bank", name).unwrap().options.contains_key("import_finished");
+    assert!(is_finished("t") && !is_finished("c"));
+}
+
+#[test]
 fn a_column_comment_ends_with_its_column_and_is_copied_on_request() {
     let changes = ["ALTER TABLE t RENAME p TO q", "CREATE TABLE bare LIKE t", "CREATE TABLE c LIKE t WITH COMMENTS"];
     let mut schema = run_all(&[&COMMENTED[..], &["COMMENT ON COLUMN t.p IS 'key'"], &changes].concat(), V4);

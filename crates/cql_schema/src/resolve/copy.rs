@@ -16,6 +16,8 @@ pub(super) fn table(copy: &CopyTable, schema: &Schema, current: Option<&str>) ->
     let source = source_of(copy, schema, current)?;
     let (mode, given) = table_options(&copy.options)?;
     let mut options = copied_options(source);
+    // It is about the rows, which the copy does not get.
+    options.remove(options::IMPORT_FINISHED);
     options.extend(given);
     let mut table = Table {
         id: TableId::default(),
