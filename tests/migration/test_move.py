@@ -75,12 +75,14 @@ class MoveTest(MigrationTest):
                 await asyncio.sleep(0.1)
         await self.assert_same(*DUMPS, "SELECT customer, id FROM shop.orders WHERE status = 'paid'")
 
-        # Step 7: accordd alone serves the application, whose steps check the outcome of each condition.
+        # Steps 7 and 8: accordd alone serves the application, whose steps check the outcome of each condition.
+        await self.command(0, *SHOP, "--finish")
         application.primary, application.mirror = application.mirror, None
         application.done.clear()
         running = asyncio.create_task(application.run())
         await work(200)
         self.assertGreater(application.done["applied"], 0)
+        self.assertIn("is finished", await self.command(3, *VERIFY, "--repair"))
 
         # The table of the conditions turns to 'full' under the same load.
         await self.target.run("ALTER TABLE shop.accounts WITH transactional_mode = 'full'")

@@ -66,7 +66,7 @@ class ImportTest(OperationsTest):
         source.cql(
             "DELETE FROM k.t WHERE p = 2; UPDATE k.t SET v = 2 WHERE p = 1; UPDATE k.n SET n = n + 1 WHERE p = 1"
         )
-        self.assertIn("Repaired: 3. Rows that differ: 0.", self.box.run(*repair))
+        self.assertRegex(self.box.run(*repair), r"Rows deleted: 1\..*\n.*Repaired: 2. Rows that differ: 0\.")
 
         target.cql(
             "UPDATE k.t SET v = 3 WHERE p = 3; UPDATE k.n SET n = n + 5 WHERE p = 1; INSERT INTO k.keys (p) VALUES (1)"

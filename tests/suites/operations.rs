@@ -9,6 +9,14 @@ python_suites! { unittest, "needs tests/drivers/install python":
     statistics = "tests.operations.test_statistics",
 }
 
+python_tests! { import_switch = "tests.operations.test_import_switch.SwitchTest":
+    a_finished_import_writes_nothing_even_if_it_is_running,
+    a_repair_after_the_switch_counts_its_deletions_and_they_can_be_undone,
+    a_repair_asks_on_a_terminal_and_deletes_no_more_than_it_said,
+    every_kind_of_value_is_put_back_but_never_over_a_later_write,
+    a_killed_copy_or_repair_can_be_repeated_and_disturbs_no_other,
+}
+
 python_tests! { backup = "tests.operations.test_backup.BackupTest":
     schema_roles_counters_indexes_and_quorum_tables_are_restored,
     a_row_that_is_larger_than_a_request_is_restored,

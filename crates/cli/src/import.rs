@@ -1,15 +1,24 @@
 //! `accordd import`: copies a running Cassandra cluster.
 
-use ::import::Outcome;
+use ::import::{Ask, Outcome};
 use node::Error;
-
-pub(crate) use ::import::Args;
+use operator::Confirm;
 
 /// Exit code if something cannot be carried over, or the clusters differ.
 const INCOMPLETE: u8 = 3;
 
+#[derive(Debug, clap::Args)]
+#[group(skip)]
+pub(crate) struct Args {
+    #[command(flatten)]
+    confirm: Confirm,
+    #[command(flatten)]
+    import: ::import::Args,
+}
+
 pub(crate) fn run(args: &Args) -> Result<u8, Error> {
-    match super::runtime()?.block_on(::import::run(args)) {
+    let ask: Ask<'_> = &|consequence| args.confirm.require_answer(consequence, "Continue?").is_ok();
+    match super::runtime()?.block_on(::import::run(&args.import, args.confirm.would_ask().then_some(ask))) {
         Ok(Outcome::Complete) => Ok(super::OK),
         Ok(Outcome::Incomplete) => Ok(INCOMPLETE),
         Err(::import::Error::Usage(message)) => Err(Error::Config(message)),

@@ -5,7 +5,7 @@ use crate::plan::{Mode, Wishes};
 use clap::value_parser;
 use client::{Consistency, Credentials};
 use client_args::{Security, SecurityArgs, parse_contact, prompt_password, read_password_file};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 const SOURCE: &str = "Login and TLS at the source";
@@ -23,7 +23,7 @@ const PASSWORD_VARIABLE: &str = "ACCORDD_FROM_PASSWORD";
 )]
 pub struct Args {
     /// A node of the source, a running Cassandra. The import finds the others of its data centre.
-    #[arg(long, required = true, value_name = "HOST[:PORT]", value_parser = parse_contact)]
+    #[arg(long, required_unless_present_any = ["finish", "undo"], value_name = "HOST[:PORT]", value_parser = parse_contact)]
     pub(crate) from: Vec<String>,
     /// A node of the target, a running accordd. The import finds the others of its data centre.
     #[arg(long, value_name = "HOST[:PORT]", value_parser = parse_contact, default_value = "127.0.0.1:9042")]
@@ -49,6 +49,9 @@ pub struct Args {
     /// Create the schema, roles and grants, and copy no rows.
     #[arg(long, conflicts_with = "verify")]
     pub(crate) schema_only: bool,
+    /// Record at the target that the application has switched to it. Later copies and repairs are refused.
+    #[arg(long, conflicts_with_all = ["dry_run", "schema_only", "verify", "repair"])]
+    pub(crate) finish: bool,
     /// Go on although the report lists losses.
     #[arg(long)]
     pub(crate) accept_losses: bool,
@@ -62,9 +65,16 @@ pub struct Args {
     /// Copy nothing; compare the values, write times and expiry of all rows.
     #[arg(long, help_heading = VERIFY)]
     pub(crate) verify: bool,
-    /// Make the rows that differ equal to the source's. This DELETES what only the target has.
+    /// Make the rows that differ equal to the source's. This DELETES what only the target has, after saving it.
     #[arg(long, requires = "verify", help_heading = VERIFY)]
     pub(crate) repair: bool,
+    /// Where a repair saves what it deletes or overwrites. By default, beside the file of --state.
+    #[arg(long, value_name = "DIR", help_heading = VERIFY)]
+    undo_dir: Option<PathBuf>,
+    /// Put back what repairs have deleted or overwritten, from the files that they saved.
+    #[arg(long, value_name = "FILE", num_args = 1.., help_heading = VERIFY)]
+    #[arg(conflicts_with_all = ["dry_run", "schema_only", "verify", "repair", "finish", "only", "exclude"])]
+    pub(crate) undo: Vec<PathBuf>,
     /// Accept different write times, for an application that gives each cluster its own.
     #[arg(long, help_heading = VERIFY)]
     pub(crate) ignore_write_times: bool,
@@ -162,6 +172,16 @@ impl Args {
             0 => self.page_rows,
             rate => (rate / u32::from(self.parallel)).clamp(1, self.page_rows),
         }
+    }
+
+    /// The places to try for the undo file. A script for an earlier release may repair from a read-only directory.
+    pub(crate) fn undo_dirs(&self) -> Vec<PathBuf> {
+        if let Some(dir) = &self.undo_dir {
+            return vec![dir.clone()];
+        }
+        let beside_state = self.state.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
+        // Unlike /tmp, it survives a reboot.
+        vec![beside_state.to_owned(), PathBuf::from("/var/tmp")]
     }
 
     pub(crate) fn target_security(&self) -> Result<Security, Error> {

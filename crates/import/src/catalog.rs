@@ -31,6 +31,8 @@ pub(crate) struct Catalog {
     pub(crate) has_frozen_times: bool,
     /// Whether it is an accordd cluster that takes comments on more than tables, as from cluster version 4 on.
     pub(crate) takes_comments: bool,
+    /// Whether every connected node is an accordd with `null_inequality = "cassandra"`.
+    pub(crate) has_cassandra_inequality: bool,
 }
 
 #[derive(Clone, Debug, Default)]

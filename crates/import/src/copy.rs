@@ -1,11 +1,12 @@
 //! Copies the rows. Each range reads a page, writes it, and only then moves its cursor and reads the next.
 
 use crate::Error;
+use crate::finish::check_unfinished;
 use crate::output::say;
 use crate::progress::{Counts, Cursor};
 use crate::rows::{self, Layout, Record};
 use crate::run::Work;
-use crate::scan::{IN_FLIGHT, Scan};
+use crate::scan::{IN_FLIGHT, Scan, find};
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 /// The rows of one partition that share a request.
@@ -15,6 +16,9 @@ const ROWS_TOGETHER: usize = 32;
 pub(crate) async fn copy_range(work: &Work<'_>, layout: &Layout, number: usize, cursor: Cursor) -> Result<(), Error> {
     let mut scan = Scan::new(work.source, layout, &cursor, work.args.page_rows());
     while let Some(page) = scan.next().await? {
+        if !page.records.is_empty() {
+            check_unfinished(work.target, layout).await?;
+        }
         let partitions = page.records.chunk_by(|one, next| one.key.partition == next.key.partition);
         let groups = partitions.flat_map(|partition| partition.chunks(ROWS_TOGETHER));
         let writes = stream::iter(groups).map(|group| write_group(work, layout, group, page.at));
@@ -36,7 +40,7 @@ async fn write_group(work: &Work<'_>, layout: &Layout, group: &[Record], read_at
     for record in group {
         if let Some(why) = write(work, layout, std::slice::from_ref(record), read_at).await? {
             refused += 1;
-            if work.may_list() {
+            if work.listing.admits() {
                 say(&format!("not copied: {}: {why}", layout.place(&record.key)));
             }
         }
@@ -46,6 +50,13 @@ async fn write_group(work: &Work<'_>, layout: &Layout, group: &[Record], read_at
 
 /// Returns the reason if the target refuses the records.
 async fn write(work: &Work<'_>, layout: &Layout, records: &[Record], read_at: i64) -> Result<Option<String>, Error> {
-    let statements = records.iter().flat_map(|record| rows::copy(layout, record, read_at)).collect();
+    let mut statements = Vec::new();
+    for record in records {
+        let mut known = None;
+        if !layout.is_new && rows::has_untimed_list(layout, record) {
+            known = find(work.target, &layout.with_all_times(), &record.key).await?;
+        }
+        statements.extend(rows::copy(layout, record, known.as_ref(), read_at));
+    }
     work.write(layout, statements).await
 }

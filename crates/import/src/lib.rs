@@ -9,22 +9,29 @@
 mod args;
 mod catalog;
 mod copy;
+mod finish;
 mod newer;
 mod output;
 mod pace;
 mod plan;
 mod progress;
 mod ranges;
+mod repair;
 mod rows;
 mod run;
 mod scan;
 mod side;
 mod state_file;
 mod survey;
+mod undo;
+mod undo_file;
 mod verify;
 
 pub use args::Args;
 pub use run::run;
+
+/// Shows the operator the consequence of a step, and returns whether to go on.
+pub type Ask<'a> = &'a dyn Fn(&str) -> bool;
 
 /// How a run ended that had no error.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -45,6 +52,13 @@ pub enum Error {
     /// The role lacks a permission.
     #[error("{0}")]
     Denied(String),
+    /// `--finish` has ended the import of these tables.
+    #[error(
+        "The import of {0} is finished: the application has switched to the target, and a copy or repair would destroy \
+         its writes. Leave finished tables out with --exclude. If the application has gone back to the source, run \
+         ALTER TABLE ... WITH import_finished = false at the target."
+    )]
+    Finished(String),
     #[error("{0}")]
     Failed(String),
 }

@@ -96,6 +96,15 @@ pub(crate) fn after_failure(error: &Error, failures: u32, is_late: bool) -> Next
     Next::Retry { pause: (PAUSE_MIN * (1 << failures.min(16))).min(PAUSE_MAX), avoid }
 }
 
+/// What the operator can do about an error of Cassandra that retries may not get past.
+pub(crate) fn advice(error: &Error) -> Option<&'static str> {
+    // Cassandra 3 does not name the reason.
+    (error.server()?.code == ErrorCode::ReadFailure).then_some(
+        "the usual cause is a read over too many tombstones: raise tombstone_failure_threshold at the source, or compact \
+         the table there once gc_grace_seconds has passed",
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -127,12 +136,20 @@ mod tests {
         assert_eq!(size.rows(), 2);
     }
 
+    fn server(code: ErrorCode) -> Error {
+        let payload = Payload::default();
+        let error = ServerError { code, message: String::new(), detail: Detail::None, payload, warnings: Vec::new() };
+        Error::Server(Box::new(error))
+    }
+
+    #[test]
+    fn only_a_failed_read_gets_advice_on_tombstones() {
+        assert!(advice(&server(ErrorCode::ReadFailure)).unwrap().contains("tombstone_failure_threshold"));
+        assert_eq!(advice(&server(ErrorCode::Unavailable)), None);
+    }
+
     #[test]
     fn only_failures_that_may_pass_are_retried() {
-        let server = |code| {
-            let (message, detail, payload) = (String::new(), Detail::None, Payload::default());
-            Error::Server(Box::new(ServerError { code, message, detail, payload, warnings: Vec::new() }))
-        };
         let lost = Error::ConnectionLost { reason: String::new() };
         for error in
             [server(ErrorCode::WriteTimeout), server(ErrorCode::Unavailable), server(ErrorCode::Overloaded), lost]

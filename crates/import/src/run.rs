@@ -1,21 +1,24 @@
 //! One run of the command: the report, and then the copy or the comparison.
 
 use crate::args::Level;
-use crate::catalog::quoted;
+use crate::catalog::{Catalog, quoted};
 use crate::copy::copy_range;
+use crate::finish::finish;
 use crate::newer::newer_row;
-use crate::output::{log, say};
+use crate::output::{Listing, log, say};
 use crate::pace::Throttle;
 use crate::plan::{self, Plan, Step};
 use crate::progress::{Cursor, Progress};
 use crate::ranges::{self, Range};
+use crate::repair::{Impact, Repairer};
 use crate::rows::{self, Layout, Statement};
 use crate::side::Side;
 use crate::state_file::StateFile;
-use crate::verify::{Pass, Verifier};
-use crate::{Args, Error, Outcome, survey};
+use crate::undo::undo;
+use crate::verify::{Findings, Verifier};
+use crate::{Args, Ask, Error, Outcome, survey};
 use futures_util::{StreamExt, TryStreamExt, stream};
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -32,27 +35,52 @@ pub(crate) struct Work<'w> {
     pub(crate) progress: RefCell<Progress>,
     /// The target's time at the start, in microseconds.
     pub(crate) began: i64,
-    /// The lines about single rows so far.
-    listed: Cell<u64>,
+    pub(crate) listing: Listing,
 }
 
-/// Runs `accordd import`. Its future is not `Send`.
-pub async fn run(args: &Args) -> Result<Outcome, Error> {
+/// Runs `accordd import`. Without `ask`, a repair needs no confirmation. Its future is not `Send`.
+pub async fn run(args: &Args, ask: Option<Ask<'_>>) -> Result<Outcome, Error> {
     if args.repair && args.from_consistency == Level::One {
         let message = "--repair would delete the rows that one stale replica lacks; choose a higher --from-consistency";
         return Err(Error::Usage(message.to_owned()));
     }
     let target_security = args.target_security()?;
+    let connect_target =
+        Side::connect("target", &args.contact, target_security, args.consistency.into(), args.retry_for);
+    if !args.undo.is_empty() {
+        return undo(args, &connect_target.await?).await;
+    }
+    if args.finish && args.from.is_empty() {
+        return finish(args, None, &connect_target.await?).await;
+    }
     let source_security = args.source_security()?;
     let source =
         Side::connect("source", &args.from, source_security, args.from_consistency.into(), args.retry_for).await?;
-    let target =
-        Side::connect("target", &args.contact, target_security, args.consistency.into(), args.retry_for).await?;
+    let target = connect_target.await?;
     if source.addresses().iter().any(|address| target.addresses().contains(address)) {
         return Err(Error::Usage("--from and --contact name the same cluster".to_owned()));
     }
-    let plan = make_plan(args, &source, &target).await?;
-    report(&plan, args, [&source, &target]);
+    if args.finish {
+        return finish(args, Some(&source), &target).await;
+    }
+    match copy_or_verify(args, ask, &source, &target).await {
+        Err(refusal @ Error::Finished(_)) => {
+            say(&refusal.to_string());
+            Ok(Outcome::Incomplete)
+        }
+        ended => ended,
+    }
+}
+
+async fn copy_or_verify(args: &Args, ask: Option<Ask<'_>>, source: &Side, target: &Side) -> Result<Outcome, Error> {
+    let target_catalog = survey::target_catalog(target).await?;
+    let plan = make_plan(args, source, target, &target_catalog).await?;
+    report(&plan, args, [source, target]);
+    let only_compares = args.verify && !args.repair;
+    if !plan.finished.is_empty() && !only_compares {
+        say("Nothing was changed.");
+        return Err(Error::Finished(plan.finished.join(", ")));
+    }
     let is_accepted = plan.losses.is_empty() || args.accept_losses;
     if !is_accepted && !args.verify && !args.dry_run {
         say("Nothing was changed. Remove the causes of the losses, or accept them with --accept-losses.");
@@ -65,18 +93,18 @@ pub async fn run(args: &Args) -> Result<Outcome, Error> {
     let began = target.now();
     let work = |progress| Work {
         args,
-        source: &source,
-        target: &target,
+        source,
+        target,
         progress: RefCell::new(progress),
         began,
-        listed: Cell::new(0),
+        listing: Listing::new(args.list_max),
     };
     if args.verify {
         let work = work(Progress::new(clusters));
         if args.repair && has_newer_writes(&work, &plan).await? {
             return Ok(Outcome::Incomplete);
         }
-        let is_equal = verify(&work, &plan).await?;
+        let is_equal = verify(&work, &plan, &target_catalog, ask).await?;
         if !is_accepted {
             say("The losses above count as differences, unless --accept-losses is given.");
         }
@@ -117,13 +145,9 @@ fn outcome(is_complete: bool) -> Outcome {
     if is_complete { Outcome::Complete } else { Outcome::Incomplete }
 }
 
-async fn make_plan(args: &Args, source: &Side, target: &Side) -> Result<Plan, Error> {
-    let target_catalog = survey::catalog(target).await.map_err(|error| error.during("reading the target's schema"))?;
-    if !target_catalog.is_accordd {
-        return Err(Error::Usage("--contact must name a node of accordd; --from names Cassandra".to_owned()));
-    }
-    let source_catalog = survey::catalog(source).await.map_err(|error| error.during("reading the source's schema"))?;
-    let mut plan = plan::plan(&source_catalog, &target_catalog, &args.wishes()).map_err(Error::Usage)?;
+async fn make_plan(args: &Args, source: &Side, target: &Side, target_catalog: &Catalog) -> Result<Plan, Error> {
+    let source_catalog = survey::source_catalog(source).await?;
+    let mut plan = plan::plan(&source_catalog, target_catalog, &args.wishes()).map_err(Error::Usage)?;
     let skew = (source.now() - target.now()).abs();
     if skew > SKEW_MAX {
         plan.notes.push(format!(
@@ -188,11 +212,14 @@ async fn copy(work: &Work<'_>, plan: &Plan, file: StateFile) -> Result<bool, Err
         .each_range(&tables, &ranges, Some(&file), |layout, number, cursor| copy_range(work, layout, number, cursor))
         .await;
     let saved = file.save(&progress.borrow());
-    copied.map_err(|error| Error::Failed(format!("{error}; the same command continues the copy")))?;
+    copied.map_err(|error| match error {
+        Error::Finished(_) => error,
+        _ => Error::Failed(format!("{error}; the same command continues the copy")),
+    })?;
     saved?;
     create(target, &plan.constraints).await?;
 
-    let progress = progress.borrow();
+    let mut progress = progress.borrow_mut();
     for name in &names {
         let counts = progress.counts(name);
         let mut line = format!("copied {name}: {} rows", counts.rows.saturating_sub(counts.refused));
@@ -201,11 +228,16 @@ async fn copy(work: &Work<'_>, plan: &Plan, file: StateFile) -> Result<bool, Err
         }
         say(&line);
     }
-    // The file may also hold the progress of tables that this run has left out.
+    let total = progress.total(&names);
+    // The file may also hold the progress of tables that this run has left out. A later copy must not skip this run's.
+    for name in &names {
+        progress.keep_if(name, None);
+    }
     if progress.is_finished() {
         file.remove()?;
+    } else {
+        file.save(&progress)?;
     }
-    let total = progress.total(&names);
     say(&format!("Rows read: {}. Refused by the target: {}.", total.rows, total.refused));
     Ok(total.refused == 0)
 }
@@ -250,44 +282,52 @@ async fn identify<'l>(work: &Work<'_>, layouts: &'l [Layout]) -> Result<Vec<(&'l
 }
 
 /// Returns whether the target has all that the source has, and no other rows.
-async fn verify(work: &Work<'_>, plan: &Plan) -> Result<bool, Error> {
-    let Work { args, source, target, .. } = work;
+async fn verify(work: &Work<'_>, plan: &Plan, target: &Catalog, ask: Option<Ask<'_>>) -> Result<bool, Error> {
     let missing = plan.steps.len() + plan.constraints.len();
     for step in plan.steps.iter().chain(&plan.constraints) {
         say(&format!("differs: the target lacks {}", step.what));
     }
-    let mut ranges = ranges::split(&source.cluster, args.splits.into());
-    let source_count = ranges.len();
-    let is_same_order = source.cluster.partitioner == ranges::MURMUR3;
-    if !is_same_order {
-        ranges.extend(ranges::split(&target.cluster, args.splits.into()));
-    }
-    let pass = |number: usize| match is_same_order {
-        true => Pass::Both,
-        false if number < source_count => Pass::Source,
-        false => Pass::Target,
+    let tables = Vec::from_iter(plan.tables.iter().filter(|layout| !layout.is_new));
+    let findings = if work.args.repair {
+        repair(work, &tables, target, ask).await?
+    } else {
+        Verifier::new(work, None).compare(&tables, None).await?
     };
-    let tables: Vec<_> =
-        plan.tables.iter().filter(|layout| !layout.is_new).map(|layout| (layout, String::new())).collect();
-    let verifier = Verifier::new(work);
-    work.each_range(&tables, &ranges, None, |layout, number, cursor| {
-        verifier.range(layout, number, cursor, pass(number))
-    })
-    .await?;
-
-    let names: Vec<&str> = tables.iter().map(|(layout, _)| layout.name.as_str()).collect();
-    let rows = work.progress.borrow().total(&names).rows;
-    let differing = verifier.differing.get();
-    let repaired = if args.repair { format!(" Repaired: {}.", verifier.repaired.get()) } else { String::new() };
+    let Findings { rows, differing, repaired, .. } = findings;
+    let repaired = if work.args.repair { format!(" Repaired: {repaired}.") } else { String::new() };
     say(&format!(
         "Rows compared: {rows}.{repaired} Rows that differ: {differing}. Missing objects and grants: {missing}."
     ));
     Ok(differing == 0 && missing == 0)
 }
 
+/// To ask with the right numbers, it first compares everything, and then repairs the ranges that have differed.
+async fn repair(
+    work: &Work<'_>,
+    tables: &[&Layout],
+    target: &Catalog,
+    ask: Option<Ask<'_>>,
+) -> Result<Findings, Error> {
+    let mut preview = None;
+    if let Some(ask) = ask {
+        let found = Verifier::new(work, None).compare(tables, None).await?;
+        if found.impact != Impact::default() && !ask(&found.impact.consequence()) {
+            return Err(Error::Failed("not confirmed; nothing was changed".to_owned()));
+        }
+        work.listing.reset();
+        preview = Some(found);
+    }
+    let deletions_max = preview.as_ref().map_or(u64::MAX, |preview| preview.impact.deleted);
+    let repairer = Repairer::new(work, plan::target_layouts(target), deletions_max);
+    let findings = Verifier::new(work, Some(&repairer)).compare(tables, preview.as_ref()).await;
+    // A repair that has failed may have deleted rows too.
+    repairer.report();
+    findings
+}
+
 impl Work<'_> {
     /// Runs `job` on the unfinished ranges of `tables`, and meanwhile prints the progress and saves it to `file`.
-    async fn each_range<'l, F: Future<Output = Result<(), Error>>>(
+    pub(crate) async fn each_range<'l, F: Future<Output = Result<(), Error>>>(
         &self,
         tables: &[(&'l Layout, String)],
         ranges: &[Range],
@@ -336,14 +376,5 @@ impl Work<'_> {
             Err(Error::Refused(why)) => Ok(Some(why)),
             Err(error) => Err(error.during(&format!("writing {}", layout.name))),
         }
-    }
-
-    /// Counts a line about a single row, and returns whether to print it.
-    pub(crate) fn may_list(&self) -> bool {
-        let listed = self.listed.replace(self.listed.get() + 1);
-        if listed == self.args.list_max {
-            say("Further rows are only counted; see --list-max.");
-        }
-        listed < self.args.list_max
     }
 }

@@ -3,7 +3,7 @@
 use crate::Error;
 use crate::catalog::Cluster;
 use crate::output::log;
-use crate::pace::{Next, PageSize, Throttle, after_failure};
+use crate::pace::{Next, PageSize, Throttle, advice, after_failure};
 use crate::rows::Statement;
 use crate::survey;
 use client::{
@@ -111,6 +111,11 @@ impl Side {
 
     pub(crate) fn addresses(&self) -> Vec<&str> {
         self.session.addresses().collect()
+    }
+
+    /// One for each node that is connected.
+    pub(crate) fn connections(&self) -> Vec<Connection> {
+        self.session.connections()
     }
 
     pub(crate) fn connected_count(&self) -> usize {
@@ -229,12 +234,16 @@ impl<'s> Attempts<'s> {
         let Side { name, retry_for, avoided, complained_at, .. } = self.side;
         let now = Instant::now();
         let reason = error.server().map_or_else(|| error.to_string(), |server| server.message.clone());
+        let advice = advice(error).filter(|_| *name == "source").map(|text| format!("; {text}")).unwrap_or_default();
         let (pause, avoid) = match after_failure(error, self.failures, now - self.began >= *retry_for) {
             Next::Retry { pause, avoid } => (pause, avoid),
             Next::Refused => return Err(Error::Refused(format!("the {name} refuses it: {reason}"))),
             Next::Denied => return Err(Error::Denied(format!("the {name} denies it: {reason}"))),
             Next::GiveUp => {
-                return Err(Error::Failed(format!("the {name} has failed {} times: {error}", self.failures + 1)));
+                return Err(Error::Failed(format!(
+                    "the {name} has failed {} times: {error}{advice}",
+                    self.failures + 1
+                )));
             }
         };
         if let Some(connection) = connection {
@@ -242,7 +251,7 @@ impl<'s> Attempts<'s> {
         }
         if complained_at.get().is_none_or(|at| now - at >= COMPLAINT_PERIOD) {
             complained_at.set(Some(now));
-            log(&format!("retrying a request to the {name}: {error}"));
+            log(&format!("retrying a request to the {name}: {error}{advice}"));
         }
         self.failures += 1;
         sleep(pause).await;

@@ -153,7 +153,40 @@ async fn accepts(side: &Side, text: &str) -> Result<bool, Error> {
     }
 }
 
-pub(crate) async fn catalog(side: &Side) -> Result<Catalog, Error> {
+pub(crate) async fn source_catalog(source: &Side) -> Result<Catalog, Error> {
+    catalog(source).await.map_err(|error| error.during("reading the source's schema"))
+}
+
+pub(crate) async fn target_catalog(target: &Side) -> Result<Catalog, Error> {
+    let mut catalog = catalog(target).await.map_err(|error| error.during("reading the target's schema"))?;
+    if !catalog.is_accordd {
+        return Err(Error::Usage("--contact must name a node of accordd; --from names Cassandra".to_owned()));
+    }
+    catalog.has_cassandra_inequality = has_cassandra_inequality(target).await;
+    Ok(catalog)
+}
+
+/// Each node has its own setting. One that does not show it counts as not having it.
+async fn has_cassandra_inequality(target: &Side) -> bool {
+    let select = "SELECT value FROM system_views.settings WHERE name = 'cluster.null_inequality'";
+    let connections = target.connections();
+    for connection in &connections {
+        let rows = ask(connection, select).await.unwrap_or_default();
+        if rows.first().is_none_or(|row| row.text("value") != "cassandra") {
+            return false;
+        }
+    }
+    !connections.is_empty()
+}
+
+/// The present CREATE TABLE of one table.
+pub(crate) async fn described(side: &Side, keyspace: &str, table: &str) -> Result<String, Error> {
+    let rows = entries(side, &format!("DESCRIBE TABLE {}.{}", quoted(keyspace), quoted(table))).await?;
+    let row = rows.first().ok_or_else(|| Error::Failed(format!("the {} does not describe it", side.name)))?;
+    Ok(first_statement(&row.text("create_statement")).0.to_owned())
+}
+
+async fn catalog(side: &Side) -> Result<Catalog, Error> {
     let mut catalog = Catalog { cluster: side.cluster.clone(), login: side.login.clone(), ..Catalog::default() };
     let virtual_keyspaces = optional_entries(side, "SELECT * FROM system_virtual_schema.keyspaces").await?;
     catalog.is_accordd = virtual_keyspaces.iter().any(|entry| entry.text("keyspace_name") == "accord");
@@ -281,10 +314,10 @@ async fn roles(side: &Side) -> Result<BTreeMap<String, Role>, Error> {
         let Some(role) = roles.get_mut(&entry.text("role")) else { continue };
         role.grants.insert(entry.text("resource"), entry.texts("permissions").into_iter().collect());
     }
-    for (table, column) in [("network_permissions", "dcs"), ("cidr_permissions", "cidr_groups")] {
+    for table in ["network_permissions", "cidr_permissions"] {
         for entry in optional_entries(side, &format!("SELECT * FROM system_auth.{table}")).await? {
-            let Some(role) = roles.get_mut(&entry.text("role")) else { continue };
-            role.is_restricted |= !entry.texts(column).is_empty();
+            let Some(role) = restricted_role(&entry).and_then(|name| roles.get_mut(&name)) else { continue };
+            role.is_restricted = true;
         }
     }
     for entry in optional_entries(side, "SELECT * FROM system_auth.identity_to_role").await? {
@@ -292,4 +325,33 @@ async fn roles(side: &Side) -> Result<BTreeMap<String, Role>, Error> {
         role.has_identity = true;
     }
     Ok(roles)
+}
+
+/// The role that a row of `network_permissions` or `cidr_permissions` restricts. The key of the former is the resource
+/// `roles/NAME`, and that of the latter is the name.
+fn restricted_role(entry: &Entry) -> Option<String> {
+    let key = entry.text("role");
+    if !entry.texts("dcs").is_empty() {
+        return Some(key.strip_prefix("roles/").unwrap_or(&key).to_owned());
+    }
+    (!entry.texts("cidr_groups").is_empty()).then_some(key)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_table_of_restrictions_names_a_role_in_its_own_way() {
+        let restricted = |key: &str, column: &str, set: &[u8]| {
+            let values = [("role", key.as_bytes()), (column, set)];
+            let values = values.map(|(name, bytes)| (name.to_owned(), (ColumnType::Text, bytes.to_vec())));
+            restricted_role(&Entry(values.into()))
+        };
+        let one = b"\0\0\0\x01\0\0\0\x04east";
+        assert_eq!(restricted("roles/app", "dcs", one).as_deref(), Some("app"));
+        assert_eq!(restricted("roles/roles/app", "dcs", one).as_deref(), Some("roles/app"));
+        assert_eq!(restricted("roles/app", "cidr_groups", one).as_deref(), Some("roles/app"));
+        assert_eq!(restricted("roles/app", "dcs", &[0; 4]), None);
+    }
 }

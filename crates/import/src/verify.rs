@@ -5,11 +5,13 @@
 use crate::Error;
 use crate::output::say;
 use crate::progress::{Counts, Cursor};
+use crate::ranges;
+use crate::repair::{Impact, Repairer};
 use crate::rows::{Key, Layout, Record, Rules, Suspect, differs};
 use crate::run::Work;
 use crate::scan::{IN_FLIGHT, Scan, find};
 use futures_util::{StreamExt, TryStreamExt, stream};
-use std::cell::Cell;
+use std::cell::RefCell;
 use std::cmp::Ordering;
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -23,7 +25,7 @@ const SUSPECT_BYTES_MAX: usize = 4 << 20;
 
 /// How a range is compared.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Pass {
+enum Pass {
     /// Both clusters return it in the same order.
     Both,
     /// The partitioners differ. Each row of the source is looked up at the target.
@@ -35,30 +37,75 @@ pub(crate) enum Pass {
 pub(crate) struct Verifier<'v> {
     work: &'v Work<'v>,
     rules: Rules,
-    pub(crate) differing: Cell<u64>,
-    pub(crate) repaired: Cell<u64>,
+    repairer: Option<&'v Repairer<'v>>,
+    findings: RefCell<Findings>,
+}
+
+#[derive(Default)]
+pub(crate) struct Findings {
+    pub(crate) rows: u64,
+    pub(crate) differing: u64,
+    /// It does not include the deleted rows.
+    pub(crate) repaired: u64,
+    /// What a repair of the differing rows would do.
+    pub(crate) impact: Impact,
+    /// The table and number of each range that has a differing row.
+    ranges: BTreeSet<(String, usize)>,
 }
 
 #[derive(Default)]
 struct Suspects {
+    /// The number of their range.
+    range: usize,
     keys: BTreeSet<Key>,
     bytes: usize,
 }
 
 impl<'v> Verifier<'v> {
-    pub(crate) fn new(work: &'v Work<'v>) -> Self {
+    pub(crate) fn new(work: &'v Work<'v>, repairer: Option<&'v Repairer<'v>>) -> Self {
         let expiry_tolerance = i64::try_from(work.args.expiry_tolerance.as_secs()).unwrap_or(i64::MAX);
         let rules = Rules { compares_write_times: !work.args.ignore_write_times, expiry_tolerance };
-        Self { work, rules, differing: Cell::new(0), repaired: Cell::new(0) }
+        Self { work, rules, repairer, findings: RefCell::default() }
     }
 
-    pub(crate) async fn range(&self, layout: &Layout, number: usize, cursor: Cursor, pass: Pass) -> Result<(), Error> {
-        let mut suspects = Suspects::default();
+    /// Compares all ranges of `tables`, or only those in which a `preview` has found differences.
+    pub(crate) async fn compare(&self, tables: &[&Layout], preview: Option<&Findings>) -> Result<Findings, Error> {
+        let Work { args, source, target, progress, .. } = self.work;
+        let mut ranges = ranges::split(&source.cluster, args.splits.into());
+        let source_count = ranges.len();
+        let is_same_order = source.cluster.partitioner == ranges::MURMUR3;
+        if !is_same_order {
+            ranges.extend(ranges::split(&target.cluster, args.splits.into()));
+        }
+        let names = Vec::from_iter(tables.iter().map(|layout| layout.name.as_str()));
+        for name in &names {
+            progress.borrow_mut().keep_if(name, None);
+        }
+        let tables = Vec::from_iter(tables.iter().map(|layout| (*layout, String::new())));
+        let compared = self.work.each_range(&tables, &ranges, None, |layout, number, cursor| async move {
+            if preview.is_some_and(|preview| !preview.ranges.contains(&(layout.name.clone(), number))) {
+                progress.borrow_mut().advance(&layout.name, number, None, &[], Counts::default());
+                return Ok(());
+            }
+            let pass = match is_same_order {
+                true => Pass::Both,
+                false if number < source_count => Pass::Source,
+                false => Pass::Target,
+            };
+            self.range(layout, number, cursor, pass).await
+        });
+        compared.await?;
+        let rows = preview.map_or_else(|| progress.borrow().total(&names).rows, |preview| preview.rows);
+        Ok(Findings { rows, ..self.findings.take() })
+    }
+
+    async fn range(&self, layout: &Layout, number: usize, cursor: Cursor, pass: Pass) -> Result<(), Error> {
+        let mut suspects = Suspects { range: number, ..Suspects::default() };
         match pass {
             Pass::Both => self.merge(layout, number, &cursor, &mut suspects).await?,
             Pass::Source | Pass::Target => self.look_up(layout, number, &cursor, pass, &mut suspects).await?,
         }
-        self.settle(layout, suspects).await
+        self.settle(layout, &mut suspects).await
     }
 
     async fn merge(
@@ -148,34 +195,41 @@ impl<'v> Verifier<'v> {
         suspects.bytes += source.iter().chain(&target).map(Record::bytes).sum::<usize>();
         suspects.keys.extend(source.or(target).map(|record| record.key));
         if suspects.keys.len() >= SUSPECTS_MAX || suspects.bytes >= SUSPECT_BYTES_MAX {
-            self.settle(layout, std::mem::take(suspects)).await?;
+            self.settle(layout, suspects).await?;
         }
         Ok(())
     }
 
     /// Counts and prints the suspects that do differ, after an attempt to repair them if that is asked for.
-    async fn settle(&self, layout: &Layout, suspects: Suspects) -> Result<(), Error> {
-        let mut differing = self.confirm(layout, suspects.keys).await?;
-        if self.work.args.repair {
-            let repairs = stream::iter(&differing).map(Ok);
-            repairs.try_for_each_concurrent(IN_FLIGHT, |suspect| self.repair(layout, suspect)).await?;
+    async fn settle(&self, layout: &Layout, suspects: &mut Suspects) -> Result<(), Error> {
+        suspects.bytes = 0;
+        let mut differing = self.confirm(layout, std::mem::take(&mut suspects.keys)).await?;
+        if let Some(repairer) = self.repairer {
+            repairer.repair(layout, &differing).await?;
             let found = differing;
             differing = self.confirm(layout, found.iter().map(|suspect| suspect.key.clone())).await?;
             let left: BTreeSet<&Key> = differing.iter().map(|suspect| &suspect.key).collect();
             for suspect in found.iter().filter(|suspect| !left.contains(&suspect.key)) {
-                self.repaired.update(|count| count + 1);
-                self.list("repaired", layout, suspect);
+                if suspect.repair(layout).deletes_row {
+                    self.list("deleted", layout, suspect);
+                } else {
+                    self.findings.borrow_mut().repaired += 1;
+                    self.list("repaired", layout, suspect);
+                }
             }
         }
+        let mut findings = self.findings.borrow_mut();
         for suspect in &differing {
-            self.differing.update(|count| count + 1);
+            findings.differing += 1;
+            findings.impact.add(self.work, layout, suspect);
+            findings.ranges.insert((layout.name.clone(), suspects.range));
             self.list("differs", layout, suspect);
         }
         Ok(())
     }
 
     fn list(&self, verdict: &str, layout: &Layout, suspect: &Suspect) {
-        for line in suspect.lines(layout).take_while(|_| self.work.may_list()) {
+        for line in suspect.lines(layout).take_while(|_| self.work.listing.admits()) {
             say(&format!("{verdict}: {line}"));
         }
     }
@@ -199,19 +253,6 @@ impl<'v> Verifier<'v> {
         let target = find(self.work.target, layout, &suspect.key).await?;
         let source = find(self.work.source, layout, &suspect.key).await?;
         suspect.observe(layout, self.rules, source, target, now);
-        Ok(())
-    }
-
-    async fn repair(&self, layout: &Layout, suspect: &Suspect) -> Result<(), Error> {
-        let refusal = match suspect.may_be_newer(self.work.began).filter(|_| !self.work.args.overwrite_newer) {
-            Some(why) => Some(format!("{why}; see --overwrite-newer")),
-            None => self.work.write(layout, suspect.repair(layout)).await?,
-        };
-        if let Some(why) = refusal
-            && self.work.may_list()
-        {
-            say(&format!("not repaired: {}: {why}", layout.place(&suspect.key)));
-        }
         Ok(())
     }
 }

@@ -4,6 +4,7 @@
 
 mod comments;
 mod definition;
+mod finished;
 mod replication;
 mod roles;
 mod schema;
@@ -13,6 +14,9 @@ mod tests;
 use crate::catalog::{Catalog, is_system};
 use crate::ranges::MURMUR3;
 use crate::rows::Layout;
+use std::collections::BTreeMap;
+
+pub(crate) use finished::{IMPORT_FINISHED, imported_tables, is_finished};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
 pub(crate) enum Mode {
@@ -50,19 +54,16 @@ pub(crate) struct Plan {
     /// They come after the rows, because a constraint does not hold for the rows that are older than it.
     pub(crate) constraints: Vec<Step>,
     pub(crate) tables: Vec<Layout>,
+    /// The chosen tables whose import is finished.
+    pub(crate) finished: Vec<String>,
 }
 
 /// Fails if `wishes` name something that the source does not have.
 pub(crate) fn plan(source: &Catalog, target: &Catalog, wishes: &Wishes) -> Result<Plan, String> {
-    for name in wishes.only.iter().chain(&wishes.exclude).chain(&wishes.rows_by_update) {
-        let (keyspace, table) =
-            name.split_once('.').map_or((name.as_str(), None), |(keyspace, table)| (keyspace, Some(table)));
-        let known = source.keyspaces.get(keyspace).filter(|_| !is_system(keyspace));
-        if known.is_none_or(|known| table.is_some_and(|table| !known.tables.contains_key(table))) {
-            return Err(format!("the source has no user keyspace or table {name}; names are case-sensitive"));
-        }
-    }
-    let mut plan = Plan::default();
+    wishes.check_names("source", source)?;
+    let finished = imported_tables(source, target, wishes).into_iter().filter(|table| table.is_finished);
+    let finished = finished.map(|table| format!("{}.{}", table.keyspace, table.name)).collect();
+    let mut plan = Plan { finished, ..Plan::default() };
     let created = schema::plan(&mut plan, source, target, wishes);
     if wishes.has_roles {
         roles::plan(&mut plan, source, target, &created, wishes);
@@ -78,12 +79,21 @@ pub(crate) fn plan(source: &Catalog, target: &Catalog, wishes: &Wishes) -> Resul
         "rows",
         "CQL does not show whether INSERT made a row; each is taken as inserted and so outlives its values, unless --rows-by-update names its table",
     );
-    plan.note(
-        "transactions",
-        "`!=` on a null in the IF of BEGIN TRANSACTION is true in accordd and false in Cassandra; \
-         set [cluster] null_inequality = \"cassandra\" on every node of the target",
-    );
+    if !target.has_cassandra_inequality {
+        plan.note(
+            "transactions",
+            "`!=` on a null in the IF of BEGIN TRANSACTION is true in accordd and false in Cassandra; \
+             set [cluster] null_inequality = \"cassandra\" on every node of the target",
+        );
+    }
     Ok(plan)
+}
+
+/// The tables as the target defines them, by `keyspace.table`.
+pub(crate) fn target_layouts(target: &Catalog) -> BTreeMap<String, Layout> {
+    let mut plan = Plan::default();
+    schema::plan(&mut plan, target, target, &Wishes::default());
+    plan.tables.into_iter().map(|layout| (layout.name.clone(), layout)).collect()
 }
 
 impl Plan {
@@ -101,6 +111,24 @@ impl Plan {
 }
 
 impl Wishes {
+    /// Fails if they name something that is not in the `catalog` of this `side`.
+    pub(crate) fn check_names(&self, side: &str, catalog: &Catalog) -> Result<(), String> {
+        for name in self.only.iter().chain(&self.exclude).chain(&self.rows_by_update) {
+            let (keyspace, table) =
+                name.split_once('.').map_or((name.as_str(), None), |(keyspace, table)| (keyspace, Some(table)));
+            let known = catalog.keyspaces.get(keyspace).filter(|_| !is_system(keyspace));
+            if known.is_none_or(|known| table.is_some_and(|table| !known.tables.contains_key(table))) {
+                return Err(format!("the {side} has no user keyspace or table {name}; names are case-sensitive"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether `only` names tables of a keyspace that is taken, and so none of its other objects.
+    fn takes_only_tables_of(&self, keyspace: &str) -> bool {
+        !self.only.is_empty() && self.only.iter().all(|name| name != keyspace)
+    }
+
     fn takes_keyspace(&self, keyspace: &str) -> bool {
         let is_named = self.only.iter().any(|name| name.split('.').next() == Some(keyspace));
         !is_system(keyspace) && (self.only.is_empty() || is_named) && !self.exclude.iter().any(|name| name == keyspace)

@@ -73,6 +73,11 @@ fn create(plan: &mut Plan, name: &str, role: &Role, known: Option<&Role>) -> Res
     let unusable = role.hash.as_deref().and_then(|hash| access::password::check_imported(hash).err());
     let hash = role.hash.as_ref().filter(|_| unusable.is_none());
     if let Some(known) = known {
+        if known.can_login && role.is_restricted {
+            let why = "the source restricts it to data centres or networks, but the target has a role of this name \
+                       that can log in from anywhere";
+            return Err(why.to_owned());
+        }
         // Its members would get the rights of a different role, such as the target's own superuser.
         if (known.can_login, known.is_superuser, known.hash.as_ref()) != (can_login, role.is_superuser, hash) {
             return Err("the target has a role of this name with another password or other options".to_owned());

@@ -1,7 +1,7 @@
 //! Plans the keyspaces, types, tables, indexes and constraints.
 
 use super::definition::{self, applied, printed};
-use super::{Mode, Plan, Step, Wishes, comments, covers, replication};
+use super::{IMPORT_FINISHED, Mode, Plan, Step, Wishes, comments, covers, replication};
 use crate::catalog::{Catalog, Keyspace, Table, map_literal, quoted};
 use crate::rows::{Column, Layout};
 use cql_txn::ast::{
@@ -86,6 +86,8 @@ impl Planner<'_> {
             match outcome {
                 Ok(_) if self.existing.user_type(name, type_name).is_some() => {}
                 Ok(kind) => self.plan.step(subject, printed(&kind)),
+                // A chosen table that needs the type is a loss itself.
+                Err(why) if self.wishes.takes_only_tables_of(name) => self.plan.note(&subject, &why),
                 Err(why) => self.plan.loss(&subject, &why),
             }
         }
@@ -99,7 +101,11 @@ impl Planner<'_> {
         }
         comments::plan(self.plan, name, keyspace, self.target, &self.schema);
         for object in &keyspace.unsupported {
-            if object.table.as_ref().is_none_or(|table| self.wishes.takes_table(name, table)) {
+            let is_chosen = match &object.table {
+                Some(table) => self.wishes.takes_table(name, table),
+                None => !self.wishes.takes_only_tables_of(name),
+            };
+            if is_chosen {
                 self.plan.loss(
                     &format!("{} {name}.{}", object.kind, object.name),
                     &format!("accordd has no {}s", object.kind),
@@ -229,7 +235,14 @@ impl Planner<'_> {
             let columns = untimed.join(", ");
             self.plan.loss(
                 subject,
-                &format!("this Cassandra does not show the write times and TTLs of {columns}; the copies {lifetime}"),
+                &format!(
+                    "this Cassandra does not show the write times and TTLs of {columns}; the copies expire with \
+                     the other values of their row if those agree, and otherwise {lifetime}"
+                ),
+            );
+            self.plan.note(
+                subject,
+                &format!("in {columns}, only --verify --repair replaces what the application or a repair has written"),
             );
         }
         if values().all(|column| column.kind == ColumnKind::Static) {
@@ -306,7 +319,7 @@ fn mode_in(create: &CreateTable) -> Mode {
 }
 
 /// The value of an option, in lower case.
-fn option(create: &CreateTable, name: &str) -> Option<String> {
+pub(super) fn option(create: &CreateTable, name: &str) -> Option<String> {
     let found = create.options.iter().find(|option| option.name.text == name)?;
     Some(found.value.to_string().to_ascii_lowercase())
 }
@@ -320,7 +333,8 @@ pub(super) fn wanted_options(create: &mut CreateTable, mode: Mode) -> Vec<TableO
     let mut wanted =
         std::mem::replace(&mut create.options, vec![set(MODE, if mode == Mode::Full { "full" } else { "off" })]);
     wanted.retain(|option| {
-        ![MODE, KEEP_DELETIONS, "transactional_migration_from", "id"].contains(&option.name.text.as_str())
+        ![MODE, KEEP_DELETIONS, IMPORT_FINISHED, "transactional_migration_from", "id"]
+            .contains(&option.name.text.as_str())
     });
     let has_counters = create.columns.iter().any(|column| column.type_name.name.text == "counter");
     if mode == Mode::Full && !has_counters {

@@ -187,3 +187,46 @@ fn no_role_gets_more_than_it_had() {
     assert_eq!(Vec::from_iter(plan.steps.iter().map(|step| step.text.replace(HASH, "#"))), expected);
     assert!(plan.notes.iter().any(|note| note.ends_with("functions/k")));
 }
+
+#[test]
+fn a_restricted_role_that_can_already_log_in_at_the_target_is_reported() {
+    let with_role = |is_restricted| {
+        let roles = [("app".to_owned(), Role { can_login: true, is_restricted, ..Role::default() })].into();
+        Catalog { login: Some("admin".to_owned()), roles, ..catalog(vec![]) }
+    };
+    assert!(planned(&with_role(true), &with_role(false)).losses[0].ends_with("can log in from anywhere"));
+}
+
+#[test]
+fn functions_and_types_are_no_losses_of_single_tables_that_do_not_need_them() {
+    let mut source = catalog(vec![("t", table("int")), ("u", table("frozen<odd>"))]);
+    let keyspace = source.keyspaces.get_mut("k").unwrap();
+    keyspace.unsupported.push(Unsupported { kind: "function", name: "f".to_owned(), table: None });
+    keyspace.types.insert("odd".to_owned(), vec![("a".to_owned(), "'org.example.Type'".to_owned())]);
+    let all = ["type k.odd", "table k.u", "function k.f"];
+    for (only, expected) in [("k.t", &[][..]), ("k.u", &["table k.u"]), ("k k.t", &all), ("", &all)] {
+        let wishes = Wishes { only: only.split_whitespace().map(str::to_owned).collect(), ..Wishes::default() };
+        assert_eq!(subjects(&plan(&source, &catalog(vec![]), &wishes).unwrap().losses), expected, "{only}");
+    }
+}
+
+#[test]
+fn only_the_option_at_the_target_finishes_a_table() {
+    let with = |name, options: &str| {
+        let described = Some(format!("CREATE TABLE k.{name} (p int PRIMARY KEY, v int) WITH {options}"));
+        (name, Table { described, ..table("int") })
+    };
+    let target = catalog(vec![
+        with("done", "import_finished = true"),
+        with("hard", "hardened = true"),
+        with("reopened", "import_finished = false"),
+        with("text", "comment = ' AND import_finished = true'"),
+    ]);
+    let tables = imported_tables(&target, &target, &Wishes::default());
+    let tables = Vec::from_iter(tables.iter().map(|table| (table.name, table.is_finished)));
+    assert_eq!(tables, [("done", true), ("reopened", false), ("text", false)]);
+    assert_eq!(planned(&catalog(vec![("done", table("text"))]), &target).finished, ["k.done"]);
+    assert!(planned(&catalog(vec![("other", table("int"))]), &target).finished.is_empty());
+    let onward = planned(&catalog(vec![with("done", "import_finished = true")]), &catalog(vec![]));
+    assert!(onward.finished.is_empty() && !onward.steps[1].text.contains(IMPORT_FINISHED));
+}

@@ -19,7 +19,7 @@ pub(crate) struct Rules {
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-enum Place {
+pub(super) enum Place {
     /// Only one cluster has the row.
     Row,
     /// A column, with the canonical form of [`Cell::element`]. A list is one place.
@@ -27,7 +27,7 @@ enum Place {
 }
 
 #[derive(Debug)]
-struct Difference {
+pub(super) struct Difference {
     text: String,
     /// Digests of the source's and the target's cell. A counter has none, because a new value inherits an old error.
     digests: Option<[u64; 2]>,
@@ -49,6 +49,21 @@ pub(crate) fn differs(
     now: i64,
 ) -> bool {
     !Comparison { layout, rules, second: now / 1_000_000 }.differences(source, target).is_empty()
+}
+
+/// The statements for one row that differs, and what they do to the target.
+pub(crate) struct Repair<'r> {
+    pub(crate) key: &'r Key,
+    pub(crate) statements: Vec<Statement>,
+    pub(crate) deletes_row: bool,
+    /// Whether the row stays, but loses a value that the last look has seen.
+    pub(crate) overwrites: bool,
+    /// Where they write or delete single cells.
+    pub(super) places: BTreeSet<Place>,
+    /// The source's cells that they write.
+    pub(super) written: Vec<&'r Cell>,
+    /// The latest of their timestamps.
+    pub(super) timestamp: i64,
 }
 
 /// A key whose records differed once.
@@ -114,18 +129,23 @@ impl Suspect {
     ///
     /// They delete only what the target had a whole look before the source was found without it. The application has
     /// therefore not merely written it to the target first.
-    pub(crate) fn repair(&self, layout: &Layout) -> Vec<Statement> {
+    pub(crate) fn repair(&self, layout: &Layout) -> Repair<'_> {
         let since = self.since.unwrap_or_default();
         // The target may have an old deletion, to which a marker with the least timestamp would lose.
         let mut writer = Writer::new(layout, &self.key, self.source.as_ref(), since, since);
         let is_whole = self.differences.contains_key(&Place::Row);
+        let mut deletes_row = false;
+        let mut wanted = cells_of(self.source.as_ref());
+        let mut surplus = Vec::new();
         match (&self.source, &self.earlier_target) {
             (None, _) if layout.may_respell_keys() => {}
-            (None, Some(row)) if is_whole => writer.delete_row(row),
+            (None, Some(row)) if is_whole => {
+                writer.delete_row(row);
+                deletes_row = true;
+            }
             (None, None) => {}
-            (Some(row), _) if is_whole => writer.write(&row.cells.iter().collect::<Vec<_>>(), true),
-            (source, target) => {
-                let mut wanted = cells_of(source.as_ref());
+            (Some(_), _) if is_whole => writer.write(&wanted, true),
+            (_, target) => {
                 wanted.retain(|cell| self.differences.contains_key(&place_of(layout, cell)));
                 // The elements of a list have one place, and differ by their values.
                 let identity = |cell: &Cell| match layout.columns[cell.column].ty {
@@ -133,7 +153,7 @@ impl Suspect {
                     _ => (place_of(layout, cell), Vec::new()),
                 };
                 let kept: BTreeSet<_> = wanted.iter().map(|cell| identity(cell)).collect();
-                let mut surplus = cells_of(target.as_ref());
+                surplus = cells_of(target.as_ref());
                 surplus.retain(|cell| {
                     self.differences.contains_key(&place_of(layout, cell)) && !kept.contains(&identity(cell))
                 });
@@ -141,11 +161,14 @@ impl Suspect {
                 writer.delete_cells(&surplus);
             }
         }
-        writer.statements
+        let places = BTreeSet::from_iter(wanted.iter().chain(&surplus).map(|cell| place_of(layout, cell)));
+        let overwrites = cells_of(self.target.as_ref()).iter().any(|cell| places.contains(&place_of(layout, cell)));
+        let Writer { statements, newest: timestamp, .. } = writer;
+        Repair { key: &self.key, statements, deletes_row, overwrites, places, written: wanted, timestamp }
     }
 }
 
-fn cells_of(record: Option<&Record>) -> Vec<&Cell> {
+pub(super) fn cells_of(record: Option<&Record>) -> Vec<&Cell> {
     record.into_iter().flat_map(|record| &record.cells).collect()
 }
 
@@ -166,15 +189,23 @@ fn types_of<'l>(layout: &'l Layout, cell: &Cell) -> (&'l Type, &'l Type) {
     }
 }
 
-fn place_of(layout: &Layout, cell: &Cell) -> Place {
+pub(super) fn canonical_value(layout: &Layout, cell: &Cell) -> Vec<u8> {
+    canonical(types_of(layout, cell).1, &cell.value)
+}
+
+pub(super) fn have_same_value(layout: &Layout, one: &Cell, other: &Cell) -> bool {
+    one.value == other.value || canonical_value(layout, one) == canonical_value(layout, other)
+}
+
+pub(super) fn place_of(layout: &Layout, cell: &Cell) -> Place {
     Place::Cell(cell.column, canonical(types_of(layout, cell).0, &cell.element))
 }
 
-struct Comparison<'c> {
-    layout: &'c Layout,
-    rules: Rules,
+pub(super) struct Comparison<'c> {
+    pub(super) layout: &'c Layout,
+    pub(super) rules: Rules,
     /// The present, in seconds since 1970.
-    second: i64,
+    pub(super) second: i64,
 }
 
 impl Comparison<'_> {
@@ -210,13 +241,13 @@ impl Comparison<'_> {
     }
 
     /// Compares the cells of one place. Only a list has more than one.
-    fn first_difference(&self, source: &[&Cell], target: &[&Cell]) -> Option<Difference> {
+    pub(super) fn first_difference(&self, source: &[&Cell], target: &[&Cell]) -> Option<Difference> {
         let mut left = source;
         let mut right = target;
         let text = loop {
             match (left, right) {
                 ([], []) => return None,
-                ([one, rest @ ..], [other, others @ ..]) if self.are_equal(one, other) => {
+                ([one, rest @ ..], [other, others @ ..]) if have_same_value(self.layout, one, other) => {
                     if let Some(difference) = self.difference_in_time(one, other) {
                         break format!("{}: {difference}", self.name_of(one, source.len() - left.len()));
                     }
@@ -242,11 +273,6 @@ impl Comparison<'_> {
         Some(Difference { text, digests })
     }
 
-    fn are_equal(&self, one: &Cell, other: &Cell) -> bool {
-        let ty = types_of(self.layout, one).1;
-        one.value == other.value || canonical(ty, &one.value) == canonical(ty, &other.value)
-    }
-
     fn difference_in_time(&self, source: &Cell, target: &Cell) -> Option<String> {
         let (source, target) = source.stamp.zip(target.stamp)?;
         if self.rules.compares_write_times && source.timestamp != target.timestamp {
@@ -261,7 +287,7 @@ impl Comparison<'_> {
         (!is_close).then(|| format!("TTL {} at the source, {} at the target", ttl(source.expiry), ttl(target.expiry)))
     }
 
-    fn name_of(&self, cell: &Cell, index: usize) -> String {
+    pub(super) fn name_of(&self, cell: &Cell, index: usize) -> String {
         let column = &self.layout.columns[cell.column];
         let name = shortened(quote_name(&column.name));
         match &column.ty {
@@ -272,7 +298,7 @@ impl Comparison<'_> {
         }
     }
 
-    fn describe(&self, cell: Option<&Cell>) -> String {
+    pub(super) fn describe(&self, cell: Option<&Cell>) -> String {
         let Some(cell) = cell else { return "nothing".to_owned() };
         let value = match self.layout.columns[cell.column].ty {
             Type::Set(_) => "the element".to_owned(),

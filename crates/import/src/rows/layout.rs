@@ -52,6 +52,19 @@ impl Layout {
         layout
     }
 
+    /// Also selects the write times and TTLs that only the target shows.
+    pub(crate) fn with_all_times(&self) -> Self {
+        let mut layout = self.clone();
+        for column in &mut layout.columns {
+            column.is_timed = matches!(column.kind, ColumnKind::Static | ColumnKind::Regular);
+        }
+        layout
+    }
+
+    pub(super) fn position(&self, name: &str) -> Option<usize> {
+        self.columns.iter().position(|column| column.name == name)
+    }
+
     pub(super) fn of_kind(&self, kind: ColumnKind) -> impl Iterator<Item = &Column> {
         self.columns.iter().filter(move |column| column.kind == kind)
     }

@@ -3,11 +3,15 @@
 mod compare;
 mod layout;
 mod record;
+mod saved;
 #[cfg(test)]
 mod tests;
+mod untimed;
 mod write;
 
-pub(crate) use compare::{Rules, Suspect, differs};
+pub(crate) use compare::{Repair, Rules, Suspect, differs};
 pub(crate) use layout::{Column, Layout};
 pub(crate) use record::{Decoder, Key, Record, items};
+pub(crate) use saved::SavedRow;
+pub(crate) use untimed::has_untimed_list;
 pub(crate) use write::{Statement, copy, requests};

@@ -78,7 +78,7 @@ fn texts(statements: &[Statement]) -> Vec<String> {
 }
 
 fn copied(layout: &Layout, cells: Vec<Cell>) -> Vec<String> {
-    texts(&copy(layout, &row(cells), NOW))
+    texts(&copy(layout, &row(cells), None, NOW))
 }
 
 #[test]
@@ -122,11 +122,58 @@ fn list_elements_replace_their_earlier_copies_and_keep_their_order() {
     assert_eq!(copied(&layout(), cells)[1..], expected.map(|text| format!("UPDATE t {text}")));
 }
 
+/// The timestamp of a cell without a known one that is copied at `NOW`.
+const COPIED: i64 = NOW - (1 << 53);
+
+fn untimed(column: usize, text: &str) -> Cell {
+    Cell { stamp: None, ..cell(column, text, 0) }
+}
+
 #[test]
-fn without_element_times_a_set_is_oldest_and_a_list_is_newest() {
-    let cells = [cell(L, "a", 0), cell(E, "x", 0)].map(|cell| Cell { stamp: None, ..cell });
-    let expected = [format!("@{NOW} SET l = l - a"), format!("@{NOW} SET l = a + l"), "@0 SET e = e + x".to_owned()];
-    assert_eq!(copied(&layout(), cells.into())[1..], expected.map(|text| format!("UPDATE t {text}")));
+fn without_element_times_a_copy_beats_earlier_copies_and_nothing_else() {
+    let source = row(vec![cell(V, "a", 5), Cell { element: vec![0, 0], ..untimed(U, "closed") }]);
+    for (now, timestamp) in [(NOW, "-7307199254740992"), (NOW + 1, "-7307199254740991")] {
+        let update = format!("UPDATE t @{timestamp} SET u.x = closed");
+        assert_eq!(
+            texts(&copy(&layout(), &source, None, now)),
+            ["INSERT INTO t (p, c, v) VALUES (P, C, a) @5", &update]
+        );
+    }
+}
+
+#[test]
+fn without_element_times_a_collection_expires_with_the_other_cells_if_they_agree() {
+    let layout = Layout { default_ttl: 60, ..layout() };
+    for (mut cells, expiry) in [
+        (vec![expiring(12, cell(V, "a", 5)), expiring(12, cell(W, "b", 6))], " AND EXPIRY 1700000012"),
+        (vec![cell(V, "a", 5)], ""),
+        (vec![expiring(12, cell(V, "a", 5)), cell(W, "b", 5)], " AND EXPIRY 1700000060"),
+        (vec![], " AND EXPIRY 1700000060"),
+    ] {
+        cells.push(untimed(E, "x"));
+        let repaired = texts(&looked(&layout, Some(cells.clone()), &[None]).repair(&layout).statements).pop();
+        assert_eq!(repaired, Some(format!("UPDATE t @{NOW}{expiry} SET e = e + x")));
+        assert_eq!(copied(&layout, cells).pop(), Some(format!("UPDATE t @{COPIED}{expiry} SET e = e + x")));
+    }
+}
+
+#[test]
+fn without_element_times_a_list_keeps_what_the_application_has_written() {
+    let layout = Layout { is_inserted: false, ..layout() };
+    let source = row(vec![untimed(L, "a"), untimed(L, "b")]);
+    let written = |text| expiring(9, cell(L, text, 5));
+    for (target, expected) in [
+        (vec![written("a"), written("b")], &[][..]),
+        (vec![cell(L, "a", -9), written("b")], &[]),
+        (vec![written("b")], &["@COPIED l - a", "@COPIED a + l"]),
+        (vec![cell(L, "z", -9)], &["@-9 l - z", "@COPIED l - ab", "@COPIED ab + l"]),
+        (vec![expiring(9, cell(L, "a", -9)), written("b")], &["@-9 l - a", "@COPIED l - a", "@COPIED a + l"]),
+        (vec![written("a")], &["@NOW l - ab", "@NOW b + l", "@NOW AND EXPIRY 1700000009 a + l"]),
+    ] {
+        let found = texts(&copy(&layout, &source, Some(&row(target)), NOW)).join("; ");
+        let found = found.replace(&COPIED.to_string(), "COPIED").replace(&NOW.to_string(), "NOW");
+        assert_eq!(found.replace("UPDATE t ", "").replace("SET l = ", ""), expected.join("; "));
+    }
 }
 
 #[test]
@@ -144,7 +191,7 @@ fn every_statement_sets_the_not_null_columns() {
 #[test]
 fn a_huge_row_becomes_requests_of_a_bounded_size() {
     let list = (0..20_000).map(|index| cell(L, &"x".repeat(100), index));
-    let statements = copy(&layout(), &row(list.collect()), NOW);
+    let statements = copy(&layout(), &row(list.collect()), None, NOW);
     assert!(statements.iter().filter(|statement| statement.text.contains(" - ?")).count() <= 64);
     let requests = requests(&layout(), statements);
     assert!(requests.len() < 50);
@@ -159,7 +206,7 @@ fn a_huge_row_becomes_requests_of_a_bounded_size() {
 fn a_name_stays_a_name() {
     let mut layout = layout();
     layout.columns[V].name = "v\") VALUES (1); DROP TABLE t; --\n".to_owned();
-    for text in [copy(&layout, &row(vec![cell(V, "a", 1)]), NOW).remove(0).text, layout.select()] {
+    for text in [copy(&layout, &row(vec![cell(V, "a", 1)]), None, NOW).remove(0).text, layout.select()] {
         assert!(cql_txn::parse(&text).unwrap().to_string().contains("\"v\"\") VALUES (1); DROP TABLE t; --\n\""));
     }
 }
@@ -188,7 +235,7 @@ fn static_values_come_once_for_a_partition_even_if_it_has_no_rows() {
     let mut decoder = Decoder::default();
     assert_eq!(decode(&mut decoder, Some(b"C"), &given), Ok(vec![statics.clone(), row(Vec::new())]));
     assert_eq!(decode(&mut decoder, Some(b""), &given).unwrap()[0].key.clustering, Some(vec![Vec::new()]));
-    assert_eq!(texts(&copy(&layout(), &statics, NOW)), ["UPDATE t @5 SET s = s WHERE p = P"]);
+    assert_eq!(texts(&copy(&layout(), &statics, None, NOW)), ["UPDATE t @5 SET s = s WHERE p = P"]);
 }
 
 #[test]
@@ -281,16 +328,19 @@ fn a_repair_writes_what_differs_and_deletes_the_surplus_at_its_own_time() {
         "UPDATE t @7 SET l = l - n",
         "DELETE e[y] FROM t @8",
     ];
-    assert_eq!(texts(&looked(&layout(), Some(source), &[target.clone(), target]).repair(&layout())), expected);
+    assert_eq!(
+        texts(&looked(&layout(), Some(source), &[target.clone(), target]).repair(&layout()).statements),
+        expected
+    );
 }
 
 #[test]
 fn a_repair_spares_what_only_the_last_look_has_seen() {
     let targets = [Some(vec![cell(V, "a", 5)]), Some(vec![cell(V, "b", 9)])];
-    assert_eq!(texts(&looked(&layout(), None, &targets).repair(&layout())), ["DELETE FROM t @5"]);
+    assert_eq!(texts(&looked(&layout(), None, &targets).repair(&layout()).statements), ["DELETE FROM t @5"]);
     let mut respelled = layout();
     respelled.columns[0].ty = Type::VarInt;
-    assert_eq!(looked(&respelled, None, &targets).repair(&respelled), []);
+    assert_eq!(looked(&respelled, None, &targets).repair(&respelled).statements, []);
 }
 
 #[test]
@@ -316,4 +366,60 @@ fn a_repair_spares_a_row_that_only_the_target_has_got_since_its_start() {
     };
     assert!(is_spared(None, 11) && is_spared(Some(11), 12));
     assert!(!is_spared(None, 10) && !is_spared(Some(12), 11));
+}
+
+/// What a repair saves of the target's cells.
+fn saved(source: Option<Vec<Cell>>, target: Vec<Cell>) -> Option<SavedRow> {
+    let suspect = looked(&layout(), source, &[Some(target.clone()), Some(target.clone())]);
+    SavedRow::of(&suspect.repair(&layout()), &layout(), &layout(), &row(target))
+}
+
+/// The statements, followed by the conflicts.
+fn put_back(layout: &Layout, saved: &SavedRow, current: Option<Vec<Cell>>) -> Vec<String> {
+    let outcome = saved.put_back(layout, &saved.key(layout).unwrap(), current.map(row).as_ref(), NOW);
+    [texts(&outcome.statements), outcome.conflicts].concat()
+}
+
+#[test]
+fn a_repair_saves_only_what_it_takes_in_a_pinned_format() {
+    let source = || Some(vec![cell(V, "a", 7), cell(W, "b", 5)]);
+    assert_eq!(saved(source(), vec![cell(W, "b", 5)]), None);
+    let saved = saved(source(), vec![cell(V, "z", 5), cell(W, "b", 5), expiring(9, cell(E, "x", 6))]).unwrap();
+    let json = concat!(
+        r#"{"row":"k.t (p = \"P\", c = \"C\")","table":"k.t","partition":[{"column":"p","type":"text","value":"50"}],"#,
+        r#""clustering":[{"column":"c","type":"text","value":"43"}],"had_marker":false,"timestamp":7,"#,
+        r#""old":[{"column":"v","type":"text","value":"7a","timestamp":5},"#,
+        r#"{"column":"e","type":"set<text>","element":"78","value":"","timestamp":6,"expiry":1700000009}],"#,
+        r#""new":[{"column":"v","type":"text","value":"61","timestamp":7}]}"#,
+    );
+    assert_eq!(serde_json::to_string(&saved).unwrap(), json);
+    assert_eq!(serde_json::from_str::<SavedRow>(json).unwrap(), saved);
+}
+
+#[test]
+fn a_deleted_row_comes_back_once_just_after_its_deletion_and_with_its_expiry() {
+    let cells = |first, second| vec![cell(V, "a", first), expiring(9, cell(W, "b", second))];
+    let saved = saved(None, cells(5, 7)).unwrap();
+    let expected = ["INSERT INTO t (p, c, v) VALUES (P, C, a) @8", "UPDATE t @8 AND EXPIRY 1700000009 SET w = b"];
+    assert_eq!(put_back(&layout(), &saved, None), expected);
+    assert!(put_back(&layout(), &saved, Some(cells(8, 8))).is_empty());
+    assert!(put_back(&layout(), &saved, Some(cells(5, 7))).is_empty(), "the repair was killed before the deletion");
+    let after_expiry = saved.put_back(&layout(), &row(Vec::new()).key, None, NOW + 10_000_000);
+    assert_eq!(texts(&after_expiry.statements), expected[..1]);
+
+    let mut altered = layout();
+    altered.columns[W].ty = Type::Blob;
+    assert_eq!(put_back(&altered, &saved, None), [expected[0], "the table no longer has the column w text"]);
+    altered.columns[0].ty = Type::Blob;
+    assert_eq!(saved.key(&altered), None);
+}
+
+#[test]
+fn an_overwritten_value_comes_back_unless_the_application_has_written_it_since() {
+    let saved = saved(Some(vec![cell(V, "new", 7)]), vec![cell(V, "old", 5)]).unwrap();
+    assert_eq!(put_back(&layout(), &saved, Some(vec![cell(V, "new", 7)])), ["UPDATE t @8 SET v = old"]);
+    let conflict = r#"v has changed since the repair, which replaced "old" (written at 5) with "new" (written at 7)"#;
+    for later in [cell(V, "other", 8), cell(V, "new", 99)] {
+        assert_eq!(put_back(&layout(), &saved, Some(vec![later])), [conflict]);
+    }
 }

@@ -12,6 +12,7 @@
 
 use super::layout::Layout;
 use super::record::{Cell, Key, Record, Stamp, collection};
+use super::untimed;
 use crate::catalog::quoted;
 use client::{Value, bigint};
 use cql_txn::Type;
@@ -33,11 +34,18 @@ pub(crate) struct Statement {
     pub(crate) values: Vec<Value>,
 }
 
-/// The statements for a record that was read at `now`, in microseconds.
-pub(crate) fn copy(layout: &Layout, record: &Record, now: i64) -> Vec<Statement> {
-    // What has no known write time must lose to every write and deletion of the application.
+/// The statements for a record that was read at `now`, in microseconds. The `target`'s row matters only to a list whose
+/// write times the source does not show.
+pub(crate) fn copy(layout: &Layout, record: &Record, target: Option<&Record>, now: i64) -> Vec<Statement> {
+    // A marker without a known write time must lose to every deletion of the application.
     let mut writer = Writer::new(layout, &record.key, Some(record), now, 0);
-    writer.write(&record.cells.iter().collect::<Vec<_>>(), true);
+    if layout.has_counters() || record.cells.iter().all(|cell| cell.stamp.is_some()) {
+        writer.write(&Vec::from_iter(&record.cells), true);
+    } else {
+        let dated = untimed::date(layout, record, target, now);
+        writer.delete_cells(&dated.outdated);
+        writer.write(&Vec::from_iter(&dated.cells), true);
+    }
     writer.statements
 }
 
@@ -93,20 +101,27 @@ fn list_of(cells: &[&Cell]) -> Vec<u8> {
 pub(super) struct Writer<'w> {
     layout: &'w Layout,
     key: &'w Key,
+    /// All cells of the source's record.
+    source: &'w [Cell],
     /// The source's cells of NOT NULL columns.
     required: Vec<&'w Cell>,
     /// In microseconds.
     now: i64,
     /// The timestamp for a marker or cell whose own is unknown.
     fallback: i64,
+    /// The expiry for such a marker or cell.
+    assumed_expiry: Option<i64>,
+    /// The latest timestamp of the statements.
+    pub(super) newest: i64,
     pub(super) statements: Vec<Statement>,
 }
 
 impl<'w> Writer<'w> {
     pub(super) fn new(layout: &'w Layout, key: &'w Key, source: Option<&'w Record>, now: i64, fallback: i64) -> Self {
-        let cells = source.into_iter().flat_map(|record| &record.cells);
-        let required = cells.filter(|cell| layout.columns[cell.column].is_required).collect();
-        Self { layout, key, required, now, fallback, statements: Vec::new() }
+        let assumed_expiry = untimed::assumed_expiry(layout, source, now);
+        let source = source.map_or(&[][..], |record| &record.cells);
+        let required = source.iter().filter(|cell| layout.columns[cell.column].is_required).collect();
+        Self { layout, key, source, required, now, fallback, assumed_expiry, newest: i64::MIN, statements: Vec::new() }
     }
 
     /// Writes `cells`, which include either all elements of a list or none. `is_whole` also creates the row.
@@ -122,8 +137,8 @@ impl<'w> Writer<'w> {
                 false => plain.entry(self.stamp(column[0])).or_default().push(column[0]),
             }
         }
-        if is_whole && self.key.clustering.is_some() && (self.layout.is_inserted || cells.is_empty()) {
-            let stamps = cells.iter().filter_map(|cell| cell.stamp);
+        if is_whole && self.key.clustering.is_some() && (self.layout.is_inserted || self.source.is_empty()) {
+            let stamps = self.source.iter().filter_map(|cell| cell.stamp);
             let oldest = stamps.min_by_key(|stamp| (stamp.timestamp, Reverse(stamp.expiry.unwrap_or(i64::MAX))));
             let stamp = oldest.unwrap_or(self.unknown(self.fallback));
             let mut parts = chunks(&plain.remove(&stamp).unwrap_or_default()).into_iter();
@@ -189,8 +204,7 @@ impl<'w> Writer<'w> {
     }
 
     fn unknown(&self, timestamp: i64) -> Stamp {
-        let ttl = i64::from(self.layout.default_ttl);
-        Stamp { timestamp, expiry: (ttl > 0).then_some(self.now / 1_000_000 + ttl) }
+        Stamp { timestamp, expiry: self.assumed_expiry }
     }
 
     /// The NOT NULL cells that a statement must repeat beside `own`. Each loses to the same cell with its true stamp.
@@ -212,6 +226,7 @@ impl<'w> Writer<'w> {
         let table = self.layout.quoted_name();
         let text = format!("INSERT INTO {table} ({}) VALUES ({markers}) {USING}", names.join(", "));
         values.extend(using(stamp));
+        self.newest = self.newest.max(stamp.timestamp);
         self.statements.push(Statement { text, values });
     }
 
@@ -223,6 +238,7 @@ impl<'w> Writer<'w> {
         let text =
             format!("UPDATE {table} {USING} SET {} WHERE {}", texts.join(", "), self.layout.restriction(self.key));
         let values = using(stamp).into_iter().chain(operands.into_iter().map(Some)).chain(self.key.values()).collect();
+        self.newest = self.newest.max(stamp.timestamp);
         self.statements.push(Statement { text, values });
     }
 
@@ -299,8 +315,27 @@ impl<'w> Writer<'w> {
         if !self.layout.has_counters() {
             text += " USING TIMESTAMP ?";
             values.push(bigint(timestamp));
+            self.newest = self.newest.max(timestamp);
         }
         text += &format!(" WHERE {}", self.layout.restriction(self.key));
+        values.extend(self.key.values());
+        self.statements.push(Statement { text, values });
+    }
+
+    /// Sets a counter if it still has the `expected` value, so that no update of the application is lost.
+    pub(super) fn swap_counter(&mut self, expected: Option<&Cell>, wanted: &Cell) {
+        let table = self.layout.quoted_name();
+        let row = self.layout.restriction(self.key);
+        let name = self.name_of(wanted);
+        let condition = if expected.is_some() { "= ?" } else { "IS NULL" };
+        let text = format!(
+            "BEGIN TRANSACTION LET old = (SELECT {name} FROM {table} WHERE {row} LIMIT 1); \
+             IF old.{name} {condition} THEN UPDATE {table} SET {name} += ? WHERE {row}; END IF COMMIT TRANSACTION"
+        );
+        let count = |cell: &Cell| client::decode_bigint(&cell.value).unwrap_or_default();
+        let mut values = self.key.values();
+        values.extend(expected.map(|cell| Some(cell.value.clone())));
+        values.push(bigint(count(wanted).wrapping_sub(expected.map_or(0, count))));
         values.extend(self.key.values());
         self.statements.push(Statement { text, values });
     }
