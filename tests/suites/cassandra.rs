@@ -84,6 +84,15 @@ fn migrate(net: &str, test: &str) {
     run(unittest(test).env("ACCORDD_CASSANDRA", &cassandra.host));
 }
 
+fn import_from_release(net: &str, version: &str, own_features: &str) {
+    let features = format!(
+        "network_authorizer: CassandraNetworkAuthorizer\nuser_defined_functions_enabled: true\n\
+         tombstone_failure_threshold: 2000\n{own_features}"
+    );
+    let cassandra = Cassandra::start(net, &[("CASSANDRA_VERSION", version), ("LOGINS", "true"), ("EXTRA", &features)]);
+    run(unittest("tests.migration.test_releases").env("ACCORDD_CASSANDRA", &cassandra.host));
+}
+
 mod exhaustive {
     use super::*;
     use std::time::{SystemTime, UNIX_EPOCH};
@@ -119,5 +128,17 @@ mod exhaustive {
     #[ignore = "needs Python, Java 17 and Maven"]
     fn live_import() {
         migrate("13", "tests.migration.test_import");
+    }
+
+    #[test]
+    #[ignore = "needs Python, Maven and micromamba"]
+    fn live_import_from_4_1() {
+        import_from_release("16", "4.1.10", "");
+    }
+
+    #[test]
+    #[ignore = "needs Python, Java 17 and Maven"]
+    fn live_import_from_5_0() {
+        import_from_release("17", "5.0.6", "cidr_authorizer: {class_name: CassandraCIDRAuthorizer}");
     }
 }
