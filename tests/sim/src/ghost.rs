@@ -54,15 +54,20 @@ impl TxnGhost {
         alone.map(Route::keys).into_iter().chain(self.members.iter().map(Vec::as_slice))
     }
 
-    /// The writes of its outcome. Until a replica has that, those of the parts of a split bundle.
-    pub(crate) fn writes(&self, id: TxnId, language: &dyn Semantics) -> Vec<(Key, Bytes)> {
+    /// Its outcome. Until a replica has that, the outcome of the parts of a split bundle.
+    pub(crate) fn known_outcome(&self, id: TxnId, language: &dyn Semantics) -> Option<Arc<Outcome>> {
         match (&self.outcome, &self.split, &self.route, self.decided) {
-            (Some(outcome), ..) => outcome.writes.clone(),
             (None, Some((body, parts)), Some(route), Some(Decision::Commit(at))) => {
-                bundle::execute_parts(language, body, (id, at), route.keys(), &parts.data).writes
+                let executed = bundle::execute_parts(language, body, (id, at), route.keys(), &parts.data);
+                Some(Arc::new(Outcome { writes: executed.writes, result: executed.result }))
             }
-            _ => Vec::new(),
+            _ => self.outcome.clone(),
         }
+    }
+
+    /// The writes of its known outcome.
+    pub(crate) fn writes(&self, id: TxnId, language: &dyn Semantics) -> Vec<(Key, Bytes)> {
+        self.known_outcome(id, language).map_or_else(Vec::new, |outcome| outcome.writes.clone())
     }
 }
 

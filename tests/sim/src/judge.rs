@@ -10,7 +10,7 @@ use crate::node::{SimNode, replay};
 use crate::options::{Language, Options};
 use crate::report::Counters;
 use crate::workload::Workload;
-use protocol::{ClientOutcome, Key, Micros, Timestamp, TxnId};
+use protocol::{ClientOutcome, Key, Micros, Semantics, Timestamp, TxnId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The final state of a run.
@@ -35,7 +35,7 @@ pub(crate) fn judge(end: &End<'_>, ghost: &mut Ghost, counters: &mut Counters) {
         check_restart_equivalence(options, nodes, ghost);
         return judge_cql(end, cql, ghost, counters);
     }
-    check_reads(ghost);
+    check_reads(ghost, &*options.language.semantics());
     let finals = check_convergence(nodes, ghost, options);
     check_restart_equivalence(options, nodes, ghost);
     if ghost.violation.is_some() {
@@ -91,12 +91,14 @@ fn check_finished(nodes: &[SimNode], ghost: &mut Ghost) {
 }
 
 /// I19: every read saw exactly the committed writes with a lower execution time.
-fn check_reads(ghost: &mut Ghost) {
+fn check_reads(ghost: &mut Ghost, language: &dyn Semantics) {
     let mut writers: BTreeMap<u32, Vec<(Timestamp, Vec<u32>)>> = BTreeMap::new();
     let mut reads: Vec<(TxnId, Timestamp, bool, u32, Vec<u32>)> = Vec::new();
     let is_on_lists = |route: &protocol::Route| route.keys().iter().all(|key| key.table == crate::list_append::table());
     for (id, txn) in ghost.txns.iter().filter(|(_, txn)| txn.route.as_ref().is_none_or(is_on_lists)) {
-        let (Some(Decision::Commit(at)), Some(outcome)) = (txn.decided, &txn.outcome) else { continue };
+        // A split bundle never gets a whole outcome if its only replica loses its disk.
+        let outcome = txn.known_outcome(*id, language);
+        let (Some(Decision::Commit(at)), Some(outcome)) = (txn.decided, outcome) else { continue };
         for (key, write) in &outcome.writes {
             writers.entry(number_of(key)).or_default().push((at, crate::list_append::decode_list(write)));
         }

@@ -292,3 +292,25 @@ fn salvage_keeps_the_applied_part_of_a_bundle_and_lists_the_bundle() {
     assert_eq!(script.counters().get("salvage lists Partial"), 1);
     script.finish();
 }
+
+/// Only node 3 stores the keys 2 and 3, so the bundle never gets a whole outcome. The checks must count its part.
+#[test]
+fn applied_part_is_read_before_its_only_replica_loses_its_disk() {
+    let mut script = Script::new(Setting { layout: Layout::PairAndSingle, has_bundles: true, ..quiet() });
+    rule(&mut script, |m| drop_if(m.to == 2 && m.is(&["PreAcceptOk"])));
+    let blocker = script.begin(2, 0, 0b1000);
+    script.run_for(10);
+    script.kill_coordination(blocker);
+    script.release();
+    let [stuck, free] = bundle_of(&mut script, [0b1000, 0b100]);
+    all_applied(&mut script, &[free]);
+    let later = script.begin(2, 0b100, 0b100);
+    all_applied(&mut script, &[later]);
+    script.run_for(20);
+    assert_eq!((script.reads(later), script.answer(stuck)), (Some(vec![(2, vec![free])]), None));
+    script.kill_coordination(stuck);
+    script.lose_disk(3);
+    script.start_rebuild(3, 0);
+    assert_eq!(script.run_rebuild(20_000), Ok(1));
+    script.finish();
+}
