@@ -160,8 +160,10 @@ impl Partition {
         let (values, key) = clustering(shape, &change.key)?;
         if matches!(change.op.as_str(), "insert" | "update") {
             let row = self.0.entry(key).or_default();
-            // Of two equal decimals, a row keeps the one with which it was created.
-            if row.cells.values().all(|cell| cell.expiry.is_some_and(|expiry| expiry <= now())) {
+            // Of two equal decimals, a row keeps the one with which it was created. Later changes lack that scale,
+            // and in a snapshot they may come before the stored row, which has it.
+            let is_stored_row = time.is_none();
+            if is_stored_row || row.cells.values().all(|cell| cell.expiry.is_some_and(|expiry| expiry <= now())) {
                 row.clustering = values;
             }
             return row.write(shape, change, time);
@@ -229,5 +231,27 @@ fn assignment(shape: &Shape, column: usize, Element { path, key, value }: &Eleme
         Holds::Set(_) => (format!("{name} = {name} + ?"), vec![singleton(key)]),
         Holds::Map(..) => (format!("{name}[?] = ?"), vec![key.clone(), value.clone()]),
         Holds::Fields => (format!("{name}.{} = ?", ["x", "y"][usize::from(path[1])]), vec![value.clone()]),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::equivalence::shape::{Clustering, draw_shapes};
+    use crate::equivalence::types::DOMAINS;
+    use sim::checker::Rng;
+
+    #[test]
+    fn the_row_of_a_snapshot_gives_the_scale_of_its_key_even_after_a_change() {
+        let domain = DOMAINS.iter().find(|domain| domain.ty == Type::Decimal).unwrap();
+        let mut shape = draw_shapes(&mut Rng::from_seed(1)).remove(0);
+        shape.clustering = vec![Clustering { name: "c0".to_owned(), domain, is_descending: false }];
+        let mut partition = Partition::default();
+        for (key, time) in [("1E+1", Some(5)), ("10", None), ("1E+1", Some(6))] {
+            let change = format!(r#"{{"op":"insert","key":{{"c0":{key}}},"row_writetime":5}}"#);
+            partition.apply(&shape, &json::parse(&change).unwrap(), time).unwrap();
+        }
+        let keys = Vec::from_iter(partition.0.into_values().flat_map(|row| row.clustering));
+        assert_eq!(keys, [[0, 0, 0, 0, 10]]);
     }
 }
