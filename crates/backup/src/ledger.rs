@@ -54,8 +54,16 @@ pub struct Pruned {
 }
 
 impl Pruned {
-    /// The name of its file.
-    pub const FILE: &str = "pruned.json";
+    /// The name of its file. Each record has its own and the highest counts, so that a late write cannot lower it.
+    pub fn file(self) -> String {
+        format!("pruned-{:020}.json", self.below.0)
+    }
+
+    /// The record that a file of this name must have.
+    pub fn of_name(name: &str) -> Option<Self> {
+        let record = Self { below: Hlc(name.strip_prefix("pruned-")?.strip_suffix(".json")?.parse().ok()?) };
+        (record.file() == name).then_some(record)
+    }
 }
 
 #[cfg(test)]
@@ -77,5 +85,6 @@ mod tests {
         );
         assert_eq!(serde_json::to_string(&ledger).unwrap(), pinned);
         assert_eq!(serde_json::to_string(&Pruned { below: Hlc(3) }).unwrap(), r#"{"below":3}"#);
+        assert_eq!(Pruned::of_name("pruned-00000000000000000003.json"), Some(Pruned { below: Hlc(3) }));
     }
 }

@@ -3,7 +3,8 @@
 //! ```text
 //! full-TIME/                 an ordinary backup
 //! changes/FROM-UNTIL.part    a segment
-//! ledger.json, pruned.json   what the location should hold
+//! ledger.json                what the capture has stored
+//! pruned-POINT.json          what pruning has deleted
 //! ```
 //!
 //! A single backup counts as a continuous one with one full backup and no segments.
@@ -52,6 +53,11 @@ async fn list_segments(location: &Location) -> Result<Vec<SegmentId>, Error> {
     let mut segments = Vec::from_iter(files.iter().filter_map(|name| SegmentId::of_name(name)));
     segments.sort_unstable();
     Ok(segments)
+}
+
+/// The records of pruning, according to the names of their files.
+pub(crate) async fn prunings(location: &Location) -> Result<Vec<Pruned>, Error> {
+    Ok(location.list("").await?.files.iter().filter_map(|name| Pruned::of_name(name)).collect())
 }
 
 /// Tells damage, which is a finding about the backup, from a failure to read it.
@@ -224,10 +230,20 @@ impl Archive {
     }
 
     async fn follow_pruning(&mut self) -> Result<(), Error> {
-        if self.is_continuous {
-            let pruned = self.note(Pruned::FILE, self.location.record::<Pruned>(Pruned::FILE).await)?;
-            self.drop_below(pruned.map_or(Hlc(0), |pruned| pruned.below));
+        if !self.is_continuous {
+            return Ok(());
         }
+        let mut below = Hlc(0);
+        for named in prunings(&self.location).await? {
+            let file = named.file();
+            let read = match self.location.record::<Pruned>(&file).await {
+                Ok(Some(found)) if found != named => Err(self.location.damaged(&file, "it is another record")),
+                // A later pruning deletes the record only once its own is stored.
+                read => read.map(|_| Some(named.below)),
+            };
+            below = below.max(self.note(&file, read)?.unwrap_or_default());
+        }
+        self.drop_below(below);
         Ok(())
     }
 

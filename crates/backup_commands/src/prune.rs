@@ -1,5 +1,6 @@
 //! `accordd backup prune`: deletes the files of a continuous backup that only older moments need.
 
+use crate::archive::prunings;
 use crate::create::PROGRESS_FILE;
 use crate::text::{self, counted, plain};
 use crate::writer::put_unlocked;
@@ -46,7 +47,7 @@ pub async fn run(location: &Location, options: Options) -> Result<(), Error> {
             && (archive.has_ledger || archive.pruned_below > Hlc(0) || location.has(Ledger::FILE).await?)
         {
             let record = Manifest::seal(&Pruned { below }, random_id(&location.env)?);
-            match put_unlocked(location, Pruned::FILE, record.clone()).await {
+            match put_unlocked(location, &Pruned { below }.file(), record.clone()).await {
                 // The deletions make space for the record. Until it follows, `verify` takes them for a loss.
                 Err(Error::NoSpace(_)) => unwritten = Some(record),
                 written => written?,
@@ -61,9 +62,13 @@ pub async fn run(location: &Location, options: Options) -> Result<(), Error> {
         for id in &segments {
             location.delete(&id.file()).await?;
         }
-    }
-    if let Some(record) = unwritten {
-        put_unlocked(location, Pruned::FILE, record).await?;
+        let below = archive.pruned_below;
+        if let Some(record) = unwritten {
+            put_unlocked(location, &Pruned { below }.file(), record).await?;
+        }
+        for earlier in prunings(location).await?.into_iter().filter(|record| record.below < below) {
+            location.delete(&earlier.file()).await?;
+        }
     }
     let verb = if options.dry_run { "would delete" } else { "deleted" };
     let fulls = counted(folders.len() as u64, "full backup");

@@ -42,14 +42,14 @@ pub(super) struct NewCluster<'a> {
     faulty_attempts: u64,
     retries: u64,
     /// [`World::removals`] at the first attempt.
-    removals: (bool, Option<Vec<u8>>),
+    removals: (bool, Option<Pruned>),
 }
 
 impl<'a> World<'a> {
     /// It changes whenever the backup may lose a file that a restore has begun with.
-    fn removals(&mut self) -> (bool, Option<Vec<u8>>) {
+    fn removals(&mut self) -> (bool, Option<Pruned>) {
         let capture = self.capture();
-        (capture.promises.is_damaged, capture.store.files.0.get(Pruned::FILE).cloned())
+        (capture.promises.is_damaged, capture.store.files.0.keys().rev().find_map(|path| Pruned::of_name(path)))
     }
 
     /// No node has used a later time.

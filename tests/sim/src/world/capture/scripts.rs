@@ -129,6 +129,25 @@ fn pruning_does_not_hide_a_loss_that_reaches_into_its_period() {
 }
 
 #[test]
+fn the_late_record_of_one_pruning_does_not_undo_that_of_the_next() {
+    let script: Script = |world| {
+        world.act(Action::Prune(Micros::from_secs(60)));
+        world.await_commands();
+        let mut records = world.capture().store.files.0.clone();
+        records.retain(|path, _| path.starts_with("pruned"));
+        assert_eq!(records.len(), 1);
+        let first = world.capture().promises.reported_full;
+        world.await_capture("no full backup follows", |world| world.capture().promises.reported_full > first);
+        world.act(Action::Prune(Micros(0)));
+        world.await_commands();
+        assert!(records.keys().all(|path| !world.capture().store.files.0.contains_key(path)));
+        world.capture().store.files.0.extend(records);
+        assert_eq!(world.verify_now(), Ok(()));
+    };
+    assert_eq!(run(script, None, None), None);
+}
+
+#[test]
 fn a_restored_cluster_refuses_the_cursors_of_the_old_one() {
     let script: Script = |world| world.capture().plan.has_consumer = true;
     assert_eq!(run(script, None, None), None);
