@@ -127,7 +127,10 @@ impl Source {
                 "only transactional tables have changes, so these lack their writes after {point}: {older}"
             ));
         }
-        let mut moment = Moment::new(&archive.files, route.full, at, &options.choice, &left_out).map_err(refused)?;
+        let mut moment = Moment::new(&archive.files, route.full, at, &options.choice, &left_out).map_err(|why| {
+            let advice = if archive.is_continuous { "; if it was dropped, give --until an earlier time" } else { "" };
+            refused(format!("{why}, {}{advice}", text::until(at)))
+        })?;
         let times = Moment::times(full.point(), at);
         let segments = Vec::from_iter(archive.files.segments.iter().filter(|id| id.span.overlaps(times)).cloned());
         for segment in segments.iter().filter_map(|id| archive.roles_in(id)) {
