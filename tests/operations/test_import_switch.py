@@ -102,6 +102,18 @@ class SwitchTest(OperationsTest):
         self.expect(0, "Rows put back: 500", *self.undo())
         self.assertCountEqual(self.target.cql(DUMP), [*expected, "500,1"])
 
+    def test_a_copy_saves_the_counters_that_it_overwrites_and_only_their_cluster_takes_them_back(self) -> None:
+        self.start("CREATE TABLE k.t (p int PRIMARY KEY, n counter); UPDATE k.t SET n += 5 WHERE p = 1")
+        for _ in range(2):
+            self.assertNotIn("saved", self.box.run(*self.copy))
+        self.target.cql("UPDATE k.t SET n += 100 WHERE p = 1")
+        self.source.cql("UPDATE k.t SET n += 1 WHERE p = 2")
+        self.expect(0, "Rows saved: 1. To put them back", *self.copy)
+        self.assertCountEqual(self.target.cql(DUMP), ["1,5", "2,1"])
+        self.assert_fails(2, "it is from cluster", "import", *self.source.contacts(), "--undo", self.undo()[-1])
+        self.expect(0, "Rows put back: 1", *self.undo())
+        self.assertCountEqual(self.target.cql(DUMP), ["1,105", "2,1"])
+
     def test_a_repair_asks_on_a_terminal_and_deletes_no_more_than_it_said(self) -> None:
         self.start(TABLE + rows(0, 20))
         self.box.run(*self.copy)

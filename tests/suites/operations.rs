@@ -12,6 +12,7 @@ python_suites! { unittest, "needs tests/drivers/install python":
 python_tests! { import_switch = "tests.operations.test_import_switch.SwitchTest":
     a_finished_import_writes_nothing_even_if_it_is_running,
     a_repair_after_the_switch_counts_its_deletions_and_they_can_be_undone,
+    a_copy_saves_the_counters_that_it_overwrites_and_only_their_cluster_takes_them_back,
     a_repair_asks_on_a_terminal_and_deletes_no_more_than_it_said,
     every_kind_of_value_is_put_back_but_never_over_a_later_write,
     a_killed_copy_or_repair_can_be_repeated_and_disturbs_no_other,

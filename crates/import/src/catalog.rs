@@ -12,6 +12,15 @@ pub(crate) struct Cluster {
     pub(crate) tokens: BTreeSet<String>,
     /// The number of nodes in each data centre.
     pub(crate) data_centres: BTreeMap<String, usize>,
+    /// The `[cluster] id` of accordd; empty for Cassandra.
+    pub(crate) id: String,
+}
+
+impl Cluster {
+    /// Many clusters have the default name.
+    pub(crate) fn identity(&self) -> String {
+        format!("{} ({})", self.name, self.id)
+    }
 }
 
 #[derive(Clone, Debug, Default)]

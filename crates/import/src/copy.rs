@@ -4,6 +4,7 @@ use crate::Error;
 use crate::finish::check_unfinished;
 use crate::output::say;
 use crate::progress::{Counts, Cursor};
+use crate::repair::Repairer;
 use crate::rows::{self, Layout, Record};
 use crate::run::Work;
 use crate::scan::{IN_FLIGHT, Scan, find};
@@ -13,9 +14,18 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 const ROWS_TOGETHER: usize = 32;
 
 /// Copies the rest of the range with this `number`.
-pub(crate) async fn copy_range(work: &Work<'_>, layout: &Layout, number: usize, cursor: Cursor) -> Result<(), Error> {
+pub(crate) async fn copy_range(
+    work: &Work<'_>,
+    saver: &Repairer<'_>,
+    layout: &Layout,
+    number: usize,
+    cursor: Cursor,
+) -> Result<(), Error> {
     let mut scan = Scan::new(work.source, layout, &cursor, work.args.page_rows());
     while let Some(page) = scan.next().await? {
+        if layout.has_counters() && !layout.is_new {
+            saver.save_counters(layout, &page.records).await?;
+        }
         if !page.records.is_empty() {
             check_unfinished(work.target, layout).await?;
         }

@@ -3,7 +3,7 @@
 use crate::Error;
 use crate::finish::check_unfinished;
 use crate::output::say;
-use crate::rows::{Key, Layout, Repair, SavedRow, Suspect};
+use crate::rows::{Key, Layout, Record, Repair, Rules, SavedRow, Suspect};
 use crate::run::Work;
 use crate::scan::{IN_FLIGHT, find};
 use crate::undo_file::UndoWriter;
@@ -71,14 +71,33 @@ impl<'r> Repairer<'r> {
         writes.try_for_each_concurrent(IN_FLIGHT, |repair| self.write(layout, repair)).await
     }
 
+    /// Saves the counters that a copy of `records` overwrites. Other values lose only to a later write time.
+    pub(crate) async fn save_counters(&self, layout: &Layout, records: &[Record]) -> Result<(), Error> {
+        let save = async |record: &Record| {
+            let Some(known) = find(self.work.target, layout, &record.key).await? else { return Ok(()) };
+            let rules = Rules { compares_write_times: false, expiry_tolerance: 0 };
+            let mut suspect = Suspect::new(record.key.clone());
+            // A repair is derived from two looks that agree.
+            for _ in 0..2 {
+                suspect.observe(layout, rules, Some(record.clone()), Some(known.clone()), self.work.began);
+            }
+            if suspect.differs() { self.save(layout, &suspect.repair(layout)).await } else { Ok(()) }
+        };
+        stream::iter(records).map(Ok).try_for_each_concurrent(IN_FLIGHT, save).await?;
+        self.commit()
+    }
+
+    /// Says how to get back what was saved, if anything was.
+    pub(crate) fn advice(&self) -> Option<String> {
+        let file = self.file.borrow();
+        let UndoWriter { rows, path, .. } = file.as_ref()?;
+        let command = format!("accordd import --contact {} --undo {}", self.work.args.contact[0], path.display());
+        Some(format!("Rows saved: {rows}. To put them back, run {command}"))
+    }
+
     /// Prints what the target has lost, and how to get it back.
     pub(crate) fn report(&self) {
-        let mut line = format!("Rows deleted: {}.", self.deleted.get());
-        if let Some(UndoWriter { rows, path, .. }) = &*self.file.borrow() {
-            let command = format!("accordd import --contact {} --undo {}", self.work.args.contact[0], path.display());
-            line += &format!(" Rows saved: {rows}. To put them back, run {command}");
-        }
-        say(&line);
+        say(format!("Rows deleted: {}. {}", self.deleted.get(), self.advice().unwrap_or_default()).trim_end());
     }
 
     fn admit<'s>(&self, layout: &Layout, suspect: &'s Suspect) -> Option<Repair<'s>> {
@@ -113,9 +132,9 @@ impl<'r> Repairer<'r> {
     fn create_file(&self) -> Result<UndoWriter, Error> {
         let mut failures = Vec::new();
         for dir in self.work.args.undo_dirs() {
-            match UndoWriter::create(&dir, &self.work.target.cluster.name, self.work.began) {
+            match UndoWriter::create(&dir, &self.work.target.cluster.identity(), self.work.began) {
                 Ok(file) => {
-                    say(&format!("Saving what the repair deletes or overwrites to {}", file.path.display()));
+                    say(&format!("Saving what this run deletes or overwrites to {}", file.path.display()));
                     return Ok(file);
                 }
                 Err(error) => failures.push(format!("{}: {error}", dir.display())),
@@ -150,6 +169,6 @@ fn why_spared(work: &Work<'_>, suspect: &Suspect) -> Option<&'static str> {
 
 fn not_saved(why: impl Display) -> Error {
     Error::Failed(format!(
-        "the repair has stopped before changing rows that it cannot save: {why}; choose another place with --undo-dir"
+        "the import has stopped before changing rows that it cannot save: {why}; choose another place with --undo-dir"
     ))
 }

@@ -115,7 +115,7 @@ async fn copy_or_verify(args: &Args, ask: Option<Ask<'_>>, source: &Side, target
     if !args.schema_only && has_newer_writes(&work, &plan).await? {
         return Ok(Outcome::Incomplete);
     }
-    copy(&work, &plan, file).await.map(outcome)
+    copy(&work, &plan, &target_catalog, file).await.map(outcome)
 }
 
 /// Prints the tables whose rows must not be overwritten, and returns whether there are any.
@@ -186,7 +186,7 @@ fn report(plan: &Plan, args: &Args, sides: [&Side; 2]) {
 }
 
 /// Returns whether the target has taken every row.
-async fn copy(work: &Work<'_>, plan: &Plan, file: StateFile) -> Result<bool, Error> {
+async fn copy(work: &Work<'_>, plan: &Plan, target_catalog: &Catalog, file: StateFile) -> Result<bool, Error> {
     let Work { args, source, target, progress, .. } = work;
     // A new table may get the id of one that an earlier cluster had, so its progress must be gone before it exists.
     for layout in plan.tables.iter().filter(|layout| layout.is_new) {
@@ -208,9 +208,15 @@ async fn copy(work: &Work<'_>, plan: &Plan, file: StateFile) -> Result<bool, Err
         say(&format!("Continuing after {earlier} rows, from {}.", args.state.display()));
     }
     let ranges = ranges::split(&source.cluster, args.splits.into());
+    let saver = Repairer::new(work, plan::target_layouts(target_catalog), 0);
     let copied = work
-        .each_range(&tables, &ranges, Some(&file), |layout, number, cursor| copy_range(work, layout, number, cursor))
+        .each_range(&tables, &ranges, Some(&file), |layout, number, cursor| {
+            copy_range(work, &saver, layout, number, cursor)
+        })
         .await;
+    if let Some(advice) = saver.advice() {
+        say(&format!("The copy has overwritten counters. {advice}"));
+    }
     let saved = file.save(&progress.borrow());
     copied.map_err(|error| match error {
         Error::Finished(_) => error,

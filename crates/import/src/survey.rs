@@ -96,7 +96,12 @@ pub(crate) async fn cluster(connection: &Connection) -> Result<(Cluster, Vec<Str
         Err(client::Error::Server(_)) => ask(connection, "SELECT * FROM system.peers").await?,
         peers => peers?,
     };
+    let id = match ask(connection, "SELECT value FROM system_views.settings WHERE name = 'cluster.id'").await {
+        Err(client::Error::Server(_)) => None,
+        rows => rows?.pop(),
+    };
     let mut cluster = Cluster {
+        id: id.map(|row| row.text("value")).unwrap_or_default(),
         name: local.text("cluster_name"),
         release: local.text("release_version"),
         partitioner: local.text("partitioner").rsplit('.').next().unwrap_or_default().to_owned(),

@@ -52,8 +52,8 @@ fn open_all<'a>(args: &'a Args, target: &Side) -> Result<Vec<(&'a Path, UndoRead
     for path in &args.undo {
         let unusable = |why: String| Error::Usage(format!("undo file {}: {why}", path.display()));
         let reader = UndoReader::open(path).map_err(|error| unusable(error.to_string()))?;
-        if reader.cluster != target.cluster.name {
-            let named = &target.cluster.name;
+        let named = target.cluster.identity();
+        if reader.cluster != named {
             return Err(unusable(format!("it is from cluster {:?}, and --contact names {named:?}", reader.cluster)));
         }
         files.push((path.as_path(), reader));
