@@ -1,8 +1,8 @@
 //! Purges the stored entries that have come due, in bounded steps. Its work is proportional to what it removes.
 
 use crate::update::Update;
-use crate::{Change, Error, Snapshot, Summary, key};
-use protocol::{Bytes, HEADER, Hlc, RowFormat, Span, TableId, invariant};
+use crate::{Change, Checkpoint, Error, Snapshot, Summary, key};
+use protocol::{Bytes, HEADER, Hlc, Key, RowFormat, Span, TableId, invariant};
 use std::collections::BTreeMap;
 
 /// The least that one entry counts against a step's budget, in bytes.
@@ -21,6 +21,7 @@ pub struct Sweeper {
 
 #[derive(Clone, Debug)]
 struct HeaderSweep {
+    partition: Key,
     /// The horizon when the sweep began. The header is purged at that horizon, because `spans` omits later deletions.
     horizon: Hlc,
     /// The spans that remain, the next one last.
@@ -35,6 +36,21 @@ struct SweepBatch<'a> {
 }
 
 impl Sweeper {
+    /// Call it for each checkpoint that is flushed between two steps.
+    ///
+    /// A restore or a stream can bring a deletion from below the horizon. The sweep of its partition must then begin again,
+    /// or it would purge that deletion and leave the rows that it has already passed.
+    pub fn on_flush(&mut self, format: &dyn RowFormat, checkpoint: &Checkpoint) {
+        let Some(HeaderSweep { partition, horizon, .. }) = &self.header else { return };
+        let headers = checkpoint.buffers.iter().filter_map(|buffer| buffer.get(partition)?.get(HEADER));
+        let is_old =
+            |run: &Bytes| format.purge_due(partition.table, HEADER, run, Hlc(0)).is_some_and(|due| due <= *horizon);
+        let has_old_deletion = headers.flat_map(|header| header.runs()).any(is_old);
+        if has_old_deletion {
+            self.header = None;
+        }
+    }
+
     /// Reads about `budget` bytes, and returns the changes to store atomically in key order; `None` if nothing is due.
     /// If the caller cannot store them, it must start again with a new sweeper.
     pub fn step(
@@ -90,7 +106,7 @@ impl Sweeper {
             && let Some(header) = &header
         {
             let spans = || format.deleted_spans(table, header, horizon).into_iter().rev().collect();
-            let sweep = self.header.get_or_insert_with(|| HeaderSweep { horizon, spans: spans() });
+            let sweep = self.header.get_or_insert_with(|| HeaderSweep { partition, horizon, spans: spans() });
             invariant!(sweep.horizon <= horizon, "a header is never purged above the stored horizon");
             // The rows go before the deletions that cover them, or they would be visible again between two steps.
             if !batch.sweep_spans(table, prefix, header, sweep)? {

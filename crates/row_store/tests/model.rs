@@ -119,6 +119,7 @@ impl World {
                 Some((Checkpoint { number, buffers: vec![self.rows.seal(number)], position: 0, horizon }, false))
             }
             Some((checkpoint, false)) => {
+                self.sweeper.on_flush(&Toy, &checkpoint);
                 self.files.flush(&Toy, &checkpoint).unwrap();
                 Some((checkpoint, true))
             }
@@ -549,4 +550,25 @@ fn a_lookup_in_a_built_index_reads_only_its_own_keys() {
     let [listed, due] = world.look_up(7, 1);
     assert_eq!((listed.len(), &listed), (4, &due));
     assert!(world.keys_read.load(Ordering::Relaxed) <= 4 * 25);
+}
+
+#[test]
+fn a_deletion_from_below_the_horizon_that_arrives_during_a_sweep_takes_its_rows() {
+    let mut world = World::new(0);
+    let key = key(1, 1);
+    world.write(&key, delete_range(0, 10));
+    for row in 0..10 {
+        world.write(&key, put(row, NEVER, b"v"));
+    }
+    world.flush(world.time);
+    world.time = 100;
+    world.flush(0);
+    assert!(world.sweep(1) && world.sweep(1), "the sweep has passed two rows, which are newer than its deletion");
+    // A restore loads the changes with their old times.
+    world.time = 50;
+    world.write(&key, delete_range(0, 10));
+    world.time = 200;
+    world.flush(0);
+    while world.sweep(1) {}
+    world.read(&key, select(0, 10, false, 10));
 }

@@ -120,6 +120,7 @@ impl SimRows {
                 Phase::Sealed(Checkpoint { number, buffers, position: appended.0, horizon: gc_before }, appended)
             }
             Phase::Sealed(checkpoint, after) if after <= durable => {
+                self.sweeper.on_flush(&*self.format, &checkpoint);
                 self.files.flush(&*self.format, &checkpoint).expect(KNOWN);
                 let summary = Summary::read(&self.files).expect(KNOWN);
                 let swept = self.sweeper.step(&*self.format, &self.files, summary, SWEEP_BYTES).expect(KNOWN);

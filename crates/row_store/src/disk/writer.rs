@@ -73,6 +73,7 @@ impl Writer {
             match request {
                 Ok(WriterRequest::Erase(erasure)) => self.erasure = erasure,
                 Ok(WriterRequest::Checkpoint(checkpoint, pace, done)) => {
+                    self.sweeper.on_flush(&*self.shared.format, &checkpoint);
                     // A pause would also hold up the other work of this thread.
                     let mut may_pause = !has_work && self.shared.tree.new_runs() < RUNS_BACKGROUND;
                     done(self.checkpoint(&checkpoint, |progress| {
