@@ -12,7 +12,7 @@ use crate::{Error, Mutant};
 use backup::wire::{Reply, Request};
 use backup::{BackupId, Barrier, BarrierStep, Coverage, Manifest, Round, Stage};
 use cql_txn::roles::ROLES_TABLE;
-use cql_txn::{SCHEMA_TABLE, Schema};
+use cql_txn::{Keyspace, SCHEMA_TABLE, Schema};
 use protocol::{Bytes, ClusterVersion, Hlc, Micros, NoHooks, NodeSet, TableId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -73,6 +73,21 @@ pub(crate) async fn find(nodes: &mut Nodes, purpose: Purpose, tolerance: Option<
 pub(crate) fn check_quorums(nodes: &Nodes) -> Result<(), Error> {
     let Ok(coverage) = Coverage::of_transactions(&nodes.cluster, &nodes.schema) else { return Ok(()) };
     coverage.check(&nodes.available()).map_err(|why| refusal(nodes, &why))
+}
+
+/// Whether a restore may have ended between the schema from before the snapshots and that of the point. The nodes do not
+/// record the rows that a restore loads, so the backup would have its tables without them.
+fn may_have_restored(before: &Schema, after: &Schema) -> bool {
+    let has_ended = |name: &String| Keyspace::staged_by(name).is_some() && !after.keyspaces.contains_key(name);
+    // A restore that has also begun meanwhile has taken an id for its staging keyspace.
+    let next_staging_id = |schema: &Schema| {
+        let sample = after.keyspaces.values().next()?;
+        let mut schema = schema.clone();
+        schema.keyspaces.clear();
+        schema.add_staged(sample.clone(), true).ok()?;
+        Some(schema.keyspaces[&sample.name].id)
+    };
+    before.keyspaces.keys().any(has_ended) || next_staging_id(before) != next_staging_id(after)
 }
 
 fn refusal(nodes: &Nodes, why: &str) -> Error {
@@ -139,6 +154,9 @@ async fn attempt(
     let groups = |schema: &Schema| BTreeSet::from_iter(schema.keyspaces.values().map(|of| of.replication.group()));
     if !groups(&schema).is_subset(&groups(&nodes.schema)) {
         return Ok(Err("a keyspace is being created".to_owned()));
+    }
+    if may_have_restored(&nodes.schema, &schema) {
+        return Ok(Err("a keyspace is being created or restored".to_owned()));
     }
     let ended = match &mut quorum {
         Some(quorum) => quorum.end(nodes, &mut manifest, &schema, tolerance.is_some()).await,
