@@ -6,7 +6,6 @@ import random
 import shutil
 import threading
 from base64 import b64decode
-from collections import Counter
 from datetime import datetime, timedelta, timezone
 from hashlib import sha256
 
@@ -150,20 +149,22 @@ class CaptureFaultsTest(CaptureTest):
         self.box.await_output(self.backup, "backup.log", "is complete")
         self.assertEqual(self.restored(), [0, 1])
 
-    def interrupt(self, bucket, command):
-        """Kills a restore once it has begun to load."""
-        reads, arrived, released = Counter(), threading.Event(), threading.Event()
+    def interrupt(self, bucket, nodes, command):
+        """Kills a restore once it has staged its keyspace, and before it has loaded a part."""
+        released = threading.Event()
 
         def hold(method, key):
-            if method == "GET" and "/transactional/" in key:
-                reads[key] += 1
-                if reads[key] == 2:
-                    arrived.set()
-                    released.wait(TIMEOUT_S)
+            if method == "GET" and "/transactional/" in key and "restoring " in self.box.read("restore.log"):
+                released.wait(TIMEOUT_S)
 
+        def keyspaces():
+            return nodes.cql("SELECT keyspace_name FROM system_schema.keyspaces")
+
+        before = keyspaces()
+        (self.box.dir / "restore.log").write_text("")
         bucket.intercept = hold
         restoring = self.box.spawn("restore.log", *command)
-        self.assertTrue(arrived.wait(TIMEOUT_S), self.box.read("restore.log"))
+        wait_until("a keyspace is staged", lambda: keyspaces() != before)
         restoring.kill()
         restoring.wait()
         released.set()
@@ -174,8 +175,9 @@ class CaptureFaultsTest(CaptureTest):
         new = Nodes(self.box, "new", 1).start()
         first = self.write_segment(1)
         commands = [self.restore("--table=k.t", "--as=k.u"), new.backup("restore", self.location)]
-        for command in (*commands, self.restore("--table=k.t", "--as=k.other")):
-            self.interrupt(bucket, command)
+        self.interrupt(bucket, self.nodes, commands[0])
+        self.interrupt(bucket, new, commands[1])
+        self.interrupt(bucket, self.nodes, self.restore("--table=k.t", "--as=k.other"))
         self.write_segment(2)
         self.await_another_full()
         for command in commands:
