@@ -21,6 +21,7 @@ pub mod keygen;
 pub mod keys;
 mod public_keys;
 mod sign;
+mod signature_cache;
 mod suite;
 #[cfg(test)]
 mod test_rng;
@@ -35,5 +36,6 @@ pub use keys::{KeyRing, NodeSecrets, Party, Session};
 pub use p256::elliptic_curve::rand_core;
 pub use public_keys::PublicKeys;
 pub use sign::{SIGNATURE_LEN, SignatureBytes};
+pub use signature_cache::cache_verifications_on_this_thread;
 pub use suite::Suite;
 pub use verified::Verified;

@@ -2,6 +2,7 @@ use p256::ecdsa::signature::{Signer, Verifier};
 use p256::ecdsa::{Signature, SigningKey, VerifyingKey};
 
 use crate::Error;
+use crate::signature_cache::cached;
 
 /// Bytes of a signature: r and s, 32 big-endian bytes each.
 pub const SIGNATURE_LEN: usize = 64;
@@ -18,12 +19,15 @@ pub(crate) fn sign(key: &SigningKey, message: &[u8]) -> SignatureBytes {
 
 /// Verifies a signature in the form that [`sign`] produces.
 pub(crate) fn verify(key: &VerifyingKey, message: &[u8], signature: &SignatureBytes) -> Result<(), Error> {
-    let signature = Signature::from_slice(signature).map_err(|_| Error::Signature)?;
+    let parsed = Signature::from_slice(signature).map_err(|_| Error::Signature)?;
     // p256 accepts both s and n - s. Accept only one, so that a third party cannot derive a second valid signature.
-    if signature.normalize_s() != signature {
+    if parsed.normalize_s() != parsed {
         return Err(Error::HighS);
     }
-    key.verify(message, &signature).map_err(|_| Error::Signature)
+    if !cached(key, message, signature, || key.verify(message, &parsed).is_ok()) {
+        return Err(Error::Signature);
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -176,6 +176,7 @@ impl Tables {
     }
 
     pub(super) fn with_setup(options: Options, setup: Setup, mut rng: Rng) -> Self {
+        auth::cache_verifications_on_this_thread();
         let nodes = setup.policy.members();
         let (schema, keyspace) =
             if options.table.is_some() { (setup.policy.definitions(), "h") } else { (&setup.schema, "q") };
