@@ -80,14 +80,7 @@ pub(crate) fn check_quorums(nodes: &Nodes) -> Result<(), Error> {
 fn may_have_restored(before: &Schema, after: &Schema) -> bool {
     let has_ended = |name: &String| Keyspace::staged_by(name).is_some() && !after.keyspaces.contains_key(name);
     // A restore that has also begun meanwhile has taken an id for its staging keyspace.
-    let next_staging_id = |schema: &Schema| {
-        let sample = after.keyspaces.values().next()?;
-        let mut schema = schema.clone();
-        schema.keyspaces.clear();
-        schema.add_staged(sample.clone(), true).ok()?;
-        Some(schema.keyspaces[&sample.name].id)
-    };
-    before.keyspaces.keys().any(has_ended) || next_staging_id(before) != next_staging_id(after)
+    before.keyspaces.keys().any(has_ended) || after.has_added_keyspaces_since(before)
 }
 
 fn refusal(nodes: &Nodes, why: &str) -> Error {

@@ -8,6 +8,11 @@ use cql_value::{DEPTH_MAX, Type, UserType};
 use protocol::{Hlc, TableId};
 
 impl Schema {
+    /// Whether a keyspace was created or staged after the schema `earlier`, even if it is gone again.
+    pub fn has_added_keyspaces_since(&self, earlier: &Self) -> bool {
+        self.next_keyspace != earlier.next_keyspace
+    }
+
     /// Adds `keyspace` with new ids for itself, its tables and their indexes. It gets a replication group as a new keyspace
     /// does, unless it `keeps_group`.
     pub fn add_staged(&mut self, mut keyspace: Keyspace, keeps_group: bool) -> Result<(), Error> {
