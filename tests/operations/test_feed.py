@@ -81,6 +81,26 @@ class FeedTest(OperationsTest):
         lines = self.box.run("feed", *options, "--until=now", *nodes.contacts(), *nodes.login).splitlines()
         return [json.loads(line) for line in lines]
 
+    def test_a_range_deletion_beyond_nan_or_an_infinity_leaves_that_value_out(self):
+        nodes = Nodes(self.box, "cluster", 1).start()
+        script = [f"CREATE KEYSPACE k {replication(1)}"]
+        expected = []
+        for number, (kind, form) in enumerate(
+            [("float", "{}"), ("double", "{}"), ("tuple<int, double>", "(1, {})"), ("vector<float, 2>", "[1, {}]")]
+        ):
+            for order, beyond, infinity in [("ASC", ">", "Infinity"), ("DESC", "<", "-Infinity")]:
+                table = f"k.{order}{number}"
+                script.append(f"""CREATE TABLE {table} (p int, c {kind}, PRIMARY KEY (p, c))
+                    WITH cdc = true AND CLUSTERING ORDER BY (c {order})""")
+                for value in ("NaN", infinity):
+                    script.append(
+                        f"DELETE FROM {table} USING TIMESTAMP 9 WHERE p = 1 AND c {beyond} {form.format(value)}"
+                    )
+                    expected.append({"key": {"c": value if form == "{}" else [1, value]}, "inclusive": False})
+        nodes.cql(";".join(script))
+        changes = [change for event in self.feed(nodes, "k") for change in event["changes"]]
+        self.assertEqual([change["from"] for change in changes if change["op"] == "delete_range"], expected)
+
     def test_events_describe_each_kind_of_change_in_order(self):
         nodes = Nodes(self.box, "cluster", 1).start()
         nodes.cql(f"""CREATE KEYSPACE k {replication(1)}; CREATE TABLE k.quiet (p int PRIMARY KEY);

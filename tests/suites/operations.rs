@@ -119,6 +119,7 @@ python_tests! { failures = "tests.operations.test_failures.FailureTest":
 }
 
 python_tests! { feed = "tests.operations.test_feed.FeedTest":
+    a_range_deletion_beyond_nan_or_an_infinity_leaves_that_value_out,
     events_describe_each_kind_of_change_in_order,
     a_consumer_that_starts_during_an_outage_waits_and_sees_renamed_fields,
     no_cursor_passes_a_restore,

@@ -2,7 +2,7 @@
 
 use super::calendar::{DAY_MILLIS, civil_date};
 use super::collection::{components, entries};
-use super::number::{decimal, double, float, integer};
+use super::number::{decimal, double, float, integer, put_double, put_float};
 use super::{Duration, Type, parts, vector};
 use num_bigint::{BigInt, Sign};
 use std::fmt::{LowerExp, Write as _};
@@ -44,6 +44,25 @@ impl Type {
     /// Like [`Self::put_json`], but NaN and the infinities are strings, so that null means only an absent value.
     pub fn put_exact_json(&self, out: &mut String, value: Option<&[u8]>) {
         self.put_json_with(out, value, put_string);
+    }
+
+    /// Whether `value`, or its last component, is a NaN with other bits than the literal. Its JSON is that of the literal.
+    pub fn ends_with_unusual_nan(&self, value: &[u8]) -> bool {
+        match self.unfrozen() {
+            _ if value.is_empty() => false,
+            Self::Double => put_double(double(value)) != value,
+            Self::Float => put_float(float(value)) != value,
+            Self::Vector(of, dimension) => {
+                let items = vector::items(of, *dimension, value).unwrap_or_default();
+                items.last().is_some_and(|item| of.ends_with_unusual_nan(item))
+            }
+            Self::Tuple(_) | Self::User(_) => {
+                let types = parts(self);
+                let last = components(value, types.len()).unwrap_or_default().pop().flatten();
+                types.last().zip(last).is_some_and(|(ty, last)| ty.ends_with_unusual_nan(last))
+            }
+            _ => false,
+        }
     }
 
     fn put_json_with(&self, out: &mut String, value: Option<&[u8]>, non_finite: NonFinite) {

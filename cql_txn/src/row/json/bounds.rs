@@ -29,9 +29,24 @@ fn ordered(columns: &[Column], values: &[Vec<u8>]) -> Vec<u8> {
 fn decode(columns: &[Column], bytes: &[u8]) -> Option<Bound> {
     let is_valid = |values: &Vec<Vec<u8>>| columns.iter().zip(values).all(|(of, value)| of.ty.check(value).is_ok());
     let exact = take_clustering(columns, &mut Reader(bytes)).filter(is_valid);
-    if let Some(values) = exact.filter(|values| ordered(columns, values) == bytes) {
-        return Some(Bound::Before(values));
+    let Some(values) = exact.filter(|values| ordered(columns, values) == bytes) else {
+        return preceding_values(columns, bytes).map(Bound::After);
+    };
+    // The successor of NaN or of an infinity is another NaN, which a consumer would take for the usual one.
+    let is_ambiguous = |values: &[Vec<u8>]| {
+        columns.iter().zip(values).next_back().is_some_and(|(column, value)| column.ty.ends_with_unusual_nan(value))
+    };
+    if is_ambiguous(&values)
+        && let Some(preceding) = preceding_values(columns, bytes)
+        && !is_ambiguous(&preceding)
+    {
+        return Some(Bound::After(preceding));
     }
+    Some(Bound::Before(values))
+}
+
+/// The values whose ordered form has the successor `bytes`.
+fn preceding_values(columns: &[Column], bytes: &[u8]) -> Option<Vec<Vec<u8>>> {
     // The successor has lost the 0xff bytes at the end, and has raised the byte before them.
     let (last, head) = bytes.split_last()?;
     let predecessor = [head, &[last.checked_sub(1)?]].concat();
@@ -45,7 +60,7 @@ fn decode(columns: &[Column], bytes: &[u8]) -> Option<Bound> {
             }
             values.push(column.ty.take_ordered(&mut from, column.descending)?);
         }
-        Some(Bound::After(values))
+        Some(values)
     })
 }
 
