@@ -309,6 +309,9 @@ pub(crate) struct PlanWrite<'a> {
     pub(crate) grace: Option<u32>,
     /// Whether its deletions are retained although it has no USING TIMESTAMP (version 2, from cluster version 3).
     pub(crate) keeps_deletions: bool,
+    /// Whether `keeps_deletions` also retains the deletion that assigning a whole collection implies, after the new
+    /// elements have expired (version 2, from cluster version 4).
+    pub(crate) keeps_overwrites: bool,
     pub(crate) assignments: Vec<Assigned<'a>>,
 }
 

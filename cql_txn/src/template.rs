@@ -204,6 +204,8 @@ struct Filling<'f> {
     takes_empty: bool,
     /// The same for empty elements and fields, which need version 4.
     takes_empty_parts: bool,
+    /// Whether a write may have `keeps_overwrites`, which needs version 4.
+    keeps_overwrites: bool,
     /// For each [`PartitionUse`], the indices of its keys, ordered by partition key value.
     key_indices: Vec<expand::KeyIndices>,
     /// For each [`ReadUse`], the index of its first read in the plan.
@@ -249,6 +251,7 @@ impl Template {
             shares_reads: version >= ClusterVersion::V3,
             takes_empty: version >= ClusterVersion::V3 && !has_hardened,
             takes_empty_parts: version >= ClusterVersion::V4 && !has_hardened,
+            keeps_overwrites: version >= ClusterVersion::V4 && !has_hardened,
             key_indices,
             first_reads: Vec::with_capacity(self.reads.len()),
             size: PlanSize::new(bytes_max),

@@ -64,6 +64,39 @@ fn a_deletion_resists_a_late_copy_for_gc_grace_seconds() {
 }
 
 #[test]
+fn an_overwrite_of_a_collection_resists_a_late_copy_after_its_elements_have_expired() {
+    let overwrites = [
+        format!("UPDATE t USING TTL 5 SET e = {{3}} WHERE {ROW}"),
+        format!("UPDATE t USING EXPIRY 700000000 SET e = {{3}} WHERE {ROW} IF v = null"),
+        "INSERT INTO t (p, c, e) VALUES (1, 1, {3}) USING TTL 5".to_owned(),
+        format!(
+            "BEGIN BATCH UPDATE t SET e = {{}} WHERE {ROW}; UPDATE t USING TTL 5 SET e = e + {{3}} WHERE {ROW}; APPLY BATCH"
+        ),
+    ];
+    let mut expected = world(false);
+    expected.ok(COPY);
+    let copied = expected.rows_of(READ);
+    expected.ok(&format!("DELETE e FROM t WHERE {ROW}"));
+    let resisted = expected.rows_of(READ);
+    for overwrite in overwrites {
+        // At version 3, a node of 0.3.0 may execute the same plan, and must compute the same writes.
+        for (version, expected) in [(ClusterVersion::V4, &resisted), (ClusterVersion::V3, &copied)] {
+            let mut world = world(true);
+            world.version = version;
+            world.ok(&overwrite);
+            world.wait(99);
+            world.purge();
+            world.ok(COPY);
+            assert_eq!(&world.rows_of(READ), expected, "{overwrite}");
+            world.wait(2);
+            world.purge();
+            world.ok(COPY);
+            assert_eq!(world.rows_of(READ), copied, "{overwrite}");
+        }
+    }
+}
+
+#[test]
 fn without_the_option_a_late_copy_undoes_a_deletion() {
     for deletion in deletions() {
         let mut world = world(false);

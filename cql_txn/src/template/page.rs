@@ -80,6 +80,7 @@ impl Template {
             shares_reads: false,
             takes_empty: false,
             takes_empty_parts: false,
+            keeps_overwrites: false,
             key_indices,
             first_reads: vec![0],
             size,

@@ -105,6 +105,7 @@ impl WriteUse {
                     ttl,
                     grace: None,
                     keeps_deletions: false,
+                    keeps_overwrites: filling.is_v2 && filling.keeps_overwrites && ttl.is_some(),
                     assignments,
                 });
             }

@@ -61,6 +61,8 @@ pub(super) struct Stamp {
     pub(super) is_timed: bool,
     /// Whether its deletions are retained: it has USING TIMESTAMP, or its table has `keep_deletions`.
     pub(super) is_retained: bool,
+    /// Whether the tombstone of a collection that it overwrites is retained even if the new elements expire earlier.
+    pub(super) keeps_overwrites: bool,
     /// When its values expire, in seconds since 1970.
     pub(super) expiry: Option<u64>,
     /// When its retained tombstones end, in seconds since 1970.

@@ -47,6 +47,8 @@ pub(super) struct Elements<'t> {
     is_timed: Option<bool>,
     /// Whether any operation retains its deletions.
     is_retained: bool,
+    /// Whether the column's tombstone must outlive the elements that an operation adds.
+    outlives_elements: bool,
 }
 
 impl<'t> Elements<'t> {
@@ -66,6 +68,7 @@ impl<'t> Elements<'t> {
             is_rewritten: false,
             is_timed: None,
             is_retained: false,
+            outlives_elements: false,
         }
     }
 
@@ -130,6 +133,7 @@ impl<'t> Elements<'t> {
         }
         self.is_timed = self.is_timed.max(Some(stamp.is_timed));
         self.is_retained |= stamp.is_retained;
+        self.outlives_elements |= stamp.keeps_overwrites && stamp.expiry.is_some_and(|expiry| expiry < stamp.until);
         Ok(())
     }
 
@@ -144,9 +148,10 @@ impl<'t> Elements<'t> {
         if self.is_rewritten {
             winners.retain(|of| of.write.value.is_some() || of.write.is_timed || of.write.expiry.is_some());
             let expiry = winners.first().and_then(|first| first.write.expiry);
-            // A whole value implies the column's tombstone. It cannot stand for an empty column or a removed element.
-            let needs_tombstones =
-                self.is_retained && (winners.is_empty() || winners.iter().any(|of| of.write.value.is_none()));
+            // A whole value implies the column's tombstone. It cannot stand for an empty column or a removed element,
+            // and it implies nothing once it has expired.
+            let needs_tombstones = self.outlives_elements
+                || self.is_retained && (winners.is_empty() || winners.iter().any(|of| of.write.value.is_none()));
             // Without USING TIMESTAMP, no stored element survives the statement that leaves a tombstone.
             if !is_timed
                 && !needs_tombstones

@@ -96,6 +96,7 @@ impl<'p> Building<'p> {
             is_timed: write.shown.is_some(),
             expiry: write.expiry(self.slots.now),
             is_retained: write.shown.is_some() || write.keeps_deletions,
+            keeps_overwrites: write.keeps_deletions && write.keeps_overwrites,
             until: self.slots.now + u64::from(write.grace.unwrap_or(0)),
         }
     }
