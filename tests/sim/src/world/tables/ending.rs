@@ -27,7 +27,9 @@ impl World<'_> {
         });
         self.finish_table_clients();
         self.await_tables(|world| {
-            let held = world.tables().batches_held();
+            let mut held = world.tables().batches_held();
+            // A removed node's process exits and replays nothing. The last reads check that its batches are whole.
+            held.retain(|node, _| world.newest_cluster().state_of(*node) != "left");
             (!held.is_empty() || world.tables().is_refilling())
                 .then(|| format!("a refill or a batch log {held:?} remains"))
         });
