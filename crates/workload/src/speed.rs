@@ -26,7 +26,7 @@ const SAMPLE_STEPS: u32 = 12_000 / DEBUG_DIVISOR;
 const BATCH_STEPS: u32 = 200;
 
 /// Iterations per round of the final scaling measurement, and the number of rounds.
-const ROUND_STEPS: u32 = 333 * SAMPLE_STEPS;
+const ROUND_STEPS: u32 = 333 / DEBUG_DIVISOR * SAMPLE_STEPS;
 const ROUNDS: usize = 5;
 
 /// The speed of a machine in a fixed loop of arithmetic.
