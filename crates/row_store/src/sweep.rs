@@ -41,6 +41,10 @@ impl Sweeper {
     /// A restore or a stream can bring a deletion from below the horizon. The sweep of its partition must then begin again,
     /// or it would purge that deletion and leave the rows that it has already passed.
     pub fn on_flush(&mut self, format: &dyn RowFormat, checkpoint: &Checkpoint) {
+        if format.horizon_may_fall() && checkpoint.horizon < self.horizon {
+            // The horizon may have risen again by the next step, which would then miss what is due below the cursor.
+            *self = Self::default();
+        }
         let Some(HeaderSweep { partition, horizon, .. }) = &self.header else { return };
         let headers = checkpoint.buffers.iter().filter_map(|buffer| buffer.get(partition)?.get(HEADER));
         let is_old =
@@ -83,6 +87,10 @@ impl Sweeper {
             if batch.budget == 0 {
                 break;
             }
+        }
+        if !was_due {
+            // The files may hold many deleted due keys, which each idle step would read again.
+            self.resume = span.end;
         }
         Ok(was_due.then(|| batch.update.complete(batch.changes)))
     }

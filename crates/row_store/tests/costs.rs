@@ -8,17 +8,21 @@ use protocol::{
 };
 use row_store::{
     Change, Checkpoint, Error, Flush, MemoryFiles, Rows, RowsConfig, Run, Scan, Snapshot, Spill, Started, Summary,
-    build_indexes,
+    Sweeper, build_indexes,
 };
 use std::cell::Cell;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 
 /// [`Toy`], counting the entries whose terms are computed, and the bytes of the headers that are merged.
 struct Counting(Arc<AtomicUsize>);
 
 impl RowFormat for Counting {
+    fn horizon_may_fall(&self) -> bool {
+        true
+    }
+
     fn indexer(&self, definition: &[u8]) -> Option<Indexer> {
         let calls = Arc::clone(&self.0);
         let indexer = Toy.indexer(definition)?;
@@ -225,4 +229,41 @@ fn a_checkpoint_holds_few_index_keys_at_a_time_and_writes_the_same_changes() {
     let whole: Vec<Change> = flush().map(Result::unwrap).collect();
     assert!(flush().spilling_to(&spill).map(Result::unwrap).eq(whole));
     assert!((1..160).contains(&spill.0.get()), "{}", spill.0.get());
+}
+
+/// An empty tree that notes the last span that was scanned.
+#[derive(Default)]
+struct LastScan(Mutex<Span>);
+
+impl Snapshot for LastScan {
+    fn get(&self, _: &[u8]) -> Result<Option<Bytes>, Error> {
+        Ok(None)
+    }
+
+    fn scan(&self, span: &Span, _: bool) -> Scan<'_> {
+        self.0.lock().unwrap().clone_from(span);
+        Box::new(std::iter::empty())
+    }
+
+    fn checkpoint(&self) -> u64 {
+        0
+    }
+}
+
+/// A scan that finds nothing may still have stepped over any number of tombstones.
+#[test]
+fn an_idle_sweeper_scans_no_key_twice_unless_the_horizon_has_fallen() {
+    let format = Counting(Arc::default());
+    let scanned = |sweeper: &mut Sweeper, horizon| {
+        let files = LastScan::default();
+        let summary = Summary { horizon: Hlc(horizon), ..Summary::default() };
+        assert_eq!(sweeper.step(&format, &files, summary, 1).unwrap(), None);
+        files.0.into_inner().unwrap()
+    };
+    let mut sweeper = Sweeper::default();
+    let first = scanned(&mut sweeper, 10);
+    assert!(scanned(&mut sweeper, 10).is_empty());
+    assert_eq!(Some(scanned(&mut sweeper, 20).start), first.end);
+    sweeper.on_flush(&format, &Checkpoint { horizon: Hlc(5), ..Checkpoint::default() });
+    assert_eq!(scanned(&mut sweeper, 30).start, first.start);
 }
