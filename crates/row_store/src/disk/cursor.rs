@@ -11,6 +11,9 @@ use std::ops::Bound;
 /// This many steps cost about as much as a lookup.
 const STEPS_PER_LOOKUP: usize = 16;
 
+/// A step counts once more for each this many bytes of its entry, which a Bloom filter would have kept from being read.
+const STEP_BYTES: usize = 128;
+
 /// The most steps that close keys can save up for a gap.
 const CREDIT_MAX: usize = 16 * STEPS_PER_LOOKUP;
 
@@ -53,14 +56,15 @@ impl<'a> RunCursor<'a> {
         if self.credit == CREDIT_MAX {
             self.backoff = 1;
         }
-        while next.as_ref().is_some_and(|entry| *entry.key.user_key < *key) {
-            if self.credit == 0 {
+        while let Some(entry) = next.as_ref().filter(|entry| *entry.key.user_key < *key) {
+            let cost = 1 + (entry.key.user_key.len() + entry.value.len()) / STEP_BYTES;
+            if self.credit < cost {
                 self.position = None;
                 self.backoff = (2 * self.backoff).min(LOOKUPS_MAX);
                 self.lookups = self.backoff;
                 return look_up(self.run, key);
             }
-            self.credit -= 1;
+            self.credit -= cost;
             *next = entries.next().transpose()?;
         }
         Ok(next.as_ref().filter(|entry| *entry.key.user_key == *key).cloned())
@@ -74,4 +78,24 @@ fn entries_from<'a>(run: &'a [Table], key: &[u8]) -> Entries<'a> {
         let entries = table.range((Bound::Included(start.clone()), Bound::Unbounded));
         entries.map(|entry| entry.map_err(Error::tree(&table.path)))
     }))
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use crate::Snapshot;
+    use crate::disk::testing::{TestTree, bytes_read};
+
+    #[test]
+    fn looking_for_new_keys_does_not_read_the_large_rows_between_them() {
+        let test = TestTree::new("cursor", 64 << 20);
+        test.write((0..4000).map(|row| (2 * row, Some(row))));
+        let tables = test.tree.current().tables;
+        let mut cursor = tables.cursor();
+        let read = bytes_read(|| {
+            for row in (1..8000).step_by(16) {
+                assert_eq!(cursor(&TestTree::key(row)).unwrap(), None);
+            }
+        });
+        assert!(read < tables.size() / 10, "{read} of {} bytes", tables.size());
+    }
 }

@@ -57,3 +57,15 @@ pub(crate) fn wait_until(condition: impl Fn() -> bool) {
         std::thread::sleep(Duration::from_millis(1));
     }
 }
+
+/// The bytes that `work` reads from files.
+#[cfg(target_os = "linux")]
+pub(crate) fn bytes_read(work: impl FnOnce()) -> u64 {
+    let total = || -> u64 {
+        let counters = std::fs::read_to_string("/proc/thread-self/io").unwrap();
+        counters.lines().find_map(|line| line.strip_prefix("rchar: ")).unwrap().parse().unwrap()
+    };
+    let before = total();
+    work();
+    total() - before
+}
