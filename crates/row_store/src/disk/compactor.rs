@@ -34,6 +34,9 @@ const KEY_OVERHEAD: u64 = 12;
 /// A tree is small if it has at most the size of this many tables. A leveled merge is rarely larger.
 const SMALL_TREE_TABLES: u64 = 64;
 
+/// A leveled merge usually takes at most this many files.
+const MERGE_FILES: u64 = 12;
+
 impl Version {
     /// An upper estimate of the files' size in bytes after a full merge.
     pub(crate) fn live_size(&self) -> u64 {
@@ -43,7 +46,8 @@ impl Version {
 
     /// Bytes that a leveled merge may write before it frees any space.
     pub(crate) fn merge_space(&self, table_bytes: u64) -> u64 {
-        self.live_size().min(SMALL_TREE_TABLES * table_bytes)
+        let largest_merge = (SMALL_TREE_TABLES * table_bytes).max(MERGE_FILES * self.tables.largest_file());
+        self.live_size().min(largest_merge)
     }
 
     /// Estimated bytes that a full merge would free. Compression hides garbage from the sizes, so the number of keys

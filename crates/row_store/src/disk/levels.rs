@@ -9,6 +9,9 @@
 //! level since it began. The second thread starts after the merge has chosen its tables, adds tables only to the top level
 //! and the next, and moves them only out of the top level. lsm-tree adds none to a top level that has a table in a merge, and
 //! the thread stops if another level becomes the top. So no such table is moved.
+//!
+//! lsm-tree's time to choose a merge is cubic in the files of the upper level. Its time to install one, and to start, is
+//! quadratic in those of the lower level. The files of a large level therefore grow with it, and their number does not.
 
 use super::tree::Tree;
 use crate::Error;
@@ -31,6 +34,22 @@ const LAST_LEVEL: usize = 6;
 /// The largest ratio between the sizes of two levels. A tree that outgrows it gets another level.
 const RATIO_MAX: f32 = 10.0;
 
+/// A tree whose top is this level gets a larger ratio instead, because a sixth level would have small blocks.
+const HIGHEST_TOP: usize = 2;
+
+/// The size of a block in level 0, the top level, and so on. lsm-tree keeps a key in memory for about every 50 blocks, so they
+/// grow in the levels that only trees above 50 and 500 GiB have. It uses the last entry for all merges that are not leveled.
+pub(crate) const BLOCK_BYTES: [u32; 7] = [4 << 10, 4 << 10, 4 << 10, 4 << 10, 16 << 10, 32 << 10, 4 << 10];
+
+/// A merge writes files of at least their level's size divided by this. The last level is never the upper one of a merge, so
+/// it may have `LAST_LEVEL_FACTOR` times as many.
+pub(crate) const LEVEL_FILES: u64 = 512;
+const LAST_LEVEL_FACTOR: u64 = 4;
+
+/// In a level that has shrunk, the target size stays at least that of the largest file divided by this. lsm-tree would
+/// otherwise find no merge, because it takes at most 50 times the target size from the lower level.
+const SHRINK_MAX: u64 = 4;
+
 /// With this ratio no level below the top is ever too large.
 const TOP_ONLY: f32 = 1e6;
 
@@ -51,7 +70,7 @@ pub(crate) fn merge_levels(tree: &Tree) -> Result<bool, Error> {
         let builder = thread::Builder::new().name("rows-merger".to_owned());
         // If the thread cannot start, level 0 only waits longer.
         let second = builder.spawn_scoped(scope, move || merge_top_while(tree, top, &running)).ok();
-        let merged = merge_once(tree, ratio(tree, top));
+        let merged = merge_fullest(tree, top);
         drop(is_running);
         // A panic has already been reported.
         second.and_then(|second| second.join().ok()).transpose().and(merged)
@@ -80,6 +99,48 @@ fn merge_once(tree: &Tree, ratio: f32) -> Result<bool, Error> {
     tree.compact(false, |lsm| lsm.compact(Arc::new(strategy), SeqNo::MAX))
 }
 
+/// Merges the level that exceeds its size most.
+fn merge_fullest(tree: &Tree, top: usize) -> Result<bool, Error> {
+    let ratio = ratio(tree, top);
+    let Some(level) = fullest_below_top(tree, top, ratio) else { return merge_once(tree, ratio) };
+    let file_bytes = file_bytes(tree, level + 1);
+    if file_bytes == tree.table_bytes {
+        return merge_once(tree, ratio);
+    }
+    // lsm-tree has one target size for all levels, and derives theirs from it. These ratios make it choose `level`, which
+    // they allow less than a file, and put the sizes of all others out of reach.
+    let mut ratios = vec![1.0; LAST_LEVEL];
+    ratios[0] = TOP_ONLY;
+    ratios[level - top - 1] /= TOP_ONLY * TOP_ONLY;
+    ratios[level - top] = TOP_ONLY * TOP_ONLY;
+    let strategy = Leveled::default()
+        .with_l0_threshold(u8::MAX)
+        .with_table_target_size(file_bytes)
+        .with_level_ratio_policy(ratios);
+    tree.compact(false, |lsm| lsm.compact(Arc::new(strategy), SeqNo::MAX))
+}
+
+/// The level that lsm-tree would merge into the next, if that is one below the top level.
+fn fullest_below_top(tree: &Tree, top: usize, ratio: f32) -> Option<usize> {
+    let version = tree.lsm.current_version();
+    let sizes = Vec::from_iter(version.iter_levels().map(|level| level.size()));
+    let top_bytes = (tree.table_bytes * u64::from(RUNS)) as f32;
+    let excess = |level: usize| sizes[level] as f32 / (top_bytes * ratio.powi((level - top) as i32));
+    let needs_new_top = (top..=LAST_LEVEL).all(|level| sizes[level] == 0 || excess(level) > 1.0);
+    let new_excess = version.l0().table_count() as f32 / f32::from(RUNS);
+    let fullest = (top..LAST_LEVEL).max_by(|one, other| excess(*one).total_cmp(&excess(*other)))?;
+    (fullest > top && !needs_new_top && excess(fullest) > new_excess.max(1.0)).then_some(fullest)
+}
+
+/// The target size of the files that a merge writes into `level`.
+fn file_bytes(tree: &Tree, level: usize) -> u64 {
+    let files = if level == LAST_LEVEL { LAST_LEVEL_FACTOR * tree.level_files } else { tree.level_files };
+    let version = tree.lsm.current_version();
+    let level = version.level(level).expect("the tree has seven levels");
+    let largest = level.iter().flat_map(|run| run.iter()).map(|file| file.metadata.file_size).max().unwrap_or(0);
+    tree.table_bytes.max(level.size() / files).max(largest / SHRINK_MAX)
+}
+
 fn top_level(tree: &Tree) -> usize {
     (1..LAST_LEVEL).find(|level| tree.lsm.level_table_count(*level) > Some(0)).unwrap_or(LAST_LEVEL)
 }
@@ -90,8 +151,9 @@ fn ratio(tree: &Tree, top: usize) -> f32 {
     let largest = tree.lsm.current_version().iter_levels().map(|level| level.size()).max().unwrap_or(0);
     let growth = largest as f32 / (tree.table_bytes * u64::from(RUNS)) as f32;
     let exact = growth.powf(1.0 / (LAST_LEVEL - top).max(1) as f32);
+    let ratio_max = if top > HIGHEST_TOP { RATIO_MAX } else { f32::MAX };
     // The margin keeps a rounding error from adding a level.
-    (exact * 1.01).clamp(1.0, RATIO_MAX)
+    (exact * 1.01).clamp(1.0, ratio_max)
 }
 
 #[cfg(test)]
@@ -110,6 +172,31 @@ mod tests {
     impl Drop for Stopper<'_> {
         fn drop(&mut self) {
             self.0.stop_merges();
+        }
+    }
+
+    #[test]
+    fn a_growing_tree_gets_larger_files_and_blocks_instead_of_more() {
+        const ROWS: u32 = 2400;
+        const RUN_ROWS: u32 = 20;
+        let mut test = TestTree::new("growing", 2 << 10);
+        test.tree.level_files = 8;
+        let tree = &test.tree;
+        let row = |nth: u32| nth.wrapping_mul(2_654_435_761);
+        for start in (0..ROWS).step_by(RUN_ROWS as usize) {
+            test.write(BTreeMap::from_iter((start..start + RUN_ROWS).map(|nth| (row(nth), Some(nth)))).into_iter());
+            while merge_levels(tree).unwrap() {}
+            // Files of one small block, the least that lsm-tree writes, would be 600 in the end.
+            assert!(tree.lsm.table_count() < 150, "{} files for {start} rows", tree.lsm.table_count());
+            assert!(tree.new_runs() < RUNS.into());
+        }
+        let tables = tree.current().tables;
+        let blocks: u64 = tables.iter().map(|file| file.metadata.data_block_count).sum();
+        assert!(tables.size() / blocks > 6 << 10, "{blocks} blocks");
+        assert!(tree.control.largest_merge_bytes.load(Relaxed) < tables.size() / 4);
+        assert!(tree.control.merged_bytes.load(Relaxed) < 20 * tables.size());
+        for nth in 0..ROWS {
+            assert!(tables.get(&TestTree::key(row(nth))).unwrap() == Some(noise(nth)), "row {nth}");
         }
     }
 

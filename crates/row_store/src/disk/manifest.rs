@@ -24,6 +24,8 @@ pub(crate) struct TableEntry {
     pub(crate) checksum: u128,
     /// Added to the sequence number of every entry in the table.
     pub(crate) global_seqno: u64,
+    /// Whether it is in the same run as the table before it.
+    pub(crate) continues_run: bool,
 }
 
 /// Compares the checksum of a whole table file with the recorded one.
@@ -105,12 +107,13 @@ fn decode_tables(dir: &Path, mut rest: &[u8]) -> Option<Vec<TableEntry>> {
     let mut tables = Vec::new();
     for _level in 0..u8::from_le_bytes(take(&mut rest)?) {
         for _run in 0..u8::from_le_bytes(take(&mut rest)?) {
-            for _table in 0..u32::from_le_bytes(take(&mut rest)?) {
+            for nth in 0..u32::from_le_bytes(take(&mut rest)?) {
                 let id = u64::from_le_bytes(take(&mut rest)?);
                 rest = rest.strip_prefix(&[XXH3])?;
                 let checksum = u128::from_le_bytes(take(&mut rest)?);
                 let global_seqno = u64::from_le_bytes(take(&mut rest)?);
-                tables.push(TableEntry { path: dir.join(format!("tables/{id}")), checksum, global_seqno });
+                let path = dir.join(format!("tables/{id}"));
+                tables.push(TableEntry { path, checksum, global_seqno, continues_run: nth > 0 });
             }
         }
     }

@@ -51,7 +51,7 @@ impl Reclaimer {
     pub(crate) fn step(&mut self, shared: &Shared) -> Result<bool, Error> {
         let tree = &shared.tree;
         // Level 0 has that many runs here only if it cannot be merged.
-        let may_copy = tree.new_runs() < RUNS_URGENT && shared.can_merge(tree.table_bytes);
+        let may_copy = tree.new_runs() < RUNS_URGENT && shared.can_merge(tree.current().tables.largest_file());
         if self.remaining.is_empty() {
             if may_copy && std::mem::take(&mut self.was_hindered) {
                 self.residue = 0;
@@ -186,16 +186,10 @@ impl<'a> Bottom<'a> {
             bytes += (stored.len() + value.len()) as u64;
             Ok(InternalValue::from_components(stored, value, seqno, ValueType::Value))
         });
-        let (copy, _) = tree.lsm.flush_to_tables(entries)?.unwrap_or_default();
+        // Of several files only the last would have the summary, and survive the drop.
+        let copy = tree.write_table(entries)?.expect("the copy has the summary");
         tree.control.count_merge(bytes);
-        // lsm-tree starts another file after 64 MiB. Only the last would have the summary, and survive the drop.
-        if copy.len() != 1 {
-            for file in &copy {
-                file.is_deleted.store(true, Ordering::Release);
-            }
-            return Ok(false);
-        }
-        tree.lsm.register_tables(&copy, None, None, &[], SeqNo::MAX)?;
+        tree.lsm.register_tables(&[copy], None, None, &[], SeqNo::MAX)?;
         Ok(true)
     }
 }
@@ -205,7 +199,7 @@ mod tests {
     use super::*;
     use crate::Snapshot;
     use crate::disk::Verify;
-    use crate::disk::testing::TestTree;
+    use crate::disk::testing::{TestTree, noise};
     use proptest::prelude::*;
     use protocol::{Bytes, Span};
 
@@ -240,6 +234,26 @@ mod tests {
         assert!(rewrite(tree, tombstones, &none).unwrap());
         let entries: u64 = tree.current().tables.iter().map(|file| file.metadata.item_count).sum();
         assert_eq!((entries, stored(tree).len()), (5, 4), "three rows, and the summary in each of two files");
+    }
+
+    #[test]
+    fn a_file_above_the_size_of_a_flush_is_rewritten_whole() {
+        let test = TestTree::new("large", 64 << 20);
+        let tree = &test.tree;
+        let value = Slice::from(Vec::from_iter((0..1024).map(|seed| noise(seed).to_vec())).concat());
+        let seqno = tree.next_seqno();
+        let entry =
+            |row| InternalValue::from_components(&TestTree::key(row)[..], value.clone(), seqno, ValueType::Value);
+        let file = tree.write_table((0..67).map(entry).map(Ok)).unwrap().unwrap();
+        let id = file.id();
+        tree.lsm.register_tables(&[file], None, None, &[], SeqNo::MAX).unwrap();
+        test.write([(3, None)].into_iter());
+        assert!(rewrite(tree, id, &BTreeSet::new()).unwrap());
+        let tables = tree.current().tables;
+        assert!(tables.iter().all(|file| file.id() != id) && tables.largest_file() > 65 << 20);
+        for row in [0, 3, 66] {
+            assert!(tables.get(&TestTree::key(row)).unwrap().as_deref() == (row != 3).then_some(&*value), "row {row}");
+        }
     }
 
     proptest! {

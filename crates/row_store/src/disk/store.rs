@@ -39,7 +39,7 @@ pub struct RowOptions {
     pub read_threads: usize,
     /// The pause between two passes of the scrub.
     pub scrub_period: Duration,
-    /// Target size in bytes of the tables that a merge writes. The sizes of levels and merges are multiples of it.
+    /// Target size in bytes of the tables that a merge writes, except in large levels. The top level's size is a multiple of it.
     pub table_bytes: u64,
 }
 
@@ -77,6 +77,8 @@ pub struct StoreStats {
     pub file_bytes: u64,
     /// The number of table files.
     pub files: usize,
+    /// The memory of the files' top-level indexes in bytes, which no cache limits.
+    pub index_bytes: u64,
     /// The number of level-0 runs, which wait for a merge.
     pub runs: usize,
     /// Bytes of keys and values that merges have written since the start, before compression.
@@ -259,6 +261,7 @@ impl RowStore {
             live: summary.total(),
             file_bytes: tables.size(),
             files: tables.iter().count(),
+            index_bytes: tables.index_bytes(),
             runs: tables.new_runs,
             merged_bytes: tree.control.merged_bytes.load(Ordering::Relaxed),
             largest_merge_bytes: tree.control.largest_merge_bytes.load(Ordering::Relaxed),

@@ -17,9 +17,12 @@ use protocol::{Bytes, Span, paranoid};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Block cache size in bytes, and open files, for a directory that is only checked.
+/// Block cache size in bytes for a directory that is only checked.
 const CACHE_BYTES: u64 = 1 << 20;
-const OPEN_FILES_MAX: usize = 64;
+
+/// The file descriptors that a row store keeps for reads. A node has three row stores, and under the common limit of 1,024
+/// its clients leave it 168 descriptors.
+pub(crate) const OPEN_FILES_MAX: usize = 32;
 
 /// How many bytes of tables [`Verify::Newest`] reads.
 const VERIFIED_MAX: u64 = 64 << 20;
@@ -67,7 +70,7 @@ impl Tables {
             Verify::Newest => VERIFIED_MAX,
             Verify::All => u64::MAX,
         };
-        let mut runs = Vec::new();
+        let mut runs: Vec<Vec<Table>> = Vec::new();
         for entry in live_tables(dir)? {
             let size = std::fs::metadata(&entry.path).map_err(unreadable(&entry.path))?.len();
             if let Some(left) = budget.checked_sub(size) {
@@ -88,7 +91,11 @@ impl Tables {
                 pin,
                 pin,
             );
-            runs.push(vec![table.map_err(Error::tree(&entry.path))?]);
+            let table = table.map_err(Error::tree(&entry.path))?;
+            match runs.last_mut() {
+                Some(run) if entry.continues_run => run.push(table),
+                _ => runs.push(vec![table]),
+            }
         }
         Ok(Self::new(dir, runs, 0))
     }
@@ -104,6 +111,17 @@ impl Tables {
     /// The size of the files in bytes.
     pub fn size(&self) -> u64 {
         self.iter().map(|table| table.metadata.file_size).sum()
+    }
+
+    /// The size of the largest file in bytes.
+    pub(crate) fn largest_file(&self) -> u64 {
+        self.iter().map(|table| table.metadata.file_size).max().unwrap_or(0)
+    }
+
+    /// The bytes of the indexes that lsm-tree keeps in memory, outside the block cache.
+    pub(crate) fn index_bytes(&self) -> u64 {
+        let filter_index = |table: &Table| table.regions.filter_tli.map_or(0, |block| u64::from(block.size()));
+        self.iter().map(|table| table.pinned_block_index_size() as u64 + filter_index(table)).sum()
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Table> {
@@ -180,5 +198,43 @@ impl Snapshot for Tables {
 
     fn checkpoint(&self) -> u64 {
         self.checkpoint
+    }
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+    use crate::disk::compactor::merge_all;
+    use crate::disk::testing::{TestTree, bytes_read};
+
+    /// Four rows fill a file.
+    fn loaded(name: &str, rows: u32) -> TestTree {
+        let test = TestTree::new(name, 4 << 10);
+        test.write((0..rows).map(|row| (row, Some(row))));
+        merge_all(&test.tree).unwrap();
+        test
+    }
+
+    /// A salvage reads a stopped node's rows in pages.
+    #[test]
+    fn a_page_of_a_stopped_tree_reads_only_its_own_files() {
+        let [few, many] = [20, 200].map(|rows| {
+            let test = loaded("page", rows);
+            let tables = Tables::read(&test.tree.dir, Verify::Metadata).unwrap();
+            bytes_read(|| assert!(tables.scan(&key::all_entries(), false).next().is_some()))
+        });
+        assert!(many < 2 * few, "{few} and {many} bytes");
+    }
+
+    #[test]
+    fn reading_all_files_keeps_few_open() {
+        let test = loaded("descriptors", 400);
+        let tables = test.tree.current().tables;
+        assert!(tables.iter().count() > 2 * OPEN_FILES_MAX);
+        assert_eq!(tables.scan(&key::all_entries(), false).map(Result::unwrap).count(), 400);
+        let dir = test.tree.dir.join("tables").canonicalize().unwrap();
+        let links = std::fs::read_dir("/proc/self/fd").unwrap().flatten().flat_map(|fd| fd.path().read_link());
+        let open = links.filter(|path| path.starts_with(&dir)).count();
+        assert!((1..=OPEN_FILES_MAX).contains(&open), "{open} descriptors");
     }
 }

@@ -1,15 +1,18 @@
 //! The writable LSM tree. Sorted changes go straight into new tables, which a new version of the tree adds atomically.
 
+use super::levels::{BLOCK_BYTES, LEVEL_FILES};
 use super::long_key::{shorten, sort_groups};
 use super::manifest::{live_tables, table_dir_entries};
 use super::merge_filter::{MergeControl, MergeFilters};
 use super::quarantine::move_stray_files;
-use super::tables::{SUSPECT, Tables};
+use super::tables::{OPEN_FILES_MAX, SUSPECT, Tables};
 use crate::{Change, Error, Summary};
 use journal::DirLock;
-use lsm_tree::config::{CompressionPolicy, PinningPolicy};
+use lsm_tree::config::{BlockSizePolicy, CompressionPolicy, PinningPolicy};
+use lsm_tree::table::Writer;
 use lsm_tree::{
-    AbstractTree, AnyTree, Cache, CompressionType, Config, InternalValue, SeqNo, SequenceNumberCounter, ValueType,
+    AbstractTree, AnyTree, Cache, CompressionType, Config, DescriptorTable, InternalValue, SeqNo,
+    SequenceNumberCounter, Table, ValueType,
 };
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -36,8 +39,10 @@ pub(crate) struct Version {
 pub(crate) struct Tree {
     pub(crate) dir: PathBuf,
     pub(crate) lsm: AnyTree,
-    /// Target size of the tables that a merge writes.
+    /// Target size of the tables that a merge writes, except in large levels.
     pub(crate) table_bytes: u64,
+    /// [`LEVEL_FILES`], unless a test has scaled it down.
+    pub(crate) level_files: u64,
     seqno: SequenceNumberCounter,
     current: Mutex<Version>,
     /// The number of the last checkpoint, and the snapshots that may be in use. Held while a version is installed.
@@ -65,9 +70,11 @@ impl Tree {
         let _ = fs::remove_file(dir.join(SUSPECT));
         let seqno = SequenceNumberCounter::default();
         let control = Arc::new(MergeControl::default());
-        // Partitioned and unpinned, the indexes and Bloom filters take their memory from the block cache.
+        // Partitioned and unpinned, the indexes and Bloom filters take most of their memory from the block cache.
         let lsm = Config::new(dir, seqno.clone(), SequenceNumberCounter::default())
             .use_cache(Arc::new(Cache::with_capacity_bytes(cache_bytes)))
+            .use_descriptor_table(Some(Arc::new(DescriptorTable::new(OPEN_FILES_MAX))))
+            .data_block_size_policy(BlockSizePolicy::new(BLOCK_BYTES))
             .data_block_compression_policy(CompressionPolicy::all(CompressionType::Lz4))
             .index_block_partitioning_policy(PinningPolicy::all(true))
             .filter_block_partitioning_policy(PinningPolicy::all(true))
@@ -83,6 +90,7 @@ impl Tree {
             dir: dir.to_path_buf(),
             lsm,
             table_bytes,
+            level_files: LEVEL_FILES,
             seqno,
             current,
             published: Mutex::default(),
@@ -177,6 +185,29 @@ impl Tree {
             }
             self.publish(&mut published)
         })
+    }
+
+    /// Writes sorted entries durably into one table for level 0. lsm-tree's flush would start another after 64 MiB.
+    pub(crate) fn write_table(
+        &self,
+        entries: impl Iterator<Item = lsm_tree::Result<InternalValue>>,
+    ) -> lsm_tree::Result<Option<Table>> {
+        let config = self.lsm.tree_config();
+        let id = self.lsm.get_next_table_id();
+        let path = config.path.join(format!("tables/{id}"));
+        let mut writer = Writer::new(path.clone(), id, 0)?
+            .use_data_block_compression(CompressionType::Lz4)
+            .use_partitioned_index()
+            .use_partitioned_filter();
+        for entry in entries {
+            writer.write(entry?)?;
+        }
+        let Some((_, checksum)) = writer.finish()? else { return Ok(None) };
+        let global_seqno = 0;
+        let cache = Arc::clone(&config.cache);
+        let files = config.descriptor_table.clone();
+        let pin = false;
+        Table::recover(path, checksum, global_seqno, self.lsm.id(), cache, files, pin, pin).map(Some)
     }
 
     /// Runs one of lsm-tree's compactions, if `is_exclusive` without concurrent writes. Returns whether it changed the
