@@ -248,7 +248,10 @@ impl<H: Hooks> Timekeeper<H> {
             self.step_to(system, clock, time);
         }
         if let Some(calendar) = sample.reading.calendar.filter(|_| !self.is_confirmed()) {
-            self.confirm(offset_of(calendar, system.mono));
+            // The age of the reply would set a right clock back, and the node would refuse current timestamps.
+            let possible = offset_of(calendar, system.mono)..=offset_of(calendar, sample.sent_at);
+            let own = offset_of(system.wall.0, system.mono);
+            self.confirm(if possible.contains(&own) { own } else { *possible.start() });
         }
     }
 

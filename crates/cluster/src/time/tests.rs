@@ -330,3 +330,19 @@ fn the_bytes_of_the_messages_are_pinned() {
         assert_eq!(Message::decode(bytes), Some(message));
     }
 }
+
+#[test]
+fn a_late_reply_sets_back_the_calendar_of_a_starting_node_only_if_its_clock_is_wrong() {
+    for (error, expected) in [(0, 0), (DAY, -3), (-DAY, -3)] {
+        let mut nodes = Nodes::running(3);
+        nodes.nodes[0].error = error;
+        nodes.restart(0);
+        let node = &mut nodes.nodes[0];
+        let voters = (1..=3).map(NodeId).collect();
+        let probe = node.keeper.tick(node.system(nodes.elapsed), &node.clock, nodes.version, &voters).unwrap();
+        let reply = nodes.deliver(0, 1, probe).unwrap();
+        nodes.elapsed += 3 * SECOND;
+        nodes.deliver(1, 0, reply);
+        assert_eq!(nodes.calendars(), [expected, 0, 0]);
+    }
+}
