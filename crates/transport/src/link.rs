@@ -48,6 +48,8 @@ pub(crate) struct Shared {
 #[derive(Debug, Default)]
 struct Connection {
     incarnation: Option<u64>,
+    /// Whether another process of the peer has been admitted since this connection was opened.
+    is_superseded: bool,
     /// The peer's versions in the last successful handshake.
     versions: Versions,
     failure: Option<String>,
@@ -196,6 +198,15 @@ impl Link {
         self.shared.dial.notify_waiters();
     }
 
+    /// Call it when the peer's process `incarnation` has connected to this node. If the link leads to another process,
+    /// it reconnects at its next heartbeat: a peer that returns at a new address cannot reset the old connection.
+    pub fn follow(&self, incarnation: u64) {
+        let mut connection = self.shared.connection();
+        connection.is_superseded = connection.incarnation.is_some_and(|linked| linked != incarnation);
+        drop(connection);
+        self.dial_now();
+    }
+
     /// Refuses further messages. The task writes the queued ones, for at most `write_timeout`, and ends.
     pub fn close(&self) {
         self.shared.queue.close();
@@ -219,6 +230,10 @@ impl Shared {
         let admitted_by = admitted_by.filter(|versions| !versions.is_hardened_only);
         let state = LinkState { has_tried: true, admitted_by, ..LinkState::default() };
         *connection = Connection { incarnation: Some(incarnation), versions, state, ..Connection::default() };
+    }
+
+    pub(crate) fn is_superseded(&self) -> bool {
+        self.connection().is_superseded
     }
 
     /// Records a failed connection, with the peer's refusal if it sent one.

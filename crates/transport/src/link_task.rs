@@ -1,6 +1,5 @@
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
 use auth::Sealer;
 use auth::frame::HEADER_LEN;
@@ -14,7 +13,7 @@ use crate::backoff::Backoff;
 use crate::handshake::{Dialled, dial};
 use crate::link::Shared;
 use crate::queue::Taken;
-use crate::socket::prepare;
+use crate::socket::{self, prepare, timed_out};
 use crate::version1;
 use crate::{Endpoint, HandshakeFailure};
 
@@ -105,13 +104,13 @@ impl LinkTask {
 
     async fn open_socket(&self) -> Result<TcpStream, Failure> {
         let settings = &self.endpoint.settings;
-        let reach = timeout(settings.connect_timeout, TcpStream::connect(&self.address));
-        let reached = reach.await.unwrap_or_else(|_| Err(timed_out("connecting", settings.connect_timeout)));
-        let stream = reached.map_err(|error| {
+        let stream = socket::connect(&self.address, settings.connect_timeout).await.map_err(|error| {
             self.shared.counters.unreachable.add(1);
             Failure::Unreachable(error)
         })?;
         prepare(&stream).map_err(Failure::Unreachable)?;
+        #[cfg(target_os = "linux")]
+        socket::limit_retransmission(&stream, settings.write_timeout).map_err(Failure::Unreachable)?;
         Ok(stream)
     }
 
@@ -138,6 +137,9 @@ impl LinkTask {
                 lost = end_of(&mut stream) => return Err(Failure::Lost(lost)),
                 () = self.shared.stop.notified() => true,
                 () = &mut heartbeat, if !version1::is_wire(wire) => {
+                    if self.shared.is_superseded() {
+                        return Err(Failure::Lost(io::Error::other("the peer has restarted")));
+                    }
                     heartbeat.as_mut().reset(Instant::now() + period);
                     self.write_frame(&mut stream, &mut sealer, wire, &mut vec![0; HEADER_LEN], 0).await?;
                     false
@@ -234,8 +236,4 @@ async fn end_of(stream: &mut Stream) -> io::Error {
         Ok(_) => io::Error::new(io::ErrorKind::InvalidData, "the peer sent data on a send-only connection"),
         Err(error) => error,
     }
-}
-
-fn timed_out(doing: &str, limit: Duration) -> io::Error {
-    io::Error::new(io::ErrorKind::TimedOut, format!("{doing} took longer than {limit:?}"))
 }

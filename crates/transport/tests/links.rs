@@ -101,6 +101,26 @@ fn link_comes_back_after_the_listener_restarts() {
 }
 
 #[test]
+fn link_reconnects_only_when_another_process_of_the_peer_has_dialled() {
+    on_one_thread(async {
+        let nodes = TestCluster::new(2);
+        let port = Port::open(&endpoint(nodes.ring(2), test_settings()), "127.0.0.1:0").await;
+        let settings = Settings { heartbeat: Duration::from_millis(5), ..test_settings() };
+        let link = connect(&endpoint(nodes.ring(1), settings), 2, &port.address);
+        until(|| link.connected_to() == Some(102)).await;
+        for (incarnation, connects) in [(102, 1), (7, 2)] {
+            link.follow(incarnation);
+            until(|| link.counters().connects.get() == connects).await;
+            // The link runs on this thread, so its earlier timer fires first.
+            tokio::time::sleep(Duration::from_millis(20)).await;
+            link.send(b"after a heartbeat").unwrap();
+            port.inbox.wait_for(connects as usize).await;
+            assert_eq!(link.counters().losses.get(), connects - 1);
+        }
+    });
+}
+
+#[test]
 fn dial_now_skips_the_backoff() {
     on_one_thread(async {
         let nodes = TestCluster::new(2);

@@ -11,7 +11,7 @@ use protocol::message::{Message, Reply, ReplyVerb, Request, Verb};
 use protocol::{Epoch, NodeId, codec};
 use std::rc::Rc;
 use tokio::task::spawn_local;
-use transport::{Batch, Candidate, FrameStatus, Inbound, Incoming, Link, Refusal};
+use transport::{Batch, Candidate, FrameStatus, Inbound, Incoming, Refusal};
 
 /// The handler of the connections that one worker reads.
 pub(crate) struct InboundHandler {
@@ -64,6 +64,7 @@ impl InboundHandler {
 impl Inbound for InboundHandler {
     async fn admit(&self, candidate: Candidate) -> Result<(), Refusal> {
         let peer = candidate.node;
+        let incarnation = candidate.incarnation;
         let admission = &self.worker.admission;
         let versions = candidate.profile.as_ref().map(|profile| profile.versions).unwrap_or_default();
         if !versions.is_hardened_only {
@@ -71,7 +72,7 @@ impl Inbound for InboundHandler {
         }
         admission.set_hardened_only(peer, versions.is_hardened_only.then_some(versions.supported));
         // The peer is reachable, and may have changed the schema while it was disconnected.
-        self.worker.view.links.with(peer, Link::dial_now);
+        self.worker.view.links.with(peer, |link| link.follow(incarnation));
         self.on_node(|node| node.schema.mark_stale());
         Ok(())
     }
