@@ -54,8 +54,7 @@ pub(crate) fn check_factors(keyspace: &Keyspace, metadata: &Metadata) -> Result<
         if count < usize::from(wanted) {
             let location = site.map(|name| format!(" in data centre {name:?}")).unwrap_or_default();
             return Err(format!(
-                "keyspace {} has {wanted} replicas{location}, where this cluster has {count} nodes; pass a \
-                 --replication-factor that fits",
+                "keyspace {} has {wanted} replicas{location}, where this cluster has {count} nodes",
                 keyspace.name.escape_debug()
             ));
         }
@@ -71,7 +70,7 @@ pub struct Restore {
 }
 
 impl Restore {
-    /// `factor` replaces the replication of every keyspace. Fails if the cluster has too few nodes for a keyspace.
+    /// `factor` replaces the replication of every keyspace.
     pub fn new(manifest: &Manifest, metadata: &Metadata, factor: Option<u8>) -> Result<Self, String> {
         let mut schema = Schema::decode(&manifest.schema).map_err(|error| error.to_string())?;
         schema.largest_group = metadata.group;
@@ -82,9 +81,13 @@ impl Restore {
                 // The group is a part of every key.
                 keyspace.replication = simple_replication(factor, keyspace.replication.group());
             }
-            check_factors(keyspace, metadata)?;
         }
         Ok(Self { schema, prefix: staging_prefix(manifest.id) })
+    }
+
+    /// Describes each keyspace for which the cluster has too few nodes.
+    pub fn shortages(&self, metadata: &Metadata) -> Vec<String> {
+        self.schema.keyspaces.values().filter_map(|keyspace| check_factors(keyspace, metadata).err()).collect()
     }
 
     /// Fits the schema to a cluster of this version.

@@ -68,7 +68,7 @@ fn a_keyspace_gets_its_own_types_ids_and_group() {
 
     assert!(graft("k", None).staged(&backup).unwrap_err().contains("keyspace k exists"));
     assert!(graft("system", None).staged(&backup).unwrap_err().contains("system keyspace"));
-    assert!(graft("copy", Some(2)).check_nodes(&one_node()).unwrap_err().contains("--replication-factor"));
+    assert!(graft("copy", Some(2)).check_nodes(&one_node()).unwrap_err().contains("has 2 replicas"));
     let wider = graft("copy", Some(2));
     assert_eq!(publish(&wider, &stage(&wider, &staged)).keyspaces["copy"].replication.factor, 2);
     let own = graft("k", None);

@@ -97,6 +97,8 @@ pub enum Request {
     QuorumPage(BackupId, Stage, FetchEntries),
     /// Run an encoded `quorum::backups::MissingWrite` on a table that is being restored. It needs cluster version 4.
     Complete(BackupId, Bytes),
+    /// Ask whether a keyspace may have more replicas than nodes. It needs cluster version 4.
+    AllowsMissingReplicas,
 }
 
 /// The steps that `quorum::backups` explains, in their order.
@@ -152,6 +154,8 @@ pub enum Reply {
     Piece(Piece),
     /// One of the groups cannot be read, while the others may be.
     Hindered(Hindrance),
+    /// The node's `[cluster] allow_missing_replicas`.
+    AllowsMissingReplicas(bool),
 }
 
 /// Why the changes of one group cannot be read.
@@ -259,6 +263,7 @@ mod tests {
         assert_eq!(text(Request::Capture(true)), r"\xd2\x01\x81\xa7Capture\xc3");
         assert_eq!(text(Request::Changes { from: None, roles: 3 }), r"\xd2\x01\x81\xa7Changes\x92\xc0\x03");
         assert_eq!(text(Request::Describe), r"\xd2\x01\xa8Describe");
+        assert_eq!(text(Request::AllowsMissingReplicas), r"\xd2\x01\xb5AllowsMissingReplicas");
         assert_eq!(text(Request::Version), r"\xd2\x01\xa7Version");
         assert_eq!(text(Request::Pause(BackupId(7))), r"\xd2\x01\x81\xa5Pause\xb00000000000000007");
         assert_eq!(text(Request::Resume(BackupId(7), Hlc(3))), r"\xd2\x01\x81\xa6Resume\x92\xb00000000000000007\x03");

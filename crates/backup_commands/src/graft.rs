@@ -3,7 +3,7 @@
 use crate::loading::{await_placement, install, is_far_behind, load, require, unfinished};
 use crate::nodes::Nodes;
 use crate::parts::schema_of;
-use crate::restore::{NewName, refused};
+use crate::restore::{NewName, check_shortages, refused};
 use crate::source::Source;
 use crate::text::{date, plain};
 use crate::{Error, Mutant};
@@ -38,7 +38,7 @@ pub(crate) async fn prepare(
     let version = nodes.version().await?;
     let graft = graft.map_err(refused)?.at_version(version);
     graft.staged(&nodes.schema).map_err(refused)?;
-    graft.check_nodes(&nodes.cluster.metadata).map_err(refused)?;
+    check_shortages(nodes, graft.check_nodes(&nodes.cluster.metadata).err().as_slice()).await?;
     if version < ClusterVersion::V3 {
         return Err(refused("--as needs cluster version 3; finish the upgrade of all nodes first"));
     }

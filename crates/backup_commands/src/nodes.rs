@@ -229,6 +229,15 @@ impl Nodes {
         Ok(answers.values().map(version).max().unwrap_or(ClusterVersion::V2))
     }
 
+    /// Whether every node that answers accepts keyspaces with more replicas than nodes.
+    pub(crate) async fn allow_missing_replicas(&self) -> Result<bool, Error> {
+        if self.version().await? < ClusterVersion::V4 {
+            return Ok(false);
+        }
+        let answers = self.relay_to_all(&cluster::encode(&PREFIX, &Request::AllowsMissingReplicas)).await?;
+        Ok(answers.values().all(|answer| decode(answer) == Ok(Reply::AllowsMissingReplicas(true))))
+    }
+
     /// The encoded answers to an encoded request. Fails if there is none, because silence says nothing about the cluster.
     async fn relay_to_all(&self, request: &[u8]) -> Result<BTreeMap<NodeId, Vec<u8>>, Error> {
         let answers =

@@ -135,6 +135,19 @@ fn begun(archive: &Archive, nodes: &Nodes, options: &Options) -> Option<State> {
     source::interrupted(archive, options, |state| ids.contains(&id_of(state)))
 }
 
+/// Refuses keyspaces for which the cluster has too few nodes, or warns of them if the nodes accept such keyspaces.
+pub(crate) async fn check_shortages(nodes: &Nodes, shortages: &[String]) -> Result<(), Error> {
+    if let Some(first) = shortages.first()
+        && !nodes.allow_missing_replicas().await?
+    {
+        return Err(refused(format!("{first}; pass a --replication-factor that fits")));
+    }
+    for shortage in shortages {
+        nodes.env.log(&format!("warning: {shortage}"));
+    }
+    Ok(())
+}
+
 /// Fails unless the cluster is new, or in the middle of this restore. Changes nothing.
 async fn prepare(
     nodes: &Nodes,
@@ -145,6 +158,7 @@ async fn prepare(
     let version = nodes.version().await?;
     let now = nodes.descriptions.values().map(|of| of.now).max().unwrap_or_default();
     let restore = Restore::new(manifest, &nodes.cluster.metadata, options.replication_factor).map_err(refused)?;
+    check_shortages(nodes, &restore.shortages(&nodes.cluster.metadata)).await?;
     let restore = Box::new(restore.at_version(version).begun_at(now));
     if let Err(why) = restore.staged(&nodes.schema) {
         let is_own = nodes.descriptions.values().all(|of| of.mark.is_some_and(|mark| mark.backup == manifest.id));

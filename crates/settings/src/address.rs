@@ -25,7 +25,8 @@ impl Address {
     }
 
     /// The same host with another port.
-    pub(super) fn with_port(&self, port: u16) -> Self {
+    #[must_use]
+    pub fn with_port(&self, port: u16) -> Self {
         match self {
             Self::Ip(address) => Self::Ip(SocketAddr::new(address.ip(), port)),
             Self::Name(name, _) => Self::Name(name.clone(), port),

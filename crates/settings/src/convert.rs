@@ -89,6 +89,7 @@ impl Config {
             connection_in_flight_max_bytes: bytes(port.connection_memory_max),
             // A write is in the queue to each replica twice: as its body, and as its outcome.
             large_in_flight_max_bytes: bytes(self.peer_port.queue_max / 2),
+            wait_max: self.timeouts.client_deadline,
             connections_max: port.connections_max,
             connections_per_address_max: port.connections_per_address_max,
             txn_keys_max: self.limits.txn_keys_max,
@@ -107,6 +108,7 @@ impl Config {
             prepared_max: port.prepared_max,
             prepared_max_bytes: bytes(port.prepared_memory_max),
             takes_only_keys: false,
+            allows_missing_replicas: self.allows_missing_replicas(),
             statistics: self.statistics.config(),
             inequality_excludes_null: self.cluster.null_inequality == crate::sections::NullInequality::Cassandra,
             default_transactional_mode: match self.cluster.default_transactional_mode {

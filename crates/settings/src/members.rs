@@ -87,6 +87,18 @@ impl Config {
         self.entry(node).cloned().or_else(stored)
     }
 
+    /// The `client_addr` of `node`, if it binds another address. Clients may reach that only through a mapped port.
+    pub fn advertised(&self, node: NodeId) -> Option<&Address> {
+        // With port 0, only the node knows its port.
+        self.client_port.listen.filter(|listen| listen.port() != 0)?;
+        self.entry(node)?.client_addr.as_ref()
+    }
+
+    /// Whether a keyspace may ask for replicas that the cluster has no nodes for.
+    pub fn allows_missing_replicas(&self) -> bool {
+        self.cluster.allow_missing_replicas.unwrap_or(false)
+    }
+
     /// The addresses of the members that have not left.
     pub fn members<'c>(&'c self, metadata: &'c Metadata) -> impl Iterator<Item = NodeEntry> + 'c {
         metadata.nodes().filter_map(|(node, member)| self.addresses(node, member))

@@ -66,6 +66,12 @@ const KEYS: &[Key] = &[
         "null_inequality",
         "Result of != on null and of IS NULL on a static row in this node's transactions: accordd (true), or cassandra (false)",
     ),
+    optional(
+        "cluster",
+        "allow_missing_replicas",
+        "true",
+        "Accept keyspaces with more replicas than nodes, or with unknown data centres, and warn; by default only `accordd dev` does",
+    ),
     key("cluster", "num_tokens", "Tokens of each founding node, 1 to 32; fixed at first start"),
     key(
         "cluster",
@@ -107,7 +113,7 @@ const KEYS: &[Key] = &[
     key(
         "client_port",
         "in_flight_memory_max",
-        "Maximum size of the requests of 4KiB or more in flight over all connections; further ones get an Overloaded error",
+        "Maximum size of the requests of 4KiB or more in flight over all connections, and of the memory that reads reserve; further ones wait",
     ),
     key(
         "client_port",
@@ -126,7 +132,11 @@ const KEYS: &[Key] = &[
     ),
     key("client_port", "envelope_max", "Maximum request size, 1KiB to 256MiB; a larger request gets an Invalid error"),
     key("client_port", "greeting_max", "Maximum request size before the handshake completes"),
-    key("client_port", "input_max", "Maximum total size of partly received requests"),
+    key(
+        "client_port",
+        "input_max",
+        "Total size of partly received and waiting requests above which large ones are received one at a time",
+    ),
     key(
         "client_port",
         "output_pause",

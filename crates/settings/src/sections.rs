@@ -41,6 +41,8 @@ pub struct ClusterSection {
     pub rack: String,
     pub default_transactional_mode: TableMode,
     pub null_inequality: NullInequality,
+    /// Unset means false, except in `accordd dev`.
+    pub allow_missing_replicas: Option<bool>,
     pub num_tokens: u16,
     pub seeds: Vec<Address>,
     #[serde(with = "duration")]
@@ -75,6 +77,7 @@ impl Default for ClusterSection {
             rack: "rack1".into(),
             default_transactional_mode: TableMode::Full,
             null_inequality: NullInequality::Accordd,
+            allow_missing_replicas: None,
             num_tokens: 1,
             seeds: Vec::new(),
             fence_after: Duration::from_secs(20),

@@ -21,11 +21,17 @@ pub(crate) struct View<'a> {
     schema: Arc<Schema>,
     nodes: Vec<NodeInfo>,
     backend: &'a dyn Backend,
+    shows_missing_data_centres: bool,
 }
 
 impl<'a> View<'a> {
     pub(crate) fn of(backend: &'a dyn Backend) -> Self {
-        Self { schema: backend.schema(), nodes: backend.nodes(), backend }
+        Self { schema: backend.schema(), nodes: backend.nodes(), backend, shows_missing_data_centres: false }
+    }
+
+    /// For DESCRIBE on a node that accepts such keyspaces. Its output then also suits the cluster that they were written for.
+    pub(crate) fn showing_missing_data_centres(self, shows_missing_data_centres: bool) -> Self {
+        Self { shows_missing_data_centres, ..self }
     }
 
     pub(super) fn schema(&self) -> &Schema {
@@ -43,13 +49,14 @@ impl<'a> View<'a> {
 
     /// The replication options from which drivers compute the replicas of `keyspace`, with `package` before the class.
     ///
-    /// A keyspace of the first release may name no existing data centre, and is placed like one with SimpleStrategy. In
+    /// A keyspace may name no existing data centre, and is then placed like one with SimpleStrategy. In
     /// a cluster of one rack, that is the same as NetworkTopologyStrategy.
     pub(super) fn replication(&self, keyspace: &Keyspace, package: &str) -> Vec<(String, String)> {
         let (of, sites) = (&keyspace.replication, || self.nodes.iter().map(|node| (&node.data_centre, &node.rack)));
         let only = sites().next().filter(|first| of.is_per_data_centre() && sites().all(|site| site == *first));
+        let is_shown = |name: &str| self.shows_missing_data_centres || sites().any(|site| site.0 == name);
         let (class, factors) = match only {
-            _ if of.data_centres().any(|(name, _)| sites().any(|site| site.0 == name)) => {
+            _ if of.data_centres().any(|(name, _)| is_shown(name)) => {
                 ("NetworkTopologyStrategy", of.data_centres().collect())
             }
             Some((data_centre, _)) => ("NetworkTopologyStrategy", vec![(data_centre.as_str(), of.factor)]),

@@ -118,6 +118,9 @@ async fn serve(host: &Rc<Host>, request: Request) -> Result<Reply, String> {
         Request::PinWithout(id, omitted) => pins.pin(host, id, omitted).await.map(done),
         Request::Probe(id, point) => pins.probe(host, id, point).await.map(Reply::Probed),
         Request::Version => Ok(Reply::Version(*host.backend.view.cluster_version.borrow() as u8)),
+        Request::AllowsMissingReplicas => {
+            Ok(Reply::AllowsMissingReplicas(host.backend.view.config.allows_missing_replicas()))
+        }
         Request::Pause(id) => pins.pause(host, id).await.map(Reply::Probed),
         Request::Resume(id, point) => pins.resume(host, id, point).await.map(Reply::Probed),
         Request::Freeze(id, writes) => pins.freeze(host, id, writes).await.map(done),

@@ -96,6 +96,7 @@ impl World<'_> {
         let reply = match request {
             Request::Describe => Ok(Reply::Described(self.describe(node))),
             Request::Version => Ok(Reply::Version(ClusterVersion::LATEST as u8)),
+            Request::AllowsMissingReplicas => Ok(Reply::AllowsMissingReplicas(false)),
             Request::Pin(id) => self.pin(node, id, BTreeSet::new()),
             Request::PinWithout(id, omitted) => self.pin(node, id, omitted),
             Request::Pause(id) => self.probe_pin(node, id, Round::Pause),
