@@ -83,6 +83,21 @@ class SetupTest(OperationsTest):
         type_and_await("BEGIN TRANSACTION DELETE FROM accounts WHERE id = 1;\r", r"  \.\.\. ")
         type_and_await("COMMIT;\r", "SyntaxError.*shop> ")
 
+    def test_dev_advertises_other_ports_and_keygen_keeps_whole_sets_of_keys(self) -> None:
+        port = self.reserve_dev_ports()
+        options = (f"--port={port}", "--nodes=2", f"--listen={HOST}")
+        self.assert_fails(2, "exceed 65535", "dev", *options, f"--advertise={HOST}:65535")
+        self.assert_fails(2, "cannot be connected to", "dev", *options, "--advertise=0.0.0.0:9042")
+        self.assert_fails(1, "no answer", "health", f"--address={HOST}:{port + 1000}")
+        self.dev(*options, f"--advertise={HOST}:{port + 5}")
+        self.assertEqual(self.cql(port, "SELECT rpc_port FROM system.local"), [str(port + 5)])
+        self.assertEqual(self.cql(port, "SELECT native_port FROM system.peers_v2"), [str(port + 6)])
+
+        keygen = ("keygen", "--config=accordd-dev/cluster.toml", "--if-missing")
+        self.assertIn("nothing was written", self.box.run(*keygen))
+        (self.box.dir / "accordd-dev/keys/node-2.key").unlink()
+        self.assert_fails(1, "keys are never overwritten", *keygen)
+
     def test_dev_leaves_a_foreign_directory_alone(self) -> None:
         (self.box.dir / "notes").write_text("mine")
         self.assert_fails(2, "is not empty", "dev", "--dir=.")

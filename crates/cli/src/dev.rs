@@ -1,5 +1,7 @@
 //! `accordd dev`: a persistent cluster in one process, for application development and CI.
 
+mod network;
+
 use super::keygen::files::{NewFile, write_all};
 use super::{OK, say};
 use node::Error;
@@ -37,6 +39,8 @@ pub(crate) struct Args {
     /// or as at the last start]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=i64::from(u16::MAX - PEER_PORT_STEP - NODES_MAX)))]
     pub port: Option<u16>,
+    #[command(flatten)]
+    pub network: network::Args,
     /// Format of the log on standard error.
     #[arg(long, value_enum, value_name = "FORMAT", env = "ACCORDD_LOG_FORMAT", default_value_t)]
     pub log_format: LogFormat,
@@ -61,8 +65,10 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     if !file.exists() {
         create(args, &file)?;
     }
-    let config = Arc::new(open(args, &file)?);
-    super::runtime()?.block_on(serve(&config, &args.dir)).map(|()| OK)
+    let mut config = open(args, &file)?;
+    config.cluster.allow_missing_replicas.get_or_insert(true);
+    let configs = args.network.node_configs(&config)?;
+    super::runtime()?.block_on(serve(configs, &args.dir)).map(|()| OK)
 }
 
 fn failed(path: &Path) -> impl Fn(std::io::Error) -> Error {
@@ -122,13 +128,13 @@ fn open(args: &Args, file: &Path) -> Result<Config, Error> {
     fs::rename(&staged, file).map_err(failed(file)).map(|()| moved)
 }
 
-async fn serve(config: &Arc<Config>, dir: &Path) -> Result<(), Error> {
+async fn serve(configs: Vec<(NodeId, Config)>, dir: &Path) -> Result<(), Error> {
     let listen = |kind| signal(kind).map_err(|error| Error::Failed(format!("cannot listen for signals: {error}")));
     let (mut terminate, mut interrupt) = (listen(SignalKind::terminate())?, listen(SignalKind::interrupt())?);
     logging::expect_link_failures(true);
     let mut nodes = Vec::new();
-    for entry in &config.cluster.nodes {
-        let setup = NodeSetup::from_files(Arc::clone(config), NodeId(entry.id))?;
+    for (id, config) in configs {
+        let setup = NodeSetup::from_files(Arc::new(config), id)?;
         nodes.push(NodeThread::start(setup).await.map_err(with_port_advice)?);
     }
     tokio::select! {

@@ -37,6 +37,9 @@ pub(crate) struct Args {
     /// `accordd init`, the default is beside that folder.
     #[arg(long, value_name = "DIR", requires = "add")]
     pub folders: Option<PathBuf>,
+    /// Do nothing if every node of the configuration has its keys, so that a start-up script can be repeated.
+    #[arg(long, requires = "config", conflicts_with_all = ["add", "tls", "out"])]
+    pub if_missing: bool,
     /// Number of nodes; their ids are 1, 2, ...
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=cluster::MEMBERS_MAX as i64))]
     pub nodes: Option<u32>,
@@ -63,6 +66,10 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     if let Some(file) = args.config.as_deref().filter(|_| !args.add.is_empty()) {
         return add_nodes(config, file, args).map(|text| say(&text)).map(|()| OK);
     }
+    if args.if_missing && config.cluster.nodes.iter().all(|entry| has_keys(&config, NodeId(entry.id))) {
+        say("every node has its keys; nothing was written\n");
+        return Ok(OK);
+    }
     let is_tls_only = args.certificates.tls;
     let mut files = if is_tls_only { Vec::new() } else { files_of(&config, &new_keys(&config, args.days)?) };
     let wants_tls = is_tls_only || (config.tls.is_on() && !certificates::any_exist(&config));
@@ -75,6 +82,16 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     }
     say(&text);
     Ok(OK)
+}
+
+fn has_keys(config: &Config, node: NodeId) -> bool {
+    let paths = config.paths_of(node);
+    let mut files = vec![paths.identity_file, paths.key_file, paths.ecdh_key_file, paths.admin_public_file];
+    if config.tls.is_on() {
+        let tls = config.tls_settings(node);
+        files.extend([tls.ca_file, tls.cert_file, tls.key_file]);
+    }
+    files.iter().all(|file| file.exists())
 }
 
 /// Writes all keys of a new cluster, and its certificates if TLS is on. Prints only warnings.

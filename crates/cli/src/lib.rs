@@ -9,6 +9,7 @@ mod dev;
 mod feed;
 mod gateway;
 mod hardened;
+mod health;
 mod import;
 mod init;
 mod journal;

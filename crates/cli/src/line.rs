@@ -34,6 +34,8 @@ enum Command {
     Sim(crate::sim::Args),
     /// Show the state of the cluster. Exit code 0: healthy, 1: degraded, 2: no node is reachable.
     Status(crate::status::Args),
+    /// Ask one node whether it is ready for clients, as a container's health check. Exit code 1: it is not.
+    Health(crate::health::Args),
     /// Add, remove, replace and list the nodes of a running cluster. Exit code 1: the change was refused.
     Node(Box<crate::members::Args>),
     /// Take, verify and restore backups. Exit code 1: the backup is damaged or incomplete, or was refused.
@@ -94,6 +96,7 @@ fn run(command: &Command) -> Result<u8, Error> {
         Command::Workload(args) => crate::workload::run(args),
         Command::Sim(args) => crate::sim::run(args),
         Command::Status(args) => crate::status::run(args),
+        Command::Health(args) => crate::health::run(args),
         Command::Node(args) => crate::members::run(args),
         Command::Backup(args) => crate::backup::run(args),
         Command::Feed(args) => crate::feed::run(args),

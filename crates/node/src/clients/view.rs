@@ -91,7 +91,7 @@ impl ClusterView {
     fn info(&self, entry: &NodeEntry, metadata: &cluster::Metadata, site: &cluster::Site) -> NodeInfo {
         let id = NodeId(entry.id);
         let listed = entry.client_address();
-        let own = if id == self.node { self.client_address.get() } else { None };
+        let own = self.client_address.get().filter(|_| id == self.node && self.config.advertised(id).is_none());
         let known = || match listed {
             Address::Ip(address) => Some(address.ip()),
             Address::Name(..) => self.names.of(id),

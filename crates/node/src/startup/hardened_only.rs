@@ -134,7 +134,11 @@ impl HardenedOnly {
         }
         let address = Port::Client.resolve(&config, id).await?;
         let port_config = PortConfig { takes_only_keys: config.auth.enabled, ..config.port_config() };
-        let backend = Rc::new(PortBackend { config, id, address, service, trouble });
+        let advertised = match config.advertised(id) {
+            Some(listed) => listed.resolve().await.unwrap_or(address),
+            None => address,
+        };
+        let backend = Rc::new(PortBackend { config, id, address: advertised, service, trouble });
         let port = ClientPort::bind(address, port_config, Rc::clone(&backend) as _).await;
         let port = port.map_err(|error| Port::Client.bind_error(&format!("cannot listen on {address}: {error}")))?;
         let handle = port.handle();
@@ -155,7 +159,7 @@ impl HardenedOnly {
 
 impl Inbound for Handler {
     async fn admit(&self, candidate: Candidate) -> Result<(), Refusal> {
-        self.links.with(candidate.node, transport::Link::dial_now);
+        self.links.with(candidate.node, |link| link.follow(candidate.incarnation));
         Ok(())
     }
 

@@ -8,7 +8,6 @@ use cql_txn::roles::{Catalog, Secret};
 use protocol::NodeId;
 use settings::{AuthSection, Config, UnconfirmedRoles};
 use std::net::SocketAddr;
-use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
 use tracing::{error, warn};
 
@@ -51,7 +50,7 @@ fn admin_password(auth: &AuthSection) -> Result<Secret, Error> {
     })?;
     let password = client_args::read_password_file(path).map_err(|error| problem(error.to_string()))?;
     password::check_new(&password).map_err(|error| problem(format!("{}: {error}", path.display())))?;
-    if path.metadata().is_ok_and(|metadata| metadata.permissions().mode() & 0o077 != 0) {
+    if super::setup::is_shared(path) {
         warn!("{}: other users can read this password: chmod 600 it", path.display());
     }
     Ok(Secret(password))

@@ -10,7 +10,7 @@ use quorum::Interceptor;
 use settings::{Config, Mac};
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -142,8 +142,15 @@ fn read_secret(path: &Path) -> Result<String, Error> {
     read_text(path).inspect(|_| warn_if_shared(path))
 }
 
+/// Whether other users can access a secret. Kubernetes can give one to a pod's user only as root's file with mode 0440.
+pub(super) fn is_shared(path: &Path) -> bool {
+    let Ok(metadata) = path.metadata() else { return false };
+    let is_granted_by_root = metadata.uid() == 0 && metadata.mode() & 0o777 == 0o440;
+    metadata.mode() & 0o077 != 0 && !is_granted_by_root
+}
+
 fn warn_if_shared(path: &Path) {
-    if std::fs::metadata(path).is_ok_and(|metadata| metadata.permissions().mode() & 0o077 != 0) {
+    if is_shared(path) {
         warn!("{}: other users can read this secret key: chmod 600 it", path.display());
     }
 }

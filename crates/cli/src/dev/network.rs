@@ -1,0 +1,69 @@
+//! Opens the nodes of `accordd dev` to other hosts.
+//!
+//! The addresses are not stored, because those of a container change with every start.
+
+use node::Error;
+use protocol::NodeId;
+use settings::{Address, Config, MetricsSection};
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+
+/// The options of `dev` for clients on other hosts.
+#[derive(Debug, Clone, clap::Args)]
+#[group(id = "network")]
+pub(crate) struct Args {
+    /// Serve clients and the console on this IP address, such as 0.0.0.0. Logins are off unless the configuration
+    /// turns them on [default: 127.0.0.1]
+    #[arg(long, value_name = "IP", env = "ACCORDD_LISTEN")]
+    pub listen: Option<IpAddr>,
+    /// The address that drivers are told for the first node; the others have the following ports [default: that of
+    /// --listen or, for 0.0.0.0, of this host's name]
+    #[arg(long, value_name = "HOST:PORT", env = "ACCORDD_ADVERTISE", requires = "listen")]
+    pub advertise: Option<Address>,
+}
+
+impl Args {
+    /// The configuration with which each node of `stored` runs.
+    pub(super) fn node_configs(&self, stored: &Config) -> Result<Vec<(NodeId, Config)>, Error> {
+        let shared = self.advertising(stored)?;
+        let mut configs = Vec::new();
+        for entry in &stored.cluster.nodes {
+            let mut config = shared.clone();
+            if let Some(listen) = self.listen {
+                config.client_port.listen = Some(SocketAddr::new(listen, entry.client_address().port()));
+                if config.metrics.address == MetricsSection::default().address {
+                    config.metrics.address = listen.to_string();
+                }
+            }
+            configs.push((NodeId(entry.id), config));
+        }
+        Ok(configs)
+    }
+
+    /// `stored` with the client addresses that drivers are told.
+    fn advertising(&self, stored: &Config) -> Result<Config, Error> {
+        let mut config = stored.clone();
+        if let Some(first) = &self.advertise {
+            for (entry, index) in config.cluster.nodes.iter_mut().zip(0..) {
+                let overflow = || Error::Config(format!("--advertise {first}: the ports of the nodes exceed 65535"));
+                let port = first.port().checked_add(index).ok_or_else(overflow)?;
+                entry.client_addr = Some(first.with_port(port));
+            }
+            config.check().map_err(|error| Error::Config(format!("--advertise {first}: {error}")))?;
+        } else if let Some(ip) = self.listen.and_then(reachable_ip) {
+            for entry in &mut config.cluster.nodes {
+                entry.client_addr = Some(SocketAddr::new(ip, entry.client_address().port()).into());
+            }
+        }
+        Ok(config)
+    }
+}
+
+/// Where other hosts reach a port that is bound to `listen`. Container runtimes enter the host's name in `/etc/hosts`.
+fn reachable_ip(listen: IpAddr) -> Option<IpAddr> {
+    if !listen.is_unspecified() {
+        return Some(listen);
+    }
+    let name = std::fs::read_to_string("/proc/sys/kernel/hostname").ok()?;
+    let mut found = (name.trim(), 0).to_socket_addrs().ok()?.map(|address| address.ip());
+    found.find(|ip| !ip.is_loopback() && (ip.is_ipv4() || listen.is_ipv6()))
+}
