@@ -103,7 +103,10 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 90
     # The programs need at most this image's glibc, 2.36.
-    container: rust:1.95.0-bookworm
+    container:
+      image: rust:1.95.0-bookworm
+      # buildah creates namespaces.
+      options: --privileged
     steps:
       - uses: actions/checkout@v5
         with:
@@ -117,6 +120,11 @@ jobs:
           fi
       - name: Build the program and the Debian package
         run: packaging/build-deb assets
+      - name: Build the container image
+        run: |
+          apt-get update -qq
+          apt-get install -y -qq --no-install-recommends buildah
+          gzip "$(packaging/build-image target/dist/accordd assets)"
       - name: Archive the program
         env:
           ARCH: ${{ matrix.arch }}

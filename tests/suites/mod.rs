@@ -58,6 +58,7 @@ macro_rules! python_tests {
 
 // After the macros, which they use.
 mod cassandra;
+mod containers;
 mod operations;
 mod simulator;
 mod upgrade;
