@@ -29,15 +29,20 @@ fn group_limit(groups: &str, root: &Path) -> Option<u64> {
         let Some((controllers, path)) = line.split_once(':').and_then(|(_, rest)| rest.split_once(':')) else {
             continue;
         };
-        let (hierarchy, file) = match controllers {
-            "" => (root.to_owned(), "memory.max"),
-            _ if controllers.split(',').any(|name| name == "memory") => (root.join("memory"), "memory.limit_in_bytes"),
+        // Above `memory.high` the kernel throttles a process until it all but stops.
+        let (hierarchy, files): (_, &[&str]) = match controllers {
+            "" => (root.to_owned(), &["memory.max", "memory.high"]),
+            _ if controllers.split(',').any(|name| name == "memory") => {
+                (root.join("memory"), &["memory.limit_in_bytes"])
+            }
             _ => continue,
         };
         for group in Path::new(path.trim_start_matches('/')).ancestors() {
-            // A group without a limit has the word "max".
-            let text = read_to_string(hierarchy.join(group).join(file)).unwrap_or_default();
-            limits.extend(text.trim().parse::<u64>().ok());
+            for file in files {
+                // A group without a limit has the word "max".
+                let text = read_to_string(hierarchy.join(group).join(file)).unwrap_or_default();
+                limits.extend(text.trim().parse::<u64>().ok());
+            }
         }
     }
     limits.into_iter().min()
@@ -61,6 +66,9 @@ mod tests {
             ("system.slice/memory.max", "3000\n"),
             ("system.slice/a.service/memory.max", "max\n"),
             ("system.slice/b.service/memory.max", "2000\n"),
+            ("system.slice/b.service/memory.high", "2500\n"),
+            ("high.slice/memory.max", "max\n"),
+            ("high.slice/memory.high", "1500\n"),
             ("memory/memory.limit_in_bytes", "1000\n"),
         ];
         for (name, text) in files {
@@ -70,6 +78,7 @@ mod tests {
         }
         assert_eq!(group_limit("0::/system.slice/a.service\n", &root), Some(3000));
         assert_eq!(group_limit("0::/system.slice/b.service\n", &root), Some(2000));
+        assert_eq!(group_limit("0::/high.slice/c.service\n", &root), Some(1500));
         assert_eq!(group_limit("0::/user.slice\n", &root), None);
         assert_eq!(group_limit("5:cpu:/docker/1\n4:hugetlb,memory:/docker/1\n0::/\n", &root), Some(1000));
         fs::remove_dir_all(root).expect("removed");
