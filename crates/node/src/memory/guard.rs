@@ -3,11 +3,13 @@
 use super::host;
 use cql_server::PortGroup;
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
+use std::time::{Duration, Instant};
 use tracing::{info, warn};
 
+/// How often the guard measures below half of the limit, and above.
 const PERIOD: Duration = Duration::from_millis(50);
+const CLOSE_PERIOD: Duration = Duration::from_millis(10);
 
 /// Returning memory costs page faults when it is used again, so a node that stays short does it this often.
 const RELEASE_PERIOD: Duration = Duration::from_secs(1);
@@ -17,16 +19,35 @@ fn is_short(was_short: bool, resident: u64, limit: u64) -> bool {
     resident > if was_short { limit / 16 * 13 } else { limit / 16 * 14 }
 }
 
-/// Near the limit, returns the allocator's free memory. If that is not enough, restricts the admission of requests.
+/// Whether the memory has grown enough, from its `lowest` since the last release, to return what is free. The allocator
+/// keeps freed blocks for a minute, and large ones of many sizes add up to far more than is ever in use.
+fn has_grown(resident: u64, lowest: u64, limit: u64) -> bool {
+    resident > limit / 2 && resident > lowest + limit / 16
+}
+
+/// Watches the memory until the task is cancelled. That takes a thread, because a worker may be busy filling it.
 pub(crate) async fn run(port: Arc<PortGroup>, limit: Option<u64>) {
     let Some(limit) = limit else { return };
+    let (_running, cancelled) = channel();
+    let thread = std::thread::Builder::new().name("memory".to_owned());
+    if let Err(error) = thread.spawn(move || watch(&port, limit, &cancelled)) {
+        warn!("this node does not watch its memory: cannot start a thread: {error}");
+    }
+    std::future::pending().await
+}
+
+/// Returns the allocator's free memory. If that is not enough near the limit, restricts the admission of requests.
+fn watch(port: &PortGroup, limit: u64, cancelled: &Receiver<()>) {
     let mut was_short = false;
     let mut release_at = Instant::now();
+    let mut lowest = 0;
     while let Some(mut resident) = host::resident() {
-        if is_short(was_short, resident, limit) && Instant::now() >= release_at {
+        lowest = resident.min(lowest);
+        if has_grown(resident, lowest, limit) || is_short(was_short, resident, limit) && Instant::now() >= release_at {
             super::release_free_memory();
             release_at = Instant::now() + RELEASE_PERIOD;
             resident = host::resident().unwrap_or(resident);
+            lowest = resident;
         }
         let is_short = is_short(was_short, resident, limit);
         if is_short && !was_short {
@@ -36,13 +57,22 @@ pub(crate) async fn run(port: Arc<PortGroup>, limit: Option<u64>) {
         }
         port.set_short_of_memory(is_short);
         was_short = is_short;
-        sleep(PERIOD).await;
+        let period = if resident > limit / 2 { CLOSE_PERIOD } else { PERIOD };
+        if cancelled.recv_timeout(period) != Err(RecvTimeoutError::Timeout) {
+            return;
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::is_short;
+    use super::{has_grown, is_short};
+
+    #[test]
+    fn free_memory_is_returned_only_while_the_upper_half_fills() {
+        let cases = [(800, 0), (801, 0), (1100, 1000), (1101, 1000)];
+        assert_eq!(cases.map(|(resident, lowest)| has_grown(resident, lowest, 1600)), [false, true, false, true]);
+    }
 
     #[test]
     fn a_shortage_ends_lower_than_it_starts() {
