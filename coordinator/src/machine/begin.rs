@@ -1,10 +1,9 @@
 //! Admits a client transaction and starts it, immediately or after it has waited in a queue.
 
 use super::pre_accept::PreAccepting;
-use super::queues::{Admission, Arrival, Limits, Queues};
+use super::queues::{Admission, Arrival, Crowd, Limits, Queues};
 use super::stopwatch::Stopwatch;
 use super::{Coordinator, CoordinatorConfig, Phase, Reading, Subject, privileged};
-use protocol::message::Backlog;
 use protocol::{
     Cardinality, ClientOutcome, Domain, Effect, Effects, FastPathKind, Hooks, Key, Micros, NodeClock, NotApplied, Note,
     Now, RequestId, Route, Shed, Txn, TxnId, TxnKind, TxnShape, invariant,
@@ -47,14 +46,14 @@ impl<H: Hooks> Coordinator<H> {
         match self.queues.enter(arrival) {
             Admission::Now(arrival) => self.begin_or_join(turn, out, arrival),
             Admission::Later => {}
-            Admission::Never(arrival, backlog) => self.shed(out, arrival.request, backlog),
+            Admission::Never(arrival, crowd) => self.shed(out, arrival.request, crowd),
         }
     }
 
     /// Rejects queued transactions that have timed out, and starts those for which there is capacity.
     pub(super) fn begin_waiting(&mut self, turn: (Now, &NodeClock), out: &mut Effects) {
-        while let Some((arrival, backlog)) = self.queues.expire(self.config.queue_timeout(), turn.0.mono) {
-            self.shed(out, arrival.request, backlog);
+        while let Some((arrival, crowd)) = self.queues.expire(self.config.queue_timeout(), turn.0.mono) {
+            self.shed(out, arrival.request, crowd);
         }
         while turn.1.can_issue(turn.0)
             && let Some(arrival) = self.queues.next(turn.0.mono)
@@ -113,16 +112,16 @@ impl<H: Hooks> Coordinator<H> {
     /// The number of transactions that can be admitted before the next turn, and the error for any beyond that.
     pub fn capacity(&self, now: Now) -> (usize, NotApplied) {
         let (capacity, backlog) = self.queues.capacity(now.mono);
-        (capacity, self.shed_error(backlog))
+        (capacity, self.shed_error(Crowd { backlog, is_of_worker: true }))
     }
 
-    fn shed(&self, out: &mut Effects, request: RequestId, backlog: Backlog) {
-        refuse(out, request, self.shed_error(backlog));
+    fn shed(&self, out: &mut Effects, request: RequestId, crowd: Crowd) {
+        refuse(out, request, self.shed_error(crowd));
     }
 
     /// The error for a transaction shed by this node. No replica has seen it, so it cannot take effect.
-    fn shed_error(&self, backlog: Backlog) -> NotApplied {
-        NotApplied::Shed(Shed { backlog, nodes: [self.config.node].into_iter().collect() })
+    fn shed_error(&self, Crowd { backlog, is_of_worker }: Crowd) -> NotApplied {
+        NotApplied::Shed(Shed { backlog, nodes: [self.config.node].into_iter().collect(), is_of_worker })
     }
 
     fn is_placed(&self, keys: &[Key]) -> bool {

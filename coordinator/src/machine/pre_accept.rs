@@ -190,7 +190,7 @@ impl PreAccepting {
         let asking = || self.oks.iter().filter_map(|(node, ok)| Some((*node, ok.soft_reject?)));
         let backlog = asking().map(|(_, backlog)| backlog).max_by_key(|backlog| (backlog.count, backlog.sum_age))?;
         let is_enough = asking().count() * 1000 >= self.oks.len() * env.config.shed_permille as usize;
-        is_enough.then(|| Shed { backlog, nodes: asking().map(|(node, _)| node).collect() })
+        is_enough.then(|| Shed { backlog, nodes: asking().map(|(node, _)| node).collect(), is_of_worker: false })
     }
 
     fn go_fast<H: Hooks>(&self, subject: &mut Subject, env: &mut Env<'_, H>) -> Transition {

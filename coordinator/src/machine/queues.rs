@@ -55,6 +55,14 @@ const BYTES_MAX: usize = 64 << 20;
 /// Number of dequeues needed to estimate a queue's drain rate.
 const RATE_SAMPLES: u64 = 16;
 
+/// The queue for which a transaction is rejected.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Crowd {
+    pub(super) backlog: Backlog,
+    /// Whether it is the node-wide queue, and not that of a key.
+    pub(super) is_of_worker: bool,
+}
+
 /// The admission decision for a new transaction.
 #[derive(Debug)]
 pub(super) enum Admission {
@@ -63,7 +71,7 @@ pub(super) enum Admission {
     /// The transaction was queued.
     Later,
     /// The transaction is rejected because of this backlog at a key or at the node.
-    Never(Arrival, Backlog),
+    Never(Arrival, Crowd),
 }
 
 /// Concurrency and queue limits.
@@ -203,9 +211,9 @@ impl Queues {
             "keys must be acquired in ascending order to avoid deadlock"
         );
         if !arrival.was_bundled
-            && let Some(backlog) = self.excess(&arrival)
+            && let Some(crowd) = self.excess(&arrival)
         {
-            return Admission::Never(arrival, backlog);
+            return Admission::Never(arrival, crowd);
         }
         self.arrival_count += 1;
         let now = arrival.arrived_at;
@@ -223,7 +231,7 @@ impl Queues {
     }
 
     /// The backlog of the first full queue that `arrival` would need.
-    fn excess(&self, arrival: &Arrival) -> Option<Backlog> {
+    fn excess(&self, arrival: &Arrival) -> Option<Crowd> {
         let Limits { key_active_max, key_waiting_max, active_max, wait_max, .. } = self.limits;
         let needed = arrival.counted().iter().filter_map(|key| self.keys.get(key));
         let needed = needed.map(|queue| (queue, key_active_max, key_waiting_max));
@@ -233,7 +241,7 @@ impl Queues {
             let backlog = queue.backlog(arrival.arrived_at);
             let is_slow = queue.capacity(arrival.arrived_at, active_max, wait_max) == 0;
             let is_much = backlog.count >= waiting_max as u64 || self.bytes + arrival.body.bytes.len() > BYTES_MAX;
-            (is_slow || is_much).then_some(backlog)
+            (is_slow || is_much).then_some(Crowd { backlog, is_of_worker: std::ptr::eq(queue, &self.node) })
         })
     }
 
@@ -328,7 +336,7 @@ impl Queues {
     }
 
     /// Removes the oldest transaction if it has waited for `timeout`, and returns it with the backlog of its queue.
-    pub(super) fn expire(&mut self, timeout: Micros, now: Micros) -> Option<(Arrival, Backlog)> {
+    pub(super) fn expire(&mut self, timeout: Micros, now: Micros) -> Option<(Arrival, Crowd)> {
         let (number, _) = self.waiting.first_key_value().filter(|(_, first)| first.arrived_at + timeout <= now)?;
         let number = *number;
         let arrival = self.waiting.get(&number)?;
@@ -347,7 +355,7 @@ impl Queues {
             None => self.node.remove(number),
         }
         self.release_keys(&arrival.counted()[..arrival.held]);
-        Some((arrival, backlog))
+        Some((arrival, Crowd { backlog, is_of_worker: key.is_none() }))
     }
 
     /// The admitted transactions have begun, so no other can follow them into a bundle.
@@ -497,7 +505,9 @@ mod tests {
         assert!(matches!(queues.enter(coming(0, 5)), Admission::Now(_)));
         assert!(matches!(queues.enter(coming(1, 10)), Admission::Later));
         assert!(matches!(queues.enter(coming(2, 20)), Admission::Later));
-        let Admission::Never(_, backlog) = queues.enter(coming(3, 40)) else { panic!("the queue should be full") };
+        let Admission::Never(_, Crowd { backlog, .. }) = queues.enter(coming(3, 40)) else {
+            panic!("the queue should be full")
+        };
         assert_eq!(backlog, Backlog { count: 2, max_age: 30, sum_age: 50 });
         let (first, _) = queues.expire(Micros(30), Micros(45)).expect("the oldest transaction has expired");
         assert_eq!((first.request, queues.len()), (RequestId(1), 1));
@@ -527,7 +537,7 @@ mod tests {
         queues.leave(&second.keys);
         assert_eq!(queues.next(Micros(0)).map(|next| next.request.0), Some(3));
         assert_eq!(
-            queues.expire(Micros(30), Micros(90)).map(|(late, backlog)| (late.request.0, backlog.count)),
+            queues.expire(Micros(30), Micros(90)).map(|(late, crowd)| (late.request.0, crowd.backlog.count)),
             Some((4, 1))
         );
         assert_eq!(queues.len(), 0);
@@ -577,7 +587,7 @@ mod tests {
             match queues.enter(coming(now)) {
                 Admission::Now(arrival) => active.push(arrival),
                 Admission::Later => assert!(!refuses_all, "at {now}"),
-                Admission::Never(_, backlog) => assert!(backlog.count > 0),
+                Admission::Never(_, Crowd { backlog, .. }) => assert!(backlog.count > 0),
             }
             if now % 5 == 0 {
                 for one in active.drain(..) {

@@ -143,7 +143,7 @@ fn majority_of_soft_rejects_sheds_the_transaction() {
     stage.accepted(1);
     let done = stage.accepted(2);
     let backlog = Backlog { count: 300, max_age: 3_000_000, sum_age: 6_000_000 };
-    let shed = Shed { backlog, nodes: nodes(2..=3) };
+    let shed = Shed { backlog, nodes: nodes(2..=3), is_of_worker: false };
     assert_eq!(shed.retry_after(), Micros(20_000));
     assert_eq!(done.answer(), Some(&ClientOutcome::NotApplied(NotApplied::Shed(shed))));
 }

@@ -57,3 +57,13 @@ fn busy_node_starts_the_next_transaction_when_one_ends() {
     let done = stage.data(1, &[key(1)]);
     assert!(done.answer().is_some() && done.sends("PreAccept"), "{done:?}");
 }
+
+#[test]
+fn a_rejection_says_whether_a_key_or_the_worker_is_busy() {
+    let busy_worker = Stage::write_tuned(3, |config| config.active_max = 1);
+    for (mut stage, number, words) in [(busy(9), 1, "on the same keys wait"), (busy_worker, 2, "for a busy worker")] {
+        assert!(stage.begin_at(vec![key(number)]).nothing());
+        let text = shed(&stage.wait(Micros(stage.config.client_deadline.0 / 2))).to_string();
+        assert!(text.contains(words), "{text}");
+    }
+}

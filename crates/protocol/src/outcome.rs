@@ -45,6 +45,8 @@ pub struct Shed {
     pub backlog: Backlog,
     /// The replicas that soft-rejected the transaction.
     pub nodes: NodeSet,
+    /// Whether the backlog is instead the queue of the coordinator's worker, which has transactions on any keys.
+    pub is_of_worker: bool,
 }
 
 impl Shed {
@@ -77,7 +79,8 @@ impl fmt::Display for Shed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Backlog { count, max_age, .. } = self.backlog;
         let nodes: Vec<String> = self.nodes.iter().map(|node| node.to_string()).collect();
-        write!(f, "{count} transactions on the same keys wait, the oldest for {} ms (reported by ", max_age / 1000)?;
+        let place = if self.is_of_worker { "wait for a busy worker" } else { "on the same keys wait" };
+        write!(f, "{count} transactions {place}, the oldest for {} ms (reported by ", max_age / 1000)?;
         write!(
             f,
             "{}); this transaction was not applied: try again in {} ms",
