@@ -36,7 +36,7 @@ impl Domain {
 
 pub(super) fn point() -> Type {
     let fields = vec![("x".to_owned(), Type::Int), ("y".to_owned(), Type::Text)];
-    Type::User(Box::new(UserType { keyspace: String::new(), name: "point".to_owned(), fields }))
+    Type::User(std::sync::Arc::new(UserType { keyspace: String::new(), name: "point".to_owned(), fields }))
 }
 
 pub(super) static DOMAINS: LazyLock<Vec<Domain>> =

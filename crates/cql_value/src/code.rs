@@ -86,7 +86,7 @@ impl Type {
             0x30 => {
                 let count = from.count_of(1)?;
                 let fields = (0..count).map(|_| Some((String::new(), part(from)?))).collect::<Option<_>>()?;
-                Self::User(Box::new(UserType { keyspace: String::new(), name: String::new(), fields }))
+                Self::User(std::sync::Arc::new(UserType { keyspace: String::new(), name: String::new(), fields }))
             }
             0x31 => {
                 let count = from.count_of(1)?;

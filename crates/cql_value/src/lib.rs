@@ -98,8 +98,8 @@ pub enum Type {
     Map(Box<(Self, Self)>),
     /// A fixed number of nullable components.
     Tuple(Vec<Self>),
-    /// Named, nullable fields.
-    User(Box<UserType>),
+    /// Named, nullable fields. They are shared, because a statement may copy a type of megabytes for each of its values.
+    User(std::sync::Arc<UserType>),
     /// A value that can only be replaced as a whole.
     Frozen(Box<Self>),
     /// A timeuuid whose last 8 bytes sort as signed bytes, as in Cassandra. Requires cluster version 2.

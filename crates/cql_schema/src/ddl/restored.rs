@@ -78,7 +78,7 @@ impl Table {
 /// Like [`Type::named_user_types`].
 fn named_types(ty: &mut Type) -> Vec<&mut UserType> {
     match ty {
-        Type::User(user) => vec![user],
+        Type::User(user) => vec![std::sync::Arc::make_mut(user)],
         Type::List(of) | Type::Set(of) | Type::Frozen(of) | Type::Vector(of, _) => named_types(of),
         Type::Map(of) => [&mut of.0, &mut of.1].into_iter().flat_map(named_types).collect(),
         Type::Tuple(of) => of.iter_mut().flat_map(named_types).collect(),

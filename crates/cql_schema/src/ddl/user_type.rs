@@ -10,6 +10,7 @@ use crate::{COLUMNS_MAX, Column, ColumnKind, Keyspace, Schema};
 use cql_value::error::Error;
 use cql_value::{DEPTH_MAX, EXPANDED_MAX, Type, UserType};
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 
 /// The change that an ALTER TYPE statement makes.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -59,10 +60,10 @@ impl Schema {
             depth = depth.max(ty.depth());
         };
         for (type_name, user) in of.types.clone() {
-            let mut ty = Type::User(Box::new(user));
+            let mut ty = Type::User(user.into());
             replace_in(&mut ty);
             if let Type::User(changed) = ty {
-                of.types.insert(type_name, *changed);
+                of.types.insert(type_name, Arc::unwrap_or_clone(changed));
             }
         }
         let users = of.tables.values().filter(|table| table.columns.iter().any(|column| uses(&column.ty, name)));
@@ -158,8 +159,8 @@ pub(super) fn is_in_stored_key(column: &Column, name: &str, field: &Type) -> boo
 
 fn replace(ty: &mut Type, new: &UserType) {
     match ty {
-        Type::User(user) if user.name == new.name => **user = new.clone(),
-        Type::User(user) => user.fields.iter_mut().for_each(|(_, field)| replace(field, new)),
+        Type::User(user) if user.name == new.name => *user = Arc::new(new.clone()),
+        Type::User(user) => Arc::make_mut(user).fields.iter_mut().for_each(|(_, field)| replace(field, new)),
         Type::List(of) | Type::Set(of) | Type::Frozen(of) | Type::Vector(of, _) => replace(of, new),
         Type::Map(of) => [&mut of.0, &mut of.1].into_iter().for_each(|of| replace(of, new)),
         Type::Tuple(of) => of.iter_mut().for_each(|of| replace(of, new)),

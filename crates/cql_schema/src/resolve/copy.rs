@@ -93,12 +93,12 @@ fn in_keyspace(ty: &Type, keyspace: &str) -> Type {
     let inner = |ty: &Type| in_keyspace(ty, keyspace);
     match ty {
         Type::User(user) => {
-            let mut user = user.clone();
+            let mut user = (**user).clone();
             keyspace.clone_into(&mut user.keyspace);
             for (_, field) in &mut user.fields {
                 *field = inner(field);
             }
-            Type::User(user)
+            Type::User(user.into())
         }
         Type::List(of) => Type::List(Box::new(inner(of))),
         Type::Set(of) => Type::Set(Box::new(inner(of))),

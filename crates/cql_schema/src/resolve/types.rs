@@ -72,7 +72,7 @@ impl<'a> Resolver<'a> {
         }
         let user = self.schema.user_type(keyspace, text);
         let user = user.ok_or_else(|| Error::missing(at, format!("unknown type {text} in keyspace {keyspace}")))?;
-        let ty = Type::User(Box::new(user.clone()));
+        let ty = Type::User(user.clone().into());
         self.expanded += ty.size();
         if self.expanded > EXPANDED_MAX {
             let message = format!("the statement's user types expand to more than {EXPANDED_MAX} bytes; use fewer");

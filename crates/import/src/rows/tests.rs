@@ -17,7 +17,7 @@ const U: usize = 7;
 fn layout() -> Layout {
     let text = || Box::new(Type::Text);
     let fields = vec![("x".to_owned(), Type::Text), ("y".to_owned(), Type::Text)];
-    let user = Type::User(Box::new(UserType { keyspace: "k".to_owned(), name: "u".to_owned(), fields }));
+    let user = Type::User(std::sync::Arc::new(UserType { keyspace: "k".to_owned(), name: "u".to_owned(), fields }));
     let columns = [
         ("p", Type::Text, ColumnKind::PartitionKey),
         ("c", Type::Text, ColumnKind::Clustering),
