@@ -10,6 +10,7 @@
 //! The crate is deterministic: it uses no clock, randomness, threads or hash iteration order.
 #![deny(missing_docs)]
 
+mod allowance;
 mod bind;
 mod check;
 mod expr;
@@ -29,6 +30,7 @@ mod template;
 mod testing;
 mod version1;
 
+pub use allowance::Allowance;
 pub use bind::{Action, Bound, ColumnSpec, Prepared, TableAccess, prepare, prepare_at, prepare_local};
 pub use cql_schema::ddl::{Change, ChangeKind, Ddl, TableChange, TypeChange, apply_ddl};
 pub use cql_schema::{
@@ -46,11 +48,11 @@ pub use once::{Once, REQUESTS_TABLE};
 pub use projection::Projection;
 pub use result::{Outcome, Partial, TxnResult, decode_result};
 pub use row::json::{ChangeJson, members_of};
-pub use scan::{PAGE_BYTES, Page, Paging, Row, Scan, ScanStep, Scanned};
+pub use scan::{CELL_BYTES, PAGE_BYTES, Page, Paging, Row, Scan, ScanStep, Scanned};
 pub use semantics::CqlSemantics;
 #[cfg(feature = "mutants")]
 pub use semantics::MutantSemantics;
-pub use template::Value;
+pub use template::{Value, is_plan_too_large};
 
 /// Statements and rows of quorum and hardened tables, on which the write with the newest timestamp wins.
 pub mod by_timestamp {
@@ -125,3 +127,6 @@ pub const PLAN_LARGE: u8 = 0x40;
 
 /// Flag in the version of a plan whose writes replicas keep for the feed. It needs [`protocol::ClusterVersion::V3`].
 pub const PLAN_CAPTURED: u8 = 0x20;
+
+/// The bits in the version of a plan that hold its [`Allowance`]. They need [`protocol::ClusterVersion::V4`].
+pub const PLAN_ALLOWANCE: u8 = 0x18;

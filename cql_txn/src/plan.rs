@@ -185,7 +185,7 @@ pub(crate) const ROW_TIMES: u16 = CELLS;
 
 /// The version of a plan's layout, without its flags.
 pub(crate) fn layout_of(version: u8) -> u8 {
-    version & !(crate::PLAN_METERED | crate::PLAN_LARGE | crate::PLAN_CAPTURED)
+    version & !(crate::PLAN_METERED | crate::PLAN_LARGE | crate::PLAN_CAPTURED | crate::PLAN_ALLOWANCE)
 }
 
 /// A range DELETE that finds at most this many rows writes a tombstone for each (version 2).

@@ -39,6 +39,9 @@ pub(crate) const WHOLE_READ_BYTES: usize = SizeLimits::STANDARD.read - (1 << 20)
 /// The most bytes that this transaction returns to a request without a page size.
 const WHOLE_RESULT_BYTES: usize = SizeLimits::STANDARD.outcome - (16 << 10);
 
+/// What a value of a [`Row`] takes in memory besides its bytes.
+pub const CELL_BYTES: usize = 32;
+
 /// One value per result column; `None` is null.
 pub type Row = Vec<Option<Vec<u8>>>;
 
@@ -148,6 +151,24 @@ impl Scan {
     #[must_use]
     pub fn within(self, bytes_max: usize) -> Self {
         Self { attempt_bytes_max: bytes_max, ..self }
+    }
+
+    /// Reads one partition at a time, so that large rows after small ones take little memory.
+    pub fn read_serially(&mut self) {
+        self.pace.is_serial = true;
+    }
+
+    /// About the memory of the rows and keys that the scan holds.
+    pub fn memory(&self) -> usize {
+        let of_key = |key: &Key| std::mem::size_of::<Key>() + key.partition.len();
+        let cells = self.rows.first().map_or(0, |row| row.len() * self.rows.len());
+        let ready = self.ready.iter().map(|(key, portion)| of_key(key) + portion.rows.len());
+        let found = self.ranges.found.iter().map(|found| match found {
+            Found::Rows(key, portion) => of_key(key) + portion.rows.len(),
+            Found::Aggregates(_) | Found::Unread => std::mem::size_of::<Found>(),
+        });
+        let keys = self.keys.len() * self.keys.front().map_or(0, of_key);
+        self.size() + cells * CELL_BYTES + keys + ready.chain(found).sum::<usize>()
     }
 
     /// Whether the next step is [`ScanStep::Attempt`].

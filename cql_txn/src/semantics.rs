@@ -24,6 +24,7 @@ mod writes;
 #[cfg(feature = "mutants")]
 pub use mutants::MutantSemantics;
 
+use crate::allowance::{self, Allowance};
 use crate::index::RowTerm;
 use crate::once::{self, REQUESTS_TABLE};
 use crate::plan::{Plan, layout_of};
@@ -40,6 +41,10 @@ use protocol::{
     Timestamp, TxnId, UnknownFormat,
 };
 use size::Failure;
+
+/// An execution on this many bytes of body and data may take milliseconds, and so may one with about this much work.
+const COSTLY_BYTES: usize = 512 << 10;
+const COSTLY_WORK: usize = 32 << 20;
 
 /// Interprets transaction bodies as CQL plans or DDL.
 ///
@@ -150,9 +155,17 @@ impl Semantics for CqlSemantics {
         if body.kind == crate::BLOB_BATCH_COPY {
             return late::trail::execute(body, at, data).unwrap_or_else(|| reject(&unreadable(body)));
         }
+        let limit = Allowance::limit_of(body);
+        // This comes first, because the replica may then have skipped the key of the request id.
+        if limit.is_some() && allowance::lacks_data(data) {
+            return reject(&Allowance::error());
+        }
         let run = |plan: &[u8], data: &[(Key, Bytes)]| {
             let Some(plan) = Plan::decode(plan, body.version) else { return Ok(reject(&unreadable(body))) };
             match execute::run(&plan, body.version, at, data) {
+                Ok(execution) if limit.is_some_and(|limit| allowance::is_above(&execution, limit)) => {
+                    Err(Allowance::error())
+                }
                 Ok(execution) => Ok(execution),
                 Err(Failure::Rejected(error)) => Ok(reject(&error)),
                 Err(too_large @ Failure::TooLarge) => Err(too_large.into_error(self.size_limits(body))),
@@ -163,6 +176,13 @@ impl Semantics for CqlSemantics {
             None => plan_bytes(body).ok_or_else(|| unreadable(body)).and_then(|plan| run(plan, data)),
         };
         execution.unwrap_or_else(|error| reject(&error))
+    }
+
+    fn is_costly(&self, body: &Blob, data_bytes: usize) -> bool {
+        let bytes = body.bytes.len() + data_bytes;
+        // Each use of a stored value takes a few bytes of the body.
+        let is_repetitive = body.version & crate::PLAN_METERED != 0 && body.bytes.len() * bytes > COSTLY_WORK;
+        (bytes > COSTLY_BYTES || is_repetitive) && Allowance::applies_to(body)
     }
 
     fn bundling(&self, body: &Blob) -> Bundling {
@@ -208,7 +228,8 @@ fn plan_bytes(body: &Blob) -> Option<&[u8]> {
 }
 
 fn reads_of(body: &Blob) -> Option<Reads<'_>> {
-    Some(Reads::of(decode_reads(body)?, RowTerm::open(body.kind, &body.bytes).map(|(term, _)| term)))
+    let term = RowTerm::open(body.kind, &body.bytes).map(|(term, _)| term);
+    Some(Reads::of(decode_reads(body)?, term, Allowance::limit_of(body)))
 }
 
 fn decode_reads(body: &Blob) -> Option<Plan<'_>> {

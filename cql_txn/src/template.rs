@@ -20,6 +20,7 @@ pub(crate) use page::PageRead;
 pub use part::{partition_plans, plan_part};
 pub(crate) use scan::{FilterUse, IndexUse, ScanUse, TokenUse};
 pub(crate) use size::PLAN_BYTES_MAX;
+pub use size::is_plan_too_large;
 pub use source::Value;
 pub(crate) use source::{Choices, KeyPart, Source};
 pub(crate) use version::Versions;

@@ -1,7 +1,7 @@
 //! The limits on the size and work of a statement: where they lie, and that every node reaches the same verdict.
 
 use crate::world::World;
-use cql_txn::{CqlSemantics, Once, Outcome, PLAN_METERED, Value};
+use cql_txn::{Allowance, CqlSemantics, Once, Outcome, PLAN_METERED, Value};
 use protocol::{ClusterVersion, Semantics};
 
 const LARGE: usize = 1_500_000;
@@ -193,4 +193,61 @@ fn deep_types_need_cluster_version_3() {
     assert_eq!(world.rows_of("SELECT toJson(u) FROM deep WHERE p = 1"), [[json]]);
     let too_deep = format!("CREATE TABLE t (p int PRIMARY KEY, v frozen<{}int{}>)", "list<".repeat(16), ">".repeat(16));
     assert!(world.error(&too_deep).message.contains("deeper than 16 levels"));
+}
+
+/// The flags and their sizes are part of the format.
+#[test]
+fn allowances_keep_their_flags_and_sizes() {
+    let granted = Allowance::ALL.map(|allowance| {
+        let mut body = protocol::Blob { version: 0xfa, ..Default::default() };
+        allowance.grant(&mut body);
+        (body.version, Allowance::limit_of(&body))
+    });
+    assert_eq!(granted, [(0xea, Some(64 << 10)), (0xf2, Some(2 << 20)), (0xfa, Some(8 << 20)), (0xe2, None)]);
+}
+
+#[test]
+fn a_plan_above_its_allowance_writes_nothing_and_leaves_its_request_id_free() {
+    let once = Once { request_id: [1; 16], statement: [2; 16], retention: 60 };
+    let copy = |rows| transaction(&format!("UPDATE t SET s = a.s WHERE p = 7 AND c IN ({});", numbers(rows)));
+    let cases = [
+        (1, None, Allowance::Medium),
+        (1, Some(&once), Allowance::Medium),
+        (2, None, Allowance::Large),
+        (6, Some(&once), Allowance::Full),
+    ];
+    for (rows, once, needed) in cases {
+        let mut world = with_large_row();
+        let mut bound = world.prepare(&copy(rows)).unwrap().bind(&[], &world.schema()).unwrap();
+        if let Some(once) = once {
+            bound = bound.once(once).unwrap();
+        }
+        let before = world.writes.len();
+        for allowance in Allowance::ALL.into_iter().filter(|allowance| *allowance <= needed) {
+            allowance.grant(&mut bound.body);
+            assert_eq!(CqlSemantics.check_format(&bound.body), Ok(()));
+            let is_exceeded = world.run_body(&bound.keys, &bound.body) == *Allowance::exceeded();
+            assert_eq!([is_exceeded, world.writes.len() == before], [allowance < needed; 2], "{rows} {allowance:?}");
+        }
+    }
+}
+
+#[test]
+fn selectors_and_markers_of_a_large_type_have_a_budget() {
+    let mut world = World::new();
+    let fields = |ty: &str| Vec::from_iter((0..100).map(|field| format!("f{field:040} {ty}"))).join(", ");
+    world.ok(&format!("CREATE TYPE small ({})", fields("int")));
+    world.ok(&format!("CREATE TYPE large ({})", fields("frozen<small>")));
+    world.ok("CREATE TABLE t (p int, c int, u frozen<large>, PRIMARY KEY (p, c))");
+    for count in [4, 4000] {
+        for text in [
+            format!("SELECT {} FROM t", repeated("u", count, ", ")),
+            format!("SELECT {} FROM t", repeated("toJson(u)", count, ", ")),
+            transaction(&format!("SELECT {};", repeated("a.u", count, ", "))),
+            format!("DELETE FROM t WHERE p = 0 AND c = 0 IF u IN ({})", repeated("?", count, ", ")),
+        ] {
+            let refusal = world.prepare(&text).err().map(|error| error.message.contains("expand to more than"));
+            assert_eq!(refusal, (count > 4).then_some(true), "{text:.100}");
+        }
+    }
 }

@@ -207,6 +207,12 @@ impl Binder<'_> {
         term: &Term,
         wanted: Option<&Type>,
     ) -> Result<Typed, Error> {
+        let typed = self.uncounted_expression(place, term, wanted)?;
+        self.count_result_type(&typed.ty, term.at)?;
+        Ok(typed)
+    }
+
+    fn uncounted_expression(&mut self, place: &ColumnSpec, term: &Term, wanted: Option<&Type>) -> Result<Typed, Error> {
         if let Some(input) = self.input(term)? {
             return Ok(input);
         }

@@ -13,7 +13,15 @@ const TYPE_BYTES_MAX: usize = 256 << 20;
 /// How many times a copy counts if the prepared statement keeps it.
 pub(super) const KEPT: usize = 16;
 
+/// The limits on the parts of a statement suffice for the copies of a type of this size.
+const SMALL_TYPE_BYTES: usize = 16;
+
 impl Binder<'_> {
+    /// Counts the type of a selector, a reference or an expression.
+    pub(super) fn count_result_type(&mut self, ty: &Type, at: At) -> Result<(), Error> {
+        if ty.size() > SMALL_TYPE_BYTES { self.count_type(ty, KEPT, at) } else { Ok(()) }
+    }
+
     pub(super) fn count_type(&mut self, ty: &Type, copies: usize, at: At) -> Result<(), Error> {
         self.type_bytes += copies * ty.size();
         if self.type_bytes <= TYPE_BYTES_MAX {

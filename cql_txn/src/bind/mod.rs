@@ -207,13 +207,13 @@ impl<'a> Binder<'a> {
             self.template.page_header =
                 Some(Header { is_transaction: false, dropped: vec![used.dropped()], checks: Vec::new() });
         }
-        let Self { mut template, tables, variables, schema, extras, .. } = self;
+        let Self { mut template, tables, variables, schema, extras, type_bytes, .. } = self;
         let plan_tables: Vec<PlanTable<'_>> = tables.iter().map(UsedTable::plan).collect();
         template.seal(&plan_tables);
         template.tables = tables.iter().map(|used| used.table_use(schema)).collect();
         let accesses = tables.iter().map(UsedTable::access).collect();
         let variables = variables.into_iter().map(Option::unwrap_or_default).collect();
-        Prepared::of_template(template, variables, result, accesses, schema.version).with_extras(extras)
+        Prepared::of_template(template, variables, result, accesses, schema.version).with_extras(extras, type_bytes)
     }
 }
 

@@ -15,6 +15,11 @@ use cql_value::error::{At, Error};
 use protocol::{Blob, ClusterVersion, Key, Semantics, Timestamp, TxnId, TxnKind};
 use std::cell::OnceCell;
 
+/// Binding is costly beyond this many bytes, units of work, or statements with IN on their partition key.
+const COSTLY_BYTES: usize = 256 << 10;
+const COSTLY_WORK: u64 = 4_000_000;
+const KEY_LISTS_MAX: usize = 4;
+
 /// A column of a result or a bind variable.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ColumnSpec {
@@ -70,6 +75,7 @@ pub struct Prepared {
     schema_version: u64,
     template: Template,
     extras: Vec<Extra>,
+    type_bytes: usize,
     /// The USING TIMESTAMP of a statement that drops columns.
     drop_time: Option<i64>,
 }
@@ -152,7 +158,18 @@ impl Prepared {
         let key_markers = key_markers.filter(are_values).unwrap_or_default();
         let action = Action::Txn;
         let extras = Vec::new();
-        Self { action, variables, result, key_markers, accesses, schema_version, template, extras, drop_time: None }
+        Self {
+            action,
+            variables,
+            result,
+            key_markers,
+            accesses,
+            schema_version,
+            template,
+            extras,
+            type_bytes: 0,
+            drop_time: None,
+        }
     }
 
     /// Keeps the clauses of a schema statement that its [`Ddl`] lacks.
@@ -177,8 +194,32 @@ impl Prepared {
         self.drop_time
     }
 
-    pub(super) fn with_extras(self, extras: Vec<Extra>) -> Self {
-        Self { extras, ..self }
+    pub(super) fn with_extras(self, extras: Vec<Extra>, type_bytes: usize) -> Self {
+        Self { extras, type_bytes, ..self }
+    }
+
+    /// About the memory that the types of the statement's values and results take.
+    pub fn type_bytes(&self) -> usize {
+        self.type_bytes + self.template.encoded_tables.len()
+    }
+
+    /// Whether binding may take more than a few milliseconds however small the plan is, if the text and the values have
+    /// `bytes` in all.
+    #[inline]
+    pub fn is_costly(&self, bytes: usize) -> bool {
+        if bytes > COSTLY_BYTES {
+            return true;
+        }
+        let partitions = &self.template.partitions;
+        if self.extras.is_empty() && partitions.len() <= KEY_LISTS_MAX {
+            return false;
+        }
+        let work = self.extras.iter().map(|extra| match extra {
+            Extra::Expression(expr, _) => expr.cost(bytes as u64),
+            Extra::FromJson(_) | Extra::Json(_) => 0,
+        });
+        let lists = partitions.iter().filter(|partition| !partition.parts.iter().all(KeyPart::is_one));
+        work.fold(0, u64::saturating_add) > COSTLY_WORK || lists.count() > KEY_LISTS_MAX
     }
 
     /// Whether the statement may call functions of the time, so that [`Self::bind_at`] needs a [`Moment`].

@@ -148,6 +148,7 @@ impl Binder<'_> {
         let column = self.column(table, &selector.column)?;
         let spec = self.tables[table].spec(self.column_at(table, column));
         let (part, mut spec) = self.part_of(&spec, selector.part.as_ref(), Usage::Selector)?;
+        self.count_result_type(&spec.ty, at)?;
         let Some(function) = selector.function else {
             return Ok((ItemUse { function: None, column: Some(column), part, at }, spec));
         };

@@ -17,6 +17,13 @@ pub struct Partial {
     pub(crate) portions: Vec<Portion>,
 }
 
+impl Partial {
+    /// The size of its rows.
+    pub fn bytes(&self) -> usize {
+        self.portions.iter().map(|portion| portion.rows.len()).sum()
+    }
+}
+
 /// Consecutive rows of one partition. For an aggregate, they hold the arguments of its functions.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Portion {

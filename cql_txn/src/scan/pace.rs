@@ -31,6 +31,8 @@ pub(super) struct Pace {
     listed: usize,
     /// The reads that ended inside their partition.
     unfinished: u32,
+    /// Whether each round reads one partition.
+    pub(super) is_serial: bool,
 }
 
 impl Pace {
@@ -56,7 +58,7 @@ impl Pace {
             Some((_, 0)) => self.concurrent * 2,
             Some((bytes, rows)) => (PAGE_BYTES / bytes.max(1)).min(wanted.div_ceil(rows)),
         };
-        self.concurrent = count.clamp(1, READ_MAX);
+        self.concurrent = if self.is_serial { 1 } else { count.clamp(1, READ_MAX) };
         self.concurrent
     }
 

@@ -16,6 +16,8 @@ pub(super) struct Reads<'a> {
     term: Option<RowTerm>,
     /// The indices of the reads, sorted by table and partition, and otherwise in plan order.
     sorted: SmallVec<[usize; 4]>,
+    /// Each partition's share of the plan's [`crate::Allowance`].
+    share: Option<usize>,
 }
 
 fn partition_of<'p>(plan: &'p Plan<'_>, read: usize) -> (TableId, &'p [u8]) {
@@ -24,10 +26,11 @@ fn partition_of<'p>(plan: &'p Plan<'_>, read: usize) -> (TableId, &'p [u8]) {
 }
 
 impl<'a> Reads<'a> {
-    pub(super) fn of(plan: Plan<'a>, term: Option<RowTerm>) -> Self {
+    pub(super) fn of(plan: Plan<'a>, term: Option<RowTerm>, allowance: Option<usize>) -> Self {
         let mut sorted: SmallVec<[usize; 4]> = (0..plan.steps.reads.len()).collect();
         sorted.sort_by_key(|read| partition_of(&plan, *read));
-        Self { plan, term, sorted }
+        let share = allowance.map(|bytes| bytes / plan.steps.keys.len().max(1));
+        Self { plan, term, sorted, share }
     }
 
     pub(super) fn plan(&self) -> &Plan<'a> {
@@ -43,7 +46,8 @@ impl<'a> Reads<'a> {
 
     /// Performs the reads of `key` as of `at`. The result is empty if the plan does not read that key.
     pub(super) fn collect(&self, key: &Key, rows: &mut dyn PartitionReader, at: Timestamp) -> Vec<u8> {
-        let Self { plan, term, sorted } = self;
+        let Self { plan, term, sorted, share } = self;
+        let bytes_max = share.unwrap_or(ReadOk::BYTES_MAX);
         let wanted = (key.table, &*key.partition);
         let start = sorted.partition_point(|read| partition_of(plan, *read) < wanted);
         let end = sorted.partition_point(|read| partition_of(plan, *read) <= wanted);
@@ -65,12 +69,13 @@ impl<'a> Reads<'a> {
                 dropped,
                 header,
                 now: seconds_of(at),
+                share: *share,
             };
-            if out.len() <= ReadOk::BYTES_MAX && reading.put_slot(rows, &mut out).is_none() {
+            if out.len() <= bytes_max && reading.put_slot(rows, &mut out).is_none() {
                 return vec![UNREADABLE];
             }
         }
-        out
+        if out.len() > bytes_max && share.is_some() { ReadOk::WITHHELD.to_vec() } else { out }
     }
 }
 
@@ -85,6 +90,8 @@ struct Reading<'a> {
     header: Header<'a>,
     /// Seconds since 1970.
     now: u64,
+    /// See [`Reads::share`].
+    share: Option<usize>,
 }
 
 impl Reading<'_> {
@@ -196,7 +203,7 @@ impl Reading<'_> {
                 self.put_row(&row, statics, out);
                 count += 1;
             }
-            row.end(count < limit && out.len() <= ReadOk::BYTES_MAX)
+            row.end(count < limit && out.len() <= self.share.unwrap_or(ReadOk::BYTES_MAX))
         };
         let mut goes_on = Some(limit > 0);
         let mut slices = read.slices.iter();
@@ -245,7 +252,11 @@ impl Reading<'_> {
                     });
                     put_nullable(out, Some(&known.ty.join(elements)));
                 }
-                whole => put_nullable(out, whole.and_then(|cell| cell.value)),
+                whole => {
+                    // The data are withheld if one value reaches the share, so the rest of it need not be copied.
+                    let value = whole.and_then(|cell| cell.value);
+                    put_nullable(out, value.map(|value| &value[..value.len().min(self.share.unwrap_or(usize::MAX))]));
+                }
             },
             Fetched::Cells => put_cells(cells, out),
             // A version 1 plan takes a collection for one cell, with the times of its newest and longest-lived element.

@@ -49,7 +49,7 @@ impl<'a> PageReader<'a> {
         let aggregates = Combined::in_parts(items, &plan.tables[key.table]);
         let wanted = limit.unwrap_or(u32::MAX).min(page.rows.saturating_add(1)) as usize;
         Some(Self {
-            reads: Reads::of(plan, term),
+            reads: Reads::of(plan, term, None),
             leaders: ranking.map(Leaders::new),
             is_metered: body.version & crate::PLAN_METERED != 0,
             at,

@@ -12,6 +12,13 @@ pub(crate) const PLAN_BYTES_MAX: usize = 64 << 20;
 /// The least that a read or write takes in an encoded plan, without its keys and values.
 pub(super) const ENTRY_BYTES: usize = 5;
 
+const ADVICE: &str = "(txn_max): split it";
+
+/// Whether [`crate::Prepared::bind_within`] has failed because of its limit.
+pub fn is_plan_too_large(error: &Error) -> bool {
+    error.message.ends_with(ADVICE)
+}
+
 /// A lower bound of the encoded size of the reads and writes so far.
 pub(super) struct PlanSize {
     bytes: Cell<usize>,
@@ -30,8 +37,7 @@ impl PlanSize {
         if total <= most {
             return Ok(());
         }
-        let message =
-            format!("the transaction has at least {total} bytes; the limit here is {most} (txn_max): split it");
+        let message = format!("the transaction has at least {total} bytes; the limit here is {most} {ADVICE}");
         Err(Error::invalid(At::NOWHERE, message))
     }
 

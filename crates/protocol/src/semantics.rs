@@ -115,6 +115,11 @@ pub trait Semantics: Send + Sync + 'static {
     /// Runs the transaction over the data read, sorted by key, one entry for each of its keys.
     fn execute(&self, body: &Blob, id: TxnId, at: Timestamp, data: &[(Key, Bytes)]) -> Execution;
 
+    /// Whether [`Self::execute`] may take more than a few milliseconds on this many bytes of data.
+    fn is_costly(&self, _body: &Blob, _data_bytes: usize) -> bool {
+        false
+    }
+
     /// Whether `body` may be a member of a [`crate::bundle`].
     fn bundling(&self, _body: &Blob) -> Bundling {
         Bundling::Never

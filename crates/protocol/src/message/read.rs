@@ -17,6 +17,15 @@ impl ReadOk {
     /// The most bytes that any transaction may read. The coordinator applies the limit of the transaction's body.
     pub const BYTES_MAX: usize = SizeLimits::LARGE.read;
 
+    /// Stands for the data of a key that exceed the allowance of their reader. No other data start like this.
+    pub const WITHHELD: &[u8] = b"\xffwithheld";
+
+    /// What the data of one key count towards [`Self::BYTES_MAX`]. After withheld data, the other keys do not matter.
+    #[inline]
+    pub fn weight(data: &[u8]) -> usize {
+        if data == Self::WITHHELD { Self::BYTES_MAX + 1 } else { data.len() }
+    }
+
     /// Builds a reply that fits a frame. Oversized data is truncated to one byte over [`Self::BYTES_MAX`], so the
     /// coordinator still rejects the transaction.
     pub fn of(data: Vec<(Key, Bytes)>) -> Self {
