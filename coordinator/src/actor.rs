@@ -180,16 +180,19 @@ pub struct CoordinatorActor {
     listings: Vec<(RequestId, Result<RangeRead, NotApplied>)>,
     armed: Option<(Micros, SpawnHandle)>,
     budget: Budget,
+    /// Whether another thread runs an execution.
+    is_computing: bool,
 }
 
 impl CoordinatorActor {
     /// Creates an actor that runs `machine` and takes client requests from `request_queue`.
     pub fn new(
-        machine: Coordinator<NoHooks>,
+        mut machine: Coordinator<NoHooks>,
         request_queue: Rc<RequestQueue>,
         clock: Arc<NodeClock>,
         callbacks: CoordinatorCallbacks,
     ) -> Self {
+        machine.offload_computations();
         Self {
             machine,
             request_queue,
@@ -201,6 +204,7 @@ impl CoordinatorActor {
             listings: Vec::new(),
             armed: None,
             budget: Budget::default(),
+            is_computing: false,
         }
     }
 
@@ -220,6 +224,13 @@ impl CoordinatorActor {
         (self.callbacks.capacity)(capacity, why);
         self.flush();
         self.answer();
+        if !self.is_computing
+            && let Some(computation) = self.machine.next_computation()
+        {
+            self.is_computing = true;
+            let own = ctx.address();
+            tokio::task::spawn_blocking(move || own.do_send(Tell(Computed(computation.run()))));
+        }
         self.arm(ctx);
         self.budget.spend(ctx);
     }
@@ -296,6 +307,18 @@ impl Handler<Tell<Inbox<CoordinatorInput>>> for CoordinatorActor {
 
     fn handle(&mut self, Tell(inbox): Tell<Inbox<CoordinatorInput>>, ctx: &mut Context<Self>) {
         self.process(inbox, ctx);
+    }
+}
+
+/// The result of the execution that another thread has run.
+struct Computed(CoordinatorInput);
+
+impl Handler<Tell<Computed>> for CoordinatorActor {
+    type Result = ();
+
+    fn handle(&mut self, Tell(Computed(input)): Tell<Computed>, ctx: &mut Context<Self>) {
+        self.is_computing = false;
+        self.process(vec![input], ctx);
     }
 }
 

@@ -12,7 +12,7 @@ pub mod tracker;
 mod version1;
 
 pub use machine::{
-    ActiveCoordination, CatchUpStatus, Coordinator, CoordinatorConfig, CoordinatorInput, CoordinatorSnapshot,
-    Privileged,
+    ActiveCoordination, CatchUpStatus, Computation, Coordinator, CoordinatorConfig, CoordinatorInput,
+    CoordinatorSnapshot, Privileged,
 };
 pub use rebuild::{Copied, Rebuild, Rebuilt, Restored, Transfer, Waiting};

@@ -6,13 +6,14 @@
 //!
 //! A bundle of such reads has several keys and no second round. It defers the members whose keys would need one.
 
+use super::compute::Computing;
 use super::execute::outcome_of;
 use super::subject::Subject;
 use super::{Env, Transition};
 use crate::tracker::QuorumTracker;
 use protocol::message::{EphemeralReadDeps, GetEphemeralReadDeps, ReadEphemeral, ReplyVerb, Verb};
 use protocol::{
-    Bytes, ClientOutcome, Deps, Hlc, Hooks, Key, Micros, Mutant, NodeId, NodeSet, NotApplied, Note, Path, Txn,
+    Blob, Bytes, ClientOutcome, Deps, Hlc, Hooks, Key, Micros, Mutant, NodeId, NodeSet, NotApplied, Note, Path, Txn,
     VotingGroup, bundle, invariant, paranoid,
 };
 use smallvec::SmallVec;
@@ -206,8 +207,15 @@ fn finish<H: Hooks>(subject: &mut Subject, env: &mut Env<'_, H>, data: Data) -> 
     if !env.out.require_format(env.semantics, txn) {
         return Transition::End;
     }
+    if Computing::queue(subject, env, &txn.body, &data) {
+        return Computing::enter(env, None, data);
+    }
+    let result = outcome_of(env.semantics, &txn.body, subject.txn_id, subject.txn_id.as_timestamp(), &data).result;
+    answer(subject, env, result)
+}
+
+pub(super) fn answer<H: Hooks>(subject: &mut Subject, env: &mut Env<'_, H>, result: Blob) -> Transition {
     let at = subject.txn_id.as_timestamp();
-    let result = outcome_of(env.semantics, &txn.body, subject.txn_id, at, &data).result;
     env.note(Note::PathTaken(Path::Ephemeral));
     let waits = subject.stopwatch.waits(env.now.mono);
     subject.answer(env, ClientOutcome::Applied { result, path: Path::Ephemeral, at, waits });

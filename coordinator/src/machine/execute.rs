@@ -4,6 +4,7 @@
 //! The client is not answered earlier, because every conflicting predecessor must first be decided at the replicas that
 //! serve the read.
 
+use super::compute::Computing;
 use super::persist::Persisting;
 use super::slow_keys::Delay;
 use super::split::Executed;
@@ -261,7 +262,21 @@ impl Decision {
         if !env.out.require_format(env.semantics, txn) {
             return Transition::End;
         }
+        if persists && Computing::queue(subject, env, &txn.body, data) {
+            return Computing::enter(env, Some(self.clone()), data.to_vec());
+        }
         let outcome = Arc::new(outcome_of(env.semantics, &txn.body, subject.txn_id, self.execute_at, data));
+        self.announce(subject, env, outcome, persists)
+    }
+
+    /// The part of [`Self::conclude`] that follows the execution.
+    pub(super) fn announce<H: Hooks>(
+        &self,
+        subject: &mut Subject,
+        env: &mut Env<'_, H>,
+        outcome: Arc<Outcome>,
+        persists: bool,
+    ) -> Transition {
         subject.applied(env, self.execute_at, &outcome, self.path);
         if !persists {
             return Transition::End;

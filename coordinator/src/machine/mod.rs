@@ -6,6 +6,7 @@ mod await_conflicts;
 mod begin;
 mod bundles;
 mod catch_up;
+mod compute;
 mod config;
 mod ephemeral;
 mod evidence;
@@ -53,6 +54,7 @@ use slow_keys::SlowKeys;
 use subject::Subject;
 
 pub use catch_up::CatchUpStatus;
+pub use compute::Computation;
 pub use config::{CoordinatorConfig, Privileged};
 pub use snapshot::{ActiveCoordination, CoordinatorSnapshot};
 
@@ -104,6 +106,15 @@ pub enum CoordinatorInput {
         /// The reply.
         reply: Reply,
     },
+    /// The result of a [`Computation`].
+    Executed {
+        /// The transaction.
+        txn_id: TxnId,
+        /// The ballot of its coordination.
+        ballot: Ballot,
+        /// Its result and writes.
+        outcome: Arc<protocol::Outcome>,
+    },
     /// A local store requests a progress check.
     ProgressCheck(ProgressCheck),
     /// Periodic tick: compares this node with its peers and fetches the transactions that it missed.
@@ -129,6 +140,7 @@ impl CoordinatorInput {
             Self::Reply { reply, .. } if CatchUp::expects(reply) => 0,
             Self::Reply { reply: Reply { txn_id, .. }, .. }
             | Self::Ask { txn_id, .. }
+            | Self::Executed { txn_id, .. }
             | Self::ProgressCheck(ProgressCheck { txn_id, .. }) => NodeClock::worker_of(*txn_id, count),
             _ => 0,
         }
@@ -159,6 +171,7 @@ struct Env<'a, H> {
     slow_keys: &'a mut SlowKeys,
     retries: &'a mut Vec<Arrival>,
     closure: &'a mut Closure,
+    computations: &'a mut Option<compute::Waiting>,
 }
 
 impl<H> Env<'_, H> {
@@ -229,6 +242,8 @@ pub struct Coordinator<H> {
     /// Outcome lookups that wait for a local coordination of the same transaction to end.
     lookups: Vec<Lookup>,
     closure: Closure,
+    /// `None` unless the host runs long executions.
+    computations: Option<compute::Waiting>,
 }
 
 impl<H: Hooks> Coordinator<H> {
@@ -253,6 +268,7 @@ impl<H: Hooks> Coordinator<H> {
             retries: Vec::new(),
             lookups: Vec::new(),
             closure: Closure::default(),
+            computations: None,
         }
     }
 
@@ -355,6 +371,7 @@ impl<H: Hooks> Coordinator<H> {
             slow_keys: &mut self.slow_keys,
             retries: &mut self.retries,
             closure: &mut self.closure,
+            computations: &mut self.computations,
         };
         let phase = start(&mut subject, &mut env);
         subject.enter(&phase, now.mono);
@@ -387,6 +404,7 @@ impl<H: Hooks> Coordinator<H> {
             slow_keys: &mut self.slow_keys,
             retries: &mut self.retries,
             closure: &mut self.closure,
+            computations: &mut self.computations,
         };
         let was_waited_for = subject.client.is_some();
         self.progress_checks.leave(phase);
@@ -508,6 +526,12 @@ impl<H: Hooks> Machine for Coordinator<H> {
                             subject.heard.insert(from);
                         }
                         phase.on_reply(subject, env, from, reply.verb)
+                    });
+                }
+                CoordinatorInput::Executed { txn_id, ballot, outcome } => {
+                    self.step((now, hlc), out, (txn_id, ballot), |phase, subject, env| match phase {
+                        Phase::Compute(phase) => phase.on_executed(subject, env, outcome),
+                        _ => Transition::Stay,
                     });
                 }
                 CoordinatorInput::ProgressCheck(check) => self.start_check((now, hlc), out, check),

@@ -2,6 +2,7 @@
 
 use super::Env;
 use super::await_conflicts::Awaiting;
+use super::compute::Computing;
 use super::ephemeral::Reading;
 use super::execute::Executing;
 use super::inquire::Inquiring;
@@ -27,6 +28,7 @@ pub(super) enum Phase {
     Propose(Proposing),
     Stabilise(Stabilising),
     Execute(Executing),
+    Compute(Computing),
     Persist(Persisting),
     NotAccept(NotAccepting),
     Recover(Recovering),
@@ -58,6 +60,7 @@ impl Phase {
             Self::Propose(phase) => phase.round.due,
             Self::Stabilise(phase) => phase.round.due,
             Self::Execute(phase) => phase.due,
+            Self::Compute(phase) => phase.due,
             Self::Persist(phase) => phase.round.due,
             Self::NotAccept(phase) => phase.round.due,
             Self::Recover(phase) => phase.round.due,
@@ -108,6 +111,7 @@ impl Phase {
             Self::Propose(phase) => phase.on_timer(subject, env),
             Self::Stabilise(phase) => phase.on_timer(subject, env),
             Self::Execute(phase) => phase.on_timer(subject, env),
+            Self::Compute(phase) => phase.on_timer(subject, env),
             Self::Persist(phase) => phase.on_timer(subject, env),
             Self::NotAccept(phase) => phase.on_timer(subject, env),
             Self::Recover(phase) => phase.on_timer(subject, env),

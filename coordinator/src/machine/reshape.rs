@@ -36,6 +36,8 @@ impl<H: Hooks> Coordinator<H> {
         for id in ids {
             self.step(turn, out, id, |phase, subject, env| match phase {
                 Phase::Locate(_) => Transition::Stay,
+                // This read had its data before the change.
+                Phase::Compute(read) if read.decision.is_none() => Transition::Stay,
                 Phase::SyncPoint(_) => Transition::End,
                 Phase::List(listing) => {
                     listings.extend(

@@ -85,6 +85,7 @@ impl Phase {
             Self::Propose(_) => "accept",
             Self::Stabilise(_) => "commit",
             Self::Execute(_) => "execute",
+            Self::Compute(_) => "compute",
             Self::Persist(_) => "apply",
             Self::NotAccept(_) => "give up",
             Self::Recover(_) => "recover",

@@ -1,6 +1,7 @@
 //! Tests of the coordinator's decisions. Each delivers constructed replies and checks the resulting messages.
 
 mod answers;
+mod computations;
 mod invalidation;
 mod lookups;
 mod paths;

@@ -19,6 +19,10 @@ impl Semantics for WriteAll {
         Vec::new()
     }
 
+    fn is_costly(&self, _: &Blob, _: usize) -> bool {
+        true
+    }
+
     fn is_blind(&self, body: &Blob) -> bool {
         *body == blind_body()
     }
@@ -167,7 +171,7 @@ impl Done {
 
 /// The coordinator of node 1, and the transaction that replies refer to.
 pub(crate) struct Stage {
-    coordinator: Coordinator<NoHooks>,
+    pub(crate) coordinator: Coordinator<NoHooks>,
     hlc: NodeClock,
     mono: Micros,
     pub(crate) config: CoordinatorConfig,
