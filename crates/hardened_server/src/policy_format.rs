@@ -6,7 +6,6 @@ use protocol::{
 };
 use quorum_protocol::format::Format;
 use quorum_protocol::hardened::{Policy, Rules, envelope};
-use quorum_protocol::query::Query;
 use std::sync::Arc;
 
 /// Like [`Format`], but the writes of a revoked client displace nothing, and are removed once they are void.
@@ -66,7 +65,7 @@ impl<P: Fn() -> Option<Arc<Policy>> + Send + Sync + 'static> RowFormat for Polic
 
 impl<P: Fn() -> Option<Arc<Policy>> + Send + Sync + 'static> Semantics for PolicyFormat<P> {
     fn read(&self, body: &Blob, key: &Key, rows: &mut dyn PartitionReader, at: Timestamp) -> Vec<u8> {
-        Query::decode(&body.bytes).map_or_else(Vec::new, |query| query.answer_in(self, key.table, rows, at.hlc()))
+        Format::run_query(self, body, key, rows, at)
     }
 
     fn conditional_range_reader<'a>(&'a self, body: &'a Blob, condition: &[u8]) -> Option<Box<dyn RangeReader + 'a>> {

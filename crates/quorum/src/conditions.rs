@@ -414,7 +414,7 @@ impl Conditions {
         let at = Timestamp::new(Epoch(0), Hlc(self.now.wall.0), 0, self.id);
         let clock = self.now.wall.0.cast_signed();
         if commit.is_none() {
-            return Run::new(body, keys, at, clock);
+            return Run::new(body, keys, at, clock).bounded();
         }
         let last = match active.states[0].version {
             Some(_) if self.has(Mutant::RegisterTimestampIgnored) => 0,

@@ -9,6 +9,11 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 /// The most by which the time of a statement is ahead of the calendar time.
 pub const LEAD_MAX: Micros = Micros::from_secs(1);
 
+/// The partitions that a statement reads at first. Each answer starts one more read, and a small answer starts several.
+const FIRST_READS: usize = 16;
+const SMALL_ANSWER_BYTES: usize = 16 << 10;
+const READS_PER_SMALL_ANSWER: usize = 8;
+
 /// Gives each statement of a node its own time. All workers share it.
 ///
 /// The times rise, so that a write wins over the one before it even if the calendar time has stepped back a little.
@@ -84,6 +89,8 @@ pub struct Statement {
     level: Consistency,
     /// The reads or writes of the current step that have not ended.
     pending: usize,
+    /// Those of the reads that have not been submitted.
+    unsent: std::vec::IntoIter<(usize, Query)>,
     /// The replicas required and alive for a partition whose write was not sent.
     unavailable: Option<(usize, usize)>,
     /// Whether the write of some partition has succeeded.
@@ -96,7 +103,17 @@ pub struct Statement {
 impl Statement {
     /// A statement whose replicas are counted at `level`. Call [`Self::start`] next.
     pub fn new(run: Run, kind: Kind, level: Consistency) -> Self {
-        Self { run, kind, level, pending: 0, unavailable: None, has_written: false, writing: None, has_ended: false }
+        Self {
+            run: run.bounded(),
+            kind,
+            level,
+            pending: 0,
+            unsent: Vec::new().into_iter(),
+            unavailable: None,
+            has_written: false,
+            writing: None,
+            has_ended: false,
+        }
     }
 
     /// Submits the first reads or writes.
@@ -106,6 +123,15 @@ impl Statement {
         answer
     }
 
+    /// Whether the start, or taking `outcome`, may need more than a few milliseconds. No other outcome is due then.
+    pub fn is_costly(&self, outcome: Option<&Outcome>) -> bool {
+        match outcome {
+            None => self.run.is_costly(0),
+            Some(Outcome::Found(answer)) => !self.has_ended && self.pending == 1 && self.run.is_costly(answer.size()),
+            Some(_) => false,
+        }
+    }
+
     /// Takes the outcome of one submission.
     pub fn on_outcome(&mut self, part: Part, outcome: Outcome, submit: Submit<'_>) -> Option<Result<Blob, Error>> {
         if self.has_ended {
@@ -113,9 +139,13 @@ impl Statement {
         }
         invariant!(self.pending > 0, "each submission of a statement has one outcome");
         self.pending -= 1;
+        let is_small = matches!(&outcome, Outcome::Found(answer) if answer.size() <= SMALL_ANSWER_BYTES);
         let answer = match self.take(part, outcome) {
             Err(failure) => Some(Err(Error::Replicas(failure, self.writing.as_ref().map(|(writing, _)| *writing)))),
-            Ok(()) if self.pending > 0 => None,
+            Ok(()) if self.pending > 0 && !self.run.is_exceeded() => {
+                self.read(if is_small { READS_PER_SMALL_ANSWER } else { 1 }, submit);
+                None
+            }
             Ok(()) => match self.writing.take() {
                 Some((_, result)) => Some(Ok(result)),
                 None => self.advance(submit),
@@ -130,6 +160,7 @@ impl Statement {
             (None, Outcome::Failed(Failure::Unavailable { required, alive })) => {
                 self.unavailable = Some((required, alive));
             }
+            (Some(_), Outcome::Failed(Failure::Withheld)) => self.run.exceed(),
             (_, Outcome::Failed(failure)) => return Err(failure),
             (Some((index, query)), Outcome::Found(answer)) => self.run.found(index, query, answer),
             (read, _) => self.has_written |= read.is_none(),
@@ -146,7 +177,10 @@ impl Statement {
         let executed = match self.run.step() {
             Err(error) => return Some(Err(Error::Rejected(error))),
             Ok(RunStep::Read(queries)) => {
-                self.read(queries, submit);
+                invariant!(!queries.is_empty(), "a plan that is not done lacks some entries");
+                self.pending = queries.len();
+                self.unsent = queries.into_iter();
+                self.read(FIRST_READS, submit);
                 return None;
             }
             Ok(RunStep::Done(executed)) => executed,
@@ -172,13 +206,16 @@ impl Statement {
         None
     }
 
-    fn read(&mut self, queries: Vec<(usize, Query)>, submit: Submit<'_>) {
-        invariant!(!queries.is_empty(), "a plan that is not done lacks some entries");
-        self.pending = queries.len();
+    /// Submits up to `count` more reads.
+    fn read(&mut self, count: usize, submit: Submit<'_>) {
         // A write that reads first does so at its own level, except that ANY cannot read.
         let level = if self.kind != Kind::Read && self.level.0 == 0 { Consistency::ONE } else { self.level };
-        for (index, query) in queries {
-            let read = Submission::Read(self.run.key(index).clone(), query.clone(), level);
+        for (index, query) in self.unsent.by_ref().take(count) {
+            let key = self.run.key(index).clone();
+            let read = match self.run.share() {
+                Some(share) => Submission::ReadWithin(key, query.clone(), level, share),
+                None => Submission::Read(key, query.clone(), level),
+            };
             submit(Part(Some((index, query))), read);
         }
     }

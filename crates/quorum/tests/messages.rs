@@ -150,3 +150,21 @@ fn shared_reads_keep_their_bytes() {
     ];
     assert!(lines.concat() == include_str!("shared_messages.txt"), "the bytes are now:\n{}", lines.concat());
 }
+
+#[test]
+fn a_limited_read_and_its_refusal_keep_their_bytes() {
+    let key = Key::new(3, TableId(64), b"k");
+    let read = Read { key, query: Bytes::copy_of(b"q"), nonce: Bytes::default(), auth: None };
+    let mut inner = Vec::new();
+    quorum::encode(&read, &mut inner);
+    let limited = [&b"\xd0\x01\x81\xaaReadWithin\x94\x07"[..], &inner, b"\xa4Full\x09"].concat();
+    for (message, pinned) in [
+        (Message::ReadWithin { id: 7, read, form: Form::Full, limit: 9 }, &limited[..]),
+        (Message::Withheld { id: 7, bytes: 9 }, b"\xd0\x01\x81\xa8Withheld\x92\x07\x09"),
+    ] {
+        let mut bytes = Vec::new();
+        message.encode(&mut bytes);
+        assert_eq!(bytes, pinned);
+        assert_eq!(Message::decode(&bytes), Some(message));
+    }
+}

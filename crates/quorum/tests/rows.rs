@@ -1,4 +1,4 @@
-//! Two nodes with their rows in memory: batches that also write a transactional table, and damaged rows.
+//! Two nodes with their rows in memory: batches that also write a transactional table, damaged rows and large ones.
 
 use cql_txn::by_timestamp::Executed;
 use cql_txn::mode_change::plan_part;
@@ -9,8 +9,10 @@ use protocol::{
     Timestamp, Token, Topology, TxnId,
 };
 use quorum::hardened::Mutant;
+use quorum::statement::{Kind, Statement};
 use quorum::{
-    Config, Consistency, Done, Effect, Format, Input, Node, Outcome, Page, Query, Run, RunStep, Slices, Submission,
+    Config, Consistency, Done, Effect, Failure, Format, Input, Node, Outcome, Page, Query, Run, RunStep, Slices,
+    Submission,
 };
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -36,7 +38,7 @@ fn schema() -> Schema {
     let mut schema = Schema::new(2);
     for text in [
         "CREATE KEYSPACE k WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 2}",
-        "CREATE TABLE k.q (p int PRIMARY KEY, v int) WITH transactional_mode = 'off'",
+        "CREATE TABLE k.q (p int PRIMARY KEY, v int, s text) WITH transactional_mode = 'off'",
         "CREATE TABLE k.t (p int PRIMARY KEY, v int, l list<int>) WITH transactional_mode = 'full' AND keep_deletions = true",
     ] {
         let prepared = cql_txn::prepare(&cql_txn::parse(text).unwrap(), &schema, None).unwrap();
@@ -116,7 +118,9 @@ impl Cluster {
             }
             Effect::Read(ticket, key, query) => {
                 let rows = store.get(&key).cloned().unwrap_or_default();
-                let answer = Query::decode(&query).unwrap().answer(key.table, &mut &rows, Hlc(self.now.wall.0));
+                let body = Format::query_body(query, self.nodes[node.0 as usize].read_limit(ticket));
+                let answer =
+                    Format.read(&body, &key, &mut &rows, Timestamp::new(Epoch(0), Hlc(self.now.wall.0), 0, node));
                 Input::Done(ticket, Done::Read(answer.into()))
             }
             Effect::Scan(ticket, table, fetch) => {
@@ -291,4 +295,68 @@ fn a_damaged_row_fails_reads_and_is_neither_purged_nor_spread() {
     assert_eq!(cluster.stores[0][key], intact);
     assert_eq!(cluster.stores[1][key].0[name], Format::merged(key.table, name, &damaged, value));
     assert!(Format.check(key.table, name, &cluster.stores[1][key].0[name]).is_err());
+}
+
+/// Nodes with 150 kB for large reads, and the key and query of a row of `size` bytes.
+fn with_large_row(size: usize) -> (Cluster, Key, Query) {
+    let mut cluster = Cluster::new(ClusterVersion::V4, None);
+    cluster.nodes[0].set_read_memory(Some(150_000));
+    assert!(cluster.in_batch(&format!("UPDATE q SET s = '{}' WHERE p = 1", "x".repeat(size))));
+    let key = cluster.bind("SELECT s FROM q WHERE p = 1").keys.remove(0);
+    let query = Query::of_name(cluster.stores[0][&key].0.last_key_value().unwrap().0);
+    (cluster, key, query)
+}
+
+#[test]
+fn a_large_read_waits_for_memory_and_a_small_one_passes_it() {
+    let (mut cluster, key, query) = with_large_row(100_000);
+    let read = |key: &Key, level| Input::Submit(1, Submission::Read(key.clone(), query.clone(), level));
+    // The store does not answer the first read yet, which keeps its reservation.
+    let mut stalled = Vec::new();
+    cluster.nodes[0].step(cluster.now, read(&key, Consistency::ONE), &mut stalled);
+    assert_eq!(cluster.give(NODES[0], read(&key, Consistency::ALL)), None);
+    let small = cluster.bind("SELECT s FROM q WHERE p = 0").keys.remove(0);
+    assert!(matches!(cluster.give(NODES[0], read(&small, Consistency::ALL)), Some(Outcome::Found(_))));
+
+    let [Effect::Read(ticket, ..)] = stalled[..] else { panic!("{stalled:?}") };
+    let empty = Done::Read(quorum::Answer::default().encode().into());
+    let last = cluster.give(NODES[0], Input::Done(ticket, empty));
+    assert!(matches!(last, Some(Outcome::Found(answer)) if answer.size() > 100_000));
+}
+
+#[test]
+fn a_read_grows_up_to_its_limit_for_a_large_row_that_one_replica_has() {
+    let (mut cluster, key, query) = with_large_row(5_000_000);
+    cluster.stores[0].remove(&key);
+    let mut read = |limit| {
+        cluster.give(
+            NODES[0],
+            Input::Submit(1, Submission::ReadWithin(key.clone(), query.clone(), Consistency::ALL, limit)),
+        )
+    };
+    assert_eq!(read(4_000_000), Some(Outcome::Failed(Failure::Withheld)));
+    assert!(matches!(read(6_000_000), Some(Outcome::Found(answer)) if answer.size() > 5_000_000));
+    assert!(cluster.stores[0][&key] == cluster.stores[1][&key]);
+}
+
+#[test]
+fn a_statement_on_many_partitions_stops_fetching_at_its_limit() {
+    for (size, expected_reads, is_served) in [(10, 200, true), (1_000_000, 36, false)] {
+        let (mut cluster, key, _) = with_large_row(size);
+        let answer = quorum::Answer { entries: cluster.stores[0][&key].0.clone().into_iter().collect(), cut: None };
+        let list = Vec::from_iter((0..200).map(|key| key.to_string())).join(", ");
+        let Bound { keys, body, .. } = cluster.bind(&format!("SELECT s FROM q WHERE p IN ({list})"));
+        let mut statement = Statement::new(Run::new(body, keys, cluster.time(0), 0), Kind::Read, Consistency::ONE);
+        let mut parts = Vec::new();
+        let mut ended = statement.start(&mut |part, _| parts.push(part));
+        let mut answered = 0;
+        while ended.is_none() {
+            let part = parts.pop().expect("a read is in flight");
+            ended = statement.on_outcome(part, Outcome::Found(answer.clone()), &mut |part, _| parts.push(part));
+            answered += 1;
+        }
+        let outcome = decode_result(&ended.unwrap().unwrap()).unwrap().outcome;
+        let has_all = matches!(outcome, cql_txn::Outcome::Rows(rows) if rows.len() == 200);
+        assert_eq!((answered + parts.len(), has_all), (expected_reads, is_served));
+    }
 }

@@ -4,6 +4,7 @@ use crate::hardened::{Rules, envelope};
 use crate::query::Query;
 use cql_txn::by_timestamp::Undecodable;
 use cql_txn::{Storage, by_timestamp};
+use protocol::message::ReadOk;
 use protocol::{
     Blob, Bytes, Entry, Execution, Hlc, Key, PartitionReader, Purge, RangeReader, RowFormat, Semantics, Span, TableId,
     Timestamp, TxnId, UnknownFormat,
@@ -107,9 +108,37 @@ impl RowFormat for Format {
     }
 }
 
+impl Format {
+    /// The body with which a store runs the encoded `query`. The store drops an answer far above `limit` bytes at once,
+    /// so that it waits in no queue. The body never leaves its node, and its version is the logarithm of that limit.
+    pub fn query_body(query: Bytes, limit: Option<u32>) -> Blob {
+        let version = limit.map_or(0, |limit| limit.max(1).ilog2() as u8 + 1);
+        Blob { kind: 0, version, bytes: query }
+    }
+
+    /// Answers a [`Self::query_body`] with entries that `format` purges.
+    pub fn run_query(
+        format: &dyn RowFormat,
+        body: &Blob,
+        key: &Key,
+        rows: &mut dyn PartitionReader,
+        at: Timestamp,
+    ) -> Vec<u8> {
+        let bytes_max = if body.version == 0 { usize::MAX } else { 2usize.saturating_pow(body.version.into()) };
+        Query::decode(&body.bytes)
+            .map_or_else(Vec::new, |query| query.answer_within(format, key.table, rows, at.hlc(), bytes_max))
+    }
+
+    /// The size of the answer that a store has returned as `data`, or has dropped.
+    pub fn answer_size(data: &[u8]) -> usize {
+        let size = data.strip_prefix(ReadOk::WITHHELD).and_then(|size| size.try_into().ok());
+        size.map_or(data.len(), |size| u64::from_be_bytes(size) as usize)
+    }
+}
+
 impl Semantics for Format {
     fn read(&self, body: &Blob, key: &Key, rows: &mut dyn PartitionReader, at: Timestamp) -> Vec<u8> {
-        Query::decode(&body.bytes).map_or_else(Vec::new, |query| query.answer(key.table, rows, at.hlc()))
+        Self::run_query(self, body, key, rows, at)
     }
 
     fn conditional_range_reader<'a>(&'a self, body: &'a Blob, condition: &[u8]) -> Option<Box<dyn RangeReader + 'a>> {

@@ -232,6 +232,10 @@ pub enum Message {
     /// Stands in for the reply to any request, if that reply or the request was dropped. A host also makes one in the
     /// name of a peer. Sending one requires cluster version 4.
     Dropped { id: u64, cause: Cause },
+    /// Like `Read`, but an answer of more than `limit` bytes is `Withheld`. Requires cluster version 4.
+    ReadWithin { id: u64, read: Read, form: Form, limit: u32 },
+    /// The size of an answer that exceeds the limit of its `ReadWithin`.
+    Withheld { id: u64, bytes: u32 },
 }
 
 /// Which end of a message waits, and for which request.
@@ -249,6 +253,7 @@ impl Message {
         match *self {
             Self::Write { id, .. }
             | Self::Read { id, .. }
+            | Self::ReadWithin { id, .. }
             | Self::SharedRead { id, .. }
             | Self::List { id, .. }
             | Self::Compare { id, .. }
@@ -256,6 +261,7 @@ impl Message {
             | Self::FetchPage { id, .. } => Some(Waiter::Sender(id)),
             Self::Response { id, .. }
             | Self::Listed { id, .. }
+            | Self::Withheld { id, .. }
             | Self::Compared { id, .. }
             | Self::RangeRead { id, .. }
             | Self::Page { id, .. } => Some(Waiter::Receiver(id)),
@@ -276,9 +282,9 @@ impl Message {
     /// Whether it is a request on a quorum table, whose replicas the sender has chosen by the cluster's metadata.
     pub fn depends_on_topology(&self) -> bool {
         match self {
-            Self::Write { write: Write { key, .. }, .. } | Self::Read { read: Read { key, .. }, .. } => {
-                !cql_txn::Storage::is_hardened(key.table)
-            }
+            Self::Write { write: Write { key, .. }, .. }
+            | Self::Read { read: Read { key, .. }, .. }
+            | Self::ReadWithin { read: Read { key, .. }, .. } => !cql_txn::Storage::is_hardened(key.table),
             other => matches!(other, Self::List { .. } | Self::ReadRange { .. }),
         }
     }

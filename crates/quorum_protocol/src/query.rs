@@ -7,6 +7,7 @@
 
 use crate::codec::put_bytes;
 use crate::format::Format;
+use protocol::message::ReadOk;
 use protocol::{Bytes, Entry, HEADER, Hlc, PartitionReader, Reader, RowFormat, Span, TableId, invariant, paranoid};
 
 /// The most spans in a query, and the highest limit.
@@ -109,6 +110,18 @@ impl Query {
         rows: &mut dyn PartitionReader,
         now: Hlc,
     ) -> Vec<u8> {
+        self.answer_within(format, table, rows, now, usize::MAX)
+    }
+
+    /// Like [`Self::answer_in`], but returns only the size of an answer above `bytes_max`; see [`Format::answer_size`].
+    pub(crate) fn answer_within(
+        &self,
+        format: &dyn RowFormat,
+        table: TableId,
+        rows: &mut dyn PartitionReader,
+        now: Hlc,
+        bytes_max: usize,
+    ) -> Vec<u8> {
         let header = rows.get(HEADER);
         let purge = format.purge(table, header.as_deref(), now);
         let mut entries: Vec<Entry> = Vec::new();
@@ -138,14 +151,22 @@ impl Query {
         invariant!(entries.len() <= self.limit as usize, "an answer keeps to the limit of its query");
         paranoid!(entries.is_sorted_by(|one, next| one.0 < next.0), "an answer has ascending names");
         let header = header.as_ref().and_then(|header| purge(HEADER, header)).map(|header| (Bytes::default(), header));
-        encode_answer(!goes_on, header.iter().chain(&entries).map(|(name, value)| (&**name, &**value)))
+        let all = header.iter().chain(&entries).map(|(name, value)| (&**name, &**value));
+        let size = encoded_size(all.clone());
+        if size > bytes_max {
+            return [ReadOk::WITHHELD, &(size as u64).to_be_bytes()].concat();
+        }
+        encode_answer(!goes_on, all)
     }
+}
+
+fn encoded_size<'e>(entries: impl Iterator<Item = (&'e [u8], &'e [u8])>) -> usize {
+    1 + entries.map(|(name, value)| 8 + name.len() + value.len()).sum::<usize>()
 }
 
 /// The canonical bytes of an answer.
 pub(crate) fn encode_answer<'e>(is_cut: bool, entries: impl Iterator<Item = (&'e [u8], &'e [u8])> + Clone) -> Vec<u8> {
-    let size: usize = entries.clone().map(|(name, value)| 8 + name.len() + value.len()).sum();
-    let mut out = Vec::with_capacity(1 + size);
+    let mut out = Vec::with_capacity(encoded_size(entries.clone()));
     out.push(u8::from(is_cut));
     for (name, value) in entries {
         put_bytes(&mut out, name);
@@ -155,6 +176,11 @@ pub(crate) fn encode_answer<'e>(is_cut: bool, entries: impl Iterator<Item = (&'e
 }
 
 impl Answer {
+    /// The bytes of its entries.
+    pub fn size(&self) -> usize {
+        self.entries.iter().map(|(name, value)| name.len() + value.len()).sum()
+    }
+
     /// The bytes that a replica would send.
     pub fn encode(&self) -> Vec<u8> {
         encode_answer(self.cut.is_some(), self.entries.iter().map(|(name, value)| (&**name, &**value)))

@@ -7,7 +7,8 @@ use crate::hardened::envelope;
 use crate::hardened::growth::Growth;
 use crate::query::{Answer, ENTRIES_MAX, Query, point};
 use cql_txn::by_timestamp::{self, Executed};
-use cql_txn::{At, Class, CqlSemantics, Error, Storage};
+use cql_txn::{Allowance, At, Class, CqlSemantics, Error, Storage};
+use protocol::message::ReadOk;
 use protocol::{Blob, Bytes, Key, MemoryPartition, PartitionReader, Semantics, Span, Timestamp, invariant, paranoid};
 use std::collections::BTreeMap;
 
@@ -21,6 +22,9 @@ const GROWTH: u32 = 8;
 /// A conditional write follows the writes that it has read if their timestamps are at most this far ahead, in
 /// microseconds. It loses to later ones, as in Cassandra, and so does not pass their timestamps on to other cells.
 const SKEW_MAX: i64 = 60_000_000;
+
+/// The product of the sizes of a plan and of its data from which a step may take milliseconds.
+const COSTLY_WORK: usize = 64 << 20;
 
 /// One statement.
 #[derive(Clone, Debug)]
@@ -36,6 +40,9 @@ pub struct Run {
     open: BTreeMap<usize, Known>,
     /// Present once the plan has executed, while its changes to hardened tables are checked against their limits.
     checking: Option<Box<Checking>>,
+    /// The bytes of all answers so far. Once they exceed `fetched_max`, the statement ends without an effect.
+    fetched: usize,
+    fetched_max: usize,
 }
 
 #[derive(Clone, Debug)]
@@ -146,6 +153,8 @@ impl Run {
     pub fn new(body: Blob, keys: Vec<Key>, at: Timestamp, timestamp: i64) -> Self {
         let open = (0..keys.len()).map(|index| (index, Known::default())).collect();
         Self {
+            fetched: 0,
+            fetched_max: Allowance::limit_of(&body).unwrap_or(usize::MAX),
             body,
             at,
             timestamp,
@@ -159,6 +168,51 @@ impl Run {
     /// Starts a statement with IF on a quorum table. Its timestamp is at least `lowest`, and rises with what it reads.
     pub fn conditional(body: Blob, keys: Vec<Key>, at: Timestamp, lowest: i64) -> Self {
         Self { is_conditional: true, ..Self::new(body, keys, at, lowest) }
+    }
+
+    /// Limits a statement on several partitions to what a transaction may read. A SELECT then reads them one by one.
+    #[must_use]
+    pub fn bounded(mut self) -> Self {
+        if self.data.len() > 1 {
+            self.fetched_max = self.fetched_max.min(ReadOk::BYTES_MAX);
+        }
+        self
+    }
+
+    /// Each partition's share of the plan's [`Allowance`], if it has one.
+    pub fn share(&self) -> Option<usize> {
+        Allowance::limit_of(&self.body).map(|limit| limit / self.data.len().max(1))
+    }
+
+    /// Records that an answer was above [`Self::share`].
+    pub fn exceed(&mut self) {
+        self.fetched = usize::MAX;
+    }
+
+    /// Whether the statement has read too much. Its next step then ends it, whatever answers are missing.
+    pub fn is_exceeded(&self) -> bool {
+        self.fetched > self.fetched_max
+    }
+
+    /// Whether the next step may take more than a few milliseconds, after an answer of `more` bytes.
+    pub fn is_costly(&self, more: usize) -> bool {
+        // No flag tells how often a plan of these tables uses each value.
+        let bytes = self.fetched.saturating_add(more);
+        !self.is_exceeded()
+            && (self.body.bytes.len() * bytes > COSTLY_WORK || CqlSemantics.is_costly(&self.body, bytes))
+    }
+
+    fn refusal(&self) -> RunStep {
+        let most = self.fetched_max;
+        let result = match Allowance::limit_of(&self.body) {
+            Some(_) => Allowance::exceeded().clone(),
+            None => {
+                CqlSemantics
+                    .refuse(&format!("the statement reads more than {most} bytes; name fewer partitions"))
+                    .result
+            }
+        };
+        RunStep::Done(Executed { changes: BTreeMap::new(), result, origin: Default::default() })
     }
 
     /// The write time of statements without USING TIMESTAMP.
@@ -183,6 +237,9 @@ impl Run {
 
     /// The next step. After an error the statement has written nothing.
     pub fn step(&mut self) -> Result<RunStep, Error> {
+        if self.is_exceeded() {
+            return Ok(self.refusal());
+        }
         if let Some(checking) = self.checking.take() {
             return self.check(*checking);
         }
@@ -194,6 +251,9 @@ impl Run {
             let mut recorder = MissRecorder { known: &known, missed: Spans::default(), backwards: None };
             let read = reader(key, &mut recorder);
             let MissRecorder { missed, backwards, .. } = recorder;
+            if read == ReadOk::WITHHELD {
+                return Ok(self.refusal());
+            }
             if missed.0.is_empty() {
                 *data = read.into();
                 continue;
@@ -225,6 +285,9 @@ impl Run {
         drop(reader);
         let execute = if self.is_conditional { by_timestamp::execute_conditional } else { by_timestamp::execute };
         let executed = execute(&self.body, self.at, self.timestamp, &self.data)?;
+        if Allowance::limit_of(&self.body).is_some_and(|limit| executed.result.bytes.len() > limit) {
+            return Ok(self.refusal());
+        }
         let hardened = executed.changes.iter().filter(|(index, _)| Storage::is_hardened(self.key(**index).table));
         let partitions = hardened.filter_map(|(index, change)| Some((*index, Growth::of(change)?))).collect();
         self.check(Checking { executed, partitions, outcome: Ok(()) })
@@ -246,6 +309,10 @@ impl Run {
             && let Some(growth) = checking.partitions.get_mut(&index)
         {
             checking.outcome = checking.outcome.and(growth.check(&query, &answer));
+        }
+        self.fetched = self.fetched.saturating_add(answer.size());
+        if self.is_exceeded() {
+            return self.open.clear();
         }
         let Some(known) = self.open.get_mut(&index) else { return };
         let is_hardened = Storage::is_hardened(self.data[index].0.table);

@@ -10,7 +10,7 @@ use actix::{Actor, AsyncContext, Context, Handler, Message};
 use arc_swap::ArcSwap;
 use cql_txn::Schema;
 use protocol::{Budget, ClusterVersion, Epoch, Hlc, NodeSet, Now, TableId};
-use quorum::{Done, Effect, Input, Node, Page, Sealed};
+use quorum::{Done, Effect, Format, Input, Node, Page, Sealed};
 use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -56,6 +56,8 @@ pub(super) struct QuorumActor {
     /// The responses to sign or verify. The machine limits their number.
     signatures: VecDeque<Box<dyn FnOnce() -> Input + Send>>,
     is_computing: bool,
+    /// Whether the machine reserves memory for reads, which needs cluster version 4.
+    limits_reads: bool,
     gathering: Arc<Semaphore>,
     jobs: Vec<Job>,
     effects: Vec<Effect>,
@@ -89,6 +91,7 @@ impl QuorumActor {
             parts: [None, None],
             signatures: VecDeque::new(),
             is_computing: false,
+            limits_reads: false,
             gathering: Arc::new(Semaphore::new(GATHERING_MAX)),
             jobs: Vec::new(),
             effects: Vec::new(),
@@ -166,6 +169,12 @@ impl QuorumActor {
         let links = self.service.links.all();
         let live: NodeSet =
             links.iter().filter(|(_, link)| link.reaches_quorum_tables()).map(|(node, _)| *node).collect();
+        if live != self.live || !self.limits_reads {
+            self.limits_reads = links.iter().all(|(node, link)| !live.contains(*node) || link.has_version_4());
+            let bytes =
+                self.stores.setup.config.client_port.in_flight_memory_max as usize / self.inboxes.slices.count();
+            self.machine.set_read_memory(self.limits_reads.then_some(bytes));
+        }
         if live != self.live {
             changes.extend(self.build_changes());
             changes.push(Input::Live(live.clone()));
@@ -360,6 +369,7 @@ impl QuorumActor {
                 }
             }
             Effect::Read(ticket, key, query) => {
+                let query = Format::query_body(query, self.machine.read_limit(ticket));
                 if let Some(part) = self.part_for(store_of(key.table), ticket) {
                     part.read(ticket, key, query, Hlc(now.wall.0))?;
                 }

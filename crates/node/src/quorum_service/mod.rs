@@ -167,6 +167,8 @@ pub(crate) struct QuorumService {
     waiting: RefCell<FxHashMap<u64, Answered>>,
     last_number: Cell<u64>,
     statement_clock: Arc<StatementClock>,
+    /// Held while another thread runs a long step of a statement.
+    computing: tokio::sync::Mutex<()>,
     /// Coordinates the transactions. A node that serves only hardened tables has none.
     worker: OnceCell<Weak<Worker>>,
     conditions: RefCell<ConditionHost>,

@@ -5,9 +5,7 @@ use super::replay::RECORD_VERSION;
 use super::store::Store;
 use crate::storage::buffers::Fill;
 use journal::{Batch, Capacity, Kind};
-use protocol::{
-    BatchNumber, Blob, Bytes, Entry, Epoch, Hlc, Key, NodeId, ReadId, RowAnswer, RowQuery, Timestamp, TxnId,
-};
+use protocol::{BatchNumber, Blob, Entry, Epoch, Hlc, Key, NodeId, ReadId, RowAnswer, RowQuery, Timestamp, TxnId};
 use quorum::{Backlog, Counts, Done, Input, Ready, Sealed, SyncQueue, Verified};
 use row_store::{JobResult, JobRunner, Rows, Started};
 use rustc_hash::FxHashMap;
@@ -31,7 +29,7 @@ pub(super) type Visit = Box<dyn FnOnce(&mut Part) + Send>;
 
 /// An operation that must see earlier writes.
 pub(super) enum Waiting {
-    Read { ticket: u64, key: Key, query: Bytes, at: Hlc },
+    Read { ticket: u64, key: Key, query: Blob, at: Hlc },
     Visit(Visit),
 }
 
@@ -169,7 +167,7 @@ impl Part {
         }
     }
 
-    pub(super) fn read(&mut self, ticket: u64, key: Key, query: Bytes, at: Hlc) -> Result<(), String> {
+    pub(super) fn read(&mut self, ticket: u64, key: Key, query: Blob, at: Hlc) -> Result<(), String> {
         let ready = self.backlog.read(Some(key.routing.token), Waiting::Read { ticket, key, query, at });
         self.perform(ready)
     }
@@ -207,14 +205,14 @@ impl Part {
     }
 
     /// Starts a read whose result is passed on once the writes that it sees are durable.
-    fn start_read(&mut self, ticket: u64, key: Key, query: Bytes, at: Hlc) {
+    fn start_read(&mut self, ticket: u64, key: Key, query: Blob, at: Hlc) {
         if self.reading.len() >= JOBS_MAX {
             return self.results.push(Input::Done(ticket, Done::Refused));
         }
         let after = self.unsynced.last_write(key.routing.token);
         let query = RowQuery::Read {
             id: ReadId { txn_id: TxnId::NONE, serial: ticket },
-            body: Blob { bytes: query, ..Blob::default() },
+            body: query,
             at: Timestamp::new(Epoch(0), at, 0, NodeId(0)),
             keys: vec![key].into(),
         };

@@ -122,6 +122,7 @@ impl QuorumWorker {
             waiting: RefCell::default(),
             last_number: Cell::new(0),
             statement_clock,
+            computing: Default::default(),
             worker: OnceCell::new(),
             conditions: RefCell::new(ConditionHost::new(conditions)),
             hardened: Arc::new(ArcSwap::from_pointee(Schema::hardened(1))),

@@ -5,17 +5,19 @@ use cql_server::{Error, Form, NewTxn, QuorumOptions, Shortfall, WriteType};
 use protocol::message::{ListKeys, RangeRead};
 use protocol::{Blob, Epoch, Hlc, NodeSet, Range, TableId, Timestamp, Token, TxnKind};
 use quorum::mode_change::PageRequest;
-use quorum::statement::{self, Kind, Part, Statement, Writing};
+use quorum::statement::{self, Kind, Part, Statement, Submit, Writing};
 use quorum::{Consistency, Failure, Outcome, Page, RangeRequest, Run, Submission};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use tokio::sync::oneshot;
+use tokio::task::{spawn_blocking, spawn_local};
 
 /// A statement in flight, shared by the callbacks of its partitions.
 struct Running {
     service: Rc<QuorumService>,
     consistency: u16,
-    statement: RefCell<Statement>,
+    /// `None` while another thread has it, and once it has ended.
+    statement: RefCell<Option<Statement>>,
     /// Taken by the result or the first error.
     answer: Cell<Option<Answered>>,
 }
@@ -70,7 +72,9 @@ pub(super) fn error_of(failure: Failure, consistency: u16, write_type: Option<Wr
             );
             write_timeout(WriteType::BatchLog, required, received, message)
         }
-        Failure::Overloaded => Error::Overloaded("too many requests to quorum tables are in flight".to_owned()),
+        Failure::Overloaded | Failure::Withheld => {
+            Error::Overloaded("too many requests to quorum tables are in flight".to_owned())
+        }
         Failure::Invalid(why) => Error::Invalid(why.to_owned()),
     }
 }
@@ -107,7 +111,7 @@ impl QuorumService {
         let running = Rc::new(Running {
             service: Rc::clone(self),
             consistency: options.consistency,
-            statement: RefCell::new(Statement::new(run, kind, level_of(options))),
+            statement: RefCell::new(Some(Statement::new(run, kind, level_of(options)))),
             answer: Cell::new(Some(Box::new(answer))),
         });
         running.step(None);
@@ -169,20 +173,56 @@ impl QuorumService {
     }
 }
 
+type Ended = Option<Result<Blob, statement::Error>>;
+
+fn advance(statement: &mut Statement, outcome: Option<(Part, Outcome)>, submit: Submit<'_>) -> Ended {
+    match outcome {
+        None => statement.start(submit),
+        Some((part, outcome)) => statement.on_outcome(part, outcome, submit),
+    }
+}
+
 impl Running {
     /// Starts the statement or passes it an outcome, and answers the client if that ends it.
     fn step(self: &Rc<Self>, outcome: Option<(Part, Outcome)>) {
-        let submit = &mut |part, submission| {
-            let running = Rc::clone(self);
-            self.service.submit(submission, move |outcome| running.step(Some((part, outcome))));
+        let mut held = self.statement.borrow_mut();
+        if let Some(statement) = held.take_if(|held| held.is_costly(outcome.as_ref().map(|(_, outcome)| outcome))) {
+            return drop(spawn_local(Rc::clone(self).step_aside(statement, outcome)));
+        }
+        let Some(statement) = held.as_mut() else { return };
+        let ended = advance(statement, outcome, &mut |part, submission| self.submit(part, submission));
+        drop(held);
+        self.conclude(ended);
+    }
+
+    /// Like [`Self::step`], on another thread. The statements that wait for it keep their permits of the client port.
+    async fn step_aside(self: Rc<Self>, mut statement: Statement, outcome: Option<(Part, Outcome)>) {
+        let _turn = self.service.computing.lock().await;
+        let work = move || {
+            let mut submissions = Vec::new();
+            let ended = advance(&mut statement, outcome, &mut |part, submission| submissions.push((part, submission)));
+            (statement, submissions, ended)
         };
-        let ended = match outcome {
-            None => self.statement.borrow_mut().start(submit),
-            Some((part, outcome)) => self.statement.borrow_mut().on_outcome(part, outcome, submit),
-        };
+        // It fails only while the node stops.
+        let Ok((statement, submissions, ended)) = spawn_blocking(work).await else { return };
+        self.statement.replace(Some(statement));
+        for (part, submission) in submissions {
+            self.submit(part, submission);
+        }
+        self.conclude(ended);
+    }
+
+    fn submit(self: &Rc<Self>, part: Part, submission: Submission) {
+        let running = Rc::clone(self);
+        self.service.submit(submission, move |outcome| running.step(Some((part, outcome))));
+    }
+
+    fn conclude(&self, ended: Ended) {
         if let Some(result) = ended
             && let Some(answer) = self.answer.take()
         {
+            // Reads that are still in flight must not keep the rows, whose reservation ends with the answer.
+            *self.statement.borrow_mut() = None;
             answer(result.map_err(|error| self.client_error(error)));
         }
     }

@@ -9,15 +9,16 @@ use super::pages::Pages;
 use super::quorums::Quorums;
 use super::range::{RangeReadings, RangeRequest};
 use super::read::Reading;
+use super::read_memory::ReadMemory;
 use super::shared_proxy::Relaying;
 use super::write::{Then, Writing};
 use super::{Effect, Failure, Outcome, Submission};
 use cql_txn::Storage;
 use protocol::message::{KeysListed, ListKeys};
 use protocol::{Bytes, Entry, Key, Micros, NodeId, NodeSet, invariant, paranoid};
-use quorum_protocol::Consistency;
 use quorum_protocol::codec::encoded;
 use quorum_protocol::message::{Cause, Message, Read, Reply, Response, Write};
+use quorum_protocol::{Consistency, Query};
 use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -79,6 +80,7 @@ pub(super) struct Coordinator {
     pub(super) ranges: RangeReadings,
     /// The operations and replicas whose responses the host is verifying.
     checking: BTreeSet<(u64, NodeId)>,
+    pub(super) memory: ReadMemory,
     pub(super) hints: Hints,
     pub(super) pages: Pages,
     pub(super) batches: Batches,
@@ -111,7 +113,7 @@ fn hardened_placement(context: &Context, key: &Key) -> Option<(ReplicaOrder, usi
 }
 
 pub(super) fn fail(context: &mut Context, ticket: u64, failure: Failure) {
-    context.counts.failures += u64::from(!matches!(failure, Failure::Invalid(_)));
+    context.counts.failures += u64::from(!matches!(failure, Failure::Invalid(_) | Failure::Withheld));
     context.out.push(Effect::Answer(ticket, Outcome::Failed(failure)));
 }
 
@@ -156,7 +158,7 @@ impl Coordinator {
     }
 
     fn try_submit(&mut self, context: &mut Context, ticket: u64, submission: Submission) -> Result<(), Failure> {
-        if self.operations.len() >= OPERATIONS_MAX {
+        if self.operations.len() + self.memory.waiting() >= OPERATIONS_MAX {
             return Err(Failure::Overloaded);
         }
         match submission {
@@ -182,20 +184,9 @@ impl Coordinator {
             Submission::Batch(writes, consistency, origin) => {
                 self.submit_batch(context, Client { ticket, origin }, writes, consistency)
             }
-            Submission::Read(mut key, query, consistency) => {
-                // The keyspace that a direct driver sees may have another replication factor than the policy's.
-                if let Some(rules) = context.policy.as_ref().and_then(|policy| policy.rules(key.table)) {
-                    key.routing.group = rules.replicas;
-                }
-                let (replicas, needed, counting) = readers(context, &key, consistency)?;
-                let is_monotonic =
-                    !Storage::is_hardened(key.table) && !consistency.is_one() && 2 * needed > replicas.len();
-                let read = Read { key, query: query.encode(), nonce: Bytes::default(), auth: None };
-                let mut reading = Reading::new(ticket, read, replicas, needed, NodeSet::new());
-                reading.is_monotonic = is_monotonic;
-                reading.counting = counting;
-                self.read(context, reading, false);
-                Ok(())
+            Submission::Read(key, query, level) => self.read_for(context, ticket, (key, query), level, usize::MAX),
+            Submission::ReadWithin(key, query, level, bytes) => {
+                self.read_for(context, ticket, (key, query), level, bytes)
             }
             Submission::List(list, consistency) => self.list(context, ticket, list, consistency, None, false),
             Submission::ReadRange(request) => self.read_range(context, ticket, *request),
@@ -206,6 +197,29 @@ impl Coordinator {
                 Ok(())
             }
         }
+    }
+
+    fn read_for(
+        &mut self,
+        context: &mut Context,
+        ticket: u64,
+        (mut key, query): (Key, Query),
+        consistency: Consistency,
+        bytes_max: usize,
+    ) -> Result<(), Failure> {
+        // The keyspace that a direct driver sees may have another replication factor than the policy's.
+        if let Some(rules) = context.policy.as_ref().and_then(|policy| policy.rules(key.table)) {
+            key.routing.group = rules.replicas;
+        }
+        let (replicas, needed, counting) = readers(context, &key, consistency)?;
+        let is_monotonic = !Storage::is_hardened(key.table) && !consistency.is_one() && 2 * needed > replicas.len();
+        let read = Read { key, query: query.encode(), nonce: Bytes::default(), auth: None };
+        let mut reading = Reading::new(ticket, read, replicas, needed, NodeSet::new());
+        reading.is_monotonic = is_monotonic;
+        reading.counting = counting;
+        reading.bytes_max = reading.bytes_max.min(bytes_max);
+        self.read(context, reading);
+        Ok(())
     }
 
     fn write_for(&mut self, context: &mut Context, ticket: u64, key: Key, entries: Vec<Entry>, quorums: Quorums) {
@@ -242,7 +256,9 @@ impl Coordinator {
 
     pub(super) fn relay_read(&mut self, context: &mut Context, ticket: u64, read: Read, is_full: bool, avoid: NodeSet) {
         if let Some((replicas, needed)) = self.relayed(context, ticket, &read.key) {
-            self.read(context, Reading::new(ticket, read, replicas, needed, avoid), is_full);
+            let mut reading = Reading::new(ticket, read, replicas, needed, avoid);
+            reading.starts_full = is_full;
+            self.read(context, reading);
         }
     }
 
@@ -324,6 +340,14 @@ impl Coordinator {
             _ => false,
         };
         if is_ready {
+            self.advance(context, id, false);
+        }
+    }
+
+    pub(super) fn on_withheld(&mut self, context: &mut Context, (from, id): Origin, bytes: u32) {
+        if let Some(Operation::Read(reading)) = self.operations.get_mut(&id)
+            && reading.on_withheld(from, bytes as usize)
+        {
             self.advance(context, id, false);
         }
     }

@@ -56,6 +56,8 @@ pub enum Submission {
     Write(Key, Vec<Entry>, Consistency),
     /// Reads a partition. For a hardened table the level is always a Byzantine quorum.
     Read(Key, Query, Consistency),
+    /// Like `Read`, but it may fail with [`Failure::Withheld`] if the answer has more than this many bytes.
+    ReadWithin(Key, Query, Consistency, usize),
     /// Lists partitions of a quorum table.
     List(ListKeys, Consistency),
     /// Reads a range of a quorum table. The outcome may be a mere listing. Requires cluster version 3.
@@ -100,6 +102,8 @@ pub enum Failure {
     },
     /// Too many requests are in flight. Nothing was sent.
     Overloaded,
+    /// The answer to a [`Submission::ReadWithin`] is too large.
+    Withheld,
     /// The request is not valid.
     Invalid(&'static str),
     /// A majority has stored a `Commit`, but too few replicas for its level.

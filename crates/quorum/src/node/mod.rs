@@ -16,6 +16,7 @@ mod policy;
 mod quorums;
 mod range;
 mod read;
+mod read_memory;
 mod refill;
 mod repair;
 mod replica;
@@ -126,6 +127,17 @@ impl Node {
         self.replica.sealed(ticket)
     }
 
+    /// Gives this slice's small reads `bytes` for their answers, and its large reads as many. All connected peers must
+    /// take the messages of cluster version 4. With `None`, reads reserve nothing.
+    pub fn set_read_memory(&mut self, bytes: Option<usize>) {
+        self.coordinator.memory.capacity = bytes;
+    }
+
+    /// The limit for [`crate::Format::query_body`] of the [`Effect::Read`] with this ticket.
+    pub fn read_limit(&self, ticket: u64) -> Option<u32> {
+        self.replica.limit(ticket).or_else(|| self.shared.limit(ticket))
+    }
+
     /// Turns on a deliberate bug.
     pub fn set_mutant(&mut self, mutant: Option<quorum_protocol::hardened::Mutant>) {
         self.context.crypto.set_mutant(mutant);
@@ -186,8 +198,10 @@ impl Node {
         std::mem::swap(out, &mut self.context.out);
         self.take(input);
         self.coordinator.advance_batches(&mut self.context);
+        self.coordinator.start_waiting_reads(&mut self.context);
         while let Some(message) = self.context.local.pop_front() {
             self.receive_own(message);
+            self.coordinator.start_waiting_reads(&mut self.context);
             self.coordinator.advance_batches(&mut self.context);
         }
         self.share_view(start);
@@ -275,7 +289,9 @@ impl Node {
         let Self { context, coordinator, replica, repair, gossip, .. } = self;
         match message {
             Message::Write { id, write } => replica.write(context, (from, id), write),
-            Message::Read { id, read, form } => replica.read(context, (from, id), read, form),
+            Message::Read { id, read, form } => replica.read(context, (from, id), read, form, None),
+            Message::ReadWithin { id, read, form, limit } => replica.read(context, (from, id), read, form, Some(limit)),
+            Message::Withheld { id, bytes } => coordinator.on_withheld(context, (from, id), bytes),
             Message::SharedRead { id, read, form } => self.shared.read(context, (from, id), read, form),
             Message::List { id, list, is_fence } => replica.list(context, (from, id), list, is_fence),
             Message::ReadRange { id, read } => replica.read_range(context, (from, id), read),

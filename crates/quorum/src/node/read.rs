@@ -8,6 +8,7 @@ use super::context::Context;
 use super::coordinator::{Coordinator, Operation, ReplicaOrder, fail, reply};
 use super::levels::Counting;
 use super::quorums::Quorums;
+use super::read_memory::Reservation;
 use super::write::Then;
 use super::{Culprit, Effect, Failure, Outcome};
 use cql_txn::Storage;
@@ -18,6 +19,9 @@ use quorum_protocol::hardened::{Mode, Resolver, faults_tolerated};
 use quorum_protocol::message::{ANSWER_TOO_LARGE, Cause, ROW_TOO_LARGE};
 use quorum_protocol::message::{Digest, Form, Interval, Message, Read, Reply, Response, Status, Write};
 use quorum_protocol::query::{Answer, Query, point};
+
+/// How often a read starts again for a larger answer. It then goes on without the replicas that withhold theirs.
+const ENLARGEMENTS_MAX: u8 = 4;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Round {
@@ -46,6 +50,14 @@ pub(super) struct Reading {
     /// Whether it reads a majority of a quorum table's replicas, so that no later such read may return older data.
     pub(super) is_monotonic: bool,
     pub(super) counting: Counting,
+    /// Whether it starts by asking all replicas for their entries.
+    pub(super) starts_full: bool,
+    /// The largest answer that the client takes.
+    pub(super) bytes_max: usize,
+    pub(super) reservation: Option<Reservation>,
+    /// The sizes of the answers of this round that exceed the reservation.
+    withheld: Vec<usize>,
+    enlargements: u8,
 }
 
 impl Reading {
@@ -64,6 +76,11 @@ impl Reading {
             is_speculating: false,
             is_monotonic: false,
             counting: Counting::default(),
+            starts_full: false,
+            bytes_max: u32::MAX as usize,
+            reservation: None,
+            withheld: Vec::new(),
+            enlargements: 0,
         }
     }
 
@@ -133,10 +150,50 @@ impl Reading {
         self.waiting.is_empty()
     }
 
+    /// Like [`Self::take`], for a replica that has sent only the size of its answer.
+    pub(super) fn on_withheld(&mut self, node: NodeId, bytes: usize) -> bool {
+        let is_awaited = self.waiting.remove(node);
+        if is_awaited && self.reservation.as_ref().is_some_and(|reserved| bytes > reserved.bytes) {
+            self.withheld.push(bytes);
+        }
+        is_awaited
+    }
+
+    /// The size of the answer for which the read must start again, if it must. A replica that may be lying is believed
+    /// only once the others have failed to agree.
+    fn needed_bytes(&self, is_over: bool) -> Option<usize> {
+        let is_stuck = self.round != Round::Digests && (is_over || self.is_speculating);
+        let least = self.withheld.iter().copied().min()?;
+        (self.enlargements < ENLARGEMENTS_MAX && (self.withheld.len() > self.liars() || is_stuck)).then_some(least)
+    }
+
+    /// Ends a read for lack of memory.
+    pub(super) fn refuse(&self, context: &mut Context, failure: Failure) {
+        if self.read.auth.is_some() {
+            return reply(
+                context,
+                self.ticket,
+                &Reply::Refused("the proxy has no memory for the answer now".to_owned()),
+            );
+        }
+        fail(context, self.ticket, failure);
+    }
+
+    fn request(&self, id: u64, form: Form) -> Message {
+        let read = self.read.clone();
+        match &self.reservation {
+            Some(reserved) => Message::ReadWithin { id, read, form, limit: reserved.bytes as u32 },
+            None => Message::Read { id, read, form },
+        }
+    }
+
+    fn liars(&self) -> usize {
+        if self.is_hardened() { faults_tolerated(self.replicas.len()) } else { 0 }
+    }
+
     /// Whether a read that has too few answers fails because of their size. Some replicas of a hardened table may lie.
     fn is_too_large(&self) -> bool {
-        let liars = if self.is_hardened() { faults_tolerated(self.replicas.len()) } else { 0 };
-        self.oversized.len() > liars
+        self.oversized.len() > self.liars()
     }
 
     /// The quorums that must still get `answer` if only `holders` have it. During a move, later reads may ask other
@@ -163,12 +220,11 @@ impl Reading {
 }
 
 impl Coordinator {
-    pub(super) fn read(&mut self, context: &mut Context, mut reading: Reading, is_full: bool) {
-        context.counts.reads += 1;
+    pub(super) fn ask_first(&mut self, context: &mut Context, mut reading: Reading) {
         let own = context.config.id;
         let mut chosen = reading.replicas.clone();
         chosen.retain(|node| context.is_live(*node) && !reading.avoid.contains(*node));
-        if is_full || chosen.len() < reading.needed {
+        if reading.starts_full || chosen.len() < reading.needed {
             return self.ask_all(context, reading, Round::Full);
         }
         chosen.sort_by_key(|node| (self.is_avoided(context, *node), *node != own));
@@ -177,11 +233,8 @@ impl Coordinator {
         let id = self.begin(context);
         self.speculate(context, id);
         if let [first, others @ ..] = &chosen[..] {
-            context.send_to(*first, Message::Read { id, read: reading.read.clone(), form: Form::Data });
-            context.send(
-                others.iter().copied().collect(),
-                Message::Read { id, read: reading.read.clone(), form: Form::Digest },
-            );
+            context.send_to(*first, reading.request(id, Form::Data));
+            context.send(others.iter().copied().collect(), reading.request(id, Form::Digest));
         }
         reading.waiting = chosen.into_iter().collect();
         self.keep(id, Operation::Read(reading));
@@ -193,10 +246,17 @@ impl Coordinator {
         let id = self.begin(context);
         self.speculate(context, id);
         let waiting: NodeSet = reading.replicas.iter().copied().filter(|node| context.is_live(*node)).collect();
-        context.send(waiting.clone(), Message::Read { id, read: reading.read.clone(), form: Form::Full });
+        context.send(waiting.clone(), reading.request(id, Form::Full));
         self.keep(
             id,
-            Operation::Read(Reading { round, waiting, responses: Vec::new(), is_speculating: false, ..reading }),
+            Operation::Read(Reading {
+                round,
+                waiting,
+                responses: Vec::new(),
+                withheld: Vec::new(),
+                is_speculating: false,
+                ..reading
+            }),
         );
     }
 
@@ -207,6 +267,9 @@ impl Coordinator {
             return self.finish_agreed(context, reading, digest);
         }
         let is_over = is_late || reading.waiting.is_empty();
+        if let Some(bytes) = reading.needed_bytes(is_over) {
+            return self.enlarge(context, reading, bytes);
+        }
         // On a hardened table the remaining replicas may still make a quorum agree, which saves verifying signatures.
         let has_enough =
             reading.served().count() >= reading.needed && (reading.is_speculating || !reading.is_hardened());
@@ -226,6 +289,20 @@ impl Coordinator {
             Round::Full | Round::Resolved if is_over || has_enough => self.resolve(context, id, reading, is_over),
             _ => self.keep(id, Operation::Read(reading)),
         }
+    }
+
+    /// Starts `reading` again once there is memory for an answer of `bytes`.
+    fn enlarge(&mut self, context: &mut Context, reading: Reading, bytes: usize) {
+        if bytes > reading.bytes_max {
+            return reading.refuse(context, Failure::Withheld);
+        }
+        let Reading { ticket, read, replicas, needed, avoid, is_monotonic, counting, starts_full, bytes_max, .. } =
+            reading;
+        let enlargements = reading.enlargements + 1;
+        let new = Reading::new(ticket, read, replicas, needed, avoid);
+        let again = Reading { is_monotonic, counting, starts_full, bytes_max, enlargements, ..new };
+        // The partition may grow meanwhile, and other replicas may have more of it.
+        self.memory.queue(context, again, ((bytes + bytes / 4) * usize::from(enlargements)).min(bytes_max));
     }
 
     fn finish_agreed(&mut self, context: &mut Context, mut reading: Reading, digest: Digest) {

@@ -57,12 +57,14 @@ pub(super) struct Pending {
     /// Whether a client has asked this replica itself. The id in `origin` is then that of its submission.
     is_direct: bool,
     is_range_read: bool,
+    /// The size of the largest answer that the coordinator takes.
+    limit: Option<u32>,
 }
 
 impl Pending {
     /// A peer's request that is neither authenticated nor a read of one partition.
     fn new(origin: Origin, table: TableId) -> Self {
-        Self { origin, table, audience: None, form: None, is_direct: false, is_range_read: false }
+        Self { origin, table, audience: None, form: None, is_direct: false, is_range_read: false, limit: None }
     }
 
     /// A verifying client's request with this digest.
@@ -131,11 +133,16 @@ impl Replica {
         outgoing.send(context);
     }
 
-    pub(super) fn read(&mut self, context: &mut Context, origin: Origin, read: Read, form: Form) {
+    pub(super) fn limit(&self, ticket: u64) -> Option<u32> {
+        self.pending.get(&ticket)?.limit
+    }
+
+    pub(super) fn read(&mut self, context: &mut Context, origin: Origin, read: Read, form: Form, limit: Option<u32>) {
         let audience = |auth: &Auth| Audience::new(auth, context.crypto.read_digest(&read, auth));
         let pending = Pending {
             audience: read.auth.as_ref().map(audience),
             form: Some(form),
+            limit,
             ..Pending::new(origin, read.key.table)
         };
         let checked = match Storage::is_hardened(read.key.table) {
@@ -237,6 +244,10 @@ impl Replica {
             }
             (Done::RangeRead(found), _) => {
                 context.send_to(pending.origin.0, Message::RangeRead { id: pending.origin.1, found: Some(found) })
+            }
+            (Done::Read(data), _) if pending.limit.is_some_and(|limit| Format::answer_size(&data) > limit as usize) => {
+                let bytes = u32::try_from(Format::answer_size(&data)).unwrap_or(u32::MAX);
+                context.send_to(pending.origin.0, Message::Withheld { id: pending.origin.1, bytes });
             }
             (Done::Read(data), Some(form)) if Storage::is_hardened(pending.table) => {
                 let bare = stripped(&data);

@@ -7,6 +7,7 @@ use super::context::{Context, Origin};
 use super::replica::{PENDING_MAX, Pending, check_reader, refuse, respond, rules_for, sealer};
 use super::slices::{Content, Internal};
 use super::{Done, Effect};
+use protocol::message::ReadOk;
 use protocol::{Bytes, Key, NodeId, TableId, invariant};
 use quorum_protocol::hardened::screen::stripped;
 use quorum_protocol::hardened::{Crypto, Mode, SHARED_READS_MAX, SharedAnswers};
@@ -98,12 +99,18 @@ impl SharedReplica {
         self.members.contains_key(&ticket)
     }
 
+    /// The largest answer that the store keeps for the read that has just started with `ticket`. It falls with the
+    /// number of reads, which bounds their sum. The client repeats a larger read by itself.
+    pub(super) fn limit(&self, ticket: u64) -> Option<u32> {
+        self.waits_for(ticket).then(|| (ANSWER_BYTES_MAX / self.members.len()) as u32)
+    }
+
     pub(super) fn on_done(&mut self, context: &mut Context, ticket: u64, done: Done) {
         let Some(member) = self.members.remove(&ticket) else { return };
         // Under other rules, writes that the client counts on may have become void while the store worked.
         let is_current = context.rules(member.table).is_some_and(|rules| rules.version == member.version);
         match done {
-            Done::Read(data) if is_current => {
+            Done::Read(data) if is_current && !data.starts_with(ReadOk::WITHHELD) => {
                 let bare = stripped(&data);
                 let digest = Crypto::answer_digest(&bare);
                 self.report(context, member, digest, if member.wants_answer { bare.into() } else { Bytes::default() });

@@ -97,9 +97,11 @@ impl Slices {
     pub fn of_message(self, message: &Message) -> usize {
         match message {
             Message::Write { write, .. } => self.of_key(&write.key),
-            Message::Read { read, .. } => self.of_key(&read.key),
+            Message::Read { read, .. } | Message::ReadWithin { read, .. } => self.of_key(&read.key),
             Message::SharedRead { read, .. } => self.of_shared(read),
-            Message::Response { id, .. } | Message::Dropped { id, .. } => self.of_id(*id),
+            Message::Response { id, .. } | Message::Dropped { id, .. } | Message::Withheld { id, .. } => {
+                self.of_id(*id)
+            }
             _ => 0,
         }
     }
@@ -133,7 +135,10 @@ impl Slices {
                     None => 0,
                 }
             }
-            Input::Submit(_, Submission::Write(key, ..) | Submission::Read(key, ..)) => self.of_key(key),
+            Input::Submit(
+                _,
+                Submission::Write(key, ..) | Submission::Read(key, ..) | Submission::ReadWithin(key, ..),
+            ) => self.of_key(key),
             Input::Submit(_, Submission::Commit(key, ..) | Submission::CheckCommit(key, _)) => self.of_key(key),
             Input::Submit(_, Submission::Batch(writes, ..)) => writes.first().map_or(0, |(key, _)| self.of_key(key)),
             Input::Message(_, message) => self.of_message(message),
