@@ -9,6 +9,9 @@ use std::collections::{BTreeMap, VecDeque};
 /// Maximum reloaded commands kept in memory. The oldest is evicted first.
 const RELOADED_MAX: usize = 256;
 
+/// A reloaded command whose body and outcome are larger is evicted as soon as its requests are served.
+const RELOADED_BYTES_MAX: usize = 64 << 10;
+
 /// Maximum inputs held for one loading command. Further ones are dropped, like lost messages.
 const HELD_MAX: usize = 64;
 
@@ -180,6 +183,8 @@ impl<H: Hooks> CommandStore<H> {
         }
         // A command created during the load is newer than the loaded one, and is evicted only once it is finished.
         let is_reloaded = !self.commands.contains_key(&id);
+        let bytes = command.txn().map_or(0, |txn| txn.body.bytes.len())
+            + command.outcome().map_or(0, |outcome| outcome.len_bytes());
         self.commands.entry(id).or_insert_with(|| Tracked { command, is_scheduled: true, ..Tracked::default() });
         if is_reloaded {
             self.index_invalidation(turn, id);
@@ -189,6 +194,9 @@ impl<H: Hooks> CommandStore<H> {
         }
         if is_reloaded {
             self.loading.reloaded.push_back(id);
+            if bytes > RELOADED_BYTES_MAX {
+                self.finish(id);
+            }
         } else if self.command(id).is_some_and(is_done) {
             self.finish(id);
         }

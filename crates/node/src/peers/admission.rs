@@ -44,6 +44,8 @@ pub(crate) struct Admission {
     /// Device and inode of the journal directory at startup.
     inode: Option<(u64, u64)>,
     log: Arc<NodeLog>,
+    /// `[journal] pending_max`. The node stops at a multiple of it, so it takes no outcomes beyond it and catches up later.
+    pending_max: u64,
     buffers: Arc<Buffers>,
     durability: watch::Receiver<Durability>,
     machine: Mutex<NodeAdmission>,
@@ -99,6 +101,7 @@ impl Admission {
             has_new_messages: AtomicBool::new(false),
             has_joined: AtomicBool::new(false),
             hardened_only: Mutex::default(),
+            pending_max: setup.config.journal.pending_max,
             is_synced: setup.config.journal.sync == Sync::Group,
             version: watch::Sender::new(metadata.active),
             network: OnceLock::new(),
@@ -321,7 +324,8 @@ impl Admission {
     pub(crate) fn replica_state(&self) -> ReplicaState {
         ReplicaState {
             is_admitted: self.is_admitted(),
-            is_buffer_overfull: self.buffers.fill() == Fill::Overfull,
+            is_buffer_overfull: self.buffers.fill() == Fill::Overfull
+                || self.log.pending_bytes() as u64 > self.pending_max,
             space: self.log.space(),
         }
     }

@@ -28,6 +28,9 @@ use std::sync::{Arc, PoisonError};
 use tokio::sync::watch;
 use transport::{Link, SendError};
 
+/// The buffer of a larger message is freed once that is queued.
+const BUFFER_KEPT_MAX: usize = 1 << 20;
+
 /// The node state that the switch uses.
 pub(crate) struct SwitchContext {
     pub(crate) node: NodeId,
@@ -326,6 +329,9 @@ impl Switch {
 
     fn flush(&mut self) {
         self.replica = None;
+        if self.buffer.capacity() > BUFFER_KEPT_MAX {
+            self.buffer = Vec::new();
+        }
         self.to_stores.flush(&self.context.workers);
         for (Outgoing { inputs, statuses, replies }, worker) in
             self.to_workers.iter_mut().zip(&self.context.workers.handles)
