@@ -110,7 +110,7 @@ async fn statements_that_multiply_a_large_value_are_refused() {
 #[tokio::test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 async fn many_large_writes_and_unread_large_reads_leave_the_node_serving() {
-    let cluster = Cluster::start("large").await;
+    let cluster = Cluster::start_with("large", |config| config.timeouts.client_deadline = SLOW_REQUEST).await;
     let write = |id: i32| {
         let connection = Arc::clone(&cluster.connection);
         tokio::spawn(async move {
@@ -119,15 +119,10 @@ async fn many_large_writes_and_unread_large_reads_leave_the_node_serving() {
         })
     };
     let writes: Vec<_> = (0..64).map(write).collect();
-    let mut applied = 0;
     for write in writes {
-        match write.await.expect("no panic") {
-            Ok(_) => applied += 1,
-            Err(error) => assert_eq!(error.server().map(|error| error.code), Some(ErrorCode::Overloaded), "{error}"),
-        }
+        write.await.expect("no panic").expect("slowed, but not refused");
     }
-    println!("{applied} of 64 were applied");
-    assert_eq!(cluster.int("SELECT sum(v) FROM k.t").await, Some(applied));
+    assert_eq!(cluster.int("SELECT sum(v) FROM k.t").await, Some(64));
 
     cluster.write_text(100, 1_000_000).await;
     let mut reader = Raw::open(&cluster.processes.contacts[0]);
@@ -139,6 +134,47 @@ async fn many_large_writes_and_unread_large_reads_leave_the_node_serving() {
     // The node has paused the connection instead of closing it.
     for _ in 0..300 {
         assert!(reader.read().expect("answered").body.len() > 1_000_000);
+    }
+    drop(reader);
+    cluster.finish().await;
+}
+
+#[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+async fn concurrent_reads_of_many_large_rows_of_a_quorum_table_get_their_pages() {
+    let cluster = Cluster::start_with("pages", |config| {
+        config.timeouts.client_deadline = SLOW_REQUEST;
+        config.quorum.timeout = SLOW_REQUEST;
+    })
+    .await;
+    cluster.ok("CREATE TABLE k.q (id int PRIMARY KEY, s blob) WITH transactional_mode = 'off'").await;
+    let all = RequestOptions { consistency: Consistency::All, ..RequestOptions::default() };
+    for id in 0..60 {
+        let text = format!("UPDATE k.q SET s = ? WHERE id = {id}");
+        cluster.connection.query(&text, &[bytes(&vec![b'x'; 1_000_000])], &all).await.expect("written");
+    }
+    let mut reads = tokio::task::JoinSet::new();
+    for _ in 0..10 {
+        let connection = Arc::clone(&cluster.connection);
+        reads.spawn(async move {
+            let text = format!("SELECT * FROM k.q WHERE id IN ({})", numbers(200));
+            let page = client::Page { size: Some(5000), state: None };
+            connection.query_page(&text, client::Binds::Values(&[]), &RequestOptions::default(), page).await
+        });
+    }
+    for page in reads.join_all().await {
+        assert_eq!(page.expect("served").rows().map(client::Rows::len), Some(4));
+    }
+    assert_eq!(cluster.int(&format!("SELECT sum(id) FROM k.q WHERE id IN ({})", numbers(200))).await, Some(1770));
+
+    // Small results let the connection have all the large reads admitted at once.
+    let mut reader = Raw::open(&cluster.processes.contacts[0]);
+    for (id, count, size) in [(-1, 60, 0), (1, 2000, 1_000_000)] {
+        let text = format!("SELECT s FROM k.q WHERE id = {id}");
+        reader.0.write_all(&raw::envelope(raw::QUERY, &raw::query(text.as_bytes())).repeat(count)).expect("taken");
+        for _ in 0..60 {
+            assert!(reader.read().expect("answered").body.len() > size);
+        }
     }
     drop(reader);
     cluster.finish().await;

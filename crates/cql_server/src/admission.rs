@@ -108,16 +108,22 @@ impl Drop for ConnectionSlot {
 }
 
 /// A smaller transaction is not counted in bytes for the node. `in_flight_max` bounds their total.
-const COUNTED_BYTES_MIN: usize = 4 << 10;
+pub(crate) const COUNTED_BYTES_MIN: usize = 4 << 10;
 
 /// The counts that all threads share.
 #[derive(Debug, Default)]
 pub(crate) struct InFlight {
     requests: AtomicUsize,
     bytes: AtomicUsize,
+    /// Of the requests that have been received and wait to be attempted again.
+    waiting_bytes: AtomicUsize,
 }
 
 impl InFlight {
+    pub(crate) fn waiting_bytes(&self) -> usize {
+        self.waiting_bytes.load(Ordering::Relaxed)
+    }
+
     pub(crate) fn bytes(&self) -> usize {
         self.bytes.load(Ordering::Relaxed)
     }
@@ -140,6 +146,7 @@ pub(crate) struct Permit {
     outbox: Rc<Outbox>,
     /// What the request counts for besides itself.
     weight: Weight,
+    is_waiting: bool,
 }
 
 impl Admission {
@@ -152,7 +159,12 @@ impl Admission {
         let enter = |count| (count < self.in_flight_max).then_some(count + 1);
         self.in_flight.requests.fetch_update(Ordering::Relaxed, Ordering::Relaxed, enter).ok()?;
         outbox.enter();
-        Some(Permit { in_flight: Rc::clone(&self.in_flight), outbox: Rc::clone(outbox), weight: Weight::default() })
+        Some(Permit {
+            in_flight: Rc::clone(&self.in_flight),
+            outbox: Rc::clone(outbox),
+            weight: Weight::default(),
+            is_waiting: false,
+        })
     }
 
     pub(crate) fn in_flight(&self) -> usize {
@@ -163,6 +175,15 @@ impl Admission {
 impl Permit {
     pub(crate) fn outbox(&self) -> &Rc<Outbox> {
         &self.outbox
+    }
+
+    /// Counts the bytes of a request that waits. They leave those in flight free for the requests that it waits for.
+    pub(crate) fn weigh_waiting(&mut self, bytes: usize) {
+        invariant!(self.weight == Weight::default(), "a request is weighed once");
+        self.in_flight.waiting_bytes.fetch_add(bytes, Ordering::Relaxed);
+        self.weight = Weight { bytes, returns_rows: false };
+        self.is_waiting = true;
+        self.outbox.load().add(self.weight);
     }
 
     /// Counts the request's bytes. Returns false if they would bring those of the node above `bytes_max`.
@@ -183,7 +204,9 @@ impl Permit {
 impl Drop for Permit {
     fn drop(&mut self) {
         self.in_flight.requests.fetch_sub(1, Ordering::Relaxed);
-        if self.weight.bytes >= COUNTED_BYTES_MIN {
+        if self.is_waiting {
+            self.in_flight.waiting_bytes.fetch_sub(self.weight.bytes, Ordering::Relaxed);
+        } else if self.weight.bytes >= COUNTED_BYTES_MIN {
             self.in_flight.bytes.fetch_sub(self.weight.bytes, Ordering::Relaxed);
         }
         self.outbox.load().remove(self.weight);

@@ -295,6 +295,16 @@ pub trait Backend: 'static {
         None
     }
 
+    /// Whether plans may carry a [`cql_txn::Allowance`]. Otherwise their reads reserve no memory.
+    fn takes_allowances(&self) -> bool {
+        false
+    }
+
+    /// Whether much data of earlier transactions still waits for the disk or for a peer.
+    fn is_congested(&self) -> bool {
+        false
+    }
+
     /// Coordinates `txn` and calls `answer` once.
     fn submit(&self, txn: NewTxn, answer: Answered);
 

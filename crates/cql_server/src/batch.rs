@@ -54,13 +54,17 @@ impl<'a> Batch<'a> {
         Ok(Self { opening, statements, parameters: Parameters { values, ..parameters } })
     }
 
+    pub(crate) fn members(&self) -> impl Iterator<Item = Sent<'a>> {
+        self.statements.iter().map(|(sent, _)| *sent)
+    }
+
     /// Returns the `BEGIN BATCH` text and the keyspace of its unqualified names. `find` resolves each statement.
     ///
     /// Fails if `find` does, a statement has the wrong number of values, or the text exceeds `most` bytes.
     pub(crate) fn join(
         &self,
         most: usize,
-        find: impl Fn(Sent<'a>) -> Result<Arc<Statement>, Error>,
+        mut find: impl FnMut(Sent<'a>) -> Result<Arc<Statement>, Error>,
     ) -> Result<(String, Option<String>), Error> {
         let (mut text, mut keyspace) = (self.opening.to_owned(), None::<String>);
         for (place, (sent, count)) in self.statements.iter().enumerate() {

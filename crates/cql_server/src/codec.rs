@@ -13,6 +13,16 @@ const SKIPPED_MAX: usize = 256 << 20;
 /// An empty buffer shrinks back to this capacity.
 const KEPT_CAPACITY: usize = 64 << 10;
 
+/// A connection that rests frees a buffer with more unused capacity than this. There may be thousands of them.
+const IDLE_CAPACITY: usize = 8 << 10;
+
+/// Frees most of `buffer` if it is mostly unused, and has more than `kept` bytes.
+fn trim(buffer: &mut Vec<u8>, kept: usize) {
+    if buffer.capacity() > kept + 2 * buffer.len() {
+        buffer.shrink_to_fit();
+    }
+}
+
 /// One request taken from the input.
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) enum Cut<'a> {
@@ -91,6 +101,21 @@ impl Input {
         }
         self.discard_consumed();
         self.raw.extend_from_slice(bytes);
+    }
+
+    /// Frees the memory of the requests that have been taken. Unless the connection `is_idle`, that for one read stays.
+    pub(crate) fn trim(&mut self, is_idle: bool) {
+        let kept = if is_idle { IDLE_CAPACITY } else { KEPT_CAPACITY };
+        if self.raw.capacity() + self.assembly.capacity() + self.compressed.capacity() <= kept {
+            return;
+        }
+        self.discard_consumed();
+        if std::mem::take(&mut self.assembly_done) {
+            self.assembly.clear();
+        }
+        trim(&mut self.raw, kept);
+        trim(&mut self.assembly, kept);
+        self.compressed.shrink_to(2 * self.compressed.len());
     }
 
     fn discard_consumed(&mut self) {
@@ -278,6 +303,12 @@ impl Output {
         }
     }
 
+    /// Frees the memory of the responses that have been sent.
+    pub(crate) fn trim(&mut self) {
+        trim(&mut self.ready, IDLE_CAPACITY);
+        trim(&mut self.open, IDLE_CAPACITY);
+    }
+
     /// Compresses all later responses.
     pub(crate) fn set_compression(&mut self, compression: Option<Compression>) {
         self.compression = compression;
@@ -314,8 +345,9 @@ impl Output {
             self.ready.clear();
             self.ready.shrink_to(KEPT_CAPACITY);
             self.sent = 0;
-        } else if self.sent > KEPT_CAPACITY {
+        } else if self.sent > KEPT_CAPACITY.max(self.ready.len() / 4) {
             self.ready.drain(..self.sent);
+            trim(&mut self.ready, KEPT_CAPACITY);
             self.sent = 0;
         }
     }
@@ -446,5 +478,16 @@ mod tests {
         assert_eq!(output.chunk(), &chunk[10..]);
         output.advance(chunk.len() - 10);
         assert_eq!(output.pending(), 0);
+    }
+
+    #[test]
+    fn an_idle_connection_keeps_no_buffer_of_its_last_large_request() {
+        let mut input = Input::new(1 << 20);
+        input.push(&[4, 0, 0, 0, 7, 0, 8, 0, 0]);
+        input.push(&vec![0; 8 << 16]);
+        input.push(&[4, 0]);
+        assert!(matches!(input.next(), Ok(Some(Cut::Envelope(..)))));
+        input.trim(true);
+        assert!(input.raw.capacity() <= IDLE_CAPACITY && input.raw == [4, 0]);
     }
 }

@@ -12,12 +12,15 @@ pub struct PortConfig {
     /// Maximum requests in flight on one connection. At the limit the socket is not read, or requests get Overloaded if
     /// the client set THROW_ON_OVERLOAD.
     pub connection_in_flight_max: usize,
-    /// Maximum size of the transactions in flight on all connections. A further large one gets Overloaded.
+    /// Maximum size of the transactions in flight on all connections. A further large one waits. Reads may reserve as
+    /// much, and scans may hold as much.
     pub in_flight_max_bytes: usize,
     /// Size of a connection's transactions in flight, and of the rows expected for them, at which its socket is not read.
     pub connection_in_flight_max_bytes: usize,
     /// Maximum size of the large transactions that run at once. Further ones wait.
     pub large_in_flight_max_bytes: usize,
+    /// How long a request waits for memory or for its turn before it gets Overloaded.
+    pub wait_max: Duration,
     /// Maximum concurrent partition reads of all scans. Further reads wait.
     pub scan_reads_max: usize,
     /// Maximum open connections; further ones are closed at once. The open-file limit may lower it.
@@ -36,7 +39,7 @@ pub struct PortConfig {
     pub envelope_max_bytes: usize,
     /// Maximum size of a request body during the handshake. A larger request closes the connection.
     pub handshake_max_bytes: usize,
-    /// Maximum size of the partially received requests of all connections. The connection that exceeds it is closed.
+    /// Size of the partially received and the waiting requests above which large ones are received one at a time.
     pub input_max_bytes: usize,
     /// Time allowed between connecting and STARTUP.
     pub login_timeout: Duration,
@@ -62,6 +65,8 @@ pub struct PortConfig {
     pub default_transactional_mode: TransactionalMode,
     /// Whether the conditions of a transaction treat null as in Cassandra, where `!=` is false for it.
     pub inequality_excludes_null: bool,
+    /// Whether a keyspace may ask for more nodes or other data centres than the cluster has.
+    pub allows_missing_replicas: bool,
     /// Whether only verifying clients are served, because logins are on and the node has no roles.
     pub takes_only_keys: bool,
     /// The statement statistics.
@@ -76,6 +81,7 @@ impl Default for PortConfig {
             in_flight_max_bytes: 256 << 20,
             connection_in_flight_max_bytes: 32 << 20,
             large_in_flight_max_bytes: 2 << 20,
+            wait_max: Duration::from_secs(8),
             scan_reads_max: 64,
             connections_max: 4_096,
             connections_per_address_max: 2_048,
@@ -98,6 +104,7 @@ impl Default for PortConfig {
             outcome_retention: Duration::from_secs(600),
             default_transactional_mode: TransactionalMode::Full,
             inequality_excludes_null: false,
+            allows_missing_replicas: false,
             takes_only_keys: false,
             statistics: StatisticsConfig::default(),
         }

@@ -4,9 +4,10 @@
 //! in the [`Outbox`] and wake the task once.
 
 use crate::admission::ConnectionSlot;
-use crate::codec::{Cut, Input};
+use crate::codec::{Cut, Input, Output};
 use crate::envelope::Prefix;
 use crate::error::Error;
+use crate::intake::Receiving;
 use crate::outbox::Outbox;
 use crate::server::Server;
 use crate::session::{Session, Step};
@@ -21,6 +22,10 @@ use tokio::io::{AsyncReadExt, AsyncWrite};
 
 /// The number of socket reads after which the task yields.
 const TURNS_MAX: usize = 8;
+/// The further reads inside requests of at least [`BULK_BYTES`]. They only copy, and a driver that finds its socket full
+/// may fail its next requests.
+const BULK_TURNS_MAX: usize = 128;
+const BULK_BYTES: usize = 64 << 10;
 /// Bytes read and discarded after shutdown, so that the client receives the final error instead of a TCP reset.
 const LINGER_MAX_BYTES: usize = 1 << 20;
 
@@ -41,6 +46,7 @@ pub(crate) struct Connection {
     held_input: usize,
     /// Its share of the count of those that clients without a proven key have sent.
     held_unproven: usize,
+    receiving: Receiving,
     slot: Option<ConnectionSlot>,
 }
 
@@ -85,6 +91,7 @@ impl Connection {
             sent: 0,
             held_input: 0,
             held_unproven: 0,
+            receiving: Receiving::default(),
             slot,
         }
     }
@@ -101,6 +108,9 @@ impl Connection {
             return Ok(Turn::Done);
         }
         self.serve_retries();
+        if !matches!(self.phase, Phase::Open | Phase::LackingTls) {
+            self.receiving.end();
+        }
         match self.phase {
             Phase::Open => self.turn_open(cx),
             Phase::LackingTls => self.turn_lacking_tls(cx),
@@ -117,7 +127,7 @@ impl Connection {
                 Ok(Turn::Again)
             }
             Phase::Lingering { left_bytes } => {
-                let Poll::Ready(len) = self.read(cx, |_, bytes| bytes.len()) else { return Ok(Turn::Wait) };
+                let Poll::Ready(len) = self.read(cx, usize::MAX, |_, bytes| bytes.len()) else { return Ok(Turn::Wait) };
                 let len = len?;
                 self.phase = Phase::Lingering { left_bytes: left_bytes.saturating_sub(len) };
                 Ok(if len == 0 || len >= left_bytes { Turn::Done } else { Turn::Again })
@@ -145,7 +155,7 @@ impl Connection {
         Ok(Turn::Again)
     }
 
-    /// Retries the requests that waited for a schema refresh or a compilation.
+    /// Retries the requests that waited for a schema refresh, for memory or for another thread.
     fn serve_retries(&mut self) {
         while let Some(retry) = self.outbox.take_retry() {
             self.outbox.set_version(retry.header.version);
@@ -154,6 +164,7 @@ impl Connection {
     }
 
     fn turn_open(&mut self, cx: &mut Context<'_>) -> Result<Turn, io::Error> {
+        let served = self.served;
         let has_served_all = self.serve();
         let step = self.session.poll_login(cx);
         self.take_step(step);
@@ -161,6 +172,9 @@ impl Connection {
         self.serve_retries();
         self.bound_input();
         self.flush(cx)?;
+        if self.served != served {
+            self.receiving.end();
+        }
         if self.phase != Phase::Open {
             return Ok(Turn::Again);
         }
@@ -169,6 +183,7 @@ impl Connection {
             return Ok(Turn::Again);
         }
         if !self.may_serve() {
+            self.receiving.end();
             return Ok(Turn::Wait);
         }
         if !has_served_all {
@@ -250,12 +265,9 @@ impl Connection {
         }
     }
 
-    /// Closes this connection if the partially received requests of all connections exceed their memory limit.
+    /// Counts the buffered input. Closes this connection if those without a proven key exceed their memory limit.
     fn bound_input(&mut self) {
-        if !self.server.hold_input(&mut self.held_input, self.input.buffered()) {
-            let text = "partially received requests exceed this node's memory limit; retry later or use another node";
-            return self.close_with(&Error::Overloaded(text.into()));
-        }
+        self.server.hold_input(&mut self.held_input, self.input.buffered());
         // The MAC of a request can be checked only once all of it has arrived.
         let unproven = if self.session.is_unproven() { self.input.buffered() + self.outbox.load().bytes() } else { 0 };
         let unproven = unproven.saturating_sub(self.server.config().handshake_max_bytes);
@@ -288,7 +300,8 @@ impl Connection {
     }
 
     fn read_input(&mut self, cx: &mut Context<'_>) -> Poll<Result<usize, io::Error>> {
-        self.read(cx, |connection, bytes| {
+        let limit = ready!(self.receiving.poll_limit(self.server.group(), self.input.buffered(), cx));
+        self.read(cx, limit, |connection, bytes| {
             connection.input.push(bytes);
             bytes.len()
         })
@@ -298,12 +311,14 @@ impl Connection {
     fn read(
         &mut self,
         cx: &mut Context<'_>,
+        limit: usize,
         mut take: impl FnMut(&mut Self, &[u8]) -> usize,
     ) -> Poll<Result<usize, io::Error>> {
         let server = Rc::clone(&self.server);
         let mut scratch = server.scratch();
         scratch.clear();
-        ready!(pin!(self.stream.read_buf(&mut *scratch)).poll(cx))?;
+        let mut limited = (&mut self.stream).take(limit as u64);
+        ready!(pin!(limited.read_buf(&mut *scratch)).poll(cx))?;
         Poll::Ready(Ok(take(self, &scratch)))
     }
 
@@ -323,6 +338,12 @@ impl Connection {
 
     /// Checks the timeout of an idle connection, and closes the connection if it has expired.
     fn rest(&mut self, cx: &mut Context<'_>) -> Turn {
+        let is_idle = self.outbox.in_flight() == 0;
+        // Only a connection that pipelines its requests is likely to fill its buffer again soon.
+        self.input.trim(self.outbox.in_flight() <= 1);
+        if is_idle {
+            self.outbox.with_output(Output::trim);
+        }
         let awaited = self.awaited();
         if !self.timeout.is_late(awaited, self.server.config(), cx) {
             return Turn::Wait;
@@ -352,10 +373,14 @@ impl Future for Connection {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         self.outbox.take_waker();
-        for _ in 0..TURNS_MAX {
+        let mut turns = 0;
+        let mut bulk_turns = 0;
+        while turns < TURNS_MAX && bulk_turns < BULK_TURNS_MAX {
+            let served = self.served;
             let turn = self.turn(cx).map(|turn| if turn == Turn::Wait { self.rest(cx) } else { turn });
             match turn {
-                Ok(Turn::Again) => {}
+                Ok(Turn::Again) if self.served == served && self.held_input >= BULK_BYTES => bulk_turns += 1,
+                Ok(Turn::Again) => turns += 1,
                 Ok(Turn::Wait) => {
                     self.outbox.rest(cx.waker());
                     return Poll::Pending;
@@ -377,6 +402,8 @@ impl Drop for Connection {
         self.outbox.close();
         self.server.hold_input(&mut self.held_input, 0);
         self.server.hold_unproven(&mut self.held_unproven, 0);
+        // Requests in flight keep the outbox.
+        self.outbox.with_output(|output| *output = Output::default());
         self.slot.take();
     }
 }

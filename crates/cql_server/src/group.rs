@@ -5,6 +5,7 @@ use crate::clients::{ClientInfo, Clients};
 use crate::config::PortConfig;
 use crate::files::{connections_within, files_max};
 use crate::heavy::Turns;
+use crate::intake::Intake;
 use crate::outbox::UnsentBytes;
 use crate::security::lease::Renewals;
 use crate::statements::PreparedStatements;
@@ -30,6 +31,9 @@ pub struct PortGroup {
     pub(crate) held_input: AtomicUsize,
     /// Bytes above `handshake_max_bytes` that connections without a proven key hold.
     pub(crate) held_unproven: AtomicUsize,
+    /// See [`crate::holding::Holding`].
+    pub(crate) held_rows: AtomicUsize,
+    pub(crate) intake: Intake,
     is_short_of_memory: AtomicBool,
     /// Limits the concurrent partition reads of scans, so that they cannot use all of the node's admission capacity.
     pub(crate) scan_reads: Arc<Semaphore>,
@@ -46,10 +50,12 @@ pub struct PortGroup {
 /// The memory that all connections of a port hold.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PortMemory {
-    /// Requests that have not arrived in full.
+    /// Requests that have not arrived in full, or wait to start.
     pub input_bytes: usize,
     /// Admitted requests, except small ones.
     pub in_flight_bytes: usize,
+    /// The allowances of large reads, and the rows that scans hold.
+    pub read_bytes: usize,
     /// Responses that have not been sent.
     pub output_bytes: usize,
 }
@@ -72,6 +78,8 @@ impl PortGroup {
             unsent: Arc::new(UnsentBytes::new(config.output_total_max_bytes)),
             held_input: AtomicUsize::new(0),
             held_unproven: AtomicUsize::new(0),
+            held_rows: AtomicUsize::new(0),
+            intake: Intake::new(&config, count),
             is_short_of_memory: AtomicBool::new(false),
             scan_reads: Arc::new(Semaphore::new(config.scan_reads_max)),
             turns: Turns::new(&config, count),
@@ -89,7 +97,8 @@ impl PortGroup {
     /// The memory that the connections hold now.
     pub fn memory(&self) -> PortMemory {
         PortMemory {
-            input_bytes: self.held_input.load(Ordering::Relaxed),
+            input_bytes: self.input_bytes(),
+            read_bytes: self.turns.reserved_bytes() + self.held_rows.load(Ordering::Relaxed),
             in_flight_bytes: self.in_flight.bytes(),
             output_bytes: self.unsent.bytes(),
         }

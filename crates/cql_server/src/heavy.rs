@@ -1,16 +1,17 @@
 //! Keeps large transactions and long computations from delaying the other clients of a node.
 
-use crate::backend::{Answer, Answered, NewTxn, Reason};
+use crate::backend::{Answer, NewTxn};
 use crate::config::PortConfig;
 use crate::envelope::Prefix;
 use crate::error::Error;
 use crate::outbox::Outbox;
-use crate::pacing::Pacing;
+use crate::pacing::{Entered, Pacing};
 use crate::server::Server;
+use protocol::TxnTrace;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::task::{spawn_blocking, spawn_local};
 use tokio::time::{sleep, timeout};
 
@@ -23,8 +24,14 @@ const PACED_BYTES: usize = 256 << 10;
 /// What a key adds to the messages of a transaction besides its bytes.
 const KEY_BYTES: usize = 64;
 
-/// How long a large transaction waits for its turn.
-const WAIT_MAX: Duration = Duration::from_millis(750);
+/// How long a large transaction waits for the disk and the links. One slow peer must not stop it.
+const CONGESTION_WAIT_MAX: Duration = Duration::from_millis(500);
+
+/// The period of [`until`].
+const POLL: Duration = Duration::from_millis(2);
+
+/// One more scan may hold a large page for this much of `in_flight_memory_max`.
+const BYTES_PER_PAGE: usize = 16 << 20;
 
 /// The refusal of a large request is delayed by as long as its bytes take at this rate, at most [`REFUSAL_DELAY_MAX`].
 const REFUSED_BYTES_PER_MS: usize = 2_000;
@@ -36,56 +43,103 @@ pub(crate) struct Turns {
     large: Arc<Semaphore>,
     large_kib_max: usize,
     pacing: Pacing,
+    /// One permit for each KiB of the allowances that are reserved.
+    reserved: Arc<Semaphore>,
+    reserved_kib_max: usize,
+    /// For the scans whose rows have not fitted the memory that all share.
+    pub(crate) pages: Semaphore,
     computations: Arc<Semaphore>,
 }
 
 impl Turns {
     pub(crate) fn new(config: &PortConfig, threads: usize) -> Self {
         let large_kib_max = config.large_in_flight_max_bytes.div_ceil(1 << 10);
+        let reserved_kib_max = config.in_flight_max_bytes.div_ceil(1 << 10);
         Self {
             large: Arc::new(Semaphore::new(large_kib_max)),
             large_kib_max,
             pacing: Pacing::default(),
+            reserved: Arc::new(Semaphore::new(reserved_kib_max)),
+            reserved_kib_max,
+            pages: Semaphore::new((config.in_flight_max_bytes / BYTES_PER_PAGE).max(1)),
             computations: Arc::new(Semaphore::new(threads.div_ceil(2))),
         }
     }
-}
 
-/// Submits `txn`. A large one first waits until few others are running, because each is sent to every replica twice and
-/// would otherwise fill the queues to the peers.
-pub(crate) fn submit(server: &Rc<Server>, txn: NewTxn, answered: Answered) {
-    let bytes = txn.body.bytes.len() + KEY_BYTES * txn.keys.len();
-    if bytes < LARGE_BYTES {
-        server.group().turns.pacing.note_small();
-        return server.backend().submit(txn, answered);
+    pub(crate) fn note_small(&self) {
+        self.pacing.note_small();
     }
-    drop(spawn_local(run_large(Rc::clone(server), txn, bytes, answered)));
+
+    /// Waits until an allowance of `bytes` is free.
+    pub(crate) async fn reserve(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        acquire(&self.reserved, bytes, self.reserved_kib_max).await
+    }
+
+    pub(crate) fn reserved_bytes(&self) -> usize {
+        (self.reserved_kib_max - self.reserved.available_permits()) << 10
+    }
 }
 
-async fn run_large(server: Rc<Server>, txn: NewTxn, bytes: usize, answered: Answered) {
-    let turns = &server.group().turns;
-    // The largest transactions run alone.
-    let kib = u32::try_from((bytes >> 10).min(turns.large_kib_max)).unwrap_or(u32::MAX);
-    let turn = async {
+/// Takes one permit for each KiB. What is larger than all `kib_max` runs alone.
+async fn acquire(kibs: &Arc<Semaphore>, bytes: usize, kib_max: usize) -> Option<OwnedSemaphorePermit> {
+    let kib = u32::try_from((bytes >> 10).min(kib_max)).unwrap_or(u32::MAX);
+    Arc::clone(kibs).acquire_many_owned(kib).await.ok()
+}
+
+/// Polls `condition`. Only the holders of a turn do that, and small requests then need not notify anything.
+pub(crate) async fn until(condition: impl Fn() -> bool) {
+    while !condition() {
+        sleep(POLL).await;
+    }
+}
+
+fn size_of(txn: &NewTxn) -> usize {
+    txn.body.bytes.len() + KEY_BYTES * txn.keys.len()
+}
+
+/// Whether `txn` needs a [`Turn`].
+pub(crate) fn is_large(txn: &NewTxn) -> bool {
+    size_of(txn) >= LARGE_BYTES
+}
+
+/// Lets a transaction start. A large one waits until few others are running, because each is sent to every replica twice
+/// and would otherwise fill the queues to the peers.
+pub(crate) struct Turn<'s> {
+    paced: Option<Entered<'s>>,
+    permit: Option<OwnedSemaphorePermit>,
+}
+
+impl<'s> Turn<'s> {
+    pub(crate) async fn take(server: &'s Server, txn: &NewTxn) -> Self {
+        let turns = &server.group().turns;
+        let bytes = size_of(txn);
         let paced = if bytes >= PACED_BYTES { Some(turns.pacing.enter().await) } else { None };
-        (paced, Arc::clone(&turns.large).acquire_many_owned(kib).await)
-    };
-    let Ok((paced, Ok(permit))) = timeout(WAIT_MAX, turn).await else {
-        let text = format!(
-            "the transaction of {bytes} bytes was not started: other large ones kept it waiting for {WAIT_MAX:?}; \
-             send fewer at once, or raise [peer_port] queue_max"
-        );
-        return answered(Answer::NotApplied { reason: Reason::Overloaded, text, txn_id: None }, None);
-    };
-    let (running, ended) = oneshot::channel::<()>();
-    let release = move |answer, txn_trace| {
-        drop(permit);
-        drop(running);
-        answered(answer, txn_trace);
-    };
-    server.backend().submit(txn, Box::new(release));
-    if let Some(paced) = paced {
-        paced.watch(ended).await;
+        let permit = if is_large(txn) { acquire(&turns.large, bytes, turns.large_kib_max).await } else { None };
+        // Accord also stores the result of a read of several partitions.
+        let is_stored = txn.kind == protocol::TxnKind::Write || txn.quorum.is_none() && !txn.ephemeral_candidate;
+        if is_stored {
+            let _ = timeout(CONGESTION_WAIT_MAX, until(|| !server.backend().is_congested())).await;
+        }
+        Self { paced, permit }
+    }
+
+    pub(crate) async fn submit(
+        self,
+        server: &Server,
+        txn: NewTxn,
+        answered: impl FnOnce(Answer, Option<Box<TxnTrace>>) + 'static,
+    ) {
+        let Self { paced, permit } = self;
+        let (running, ended) = oneshot::channel::<()>();
+        let release = move |answer, txn_trace| {
+            drop(permit);
+            drop(running);
+            answered(answer, txn_trace);
+        };
+        server.backend().submit(txn, Box::new(release));
+        if let Some(paced) = paced {
+            paced.watch(ended).await;
+        }
     }
 }
 

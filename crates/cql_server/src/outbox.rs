@@ -13,6 +13,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::Waker;
+use tokio::sync::{Mutex, Notify};
+
+/// A connection with less than this part of the limit for all is not closed when others have filled that.
+const SPARED_SHARE: usize = 8192;
 
 /// Collects the responses of one connection.
 ///
@@ -37,11 +41,16 @@ pub(crate) struct Outbox {
     subscriptions: Cell<Subscriptions>,
     client: IpAddr,
     actor: OnceCell<Actor>,
-    /// Requests to retry, now that their schema refresh has ended.
+    /// Requests to retry, now that their wait has ended.
     retry: RefCell<VecDeque<Retry>>,
+    /// Held by the one request of this connection that waits for memory for its rows.
+    pub(crate) reserving: Mutex<()>,
+    /// Notified when output has gone, while that request `awaits_output`.
+    drained: Notify,
+    awaits_output: Cell<bool>,
 }
 
-/// A request that is kept while the node refreshes its schema from its peers, or compiles its text.
+/// A request that is kept while the node refreshes its schema from its peers, or until it can start.
 pub(crate) struct Retry {
     pub(crate) permit: Permit,
     pub(crate) header: Header,
@@ -50,7 +59,7 @@ pub(crate) struct Retry {
     pub(crate) keyspace: Option<Rc<str>>,
     /// After a refresh, whether the node has every schema change that was committed before the request arrived.
     pub(crate) renewed: Option<bool>,
-    pub(crate) compiled: Option<Result<crate::statement::Statement, Error>>,
+    pub(crate) progress: Option<Box<crate::session::Progress>>,
 }
 
 impl std::fmt::Debug for Retry {
@@ -102,6 +111,9 @@ impl Outbox {
             client: IpAddr::V4(Ipv4Addr::UNSPECIFIED),
             actor: OnceCell::new(),
             retry: RefCell::default(),
+            reserving: Mutex::new(()),
+            drained: Notify::new(),
+            awaits_output: Cell::new(false),
         }
     }
 
@@ -154,7 +166,8 @@ impl Outbox {
         let mut output = self.output.borrow_mut();
         output.put((self.version.get(), stream, opcode), prefix, write);
         let total = self.count(output.pending());
-        if output.pending() > self.output_max || total > self.waiting.bytes_max {
+        let fills_total = total > self.waiting.bytes_max && output.pending() > self.waiting.bytes_max / SPARED_SHARE;
+        if output.pending() > self.output_max || fills_total {
             *output = Output::default();
             self.count(0);
             self.overflowed.set(true);
@@ -177,7 +190,18 @@ impl Outbox {
         let mut output = self.output.borrow_mut();
         let result = with(&mut output);
         self.count(output.pending());
+        if self.awaits_output.take() {
+            self.drained.notify_one();
+        }
         result
+    }
+
+    /// Waits until at most `bytes` are unsent, or the connection is closed. The caller must hold [`Self::reserving`].
+    pub(crate) async fn drained_to(&self, bytes: usize) {
+        while self.pending() > bytes && !self.is_closed() {
+            self.awaits_output.set(true);
+            self.drained.notified().await;
+        }
     }
 
     /// Sets this connection's unsent bytes to `pending` and returns the total of all connections.
@@ -191,6 +215,7 @@ impl Outbox {
 
     pub(crate) fn close(&self) {
         self.closed.set(true);
+        self.drained.notify_one();
         drop(self.retry.take());
     }
 

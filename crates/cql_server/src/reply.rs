@@ -5,17 +5,20 @@ use crate::backend::{Answer, NewTxn, QuorumOptions, Reason};
 use crate::envelope::{Prefix, opcode};
 use crate::error::Error;
 use crate::heavy;
+use crate::holding::Holding;
 use crate::payload::{RequestOptions, Trace};
+use crate::reservation::Origin;
 use crate::response::{Metadata, SchemaChange, put_page, put_rows, put_schema_change, put_void};
 use crate::server::Server;
 use crate::statement::Statement;
 use crate::statistics::Meter;
 use crate::traces::{TraceDetails, Traced};
-use cql_txn::{Bound, Ddl, Outcome, Projection, Scanned, TxnResult, decode_result};
+use cql_txn::{Bound, CELL_BYTES, Ddl, Outcome, Projection, Scanned, TxnResult, decode_result};
 use protocol::{Blob, TxnId, TxnKind, TxnTrace};
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::task::{AbortHandle, spawn_local};
 
 /// The pending response to a request. If dropped unanswered, it tells the client that the outcome is unknown.
@@ -39,6 +42,8 @@ pub(crate) struct Reply {
     /// The paging state that goes with those rows.
     pub(crate) next_page: Option<Vec<u8>>,
     pub(crate) meter: Meter,
+    /// See [`Origin::waited`].
+    pub(crate) waited: Duration,
     is_answered: bool,
 }
 
@@ -74,6 +79,7 @@ impl Reply {
             projection: None,
             next_page: None,
             meter: Meter::default(),
+            waited: Duration::ZERO,
             is_answered: false,
         }
     }
@@ -133,17 +139,29 @@ impl Reply {
     pub(crate) fn deliver_result(mut self, result: TxnResult) {
         match self.projection.take() {
             None => self.deliver_projected(result),
-            Some(projection) if projection.is_costly(&result) => drop(spawn_local(async move {
-                let is_abandoned = || self.is_client_gone();
-                match heavy::compute(&self.server, is_abandoned, move || projection.apply(result)).await {
-                    Ok(result) => self.deliver_projected(result),
-                    // A transaction that writes has committed, so its client must not be told to retry it.
-                    Err(_) if self.kind == TxnKind::Write => self.fail(&dropped(TxnKind::Write)),
-                    Err(error) => self.fail(&error),
-                }
-            })),
+            Some(projection) if projection.is_costly(&result) => self.project_aside(projection, result),
             Some(projection) => self.deliver_projected(projection.apply(result)),
         }
+    }
+
+    fn project_aside(mut self, projection: Box<Projection>, result: TxnResult) {
+        let holding = Holding::new(&self.server, None);
+        if let Outcome::Rows(rows) = &result.outcome
+            && !holding.add(size_of_rows(rows) + CELL_BYTES * rows.iter().map(Vec::len).sum::<usize>())
+        {
+            // The rows have no memory to wait in. Projecting them here slows the reads that would bring more.
+            return self.deliver_projected(projection.apply(result));
+        }
+        drop(spawn_local(async move {
+            let is_abandoned = || self.is_client_gone();
+            match heavy::compute(&self.server, is_abandoned, move || projection.apply(result)).await {
+                Ok(result) => self.deliver_projected(result),
+                // A transaction that writes has committed, so its client must not be told to retry it.
+                Err(_) if self.kind == TxnKind::Write => self.fail(&dropped(TxnKind::Write)),
+                Err(error) => self.fail(&error),
+            }
+            drop(holding);
+        }));
     }
 
     fn deliver_projected(mut self, mut result: TxnResult) {
@@ -152,6 +170,17 @@ impl Reply {
             self.trace.add_branches(self.asked, branches);
         }
         self.deliver_outcome(result.outcome);
+    }
+
+    /// What runs the transactions of this request.
+    pub(crate) fn origin(&self) -> Origin {
+        Origin {
+            server: Rc::clone(&self.server),
+            outbox: Rc::clone(self.permit.outbox()),
+            statement: Arc::clone(&self.statement),
+            waited: self.waited,
+            is_of_scan: false,
+        }
     }
 
     pub(crate) fn wants_trace(&self) -> bool {

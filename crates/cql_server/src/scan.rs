@@ -3,7 +3,9 @@
 use crate::backend::{Answer, Backend, Listed, NewTxn, QuorumOptions};
 use crate::error::Error;
 use crate::heavy;
+use crate::holding::Holding;
 use crate::reply::{Reply, dropped, not_applied, unknown};
+use crate::reservation::{Origin, result_of};
 use crate::server::Server;
 use crate::statement::{Plan, Statement};
 use cql_txn::{Bound, Outcome, Prepared, Row, Scan, ScanStep, Scanned, TxnResult, decode_result};
@@ -26,6 +28,12 @@ const KEYS_PER_PERMIT: usize = 2048;
 /// The steps that a scan may still take after its client has closed its side of the connection. A script that does so
 /// after its last request still gets the rows of a small table.
 const STEPS_AFTER_INPUT_MAX: usize = 16;
+
+/// What a scan with a turn of its own may hold while it reads several partitions at once.
+const CONCURRENT_BYTES_MAX: usize = 32 << 20;
+
+/// What it may hold otherwise, in multiples of `result_max`. Small values take far more memory than bytes of a response.
+const RESULTS_HELD_MAX: usize = 8;
 
 /// Runs `scan` and answers its client when it is done.
 pub(crate) fn begin(server: Rc<Server>, statement: Arc<Statement>, reply: Reply, scan: Scan) {
@@ -65,7 +73,9 @@ enum Found {
 /// Submits `bound`, the first [`ScanStep::Attempt`] of `scan`. Starts a task only if its result is not the whole answer.
 pub(crate) fn attempt(server: &Rc<Server>, statement: Arc<Statement>, mut reply: Reply, scan: Scan, mut bound: Bound) {
     reply.projection = bound.projection.take();
-    let (txn, owner) = (reply.txn(bound), Rc::clone(server));
+    let txn = reply.txn(bound);
+    let origin = reply.origin();
+    let owner = Rc::clone(server);
     let deliver = move |answer, txn_trace| match reply.record(answer, txn_trace) {
         Ok(result @ TxnResult { outcome: Outcome::Rows(_), .. }) => {
             reply.next_page = state_after_whole(&scan, &statement, &result);
@@ -74,7 +84,7 @@ pub(crate) fn attempt(server: &Rc<Server>, statement: Arc<Statement>, mut reply:
         Ok(result) => resume(owner, statement, reply, scan, Some(result.outcome)),
         Err(error) => reply.deliver_error(&error),
     };
-    heavy::submit(server, txn, Box::new(deliver));
+    origin.submit(txn, deliver);
 }
 
 fn state_after_whole(scan: &Scan, statement: &Statement, result: &TxnResult) -> Option<Vec<u8>> {
@@ -106,6 +116,10 @@ async fn pass(
     advance(server, reply, scan, is_costly, move |scan| accept(scan, outcome)).await
 }
 
+fn origin_of(reply: &Reply) -> Origin {
+    Origin { is_of_scan: true, ..reply.origin() }
+}
+
 fn prepared(statement: &Statement) -> Result<&Prepared, Error> {
     match statement.plan() {
         Plan::Language(prepared) => Ok(prepared),
@@ -113,9 +127,40 @@ fn prepared(statement: &Statement) -> Result<&Prepared, Error> {
     }
 }
 
-/// Performs the steps of `scan`.
+/// Runs `scan` in the memory that all scans share. If that is full, drops its rows and starts again with a turn of its own.
 async fn run(
     server: &Rc<Server>,
+    statement: &Statement,
+    reply: &mut Reply,
+    mut scan: Scan,
+    mut attempted: Option<Outcome>,
+) -> Result<Found, Error> {
+    let config = server.config();
+    let most = config.result_max_bytes.saturating_mul(RESULTS_HELD_MAX).max(CONCURRENT_BYTES_MAX);
+    let mut turn = None;
+    for reserved in [None, Some(CONCURRENT_BYTES_MAX), Some(most)] {
+        if turn.is_some() {
+            scan.read_serially();
+        } else if reserved.is_some() {
+            let why = "other scans fill the memory for pages (in_flight_memory_max); try again later";
+            let acquired = timeout(config.wait_max, server.group().turns.pages.acquire()).await;
+            turn = Some(acquired.map_err(|_| Error::Overloaded(why.into()))?);
+        }
+        let holding = Rc::new(Holding::new(server, reserved));
+        let found = run_within(server, &holding, statement, reply, scan.clone(), attempted.take()).await;
+        if !holding.was_refused() {
+            return found;
+        }
+    }
+    Err(Error::Invalid(format!(
+        "the result needs more than {most} bytes of memory (result_max): use LIMIT or smaller pages"
+    )))
+}
+
+/// Performs the steps of `scan`. Fails once `holding` has refused some rows.
+async fn run_within(
+    server: &Rc<Server>,
+    holding: &Rc<Holding>,
     statement: &Statement,
     reply: &mut Reply,
     mut scan: Scan,
@@ -131,10 +176,15 @@ async fn run(
     };
     let mut steps_after_input = 0;
     loop {
+        check_size(&scan)?;
+        let received = if let Some(Outcome::Partial(partial)) = &attempted { partial.bytes() } else { 0 };
+        if !holding.set(scan.memory() + received) {
+            return Err(dropped(TxnKind::Read));
+        }
         if let Some(outcome) = attempted.take() {
             scan = pass(server, reply, scan, Scan::attempted, outcome).await?;
+            continue;
         }
-        check_size(&scan)?;
         steps_after_input += usize::from(reply.has_input_ended());
         if reply.is_client_gone() || steps_after_input > STEPS_AFTER_INPUT_MAX {
             return Err(Error::Server("the client disconnected during the scan".into()));
@@ -144,7 +194,7 @@ async fn run(
                 reply.projection = bound.projection.take();
                 let (sender, receiver) = oneshot::channel();
                 let answer = move |answer, txn_trace| drop(sender.send((answer, txn_trace)));
-                heavy::submit(server, reply.txn(bound), Box::new(answer));
+                origin_of(reply).submit(reply.txn(bound), answer);
                 let (answer, txn_trace) = receiver.await.map_err(|_| dropped(TxnKind::Read))?;
                 let result = reply.record(answer, txn_trace)?;
                 if matches!(result.outcome, Outcome::Rows(_)) {
@@ -158,7 +208,7 @@ async fn run(
                 reply.record_separate_reads();
                 let mut answers = Vec::with_capacity(lists.len());
                 for list in lists {
-                    answers.push(read_range(server, list, body.clone(), reply.quorum).await?);
+                    answers.push(read_range(server, holding, list, body.clone(), reply.quorum).await?);
                 }
                 for answer in answers {
                     scan.range_read(answer.await.map_err(|_| dropped(TxnKind::Read))??)?;
@@ -173,7 +223,7 @@ async fn run(
                 // Submit all reads before awaiting any, so that they run concurrently.
                 let mut answers = Vec::with_capacity(reads.len());
                 for bound in reads {
-                    answers.push(submit(server, NewTxn { wants_trace: false, ..reply.txn(bound) }).await?);
+                    answers.push(submit(server, holding, reply, bound).await?);
                 }
                 for answer in answers {
                     scan = pass(server, reply, scan, Scan::read, outcome(answer).await?).await?;
@@ -220,29 +270,43 @@ async fn permits(server: &Server, count: usize) -> Result<OwnedSemaphorePermit, 
 /// Starts a range read once the limit on concurrent scan reads allows it.
 async fn read_range(
     server: &Server,
+    holding: &Rc<Holding>,
     list: ListKeys,
     body: Blob,
     quorum: Option<QuorumOptions>,
 ) -> Result<oneshot::Receiver<Result<RangeRead, Error>>, Error> {
     let permits = permits(server, list.keys_max().div_ceil(KEYS_PER_PERMIT)).await?;
     let (sender, receiver) = oneshot::channel();
-    let answer = move |listed| {
+    let holding = Rc::clone(holding);
+    let answer = move |listed: Result<RangeRead, Error>| {
         drop(permits);
-        drop(sender.send(listed));
+        let parts = listed.iter().flat_map(|read| &read.parts);
+        if holding.add(parts.map(|part| part.last.partition.len() + part.data.as_deref().map_or(0, <[u8]>::len)).sum())
+        {
+            drop(sender.send(listed));
+        }
     };
     list_keys(server.backend(), (list, Some(body)), quorum, answer);
     Ok(receiver)
 }
 
 /// Submits a read once the limit on concurrent scan reads allows it.
-async fn submit(server: &Server, txn: NewTxn) -> Result<oneshot::Receiver<Answer>, Error> {
+async fn submit(
+    server: &Server,
+    holding: &Rc<Holding>,
+    reply: &Reply,
+    bound: Bound,
+) -> Result<oneshot::Receiver<Answer>, Error> {
     let permit = permits(server, 1).await?;
     let (sender, receiver) = oneshot::channel();
+    let holding = Rc::clone(holding);
     let answer = move |answer, _| {
         drop(permit);
-        drop(sender.send(answer));
+        if holding.add(result_of(&answer).map_or(0, |result| result.bytes.len())) {
+            drop(sender.send(answer));
+        }
     };
-    server.backend().submit(txn, Box::new(answer));
+    origin_of(reply).submit(NewTxn { wants_trace: false, ..reply.txn(bound) }, answer);
     Ok(receiver)
 }
 

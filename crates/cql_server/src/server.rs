@@ -7,7 +7,6 @@ use crate::config::PortConfig;
 use crate::envelope::{Prefix, opcode};
 use crate::error::Error;
 use crate::group::PortGroup;
-use crate::load::Weight;
 use crate::outbox::{Outbox, Subscriptions, replace_share};
 use crate::response::{put_node_event, put_schema_event};
 use crate::schema_events::changes;
@@ -56,6 +55,7 @@ pub(crate) struct Server {
     /// The schema up to which change events have been sent.
     announced: RefCell<Arc<Schema>>,
     scratch: RefCell<Vec<u8>>,
+    takes_allowances: Cell<bool>,
     is_stopping: Cell<bool>,
     /// Once set, connections close as soon as they have no request in flight.
     is_closing: Cell<bool>,
@@ -72,6 +72,7 @@ impl Server {
             outboxes: RefCell::default(),
             announced: RefCell::new(backend.schema()),
             scratch: RefCell::new(Vec::with_capacity(SCRATCH_BYTES)),
+            takes_allowances: Cell::new(false),
             is_stopping: Cell::new(false),
             is_closing: Cell::new(false),
             state_changed: Notify::new(),
@@ -161,21 +162,24 @@ impl Server {
         })
     }
 
-    /// Like [`Self::admit`], for a request whose bytes count too.
-    pub(crate) fn admit_weighing(&self, outbox: &Rc<Outbox>, weight: Weight) -> Result<Permit, Error> {
-        let mut permit = self.admit(outbox)?;
+    /// The error for a request of `bytes` that has found no memory.
+    pub(crate) fn lacks_memory(&self, bytes: usize) -> Error {
         if self.group.is_short_of_memory() {
-            return if permit.weigh(weight, 0) { Ok(permit) } else { Err(short_of_memory()) };
+            return short_of_memory();
         }
         let max = self.group.config.in_flight_max_bytes;
-        if permit.weigh(weight, max) {
-            return Ok(permit);
+        Error::Overloaded(format!(
+            "a request of {bytes} bytes was not started: other large ones are being prepared, or fill the {max} bytes in \
+             flight at this node (in_flight_memory_max); try later or another node"
+        ))
+    }
+
+    /// See [`Backend::takes_allowances`], which never turns false again.
+    pub(crate) fn takes_allowances(&self) -> bool {
+        if !self.takes_allowances.get() {
+            self.takes_allowances.set(self.backend.takes_allowances());
         }
-        let bytes = weight.bytes;
-        Err(Error::Overloaded(format!(
-            "a further request of {bytes} bytes would exceed the {max} in flight at this node (in_flight_memory_max): \
-             try later or another node"
-        )))
+        self.takes_allowances.get()
     }
 
     pub(crate) fn in_flight(&self) -> usize {
@@ -221,20 +225,16 @@ impl Server {
         Ok(())
     }
 
-    pub(crate) fn group(&self) -> &PortGroup {
+    pub(crate) fn group(&self) -> &Arc<PortGroup> {
         &self.group
     }
 
-    /// Updates a connection's buffered input from `held` to `now` bytes; returns `false` if growth exceeds the port's
-    /// limit.
-    pub(crate) fn hold_input(&self, held: &mut usize, now: usize) -> bool {
-        let total = replace_share(&self.group.held_input, *held, now);
-        let grows = now > *held;
-        *held = now;
-        !grows || total <= self.group.config.input_max_bytes
+    /// Updates a connection's buffered input from `held` to `now` bytes.
+    pub(crate) fn hold_input(&self, held: &mut usize, now: usize) {
+        replace_share(&self.group.held_input, std::mem::replace(held, now), now);
     }
 
-    /// Like [`Self::hold_input`], for the connections without a proven key. Together they get two requests.
+    /// Like [`Self::hold_input`], for the connections without a proven key. Returns false if they grow beyond two requests.
     pub(crate) fn hold_unproven(&self, held: &mut usize, now: usize) -> bool {
         let before = std::mem::replace(held, now);
         if before == now {

@@ -1,5 +1,6 @@
 //! The protocol state of one connection, and the dispatch of each request.
 
+mod aside;
 mod feed;
 mod handshake;
 mod quorum;
@@ -7,8 +8,10 @@ mod retry;
 mod statistics;
 mod timed_drop;
 
+pub(crate) use retry::Progress;
+
 use crate::backend::{NewTxn, VirtualTable};
-use crate::batch::{Batch, Sent, TEXT_FACTOR};
+use crate::batch::Batch;
 use crate::client_metadata::ClientMetadata;
 use crate::clients::Client;
 use crate::envelope::{Header, Prefix, opcode};
@@ -36,6 +39,7 @@ use cql_txn::{Ddl, Once, Paging, ScanStep, Schema, Storage, Value};
 use cql_wire::compression::Compression;
 use handshake::{Stage, put_supported};
 use protocol::{ClusterVersion, TxnKind};
+use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -73,14 +77,24 @@ pub(crate) struct Session {
     keyspace: Option<Rc<str>>,
     /// Set while a request is retried after a schema refresh: whether the refresh succeeded.
     renewed: Option<bool>,
-    /// Set while a request is retried after its text was compiled on another thread.
-    compiled: Option<Result<Statement, Error>>,
+    /// Set while a request is retried after it was deferred.
+    progress: Option<Box<Progress>>,
+    deferred: RefCell<Option<retry::Deferral>>,
     /// Whether the schema used for the current request is known to be up to date.
     is_schema_current: bool,
     metadata: ClientMetadata,
     /// Started with the current request.
     meter: Meter,
 }
+
+/// The worker leaves the binding of a larger plan to another thread.
+const INLINE_PLAN_BYTES: usize = 512 << 10;
+
+/// A statement of this estimated size counts with each request, which may be the last to hold it.
+const HEAVY_STATEMENT_BYTES: usize = 16 << 10;
+
+/// What each partition of a request takes in memory besides its part of the body.
+const KEY_BYTES: usize = 128;
 
 const EVENT_TYPES: &[&str] = &["TOPOLOGY_CHANGE", "STATUS_CHANGE", "SCHEMA_CHANGE"];
 
@@ -108,7 +122,8 @@ impl Session {
             compression: None,
             keyspace: None,
             renewed: None,
-            compiled: None,
+            progress: None,
+            deferred: RefCell::default(),
             is_schema_current: false,
             metadata: ClientMetadata::new(),
             meter: Meter::default(),
@@ -129,11 +144,12 @@ impl Session {
     /// A request that names an unknown object is retried once after a schema refresh, because the node may have missed
     /// a DDL statement.
     pub(crate) fn handle(&mut self, header: &Header, body: &[u8]) -> Step {
-        if self.renewed.is_none() && self.compiled.is_none() {
+        if self.renewed.is_none() && self.progress.is_none() {
             self.client.count_request();
         }
         self.meter = Meter::start(&self.server);
         let attempted = match self.attempt(header, body) {
+            Err(_) if self.is_deferred() => self.wait(header, body),
             Err(Error::Missing(_)) if self.renewed.is_none() => self.refresh_schema(header, body),
             Err(Error::Missing(text)) if self.server.backend().verifies() => {
                 Err(Error::Missing(format!("{text}; the gateway knows only hardened tables")))
@@ -155,13 +171,11 @@ impl Session {
     }
 
     fn attempt(&mut self, header: &Header, body: &[u8]) -> Result<Step, Error> {
-        let (request, asked) = Request::decode(header, body)?;
-        match retry::long_text(&request) {
-            Some(long) if matches!(self.stage, Stage::Open) && self.compiled.is_none() => {
-                self.compile_aside(header, body, long)
-            }
-            _ => self.perform(header.stream, request, asked),
+        if let Some(error) = self.progress.as_mut().and_then(|progress| progress.failure.take()) {
+            return Err(error);
         }
+        let (request, asked) = Request::decode(header, body)?;
+        self.perform(header.stream, request, asked)
     }
 
     fn conclude(&mut self, stream: i16, bytes: usize, attempted: Result<Step, Error>) -> Step {
@@ -195,7 +209,11 @@ impl Session {
             Request::Prepare { text, keyspace } => self.prepare(stream, text, keyspace, asked)?,
             Request::Execute { id, result_metadata_id, parameters } => {
                 let schema = self.schema();
-                let statement = self.server.statements().prepared(id, self.target(&schema))?;
+                let target = self.target(&schema);
+                let statement = match self.ready_statement(target)? {
+                    Some(statement) => statement,
+                    None => self.prepared_statement(id, target)?,
+                };
                 let metadata = self.metadata.for_execute(&statement, result_metadata_id, parameters.skip_metadata)?;
                 let manner = ReplyOptions { stream, metadata, asked };
                 self.run_measured(&statement, &schema, &parameters, manner)?;
@@ -244,9 +262,9 @@ impl Session {
     ) -> Result<(), Error> {
         let schema = self.schema();
         let target = self.target(&schema);
-        let statement = match self.take_compiled(target)? {
-            Some(compiled) => Arc::new(compiled),
-            None => self.server.statements().text(text, parameters.keyspace.or(self.keyspace.as_deref()), target)?,
+        let statement = match self.ready_statement(target)? {
+            Some(statement) => statement,
+            None => self.text_statement(text, parameters.keyspace.or(self.keyspace.as_deref()), target)?,
         };
         let metadata = if parameters.skip_metadata { Metadata::Skipped } else { Metadata::Full };
         self.run_measured(&statement, &schema, parameters, ReplyOptions { stream, metadata, asked })
@@ -254,15 +272,11 @@ impl Session {
 
     fn batch(&mut self, stream: i16, batch: &Batch<'_>, asked: RequestOptions) -> Result<(), Error> {
         let schema = self.schema();
-        let keyspace = batch.parameters.keyspace.or(self.keyspace.as_deref());
-        let (text, keyspace) = batch.join(self.server.txn_max().saturating_mul(TEXT_FACTOR), |sent| match sent {
-            Sent::Text(text) => self.server.statements().text(text, keyspace, self.target(&schema)),
-            Sent::Prepared(id) => {
-                let statement = self.server.statements().prepared(id, self.target(&schema))?;
-                self.metadata.check(&statement).map(|()| statement)
-            }
-        })?;
-        let statement = self.server.statements().text(&text, keyspace.as_deref(), self.target(&schema))?;
+        let target = self.target(&schema);
+        let statement = match self.ready_statement(target)? {
+            Some(statement) => statement,
+            None => self.batch_statement(batch, target)?,
+        };
         self.run_measured(
             &statement,
             &schema,
@@ -275,10 +289,7 @@ impl Session {
         self.revalidate()?;
         let schema = self.server.backend().schema();
         let target = self.target(&schema);
-        let statement = match self.take_compiled(target)? {
-            Some(compiled) => self.server.statements().keep(compiled)?,
-            None => self.server.statements().prepare(text, keyspace.or(self.keyspace.as_deref()), target)?,
-        };
+        let statement = self.new_prepared(text, keyspace, target)?;
         if let Plan::Language(prepared) = statement.plan() {
             prepared.check_version(self.server.backend().cluster_version())?;
         }
@@ -328,12 +339,22 @@ impl Session {
                 Err(if self.renewed.is_some() { Error::Overloaded(text) } else { Error::Missing(text) })
             }
             Plan::Language(prepared) => {
+                let mut binding = self.ready_binding();
+                let is_inline = binding.is_none() && statement.ddl().is_none();
+                if is_inline && prepared.is_costly(statement.text().len() + size_of_values(values)) {
+                    return Err(self.bind_aside(statement));
+                }
                 let version = || self.server.backend().cluster_version();
-                let fitted = fit_replication(prepared, schema, version, || self.server.backend().nodes())?;
-                let prepared = fitted.as_ref().unwrap_or(prepared);
+                let nodes = || self.server.backend().nodes();
+                let allows_missing = self.server.config().allows_missing_replicas;
+                let fitted = fit_replication(prepared, schema, allows_missing, version, nodes)?;
+                let prepared = fitted.as_ref().map_or(&**prepared, |fitted| &fitted.prepared);
                 let quorum = self.quorum_options(prepared, parameters, manner.asked)?;
                 let begin = |kind, bytes| {
                     let mut reply = self.reply(statement, manner, kind, bytes)?;
+                    if let Some(warning) = fitted.as_ref().and_then(|fitted| fitted.warning.clone()) {
+                        reply.warn(warning);
+                    }
                     if parameters.sets_now {
                         reply.warn(NOW_IS_IGNORED.to_owned());
                     }
@@ -343,9 +364,13 @@ impl Session {
                 let version = self.server.backend().cluster_version();
                 let bytes_max = self.server.config().result_max_bytes;
                 let paging = Paging { page: parameters.page, text: statement.text(), bytes_max };
-                let scan = match prepared.scan(values, moment.as_ref(), schema, paging, version)? {
+                let scan = match &mut binding {
+                    Some(binding) => binding.scan.take(),
+                    None => prepared.scan(values, moment.as_ref(), schema, paging, version)?,
+                };
+                let scan = match scan {
                     Some(scan) if !scan.is_attempting() => {
-                        let reply = begin(TxnKind::Read, size_of_values(values))?;
+                        let reply = begin(TxnKind::Read, size_of_values(values) + scan.memory())?;
                         scan::begin(Rc::clone(&self.server), Arc::clone(statement), reply, scan);
                         return Ok(());
                     }
@@ -364,11 +389,20 @@ impl Session {
                     && let ScanStep::Attempt(bound) = scan.step(prepared, schema)?
                 {
                     self.server.check_size(&bound)?;
-                    let reply = begin(bound.kind, bound.body.bytes.len())?;
+                    let reply = begin(bound.kind, bound.body.bytes.len() + KEY_BYTES * bound.keys.len())?;
                     scan::attempt(&self.server, Arc::clone(statement), reply, scan, bound);
                     return Ok(());
                 }
-                let mut bound = prepared.bind_within(values, moment.as_ref(), schema, version, txn_max)?;
+                let inline_max = txn_max.min(INLINE_PLAN_BYTES);
+                let mut bound = match binding.and_then(|binding| binding.bound) {
+                    Some(bound) => bound,
+                    None => match prepared.bind_within(values, moment.as_ref(), schema, version, inline_max) {
+                        Err(error) if is_inline && cql_txn::is_plan_too_large(&error) => {
+                            return Err(self.bind_aside(statement));
+                        }
+                        bound => bound?,
+                    },
+                };
                 if let Some(request_id) = manner.asked.request_id {
                     let retention = self.server.config().outcome_retention.as_secs().try_into().unwrap_or(u32::MAX);
                     bound = bound.once(&Once {
@@ -384,7 +418,7 @@ impl Session {
                     bound = Command::Ddl(self.outbox.actor().cloned(), bound.body).bind(schema.largest_group);
                 }
                 let timed_drop = self.timed_drop(prepared, schema)?;
-                let mut reply = begin(bound.kind, bound.body.bytes.len())?;
+                let mut reply = begin(bound.kind, bound.body.bytes.len() + KEY_BYTES * bound.keys.len())?;
                 reply.projection = bound.projection.take();
                 for warning in statement.ddl().map(Ddl::warnings).unwrap_or_default() {
                     reply.warn(warning);
@@ -405,8 +439,7 @@ impl Session {
                     timed_drop.submit(Rc::clone(&self.server), reply, txn);
                     return Ok(());
                 }
-                let deliver = move |answer, txn_trace| reply.deliver(answer, txn_trace);
-                heavy::submit(&self.server, txn, Box::new(deliver));
+                reply.origin().submit(txn, move |answer, txn_trace| reply.deliver(answer, txn_trace));
                 Ok(())
             }
         }
@@ -424,10 +457,15 @@ impl Session {
         kind: TxnKind,
         bytes: usize,
     ) -> Result<Reply, Error> {
+        let own = statement.weight();
+        let bytes = if own >= HEAVY_STATEMENT_BYTES { bytes + own } else { bytes };
         let weight = Weight { bytes, returns_rows: statement.columns().is_some() };
-        let permit = self.server.admit_weighing(&self.outbox, weight)?;
+        let permit = self.admit(weight)?;
         let mut reply = Reply::new((Rc::clone(&self.server), permit), Arc::clone(statement), manner, kind);
         reply.meter = self.meter;
+        if let Some(progress) = &self.progress {
+            reply.waited = progress.waited;
+        }
         Ok(reply)
     }
 
@@ -513,7 +551,9 @@ impl Session {
     }
 
     fn describe(&self, describe: &Describe, reply: &LocalReply) -> Result<(), Error> {
-        reply.send_rows(&describe.rows(&View::of(self.server.backend()))?);
+        let allows_missing = self.server.config().allows_missing_replicas;
+        let view = View::of(self.server.backend()).showing_missing_data_centres(allows_missing);
+        reply.send_rows(&describe.rows(&view)?);
         Ok(())
     }
 

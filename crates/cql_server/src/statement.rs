@@ -3,6 +3,7 @@
 use crate::config::PortConfig;
 use crate::error::Error;
 use crate::request::Values;
+use crate::reservation::RecentAllowance;
 use crate::response::{ColumnSpec, Columns, PreparedResult, result_metadata_id};
 use crate::statistics::{Label, Record};
 use crate::system::{Describe, SystemSelect, SystemTable, auth, statistics};
@@ -94,6 +95,7 @@ pub(crate) struct Statement {
     defined_at: Generation,
     /// Whether the text contains `*`, so that its result columns may change when a column is added.
     has_wildcard: bool,
+    pub(crate) recent_allowance: RecentAllowance,
 }
 
 impl Statement {
@@ -187,6 +189,7 @@ impl Statement {
             is_redefined: false,
             defined_at: target.generation(),
             has_wildcard: text.contains('*'),
+            recent_allowance: RecentAllowance::default(),
         }
     }
 
@@ -331,7 +334,9 @@ impl Statement {
 
     /// Estimated memory use in bytes; a plan is a few times as large as its text.
     pub(crate) fn weight(&self) -> usize {
-        4 * self.text.len() + 256
+        let types = if let Plan::Language(prepared) = &self.plan { prepared.type_bytes() } else { 0 };
+        // The estimate by the text covers ordinary types.
+        4 * self.text.len() + types.saturating_sub(32 * self.text.len()) + 256
     }
 
     pub(crate) fn as_prepared(&self) -> PreparedResult<'_> {

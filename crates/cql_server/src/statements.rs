@@ -5,7 +5,7 @@ use crate::config::PortConfig;
 use crate::error::Error;
 use crate::group::PortGroup;
 use crate::statement::{Dialect, Plan, Statement, StatementId, Target};
-use cql_txn::Moment;
+use cql_txn::{Moment, Schema};
 use std::cell::{Cell, RefCell};
 use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher;
@@ -18,6 +18,15 @@ const TEXTS_MAX: usize = 1024;
 const TEXTS_MAX_BYTES: usize = 4 << 20;
 /// The number of slots for hashes of recently seen texts; a power of two.
 const SEEN: usize = 4096;
+
+/// A statement of this estimated size is in no thread's own cache, because each of those keeps its newest entry.
+const LOCAL_BYTES_MAX: usize = 8 << 20;
+
+/// A longer text is compiled on another thread. One of this size takes a few milliseconds at most.
+const LONG_TEXT_BYTES: usize = 32 << 10;
+
+/// A text counts once more for this many bytes of the schema's largest type, which each of its words may copy.
+const TYPE_BYTES_PER_COUNT: usize = 1 << 10;
 
 type ById = BoundedCache<StatementId, Arc<Statement>>;
 
@@ -47,6 +56,8 @@ pub(crate) struct Statements {
     /// Counts calls of [`Self::moment`], to make each result unique.
     moments: Cell<u64>,
     dialect: Dialect,
+    /// A version of the schema, and the size of its largest type.
+    largest_type: Cell<(u64, usize)>,
 }
 
 impl Statements {
@@ -62,6 +73,7 @@ impl Statements {
             hasher: RandomState::new(),
             moments: Cell::new(0),
             dialect: Dialect::of(config),
+            largest_type: Cell::default(),
         }
     }
 
@@ -71,6 +83,16 @@ impl Statements {
         let number = self.moments.replace(self.moments.get().wrapping_add(1));
         let [high, low] = ["high", "low"].map(|half| self.hasher.hash_one((half, number, micros)));
         Moment { micros, random: (u128::from(high) << 64 | u128::from(low)).to_be_bytes() }
+    }
+
+    /// Whether compiling this many `bytes` of text may take more than a few milliseconds.
+    pub(crate) fn is_long(&self, bytes: usize, schema: &Schema) -> bool {
+        if self.largest_type.get().0 != schema.version {
+            let tables = schema.keyspaces.values().flat_map(|keyspace| keyspace.tables.values());
+            let sizes = tables.flat_map(|table| &table.columns).map(|column| column.ty.size());
+            self.largest_type.set((schema.version, sizes.max().unwrap_or(0)));
+        }
+        bytes.saturating_mul(1 + self.largest_type.get().1 / TYPE_BYTES_PER_COUNT) > LONG_TEXT_BYTES
     }
 
     /// Prepares `text` and caches it under its id.
@@ -102,13 +124,13 @@ impl Statements {
     }
 
     fn note(&self, statement: Arc<Statement>) -> Arc<Statement> {
-        if let Some(recent) = &self.recent {
+        if let Some(recent) = self.recent.as_ref().filter(|_| statement.weight() <= LOCAL_BYTES_MAX) {
             recent.borrow_mut().insert(statement.id(), Arc::clone(&statement), statement.weight());
         }
         statement
     }
 
-    /// The prepared statement `id`, updated to `target`.
+    /// The prepared statement `id`, updated to `target` unless its text [is long](Self::is_long).
     ///
     /// *Errors*: Unprepared if it is not cached; a prepare error if it is no longer valid for `target`.
     pub(crate) fn prepared(&self, id: &[u8], target: Target<'_>) -> Result<Arc<Statement>, Error> {
@@ -120,6 +142,8 @@ impl Statements {
         let known = self.prepared.lock().get(&key).cloned().ok_or_else(|| Error::Unprepared(id.to_vec()))?;
         if known.generation() == target.generation() {
             Ok(self.note(known))
+        } else if self.is_long(known.text().len(), target.schema) {
+            Ok(known)
         } else {
             self.prepare(known.text(), known.keyspace(), target)
         }
@@ -127,21 +151,39 @@ impl Statements {
 
     /// The statement for the text of a QUERY, from the cache if possible.
     pub(crate) fn text(&self, text: &str, keyspace: Option<&str>, target: Target<'_>) -> Result<Arc<Statement>, Error> {
-        // The hash is never zero, which marks an empty slot in `seen`.
-        let hash = self.hasher.hash_one((keyspace, text)) | 1;
-        let known = self.texts.borrow().get(&hash).cloned();
-        let fits = |known: &Arc<Statement>| known.generation() == target.generation() && known.is_of(text, keyspace);
-        if let Some(known) = known.filter(fits) {
-            return Ok(known);
+        let hash = self.hash(text, keyspace);
+        match self.cached(hash, text, keyspace, target) {
+            Some(known) => Ok(known),
+            None => Ok(self.offer(hash, Statement::of(text, keyspace, target, self.dialect)?)),
         }
-        let statement = Arc::new(Statement::of(text, keyspace, target, self.dialect)?);
+    }
+
+    /// The key of a text. It is never zero, which marks an empty slot in `seen`.
+    pub(crate) fn hash(&self, text: &str, keyspace: Option<&str>) -> u64 {
+        self.hasher.hash_one((keyspace, text)) | 1
+    }
+
+    pub(crate) fn cached(
+        &self,
+        hash: u64,
+        text: &str,
+        keyspace: Option<&str>,
+        target: Target<'_>,
+    ) -> Option<Arc<Statement>> {
+        let known = self.texts.borrow().get(&hash).cloned();
+        known.filter(|known| known.generation() == target.generation() && known.is_of(text, keyspace))
+    }
+
+    /// Caches `statement` if its text was seen before.
+    pub(crate) fn offer(&self, hash: u64, statement: Statement) -> Arc<Statement> {
+        let statement = Arc::new(statement);
         let mut seen = self.seen.borrow_mut();
         let slot = &mut seen[(hash >> 32) as usize % SEEN];
         // A role statement may contain a password, which should not stay in memory.
-        if *slot == hash && !matches!(statement.plan(), Plan::Roles(_)) {
+        if *slot == hash && !matches!(statement.plan(), Plan::Roles(_)) && statement.weight() <= LOCAL_BYTES_MAX {
             self.texts.borrow_mut().insert(hash, Arc::clone(&statement), statement.weight());
         }
         *slot = hash;
-        Ok(statement)
+        statement
     }
 }

@@ -215,7 +215,7 @@ fn requests_held_up_by_unread_answers_are_served_later() {
 }
 
 #[test]
-fn unfinished_requests_are_bounded_over_all_connections() {
+fn unfinished_requests_that_fill_the_input_can_all_finish() {
     let config = PortConfig { input_max_bytes: 100_000, ..PortConfig::default() };
     with_port(config, async |port| {
         let mut first = Client::started(&port, 4).await;
@@ -224,9 +224,8 @@ fn unfinished_requests_are_bounded_over_all_connections() {
         first.send_bytes(&whole[..60_000]).await;
         let mut second = Client::started(&port, 4).await;
         second.send_bytes(&whole[..60_000]).await;
-        assert_eq!(second.receive().await.error().0, 0x1001);
-        assert!(second.is_closed().await);
+        second.send_bytes(&whole[60_000..]).await;
         first.send_bytes(&whole[60_000..]).await;
-        assert_eq!(first.receive().await.kind(), 3);
+        assert_eq!([first.receive().await.kind(), second.receive().await.kind()], [3, 3]);
     });
 }

@@ -8,6 +8,10 @@ async fn until(condition: impl Fn() -> bool) {
     }
 }
 
+fn impatient() -> PortConfig {
+    PortConfig { wait_max: Duration::from_millis(50), ..PortConfig::default() }
+}
+
 fn insert(key: i16, size: usize) -> String {
     format!("INSERT INTO k.t (a, b) VALUES ({key}, '{}')", "x".repeat(size))
 }
@@ -65,11 +69,12 @@ fn large_transactions_take_turns_and_small_ones_pass_them() {
 
 #[test]
 fn a_large_transaction_that_gets_no_turn_is_overloaded_and_has_no_effect() {
-    let config = PortConfig { large_in_flight_max_bytes: 50_000, ..PortConfig::default() };
+    let config = PortConfig { large_in_flight_max_bytes: 50_000, ..impatient() };
     with_port(config, async |port| {
         let mut client = Client::with_table(&port, 4).await;
         port.node.hold();
         send_query(&mut client, 1, &insert(1, 100_000)).await;
+        until(|| port.node.held() == 1).await;
         let (code, text) = client.query(&insert(2, 100_000)).await.error();
         assert!(code == 0x1001 && text.contains("queue_max"), "{text}");
         assert_eq!(port.node.held(), 1);
@@ -80,7 +85,7 @@ fn a_large_transaction_that_gets_no_turn_is_overloaded_and_has_no_effect() {
 
 #[test]
 fn the_bytes_in_flight_are_limited_over_all_connections() {
-    let config = PortConfig { in_flight_max_bytes: 25_000, ..PortConfig::default() };
+    let config = PortConfig { in_flight_max_bytes: 25_000, ..impatient() };
     with_port(config, async |port| {
         let mut first = Client::with_table(&port, 4).await;
         let mut second = Client::started(&port, 4).await;
@@ -99,7 +104,7 @@ fn the_bytes_in_flight_are_limited_over_all_connections() {
 
 #[test]
 fn the_refusal_of_a_large_request_comes_after_that_of_a_later_small_one() {
-    let config = PortConfig { in_flight_max_bytes: 25_000, ..PortConfig::default() };
+    let config = PortConfig { in_flight_max_bytes: 25_000, ..impatient() };
     with_port(config, async |port| {
         let mut first = Client::with_table(&port, 4).await;
         let mut second = Client::started(&port, 4).await;
@@ -183,7 +188,7 @@ fn a_named_value_counts_once_for_each_of_its_markers() {
 
 #[test]
 fn a_node_that_is_short_of_memory_runs_one_large_request_at_a_time() {
-    with_port(PortConfig::default(), async |port| {
+    with_port(impatient(), async |port| {
         let mut first = Client::with_table(&port, 4).await;
         let mut second = Client::started(&port, 4).await;
         port.group.set_short_of_memory(true);
@@ -196,5 +201,95 @@ fn a_node_that_is_short_of_memory_runs_one_large_request_at_a_time() {
         until(|| port.node.held() == 2).await;
         port.node.release();
         assert_eq!([first.receive().await.kind(), second.receive().await.kind()], [1, 1]);
+    });
+}
+
+#[test]
+fn large_writes_beyond_every_limit_of_memory_are_slowed_and_all_applied() {
+    let config = PortConfig { in_flight_max_bytes: 100_000, input_max_bytes: 200_000, ..PortConfig::default() };
+    with_port(config, async |port| {
+        let mut small = Client::with_table(&port, 4).await;
+        port.node.hold();
+        let mut writers = Vec::new();
+        for key in 0..20 {
+            let mut client = Client::started(&port, 4 + key as u8 % 2).await;
+            writers.push(spawn_local(async move { client.query(&insert(key, 150_000)).await.kind() }));
+        }
+        until(|| port.node.held() == 1 && port.group.memory().input_bytes > 200_000).await;
+        send_query(&mut small, 1, &insert(20, 1)).await;
+        until(|| port.node.held() == 2).await;
+        assert!(port.group.memory().input_bytes < 600_000);
+        port.node.release();
+        for writer in writers {
+            assert_eq!(writer.await.expect("no panic"), 1);
+        }
+        assert_eq!(port.group.memory().input_bytes, 0);
+    });
+}
+
+#[test]
+fn large_reads_of_many_connections_start_only_with_a_reservation() {
+    let config = PortConfig { in_flight_max_bytes: 4 << 20, ..PortConfig::default() };
+    with_port(config, async |port| {
+        port.node.takes_allowances.set(true);
+        let mut first = Client::with_table(&port, 4).await;
+        assert_eq!(first.query(&insert(1, 100_000)).await.kind(), 1);
+        let text = "SELECT b FROM k.t WHERE a = 1";
+        // The second run caches the statement, with the allowance that it has needed.
+        for _ in 0..2 {
+            assert!(first.query(text).await.body.len() > 100_000);
+        }
+        port.node.hold();
+        let mut clients = Vec::new();
+        for _ in 0..10 {
+            let mut client = Client::started(&port, 4).await;
+            send_query(&mut client, 1, text).await;
+            clients.push(client);
+        }
+        send_query(&mut first, 1, "SELECT a FROM k.t WHERE a = 1").await;
+        until(|| port.handle.in_flight() == 11 && port.node.held() >= 3).await;
+        assert_eq!((port.node.held(), port.group.memory().read_bytes), (3, 4 << 20));
+        port.node.release();
+        for client in &mut clients {
+            assert!(client.receive().await.body.len() > 100_000);
+        }
+        assert_eq!(port.group.memory().read_bytes, 0);
+    });
+}
+
+#[test]
+fn a_scan_that_finds_no_shared_memory_starts_again_and_returns_the_same_rows() {
+    with_port(PortConfig::default(), async |port| {
+        port.node.takes_allowances.set(true);
+        let mut client = Client::with_table(&port, 4).await;
+        for key in 0..12 {
+            assert_eq!(client.query(&insert(key, 10_000 * key as usize)).await.kind(), 1);
+        }
+        let expected = client.query("SELECT * FROM k.t").await.body;
+        port.group.set_short_of_memory(true);
+        assert!(expected.len() > 660_000 && client.query("SELECT * FROM k.t").await.body == expected);
+        assert_eq!(port.group.memory().read_bytes, 0);
+    });
+}
+
+#[test]
+fn a_large_plan_and_a_long_text_after_a_schema_change_are_prepared_aside() {
+    with_port(PortConfig::default(), async |port| {
+        let mut client = Client::with_table(&port, 4).await;
+        let keys = Vec::from_iter((0..100).map(|key| key.to_string())).join(",");
+        let wide = format!("UPDATE k.t SET b = '{}' WHERE a IN ({keys})", "x".repeat(10_000));
+        let bodies = [&wide, "USE k"].map(|text| client.query_body(text));
+        let both = [0, 1].map(|stream| client.envelope(stream, 0, opcode::QUERY, &bodies[stream as usize])).concat();
+        let turn = port.group.turn_to_start(0).await;
+        client.send_envelopes(&both).await;
+        assert_eq!(client.receive().await.kind(), 3);
+        assert_eq!(port.group.memory().in_flight_bytes, 0, "the worker has not bound it");
+        drop(turn);
+        assert_eq!(client.receive().await.kind(), 1);
+
+        let long = format!("SELECT b FROM k.t WHERE a = 99{}", " ".repeat(300_000));
+        let prepared = client.prepare(&long).await.expect("prepared");
+        assert_eq!(client.query("CREATE TABLE k.other (a int PRIMARY KEY)").await.kind(), 5);
+        assert!(client.execute(&prepared, &[]).await.body.len() > 10_000);
     });
 }

@@ -44,7 +44,7 @@ impl Session {
             Some(user) => user.rights().is_superuser(),
             None => !matches!(self.stage, Stage::Keyed(_)),
         };
-        let permit = self.server.admit_weighing(&self.outbox, Weight { bytes: request.len(), returns_rows: false })?;
+        let permit = self.admit(Weight { bytes: request.len(), returns_rows: false })?;
         let unproven = match &self.stage {
             Stage::Keyed(is_proven) if !is_proven.get() => Some((Rc::clone(is_proven), Rc::clone(&self.server))),
             _ => None,

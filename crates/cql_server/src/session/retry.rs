@@ -1,57 +1,102 @@
-//! Requests that wait for a schema refresh or for the compilation of their text, and are then attempted again.
+//! Requests that wait for a schema refresh, for memory or for another thread, and are then attempted again.
+//!
+//! An attempt that cannot go on calls [`Session::defer`] and returns its error. It must have had no effect.
 
+use super::aside::{Ready, Work};
 use super::{Session, Step};
+use crate::admission::Permit;
 use crate::envelope::Header;
 use crate::error::Error;
-use crate::heavy;
 use crate::load::Weight;
 use crate::outbox::Retry;
 use crate::request::Request;
-use crate::statement::{Dialect, Statement, Target};
+use crate::server::Server;
 use std::rc::Rc;
-use tokio::task::spawn_local;
+use std::time::Duration;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::task::{spawn_blocking, spawn_local};
+use tokio::time::{Instant, timeout};
 
-/// A longer text is compiled on another thread. One of this size takes a few milliseconds at most.
-const LONG_TEXT_BYTES: usize = 32 << 10;
+/// How often a request goes to another thread. It does so again if the schema has changed meanwhile.
+const ROUNDS_MAX: u32 = 16;
 
-/// The text of a QUERY or PREPARE and the keyspace that it names, if the text is long.
-pub(super) fn long_text<'r>(request: &Request<'r>) -> Option<(&'r str, Option<&'r str>)> {
-    let (text, keyspace) = match request {
-        Request::Query { text, parameters } => (*text, parameters.keyspace),
-        Request::Prepare { text, keyspace } => (*text, *keyspace),
-        _ => return None,
-    };
-    (text.len() > LONG_TEXT_BYTES).then_some((text, keyspace))
+/// What a request needs before its next attempt.
+pub(super) enum Deferral {
+    Memory,
+    Work(Work),
+}
+
+/// What a request has got while it waited.
+#[derive(Default)]
+pub(crate) struct Progress {
+    /// See [`crate::PortGroup::turn_to_start`].
+    turn: Option<OwnedSemaphorePermit>,
+    rounds: u32,
+    /// How long the turn has taken to come.
+    pub(super) waited: Duration,
+    pub(super) ready: Option<Ready>,
+    pub(super) failure: Option<Error>,
 }
 
 impl Session {
     /// Attempts a request again. After a schema refresh, an unknown name is final.
     pub(crate) fn handle_retry(&mut self, retry: Retry) -> Step {
-        let Retry { permit, header, body, keyspace, renewed, compiled } = retry;
+        let Retry { permit, header, body, keyspace, renewed, progress } = retry;
         drop(permit);
         // Resolve names in the keyspace that was in use when the request arrived.
         let current = std::mem::replace(&mut self.keyspace, keyspace.clone());
         self.renewed = renewed;
-        self.compiled = compiled;
+        self.progress = progress;
         let step = self.handle(&header, &body);
         self.renewed = None;
-        self.compiled = None;
+        self.progress = None;
         if self.keyspace == keyspace {
             self.keyspace = current;
         }
         step
     }
 
+    /// Returns the error that ends this attempt. The client gets it only if the request has been deferred too often.
+    pub(super) fn defer(&self, deferral: Deferral) -> Error {
+        if self.progress.as_ref().is_none_or(|progress| progress.rounds < ROUNDS_MAX) {
+            self.deferred.replace(Some(deferral));
+        }
+        Error::Overloaded("the schema changes faster than this request can be prepared; try again".into())
+    }
+
+    pub(super) fn is_deferred(&self) -> bool {
+        self.deferred.borrow().is_some()
+    }
+
+    /// Admits a request whose bytes count too, or defers it until they fit.
+    pub(super) fn admit(&self, weight: Weight) -> Result<Permit, Error> {
+        let mut permit = self.server.admit(&self.outbox)?;
+        let group = self.server.group();
+        let is_admitted = match self.progress {
+            Some(_) => permit.weigh(weight, usize::MAX),
+            None => !group.would_overtake(weight.bytes) && permit.weigh(weight, group.in_flight_bytes_max()),
+        };
+        if is_admitted {
+            Ok(permit)
+        } else if self.throws_on_overload {
+            Err(self.server.lacks_memory(weight.bytes))
+        } else {
+            Err(self.defer(Deferral::Memory))
+        }
+    }
+
     /// Admits the request for the time that it waits.
     fn set_aside(&self, header: &Header, body: &[u8]) -> Result<Retry, Error> {
-        Ok(Retry {
-            permit: self.server.admit_weighing(&self.outbox, Weight { bytes: body.len(), returns_rows: false })?,
-            header: *header,
-            body: body.to_vec(),
-            keyspace: self.keyspace.clone(),
-            renewed: self.renewed,
-            compiled: None,
-        })
+        let config = self.server.config();
+        // Only compressed and small requests get this far, because the port reads no others by then.
+        let most = config.input_max_bytes.saturating_add(2 * config.envelope_max_bytes);
+        if self.progress.is_none() && self.server.group().in_flight.waiting_bytes() > most {
+            return Err(self.server.lacks_memory(body.len()));
+        }
+        let mut permit = self.server.admit(&self.outbox)?;
+        permit.weigh_waiting(body.len());
+        let keyspace = self.keyspace.clone();
+        Ok(Retry { permit, header: *header, body: body.to_vec(), keyspace, renewed: self.renewed, progress: None })
     }
 
     /// Starts a schema refresh, after which the request is retried.
@@ -63,39 +108,43 @@ impl Session {
         Ok(Step::Continue)
     }
 
-    /// Compiles the request's text on another thread, after which the request is retried.
-    pub(super) fn compile_aside(
-        &self,
-        header: &Header,
-        body: &[u8],
-        (text, keyspace): (&str, Option<&str>),
-    ) -> Result<Step, Error> {
-        let retry = self.set_aside(header, body)?;
-        let text = text.to_owned();
-        let keyspace = keyspace.or(self.keyspace.as_deref()).map(str::to_owned);
-        let schema = self.server.backend().schema();
-        let version = self.server.backend().cluster_version();
-        let dialect = Dialect::of(self.server.config());
-        let is_measured = self.server.config().statistics.is_enabled;
-        let compile = move || {
-            let statement = Statement::of(&text, keyspace.as_deref(), Target { schema: &schema, version }, dialect)?;
-            if is_measured {
-                // Normalizing a long text would hold up the worker too.
-                statement.label();
-            }
-            Ok(statement)
-        };
+    /// Gets what the deferred request needs, after which it is retried.
+    pub(super) fn wait(&mut self, header: &Header, body: &[u8]) -> Result<Step, Error> {
+        let deferral = self.deferred.take();
+        let mut retry = self.set_aside(header, body)?;
+        let mut progress = self.progress.take().unwrap_or_default();
         let server = Rc::clone(&self.server);
         let outbox = Rc::clone(&self.outbox);
         drop(spawn_local(async move {
-            let compiled = heavy::compute(&server, || outbox.is_closed(), compile).await.and_then(|result| result);
-            outbox.queue_retry(Retry { compiled: Some(compiled), ..retry });
+            progress.failure = progress.advance(&server, &mut retry, deferral).await.err();
+            outbox.queue_retry(Retry { progress: Some(progress), ..retry });
         }));
         Ok(Step::Continue)
     }
+}
 
-    /// The statement that was compiled for this attempt, unless the schema has changed meanwhile.
-    pub(super) fn take_compiled(&mut self, target: Target<'_>) -> Result<Option<Statement>, Error> {
-        Ok(self.compiled.take().transpose()?.filter(|statement| statement.generation() == target.generation()))
+impl Progress {
+    async fn advance(&mut self, server: &Server, retry: &mut Retry, deferral: Option<Deferral>) -> Result<(), Error> {
+        self.rounds += 1;
+        self.ready = None;
+        if self.turn.is_none() {
+            let bytes = retry.body.len();
+            let began = Instant::now();
+            let turn = timeout(server.config().wait_max, server.group().turn_to_start(bytes)).await;
+            self.waited = began.elapsed();
+            self.turn = turn.map_err(|_| server.lacks_memory(bytes))?;
+        }
+        let Some(Deferral::Work(work)) = deferral.filter(|_| !retry.permit.outbox().is_closed()) else { return Ok(()) };
+        let header = retry.header;
+        let body = std::mem::take(&mut retry.body);
+        let run = move || {
+            let ready = Request::decode(&header, &body).and_then(|(request, _)| work(request));
+            (ready, body)
+        };
+        let stopping = |_| Error::Stopping("the node stopped before it had started the request".into());
+        let (ready, body) = spawn_blocking(run).await.map_err(stopping)?;
+        retry.body = body;
+        self.ready = Some(ready?);
+        Ok(())
     }
 }

@@ -27,6 +27,7 @@ impl Session {
         let result = self.run(statement, schema, parameters, manner);
         match &result {
             Ok(()) => {}
+            Err(_) if self.is_deferred() => {}
             // The request is attempted again after a schema refresh.
             Err(Error::Missing(_)) if self.renewed.is_none() => {}
             Err(error) => {

@@ -7,9 +7,9 @@ use super::Session;
 use crate::backend::{NewTxn, QuorumOptions};
 use crate::error::Error;
 use crate::reply::Reply;
+use crate::scan;
 use crate::server::Server;
 use crate::statement::{Plan, Statement};
-use crate::{heavy, scan};
 use cql_txn::{Action, ColumnKind, Ddl, Page, Paging, Prepared, Scan, Schema, Storage, TableChange, quote_name};
 use protocol::ClusterVersion;
 use std::rc::Rc;
@@ -62,7 +62,7 @@ impl TimedDrop {
     pub(super) fn submit(self, server: Rc<Server>, mut reply: Reply, txn: NewTxn) {
         drop(spawn_local(async move {
             match self.check(&server, &mut reply).await {
-                Ok(()) => heavy::submit(&server, txn, Box::new(move |answer, trace| reply.deliver(answer, trace))),
+                Ok(()) => reply.origin().submit(txn, move |answer, trace| reply.deliver(answer, trace)),
                 Err(error) => reply.deliver_error(&error),
             }
         }));

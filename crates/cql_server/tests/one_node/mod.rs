@@ -25,6 +25,7 @@ pub(crate) struct OneNode {
     held: RefCell<VecDeque<Held>>,
     /// While set, the node refuses every transaction.
     is_full: Cell<bool>,
+    pub(crate) takes_allowances: Cell<bool>,
     /// Whether schema agreement is reported immediately, or never.
     agrees: Cell<bool>,
     security: Security,
@@ -40,6 +41,7 @@ impl Default for OneNode {
             holds: Cell::new(false),
             held: RefCell::default(),
             is_full: Cell::new(false),
+            takes_allowances: Cell::new(false),
             agrees: Cell::new(true),
             security: Security::default(),
         }
@@ -153,6 +155,10 @@ impl Backend for OneNode {
 
     fn security(&self) -> Security {
         self.security.clone()
+    }
+
+    fn takes_allowances(&self) -> bool {
+        self.takes_allowances.get()
     }
 
     fn refuses_all(&self) -> Option<(Reason, String)> {

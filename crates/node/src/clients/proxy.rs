@@ -3,6 +3,7 @@
 use super::answers::reason;
 use super::view::ClusterView;
 use crate::clients::backend::NodeBackend;
+use crate::storage::log::NodeLog;
 use crate::workers::{Batcher, ToWorker, Worker, Workers};
 use cql_server::{
     Answer, Answered, Backend, Caller, Error, Listed, NewTxn, NodeInfo, PortHandle, QuorumOptions, Reason, Security,
@@ -18,6 +19,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 use tokio::task::spawn_local;
+
+/// Large transactions wait while this many bytes are queued for the journal, or twice as many for one peer.
+const CONGESTED_BYTES: usize = 4 << 20;
 
 /// A message from the node to the client port.
 pub(crate) enum ToPort {
@@ -39,6 +43,7 @@ pub(crate) enum ToPort {
 pub(super) struct NodeProxy {
     view: Arc<ClusterView>,
     workers: Arc<Workers>,
+    log: Arc<NodeLog>,
     index: usize,
     to_workers: Rc<Batcher<ToWorker>>,
     last: Cell<u64>,
@@ -51,11 +56,12 @@ pub(super) struct NodeProxy {
 type Relayed = Box<dyn FnOnce(Vec<u8>)>;
 
 impl NodeProxy {
-    pub(super) fn new(view: Arc<ClusterView>, workers: Arc<Workers>, index: usize) -> Self {
+    pub(super) fn new(view: Arc<ClusterView>, workers: Arc<Workers>, log: Arc<NodeLog>, index: usize) -> Self {
         let to_workers = Batcher::start(workers.handles.iter().map(|worker| worker.to_worker.clone()));
         Self {
             view,
             workers,
+            log,
             index,
             to_workers,
             last: Cell::new(0),
@@ -186,6 +192,15 @@ impl Backend for NodeProxy {
         }
         let why = own.refusal()?;
         Some((reason(&why), why.to_string()))
+    }
+
+    fn takes_allowances(&self) -> bool {
+        self.cluster_version() >= ClusterVersion::V4
+    }
+
+    fn is_congested(&self) -> bool {
+        self.log.pending_bytes() > CONGESTED_BYTES
+            || self.view.links.all().values().any(|link| link.queued_bytes() > 2 * CONGESTED_BYTES)
     }
 
     fn submit(&self, txn: NewTxn, answer: Answered) {

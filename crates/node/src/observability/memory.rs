@@ -40,6 +40,11 @@ fn parts(snapshot: &Snapshot) -> Vec<Part> {
         ("peer queues", queued as u64, None),
         ("quorum rows", backend.quorum.status().row_bytes, Some((config.quorum_memory_max(), "[quorum] memory_max"))),
         (
+            "reads",
+            held.read_bytes as u64,
+            Some((port.in_flight_memory_max.saturating_mul(2), "[client_port] in_flight_memory_max")),
+        ),
+        (
             "requests in flight",
             held.in_flight_bytes as u64,
             Some((port.in_flight_memory_max, "[client_port] in_flight_memory_max")),
