@@ -11,7 +11,9 @@ REPLICATION = replication(4)
 
 
 class FourNodes(Cluster):
-    def __init__(self, stack: ExitStack, binary: str, settings: str = "", workers: int | None = 3) -> None:
+    def __init__(
+        self, stack: ExitStack, binary: str, settings: str = "", workers: int | None = 3, memory_max: str = ""
+    ) -> None:
         # A benchmark's commands run for as long as its options say.
         super().__init__(Sandbox(stack, binary, timeout=None))
         self.dir, self.run, self.attempt = self.box.dir, self.box.run, self.box.attempt
@@ -19,6 +21,8 @@ class FourNodes(Cluster):
         settings += '\n[node]\ndata_dir = "node-{id}"'
         if workers is not None:
             settings += f"\nworkers = {workers}"
+        if memory_max:
+            settings += f'\nmemory_max = "{memory_max}"'
         self.create(NODES, settings)
 
     def prepare_joiner(self, node: int) -> None:

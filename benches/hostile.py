@@ -1,0 +1,266 @@
+"""Sends generated bursts of hostile requests to four nodes of 1 GiB each. Needs Linux.
+
+A burst is a statement, a kind of table and a crowd of connections. The same nodes take all bursts, so their caches are
+full. A node whose resident memory passes the limit is killed, as by a cgroup, and the run fails.
+
+Run it from the repository's root: python3 -m benches.hostile --help
+"""
+
+import argparse
+import asyncio
+import random
+import re
+import resource
+import struct
+import time
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from typing import NamedTuple
+
+from benches.abuse import MEGABYTE, numbers, repeated
+from benches.usage import kibibytes
+from tests.differential.wire import BATCH, ERROR, HEADER, PREPARE, QUERY, Connection, ServerError, parameters, sized
+from tests.hardened.cluster import NODES, FourNodes
+from tests.launcher import HOST, replication
+
+LIMIT_MIB = 1024
+COLUMNS = "(id int PRIMARY KEY, s blob, v int, n set<int>)"
+# Verified statements go through a gateway. Hardened ones go to a node, which takes only reads of named partitions.
+TABLES = {"transactional": "k.t", "quorum": "k.q", "hardened": "h.t", "verified": "h.t"}
+# The partitions from 0 have 1 MB each. One more has the largest value, and one fits the smallest allowance.
+LARGE_ROWS, HUGE, MEDIUM = 200, -1, -2
+CHUNK = 1 << 16
+# A node expects small results on a connection that has had this many.
+SMALL_READS = 50
+FAILURES = {0x0000: "server error", 0x1000: "Unavailable", 0x1001: "Overloaded", 0x2200: "Invalid"}
+FAILURES |= {0x1100: "timeout", 0x1200: "timeout"}
+
+
+class Crowd(NamedTuple):
+    connections: int
+    pipelined: int
+    reads_responses: bool = True
+
+    def __str__(self) -> str:
+        return f"{self.connections} x {self.pipelined}" + ("" if self.reads_responses else " unread")
+
+
+CROWDS = (Crowd(10, 1), Crowd(4, 2000), Crowd(1000, 4), Crowd(200, 50, reads_responses=False))
+
+
+def envelope(opcode: int, body: bytes) -> bytes:
+    return HEADER.pack(4, 0, 0, opcode, len(body)) + body
+
+
+def query(text: str, *values: bytes) -> bytes:
+    return envelope(QUERY, sized(text.encode()) + parameters(values, 5000, None))
+
+
+def requests(kind: str) -> Iterator[tuple[str, bytes]]:
+    """The names and envelopes of the statements for this kind of table."""
+    table = TABLES[kind]
+    yield "read 60 kB", query(f"SELECT s FROM {table} WHERE id = {MEDIUM}")
+    yield "read 1 MB", query(f"SELECT s FROM {table} WHERE id = 1")
+    yield "read 200 large rows", query(f"SELECT * FROM {table} WHERE id IN ({numbers(LARGE_ROWS)})")
+    yield "read 10,000 keys", query(f"SELECT v FROM {table} WHERE id IN ({numbers(10_000)})")
+    yield "select 4,000 times", query(f"SELECT {repeated('s', 4000)} FROM {table} WHERE id = 1")
+    yield "print 1 MB", query(f"SELECT {repeated('toJson(s)', 7)} FROM {table} WHERE id = 1")
+    if kind == "hardened":
+        return
+    yield "scan", query(f"SELECT * FROM {table}")
+    yield "write 1 MB", query(f"UPDATE {table} SET s = ? WHERE id = 2", MEGABYTE)
+    if kind == "verified":
+        return
+    keys = ", ".join(map(str, range(1000, 11_000)))
+    yield "read 15 MB", query(f"SELECT s FROM {table} WHERE id = {HUGE}")
+    yield "write 15 MB", query(f"UPDATE {table} SET s = ? WHERE id = {HUGE}", 15 * MEGABYTE)
+    yield "bind 1 MB 15 times", query(f"UPDATE {table} SET s = ? WHERE id IN ({numbers(15)})", MEGABYTE)
+    yield "write 10,000 keys", query(f"UPDATE {table} SET v = 1 WHERE id IN ({keys})")
+    yield "write 65,535 items", query(f"UPDATE {table} SET n = {{{numbers(65_535)}}} WHERE id = -3")
+    yield "test 1 MB", query(f"UPDATE {table} SET v = 1 WHERE id = 3 IF s = 0x00")
+    texts = [f"UPDATE {table} SET v = 1 WHERE id = {key}".encode() for key in range(1000, 6000)]
+    members = b"".join(b"\0" + sized(text) + b"\0\0" for text in texts)
+    yield "batch 5,000 texts", envelope(BATCH, struct.pack(">BH", 0, len(texts)) + members + parameters((), 0, None))
+    if kind == "quorum":
+        return
+    select = f"SELECT s FROM {table} WHERE id IN ({numbers(15)});"
+    yield "store a result of 15 MB", query(f"BEGIN TRANSACTION {select} COMMIT TRANSACTION")
+    begin = f"BEGIN TRANSACTION LET a = (SELECT s FROM {table} WHERE id = 20);"
+    copy = f"UPDATE {table} SET s = a.s WHERE id IN ({numbers(15)});"
+    yield "copy 15 MB", query(f"{begin} {copy} COMMIT TRANSACTION")
+    tests = " AND ".join(["a.s = a.s"] * 300)
+    yield "compare 600 MB", query(f"{begin} IF {tests} THEN {copy} END IF COMMIT TRANSACTION")
+    lists = repeated(f"[{','.join('1' * 4000)}]", 1800)
+    yield "parse 15 MB", query(f"UPDATE {table} SET v = [{lists}] WHERE id = 0")
+    for count in (20, 4000):
+        yield f"select a large type {count} times", query(f"SELECT {repeated('u', count)} FROM k.typed WHERE id = 0")
+        text = f"DELETE FROM k.typed WHERE id = 0 IF u IN ({repeated('?', count)})"
+        yield f"mark a large type {count} times", envelope(PREPARE, sized(text.encode()))
+
+
+def bursts(args: argparse.Namespace) -> list[tuple[str, str, bytes, Crowd]]:
+    """The name, kind of table, request and crowd of each burst, in a random order."""
+    rng = random.Random(args.seed)
+    chosen = []
+    for kind in TABLES:
+        for name, request in requests(kind):
+            # A gateway belongs to one application and has no limit of its own, so it gets a hundredth of the requests.
+            crowds = (Crowd(10, 1), Crowd(4, 20), Crowd(40, 1)) if kind == "verified" else CROWDS
+            named = [(f"{kind}: {name}, {crowd}", kind, request, crowd) for crowd in crowds]
+            named = [burst for burst in named if re.search(args.only, burst[0])]
+            chosen += rng.sample(named, min(args.crowds, len(named)))
+    rng.shuffle(chosen)
+    return chosen
+
+
+async def insist(connection: Connection, text: str, *values: bytes) -> None:
+    """Repeats a statement until it is served, for up to a minute."""
+    for _ in range(300):
+        with suppress(ServerError):
+            await connection.query(text, values)
+            return
+        await asyncio.sleep(0.2)
+    await connection.query(text, values)
+
+
+async def create(nodes: FourNodes, connection: Connection) -> None:
+    await connection.query(f"CREATE KEYSPACE k {replication(3)}")
+    await connection.query(f"CREATE TABLE k.t {COLUMNS}")
+    await connection.query(f"CREATE TABLE k.q {COLUMNS} WITH transactional_mode = 'off'")
+    for name, field in (("small", "int"), ("large", "frozen<small>")):
+        await connection.query(f"CREATE TYPE k.{name} ({', '.join(f'f{nth} {field}' for nth in range(300))})")
+    await connection.query("CREATE TABLE k.typed (id int PRIMARY KEY, u frozen<large>)")
+    nodes.admin("ddl", f"CREATE KEYSPACE h {replication(4)}", f"CREATE TABLE h.t {COLUMNS} WITH hardened = true")
+    nodes.admin("add-client", "app", "--out=app.key", "--write=h")
+
+
+def start_gateway(stack: ExitStack, nodes: FourNodes) -> str:
+    gateway = nodes.box.pipe("gateway", "--key=app.key", f"--listen={HOST}:0", *nodes.contacts())
+    stack.callback(gateway.kill)
+    assert gateway.stdout is not None
+    return f"{HOST}:{int(gateway.stdout.readline().rpartition(':')[2])}"
+
+
+async def fill(nodes: FourNodes, table: str, count: int) -> None:
+    is_hardened = table == TABLES["hardened"]
+    with ExitStack() as stack:
+        connection = await Connection.open(start_gateway(stack, nodes) if is_hardened else nodes.contact(1))
+        stack.callback(connection.close)
+        rows = dict.fromkeys(range(count), MEGABYTE) | {MEDIUM: MEGABYTE[:60_000]}
+        if not is_hardened:
+            rows[HUGE] = 15 * MEGABYTE
+        for key, value in rows.items():
+            await insist(connection, f"UPDATE {table} SET s = ? WHERE id = {key}", value)
+
+
+async def send(connection: Connection, request: bytes, count: int) -> None:
+    """Pipelines the requests, without a copy of a large one for each connection."""
+    together = min(count, max(1, CHUNK // len(request)))
+    data = memoryview(request * together)
+    with suppress(ConnectionError):
+        for left in range(count, 0, -together):
+            part = data[: left * len(request)]
+            for start in range(0, len(part), CHUNK):
+                connection.writer.write(part[start : start + CHUNK])
+                await connection.writer.drain()
+                await asyncio.sleep(0)
+
+
+async def receive(connection: Connection, count: int, ends: Counter[str]) -> None:
+    try:
+        for _ in range(count):
+            *_, opcode, length = HEADER.unpack(await connection.reader.readexactly(HEADER.size))
+            code = int.from_bytes((await connection.reader.readexactly(length))[:4])
+            ends[FAILURES.get(code, f"error {code:#06x}") if opcode == ERROR else "served"] += 1
+    except (ConnectionError, asyncio.IncompleteReadError):
+        ends["connections closed"] += 1
+
+
+async def run_burst(contact: str, table: str, request: bytes, crowd: Crowd, seconds: float) -> Counter[str]:
+    """Returns how the requests have ended that were answered in time."""
+    ends: Counter[str] = Counter()
+    connections = [await Connection.open(contact) for _ in range(crowd.connections)]
+    tasks = []
+    for connection in connections:
+        if crowd.pipelined > SMALL_READS:
+            await send(connection, query(f"SELECT v FROM {table} WHERE id = -9"), SMALL_READS)
+            await receive(connection, SMALL_READS, Counter())
+        tasks.append(send(connection, request, crowd.pipelined))
+        tasks.append(receive(connection, crowd.pipelined, ends) if crowd.reads_responses else asyncio.sleep(seconds))
+    with suppress(TimeoutError):
+        await asyncio.wait_for(asyncio.gather(*tasks), seconds)
+    for connection in connections:
+        connection.writer.transport.abort()
+    return ends
+
+
+def peaks(nodes: FourNodes) -> list[int]:
+    """Each node's highest resident memory since the last reset, in MiB. Fails if one has ended or is too large."""
+    ended = {node: process.returncode for node, process in nodes.running.items() if process.poll() is not None}
+    assert not ended, f"nodes have ended: {ended}"
+    found = [kibibytes(nodes.running[node].pid, "VmHWM") >> 10 for node in NODES]
+    assert max(found) < LIMIT_MIB, f"the nodes have reached {found} MiB"
+    return found
+
+
+async def watch(nodes: FourNodes, delays: list[float]) -> None:
+    """Enforces the limit, and times a request that needs only a worker."""
+    connection = await Connection.open(nodes.contact(1))
+    while True:
+        began = time.perf_counter()
+        probe = asyncio.create_task(connection.query("SELECT key FROM system.local"))
+        while peaks(nodes) and not probe.done():
+            await asyncio.wait([probe], timeout=0.05)
+        await probe
+        delays.append(time.perf_counter() - began)
+        await asyncio.sleep(0.05)
+
+
+async def run(nodes: FourNodes, args: argparse.Namespace) -> None:
+    chosen = bursts(args)
+    assert chosen, "no burst matches --only"
+    connection = await Connection.open(nodes.contact(1))
+    await create(nodes, connection)
+    for table in sorted({TABLES[kind] for _, kind, _, _ in chosen}):
+        await fill(nodes, table, args.rows)
+    print("| burst | answers | slowest probe | peak MiB of each node |")
+    delays: list[float] = []
+    async with asyncio.TaskGroup() as group:
+        watching = group.create_task(watch(nodes, delays))
+        for name, kind, request, crowd in chosen:
+            print(f"| {name} ", end="", flush=True)
+            with ExitStack() as stack:
+                contact = start_gateway(stack, nodes) if kind == "verified" else nodes.contact(1)
+                ends = await run_burst(contact, TABLES[kind], request, crowd, args.seconds)
+            await insist(connection, "UPDATE k.t SET v = 1 WHERE id = -9")
+            print(f"| {dict(ends)} | {max(delays, default=0):.2f} s | {peaks(nodes)} |", flush=True)
+            delays.clear()
+            for process in nodes.running.values():
+                # This resets VmHWM.
+                Path(f"/proc/{process.pid}/clear_refs").write_text("5")
+        watching.cancel()
+    nodes.wait_healthy()
+    print(f"all nodes are healthy, with at most {peaks(nodes)} MiB since the last burst")
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("binary", type=Path)
+    parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("--seconds", type=float, default=3, help="after which the clients of a burst leave")
+    parser.add_argument("--crowds", type=int, default=1, help=f"for each statement and table, up to {len(CROWDS)}")
+    parser.add_argument("--rows", type=int, default=LARGE_ROWS, help="of 1 MB in each table, at least 21")
+    parser.add_argument("--only", default="", help="a regular expression for the names of the bursts")
+    args = parser.parse_args()
+    _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
+    with ExitStack() as stack:
+        nodes = FourNodes(stack, str(args.binary.resolve()), workers=2, memory_max=f"{LIMIT_MIB}MiB")
+        nodes.start(*NODES)
+        asyncio.run(run(nodes, args))
+
+
+if __name__ == "__main__":
+    main()
