@@ -252,7 +252,9 @@ impl Template {
             shares_reads: version >= ClusterVersion::V3,
             takes_empty: version >= ClusterVersion::V3 && !has_hardened,
             takes_empty_parts: version >= ClusterVersion::V4 && !has_hardened,
-            keeps_overwrites: version >= ClusterVersion::V4 && !has_hardened,
+            // A quorum table keeps its deletions once its mode has changed.
+            keeps_overwrites: version >= ClusterVersion::V4
+                && self.tables.iter().any(|of| of.keeps_deletions || of.storage == cql_schema::Storage::Quorum),
             key_indices,
             first_reads: Vec::with_capacity(self.reads.len()),
             size: PlanSize::new(bytes_max),
