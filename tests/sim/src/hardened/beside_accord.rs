@@ -139,6 +139,10 @@ impl Tables {
         self.hosts.iter().any(|host| host.is_incomplete[0])
     }
 
+    pub(crate) fn is_refilling_besides(&self, absent: NodeId) -> bool {
+        self.nodes().any(|node| node != absent && self.host(node).is_incomplete[0])
+    }
+
     pub(crate) fn batches_held(&self) -> BTreeMap<NodeId, u64> {
         self.nodes().map(|node| (node, self.host(node).batches_held())).filter(|(_, count)| *count > 0).collect()
     }

@@ -148,17 +148,31 @@ impl World<'_> {
     }
 
     pub(super) fn await_moves_without(&mut self, absent: NodeId) {
-        self.await_quiet(|world| Some(("T-MOVE", world.unfinished_without(absent)?)));
+        // By then, every refill that does not need the absent node has ended.
+        let refilled_at = self.time + STEP_TICKS_MAX * TICK / 2;
+        self.await_quiet(|world| {
+            let may_wait = world.time > refilled_at && world.is_refill_waiting_for(absent);
+            Some(("T-MOVE", world.unfinished_without(absent, may_wait)?))
+        });
     }
 
-    fn unfinished_without(&self, absent: NodeId) -> Option<String> {
+    /// A node that is down may have the last copy of a write that another has lost. The refill of the other, and any
+    /// move from it, must wait until the node returns or the operator removes it.
+    fn is_refill_waiting_for(&self, absent: NodeId) -> bool {
+        let state = self.newest_cluster().metadata.members.get(&absent).map(|member| member.state);
+        let is_down = self.nodes.iter().any(|node| node.id == absent && !node.is_up);
+        let is_refilling = self.options.mix().is_some() && self.tables().is_refilling_besides(absent);
+        is_refilling && is_down && state == Some(State::Normal)
+    }
+
+    fn unfinished_without(&self, absent: NodeId, may_wait: bool) -> Option<String> {
         let cluster = self.newest_cluster();
         if depends_on(&cluster, absent) {
             return None;
         }
         let mut placements = cluster.topology.shards().iter().flat_map(|shard| &shard.placements);
         let is_moving = cluster.metadata.moving.is_some() || placements.any(|of| of.pending.is_some());
-        if is_moving || (cluster.participants().contains(absent) && cluster.has_work(self.newest_schema())) {
+        if (is_moving && !may_wait) || (cluster.participants().contains(absent) && cluster.has_work(self.newest_schema())) {
             return Some(format!("a move waits for {absent}: {:?}", cluster.metadata));
         }
         let mut others = self.nodes.iter().zip(&self.hosts).filter(|(node, _)| node.id != absent);
