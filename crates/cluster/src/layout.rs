@@ -76,9 +76,12 @@ pub(crate) fn wanted_with(
     own_nodes: NodeSet,
 ) -> Vec<(Range, Replicas)> {
     let mut groups: BTreeMap<u8, (BTreeSet<Strategy>, Electorate)> = BTreeMap::new();
+    // A data centre exists for a keyspace only once one of its nodes has tokens.
+    let mut owners = metadata.members.clone();
+    owners.retain(|node, _| ring.iter().any(|(owner, _)| owner == node));
     for keyspace in schema.keyspaces.values() {
         let (strategies, electorate) = groups.entry(keyspace.replication.group()).or_default();
-        strategies.insert(Strategy::of(&keyspace.replication, &metadata.members));
+        strategies.insert(Strategy::of(&keyspace.replication, &owners));
         *electorate = keyspace.replication.electorate().max(std::mem::take(electorate));
     }
     let mut all = Vec::new();
@@ -91,7 +94,7 @@ pub(crate) fn wanted_with(
                     nodes.insert(node);
                 }
             }
-            // The keyspace's data centres may have no node yet.
+            // The keyspace's only data centres with nodes may have a factor of zero.
             if nodes.is_empty() {
                 nodes.insert(ring[first].0);
             }
@@ -139,4 +142,27 @@ pub(crate) fn overlay<'a, A, B>(
         pairs.filter_map(|((group, start), (_, end))| Some(Range { group: *group, start: *start, end: (*end)? }));
     let parts = parts.map(|part| (part, covering(one, &part), covering(other, &part)));
     parts.filter(|(_, one, other)| one.is_some() || other.is_some()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Site, State};
+    use protocol::Topology;
+
+    #[test]
+    fn a_node_without_tokens_does_not_make_its_data_centre_exist() {
+        let text = "CREATE KEYSPACE k WITH replication = {'class': 'NetworkTopologyStrategy', 'far': 3}";
+        let prepared = cql_txn::prepare(&cql_txn::parse(text).unwrap(), &Schema::new(3), None).unwrap();
+        let cql_txn::Action::Ddl(ddl) = prepared.action() else { panic!("not DDL") };
+        let schema = cql_txn::apply_ddl(&Schema::new(3), ddl).unwrap().0;
+        let ring = Vec::from_iter((1..=3).map(NodeId).zip(Topology::even_tokens(3)));
+        let members = ring.iter().map(|(node, _)| (*node, Member::default())).collect();
+        let mut metadata = Metadata::first(members, &ring).unwrap();
+        for state in [State::Joining(1), State::Leaving, State::Left] {
+            let site = Site { data_centre: "far".to_owned(), ..Site::default() };
+            metadata.members.insert(NodeId(4), Member { site, state, ..Member::default() });
+            assert!(wanted(&metadata, &schema, &ring).iter().all(|(_, of)| of.nodes.len() == 3), "{state:?}");
+        }
+    }
 }

@@ -1,6 +1,6 @@
 //! The replicas of a token under SimpleStrategy and NetworkTopologyStrategy, as drivers compute them.
 
-use crate::{Member, Site};
+use crate::{Member, Site, State};
 use cql_txn::Replication;
 use protocol::{NodeId, NodeSet, Token, paranoid};
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +19,8 @@ impl Strategy {
         let factors: BTreeMap<String, usize> =
             replication.data_centres().map(|(name, factor)| (name.to_owned(), factor.into())).collect();
         // The first release accepted any name for the only data centre.
-        if members.values().any(|member| factors.contains_key(&member.site.data_centre)) {
+        if members.values().any(|member| member.state != State::Left && factors.contains_key(&member.site.data_centre))
+        {
             Self::PerDataCentre(factors)
         } else {
             Self::Simple(replication.factor.into())
