@@ -88,7 +88,7 @@ class CommandTest(OperationsTest):
         (self.box.dir / "cluster/data/node-3").rename(self.box.dir / "old-3")
         removing = self.box.spawn("remove.log", "node", nodes.config, "remove", "3", "--yes")
         self.box.await_output(removing, "remove.log", "interrupting this command does not cancel it")
-        self.assert_fails(1, "node 3 is leaving, and a removal cannot be cancelled", "node", nodes.config, "add", "3")
+        self.assert_fails(1, "node 3 is leaving; `accordd node cancel 3` keeps it", "node", nodes.config, "add", "3")
         self.box.await_output(removing, "remove.log", "the others stop waiting and fence it in about")
         removing.send_signal(signal.SIGTERM)
         wait_until("node 3 has left", lambda: '"left"' in self.box.run("node", nodes.config, "list", "--json"))

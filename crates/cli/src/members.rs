@@ -26,6 +26,9 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(5);
 /// What a node answers to a request that it cannot decode.
 const MALFORMED: &str = "the request is malformed";
 
+/// The goal of a node whose removal is cancelled. It may be down, so no state of it is awaited.
+const KEPT: &str = "kept";
+
 /// Options of `node`.
 #[derive(Debug, clap::Args)]
 #[command(mut_args = |option: clap::Arg| option.global(true))]
@@ -79,6 +82,13 @@ pub(crate) enum Action {
         #[command(flatten)]
         wait: Wait,
     },
+    /// Cancel the removal or the addition of nodes, unless the new replicas have taken over. For a replacement, name NEW.
+    Cancel {
+        #[arg(value_name = "ID", required = true)]
+        ids: Vec<u32>,
+        #[command(flatten)]
+        wait: Wait,
+    },
     /// Print the members, their state and their share of the data.
     List {
         /// Print JSON.
@@ -105,7 +115,7 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     let add =
         |id: u32, state| joining(config.as_ref(), NodeId(id), state).map(|member| Change::Add(NodeId(id), member));
     // Each change comes with the state in which its node ends.
-    let (changes, goals, waits): (Vec<_>, Vec<_>, _) = match &args.action {
+    let (changes, mut goals, waits): (Vec<_>, Vec<_>, _) = match &args.action {
         Action::Add { ids, tokens, wait } => (
             ids.iter().map(|id| add(*id, State::Joining(*tokens))).collect(),
             ids.iter().map(|id| (*id, "normal")).collect(),
@@ -119,12 +129,20 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
         Action::Replace { old, new, wait } => {
             (vec![add(*new, State::Replacing(NodeId(*old)))], vec![(*new, "normal"), (*old, "left")], !wait.no_wait)
         }
+        Action::Cancel { wait, .. } => (Vec::new(), Vec::new(), !wait.no_wait),
         Action::List { wait, .. } => (Vec::new(), Vec::new(), *wait),
     };
-    let changes = changes.into_iter().collect::<Result<Vec<Change>, Error>>()?;
+    let mut changes = changes.into_iter().collect::<Result<Vec<Change>, Error>>()?;
     let mut contacts = Contacts::of(args, config.as_ref())?;
     super::runtime()?.block_on(async {
         let mut listing = contacts.ask(&Request::List).await?;
+        if let Action::Cancel { ids, .. } = &args.action {
+            for id in ids {
+                let (change, goal) = cancellation(&listing, *id).map_err(|why| refusal(&why))?;
+                changes.push(change);
+                goals.push((*id, goal));
+            }
+        }
         if !changes.is_empty() {
             listing = contacts.commit(&listing, changes, args.confirm).await?;
             if waits {
@@ -168,10 +186,22 @@ fn joining(config: Option<&Config>, node: NodeId, state: State) -> Result<Member
     Ok(Member { state, ..config.member(entry, identity) })
 }
 
+/// The change that cancels what node `id` is doing, and the state in which the node ends.
+fn cancellation(listing: &Listing, id: u32) -> Result<(Change, &'static str), String> {
+    match listing.nodes.iter().find(|node| node.id == id).map(|node| node.state.as_str()) {
+        Some("leaving" | "left") => Ok((Change::Keep(NodeId(id)), KEPT)),
+        Some("joining" | "replacing") => Ok((Change::Withdraw(NodeId(id)), "left")),
+        Some(_) => Err(format!("node {id} is neither joining nor leaving; to cancel a replacement, name the new node")),
+        None => Err(format!("node {id} is not a member")),
+    }
+}
+
 /// The node that `change` takes out of the cluster.
 fn leaver(change: &Change) -> Option<u32> {
     match change {
-        Change::Remove(node) | Change::Add(_, Member { state: State::Replacing(node), .. }) => Some(node.0),
+        Change::Remove(node)
+        | Change::Withdraw(node)
+        | Change::Add(_, Member { state: State::Replacing(node), .. }) => Some(node.0),
         _ => None,
     }
 }
@@ -188,8 +218,7 @@ fn check_listed(listing: &Listing, changes: &[Change]) -> Result<(), String> {
         match change {
             Change::Add(NodeId(id), _) if state_of(*id) == Some("leaving") => {
                 return Err(format!(
-                    "node {id} is leaving, and a removal cannot be cancelled; once it has left, its machine can join \
-                     with another id and an empty data directory"
+                    "node {id} is leaving; `accordd node cancel {id}` keeps it, unless the others have taken its data over"
                 ));
             }
             Change::Add(NodeId(id), _) if state_of(*id) == Some("left") => {
@@ -263,6 +292,9 @@ impl Contacts {
         check_listed(listing, &changes).map_err(|why| refusal(&why))?;
         let whole = if let [only] = &changes[..] { only.clone() } else { Change::All(changes.clone()) };
         let is_checked = self.check(&whole).await?;
+        if !is_checked && changes.iter().any(|change| matches!(change, Change::Keep(_) | Change::Withdraw(_))) {
+            return Err(refusal("no member that has answered runs a release with `accordd node cancel`"));
+        }
         if let Some(consequence) = consequence(listing, &changes) {
             // The node may close the connection while the operator thinks.
             self.connection = None;
@@ -347,7 +379,11 @@ impl Contacts {
             if let Some((id, _)) = goals.iter().find(|(id, state)| *state != "left" && has(&(*id, "left"))) {
                 return Err(Error::Failed(format!("node {id} was removed before it had joined")));
             }
-            if goals.iter().all(has) && (listing.phase == "stable" || listing.phase == "waiting" && !goals.is_empty()) {
+            if let Some((id, _)) = goals.iter().find(|(id, state)| *state == "left" && is_staying(&listing, *id)) {
+                return Err(Error::Failed(format!("the removal of node {id} was cancelled")));
+            }
+            let is_reached = goals.iter().all(|goal| goal.1 == KEPT || has(goal));
+            if is_reached && (listing.phase == "stable" || listing.phase == "waiting" && !goals.is_empty()) {
                 return Ok(listing);
             }
             sleep(POLL_PERIOD).await;
@@ -365,6 +401,15 @@ impl Contacts {
             }
         }
     }
+}
+
+/// Whether node `id` is not leaving, and no node could be replacing it.
+fn is_staying(listing: &Listing, id: u32) -> bool {
+    let goes = |node: &NodeRow| match &*node.state {
+        "leaving" | "left" => node.id == id,
+        state => state == "replacing",
+    };
+    !listing.nodes.iter().any(goes)
 }
 
 fn streamed(node: &NodeRow) -> Option<String> {
@@ -457,7 +502,7 @@ mod tests {
     #[test]
     fn a_leaving_node_is_not_called_removed() {
         let refusal = check_listed(&listing(&["normal", "leaving"]), &[Change::Add(NodeId(2), Member::default())]);
-        assert!(refusal.is_err_and(|why| why.starts_with("node 2 is leaving, and a removal cannot be cancelled")));
+        assert!(refusal.is_err_and(|why| why.starts_with("node 2 is leaving; `accordd node cancel 2` keeps it")));
     }
 
     #[test]

@@ -20,6 +20,10 @@ pub enum Change {
     All(Vec<Self>),
     /// Raises [`Metadata::feed_floor`]. Only a node asks for it.
     TrimFeed(protocol::Hlc),
+    /// Cancels the removal of a node, unless its move has been cut over. Released nodes cannot decode it.
+    Keep(NodeId),
+    /// Removes a node that was added, unless its move has been cut over. Released nodes cannot decode it.
+    Withdraw(NodeId),
 }
 
 impl Change {
@@ -34,6 +38,14 @@ impl Change {
         match self {
             Self::Add(node, member) => add(&mut next, *node, member)?,
             Self::Remove(node) => remove(&mut next, *node)?,
+            Self::Keep(node) => keep(&mut next, *node)?,
+            Self::Withdraw(node) if next.tokens_of(*node).next().is_some() => {
+                return Err(format!(
+                    "node {0} has joined already; `accordd node remove {0}` moves its data back",
+                    node.0
+                ));
+            }
+            Self::Withdraw(node) => remove(&mut next, *node)?,
             Self::TrimFeed(floor) => return Ok(Metadata { feed_floor: next.feed_floor.max(Some(*floor)), ..next }),
             Self::All(changes) if changes.len() > MEMBERS_MAX => {
                 return Err(format!("a request changes at most {MEMBERS_MAX} nodes"));
@@ -97,8 +109,7 @@ fn add(metadata: &mut Metadata, node: NodeId, member: &Member) -> Result<(), Str
     if let Some(known) = metadata.members.get_mut(&node) {
         return match known.state {
             State::Leaving => Err(format!(
-                "node {} is leaving, and a removal cannot be cancelled; once it has left, its machine can join with \
-                 another id and an empty data directory",
+                "node {0} is leaving; `accordd node cancel {0}` keeps it, unless the others have taken its data over",
                 node.0
             )),
             State::Left => Err(format!("node {} was removed; give the new node another id", node.0)),
@@ -143,6 +154,27 @@ fn remove(metadata: &mut Metadata, node: NodeId) -> Result<(), String> {
         steps::cancel_move(metadata);
     }
     metadata.members.entry(node).and_modify(|member| member.state = State::Leaving);
+    Ok(())
+}
+
+/// A leaving node has its tokens until the cut-over, and is a replica like any other for as long.
+fn keep(metadata: &mut Metadata, node: NodeId) -> Result<(), String> {
+    match state_of(metadata, node)? {
+        State::Normal if successor(metadata, node).is_none() => return Ok(()),
+        State::Leaving if metadata.tokens_of(node).next().is_some() => {}
+        State::Leaving | State::Left => {
+            return Err(format!(
+                "it is too late to keep node {}, because the other nodes have taken its data over; once it has left, \
+                 its machine can join with another id and an empty data directory",
+                node.0
+            ));
+        }
+        _ => return Err(format!("node {} is joining or being replaced; see `accordd node list`", node.0)),
+    }
+    if metadata.moving.as_ref().is_some_and(|moving| moving.ring.iter().all(|(owner, _)| *owner != node)) {
+        steps::cancel_move(metadata);
+    }
+    metadata.members.entry(node).and_modify(|member| member.state = State::Normal);
     Ok(())
 }
 
