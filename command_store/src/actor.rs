@@ -16,7 +16,7 @@ mod rows;
 mod snapshot;
 
 pub use direct::{DirectStore, QueuedBatches};
-pub use moves::{EvictErased, GetReport, Ingest};
+pub use moves::{EvictErased, GetReport, Ingest, Outdate};
 pub use pause::Pause;
 pub use recording::{ProbeRecording, Recorded, StartRecording, TakeRecording};
 pub use rewrite::{RewritesLeft, Survivors};

@@ -157,6 +157,8 @@ fn merge(one: ReplyVerb, other: ReplyVerb) -> ReplyVerb {
         (ReplyVerb::RangeRead(a), ReplyVerb::RangeRead(b)) => ReplyVerb::RangeRead(a.join(b)),
         (ReplyVerb::Closed(a), ReplyVerb::Closed(b)) => ReplyVerb::Closed(Closed { bound: a.bound.min(b.bound) }),
         (ReplyVerb::EntriesFetched(a), ReplyVerb::EntriesFetched(b)) => ReplyVerb::EntriesFetched(a.join(b)),
+        (ReplyVerb::EntriesHashed(a), ReplyVerb::EntriesHashed(b)) => ReplyVerb::EntriesHashed(a.join(b)),
+        (ReplyVerb::EntriesCompared(a), ReplyVerb::EntriesCompared(b)) => ReplyVerb::EntriesCompared(a.join(b)),
         (ReplyVerb::ResolvedPage(a), ReplyVerb::ResolvedPage(b)) => ReplyVerb::ResolvedPage(a.join(b)),
         (ReplyVerb::Settled(a), ReplyVerb::Settled(b)) => ReplyVerb::Settled(a.join(b)),
         (ReplyVerb::Recounted(mut a), ReplyVerb::Recounted(b)) => {

@@ -158,6 +158,11 @@ pub(crate) fn merge(one: &[u8], other: &[u8]) -> Option<Bytes> {
     Some(Bytes::copy_of(one.max(other)))
 }
 
+/// When a stored register was last changed.
+pub(crate) fn written_at(value: &[u8]) -> Option<Timestamp> {
+    Timestamp::from_bytes(value.strip_prefix(&[FORMAT])?.first_chunk::<{ protocol::TIMESTAMP_BYTES }>()?).ok()
+}
+
 /// When a stored register expires, in microseconds.
 pub(crate) fn expiry(value: &[u8]) -> Option<u64> {
     Some(Stored::open(value)?.expiry)

@@ -142,10 +142,16 @@ python_tests! { health = "tests.operations.test_health.HealthTest":
     a_node_that_serves_only_hardened_tables_has_a_verdict_too,
 }
 
+python_tests! { rejoin = "tests.operations.test_rejoin.RejoinTest":
+    a_fenced_node_receives_only_what_differs_although_both_sides_are_killed,
+    a_removal_and_an_addition_are_cancelled,
+}
+
 python_tests! { setup = "tests.operations.test_setup.SetupTest":
     dev_keeps_its_data_across_a_kill_and_a_new_port,
     dev_runs_three_nodes_and_stops_without_warnings,
     the_script_of_the_first_steps_runs_on_dev_also_when_it_is_typed,
+    dev_advertises_other_ports_and_keygen_keeps_whole_sets_of_keys,
     dev_leaves_a_foreign_directory_alone,
     each_folder_of_init_is_enough_for_its_node_and_logs_can_be_json,
     init_refuses_bad_hosts_and_writes_nothing,

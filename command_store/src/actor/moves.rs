@@ -2,7 +2,7 @@
 
 use super::{CommandStoreActor, Log};
 use actix::{AsyncContext, Context, Handler, Message, MessageResult};
-use protocol::{Entry, Key, StoreReport};
+use protocol::{Bytes, Entry, Hlc, Key, StoreReport};
 use row_store::Eraser;
 
 /// Asks how far the store has finished the transactions of earlier topologies and schemas.
@@ -30,6 +30,24 @@ impl<L: Log> Handler<Ingest> for CommandStoreActor<L> {
         let runner = &mut *self.0.borrow_mut();
         let merged = entries.into_iter().try_for_each(|(key, entry)| runner.rows.rows.merge(&key, &[entry]));
         runner.check(merged.map_err(|error| error.to_string()));
+        runner.rows.has_written = true;
+        runner.flush_rows(|| ctx.address());
+    }
+}
+
+/// Calls [`row_store::Rows::outdate`] for each of these partitions and names.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct Outdate(pub Vec<(Key, Bytes)>, pub Hlc);
+
+impl<L: Log> Handler<Outdate> for CommandStoreActor<L> {
+    type Result = ();
+
+    fn handle(&mut self, Outdate(entries, floor): Outdate, ctx: &mut Context<Self>) {
+        let runner = &mut *self.0.borrow_mut();
+        for (key, name) in &entries {
+            runner.rows.rows.outdate(key, name, floor);
+        }
         runner.rows.has_written = true;
         runner.flush_rows(|| ctx.address());
     }

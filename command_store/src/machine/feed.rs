@@ -105,6 +105,11 @@ impl<H: Hooks> CommandStore<H> {
         let horizon = if is_moving { Hlc(0) } else { self.watermarks.gc_before_in(ranges) };
         if let Some((log, _)) = ChangeLog::of(&read.until) {
             read.until = read.until.min(log.position(first_time_at(resolved)));
+        } else if !self.hooks.mutant(Mutant::SnapshotReadsStaleRows) {
+            // A returning replica may have rows whose deletion it has missed. The current replicas have all writes.
+            let topology = &self.config.topology;
+            let node = self.config.node;
+            read.fetch.ranges.retain(|range| !topology.shards_in(*range).any(|(_, shard)| shard.has_fenced(node)));
         }
         // Each store of the node fills its share of the page.
         read.bytes = read.bytes.div_ceil(self.config.slices.count().into());

@@ -3,7 +3,7 @@
 use super::{CommandStore, ReplyTo, Turn};
 use crate::cfk::Entry;
 use protocol::Hlc;
-use protocol::message::{FetchEntries, KeysListed, ListKeys};
+use protocol::message::{CompareEntries, FetchEntries, HashEntries, KeysListed, ListKeys};
 use protocol::{Effect, Hooks, Key, Requester, RowQuery, Scope, TxnId, TxnKind, paranoid};
 use std::collections::BTreeSet;
 
@@ -57,5 +57,16 @@ impl<H: Hooks> CommandStore<H> {
         let requester = reply_to.requester();
         let latest = self.latest_write.max(gc_before);
         turn.out.push(Effect::QueryRows(RowQuery::Fetch { requester, fetch, gc_before, latest, horizon }));
+    }
+
+    pub(super) fn on_hash_entries(turn: &mut Turn<'_>, reply_to: ReplyTo, request: HashEntries) {
+        turn.out
+            .push(Effect::QueryRows(RowQuery::Hash { requester: reply_to.requester(), request: Box::new(request) }));
+    }
+
+    pub(super) fn on_compare_entries(&self, turn: &mut Turn<'_>, reply_to: ReplyTo, request: CompareEntries) {
+        let requester = reply_to.requester();
+        let latest = self.latest_write.max(self.watermarks.gc_before_in(&request.page.fetch.ranges));
+        turn.out.push(Effect::QueryRows(RowQuery::Compare { requester, request: Box::new(request), latest }));
     }
 }

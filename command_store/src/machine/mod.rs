@@ -387,6 +387,8 @@ impl<H: Hooks> CommandStore<H> {
             Verb::GetRangeDeps(get) => self.on_get_range_deps(turn, reply_to, get),
             Verb::ReadRange(read) => self.on_read_range(turn, reply_to, read),
             Verb::FetchEntries(fetch) => self.on_fetch_entries(turn, reply_to, fetch),
+            Verb::HashEntries(request) => Self::on_hash_entries(turn, reply_to, request),
+            Verb::CompareEntries(request) => self.on_compare_entries(turn, reply_to, request),
             Verb::ReadResolved(read) => self.on_read_resolved(turn, reply_to, read),
             Verb::FetchRows(_) => self.refuse(turn, reply_to, version1::FETCH_ROWS_REFUSAL),
             Verb::Close(close) => self.on_close(turn, reply_to, &close),

@@ -102,6 +102,7 @@ impl<H: Hooks> CommandStore<H> {
                 epoch < topology.reshaped() || !read.ranges.iter().all(|range| self.serves(*range))
             }
             Verb::FetchEntries(fetch) => !fetch.ranges.iter().all(|range| self.serves(*range)),
+            Verb::CompareEntries(compare) => !compare.page.fetch.ranges.iter().all(|range| self.serves(*range)),
             verb if verb.is_about_shards() || matches!(verb, Verb::RecoverAwait(_)) => false,
             // A request that waited for a load may have outlasted the store's part in its transaction.
             _ => !keys.is_empty() && epoch < topology.epoch() && self.has_no_key(request.txn_id, &request.scope),

@@ -8,7 +8,7 @@ use protocol::{
 };
 use std::collections::{BTreeMap, VecDeque};
 
-/// The time after which a page is requested from the next replica.
+/// The default time after which a page is requested from the next replica.
 const TIMEOUT: Micros = Micros::from_millis(500);
 
 /// The replies to this many requests for a page are accepted, so that a replica may be slower than the timeout.
@@ -42,6 +42,7 @@ pub struct Transfer {
     /// The requests for the current page.
     asked: VecDeque<TxnId>,
     asked_at: Micros,
+    timeout: Micros,
     timeouts: usize,
     /// Where the next page of entries starts.
     from: Option<EntryPosition>,
@@ -65,6 +66,7 @@ impl Transfer {
             others,
             asked: VecDeque::new(),
             asked_at: Micros(0),
+            timeout: TIMEOUT,
             timeouts: 0,
             source: None,
             from: None,
@@ -80,9 +82,19 @@ impl Transfer {
         Self { from: key.map(EntryPosition::start_of), ..self }
     }
 
+    /// Sets the time after which a page is requested from the next replica.
+    pub fn set_timeout(&mut self, timeout: Micros) {
+        self.timeout = timeout;
+    }
+
     /// The first partition that has not arrived whole, and the latest execution time in the pages so far.
     pub fn position(&self) -> (Option<&Key>, Hlc) {
         (self.from.as_ref().map(|from| &from.key), self.latest)
+    }
+
+    /// Where the next page starts; `None` before the first page and after the last.
+    pub fn next(&self) -> Option<&EntryPosition> {
+        self.from.as_ref()
     }
 
     /// The shards.
@@ -155,6 +167,12 @@ impl Transfer {
         }
     }
 
+    /// Like [`Self::take_entries`], if all replicas purge their pages alike. Any of them can then continue a partition.
+    pub fn take_purged_alike(&mut self, sender: NodeId, page: EntriesFetched, out: &mut Vec<Copied>) {
+        self.source = Some(sender);
+        self.take_entries(sender, page, out);
+    }
+
     /// Like [`Self::take_entries`], for a replica that runs the first release.
     pub fn take_partitions(&mut self, page: RowsFetched, out: &mut Vec<Copied>) {
         self.asked.clear();
@@ -163,21 +181,26 @@ impl Transfer {
         self.partitions.advance(page.rows, out);
     }
 
-    /// Requests the next page from a replica of the newest release. Uses the same replica until a request times out.
-    pub fn ask(&mut self, now: Now, hlc: &NodeClock, peers: &BTreeMap<NodeId, ClusterVersion>, out: &mut Effects) {
-        if self.is_done || (!self.asked.is_empty() && now.mono < self.asked_at + TIMEOUT) {
-            return;
-        }
-        let Some(newest) = self.others.iter().filter_map(|other| peers.get(other)).max() else { return };
-        let sources: Vec<NodeId> =
-            self.others.iter().copied().filter(|other| peers.get(other) == Some(newest)).collect();
+    /// An id for the request of a page; `None` while the clock waits for a reservation.
+    pub fn request_id(now: Now, hlc: &NodeClock) -> Option<TxnId> {
         let shape = TxnShape {
             domain: Domain::Range,
             kind: TxnKind::EphemeralRead,
             cardinality: Cardinality::Any,
             ..TxnShape::default()
         };
-        let Some(id) = hlc.txn_id(now, shape) else { return };
+        hlc.txn_id(now, shape)
+    }
+
+    /// Requests the next page from a replica of the newest release. Uses the same replica until a request times out.
+    pub fn ask(&mut self, now: Now, hlc: &NodeClock, peers: &BTreeMap<NodeId, ClusterVersion>, out: &mut Effects) {
+        if self.is_done || (!self.asked.is_empty() && now.mono < self.asked_at + self.timeout) {
+            return;
+        }
+        let Some(newest) = self.others.iter().filter_map(|other| peers.get(other)).max() else { return };
+        let sources: Vec<NodeId> =
+            self.others.iter().copied().filter(|other| peers.get(other) == Some(newest)).collect();
+        let Some(id) = Self::request_id(now, hlc) else { return };
         if !self.asked.is_empty() {
             self.timeouts += 1;
         }

@@ -49,6 +49,12 @@ fn purge_row(value: &Bytes, outer: Deletions<'_>, horizon: u64) -> Result<Option
     retain(value, row, deletions, is_kept, |key_as_written| hlc_of(key_as_written.version) >= horizon)
 }
 
+/// A row without the cells that were written below `floor`, if anything remains. Its deletions stay true.
+pub(crate) fn written_from(value: &Bytes, floor: u64) -> Result<Option<Bytes>, Undecodable> {
+    let row = StoredRow::open(value).ok_or(Undecodable)?;
+    retain(value, row, row.deletions, |cell| hlc_of(cell.version) >= floor, |_| true)
+}
+
 /// `row`, which is stored as `value`, with only `deletions` and the cells for which `is_kept` holds; `None` if nothing
 /// remains. A clustering value as written goes with the rest of its row, unless it `stays_alone`.
 pub(super) fn retain(

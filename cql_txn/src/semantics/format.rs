@@ -127,6 +127,15 @@ impl RowFormat for CqlSemantics {
         }
     }
 
+    fn written_from(&self, table: TableId, name: &[u8], value: &Bytes, floor: Hlc) -> Option<Bytes> {
+        if has_rows(table) && name != HEADER {
+            return row::written_from(value, floor.0).unwrap_or_else(|Undecodable| Some(value.clone()));
+        }
+        // A register may outlive its successor. Any other value loses only to one that lasts at least as long.
+        let is_old = table == REGISTERS_TABLE && register::written_at(value).is_some_and(|at| at.hlc() < floor);
+        (!is_old).then(|| value.clone())
+    }
+
     fn indexer(&self, definition: &[u8]) -> Option<Indexer> {
         let definition = Definition::decode(definition)?;
         Some(Box::new(move |key, name, value| crate::index::terms(&definition, key, name, value)))
@@ -173,4 +182,18 @@ fn sole_entry(value: &[u8]) -> Option<Vec<Entry>> {
 /// The value with the higher `rank`; `None` if either has an unknown format.
 fn greater(one: &[u8], other: &[u8], rank: fn(&[u8]) -> Option<u64>) -> Option<Bytes> {
     Some(Bytes::copy_of((rank(one)?, one).max((rank(other)?, other)).1))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use protocol::{Epoch, NodeId, TxnId, TxnShape};
+
+    #[test]
+    fn an_outdated_register_stays_only_if_it_was_written_from_the_floor_on() {
+        let at = TxnId::new(Epoch(1), Hlc(50), NodeId(1), TxnShape::default()).as_timestamp();
+        let (name, value) = CqlSemantics.entries(REGISTERS_TABLE, at, &[1; 16]).unwrap().remove(0);
+        let kept = [50, 51].map(|floor| CqlSemantics.written_from(REGISTERS_TABLE, &name, &value, Hlc(floor)));
+        assert_eq!(kept, [Some(value), None]);
+    }
 }

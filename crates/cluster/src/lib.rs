@@ -22,11 +22,11 @@ mod strategy;
 pub mod time;
 mod tokens;
 
-pub use agent::{Agent, Config, Effect, Input, Job, Local, Progress, Stored};
+pub use agent::{Agent, Config, Effect, Input, Job, Local, Outdated, Progress, Stored};
 pub use change::Change;
 pub use gate::Gate;
 pub use listing::{Listing, NodeRow, Request};
-pub use message::{Message, PREFIX, Pressure, Status};
+pub use message::{Message, PREFIX, Pressure, Rejoin, Status};
 pub use metadata::{Cluster, MEMBERS_MAX, Member, Metadata, Move, Site, State, TOKENS_MAX};
 pub use pressure::{JournalSpace, JournalUsage};
 pub use rebuild::{Doubt, Loss, NodeRebuild};

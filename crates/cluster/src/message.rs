@@ -30,7 +30,7 @@ pub struct Status {
     pub stores: StoreReport,
     /// Whether it votes: it is admitted, has disk space, and its stores and its journal respond.
     pub is_able: bool,
-    /// Whether it has erased the rows that it does not replicate in `epoch`, except those of blocked shards.
+    /// Whether it has erased the rows that it does not replicate in `epoch`, except the stale ones that it keeps.
     pub is_clean: bool,
     /// Whether it is fetching transactions that it missed.
     pub is_behind: bool,
@@ -43,12 +43,36 @@ pub struct Status {
     /// Rises while it merges quorum tables or erases rows, on which a move may wait. It is sent from cluster version 3 on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub work: Option<u64>,
+    /// Set while it compares its stale rows with another replica's, which needs cluster version 4. `work` is then set too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rejoin: Option<Rejoin>,
+}
+
+/// How far a node that was fenced has compared its rows. Both figures are estimates.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Rejoin {
+    /// The share of its rows that it has compared.
+    pub percent: u8,
+    /// The time for the others; `None` until the node has measured its speed.
+    pub seconds_left: Option<u64>,
 }
 
 impl Status {
     /// The status without the fields that need cluster version 3.
     pub(crate) fn at_version_2(self) -> Self {
         Self { stores: StoreReport { supported: None, ..self.stores }, work: None, ..self }
+    }
+
+    /// Completes "node 3 ..." while it compares its rows.
+    pub fn rejoin_progress(&self) -> Option<String> {
+        let Rejoin { percent, seconds_left } = self.rejoin?;
+        let (_, _, bytes) = self.streaming;
+        let left = match seconds_left {
+            None => String::new(),
+            Some(seconds @ 0..120) => format!(", with about {seconds} s left"),
+            Some(seconds) => format!(", with about {} min left", seconds.div_ceil(60)),
+        };
+        Some(format!("has compared {percent} % of its rows and received {} MiB{left}", bytes >> 20))
     }
 
     pub(crate) fn version(&self, register: Register) -> u64 {
@@ -88,12 +112,16 @@ mod tests {
     use protocol::Hlc;
 
     #[test]
-    fn the_status_is_pinned_at_both_cluster_versions() {
+    fn the_status_is_pinned_at_each_cluster_version() {
         let stores = StoreReport { supported: Some(Hlc(5)), ..StoreReport::default() };
         let newer = Status { stores, work: Some(6), ..Status::default() };
         let pins = [
             (newer.at_version_2(), r"\x99\x00\x00\x94\x00\x00\xc0\x00\xc2\xc2\xc2\xa3Low\x00\x93\x00\x00\x00"),
             (newer, r"\x9a\x00\x00\x95\x00\x00\xc0\x00\x05\xc2\xc2\xc2\xa3Low\x00\x93\x00\x00\x00\x06"),
+            (
+                Status { rejoin: Some(Rejoin { percent: 7, seconds_left: Some(8) }), ..newer },
+                r"\x9b\x00\x00\x95\x00\x00\xc0\x00\x05\xc2\xc2\xc2\xa3Low\x00\x93\x00\x00\x00\x06\x92\x07\x08",
+            ),
         ];
         for (status, pinned) in pins {
             let bytes = Message::Status(status).encode();

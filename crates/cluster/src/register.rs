@@ -248,6 +248,10 @@ impl<L: RowFormat> RowFormat for WithMetadata<L> {
         }
     }
 
+    fn written_from(&self, table: TableId, name: &[u8], value: &Bytes, floor: Hlc) -> Option<Bytes> {
+        if table == METADATA_TABLE { Some(value.clone()) } else { self.0.written_from(table, name, value, floor) }
+    }
+
     fn horizon_may_fall(&self) -> bool {
         self.0.horizon_may_fall()
     }

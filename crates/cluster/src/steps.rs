@@ -9,6 +9,8 @@
 //! Learners count for no quorum, so a shard has the quorums of its old replicas alone until the promotion. The learning
 //! placement is retired before the cut-over, by which time the learners have applied all its transactions. The cut-over
 //! therefore finds what it would find if the placement had been joint from the start.
+//!
+//! A move that only takes fenced replicas back is joint from the start, which saves one wait for garbage collection.
 
 pub(crate) mod bypass;
 pub(crate) mod fencing;
@@ -74,6 +76,20 @@ impl Cluster {
         self.metadata.nodes().any(|(_, member)| member.state != State::Normal) || self.is_misplaced(schema)
     }
 
+    /// Whether a keyspace was altered back to the replicas that the move in progress takes one of its shards from.
+    pub(crate) fn is_move_reverted(&self, schema: &Schema) -> bool {
+        let metadata = &self.metadata;
+        let Some(moving) = &metadata.moving else { return false };
+        let current = by_range(metadata);
+        let wanted = layout::wanted(metadata, schema, &moving.ring);
+        overlay(&current, &wanted).into_iter().any(|(_, shard, wanted)| {
+            let Some(Placement { current, pending: Some(pending), .. }) = shard.map(Shard::latest) else {
+                return false;
+            };
+            pending.nodes != current.nodes && wanted.is_some_and(|wanted| wanted.nodes == current.nodes)
+        })
+    }
+
     /// Whether data has to move even if no new node ever starts.
     pub(crate) fn is_misplaced(&self, schema: &Schema) -> bool {
         let metadata = &self.metadata;
@@ -103,6 +119,10 @@ pub(crate) struct Planner<'a, H> {
     pub(crate) matching: Option<&'a BTreeSet<Range>>,
     /// Whether every node can read a learning placement.
     pub(crate) allows_learners: bool,
+    /// See [`crate::Local::compares_rows`].
+    pub(crate) compares_rows: bool,
+    /// See [`Cluster::is_move_reverted`].
+    pub(crate) is_move_reverted: bool,
     /// The GC watermark for new shards.
     pub(crate) floor: Hlc,
     pub(crate) hooks: &'a H,
@@ -134,7 +154,7 @@ impl<H: Hooks> Planner<'_, H> {
     pub(crate) fn next(&self, may_begin: bool) -> Option<Metadata> {
         // Fencing comes before the steps of a move, because those wait for every participant.
         let fencing = || self.fence().or_else(|| self.bypass()).or_else(|| self.abandon()).or_else(|| self.unfence());
-        if let Some(next) = self.place().or_else(fencing) {
+        if let Some(next) = self.place().or_else(fencing).or_else(|| self.revert()) {
             return Some(next);
         }
         let next = match self.cluster.phase() {
@@ -186,6 +206,16 @@ impl<H: Hooks> Planner<'_, H> {
         }
         next.map.shards.extend(new);
         next.map.shards.sort_by_key(|shard| shard.range);
+        Some(next)
+    }
+
+    /// Cancels a move that the next one would undo.
+    fn revert(&self) -> Option<Metadata> {
+        if !self.is_move_reverted {
+            return None;
+        }
+        let mut next = self.metadata().clone();
+        cancel_move(&mut next);
         Some(next)
     }
 
@@ -420,7 +450,14 @@ impl<H: Hooks> Planner<'_, H> {
             }
             shards.push(shard);
         }
-        if has_receivers && self.allows_learners && !self.hooks.mutant(Mutant::JoinerVotesAtOnce) {
+        // A quorum of the current replicas is then one of the new replicas too, so no transaction needs a receiver.
+        let only_takes_back = |Placement { current, pending, .. }: &Placement| {
+            pending
+                .as_ref()
+                .is_none_or(|new| new.nodes == current.nodes && new.fenced.without(&current.fenced).is_empty())
+        };
+        let is_rejoin = self.compares_rows && shards.iter().map(Shard::latest).all(only_takes_back);
+        if has_receivers && !is_rejoin && self.allows_learners && !self.hooks.mutant(Mutant::JoinerVotesAtOnce) {
             for placement in shards.iter_mut().filter_map(|shard| shard.placements.last_mut()) {
                 placement.is_learning = placement.pending.is_some();
             }

@@ -137,8 +137,14 @@ pub enum Mutant {
     JoinerVotesAtOnce,
     /// A fenced node erases its rows as soon as it returns.
     FencedNodeErasesAtOnce,
-    /// A fenced node never erases its stale rows, and merges the streamed ones into them.
+    /// A fenced node drops none of its stale rows, and merges the streamed ones into them.
     StaleRowsKept,
+    /// A returning node also drops the new writes from an entry that differs.
+    OutdatedEntryLosesNewWrites,
+    /// A returning node compares its rows although some outdated entries are not pruned yet.
+    ComparedBeforeFlush,
+    /// A returning node serves its stale rows to a snapshot of the feed.
+    SnapshotReadsStaleRows,
     /// Agents propose epochs while the metadata has no quorum.
     ProposesWithoutQuorum,
     /// A node that holds garbage collection back is not fenced as long as it sends statuses.
@@ -187,7 +193,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// Every mutant.
-    pub const ALL: [Self; 89] = [
+    pub const ALL: [Self; 92] = [
         Self::ApplyBeforeDependencies,
         Self::FastQuorumMinusOne,
         Self::RecoveryIgnoresFastRejects,
@@ -255,6 +261,9 @@ impl Mutant {
         Self::JoinerVotesAtOnce,
         Self::FencedNodeErasesAtOnce,
         Self::StaleRowsKept,
+        Self::OutdatedEntryLosesNewWrites,
+        Self::ComparedBeforeFlush,
+        Self::SnapshotReadsStaleRows,
         Self::ProposesWithoutQuorum,
         Self::OnlySilenceFences,
         Self::FencedBeforeOthersApply,

@@ -4,7 +4,9 @@ use crate::bytes::{Blob, Bytes};
 use crate::effect::Ticket;
 use crate::id::NodeId;
 use crate::key::Key;
-use crate::message::{FetchEntries, KeysListed, ListKeys, ReadRange, ReadResolved, ReplyVerb, ResolvedPage};
+use crate::message::{
+    CompareEntries, FetchEntries, HashEntries, KeysListed, ListKeys, ReadRange, ReadResolved, ReplyVerb, ResolvedPage,
+};
 use crate::timestamp::{Hlc, Timestamp, TxnId};
 use smallvec::SmallVec;
 
@@ -72,6 +74,22 @@ pub enum RowQuery {
         latest: Hlc,
         /// The entries are purged at this horizon.
         horizon: Hlc,
+    },
+    /// Hash a page of entries, in a replica that was fenced.
+    Hash {
+        /// The sender of the request.
+        requester: Requester,
+        /// The page.
+        request: Box<HashEntries>,
+    },
+    /// Read the entries of a page that such a replica lacks.
+    Compare {
+        /// The sender of the request.
+        requester: Requester,
+        /// The page, and that replica's hashes.
+        request: Box<CompareEntries>,
+        /// The latest execution time in the rows.
+        latest: Hlc,
     },
     /// Read a page of changes or of entries for the feed.
     Resolved {

@@ -193,6 +193,14 @@ pub trait RowFormat: Send + Sync + 'static {
         Box::new(|_, value| Some(value.clone()))
     }
 
+    /// What remains of an entry without the writes that executed below `floor`, if anything. A replica that has missed
+    /// purged deletions keeps only that, and merges another replica's value into it.
+    ///
+    /// It may keep what no later write can take back, such as a deletion. The default suits entries that are never deleted.
+    fn written_from(&self, _table: TableId, _name: &[u8], value: &Bytes, _floor: Hlc) -> Option<Bytes> {
+        Some(value.clone())
+    }
+
     /// Whether horizons are readings of a clock. A wrong one must not outlast the error and purge later writes, so each
     /// checkpoint replaces the stored horizon, even by a lower one.
     fn horizon_may_fall(&self) -> bool {

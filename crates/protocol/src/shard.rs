@@ -158,6 +158,11 @@ impl Shard {
         self.latest().current.has_voter(node)
     }
 
+    /// Whether `node` was fenced in this shard, and is not a current replica again yet. Its rows are then stale.
+    pub fn has_fenced(&self, node: NodeId) -> bool {
+        self.latest().current.fenced.contains(node)
+    }
+
     /// The nodes of all placements that are not fenced, and all current ones. Quorum tables are written to these.
     pub fn holders(&self) -> NodeSet {
         self.placements.iter().fold(self.nodes().clone(), |all, placement| all.union(&placement.voters()))

@@ -108,6 +108,8 @@ fn verbs() -> Vec<Verb> {
             },
             data: parts().data,
         }),
+        Verb::HashEntries(hash_entries()),
+        Verb::CompareEntries(CompareEntries { page: hash_entries(), until: Some(entry_position()), hashes: vec![5] }),
     ]
 }
 
@@ -239,7 +241,18 @@ fn reply_verbs() -> Vec<ReplyVerb> {
             gap_end: Hlc(2),
         }),
         ReplyVerb::SplitRead(SplitRead { data: parts().data, waiting: vec![key(2)] }),
+        ReplyVerb::EntriesHashed(EntriesHashed { hashes: vec![(entry_position(), 5)], next: None }),
+        ReplyVerb::EntriesCompared(EntriesCompared {
+            missing: EntriesFetched::default(),
+            found: Bytes::copy_of(&[1]),
+            bytes: 9,
+            share: 4,
+        }),
     ]
+}
+
+fn hash_entries() -> HashEntries {
+    HashEntries { fetch: FetchEntries { ranges: vec![range()], from: None }, floor: Hlc(7), seed: 8, bytes: 9 }
 }
 
 fn parts() -> bundle::Parts {

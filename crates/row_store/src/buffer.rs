@@ -5,7 +5,8 @@ use crate::changes::Changes;
 use crate::delta::Delta;
 use crate::entry_map::EntryMap;
 use protocol::message::{IndexLookup, KeysListed, ListKeys};
-use protocol::{Bytes, CHANGES_TABLE, Entry, Key, KeyMap, RowFormat, TableId, UnknownFormat};
+use protocol::{Bytes, CHANGES_TABLE, Entry, Hlc, Key, KeyMap, RowFormat, TableId, UnknownFormat};
+use std::collections::BTreeMap;
 use std::ops::Bound;
 
 /// Estimated memory per partition and per entry besides their bytes, including unused capacity.
@@ -19,6 +20,8 @@ pub(crate) type Deltas = EntryMap<Delta, 1>;
 pub struct Buffer {
     partitions: KeyMap<Deltas>,
     pub(crate) changes: Changes,
+    /// The stored keys of the entries that the checkpoint prunes, each with the time below which its writes go.
+    pub(crate) outdated: BTreeMap<Bytes, Hlc>,
     entries: usize,
     /// The size of the partition keys, names and values.
     data_bytes: usize,
@@ -66,6 +69,16 @@ impl Buffer {
     pub(crate) fn add_change(&mut self, key: Bytes, write: Bytes) {
         let size = key.len() + write.len();
         if self.changes.insert(key, write).is_none() {
+            self.entries += 1;
+            self.data_bytes += size;
+        }
+    }
+
+    /// See [`crate::Rows::outdate`].
+    pub(crate) fn outdate(&mut self, key: &Key, name: &[u8], floor: Hlc) {
+        let stored = [&crate::key::partition_prefix(key)[..], name].concat();
+        let size = stored.len();
+        if self.outdated.insert(stored.into(), floor).is_none() {
             self.entries += 1;
             self.data_bytes += size;
         }

@@ -9,7 +9,7 @@ use crate::layers::{Layers, merge_sorted};
 use crate::{Buffer, Error, RowsConfig, Scan, Snapshot, key};
 use protocol::message::{EntriesFetched, EntryPosition, FetchEntries, Piece};
 use protocol::{Bytes, HEADER, Hlc, Key, RoutingKey, RowFormat, Span, TableId, Token, invariant, paranoid};
-use std::ops::Bound;
+use std::ops::{Bound, ControlFlow};
 
 /// A page ends once this many bytes have been read. A larger value is sent in pieces of this size.
 pub(crate) const PAGE_BYTES: usize = 1 << 20;
@@ -77,12 +77,12 @@ impl Buffered {
 /// What a page for a new replica needs of one buffer. The changes for the feed follow all entries.
 #[derive(Default)]
 pub(crate) struct Streamed {
-    entries: Buffered,
-    changes: BufferedChanges,
-    has_changes: bool,
+    pub(crate) entries: Buffered,
+    pub(crate) changes: BufferedChanges,
+    pub(crate) has_changes: bool,
 }
 
-fn wanted_changes(fetch: &FetchEntries) -> Option<Wanted<'_>> {
+pub(crate) fn wanted_changes(fetch: &FetchEntries) -> Option<Wanted<'_>> {
     let from = fetch.from.as_ref().filter(|from| from.change().is_some())?;
     Some(Wanted { fetch, from, until: None, tables: &[], bytes: PAGE_BYTES })
 }
@@ -126,6 +126,44 @@ pub(crate) fn page(
     until: Option<EntryPosition>,
     (horizon, piece_max): (Hlc, usize),
 ) -> Result<EntriesFetched, Error> {
+    let mut pieces = Vec::new();
+    let mut bytes = 0;
+    let next = walk(config, snapshot, buffers, fetch, (until, horizon), |at, size, value| {
+        if bytes >= PAGE_BYTES {
+            return ControlFlow::Break(at);
+        }
+        bytes += size;
+        value.map_or(ControlFlow::Continue(()), |value| push_piece(&mut pieces, fetch, (at, &value), piece_max))
+    })?;
+    Ok(EntriesFetched { pieces, next, ..EntriesFetched::default() })
+}
+
+/// Adds an entry to the page of `fetch`, or as much of it as fits. The page then ends at the rest.
+pub(crate) fn push_piece(
+    pieces: &mut Vec<Piece>,
+    fetch: &FetchEntries,
+    (mut at, value): (EntryPosition, &Bytes),
+    piece_max: usize,
+) -> ControlFlow<EntryPosition> {
+    let resumed = fetch.from.as_ref().filter(|from| (&from.key, &from.name) == (&at.key, &at.name));
+    at.offset = resumed.map_or(0, |from| from.offset);
+    let piece = Piece::of(at, value, piece_max);
+    paranoid!(pieces.last().is_none_or(|last| last.at < piece.at), "a page is in order");
+    let rest = piece.rest();
+    pieces.push(piece);
+    rest.map_or(ControlFlow::Continue(()), ControlFlow::Break)
+}
+
+/// Passes each entry from `fetch.from` on and before `until` to `visit`, with its stored size and what remains of it at
+/// `horizon`. Returns where the next page starts, which `visit` decides if it breaks.
+pub(crate) fn walk(
+    config: &RowsConfig,
+    snapshot: &dyn Snapshot,
+    buffers: &[Buffered; 2],
+    fetch: &FetchEntries,
+    (until, horizon): (Option<EntryPosition>, Hlc),
+    mut visit: impl FnMut(EntryPosition, usize, Option<Bytes>) -> ControlFlow<EntryPosition>,
+) -> Result<Option<EntryPosition>, Error> {
     let format = &*config.format;
     let stored_key = |at: &EntryPosition| Bytes::from([&key::partition_prefix(&at.key)[..], &at.name].concat());
     // Beyond this partition the page would lack buffered writes.
@@ -135,18 +173,16 @@ pub(crate) fn page(
         start: fetch.from.as_ref().map_or(all.start, stored_key),
         end: limit.as_ref().map(stored_key).or(all.end),
     };
-    let mut page = EntriesFetched { next: limit, ..EntriesFetched::default() };
-    let mut bytes = 0;
     'seek: loop {
         if span.is_empty() {
-            return Ok(page);
+            return Ok(limit);
         }
         let mut entries = merged(config, snapshot, buffers, &span).peekable();
         while let Some(first) = entries.next() {
             let first = first?;
             let (key, name) = key::decode_entry(&first.0)?;
             if !fetch.covers(key.routing) || !config.tokens.contains(&key.routing.token) {
-                let Some(start) = next_wanted(config, fetch, &key) else { return Ok(page) };
+                let Some(start) = next_wanted(config, fetch, &key) else { return Ok(limit) };
                 invariant!(start > first.0, "a fetch seeks forwards");
                 span.start = start;
                 continue 'seek;
@@ -164,27 +200,15 @@ pub(crate) fn page(
                 |entry: &Result<(Bytes, Bytes), Error>| entry.as_ref().is_ok_and(|(key, _)| key.starts_with(&prefix));
             for entry in std::iter::once(Ok(first)).chain(std::iter::from_fn(|| entries.next_if(is_same))) {
                 let (stored, value) = entry?;
-                let mut at =
-                    EntryPosition { key: key.clone(), name: Bytes::copy_of(&stored[prefix.len()..]), offset: 0 };
-                if bytes >= PAGE_BYTES {
-                    return Ok(EntriesFetched { next: Some(at), ..page });
-                }
-                bytes += stored.len() + value.len();
-                let Some(value) = (if *at.name == *HEADER { Some(value) } else { purge(&at.name, &value) }) else {
-                    continue;
-                };
-                let resumed = fetch.from.as_ref().filter(|from| (&from.key, &from.name) == (&at.key, &at.name));
-                at.offset = resumed.map_or(0, |from| from.offset);
-                let piece = Piece::of(at, &value, piece_max);
-                paranoid!(page.pieces.last().is_none_or(|last| last.at < piece.at), "a page is in order");
-                let rest = piece.rest();
-                page.pieces.push(piece);
-                if rest.is_some() {
-                    return Ok(EntriesFetched { next: rest, ..page });
+                let at = EntryPosition { key: key.clone(), name: Bytes::copy_of(&stored[prefix.len()..]), offset: 0 };
+                let size = stored.len() + value.len();
+                let value = if *at.name == *HEADER { Some(value) } else { purge(&at.name, &value) };
+                if let ControlFlow::Break(next) = visit(at, size, value) {
+                    return Ok(Some(next));
                 }
             }
         }
-        return Ok(page);
+        return Ok(limit);
     }
 }
 

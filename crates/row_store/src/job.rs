@@ -3,6 +3,7 @@
 use crate::buffer::Deltas;
 use crate::buffer_index::Names;
 use crate::cached_partition::{CachedPartition, Fill};
+use crate::compare::View;
 use crate::layers::Layers;
 use crate::matching::Matching;
 use crate::reader::DiskReader;
@@ -10,6 +11,9 @@ use crate::{Buffer, Error, RowsConfig, Snapshot, fetch, list, range, resolved};
 use protocol::message::{IndexLookup, ReadOk, ReplyVerb};
 use protocol::{Bytes, Key, RowAnswer, RowQuery, TableId, invariant};
 use std::sync::Arc;
+
+/// The most cache memory that one job fills, in bytes. It holds the fills of all its partitions until it ends.
+const FILLS_MAX: usize = 4 << 20;
 
 /// Runs jobs off the store's thread.
 pub trait JobRunner {
@@ -83,7 +87,10 @@ impl JobResult {
 impl Job {
     /// Whether the job goes through many partitions, so that no other should queue behind it.
     pub fn is_long(&self) -> bool {
-        matches!(self.query, RowQuery::Range { .. } | RowQuery::Resolved { .. })
+        matches!(
+            self.query,
+            RowQuery::Range { .. } | RowQuery::Resolved { .. } | RowQuery::Hash { .. } | RowQuery::Compare { .. }
+        )
     }
 
     /// Performs the query. Blocks on the disk.
@@ -103,6 +110,7 @@ impl Job {
             RowQuery::Read { id, body, at, .. } => {
                 let mut data = captured.data;
                 let mut bytes = captured.bytes;
+                let mut fills_left = FILLS_MAX;
                 let read = config.semantics.reader(&body, at);
                 for Miss { index, cached, deltas, with_term, next_change } in captured.misses {
                     let (key, found) = &mut data[index];
@@ -114,9 +122,11 @@ impl Job {
                     let buffered = sealed.iter().filter_map(|sealed| sealed.get(key)).chain(&deltas);
                     let layers = Layers::new(&*config.format, &*snapshot, key, buffered);
                     let matching = Matching { key, sealed: sealed.as_deref(), active: with_term.as_ref() };
-                    let mut reader = DiskReader::new(&cached, layers, matching, captured.fill_budget)?;
+                    let fill_budget = captured.fill_budget.min(fills_left);
+                    let mut reader = DiskReader::new(&cached, layers, matching, fill_budget)?;
                     *found = read(key, &mut reader).into();
-                    bytes += found.len();
+                    bytes += ReadOk::weight(found);
+                    fills_left -= fill_budget - reader.fill_budget;
                     fills.push((key.clone(), next_change, reader.finish()?));
                 }
                 Ok(RowAnswer::Data { id, data })
@@ -142,6 +152,19 @@ impl Job {
                 let page = fetch::streamed_page(&config, &*snapshot, [sealed, active], &fetch, horizon)?;
                 let page = protocol::message::EntriesFetched { gc_before, latest, ..page };
                 Ok(RowAnswer::Reply { requester, verb: ReplyVerb::EntriesFetched(page) })
+            }
+            RowQuery::Hash { requester, request } => {
+                let sealed = sealed.map(|sealed| fetch::Streamed::of(&sealed, &request.fetch)).unwrap_or_default();
+                let buffers = [sealed, *captured.streamed.unwrap_or_default()];
+                let hashed = View { config: &config, snapshot: &*snapshot, buffers }.hashes(&request)?;
+                Ok(RowAnswer::Reply { requester, verb: ReplyVerb::EntriesHashed(hashed) })
+            }
+            RowQuery::Compare { requester, request, latest } => {
+                let sealed = sealed.map(|sealed| fetch::Streamed::of(&sealed, &request.page.fetch)).unwrap_or_default();
+                let buffers = [sealed, *captured.streamed.unwrap_or_default()];
+                let mut compared = View { config: &config, snapshot: &*snapshot, buffers }.compare(&request)?;
+                compared.missing.latest = latest;
+                Ok(RowAnswer::Reply { requester, verb: ReplyVerb::EntriesCompared(compared) })
             }
             RowQuery::Resolved { requester, read, state, horizon } => {
                 let sealed = sealed.map(|sealed| resolved::BufferedPage::of(&sealed, &read)).unwrap_or_default();

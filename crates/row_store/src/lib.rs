@@ -13,6 +13,7 @@ mod buffer_index;
 mod cache;
 mod cached_partition;
 mod changes;
+mod compare;
 mod delta;
 #[cfg(feature = "disk")]
 pub mod disk;
@@ -28,6 +29,7 @@ mod layers;
 mod list;
 mod matching;
 mod pager;
+mod prune;
 mod range;
 mod reader;
 mod resolved;

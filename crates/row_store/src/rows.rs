@@ -23,6 +23,11 @@ const CHANGES_MAX: usize = 4096;
 /// The most cache memory that one read of a partition fills, in bytes.
 const FILL_MAX: usize = 1 << 20;
 
+/// A read fills at most this divided by the number of reads from the disk, whose results may all wait for their store.
+/// It may always fill [`FILL_MIN`].
+const FILLS_SHARED: usize = 8 << 20;
+const FILL_MIN: usize = 4 << 10;
+
 /// The largest write whose entries' memory is kept for the next, in bytes.
 const SPARE_WRITE_MAX: usize = 4096;
 
@@ -88,6 +93,13 @@ struct Loading {
     changes: VecDeque<Entry>,
 }
 
+impl Loading {
+    /// Keeps the running jobs from filling the cache.
+    fn discard_fills(&mut self) {
+        self.first += std::mem::take(&mut self.changes).len() as u64 + 1;
+    }
+}
+
 /// The rows of one command store. No method blocks on the disk, except those for startup and tests.
 #[derive(Clone)]
 pub struct Rows {
@@ -99,6 +111,8 @@ pub struct Rows {
     /// The horizon of the last checkpoint.
     horizon: Hlc,
     loading: FxHashMap<Key, Loading>,
+    /// The sum of the jobs in `loading`.
+    loading_count: usize,
     spare: EntryList,
     hits: u64,
     misses: u64,
@@ -116,6 +130,7 @@ impl Rows {
             cache,
             horizon: Hlc(0),
             loading: FxHashMap::default(),
+            loading_count: 0,
             spare: EntryList::default(),
             hits: 0,
             misses: 0,
@@ -163,6 +178,16 @@ impl Rows {
         Ok(())
     }
 
+    /// Makes the next checkpoint drop the stored writes of an entry that executed below `floor`, before it merges the
+    /// buffered ones. No transaction may read the partition until then.
+    pub fn outdate(&mut self, key: &Key, name: &[u8], floor: Hlc) {
+        self.active.outdate(key, name, floor);
+        self.cache.update(key, |cached| *cached = CachedPartition::default());
+        if let Some(loading) = self.loading.get_mut(key) {
+            loading.discard_fills();
+        }
+    }
+
     /// Returns a function that reads one page of whole entries as they are now, purged at `horizon`. It blocks on the
     /// disk, and can run on any thread.
     pub fn pager(
@@ -208,6 +233,12 @@ impl Rows {
             RowQuery::Fetch { fetch, .. } => {
                 captured.streamed = Some(Box::new(fetch::Streamed::of(&self.active, fetch)))
             }
+            RowQuery::Hash { request, .. } => {
+                captured.streamed = Some(Box::new(fetch::Streamed::of(&self.active, &request.fetch)))
+            }
+            RowQuery::Compare { request, .. } => {
+                captured.streamed = Some(Box::new(fetch::Streamed::of(&self.active, &request.page.fetch)))
+            }
             RowQuery::Resolved { read, .. } => captured.resolved = Some(Box::new(BufferedPage::of(&self.active, read))),
         }
         let snapshot = snapshot();
@@ -221,7 +252,8 @@ impl Rows {
     }
 
     fn read_cached(&mut self, body: &Blob, at: Timestamp, keys: impl ExactSizeIterator<Item = Key>) -> Captured {
-        let fill_budget = FILL_MAX.min(self.cache.partition_max() / 2);
+        let fill_budget =
+            (FILLS_SHARED / (1 + self.loading_count)).clamp(FILL_MIN, FILL_MAX).min(self.cache.partition_max() / 2);
         let mut captured = Captured { data: Vec::with_capacity(keys.len()), fill_budget, ..Captured::default() };
         let empty = CachedPartition::default();
         let read = self.config.semantics.reader(body, at);
@@ -238,6 +270,7 @@ impl Rows {
                 self.misses += 1;
                 let loading = self.loading.entry(key.clone()).or_default();
                 loading.jobs += 1;
+                self.loading_count += 1;
                 let next_change = loading.first + loading.changes.len() as u64;
                 let cached = reader.cached.clone();
                 let deltas = self.active.get(&key).cloned();
@@ -249,7 +282,7 @@ impl Rows {
                 captured.data.push((key, Bytes::default()));
             } else {
                 self.hits += 1;
-                captured.bytes += data.len();
+                captured.bytes += ReadOk::weight(&data);
                 captured.data.push((key, data.into()));
             }
         }
@@ -280,6 +313,7 @@ impl Rows {
                 self.cache.update(&key, update).transpose()?;
             }
             loading.jobs -= 1;
+            self.loading_count -= 1;
             if loading.jobs == 0 {
                 self.loading.remove(&key);
             }
@@ -310,9 +344,8 @@ impl Rows {
     pub fn evict_erased(&mut self, eraser: &crate::Eraser) {
         let keeps = |key: &Key| eraser.keeping(key.routing).is_some();
         self.cache.retain(keeps);
-        // The running jobs must not fill the cache again.
         for (_, loading) in self.loading.iter_mut().filter(|(key, _)| !keeps(key)) {
-            loading.first += std::mem::take(&mut loading.changes).len() as u64 + 1;
+            loading.discard_fills();
         }
     }
 

@@ -50,6 +50,11 @@ impl MemoryFiles {
 
     /// Merges a checkpoint's buffers into the tree.
     pub fn flush(&mut self, format: &dyn protocol::RowFormat, checkpoint: &crate::Checkpoint) -> Result<(), Error> {
+        let mut pruner = crate::prune::Pruner::new(checkpoint);
+        while !pruner.is_done() {
+            let changes = pruner.step(format, self, crate::Summary::read(self)?)?;
+            self.write(changes);
+        }
         let summary = crate::Summary::read(self)?;
         let changes: Vec<Change> = crate::Flush::new(format, self, summary, checkpoint).collect::<Result<_, _>>()?;
         paranoid!(changes.is_sorted_by(|one, next| one.0 < next.0), "a checkpoint has each key once and in order");

@@ -177,6 +177,12 @@ impl RowFormat for ListAppend {
     fn merge(&self, _: TableId, _: &[u8], one: &[u8], other: &[u8]) -> Result<Bytes, UnknownFormat> {
         Ok(Bytes::copy_of(one.max(other)))
     }
+
+    /// No element is ever deleted, but this way the checkers notice one that is wrongly taken for outdated.
+    fn written_from(&self, _: TableId, name: &[u8], value: &Bytes, floor: protocol::Hlc) -> Option<Bytes> {
+        let at = Timestamp::from_bytes(name.first_chunk()?).ok()?;
+        (at.hlc() >= floor).then(|| value.clone())
+    }
 }
 
 /// The list that a stored partition holds.

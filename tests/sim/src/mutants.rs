@@ -133,6 +133,8 @@ impl Search {
             Mutant::FencedNodeErasesAtOnce => (Reshape, None, 100, &["T-KEEP"]),
             Mutant::FencedBeforeOthersApply => (Reshape, None, 10_000, LOST),
             Mutant::StaleRowsKept => (Reshape, None, 300, &["T-CONV"]),
+            Mutant::OutdatedEntryLosesNewWrites | Mutant::ComparedBeforeFlush => (Reshape, None, 10_000, LOST),
+            Mutant::SnapshotReadsStaleRows => (Reshape, None, 10_000, &["T-FEED"]),
             Mutant::ProposesWithoutQuorum => (Reshape, None, 100, &["T-ADMIT"]),
             Mutant::DropNotAwaited => (Reshape, None, 100, &["T-DROP"]),
             Mutant::FeedClosesNothing | Mutant::FeedPassesUnfinished | Mutant::FeedTrustsMajority => {
@@ -200,6 +202,9 @@ impl Search {
             has_bundles: Some(matches!(
                 mutant,
                 Mutant::BundleRetriedWhole
+                    | Mutant::OutdatedEntryLosesNewWrites
+                    | Mutant::ComparedBeforeFlush
+                    | Mutant::SnapshotReadsStaleRows
                     | Mutant::BundledReadIgnoresDeps
                     | Mutant::BundleWaitsWhole
                     | Mutant::SplitIgnoresLinks

@@ -80,7 +80,7 @@ pub(crate) struct SimNode {
     pub(crate) switch: Switch,
     pub(crate) log: Vec<Record>,
     pub(crate) synced: usize,
-    /// The number of records in the checkpoint that preceded the last erasure.
+    /// The number of records in the checkpoint that preceded the last erasure or pruning.
     pub(crate) erased_after: usize,
     pub(crate) is_syncing: bool,
     /// While set, syncs never complete.

@@ -285,6 +285,10 @@ impl RowFormat for ListsAndSchema {
         self.format(table).purge(table, header, horizon)
     }
 
+    fn written_from(&self, table: TableId, name: &[u8], value: &Bytes, floor: Hlc) -> Option<Bytes> {
+        self.format(table).written_from(table, name, value, floor)
+    }
+
     fn purge_due(&self, table: TableId, name: &[u8], value: &[u8], purged: Hlc) -> Option<Hlc> {
         self.format(table).purge_due(table, name, value, purged)
     }

@@ -20,7 +20,10 @@ const SCHEDULES: [(Mutant, &str); 7] = [
 ];
 
 /// The bugs that no random search finds within a test's time.
-const ONLY_SCRIPTED: [Mutant; 20] = [
+const ONLY_SCRIPTED: [Mutant; 23] = [
+    Mutant::OutdatedEntryLosesNewWrites,
+    Mutant::ComparedBeforeFlush,
+    Mutant::SnapshotReadsStaleRows,
     Mutant::BundleTakesFastQuorum,
     Mutant::OutcomeNeverSplit,
     Mutant::BundleRecoveryWaits,

@@ -24,9 +24,13 @@ const REQUEST_KIND: TxnKind = TxnKind::Read;
 const ROUNDS_MAX: u32 = 4;
 
 impl Input {
-    /// Whether `reply` answers the agent's comparison of replicas, and no request of the coordinator.
+    /// Whether `reply` answers the agent's comparison of transactions or of rows, and no request of the coordinator.
     pub fn is_comparison(reply: &Reply) -> bool {
-        matches!(reply.verb, ReplyVerb::Settled(_)) && reply.txn_id.kind() == REQUEST_KIND
+        match reply.verb {
+            ReplyVerb::Settled(_) => reply.txn_id.kind() == REQUEST_KIND,
+            ReplyVerb::EntriesHashed(_) | ReplyVerb::EntriesCompared(_) => true,
+            _ => false,
+        }
     }
 }
 

@@ -3,8 +3,9 @@
 //! Such rows miss later deletions, so the node must erase them before it receives the same range again. A move begins
 //! only when its receivers report that they have, and the erasure can therefore be put off without harm to safety.
 //!
-//! The rows of a shard in which the node is fenced are stale, but they are the last copy if the other replicas lose
-//! their disks. The node keeps them until nothing else keeps their replacement from beginning.
+//! The rows of a shard in which the node is fenced are stale. From cluster version 4 on the node keeps them, and
+//! `difference.rs` brings them up to date. Before that version it erases them, but only when nothing else keeps their
+//! replacement from beginning: they are the last copy if the other replicas lose their disks.
 
 use super::Agent;
 use super::interface::{Effect, Job};
@@ -50,14 +51,15 @@ impl<H: Hooks> Agent<H> {
         let topology = &self.cluster.topology;
         let node = self.config.node;
         let keeps_stale = !self.hooks.mutant(Mutant::FencedNodeErasesAtOnce);
-        let is_stale =
-            |shard: &Shard| keeps_stale && !shard.has_voter(node) && shard.latest().current.fenced.contains(node);
+        let is_stale = |shard: &Shard| keeps_stale && !shard.has_voter(node) && shard.has_fenced(node);
         let is_replaceable = |shard: &Shard| is_stale(shard) && !topology.is_blocked(shard);
         if topology.shards().iter().any(is_replaceable) && !self.can_rejoin(now) {
             return;
         }
         // A blocked shard does not move, and the epoch that unblocks it makes this node erase again.
-        let is_spared = |shard: &Shard| topology.is_blocked(shard) || self.hooks.mutant(Mutant::StaleRowsKept);
+        let is_spared = |shard: &Shard| {
+            self.local.compares_rows || topology.is_blocked(shard) || self.hooks.mutant(Mutant::StaleRowsKept)
+        };
         let is_kept = |shard: &&Shard| shard.has_voter(node) || (is_stale(shard) && is_spared(shard));
         let kept = topology.shards().iter().filter(is_kept).map(|shard| shard.range).collect();
         self.erasure.running = Some(self.out.start(|job| Effect::Erase(job, kept)));

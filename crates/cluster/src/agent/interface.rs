@@ -33,6 +33,9 @@ pub struct Local {
     pub is_enabled: bool,
     /// Whether every node can read a learning placement and all fields of a status, which need cluster version 3.
     pub allows_learners: bool,
+    /// Whether every node can compare entries, which needs cluster version 4. Once an `Erase` that began with it has
+    /// succeeded, it must also hold after a restart.
+    pub compares_rows: bool,
     /// The journal's number of syncs, if records are waiting for the next one.
     pub awaited_sync: Option<u64>,
     /// See [`crate::Status::is_able`].
@@ -56,6 +59,15 @@ pub struct Progress {
     pub partial: Option<(Vec<Range>, Key)>,
     /// No write in the received rows executed later.
     pub latest: Hlc,
+}
+
+/// Entries of a node that was fenced, which another replica does not have with the same value.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Outdated {
+    /// Their stored writes that executed below this time must go.
+    pub floor: Hlc,
+    /// Their partitions and names.
+    pub entries: Vec<(Key, Bytes)>,
 }
 
 /// What a node has persisted.
@@ -120,9 +132,9 @@ pub enum Effect {
     Publish(Arc<Schema>),
     /// Run a write transaction.
     Propose(Job, Proposal),
-    /// Merge entries into the stores' rows.
-    Ingest(Job, Vec<(Key, Entry)>),
-    /// Make the ingested entries durable.
+    /// Mark entries of the stores' rows as outdated, and then merge entries into the rows.
+    Ingest(Job, Outdated, Vec<(Key, Entry)>),
+    /// Prune the outdated entries, and make all rows durable. No replay may repeat a write that they have by now.
     Flush(Job),
     /// Durably remove the rows outside these ranges, also from the caches.
     Erase(Job, Vec<Range>),

@@ -2,6 +2,7 @@
 
 mod agreement;
 mod comparison;
+mod difference;
 mod erasure;
 mod interface;
 mod liveness;
@@ -12,7 +13,7 @@ mod stream;
 mod transition;
 mod watch;
 
-pub use interface::{Config, Effect, Input, Job, Local, Progress, Stored};
+pub use interface::{Config, Effect, Input, Job, Local, Outdated, Progress, Stored};
 
 use crate::{Cluster, Message, Register, Status};
 use agreement::Agreement;
@@ -23,6 +24,7 @@ use interface::Outbox;
 use liveness::Liveness;
 use peers::Peers;
 use proposer::Proposer;
+use protocol::message::ReplyVerb;
 use protocol::{Bytes, Epoch, Hooks, Micros, Mutant, NodeClock, NodeId, NodeSet, Now, StoreReport, invariant};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -155,6 +157,7 @@ impl<H: Hooks> Agent<H> {
         // the cut-over needs that, because only then does the node serve reads.
         let is_passed = |progress: &Progress| cluster.is_learning() || stores.gc_before > Some(progress.latest);
         let has_streamed = others_streamed == stage && self.stream.result(cluster, node).is_some_and(is_passed);
+        let rejoin = self.stream.rejoin(now, cluster, node);
         Status {
             epoch: cluster.epoch(),
             schema: self.copies[Register::Schema as usize].version,
@@ -165,7 +168,9 @@ impl<H: Hooks> Agent<H> {
             is_able: is_able && !self.liveness.is_stalled(now.mono, self.peers.timeout()),
             is_behind,
             pressure,
-            work: self.work,
+            // The fields are encoded by their position.
+            work: self.work.or(rejoin.map(|_| 0)),
+            rejoin,
         }
     }
 
@@ -203,7 +208,8 @@ impl<H: Hooks> Agent<H> {
             }
         }
         self.erase(now);
-        self.stream.advance((now, clock), &self.config, &self.cluster, &mut self.out);
+        let compares_rows = self.local.compares_rows;
+        self.stream.advance((now, clock), &self.config, (&self.cluster, compares_rows), &self.hooks, &mut self.out);
         let up = self.statuses(now);
         self.watch(now, &up);
         self.propose(now, clock, &up);
@@ -215,7 +221,7 @@ impl<H: Hooks> Agent<H> {
         // What changes all the time waits for the next heartbeat.
         let StoreReport { gc_before, supported, .. } = last.stores;
         let stores = StoreReport { gc_before, supported, ..status.stores };
-        let steady = Status { stores, streaming: last.streaming, work: last.work, ..status };
+        let steady = Status { stores, streaming: last.streaming, work: last.work, rejoin: last.rejoin, ..status };
         if now.mono >= self.announce_at || last != steady {
             self.announced = status;
             self.announce_at = now.mono + self.config.heartbeat;
@@ -252,11 +258,13 @@ impl<H: Hooks> Agent<H> {
                 self.peers.on_link(peer, is_open, now.mono);
                 self.announce_at = now.mono;
             }
-            Input::Reply(from, reply) if Input::is_comparison(&reply) => {
+            Input::Reply(from, reply) if matches!(reply.verb, ReplyVerb::Settled(_)) => {
                 let (_, period) = self.config.sync_point;
                 self.comparison.on_reply(from, reply, period);
             }
-            Input::Reply(from, reply) => self.stream.on_reply(now, &self.config, (from, reply), &mut self.out),
+            Input::Reply(from, reply) => {
+                self.stream.on_reply(now, &self.config, (from, reply), &self.hooks, &mut self.out)
+            }
             Input::Done(job, has_succeeded) => self.on_done(now, job, has_succeeded),
             Input::Proposed(job, result) => self.on_proposed(now, job, result.as_ref()),
             Input::Change(ticket, change) => self.on_change(now, ticket, change),

@@ -164,6 +164,8 @@ impl<H: Hooks> Agent<H> {
             urgency: self.urgency(now),
             matching: self.comparison.matching(),
             allows_learners: self.local.allows_learners,
+            compares_rows: self.local.compares_rows,
+            is_move_reverted: self.watch.is_move_reverted,
             floor,
             hooks: &self.hooks,
         };

@@ -1,10 +1,20 @@
-//! Fetches the rows of the shards that this node is becoming a replica of, one page at a time.
+//! Fetches the rows of the shards that this node is becoming a replica of, one page at a time. Of a shard in
+//! which it was fenced, it fetches only what differs.
 
-use super::interface::{Config, Effect, Job, Outbox, Progress};
-use crate::Cluster;
+use super::difference::Difference;
+use super::interface::{Config, Effect, Job, Outbox, Outdated, Progress};
+use crate::{Cluster, Rejoin};
 use coordinator::{Copied, Transfer};
-use protocol::message::{Reply, ReplyVerb};
-use protocol::{ClusterVersion, Effects, NodeClock, NodeId, Now, Shard, StreamPace, invariant};
+use protocol::message::{EntriesCompared, EntriesFetched, Message, Reply, ReplyVerb, Verb};
+use protocol::{
+    ClusterVersion, Effects, Hlc, Hooks, Micros, Mutant, NodeClock, NodeId, Now, Shard, StreamPace, invariant,
+};
+
+/// Comparing rows again after a restart is about this many times cheaper than receiving them again.
+const COMPARISON_GAIN: u64 = 16;
+
+/// The heartbeats for which a source may compare a page. It reads far more for that than for a plain one.
+const COMPARISON_BEATS: u64 = 4;
 
 /// What the stream waits for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -22,6 +32,14 @@ pub(super) struct Stream {
     /// Whether `progress` is durable.
     is_saved: bool,
     transfer: Option<Transfer>,
+    /// Set if the transfer fetches only what differs.
+    difference: Option<Difference>,
+    /// How much of that transfer is done, from 0 to 1, once a source has said so.
+    share: Option<f64>,
+    /// The first estimate of how much of all transfers is done, with its time.
+    first_estimate: Option<(Micros, f64)>,
+    /// Whether the rows must be flushed before the next page.
+    is_flush_due: bool,
     wait: Option<Wait>,
     /// The bytes received for this move, and how many of them are not flushed.
     bytes: u64,
@@ -36,6 +54,10 @@ impl Stream {
             progress,
             is_saved: true,
             transfer: None,
+            difference: None,
+            share: None,
+            first_estimate: None,
+            is_flush_due: false,
             wait: None,
             bytes: 0,
             unflushed: 0,
@@ -47,7 +69,9 @@ impl Stream {
     pub(super) fn adopt(&mut self, cluster: &Cluster) {
         let since = cluster.metadata.moving.as_ref().map(|moving| moving.since).unwrap_or_default();
         if since != self.progress.since {
-            *self = Self::new(Progress { since, ..Progress::default() });
+            // A page of the last move must not arrive among those of the next.
+            let wait = self.wait.filter(|wait| matches!(wait, Wait::Ingest(_)));
+            *self = Self { wait, ..Self::new(Progress { since, ..Progress::default() }) };
         }
     }
 
@@ -65,6 +89,24 @@ impl Stream {
         ((total - self.missing(cluster, node).count()) as u32, total as u32, self.bytes)
     }
 
+    /// How much of all transfers is done, from 0 to 1. Shards count by their tokens.
+    fn estimate(&self, cluster: &Cluster, node: NodeId) -> Option<f64> {
+        let width = |range: &protocol::Range| range.end.0.abs_diff(range.start.map_or(i64::MIN, |at| at.0)) as f64;
+        let current: f64 = self.transfer.as_ref()?.ranges().iter().map(width).sum();
+        let missing: f64 = self.missing(cluster, node).map(|shard| width(&shard.range)).sum();
+        let all: f64 = Self::shards(cluster, node).map(|shard| width(&shard.range)).sum();
+        Some(1.0 - (missing - current * self.share?) / all.max(1.0))
+    }
+
+    /// See [`crate::Status::rejoin`].
+    pub(super) fn rejoin(&self, now: Now, cluster: &Cluster, node: NodeId) -> Option<Rejoin> {
+        let (began, first) = self.first_estimate?;
+        let done = self.estimate(cluster, node)?;
+        let seconds = (now.mono - began).0 as f64 / 1e6;
+        let seconds_left = (done > first).then(|| (seconds * (1.0 - done) / (done - first)).ceil() as u64);
+        Some(Rejoin { percent: (done * 100.0) as u8, seconds_left })
+    }
+
     /// The durable progress, once all rows have arrived.
     pub(super) fn result(&self, cluster: &Cluster, node: NodeId) -> Option<&Progress> {
         invariant!(!self.is_saved || self.unflushed == 0, "saved progress covers only flushed rows");
@@ -75,7 +117,8 @@ impl Stream {
         &mut self,
         (now, clock): (Now, &NodeClock),
         config: &Config,
-        cluster: &Cluster,
+        (cluster, compares_rows): (&Cluster, bool),
+        hooks: &impl Hooks,
         out: &mut Outbox,
     ) {
         // The sources have applied every transaction that this node has no part in only once the older placements are gone.
@@ -87,22 +130,55 @@ impl Stream {
         }
         if self.transfer.is_none() {
             self.transfer = self.next_transfer(cluster, config.node);
-        }
-        // The rows are flushed before the progress is saved, so that a restart never skips a page that it has lost.
-        if !self.is_saved && (self.transfer.is_none() || self.unflushed >= config.stream_flush) {
-            self.wait = Some(Wait::Flush(out.start(Effect::Flush)));
-        } else if let Some(transfer) = &mut self.transfer
-            && self.pace.allows(now.mono + config.heartbeat)
-        {
-            let mut effects = Effects::default();
-            let peers = cluster.metadata.nodes().map(|(node, _)| (node, ClusterVersion::LATEST));
-            transfer.ask(now, clock, &peers.collect(), &mut effects);
-            for effect in effects.drain() {
-                if let protocol::Effect::Send { to, message } = effect {
-                    out.push(Effect::Request(to, message));
-                }
+            self.difference = if compares_rows { self.next_difference(now, config, cluster) } else { None };
+            // The hashes do not show the pruning that an earlier attempt has left for the next flush. And no write from
+            // below the floor may come from the buffer or the journal once its entry has been pruned.
+            if self.difference.is_some() && !hooks.mutant(Mutant::ComparedBeforeFlush) {
+                self.is_flush_due = true;
             }
         }
+        if self.first_estimate.is_none() && self.share.is_some() {
+            self.first_estimate = self.estimate(cluster, config.node).map(|done| (now.mono, done));
+        }
+        // The rows are flushed before the progress is saved, so that a restart never skips a page that it has lost.
+        if self.is_flush_due || (!self.is_saved && (self.transfer.is_none() || self.unflushed >= config.stream_flush)) {
+            self.wait = Some(Wait::Flush(out.start(Effect::Flush)));
+        } else {
+            self.ask((now, clock), config, cluster, out);
+        }
+    }
+
+    fn ask(&mut self, (now, clock): (Now, &NodeClock), config: &Config, cluster: &Cluster, out: &mut Outbox) {
+        let Some(transfer) = &mut self.transfer else { return };
+        if let Some(difference) = &mut self.difference {
+            transfer.set_timeout(Micros(config.heartbeat.0 * COMPARISON_BEATS));
+            difference.hash_ahead((now, clock), config, out);
+            if difference.hash_count().is_none() {
+                return;
+            }
+        }
+        if !self.pace.allows(now.mono + config.heartbeat) {
+            return;
+        }
+        let mut effects = Effects::default();
+        let peers = cluster.metadata.nodes().map(|(node, _)| (node, ClusterVersion::LATEST));
+        transfer.ask(now, clock, &peers.collect(), &mut effects);
+        for effect in effects.drain() {
+            let protocol::Effect::Send { to, message: Message::Request(mut request) } = effect else { continue };
+            if let (Some(difference), Verb::FetchEntries(fetch)) = (&self.difference, &request.verb) {
+                request.verb = difference.narrow(fetch.clone());
+            }
+            out.push(Effect::Request(to, Message::Request(request)));
+        }
+    }
+
+    /// The comparison for a new transfer, if the node may have stale rows of one of its shards.
+    fn next_difference(&self, now: Now, config: &Config, cluster: &Cluster) -> Option<Difference> {
+        let transfer = self.transfer.as_ref()?;
+        let shards = || Self::shards(cluster, config.node).filter(|shard| transfer.ranges().contains(&shard.range));
+        // The step that has retired their earlier placements has raised all these floors above every purge horizon.
+        let floor = shards().map(|shard| shard.gc_floor).min()?;
+        shards().any(|shard| shard.has_fenced(config.node)).then(|| Difference::new(transfer, floor, config, now))
     }
 
     /// The transfer of the first missing shard, and of all others that have the same sources.
@@ -119,18 +195,44 @@ impl Stream {
         Some(Transfer::new(ranges, sources, self.progress.latest).resume_at(resumed))
     }
 
-    pub(super) fn on_reply(&mut self, now: Now, config: &Config, (from, reply): (NodeId, Reply), out: &mut Outbox) {
-        let transfer = self.transfer.as_mut().filter(|transfer| transfer.has_asked(reply.txn_id));
-        let Some(transfer) = transfer else { return };
-        let ReplyVerb::EntriesFetched(page) = reply.verb else { return };
-        if self.wait.is_some() {
-            return;
-        }
-        let bytes =
-            page.pieces.iter().map(|piece| piece.at.key.partition.len() + piece.at.name.len() + piece.bytes.len());
-        let bytes = bytes.sum::<usize>() as u64;
+    pub(super) fn on_reply(
+        &mut self,
+        now: Now,
+        config: &Config,
+        (from, reply): (NodeId, Reply),
+        hooks: &impl Hooks,
+        out: &mut Outbox,
+    ) {
+        let Some(transfer) = &mut self.transfer else { return };
+        let is_awaited = self.wait.is_none() && transfer.has_asked(reply.txn_id);
         let mut copied = Vec::new();
-        transfer.take_entries(from, page, &mut copied);
+        let mut outdated = Outdated::default();
+        let bytes = match (reply.verb, &mut self.difference) {
+            (ReplyVerb::EntriesHashed(page), Some(difference)) => return difference.on_hashed(reply.txn_id, page),
+            (ReplyVerb::EntriesFetched(page), None) if is_awaited => {
+                let bytes = size_of_page(&page);
+                transfer.take_entries(from, page, &mut copied);
+                bytes
+            }
+            (ReplyVerb::EntriesCompared(mut compared), Some(difference)) if is_awaited => {
+                let sent = difference.hash_count().unwrap_or(0) * size_of::<u64>();
+                self.pace.charge(now.mono, sent as u64, config.stream_rate);
+                // Even an empty page counts, because the other nodes take these bytes for the move's progress.
+                let bytes = size_of_page(&compared.missing) + compared.found.len().max(1) as u64;
+                transfer.take_purged_alike(from, std::mem::take(&mut compared.missing), &mut copied);
+                outdated = difference.on_compared(&compared, transfer.next());
+                self.unflushed += compared.bytes / COMPARISON_GAIN;
+                let share = f64::from(compared.share) / f64::from(EntriesCompared::WHOLE);
+                self.share = Some(share.max(self.share.unwrap_or(0.0)));
+                bytes
+            }
+            _ => return,
+        };
+        if hooks.mutant(Mutant::StaleRowsKept) {
+            outdated.entries.clear();
+        } else if hooks.mutant(Mutant::OutdatedEntryLosesNewWrites) {
+            outdated.floor = Hlc(u64::MAX);
+        }
         let (position, latest) = transfer.position();
         self.progress.partial = position.map(|key| (transfer.ranges().to_vec(), key.clone()));
         self.progress.latest = latest;
@@ -138,6 +240,7 @@ impl Stream {
         if let Some((ranges, _)) = transfer.result() {
             self.progress.done.extend_from_slice(ranges);
             self.transfer = None;
+            self.share = None;
         }
         self.bytes += bytes;
         self.unflushed += bytes;
@@ -146,7 +249,7 @@ impl Stream {
             Copied::Entry(key, entry) => Some((key, entry)),
             Copied::Partition(..) => None,
         });
-        self.wait = Some(Wait::Ingest(out.start(|job| Effect::Ingest(job, entries.collect()))));
+        self.wait = Some(Wait::Ingest(out.start(|job| Effect::Ingest(job, outdated, entries.collect()))));
     }
 
     /// A flush or a save that fails is repeated. After a failed ingest the stream resumes from its durable progress.
@@ -158,6 +261,7 @@ impl Stream {
                 None
             }
             Some(Wait::Flush(job)) if job == done && has_succeeded => {
+                self.is_flush_due = false;
                 Some(Wait::Save(out.start(|job| Effect::SaveProgress(job, self.progress.clone()))))
             }
             Some(Wait::Flush(job)) if job == done => None,
@@ -172,4 +276,11 @@ impl Stream {
             other => other,
         };
     }
+}
+
+fn size_of_page(page: &EntriesFetched) -> u64 {
+    page.pieces
+        .iter()
+        .map(|piece| (piece.at.key.partition.len() + piece.at.name.len() + piece.bytes.len()) as u64)
+        .sum()
 }

@@ -11,9 +11,11 @@ use std::collections::BTreeMap;
 pub(super) struct Watch {
     /// Each with the time since which its node has had one.
     obstacles: BTreeMap<NodeId, (Obstacle, Micros)>,
-    /// The epoch and schema version for which `is_misplaced` was computed, which is slow.
+    /// The epoch and schema version for which the next two were computed, which is slow.
     examined: Option<(Epoch, u64)>,
     is_misplaced: bool,
+    /// See [`Cluster::is_move_reverted`].
+    pub(super) is_move_reverted: bool,
     /// Whether the cluster has a step to take, now or once a node has started.
     is_busy: bool,
     /// The epoch, the sum of the nodes' work and whether data has to move, and when one of them last changed.
@@ -68,6 +70,7 @@ impl<H: Hooks> Agent<H> {
             watch.examined = versions;
             let mut placements = cluster.topology.shards().iter().flat_map(|shard| &shard.placements);
             watch.is_misplaced = placements.any(|of| of.pending.is_some()) || cluster.is_misplaced(&self.schema);
+            watch.is_move_reverted = self.local.compares_rows && cluster.is_move_reverted(&self.schema);
         }
         let new = cluster.metadata.nodes().filter(|(_, member)| member.state != State::Normal);
         let new: NodeSet = new.map(|(node, _)| node).collect();
@@ -190,6 +193,9 @@ impl<H: Hooks> Agent<H> {
         let stage = self.cluster.move_stage();
         let successors = self.cluster.successors();
         let late = statuses.iter().filter(|(node, status)| successors.contains(**node) && status.streamed != stage);
+        if let Some((node, progress)) = late.clone().find_map(|(node, of)| Some((node.0, of.rejoin_progress()?))) {
+            return format!("node {node}, which {progress}");
+        }
         match late.map(|(node, status)| (node.0, status.streaming)).max_by_key(|(_, (done, all, _))| done < all) {
             Some((node, (done, all, _))) if done < all => {
                 format!("node {node}, which has received {done} of {all} shards")

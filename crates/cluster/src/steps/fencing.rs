@@ -1,7 +1,7 @@
 //! Decides which nodes the cluster stops waiting for, and when it takes them back.
 //!
 //! Bypassing a node and cancelling a move are safe at any time, so a wrong guess here costs only the streaming of rows.
-//! A fenced node must stream all its rows again, and the cluster therefore waits for it as long as it can afford to.
+//! A fenced node must compare all its rows, and the cluster therefore waits for it as long as it can afford to.
 
 use super::{Planner, bypass, cancel_move, following};
 use crate::{Cluster, Metadata, Pressure, State, Status};
@@ -202,6 +202,8 @@ mod tests {
             urgency: Urgency { fence_after, down_after: Micros::from_secs(3), is_move_stalled: false },
             matching: None,
             allows_learners: true,
+            compares_rows: true,
+            is_move_reverted: false,
             floor: Hlc(0),
             hooks: &NoHooks,
         };
@@ -230,6 +232,8 @@ mod tests {
                 urgency: Urgency { fence_after: Micros(1), down_after: Micros(1), is_move_stalled: false },
                 matching: None,
                 allows_learners: true,
+                compares_rows: true,
+                is_move_reverted: false,
                 floor: Hlc(0),
                 hooks: &NoHooks,
             };

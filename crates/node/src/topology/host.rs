@@ -122,6 +122,8 @@ impl Host {
             stores,
             is_enabled: version >= ClusterVersion::V2,
             allows_learners: version >= ClusterVersion::V3,
+            // The journal has the version by now, and an erasure begins by making the journal durable.
+            compares_rows: version >= ClusterVersion::V4,
             awaited_sync: stats.filter(|stats| stats.pending_bytes > 0).map(|stats| stats.sync_count),
             is_able: admission.is_admitted() && usage.space != JournalSpace::Exhausted && !self.backend.is_stopping(),
             is_behind: health.catch_up_remaining() > 0,
@@ -139,7 +141,9 @@ impl Host {
             return Err("only the nodes raise the floor of the feed".to_owned());
         }
         let view = &self.backend.view;
-        if let Change::Remove(node) | Change::Add(_, Member { state: State::Replacing(node), .. }) = change
+        if let Change::Remove(node)
+        | Change::Withdraw(node)
+        | Change::Add(_, Member { state: State::Replacing(node), .. }) = change
             && self.backend.quorum.policy_members().contains(*node)
         {
             return Err(format!(
@@ -190,7 +194,10 @@ impl Host {
             }
             Effect::Publish(schema) => self.backend.schema.publish(schema),
             Effect::Propose(job, proposal) => self.propose(job, proposal),
-            Effect::Ingest(job, entries) => drop(self.start(job, async move { host.rows.ingest(entries).await })),
+            Effect::Ingest(job, outdated, entries) => drop(self.start(job, async move {
+                host.rows.outdate(outdated).await?;
+                host.rows.ingest(entries).await
+            })),
             Effect::Flush(job) => drop(self.start(job, async move { host.rows.checkpointer.flush_all().await })),
             Effect::Erase(job, kept) => {
                 info!(epoch = service.current.load().epoch().0, "erasing any rows that this node does not replicate");
@@ -273,7 +280,7 @@ fn log_changes(old: &Cluster, new: &Cluster) {
         match new.state_of(NodeId(id)) {
             "fenced" => warn!(
                 epoch,
-                "node {id} is fenced, so that the others can collect garbage; it streams its rows again when it returns"
+                "node {id} is fenced, so that the others can collect garbage; it updates its rows when it returns"
             ),
             "left" => info!(epoch, "node {id} has left the cluster"),
             state => info!(epoch, "node {id} is {state}"),

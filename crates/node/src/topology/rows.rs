@@ -4,8 +4,9 @@ use crate::storage::buffers::{Buffers, Fill};
 use crate::storage::checkpoint::Checkpointer;
 use crate::storage::log::StoreLog;
 use actix::Addr;
+use cluster::Outdated;
 use command_store::Slices;
-use command_store::actor::{CommandStoreActor, GetReport, Ingest};
+use command_store::actor::{CommandStoreActor, GetReport, Ingest, Outdate};
 use protocol::{Entry, Key, StoreReport};
 use row_store::disk::RowStore;
 use std::rc::Rc;
@@ -36,15 +37,26 @@ impl RowMover {
         while self.buffers.fill() != Fill::Normal {
             tokio::time::sleep(FULL_PAUSE).await;
         }
-        let slices = Slices::new(self.stores.len() as u16);
-        let mut batches = vec![Vec::new(); self.stores.len()];
-        for (key, entry) in entries {
-            let store = slices.store_of(key.routing);
-            batches[usize::from(store.0)].push((key, entry));
-        }
-        for (store, batch) in self.stores.iter().zip(batches) {
+        for (store, batch) in self.stores.iter().zip(self.by_store(entries)) {
             store.send(Ingest(batch)).await.ok()?;
         }
         Some(())
+    }
+
+    pub(super) async fn outdate(&self, Outdated { floor, entries }: Outdated) -> Option<()> {
+        for (store, batch) in self.stores.iter().zip(self.by_store(entries)).filter(|(_, batch)| !batch.is_empty()) {
+            store.send(Outdate(batch, floor)).await.ok()?;
+        }
+        Some(())
+    }
+
+    fn by_store<T: Clone>(&self, items: Vec<(Key, T)>) -> Vec<Vec<(Key, T)>> {
+        let slices = Slices::new(self.stores.len() as u16);
+        let mut batches = vec![Vec::new(); self.stores.len()];
+        for (key, item) in items {
+            let store = slices.store_of(key.routing);
+            batches[usize::from(store.0)].push((key, item));
+        }
+        batches
     }
 }

@@ -6,6 +6,7 @@
 mod accept;
 mod apply;
 mod commit;
+mod compare;
 mod ephemeral;
 mod list;
 mod pre_accept;
@@ -23,6 +24,7 @@ pub use crate::version1::{FetchRows, RowsFetched};
 pub use accept::{Accept, AcceptKind, AcceptOutcome, AcceptReply, NotAccept};
 pub use apply::{Apply, ApplyOutcome, ApplyReply, InformDurable};
 pub use commit::{Commit, CommitOutcome, CommitReply, Stable, StableKind, StableReply};
+pub use compare::{CompareEntries, EntriesCompared, EntriesHashed, HashEntries};
 pub use ephemeral::{EphemeralReadDeps, GetEphemeralReadDeps, ReadEphemeral};
 pub use list::{IndexLookup, KeysListed, ListKeys};
 pub use pre_accept::{Backlog, PreAccept, PreAcceptNack, PreAcceptOk};
@@ -186,6 +188,8 @@ verb_enum! {
         ReadRange = 28,
         ReadResolved = 29,
         Split = 30,
+        HashEntries = 31,
+        CompareEntries = 32,
     }
 }
 
@@ -217,6 +221,8 @@ verb_enum! {
         RangeRead = 91,
         ResolvedPage = 92,
         SplitRead = 93,
+        EntriesHashed = 94,
+        EntriesCompared = 95,
     }
 }
 
@@ -247,6 +253,8 @@ impl Verb {
                 | Self::Missed(_)
                 | Self::FetchRows(_)
                 | Self::FetchEntries(_)
+                | Self::HashEntries(_)
+                | Self::CompareEntries(_)
                 | Self::ReadResolved(_)
         )
     }
@@ -262,6 +270,8 @@ impl Verb {
             | Self::Missed(_)
             | Self::FetchRows(_)
             | Self::FetchEntries(_)
+            | Self::HashEntries(_)
+            | Self::CompareEntries(_)
             | Self::GetRangeDeps(_)
             | Self::ReadRange(_)
             | Self::ReadResolved(_)
@@ -308,6 +318,8 @@ impl ReplyVerb {
             | Self::RangeRead(_)
             | Self::Recounted(_)
             | Self::RowsFetched(_)
+            | Self::EntriesHashed(_)
+            | Self::EntriesCompared(_)
             | Self::EntriesFetched(_) => false,
         }
     }

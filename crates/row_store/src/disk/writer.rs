@@ -6,6 +6,7 @@ use super::pace::{PAUSE, Pace, STRIDE};
 use super::spill_file::SpillFiles;
 use super::store::Shared;
 use super::tree::{Version, lock};
+use crate::prune::Pruner;
 use crate::{Checkpoint, Error, Flush, Summary, Sweeper, Trimmer, WantedIndex, build_indexes};
 use journal::BytePosition;
 use protocol::TableId;
@@ -105,11 +106,13 @@ impl Writer {
     fn checkpoint(&self, checkpoint: &Checkpoint, mut wait: impl FnMut(f64)) -> Result<(), Error> {
         let Shared { tree, format, options, disk, .. } = &*self.shared;
         tree.slow_merges(false);
-        while tree.new_runs() >= RUNS_STALL
-            && self.shared.is_merging_runs.load(Ordering::Relaxed)
-            && !tree.is_stopping()
-        {
-            std::thread::sleep(STALL_PAUSE);
+        self.wait_for_merges();
+        let mut pruner = Pruner::new(checkpoint);
+        while !pruner.is_done() {
+            let Version { tables, summary } = tree.current();
+            let changes = pruner.step(&**format, &*tables, Summary::clone(&summary))?;
+            tree.write(changes.into_iter().map(Ok), None)?;
+            self.wait_for_merges();
         }
         let Version { tables, summary } = tree.current();
         let spill = SpillFiles(&tree.dir);
@@ -127,6 +130,17 @@ impl Writer {
         // the two, the tables only cover more than the marker says.
         let written = options.marker().write(&**disk, BytePosition(checkpoint.position)).map_err(Error::from);
         written.inspect_err(|error| self.shared.note_failure(error))
+    }
+
+    /// Keeps the checkpoints from outrunning the merges, if those are running.
+    fn wait_for_merges(&self) {
+        let tree = &self.shared.tree;
+        while tree.new_runs() >= RUNS_STALL
+            && self.shared.is_merging_runs.load(Ordering::Relaxed)
+            && !tree.is_stopping()
+        {
+            std::thread::sleep(STALL_PAUSE);
+        }
     }
 
     /// Pauses a checkpoint. Returns false if it must not pause again, for example because the `next` request waits.

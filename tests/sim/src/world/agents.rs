@@ -39,6 +39,8 @@ pub(super) struct Host {
     pub(super) pressure: Pressure,
     /// While set, the node cannot store the metadata or the schema.
     pub(super) cannot_persist: bool,
+    /// If set, the next page that outdates a row of `lists.cells` fails before its entries are merged.
+    pub(super) loses_page_of_cells: bool,
     erasing: Option<Job>,
     maintenance: maintenance::Maintenance,
     /// When the agent last got a status of each peer, or else when it started.
@@ -98,6 +100,7 @@ impl World<'_> {
             published,
             pressure: Pressure::Low,
             cannot_persist: false,
+            loses_page_of_cells: false,
             erasing: None,
             maintenance: maintenance::Maintenance::default(),
             heard_at: self.options.node_ids().into_iter().map(|peer| (peer, self.time)).collect(),
@@ -154,6 +157,7 @@ impl World<'_> {
             return;
         }
         let allows_learners = self.founding().allows_learners;
+        let compares_rows = self.is_upgraded(node);
         let others_streamed = self.tables_streamed(node);
         let host = &mut self.hosts[index];
         let report = || {
@@ -162,6 +166,7 @@ impl World<'_> {
                 stores: stores.unwrap_or_default(),
                 is_enabled: true,
                 allows_learners,
+                compares_rows,
                 awaited_sync: state.is_syncing.then_some(state.synced as u64),
                 is_able: true,
                 is_behind: matches!(state.workers[0].coordinator.catch_up_status(), CatchUpStatus::Behind { .. }),

@@ -13,7 +13,7 @@ use super::{Event, World, stream};
 use crate::checker::Rng;
 use crate::list_append::Operation;
 use crate::network::Network;
-use crate::options::Options;
+use crate::options::{Options, TICK};
 use crate::reshape::{member_in, simple};
 use cluster::{Change, Cluster, Input, Job, Member, Proposal, State};
 use coordinator::CoordinatorInput;
@@ -45,6 +45,8 @@ pub(super) struct Changes {
     pub(super) network: Network,
     /// A node that has caught up compares itself with its peers in one of this many rounds of sync points.
     pub(super) survey_rounds: u64,
+    /// When each node learns that cluster version 4 is active, and from then on keeps its rows if it is fenced.
+    upgraded_at: Vec<u64>,
     /// When the operator rebuilds the node that has lost its disk.
     rebuild_at: u64,
     purposes: Vec<Purpose>,
@@ -61,6 +63,7 @@ impl Changes {
             rng: stream(seed, 41),
             network: Network::new(stream(seed, 43), options),
             survey_rounds: [1, 3, 3, 6, 6, 6, 12, 12][stream(seed, 80).index(8)],
+            upgraded_at: draw_upgrades(&mut stream(seed, 81), options),
             rebuild_at: u64::MAX,
             purposes: Vec::new(),
             epochs: BTreeMap::new(),
@@ -80,6 +83,16 @@ impl Changes {
     }
 }
 
+/// The runs without bundles of cluster version 4 stay below that version. A fifth of the others reach it during the faults.
+fn draw_upgrades(rng: &mut Rng, options: &Options) -> Vec<u64> {
+    let nodes = options.node_ids().into_iter();
+    if !options.has_bundles || options.has_old_bundles {
+        return nodes.map(|_| u64::MAX).collect();
+    }
+    let last = if rng.percent(20) { options.fault_end } else { 0 };
+    nodes.map(|_| rng.below(last + 1) * TICK).collect()
+}
+
 pub(super) fn is_change(request: RequestId) -> bool {
     request.0 & CHANGES != 0
 }
@@ -87,6 +100,11 @@ pub(super) fn is_change(request: RequestId) -> bool {
 impl World<'_> {
     fn any_node(&mut self) -> NodeId {
         NodeId(1 + self.changes.rng.index(self.nodes.len()) as u32)
+    }
+
+    /// Whether `node` knows that cluster version 4 is active.
+    pub(super) fn is_upgraded(&self, node: NodeId) -> bool {
+        self.founding().allows_learners && self.time >= self.changes.upgraded_at[node.0 as usize - 1]
     }
 
     /// The newest metadata that any node has adopted.
@@ -139,6 +157,8 @@ impl World<'_> {
             18..24 => self.run_ddl(at, "CREATE TABLE side.probe (k int PRIMARY KEY)"),
             24..28 => self.run_ddl(at, ["TRUNCATE side.probe", "DROP TABLE side.probe"][choice as usize % 2]),
             28 => self.run_ddl(at, "DROP KEYSPACE side"),
+            29..32 if self.is_upgraded(at) => self.step_agent(at, Some(Input::Change(0, Change::Keep(other)))),
+            32 if self.is_upgraded(at) => self.step_agent(at, Some(Input::Change(0, Change::Withdraw(other)))),
             _ => self.probe(anywhere),
         }
     }

@@ -67,6 +67,10 @@ fn add_members(facts: &mut Facts, backend: &NodeBackend, cluster: &Cluster, now:
     let shards = cluster.topology.shards().iter();
     let fenced = shards.fold(cluster.metadata.map.fenced.clone(), |all, of| all.union(&of.latest().current.fenced));
     facts.fenced = peers.iter().filter(|node| fenced.contains(*node)).collect();
+    if !facts.fenced.is_empty() {
+        let statuses = backend.topology.statuses().into_iter();
+        facts.rejoins = statuses.filter_map(|(node, status)| Some((node, status.rejoin_progress()?))).collect();
+    }
     let refusing = backend.health.peer_refusals.refusing(now.mono);
     facts.refusing = peers.without(&facts.down).iter().filter(|node| refusing.contains(*node)).collect();
     facts.abnormal_state = Some(cluster.state_of(view.node)).filter(|state| *state != "normal");

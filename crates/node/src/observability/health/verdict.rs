@@ -68,6 +68,8 @@ pub struct Facts {
     pub down: NodeSet,
     /// The peers that are fenced, or have yet to stream their rows after that.
     pub fenced: NodeSet,
+    /// How far each of those has compared its rows. It completes "node 3 ...".
+    pub rejoins: Vec<(NodeId, String)>,
     /// The peers that take no writes.
     pub refusing: NodeSet,
     /// The peers that are fetching transactions that they missed.
@@ -204,7 +206,11 @@ impl Verdict {
             self.report(Condition::NodeDown, Some(node), format!("node {} does not answer node {own}", node.0));
         }
         for node in facts.fenced.iter() {
-            let detail = format!("node {} was fenced, and votes again once it runs and has streamed its rows", node.0);
+            let progress = match facts.rejoins.iter().find(|(rejoining, _)| *rejoining == node) {
+                Some((_, progress)) => progress,
+                None => "counts again once it runs and has brought its rows up to date",
+            };
+            let detail = format!("node {} was fenced, and {progress}", node.0);
             self.report(Condition::NodeFenced, Some(node), detail);
         }
         for node in facts.refusing.iter() {

@@ -3,7 +3,8 @@
 use super::super::{Event, World};
 use super::AgentEvent;
 use crate::node::Record;
-use cluster::{Cluster, Effect, Input, JournalSpace, JournalUsage, Pressure, Register};
+use crate::reshape::CELLS;
+use cluster::{Cluster, Effect, Input, JournalSpace, JournalUsage, Outdated, Pressure, Register};
 use protocol::{NodeId, StoreReport};
 use std::sync::Arc;
 
@@ -36,20 +37,32 @@ impl World<'_> {
             self.host(node).erasing = Some(*job);
         }
         // The host hands streamed entries to the stores at once, so they never arrive after a later erasure.
-        let Effect::Ingest(job, mut entries) = effect else { return self.write_soon(node, effect) };
-        if self.fails_job() {
-            entries.truncate(self.changes.rng.index(entries.len() + 1));
+        let Effect::Ingest(job, outdated, mut entries) = effect else { return self.write_soon(node, effect) };
+        self.outdate(node, &outdated);
+        let has_cells = outdated.entries.iter().any(|(key, _)| key.table == CELLS);
+        let is_lost = has_cells && std::mem::take(&mut self.host(node).loses_page_of_cells);
+        if is_lost || self.fails_job() {
+            entries.truncate(if is_lost { 0 } else { self.changes.rng.index(entries.len() + 1) });
             self.ingest(node, entries);
             let incarnation = self.node(node).incarnation;
             return self.after(1, Event::Agent(node, AgentEvent::Failed(incarnation, job)));
         }
         self.ingest(node, entries);
-        self.write_soon(node, Effect::Ingest(job, Vec::new()));
+        self.write_soon(node, Effect::Ingest(job, Outdated::default(), Vec::new()));
+    }
+
+    fn outdate(&mut self, node: NodeId, outdated: &Outdated) {
+        for (key, name) in &outdated.entries {
+            self.counters.add("cells outdated", (key.table == CELLS).into());
+            let store = usize::from(self.options.slices().store_of(key.routing).0);
+            self.node(node).stores[store].rows.rows.outdate(key, name, outdated.floor);
+        }
     }
 
     fn ingest(&mut self, node: NodeId, entries: Vec<(protocol::Key, protocol::Entry)>) {
         self.counters.add("entries streamed", entries.len() as u64);
         for (key, entry) in entries {
+            self.counters.add("cells streamed", (key.table == CELLS).into());
             let store = usize::from(self.options.slices().store_of(key.routing).0);
             self.node(node).stores[store].rows.rows.merge(&key, &[entry]).expect("a known format");
         }
@@ -72,7 +85,7 @@ impl World<'_> {
 
     pub(super) fn reach_disk(&mut self, node: NodeId, effect: Effect) {
         let (job, has_succeeded) = match effect {
-            Effect::Ingest(job, _) => (job, true),
+            Effect::Ingest(job, ..) => (job, true),
             Effect::Erase(job, _) if self.host(node).erasing != Some(job) => return,
             Effect::Flush(_) | Effect::Erase(..) if self.node(node).synced < self.node(node).log.len() => {
                 return self.write_soon(node, effect);
@@ -83,7 +96,15 @@ impl World<'_> {
             {
                 (job, false)
             }
-            Effect::Flush(job) => (job, self.node(node).write_rows()),
+            Effect::Flush(job) => {
+                let is_upgraded = self.is_upgraded(node);
+                let state = self.node(node);
+                // A real node replays no write that a checkpoint covers. Only a comparison of rows relies on that.
+                if is_upgraded && state.topology.shards().iter().any(|shard| shard.has_fenced(node)) {
+                    state.erased_after = state.log.len();
+                }
+                (job, state.write_rows())
+            }
             Effect::Erase(job, kept) => {
                 let state = self.node(node);
                 state.write_rows();

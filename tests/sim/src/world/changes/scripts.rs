@@ -1,7 +1,9 @@
 //! Scripted faults during changes of the cluster. Each script passes, and fails with the bugs that it is about.
 
+mod cancelling;
 mod drops;
 mod fencing;
+mod rejoin;
 
 use super::super::World;
 use super::ending::Outage;
@@ -30,6 +32,7 @@ impl Scene {
         let mut options = Options { generator: Generator::Reshape, compact_percent: 100, ..calm };
         options.found(founding);
         let mut scene = Self { world: World::new(7, options, None) };
+        scene.world.changes.upgraded_at.fill(0);
         scene.until("the founding", |cluster| cluster.epoch().0 > 1).and_then(|()| scene.settle()).expect("no fault");
         scene
     }
@@ -181,6 +184,7 @@ fn losing_a_promoted_joiner_cancels_the_move_unaided() {
 fn a_returning_node_keeps_its_rows_and_agents_propose_nothing_while_a_disk_is_lost() {
     let script = |mutant| {
         let mut scene = Scene::new(with_small_journals(3), mutant);
+        scene.world.changes.upgraded_at.fill(u64::MAX);
         scene.write(1)?;
         scene.run_for(500)?;
         scene.fence(3, Outage::Dead, 1)?;
@@ -199,9 +203,10 @@ fn a_returning_node_keeps_its_rows_and_agents_propose_nothing_while_a_disk_is_lo
 }
 
 #[test]
-fn a_row_that_was_deleted_while_a_node_was_fenced_stays_deleted() {
+fn a_row_that_was_deleted_while_a_node_was_fenced_stays_deleted_before_cluster_version_4() {
     let script = |mutant| {
         let mut scene = Scene::new(with_small_journals(3), mutant);
+        scene.world.changes.upgraded_at.fill(u64::MAX);
         scene.change_cells(1, "INSERT INTO lists.cells (k, c, v) VALUES (1, 1, 1)")?;
         scene.run_for(1000)?;
         scene.fence(3, Outage::Dead, 1)?;
