@@ -82,7 +82,7 @@ pub(crate) struct DiskReader<'a> {
     header: Option<Bytes>,
     fills: Vec<Fill>,
     /// Bytes of cache memory that further fills may take.
-    fill_budget: usize,
+    pub(crate) fill_budget: usize,
     error: Option<Error>,
 }
 
