@@ -109,6 +109,10 @@ impl<L: Semantics> Semantics for WithMetadata<L> {
         if is_own(body) && body.version == BODY_VERSION { Ok(()) } else { self.0.check_format(body) }
     }
 
+    fn is_costly(&self, body: &Blob, data_bytes: usize) -> bool {
+        !is_own(body) && self.0.is_costly(body, data_bytes)
+    }
+
     fn read(&self, body: &Blob, key: &Key, rows: &mut dyn PartitionReader, at: Timestamp) -> Vec<u8> {
         if !is_own(body) {
             return self.0.read(body, key, rows, at);
