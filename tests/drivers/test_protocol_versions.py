@@ -176,6 +176,16 @@ class Bank(unittest.TestCase):
         future.result()
         self.assertEqual(future.custom_payload, {"accord.path": b"range"})
 
+    def test_only_a_large_statement_is_executed_on_another_thread(self) -> None:
+        session = self.sessions[0]
+        session.execute("CREATE TABLE texts (id int PRIMARY KEY, s text)")
+        self.addCleanup(session.execute, "DROP TABLE texts")
+        for size, is_aside in ((10, False), (600_000, True)):
+            session.execute("INSERT INTO texts (id, s) VALUES (1, %s)", ["x" * size])
+            future = session.execute_async("SELECT s FROM texts WHERE id = 1", custom_payload={"accord.trace": b"1"})
+            self.assertEqual(len(future.result().one()[0]), size)
+            self.assertEqual(b"compute" in future.custom_payload["accord.phases"], is_aside)
+
     def test_trace_is_readable_from_every_node(self) -> None:
         future = self.sessions[1].execute_async(payment(7, 8), trace=True)
         future.result()
