@@ -2,8 +2,8 @@
 
 Run it from the repository's root: python3 -m benches.scale BINARY --gigabytes 20
 
-The rows and their backup take up to 2.5 times that size under TMPDIR, and the three nodes of the rejoin take about four
-times --rejoin-gigabytes. The command fails if a row is wrong, or if the node exceeds its memory.
+TMPDIR must hold the rows, the journal and a merge. The rejoin needs three such nodes, of --rejoin-gigabytes each.
+The command fails if a row is wrong, or if the single node exceeds its memory.
 """
 
 import argparse
@@ -196,9 +196,21 @@ class Run:
             await asyncio.gather(*map(client, range(CLIENTS)))
 
     def back_up(self) -> None:
+        """Deletes each part once it is written, so that the disk need not hold the rows twice."""
+        box = self.cluster.box
+        written = 0
         self.evict_files()
         with self.measuring("backup, per GB", self.gigabytes):
-            self.cluster.box.run("backup", "create", "backup", "--config=cluster.toml", "--pace=100")
+            command = box.spawn("backup.log", "backup", "create", "backup", "--config=cluster.toml", "--pace=100")
+            while command.returncode is None:
+                time.sleep(0.1)
+                command.poll()
+                for part in (box.dir / "backup").rglob("*.part"):
+                    written += part.stat().st_size
+                    part.unlink()
+        if command.returncode != 0:
+            raise RuntimeError(box.read("backup.log"))
+        self.record("parts of the backup, per GB", {"MB": written / 1e6}, self.gigabytes)
 
 
 def measure_node(args: argparse.Namespace, gigabytes: float) -> Figures:
