@@ -23,8 +23,11 @@ fn assert_reshaping_is_safe(seeds: u64) {
     for seed in 1..=seeds {
         summary.take(run_seed(seed, &overrides, None));
     }
+    // A run without bundles stays below cluster version 4, where a fenced node erases its rows.
+    summary.take(run_seed(1, &Overrides { has_bundles: Some(false), ..overrides }, None));
     assert!(summary.failures.is_empty(), "{:?}", summary.failures);
-    let changes = ["node fenced", "node left", "epoch with learners", "entries streamed", "stale rows erased"];
+    let changes =
+        ["node fenced", "node left", "epoch with learners", "entries streamed", "cells outdated", "stale rows erased"];
     for name in changes.into_iter().chain(["job failed", "dropped table refused", "message held for its epoch"]) {
         assert!(summary.counters.get(name) > 0, "no run has covered: {name}");
     }
