@@ -67,7 +67,7 @@ fn a_deletion_resists_a_late_copy_for_gc_grace_seconds() {
 fn an_overwrite_of_a_collection_resists_a_late_copy_after_its_elements_have_expired() {
     let overwrites = [
         format!("UPDATE t USING TTL 5 SET e = {{3}} WHERE {ROW}"),
-        format!("UPDATE t USING EXPIRY 700000000 SET e = {{3}} WHERE {ROW} IF v = null"),
+        format!("UPDATE t USING TTL 5 SET e = {{3}} WHERE {ROW} IF v = null"),
         "INSERT INTO t (p, c, e) VALUES (1, 1, {3}) USING TTL 5".to_owned(),
         format!(
             "BEGIN BATCH UPDATE t SET e = {{}} WHERE {ROW}; UPDATE t USING TTL 5 SET e = e + {{3}} WHERE {ROW}; APPLY BATCH"

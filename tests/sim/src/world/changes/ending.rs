@@ -172,7 +172,9 @@ impl World<'_> {
         }
         let mut placements = cluster.topology.shards().iter().flat_map(|shard| &shard.placements);
         let is_moving = cluster.metadata.moving.is_some() || placements.any(|of| of.pending.is_some());
-        if (is_moving && !may_wait) || (cluster.participants().contains(absent) && cluster.has_work(self.newest_schema())) {
+        if (is_moving && !may_wait)
+            || (cluster.participants().contains(absent) && cluster.has_work(self.newest_schema()))
+        {
             return Some(format!("a move waits for {absent}: {:?}", cluster.metadata));
         }
         let mut others = self.nodes.iter().zip(&self.hosts).filter(|(node, _)| node.id != absent);
