@@ -72,7 +72,10 @@ def follow(cluster: Cluster, program: str, session: Session) -> int:
         assert following.poll() is None, "the continuous backup has ended"
         listed = cluster.run(program, "backup", "list", "backup", "--json").stdout
         spans = json.loads(listed)["restorable"] if listed else []
-        return any(datetime.fromisoformat(span["to"]).timestamp() * 1e6 > now for span in spans)
+        # Just after a start, the capture may leave out a keyspace for a while. A restore refuses such an end.
+        partial_ends = [int(path.name.split("-")[1]) for path in cluster.directory.glob("backup/changes/*-without-*")]
+        needed = max([now, *partial_ends])
+        return any(datetime.fromisoformat(span["to"]).timestamp() * 1e6 > needed for span in spans)
 
     wait_until("the backup has caught up", is_covered)
     following.kill()
