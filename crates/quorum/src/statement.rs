@@ -104,7 +104,8 @@ impl Statement {
     /// A statement whose replicas are counted at `level`. Call [`Self::start`] next.
     pub fn new(run: Run, kind: Kind, level: Consistency) -> Self {
         Self {
-            run: run.bounded(),
+            // A SELECT goes on partition by partition beyond the bound, but a write could only be refused.
+            run: if kind == Kind::Read { run.bounded() } else { run },
             kind,
             level,
             pending: 0,

@@ -38,7 +38,7 @@ fn schema() -> Schema {
     let mut schema = Schema::new(2);
     for text in [
         "CREATE KEYSPACE k WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 2}",
-        "CREATE TABLE k.q (p int PRIMARY KEY, v int, s text) WITH transactional_mode = 'off'",
+        "CREATE TABLE k.q (p int PRIMARY KEY, v int, s text, l list<int>) WITH transactional_mode = 'off'",
         "CREATE TABLE k.t (p int PRIMARY KEY, v int, l list<int>) WITH transactional_mode = 'full' AND keep_deletions = true",
     ] {
         let prepared = cql_txn::prepare(&cql_txn::parse(text).unwrap(), &schema, None).unwrap();
@@ -358,5 +358,24 @@ fn a_statement_on_many_partitions_stops_fetching_at_its_limit() {
         let outcome = decode_result(&ended.unwrap().unwrap()).unwrap().outcome;
         let has_all = matches!(outcome, cql_txn::Outcome::Rows(rows) if rows.len() == 200);
         assert_eq!((answered + parts.len(), has_all), (expected_reads, is_served));
+    }
+}
+
+#[test]
+fn a_write_to_many_partitions_fetches_all_the_rows_that_it_edits() {
+    let (mut cluster, key, _) = with_large_row(3_000_000);
+    assert!(cluster.in_batch("UPDATE q SET l = [77] WHERE p = 1"));
+    let answer = quorum::Answer { entries: cluster.stores[0][&key].0.clone().into_iter().collect(), cut: None };
+    for kind in [Kind::Write, Kind::LoggedBatch] {
+        let Bound { keys, body, .. } = cluster.bind("UPDATE q SET l = l - [77] WHERE p IN (0, 1, 2, 3, 4, 5, 6, 7)");
+        let mut statement = Statement::new(Run::new(body, keys, cluster.time(0), 0), kind, Consistency::ONE);
+        let mut reads = Vec::new();
+        assert_eq!(statement.start(&mut |part, _| reads.push(part)), None);
+        let mut written = 0;
+        let mut count = |_, write| written += if let Submission::Batch(writes, ..) = write { writes.len() } else { 1 };
+        for read in reads {
+            assert_eq!(statement.on_outcome(read, Outcome::Found(answer.clone()), &mut count), None);
+        }
+        assert_eq!(written, 8);
     }
 }
