@@ -14,7 +14,10 @@ pub type SignatureBytes = [u8; SIGNATURE_LEN];
 /// Signs SHA-256 of `message`, which must begin with its own domain prefix. Deterministic (RFC 6979).
 pub(crate) fn sign(key: &SigningKey, message: &[u8]) -> SignatureBytes {
     let signature: Signature = key.sign(message);
-    signature.normalize_s().to_bytes().into()
+    let signature: SignatureBytes = signature.normalize_s().to_bytes().into();
+    // The simulator verifies on the thread that has signed, and a new signature is known to be valid.
+    cached(key.verifying_key(), message, &signature, || true);
+    signature
 }
 
 /// Verifies a signature in the form that [`sign`] produces.

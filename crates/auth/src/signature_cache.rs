@@ -1,4 +1,4 @@
-//! An optional cache of the valid signatures that a thread has verified.
+//! An optional cache of the valid signatures that a thread has made or verified.
 //!
 //! The simulator runs all replicas on one thread, and each of them verifies the same signatures. Nodes and clients
 //! do not enable the cache.
@@ -70,5 +70,15 @@ mod tests {
             assert!(!cached(&key, b"n", &[1; 64], || false));
             assert!(!cached(&key, b"m", &[2; 64], || false));
         }
+    }
+
+    #[test]
+    fn a_new_signature_is_cached_only_for_its_key_and_message() {
+        let [key, other] = [1, 2].map(|byte| SigningKey::from_slice(&[byte; 32]).unwrap());
+        cache_verifications_on_this_thread();
+        let signature = crate::sign::sign(&key, b"m");
+        assert!(cached(key.verifying_key(), b"m", &signature, || unreachable!()));
+        assert!(crate::sign::verify(other.verifying_key(), b"m", &signature).is_err());
+        assert!(crate::sign::verify(key.verifying_key(), b"n", &signature).is_err());
     }
 }
