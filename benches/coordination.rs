@@ -9,8 +9,8 @@
 //! shares among many.
 //!
 //! `-- slices` times 400 equal batches and compares the median with the fastest, which reveals a shared CPU core.
-//! `-- once transfer 8 [BATCH]` runs one case, with BATCH transactions arriving together. `benches/guard.py` counts its
-//! instructions.
+//! `-- once transfer 8 [BATCH]` runs one case, with BATCH transactions arriving together. `-- prepare` with the same
+//! arguments stops before the measurement. `benches/guard.py` takes the difference of their instructions.
 
 mod machines;
 
@@ -275,7 +275,7 @@ fn prepared_cluster(schema: &Schema, case: Case) -> (Cluster, Vec<cql_txn::Bound
     (cluster, (0..count).map(txn).collect())
 }
 
-/// `benches/guard.py` counts the instructions within this function.
+/// Profiles show this function apart from the preparation.
 #[inline(never)]
 fn run_measured(cluster: &mut Cluster, txns: &[cql_txn::Bound], batch: usize) {
     for (nth, txns) in txns.chunks(batch).enumerate() {
@@ -283,14 +283,13 @@ fn run_measured(cluster: &mut Cluster, txns: &[cql_txn::Bound], batch: usize) {
     }
 }
 
-fn time(schema: &Schema, case: Case) {
-    let (mut cluster, txns) = prepared_cluster(schema, case);
+fn time(cluster: &mut Cluster, txns: &[cql_txn::Bound], case: Case) {
     let count = case.count;
     let (messages, bytes) = (cluster.messages, cluster.journal_bytes);
     let allocations = ALLOCATIONS.load(Ordering::Relaxed);
     let answered = cluster.answered;
     let start = Instant::now();
-    run_measured(&mut cluster, &txns, case.batch);
+    run_measured(cluster, txns, case.batch);
     let per_txn = start.elapsed().as_nanos() as f64 / count as f64 / 1000.0;
     assert_eq!(cluster.answered - answered, count as u64);
     println!(
@@ -331,16 +330,24 @@ fn main() {
     if arguments.get(1).is_some_and(|mode| mode == "slices") {
         return time_slices(&schema);
     }
-    if let [_, once, name, depth, batch @ ..] = &arguments[..]
-        && once == "once"
+    if let [_, mode, name, depth, batch @ ..] = &arguments[..]
+        && (mode == "once" || mode == "prepare")
     {
         let depth = depth.parse().expect("entries per key");
         let batch = batch.first().map_or(1, |batch| batch.parse().expect("transactions that arrive together"));
-        return time(&schema, Case { is_payment: name == "payment", node_count: 3, depth, count: 1000, batch });
+        let case = Case { is_payment: name == "payment", node_count: 3, depth, count: 1000, batch };
+        let (mut cluster, txns) = prepared_cluster(&schema, case);
+        if mode == "once" {
+            time(&mut cluster, &txns, case);
+        }
+        // Freeing the cluster would add to the difference between the two modes.
+        std::process::exit(0);
     }
     for (node_count, depth, batch) in [(3, 1, 1), (3, 8, 1), (3, 8, 8), (3, 8, 32), (3, 40, 1), (6, 8, 1), (9, 8, 1)] {
         for is_payment in [false, true] {
-            time(&schema, Case { is_payment, node_count, depth, count: 20_000, batch });
+            let case = Case { is_payment, node_count, depth, count: 20_000, batch };
+            let (mut cluster, txns) = prepared_cluster(&schema, case);
+            time(&mut cluster, &txns, case);
         }
     }
 }

@@ -36,13 +36,20 @@ def build() -> str:
     return str(next(it["executable"] for it in messages if it.get("target", {}).get("name") == "coordination"))
 
 
-def count(benchmark: str, case: str) -> dict[str, float]:
+def instructions_and_output(*command: str) -> tuple[int, str]:
     with tempfile.NamedTemporaryFile("r") as profile:
-        flags = ("--quiet", "--tool=callgrind", "--toggle-collect=*run_measured*")
-        printed = output("valgrind", *flags, f"--callgrind-out-file={profile.name}", benchmark, "once", *case.split())
-        instructions = int(re.findall(r"^summary: (\d+)", Path(profile.name).read_text(), re.MULTILINE)[0])
-    if instructions == 0:
-        sys.exit("valgrind did not find the function run_measured")
+        flags = ("--quiet", "--tool=cachegrind", "--cache-sim=no", f"--cachegrind-out-file={profile.name}")
+        printed = output("valgrind", *flags, *command)
+        return int(re.findall(r"^summary: (\d+)", Path(profile.name).read_text(), re.MULTILINE)[0]), printed
+
+
+def count(benchmark: str, case: str) -> dict[str, float]:
+    # Callgrind could count within one function, but takes longer than these two runs.
+    total, printed = instructions_and_output(benchmark, "once", *case.split())
+    preparation, _ = instructions_and_output(benchmark, "prepare", *case.split())
+    instructions = total - preparation
+    if instructions < total // 10:
+        sys.exit("the benchmark's mode `prepare` did not stop before the measurement")
     allocations = float(re.findall(r"([\d.]+) allocations", printed)[0])
     return {"instructions": instructions // TRANSACTIONS, "allocations": allocations}
 
