@@ -111,8 +111,9 @@ fn link_reconnects_only_when_another_process_of_the_peer_has_dialled() {
         for (incarnation, connects) in [(102, 1), (7, 2)] {
             link.follow(incarnation);
             until(|| link.counters().connects.get() == connects).await;
-            // The link runs on this thread, so its earlier timer fires first.
-            tokio::time::sleep(Duration::from_millis(20)).await;
+            // The link decides before each heartbeat. The first frame may have been on its way already.
+            port.inbox.next_frame().await;
+            port.inbox.next_frame().await;
             link.send(b"after a heartbeat").unwrap();
             port.inbox.wait_for(connects as usize).await;
             assert_eq!(link.counters().losses.get(), connects - 1);

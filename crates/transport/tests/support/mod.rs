@@ -9,10 +9,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use auth::{KeyRing, Verified};
+use auth::{KeyRing, Party, Verified};
 use tokio::sync::Notify;
 use tokio::task::{AbortHandle, LocalSet, spawn_local};
-use transport::{Batch, Endpoint, Inbound, Link, Listener, ListenerCounters, Settings, link};
+use transport::{Batch, Endpoint, FrameStatus, Inbound, Link, Listener, ListenerCounters, Settings, link};
 
 /// The sender and the bytes of a message.
 type Delivered = (u32, Vec<u8>);
@@ -22,6 +22,7 @@ type Delivered = (u32, Vec<u8>);
 pub(crate) struct Inbox {
     messages: Rc<RefCell<Vec<Delivered>>>,
     arrived: Rc<Notify>,
+    framed: Rc<Notify>,
 }
 
 impl Inbound for Inbox {
@@ -29,6 +30,10 @@ impl Inbound for Inbox {
         assert_eq!(from, batch.from());
         self.messages.borrow_mut().extend(batch.get().iter().map(|message| (from, message.to_vec())));
         self.arrived.notify_one();
+    }
+
+    fn on_frame(&self, _from: Party, _status: FrameStatus) {
+        self.framed.notify_waiters();
     }
 }
 
@@ -39,6 +44,11 @@ impl Inbox {
 
     pub(crate) fn len(&self) -> usize {
         self.messages.borrow().len()
+    }
+
+    /// Waits for the next frame, which may be a heartbeat.
+    pub(crate) async fn next_frame(&self) {
+        self.framed.notified().await;
     }
 
     /// Waits until at least `count` messages have arrived.
