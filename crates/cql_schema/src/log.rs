@@ -222,7 +222,8 @@ mod tests {
     use crate::testing;
     use proptest::prelude::*;
     use protocol::ClusterVersion;
-    use std::sync::LazyLock;
+    use std::cell::RefCell;
+    use std::collections::BTreeSet;
 
     /// The writes of `count` statements, and the schema after each.
     fn history(count: usize, version: ClusterVersion) -> Vec<(Bytes, Schema)> {
@@ -265,13 +266,12 @@ mod tests {
         assert_eq!(write.escape_ascii().to_string(), pinned.escape_ascii().to_string());
     }
 
-    proptest! {
-        #![proptest_config(ProptestConfig::with_cases(32))]
-
-        #[test]
-        fn writes_in_any_order_give_only_schemas_that_have_existed(order in Just(Vec::from_iter(0..=40)).prop_shuffle()) {
-            static HISTORY: LazyLock<Vec<(Bytes, Schema)>> = LazyLock::new(|| history(40, ClusterVersion::V3));
-            let history = &*HISTORY;
+    #[test]
+    fn writes_in_any_order_give_only_schemas_that_have_existed() {
+        let history = history(40, ClusterVersion::V3);
+        // Most orders send the same bytes between the same versions, and replaying them is slow.
+        let passed = RefCell::new(BTreeSet::new());
+        proptest!(ProptestConfig::with_cases(32), |(order in Just(Vec::from_iter(0..=40)).prop_shuffle())| {
             let merge = |one: Vec<u8>, at: &usize| SchemaLog::merge(&one, &history[*at].0).unwrap();
             let mut stored = history[order[0]].0.to_vec();
             for at in order.iter().chain(&order[..5]) {
@@ -281,10 +281,15 @@ mod tests {
                 prop_assert!(history.iter().any(|(_, known)| *known == schema));
                 for (_, behind) in history.iter().filter(|(_, known)| known.version < schema.version) {
                     let sent = log.between(behind.version, schema.version).unwrap();
+                    let transfer = (behind.version, schema.version, sent.clone());
+                    if passed.borrow().contains(&transfer) {
+                        continue;
+                    }
                     prop_assert_eq!(SchemaLog::open(&sent).unwrap().replay(Some(behind)).unwrap(), Some(schema.clone()));
+                    passed.borrow_mut().insert(transfer);
                 }
             }
             prop_assert_eq!(stored, Vec::from_iter(1..=40).iter().fold(history[0].0.to_vec(), merge));
-        }
+        });
     }
 }

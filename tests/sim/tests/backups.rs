@@ -160,17 +160,20 @@ fn a_salvage_lists_a_transaction_that_wrote_to_a_shard_without_a_survivor() {
 
 #[test]
 fn default_seeds_take_backups_and_salvages() {
-    assert_default_seeds_take_backups(120);
+    // `suites::simulator` runs all of these seeds, so this test needs only those that show the coverage.
+    let of_transactions = (1..=120).filter(|seed| Overrides::default().quorum_options(*seed).is_none());
+    assert_default_seeds_take_backups(of_transactions, 0);
 }
 
-fn assert_default_seeds_take_backups(seeds: u64) {
+/// Runs at least `count_min` of `seeds`, and further ones until each kind of event has occurred.
+fn assert_default_seeds_take_backups(mut seeds: impl Iterator<Item = u64>, count_min: u64) {
+    let mut missing = vec!["backup taken", "backup attempt failed", "salvage", "salvage lists Omitted"];
     let mut summary = Summary::default();
-    for seed in 1..=seeds {
+    while summary.seeds < count_min || !missing.is_empty() {
+        let seed = seeds.next().unwrap_or_else(|| panic!("no run has covered {missing:?}"));
         summary.take(run_seed(seed, &Overrides::default(), None));
-    }
-    assert_eq!(summary.failures, []);
-    for name in ["backup taken", "backup attempt failed", "salvage", "salvage lists Omitted"] {
-        assert!(summary.counters.get(name) > 0, "no run has covered: {name}");
+        assert_eq!(summary.failures, []);
+        missing.retain(|name| summary.counters.get(name) == 0);
     }
 }
 
@@ -180,6 +183,6 @@ mod exhaustive {
     #[test]
     #[ignore = "needs an optimised build"]
     fn more_default_seeds() {
-        assert_default_seeds_take_backups(400);
+        assert_default_seeds_take_backups(1..=400, 400);
     }
 }

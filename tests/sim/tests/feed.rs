@@ -6,7 +6,8 @@ use sim::{Counters, Generator, Overrides, run_seed};
 fn run(generator: Option<Generator>, seeds: u64) -> Counters {
     let overrides = Overrides { generator, has_feed: true, ..Overrides::default() };
     let mut sums = Counters::default();
-    for seed in 1..=seeds {
+    // A seed of quorum tables has no feed, so its run would repeat that of the default seed.
+    for seed in (1..=seeds).filter(|seed| overrides.quorum_options(*seed).is_none()) {
         let report = run_seed(seed, &overrides, None);
         assert_eq!(report.violation, None, "seed {seed}");
         sums.merge(&report.counters);
