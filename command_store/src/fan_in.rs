@@ -7,7 +7,7 @@ use crate::machine::StoreInput;
 use crate::stores::Slices;
 use protocol::message::{
     AcceptReply, ApplyOutcome, ApplyReply, Closed, CommitOutcome, InvalidateReply, PreAcceptOk, ReadOk, RecoverNack,
-    RecoverOk, RecoverRefusal, Reply, ReplyVerb, Request, Verb,
+    RecoverOk, RecoverRefusal, Reply, ReplyVerb, Request, SliceReport, Verb,
 };
 use protocol::{Key, NodeId, Status, StoreId, Ticket, Timestamp, invariant};
 use smallvec::SmallVec;
@@ -167,10 +167,32 @@ fn merge(one: ReplyVerb, other: ReplyVerb) -> ReplyVerb {
         }
         (ReplyVerb::CheckStatusReply(mut a), ReplyVerb::CheckStatusReply(b)) => {
             a.slices.extend(b.slices);
+            drop_copies(&mut a.slices);
             ReplyVerb::CheckStatusReply(a)
         }
         // Replies differ in kind only if one is a refusal, which `reduce` has already returned.
         (one, _) => one,
+    }
+}
+
+/// Every store has the whole route, body and outcome. With a copy for each, the reply could exceed the largest message, and a
+/// replica that has missed the transaction would never catch up.
+fn drop_copies(slices: &mut [SliceReport]) {
+    let with_route = slices.iter().position(|slice| slice.route.is_some());
+    let with_txn = slices.iter().position(|slice| slice.txn.is_some());
+    // A coordinator reads the durability of an outcome from the same report.
+    let with_outcome =
+        (0..slices.len()).max_by_key(|index| (slices[*index].outcome.is_some(), slices[*index].durability));
+    for (index, slice) in slices.iter_mut().enumerate() {
+        if Some(index) != with_route {
+            slice.route = None;
+        }
+        if Some(index) != with_txn {
+            slice.txn = None;
+        }
+        if Some(index) != with_outcome {
+            slice.outcome = None;
+        }
     }
 }
 
@@ -248,8 +270,8 @@ fn merge_invalidate(a: InvalidateReply, b: InvalidateReply) -> InvalidateReply {
 mod tests {
     use super::*;
     use protocol::message::{
-        AcceptOutcome, Backlog, BeginRecovery, CheckStatus, CommitReply, PreAcceptNack, ReadSuperseded, StableReply,
-        Unavailable,
+        AcceptOutcome, Backlog, BeginRecovery, CheckStatus, CheckStatusReply, CommitReply, PreAcceptNack,
+        ReadSuperseded, StableReply, Unavailable,
     };
     use protocol::{
         Ballot, Blob, Bytes, DepSet, Deps, Epoch, Hlc, LatestAt, LatestDeps, Participants, Scope, TableId, Token, Txn,
@@ -258,6 +280,31 @@ mod tests {
 
     fn key(token: i64) -> Key {
         Key::with_token(3, Token(token), TableId(1), b"k")
+    }
+
+    #[test]
+    fn a_status_has_the_body_once_and_the_outcome_in_its_most_durable_report() {
+        use protocol::Durability::{Majority, NotDurable};
+        let status = |(durability, is_known): (_, bool)| {
+            let slice = SliceReport {
+                keys: Participants::of_keys(both()),
+                status: Status::Applied,
+                promised: Ballot::ZERO,
+                accepted: Ballot::ZERO,
+                durability,
+                route: is_known.then(|| protocol::Route::of_keys(both(), &key(5))),
+                txn: is_known.then(|| Txn { body: Blob::default() }),
+                execute_at: None,
+                deps_known: protocol::DepsKnown::Known,
+                deps: Deps::NONE,
+                outcome: is_known.then(Default::default),
+            };
+            ReplyVerb::CheckStatusReply(CheckStatusReply { is_coordinating: false, slices: vec![slice] })
+        };
+        let parts = [(Majority, false), (NotDurable, true), (Majority, true), (NotDurable, true)].map(status);
+        let Some(ReplyVerb::CheckStatusReply(merged)) = parts.into_iter().reduce(merge) else { panic!("no status") };
+        let kept = merged.slices.iter().map(|of| [of.route.is_some(), of.txn.is_some(), of.outcome.is_some()]);
+        assert_eq!(Vec::from_iter(kept), [[false; 3], [true, true, false], [false, false, true], [false; 3]]);
     }
 
     /// One key from each of two stores.
@@ -401,7 +448,7 @@ mod tests {
     fn reads_merge_by_key_unless_one_is_superseded() {
         let read = |tokens: &[i64]| {
             let data = tokens.iter().map(|token| (key(*token), Bytes::copy_of(&[*token as u8]))).collect();
-            ReplyVerb::ReadOk(ReadOk { data })
+            ReplyVerb::ReadOk(ReadOk { data, moved_to: None })
         };
         assert_eq!(reduced(read(&[5, 7]), read(&[-5])), read(&[-5, 5, 7]));
         let superseded = ReplyVerb::ReadSuperseded(ReadSuperseded {});

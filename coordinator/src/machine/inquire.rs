@@ -12,6 +12,18 @@ use protocol::{
     NotApplied, Path, Propagate, Status, Txn,
 };
 
+/// A poll waits one more RPC timeout for this many bytes of the body, up to [`LONGER_WAITS_MAX`].
+const BYTES_PER_WAIT: usize = 512 << 10;
+const LONGER_WAITS_MAX: usize = 15;
+
+/// When to ask again. Every reply has the body, so early repeats for a large one would fill the links that they wait for.
+fn next_poll<H>(subject: &Subject, env: &Env<'_, H>) -> Micros {
+    let due = env.now.mono + env.config.rpc_timeout;
+    let waits = subject.txn.as_ref().map_or(0, |txn| txn.body.bytes.len() / BYTES_PER_WAIT).min(LONGER_WAITS_MAX);
+    let later = due + Micros(env.config.rpc_timeout.0 * waits as u64);
+    if subject.client.is_some() { subject.deadline.clamp(due, later) } else { later }
+}
+
 /// The phase that collects `CheckStatus` replies.
 #[derive(Debug)]
 pub(super) struct Inquiring {
@@ -32,7 +44,7 @@ pub(super) struct Inquiring {
 
 impl Inquiring {
     pub(super) fn start<H: Hooks>(subject: &mut Subject, env: &mut Env<'_, H>) -> Self {
-        let due = env.now.mono + env.config.rpc_timeout;
+        let due = next_poll(subject, env);
         let phase = Self { attempt: 1, due, ..Self::blank(subject) };
         phase.send(subject, env);
         phase
@@ -111,7 +123,7 @@ impl Inquiring {
 
     fn ask_the_others<H: Hooks>(&mut self, subject: &mut Subject, env: &mut Env<'_, H>) -> Transition {
         self.only = None;
-        self.due = env.now.mono + env.config.rpc_timeout;
+        self.due = next_poll(subject, env);
         self.send(subject, env);
         Transition::Stay
     }
@@ -128,7 +140,7 @@ impl Inquiring {
             return self.conclude(subject, env);
         }
         self.attempt += 1;
-        self.due = env.now.mono + env.config.rpc_timeout;
+        self.due = next_poll(subject, env);
         self.send(subject, env);
         Transition::Stay
     }
