@@ -35,6 +35,7 @@ use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 /// A position in the node's journal. It grows with every append.
@@ -111,6 +112,10 @@ const TURNS_MAX: usize = 16;
 /// Delay before retrying a load when the journal's read queue is full.
 const LOAD_PAUSE: Duration = Duration::from_millis(5);
 
+/// While loaded commands of this size wait in the mailbox, further ones are dropped and loaded again. A peer that catches
+/// up asks for many at once, and their size is unknown until the journal has read them.
+const LOADED_BYTES_MAX: usize = 16 << 20;
+
 struct HeldReply {
     after: BatchNumber,
     reply: StoreReply,
@@ -138,6 +143,8 @@ struct Runner<L> {
     free: StoreReplies,
     progress_checks: Vec<ProgressCheck>,
     loads: Vec<TxnId>,
+    /// The size of the loaded commands in the mailbox.
+    loaded_bytes: Arc<AtomicUsize>,
     armed: Option<(Micros, SpawnHandle)>,
     budget: Budget,
     recordings: recording::Recordings,
@@ -169,6 +176,7 @@ impl<L: Log> CommandStoreActor<L> {
             free: Vec::new(),
             progress_checks: Vec::new(),
             loads: Vec::new(),
+            loaded_bytes: Arc::default(),
             armed: None,
             budget: Budget::default(),
             recordings: recording::Recordings::default(),
@@ -321,7 +329,11 @@ impl<L: Log> Runner<L> {
     fn ask_loads(&mut self, ctx: &mut Context<CommandStoreActor<L>>) {
         while let Some(txn_id) = self.loads.pop() {
             let to = ctx.address();
-            let answer = Box::new(move |found| to.do_send(Tell(LoadAnswer { txn_id, found })));
+            let loaded_bytes = Arc::clone(&self.loaded_bytes);
+            let answer = Box::new(move |found: Result<Command, String>| {
+                let found = found.map(|command| count_loaded(&loaded_bytes, command));
+                to.do_send(Tell(LoadAnswer { txn_id, found }));
+            });
             let asked = self.log.load(self.store, txn_id, answer);
             match asked {
                 Ok(true) => {}
@@ -382,7 +394,15 @@ impl<L: Log> Handler<Tell<Durable>> for CommandStoreActor<L> {
 /// A command loaded from the journal.
 struct LoadAnswer {
     txn_id: TxnId,
-    found: Result<Command, String>,
+    /// With its size; `None` if the mailbox had no space for it.
+    found: Result<Option<(Command, usize)>, String>,
+}
+
+/// Adds the size of `command` to `loaded_bytes`, unless those are at their limit.
+fn count_loaded(loaded_bytes: &AtomicUsize, command: Command) -> Option<(Command, usize)> {
+    let bytes = command.txn().map_or(0, |txn| txn.body.bytes.len()) + command.outcome().map_or(0, |of| of.len_bytes());
+    loaded_bytes.fetch_update(Relaxed, Relaxed, |held| (held < LOADED_BYTES_MAX).then_some(held + bytes)).ok()?;
+    Some((command, bytes))
 }
 
 impl<L: Log> Handler<Tell<LoadAnswer>> for CommandStoreActor<L> {
@@ -390,7 +410,14 @@ impl<L: Log> Handler<Tell<LoadAnswer>> for CommandStoreActor<L> {
 
     fn handle(&mut self, Tell(LoadAnswer { txn_id, found }): Tell<LoadAnswer>, ctx: &mut Context<Self>) {
         match found {
-            Ok(command) => self.process(vec![StoreInput::Loaded { txn_id, command: Box::new(command) }], ctx),
+            Ok(Some((command, bytes))) => {
+                self.0.borrow().loaded_bytes.fetch_sub(bytes, Relaxed);
+                self.process(vec![StoreInput::Loaded { txn_id, command: Box::new(command) }], ctx);
+            }
+            Ok(None) => {
+                self.0.borrow_mut().loads.push(txn_id);
+                self.process(Vec::new(), ctx);
+            }
             Err(why) => self.0.borrow_mut().check(Err(why)),
         }
     }

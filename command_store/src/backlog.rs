@@ -15,11 +15,19 @@ pub struct BacklogLimits {
     pub age_max: Micros,
     /// Maximum sum of the transactions' ages.
     pub age_sum_max: Micros,
+    /// Bytes of bodies and outcomes that a store admits while its node is far behind. It then declines new transactions.
+    pub lagging_bytes_max: usize,
 }
 
 impl Default for BacklogLimits {
     fn default() -> Self {
-        Self { count_min: 100, count_max: 1000, age_max: Micros::from_secs(10), age_sum_max: Micros::from_secs(60) }
+        Self {
+            count_min: 100,
+            count_max: 1000,
+            age_max: Micros::from_secs(10),
+            age_sum_max: Micros::from_secs(60),
+            lagging_bytes_max: 256 << 20,
+        }
     }
 }
 

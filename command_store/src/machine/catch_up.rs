@@ -7,11 +7,8 @@ use super::CommandStore;
 use protocol::message::{Request, Verb};
 use protocol::{Behind, Hlc, Hooks, Key, Micros, TxnId};
 
-/// Commands in memory at which a lagging store declines new transactions.
-const COMMANDS_MAX: usize = 250_000;
-
-/// Bytes of bodies and outcomes that a lagging store admits before it declines new transactions.
-const ADMITTED_BYTES_MAX: usize = 256 << 20;
+/// About the memory of a small command.
+const COMMAND_BYTES: usize = 1 << 10;
 
 /// The coordinator's latest catch-up notice. Not persisted.
 #[derive(Debug, Default)]
@@ -67,7 +64,8 @@ impl<H: Hooks> CommandStore<H> {
         // Above this length, the store's votes would ask coordinators to shed transactions that its peers can execute.
         let is_congested =
             |key: &Key| self.keys.get(key).is_some_and(|cfk| cfk.active_len() as u64 >= self.config.backlog.count_min);
-        let is_full = self.commands.len() >= COMMANDS_MAX || self.lag.admitted_bytes >= ADMITTED_BYTES_MAX;
+        let is_full =
+            self.lag.admitted_bytes.max(self.commands.len() * COMMAND_BYTES) >= self.config.backlog.lagging_bytes_max;
         let keys = request.scope.keys();
         let declines = (is_full || keys.iter().any(is_congested))
             && !self.commands.contains_key(&request.txn_id)

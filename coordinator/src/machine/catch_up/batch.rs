@@ -5,6 +5,7 @@ use super::listing::Missing;
 use crate::machine::inquire::learned;
 use protocol::message::{CheckStatus, CheckStatusReply, Settle, SliceReport, Verb};
 use protocol::{Ballot, Durability, Effect, Hlc, NodeId, NodeSet, Participants, Propagate, Scope, TxnId, paranoid};
+use std::collections::VecDeque;
 
 /// Transactions in the first batch, when their size is still unknown.
 pub(super) const LEN_MIN: usize = 2;
@@ -18,10 +19,17 @@ const GROWTH: usize = 4;
 /// Target size of the bodies and outcomes in a batch. It leaves space on the peer links for other traffic.
 const BYTES_TARGET: usize = 2 << 20;
 
+/// A batch whose replies exceed this is dropped. That happens where large transactions follow small ones.
+const BYTES_MAX: usize = 48 << 20;
+
+/// The transactions of a dropped batch are fetched in at least this many batches.
+const PARTS: usize = 16;
+
 #[derive(Debug)]
 struct Requested {
     id: TxnId,
     scope: Scope,
+    sources: NodeSet,
     /// The peers that have not replied.
     silent: NodeSet,
     slices: Vec<SliceReport>,
@@ -47,7 +55,7 @@ impl Batch {
         for Missing { id, keys, sources } in missing {
             let scope = Scope::Part(Participants::of_keys(keys));
             batch.replies_left += sources.len();
-            batch.requested.push(Requested { id, scope, silent: sources, slices: Vec::new() });
+            batch.requested.push(Requested { id, scope, silent: sources.clone(), sources, slices: Vec::new() });
         }
         paranoid!(batch.requested.is_sorted_by(|a, b| a.id < b.id), "a catch-up batch is not in id order");
         batch.send(cx);
@@ -88,6 +96,21 @@ impl Batch {
 
     pub(super) fn is_complete(&self) -> bool {
         self.replies_left == 0 && self.barrier.is_none()
+    }
+
+    /// Whether the batch holds too much, and a shorter one is possible.
+    pub(super) fn is_too_large(&self) -> bool {
+        self.bytes > BYTES_MAX && self.requested.len() > LEN_MIN
+    }
+
+    /// Drops the replies and puts the transactions back at the front of `queue`. Returns the last one's id, and the length
+    /// limit for the batches up to it.
+    pub(super) fn requeue(self, queue: &mut VecDeque<Missing>) -> Option<(TxnId, usize)> {
+        let limit = (self.requested.last()?.id, self.requested.len() / PARTS);
+        for Requested { id, scope, sources, .. } in self.requested.into_iter().rev() {
+            queue.push_front(Missing { id, keys: scope.keys().to_vec(), sources });
+        }
+        Some(limit)
     }
 
     /// The length limit for the next batch, from the `current` limit and the size of this batch's transactions.

@@ -13,6 +13,8 @@
 mod batch;
 mod listing;
 mod survey;
+#[cfg(test)]
+mod tests;
 
 use super::CoordinatorConfig;
 use batch::Batch;
@@ -126,6 +128,8 @@ pub(super) struct CatchUp {
     /// Whether the stores were last told to limit their work.
     is_limiting: bool,
     batch_len: usize,
+    /// After a batch that was too large: its last transaction, and the length limit up to that.
+    shortened: Option<(TxnId, usize)>,
 }
 
 impl CatchUp {
@@ -212,6 +216,7 @@ impl CatchUp {
                 self.batch_len = batch.next_len(self.batch_len);
                 batch.propagate(cx);
             }
+            Fetch::Batch(batch) if batch.is_too_large() => self.shortened = batch.requeue(&mut self.queue),
             incomplete => {
                 self.fetch = incomplete;
                 return;
@@ -261,6 +266,9 @@ impl CatchUp {
             self.last_period = last.period;
             self.fetch = Fetch::Listing(Listing::start(cx, gaps));
         } else {
+            if let Some((_, len_max)) = self.shortened.filter(|(last, _)| self.queue[0].id <= *last) {
+                self.batch_len = self.batch_len.min(len_max);
+            }
             let len = self.batch_len.max(batch::LEN_MIN).min(self.queue.len());
             self.fetch = Batch::start(cx, self.queue.drain(..len)).map_or(Fetch::Idle, Fetch::Batch);
         }

@@ -19,7 +19,13 @@ impl Options {
             reorder_window: ticks(self.reorder),
             elide: self.is_elided,
             backlog: match self.sheds {
-                true => BacklogLimits { count_min: 1, count_max: 3, age_max: ticks(40), age_sum_max: ticks(60) },
+                true => BacklogLimits {
+                    count_min: 1,
+                    count_max: 3,
+                    age_max: ticks(40),
+                    age_sum_max: ticks(60),
+                    ..BacklogLimits::default()
+                },
                 false => BacklogLimits::default(),
             },
             evict: self.is_evicted,
