@@ -35,6 +35,8 @@ pub struct PortConfig {
     pub txn_max_bytes_before_v3: usize,
     /// Maximum size of the rows that a read returns. A larger read gets Invalid.
     pub result_max_bytes: usize,
+    /// Maximum memory of the rows of a scan that runs alone. A scan that needs more gets Invalid.
+    pub scan_max_bytes: usize,
     /// Maximum size of a request body. A larger request gets Invalid.
     pub envelope_max_bytes: usize,
     /// Maximum size of a request body during the handshake. A larger request closes the connection.
@@ -89,6 +91,7 @@ impl Default for PortConfig {
             txn_max_bytes: 16 << 20,
             txn_max_bytes_before_v3: 2 << 20,
             result_max_bytes: 16 << 20,
+            scan_max_bytes: 2 << 30,
             envelope_max_bytes: 16 << 20,
             handshake_max_bytes: 64 << 10,
             input_max_bytes: 512 << 20,

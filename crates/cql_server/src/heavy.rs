@@ -24,7 +24,7 @@ const PACED_BYTES: usize = 256 << 10;
 /// What a key adds to the messages of a transaction besides its bytes.
 const KEY_BYTES: usize = 64;
 
-/// How long a large transaction waits for the disk and the links. One slow peer must not stop it.
+/// How long a large transaction waits for the disk, the links and memory. One slow peer must not stop it.
 const CONGESTION_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// The period of [`until`].
@@ -48,6 +48,7 @@ pub(crate) struct Turns {
     reserved_kib_max: usize,
     /// For the scans whose rows have not fitted the memory that all share.
     pub(crate) pages: Semaphore,
+    pub(crate) pages_max: u32,
     computations: Arc<Semaphore>,
 }
 
@@ -55,13 +56,15 @@ impl Turns {
     pub(crate) fn new(config: &PortConfig, threads: usize) -> Self {
         let large_kib_max = config.large_in_flight_max_bytes.div_ceil(1 << 10);
         let reserved_kib_max = config.in_flight_max_bytes.div_ceil(1 << 10);
+        let pages_max = u32::try_from(config.in_flight_max_bytes / BYTES_PER_PAGE).unwrap_or(u32::MAX).max(1);
         Self {
             large: Arc::new(Semaphore::new(large_kib_max)),
             large_kib_max,
             pacing: Pacing::default(),
             reserved: Arc::new(Semaphore::new(reserved_kib_max)),
             reserved_kib_max,
-            pages: Semaphore::new((config.in_flight_max_bytes / BYTES_PER_PAGE).max(1)),
+            pages: Semaphore::new(pages_max as usize),
+            pages_max,
             computations: Arc::new(Semaphore::new(threads.div_ceil(2))),
         }
     }
@@ -118,7 +121,9 @@ impl<'s> Turn<'s> {
         // Accord also stores the result of a read of several partitions.
         let is_stored = txn.kind == protocol::TxnKind::Write || txn.quorum.is_none() && !txn.ephemeral_candidate;
         if is_stored {
-            let _ = timeout(CONGESTION_WAIT_MAX, until(|| !server.backend().is_congested())).await;
+            // A write stays in buffers and queues after its answer, so even one at a time can outrun them.
+            let is_clear = || !server.backend().is_congested() && !server.group().is_short_of_memory();
+            let _ = timeout(CONGESTION_WAIT_MAX, until(is_clear)).await;
         }
         Self { paced, permit }
     }

@@ -14,7 +14,7 @@ use protocol::{Blob, TxnKind};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, SemaphorePermit, oneshot};
 use tokio::task::{spawn_local, yield_now};
 use tokio::time::timeout;
 
@@ -127,7 +127,8 @@ fn prepared(statement: &Statement) -> Result<&Prepared, Error> {
     }
 }
 
-/// Runs `scan` in the memory that all scans share. If that is full, drops its rows and starts again with a turn of its own.
+/// Runs `scan` in the memory that all scans share. If that is full, drops its rows and starts again with a turn of its own,
+/// and at last with all turns.
 async fn run(
     server: &Rc<Server>,
     statement: &Statement,
@@ -136,15 +137,21 @@ async fn run(
     mut attempted: Option<Outcome>,
 ) -> Result<Found, Error> {
     let config = server.config();
-    let most = config.result_max_bytes.saturating_mul(RESULTS_HELD_MAX).max(CONCURRENT_BYTES_MAX);
-    let mut turn = None;
-    for reserved in [None, Some(CONCURRENT_BYTES_MAX), Some(most)] {
+    let turns = &server.group().turns;
+    let serial = config.result_max_bytes.saturating_mul(RESULTS_HELD_MAX).max(CONCURRENT_BYTES_MAX);
+    let most = config.scan_max_bytes.max(serial);
+    let alone = (most > serial).then_some((Some(most), turns.pages_max));
+    let mut turn: Option<SemaphorePermit<'_>> = None;
+    for (reserved, count) in [(None, 0), (Some(CONCURRENT_BYTES_MAX), 1), (Some(serial), 1)].into_iter().chain(alone) {
         if turn.is_some() {
             scan.read_serially();
-        } else if reserved.is_some() {
+        }
+        if count as usize > turn.as_ref().map_or(0, SemaphorePermit::num_permits) {
+            // Two scans that kept their turns would wait for each other.
+            drop(turn.take());
             let why = "other scans fill the memory for pages (in_flight_memory_max); try again later";
-            let acquired = timeout(config.wait_max, server.group().turns.pages.acquire()).await;
-            turn = Some(acquired.map_err(|_| Error::Overloaded(why.into()))?);
+            let acquired = timeout(config.wait_max, turns.pages.acquire_many(count)).await;
+            turn = acquired.map_err(|_| Error::Overloaded(why.into()))?.ok();
         }
         let holding = Rc::new(Holding::new(server, reserved));
         let found = run_within(server, &holding, statement, reply, scan.clone(), attempted.take()).await;
@@ -153,7 +160,7 @@ async fn run(
         }
     }
     Err(Error::Invalid(format!(
-        "the result needs more than {most} bytes of memory (result_max): use LIMIT or smaller pages"
+        "the result needs more than {most} bytes of memory: use LIMIT or smaller pages, or raise [node] memory_max"
     )))
 }
 

@@ -17,13 +17,19 @@
 //! old, and that a register which is written later will exist for as long. Both are measured by Accord's execution
 //! times, which never fall for one key.
 
-use crate::{Failure, Outcome, Submission};
+mod aside;
+
+pub use aside::{Computation, Computed};
+
+use crate::row_pool::Claim;
+use crate::{Failure, Outcome, RowPool, Submission};
 use cql_txn::register::{self, Proposal, RETENTION, State};
 use cql_txn::{At, Class};
 use protocol::{Blob, Entry, Epoch, Hlc, Key, Micros, NodeId, Now, Timestamp, TxnKind, invariant};
 use quorum_protocol::hardened::Mutant;
 use quorum_protocol::{Consistency, Query, Run, RunStep};
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 /// The most statements with IF that wait for one partition at one coordinator.
 const QUEUE_MAX: usize = 1024;
@@ -145,6 +151,9 @@ enum Phase {
     /// The writes that it has found in the registers.
     Finishing,
     Reading(Box<Run>),
+    /// A step of the plan that the host runs.
+    Computing,
+    Computed(Box<Computed>),
     /// The registers again. If they are unchanged, this is its result.
     Confirming(Result<Blob, Error>),
     Deciding(Decision),
@@ -177,6 +186,7 @@ struct Active {
     states: Vec<State>,
     finding: Finding,
     restarts: u16,
+    claim: Claim,
 }
 
 /// What a ticket is for.
@@ -203,6 +213,9 @@ pub struct Conditions {
     requests: BTreeMap<u64, Request>,
     last_ticket: u64,
     out: Vec<Effect>,
+    pool: Option<Arc<RowPool>>,
+    /// `None` if the host runs none.
+    computations: Option<Vec<Computation>>,
 }
 
 impl Conditions {
@@ -219,6 +232,8 @@ impl Conditions {
             requests: BTreeMap::new(),
             last_ticket: 0,
             out: Vec::new(),
+            pool: None,
+            computations: None,
         }
     }
 
@@ -242,6 +257,10 @@ impl Conditions {
                 self.take(ticket, |active, request| active.on_verdict(request.index, verdict, window));
             }
         }
+        self.advance_ready()
+    }
+
+    fn advance_ready(&mut self) -> Vec<Effect> {
         while let Some(number) = self.ready.pop() {
             let mut active = self.active.remove(&number).expect("only an active statement is ready");
             match self.advance(number, &mut active) {
@@ -277,6 +296,7 @@ impl Conditions {
             waiting: 0,
             finding: Finding::Unchanged,
             restarts: 0,
+            claim: self.pool.as_ref().map(Claim::on).unwrap_or_default(),
         };
         self.active.insert(number, active);
         self.ready.extend(is_first.then_some(number));
@@ -348,7 +368,9 @@ impl Conditions {
                 (_, Finding::Changed) | (Phase::Observing, _) => self.store_pending(number, active),
                 (Phase::Queued, _) => self.check_level(number, active),
                 (Phase::Finishing, _) => Phase::Reading(Box::new(self.run_of(active))),
-                (Phase::Reading(run), _) => self.read(number, active, run),
+                (Phase::Reading(run), _) => self.compute(number, active, run),
+                (Phase::Computing, _) => unreachable!("a statement waits while the host has its step"),
+                (Phase::Computed(computed), _) => self.follow(number, active, *computed),
                 (Phase::Confirming(result), _) => self.release_found(number, active, result),
                 (Phase::ReleasingFound(result), _) => return Some(result),
                 (Phase::Deciding(Decision { timestamp, entries, result, outlasts_deletions }), _) => {
@@ -425,8 +447,9 @@ impl Conditions {
         Run::conditional(body, keys, at, clock.max(last + 1))
     }
 
-    fn read(&mut self, number: u64, active: &mut Active, mut run: Box<Run>) -> Phase {
-        let mut executed = match run.step() {
+    /// Does what a step of the plan asks for.
+    fn follow(&mut self, number: u64, active: &mut Active, Computed { run, step, .. }: Computed) -> Phase {
+        let mut executed = match step {
             Ok(RunStep::Read(queries)) => {
                 for (index, query) in queries {
                     let read = Submission::Read(run.key(index).clone(), query.clone(), Consistency::QUORUM);
@@ -484,6 +507,7 @@ impl Active {
             (_, Outcome::Failed(failure)) => return Err(Error::Replicas(failure)),
             (Phase::Reading(run), Outcome::Found(answer)) => {
                 run.found(request.index, request.query.expect("only a query is answered with entries"), answer);
+                self.claim.set(run.held()).map_err(Error::Replicas)?;
             }
             _ => {}
         }

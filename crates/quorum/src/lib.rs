@@ -14,6 +14,7 @@ pub mod backups;
 pub mod conditions;
 pub mod mode_change;
 mod node;
+mod row_pool;
 pub mod statement;
 mod sync_queue;
 
@@ -28,6 +29,7 @@ pub use quorum_protocol::merkle::Page;
 pub use quorum_protocol::{
     Answer, Consistency, Format, Query, Run, RunStep, continue_range_read, decode, encode, message,
 };
+pub use row_pool::RowPool;
 pub use sync_queue::SyncQueue;
 
 /// Hardened tables: signed writes, authenticated answers, and the policy that the administrator signs.

@@ -1,9 +1,11 @@
 //! Runs a statement without IF on quorum tables: its time, its reads and then its writes.
 
-use crate::{Failure, Outcome, Submission};
+use crate::row_pool::Claim;
+use crate::{Failure, Outcome, RowPool, Submission};
 use protocol::{Blob, Micros, invariant};
 use quorum_protocol::hardened::Mutant;
 use quorum_protocol::{Consistency, Query, Run, RunStep};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 /// The most by which the time of a statement is ahead of the calendar time.
@@ -98,6 +100,7 @@ pub struct Statement {
     /// Present once the statement writes.
     writing: Option<(Writing, Blob)>,
     has_ended: bool,
+    claim: Claim,
 }
 
 impl Statement {
@@ -114,6 +117,14 @@ impl Statement {
             has_written: false,
             writing: None,
             has_ended: false,
+            claim: Claim::default(),
+        }
+    }
+
+    /// Limits the rows that the statement holds to `pool`, unless its allowance limits them.
+    pub fn limit_to(&mut self, pool: &Arc<RowPool>) {
+        if self.run.share().is_none() {
+            self.claim = Claim::on(pool);
         }
     }
 
@@ -163,7 +174,13 @@ impl Statement {
             }
             (Some(_), Outcome::Failed(Failure::Withheld)) => self.run.exceed(),
             (_, Outcome::Failed(failure)) => return Err(failure),
-            (Some((index, query)), Outcome::Found(answer)) => self.run.found(index, query, answer),
+            (Some((index, query)), Outcome::Found(answer)) => {
+                self.run.found(index, query, answer);
+                if self.kind != Kind::Read {
+                    self.run.release_rows();
+                }
+                self.claim.set(self.run.held())?;
+            }
             (read, _) => self.has_written |= read.is_none(),
         }
         match self.unavailable.filter(|_| self.pending == 0) {

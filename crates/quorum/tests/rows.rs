@@ -8,11 +8,12 @@ use protocol::{
     Blob, Bytes, ClusterVersion, Epoch, Hlc, Key, MemoryPartition, Micros, NodeId, Now, RowFormat, Semantics,
     Timestamp, Token, Topology, TxnId,
 };
+use quorum::conditions::{self, Conditions, Verdict};
 use quorum::hardened::Mutant;
 use quorum::statement::{Kind, Statement};
 use quorum::{
-    Config, Consistency, Done, Effect, Failure, Format, Input, Node, Outcome, Page, Query, Run, RunStep, Slices,
-    Submission,
+    Config, Consistency, Done, Effect, Failure, Format, Input, Node, Outcome, Page, Query, RowPool, Run, RunStep,
+    Slices, Submission,
 };
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -38,7 +39,7 @@ fn schema() -> Schema {
     let mut schema = Schema::new(2);
     for text in [
         "CREATE KEYSPACE k WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 2}",
-        "CREATE TABLE k.q (p int PRIMARY KEY, v int, s text, l list<int>) WITH transactional_mode = 'off'",
+        "CREATE TABLE k.q (p int PRIMARY KEY, v int, s text, l list<int>, texts list<text>) WITH transactional_mode = 'off'",
         "CREATE TABLE k.t (p int PRIMARY KEY, v int, l list<int>) WITH transactional_mode = 'full' AND keep_deletions = true",
     ] {
         let prepared = cql_txn::prepare(&cql_txn::parse(text).unwrap(), &schema, None).unwrap();
@@ -377,5 +378,68 @@ fn a_write_to_many_partitions_fetches_all_the_rows_that_it_edits() {
             assert_eq!(statement.on_outcome(read, Outcome::Found(answer.clone()), &mut count), None);
         }
         assert_eq!(written, 8);
+    }
+}
+
+#[test]
+fn a_write_holds_only_the_lists_that_it_edits_and_fails_whole_if_they_exceed_the_pool() {
+    let list = Vec::from_iter((0..40).map(|key| key.to_string())).join(", ");
+    let large = format!("'{}'", "x".repeat(1_000_000));
+    let in_text = format!("s = {large}, texts = ['a']");
+    let in_list = format!("texts = ['a', {large}]");
+    for (columns, memory, is_served) in [(&in_text, 0, true), (&in_list, 256 << 20, true), (&in_list, 64 << 20, false)]
+    {
+        let (mut cluster, key, _) = with_large_row(1);
+        assert!(cluster.in_batch(&format!("UPDATE q SET {columns} WHERE p = 1")));
+        let answer = quorum::Answer { entries: cluster.stores[0][&key].0.clone().into_iter().collect(), cut: None };
+        let Bound { keys, body, .. } = cluster.bind(&format!("UPDATE q SET texts = texts - ['a'] WHERE p IN ({list})"));
+        let mut statement = Statement::new(Run::new(body, keys, cluster.time(0), 0), Kind::Write, Consistency::ONE);
+        statement.limit_to(&RowPool::of_node(memory));
+        let mut submitted = Vec::new();
+        let mut ended = statement.start(&mut |part, submission| submitted.push((part, submission)));
+        while let Some((read, _)) = submitted.pop_if(|(_, submission)| matches!(submission, Submission::Read(..))) {
+            let found = Outcome::Found(answer.clone());
+            ended = ended.or(statement.on_outcome(read, found, &mut |part, next| submitted.push((part, next))));
+        }
+        let is_refused = matches!(ended, Some(Err(quorum::statement::Error::Replicas(Failure::Invalid(_), None))));
+        assert_eq!((submitted.len(), is_refused), if is_served { (40, false) } else { (0, true) }, "{ended:?}");
+    }
+}
+
+#[test]
+fn a_condition_on_a_large_row_is_computed_by_the_host_with_the_same_result() {
+    let run = |size, is_aside| {
+        let (mut cluster, ..) = with_large_row(size);
+        let Bound { keys, body, .. } = cluster.bind("UPDATE q SET v = 1 WHERE p = 1 IF s = 'a'");
+        let mut machine = Conditions::new(NODES[0], Micros::from_secs(1));
+        if is_aside {
+            machine = machine.within(RowPool::of_node(0));
+        }
+        let statement = conditions::Statement { body, keys, commit: Some(Consistency::ALL) };
+        let mut effects = machine.step(cluster.now, conditions::Input::Start(1, statement));
+        let mut computations = 0;
+        loop {
+            while let Some(computation) = machine.take_computation() {
+                computations += 1;
+                effects.extend(machine.on_computed(cluster.now, computation.run()));
+            }
+            let input = match effects.remove(0) {
+                conditions::Effect::Answer(_, result) => return (result.unwrap(), computations),
+                conditions::Effect::Submit(ticket, submission) => {
+                    conditions::Input::Outcome(ticket, cluster.give(NODES[0], Input::Submit(1, submission)).unwrap())
+                }
+                conditions::Effect::Transact(ticket, conditions::Transaction { key, body, .. }) => {
+                    let at = cluster.time(0);
+                    let data = CqlSemantics.read(&body, &key, &mut &MemoryPartition::default(), at);
+                    let result = CqlSemantics.execute(&body, TxnId::NONE, at, &[(key, data.into())]).result;
+                    conditions::Input::Verdict(ticket, Verdict::Executed(result))
+                }
+            };
+            effects.extend(machine.step(cluster.now, input));
+        }
+    };
+    for (size, computations) in [(10, 0), (1_000_000, 1)] {
+        let (result, _) = run(size, false);
+        assert!(result.bytes.len() > size && run(size, true) == (result, computations));
     }
 }

@@ -26,6 +26,12 @@ const SKEW_MAX: i64 = 60_000_000;
 /// The product of the sizes of a plan and of its data from which a step may take milliseconds.
 const COSTLY_WORK: usize = 64 << 20;
 
+/// What a fetched entry takes in memory besides its name and value.
+const ENTRY_BYTES: usize = 96;
+
+/// [`Run::release_rows`] decodes the plan, so it waits until this many more bytes have been fetched.
+const RELEASE_BYTES: usize = 4 << 20;
+
 /// One statement.
 #[derive(Clone, Debug)]
 pub struct Run {
@@ -43,6 +49,10 @@ pub struct Run {
     /// The bytes of all answers so far. Once they exceed `fetched_max`, the statement ends without an effect.
     fetched: usize,
     fetched_max: usize,
+    /// The memory of the entries in `open`, and of `data`.
+    held: usize,
+    /// The value of `fetched` when rows were last released.
+    released_at: usize,
 }
 
 #[derive(Clone, Debug)]
@@ -67,6 +77,10 @@ struct Known {
     rows: MemoryPartition,
     covered: Spans,
     queries: u32,
+    /// Its part of [`Run::held`].
+    bytes: usize,
+    /// Whether the plan has not read the last answer yet.
+    is_fresh: bool,
 }
 
 /// A set of names: the end of each span by its start. No two spans overlap or touch.
@@ -154,6 +168,8 @@ impl Run {
         let open = (0..keys.len()).map(|index| (index, Known::default())).collect();
         Self {
             fetched: 0,
+            held: 0,
+            released_at: 0,
             fetched_max: Allowance::limit_of(&body).unwrap_or(usize::MAX),
             body,
             at,
@@ -232,7 +248,36 @@ impl Run {
 
     /// Discards what was found of the partition with this index.
     pub fn restart(&mut self, index: usize) {
-        self.open.insert(index, Known::default());
+        self.held -= self.open.insert(index, Known::default()).map_or(0, |known| known.bytes);
+    }
+
+    /// About how much memory the statement holds of what it has fetched.
+    pub fn held(&self) -> usize {
+        self.held
+    }
+
+    /// Replaces the rows of each partition whose read is complete by what the plan needs of them. A write to many large
+    /// rows then holds only the columns that it edits.
+    pub fn release_rows(&mut self) {
+        if self.open.len() < 2 || self.fetched - self.released_at < RELEASE_BYTES {
+            return;
+        }
+        self.released_at = self.fetched;
+        let reader = CqlSemantics.reader(&self.body, self.at);
+        self.open.retain(|index, known| {
+            if !std::mem::take(&mut known.is_fresh) {
+                return true;
+            }
+            let (key, data) = &mut self.data[*index];
+            let mut recorder = MissRecorder { known, missed: Spans::default(), backwards: None };
+            let read = reader(key, &mut recorder);
+            let is_complete = recorder.missed.0.is_empty() && read != ReadOk::WITHHELD;
+            if is_complete {
+                self.held = self.held - known.bytes + read.len();
+                *data = read.into();
+            }
+            !is_complete
+        });
     }
 
     /// The next step. After an error the statement has written nothing.
@@ -255,6 +300,7 @@ impl Run {
                 return Ok(self.refusal());
             }
             if missed.0.is_empty() {
+                self.held = self.held - known.bytes + read.len();
                 *data = read.into();
                 continue;
             }
@@ -276,6 +322,7 @@ impl Run {
             paranoid!(Query::decode(&query.encode()).as_ref() == Some(&query), "replicas accept the query {query:?}");
             queries.push((index, query));
             known.queries += 1;
+            known.is_fresh = false;
             self.open.insert(index, known);
         }
         invariant!(queries.len() == self.open.len(), "a plan executes only once all its reads are complete");
@@ -310,11 +357,16 @@ impl Run {
         {
             checking.outcome = checking.outcome.and(growth.check(&query, &answer));
         }
-        self.fetched = self.fetched.saturating_add(answer.size());
+        let size = answer.size();
+        self.fetched = self.fetched.saturating_add(size);
         if self.is_exceeded() {
             return self.open.clear();
         }
         let Some(known) = self.open.get_mut(&index) else { return };
+        let bytes = size + ENTRY_BYTES * answer.entries.len();
+        self.held += bytes;
+        known.bytes += bytes;
+        known.is_fresh = true;
         let is_hardened = Storage::is_hardened(self.data[index].0.table);
         for (name, value) in answer.entries {
             if self.is_conditional {

@@ -96,6 +96,7 @@ impl Config {
             txn_max_bytes: bytes(self.limits.txn_max),
             txn_max_bytes_before_v3: bytes(self.txn_max_before_v3()),
             result_max_bytes: bytes(self.limits.result_max),
+            scan_max_bytes: self.planned_memory() / 4,
             envelope_max_bytes: bytes(port.envelope_max),
             handshake_max_bytes: bytes(port.greeting_max),
             input_max_bytes: bytes(port.input_max),
@@ -212,6 +213,7 @@ impl Config {
             count_max: backlog.max_soft_reject_count,
             age_max: micros(backlog.soft_reject_age),
             age_sum_max: micros(backlog.soft_reject_cumulative_age),
+            lagging_bytes_max: BacklogLimits::default().lagging_bytes_max.min(self.planned_memory() / 32),
         }
     }
 

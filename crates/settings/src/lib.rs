@@ -21,6 +21,7 @@ mod validate;
 pub use address::Address;
 pub use auth::{AuthSection, UnconfirmedRoles};
 pub use convert::RowMemory;
+pub use memory::parse_memory;
 pub use quorum_section::QuorumSection;
 pub use reference::reference_text;
 pub use sections::{

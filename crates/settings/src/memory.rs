@@ -11,6 +11,12 @@ const DEFAULTS_NEED: u64 = 8 << 30;
 
 const MIB: u64 = 1 << 20;
 
+/// Parses a value like that of `[node] memory_max`.
+pub fn parse_memory(text: &str) -> Result<u64, String> {
+    let bytes = crate::units::size::parse(text)?;
+    if bytes < MEMORY_MIN { Err(format!("it must be at least {}MiB", MEMORY_MIN / MIB)) } else { Ok(bytes) }
+}
+
 impl Config {
     /// Fixes the memory of `node`, and lowers each bound that has its default to its share of that memory. `available`
     /// is the memory of the host, if it is known.
@@ -34,6 +40,11 @@ impl Config {
         let one_client = self.limits.result_max.saturating_mul(2).saturating_add(port.output_pause);
         fit(&mut port.output_max, defaults.client_port.output_max, one_client);
         fit(&mut port.output_total_max, defaults.client_port.output_total_max, port.output_max);
+    }
+
+    /// `[node] memory_max` in bytes, or the memory for which the defaults are chosen if the node's is unknown.
+    pub fn planned_memory(&self) -> usize {
+        usize::try_from(self.node.memory_max.unwrap_or(DEFAULTS_NEED)).unwrap_or(usize::MAX)
     }
 
     /// The sum of the bounds that [`Self::fit_memory`] divides the memory among.
@@ -85,6 +96,15 @@ mod tests {
         for available in [None, Some(u64::MAX)] {
             assert_eq!(fitted("", available).memory_shares(), Config::default().memory_shares());
         }
+    }
+
+    #[test]
+    fn the_largest_scan_and_the_backlog_of_a_lagging_store_follow_the_memory() {
+        let limits = [GIB, 64 * GIB].map(|memory| {
+            let config = fitted("", Some(3 * memory));
+            [config.port_config().scan_max_bytes >> 20, config.backlog_limits().lagging_bytes_max >> 20]
+        });
+        assert_eq!(limits, [[256, 32], [16_384, 256]]);
     }
 
     #[test]

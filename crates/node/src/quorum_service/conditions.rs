@@ -5,10 +5,11 @@ use super::statement::{error_of, level_of};
 use cql_server::{Answer, Error, Form, NewTxn, QuorumOptions, Reason, Shortfall, WriteType};
 use cql_txn::{Outcome, decode_result};
 use protocol::{Blob, Key, TxnKind};
-use quorum::conditions::{self, Conditions, Effect, Input, Statement, Transaction, Verdict};
+use quorum::conditions::{self, Computation, Conditions, Effect, Input, Statement, Transaction, Verdict};
 use quorum::{Consistency, Done, Failure};
 use rustc_hash::FxHashMap;
 use std::rc::Rc;
+use tokio::task::{spawn_blocking, spawn_local};
 
 type Answered = Box<dyn FnOnce(Result<Blob, conditions::Error>)>;
 
@@ -103,6 +104,22 @@ impl QuorumService {
     /// A refused transaction is answered at once, so this may call itself.
     fn step_conditions(self: &Rc<Self>, input: Input) {
         let effects = self.conditions.borrow_mut().machine.step(self.clock.calendar(), input);
+        self.perform_for_conditions(effects);
+    }
+
+    /// The statements that wait for their turn keep their permits of the client port.
+    async fn compute_condition(self: Rc<Self>, computation: Computation) {
+        let _turn = self.computing.lock().await;
+        // It fails only while the node stops.
+        let Ok(computed) = spawn_blocking(|| computation.run()).await else { return };
+        let effects = self.conditions.borrow_mut().machine.on_computed(self.clock.calendar(), computed);
+        self.perform_for_conditions(effects);
+    }
+
+    fn perform_for_conditions(self: &Rc<Self>, effects: Vec<Effect>) {
+        while let Some(computation) = self.conditions.borrow_mut().machine.take_computation() {
+            spawn_local(Rc::clone(self).compute_condition(computation));
+        }
         for effect in effects {
             let service = Rc::clone(self);
             match effect {

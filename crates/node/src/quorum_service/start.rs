@@ -16,7 +16,7 @@ use cql_txn::Schema;
 use protocol::Topology;
 use quorum::conditions::Conditions;
 use quorum::statement::StatementClock;
-use quorum::{Input, Node};
+use quorum::{Input, Node, RowPool};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -30,6 +30,7 @@ struct Shared {
     links: Links,
     schema: Option<Arc<ArcSwap<Schema>>>,
     statement_clock: Arc<StatementClock>,
+    row_pool: Arc<RowPool>,
 }
 
 /// One worker's part of the service, before it runs. Its jobs wait meanwhile.
@@ -87,7 +88,9 @@ impl QuorumService {
         let machine = new_machine(&stores.setup, &cluster.topology, is_incomplete, signed)?;
         let machines = machine.split(inboxes.slices, Some(Arc::new(SharedRoots::default())));
         let may_have_batches = stores.get(0).is_some();
-        let shared = Shared { stores, inboxes, links: links.clone(), schema, statement_clock: Arc::default() };
+        let row_pool = RowPool::of_node(stores.setup.config.planned_memory());
+        let shared =
+            Shared { stores, inboxes, links: links.clone(), schema, statement_clock: Arc::default(), row_pool };
         let mut others = Vec::new();
         for (machine, mailbox) in machines.into_iter().zip(mailboxes) {
             others.push(QuorumWorker { shared: shared.clone(), slice: others.len(), machine, mailbox });
@@ -109,8 +112,9 @@ impl QuorumWorker {
 
     /// Only the first worker has `fatal`.
     fn run(self, fatal: Option<Fatal>) -> Rc<QuorumService> {
-        let Shared { stores, inboxes, links, schema, statement_clock } = self.shared;
-        let conditions = Conditions::new(stores.setup.id, micros(stores.setup.config.quorum.timeout));
+        let Shared { stores, inboxes, links, schema, statement_clock, row_pool } = self.shared;
+        let conditions =
+            Conditions::new(stores.setup.id, micros(stores.setup.config.quorum.timeout)).within(Arc::clone(&row_pool));
         let service = Rc::new(QuorumService {
             id: stores.setup.id,
             clock: stores.setup.clock,
@@ -122,6 +126,7 @@ impl QuorumWorker {
             waiting: RefCell::default(),
             last_number: Cell::new(0),
             statement_clock,
+            row_pool,
             computing: Default::default(),
             worker: OnceCell::new(),
             conditions: RefCell::new(ConditionHost::new(conditions)),

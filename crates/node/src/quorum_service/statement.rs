@@ -108,10 +108,12 @@ impl QuorumService {
         };
         let at = Timestamp::new(Epoch(0), Hlc(time), 0, self.id);
         let run = Run::new(txn.body, txn.keys, at, options.timestamp.unwrap_or(time.cast_signed()));
+        let mut statement = Statement::new(run, kind, level_of(options));
+        statement.limit_to(&self.row_pool);
         let running = Rc::new(Running {
             service: Rc::clone(self),
             consistency: options.consistency,
-            statement: RefCell::new(Some(Statement::new(run, kind, level_of(options)))),
+            statement: RefCell::new(Some(statement)),
             answer: Cell::new(Some(Box::new(answer))),
         });
         running.step(None);
