@@ -4,7 +4,7 @@ use super::inbox::Job;
 use super::side_store::{EVIDENCE_PER_CULPRIT, SideStore};
 use super::store::{DIRS, Stores};
 use super::upkeep::Upkeep;
-use super::{QuorumService, completeness, policy_file};
+use super::{QuorumService, completeness, hint_files, policy_file};
 use crate::storage::checkpoint::Checkpointer;
 use crate::{Error, Fatal};
 use arc_swap::ArcSwap;
@@ -111,7 +111,10 @@ impl FirstWorker {
                 }
             }
             Effect::Refilled { is_hardened, doubtful } => self.on_refilled(usize::from(is_hardened), &doubtful),
-            Effect::SaveHint(to, hint) => self.side.save_hint(to, hint),
+            Effect::SaveHint(to, hint) => {
+                let needs_file = hint.len() > hint_files::INLINE_BYTES_MAX && self.service.has_version_4();
+                self.side.save_hint(to, hint, needs_file);
+            }
             Effect::LoadHints(to) => {
                 if !self.side.load_hints(to) {
                     self.service.inboxes.give(Input::Hints(to, Vec::new()));

@@ -15,6 +15,7 @@ mod conditions;
 mod delivery;
 mod first;
 mod gather;
+mod hint_files;
 mod inbox;
 mod part;
 mod policy_file;
@@ -167,6 +168,7 @@ pub(crate) struct QuorumService {
     waiting: RefCell<FxHashMap<u64, Answered>>,
     last_number: Cell<u64>,
     statement_clock: Arc<StatementClock>,
+    row_pool: Arc<quorum::RowPool>,
     /// Held while another thread runs a long step of a statement.
     computing: tokio::sync::Mutex<()>,
     /// Coordinates the transactions. A node that serves only hardened tables has none.
@@ -226,6 +228,12 @@ impl QuorumService {
         if self.version.replace(Some(active)) != Some(active) {
             self.push(Input::Version(active));
         }
+    }
+
+    /// Whether the formats of cluster version 4 may be stored.
+    fn has_version_4(&self) -> bool {
+        let active = self.worker.get().and_then(Weak::upgrade).map(|worker| *worker.view.cluster_version.borrow());
+        active.or(self.version.get()) >= Some(protocol::ClusterVersion::V4)
     }
 
     /// Why the node is not ready, while it may lack rows of quorum or hardened tables that it has acknowledged.

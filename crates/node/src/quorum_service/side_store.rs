@@ -1,7 +1,7 @@
 //! Hints and evidence, in sled, on a thread of their own. Both may be lost, so no failure here stops the node.
 //!
 //! ```text
-//! tree "hints"      node u32 | number u64   →  a hint, as the `quorum` crate encodes it
+//! tree "hints"      node u32 | number u64   →  a hint, as the `quorum` crate encodes it, or a reference to its file
 //! tree "evidence"   culprit | time u64      →  an `Evidence` in MessagePack
 //! ```
 //!
@@ -9,6 +9,7 @@
 //! on one of these threads only parks that thread.
 
 use super::QuorumSetup;
+use super::hint_files::{self, HintFiles};
 use super::inbox::{Inboxes, Job};
 use protocol::{Bytes, NodeId};
 use quorum::{Evidence, Input};
@@ -37,7 +38,7 @@ const CACHE_BYTES: u64 = 16 << 20;
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 enum Request {
-    SaveHint(NodeId, Vec<u8>),
+    SaveHint { to: NodeId, hint: Vec<u8>, needs_file: bool },
     LoadHints(NodeId),
     DropHints(NodeId, Vec<u64>),
     SaveEvidence(Evidence),
@@ -105,8 +106,8 @@ impl SideStore {
         }
     }
 
-    pub(super) fn save_hint(&mut self, to: NodeId, hint: Vec<u8>) {
-        self.save(hint.len(), Request::SaveHint(to, hint));
+    pub(super) fn save_hint(&mut self, to: NodeId, hint: Vec<u8>, needs_file: bool) {
+        self.save(hint.len(), Request::SaveHint { to, hint, needs_file });
     }
 
     pub(super) fn save_evidence(&mut self, evidence: Evidence) {
@@ -144,17 +145,23 @@ struct Trees {
     db: sled::Db,
     hints: sled::Tree,
     evidence: sled::Tree,
+    files: HintFiles,
 }
 
 impl Trees {
     fn open(dir: &Path) -> sled::Result<Self> {
         let db = sled::Config::new().path(dir).cache_capacity(CACHE_BYTES).open()?;
-        Ok(Self { hints: db.open_tree("hints")?, evidence: db.open_tree("evidence")?, db })
+        Ok(Self {
+            hints: db.open_tree("hints")?,
+            evidence: db.open_tree("evidence")?,
+            db,
+            files: HintFiles::within(dir),
+        })
     }
 
     /// Reads everything. Returns the size of the hints, and the evidence.
     fn contents(&self) -> sled::Result<(u64, Vec<Evidence>)> {
-        let bytes = self.hints.iter().values().map(|hint| Ok(hint?.len() as u64)).sum::<sled::Result<u64>>()?;
+        let bytes = self.hints.iter().values().map(|hint| Ok(hint_files::size(&hint?))).sum::<sled::Result<u64>>()?;
         let evidence: Vec<sled::IVec> = self.evidence.iter().values().collect::<sled::Result<_>>()?;
         Ok((bytes, evidence.iter().filter_map(|record| quorum::decode(record)).collect()))
     }
@@ -186,7 +193,7 @@ impl SideThread {
         for request in inbox {
             let hints_for = if let Request::LoadHints(to) = &request { Some(*to) } else { None };
             let size = match &request {
-                Request::SaveHint(_, hint) => hint.len(),
+                Request::SaveHint { hint, .. } => hint.len(),
                 Request::SaveEvidence(evidence) => BATCH_HINTS + evidence.sample.len(),
                 _ => 0,
             };
@@ -230,6 +237,8 @@ impl SideThread {
         }
         let trees = Trees::open(&self.dir).map_err(|error| error.to_string())?;
         let (bytes, evidence) = trees.contents().map_err(|error| error.to_string())?;
+        let with_files = trees.hints.iter().map_while(Result::ok).filter(|(_, value)| hint_files::has_file(value));
+        trees.files.retain(with_files.map(|(key, _)| key));
         self.stored_bytes.store(bytes, Relaxed);
         self.tell(Job::Evidence(evidence));
         Ok(trees)
@@ -250,30 +259,46 @@ impl SideThread {
     }
 
     /// Returns the hints that the request asks for.
-    fn serve(&self, Trees { db, hints, evidence }: &Trees, request: Request) -> sled::Result<Vec<(u64, Bytes)>> {
+    fn serve(&self, Trees { db, hints, evidence, files }: &Trees, request: Request) -> sled::Result<Vec<(u64, Bytes)>> {
         let mut loaded = Vec::new();
         match request {
-            Request::SaveHint(_, hint) if self.stored_bytes.load(Relaxed) + hint.len() as u64 > self.hints_max => {
+            Request::SaveHint { hint, .. } if self.stored_bytes.load(Relaxed) + hint.len() as u64 > self.hints_max => {
                 self.note_dropped("the hints have reached [quorum] hints_max");
             }
-            Request::SaveHint(to, hint) => {
-                self.stored_bytes.fetch_add(hint.len() as u64, Relaxed);
-                hints.insert(hint_key(to, db.generate_id()?), hint)?;
+            Request::SaveHint { to, hint, needs_file } => {
+                let key = hint_key(to, db.generate_id()?);
+                let value = if needs_file { files.write(&key, &hint) } else { Ok(hint) };
+                match value {
+                    Ok(value) => {
+                        self.stored_bytes.fetch_add(hint_files::size(&value), Relaxed);
+                        hints.insert(key, value)?;
+                    }
+                    Err(error) => self.note_dropped(&format!("its file cannot be written ({error})")),
+                }
             }
             Request::LoadHints(to) => {
                 let mut stored = hints.scan_prefix(to.0.to_be_bytes()).take(BATCH_HINTS);
                 let mut bytes = 0;
                 while bytes < BATCH_BYTES
-                    && let Some((key, hint)) = stored.next().transpose()?
+                    && let Some((key, value)) = stored.next().transpose()?
                 {
+                    // The state machine deletes a hint that it cannot decode.
+                    let hint = files.read(&key, &value).unwrap_or_else(|error| {
+                        self.note_dropped(&format!("its file cannot be read ({error})"));
+                        Vec::new()
+                    });
                     bytes += hint.len();
-                    loaded.extend(key.last_chunk().map(|number| (u64::from_be_bytes(*number), Bytes::copy_of(&hint))));
+                    loaded.extend(key.last_chunk().map(|number| (u64::from_be_bytes(*number), Bytes::from(hint))));
                 }
             }
             Request::DropHints(to, numbers) => {
                 for number in numbers {
-                    let size = hints.remove(hint_key(to, number))?.map_or(0, |hint| hint.len());
-                    self.stored_bytes.fetch_sub(size as u64, Relaxed);
+                    let key = hint_key(to, number);
+                    let Some(value) = hints.remove(&key)? else { continue };
+                    self.stored_bytes.fetch_sub(hint_files::size(&value), Relaxed);
+                    if hint_files::has_file(&value) {
+                        files.remove(&key);
+                    }
                 }
             }
             Request::SaveEvidence(record) => {
