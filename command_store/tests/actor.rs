@@ -6,16 +6,17 @@ use command_store::actor::{
     StoreRows,
 };
 use command_store::{BacklogLimits, CommandStore, ProgressConfig, Slices, StoreConfig, StoreInput};
-use protocol::message::{PreAccept, Request, Verb};
+use protocol::message::{CheckStatus, PreAccept, ReadEphemeral, Request, Verb};
 use protocol::{
-    Blob, Budget, Bytes, Command, CommandDiff, Entry, Epoch, Execution, Hlc, Inbox, Key, Micros, NoHooks, NodeClock,
-    NodeId, Now, PartitionReader, ProgressCheck, Route, RowFormat, Scope, Semantics, StoreId, TableId, Tell, Ticket,
-    Timestamp, Token, Topology, Txn, TxnId, TxnKind, TxnShape, UnknownFormat,
+    Ballot, Blob, Budget, Bytes, Command, CommandDiff, Deps, Entry, Epoch, Execution, Hlc, Inbox, Key, Micros, NoHooks,
+    NodeClock, NodeId, Now, PartitionReader, ProgressCheck, Route, RowFormat, Scope, Semantics, StoreId, TableId, Tell,
+    Ticket, Timestamp, Token, Topology, Txn, TxnId, TxnKind, TxnShape, UnknownFormat,
 };
 use row_store::{Job, JobResult, JobRunner, MemoryFiles, Rows, RowsConfig, Snapshot};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
 /// An in-memory journal that can be made to fail.
@@ -24,6 +25,9 @@ struct FakeLog {
     pushed: Vec<TxnId>,
     committed: u64,
     fails: bool,
+    /// What every load finds.
+    stored: Command,
+    loads: usize,
 }
 
 struct SharedLog(Rc<RefCell<FakeLog>>);
@@ -41,7 +45,9 @@ impl Log for SharedLog {
     }
 
     fn load(&mut self, _: StoreId, _: TxnId, answer: Loaded) -> Result<bool, String> {
-        answer(Ok(Command::default()));
+        let mut log = self.0.borrow_mut();
+        log.loads += 1;
+        answer(Ok(log.stored.clone()));
         Ok(true)
     }
 }
@@ -49,8 +55,8 @@ impl Log for SharedLog {
 struct Nothing;
 
 impl Semantics for Nothing {
-    fn read(&self, _: &Blob, _: &Key, _: &mut dyn PartitionReader, _: Timestamp) -> Vec<u8> {
-        Vec::new()
+    fn read(&self, _: &Blob, _: &Key, rows: &mut dyn PartitionReader, _: Timestamp) -> Vec<u8> {
+        rows.get(b"row").unwrap_or_default().to_vec()
     }
 
     fn execute(&self, _: &Blob, _: TxnId, _: Timestamp, _: &[(Key, Bytes)]) -> Execution {
@@ -72,13 +78,18 @@ impl RowFormat for Nothing {
     }
 }
 
+thread_local! {
+    /// How long each job has waited when it runs.
+    static DISK_QUEUE: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+}
+
 impl JobRunner for Nothing {
     fn snapshot(&self) -> Arc<dyn Snapshot> {
         Arc::new(MemoryFiles::default())
     }
 
     fn run(&self, jobs: Vec<Job>, done: Box<dyn FnOnce(Vec<JobResult>) + Send>) {
-        done(jobs.into_iter().map(Job::run).collect());
+        done(jobs.into_iter().map(|job| job.run_after(DISK_QUEUE.get())).collect());
     }
 }
 
@@ -214,6 +225,46 @@ fn journal_failure_suppresses_replies_and_stops_the_node_once() {
         assert_eq!(stage.durable(1000).await, 0);
         assert_eq!(*stage.failures.borrow(), ["no space".to_owned()]);
         assert_eq!(stage.log.borrow().pushed.len(), 1);
+    });
+}
+
+#[test]
+fn a_command_that_finds_the_mailbox_full_of_loaded_ones_is_loaded_again() {
+    System::new().block_on(async {
+        let mut stored = Command::default();
+        let body = Blob { bytes: vec![0; 8 << 20].into(), ..Blob::default() };
+        stored.fold(&CommandDiff { txn: Some(Txn { body }), ..CommandDiff::default() });
+        let stage = stage(FakeLog { stored, ..FakeLog::default() });
+        let check = |hlc| {
+            let txn_id = TxnId::new(Epoch(1), Hlc(WALL + hlc), NodeId(1), TxnShape::default());
+            let verb = Verb::CheckStatus(CheckStatus { ballot: Ballot::MAX });
+            let request = Request { txn_id, scope: Scope::nowhere(), verb };
+            StoreInput::Request { from: NodeId(1), ticket: Ticket(7), request }
+        };
+        stage.tell((1..=3).map(check).collect()).await;
+        stage.tell(Vec::new()).await;
+        assert_eq!((stage.tell(Vec::new()).await, stage.log.borrow().loads), (3, 4));
+    });
+}
+
+#[test]
+fn a_read_that_has_waited_too_long_for_the_disk_is_dropped_and_served_when_it_is_resent() {
+    System::new().block_on(async {
+        let stage = stage(FakeLog::default());
+        let shape = TxnShape { kind: TxnKind::EphemeralRead, ..TxnShape::default() };
+        let key = Key::new(1, TableId(70), b"k");
+        let request = Request {
+            txn_id: TxnId::new(Epoch(1), Hlc(WALL), NodeId(1), shape),
+            scope: Scope::Full(Route::of_keys(vec![key.clone()], &key)),
+            verb: Verb::ReadEphemeral(ReadEphemeral { txn: Txn { body: Blob::default() }, deps: Deps::NONE }),
+        };
+        let read = StoreInput::Request { from: NodeId(1), ticket: Ticket(7), request };
+        for (seconds, replies) in [(3, 0), (1, 1)] {
+            DISK_QUEUE.set(Duration::from_secs(seconds));
+            stage.tell(vec![read.clone()]).await;
+            assert_eq!(stage.tell(Vec::new()).await, replies);
+        }
+        assert!(stage.failures.borrow().is_empty());
     });
 }
 

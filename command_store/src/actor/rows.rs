@@ -4,12 +4,16 @@ use super::{Address, CommandStoreActor, Log, Runner};
 use crate::StoreInput;
 use actix::{Context, Handler, Message, MessageResult};
 use protocol::{Bytes, Hlc, Key, RowAnswer, RowQuery, TableId, Tell, Timestamp, TxnKind};
-use row_store::{Buffer, Job, JobResult, JobRunner, Rows, Started};
+use row_store::{Buffer, Error, Job, JobResult, JobRunner, Rows, Started};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// With this many unfinished jobs, a store drops the queries that no transaction waits for, like lost messages.
 const JOBS_MAX: usize = 8192;
+
+/// It also drops such a query of a client that has waited this long for the disk. Its coordinator asks again.
+const WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The most jobs that one thread runs in sequence. Batches save wake-ups, but share the latency of a slow disk.
 const BATCH_MAX: usize = 8;
@@ -45,9 +49,15 @@ impl StoreRows {
         if is_optional && self.unfinished >= JOBS_MAX {
             return None;
         }
+        let is_of_client = matches!(query, RowQuery::Read { .. } | RowQuery::Range { .. } | RowQuery::List { .. });
         match self.rows.start(query, || self.runner.snapshot()) {
             Started::Answered(answer) => return Some(answer),
-            Started::Job(job) => self.new_jobs.push(*job),
+            Started::Job(mut job) => {
+                if is_optional && is_of_client {
+                    job.skip_after(WAIT_MAX);
+                }
+                self.new_jobs.push(*job);
+            }
         }
         self.unfinished += 1;
         None
@@ -95,11 +105,17 @@ impl<L: Log> Handler<Tell<Vec<JobResult>>> for CommandStoreActor<L> {
         for (table, count) in results.iter().filter_map(|result| result.scanned) {
             *self.0.borrow_mut().rows.reads.entry(table).or_default() += count;
         }
-        let finish = |result| self.0.borrow_mut().rows.rows.finish(result).map(StoreInput::Rows);
-        match results.into_iter().map(finish).collect() {
-            Ok(inbox) => self.process(inbox, ctx),
-            Err(error) => self.0.borrow_mut().check(Err(error.fatal_message())),
+        let mut inbox = Vec::with_capacity(results.len());
+        for result in results {
+            let runner = &mut *self.0.borrow_mut();
+            match runner.rows.rows.finish(result) {
+                Ok(answer) => inbox.push(StoreInput::Rows(answer)),
+                Err(Error::Skipped(Some(read))) => runner.machine.on_query_dropped(read),
+                Err(Error::Skipped(None)) => {}
+                Err(error) => return runner.check(Err(error.fatal_message())),
+            }
         }
+        self.process(inbox, ctx);
     }
 }
 

@@ -1,10 +1,10 @@
 //! The errors of the row store.
 
-use protocol::UnknownFormat;
+use protocol::{ReadId, UnknownFormat};
 use std::io;
 use std::path::PathBuf;
 
-/// Why the row store cannot continue. Only a [full disk](Self::is_disk_full) is temporary.
+/// Why the row store cannot continue. Only a [full disk](Self::is_disk_full) and a skipped job are temporary.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A file operation failed.
@@ -35,6 +35,9 @@ pub enum Error {
     /// An earlier failure, or shutdown, has stopped the row store.
     #[error("{0}")]
     Stopped(String),
+    /// A job has waited beyond [`crate::Job::skip_after`]. The row store goes on. It has the id if the job was a read.
+    #[error("a query has waited too long for the disk")]
+    Skipped(Option<ReadId>),
 }
 
 impl Error {

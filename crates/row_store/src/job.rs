@@ -11,6 +11,7 @@ use crate::{Buffer, Error, RowsConfig, Snapshot, fetch, list, range, resolved};
 use protocol::message::{IndexLookup, ReadOk, ReplyVerb};
 use protocol::{Bytes, Key, RowAnswer, RowQuery, TableId, invariant};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The most cache memory that one job fills, in bytes. It holds the fills of all its partitions until it ends.
 const FILLS_MAX: usize = 4 << 20;
@@ -32,6 +33,7 @@ pub struct Job {
     /// The buffer that is being flushed, unless `snapshot` contains it.
     pub(crate) sealed: Option<Arc<Buffer>>,
     pub(crate) captured: Captured,
+    pub(crate) wait_max: Duration,
 }
 
 /// The parts of the cache and the active buffer that a job needs.
@@ -74,7 +76,7 @@ pub struct JobResult {
 impl JobResult {
     /// The error, if the job failed.
     pub fn error(&self) -> Option<&Error> {
-        self.answer.as_ref().err()
+        self.answer.as_ref().err().filter(|error| !matches!(error, Error::Skipped(_)))
     }
 
     /// The answer of a query that fills no cache, and so need not return to its [`crate::Rows`].
@@ -93,6 +95,23 @@ impl Job {
         )
     }
 
+    /// Lets the runner skip the job once it has waited for `wait_max`, because its requester has then given up or asked
+    /// again. A queue of such jobs would hold up all others, and keep old write buffers in memory.
+    pub fn skip_after(&mut self, wait_max: Duration) {
+        self.wait_max = wait_max;
+    }
+
+    /// Like [`Self::run`], for a job that has `waited` in a queue. The result may be [`Error::Skipped`].
+    pub fn run_after(self, waited: Duration) -> JobResult {
+        if waited <= self.wait_max {
+            return self.run();
+        }
+        let Captured { data, misses, .. } = self.captured;
+        let fills = misses.iter().map(|miss| (data[miss.index].0.clone(), miss.next_change, Vec::new())).collect();
+        let id = if let RowQuery::Read { id, .. } = self.query { Some(id) } else { None };
+        JobResult { answer: Err(Error::Skipped(id)), fills, scanned: None }
+    }
+
     /// Performs the query. Blocks on the disk.
     pub fn run(self) -> JobResult {
         let mut fills = Vec::new();
@@ -105,7 +124,7 @@ impl Job {
         fills: &mut Vec<(Key, u64, Vec<Fill>)>,
         scanned: &mut Option<(TableId, u64)>,
     ) -> Result<RowAnswer, Error> {
-        let Self { query, config, snapshot, sealed, captured } = self;
+        let Self { query, config, snapshot, sealed, captured, .. } = self;
         match query {
             RowQuery::Read { id, body, at, .. } => {
                 let mut data = captured.data;
@@ -159,11 +178,12 @@ impl Job {
                 let hashed = View { config: &config, snapshot: &*snapshot, buffers }.hashes(&request)?;
                 Ok(RowAnswer::Reply { requester, verb: ReplyVerb::EntriesHashed(hashed) })
             }
-            RowQuery::Compare { requester, request, latest } => {
+            RowQuery::Compare { requester, request, latest, latest_below_floor } => {
                 let sealed = sealed.map(|sealed| fetch::Streamed::of(&sealed, &request.page.fetch)).unwrap_or_default();
                 let buffers = [sealed, *captured.streamed.unwrap_or_default()];
                 let mut compared = View { config: &config, snapshot: &*snapshot, buffers }.compare(&request)?;
                 compared.missing.latest = latest;
+                compared.latest_below_floor = latest_below_floor;
                 Ok(RowAnswer::Reply { requester, verb: ReplyVerb::EntriesCompared(compared) })
             }
             RowQuery::Resolved { requester, read, state, horizon } => {

@@ -16,9 +16,13 @@ use rustc_hash::FxHashMap;
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The most changes that are kept for a partition while it is read from the disk. An older read fills no cache.
 const CHANGES_MAX: usize = 4096;
+
+/// The most bytes of those changes. A row that is too large for the cache may be read from the disk without a pause.
+const CHANGED_BYTES_MAX: usize = 256 << 10;
 
 /// The most cache memory that one read of a partition fills, in bytes.
 const FILL_MAX: usize = 1 << 20;
@@ -91,12 +95,26 @@ struct Loading {
     /// The number of `changes[0]`, counted from the start of the first job.
     first: u64,
     changes: VecDeque<Entry>,
+    /// The size of the values in `changes`.
+    bytes: usize,
 }
 
 impl Loading {
+    fn record(&mut self, entries: &[Entry]) {
+        self.changes.extend(entries.iter().cloned());
+        self.bytes += entries.iter().map(|(_, value)| value.len()).sum::<usize>();
+        while (self.changes.len() > CHANGES_MAX || self.bytes > CHANGED_BYTES_MAX)
+            && let Some((_, value)) = self.changes.pop_front()
+        {
+            self.bytes -= value.len();
+            self.first += 1;
+        }
+    }
+
     /// Keeps the running jobs from filling the cache.
     fn discard_fills(&mut self) {
         self.first += std::mem::take(&mut self.changes).len() as u64 + 1;
+        self.bytes = 0;
     }
 }
 
@@ -170,10 +188,7 @@ impl Rows {
         };
         self.cache.update(key, merge).transpose()?;
         if let Some(loading) = self.loading.get_mut(key) {
-            loading.changes.extend(entries.iter().cloned());
-            let excess = loading.changes.len().saturating_sub(CHANGES_MAX);
-            loading.changes.drain(..excess);
-            loading.first += excess as u64;
+            loading.record(entries);
         }
         Ok(())
     }
@@ -243,7 +258,14 @@ impl Rows {
         }
         let snapshot = snapshot();
         let sealed = self.sealed_above(&*snapshot).cloned();
-        Started::Job(Box::new(Job { query, config: Arc::clone(&self.config), snapshot, sealed, captured }))
+        Started::Job(Box::new(Job {
+            query,
+            config: Arc::clone(&self.config),
+            snapshot,
+            sealed,
+            captured,
+            wait_max: Duration::MAX,
+        }))
     }
 
     /// The sealed buffer, unless `snapshot` contains it. A flush may have purged the tombstones of its entries.
@@ -289,7 +311,8 @@ impl Rows {
         captured
     }
 
-    /// Adds what a job has read to the cache, and returns its answer. After an error the node must stop.
+    /// Adds what a job has read to the cache, and returns its answer. After an error but [`Error::Skipped`], the
+    /// node must stop.
     pub fn finish(&mut self, result: JobResult) -> Result<RowAnswer, Error> {
         let format = &*self.config.format;
         for (key, next_change, fills) in result.fills {

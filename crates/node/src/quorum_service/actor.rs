@@ -111,7 +111,8 @@ impl QuorumActor {
     fn part(&mut self, index: usize) -> Option<&mut Part> {
         if self.parts[index].is_none() {
             let store = self.stores.get(index)?;
-            self.parts[index] = Part::new(store, index, self.slice, &self.inboxes, self.machine.backlog());
+            let timeout = self.stores.setup.config.quorum.timeout;
+            self.parts[index] = Part::new(store, index, self.slice, &self.inboxes, self.machine.backlog(), timeout);
         }
         self.parts[index].as_mut()
     }
@@ -343,6 +344,7 @@ impl QuorumActor {
         spawn_local(async move {
             match task(&inboxes, store_of(table)).await {
                 Some(Ok(done)) => inboxes.give(Input::Done(ticket, done)),
+                Some(Err(row_store::Error::Skipped(_))) => inboxes.give(Input::Done(ticket, Done::Refused)),
                 Some(Err(error)) => inboxes.push(0, Job::Failed(error.fatal_message())),
                 // The node is stopping.
                 None => {}

@@ -82,9 +82,10 @@ impl Inboxes {
         let needs_sync = matches!(query, RowQuery::Range { .. });
         let (sender, receiver) = oneshot::channel();
         let started = self.visit_part(slice, index, move |part| {
-            let Started::Job(job) = part.rows.start(query, || part.store.files.snapshot()) else {
+            let Started::Job(mut job) = part.rows.start(query, || part.store.files.snapshot()) else {
                 unreachable!("the cache serves only single partitions")
             };
+            job.skip_after(part.timeout);
             // The waiting task may have been cancelled.
             part.store.files.run(vec![*job], Box::new(|results: Vec<JobResult>| drop(sender.send(results))));
             (part.store.durable_rx.clone(), part.store.log.appended())

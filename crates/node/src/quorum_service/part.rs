@@ -11,6 +11,7 @@ use row_store::{JobResult, JobRunner, Rows, Started};
 use rustc_hash::FxHashMap;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::task::{spawn_blocking, spawn_local};
 use tracing::warn;
@@ -49,6 +50,8 @@ pub(super) struct Part {
     unsynced: SyncQueue<Input>,
     /// Notified after each turn that leaves results in `unsynced`.
     waits: Rc<Notify>,
+    /// `[quorum] timeout`, after which no coordinator waits for a read.
+    pub(super) timeout: Duration,
     new_jobs: Vec<row_store::Job>,
     /// By ticket, the batch that each read from the disk waits for.
     reading: FxHashMap<u64, BatchNumber>,
@@ -88,6 +91,7 @@ impl Part {
         slice: usize,
         inboxes: &Arc<Inboxes>,
         backlog: Backlog<Waiting>,
+        timeout: Duration,
     ) -> Option<Self> {
         let rows = store.claim(slice)?;
         let waits = Rc::new(Notify::new());
@@ -105,6 +109,7 @@ impl Part {
             oversized: 0,
             unsynced: SyncQueue::default(),
             waits,
+            timeout,
             new_jobs: Vec::new(),
             reading: FxHashMap::default(),
             results: Vec::new(),
@@ -218,7 +223,8 @@ impl Part {
         };
         match self.rows.start(query, || self.store.files.snapshot()) {
             Started::Answered(answer) => self.answer(after, answer),
-            Started::Job(job) => {
+            Started::Job(mut job) => {
+                job.skip_after(self.timeout);
                 self.reading.insert(ticket, after);
                 self.new_jobs.push(*job);
             }
@@ -234,8 +240,14 @@ impl Part {
 
     pub(super) fn on_read(&mut self, results: Vec<JobResult>) -> Result<(), String> {
         for result in results {
-            let answer = self.rows.finish(result).map_err(|error| error.fatal_message())?;
-            self.answer(BatchNumber::default(), answer);
+            match self.rows.finish(result) {
+                Ok(answer) => self.answer(BatchNumber::default(), answer),
+                Err(row_store::Error::Skipped(Some(id))) => {
+                    self.reading.remove(&id.serial);
+                    self.results.push(Input::Done(id.serial, Done::Refused));
+                }
+                Err(error) => return Err(error.fatal_message()),
+            }
         }
         Ok(())
     }

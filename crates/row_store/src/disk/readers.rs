@@ -5,15 +5,16 @@ use super::tree::lock;
 use crate::{Job, JobResult};
 use std::sync::Mutex;
 use std::sync::mpsc::Receiver;
+use std::time::Instant;
 
-/// Jobs that one thread runs in sequence, and the receiver of their results.
-pub(crate) type JobBatch = (Vec<Job>, Box<dyn FnOnce(Vec<JobResult>) + Send>);
+/// Jobs that one thread runs in sequence, the time when they were queued, and the receiver of their results.
+pub(crate) type JobBatch = (Vec<Job>, Instant, Box<dyn FnOnce(Vec<JobResult>) + Send>);
 
 /// Runs batches until the queue is closed.
 pub(crate) fn run(shared: &Shared, queue: &Mutex<Receiver<JobBatch>>) {
     loop {
-        let Ok((jobs, done)) = lock(queue).recv() else { return };
-        let results: Vec<JobResult> = jobs.into_iter().map(Job::run).collect();
+        let Ok((jobs, queued, done)) = lock(queue).recv() else { return };
+        let results: Vec<JobResult> = jobs.into_iter().map(|job| job.run_after(queued.elapsed())).collect();
         for error in results.iter().filter_map(JobResult::error) {
             shared.tree.fail(error);
         }

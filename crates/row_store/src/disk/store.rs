@@ -294,7 +294,7 @@ impl JobRunner for RowStore {
     fn run(&self, jobs: Vec<Job>, done: Box<dyn FnOnce(Vec<JobResult>) + Send>) {
         if let Some((_, batches)) = &self.queues {
             // The threads end only when this handle is dropped.
-            let _ = batches.send((jobs, done));
+            let _ = batches.send((jobs, std::time::Instant::now(), done));
         }
     }
 }
