@@ -14,9 +14,25 @@ const CLOSE_PERIOD: Duration = Duration::from_millis(10);
 /// Returning memory costs page faults when it is used again, so a node that stays short does it this often.
 const RELEASE_PERIOD: Duration = Duration::from_secs(1);
 
-/// Whether a node is short of memory. It ends at a lower level than it starts, so that it does not alternate.
+/// About what the largest request takes with all its copies, whatever the size of the node.
+const REQUEST_BYTES: u64 = 192 << 20;
+
+/// A node that has less than this left takes no further huge pages.
+const HUGE_PAGES_NEED: u64 = 1 << 30;
+
+/// Whether less than `margin` is left. That ends at a lower level than it starts, so that it does not alternate.
+fn is_within(margin: u64, was_within: bool, resident: u64, limit: u64) -> bool {
+    resident + margin + if was_within { limit / 16 } else { 0 } > limit
+}
+
+/// Whether a node is short of memory.
 fn is_short(was_short: bool, resident: u64, limit: u64) -> bool {
-    resident > if was_short { limit / 16 * 13 } else { limit / 16 * 14 }
+    is_within(REQUEST_BYTES.clamp(limit / 8, limit / 4), was_short, resident, limit)
+}
+
+/// Whether freed memory could fill the rest before this thread runs again.
+fn is_tight(was_tight: bool, resident: u64, limit: u64) -> bool {
+    is_within((2 * REQUEST_BYTES).min(limit / 2), was_tight, resident, limit)
 }
 
 /// Whether the memory has grown enough, from its `lowest` since the last release, to return what is free. The allocator
@@ -26,7 +42,7 @@ fn has_grown(resident: u64, lowest: u64, limit: u64) -> bool {
 }
 
 /// Watches the memory until the task is cancelled. That takes a thread, because a worker may be busy filling it.
-pub(crate) async fn run(port: Arc<PortGroup>, limit: Option<u64>) {
+pub async fn run(port: Arc<PortGroup>, limit: Option<u64>) {
     let Some(limit) = limit else { return };
     let (_running, cancelled) = channel();
     let thread = std::thread::Builder::new().name("memory".to_owned());
@@ -41,7 +57,17 @@ fn watch(port: &PortGroup, limit: u64, cancelled: &Receiver<()>) {
     let mut was_short = false;
     let mut release_at = Instant::now();
     let mut lowest = 0;
+    let mut was_tight = false;
+    let mut takes_huge_pages = true;
     while let Some(mut resident) = host::resident() {
+        if takes_huge_pages && resident + HUGE_PAGES_NEED > limit {
+            takes_huge_pages = false;
+            super::use_small_pages();
+        }
+        if is_tight(was_tight, resident, limit) != was_tight {
+            was_tight = !was_tight;
+            super::release_at_once(was_tight);
+        }
         lowest = resident.min(lowest);
         if has_grown(resident, lowest, limit) || is_short(was_short, resident, limit) && Instant::now() >= release_at {
             super::release_free_memory();
@@ -66,7 +92,7 @@ fn watch(port: &PortGroup, limit: u64, cancelled: &Receiver<()>) {
 
 #[cfg(test)]
 mod tests {
-    use super::{has_grown, is_short};
+    use super::{has_grown, is_short, is_tight};
 
     #[test]
     fn free_memory_is_returned_only_while_the_upper_half_fills() {
@@ -75,9 +101,17 @@ mod tests {
     }
 
     #[test]
+    fn a_small_node_keeps_a_larger_share_of_its_memory_free() {
+        let levels = [256, 1024, 8192].map(|limit: u64| {
+            [is_tight, is_short].map(|holds| (1..limit).filter(|mib| !holds(false, mib << 20, limit << 20)).count())
+        });
+        assert_eq!(levels, [[128, 192], [640, 832], [7808, 7168]]);
+    }
+
+    #[test]
     fn a_shortage_ends_lower_than_it_starts() {
         let states = [1400, 1401, 1350, 1300, 1350].into_iter().scan(false, |was_short, resident| {
-            *was_short = is_short(*was_short, resident, 1600);
+            *was_short = is_short(*was_short, resident << 20, 1600 << 20);
             Some(*was_short)
         });
         assert_eq!(Vec::from_iter(states), [false, true, true, false, false]);

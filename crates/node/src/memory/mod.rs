@@ -3,8 +3,8 @@
 //! The kernel provides 2 MiB huge pages where it can. By default mimalloc returns free memory after one second in small
 //! pieces, which splits those pages permanently and causes page faults and TLB misses when the memory is reused.
 
-pub(crate) mod guard;
-pub(crate) mod host;
+pub mod guard;
+pub mod host;
 mod recent;
 
 pub(crate) use recent::RecentBlocks;
@@ -15,6 +15,7 @@ use libmimalloc_sys::{
 use mimalloc::MiMalloc;
 use recent::Class;
 use std::alloc::{GlobalAlloc, Layout};
+use std::ffi::c_long;
 
 /// The system allocator costs about a sixth of a transaction's instructions, so the binary uses mimalloc.
 ///
@@ -84,20 +85,48 @@ unsafe impl GlobalAlloc for Allocator {
 
 /// Option: milliseconds before free memory is returned to the operating system.
 const PURGE_DELAY: mi_option_t = 15;
+const PURGE_DELAY_MS: c_long = 60_000;
 /// Option: with the value 2, memory is returned only in whole huge pages.
 const ALLOW_THP: mi_option_t = 43;
+/// Option: the smallest piece of memory that is returned, in KiB.
+const MINIMAL_PURGE_SIZE: mi_option_t = 44;
 /// The crate does not export these option numbers. They match `mimalloc.h` as long as the number of options is
 /// unchanged.
 const _: () = assert!(_mi_option_last == 47, "mimalloc's options changed; check the numbers against mimalloc.h");
 
 /// Sets the allocator's defaults. Call it first in `main`. `MIMALLOC_PURGE_DELAY` and `MIMALLOC_ALLOW_THP` override
 /// them.
-#[expect(unsafe_code, reason = "mimalloc's options are only available through FFI")]
 pub fn keep_pages_whole() {
-    for (option, value) in [(PURGE_DELAY, 60_000), (ALLOW_THP, 2)] {
-        // SAFETY: the call only stores an option value, and no other thread is running yet.
-        unsafe { mi_option_set_default(option, value) }
+    set_default(PURGE_DELAY, PURGE_DELAY_MS);
+    set_default(ALLOW_THP, 2);
+}
+
+#[expect(unsafe_code, reason = "mimalloc's options are only available through FFI")]
+fn set_default(option: mi_option_t, value: c_long) {
+    // SAFETY: the call stores one aligned word, without a lock. Another thread may still see the old value, which for
+    // these options changes only when free memory is returned.
+    unsafe { mi_option_set_default(option, value) }
+}
+
+/// Takes no further huge pages. One small block keeps all of its huge page resident, which can double a node's memory.
+#[cfg_attr(target_os = "linux", expect(unsafe_code, reason = "prctl is only available through FFI"))]
+fn use_small_pages() {
+    set_default(MINIMAL_PURGE_SIZE, 64);
+    #[cfg(target_os = "linux")]
+    {
+        let [yes, unused]: [c_long; 2] = [1, 0];
+        // SAFETY: the call takes no pointer. If it fails, the process goes on with huge pages.
+        unsafe { nix::libc::prctl(nix::libc::PR_SET_THP_DISABLE, yes, unused, unused, unused) };
     }
+}
+
+/// Sets whether each thread returns memory as soon as it frees it.
+fn release_at_once(is_on: bool) {
+    if is_on {
+        // Without a delay, mimalloc no longer looks at what it has put aside.
+        release_free_memory();
+    }
+    set_default(PURGE_DELAY, if is_on { 0 } else { PURGE_DELAY_MS });
 }
 
 /// Returns the free pages of all threads to the operating system without the usual delay.

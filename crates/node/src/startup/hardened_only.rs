@@ -139,8 +139,12 @@ impl HardenedOnly {
             None => address,
         };
         let backend = Rc::new(PortBackend { config, id, address: advertised, service, trouble });
-        let port = ClientPort::bind(address, port_config, Rc::clone(&backend) as _).await;
-        let port = port.map_err(|error| Port::Client.bind_error(&format!("cannot listen on {address}: {error}")))?;
+        let listener = tokio::net::TcpListener::bind(address).await;
+        let listener =
+            listener.map_err(|error| Port::Client.bind_error(&format!("cannot listen on {address}: {error}")))?;
+        let group = cql_server::PortGroup::new(port_config, 1);
+        spawn_local(crate::memory::guard::run(Arc::clone(&group), backend.config.node.memory_max));
+        let port = ClientPort::in_group(group, 0, Rc::clone(&backend) as _).with_listener(listener);
         let handle = port.handle();
         let changed = port.handle();
         backend.service.on_new_policy(move || changed.schema_changed());
