@@ -5,8 +5,10 @@
 use super::{OK, say};
 use client::{ConnectOptions, ErrorCode, Hardened, HardenedOptions};
 use client_args::{SecurityArgs, read_key_file};
-use cql_server::{Answer, Answered, Backend, ClientPort, Listed, NewTxn, NodeInfo, QuorumOptions, Reason, Shortfall};
-use cql_txn::Schema;
+use cql_server::{
+    Answer, Answered, Backend, ClientPort, Listed, NewTxn, NodeInfo, PortGroup, QuorumOptions, Reason, Shortfall,
+};
+use cql_txn::{Allowance, Schema};
 use node::Error;
 use protocol::message::{ListKeys, RangeRead};
 use protocol::{NodeId, TxnKind};
@@ -17,6 +19,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::{LocalSet, spawn_local};
 use tokio::time::{sleep, timeout};
@@ -48,6 +51,9 @@ pub(crate) struct Args {
     /// The data centre that drivers see.
     #[arg(long, value_name = "NAME", default_value = "datacenter1")]
     pub data_centre: String,
+    /// The memory to plan with, as `[node] memory_max`. The default is that of the machine or the cgroup.
+    #[arg(long, value_name = "SIZE", value_parser = settings::parse_memory)]
+    pub memory_max: Option<u64>,
     #[command(flatten)]
     pub security: SecurityArgs,
 }
@@ -84,8 +90,14 @@ async fn serve(args: &Args) -> Result<(), Error> {
         address: Cell::new(args.listen),
         data_centre: args.data_centre.clone(),
     });
-    let port = ClientPort::bind(args.listen, Config::default().port_config(), Rc::clone(&gateway) as _).await;
-    let port = port.map_err(|error| Error::Failed(format!("cannot listen on {}: {error}", args.listen)))?;
+    let listener = TcpListener::bind(args.listen).await;
+    let listener = listener.map_err(|error| Error::Failed(format!("cannot listen on {}: {error}", args.listen)))?;
+    let mut config = Config::default();
+    config.node.memory_max = args.memory_max;
+    config.fit_memory(gateway.local_node(), node::memory::host::available());
+    let group = PortGroup::new(config.port_config(), 1);
+    spawn_local(node::memory::guard::run(Arc::clone(&group), config.node.memory_max));
+    let port = ClientPort::in_group(group, 0, Rc::clone(&gateway) as _).with_listener(listener);
     gateway.address.set(port.local_addr().unwrap_or(args.listen));
     let listen = |kind| signal(kind).map_err(|error| Error::Failed(format!("cannot listen for signals: {error}")));
     let (mut terminate, mut interrupt) = (listen(SignalKind::terminate())?, listen(SignalKind::interrupt())?);
@@ -138,13 +150,22 @@ impl Backend for Gateway {
         true
     }
 
-    fn submit(&self, txn: NewTxn, answer: Answered) {
+    /// Its plans run in this process, so the cluster version does not matter.
+    fn takes_allowances(&self) -> bool {
+        true
+    }
+
+    fn submit(&self, mut txn: NewTxn, answer: Answered) {
         let Some(options) = txn.quorum else {
             return answer(
                 Answer::NotApplied { reason: Reason::Refused, text: ONLY_HARDENED.into(), txn_id: None },
                 None,
             );
         };
+        // The largest allowance does not limit what is fetched. Beyond this one, the port reads the partitions one by one.
+        if txn.kind != TxnKind::Write && txn.keys.len() > 1 && Allowance::limit_of(&txn.body).is_none() {
+            Allowance::Large.grant(&mut txn.body);
+        }
         let client = self.client.clone();
         spawn_local(async move {
             let result = client.run(txn.body, txn.keys, options.timestamp).await;

@@ -95,9 +95,11 @@ impl Source {
                         async move { source.read(&key, &query).await.map(|answer| (index, query, answer)) }
                     };
                     let reads = queries.into_iter().map(read).collect();
-                    for (index, query, answer) in Box::pin(all(reads)).await? {
+                    let take = |(index, query, answer)| {
                         run.found(index, query, answer);
-                    }
+                        !run.is_exceeded()
+                    };
+                    Box::pin(take_while(reads, take)).await?;
                 }
                 RunStep::Done(executed) if executed.changes.is_empty() => return Ok(executed.result),
                 RunStep::Done(executed) => {
@@ -111,7 +113,7 @@ impl Source {
                         let unsigned = live.admit(&key, change).await?;
                         writes.push(live.clone().write(key, unsigned));
                     }
-                    return all(writes).await.map(|_| executed.result);
+                    return take_while(writes, |()| true).await.map(|()| executed.result);
                 }
             }
         }
@@ -125,22 +127,25 @@ impl Source {
     }
 }
 
-/// Runs the futures concurrently until one fails. The results are in no particular order.
-pub(super) async fn all<T, F>(mut futures: Vec<F>) -> Result<Vec<T>, Error>
+/// Runs the futures concurrently until one fails or `take` returns false. It gets the results in no particular order.
+pub(super) async fn take_while<T, F>(mut futures: Vec<F>, mut take: impl FnMut(T) -> bool) -> Result<(), Error>
 where
     T: Send + 'static,
     F: Future<Output = Result<T, Error>> + Send + 'static,
 {
     if futures.len() == 1 {
-        return Ok(vec![futures.swap_remove(0).await?]);
+        take(futures.swap_remove(0).await?);
+        return Ok(());
     }
-    let (mut rest, mut results) = (futures.into_iter(), Vec::new());
+    let mut rest = futures.into_iter();
     let mut running: JoinSet<_> = rest.by_ref().take(CONCURRENT_MAX).collect();
     while let Some(ended) = running.join_next().await {
-        results.push(ended.map_err(|error| Error::Unverified { reason: error.to_string() })??);
+        if !take(ended.map_err(|error| Error::Unverified { reason: error.to_string() })??) {
+            break;
+        }
         rest.next().map(|next| running.spawn(next));
     }
-    Ok(results)
+    Ok(())
 }
 
 /// The error for a refusal that leaves nothing stored.

@@ -8,7 +8,7 @@ use protocol::{Blob, Key};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::operations::{Live, all, definite};
+use super::operations::{Live, definite, take_while};
 use super::{Hardened, invalid};
 use crate::error::Error;
 
@@ -83,9 +83,11 @@ impl Live {
                         let key = run.key(index).clone();
                         reads.push(async move { live.read(&key, &query).await.map(|answer| (index, query, answer)) });
                     }
-                    for (index, query, answer) in all(reads).await? {
+                    let take = |(index, query, answer)| {
                         run.found(index, query, answer);
-                    }
+                        true
+                    };
+                    take_while(reads, take).await?;
                 }
                 SerialStep::Prepare(change) => {
                     let unsigned = self.admit(run.key(0), change).await?;
