@@ -39,6 +39,7 @@ mod regressions;
 mod rows;
 mod shell;
 mod silence;
+mod stalled_journal;
 mod stress;
 mod systemd;
 mod tls;

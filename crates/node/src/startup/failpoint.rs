@@ -1,4 +1,4 @@
-//! Injected panics, for testing that a node exits when an actor dies and then recovers from disk.
+//! Injected panics, for testing that a node exits when an actor dies and then recovers from disk, and injected stalls.
 //!
 //! Failpoints are compiled only with the `mutants` feature.
 
@@ -12,12 +12,17 @@ pub(crate) fn hit(_name: &str) {}
 
 #[cfg(feature = "mutants")]
 mod injected {
+    use std::path::PathBuf;
     use std::sync::OnceLock;
     use std::sync::atomic::{AtomicU64, Ordering};
+    use std::time::Duration;
 
     /// Holds `NAME`, or `NAME:N` to panic on the Nth hit. A node hits most failpoints during startup, so a count lets
     /// it build up state first.
     const VARIABLE: &str = "ACCORDD_PANIC_AT";
+
+    /// Holds a directory. A thread waits at a failpoint while that has a file with the failpoint's name.
+    const STALLS_VARIABLE: &str = "ACCORDD_STALLS_IN";
 
     struct Failpoint {
         name: String,
@@ -38,9 +43,14 @@ mod injected {
         }
     }
 
-    /// Panics if the environment selects this failpoint.
+    /// Waits or panics if the environment selects this failpoint.
     pub(crate) fn hit(name: &str) {
         static SELECTED: OnceLock<Option<Failpoint>> = OnceLock::new();
+        static STALLS: OnceLock<Option<PathBuf>> = OnceLock::new();
+        let stalls = STALLS.get_or_init(|| std::env::var_os(STALLS_VARIABLE).map(PathBuf::from));
+        while stalls.as_ref().is_some_and(|dir| dir.join(name).exists()) {
+            std::thread::sleep(Duration::from_millis(10));
+        }
         let injected = SELECTED.get_or_init(|| std::env::var(VARIABLE).ok().map(|text| Failpoint::parse(&text)));
         if injected.as_ref().is_some_and(|injected| injected.is_due(name)) {
             panic!("injected panic at {name}");
