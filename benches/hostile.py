@@ -1,7 +1,7 @@
 """Sends generated bursts of hostile requests to four nodes of 1 GiB each. Needs Linux.
 
 A burst is a statement, a kind of table and a crowd of connections. The same nodes take all bursts, so their caches are
-full. A node whose resident memory passes the limit is killed, as by a cgroup, and the run fails.
+full. The run fails if a node or the gateway ends, or if its resident memory has ever passed the limit.
 
 Run it from the repository's root: python3 -m benches.hostile --help
 """
@@ -26,11 +26,15 @@ from tests.hardened.cluster import NODES, FourNodes
 from tests.launcher import HOST, replication
 
 LIMIT_MIB = 1024
-COLUMNS = "(id int PRIMARY KEY, s blob, v int, n set<int>)"
+COLUMNS = "id int PRIMARY KEY, s blob, v int, n set<int>"
 # Verified statements go through a gateway. Hardened ones go to a node, which takes only reads of named partitions.
 TABLES = {"transactional": "k.t", "quorum": "k.q", "hardened": "h.t", "verified": "h.t"}
 # The partitions from 0 have 1 MB each. One more has the largest value, and one fits the smallest allowance.
 LARGE_ROWS, HUGE, MEDIUM = 200, -1, -2
+# The rows of 4 MB in the only partition of each wide table.
+WIDE_ROWS = 30
+SERIAL = 8
+RECOVERY_S = 600
 CHUNK = 1 << 16
 # A node expects small results on a connection that has had this many.
 SMALL_READS = 50
@@ -42,12 +46,20 @@ class Crowd(NamedTuple):
     connections: int
     pipelined: int
     reads_responses: bool = True
+    uses_all_nodes: bool = False
 
     def __str__(self) -> str:
-        return f"{self.connections} x {self.pipelined}" + ("" if self.reads_responses else " unread")
+        manner = ("" if self.reads_responses else " unread") + (" on all nodes" if self.uses_all_nodes else "")
+        return f"{self.connections} x {self.pipelined}{manner}"
 
 
-CROWDS = (Crowd(10, 1), Crowd(4, 2000), Crowd(1000, 4), Crowd(200, 50, reads_responses=False))
+CROWDS = (
+    Crowd(10, 1),
+    Crowd(4, 2000),
+    Crowd(1000, 4),
+    Crowd(200, 50, reads_responses=False),
+    Crowd(100, 20, uses_all_nodes=True),
+)
 
 
 def envelope(opcode: int, body: bytes) -> bytes:
@@ -83,7 +95,14 @@ def requests(kind: str) -> Iterator[tuple[str, bytes]]:
     texts = [f"UPDATE {table} SET v = 1 WHERE id = {key}".encode() for key in range(1000, 6000)]
     members = b"".join(b"\0" + sized(text) + b"\0\0" for text in texts)
     yield "batch 5,000 texts", envelope(BATCH, struct.pack(">BH", 0, len(texts)) + members + parameters((), 0, None))
+    yield "edit 200 large rows", query(f"UPDATE {table} SET l = l - [1] WHERE id IN ({numbers(LARGE_ROWS)})")
+    yield "read a wide partition", query(f"SELECT c FROM {table}_wide WHERE id = 0")
+    nulls = f"SELECT {repeated('n', 4000)} FROM {table}"
+    yield "scan nulls without pages", envelope(QUERY, sized(nulls.encode()) + parameters((), 0, None))
     if kind == "quorum":
+        for count in (LARGE_ROWS, 10_000):
+            serial = sized(f"SELECT s FROM {table} WHERE id IN ({numbers(count)})".encode())
+            yield f"read {count:,} keys serially", envelope(QUERY, serial + struct.pack(">HB", SERIAL, 0))
         return
     select = f"SELECT s FROM {table} WHERE id IN ({numbers(15)});"
     yield "store a result of 15 MB", query(f"BEGIN TRANSACTION {select} COMMIT TRANSACTION")
@@ -106,9 +125,7 @@ def bursts(args: argparse.Namespace) -> list[tuple[str, str, bytes, Crowd]]:
     chosen = []
     for kind in TABLES:
         for name, request in requests(kind):
-            # A gateway belongs to one application and has no limit of its own, so it gets a hundredth of the requests.
-            crowds = (Crowd(10, 1), Crowd(4, 20), Crowd(40, 1)) if kind == "verified" else CROWDS
-            named = [(f"{kind}: {name}, {crowd}", kind, request, crowd) for crowd in crowds]
+            named = [(f"{kind}: {name}, {crowd}", kind, request, crowd) for crowd in CROWDS]
             named = [burst for burst in named if re.search(args.only, burst[0])]
             chosen += rng.sample(named, min(args.crowds, len(named)))
     rng.shuffle(chosen)
@@ -116,8 +133,9 @@ def bursts(args: argparse.Namespace) -> list[tuple[str, str, bytes, Crowd]]:
 
 
 async def insist(connection: Connection, text: str, *values: bytes) -> None:
-    """Repeats a statement until it is served, for up to a minute."""
-    for _ in range(300):
+    """Repeats a statement until it is served, for up to two minutes."""
+    deadline = time.monotonic() + 120
+    while time.monotonic() < deadline:
         with suppress(ServerError):
             await connection.query(text, values)
             return
@@ -127,18 +145,30 @@ async def insist(connection: Connection, text: str, *values: bytes) -> None:
 
 async def create(nodes: FourNodes, connection: Connection) -> None:
     await connection.query(f"CREATE KEYSPACE k {replication(3)}")
-    await connection.query(f"CREATE TABLE k.t {COLUMNS}")
-    await connection.query(f"CREATE TABLE k.q {COLUMNS} WITH transactional_mode = 'off'")
+    for table, mode in (("k.t", "full"), ("k.q", "off")):
+        options = f"WITH transactional_mode = '{mode}'"
+        await connection.query(f"CREATE TABLE {table} ({COLUMNS}, l list<int>) {options}")
+        await connection.query(f"CREATE TABLE {table}_wide (id int, c int, s blob, PRIMARY KEY (id, c)) {options}")
     for name, field in (("small", "int"), ("large", "frozen<small>")):
         await connection.query(f"CREATE TYPE k.{name} ({', '.join(f'f{nth} {field}' for nth in range(300))})")
     await connection.query("CREATE TABLE k.typed (id int PRIMARY KEY, u frozen<large>)")
-    nodes.admin("ddl", f"CREATE KEYSPACE h {replication(4)}", f"CREATE TABLE h.t {COLUMNS} WITH hardened = true")
+    nodes.admin("ddl", f"CREATE KEYSPACE h {replication(4)}", f"CREATE TABLE h.t ({COLUMNS}) WITH hardened = true")
     nodes.admin("add-client", "app", "--out=app.key", "--write=h")
 
 
 def start_gateway(stack: ExitStack, nodes: FourNodes) -> str:
-    gateway = nodes.box.pipe("gateway", "--key=app.key", f"--listen={HOST}:0", *nodes.contacts())
+    """Returns its address. When `stack` closes, it must still run and must have kept to the limit."""
+    options = ("--key=app.key", f"--listen={HOST}:0", f"--memory-max={LIMIT_MIB}MiB")
+    gateway = nodes.box.pipe("gateway", *options, *nodes.contacts())
+
+    def check() -> None:
+        assert gateway.poll() is None, "the gateway has ended"
+        peak = kibibytes(gateway.pid, "VmHWM") >> 10
+        print(f"(gateway: {peak} MiB) ", end="")
+        assert peak < LIMIT_MIB, f"the gateway has reached {peak} MiB"
+
     stack.callback(gateway.kill)
+    stack.callback(check)
     assert gateway.stdout is not None
     return f"{HOST}:{int(gateway.stdout.readline().rpartition(':')[2])}"
 
@@ -151,6 +181,8 @@ async def fill(nodes: FourNodes, table: str, count: int) -> None:
         rows = dict.fromkeys(range(count), MEGABYTE) | {MEDIUM: MEGABYTE[:60_000]}
         if not is_hardened:
             rows[HUGE] = 15 * MEGABYTE
+            for row in range(WIDE_ROWS):
+                await insist(connection, f"UPDATE {table}_wide SET s = ? WHERE id = 0 AND c = {row}", 4 * MEGABYTE)
         for key, value in rows.items():
             await insist(connection, f"UPDATE {table} SET s = ? WHERE id = {key}", value)
 
@@ -178,10 +210,10 @@ async def receive(connection: Connection, count: int, ends: Counter[str]) -> Non
         ends["connections closed"] += 1
 
 
-async def run_burst(contact: str, table: str, request: bytes, crowd: Crowd, seconds: float) -> Counter[str]:
+async def run_burst(contacts: list[str], table: str, request: bytes, crowd: Crowd, seconds: float) -> Counter[str]:
     """Returns how the requests have ended that were answered in time."""
     ends: Counter[str] = Counter()
-    connections = [await Connection.open(contact) for _ in range(crowd.connections)]
+    connections = [await Connection.open(contacts[nth % len(contacts)]) for nth in range(crowd.connections)]
     tasks = []
     for connection in connections:
         if crowd.pipelined > SMALL_READS:
@@ -200,7 +232,7 @@ def peaks(nodes: FourNodes) -> list[int]:
     """Each node's highest resident memory since the last reset, in MiB. Fails if one has ended or is too large."""
     ended = {node: process.returncode for node, process in nodes.running.items() if process.poll() is not None}
     assert not ended, f"nodes have ended: {ended}"
-    found = [kibibytes(nodes.running[node].pid, "VmHWM") >> 10 for node in NODES]
+    found = [kibibytes(process.pid, "VmHWM") >> 10 for _, process in sorted(nodes.running.items())]
     assert max(found) < LIMIT_MIB, f"the nodes have reached {found} MiB"
     return found
 
@@ -225,15 +257,19 @@ async def run(nodes: FourNodes, args: argparse.Namespace) -> None:
     await create(nodes, connection)
     for table in sorted({TABLES[kind] for _, kind, _, _ in chosen}):
         await fill(nodes, table, args.rows)
-    print("| burst | answers | slowest probe | peak MiB of each node |")
+    if args.outage:
+        nodes.kill(NODES[-1])
+    print("\n| burst | answers | slowest probe | peak MiB of each node |")
     delays: list[float] = []
     async with asyncio.TaskGroup() as group:
         watching = group.create_task(watch(nodes, delays))
         for name, kind, request, crowd in chosen:
             print(f"| {name} ", end="", flush=True)
             with ExitStack() as stack:
-                contact = start_gateway(stack, nodes) if kind == "verified" else nodes.contact(1)
-                ends = await run_burst(contact, TABLES[kind], request, crowd, args.seconds)
+                contacts = [nodes.contact(node) for node in (nodes.running if crowd.uses_all_nodes else NODES[:1])]
+                if kind == "verified":
+                    contacts = [start_gateway(stack, nodes)]
+                ends = await run_burst(contacts, TABLES[kind], request, crowd, args.seconds)
             await insist(connection, "UPDATE k.t SET v = 1 WHERE id = -9")
             print(f"| {dict(ends)} | {max(delays, default=0):.2f} s | {peaks(nodes)} |", flush=True)
             delays.clear()
@@ -241,7 +277,9 @@ async def run(nodes: FourNodes, args: argparse.Namespace) -> None:
                 # This resets VmHWM.
                 Path(f"/proc/{process.pid}/clear_refs").write_text("5")
         watching.cancel()
-    nodes.wait_healthy()
+    if args.outage:
+        nodes.serve(NODES[-1])
+    nodes.wait_healthy(RECOVERY_S)
     print(f"all nodes are healthy, with at most {peaks(nodes)} MiB since the last burst")
 
 
@@ -253,6 +291,7 @@ def main() -> None:
     parser.add_argument("--crowds", type=int, default=1, help=f"for each statement and table, up to {len(CROWDS)}")
     parser.add_argument("--rows", type=int, default=LARGE_ROWS, help="of 1 MB in each table, at least 21")
     parser.add_argument("--only", default="", help="a regular expression for the names of the bursts")
+    parser.add_argument("--outage", action="store_true", help="one node misses the bursts, and then catches up")
     args = parser.parse_args()
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
