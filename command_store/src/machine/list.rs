@@ -55,7 +55,7 @@ impl<H: Hooks> CommandStore<H> {
         let mut shards = fetch.ranges.iter().flat_map(|range| self.config.topology.shards_in(*range));
         let horizon = if shards.any(|(_, shard)| shard.is_moving()) { Hlc(0) } else { gc_before };
         let requester = reply_to.requester();
-        let latest = self.latest_write.max(gc_before);
+        let latest = self.latest_in_rows(gc_before);
         turn.out.push(Effect::QueryRows(RowQuery::Fetch { requester, fetch, gc_before, latest, horizon }));
     }
 
@@ -66,7 +66,21 @@ impl<H: Hooks> CommandStore<H> {
 
     pub(super) fn on_compare_entries(&self, turn: &mut Turn<'_>, reply_to: ReplyTo, request: CompareEntries) {
         let requester = reply_to.requester();
-        let latest = self.latest_write.max(self.watermarks.gc_before_in(&request.page.fetch.ranges));
-        turn.out.push(Effect::QueryRows(RowQuery::Compare { requester, request: Box::new(request), latest }));
+        let latest = self.latest_in_rows(self.watermarks.gc_before_in(&request.page.fetch.ranges));
+        let is_first = request.page.fetch.from.is_none();
+        let latest_below_floor = if is_first { self.latest_execution_below(request.page.floor) } else { Hlc(0) };
+        let request = Box::new(request);
+        turn.out.push(Effect::QueryRows(RowQuery::Compare { requester, request, latest, latest_below_floor }));
+    }
+
+    /// An upper bound on the execution times in rows with this GC watermark. Those of a rebuild were never applied here.
+    fn latest_in_rows(&self, gc_before: Hlc) -> Hlc {
+        self.latest_write.max(gc_before).max(self.watermarks.max_rebuilt())
+    }
+
+    /// An upper bound on the execution times of the applied transactions with ids below `floor`. It visits every key.
+    fn latest_execution_below(&self, floor: Hlc) -> Hlc {
+        let old = self.keys.values().flat_map(|cfk| cfk.entries().iter().take_while(|entry| entry.id.hlc() < floor));
+        old.map(|entry| entry.at.hlc()).fold(self.watermarks.max_in_rows(), Hlc::max)
     }
 }

@@ -75,6 +75,8 @@ pub enum Mutant {
     EphemeralReadSkipsWait,
     /// An ephemeral read returns its first-round data although another replica has collected a later write.
     EarlyReadMissesCollected,
+    /// An ephemeral or range read judges expiry by its id, although it sees a write of a later second.
+    OvertakenReadKeepsTime,
     /// A write that reads nothing is acknowledged while its dependencies are unapplied.
     BlindWriteSkipsWait,
     /// A privileged coordinator announces its vote before the vote is durable.
@@ -143,6 +145,8 @@ pub enum Mutant {
     OutdatedEntryLosesNewWrites,
     /// A returning node compares its rows although some outdated entries are not pruned yet.
     ComparedBeforeFlush,
+    /// A returning node serves reads before it has applied the writes that its received rows contain.
+    RejoinsBeforeApplying,
     /// A returning node serves its stale rows to a snapshot of the feed.
     SnapshotReadsStaleRows,
     /// Agents propose epochs while the metadata has no quorum.
@@ -193,7 +197,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// Every mutant.
-    pub const ALL: [Self; 92] = [
+    pub const ALL: [Self; 94] = [
         Self::ApplyBeforeDependencies,
         Self::FastQuorumMinusOne,
         Self::RecoveryIgnoresFastRejects,
@@ -229,6 +233,7 @@ impl Mutant {
         Self::RangeReadPassesDeps,
         Self::EphemeralReadSkipsWait,
         Self::EarlyReadMissesCollected,
+        Self::OvertakenReadKeepsTime,
         Self::BlindWriteSkipsWait,
         Self::PrivilegedTellsFirst,
         Self::AbsentCoordinatorRejects,
@@ -263,6 +268,7 @@ impl Mutant {
         Self::StaleRowsKept,
         Self::OutdatedEntryLosesNewWrites,
         Self::ComparedBeforeFlush,
+        Self::RejoinsBeforeApplying,
         Self::SnapshotReadsStaleRows,
         Self::ProposesWithoutQuorum,
         Self::OnlySilenceFences,

@@ -90,6 +90,8 @@ pub enum RowQuery {
         request: Box<CompareEntries>,
         /// The latest execution time in the rows.
         latest: Hlc,
+        /// See [`crate::message::EntriesCompared::latest_below_floor`].
+        latest_below_floor: Hlc,
     },
     /// Read a page of changes or of entries for the feed.
     Resolved {

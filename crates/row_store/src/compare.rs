@@ -75,6 +75,7 @@ impl View<'_> {
             found: found.into(),
             bytes: read,
             share: (share * f64::from(EntriesCompared::WHOLE)) as u32,
+            ..EntriesCompared::default()
         })
     }
 

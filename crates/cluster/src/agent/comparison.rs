@@ -5,7 +5,7 @@
 //! checksums match, all have applied them. Each reply holds by itself, so they need not be of the same moment.
 //!
 //! This is a sync point's comparison without its garbage collection, after which the bypassed node could not take part
-//! in a rebuild. Replicas that differ converge by catching up.
+//! in a rebuild. Replicas that differ converge by catching up. `parity.rs` uses it for the end of a rejoin too.
 
 use super::interface::{Effect, Input, Outbox};
 use crate::Cluster;
@@ -34,11 +34,20 @@ impl Input {
     }
 }
 
+/// The transactions that are compared.
+#[derive(Clone, Copy)]
+pub(super) enum Subject {
+    /// Those of the placements before a bypass, at the replicas that are not bypassed.
+    Bypass,
+    /// Those with ids below `bound`, at all replicas of the shards that `node` receives.
+    Received { node: NodeId, bound: Hlc },
+}
+
 /// Shards with the same replicas, and the latest counts of those that are not bypassed.
 struct ComparedSet {
     replicas: ReplicaSet,
     others: NodeSet,
-    /// The first epoch of the bypass.
+    /// The first generation that is left out.
     since: Epoch,
     counts: BTreeMap<NodeId, Settled>,
 }
@@ -67,7 +76,7 @@ impl ComparedSet {
     }
 }
 
-/// The comparison of one topology's bypassing shards.
+/// The comparison of one topology's shards.
 #[derive(Default)]
 pub(super) struct Comparison {
     /// The sets that do not match yet, by the id of their requests.
@@ -79,17 +88,27 @@ pub(super) struct Comparison {
 
 impl Comparison {
     /// Asks the replicas of the sets that do not match yet, at most once in each `interval`.
-    pub(super) fn ask(&mut self, turn: (Now, &NodeClock), cluster: &Cluster, interval: Micros, out: &mut Outbox) {
+    pub(super) fn ask(
+        &mut self,
+        turn: (Now, &NodeClock),
+        (cluster, subject): (&Cluster, Subject),
+        interval: Micros,
+        out: &mut Outbox,
+    ) {
         let (now, _) = turn;
         if now.mono < self.next_round {
             return;
         }
         if self.rounds == 0 {
-            let Some(sets) = compared_sets(turn, cluster) else { return };
+            let Some(sets) = compared_sets(turn, cluster, subject) else { return };
             self.sets = sets;
         }
         self.rounds = self.rounds.saturating_add(1);
         self.next_round = now.mono + interval;
+        let bound = match subject {
+            Subject::Bypass => END,
+            Subject::Received { bound, .. } => bound,
+        };
         for (id, set) in &self.sets {
             let mut send = |txn_id, verb| {
                 let request = Request { txn_id, scope: Scope::nowhere(), verb };
@@ -100,19 +119,24 @@ impl Comparison {
                     send(id, Verb::Forget(Forget { ranges: Vec::from_iter(ranges), bound }));
                 }
             }
-            send(*id, Verb::Settle(Settle { ranges: set.replicas.ranges.clone(), bound: END }));
+            send(*id, Verb::Settle(Settle { ranges: set.replicas.ranges.clone(), bound }));
         }
     }
 
     /// `period` is the length of the periods of sync points.
-    pub(super) fn on_reply(&mut self, from: NodeId, reply: Reply, period: Micros) {
-        let ReplyVerb::Settled(counts) = reply.verb else { return };
+    pub(super) fn on_reply(&mut self, from: NodeId, reply: &Reply, period: Micros) {
+        let ReplyVerb::Settled(counts) = &reply.verb else { return };
         let Some(set) = self.sets.get_mut(&reply.txn_id).filter(|set| set.others.contains(from)) else { return };
-        set.counts.insert(from, counts);
+        set.counts.insert(from, counts.clone());
         if set.matches(period) {
             self.matching.extend(&set.replicas.ranges);
             self.sets.remove(&reply.txn_id);
         }
+    }
+
+    /// Whether some shards were compared, and all of them match.
+    pub(super) fn is_complete(&self) -> bool {
+        self.sets.is_empty() && !self.matching.is_empty()
     }
 
     /// The shards whose replicas match, once it is not worth waiting for more.
@@ -127,18 +151,29 @@ fn request_id((now, clock): (Now, &NodeClock), cluster: &Cluster, kind: TxnKind)
     Some(clock.txn_id(now, shape)?.in_epoch(cluster.epoch()))
 }
 
-fn compared_sets(turn: (Now, &NodeClock), cluster: &Cluster) -> Option<BTreeMap<TxnId, ComparedSet>> {
+fn compared_sets(turn: (Now, &NodeClock), cluster: &Cluster, subject: Subject) -> Option<BTreeMap<TxnId, ComparedSet>> {
     let mut sets = BTreeMap::new();
     for replicas in cluster.topology.replica_sets() {
-        // Shards with the same voters in each placement bypass the same nodes.
-        let Some((_, shard)) = cluster.topology.shards_in(replicas.ranges[0]).next() else { continue };
-        let bypassed = shard.latest().bypassed();
-        if !bypassed.is_empty() {
-            let others = replicas.nodes.without(&bypassed);
-            let since = shard.generation(shard.latest().since);
-            let set = ComparedSet { replicas: replicas.clone(), others, since, counts: BTreeMap::new() };
-            sets.insert(request_id(turn, cluster, REQUEST_KIND)?, set);
-        }
+        let mut shards = replicas.ranges.iter().flat_map(|range| cluster.topology.shards_in(*range));
+        let (others, since) = match subject {
+            Subject::Bypass => {
+                // Shards with the same voters in each placement bypass the same nodes.
+                let Some((_, shard)) = shards.next() else { continue };
+                let bypassed = shard.latest().bypassed();
+                if bypassed.is_empty() {
+                    continue;
+                }
+                (replicas.nodes.without(&bypassed), shard.generation(shard.latest().since))
+            }
+            Subject::Received { node, .. } => {
+                if !replicas.nodes.contains(node) || shards.all(|(_, shard)| shard.has_reader(node)) {
+                    continue;
+                }
+                (replicas.nodes.clone(), Epoch(u64::MAX))
+            }
+        };
+        let set = ComparedSet { replicas: replicas.clone(), others, since, counts: BTreeMap::new() };
+        sets.insert(request_id(turn, cluster, REQUEST_KIND)?, set);
     }
     Some(sets)
 }

@@ -6,6 +6,7 @@ mod difference;
 mod erasure;
 mod interface;
 mod liveness;
+mod parity;
 mod peers;
 mod proposer;
 mod purging;
@@ -83,6 +84,8 @@ pub struct Agent<H> {
     stream: Stream,
     proposer: Proposer,
     comparison: Comparison,
+    /// See `parity.rs`.
+    parity: Comparison,
     agreement: Agreement,
     out: Outbox,
 }
@@ -120,6 +123,7 @@ impl<H: Hooks> Agent<H> {
             stream,
             proposer: Proposer::default(),
             comparison: Comparison::default(),
+            parity: Comparison::default(),
             out,
         }
     }
@@ -153,10 +157,7 @@ impl<H: Hooks> Agent<H> {
         let node = self.config.node;
         let Local { stores, is_able, is_behind, pressure, others_streamed, .. } = self.local;
         let stage = cluster.move_stage();
-        // Once the watermark has passed the received writes, every transaction that is left executes after them. Only
-        // the cut-over needs that, because only then does the node serve reads.
-        let is_passed = |progress: &Progress| cluster.is_learning() || stores.gc_before > Some(progress.latest);
-        let has_streamed = others_streamed == stage && self.stream.result(cluster, node).is_some_and(is_passed);
+        let has_streamed = others_streamed == stage && self.are_rows_readable();
         let rejoin = self.stream.rejoin(now, cluster, node);
         Status {
             epoch: cluster.epoch(),
@@ -210,6 +211,7 @@ impl<H: Hooks> Agent<H> {
         self.erase(now);
         let compares_rows = self.local.compares_rows;
         self.stream.advance((now, clock), &self.config, (&self.cluster, compares_rows), &self.hooks, &mut self.out);
+        self.check_parity(now, clock);
         let up = self.statuses(now);
         self.watch(now, &up);
         self.propose(now, clock, &up);
@@ -260,7 +262,8 @@ impl<H: Hooks> Agent<H> {
             }
             Input::Reply(from, reply) if matches!(reply.verb, ReplyVerb::Settled(_)) => {
                 let (_, period) = self.config.sync_point;
-                self.comparison.on_reply(from, reply, period);
+                self.comparison.on_reply(from, &reply, period);
+                self.parity.on_reply(from, &reply, period);
             }
             Input::Reply(from, reply) => {
                 self.stream.on_reply(now, &self.config, (from, reply), &self.hooks, &mut self.out)
@@ -363,6 +366,7 @@ impl<H: Hooks> Agent<H> {
         self.erasure.on_adopt(is_reshaped);
         if is_reshaped {
             self.comparison = Comparison::default();
+            self.parity = Comparison::default();
         }
         if !self.cluster.metadata.members.contains_key(&self.config.node) {
             self.peers.restart(now.mono);

@@ -1,5 +1,6 @@
 //! Proposes the next epoch: an operator's change, or the next step of the cluster.
 
+use super::comparison::Subject;
 use super::interface::{Effect, Job};
 use super::{Agent, transition};
 use crate::metadata::BYTES_MAX;
@@ -149,7 +150,7 @@ impl<H: Hooks> Agent<H> {
         }
         self.proposer.planned_at = now.mono;
         if metadata.moving.is_some() {
-            self.comparison.ask((now, clock), &self.cluster, self.config.heartbeat, &mut self.out);
+            self.comparison.ask((now, clock), (&self.cluster, Subject::Bypass), self.config.heartbeat, &mut self.out);
         }
         let (lag, period) = self.config.sync_point;
         let reported = statuses.values().filter_map(|status| status.stores.gc_before).max().unwrap_or_default();

@@ -38,6 +38,8 @@ pub(super) struct Stream {
     share: Option<f64>,
     /// The first estimate of how much of all transfers is done, with its time.
     first_estimate: Option<(Micros, f64)>,
+    /// The highest [`EntriesCompared::latest_below_floor`]; `None` if some rows came without it, or before a restart.
+    latest_below_floor: Option<Hlc>,
     /// Whether the rows must be flushed before the next page.
     is_flush_due: bool,
     wait: Option<Wait>,
@@ -49,7 +51,9 @@ pub(super) struct Stream {
 
 impl Stream {
     pub(super) fn new(progress: Progress) -> Self {
+        let is_fresh = progress.done.is_empty() && progress.partial.is_none();
         Self {
+            latest_below_floor: is_fresh.then_some(Hlc(0)),
             saved: progress.clone(),
             progress,
             is_saved: true,
@@ -75,7 +79,7 @@ impl Stream {
         }
     }
 
-    fn shards(cluster: &Cluster, node: NodeId) -> impl Iterator<Item = &Shard> {
+    pub(super) fn shards(cluster: &Cluster, node: NodeId) -> impl Iterator<Item = &Shard> {
         cluster.topology.shards().iter().filter(move |shard| shard.latest().has_voter(node) && !shard.has_reader(node))
     }
 
@@ -111,6 +115,10 @@ impl Stream {
     pub(super) fn result(&self, cluster: &Cluster, node: NodeId) -> Option<&Progress> {
         invariant!(!self.is_saved || self.unflushed == 0, "saved progress covers only flushed rows");
         (self.is_saved && self.missing(cluster, node).next().is_none()).then_some(&self.progress)
+    }
+
+    pub(super) fn latest_below_floor(&self) -> Option<Hlc> {
+        self.latest_below_floor
     }
 
     pub(super) fn advance(
@@ -212,6 +220,7 @@ impl Stream {
             (ReplyVerb::EntriesFetched(page), None) if is_awaited => {
                 let bytes = size_of_page(&page);
                 transfer.take_entries(from, page, &mut copied);
+                self.latest_below_floor = None;
                 bytes
             }
             (ReplyVerb::EntriesCompared(mut compared), Some(difference)) if is_awaited => {
@@ -221,6 +230,7 @@ impl Stream {
                 let bytes = size_of_page(&compared.missing) + compared.found.len().max(1) as u64;
                 transfer.take_purged_alike(from, std::mem::take(&mut compared.missing), &mut copied);
                 outdated = difference.on_compared(&compared, transfer.next());
+                self.latest_below_floor = self.latest_below_floor.map(|known| known.max(compared.latest_below_floor));
                 self.unflushed += compared.bytes / COMPARISON_GAIN;
                 let share = f64::from(compared.share) / f64::from(EntriesCompared::WHOLE);
                 self.share = Some(share.max(self.share.unwrap_or(0.0)));

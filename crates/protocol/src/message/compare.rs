@@ -62,6 +62,8 @@ pub struct EntriesCompared {
     pub bytes: u64,
     /// An estimate of how much of the shards' data precedes the next page, in parts of [`Self::WHOLE`].
     pub share: u32,
+    /// No transaction of the shards with an id below the floor executes later. Only the first page has it.
+    pub latest_below_floor: Hlc,
 }
 
 impl EntriesCompared {
@@ -82,6 +84,7 @@ impl EntriesCompared {
             found: found.into(),
             bytes: self.bytes + other.bytes,
             share: self.share.min(other.share),
+            latest_below_floor: self.latest_below_floor.max(other.latest_below_floor),
         }
     }
 }

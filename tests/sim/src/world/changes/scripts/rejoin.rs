@@ -1,10 +1,11 @@
 //! Scripted faults while a node that was fenced compares its rows.
 
 use super::{Outage, Outcome, Scene, check, with_small_journals};
+use crate::options::TICK;
 use crate::reshape::CELLS;
 use crate::script::Ruling;
-use protocol::message::{EntryPosition, FetchEntries, Message, ReadResolved, ReplyVerb, Request, Verb};
-use protocol::{Hlc, Key, Mutant, NodeId, Range, Scope, TableId, Token};
+use protocol::message::{EntryPosition, FetchEntries, Message, ReadResolved, Reply, ReplyVerb, Request, Verb};
+use protocol::{Hlc, Key, Mutant, NodeId, Range, Scope, TableId, Token, TxnKind};
 
 const RETURNING: NodeId = NodeId(3);
 
@@ -116,6 +117,59 @@ fn an_outdated_row_keeps_a_write_that_is_newer_than_the_sources_page() {
         scene.finish()
     };
     check(script, &[(Mutant::OutdatedEntryLosesNewWrites, "its writes give")]);
+}
+
+#[test]
+fn a_returning_node_is_back_before_garbage_collection_has_passed_its_rows() {
+    let script = |mutant| {
+        let mut scene = Scene::with_stale_rows((5, 8), &EACH_KIND_OF_CHANGE, mutant)?;
+        scene.return_until(has_hashes_of_cells)?;
+        scene.world.run_on_cells(NodeId(1), "UPDATE lists.cells SET v = 3 WHERE k = 1 AND c = 0");
+        scene.run_for(30)?;
+        let written = scene.world.nodes[0].now(scene.world.time).wall.0 - 30 * TICK;
+        scene.world.network.rule = Some(Box::new(move |_, _, message| match message {
+            Message::Request(Request { verb: Verb::Forget(forget), .. }) if forget.bound.0 > written => Ruling::Hold,
+            _ => Ruling::Pass,
+        }));
+        scene.world.release_held(|_, _, _| true);
+        scene.until("the return", |cluster| cluster.state_of(RETURNING) == "normal")?;
+        let host = &scene.world.hosts[2];
+        let status = host.agent.statuses(scene.world.nodes[2].now(scene.world.time))[&RETURNING];
+        assert!(status.stores.gc_before <= Some(host.stored.progress.latest));
+        scene.finish_rejoin()?;
+        scene.finish()
+    };
+    check(script, &[]);
+}
+
+#[test]
+fn a_returning_node_serves_no_read_before_it_has_applied_the_writes_in_its_received_rows() {
+    let script = |mutant| {
+        let mut scene = Scene::with_stale_rows((1, 1), &[], mutant)?;
+        scene.return_until(has_hashes_of_cells)?;
+        let hashes = std::mem::take(&mut scene.world.network.held);
+        scene.world.network.rule = Some(Box::new(|_, to, message| match message {
+            Message::Request(Request { txn_id, .. }) | Message::Reply(Reply { txn_id, .. })
+                if to == RETURNING && txn_id.kind() == TxnKind::Write =>
+            {
+                Ruling::Hold
+            }
+            _ => Ruling::Pass,
+        }));
+        scene.world.run_on_cells(NodeId(1), "UPDATE lists.cells SET v = 2 WHERE k = 0 AND c = 0");
+        scene.run_for(100)?;
+        for (from, to, message) in hashes {
+            scene.world.deliver_soon(from, to, message);
+        }
+        scene.until_world("the new row", |world| world.counters.get("cells streamed") > 0)?;
+        scene.run_for(1000)?;
+        if scene.world.newest_cluster().state_of(RETURNING) == "normal" {
+            return Err("the node may read a write that it has not applied".to_owned());
+        }
+        scene.finish_rejoin()?;
+        scene.finish()
+    };
+    check(script, &[(Mutant::RejoinsBeforeApplying, "has not applied")]);
 }
 
 /// The row differs only because of a write after it was hashed, so it would match in the second attempt.
