@@ -75,8 +75,13 @@ class RejoinTest(OperationsTest):
         nodes.serve(3)
         progress = r"node 3 was fenced, and has compared \d+ % of its rows and received 1 MiB, with about \d+ s left"
         wait_until("the large row arrives", lambda: nodes.metric(3, "accordd_streamed_bytes") > 1 << 20)
+        marker = self.box.dir / "cluster/data/node-3/rows.marker"
+        before_pruning = marker.read_bytes()
         wait_until("status shows it", lambda: re.search(progress, self.box.attempt("status", nodes.config).stdout))
+        wait_until("a checkpoint has pruned the rows", lambda: marker.read_bytes() != before_pruning)
         nodes.kill(1, 3)
+        # As if the kill had come between the files of that checkpoint and its marker.
+        marker.write_bytes(before_pruning)
         nodes.serve(1)
         nodes.serve(3)
         received = []
