@@ -143,6 +143,7 @@ class HealthTest(OperationsTest):
         nodes.kill(3)
         report = self.await_degraded("partitions_unavailable", "too few replicas")
         self.assertTrue(report["writes"]["is_stopped"])
+        self.assertIn("writes to some partitions with replication factor 1 are stopped", report["writes"]["text"])
 
         # Node 3 has the last third of the ring, and node 1 the first.
         lost, kept = (f"INSERT INTO k.t (id) VALUES ({key})" for key in (3, 5))

@@ -41,15 +41,29 @@ pub(super) fn risk(topology: &Topology, nodes: &[NodeStatus]) -> Risk {
     let down = ids(|node| !node.up).len();
     let idle = ids(|node| node.up && !node.votes()).len();
     let before = counts(nodes.len(), [(down, "down"), (idle, "not voting"), (refusing.len(), "out of space")]);
+    let has_majority = 2 * able.len() > nodes.len() && nodes.iter().any(|node| node.ready);
+    let writes = if has_majority { stopped_writes(topology, factors, &able) } else { "writes".to_owned() };
     let text = match (is_stopped, &next[..]) {
-        (true, _) if !refusing.is_empty() => format!("{before}writes are stopped until a node takes them again"),
-        (true, _) if down > 0 => format!("{before}writes are stopped until a node comes back"),
-        (true, _) if idle > 0 => format!("{before}writes are stopped until enough nodes vote"),
+        (true, _) if !refusing.is_empty() => format!("{before}{writes} are stopped until a node takes them again"),
+        (true, _) if down > 0 => format!("{before}{writes} are stopped until a node comes back"),
+        (true, _) if idle > 0 => format!("{before}{writes} are stopped until enough nodes vote"),
         (true, _) => "writes to some partitions are stopped".to_owned(),
         (false, []) => format!("{before}no single failure stops writes"),
         (false, next) => format!("{before}losing node {} stops writes", either(next)),
     };
     Risk { is_stopped, next, text }
+}
+
+/// Names the writes that are stopped although most nodes are `able` to take them.
+fn stopped_writes(topology: &Topology, factors: &[usize], able: &NodeSet) -> String {
+    let stopped = factors.iter().filter(|factor| estimate(topology, &[**factor], able).is_stopped);
+    let mut stopped = Vec::from_iter(stopped.map(|factor| *factor as u32));
+    stopped.sort_unstable();
+    stopped.dedup();
+    if stopped.is_empty() {
+        return "writes to some partitions".to_owned();
+    }
+    format!("writes to some partitions with replication factor {}", either(&stopped))
 }
 
 /// Formats the numbers of nodes in each state as `1 of 4 nodes down and 2 out of space: `, or as nothing if all are zero.
@@ -183,6 +197,19 @@ mod tests {
         assert_eq!(with_factors(3, &[3, 1], &[1, 2, 3]).next, [1, 2, 3]);
         assert!(with_factors(3, &[1], &[1, 2]).is_stopped);
         assert_eq!(with_factors(6, &[3], &[2, 3, 4, 5, 6]).next, [2, 3, 5, 6]);
+    }
+
+    #[test]
+    fn a_minority_stops_only_the_writes_with_low_factors() {
+        assert_eq!(
+            with_factors(3, &[3, 1, 1], &[1, 2]).text,
+            "1 of 3 nodes down: writes to some partitions with replication factor 1 are stopped until a node comes back"
+        );
+        assert!(with_factors(3, &[2, 3, 1], &[1, 2]).text.contains("factor 1 or 2 are stopped"));
+        assert_eq!(
+            with_factors(3, &[3, 1], &[1]).text,
+            "2 of 3 nodes down: writes are stopped until a node comes back"
+        );
     }
 
     #[test]
