@@ -2,8 +2,8 @@
 
 use super::{OK, say};
 use node::Error;
+use settings::Address;
 use std::io;
-use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -19,8 +19,8 @@ const RESPONSE_MAX: u64 = 16 << 10;
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct Args {
     /// The node's metrics port.
-    #[arg(long, value_name = "IP:PORT", env = "ACCORDD_HEALTH_ADDRESS", default_value = "127.0.0.1:10042")]
-    pub address: SocketAddr,
+    #[arg(long, value_name = "HOST:PORT", env = "ACCORDD_HEALTH_ADDRESS", default_value = "127.0.0.1:10042")]
+    pub address: Address,
 }
 
 /// Prints `ready` if the node is.
@@ -28,8 +28,11 @@ pub(crate) struct Args {
 /// # Errors
 /// [`Error::Failed`] with the reason if the node is not ready, or does not answer.
 pub(crate) fn run(args: &Args) -> Result<u8, Error> {
-    let address = args.address;
-    let answered = super::runtime()?.block_on(async { timeout(TIMEOUT, fetch(address)).await? });
+    let address = &args.address;
+    let runtime = super::runtime()?;
+    let answered = runtime.block_on(async { timeout(TIMEOUT, fetch(address)).await? });
+    // Dropping the runtime would wait for a DNS lookup that has timed out.
+    runtime.shutdown_background();
     let response = answered.map_err(|error| Error::Failed(format!("no answer from {address}: {error}")))?;
     let response = String::from_utf8_lossy(&response);
     let (head, body) = response.split_once("\r\n\r\n").unwrap_or_default();
@@ -43,8 +46,8 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     }
 }
 
-async fn fetch(address: SocketAddr) -> io::Result<Vec<u8>> {
-    let mut stream = TcpStream::connect(address).await?;
+async fn fetch(address: &Address) -> io::Result<Vec<u8>> {
+    let mut stream = TcpStream::connect(address.to_string()).await?;
     // In HTTP/1.0 the body is not chunked, and ends with the connection.
     stream.write_all(b"GET /health/ready HTTP/1.0\r\n\r\n").await?;
     let mut response = Vec::new();
