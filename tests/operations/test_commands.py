@@ -10,6 +10,7 @@ from contextlib import suppress
 from .support import TIMEOUT_S, Nodes, OperationsTest, replication, wait_until
 
 QUESTION = "This cannot be undone. Continue? [y/N]"
+REPORT_PERIOD_S = 5
 THREE_COPIES = f"CREATE KEYSPACE k {replication(3)}"
 
 
@@ -69,6 +70,10 @@ class CommandTest(OperationsTest):
         self.assert_fails(1, "but there is one; choose 1, or add nodes", "cql", *nodes.contacts(), "-e", THREE_COPIES)
         adding = self.box.spawn("add.log", "node", "--config=cluster/new.toml", *nodes.contacts(), "add", "2")
         self.box.await_output(adding, "add.log", "; it waits for node 2, which is down or unreachable")
+        # Meanwhile the command checks again, and has nothing new to say.
+        self.assertRaises(subprocess.TimeoutExpired, adding.wait, REPORT_PERIOD_S + 1)
+        lines = self.box.read("add.log").splitlines()
+        self.assertEqual(len(lines), len(set(lines)), lines)
 
     def test_a_node_that_was_never_added_can_join_after_a_mistaken_rebuild(self) -> None:
         nodes = Nodes(self.box, "cluster", 1).start()

@@ -12,6 +12,7 @@ use operator::with_tls_defaults;
 use protocol::{Bytes, NodeId};
 use serde::de::DeserializeOwned;
 use settings::{Config, Mac};
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
@@ -141,6 +142,14 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
                 let (change, goal) = cancellation(&listing, *id).map_err(|why| refusal(&why))?;
                 changes.push(change);
                 goals.push((*id, goal));
+            }
+        }
+        // This is no error, so that a script can repeat a removal whose end it has missed.
+        for node in listing.nodes.iter().filter(|node| node.state == "left") {
+            let removal = Change::Remove(NodeId(node.id));
+            if changes.contains(&removal) {
+                eprintln!("node {} has already left the cluster, so nothing was done for it", node.id);
+                changes.retain(|change| *change != removal);
             }
         }
         if !changes.is_empty() {
@@ -372,8 +381,17 @@ impl Contacts {
 
     /// Reports progress until each node of `goals` has its state and no data moves. It outlasts restarts of the nodes.
     async fn follow(&mut self, mut listing: Listing, goals: &[(u32, &str)]) -> Result<Listing, Error> {
-        let mut reported: Option<(String, Instant)> = None;
+        let mut checked: Option<(String, Instant)> = None;
+        let mut printed = String::new();
+        let members = listing.nodes.iter().filter(|node| node.state != "left").map(|node| node.id);
+        let mut cancellable = BTreeSet::from_iter(members.filter(|id| goals.contains(&(*id, "left"))));
         loop {
+            // A leaving node has its tokens until the cut-over.
+            for node in &listing.nodes {
+                if node.tokens == 0 && cancellable.remove(&node.id) {
+                    eprintln!("node {} is past the point of no return: its removal cannot be cancelled", node.id);
+                }
+            }
             let has =
                 |(id, state): &(u32, &str)| listing.nodes.iter().any(|node| node.id == *id && node.state == *state);
             if let Some((id, _)) = goals.iter().find(|(id, state)| *state != "left" && has(&(*id, "left"))) {
@@ -395,9 +413,13 @@ impl Contacts {
                 }
                 Err(error) => format!("waiting for a member to answer: {error}"),
             };
-            if reported.as_ref().is_none_or(|(phase, at)| *phase != listing.phase || at.elapsed() > REPORT_PERIOD) {
-                eprintln!("{line}{}", self.explanation().await.unwrap_or_default());
-                reported = Some((listing.phase.clone(), Instant::now()));
+            if checked.as_ref().is_none_or(|(phase, at)| *phase != listing.phase || at.elapsed() > REPORT_PERIOD) {
+                let line = line + &self.explanation().await.unwrap_or_default();
+                if line != printed {
+                    eprintln!("{line}");
+                    printed = line;
+                }
+                checked = Some((listing.phase.clone(), Instant::now()));
             }
         }
     }
