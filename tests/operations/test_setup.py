@@ -5,9 +5,12 @@ import os
 import pty
 import re
 import select
+import shutil
 import stat
 import subprocess
 from pathlib import Path
+
+from tests.launcher import claim
 
 from .support import HOST, TIMEOUT_S, OperationsTest, get, replication, wait_until
 
@@ -54,6 +57,35 @@ class SetupTest(OperationsTest):
         self.assertEqual(nodes.wait(TIMEOUT_S), 0)
         self.assertNotIn("WARN", self.box.read("dev.log"))
 
+    def test_a_node_that_is_removed_from_dev_stops_and_is_not_started_again(self) -> None:
+        port = self.reserve_dev_ports()
+        nodes = self.dev(f"--port={port}", "--nodes=2")
+        self.cql(port, f"CREATE KEYSPACE k {replication(1)}; CREATE TABLE k.t (p int PRIMARY KEY)")
+        self.cql(port, "INSERT INTO k.t (p) VALUES (5)")
+        nodes.terminate()
+        nodes.wait(TIMEOUT_S)
+        with (self.box.dir / "accordd-dev/cluster.toml").open("a") as file:
+            file.write(SHORT_MOVES)
+        nodes = self.dev()
+        config = "--config=accordd-dev/cluster.toml"
+        removal = self.box.attempt("node", config, "remove", "1", "--yes")
+        self.assertEqual(removal.returncode, 0, removal.stderr)
+        self.assertEqual(removal.stderr.count("node 1 is past the point of no return"), 1, removal.stderr)
+        self.box.await_output(nodes, "dev.log", "node 1 was removed from the cluster, and stops")
+        wait_until("its port is closed", lambda: claim(port))
+        again = self.box.attempt("node", config, "remove", "1")
+        self.assertEqual(again.stderr, "node 1 has already left the cluster, so nothing was done for it\n")
+        self.assertEqual(again.returncode, 0)
+        for is_deleted in (False, True):
+            nodes.terminate()
+            self.assertEqual(nodes.wait(TIMEOUT_S), 0)
+            if is_deleted:
+                shutil.rmtree(self.box.dir / "accordd-dev/data/node-1")
+            nodes = self.dev()
+            self.assertIn(f"clients  {HOST}:{port + 1}\n", self.box.read("dev.log"))
+            self.assertEqual(self.cql(port + 1, "SELECT p FROM k.t"), ["5"])
+        self.box.run("status", config)
+
     def test_the_script_of_the_first_steps_runs_on_dev_also_when_it_is_typed(self) -> None:
         port = self.reserve_dev_ports()
         self.dev(f"--port={port}")
@@ -90,6 +122,7 @@ class SetupTest(OperationsTest):
         self.assert_fails(2, "cannot be connected to", "dev", *options, "--advertise=0.0.0.0:9042")
         self.assert_fails(1, "no answer", "health", f"--address={HOST}:{port + 1000}")
         self.dev(*options, f"--advertise={HOST}:{port + 5}")
+        self.assertEqual(self.box.run("health", f"--address=localhost:{port + 1000}"), "ready\n")
         self.assertEqual(self.cql(port, "SELECT rpc_port FROM system.local"), [str(port + 5)])
         self.assertEqual(self.cql(port, "SELECT native_port FROM system.peers_v2"), [str(port + 6)])
 

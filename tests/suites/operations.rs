@@ -150,6 +150,7 @@ python_tests! { rejoin = "tests.operations.test_rejoin.RejoinTest":
 python_tests! { setup = "tests.operations.test_setup.SetupTest":
     dev_keeps_its_data_across_a_kill_and_a_new_port,
     dev_runs_three_nodes_and_stops_without_warnings,
+    a_node_that_is_removed_from_dev_stops_and_is_not_started_again,
     the_script_of_the_first_steps_runs_on_dev_also_when_it_is_typed,
     dev_advertises_other_ports_and_keygen_keeps_whole_sets_of_keys,
     dev_leaves_a_foreign_directory_alone,

@@ -7,7 +7,7 @@ use super::{OK, say};
 use node::Error;
 use node::logging::{self, LogFormat};
 use node::{NodeSetup, NodeThread, abort_on_panic};
-use protocol::NodeId;
+use protocol::{NodeId, NodeSet};
 use settings::{Config, METRICS_PORT_STEP, read_text};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -67,7 +67,7 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     }
     let mut config = open(args, &file)?;
     config.cluster.allow_missing_replicas.get_or_insert(true);
-    let configs = args.network.node_configs(&config)?;
+    let configs = without_removed(args.network.node_configs(&config)?, &args.dir)?;
     super::runtime()?.block_on(serve(configs, &args.dir)).map(|()| OK)
 }
 
@@ -128,6 +128,22 @@ fn open(args: &Args, file: &Path) -> Result<Config, Error> {
     fs::rename(&staged, file).map_err(failed(file)).map(|()| moved)
 }
 
+/// Leaves out the nodes that `accordd node remove` has removed. Their own directories may be stale or deleted.
+fn without_removed(mut configs: Vec<(NodeId, Config)>, dir: &Path) -> Result<Vec<(NodeId, Config)>, Error> {
+    let mut removed = NodeSet::new();
+    for (id, config) in &configs {
+        removed = removed.union(&node::removed_nodes(&config.paths_of(*id).data_dir)?);
+    }
+    for (id, _) in configs.iter().filter(|(id, _)| removed.contains(*id)) {
+        eprintln!("node {} was removed from the cluster, and is not started", id.0);
+    }
+    configs.retain(|(id, _)| !removed.contains(*id));
+    if configs.is_empty() {
+        return Err(Error::Failed(format!("no node of {} is left; delete it, or choose another --dir", dir.display())));
+    }
+    Ok(configs)
+}
+
 async fn serve(configs: Vec<(NodeId, Config)>, dir: &Path) -> Result<(), Error> {
     let listen = |kind| signal(kind).map_err(|error| Error::Failed(format!("cannot listen for signals: {error}")));
     let (mut terminate, mut interrupt) = (listen(SignalKind::terminate())?, listen(SignalKind::interrupt())?);
@@ -152,22 +168,24 @@ fn with_port_advice(error: Error) -> Error {
     }
 }
 
-/// Prints the addresses once every node is ready, and never returns.
+/// Prints the addresses once every node is ready. Returns only if all have been removed by then.
 async fn announce(nodes: &[NodeThread], dir: &Path) {
     let mut reports = Vec::new();
-    for node in nodes {
-        loop {
-            match node.report().await {
-                Some(report) if report.is_ready && report.connected_count + 1 == nodes.len() => {
-                    break reports.push(report);
-                }
-                _ => sleep(POLL_PERIOD).await,
-            }
+    loop {
+        // A node whose removal was in progress may stop meanwhile.
+        for node in nodes {
+            reports.extend(node.report().await);
         }
+        if reports.iter().all(|report| report.is_ready && report.connected_count + 1 >= reports.len()) {
+            break;
+        }
+        reports.clear();
+        sleep(POLL_PERIOD).await;
     }
+    let Some(first) = reports.first() else { return };
     logging::expect_link_failures(false);
     let clients = Vec::from_iter(reports.iter().map(|report| report.client_address.to_string())).join(", ");
-    let console = reports[0].metrics_address.map(|address| format!("console  http://{address}/console\n"));
+    let console = first.metrics_address.map(|address| format!("console  http://{address}/console\n"));
     // Scripts wait for the last line.
     say(&format!(
         "clients  {clients}\n{}data     {}\nready; press Ctrl-C to stop\n",

@@ -44,6 +44,7 @@ pub use startup::start::{Fatal, Node};
 pub use startup::thread::{NodeReport, NodeThread};
 pub use startup::tls_reload::{expiry_warnings, keep_tls_current};
 pub use storage::rebuild::{RebuildReport, rebuild};
+pub use topology::removed_nodes;
 
 use std::backtrace::Backtrace;
 use tracing::error;

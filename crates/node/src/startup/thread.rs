@@ -28,7 +28,7 @@ enum Order {
     Kill,
 }
 
-/// The handle of a node that runs on its own thread; dropping it kills the node.
+/// The handle of a node that runs on its own thread; dropping it kills the node. A removed node stops by itself.
 #[derive(Debug)]
 pub struct NodeThread {
     orders: mpsc::UnboundedSender<Order>,
@@ -114,12 +114,20 @@ async fn live(
     mut orders: mpsc::UnboundedReceiver<Order>,
     ready: oneshot::Sender<SocketAddr>,
 ) -> Result<bool, Error> {
+    let id = setup.id.0;
     let node = Node::start(setup, Rc::new(|why| stop_process(&why))).await?;
     if ready.send(node.client_address()).is_err() {
         return node.stop().await;
     }
     loop {
-        match orders.recv().await {
+        let order = tokio::select! {
+            order = orders.recv() => order,
+            () = node.removed() => {
+                tracing::warn!("node {id} was removed from the cluster, and stops; its data directory can be deleted");
+                Some(Order::Stop)
+            }
+        };
+        match order {
             Some(Order::Report(to)) => {
                 let report = NodeReport {
                     client_address: node.client_address(),

@@ -6,9 +6,10 @@ use crate::NodeSetup;
 use crate::peers::links::identity_of;
 use auth::AdminPublic;
 use cluster::{Cluster, State};
-use protocol::NodeId;
+use protocol::{NodeId, NodeSet};
 use settings::Address;
 use settings::Config;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -43,6 +44,15 @@ pub(crate) async fn discover(setup: &NodeSetup) -> Result<(Cluster, bool), Error
         )));
     }
     Ok((cluster, is_fetched))
+}
+
+/// The nodes that have left the cluster, as far as the metadata in `data_dir` knows.
+///
+/// # Errors
+/// The metadata is damaged or cannot be read.
+pub fn removed_nodes(data_dir: &Path) -> Result<NodeSet, Error> {
+    let Some(cluster) = Files::new(data_dir).cluster()? else { return Ok(NodeSet::new()) };
+    Ok(cluster.metadata.members.iter().filter(|(_, member)| member.state == State::Left).map(|(id, _)| *id).collect())
 }
 
 /// Asks the members of `cluster` whether this node was removed. They refuse its links, so it gets no later epoch.

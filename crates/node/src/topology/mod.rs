@@ -6,6 +6,7 @@ mod files;
 mod host;
 mod rows;
 
+pub use discover::removed_nodes;
 pub(crate) use discover::{discover, newest, wait_for_cluster};
 pub(crate) use files::Files;
 pub(crate) use host::Host;
