@@ -29,6 +29,8 @@ BATCH_ROWS_MAX = 500
 CONNECTIONS = 4
 ATTEMPTS_MAX = 100
 SCAN_BYTES = 20_000_000
+# Bytes for each deleted row. Its tombstone takes several times as many.
+PURGE_MARGIN = 8
 INSERT = "INSERT INTO k.t (p, c, v) VALUES (?, ?, ?)"
 DELETE = "DELETE FROM k.t WHERE p = ? AND c = ?"
 KEY = struct.Struct(">iiii")
@@ -104,6 +106,16 @@ class Cluster(launcher.Cluster):
         self.cql("DROP KEYSPACE moved")
         self.box.run("node", *self.contacts([1]), "list", "--wait")
 
+    def checkpointed_bytes(self) -> int:
+        """The size of a node's rows, once all running nodes have written them to their files."""
+        wait_until("the rows are checkpointed", lambda: not self.total("accordd_rows_not_checkpointed"), TIMEOUT_S, 1)
+        return max(self.per_node("accordd_row_stored_bytes"))
+
+    def wait_for_purge(self, stored: int, deleted: int) -> None:
+        """Waits until nothing is left of the `deleted` rows. All rows have the same size, and took `stored` bytes."""
+        purged = stored - deleted * (stored / len(self.checksums) - PURGE_MARGIN)
+        wait_until("the deletions are purged", lambda: self.checkpointed_bytes() <= purged, TIMEOUT_S, 1)
+
     def sent_bytes(self, node: int, peer: int) -> int:
         pattern = rf'(?m)^accordd_link_sent_bytes_total{{.*peer="{peer}".*}} (\d+)$'
         (count,) = re.findall(pattern, self.get(node, "/metrics"))
@@ -137,11 +149,11 @@ def measure(
         cluster.wait_healthy(TIMEOUT_S)
         print("the rows are loaded", file=sys.stderr)
         cluster.fence_third()
+        stored = cluster.checkpointed_bytes()
         changed = cluster.random.sample(rows, round(len(rows) * percent / 100))
         asyncio.run(cluster.write(INSERT, changed[::2]))
         asyncio.run(cluster.write(DELETE, changed[1::2]))
-        # Garbage collection passes the deletions, and the next checkpoint purges them.
-        time.sleep(80)
+        cluster.wait_for_purge(stored, len(changed[1::2]))
         figures = cluster.rejoin_third()
         print(*(line for line in cluster.log(3).splitlines()[-40:] if "epoch" in line), sep="\n", file=sys.stderr)
         cluster.wait_ready(3)
