@@ -299,7 +299,7 @@ fn entries_of_every_kind_keep_their_bytes() {
     let key = cluster.stored.clone().unwrap().0;
     let interval = Interval { from: EntryPosition { key, name: Bytes::default(), offset: 0 }, to: None };
     cluster.run(Input::Live([DOWN].into_iter().collect()));
-    cluster.run(Input::Message(DOWN, Message::Compare { id: 7, interval, leaves: Vec::new() }));
+    cluster.run(Input::Message(DOWN, Message::Compare { id: 7, interval, leaves: Vec::new(), ranges: Vec::new() }));
     let Some(Message::Compared { root, .. }) = cluster.sent.take() else { panic!("the replica did not compare") };
     pins.add("repair_root", &root.0);
     cluster.run(Input::Live(LIVE[1..].iter().copied().collect()));

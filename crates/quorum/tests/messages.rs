@@ -47,7 +47,12 @@ fn every_kind_keeps_its_bytes() {
         Message::Response { id: 7, response: response.clone() },
         Message::List { id: 7, list, is_fence: true },
         Message::Listed { id: 7, keys: KeysListed { keys: vec![key], is_all: true } },
-        Message::Compare { id: 7, interval: Interval { from: at.clone(), to: None }, leaves: vec![digest] },
+        Message::Compare {
+            id: 7,
+            interval: Interval { from: at.clone(), to: None },
+            leaves: vec![digest],
+            ranges: Vec::new(),
+        },
         Message::Compared {
             id: 7,
             to: Some(at.clone()),
@@ -167,4 +172,16 @@ fn a_limited_read_and_its_refusal_keep_their_bytes() {
         assert_eq!(bytes, pinned);
         assert_eq!(Message::decode(&bytes), Some(message));
     }
+}
+
+#[test]
+fn a_comparison_has_its_ranges_last() {
+    let from = EntryPosition::start_of(Key::with_token(4, Token(-5), TableId(6), b"key"));
+    let ranges = vec![Range { group: 4, start: Some(Token(1)), end: Token(2) }];
+    let message = Message::Compare { id: 7, interval: Interval { from, to: None }, leaves: Vec::new(), ranges };
+    let mut bytes = Vec::new();
+    message.encode(&mut bytes);
+    assert!(bytes.starts_with(b"\xd0\x01\x81\xa7Compare\x94\x07"), "{bytes:x?}");
+    assert!(bytes.ends_with(b"\x90\x91\x93\x04\x01\x02"), "{bytes:x?}");
+    assert_eq!(Message::decode(&bytes), Some(message));
 }

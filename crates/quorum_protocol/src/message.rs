@@ -206,7 +206,14 @@ pub enum Message {
     /// The reply to `List`.
     Listed { id: u64, keys: KeysListed },
     /// Asks for the Merkle root of an interval, or with the sender's `leaves` for the entries under those that differ.
-    Compare { id: u64, interval: Interval, leaves: Vec<Digest> },
+    Compare {
+        id: u64,
+        interval: Interval,
+        leaves: Vec<Digest>,
+        /// The ranges that both nodes replicate, for a receiver that may not know them. Requires cluster version 4.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        ranges: Vec<Range>,
+    },
     /// The reply to `Compare`. It covers the interval up to `to`. It has a `source` only if both builds support cluster
     /// version 3.
     Compared {

@@ -296,7 +296,9 @@ impl Node {
             Message::List { id, list, is_fence } => replica.list(context, (from, id), list, is_fence),
             Message::ReadRange { id, read } => replica.read_range(context, (from, id), read),
             Message::RangeRead { id, found } => coordinator.on_range_read(context, (from, id), found),
-            Message::Compare { id, interval, leaves } => repair.serve(context, (from, id), interval, leaves),
+            Message::Compare { id, interval, leaves, ranges } => {
+                repair.serve(context, (from, id), interval, leaves, ranges)
+            }
             Message::Response { id, response } if response.statement.node == from => {
                 coordinator.on_response(context, id, response);
             }

@@ -59,6 +59,8 @@ struct Session {
     resend: (Micros, Micros),
     /// Present if the session is for a move or a refill.
     fill: Option<Fill>,
+    /// The ranges that the request names, if any; see [`Context::names_ranges`].
+    ranges: Vec<Range>,
 }
 
 impl Session {
@@ -73,7 +75,7 @@ impl Session {
 
     fn request(&self, id: u64, leaves: Vec<Digest>) -> Message {
         let interval = Interval { from: self.interval.from.clone(), to: self.page.next.clone() };
-        Message::Compare { id, interval, leaves }
+        Message::Compare { id, interval, leaves, ranges: self.ranges.clone() }
     }
 }
 
@@ -119,6 +121,18 @@ fn scan(context: &Context, peer: NodeId, from: &EntryPosition) -> Option<FetchEn
     let shared = shards.filter(|shard| [peer, context.config.id].iter().all(|node| shard.holders().contains(*node)));
     let ranges: Vec<Range> = shared.map(|shard| shard.range).collect();
     (is_known && !ranges.is_empty() && from.offset == 0).then(|| FetchEntries { ranges, from: Some(from.clone()) })
+}
+
+/// The scan that `peer` asks for. Only a request for a quorum table can name its `ranges`.
+fn requested_scan(context: &Context, peer: NodeId, from: &EntryPosition, ranges: Vec<Range>) -> Option<FetchEntries> {
+    if ranges.is_empty() {
+        return scan(context, peer, from);
+    }
+    let is_valid = context.serves_plain(from.key.table)
+        && from.offset == 0
+        && ranges.iter().all(|range| range.group == from.key.routing.group && range.start < Some(range.end))
+        && ranges.is_sorted_by(|one, next| Some(one.end) <= next.start);
+    is_valid.then(|| FetchEntries { ranges, from: Some(from.clone()) })
 }
 
 impl Repair {
@@ -243,6 +257,7 @@ impl Repair {
             deadline: Micros(0),
             resend: (Micros(0), Micros(0)),
             fill,
+            ranges: Vec::new(),
         };
         self.scan(context, session);
     }
@@ -273,7 +288,9 @@ impl Repair {
             return self.note_failure(context, &session, "the node is not connected");
         }
         let table = session.interval.from.key.table;
-        let ticket = self.wait(context, Session { has_sent_leaves: false, ..session });
+        let names_ranges = session.fill.is_some() && context.names_ranges(table, session.peer);
+        let ranges = if names_ranges { fetch.ranges.clone() } else { Vec::new() };
+        let ticket = self.wait(context, Session { has_sent_leaves: false, ranges, ..session });
         context.out.push(Effect::Scan(ticket, table, fetch));
     }
 
@@ -368,7 +385,8 @@ impl Repair {
         };
         let table = session.table();
         // The page may cover other ranges. One of the nodes will soon catch up, and the request is then repeated.
-        if source.is_some_and(|source| source.epoch != context.as_source(table).epoch) {
+        let epoch = context.as_source(table).epoch;
+        if source.is_some_and(|source| source.epoch > epoch || (source.epoch < epoch && session.ranges.is_empty())) {
             return false;
         }
         let Some(fill) = &mut session.fill else { return true };
@@ -513,7 +531,14 @@ impl Repair {
     }
 
     /// Starts to answer a peer. A request beyond the limit is dropped, like a lost message.
-    pub(super) fn serve(&mut self, context: &mut Context, origin: Origin, interval: Interval, leaves: Vec<Digest>) {
+    pub(super) fn serve(
+        &mut self,
+        context: &mut Context,
+        origin: Origin,
+        interval: Interval,
+        leaves: Vec<Digest>,
+        ranges: Vec<Range>,
+    ) {
         let has_capacity = self.served.values().filter(|served| served.origin.0 == origin.0).count() < SERVED_MAX;
         let is_new = self.served.values().all(|served| served.origin != origin);
         let is_valid = has_capacity && is_new && matches!(leaves.len(), 0 | LEAVES);
@@ -523,7 +548,7 @@ impl Repair {
         let is_understood = context.is_live(origin.0) && (source.is_complete || !is_older);
         if is_valid
             && is_understood
-            && let Some(fetch) = scan(context, origin.0, &interval.from)
+            && let Some(fetch) = requested_scan(context, origin.0, &interval.from, ranges)
         {
             let ticket = context.next_id();
             self.served

@@ -2,11 +2,12 @@
 //!
 //! A comparison covers the ranges that both nodes replicate. It counts only if both had the same placement throughout,
 //! so each page names its sender's epoch, and a change of this node's placement discards all progress.
+//! A fenced peer may be behind, and is told the ranges instead.
 
 use super::context::Context;
 use cql_txn::Storage;
 use protocol::message::EntryPosition;
-use protocol::{Key, Micros, NodeId, NodeSet, Range, Shard, TableId, Token};
+use protocol::{ClusterVersion, Key, Micros, NodeId, NodeSet, Range, Shard, TableId, Token};
 use quorum_protocol::message::Source;
 use std::collections::BTreeMap;
 
@@ -147,6 +148,16 @@ impl Context {
             _ => self.config.topology.reshaped().0,
         };
         Source { epoch, is_complete: !self.refills.lacks(table) }
+    }
+
+    /// Whether a comparison tells `peer` its ranges, and then takes pages of earlier epochs too.
+    ///
+    /// A node may be fenced because it cannot store epochs, and yet have the last copy of a write. Adopting the missing
+    /// epochs would give it no further rows, because it takes part in no move.
+    pub(super) fn names_ranges(&self, table: TableId, peer: NodeId) -> bool {
+        !Storage::is_hardened(table)
+            && self.version >= Some(ClusterVersion::V4)
+            && self.config.topology.map().fenced.contains(peer)
     }
 
     /// Adds the comparisons with those of `peers` that can start.

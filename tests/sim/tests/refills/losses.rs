@@ -1,7 +1,7 @@
 //! Replicas that have lost their disks.
 
 use super::script::{Script, assert_only_the_mutant_fails, nodes};
-use protocol::Micros;
+use protocol::{ClusterVersion, Micros};
 use quorum::hardened::Mutant;
 use quorum::message::Message;
 use quorum::{Consistency, Input, Outcome};
@@ -58,6 +58,22 @@ fn a_refill_ends_without_a_node_that_the_operator_has_given_up() {
     script.wait();
     assert!(!script.hosts[1].is_incomplete[0]);
     assert_eq!(script.hosts[1].doubtful, ["q.t"]);
+}
+
+#[test]
+fn a_refill_takes_the_last_copy_from_a_fenced_node_that_is_stuck_in_an_old_epoch() {
+    let mut script = Script::new(&[0, 1, 2], None);
+    script.stop(2);
+    assert!(script.write(0, 1));
+    script.start(2);
+    script.fence_without(0, &[0]);
+    script.empty(1);
+    script.wait();
+    assert!(script.hosts[1].is_incomplete[0], "an earlier release could not decode the request");
+    script.give(1, Input::Version(ClusterVersion::V4));
+    script.pass_tenths(400, &[]);
+    assert!(!script.hosts[1].is_incomplete[0] && script.stores(1, 1));
+    assert!(script.hosts[1].doubtful.is_empty());
 }
 
 #[test]

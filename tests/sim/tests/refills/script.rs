@@ -268,9 +268,13 @@ impl Script {
     }
 
     pub(super) fn fence(&mut self, id: u32) {
+        self.fence_without(id, &[]);
+    }
+
+    pub(super) fn fence_without(&mut self, id: u32, late: &[u32]) {
         self.fenced.insert(NodeId(id));
         self.shard.placements[0].current.fenced.insert(NodeId(id));
-        self.publish(&[]);
+        self.publish(late);
     }
 
     /// The node stays fenced in the shard until a move has ended.
@@ -365,7 +369,10 @@ impl Script {
     /// Asks a node for the first page of the quorum table in the name of another.
     pub(super) fn compare(&mut self, from: u32, to: u32) {
         let interval = Interval { from: EntryPosition::start_of(self.key(0)), to: None };
-        self.give(to, Input::Message(NodeId(from), Message::Compare { id: 0, interval, leaves: Vec::new() }));
+        self.give(
+            to,
+            Input::Message(NodeId(from), Message::Compare { id: 0, interval, leaves: Vec::new(), ranges: Vec::new() }),
+        );
     }
 
     fn hardened_key(&self, partition: u8) -> Key {
