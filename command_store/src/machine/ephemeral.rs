@@ -2,11 +2,15 @@
 //!
 //! An ephemeral read is not journaled, has no dependents and is never recovered. Its coordinator resends unanswered
 //! requests.
+//!
+//! Nothing holds writes back for such a read, so a write may *overtake* it: execute in a later second, and be applied
+//! first. That write took some values for expired which the read's id still takes for live. A range deletion, for one,
+//! skips them. The read therefore moves to the time of the write.
 
 use super::{CommandStore, ReplyTo, Turn};
 use protocol::message::{EphemeralReadDeps, GetEphemeralReadDeps, ReadEphemeral, ReadOk, ReadSuperseded, ReplyVerb};
 use protocol::{
-    Bytes, Effect, Effects, Hooks, Key, Micros, Mutant, Participants, ReadId, RowQuery, Scope, Timestamp, Txn, TxnId,
+    Bytes, Effect, Hlc, Hooks, Key, Micros, Mutant, Participants, ReadId, RowQuery, Scope, Timestamp, Txn, TxnId,
     invariant, paranoid,
 };
 use smallvec::SmallVec;
@@ -29,6 +33,14 @@ struct EphemeralRead {
     waits_for: BTreeSet<TxnId>,
     /// Identifies this request's query of the rows. An earlier request's answer may lack the writes of later deps.
     serial: u64,
+    /// See [`ReadOk::moved_to`].
+    moved_to: Option<Hlc>,
+}
+
+/// Values expire at whole seconds, so times within one second give a read the same rows.
+pub(super) fn is_in_later_second(time: Hlc, read: TxnId) -> bool {
+    const SECOND: u64 = Micros::from_secs(1).0;
+    time.0 / SECOND > read.hlc().0 / SECOND
 }
 
 impl EphemeralRead {
@@ -38,7 +50,8 @@ impl EphemeralRead {
         let serial = self.serial;
         let body = self.txn.body.clone();
         let keys = self.keys[..].into();
-        Effect::QueryRows(RowQuery::Read { id: ReadId { txn_id, serial }, body, at: txn_id.as_timestamp(), keys })
+        let at = txn_id.read_time(self.moved_to);
+        Effect::QueryRows(RowQuery::Read { id: ReadId { txn_id, serial }, body, at, keys })
     }
 }
 
@@ -99,8 +112,9 @@ impl EphemeralReads {
         }
     }
 
-    /// Ends the waits for `id` of the reads at whose keys it `is_done`, and queries the rows if it was the last blocker.
-    pub(super) fn release(&mut self, id: TxnId, is_done: impl Fn(&Key) -> bool, out: &mut Effects) {
+    /// Ends the waits for `id` of the reads at whose keys it `is_done`. Returns those that wait no more.
+    fn release(&mut self, id: TxnId, is_done: impl Fn(&Key) -> bool) -> Vec<TxnId> {
+        let mut released = Vec::new();
         for waiting in self.waiting.remove(&id).unwrap_or_default() {
             let Some(read) = self.reads.get_mut(&waiting) else { continue };
             if !read.keys.iter().all(&is_done) {
@@ -109,9 +123,10 @@ impl EphemeralReads {
             }
             read.waits_for.remove(&id);
             if read.waits_for.is_empty() {
-                out.push(read.query());
+                released.push(waiting);
             }
         }
+        released
     }
 }
 
@@ -137,15 +152,21 @@ impl<H: Hooks> CommandStore<H> {
         if is_bundle && is_reader && backlog.is_some() {
             keys.retain(|key| deps.at(key).is_some_and(|deps| deps.iter().all(|dep| self.is_done_at(dep.id, key))));
         }
+        // Only the second round can move a read to another time.
+        let is_overtaken = is_reader && self.overtaken_at(reply_to.txn_id, &keys).is_some();
+        if is_overtaken && is_bundle {
+            keys.retain(|key| self.overtaken_at(reply_to.txn_id, std::slice::from_ref(key)).is_none());
+        }
         let named = EphemeralReadDeps { deps, data: None, gc_before };
         let can_read = is_reader
-            && (backlog.is_none() || is_bundle)
+            && ((backlog.is_none() && !is_overtaken) || is_bundle)
             && keys.iter().all(|key| self.can_read(key))
             && !self.watermarks.is_unreadable(reply_to.txn_id.as_timestamp(), &keys);
         if can_read {
             let waits_for = BTreeSet::new();
             let serial = self.ephemeral_reads.next_serial();
-            let read = EphemeralRead { reply_to, txn: get.txn, keys, named: Some(named), waits_for, serial };
+            let read =
+                EphemeralRead { reply_to, txn: get.txn, keys, named: Some(named), waits_for, serial, moved_to: None };
             return self.read_ephemeral(turn, read);
         }
         self.answer(turn, reply_to, ReplyVerb::EphemeralReadDeps(named), false);
@@ -175,7 +196,22 @@ impl<H: Hooks> CommandStore<H> {
             }
         }
         let serial = self.ephemeral_reads.next_serial();
-        self.read_ephemeral(turn, EphemeralRead { reply_to, txn: read.txn, keys, named: None, waits_for, serial });
+        let moved_to = self.overtaken_at(reply_to.txn_id, &keys);
+        let read = EphemeralRead { reply_to, txn: read.txn, keys, named: None, waits_for, serial, moved_to };
+        self.read_ephemeral(turn, read);
+    }
+
+    /// If a write or a purge at `keys` may have overtaken the `read`, returns a time that none of them has passed.
+    pub(super) fn overtaken_at(&self, read: TxnId, keys: &[Key]) -> Option<Hlc> {
+        let in_store = self.latest_write.max(self.watermarks.max_in_rows());
+        if !is_in_later_second(in_store, read) || self.hooks.mutant(Mutant::OvertakenReadKeepsTime) {
+            return None;
+        }
+        let latest_at = |key: &Key| {
+            let recorded = self.keys.get(key).map_or(Hlc(0), |cfk| cfk.max_conflict().hlc());
+            recorded.min(self.latest_write).max(self.watermarks.gc_before_at(key))
+        };
+        keys.iter().map(latest_at).max().filter(|latest| is_in_later_second(*latest, read))
     }
 
     /// Whether `id` is applied, invalidated or garbage-collected at `key`.
@@ -209,9 +245,25 @@ impl<H: Hooks> CommandStore<H> {
         self.ephemeral_reads.put(Box::new(read));
     }
 
-    /// Resumes the reads that waited for `id`, which is now applied or invalidated.
-    pub(super) fn release_ephemeral_reads(&mut self, turn: &mut Turn<'_>, id: TxnId) {
-        self.ephemeral_reads.release(id, |_| true, turn.out);
+    /// Resumes the reads that waited for `id`, which is now applied or invalidated where it `is_done`.
+    pub(super) fn release_ephemeral_reads(&mut self, turn: &mut Turn<'_>, id: TxnId, is_done: impl Fn(&Key) -> bool) {
+        if self.ephemeral_reads.waiting.is_empty() {
+            return;
+        }
+        for released in self.ephemeral_reads.release(id, is_done) {
+            let moved_to = self.overtaken_at(released, &self.ephemeral_reads.reads[&released].keys);
+            if let Some(read) = self.ephemeral_reads.reads.get_mut(&released) {
+                read.moved_to = moved_to;
+                turn.out.push(read.query());
+            }
+        }
+    }
+
+    /// Forgets a read whose query the host has dropped, so that a resent request starts a new one.
+    pub fn on_query_dropped(&mut self, id: ReadId) {
+        if self.ephemeral_reads.reads.get(&id.txn_id).is_some_and(|read| read.serial == id.serial) {
+            self.ephemeral_reads.take(id.txn_id);
+        }
     }
 
     pub(super) fn on_ephemeral_data(&mut self, turn: &mut Turn<'_>, id: ReadId, data: Vec<(Key, Bytes)>) {
@@ -223,7 +275,7 @@ impl<H: Hooks> CommandStore<H> {
         let found = ReadOk::of(data);
         let verb = match read.named {
             Some(named) => ReplyVerb::EphemeralReadDeps(EphemeralReadDeps { data: Some(found.data), ..named }),
-            None => ReplyVerb::ReadOk(found),
+            None => ReplyVerb::ReadOk(ReadOk { moved_to: read.moved_to, ..found }),
         };
         self.answer(turn, read.reply_to, verb, false);
     }

@@ -1,5 +1,6 @@
 //! Serves range reads: names the recent writes in a range, and reads the partitions at which they are applied.
 
+use super::ephemeral::is_in_later_second;
 use super::{CommandStore, ReplyTo, Turn};
 use protocol::message::{GetRangeDeps, KeysListed, RangeDeps, ReadRange, ReplyVerb};
 use protocol::{DepSet, Deps, Effect, Hooks, Key, Mutant, RowQuery, Timestamp};
@@ -26,13 +27,28 @@ impl<H: Hooks> CommandStore<H> {
         if self.watermarks.may_be_unreadable(reply_to.txn_id.as_timestamp()) {
             return self.refuse(turn, reply_to, "the rows of the rebuilt replica may be newer than the read");
         }
+        if is_in_later_second(self.watermarks.max_in_rows(), reply_to.txn_id) {
+            return self.refuse(turn, reply_to, "garbage collection has overtaken the read");
+        }
         let is_own = |key: &Key| self.config.slices.store_of(key.routing) == self.config.store && read.takes(key);
         let is_behind = |(key, deps): &&(Key, DepSet)| {
             is_own(key)
                 && !deps.iter().all(|dep| self.is_done_at(dep.id, key))
                 && !self.hooks.mutant(Mutant::RangeReadIgnoresDeps)
         };
-        let unread = read.named.deps.sets().iter().filter(is_behind).map(|(key, _)| key.clone()).collect();
+        let mut unread: Vec<Key> =
+            read.named.deps.sets().iter().filter(is_behind).map(|(key, _)| key.clone()).collect();
+        // A read of the single partition can move to the time of a write that has overtaken it.
+        if is_in_later_second(self.latest_write, reply_to.txn_id) {
+            let is_overtaken = |key: &&Key| {
+                read.takes(key)
+                    && (read.keys.is_empty() || read.keys.binary_search(key).is_ok())
+                    && self.overtaken_at(reply_to.txn_id, std::slice::from_ref(key)).is_some()
+            };
+            unread.extend(self.keys.keys().filter(is_overtaken).cloned());
+            unread.sort_unstable();
+            unread.dedup();
+        }
         read.named.deps = Deps::NONE;
         let query = RowQuery::Range { requester: reply_to.requester(), read: Box::new(read), unread };
         turn.out.push(Effect::QueryRows(query));

@@ -137,7 +137,7 @@ impl<H: Hooks> CommandStore<H> {
         }
         self.latest_write = self.latest_write.max(at.hlc());
         self.add_parts(turn, id, Parts { data: Vec::new(), applied: applied.clone() });
-        self.ephemeral_reads.release(id, |key| applied.contains(key), turn.out);
+        self.release_ephemeral_reads(turn, id, |key| applied.contains(key));
     }
 
     /// The store's own writes of the split bundle `id` to `keys`.

@@ -115,7 +115,7 @@ impl<H: Hooks> CommandStore<H> {
             self.answer_waiters(turn, id);
         }
         if is_over {
-            self.release_ephemeral_reads(turn, id);
+            self.release_ephemeral_reads(turn, id, |_| true);
         }
     }
 

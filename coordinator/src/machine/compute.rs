@@ -39,6 +39,7 @@ impl Computation {
 pub(super) struct Computing {
     /// `None` for an ephemeral read.
     pub(super) decision: Option<Decision>,
+    at: Timestamp,
     /// `None` once the host has taken them.
     data: Option<Vec<(Key, Bytes)>>,
     pub(super) due: Micros,
@@ -57,9 +58,14 @@ impl Computing {
         is_queued
     }
 
-    pub(super) fn enter<H>(env: &Env<'_, H>, decision: Option<Decision>, data: Vec<(Key, Bytes)>) -> Transition {
+    pub(super) fn enter<H>(
+        env: &Env<'_, H>,
+        decision: Option<Decision>,
+        at: Timestamp,
+        data: Vec<(Key, Bytes)>,
+    ) -> Transition {
         let due = env.now.mono + env.config.rpc_timeout;
-        Transition::Enter(Phase::Compute(Self { decision, data: Some(data), due }))
+        Transition::Enter(Phase::Compute(Self { decision, at, data: Some(data), due }))
     }
 
     pub(super) fn on_executed<H: Hooks>(
@@ -70,7 +76,7 @@ impl Computing {
     ) -> Transition {
         match &self.decision {
             Some(decision) => decision.announce(subject, env, outcome, true),
-            None => super::ephemeral::answer(subject, env, outcome.result.clone()),
+            None => super::ephemeral::answer(subject, env, outcome.result.clone(), self.at),
         }
     }
 
@@ -94,12 +100,11 @@ impl<H: Hooks> Coordinator<H> {
                 && let (Phase::Compute(phase), Some(txn)) = (&mut work.phase, &work.subject.txn)
                 && let Some(data) = phase.data.take()
             {
-                let at = phase.decision.as_ref().map_or(id.0.as_timestamp(), |decision| decision.execute_at);
                 return Some(Computation {
                     semantics: Arc::clone(&self.semantics),
                     id,
                     body: txn.body.clone(),
-                    at,
+                    at: phase.at,
                     data,
                 });
             }

@@ -13,8 +13,8 @@ use super::{Env, Transition};
 use crate::tracker::QuorumTracker;
 use protocol::message::{EphemeralReadDeps, GetEphemeralReadDeps, ReadEphemeral, ReplyVerb, Verb};
 use protocol::{
-    Blob, Bytes, ClientOutcome, Deps, Hlc, Hooks, Key, Micros, Mutant, NodeId, NodeSet, NotApplied, Note, Path, Txn,
-    VotingGroup, bundle, invariant, paranoid,
+    Blob, Bytes, ClientOutcome, Deps, Hlc, Hooks, Key, Micros, Mutant, NodeId, NodeSet, NotApplied, Note, Path,
+    Timestamp, Txn, VotingGroup, bundle, invariant, paranoid,
 };
 use smallvec::SmallVec;
 
@@ -91,7 +91,7 @@ impl Reading {
         let is_first_round = self.readers.is_empty();
         match verb {
             ReplyVerb::EphemeralReadDeps(named) if is_first_round => return self.on_named(subject, env, from, named),
-            ReplyVerb::ReadOk(read) if !is_first_round => return finish(subject, env, read.data),
+            ReplyVerb::ReadOk(read) if !is_first_round => return finish(subject, env, read.data, read.moved_to),
             ReplyVerb::Unavailable(_) if is_first_round => {
                 self.tracker.fail(from);
                 if self.tracker.is_impossible() {
@@ -128,14 +128,14 @@ impl Reading {
         }
         if subject.scope.keys().len() > 1 {
             let data = self.current_data(subject.scope.keys(), env.hooks);
-            return finish(subject, env, data);
+            return finish(subject, env, data, None);
         }
         match self.early.take() {
             // The quorum has reported or collected every acknowledged write, and the reader had applied them all.
             Some(early)
                 if early.applied == self.deps && self.omitted_before.iter().all(|other| early.gc_before >= *other) =>
             {
-                finish(subject, env, early.data)
+                finish(subject, env, early.data, None)
             }
             _ => {
                 self.attempt = 0;
@@ -202,20 +202,20 @@ impl Reading {
     }
 }
 
-fn finish<H: Hooks>(subject: &mut Subject, env: &mut Env<'_, H>, data: Data) -> Transition {
+fn finish<H: Hooks>(subject: &mut Subject, env: &mut Env<'_, H>, data: Data, moved_to: Option<Hlc>) -> Transition {
     let Some(txn) = &subject.txn else { return Transition::End };
     if !env.out.require_format(env.semantics, txn) {
         return Transition::End;
     }
+    let at = subject.txn_id.read_time(moved_to);
     if Computing::queue(subject, env, &txn.body, &data) {
-        return Computing::enter(env, None, data);
+        return Computing::enter(env, None, at, data);
     }
-    let result = outcome_of(env.semantics, &txn.body, subject.txn_id, subject.txn_id.as_timestamp(), &data).result;
-    answer(subject, env, result)
+    let result = outcome_of(env.semantics, &txn.body, subject.txn_id, at, &data).result;
+    answer(subject, env, result, at)
 }
 
-pub(super) fn answer<H: Hooks>(subject: &mut Subject, env: &mut Env<'_, H>, result: Blob) -> Transition {
-    let at = subject.txn_id.as_timestamp();
+pub(super) fn answer<H: Hooks>(subject: &mut Subject, env: &mut Env<'_, H>, result: Blob, at: Timestamp) -> Transition {
     env.note(Note::PathTaken(Path::Ephemeral));
     let waits = subject.stopwatch.waits(env.now.mono);
     subject.answer(env, ClientOutcome::Applied { result, path: Path::Ephemeral, at, waits });

@@ -263,7 +263,7 @@ impl Decision {
             return Transition::End;
         }
         if persists && Computing::queue(subject, env, &txn.body, data) {
-            return Computing::enter(env, Some(self.clone()), data.to_vec());
+            return Computing::enter(env, Some(self.clone()), self.execute_at, data.to_vec());
         }
         let outcome = Arc::new(outcome_of(env.semantics, &txn.body, subject.txn_id, self.execute_at, data));
         self.announce(subject, env, outcome, persists)

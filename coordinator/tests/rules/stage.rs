@@ -416,7 +416,7 @@ impl Stage {
 
     pub(crate) fn data(&mut self, from: u32, keys: &[Key]) -> Done {
         let data = keys.iter().map(|key| (key.clone(), Bytes::default())).collect();
-        self.reply(from, ReplyVerb::ReadOk(ReadOk { data }))
+        self.reply(from, ReplyVerb::ReadOk(ReadOk { data, moved_to: None }))
     }
 
     pub(crate) fn applied(&mut self, from: u32, race: bool) -> Done {

@@ -7,8 +7,8 @@ mod compact;
 
 use crate::command::CommandDiff;
 use crate::message::{
-    EphemeralReadDeps, INFORM_DURABLE, INFORM_TRACED, InformDurable, Message, Reply, ReplyVerb, Request, TraceSession,
-    Verb,
+    EphemeralReadDeps, INFORM_DURABLE, INFORM_TRACED, InformDurable, Message, ReadOk, Reply, ReplyVerb, Request,
+    TraceSession, Verb,
 };
 use crate::route::{Participants, Route, Scope};
 use crate::timestamp::{Ballot, TxnId};
@@ -78,6 +78,13 @@ pub fn encode_for(version: ClusterVersion, message: &Message, out: &mut Vec<u8>)
         && named.gc_before.is_some()
     {
         let verb = ReplyVerb::EphemeralReadDeps(EphemeralReadDeps { gc_before: None, ..named.clone() });
+        return encode_for(version, &Message::Reply(Reply { verb, ..*reply }), out);
+    }
+    if version < ClusterVersion::V4
+        && let Message::Reply(reply @ Reply { verb: ReplyVerb::ReadOk(read), .. }) = message
+        && read.moved_to.is_some()
+    {
+        let verb = ReplyVerb::ReadOk(ReadOk { moved_to: None, ..read.clone() });
         return encode_for(version, &Message::Reply(Reply { verb, ..*reply }), out);
     }
     let start = out.len();

@@ -192,6 +192,12 @@ impl TxnId {
         Timestamp { epoch: (self.0.epoch > 0) as u64, ..self.0 }
     }
 
+    /// The time of the ephemeral read with this id; see [`crate::message::ReadOk::moved_to`].
+    pub fn read_time(self, moved_to: Option<Hlc>) -> Timestamp {
+        let own = self.as_timestamp();
+        moved_to.map_or(own, |hlc| Timestamp::new(own.epoch(), hlc, own.flags(), own.node()))
+    }
+
     /// The same id in another epoch.
     pub const fn in_epoch(self, epoch: Epoch) -> Self {
         Self(Timestamp { epoch: epoch.0, ..self.0 })

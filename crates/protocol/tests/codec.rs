@@ -179,7 +179,7 @@ fn reply_verbs() -> Vec<ReplyVerb> {
         }),
         ReplyVerb::CommitReply(CommitReply { outcome: CommitOutcome::Insufficient, promised: ballot() }),
         ReplyVerb::StableReply(StableReply { outcome: CommitOutcome::Ok, promised: Ballot::ZERO }),
-        ReplyVerb::ReadOk(ReadOk { data: vec![(key(1), Bytes::copy_of(b"row"))] }),
+        ReplyVerb::ReadOk(ReadOk::of(vec![(key(1), Bytes::copy_of(b"row"))])),
         ReplyVerb::ApplyReply(ApplyReply { outcome: ApplyOutcome::Stored, race: true }),
         ReplyVerb::ReadSuperseded(ReadSuperseded {}),
         ReplyVerb::RecoverOk(recover_ok()),
@@ -247,6 +247,7 @@ fn reply_verbs() -> Vec<ReplyVerb> {
             found: Bytes::copy_of(&[1]),
             bytes: 9,
             share: 4,
+            latest_below_floor: Hlc(6),
         }),
     ]
 }
@@ -546,4 +547,21 @@ proptest! {
             prop_assert_eq!(decode(&again), Ok(message));
         }
     }
+}
+
+#[test]
+fn the_time_of_an_overtaken_read_is_sent_from_cluster_version_4_on() {
+    let reply = |moved_to| {
+        let verb = ReplyVerb::ReadOk(ReadOk { data: Vec::new(), moved_to });
+        Message::Reply(Reply { txn_id: id(1), ballot: ballot(), verb })
+    };
+    let sent = |version, moved_to| {
+        let mut bytes = Vec::new();
+        encode_for(version, &reply(moved_to), &mut bytes);
+        bytes
+    };
+    let moved = sent(ClusterVersion::V4, Some(Hlc(9)));
+    assert!(moved.ends_with(&[0x92, 0x90, 9]), "{moved:x?}");
+    assert_eq!(decode(&moved), Ok(reply(Some(Hlc(9)))));
+    assert_eq!(sent(ClusterVersion::V3, Some(Hlc(9))), sent(ClusterVersion::V3, None));
 }

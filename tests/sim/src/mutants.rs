@@ -104,6 +104,7 @@ impl Search {
             Mutant::RejectedLostOnReack => (Swarm, None, 1000, &["I4", "I6"]),
             Mutant::UnstableCounts | Mutant::ProposalAddsLocal => (Island, five, 300_000, &["I1", "I2", "I7"]),
             Mutant::EphemeralReadSkipsWait => (Swarm, None, 300, &["T-DSG"]),
+            Mutant::OvertakenReadKeepsTime => (Storm, None, 1_000_000, &["T-REPLAY"]),
             Mutant::EarlyReadMissesCollected => (Storm, None, 1_000_000, &["T-DSG"]),
             Mutant::BlindWriteSkipsWait => (Swarm, None, 5000, &["T-DSG"]),
             Mutant::PrivilegedTellsFirst => (Swarm, None, 1000, &["I6", "I2"]),
@@ -134,6 +135,7 @@ impl Search {
             Mutant::FencedBeforeOthersApply => (Reshape, None, 10_000, LOST),
             Mutant::StaleRowsKept => (Reshape, None, 300, &["T-CONV"]),
             Mutant::OutdatedEntryLosesNewWrites | Mutant::ComparedBeforeFlush => (Reshape, None, 10_000, LOST),
+            Mutant::RejoinsBeforeApplying => (Reshape, None, 10_000, LOST),
             Mutant::SnapshotReadsStaleRows => (Reshape, None, 10_000, &["T-FEED"]),
             Mutant::ProposesWithoutQuorum => (Reshape, None, 100, &["T-ADMIT"]),
             Mutant::DropNotAwaited => (Reshape, None, 100, &["T-DROP"]),
@@ -204,6 +206,7 @@ impl Search {
                 Mutant::BundleRetriedWhole
                     | Mutant::OutdatedEntryLosesNewWrites
                     | Mutant::ComparedBeforeFlush
+                    | Mutant::RejoinsBeforeApplying
                     | Mutant::SnapshotReadsStaleRows
                     | Mutant::BundledReadIgnoresDeps
                     | Mutant::BundleWaitsWhole

@@ -20,9 +20,10 @@ const SCHEDULES: [(Mutant, &str); 7] = [
 ];
 
 /// The bugs that no random search finds within a test's time.
-const ONLY_SCRIPTED: [Mutant; 23] = [
+const ONLY_SCRIPTED: [Mutant; 25] = [
     Mutant::OutdatedEntryLosesNewWrites,
     Mutant::ComparedBeforeFlush,
+    Mutant::RejoinsBeforeApplying,
     Mutant::SnapshotReadsStaleRows,
     Mutant::BundleTakesFastQuorum,
     Mutant::OutcomeNeverSplit,
@@ -30,6 +31,7 @@ const ONLY_SCRIPTED: [Mutant; 23] = [
     Mutant::HolesReplayed,
     Mutant::FencedBeforeOthersApply,
     Mutant::EarlyReadMissesCollected,
+    Mutant::OvertakenReadKeepsTime,
     Mutant::RangeReadIgnoresDeps,
     Mutant::RangeReadPassesDeps,
     Mutant::BundledReadIgnoresDeps,

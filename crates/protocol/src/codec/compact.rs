@@ -301,10 +301,13 @@ structs! {
     AcceptReply { outcome, promised, deps, committed_at }
     CommitReply { outcome, promised }
     StableReply { outcome, promised }
-    ReadOk { data }
     ApplyReply { outcome, race }
     InformDurable { durability, ids }
 }
+
+field!(ReadOk, |reply, to| if reply.moved_to.is_some() { None } else { reply.data.put(to) }, |from| {
+    Field::take(from).map(|data| Self { data, moved_to: None })
+});
 
 // One byte has the bits for both options, so a reply without a watermark has the bytes of cluster version 2.
 field!(

@@ -2,8 +2,8 @@
 
 use crate::bytes::Bytes;
 use crate::key::Key;
-use crate::paranoid;
 use crate::semantics::SizeLimits;
+use crate::{Hlc, paranoid};
 use serde::{Deserialize, Serialize};
 
 /// The data of the replica's keys just before the transaction's execution time. Does not wait for fsync.
@@ -11,6 +11,10 @@ use serde::{Deserialize, Serialize};
 pub struct ReadOk {
     /// One entry per key of the slice, sorted.
     pub data: Vec<(Key, Bytes)>,
+    /// The time of an ephemeral read that a write has overtaken, in place of its id's. Peers receive it from cluster
+    /// version 4 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub moved_to: Option<Hlc>,
 }
 
 impl ReadOk {
@@ -45,7 +49,7 @@ impl ReadOk {
             data.iter().map(|(_, bytes)| bytes.len()).sum::<usize>() <= bytes_max + 1,
             "the reply to a read fits a peer frame"
         );
-        Self { data }
+        Self { data, moved_to: None }
     }
 }
 

@@ -280,7 +280,7 @@ fn replies(at: Timestamp) -> Vec<ReplyVerb> {
             committed_at: Some(at),
         }),
         ReplyVerb::CommitReply(CommitReply { outcome: CommitOutcome::Insufficient, promised: ballot() }),
-        ReplyVerb::ReadOk(ReadOk { data: vec![(key(1), Bytes::copy_of(b"row"))] }),
+        ReplyVerb::ReadOk(ReadOk::of(vec![(key(1), Bytes::copy_of(b"row"))])),
         ReplyVerb::ApplyReply(ApplyReply { outcome: ApplyOutcome::Stored, race: true }),
         ReplyVerb::RecoverOk(RecoverOk {
             status: Status::Committed,

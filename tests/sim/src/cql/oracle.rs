@@ -51,6 +51,8 @@ struct EphemeralRead {
     received: Received,
     /// The states that match the result, each identified by the number of writes to the key before it.
     seen: BTreeSet<usize>,
+    /// Whether the key was written in a second after `time`. Later states never existed with the values of that time.
+    is_overtaken: bool,
 }
 
 impl EphemeralRead {
@@ -77,7 +79,7 @@ fn ephemeral_reads(case: &Case<'_>) -> Verdict<Vec<EphemeralRead>> {
         _ => None,
     });
     let read = |(number, result, time)| {
-        Ok(EphemeralRead { number, time, received: answer_of(result)?, seen: BTreeSet::new() })
+        Ok(EphemeralRead { number, time, received: answer_of(result)?, seen: BTreeSet::new(), is_overtaken: false })
     };
     ephemeral.map(read).collect()
 }
@@ -85,6 +87,8 @@ fn ephemeral_reads(case: &Case<'_>) -> Verdict<Vec<EphemeralRead>> {
 type Verdict<T> = Result<T, (&'static str, String)>;
 
 const REPLAY: &str = "T-REPLAY";
+
+const SECOND: i64 = 1_000_000;
 
 fn replay(case: &Case<'_>, ghost: &Ghost, counters: &mut Counters) -> Verdict<()> {
     let committed = in_order(case, ghost)?;
@@ -102,7 +106,12 @@ fn replay(case: &Case<'_>, ghost: &Ghost, counters: &mut Counters) -> Verdict<()
         let expected = run(&mut replayer, sent, at.hlc().0 as i64, counters)?;
         outcome.writes.iter().for_each(|(key, _)| *written.entry(key).or_insert(0) += 1);
         for read in ephemeral_reads.iter_mut().filter(|_| !outcome.writes.is_empty()) {
-            read.compare(case, &mut replayer, &written)?;
+            let keys = &case.sent[read.number as usize].keys;
+            read.is_overtaken |= at.hlc().0 as i64 / SECOND > read.time / SECOND
+                && outcome.writes.iter().any(|(key, _)| keys.contains(key));
+            if !read.is_overtaken {
+                read.compare(case, &mut replayer, &written)?;
+            }
         }
         counters.add("cql transactions replayed", 1);
         counters.add("cql counters written", outcome.writes.iter().any(|(key, _)| case.cql.has_counters(key)).into());

@@ -6,7 +6,7 @@ use sim::Mutant;
 use std::panic::catch_unwind;
 
 /// Each scenario with a bug that it must detect.
-pub(crate) const CAUGHT: [(fn(), Mutant); 48] = [
+pub(crate) const CAUGHT: [(fn(), Mutant); 50] = [
     (member_does_not_wait_for_the_blocked_key_of_another, Mutant::BundleWaitsWhole),
     (member_does_not_wait_for_the_blocked_key_of_another, Mutant::SplitKeyReadAgain),
     (key_that_a_member_links_to_a_blocked_one_keeps_waiting, Mutant::SplitIgnoresLinks),
@@ -26,6 +26,8 @@ pub(crate) const CAUGHT: [(fn(), Mutant); 48] = [
     (range_read_leaves_a_partition_that_its_reader_has_missed, Mutant::RangeReadIgnoresDeps),
     (range_read_ends_where_the_named_writes_end, Mutant::RangeReadPassesDeps),
     (ephemeral_read_sees_a_write_that_is_collected_meanwhile, Mutant::EarlyReadMissesCollected),
+    (ephemeral_read_moves_to_the_second_of_a_write_that_it_sees, Mutant::OvertakenReadKeepsTime),
+    (range_read_leaves_a_partition_with_a_write_of_a_later_second, Mutant::OvertakenReadKeepsTime),
     (promise_to_a_fast_clock_is_outbid, Mutant::BallotBoundByClock),
     (invalidated_id_from_tomorrow_is_no_barrier_to_a_move, Mutant::InvalidatedIdsAwaited),
     (jump_of_all_clocks_enters_no_journal, Mutant::TimeFollowsJumps),

@@ -135,3 +135,67 @@ pub(crate) fn blind_write_is_acknowledged_only_after_its_dependencies_are_applie
     run_until(&mut script, 1000, |script| script.is_applied(blind)).expect("the second client is answered");
     script.finish();
 }
+
+/// Appends to three keys, and runs until shortly before the end of a second.
+fn at_the_end_of_a_second() -> Script {
+    let mut script = Script::new(quiet());
+    let write = script.begin(1, 0, 0b111);
+    script.run_for(100);
+    let millis = id_of(&script, write).hlc().0 / 1000 + 100;
+    script.run_for((1995 - millis % 1000) % 1000);
+    script
+}
+
+/// Lets the next second begin, and then appends to the first key.
+fn overtake(script: &mut Script) -> u32 {
+    script.run_for(10);
+    let write = script.begin(1, 0, 0b1);
+    script.run_for(30);
+    assert!(script.is_applied(write));
+    write
+}
+
+/// Otherwise the read would return the write beside values that had expired for it.
+#[test]
+pub(crate) fn ephemeral_read_moves_to_the_second_of_a_write_that_it_sees() {
+    for is_reader_behind in [false, true] {
+        let mut script = at_the_end_of_a_second();
+        let is_late = move |m: Seen| is_reader_behind && m.to == 3 && m.name == "Apply";
+        rule(&mut script, move |m| hold_if(m.name == "GetEphemeralReadDeps" || is_late(m)));
+        let overtaken = script.read(3, 0);
+        let other = script.read(2, 1);
+        let write = overtake(&mut script);
+        release(&mut script, |m| m.name == "GetEphemeralReadDeps" && m.from == m.to);
+        script.run_for(10);
+        release(&mut script, |m| m.name == "GetEphemeralReadDeps");
+        script.run_for(30);
+        script.release();
+        script.run_for(30);
+        let second_of = |number| match script.answer(number) {
+            Some(protocol::ClientOutcome::Applied { at, .. }) => at.hlc().0 / 1_000_000,
+            other => panic!("{other:?}"),
+        };
+        assert_eq!(script.reads(overtaken).unwrap()[0].1.last(), Some(&write));
+        assert_eq!(second_of(overtaken), second_of(write));
+        assert!(second_of(other) < second_of(write));
+        assert_eq!(
+            count(&script, 2, id_of(&script, other), "ReadEphemeral"),
+            0,
+            "the read of the other key takes one round"
+        );
+        script.finish();
+    }
+}
+
+#[test]
+pub(crate) fn range_read_leaves_a_partition_with_a_write_of_a_later_second() {
+    let mut script = at_the_end_of_a_second();
+    rule(&mut script, |m| hold_if(m.name == "GetRangeDeps"));
+    script.read_range(3, 8);
+    overtake(&mut script);
+    script.release();
+    script.run_for(100);
+    assert_eq!(script.counters().get("partition read in a range"), 2);
+    assert_eq!(sent(&script, "ListKeys"), 0);
+    script.finish();
+}
