@@ -92,6 +92,11 @@ impl Watermarks {
         self.max.gc_before.max(self.max.unreadable_through)
     }
 
+    /// An upper bound on the execution times in the rows that a rebuild has fetched.
+    pub(crate) fn max_rebuilt(&self) -> Hlc {
+        self.max.unreadable_through
+    }
+
     /// Whether the rows of `keys` may contain writes that execute after `at`.
     pub(crate) fn is_unreadable(&self, at: Timestamp, keys: &[Key]) -> bool {
         self.may_be_unreadable(at) && keys.iter().any(|key| at.hlc() <= self.at(key).unreadable_through)

@@ -60,3 +60,15 @@ fn copy_of_a_durable_command_does_not_write_rows_that_may_have_been_erased() {
     assert_eq!(replica.replayed_writes(0), [time(X)], "the original record has the write");
     assert_eq!(replica.replayed_writes(2), []);
 }
+
+/// The receiver must not serve a transaction that executes before a write in the page.
+#[test]
+fn page_of_a_rebuilt_store_counts_the_writes_that_came_with_its_rows() {
+    let mut replica = Replica::new();
+    let ranges = vec![Range::whole(3)];
+    replica.log.extend(command_store::rebuilt(NodeId(1), &ranges, Hlc(100), Hlc(X)));
+    replica.restart();
+    let effects = replica.effects(id(X + 1), message::Verb::FetchEntries(message::FetchEntries { ranges, from: None }));
+    let is_right = |effect: &Effect| matches!(effect, Effect::QueryRows(RowQuery::Fetch { latest: Hlc(X), .. }));
+    assert!(effects.iter().any(is_right), "{effects:?}");
+}

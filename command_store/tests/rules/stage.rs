@@ -99,7 +99,7 @@ pub(crate) fn commit_invalidate() -> Verb {
 pub(crate) struct Replica {
     pub(crate) store: CommandStore<NoHooks>,
     hlc: NodeClock,
-    log: Vec<(TxnId, CommandDiff)>,
+    pub(crate) log: Vec<(TxnId, CommandDiff)>,
     topology: Arc<Topology>,
 }
 
