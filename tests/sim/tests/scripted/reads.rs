@@ -178,11 +178,7 @@ pub(crate) fn ephemeral_read_moves_to_the_second_of_a_write_that_it_sees() {
         assert_eq!(script.reads(overtaken).unwrap()[0].1.last(), Some(&write));
         assert_eq!(second_of(overtaken), second_of(write));
         assert!(second_of(other) < second_of(write));
-        assert_eq!(
-            count(&script, 2, id_of(&script, other), "ReadEphemeral"),
-            0,
-            "the read of the other key takes one round"
-        );
+        assert_eq!(sent(&script, "ReadEphemeral"), 1, "the read of the other key takes one round");
         script.finish();
     }
 }
