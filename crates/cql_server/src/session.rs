@@ -344,6 +344,7 @@ impl Session {
                 if is_inline && prepared.is_costly(statement.text().len() + size_of_values(values)) {
                     return Err(self.bind_aside(statement));
                 }
+                self.queue_if_long(statement, values)?;
                 let version = || self.server.backend().cluster_version();
                 let nodes = || self.server.backend().nodes();
                 let allows_missing = self.server.config().allows_missing_replicas;

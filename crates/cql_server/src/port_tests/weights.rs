@@ -313,3 +313,23 @@ fn a_result_of_many_small_values_is_limited_by_the_memory_of_the_node() {
         });
     }
 }
+
+#[test]
+fn a_long_statement_is_not_bound_while_another_request_waits() {
+    with_port(PortConfig::default(), async |port| {
+        let mut client = Client::with_table(&port, 4).await;
+        let long = format!("SELECT b FROM k.t WHERE a = 1{}", " ".repeat(40_000));
+        // The second run caches the statement.
+        for _ in 0..2 {
+            assert_eq!(client.query(&long).await.kind(), 2);
+        }
+        let turn = port.group.turn_to_start(0).await;
+        assert_eq!(client.query(&long).await.kind(), 2, "alone it needs no turn");
+        send_query(&mut client, 1, &insert(1, 40_000)).await;
+        send_query(&mut client, 2, &long).await;
+        assert_eq!(client.query("USE k").await.kind(), 3);
+        assert!(port.group.memory().input_bytes > 80_000, "both wait");
+        drop(turn);
+        assert_eq!([client.receive().await.kind(), client.receive().await.kind()], [1, 2]);
+    });
+}

@@ -10,7 +10,9 @@ use crate::error::Error;
 use crate::load::Weight;
 use crate::outbox::Retry;
 use crate::request::Request;
-use crate::server::Server;
+use crate::server::{Server, size_of_values};
+use crate::statement::Statement;
+use cql_txn::Value;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
@@ -19,6 +21,9 @@ use tokio::time::{Instant, timeout};
 
 /// How often a request goes to another thread. It does so again if the schema has changed meanwhile.
 const ROUNDS_MAX: u32 = 16;
+
+/// A text or the values of a read of this size may name thousands of partitions.
+const LONG_BYTES: usize = 32 << 10;
 
 /// What a request needs before its next attempt.
 pub(super) enum Deferral {
@@ -66,6 +71,17 @@ impl Session {
 
     pub(super) fn is_deferred(&self) -> bool {
         self.deferred.borrow().is_some()
+    }
+
+    /// Defers a long statement while others wait. The worker would otherwise bind each one only to find that it must wait.
+    #[inline]
+    pub(super) fn queue_if_long(&self, statement: &Statement, values: &[Value<'_>]) -> Result<(), Error> {
+        let key_bytes = if statement.columns().is_some() { size_of_values(values) } else { 0 };
+        let must_wait = statement.text().len() + key_bytes >= LONG_BYTES
+            && self.progress.is_none()
+            && !self.throws_on_overload
+            && self.server.group().in_flight.waiting_bytes() > 0;
+        if must_wait { Err(self.defer(Deferral::Memory)) } else { Ok(()) }
     }
 
     /// Admits a request whose bytes count too, or defers it until they fit.
