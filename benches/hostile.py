@@ -21,7 +21,19 @@ from typing import NamedTuple
 
 from benches.abuse import MEGABYTE, numbers, repeated
 from benches.usage import kibibytes
-from tests.differential.wire import BATCH, ERROR, HEADER, PREPARE, QUERY, Connection, ServerError, parameters, sized
+from tests.differential.wire import (
+    BATCH,
+    ERROR,
+    HAS_WARNINGS,
+    HEADER,
+    PREPARE,
+    QUERY,
+    Body,
+    Connection,
+    ServerError,
+    parameters,
+    sized,
+)
 from tests.hardened.cluster import NODES, FourNodes
 from tests.launcher import HOST, replication
 
@@ -203,8 +215,11 @@ async def send(connection: Connection, request: bytes, count: int) -> None:
 async def receive(connection: Connection, count: int, ends: Counter[str]) -> None:
     try:
         for _ in range(count):
-            *_, opcode, length = HEADER.unpack(await connection.reader.readexactly(HEADER.size))
-            code = int.from_bytes((await connection.reader.readexactly(length))[:4])
+            _, flags, _, opcode, length = HEADER.unpack(await connection.reader.readexactly(HEADER.size))
+            body = Body(await connection.reader.readexactly(length))
+            for _ in range(body.short() if flags & HAS_WARNINGS else 0):
+                body.string()
+            code = body.integer()
             ends[FAILURES.get(code, f"error {code:#06x}") if opcode == ERROR else "served"] += 1
     except (ConnectionError, asyncio.IncompleteReadError):
         ends["connections closed"] += 1
