@@ -152,12 +152,13 @@ impl Context {
 
     /// Whether a comparison tells `peer` its ranges, and then takes pages of earlier epochs too.
     ///
-    /// A node may be fenced because it cannot store epochs, and yet have the last copy of a write. Adopting the missing
-    /// epochs would give it no further rows, because it takes part in no move.
+    /// The cluster does not wait for a fenced node to store its epochs, nor for one that has returned but votes nowhere
+    /// yet. Either may have the last copy of a write. The missing epochs would give it no further rows.
     pub(super) fn names_ranges(&self, table: TableId, peer: NodeId) -> bool {
+        let topology = &self.config.topology;
         !Storage::is_hardened(table)
             && self.version >= Some(ClusterVersion::V4)
-            && self.config.topology.map().fenced.contains(peer)
+            && (topology.map().fenced.contains(peer) || !topology.shards().iter().any(|shard| shard.has_voter(peer)))
     }
 
     /// Adds the comparisons with those of `peers` that can start.

@@ -66,7 +66,8 @@ fn a_refill_takes_the_last_copy_from_a_fenced_node_that_is_stuck_in_an_old_epoch
     script.stop(2);
     assert!(script.write(0, 1));
     script.start(2);
-    script.fence_without(0, &[0]);
+    script.hosts[0].is_stuck = true;
+    script.fence(0);
     script.empty(1);
     script.wait();
     assert!(script.hosts[1].is_incomplete[0], "an earlier release could not decode the request");

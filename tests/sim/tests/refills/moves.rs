@@ -163,3 +163,20 @@ fn a_move_merges_from_a_fenced_replica_that_has_returned() {
     script.end_move();
     assert_eq!(script.read(0, 1, QUORUM), Some(true));
 }
+
+#[test]
+fn a_move_merges_a_returned_node_that_is_stuck_in_an_old_epoch() {
+    let mut script = Script::new(&[0, 1, 2], None);
+    script.slow = nodes(&[0, 1]);
+    assert!(script.write_at(2, 1, Consistency::ONE));
+    script.take_held();
+    script.fence(2);
+    script.hosts[2].is_stuck = true;
+    script.give(0, Input::Version(protocol::ClusterVersion::V4));
+    script.unfence(2);
+    script.begin_move(&[0]);
+    script.retire(&[]);
+    script.wait();
+    script.end_move();
+    assert_eq!(script.read(0, 1, QUORUM), Some(true));
+}

@@ -18,6 +18,8 @@ const ROW: &[u8] = b"\x01row";
 
 #[derive(Default)]
 pub(super) struct Host {
+    /// While set, the node adopts no epoch.
+    pub(super) is_stuck: bool,
     node: Option<Node>,
     store: Store,
     has_policy: bool,
@@ -250,7 +252,9 @@ impl Script {
     }
 
     pub(super) fn adopt(&mut self, id: u32) {
-        self.give(id, Input::Topology(self.topology(), self.moving));
+        if !self.hosts[id as usize].is_stuck {
+            self.give(id, Input::Topology(self.topology(), self.moving));
+        }
     }
 
     /// Makes the next epoch, and gives it to all nodes but the `late` ones.
@@ -268,13 +272,9 @@ impl Script {
     }
 
     pub(super) fn fence(&mut self, id: u32) {
-        self.fence_without(id, &[]);
-    }
-
-    pub(super) fn fence_without(&mut self, id: u32, late: &[u32]) {
         self.fenced.insert(NodeId(id));
         self.shard.placements[0].current.fenced.insert(NodeId(id));
-        self.publish(late);
+        self.publish(&[]);
     }
 
     /// The node stays fenced in the shard until a move has ended.
