@@ -288,13 +288,17 @@ fn check_available(context: &Context, writes: &Writes, level: Consistency) -> Re
 /// Whether a write needs no replay, even if this node is lost.
 ///
 /// Less than a majority suffices only if the other replicas are down; they get hints. A replica that is connected and
-/// has not stored the write may be refusing it because the table is becoming transactional.
+/// has not stored the write may be refusing it because the table is becoming transactional. During a move, both the old
+/// and the new replicas need a copy, because either may erase the partition without handing it over.
 fn is_safe(context: &Context, key: &Key, Report { stored, is_over, .. }: &Report, holders: &NodeSet) -> bool {
     let Ok(majority) = Quorums::of_write(context, key, Consistency::QUORUM) else { return false };
     let is_on_all_connected = majority.replicas.iter().all(|node| stored.contains(node) || !context.is_live(node));
     // If no other node holds the batch, its log protects the write no better than this node's hints.
-    let outlives_coordinator = stored.iter().any(|node| node != context.config.id || holders.len() == 1);
-    majority.shortfall(stored).is_none() || *is_over && is_on_all_connected && outlives_coordinator
+    let outlives_coordinator = || {
+        let lasting = stored.iter().filter(|node| *node != context.config.id || holders.len() == 1).collect();
+        Quorums::of_write(context, key, Consistency::ONE).is_ok_and(|one| one.shortfall(&lasting).is_none())
+    };
+    majority.shortfall(stored).is_none() || *is_over && is_on_all_connected && outlives_coordinator()
 }
 
 impl Coordinator {

@@ -180,3 +180,22 @@ fn a_move_merges_a_returned_node_that_is_stuck_in_an_old_epoch() {
     script.end_move();
     assert_eq!(script.read(0, 1, QUORUM), Some(true));
 }
+
+#[test]
+fn a_batch_stays_in_the_log_while_only_a_leaving_replica_has_its_write() {
+    let mut script = Script::new(&[0], None);
+    script.begin_move(&[1]);
+    script.retire(&[]);
+    script.wait();
+    script.cut_over();
+    script.slow = nodes(&[1]);
+    assert_eq!(script.try_batch(2, 1), None);
+    script.take_held();
+    script.stop(1);
+    script.wait();
+    assert!(script.stores(0, 1));
+    script.retire(&[]);
+    script.start(1);
+    script.pass_tenths(700, &[]);
+    assert!(script.stores(1, 1), "no replay has brought the write");
+}

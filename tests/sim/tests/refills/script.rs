@@ -1,6 +1,6 @@
 //! Nodes whose messages arrive at once, unless the test holds them back or drops them. By default they store no hints.
 
-use cql_txn::by_timestamp::{CellChange, PartitionChange};
+use cql_txn::by_timestamp::{CellChange, PartitionChange, WriteOrigin};
 use protocol::message::EntryPosition;
 use protocol::{Bytes, Epoch, Key, Micros, NodeId, NodeSet, Now, Range, Replicas, Shard, ShardMap, Token, Topology};
 use quorum::hardened::{Mutant, Operation, Options, Progress, Verifier};
@@ -307,6 +307,11 @@ impl Script {
 
     /// Cuts over, and retires the old replicas, which erase their rows.
     pub(super) fn end_move(&mut self) {
+        self.cut_over();
+        self.retire(&[]);
+    }
+
+    pub(super) fn cut_over(&mut self) {
         let mut placement = self.shard.latest().clone();
         placement.since = Epoch(self.epoch.0 + 1);
         placement.current = placement.pending.take().expect("the shard moves");
@@ -314,7 +319,6 @@ impl Script {
         self.shard.placements.push(placement);
         self.moving = Epoch(0);
         self.publish(&[]);
-        self.retire(&[]);
     }
 
     fn submit(&mut self, coordinator: u32, submission: Submission) -> Option<Outcome> {
@@ -339,6 +343,13 @@ impl Script {
     /// The outcome of a write, if it has one at once.
     pub(super) fn try_write(&mut self, coordinator: u32, partition: u8, level: Consistency) -> Option<Outcome> {
         self.submit(coordinator, Submission::Write(self.key(partition), change().into_entries(), level))
+    }
+
+    pub(super) fn try_batch(&mut self, coordinator: u32, partition: u8) -> Option<Outcome> {
+        let at = protocol::TxnId::NONE.as_timestamp();
+        let origin = WriteOrigin { plan: protocol::Blob::default(), at, timestamp: 0, has_own_timestamps: true };
+        let writes = vec![(self.key(partition), change().into_entries())];
+        self.submit(coordinator, Submission::Batch(writes, Consistency::ONE, origin))
     }
 
     pub(super) fn try_read(&mut self, coordinator: u32, partition: u8, level: Consistency) -> Option<Outcome> {
