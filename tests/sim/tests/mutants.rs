@@ -77,9 +77,15 @@ fn random_schedules_detect_protocol_bugs() {
     assert_found_by_random_schedules(quick_to_find().filter(is_of_protocol));
 }
 
+/// Their runs are long, so two tests share them.
 #[test]
-fn random_schedules_detect_topology_bugs() {
-    assert_found_by_random_schedules(quick_to_find().filter(|mutant| mutant.is_of_topology()));
+fn random_schedules_detect_half_of_the_topology_bugs() {
+    assert_found_by_random_schedules(quick_to_find().filter(|mutant| mutant.is_of_topology()).step_by(2));
+}
+
+#[test]
+fn random_schedules_detect_the_other_topology_bugs() {
+    assert_found_by_random_schedules(quick_to_find().filter(|mutant| mutant.is_of_topology()).skip(1).step_by(2));
 }
 
 #[test]
