@@ -95,7 +95,7 @@ impl Job {
         )
     }
 
-    /// Lets the runner skip the job once it has waited for `wait_max`, because its requester has then given up or asked
+    /// Lets the runner skip the job once it has waited for `wait_max`, because its requester has timed out or asked
     /// again. A queue of such jobs would hold up all others, and keep old write buffers in memory.
     pub fn skip_after(&mut self, wait_max: Duration) {
         self.wait_max = wait_max;
