@@ -39,9 +39,10 @@ class Rows:
 
     def __init__(self, session: Session) -> None:
         self.count = 0
+        # A driver that has just found a node may replace its connection, and then repeats the statement in flight.
         for keyspace, factor in (("three", 3), ("one", 1)):
-            session.execute(f"CREATE KEYSPACE {keyspace} {replication(factor)}")
-            session.execute(f"CREATE TABLE {keyspace}.t (k int PRIMARY KEY)")
+            session.execute(f"CREATE KEYSPACE IF NOT EXISTS {keyspace} {replication(factor)}")
+            session.execute(f"CREATE TABLE IF NOT EXISTS {keyspace}.t (k int PRIMARY KEY)")
         self.add_and_check(session)
 
     def add_and_check(self, session: Session) -> None:
