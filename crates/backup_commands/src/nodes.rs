@@ -216,7 +216,11 @@ impl Nodes {
         let (metadata, schema) = both.ok_or_else(|| self.error("no member can be used"))?;
         self.schema = Schema::decode(schema).map_err(|error| Error::Failed(error.to_string()))?;
         self.cluster = Cluster::decode(metadata).map_err(Error::Failed)?;
-        Ok(())
+        // A node that has left may still answer, but it follows neither the schema nor the cluster time.
+        let members: NodeSet = self.cluster.metadata.nodes().map(|(node, _)| node).collect();
+        self.connections.retain(|node, _| members.contains(*node));
+        self.descriptions.retain(|node, _| members.contains(*node));
+        if self.descriptions.is_empty() { Err(self.error("no member can be used")) } else { Ok(()) }
     }
 
     /// The active cluster version, which is at least 2 if the nodes serve backups.
@@ -384,3 +388,6 @@ impl Nodes {
         Ok(policies)
     }
 }
+
+#[cfg(test)]
+mod tests;
