@@ -9,7 +9,9 @@
 //! ones that a correct member of every quorum is among them. It then has every completed write, which is therefore on
 //! as many replicas as before.
 //!
-//! An old replica that has lost its rows counts only after its refill, which never waits for a move.
+//! An old replica that has lost its rows counts only after its refill, which never waits for a move. A returned node
+//! that votes nowhere is merged as it is: it may be unable to finish its refill, which would only bring it the rows of
+//! the other old replicas.
 
 use super::batch_log;
 use super::context::Context;
@@ -147,13 +149,19 @@ impl Context {
             // Until the earlier placement is retired, some coordinator may leave the new replicas out.
             let is_early = self.shards_of(&table).any(|shard| shard.is_moving() && shard.placements.len() > 1);
             let sources = self.merges.of(table.id).filter(|_| !is_early);
-            let unmerged = self.unmerged(&table, sources.map(|of| of.complete.clone()).unwrap_or_default());
+            let returned = |peers: &NodeSet| -> NodeSet {
+                peers.iter().filter(|peer| !is_hardened && self.votes_nowhere(*peer)).collect()
+            };
+            let merged = sources.map(|of| of.complete.union(&returned(&of.exhausted)));
+            let unmerged = self.unmerged(&table, merged.unwrap_or_default());
             if unmerged.is_empty() {
                 self.handover.complete.insert(table.id);
             } else if !is_early {
                 // A refill comes first, and its comparisons count for the move too.
                 if !self.refills.lacks(table.id) {
-                    self.plan(&table, &unmerged, false, work);
+                    let returned = returned(&unmerged);
+                    self.plan(&table, &unmerged.without(&returned), false, work);
+                    self.plan(&table, &returned, true, work);
                 }
                 wait.get_or_insert_with(|| {
                     format!("the node has yet to merge {} from {}", table.name, self.describe(table.id, &unmerged))

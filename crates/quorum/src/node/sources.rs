@@ -155,10 +155,13 @@ impl Context {
     /// The cluster does not wait for a fenced node to store its epochs, nor for one that has returned but votes nowhere
     /// yet. Either may have the last copy of a write. The missing epochs would give it no further rows.
     pub(super) fn names_ranges(&self, table: TableId, peer: NodeId) -> bool {
-        let topology = &self.config.topology;
         !Storage::is_hardened(table)
             && self.version >= Some(ClusterVersion::V4)
-            && (topology.map().fenced.contains(peer) || !topology.shards().iter().any(|shard| shard.has_voter(peer)))
+            && (self.config.topology.map().fenced.contains(peer) || self.votes_nowhere(peer))
+    }
+
+    pub(super) fn votes_nowhere(&self, peer: NodeId) -> bool {
+        !self.config.topology.shards().iter().any(|shard| shard.has_voter(peer))
     }
 
     /// Adds the comparisons with those of `peers` that can start.

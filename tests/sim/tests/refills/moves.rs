@@ -199,3 +199,22 @@ fn a_batch_stays_in_the_log_while_only_a_leaving_replica_has_its_write() {
     script.pass_tenths(700, &[]);
     assert!(script.stores(1, 1), "no replay has brought the write");
 }
+
+#[test]
+fn a_move_takes_what_a_returned_node_has_although_its_refill_is_stuck() {
+    let mut script = Script::new(&[0, 1, 2], None);
+    script.empty(2);
+    script.slow = nodes(&[0, 1]);
+    assert!(script.write_at(2, 1, Consistency::ONE));
+    script.take_held();
+    script.fence(2);
+    script.hosts[2].is_stuck = true;
+    script.give(0, Input::Version(protocol::ClusterVersion::V4));
+    script.unfence(2);
+    script.begin_move(&[0]);
+    script.retire(&[]);
+    script.wait();
+    assert_eq!(script.read(2, 1, Consistency::ALL), None, "the refill has ended");
+    script.end_move();
+    assert_eq!(script.read(0, 1, QUORUM), Some(true));
+}
