@@ -68,7 +68,7 @@ struct Open {
 pub(super) struct Batch {
     pub(super) ids: Vec<u64>,
     pub(super) began: u64,
-    /// Its coordinator, if that was connected to no other node.
+    /// Its coordinator, if that was connected to no other member.
     pub(super) alone_at: Option<NodeId>,
 }
 
@@ -204,7 +204,9 @@ impl World<'_> {
             _ => format!("BEGIN {} BATCH {insertions}; APPLY BATCH", if is_logged { "" } else { "UNLOGGED" }),
         };
         if is_logged {
-            let is_alone = self.process(node).is_some_and(|process| process.live.is_empty());
+            // Spare and removed nodes run too, but no real node has a link to one.
+            let members = self.host(node).agent.cluster().metadata.nodes().map(|(member, _)| member).collect();
+            let is_alone = self.process(node).is_some_and(|process| process.live.count_in(&members) == 0);
             self.mixed.clients.batches.push(Batch {
                 ids: ids.clone(),
                 began: self.time,
