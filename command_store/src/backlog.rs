@@ -17,6 +17,8 @@ pub struct BacklogLimits {
     pub age_sum_max: Micros,
     /// Bytes of bodies and outcomes that a store admits while its node is far behind. It then declines new transactions.
     pub lagging_bytes_max: usize,
+    /// The memory of a store's unfinished transactions above which any backlog is excessive.
+    pub unfinished_bytes_max: usize,
 }
 
 impl Default for BacklogLimits {
@@ -27,6 +29,7 @@ impl Default for BacklogLimits {
             age_max: Micros::from_secs(10),
             age_sum_max: Micros::from_secs(60),
             lagging_bytes_max: 256 << 20,
+            unfinished_bytes_max: 512 << 20,
         }
     }
 }

@@ -54,7 +54,9 @@ impl ProgressLog {
     /// Starts watching `id`. `index` returns this replica's position in the transaction's home shard.
     pub(crate) fn watch(&mut self, id: TxnId, scope: &Scope, now: Micros, index: impl FnOnce() -> usize) {
         let ProgressConfig { delay, stagger, .. } = self.config;
-        self.arm(id, scope, || now + Micros(delay.0 + stagger.0 * index() as u64 + jitter(id, 0, delay)));
+        self.arm(id, scope, || {
+            now + scope.stretch(Micros(delay.0 + stagger.0 * index() as u64 + jitter(id, 0, delay)))
+        });
     }
 
     /// Starts watching `id`, which blocks other work, unless it is already watched.
@@ -146,7 +148,8 @@ impl ProgressLog {
             let Some(watch) = self.watches.get_mut(&id) else { continue };
             let attempt = watch.attempt;
             watch.attempt += 1;
-            let wait = (self.config.delay.0 * u64::from(1 + watch.attempt)).min(self.config.delay_max.0);
+            let wait =
+                (watch.scope.stretch(self.config.delay).0 * u64::from(1 + watch.attempt)).min(self.config.delay_max.0);
             watch.due = now + Micros(wait / 2 + jitter(id, watch.attempt, Micros(wait)));
             self.due.set(watch.due, id);
             checks.push((id, watch.scope.clone(), attempt));

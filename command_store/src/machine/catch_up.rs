@@ -4,11 +4,9 @@
 //! Without limits, memory would grow with the duration of the catch-up, and so would the cost of each vote on a hot key.
 
 use super::CommandStore;
+use super::memory::COMMAND_BYTES;
 use protocol::message::{Request, Verb};
 use protocol::{Behind, Hlc, Hooks, Key, Micros, TxnId};
-
-/// About the memory of a small command.
-const COMMAND_BYTES: usize = 1 << 10;
 
 /// The coordinator's latest catch-up notice. Not persisted.
 #[derive(Debug, Default)]
@@ -67,7 +65,7 @@ impl<H: Hooks> CommandStore<H> {
         let is_full =
             self.lag.admitted_bytes.max(self.commands.len() * COMMAND_BYTES) >= self.config.backlog.lagging_bytes_max;
         let keys = request.scope.keys();
-        let declines = (is_full || keys.iter().any(is_congested))
+        let declines = (is_full || self.lacks_memory_for(keys) || keys.iter().any(is_congested))
             && !self.commands.contains_key(&request.txn_id)
             && keys
                 .iter()

@@ -17,6 +17,7 @@ mod hot_keys;
 mod invalidate;
 mod list;
 mod load;
+mod memory;
 mod orphans;
 mod ownership;
 mod pause;
@@ -198,6 +199,7 @@ pub struct CommandStore<H> {
     pauses: pause::Pauses,
     capture: feed::Capture,
     lag: Lag,
+    memory: memory::Memory,
     watermarks: Watermarks,
     /// The highest execution time applied at this store.
     latest_write: Hlc,
@@ -245,6 +247,7 @@ impl<H: Hooks> CommandStore<H> {
             reorder: reorder::ReorderBuffer::default(),
             pauses: pause::Pauses::default(),
             lag: Lag::default(),
+            memory: memory::Memory::default(),
             appended: BatchNumber::default(),
         }
     }
@@ -431,6 +434,7 @@ impl<H: Hooks> CommandStore<H> {
     pub fn drain_inbox(&mut self, now: Now, hlc: &NodeClock, inbox: &mut Inbox<StoreInput>, out: &mut Effects) {
         let mut turn = Turn { now, hlc, out };
         self.enforce_captured(now.mono);
+        self.count_memory(now.mono);
         protocol::prefetch(&self.keys, inbox.iter().flat_map(|input| self.keys_in(input)).flatten());
         for input in inbox.drain(..) {
             match input {

@@ -11,7 +11,7 @@ use protocol::{
 pub(super) struct Vote {
     /// The transaction id for a fast-path vote, otherwise a time from this node's clock.
     pub(super) witnessed_at: Timestamp,
-    /// Whether the transaction is too old to start, or too far in the future.
+    /// Whether the transaction is too old to start or too far in the future, or a lagging replica has no memory for it.
     pub(super) rejected: bool,
 }
 
@@ -68,7 +68,11 @@ impl<H: Hooks> CommandStore<H> {
         let id = reply_to.txn_id;
         let own = self.own_keys(id, scope.keys());
         paranoid!(self.known(id).promised().is_zero(), "a promise to a recovery of {id} ends its PreAccept round");
-        let vote = self.vote(turn, id, scope, &own, self.capture.permits_fast_path(id));
+        // A lagging replica does not know yet what the transaction would wait for. It gets here only if a quorum needs it,
+        // and its soft reject alone would not stop the transaction in a shard of five.
+        let must_reject = self.lacks_memory_for(&own) && self.lag.will_reach(id, turn.now.mono);
+        let mut vote = self.vote(turn, id, scope, &own, !must_reject && self.capture.permits_fast_path(id));
+        vote.rejected |= must_reject;
         let is_fast = vote.witnessed_at == id.as_timestamp();
         invariant!(!(is_fast && vote.rejected), "the vote for {id} both rejects it and supports its fast path");
         invariant!(is_fast || vote.witnessed_at.hlc() > id.hlc(), "a vote for {id} is not before its id");
@@ -97,7 +101,7 @@ impl<H: Hooks> CommandStore<H> {
             ..CommandDiff::default()
         };
         self.update(turn, id, scope, diff);
-        let reply = self.vote_reply(turn, vote, deps, backlog);
+        let reply = self.vote_reply(turn, &own, vote, deps, backlog);
         if matches!(&reply, ReplyVerb::PreAcceptOk(ok) if ok.soft_reject.is_some()) {
             for key in &own {
                 if let Some(cfk) = self.keys.get_mut(key) {
@@ -117,7 +121,7 @@ impl<H: Hooks> CommandStore<H> {
             witnessed_at: command.execute_at().unwrap_or(id.as_timestamp()),
             rejected: command.rejected() && !self.hooks.mutant(Mutant::RejectedLostOnReack),
         };
-        let reply = self.vote_reply(turn, vote, deps, backlog);
+        let reply = self.vote_reply(turn, &own, vote, deps, backlog);
         self.answer(turn, reply_to, reply, true);
     }
 
@@ -183,8 +187,16 @@ impl<H: Hooks> CommandStore<H> {
         (Deps::from_sets(own.iter().enumerate().map(set)), backlog)
     }
 
-    fn vote_reply(&self, turn: &mut Turn<'_>, vote: Vote, deps: Deps, backlog: Option<Backlog>) -> ReplyVerb {
-        let soft_reject = backlog.filter(|backlog| self.config.backlog.is_exceeded(backlog));
+    fn vote_reply(
+        &self,
+        turn: &mut Turn<'_>,
+        own: &[Key],
+        vote: Vote,
+        deps: Deps,
+        backlog: Option<Backlog>,
+    ) -> ReplyVerb {
+        let soft_reject =
+            backlog.filter(|backlog| self.config.backlog.is_exceeded(backlog) || self.lacks_memory_for(own));
         if soft_reject.is_some() {
             turn.out.push(Effect::Note(Note::SoftReject));
         }

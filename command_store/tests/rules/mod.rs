@@ -4,6 +4,7 @@
 mod decisions;
 mod evidence;
 mod garbage_collection;
+mod memory;
 mod orphans;
 mod reorder;
 mod restart;

@@ -99,6 +99,7 @@ pub(crate) fn commit_invalidate() -> Verb {
 pub(crate) struct Replica {
     pub(crate) store: CommandStore<NoHooks>,
     hlc: NodeClock,
+    pub(crate) mono: Micros,
     pub(crate) log: Vec<(TxnId, CommandDiff)>,
     topology: Arc<Topology>,
 }
@@ -107,13 +108,21 @@ impl Replica {
     pub(crate) fn new() -> Self {
         let hlc = NodeClock::new(NodeId(1), Epoch(1), Hlc(0));
         let store = CommandStore::new(Self::config(), Arc::new(Plain), NoHooks);
-        Self { store, hlc, log: Vec::new(), topology: Self::config().topology }
+        Self { store, hlc, mono: Micros(WALL), log: Vec::new(), topology: Self::config().topology }
     }
 
     /// A replica that evicts finished commands.
     pub(crate) fn evicting() -> Self {
         let config = StoreConfig { evict: true, ..Self::config() };
         Self { store: CommandStore::new(config, Arc::new(Plain), NoHooks), ..Self::new() }
+    }
+
+    pub(crate) fn with_memory(unfinished_bytes_max: usize) -> Self {
+        let backlog = BacklogLimits { unfinished_bytes_max, ..BacklogLimits::default() };
+        Self {
+            store: CommandStore::new(StoreConfig { backlog, ..Self::config() }, Arc::new(Plain), NoHooks),
+            ..Self::new()
+        }
     }
 
     /// A replica that votes on an id once it is `window` old.
@@ -221,9 +230,9 @@ impl Replica {
         self.turn(StoreInput::Request { from: NodeId(2), ticket: Ticket(0), request })
     }
 
-    fn turn(&mut self, input: StoreInput) -> Vec<Effect> {
+    pub(crate) fn turn(&mut self, input: StoreInput) -> Vec<Effect> {
         let mut out = Effects::after(self.store.appended());
-        let now = Now { mono: Micros(WALL), wall: Micros(WALL) };
+        let now = Now { mono: self.mono, wall: Micros(WALL) };
         self.store.turn(now, &self.hlc, vec![input], &mut out);
         let effects: Vec<Effect> = out.drain().collect();
         self.log.extend(effects.iter().filter_map(|effect| match effect {
@@ -252,7 +261,7 @@ impl Replica {
     pub(crate) fn read_back(&mut self, id: TxnId, command: Command) -> Vec<ReplyVerb> {
         let input = StoreInput::Loaded { txn_id: id, command: Box::new(command) };
         let mut out = Effects::after(self.store.appended());
-        let now = Now { mono: Micros(WALL), wall: Micros(WALL) };
+        let now = Now { mono: self.mono, wall: Micros(WALL) };
         self.store.turn(now, &self.hlc, vec![input], &mut out);
         let replies = out.drain().filter_map(|effect| match effect {
             Effect::Reply { reply, .. } => Some(reply.verb),

@@ -104,7 +104,7 @@ impl Awaiting {
             return subject.preempted(env);
         }
         self.attempt += 1;
-        self.due = env.now.mono + Micros(env.config.rpc_timeout.0 * u64::from(self.attempt));
+        self.due = env.now.mono + subject.timeout(env, self.attempt);
         self.send(subject, env);
         Transition::Stay
     }

@@ -70,7 +70,7 @@ impl Executing {
         }
         subject.stopwatch.ask_for_data(env.now.mono);
         let first = |group: &VotingGroup| env.by_preference(&group.readers, subject.txn_id).first().copied();
-        let due = env.now.mono + env.config.slow_read;
+        let due = env.now.mono + subject.scope.stretch(env.config.slow_read);
         let can_announce = decision.kind != StableKind::Fast || !subject.txn_id.shape().fast_path.is_privileged();
         let readers = match can_announce {
             true => subject.groups.iter().filter_map(first).collect(),
@@ -196,7 +196,7 @@ impl Executing {
             return subject.preempted(env);
         }
         self.attempt += 1;
-        self.due = env.now.mono + Micros(env.config.rpc_timeout.0 * u64::from(self.attempt.min(8)));
+        self.due = env.now.mono + subject.timeout(env, self.attempt.min(8));
         if !self.can_announce {
             self.ask_whether_stored(subject, env);
             return Transition::Stay;

@@ -20,7 +20,7 @@ const LONGER_WAITS_MAX: usize = 15;
 fn next_poll<H>(subject: &Subject, env: &Env<'_, H>) -> Micros {
     let due = env.now.mono + env.config.rpc_timeout;
     let waits = subject.txn.as_ref().map_or(0, |txn| txn.body.bytes.len() / BYTES_PER_WAIT).min(LONGER_WAITS_MAX);
-    let later = due + Micros(env.config.rpc_timeout.0 * waits as u64);
+    let later = env.now.mono + subject.timeout(env, 1) + Micros(env.config.rpc_timeout.0 * waits as u64);
     if subject.client.is_some() { subject.deadline.clamp(due, later) } else { later }
 }
 

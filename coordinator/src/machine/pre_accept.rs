@@ -130,7 +130,7 @@ impl PreAccepting {
             self.send(subject, env);
         }
         self.attempt += 1;
-        self.due = env.now.mono + Micros(env.config.rpc_timeout.0 * u64::from(self.attempt));
+        self.due = env.now.mono + subject.timeout(env, self.attempt);
         Transition::Stay
     }
 

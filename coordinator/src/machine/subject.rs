@@ -187,6 +187,11 @@ impl Subject {
         keys.map(|key| self.groups_of(std::slice::from_ref(key))).find(|groups| !groups.is_empty()).unwrap_or_default()
     }
 
+    /// How long to wait for the replies to the `attempt`-th request of a round.
+    pub(super) fn timeout<H>(&self, env: &Env<'_, H>, attempt: u32) -> Micros {
+        self.scope.stretch(Micros(env.config.rpc_timeout.0 * u64::from(attempt)))
+    }
+
     /// Builds a request for this transaction.
     pub(super) fn request(&self, verb: Verb) -> Message {
         Message::Request(Request { txn_id: self.txn_id, scope: self.scope.clone(), verb })
@@ -230,6 +235,7 @@ impl Round {
     pub(super) fn begin<H: Hooks>(mut self, subject: &Subject, env: &mut Env<'_, H>, verb: Verb) -> Self {
         env.send(self.tracker.nodes(), self.message(subject, verb.clone()));
         self.verb = Some(verb);
+        self.due = self.due.max(env.now.mono + subject.timeout(env, 1));
         self
     }
 
@@ -244,7 +250,7 @@ impl Round {
             return false;
         }
         self.attempt += 1;
-        self.due = env.now.mono + Micros(env.config.rpc_timeout.0 * u64::from(self.attempt));
+        self.due = env.now.mono + subject.timeout(env, self.attempt);
         if let Some(verb) = self.verb.clone() {
             env.send(self.tracker.missing(), self.message(subject, verb));
         }

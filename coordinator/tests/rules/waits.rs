@@ -58,3 +58,14 @@ fn an_ephemeral_read_waits_only_in_its_second_round() {
     stage.wait(Micros(700));
     assert_eq!(waits(&stage.data(1, &[key(1)])), (0, 700));
 }
+
+#[test]
+fn a_transaction_on_many_keys_is_repeated_later() {
+    let [few, many] = [2, 4096].map(|count| {
+        let mut stage = Stage::write(3);
+        let keys = (0..count).map(|token| Key::with_token(key(1).routing.group, Token(token), TableId(70), b"k"));
+        let id = stage.begin_at(keys.collect()).sent()[0].1.txn_id;
+        (0..100).position(|_| stage.wait(Micros::from_millis(100)).sent().iter().any(|(_, sent)| sent.txn_id == id))
+    });
+    assert_eq!((few, many), (Some(5), Some(25)));
+}

@@ -58,7 +58,7 @@ pub const HARDENED_OPTIONS: &str = "hardened_options";
 const SERIAL: &str = "hardened_serial";
 
 /// Lower table ids are reserved for internal tables.
-const FIRST_TABLE: u32 = 64;
+const FIRST_TABLE: u32 = TableId::FIRST_OF_USERS.0;
 
 const FIRST_HARDENED_TABLE: u32 = 1 << 31;
 

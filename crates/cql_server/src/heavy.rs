@@ -24,6 +24,9 @@ const PACED_BYTES: usize = 256 << 10;
 /// What a key adds to the messages of a transaction besides its bytes.
 const KEY_BYTES: usize = 64;
 
+/// What a key adds to its turn. Transactions on the same keys list each other at every key, so few may run together.
+const KEY_TURN_BYTES: usize = 448;
+
 /// How long a large transaction waits for the disk, the links and memory. One slow peer must not stop it.
 const CONGESTION_WAIT_MAX: Duration = Duration::from_millis(500);
 
@@ -117,7 +120,8 @@ impl<'s> Turn<'s> {
         let turns = &server.group().turns;
         let bytes = size_of(txn);
         let paced = if bytes >= PACED_BYTES { Some(turns.pacing.enter().await) } else { None };
-        let permit = if is_large(txn) { acquire(&turns.large, bytes, turns.large_kib_max).await } else { None };
+        let weight = bytes + KEY_TURN_BYTES * txn.keys.len();
+        let permit = if is_large(txn) { acquire(&turns.large, weight, turns.large_kib_max).await } else { None };
         // Accord also stores the result of a read of several partitions.
         let is_stored = txn.kind == protocol::TxnKind::Write || txn.quorum.is_none() && !txn.ephemeral_candidate;
         if is_stored {

@@ -32,6 +32,13 @@ impl Bytes {
         Self(Form::Short { len: bytes.len() as u8, bytes: short })
     }
 
+    /// Lets `fill` write `length` bytes in place, which saves the copy of a large value. Returns its result too.
+    pub fn filled_by<T>(length: usize, fill: impl FnOnce(&mut [u8]) -> T) -> (Self, T) {
+        let mut bytes: Arc<[u8]> = std::iter::repeat_n(0, length).collect();
+        let result = fill(Arc::make_mut(&mut bytes));
+        (Self(Form::Shared(bytes)), result)
+    }
+
     /// Replaces the contents, in place if the length is equal and no clone exists. Freeing a long-lived block would
     /// cost a cache miss when the allocator reuses it.
     pub fn overwrite(&mut self, new: &[u8]) {

@@ -15,6 +15,16 @@ pub struct Token(pub i64);
 #[serde(transparent)]
 pub struct TableId(pub u32);
 
+impl TableId {
+    /// The first id that a user's table gets.
+    pub const FIRST_OF_USERS: Self = Self(64);
+
+    /// Whether the table holds the cluster's own data, such as the schema. The highest id is that of the request ids.
+    pub fn is_reserved(self) -> bool {
+        self < Self::FIRST_OF_USERS || self.0 == u32::MAX
+    }
+}
+
 /// Selects the shard and the store: the replication group and the token.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]
 pub struct RoutingKey {

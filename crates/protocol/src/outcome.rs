@@ -95,7 +95,7 @@ impl fmt::Display for NotApplied {
         f.write_str(match self {
             Self::Overloaded => "the node has too many transactions in flight; try again shortly",
             Self::Invalidated => "the transaction was invalidated and has no effect; it is safe to try again",
-            Self::Rejected => "the transaction reached a replica too late and was invalidated; it is safe to try again",
+            Self::Rejected => "the transaction reached a replica too late, or one that is far behind, and was invalidated; it is safe to try again",
             Self::Shed(shed) => return shed.fmt(f),
             Self::Unavailable => {
                 "not enough replicas are reachable, or the read has waited too long for a blocked transaction \

@@ -1,7 +1,7 @@
 //! Routes: the keys and ranges that a transaction touches.
 
-use crate::few;
 use crate::key::{Key, Range};
+use crate::{Micros, few};
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 use std::sync::Arc;
@@ -107,7 +107,16 @@ pub enum Scope {
     Part(Participants),
 }
 
+/// A timeout counts once more for this many keys of its transaction.
+const KEYS_PER_TIMEOUT: u64 = 1024;
+
 impl Scope {
+    /// Lengthens a timeout for a transaction on many keys. Each of its messages takes a replica long, so early repeats
+    /// and recoveries would only add to the queue that it waits in.
+    pub fn stretch(&self, timeout: Micros) -> Micros {
+        Micros(timeout.0.saturating_mul(1 + self.keys().len() as u64 / KEYS_PER_TIMEOUT))
+    }
+
     /// The keys named, sorted.
     #[inline]
     pub fn keys(&self) -> &[Key] {

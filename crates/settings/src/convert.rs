@@ -214,6 +214,7 @@ impl Config {
             age_max: micros(backlog.soft_reject_age),
             age_sum_max: micros(backlog.soft_reject_cumulative_age),
             lagging_bytes_max: BacklogLimits::default().lagging_bytes_max.min(self.planned_memory() / 32),
+            unfinished_bytes_max: BacklogLimits::default().unfinished_bytes_max.min(self.planned_memory() / 16),
         }
     }
 
