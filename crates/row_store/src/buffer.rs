@@ -13,6 +13,9 @@ use std::ops::Bound;
 pub(crate) const PARTITION_OVERHEAD: usize = 192;
 pub(crate) const ENTRY_OVERHEAD: usize = 96;
 
+/// The memory of a larger merge is not kept for the next, because no limit counts it.
+const SCRATCH_MAX: usize = 4 << 20;
+
 pub(crate) type Deltas = EntryMap<Delta, 1>;
 
 /// Changed entries, by partition.
@@ -35,10 +38,20 @@ pub struct Buffer {
 impl Buffer {
     /// Merges one change into the buffer.
     pub fn merge(&mut self, format: &dyn RowFormat, key: &Key, entry: &Entry) -> Result<(), UnknownFormat> {
+        self.merge_and_measure(format, key, entry).map(drop)
+    }
+
+    /// Like [`Self::merge`]. Returns the size of all buffered changes to the entry.
+    pub(crate) fn merge_and_measure(
+        &mut self,
+        format: &dyn RowFormat,
+        key: &Key,
+        entry: &Entry,
+    ) -> Result<usize, UnknownFormat> {
         let (name, delta) = entry;
         if key.table == CHANGES_TABLE {
             self.add_change(key.partition.clone(), delta.clone());
-            return Ok(());
+            return Ok(0);
         }
         let deltas = match self.partitions.get_mut(key) {
             Some(deltas) => deltas,
@@ -47,10 +60,15 @@ impl Buffer {
                 self.partitions.entry(key.clone()).or_default()
             }
         };
+        let mut size = delta.len();
         if let Some(known) = deltas.get_mut(name) {
             let before = known.len();
             known.add(format, key.table, entry, &mut self.scratch)?;
-            self.data_bytes = self.data_bytes + known.len() - before;
+            size = known.len();
+            self.data_bytes = self.data_bytes + size - before;
+            if self.scratch.capacity() > SCRATCH_MAX {
+                self.scratch = Vec::new();
+            }
         } else {
             self.entries += 1;
             self.data_bytes += name.len() + delta.len();
@@ -62,7 +80,7 @@ impl Buffer {
             index.add(key, name, delta);
             self.index_bytes += index.memory;
         }
-        Ok(())
+        Ok(size)
     }
 
     /// Keeps a captured write under an encoded [`protocol::ChangeKey`].

@@ -65,6 +65,7 @@ impl Delta {
 
     /// The whole change to the entry `name` of `table`.
     pub(crate) fn merged(&self, format: &dyn RowFormat, table: TableId, name: &[u8]) -> Result<Bytes, UnknownFormat> {
+        crate::turn::take_for(self.len());
         self.runs().skip(1).try_fold(self.newest.clone(), |newer, older| format.merge(table, name, older, &newer))
     }
 }

@@ -178,7 +178,7 @@ impl Iterator for Flush<'_> {
             }
             self.ready = match self.partitions.last().copied() {
                 _ if self.is_finished => return None,
-                Some((key, deltas)) => match self.merge_batch(key, deltas) {
+                Some((key, deltas)) => match crate::turn::run(|| self.merge_batch(key, deltas)) {
                     Ok(changes) => Box::new(changes.into_iter().map(Ok)),
                     Err(error) => {
                         self.is_finished = true;

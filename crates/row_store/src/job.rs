@@ -116,7 +116,7 @@ impl Job {
     pub fn run(self) -> JobResult {
         let mut fills = Vec::new();
         let mut scanned = None;
-        JobResult { answer: self.answer(&mut fills, &mut scanned), fills, scanned }
+        JobResult { answer: crate::turn::run(|| self.answer(&mut fills, &mut scanned)), fills, scanned }
     }
 
     fn answer(

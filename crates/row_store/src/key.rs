@@ -7,6 +7,7 @@
 //! due        0x81 | horizon u64 | the key of an entry                       purge the entry at that horizon
 //! index      0x82 | index u32 | escaped term | 0x00 0x01 | the key of an entry, from its group on
 //! change     0x83 | a `protocol::ChangeKey`                                 a captured write
+//! piece      0x84 | table u32 | ...                                         a part of a large value; see `disk`
 //! summary    0xff
 //! ```
 //!
@@ -23,6 +24,7 @@ pub(crate) const ENTRY: u8 = 0x80;
 const DUE: u8 = 0x81;
 const INDEX: u8 = 0x82;
 pub(crate) const CHANGE: u8 = 0x83;
+pub(crate) const PIECE: u8 = 0x84;
 /// The length of the prefix of a table or index.
 const PREFIX_BYTES: usize = 5;
 const TERMINATOR: [u8; 2] = [0, 1];
@@ -111,6 +113,11 @@ pub(crate) fn index_prefix(index: TableId) -> Vec<u8> {
     [&[INDEX][..], &index.0.to_be_bytes()].concat()
 }
 
+#[cfg(feature = "disk")]
+pub(crate) fn pieces_prefix(table: TableId) -> Vec<u8> {
+    [&[PIECE][..], &table.0.to_be_bytes()].concat()
+}
+
 pub(crate) fn term_prefix(index: TableId, term: &[u8]) -> Vec<u8> {
     let mut out = index_prefix(index);
     put_escaped(&mut out, term);
@@ -156,13 +163,14 @@ pub(crate) fn decode_token(bytes: &[u8; 8]) -> Token {
     Token((u64::from_be_bytes(*bytes) ^ SIGN) as i64)
 }
 
-/// The table that an entry's key or a due key belongs to, or the id of an index.
+/// The table that an entry, a due key or a piece belongs to, or the id of an index.
 pub(crate) fn table_of(key: &[u8]) -> Option<TableId> {
     if key.first() == Some(&CHANGE) {
         return Some(protocol::CHANGES_TABLE);
     }
     let entry = due_entry(key).unwrap_or(key);
-    Some(TableId(u32::from_be_bytes(*entry.strip_prefix(&[ENTRY]).or(key.strip_prefix(&[INDEX]))?.first_chunk()?)))
+    let [ENTRY | INDEX | PIECE, rest @ ..] = entry else { return None };
+    Some(TableId(u32::from_be_bytes(*rest.first_chunk()?)))
 }
 
 /// The stored key for an encoded [`protocol::ChangeKey`].

@@ -28,7 +28,10 @@ pub fn page_of(mut sources: Vec<PageSource>, fetch: &FetchEntries, horizon: Hlc)
     let mut page = EntriesFetched::default();
     for PageSource { config, snapshot, sealed, active } in sources {
         let sealed = sealed.map(|sealed| Buffered::of(&sealed, fetch)).unwrap_or_default();
-        let own = fetch::page(&config, &*snapshot, &[sealed, active], fetch, page.next.take(), (horizon, usize::MAX))?;
+        let end = page.next.take();
+        let own = crate::turn::run(|| {
+            fetch::page(&config, &*snapshot, &[sealed, active], fetch, end, (horizon, usize::MAX))
+        })?;
         page.pieces.retain(|piece| own.next.as_ref().is_none_or(|next| piece.at < *next));
         page.pieces.extend(own.pieces);
         page.pieces.sort_by(|one, other| one.at.cmp(&other.at));

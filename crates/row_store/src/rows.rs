@@ -3,6 +3,7 @@
 use crate::cache::Cache;
 use crate::cached_partition::{CachedPartition, MergeContext};
 use crate::job::{Captured, Miss};
+use crate::large_rows::RowSizes;
 use crate::layers::Layers;
 use crate::reader::CacheReader;
 use crate::resolved::BufferedPage;
@@ -66,6 +67,8 @@ pub struct RowsUsage {
     pub hits: u64,
     /// Partition reads that needed the disk.
     pub misses: u64,
+    /// Whether the active buffer has changed a [full](crate::LargeRows::full) partition, which a checkpoint may relieve.
+    pub wants_checkpoint: bool,
 }
 
 impl RowsUsage {
@@ -132,6 +135,8 @@ pub struct Rows {
     /// The sum of the jobs in `loading`.
     loading_count: usize,
     spare: EntryList,
+    sizes: Option<RowSizes>,
+    wants_checkpoint: bool,
     hits: u64,
     misses: u64,
 }
@@ -150,9 +155,17 @@ impl Rows {
             loading: FxHashMap::default(),
             loading_count: 0,
             spare: EntryList::default(),
+            sizes: None,
+            wants_checkpoint: false,
             hits: 0,
             misses: 0,
         }
+    }
+
+    /// Reports the large rows in the buffers from now on.
+    #[must_use]
+    pub fn reporting_to(self, sizes: RowSizes) -> Self {
+        Self { sizes: Some(sizes), ..self }
     }
 
     /// Applies the writes of a transaction that executes at `at`. After an error the node must stop.
@@ -179,7 +192,10 @@ impl Rows {
     pub fn merge(&mut self, key: &Key, entries: &[Entry]) -> Result<(), UnknownFormat> {
         let format = &*self.config.format;
         for entry in entries {
-            self.active.merge(format, key, entry)?;
+            let bytes = self.active.merge_and_measure(format, key, entry)?;
+            if let Some(sizes) = &mut self.sizes {
+                self.wants_checkpoint |= sizes.on_buffered(key, &entry.0, bytes);
+            }
         }
         let context = MergeContext { format, table: key.table, horizon: self.horizon };
         let scratch = self.active.scratch();
@@ -348,6 +364,10 @@ impl Rows {
     pub fn seal(&mut self, number: u64) -> Arc<Buffer> {
         invariant!(self.sealed.is_none(), "a buffer is sealed only after the previous one was flushed");
         invariant!(number > 0, "checkpoints count from 1, or reads would take the buffer for flushed");
+        self.wants_checkpoint = false;
+        if let Some(sizes) = &mut self.sizes {
+            sizes.on_sealed();
+        }
         let next = self.active.successor();
         let sealed = Arc::new(std::mem::replace(&mut self.active, next));
         self.sealed = Some((number, Arc::clone(&sealed)));
@@ -358,6 +378,9 @@ impl Rows {
     pub fn release(&mut self, horizon: Hlc) {
         invariant!(self.sealed.is_some(), "each checkpoint releases the buffer that it has sealed");
         self.sealed = None;
+        if let Some(sizes) = &mut self.sizes {
+            sizes.on_released();
+        }
         if self.config.format.horizon_may_fall() || horizon > self.horizon {
             self.horizon = horizon;
         }
@@ -384,6 +407,7 @@ impl Rows {
             cached_partitions: self.cache.partition_count(),
             hits: self.hits,
             misses: self.misses,
+            wants_checkpoint: self.wants_checkpoint,
         }
     }
 

@@ -137,6 +137,30 @@ impl Sweeper {
     }
 }
 
+/// The changes that purge one row before it is due; `None` if nothing of it can go. A row under the deletion of its
+/// partition otherwise stays as long as the deletion does.
+#[cfg(feature = "disk")]
+pub(crate) fn purge_early(
+    format: &dyn RowFormat,
+    snapshot: &dyn Snapshot,
+    summary: Summary,
+    stored: &Bytes,
+) -> Result<Option<Vec<Change>>, Error> {
+    let (Key { table, .. }, name) = key::decode_entry(stored)?;
+    invariant!(name != HEADER, "a header is purged only after the rows that it covers");
+    let Some(old) = snapshot.get(stored)?.filter(|_| !summary.dropped.contains(&table)) else { return Ok(None) };
+    let horizon = summary.horizon;
+    let header = snapshot.get(&stored[..stored.len() - name.len()])?;
+    let new = format.purge(table, header.as_deref(), horizon)(name, &old);
+    if new.as_ref() == Some(&old) {
+        return Ok(None);
+    }
+    let mut update = Update::new(format, snapshot, summary);
+    let replaced = crate::update::Replaced { table, key: stored, name, old: Some(&old), new: new.as_deref() };
+    update.replace(&replaced, horizon)?;
+    Ok(Some(update.complete([(stored.clone(), new)])))
+}
+
 impl SweepBatch<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
         self.changes.get(key).map_or_else(|| self.update.snapshot.get(key), |changed| Ok(changed.clone()))

@@ -55,7 +55,9 @@ impl Version {
     pub(crate) fn garbage(&self) -> u64 {
         let size = self.tables.size();
         let stored_keys: u64 = self.tables.iter().map(|table| table.metadata.item_count).sum();
-        let dead_keys = stored_keys.saturating_sub(self.summary.total().keys);
+        let live = self.summary.total();
+        let live_pieces = if self.has_pieces { live.bytes / super::pieces::BYTES_PER_PIECE_MIN } else { 0 };
+        let dead_keys = stored_keys.saturating_sub(live.keys + live_pieces);
         let by_keys = u128::from(size) * u128::from(dead_keys) / u128::from(stored_keys.max(1));
         (size - self.live_size()).max(by_keys as u64)
     }
@@ -123,7 +125,7 @@ impl Compactor {
         drop(version);
         self.cleared.retain(|table| summary.dropped.contains(table));
         if let Some(table) = summary.dropped.difference(&self.cleared).next().copied() {
-            for prefix in [key::table_prefix(table), key::index_prefix(table)] {
+            for prefix in [key::table_prefix(table), key::index_prefix(table), key::pieces_prefix(table)] {
                 tree.compact(false, |lsm| lsm.drop_range::<&[u8], _>(key::with_prefix(&prefix).bounds()))?;
             }
             return Ok(self.cleared.insert(table));

@@ -9,6 +9,7 @@ mod long_key;
 mod manifest;
 mod merge_filter;
 mod pace;
+mod pieces;
 mod quarantine;
 mod readers;
 mod reclaim;

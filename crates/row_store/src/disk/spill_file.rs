@@ -1,7 +1,7 @@
-//! Keeps the index keys of a large checkpoint in files without a name, which end with the process.
+//! Keeps the index keys and pieces of a large checkpoint in files without a name, which end with the process.
 //!
 //! ```text
-//! change   length of the key u32 | key | 1 if it is added, 0 if it is removed
+//! change   length of the key u32 | length of the value u32 | 1 if it is added, 0 if it is removed | key | value
 //! ```
 
 use crate::{Change, Error, Run, Spill};
@@ -12,7 +12,7 @@ use std::io::{self, BufReader, BufWriter, Read, Seek, Write};
 use std::path::Path;
 use xxhash_rust::xxh3::Xxh3;
 
-/// The memory of the index keys that a checkpoint sorts at once, in bytes.
+/// The memory of the changes that a checkpoint sorts at once, in bytes.
 const MEMORY_MAX: usize = 16 << 20;
 
 /// The files are created in this directory.
@@ -25,8 +25,8 @@ impl Spill for SpillFiles<'_> {
 
     fn store(&self, changes: BTreeMap<Bytes, Option<Bytes>>) -> Result<Run<'static>, Error> {
         let dir = self.0.to_owned();
-        let mut file = SpillFile::write(&dir, changes).map_err(Error::io("sort index keys in", &dir))?;
-        Ok(Box::new(std::iter::from_fn(move || file.next().map_err(Error::io("sort index keys in", &dir)).transpose())))
+        let mut file = SpillFile::write(&dir, changes).map_err(Error::io("sort changes in", &dir))?;
+        Ok(Box::new(std::iter::from_fn(move || file.next().map_err(Error::io("sort changes in", &dir)).transpose())))
     }
 }
 
@@ -44,7 +44,9 @@ impl SpillFile {
         let mut out = BufWriter::new(tempfile::tempfile_in(dir)?);
         let mut sum = Xxh3::new();
         for (key, value) in changes {
-            let record = [&(key.len() as u32).to_be_bytes()[..], &key, &[u8::from(value.is_some())]].concat();
+            let bytes = value.as_deref().unwrap_or_default();
+            let lengths = [key.len(), bytes.len()].map(|length| (length as u32).to_be_bytes());
+            let record = [lengths.as_flattened(), &[u8::from(value.is_some())], &key, bytes].concat();
             sum.update(&record);
             out.write_all(&record)?;
         }
@@ -59,14 +61,16 @@ impl SpillFile {
             return if self.read.digest() == self.written { Ok(None) } else { Err(damaged()) };
         }
         self.left -= 1;
-        let mut length = [0; 4];
-        self.file.read_exact(&mut length)?;
+        let mut lengths = [[0; 4]; 2];
+        self.file.read_exact(lengths.as_flattened_mut())?;
+        let [key_length, value_length] = lengths.map(u32::from_be_bytes);
         let mut record = Vec::new();
-        (&mut self.file).take(u64::from(u32::from_be_bytes(length)) + 1).read_to_end(&mut record)?;
-        self.read.update(&length);
+        (&mut self.file).take(1 + u64::from(key_length) + u64::from(value_length)).read_to_end(&mut record)?;
+        self.read.update(lengths.as_flattened());
         self.read.update(&record);
-        let (is_added, key) = record.split_last().ok_or_else(damaged)?;
-        Ok(Some((Bytes::copy_of(key), (*is_added == 1).then(Bytes::default))))
+        let (is_added, rest) = record.split_first().ok_or_else(damaged)?;
+        let (key, value) = rest.split_at_checked(key_length as usize).ok_or_else(damaged)?;
+        Ok(Some((Bytes::copy_of(key), (*is_added == 1).then(|| Bytes::copy_of(value)))))
     }
 }
 

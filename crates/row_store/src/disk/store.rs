@@ -185,6 +185,11 @@ impl RowStore {
         Ok(())
     }
 
+    /// Reports the large rows that are stored from now on. Only the first call has an effect.
+    pub fn report_to(&self, sizes: crate::RowSizes) {
+        self.shared.tree.sizes.get_or_init(|| sizes);
+    }
+
     /// Flushes a checkpoint, writes the marker, and calls `done` on another thread. The journal must be durable up to
     /// the last write in its buffers. After a [full disk](Error::is_disk_full) the same checkpoint can be retried.
     pub fn checkpoint(&self, checkpoint: Checkpoint, done: impl FnOnce(Result<(), Error>) + Send + 'static) {
@@ -256,7 +261,7 @@ impl RowStore {
     /// The size of the files and the progress of the scrub.
     pub fn stats(&self) -> StoreStats {
         let tree = &self.shared.tree;
-        let Version { tables, summary } = tree.current();
+        let Version { tables, summary, .. } = tree.current();
         StoreStats {
             live: summary.total(),
             file_bytes: tables.size(),

@@ -7,6 +7,7 @@
 use super::cursor::RunCursor;
 use super::long_key::{restore, shorten, sort_groups, widen};
 use super::manifest::{live_tables, unreadable, verify_sections, verify_table};
+use super::pieces;
 use crate::{Cursor, Error, Scan, Snapshot, key};
 use journal::BytePosition;
 use lsm_tree::merge::Merger;
@@ -157,19 +158,47 @@ fn unshorten(entry: &InternalValue) -> (Bytes, Bytes) {
     }
 }
 
-impl Snapshot for Tables {
-    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
+impl Tables {
+    pub(super) fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    /// The value of `key`, or its head if it is stored in [`pieces`].
+    fn stored(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
         let short = shorten(key);
         let key = short.as_ref().map_or(key, |(short, _)| short);
         newest(self.runs.iter().map(|run| look_up(run, key)))
     }
 
-    fn cursor(&self) -> Cursor<'_> {
+    /// Like [`Self::stored`], for ascending keys.
+    pub(super) fn stored_cursor(&self) -> Cursor<'_> {
         let mut runs: Vec<RunCursor<'_>> = self.runs.iter().map(|run| RunCursor::new(run)).collect();
         Box::new(move |key| {
             // Shortened keys are stored in another order.
-            if shorten(key).is_some() { self.get(key) } else { newest(runs.iter_mut().map(|run| run.get(key))) }
+            if shorten(key).is_some() { self.stored(key) } else { newest(runs.iter_mut().map(|run| run.get(key))) }
         })
+    }
+
+    /// Whether a file has a key with `prefix`, even a deleted one.
+    pub(super) fn has_had(&self, prefix: &[u8]) -> Result<bool, Error> {
+        for table in self.runs.iter().filter_map(|run| reaching(run, prefix).first()) {
+            let first = table.range(Slice::from(prefix)..).next().transpose().map_err(Error::tree(&table.path))?;
+            if first.is_some_and(|entry| entry.key.user_key.starts_with(prefix)) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
+
+impl Snapshot for Tables {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
+        self.stored(key)?.map_or(Ok(None), |stored| pieces::join(self, key, stored))
+    }
+
+    fn cursor(&self) -> Cursor<'_> {
+        let mut stored = self.stored_cursor();
+        Box::new(move |key| stored(key)?.map_or(Ok(None), |stored| pieces::join(self, key, stored)))
     }
 
     fn scan(&self, span: &Span, backwards: bool) -> Scan<'_> {
@@ -190,10 +219,11 @@ impl Snapshot for Tables {
             .filter(|entry| !entry.as_ref().is_ok_and(InternalValue::is_tombstone))
             .map(|entry| entry.map(|entry| unshorten(&entry)).map_err(Error::tree(&self.dir)));
         let span = span.clone();
-        Box::new(
-            sort_groups(entries, backwards)
-                .filter(move |entry| entry.as_ref().map_or(true, |(key, _)| span.contains(key))),
-        )
+        Box::new(sort_groups(entries, backwards).filter_map(move |entry| match entry {
+            Ok((key, _)) if !span.contains(&key) => None,
+            Ok((key, stored)) => Some(pieces::join(self, &key, stored).transpose()?.map(|value| (key, value))),
+            Err(error) => Some(Err(error)),
+        }))
     }
 
     fn checkpoint(&self) -> u64 {

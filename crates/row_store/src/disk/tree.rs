@@ -4,9 +4,10 @@ use super::levels::{BLOCK_BYTES, LEVEL_FILES};
 use super::long_key::{shorten, sort_groups};
 use super::manifest::{live_tables, table_dir_entries};
 use super::merge_filter::{MergeControl, MergeFilters};
+use super::pieces;
 use super::quarantine::move_stray_files;
 use super::tables::{OPEN_FILES_MAX, SUSPECT, Tables};
-use crate::{Change, Error, Summary};
+use crate::{Change, Error, RowSizes, Summary, key};
 use journal::DirLock;
 use lsm_tree::config::{BlockSizePolicy, CompressionPolicy, PinningPolicy};
 use lsm_tree::table::Writer;
@@ -34,6 +35,8 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 pub(crate) struct Version {
     pub(crate) tables: Arc<Tables>,
     pub(crate) summary: Arc<Summary>,
+    /// Whether the files have [`pieces`], which the summary does not count as keys.
+    pub(crate) has_pieces: bool,
 }
 
 pub(crate) struct Tree {
@@ -50,6 +53,7 @@ pub(crate) struct Tree {
     /// Held shared while table files are written, and exclusively when no other write may run.
     writing: RwLock<()>,
     pub(crate) control: Arc<MergeControl>,
+    pub(crate) sizes: OnceLock<RowSizes>,
     /// The first failure. After a failed fsync a later one proves nothing, so it disables all writes.
     failure: OnceLock<String>,
     _lock: DirLock,
@@ -84,8 +88,11 @@ impl Tree {
             .open()
             .map_err(Error::tree(dir))?;
         seqno.set(lsm.get_highest_seqno().map_or(0, |last| last + 1));
-        let current =
-            Mutex::new(Version { tables: Arc::new(Tables::new(dir, Vec::new(), 0)), summary: Arc::default() });
+        let current = Mutex::new(Version {
+            tables: Arc::new(Tables::new(dir, Vec::new(), 0)),
+            summary: Arc::default(),
+            has_pieces: false,
+        });
         let tree = Self {
             dir: dir.to_path_buf(),
             lsm,
@@ -96,6 +103,7 @@ impl Tree {
             published: Mutex::default(),
             writing: RwLock::default(),
             control,
+            sizes: OnceLock::new(),
             failure: OnceLock::new(),
             _lock: dir_lock,
         };
@@ -138,8 +146,12 @@ impl Tree {
         snapshots.retain(|snapshot| snapshot.strong_count() > 0);
         snapshots.push(Arc::downgrade(&tables));
         lock(&self.control.dropped).clone_from(&summary.dropped);
+        if let Some(sizes) = self.sizes.get() {
+            sizes.on_dropped(&summary.dropped);
+        }
+        let has_pieces = tables.has_had(&[key::PIECE])?;
         // Dropping the old version may delete files, so it must outlive the lock.
-        let old = std::mem::replace(&mut *lock(&self.current), Version { tables, summary });
+        let old = std::mem::replace(&mut *lock(&self.current), Version { tables, summary, has_pieces });
         drop(old);
         Ok(())
     }
@@ -155,6 +167,15 @@ impl Tree {
             if self.new_runs() >= RUNS_MAX {
                 return Err(Error::io("merge the tables in", &self.dir)(io::ErrorKind::StorageFull.into()));
             }
+            let sizes = self.sizes.get();
+            let report = sizes.map(|sizes| sizes.of_write(checkpoint.is_some()));
+            let changes = changes.inspect(|change| {
+                if let (Some(report), Ok(change)) = (&report, change) {
+                    report(change);
+                }
+            });
+            let before = self.current().tables;
+            let changes = pieces::split(&before, sizes.is_some_and(RowSizes::may_split), changes);
             let shortened = changes.map(|change| {
                 change.map(|(key, value)| match shorten(&key) {
                     Some((short, rest)) => (short.into(), value.map(|value| [&rest[..], &value].concat().into())),

@@ -10,6 +10,7 @@ use crate::prune::Pruner;
 use crate::{Checkpoint, Error, Flush, Summary, Sweeper, Trimmer, WantedIndex, build_indexes};
 use journal::BytePosition;
 use protocol::TableId;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
@@ -55,11 +56,21 @@ pub(crate) struct Writer {
     sweeper: Sweeper,
     is_gone: Option<IsGone>,
     wanted: Vec<WantedIndex>,
+    /// See [`crate::RowSizes::deleted_by`].
+    deleted_rows: BTreeSet<protocol::Bytes>,
 }
 
 impl Writer {
     pub(crate) fn new(shared: Arc<Shared>) -> Self {
-        Self { shared, erasure: None, trimming: None, sweeper: Sweeper::default(), is_gone: None, wanted: Vec::new() }
+        Self {
+            shared,
+            erasure: None,
+            trimming: None,
+            sweeper: Sweeper::default(),
+            is_gone: None,
+            wanted: Vec::new(),
+            deleted_rows: BTreeSet::new(),
+        }
     }
 
     pub(crate) fn run(mut self, inbox: &Receiver<WriterRequest>) {
@@ -82,6 +93,9 @@ impl Writer {
                             may_pause = self.pause(inbox, &mut next);
                         }
                     }));
+                    if let Some(sizes) = self.shared.tree.sizes.get() {
+                        self.deleted_rows.extend(sizes.deleted_by(&checkpoint));
+                    }
                 }
                 Ok(WriterRequest::Trim(trimming)) => self.trimming = Some(trimming),
                 Ok(WriterRequest::DropTables(is_gone)) => self.is_gone = Some(is_gone),
@@ -109,12 +123,12 @@ impl Writer {
         self.wait_for_merges();
         let mut pruner = Pruner::new(checkpoint);
         while !pruner.is_done() {
-            let Version { tables, summary } = tree.current();
+            let Version { tables, summary, .. } = tree.current();
             let changes = pruner.step(&**format, &*tables, Summary::clone(&summary))?;
             tree.write(changes.into_iter().map(Ok), None)?;
             self.wait_for_merges();
         }
-        let Version { tables, summary } = tree.current();
+        let Version { tables, summary, .. } = tree.current();
         let spill = SpillFiles(&tree.dir);
         let mut flush = Flush::new(&**format, &*tables, Summary::clone(&summary), checkpoint).spilling_to(&spill);
         let mut count = 0u64;
@@ -162,7 +176,7 @@ impl Writer {
     /// Performs one step of background work. Returns false if there was none.
     fn maintain(&mut self, follows_checkpoint: bool) -> Result<bool, Error> {
         let Shared { tree, format, .. } = &*self.shared;
-        let Version { tables, summary } = tree.current();
+        let Version { tables, summary, .. } = tree.current();
         let mut summary = Summary::clone(&summary);
         if tree.is_stopping() {
             return Ok(false);
@@ -198,6 +212,11 @@ impl Writer {
         }
         if tree.new_runs() >= RUNS_BACKGROUND || !self.shared.has_space(0) {
             return Ok(false);
+        }
+        if let Some(row) = self.deleted_rows.pop_first() {
+            let purged = crate::turn::run(|| crate::sweep::purge_early(&**format, &*tables, summary, &row))?;
+            let Some(changes) = purged else { return Ok(true) };
+            return tree.write(changes.into_iter().map(Ok), None).map(|()| true);
         }
         self.wanted.retain(|(id, ..)| {
             !summary.indexes.contains_key(id) && !self.is_gone.as_ref().is_some_and(|is_gone| is_gone(*id))

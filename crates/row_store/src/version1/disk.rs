@@ -20,7 +20,7 @@ impl Shared {
         let mut reported = None::<Instant>;
         let legacy_bytes = self.tree.current().tables.size();
         loop {
-            let Version { tables, summary } = self.tree.current();
+            let Version { tables, summary, .. } = self.tree.current();
             let Some(changes) = migration.step(&*self.format, &*tables, Summary::clone(&summary), MIGRATION_BYTES)?
             else {
                 break;
