@@ -82,6 +82,21 @@ def query(text: str, *values: bytes) -> bytes:
     return envelope(QUERY, sized(text.encode()) + parameters(values, 5000, None))
 
 
+def large_rows(table: str) -> Iterator[tuple[str, bytes]]:
+    """Statements that make ever more large rows, or one row ever larger, and that read them. No value compresses."""
+    noise = random.Random(0).randbytes(15 * len(MEGABYTE))
+    lists = {"15 MB": [noise], "1 MB": [noise[: len(MEGABYTE)]], "30 kB": [noise[:30_000]]}
+    lists["400,000 items"] = [b"x"] * 400_000
+    for key, (name, items) in enumerate(lists.items()):
+        value = struct.pack(">i", len(items)) + b"".join(map(sized, items))
+        yield f"large rows, append {name}", query(f"UPDATE {table}_large SET l = l + ? WHERE id = 0x0{key}", value)
+    keys = ", ".join(f"0x0{key}" for key in range(len(lists)))
+    yield "large rows, insert", query(f"INSERT INTO {table}_large (id, s) VALUES (uuidAsBlob(uuid()), ?)", noise)
+    yield "large rows, rewrite", query(f"DELETE v FROM {table}_large WHERE id IN ({keys})")
+    yield "large rows, read", query(f"SELECT v FROM {table}_large WHERE id IN ({keys})")
+    yield "large rows, scan", query(f"SELECT * FROM {table}_large")
+
+
 def requests(kind: str) -> Iterator[tuple[str, bytes]]:
     """The names and envelopes of the statements for this kind of table."""
     table = TABLES[kind]
@@ -109,6 +124,7 @@ def requests(kind: str) -> Iterator[tuple[str, bytes]]:
     yield "batch 5,000 texts", envelope(BATCH, struct.pack(">BH", 0, len(texts)) + members + parameters((), 0, None))
     yield "edit 200 large rows", query(f"UPDATE {table} SET l = l - [1] WHERE id IN ({numbers(LARGE_ROWS)})")
     yield "read a wide partition", query(f"SELECT c FROM {table}_wide WHERE id = 0")
+    yield from large_rows(table)
     nulls = f"SELECT {repeated('n', 4000)} FROM {table}"
     yield "scan nulls without pages", envelope(QUERY, sized(nulls.encode()) + parameters((), 0, None))
     if kind == "quorum":
@@ -161,6 +177,8 @@ async def create(nodes: FourNodes, connection: Connection) -> None:
         options = f"WITH transactional_mode = '{mode}'"
         await connection.query(f"CREATE TABLE {table} ({COLUMNS}, l list<int>) {options}")
         await connection.query(f"CREATE TABLE {table}_wide (id int, c int, s blob, PRIMARY KEY (id, c)) {options}")
+        large = "id blob PRIMARY KEY, s blob, v int, l list<blob>"
+        await connection.query(f"CREATE TABLE {table}_large ({large}) {options}")
     for name, field in (("small", "int"), ("large", "frozen<small>")):
         await connection.query(f"CREATE TYPE k.{name} ({', '.join(f'f{nth} {field}' for nth in range(300))})")
     await connection.query("CREATE TABLE k.typed (id int PRIMARY KEY, u frozen<large>)")

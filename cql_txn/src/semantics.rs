@@ -9,6 +9,7 @@ mod copy;
 mod edits;
 mod execute;
 mod format;
+pub(crate) mod growth;
 mod logic;
 mod member;
 mod meter;

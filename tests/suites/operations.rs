@@ -142,6 +142,10 @@ python_tests! { health = "tests.operations.test_health.HealthTest":
     a_node_that_serves_only_hardened_tables_has_a_verdict_too,
 }
 
+python_tests! { large_rows = "tests.operations.test_large_rows.LargeRowsTest":
+    a_full_partition_takes_only_deletions_and_survives_a_restart,
+}
+
 python_tests! { rejoin = "tests.operations.test_rejoin.RejoinTest":
     a_fenced_node_receives_only_what_differs_although_both_sides_are_killed,
     a_removal_and_an_addition_are_cancelled,

@@ -47,6 +47,12 @@ impl Config {
         usize::try_from(self.node.memory_max.unwrap_or(DEFAULTS_NEED)).unwrap_or(usize::MAX)
     }
 
+    /// `[limits] row_max` in bytes. By default the largest value fits on the disk and in both write buffers.
+    pub fn row_max(&self) -> usize {
+        let default = (self.planned_memory() as u64 / 32).max(3 * crate::validate::TXN_MAX);
+        usize::try_from(self.limits.row_max.unwrap_or(default)).unwrap_or(usize::MAX)
+    }
+
     /// The sum of the bounds that [`Self::fit_memory`] divides the memory among.
     pub fn memory_shares(&self) -> u64 {
         let port = &self.client_port;

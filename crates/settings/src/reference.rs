@@ -328,6 +328,12 @@ const KEYS: &[Key] = &[
         "Maximum size of a transaction with its values; above 16MiB, at most half of [peer_port] queue_max on every node",
     ),
     key("limits", "result_max", "Maximum size of the rows that one read returns; exceeding it gives an Invalid error"),
+    optional(
+        "limits",
+        "row_max",
+        "\"256MiB\"",
+        "Size of a row above which its partition takes only deletions; by default 1/32 of [node] memory_max, at least 48MiB",
+    ),
     key(
         "limits",
         "evict_finished",

@@ -414,6 +414,8 @@ pub struct LimitsSection {
     pub txn_max: u64,
     #[serde(with = "size")]
     pub result_max: u64,
+    #[serde(with = "optional_size", skip_serializing_if = "Option::is_none")]
+    pub row_max: Option<u64>,
     pub evict_finished: bool,
 }
 
@@ -430,6 +432,7 @@ impl Default for LimitsSection {
             txn_keys_max: 16_384,
             txn_max: crate::validate::TXN_MAX,
             result_max: 16 << 20,
+            row_max: None,
             evict_finished: true,
         }
     }

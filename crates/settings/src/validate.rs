@@ -324,6 +324,9 @@ impl Config {
             );
             return Err(Problem::new("peer_port", "frame_max", text));
         }
+        if limits.row_max.is_some_and(|bytes| bytes < 1 << 20) {
+            return Err(Problem::new("limits", "row_max", "choose 1MiB or more"));
+        }
         if limits.result_max < 1 << 10 {
             return Err(Problem::new("limits", "result_max", "choose 1KiB or more"));
         }

@@ -26,6 +26,12 @@ pub trait Inbound {
     /// Receives the messages of one frame from node `from`. It runs in the connection's task and must not block.
     fn deliver(&self, from: u32, batch: Verified<Batch<'_>>);
 
+    /// Resolves once the messages delivered so far are processed. A connection waits for that after every few megabytes,
+    /// so a backlog stays in the sender's queue, which is bounded.
+    fn processed(&self) -> impl Future<Output = ()> {
+        std::future::ready(())
+    }
+
     /// Admits or refuses an authenticated peer. The default admits every peer.
     ///
     /// Anything recorded about the peer must be durable before this returns, because an admitted peer may vote.

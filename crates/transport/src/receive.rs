@@ -17,6 +17,9 @@ use crate::registry::{Arrival, Registration};
 use crate::version1;
 use crate::{Batch, BatchError, CutError, FrameDecoder, FrameStatus};
 
+/// A connection delivers this many bytes, and the rest of a frame, before it waits for [`Inbound::processed`].
+const WINDOW_BYTES: usize = 2 << 20;
+
 /// Why an authenticated connection ended.
 #[derive(Debug, thiserror::Error)]
 enum End {
@@ -109,6 +112,7 @@ async fn read_frames(
     counters.connections.add(1);
     let mut cutter = FrameDecoder::new(endpoint.settings.received_max());
     let mut assembly = Assembly::default();
+    let mut delivered = 0;
     loop {
         let read = tokio::select! {
             biased;
@@ -132,13 +136,18 @@ async fn read_frames(
         }
         accepted.opener.set_epoch_floor(endpoint.epoch_floor());
         let active = endpoint.versions().active;
-        if let Err(end) = take_frames(inbound, counters, &mut cutter, &mut assembly, &mut accepted, active) {
-            return end;
+        match take_frames(inbound, counters, &mut cutter, &mut assembly, &mut accepted, active) {
+            Ok(bytes) => delivered += bytes,
+            Err(end) => return end,
+        }
+        if delivered >= WINDOW_BYTES {
+            inbound.processed().await;
+            delivered = 0;
         }
     }
 }
 
-/// Verifies and delivers every complete frame in the buffer. `active` is this node's cluster version.
+/// Verifies and delivers every complete frame in the buffer, and returns their size. `active` is this node's cluster version.
 fn take_frames(
     inbound: &impl Inbound,
     counters: &InboundCounters,
@@ -146,7 +155,7 @@ fn take_frames(
     assembly: &mut Assembly,
     accepted: &mut Accepted,
     active: u8,
-) -> Result<(), End> {
+) -> Result<usize, End> {
     let uncuttable = |error| {
         counters.uncuttable.add(1);
         End::Cut(error)
@@ -155,7 +164,9 @@ fn take_frames(
         counters.malformed.add(1);
         End::Batch(error)
     };
+    let mut bytes = 0;
     while let Some(frame) = cutter.next_frame().map_err(uncuttable)? {
+        bytes += frame.len();
         let payload = accepted.opener.open(frame).map_err(|refused| {
             counters.count_refused(&refused);
             End::Refused(refused)
@@ -179,7 +190,7 @@ fn take_frames(
             inbound.deliver(batch.from(), batch);
         }
     }
-    Ok(())
+    Ok(bytes)
 }
 
 /// Moves the sender's status from the payload to `status`, if the wire version has one.

@@ -1,5 +1,7 @@
 //! Two nodes over real loopback sockets.
 
+use std::cell::Cell;
+use std::rc::Rc;
 use std::time::Duration;
 
 use crate::support::rings::{CLUSTER, TestCluster};
@@ -338,5 +340,34 @@ fn a_message_beyond_the_frame_limit_arrives_in_pieces_from_cluster_version_4() {
         assert_eq!(link.counters().bytes.get(), port.counters.peer(1).bytes.get());
         let beyond = vec![0; transport::MESSAGE_MAX + 1];
         assert!(matches!(link.send_or_hold(&beyond), Err(SendError::TooLong { max: transport::MESSAGE_MAX, .. })));
+    });
+}
+
+#[test]
+fn a_busy_receiver_leaves_the_backlog_to_the_senders_queue() {
+    struct Busy(Rc<Cell<usize>>);
+    impl Inbound for Busy {
+        fn deliver(&self, _: u32, batch: Verified<Batch<'_>>) {
+            self.0.set(self.0.get() + batch.get().len());
+        }
+
+        async fn processed(&self) {
+            std::future::pending::<()>().await;
+        }
+    }
+    on_one_thread(async {
+        let nodes = TestCluster::new(2);
+        let listener = Listener::bind(endpoint(nodes.ring(2), test_settings()), "127.0.0.1:0").await.unwrap();
+        let link = connect(&endpoint(nodes.ring(1), test_settings()), 2, &listener.local_addr().unwrap().to_string());
+        let delivered = Rc::new(Cell::new(0));
+        tokio::task::spawn_local(listener.run(Busy(Rc::clone(&delivered))));
+        for number in 0..=u8::MAX {
+            if link.try_send(&vec![number; 1 << 20]) == Err(SendError::Full) {
+                return assert_eq!(delivered.get(), 2);
+            }
+            until(|| delivered.get() > usize::from(number).min(1)).await;
+            tokio::task::yield_now().await;
+        }
+        panic!("the receiver has taken 256 MiB");
     });
 }

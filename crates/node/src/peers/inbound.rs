@@ -4,6 +4,7 @@ use super::switch::route_and_run;
 use crate::clients::backend::NodeBackend;
 use crate::observability::console::CONSOLE_PREFIX;
 use crate::observability::health::REFUSAL_PREFIX;
+use crate::storage::row_limit::NOTICE_PREFIX;
 use crate::workers::{ToWorker, Worker};
 use auth::{Party, Verified};
 use cluster::Input;
@@ -77,6 +78,11 @@ impl Inbound for InboundHandler {
         Ok(())
     }
 
+    async fn processed(&self) {
+        self.worker.workers.processed().await;
+        self.worker.quorum.processed().await;
+    }
+
     fn hand_over(&self, connection: Incoming) -> Option<Incoming> {
         // The link to the same peer runs on worker `peer % count`.
         let handles = &self.worker.workers.handles;
@@ -125,6 +131,8 @@ impl Inbound for InboundHandler {
             } else if votes && bytes.starts_with(&REFUSAL_PREFIX) {
                 let notice = bytes.to_vec();
                 self.on_node(move |node| node.health.peer_refusals.take(from, &notice, node.time.now().mono));
+            } else if bytes.starts_with(&NOTICE_PREFIX) {
+                self.worker.quorum.row_limit.take(from, !votes, bytes);
             } else if votes && bytes.starts_with(&CONSOLE_PREFIX) {
                 let message = bytes.to_vec();
                 self.on_node(move |node| {

@@ -40,6 +40,7 @@ use crate::Error;
 use crate::NodeSetup;
 use crate::clock::Clock;
 use crate::peers::links::Links;
+use crate::storage::row_limit::RowLimit;
 use crate::workers::Worker;
 use arc_swap::ArcSwap;
 use conditions::ConditionHost;
@@ -70,6 +71,7 @@ pub(crate) struct QuorumSetup {
     keys: Option<NodeKeys>,
     interceptor: Option<Mutex<Box<dyn Interceptor>>>,
     probe: Option<PathBuf>,
+    row_limit: Arc<RowLimit>,
 }
 
 impl QuorumSetup {
@@ -84,6 +86,7 @@ impl QuorumSetup {
             keys: setup.admin.zip(setup.endpoint.ring().secrets().cloned()).map(keys),
             interceptor: setup.interceptor.take().map(Mutex::new),
             probe: setup.probe.clone(),
+            row_limit: Arc::new(RowLimit::new(setup.id, setup.config.row_max())),
         }
     }
 
@@ -156,6 +159,8 @@ type Answered = Box<dyn FnOnce(Outcome)>;
 
 /// One worker's handle of the service. Each takes requests and messages; only the first has the state from `hardened` on.
 pub(crate) struct QuorumService {
+    /// That of all kinds of table. It is here because every kind of node has this service.
+    pub(crate) row_limit: Arc<RowLimit>,
     pub(crate) id: NodeId,
     pub(crate) clock: Clock,
     links: Links,
@@ -282,12 +287,25 @@ impl QuorumService {
 
     /// Serves a request of a verifying client or an administrator.
     pub(crate) fn relay(&self, request: Vec<u8>, caller: &Caller, answer: impl FnOnce(Vec<u8>) + 'static) {
+        if let Some(why) = self.row_limit.refusal_to_relay(&request) {
+            let mut reply = Vec::new();
+            quorum::encode(&quorum::message::Reply::Refused(why), &mut reply);
+            return answer(reply);
+        }
         self.submit(
             Submission::Relay { request, is_operator: caller.is_operator, connection: caller.connection },
             |outcome| {
                 answer(if let Outcome::Relayed(reply) = outcome { reply } else { Vec::new() });
             },
         );
+    }
+
+    /// Waits until the slices have handled all that is in their queues now.
+    pub(crate) async fn processed(&self) {
+        let visits = Vec::from_iter((0..self.inboxes.slices.count()).map(|slice| self.inboxes.visit(slice, |_| ())));
+        for visit in visits {
+            visit.await;
+        }
     }
 
     pub(crate) fn status(&self) -> QuorumStatus {

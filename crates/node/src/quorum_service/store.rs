@@ -159,6 +159,7 @@ impl Stores {
             Arc::new(PolicyFormat(move || policy.as_ref()?.load_full()))
         };
         let count = self.slices.count();
+        let sizes = self.setup.row_limit.rows.of_tree(index as u8);
         let mut rows = Vec::from_iter(self.slice_policies.iter().enumerate().map(|(slice, policy)| {
             Rows::new(RowsConfig {
                 format: format(policy),
@@ -166,6 +167,7 @@ impl Stores {
                 tokens: self.slices.tokens(slice),
                 cache_bytes: memory.row_cache / count,
             })
+            .reporting_to(sizes.clone())
         }));
         let policy = self.policy.load_full().filter(|_| index == 1);
         replay(&log, stored, policy.as_deref(), count, |key, entries| {
@@ -173,10 +175,12 @@ impl Stores {
         })?;
         let (on_durable, durable_rx) = durability::channel_from(log.replay().end());
         let (journal, _) = Journal::start(log, on_durable).map_err(text)?;
+        let files = RowStore::open(&row_options, format(&self.policy), Arc::new(RealDisk)).map_err(text)?;
+        files.report_to(sizes);
         Ok(Store {
             log: Arc::new(NodeLog::new(journal)),
             durable_rx,
-            files: Arc::new(RowStore::open(&row_options, format(&self.policy), Arc::new(RealDisk)).map_err(text)?),
+            files: Arc::new(files),
             buffers: Arc::new(Buffers::new(count as u16, memory.flush_at)),
             unclaimed: Mutex::new(rows.into_iter().map(Some).collect()),
         })

@@ -11,6 +11,7 @@ use crate::observability::http::{MetricsPort, Observed};
 use crate::observability::quorum::{evidence_rows, health_rows, not_ready, samples};
 use crate::peers::links::Links;
 use crate::quorum_service::{QuorumService, QuorumSetup, has_policy};
+use crate::storage::row_limit::NOTICE_PREFIX;
 use crate::workers::Threads;
 use crate::{Fatal, NodeSetup};
 use auth::Verified;
@@ -120,6 +121,7 @@ impl HardenedOnly {
         for (worker, other) in (1..).zip(others) {
             threads.run(worker, move || drop(other.start()));
         }
+        spawn_local(Arc::clone(&service.row_limit).announce(dialler.links.clone()));
         let handler = Handler { service: Rc::clone(&service), links: dialler.links.clone() };
         spawn_local(async move { listener.run(handler).await });
         let trouble = reason.map(|why| format!("{ONLY_HARDENED} until it is restarted, because: {why}"));
@@ -167,8 +169,16 @@ impl Inbound for Handler {
         Ok(())
     }
 
+    async fn processed(&self) {
+        self.service.processed().await;
+    }
+
     fn deliver(&self, from: u32, batch: Verified<Batch<'_>>) {
         for bytes in batch.into_inner() {
+            if bytes.starts_with(&NOTICE_PREFIX) {
+                self.service.row_limit.take(NodeId(from), true, bytes);
+                continue;
+            }
             // The node serves no table that the metadata places, so no epoch is outdated.
             self.service.takes(NodeId(from), protocol::Epoch(u64::MAX), bytes);
         }

@@ -23,6 +23,7 @@ use crate::storage::checkpoint::Checkpointer;
 use crate::storage::compaction::{Compactor, ready_max};
 use crate::storage::durability::Durability;
 use crate::storage::rebuild;
+use crate::storage::row_limit::TRANSACTIONAL_TREE;
 use crate::topology::{Files, Host, RowMover};
 use crate::workers::Threads;
 use actix::Addr;
@@ -347,7 +348,11 @@ impl NodeBase {
         let coordinator = &backend.worker.handle().coordinator;
         let admission = Arc::clone(&self.admission);
         let fatal = Rc::clone(&self.fatal);
+        let row_limit = &backend.quorum.row_limit;
+        self.rows.report_to(row_limit.rows.of_tree(TRANSACTIONAL_TREE));
         vec![
+            spawn_local(Arc::clone(row_limit).announce(backend.view.links.clone())),
+            spawn_local(Arc::clone(row_limit).allow_pieces(self.admission.cluster_version())),
             spawn_local(async move { admission.run().await.unwrap_or_else(|why| fatal(why)) }),
             spawn_local(watch_journal(durable_rx, reservations.clone(), Rc::clone(&self.fatal))),
             spawn_local(tick(reservations, Rc::clone(backend), Rc::clone(&self.fatal))),

@@ -56,7 +56,7 @@ impl Buffers {
         };
         let (_, active) = change(&self.active, |usage| usage.active_bytes);
         let (before, total) = change(&self.total, |usage| usage.active_bytes + usage.sealed_bytes);
-        if total <= active && active >= self.flush_at {
+        if total <= active && (active >= self.flush_at || usage.wants_checkpoint) {
             self.wanted.notify_one();
         }
         if self.fill_at(before) > Fill::Normal && self.fill_at(total) == Fill::Normal {
@@ -78,9 +78,9 @@ impl Buffers {
         self.stores.iter().map(|store| lock(store).memory()).sum()
     }
 
-    /// Whether the active buffers are large enough for a checkpoint.
+    /// Whether the active buffers are large enough for a checkpoint, or have changed a full partition.
     pub(crate) fn is_due(&self) -> bool {
-        self.active.load(Relaxed) >= self.flush_at
+        self.active.load(Relaxed) >= self.flush_at || self.stores.iter().any(|store| lock(store).wants_checkpoint)
     }
 
     /// How full the active buffers are. It reaches 1 when a checkpoint is due or writes are slowed.

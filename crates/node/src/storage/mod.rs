@@ -11,3 +11,4 @@ pub(super) mod rebuild;
 pub(super) mod recover;
 mod replayer;
 pub(super) mod row_check;
+pub(super) mod row_limit;

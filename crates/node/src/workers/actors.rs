@@ -12,6 +12,7 @@ use crate::storage::buffers::{Buffers, Fill};
 use crate::storage::durability::Durability;
 use crate::storage::layout::Layout;
 use crate::storage::log::{NodeLog, StoreLog};
+use crate::storage::row_limit::TRANSACTIONAL_TREE;
 use crate::version1::SchemaApplies;
 use crate::{Fatal, LANGUAGE};
 use actix::dev::channel::AddressReceiver;
@@ -85,8 +86,9 @@ impl Parts {
         })));
         let request_queue = Rc::new(RequestQueue::default());
         Context::with_receiver(mailboxes.coordinator).run(self.coordinator(index, &switch, &request_queue, fatal));
-        let start = |((store, mailbox), (machine, rows))| {
+        let start = |((store, mailbox), (machine, rows)): (_, (_, Rows))| {
             let callbacks = StoreCallbacks { watched: watched(), ..self.store_callbacks(index, store, &switch, fatal) };
+            let rows = rows.reporting_to(quorum.row_limit.rows.of_tree(TRANSACTIONAL_TREE));
             let rows = StoreRows::new(rows, Arc::clone(&self.rows) as _);
             let log = StoreLog::new(&self.log, self.layout.tags_of(store));
             let actor = StoreActor::new(store, machine, rows, log, Arc::clone(&self.clocks[index]), callbacks);

@@ -22,11 +22,11 @@ use actix::Addr;
 use actix::dev::channel::channel;
 use capacity::Capacity;
 use cluster::Gate;
-use command_store::Slices;
 use command_store::actor::{CommandStoreActor, QueuedBatches};
-use coordinator::actor::CoordinatorActor;
+use command_store::{Slices, StoreInput};
+use coordinator::actor::{CoordinatorActor, CountCoordinations};
 use protocol::message::Message;
-use protocol::{Key, NodeId, StoreId, Topology};
+use protocol::{Inbox, Key, NodeId, StoreId, Tell, Topology};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, RwLock};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
@@ -115,6 +115,19 @@ impl Workers {
     /// The worker that coordinates a transaction on `keys`.
     pub(crate) fn home_of(&self, keys: &[Key]) -> usize {
         self.slices.home_of(keys, self.handles.len())
+    }
+
+    /// Waits until the stores and coordinators have handled all that is in their mailboxes now.
+    pub(crate) async fn processed(&self) {
+        let stores = Vec::from_iter(self.stores.iter().map(|store| store.send(Tell(Inbox::<StoreInput>::new()))));
+        let coordinators = Vec::from_iter(self.handles.iter().map(|of| of.coordinator.send(CountCoordinations)));
+        // A request fails if the node is stopping.
+        for request in stores {
+            let _ = request.await;
+        }
+        for request in coordinators {
+            let _ = request.await;
+        }
     }
 
     /// The sum of the workers' counters.

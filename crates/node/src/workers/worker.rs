@@ -86,6 +86,15 @@ impl Worker {
             // These checks take locks that all workers share, so one result serves a whole batch.
             let mut is_well = None;
             for message in batch {
+                if let ToWorker::Submit(requester, txn) = &message
+                    && let Some((reason, text)) = self.quorum.row_limit.refusal(txn)
+                {
+                    if txn.quorum.is_none() {
+                        self.handle().capacity.release();
+                    }
+                    self.pending(*requester).send(Answer::NotApplied { reason, text, txn_id: None }, None);
+                    continue;
+                }
                 match (message, &node) {
                     (ToWorker::Submit(requester, txn @ NewTxn { quorum: Some(options), .. }), _) => {
                         self.run_on_quorum_tables(txn, options, self.pending(requester));

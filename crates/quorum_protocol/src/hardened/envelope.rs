@@ -79,6 +79,11 @@ impl<'a> Envelope<'a> {
 }
 
 impl<'a> Body<'a> {
+    /// Whether the write deletes the row or the partition, and not a range.
+    pub fn is_whole_deletion(self) -> bool {
+        self.form == DELETION
+    }
+
     /// The tombstones of the cleared columns, and the cells up to the first malformed one.
     pub fn cells(self) -> impl Iterator<Item = CellChange<'a>> {
         let (cleared, mut from) = self.split().unwrap_or((&[], Reader(&[])));
