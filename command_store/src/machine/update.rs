@@ -10,9 +10,6 @@ use protocol::{
 };
 use smallvec::SmallVec;
 
-/// The first progress check waits one more delay for this many bytes of the body.
-const BODY_BYTES_PER_DELAY: usize = 2 << 20;
-
 impl<H: Hooks> CommandStore<H> {
     /// The command of `id`, or an empty one if it is not in memory.
     pub(super) fn known(&self, id: TxnId) -> &Command {
@@ -73,7 +70,6 @@ impl<H: Hooks> CommandStore<H> {
         let execute_at = command.execute_at();
         let is_unwatched = needs_no_progress_check(command);
         let is_finished = is_done(command);
-        let body_bytes = command.txn().map_or(0, |txn| txn.body.bytes.len());
         let scope = command.scope().cloned();
         let known = scope.as_ref().map_or(&[][..], Scope::keys);
         let own = known.iter().filter(|key| self.config.owns(id, key));
@@ -113,10 +109,7 @@ impl<H: Hooks> CommandStore<H> {
         } else if let Some(scope) = &scope {
             let node = self.config.node;
             let topology = &self.config.topology;
-            // Each reply to a check has the body, so an early check of a large one slows the coordinator that it asks about.
-            let start =
-                turn.now.mono + Micros((body_bytes / BODY_BYTES_PER_DELAY) as u64 * self.config.progress.delay.0);
-            self.progress.watch(id, scope, start, || index_in_home_shard(scope, node, topology));
+            self.progress.watch(id, scope, turn.now.mono, || index_in_home_shard(scope, node, topology));
         }
         if !self.waiters.is_empty() {
             self.answer_waiters(turn, id);

@@ -15,7 +15,7 @@ use protocol::{
     StoreId, Timestamp, TxnId,
 };
 use row_store::{MemoryFiles, Rows};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The percentage of runs with a backup, and of those with a salvage.
@@ -78,6 +78,8 @@ impl Backups {
 struct Attempt {
     /// The event number of its start.
     began: u64,
+    /// See [`World::published_tables`].
+    published: BTreeSet<protocol::TableId>,
     coverage: Coverage,
     barrier: Barrier,
     /// `None` while the nodes pin their rows.
@@ -186,6 +188,7 @@ impl World<'_> {
         let hooks = SimHooks::with_mutant(self.options.mutant);
         let attempt = Attempt {
             began: self.events,
+            published: self.published_tables(),
             barrier: Barrier::new(coverage.clone(), topology.epoch(), ClusterVersion::LATEST, &hooks),
             coverage,
             round: None,
@@ -335,7 +338,7 @@ impl World<'_> {
         let mut found = read_merged(&*format, &sources, &assigned);
         self.restore(&found);
         attempt.committed.retain(|_, at| at.hlc() < point);
-        let mut expected = BTreeMap::<Key, MemoryPartition>::new();
+        let mut expected = self.restored_entries(&attempt.published, &found);
         if let Language::Cql(cql) = &self.options.language {
             expected.extend(cql.initial_rows().iter().map(|(key, rows)| (key.clone(), rows.clone())));
         }

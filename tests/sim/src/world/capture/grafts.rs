@@ -6,8 +6,9 @@ use super::plan::Action;
 use super::restores::{Order, RestoredState, columns_of};
 use backup::{Choice, Inventory, Subject, TableName, Times};
 use backup_commands::restore::{NewName, Options};
-use cql_txn::{Keyspace, Schema, Table};
-use protocol::{Hlc, Key, first_time_at};
+use cql_txn::{CqlSemantics, Keyspace, Schema, Table};
+use protocol::{Bytes, Hlc, Key, MemoryPartition, RowFormat, TableId, first_time_at};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The new name of the keyspace, or of the table in the keyspace `lists`.
@@ -124,6 +125,34 @@ impl World<'_> {
             .push(RestoredState { orders: graft.orders.into_iter().map(|(_, order)| order).collect(), tables });
         self.counters.add("capture: graft restored", 1);
         true
+    }
+
+    /// The tables that have all their rows, because no restore is loading them. Empty in a run without restores.
+    pub(in crate::world) fn published_tables(&self) -> BTreeSet<TableId> {
+        let tables = self.capture.iter().flat_map(|_| self.newest_schema().tables());
+        tables
+            .filter(|(keyspace, _)| Keyspace::staged_by(&keyspace.name).is_none())
+            .map(|(_, table)| table.id)
+            .collect()
+    }
+
+    /// The restored entries that a backup must have, which no transaction has written. They are all of the tables that
+    /// were `published` at its start, and those of the others that it has `found`.
+    pub(in crate::world) fn restored_entries(
+        &self,
+        published: &BTreeSet<TableId>,
+        found: &BTreeMap<Key, MemoryPartition>,
+    ) -> BTreeMap<Key, MemoryPartition> {
+        let mut expected = BTreeMap::<Key, MemoryPartition>::new();
+        for (key, (name, value)) in self.capture.iter().flat_map(|capture| &capture.history.loaded) {
+            let merged = |other: &Bytes| CqlSemantics.merge(key.table, name, other, value).expect("a known format");
+            let stored = found.get(key).and_then(|partition| partition.0.get(name));
+            if published.contains(&key.table) || stored.is_some_and(|stored| merged(stored) == *stored) {
+                let entries = &mut expected.entry(key.clone()).or_default().0;
+                entries.insert(name.clone(), entries.get(name).map_or_else(|| value.clone(), merged));
+            }
+        }
+        expected
     }
 
     /// No staging keyspace is left, and every replica has the loaded partitions that no client has written since.

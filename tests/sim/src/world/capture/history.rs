@@ -14,7 +14,7 @@ pub(super) struct History {
     first_schema: Arc<Schema>,
     writes: BTreeMap<(Timestamp, Key), Bytes>,
     /// What restores have loaded. Such a table gets its name only after the last of these entries.
-    loaded: Vec<(Key, Entry)>,
+    pub(super) loaded: Vec<(Key, Entry)>,
 }
 
 /// Merges the entries of `table`, and removes deleted data, which replicas purge at different times.

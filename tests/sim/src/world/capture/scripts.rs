@@ -79,6 +79,22 @@ fn a_repeated_restore_leaves_no_keyspace_although_the_backup_has_grown() {
 }
 
 #[test]
+fn a_backup_has_the_rows_that_a_restore_has_loaded() {
+    let script: Script = |world| {
+        let mut graft = Graft::new(false, world.capture().promises.reported);
+        graft.order(("lists".to_owned(), "cells".to_owned()), None, 3);
+        world.capture().operator.graft = Some(graft);
+        world.act(Action::Graft);
+        world.await_capture("the restore does not end", |world| world.capture().operator.graft.is_none());
+        assert!(!world.restored_entries(&world.published_tables(), &Default::default()).is_empty());
+        world.await_stable();
+        world.begin_scripted_backup((1..=3).map(NodeId).collect());
+        assert!(world.run_for_at_most(10_000 * TICK, |world| world.counters.get("backup taken") > 0));
+    };
+    assert_eq!(run(script, None, None), None);
+}
+
+#[test]
 fn full_backups_go_on_after_a_refused_deletion() {
     let script: Script = |world| {
         world.capture().store.refuses_deletion = true;
