@@ -7,6 +7,9 @@
 use protocol::{Micros, Scope, TimerWheel, TxnId, invariant};
 use rustc_hash::FxHashMap;
 
+/// See [`ProgressLog::postpone_for`].
+const BYTES_PER_DELAY: usize = 4 << 20;
+
 /// The timing of progress checks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ProgressConfig {
@@ -79,6 +82,18 @@ impl ProgressLog {
                 self.watches.insert(id, Watch { due, attempt: 0, scope: scope.clone() });
                 self.due.set(due, id);
             }
+        }
+    }
+
+    /// Postpones the next check of `id` according to the size of its body and outcome. Every reply has them, so early
+    /// checks would slow the coordinator that they ask about.
+    pub(crate) fn postpone_for(&mut self, id: TxnId, bytes: usize) {
+        if bytes >= BYTES_PER_DELAY
+            && let Some(watch) = self.watches.get_mut(&id)
+        {
+            self.due.cancel(watch.due, id);
+            watch.due = watch.due + Micros(self.config.delay.0 * (bytes / BYTES_PER_DELAY) as u64);
+            self.due.set(watch.due, id);
         }
     }
 

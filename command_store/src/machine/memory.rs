@@ -23,8 +23,12 @@ pub(super) struct Memory {
 
 fn memory_of(command: &Command) -> usize {
     let keys = command.scope().map_or(0, |scope| scope.keys().len());
-    let body = command.txn().map_or(0, |txn| txn.body.bytes.len());
-    COMMAND_BYTES + KEY_BYTES * keys + body + command.outcome().map_or(0, |outcome| outcome.len_bytes())
+    COMMAND_BYTES + KEY_BYTES * keys + bytes_of(command)
+}
+
+/// The size of the body and the outcome.
+pub(super) fn bytes_of(command: &Command) -> usize {
+    command.txn().map_or(0, |txn| txn.body.bytes.len()) + command.outcome().map_or(0, |outcome| outcome.len_bytes())
 }
 
 impl<H: Hooks> CommandStore<H> {

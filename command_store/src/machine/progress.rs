@@ -15,6 +15,7 @@ impl<H: Hooks> CommandStore<H> {
             } else if !self.defers_to_catch_up(txn_id, now) {
                 let txn = self.command(txn_id).and_then(|command| command.txn().cloned());
                 turn.out.push(Effect::ProgressCheck(ProgressCheck { txn_id, scope, txn, attempt }));
+                self.progress.postpone_for(txn_id, super::memory::bytes_of(self.known(txn_id)));
                 if self.hooks.mutant(Mutant::ChasedOnce) {
                     self.progress.done(txn_id);
                 }

@@ -70,6 +70,7 @@ impl<H: Hooks> CommandStore<H> {
         let execute_at = command.execute_at();
         let is_unwatched = needs_no_progress_check(command);
         let is_finished = is_done(command);
+        let grown_to = if diff.txn.is_some() || diff.outcome.is_some() { super::memory::bytes_of(command) } else { 0 };
         let scope = command.scope().cloned();
         let known = scope.as_ref().map_or(&[][..], Scope::keys);
         let own = known.iter().filter(|key| self.config.owns(id, key));
@@ -110,6 +111,7 @@ impl<H: Hooks> CommandStore<H> {
             let node = self.config.node;
             let topology = &self.config.topology;
             self.progress.watch(id, scope, turn.now.mono, || index_in_home_shard(scope, node, topology));
+            self.progress.postpone_for(id, grown_to);
         }
         if !self.waiters.is_empty() {
             self.answer_waiters(turn, id);

@@ -12,14 +12,14 @@ use protocol::{
     NotApplied, Path, Propagate, Status, Txn,
 };
 
-/// A poll waits one more RPC timeout for this many bytes of the body, up to [`LONGER_WAITS_MAX`].
+/// A poll waits one more RPC timeout for this many bytes of the body and the outcome, up to [`LONGER_WAITS_MAX`].
 const BYTES_PER_WAIT: usize = 512 << 10;
 const LONGER_WAITS_MAX: usize = 15;
 
 /// When to ask again. Every reply has the body, so early repeats for a large one would fill the links that they wait for.
 fn next_poll<H>(subject: &Subject, env: &Env<'_, H>) -> Micros {
     let due = env.now.mono + env.config.rpc_timeout;
-    let waits = subject.txn.as_ref().map_or(0, |txn| txn.body.bytes.len() / BYTES_PER_WAIT).min(LONGER_WAITS_MAX);
+    let waits = (subject.bytes() / BYTES_PER_WAIT).min(LONGER_WAITS_MAX);
     let later = env.now.mono + subject.timeout(env, 1) + Micros(env.config.rpc_timeout.0 * waits as u64);
     if subject.client.is_some() { subject.deadline.clamp(due, later) } else { later }
 }
@@ -95,6 +95,9 @@ impl Inquiring {
             }
             if subject.txn.is_none() {
                 subject.txn = slice.txn.clone();
+            }
+            if let Some(outcome) = &slice.outcome {
+                subject.outcome_bytes = outcome.len_bytes();
             }
             self.slices.push(slice);
         }

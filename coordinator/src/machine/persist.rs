@@ -32,6 +32,7 @@ impl Persisting {
             subject.applied(env, execute_at, &outcome, Path::Recovery);
         }
         invariant!(subject.client.is_none(), "the client of {} does not wait for Apply", subject.txn_id);
+        subject.outcome_bytes = outcome.len_bytes();
         let is_recovery = !subject.ballot.is_zero();
         let round = Round::idle(subject.groups.clone(), env);
         let mut phase = Self { execute_at, deps, outcome, is_announced: false, round };

@@ -10,6 +10,9 @@ use protocol::{
     TxnTrace, VotingGroup,
 };
 
+/// A repeated request waits one more timeout for this many bytes of the body and the outcome.
+const BYTES_PER_TIMEOUT: usize = 4 << 20;
+
 /// The coordinated transaction, its current ballot and its client.
 #[derive(Debug)]
 pub(super) struct Subject {
@@ -18,6 +21,8 @@ pub(super) struct Subject {
     pub(super) scope: Scope,
     /// The body. A progress check or lookup may start without it.
     pub(super) txn: Option<Txn>,
+    /// Zero until the outcome is known.
+    pub(super) outcome_bytes: usize,
     pub(super) groups: Groups,
     /// The client request, until it is answered.
     pub(super) client: Option<RequestId>,
@@ -59,6 +64,7 @@ impl Subject {
             ballot,
             scope,
             txn: None,
+            outcome_bytes: 0,
             groups,
             client: None,
             members: Vec::new(),
@@ -187,9 +193,16 @@ impl Subject {
         keys.map(|key| self.groups_of(std::slice::from_ref(key))).find(|groups| !groups.is_empty()).unwrap_or_default()
     }
 
+    /// The size of the body and the outcome, as far as they are known.
+    pub(super) fn bytes(&self) -> usize {
+        self.outcome_bytes + self.txn.as_ref().map_or(0, |txn| txn.body.bytes.len())
+    }
+
     /// How long to wait for the replies to the `attempt`-th request of a round.
     pub(super) fn timeout<H>(&self, env: &Env<'_, H>, attempt: u32) -> Micros {
-        self.scope.stretch(Micros(env.config.rpc_timeout.0 * u64::from(attempt)))
+        // A full link drops a large message, so the first repeat comes soon.
+        let further = if attempt > 1 { (self.bytes() / BYTES_PER_TIMEOUT) as u64 } else { 0 };
+        self.scope.stretch(Micros(env.config.rpc_timeout.0 * (u64::from(attempt) + further)))
     }
 
     /// Builds a request for this transaction.

@@ -129,8 +129,12 @@ impl Coordinator {
     /// Registers an operation under a new id, with its deadline.
     pub(super) fn begin(&mut self, context: &mut Context) -> u64 {
         let id = context.next_id();
-        self.deadlines.push_back((context.now.mono + context.config.timeout, id));
+        self.set_deadline(context, id);
         id
+    }
+
+    pub(super) fn set_deadline(&mut self, context: &Context, id: u64) {
+        self.deadlines.push_back((context.now.mono + context.config.timeout, id));
     }
 
     pub(super) fn speculate(&mut self, context: &Context, id: u64) {

@@ -11,6 +11,10 @@ use protocol::{NodeId, NodeSet, invariant, paranoid};
 use quorum_protocol::hardened::Mutant;
 use quorum_protocol::message::{Cause, Message, ROW_TOO_LARGE, Reply, Response, Status, Write};
 
+/// The delivery of a hint waits one more timeout for this many bytes. A replica that is slow with a large one would
+/// otherwise get it again and again, and so stay slow.
+const HINT_BYTES_PER_TIMEOUT: usize = 1 << 20;
+
 /// Who waits for a write.
 pub(super) enum Then {
     /// A client of this node, which gets this outcome on success.
@@ -37,6 +41,7 @@ pub(super) struct Writing {
     is_too_large: bool,
     /// Whether the missing replicas get a hint.
     is_hinted: bool,
+    further_timeouts: usize,
     then: Then,
 }
 
@@ -116,7 +121,9 @@ impl Coordinator {
         let waiting: NodeSet = quorums.replicas.iter().filter(|node| context.is_live(*node)).collect();
         context.send(waiting.clone(), Message::Write { id, write: write.clone() });
         let is_hinted = !write.is_relayed && !matches!(then, Then::Hint(..));
+        let bytes = || write.entries.iter().map(|(_, value)| value.len()).sum::<usize>();
         let writing = Writing {
+            further_timeouts: if matches!(then, Then::Hint(..)) { bytes() / HINT_BYTES_PER_TIMEOUT } else { 0 },
             write,
             waiting,
             stored: NodeSet::new(),
@@ -173,6 +180,11 @@ impl Coordinator {
     pub(super) fn advance_write(&mut self, context: &mut Context, id: u64, mut writing: Writing, is_late: bool) {
         paranoid!(writing.stored.count_in(&writing.waiting) == 0, "a replica counts only once it has answered");
         paranoid!(writing.stored.count_in(&writing.missing) == 0, "a replica that has the write gets no hint");
+        if is_late && writing.further_timeouts > 0 && writing.waiting.iter().any(|node| context.is_live(node)) {
+            writing.further_timeouts -= 1;
+            self.set_deadline(context, id);
+            return self.keep(id, Operation::Write(writing));
+        }
         let is_over = is_late || writing.waiting.is_empty();
         if is_over || writing.is_acknowledged() {
             match std::mem::replace(&mut writing.then, Then::Nothing) {

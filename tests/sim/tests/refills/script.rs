@@ -345,6 +345,12 @@ impl Script {
         self.submit(coordinator, Submission::Write(self.key(partition), change().into_entries(), level))
     }
 
+    pub(super) fn write_value(&mut self, coordinator: u32, partition: u8, value: Vec<u8>) -> Option<Outcome> {
+        let mut change = change();
+        change.rows.get_mut(ROW).unwrap().cells[0].value = Some(value.into());
+        self.submit(coordinator, Submission::Write(self.key(partition), change.into_entries(), Consistency::QUORUM))
+    }
+
     pub(super) fn try_batch(&mut self, coordinator: u32, partition: u8) -> Option<Outcome> {
         let at = protocol::TxnId::NONE.as_timestamp();
         let origin = WriteOrigin { plan: protocol::Blob::default(), at, timestamp: 0, has_own_timestamps: true };
