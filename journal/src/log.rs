@@ -13,6 +13,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+/// The buffer of a larger write is freed afterwards.
+const BUFFER_KEPT_MAX: usize = 8 << 20;
+
 /// Zero padding written ahead of the records. Growing the file on every write makes each sync about 50% slower, because
 /// the size and extents must be synced too.
 static ZEROS: [u8; 1 << 20] = [0; 1 << 20];
@@ -300,6 +303,9 @@ impl Log {
         self.file.write_at(size, &self.buffer).map_err(Error::io("write", &path))?;
         self.write_zeros(size + written).map_err(Error::io("write", &path))?;
         self.buffer.clear();
+        if self.buffer.capacity() > BUFFER_KEPT_MAX {
+            self.buffer = Vec::new();
+        }
         if let Some(extent) = self.segments.back_mut() {
             extent.size += written;
         }

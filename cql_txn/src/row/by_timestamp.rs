@@ -176,7 +176,7 @@ impl PartitionChange {
 
 /// Merges two values of one entry. Returns `None` if one cannot be decoded.
 pub fn merge_entries(name: &[u8], one: &[u8], other: &[u8]) -> Option<Bytes> {
-    super::merge(name, one, other).map(Bytes::from)
+    super::merge_shared(name, one, other)
 }
 
 /// What remains of an entry at `horizon`, a time in microseconds, if anything.

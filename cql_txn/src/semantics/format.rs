@@ -63,7 +63,7 @@ impl RowFormat for CqlSemantics {
             ROLES_TABLE => greater(one, other, stored_version),
             REQUESTS_TABLE => greater(one, other, once::expiry),
             REGISTERS_TABLE => register::merge(one, other),
-            _ => row::merge(name, one, other).map(Bytes::from).or_else(|| {
+            _ => row::merge_shared(name, one, other).or_else(|| {
                 let is_damaged = row::has_known_format(one) && row::has_known_format(other);
                 is_damaged.then(|| row::keep_both(name, one, other))
             }),

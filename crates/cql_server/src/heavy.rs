@@ -30,6 +30,9 @@ const KEY_TURN_BYTES: usize = 448;
 /// How long a large transaction waits for the disk, the links and memory. One slow peer must not stop it.
 const CONGESTION_WAIT_MAX: Duration = Duration::from_millis(500);
 
+/// While the node is short of memory, it also waits a second for each MiB, up to this.
+const MEMORY_WAIT_MAX: Duration = Duration::from_secs(5);
+
 /// The period of [`until`].
 const POLL: Duration = Duration::from_millis(2);
 
@@ -128,6 +131,8 @@ impl<'s> Turn<'s> {
             // A write stays in buffers and queues after its answer, so even one at a time can outrun them.
             let is_clear = || !server.backend().is_congested() && !server.group().is_short_of_memory();
             let _ = timeout(CONGESTION_WAIT_MAX, until(is_clear)).await;
+            let wait = Duration::from_secs((bytes >> 20) as u64).min(MEMORY_WAIT_MAX);
+            let _ = timeout(wait, until(|| !server.group().is_short_of_memory())).await;
         }
         Self { paced, permit }
     }

@@ -9,7 +9,11 @@ use std::sync::Arc;
 /// A smaller run takes every change directly.
 const RUN_BYTES_MIN: usize = 2 << 10;
 
-/// A list of runs, the newest first. Apart from the first, each has less than half the size of the next.
+/// Runs that together are larger are left to a background thread. Two of the largest values are not.
+const MERGED_BYTES_MAX: usize = 33 << 20;
+
+/// A list of runs, the newest first. Apart from the first and from very large ones, each has less than half the size of
+/// the next.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Delta {
     newest: Bytes,
@@ -40,13 +44,16 @@ impl Delta {
         scratch: &mut Vec<u8>,
     ) -> Result<(), UnknownFormat> {
         let (name, change) = entry;
-        if self.newest.len() >= RUN_BYTES_MIN && 2 * change.len() < self.newest.len() {
+        let newest = self.newest.len();
+        if newest >= RUN_BYTES_MIN && (2 * change.len() < newest || newest + change.len() > MERGED_BYTES_MAX) {
             *self = Self { newest: change.clone(), older: Some(Arc::new(std::mem::take(self))) };
             return Ok(());
         }
         format.merge_in_place(table, entry, &mut self.newest, scratch)?;
         let size = |run: &Self| run.newest.len();
-        while let Some(older) = self.older.clone().filter(|older| size(self) >= RUN_BYTES_MIN.max(size(older) / 2)) {
+        while let Some(older) = self.older.clone().filter(|older| size(self) >= RUN_BYTES_MIN.max(size(older) / 2))
+            && size(self) + size(&older) <= MERGED_BYTES_MAX
+        {
             self.newest = format.merge(table, name, &older.newest, &self.newest)?;
             self.older.clone_from(&older.older);
         }

@@ -59,4 +59,5 @@ pub use spill::{Run, Spill};
 pub use summary::{Summary, TableSize};
 pub use survey::{PartitionSize, Survey, TableSurvey};
 pub use sweep::Sweeper;
+pub use turn::reserve_memory_with;
 pub use version1::Migration;

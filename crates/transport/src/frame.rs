@@ -7,6 +7,9 @@ const BUFFER_INITIAL: usize = 128 << 10;
 /// The buffer is compacted when fewer bytes than this are free at its end.
 const READ_MIN: usize = 16 << 10;
 
+/// The most memory that the buffer keeps beyond what its current frame needs.
+const SPARE_MAX: usize = 4 << 20;
+
 /// The read buffer of one connection.
 ///
 /// Read into [`FrameDecoder::space`], call [`FrameDecoder::filled`], then call [`FrameDecoder::next_frame`] until it
@@ -52,10 +55,16 @@ impl FrameDecoder {
             self.buffer.copy_within(self.start..self.end, 0);
             self.end -= self.start;
             self.start = 0;
+            // Under load the buffer is never empty, and would keep the size of the largest frame.
+            let needed = BUFFER_INITIAL.max(wanted).max(self.end);
+            if self.buffer.len() > needed + SPARE_MAX {
+                self.buffer = self.buffer[..needed].to_vec();
+            }
         }
         if self.end == self.buffer.len() {
             // Grow only as bytes arrive, so that a header alone cannot cause a large allocation.
             let grown = (self.buffer.len() * 2).min(wanted).max(self.end + HEADER_LEN);
+            self.buffer.reserve_exact(grown - self.end);
             self.buffer.resize(grown, 0);
         }
         &mut self.buffer[self.end..]

@@ -27,8 +27,8 @@ pub trait Inbound {
     fn deliver(&self, from: u32, batch: Verified<Batch<'_>>);
 
     /// Resolves once the messages delivered so far are processed. A connection waits for that after every few megabytes,
-    /// so a backlog stays in the sender's queue, which is bounded.
-    fn processed(&self) -> impl Future<Output = ()> {
+    /// which are the `bytes`, so a backlog stays in the sender's queue, which is bounded.
+    fn processed(&self, _bytes: usize) -> impl Future<Output = ()> {
         std::future::ready(())
     }
 

@@ -141,7 +141,9 @@ async fn read_frames(
             Err(end) => return end,
         }
         if delivered >= WINDOW_BYTES {
-            inbound.processed().await;
+            // Compacting the buffer frees the memory of a large frame before the wait.
+            cutter.space();
+            inbound.processed(delivered).await;
             delivered = 0;
         }
     }

@@ -351,7 +351,7 @@ fn a_busy_receiver_leaves_the_backlog_to_the_senders_queue() {
             self.0.set(self.0.get() + batch.get().len());
         }
 
-        async fn processed(&self) {
+        async fn processed(&self, _: usize) {
             std::future::pending::<()>().await;
         }
     }

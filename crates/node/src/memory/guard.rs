@@ -3,6 +3,7 @@
 use super::host;
 use cql_server::PortGroup;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 use tracing::{info, warn};
@@ -19,6 +20,41 @@ const REQUEST_BYTES: u64 = 192 << 20;
 
 /// A node that has less than this left takes no further huge pages.
 const HUGE_PAGES_NEED: u64 = 1 << 30;
+
+/// How long the work on a large row waits for memory. It then goes on, because a checkpoint may be what frees some.
+const ROW_WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// Less for one row is covered by [`REQUEST_BYTES`]. That includes the merge of two of the largest values.
+const ROW_BYTES_MIN: usize = 49 << 20;
+
+/// A node that is short of memory reads each peer at this rate. A longer pause would make the peer seem silent.
+const PEER_BYTES_PER_MS: usize = 8 << 10;
+const PEER_PAUSE_MAX: Duration = Duration::from_millis(1500);
+
+// The resident memory is that of the process, so these are too.
+static IS_SHORT: AtomicBool = AtomicBool::new(false);
+/// What a thread is about to take for a large row, and how much it may take now.
+static RESERVED: AtomicU64 = AtomicU64::new(0);
+static AVAILABLE: AtomicU64 = AtomicU64::new(u64::MAX);
+
+/// Waits until `bytes` are free. They count as taken meanwhile, so that the node holds back other work.
+fn reserve_for_row(bytes: usize) {
+    let bytes = if bytes < ROW_BYTES_MIN { 0 } else { bytes as u64 };
+    RESERVED.store(bytes, Relaxed);
+    let began = Instant::now();
+    while AVAILABLE.load(Relaxed) < bytes && began.elapsed() < ROW_WAIT_MAX {
+        std::thread::sleep(CLOSE_PERIOD);
+    }
+}
+
+/// Pauses a connection that has delivered `bytes`, while the node is short of memory. Most of a replica's load comes from
+/// the clients of other nodes.
+pub(crate) async fn slow_peer(bytes: usize) {
+    let until = Instant::now() + Duration::from_millis((bytes / PEER_BYTES_PER_MS) as u64).min(PEER_PAUSE_MAX);
+    while IS_SHORT.load(Relaxed) && Instant::now() < until {
+        tokio::time::sleep(CLOSE_PERIOD).await;
+    }
+}
 
 /// Whether less than `margin` is left. That ends at a lower level than it starts, so that it does not alternate.
 fn is_within(margin: u64, was_within: bool, resident: u64, limit: u64) -> bool {
@@ -44,6 +80,7 @@ fn has_grown(resident: u64, lowest: u64, limit: u64) -> bool {
 /// Watches the memory until the task is cancelled. That takes a thread, because a worker may be busy filling it.
 pub async fn run(port: Arc<PortGroup>, limit: Option<u64>) {
     let Some(limit) = limit else { return };
+    row_store::reserve_memory_with(reserve_for_row);
     let (_running, cancelled) = channel();
     let thread = std::thread::Builder::new().name("memory".to_owned());
     if let Err(error) = thread.spawn(move || watch(&port, limit, &cancelled)) {
@@ -60,22 +97,27 @@ fn watch(port: &PortGroup, limit: u64, cancelled: &Receiver<()>) {
     let mut was_tight = false;
     let mut takes_huge_pages = true;
     while let Some(mut resident) = host::resident() {
+        let reserved = RESERVED.load(Relaxed);
         if takes_huge_pages && resident + HUGE_PAGES_NEED > limit {
             takes_huge_pages = false;
             super::use_small_pages();
         }
-        if is_tight(was_tight, resident, limit) != was_tight {
+        if is_tight(was_tight, resident + reserved, limit) != was_tight {
             was_tight = !was_tight;
             super::release_at_once(was_tight);
         }
         lowest = resident.min(lowest);
-        if has_grown(resident, lowest, limit) || is_short(was_short, resident, limit) && Instant::now() >= release_at {
+        if has_grown(resident, lowest, limit)
+            || is_short(was_short, resident + reserved, limit) && Instant::now() >= release_at
+        {
             super::release_free_memory();
             release_at = Instant::now() + RELEASE_PERIOD;
             resident = host::resident().unwrap_or(resident);
             lowest = resident;
         }
-        let is_short = is_short(was_short, resident, limit);
+        let is_short = is_short(was_short, resident + reserved, limit);
+        IS_SHORT.store(is_short, Relaxed);
+        AVAILABLE.store(limit.saturating_sub(resident + limit / 8), Relaxed);
         if is_short && !was_short {
             warn!(resident, limit, "this node is close to its [node] memory_max, and admits few requests");
         } else if was_short && !is_short {

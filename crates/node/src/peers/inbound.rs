@@ -78,9 +78,10 @@ impl Inbound for InboundHandler {
         Ok(())
     }
 
-    async fn processed(&self) {
+    async fn processed(&self, bytes: usize) {
         self.worker.workers.processed().await;
         self.worker.quorum.processed().await;
+        crate::memory::guard::slow_peer(bytes).await;
     }
 
     fn hand_over(&self, connection: Incoming) -> Option<Incoming> {

@@ -169,8 +169,9 @@ impl Inbound for Handler {
         Ok(())
     }
 
-    async fn processed(&self) {
+    async fn processed(&self, bytes: usize) {
         self.service.processed().await;
+        crate::memory::guard::slow_peer(bytes).await;
     }
 
     fn deliver(&self, from: u32, batch: Verified<Batch<'_>>) {

@@ -11,6 +11,9 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use tokio::sync::oneshot;
 
+/// The buffer of a larger record is freed once that is in the batch.
+const BUFFER_KEPT_MAX: usize = 1 << 20;
+
 /// Version in the record header of a command delta. The payload has its own version as well.
 const DELTA_VERSION: u8 = 1;
 
@@ -155,6 +158,9 @@ impl Log for StoreLog {
         let id = txn_id.to_bytes();
         let pushed =
             self.batch.push(Kind::COMMAND_DELTA, DELTA_VERSION, self.tags[self.tags.len() - 1], &id, &self.buffer);
+        if self.buffer.capacity() > BUFFER_KEPT_MAX {
+            self.buffer = Vec::new();
+        }
         pushed.map_err(|error| format!("{txn_id}: {error}"))
     }
 

@@ -218,6 +218,13 @@ mod tests {
     }
 
     #[test]
+    fn a_head_and_the_key_of_a_piece_are_pinned() {
+        assert_eq!(length_in(b"\xffvalue in pieces\0\0\0\0\0\x20\0\x01"), Some((2 << 20) + 1));
+        let key = piece_keys(TableId(70), b"abc").nth(3).unwrap();
+        assert_eq!((&key[..7], &key[36..]), (&b"\x84\0\0\0\x46\xba\x78"[..], &b"\xad\0\0\0\x03"[..]));
+    }
+
+    #[test]
     fn values_stay_whole_until_pieces_are_allowed() {
         let test = tree("whole", false);
         write(&test, &[(TestTree::key(1), Some(value(2 << 20)))], &Summary::default());
