@@ -5,6 +5,7 @@
 
 pub mod guard;
 pub mod host;
+mod medium;
 mod recent;
 
 pub(crate) use recent::RecentBlocks;
@@ -14,7 +15,7 @@ use libmimalloc_sys::{
 };
 use mimalloc::MiMalloc;
 use recent::Class;
-use std::alloc::{GlobalAlloc, Layout};
+use std::alloc::{GlobalAlloc, Layout, System};
 use std::ffi::c_long;
 
 /// The system allocator costs about a sixth of a transaction's instructions, so the binary uses mimalloc.
@@ -28,7 +29,8 @@ const fn is_aligned_anyway(layout: Layout) -> bool {
     layout.align() <= 16 && layout.align() <= layout.size()
 }
 
-// SAFETY: every method delegates to mimalloc, which can free or resize a block from any of its allocation functions.
+// SAFETY: the size of a block decides whether the system or mimalloc owns it, and `realloc` moves it if that changes.
+// mimalloc can free or resize a block from any of its allocation functions.
 // Every block whose layout has a `Class` is allocated with the size of that class, so it fits all layouts of the class.
 #[expect(unsafe_code, reason = "GlobalAlloc is an unsafe trait")]
 unsafe impl GlobalAlloc for Allocator {
@@ -36,6 +38,8 @@ unsafe impl GlobalAlloc for Allocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         if let Some(class) = Class::of(layout) {
             class.pop().unwrap_or_else(|| unsafe { mi_malloc(class.size()).cast() })
+        } else if medium::has(layout) {
+            unsafe { System.alloc(layout) }
         } else if is_aligned_anyway(layout) {
             unsafe { mi_malloc(layout.size()).cast() }
         } else {
@@ -46,6 +50,8 @@ unsafe impl GlobalAlloc for Allocator {
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         if let Some(class) = Class::of(layout) {
             unsafe { mi_zalloc(class.size()).cast() }
+        } else if medium::has(layout) {
+            unsafe { System.alloc_zeroed(layout) }
         } else if is_aligned_anyway(layout) {
             unsafe { mi_zalloc(layout.size()).cast() }
         } else {
@@ -57,16 +63,19 @@ unsafe impl GlobalAlloc for Allocator {
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
         match Class::of(layout) {
             Some(class) => unsafe { class.push(pointer) },
+            None if medium::has(layout) => unsafe { System.dealloc(pointer, layout) },
             None => unsafe { MiMalloc.dealloc(pointer, layout) },
         }
     }
 
     unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         let new = unsafe { Layout::from_size_align_unchecked(size, layout.align()) };
-        if let Some(class) = Class::of(new) {
-            if Class::of(layout) == Some(class) {
-                return pointer;
-            }
+        let class = Class::of(new);
+        if class.is_some() && class == Class::of(layout) {
+            pointer
+        } else if medium::has(layout) && medium::has(new) {
+            unsafe { System.realloc(pointer, layout, size) }
+        } else if class.is_some() || medium::has(layout) || medium::has(new) {
             let moved = unsafe { self.alloc(new) };
             if !moved.is_null() {
                 unsafe {
@@ -99,6 +108,7 @@ const _: () = assert!(_mi_option_last == 47, "mimalloc's options changed; check 
 pub fn keep_pages_whole() {
     set_default(PURGE_DELAY, PURGE_DELAY_MS);
     set_default(ALLOW_THP, 2);
+    medium::tune();
 }
 
 #[expect(unsafe_code, reason = "mimalloc's options are only available through FFI")]
@@ -132,6 +142,7 @@ fn release_at_once(is_on: bool) {
 /// Returns the free pages of all threads to the operating system without the usual delay.
 #[expect(unsafe_code, reason = "mimalloc's collection is only available through FFI")]
 fn release_free_memory() {
+    medium::release_free_memory();
     // SAFETY: the call may be made on any thread at any time, and frees no block that is in use.
     unsafe { mi_collect(true) }
 }
@@ -145,7 +156,7 @@ mod tests {
     fn blocks_are_aligned_and_keep_their_bytes_when_they_grow() {
         let _recent = RecentBlocks::keep();
         for align in [1, 2, 4, 8, 16, 32, 64, 4096] {
-            for size in (1..200).chain([1000, 1001, 5000, 70_000, 3_000_000]) {
+            for size in (1..200).chain([1000, 1001, 5000, 20_000, 70_000, 300_000, 3_000_000]) {
                 let layout = Layout::from_size_align(size, align).unwrap();
                 // SAFETY: all accesses stay within the requested size, and each block is freed with its current layout.
                 unsafe {
