@@ -171,6 +171,16 @@ async def insist(connection: Connection, text: str, *values: bytes) -> None:
     await connection.query(text, values)
 
 
+async def connect(contact: str) -> Connection:
+    """The connections of earlier bursts count against a node's limit until their requests have ended."""
+    deadline = time.monotonic() + 30
+    while time.monotonic() < deadline:
+        with suppress(ConnectionResetError, asyncio.IncompleteReadError):
+            return await Connection.open(contact)
+        await asyncio.sleep(0.2)
+    return await Connection.open(contact)
+
+
 async def create(nodes: FourNodes, connection: Connection) -> None:
     await connection.query(f"CREATE KEYSPACE k {replication(3)}")
     for table, mode in (("k.t", "full"), ("k.q", "off")):
@@ -246,7 +256,7 @@ async def receive(connection: Connection, count: int, ends: Counter[str]) -> Non
 async def run_burst(contacts: list[str], table: str, request: bytes, crowd: Crowd, seconds: float) -> Counter[str]:
     """Returns how the requests have ended that were answered in time."""
     ends: Counter[str] = Counter()
-    connections = [await Connection.open(contacts[nth % len(contacts)]) for nth in range(crowd.connections)]
+    connections = [await connect(contacts[nth % len(contacts)]) for nth in range(crowd.connections)]
     tasks = []
     for connection in connections:
         if crowd.pipelined > SMALL_READS:
