@@ -58,13 +58,13 @@ fn a_hint_that_is_too_large_does_not_hold_up_the_others() {
 
 #[test]
 fn a_large_hint_is_not_sent_again_to_a_replica_that_is_slow_with_it() {
-    let [small, large] = [1, 8 << 20].map(|bytes| {
+    let [small, large] = [1, 12 << 20].map(|bytes| {
         let mut script = with_hints();
         script.stop(2);
         assert_eq!(script.write_value(0, 1, vec![1; bytes]), Some(Outcome::Written));
         script.slow = nodes(&[2]);
         script.start(2);
-        script.pass_tenths(80, &[]);
+        script.pass_tenths(20, &[]);
         let is_write = |(_, input): &(_, Input)| matches!(input, Input::Message(_, Message::Write { .. }));
         let sent = script.take_held().into_iter().filter(is_write).count();
         script.pass_tenths(200, &[]);
