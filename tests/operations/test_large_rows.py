@@ -41,7 +41,7 @@ class LargeRowsTest(OperationsTest):
                 f"{insert} (0, 2, 0x) IF NOT EXISTS",
                 f"UPDATE {table} SET n = n - {{1}} WHERE id = 0 AND c = 0",
             ):
-                self.assertIn("row_max", self.attempt(2, text), text)
+                self.assertRegex(self.attempt(2, text), f"a row of {table} .* row_max", text)
             nodes.cql(f"{insert} (9, 2, 0x); DELETE a FROM {table} WHERE id = 1 AND c = 0")
             nodes.cql(f"DELETE FROM {table} WHERE id = 2")
             self.assertEqual(nodes.cql(f"SELECT id FROM {table} WHERE id IN (8, 9)"), ["9"])

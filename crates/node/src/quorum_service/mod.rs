@@ -287,7 +287,7 @@ impl QuorumService {
 
     /// Serves a request of a verifying client or an administrator.
     pub(crate) fn relay(&self, request: Vec<u8>, caller: &Caller, answer: impl FnOnce(Vec<u8>) + 'static) {
-        if let Some(why) = self.row_limit.refusal_to_relay(&request) {
+        if let Some(why) = self.row_limit.refusal_to_relay(&self.hardened, &request) {
             let mut reply = Vec::new();
             quorum::encode(&quorum::message::Reply::Refused(why), &mut reply);
             return answer(reply);

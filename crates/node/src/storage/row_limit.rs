@@ -9,8 +9,9 @@
 
 use crate::lock::lock;
 use crate::peers::links::Links;
+use arc_swap::ArcSwap;
 use cql_server::{NewTxn, Reason};
-use cql_txn::Storage;
+use cql_txn::{Schema, Storage};
 use protocol::{ClusterVersion, Key, NodeId, Reader, TableId, Token, TxnKind};
 use quorum::hardened::envelope::envelopes;
 use quorum::hardened::faults_tolerated;
@@ -63,13 +64,20 @@ fn decode(notice: &[u8]) -> FullPartitions {
     std::iter::from_fn(next).take(LARGE_ROWS_MAX).collect()
 }
 
-fn explain(key: &Key, excess: Excess) -> (Reason, String) {
-    let row = format!("a row in the partition with the token {}", key.routing.token.0);
+fn explain(schema: &Schema, key: &Key, excess: Excess) -> (Reason, String) {
+    let table = match schema.tables().find(|(_, table)| table.id == key.table) {
+        Some((keyspace, table)) => format!("{}.{}", keyspace.name, table.name),
+        None => format!("table {}", key.table.0),
+    };
+    let row = format!("a row of {table} in the partition with the token {}", key.routing.token.0);
     match excess {
         Excess::Buffered => (Reason::Overloaded, format!("{row} may be above [limits] row_max; retry shortly")),
         Excess::Stored => (
             Reason::Refused,
-            format!("{row} is above [limits] row_max; delete the row or its large columns, or raise the limit"),
+            format!(
+                "{row} is above [limits] row_max; raise the limit, or delete whole columns, rows or the partition, \
+                 but no element or range"
+            ),
         ),
     }
 }
@@ -142,7 +150,7 @@ impl RowLimit {
     }
 
     /// Returns the reason if a client's statement may add to a full partition.
-    pub(crate) fn refusal(&self, txn: &NewTxn) -> Option<(Reason, String)> {
+    pub(crate) fn refusal(&self, schema: &ArcSwap<Schema>, txn: &NewTxn) -> Option<(Reason, String)> {
         if !self.has_full.load(Relaxed) || txn.kind != TxnKind::Write {
             return None;
         }
@@ -150,11 +158,11 @@ impl RowLimit {
         full.peek()?;
         let growing = cql_txn::growing_partitions(&txn.body);
         let (key, excess) = full.find(|(key, _)| growing.contains(&(key.table, key.partition.to_vec())))?;
-        Some(explain(key, excess))
+        Some(explain(&schema.load(), key, excess))
     }
 
     /// Like [`Self::refusal`], for the encoded request of a verifying client. It may delete rows and the partition.
-    pub(crate) fn refusal_to_relay(&self, request: &[u8]) -> Option<String> {
+    pub(crate) fn refusal_to_relay(&self, schema: &ArcSwap<Schema>, request: &[u8]) -> Option<String> {
         if !self.has_full.load(Relaxed) {
             return None;
         }
@@ -162,7 +170,7 @@ impl RowLimit {
         let excess = self.excess(&write.key)?;
         let mut writes = write.entries.iter().flat_map(|(_, value)| envelopes(value));
         let only_frees = writes.all(|write| write.open().is_some_and(|body| body.is_whole_deletion()));
-        (!only_frees).then(|| explain(&write.key, excess).1)
+        (!only_frees).then(|| explain(&schema.load(), &write.key, excess).1)
     }
 }
 

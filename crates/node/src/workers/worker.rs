@@ -87,7 +87,7 @@ impl Worker {
             let mut is_well = None;
             for message in batch {
                 if let ToWorker::Submit(requester, txn) = &message
-                    && let Some((reason, text)) = self.quorum.row_limit.refusal(txn)
+                    && let Some((reason, text)) = self.quorum.row_limit.refusal(&self.view.schema, txn)
                 {
                     if txn.quorum.is_none() {
                         self.handle().capacity.release();
