@@ -86,7 +86,7 @@ def large_rows(table: str) -> Iterator[tuple[str, bytes]]:
     """Statements that make ever more large rows, or one row ever larger, and that read them. No value compresses."""
     noise = random.Random(0).randbytes(15 * len(MEGABYTE))
     lists = {"15 MB": [noise], "1 MB": [noise[: len(MEGABYTE)]], "30 kB": [noise[:30_000]]}
-    lists["400,000 items"] = [b"x"] * 400_000
+    lists |= {f"{count:,} items": [b"x"] * count for count in (400_000, 3_000_000)}
     for key, (name, items) in enumerate(lists.items()):
         value = struct.pack(">i", len(items)) + b"".join(map(sized, items))
         yield f"large rows, append {name}", query(f"UPDATE {table}_large SET l = l + ? WHERE id = 0x0{key}", value)
