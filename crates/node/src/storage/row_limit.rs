@@ -189,7 +189,8 @@ mod tests {
 
     #[test]
     fn a_notice_holds_until_it_is_replaced_or_expires() {
-        let (limit, key) = (RowLimit::new(NodeId(1), 0), key(false));
+        let limit = RowLimit::new(NodeId(1), 0);
+        let key = key(false);
         assert_eq!(notice(&key), b"\xdf\x02\0\0\0\x40\xff\xff\xff\xff\xff\xff\xff\xfe\x01");
         for (node, delay) in [(2, Duration::ZERO), (1, LIFETIME)] {
             limit.take(NodeId(2), false, &notice(&key));
