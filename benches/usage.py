@@ -2,6 +2,7 @@
 
 import os
 import re
+from contextlib import suppress
 from pathlib import Path
 
 from tests.launcher import Cluster
@@ -23,6 +24,16 @@ def thread_ticks(pid: int) -> dict[str, int]:
 def cpu_seconds(cluster: Cluster) -> float:
     """The CPU time of all running nodes so far."""
     return sum(cpu_ticks(Path(f"/proc/{node.pid}")) for node in cluster.running.values()) / os.sysconf("SC_CLK_TCK")
+
+
+def sleeps(cluster: Cluster) -> int:
+    """The voluntary context switches of the nodes' present threads."""
+    count = 0
+    for node in cluster.running.values():
+        for task in Path(f"/proc/{node.pid}/task").iterdir():
+            with suppress(OSError):
+                count += int(re.findall(r"\nvoluntary_ctxt_switches:\s+(\d+)", (task / "status").read_text())[0])
+    return count
 
 
 def kibibytes(pid: int, field: str) -> int:

@@ -21,10 +21,10 @@ PORTS_PER_SUBJECT = 10
 
 
 def load(text: str) -> Load:
-    kind, _, clients = text.partition(":")
+    kind, clients, theta = [*text.split(":", 2), "", ""][:3]
     if kind not in ("mix", *SHARES):
         raise argparse.ArgumentTypeError(f"choose mix or one of {', '.join(SHARES)}")
-    return Load(kind, integer(1)(clients or "128"))
+    return Load(kind, integer(1)(clients or "128"), float(theta or 0))
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -44,7 +44,7 @@ def parse_arguments() -> argparse.Namespace:
         nargs="+",
         type=load,
         default=list(map(load, LOADS)),
-        metavar="TYPE[:CLIENTS]",
+        metavar="TYPE[:CLIENTS[:ZIPF]]",
         help=f"mix, {', '.join(SHARES)}; 128 clients unless given (default: {' '.join(LOADS)})",
     )
     add("--nodes", type=int, choices=(1, 3), default=3, help="of each database (default: %(default)s)")
@@ -64,7 +64,10 @@ def parse_arguments() -> argparse.Namespace:
         help="uses 10 ports for each database, and accordd 10 more from 1000 above",
     )
     add("--out", type=Path, default=Path("target/compare"), help="writes OUT.md and OUT.svg (default: %(default)s)")
-    return parser.parse_args()
+    args = parser.parse_args()
+    if "postgres" in args.others and any(it.theta for it in args.loads):
+        parser.error("PostgreSQL gets only uniform keys; leave it out with --others")
+    return args
 
 
 def start(stack: ExitStack, args: argparse.Namespace) -> list[Subject]:

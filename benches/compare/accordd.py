@@ -6,10 +6,20 @@ from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
 
-from benches.usage import thread_ticks
+from benches.usage import cpu_seconds, sleeps, thread_ticks
 from tests.launcher import ROOT, Cluster, Sandbox
 
 from .subject import CqlSubject, Figures, Load, run
+
+
+COUNTERS = {
+    "peer bytes": "accordd_link_sent_bytes_total",
+    "messages": "accordd_link_sent_messages_total",
+    "syncs": "accordd_journal_syncs_total",
+    "bundles": "accordd_bundles_total",
+    "bundled": "accordd_bundled_total",
+    "transactions": "accordd_transactions_total",
+}
 
 
 def build(source: str) -> Path:
@@ -50,6 +60,7 @@ class Accordd(CqlSubject):
         self.cluster.start_nodes(*ids)
         self.cluster.wait_healthy()
         super().__init__(driver, folder, [self.cluster.contact(node) for node in ids], customers)
+        self.conditions += f". Loading the customers and reading them back took {self.load_seconds:.1f} s"
 
     def metrics(self, *prefixes: str) -> tuple[int, ...]:
         """For each prefix, the sum of the samples of all nodes that start with it."""
@@ -60,11 +71,21 @@ class Accordd(CqlSubject):
         """For each node, the CPU time of each thread in clock ticks."""
         return [thread_ticks(node.pid) for node in self.cluster.running.values()]
 
+    def counts(self) -> dict[str, float]:
+        counted = dict(zip(COUNTERS, self.metrics(*COUNTERS.values()), strict=True))
+        return {"CPU, µs": cpu_seconds(self.cluster) * 1e6, "sleeps": sleeps(self.cluster), **counted}
+
     def measure(self, load: Load, seconds: int) -> Figures:
         before = self.thread_times()
+        earlier = self.counts()
         figures = super().measure(load, seconds)
+        spent = {name: count - earlier[name] for name, count in self.counts().items()}
+        transactions = max(spent.pop("transactions"), 1)
+        rounds = transactions - spent.pop("bundled") + spent.pop("bundles")
+        costs = {name: count / transactions for name, count in spent.items()}
+        costs["members of its bundle"] = transactions / max(rounds, 1)
         used = [
             [ticks - old.get(thread, 0) for thread, ticks in new.items()]
             for old, new in zip(before, self.thread_times(), strict=True)
         ]
-        return replace(figures, busiest_thread=max(max(node) / max(sum(node), 1) for node in used))
+        return replace(figures, costs=costs, busiest_thread=max(max(node) / max(sum(node), 1) for node in used))

@@ -35,7 +35,18 @@ def table(subjects: Sequence[Subject], results: Results) -> str:
             else ""
         )
         lines.append(f"- {subject.name} {subject.conditions}.{busiest}")
-    return "\n".join(lines) + "\n"
+    return "\n".join([*lines, "", *cost_table(subjects, results)]) + "\n"
+
+
+def cost_table(subjects: Sequence[Subject], results: Results) -> list[str]:
+    names = list(next(iter(results.values()))[0][0].costs)
+    rows = [["Per transaction", *names], ["---"] * (len(names) + 1)]
+    for load, each in results.items():
+        for subject, rounds in zip(subjects, each, strict=True):
+            if rounds[0].costs:
+                costs = (median(it.costs[name] for it in rounds) for name in names)
+                rows.append([f"{subject.name}: {load}", *(f"{cost:,.{2 * (cost < 50)}f}" for cost in costs)])
+    return [f"| {' | '.join(row)} |" for row in rows]
 
 
 def plot(subjects: Sequence[Subject], results: Results) -> str:

@@ -4,7 +4,7 @@ import json
 import subprocess
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from tests.launcher import output_of
@@ -19,9 +19,11 @@ class Load:
     # "mix" or a key of SHARES.
     kind: str
     clients: int
+    # The Zipf exponent of the choice of customers.
+    theta: float = 0
 
     def __str__(self) -> str:
-        return f"{self.kind}, {self.clients} client{'s' * (self.clients > 1)}"
+        return f"{self.kind}, {self.clients} client{'s' * (self.clients > 1)}" + f", Zipf {self.theta:g}" * (self.theta > 0)
 
 
 @dataclass(frozen=True)
@@ -31,6 +33,8 @@ class Figures:
     failed_percent: float
     # The share of a node's CPU time that its busiest thread used. Only measured for accordd.
     busiest_thread: float | None = None
+    # What all nodes together have spent on one transaction, by name. Only measured for accordd.
+    costs: dict[str, float] = field(default_factory=dict)
 
 
 class Subject(ABC):
@@ -59,7 +63,7 @@ class CqlSubject(Subject):
         self.driver, self.folder, self.runs = driver, folder, 0
         self.options = [f"--contact={contact}" for contact in contacts]
         self.options += [f"--rf={len(contacts)}", f"--customers={customers}", f"--initial-balance={INITIAL_BALANCE}"]
-        self.bank("init")
+        self.load_seconds = float(json.loads(self.bank("init"))["total_s"])
 
     def bank(self, *args: str) -> str:
         options = (*self.options, "--format=json", "--ledger=ledger")
@@ -68,7 +72,7 @@ class CqlSubject(Subject):
     def measure(self, load: Load, seconds: int) -> Figures:
         self.runs += 1
         options = [f"--clients={load.clients}", f"--warmup={WARMUP_S}s", f"--duration={seconds}s"]
-        options += [f"--seed={self.runs}"] + [f"--type={load.kind}"] * (load.kind != "mix")
+        options += [f"--seed={self.runs}", f"--theta={load.theta}"] + [f"--type={load.kind}"] * (load.kind != "mix")
         totals = json.loads(self.bank("run", *options))["totals"]
         return Figures(totals["tps"], totals["st"]["p99"], totals["failed_percent"])
 
