@@ -97,6 +97,23 @@ def large_rows(table: str) -> Iterator[tuple[str, bytes]]:
     yield "large rows, scan", query(f"SELECT * FROM {table}_large")
 
 
+def many_elements(table: str) -> Iterator[tuple[str, bytes]]:
+    """Collections of small elements, up to as many as fit a request. The set has an index."""
+    update = f"UPDATE {table}_many SET"
+    for count in (600_000, 2_200_000):
+        value = struct.pack(">i", count) + b"".join(sized(item.to_bytes(3)) for item in range(count))
+        for change in ("l = ?", "n = ?", "n = n + ?", "n = n - ?"):
+            yield f"many elements, {change} with {count:,}", query(f"{update} {change} WHERE id = 0x01", value)
+    items = ", ".join(f"0x{item:04x}" for item in range(65_535))
+    yield "many elements, under a long key", query(f"{update} n = {{{items}}} WHERE id = ?", b"k" * 60_000)
+    yield "many elements, look up", query(f"SELECT id FROM {table}_many WHERE n CONTAINS 0x000001")
+    if table == TABLES["transactional"]:
+        yield "many elements, edit a stored list", query(f"{update} l = l - [0x] WHERE id = 0x00")
+        yield "many elements, write times", query(f"SELECT writetime(l) FROM {table}_many WHERE id = 0x00")
+        copy = f"LET a = (SELECT l FROM {table}_many WHERE id = 0x00); {update} l += a.l WHERE id = 0x02;"
+        yield "many elements, append a reference", query(f"BEGIN TRANSACTION {copy} COMMIT TRANSACTION")
+
+
 def requests(kind: str) -> Iterator[tuple[str, bytes]]:
     """The names and envelopes of the statements for this kind of table."""
     table = TABLES[kind]
@@ -125,6 +142,7 @@ def requests(kind: str) -> Iterator[tuple[str, bytes]]:
     yield "edit 200 large rows", query(f"UPDATE {table} SET l = l - [1] WHERE id IN ({numbers(LARGE_ROWS)})")
     yield "read a wide partition", query(f"SELECT c FROM {table}_wide WHERE id = 0")
     yield from large_rows(table)
+    yield from many_elements(table)
     nulls = f"SELECT {repeated('n', 4000)} FROM {table}"
     yield "scan nulls without pages", envelope(QUERY, sized(nulls.encode()) + parameters((), 0, None))
     if kind == "quorum":
@@ -189,6 +207,10 @@ async def create(nodes: FourNodes, connection: Connection) -> None:
         await connection.query(f"CREATE TABLE {table}_wide (id int, c int, s blob, PRIMARY KEY (id, c)) {options}")
         large = "id blob PRIMARY KEY, s blob, v int, l list<blob>"
         await connection.query(f"CREATE TABLE {table}_large ({large}) {options}")
+        await connection.query(f"CREATE TABLE {table}_many (id blob PRIMARY KEY, l list<blob>, n set<blob>) {options}")
+        await connection.query(f"CREATE INDEX ON {table}_many (n)")
+    empty_items = struct.pack(">i", 3_900_000) + sized(b"") * 3_900_000
+    await insist(connection, "UPDATE k.t_many SET l = ? WHERE id = 0x00", empty_items)
     for name, field in (("small", "int"), ("large", "frozen<small>")):
         await connection.query(f"CREATE TYPE k.{name} ({', '.join(f'f{nth} {field}' for nth in range(300))})")
     await connection.query("CREATE TABLE k.typed (id int PRIMARY KEY, u frozen<large>)")

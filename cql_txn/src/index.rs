@@ -20,21 +20,22 @@ use cql_value::{components, partition_component};
 use protocol::message::IndexLookup;
 use protocol::{Blob, Bytes, Key, TableId};
 
-/// The terms of one entry of a partition.
-pub(crate) fn terms(definition: &Definition, key: &Key, name: &[u8], value: &[u8]) -> Vec<Vec<u8>> {
+/// The first `most` terms of one entry of a partition.
+pub(crate) fn terms(definition: &Definition, key: &Key, name: &[u8], value: &[u8], most: usize) -> Vec<Vec<u8>> {
     let Some(clustering) = clustering_of(name) else { return Vec::new() };
     match &definition.location {
         Location::Partition(position, count) => partition_component(&key.partition, *position, *count)
-            .map(|value| definition.terms_of(&value))
+            .map(|value| definition.cell_terms(false, &value).take(most).collect())
             .unwrap_or_default(),
         Location::Clustering(earlier, descending) => {
             let mut from = Reader(clustering);
             let skipped = earlier.iter().try_for_each(|(ty, descending)| ty.skip_ordered(&mut from, *descending));
             let value = skipped.and_then(|()| definition.ty.take_ordered(&mut from, *descending));
-            value.map(|value| definition.terms_of(&value)).unwrap_or_default()
+            value.map(|value| definition.cell_terms(false, &value).take(most).collect()).unwrap_or_default()
         }
         Location::Cell(column) => stored_values(value, *column)
             .flat_map(|(is_element, value)| definition.cell_terms(is_element, value))
+            .take(most)
             .collect(),
     }
 }
@@ -74,12 +75,12 @@ impl RowTerm {
 
     /// Whether a row of the partition `key` has the term. Deleted and expired values do not count.
     pub(crate) fn is_in(&self, key: &Key, row: &Row<'_>) -> bool {
-        let is_wanted = |term: &Vec<u8>| **term == *self.lookup.start;
+        let is_wanted = |term: Vec<u8>| *term == *self.lookup.start;
         match self.definition.location {
             Location::Cell(column) => row.values(column).any(|cell| {
-                self.definition.cell_terms(cell.path.is_some(), cell.value.unwrap_or_default()).iter().any(is_wanted)
+                self.definition.cell_terms(cell.path.is_some(), cell.value.unwrap_or_default()).any(is_wanted)
             }),
-            _ => terms(&self.definition, key, &name_of(row.clustering), &[]).iter().any(is_wanted),
+            _ => terms(&self.definition, key, &name_of(row.clustering), &[], usize::MAX).into_iter().any(is_wanted),
         }
     }
 }

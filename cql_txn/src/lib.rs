@@ -65,7 +65,7 @@ pub mod by_timestamp {
     pub use crate::row::late::{Receipt, Replay, late_write};
     pub use crate::row::{Undecodable, check_entry, clustering_of, keep_both};
     pub use crate::semantics::by_timestamp::{
-        Executed, WriteOrigin, execute, execute_conditional, rows_wanted, writes,
+        Executed, WriteOrigin, element_count, execute, execute_conditional, rows_wanted, writes,
     };
     pub use crate::template::partition_plans;
 }

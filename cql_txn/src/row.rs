@@ -61,7 +61,7 @@ pub(crate) use header::Header;
 pub(crate) use merge::{merge, merge_rows, merge_shared};
 pub(crate) use purge::{is_void, purge, purge_due, written_from};
 pub(crate) use view::Row;
-pub(crate) use write::{CellWrite, DELETED, LIVE, RangeWrite, RowWrite, Write, entries, list_entries};
+pub(crate) use write::{CellWrite, DELETED, EncodedCells, LIVE, RangeWrite, RowWrite, Write, entries, list_entries};
 
 use cql_value::encoding::{Reader, put_bytes, put_some};
 use smallvec::SmallVec;

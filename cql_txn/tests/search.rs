@@ -247,7 +247,7 @@ fn an_index_stores_the_analyzed_text() {
     let [(_, table, definition)] = &world.schema().index_definitions(Storage::Accord)[..] else { panic!("one index") };
     let indexer = CqlSemantics.indexer(definition).unwrap();
     let (key, rows) = world.rows.iter().find(|(key, _)| key.table == *table).unwrap();
-    let terms = Vec::from_iter(rows.0.iter().flat_map(|(name, value)| indexer(key, name, value)));
+    let terms = Vec::from_iter(rows.0.iter().flat_map(|(name, value)| indexer(key, name, value, usize::MAX)));
     assert!(terms.len() == 1 && terms[0].starts_with("lodz 東".as_bytes()), "{terms:?}");
 }
 

@@ -216,7 +216,7 @@ fn bytes_of_later_language_match_the_golden_file() {
         pin(format!("index_{}", id.0), &definition);
         let indexer = protocol::RowFormat::indexer(&CqlSemantics, &definition).unwrap();
         for (key, rows) in world.rows.iter().filter(|(key, _)| key.table == table) {
-            let terms = rows.0.iter().flat_map(|(name, value)| indexer(key, name, value));
+            let terms = rows.0.iter().flat_map(|(name, value)| indexer(key, name, value, usize::MAX));
             terms.for_each(|term| pin(format!("term_{}", id.0), &term));
         }
     }

@@ -48,6 +48,7 @@ fn a_row() -> impl Strategy<Value = RowWrite> {
                 live_expiry,
                 live_shown,
                 cells: cells.collect(),
+                collections: Vec::new(),
             }
         },
     )

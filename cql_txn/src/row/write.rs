@@ -65,6 +65,31 @@ pub(crate) struct RowWrite {
     pub(crate) live_shown: Option<i64>,
     /// Sorted by column id and path, without duplicates.
     pub(crate) cells: SmallVec<[CellWrite; 1]>,
+    /// The cells of further columns, sorted by column id.
+    pub(crate) collections: Vec<EncodedCells>,
+}
+
+/// The cells of one column in their order. Encoded, a small one takes a tenth of the memory.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct EncodedCells {
+    pub(crate) column: u16,
+    count: usize,
+    bytes: Vec<u8>,
+}
+
+impl EncodedCells {
+    pub(crate) fn of(column: u16) -> Self {
+        Self { column, count: 0, bytes: Vec::new() }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.count == 0
+    }
+
+    pub(crate) fn push(&mut self, cell: &CellWrite) {
+        cell.put(&mut self.bytes);
+        self.count += 1;
+    }
 }
 
 /// One transaction's change to one cell.
@@ -82,6 +107,14 @@ pub(crate) struct CellWrite {
 }
 
 impl CellWrite {
+    fn put(&self, out: &mut Vec<u8>) {
+        let Self { column, shown, expiry, .. } = *self;
+        out.extend_from_slice(&column.to_be_bytes());
+        let cell =
+            Cell { column, path: self.path.as_deref(), version: &[0; _], shown, expiry, value: self.value.as_deref() };
+        cell.put_body(None, out);
+    }
+
     /// A cell that keeps a clustering value as written. It is already expired, so it does not keep the row alive.
     pub(crate) fn key_as_written(column: u16, value: Option<Vec<u8>>) -> Self {
         Self { column, value, expiry: Some(0), ..Self::default() }
@@ -136,11 +169,16 @@ impl RowWrite {
         put_some(out, expiry.map(u64::to_be_bytes).as_ref());
         put_some(out, shown.map(i64::to_be_bytes).as_ref());
         put_some(out, self.retention.map(Retention::to_bytes).as_ref());
-        put_count(out, self.cells.len());
-        for CellWrite { column, path, value, shown, expiry } in &self.cells {
-            out.extend_from_slice(&column.to_be_bytes());
-            let (path, value, version) = (path.as_deref(), value.as_deref(), &[0; _]);
-            Cell { column: *column, path, version, shown: *shown, expiry: *expiry, value }.put_body(None, out);
+        put_count(out, self.cells.len() + self.collections.iter().map(|cells| cells.count).sum::<usize>());
+        let mut cells = self.cells.iter().peekable();
+        for collection in &self.collections {
+            while let Some(cell) = cells.next_if(|cell| cell.column < collection.column) {
+                cell.put(out);
+            }
+            out.extend_from_slice(&collection.bytes);
+        }
+        for cell in cells {
+            cell.put(out);
         }
     }
 }

@@ -108,6 +108,25 @@ pub fn writes(body: &Blob) -> bool {
     Plan::decode(&body.bytes, body.version).is_some_and(|plan| !plan.steps.writes.is_empty())
 }
 
+/// How many elements the plan's values add to collections or remove from them. Each becomes a cell.
+pub fn element_count(body: &Blob) -> usize {
+    let Some(Plan { tables, steps }) = Plan::decode(&body.bytes, body.version) else { return 0 };
+    let of_write = |write: &PlanWrite<'_>| -> usize {
+        let columns = &tables[steps.keys[write.key].table].columns;
+        write.assignments.iter().map(|assigned| elements_in(&columns[assigned.column], assigned)).sum()
+    };
+    steps.writes.iter().map(of_write).sum()
+}
+
+fn elements_in(column: &PlanColumn<'_>, assigned: &Assigned<'_>) -> usize {
+    match &assigned.value {
+        Value::Bytes(bytes) if column.ty.is_multi_cell_collection() && assigned.op != Op::Put => {
+            bytes.first_chunk().map_or(0, |count| u32::from_be_bytes(*count) as usize).min(bytes.len() / 4)
+        }
+        _ => 0,
+    }
+}
+
 /// The highest row limit of the plan's reads; `None` if one has no limit.
 pub fn rows_wanted(body: &Blob) -> Option<u32> {
     super::decode_reads(body)?.steps.reads.iter().try_fold(0, |most, read| Some(read.limit?.max(most)))
@@ -149,6 +168,16 @@ impl Cells<'_> {
             expiry,
             value: value.map(Into::into),
         });
+    }
+}
+
+/// Keeps the memory of the longer list, which may take a hundred megabytes.
+fn append(cells: &mut Vec<CellChange<'static>>, mut more: Vec<CellChange<'static>>) {
+    if cells.len() < more.len() {
+        more.splice(..0, cells.drain(..));
+        *cells = more;
+    } else {
+        cells.append(&mut more);
     }
 }
 
@@ -217,7 +246,7 @@ impl<'p> Builder<'p> {
         }
         for (column, cells) in own.into_iter().filter(|(_, cells)| !cells.is_empty()) {
             let clustering = if table.columns[column].is_static { &[] } else { &*write.clustering };
-            self.change(write).row(clustering).cells.extend(cells);
+            append(&mut self.change(write).row(clustering).cells, cells);
         }
         Ok(())
     }
@@ -298,24 +327,27 @@ impl<'p> Builder<'p> {
         column: &PlanColumn<'_>,
         assigned: &Assigned<'_>,
         operand: Option<&[u8]>,
-        mut cells: Cells<'_>,
+        cells: Cells<'_>,
     ) -> Result<(), String> {
         let ty = &column.ty;
         let list = OnceCell::new();
         let visible = || {
             let list = list.get_or_init(|| self.list(write, column, assigned.column, cells.out));
-            list.iter().map(|(path, value)| (&path[..], &value[..]))
+            list.iter().map(|(path, value)| (path.clone(), &value[..]))
         };
         let mut ends = self.ends;
-        let edit = Edit::of(ty, (assigned.op, &assigned.part, operand), &mut ends, visible)?;
+        let mut elements = Vec::with_capacity(elements_in(column, assigned));
+        let mut added = Cells { out: &mut elements, ..cells };
+        let edit = Edit::of(ty, (assigned.op, &assigned.part, operand), &mut ends, visible, &mut |element| {
+            let ElementWrite { path, key, value } = element;
+            added.put(Some(path), value.map(|value| ty.pack_element(key, value)));
+        })?;
         self.ends = ends;
-        let Some(Edit { clears_before, elements }) = edit else { return Ok(()) };
+        let Some(Edit { clears_before }) = edit else { return Ok(()) };
         if let Some(before) = clears_before {
             Cells { timestamp: cells.timestamp.saturating_sub(before.into()), out: cells.out, ..cells }.put(None, None);
         }
-        for ElementWrite { path, key, value } in elements {
-            cells.put(Some(path), value.map(|value| ty.pack_element(key, value)));
-        }
+        append(cells.out, elements);
         Ok(())
     }
 

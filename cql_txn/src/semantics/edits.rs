@@ -3,7 +3,6 @@
 use crate::plan::{Op, Part};
 use cql_value::{ListPath, Type, entries};
 use protocol::Timestamp;
-use smallvec::{SmallVec, smallvec};
 
 pub(super) const MALFORMED: &str = "the value does not match the type of the column";
 
@@ -16,13 +15,13 @@ pub(super) struct ElementWrite<'v> {
     pub(super) value: Option<&'v [u8]>,
 }
 
-type ElementWrites<'v> = SmallVec<[ElementWrite<'v>; 1]>;
+/// Takes the writes of an assignment one by one, because there may be millions.
+type Sink<'s> = &'s mut dyn FnMut(ElementWrite<'_>);
 
-/// What one assignment does to its column.
-pub(super) struct Edit<'v> {
+/// What one assignment does to its column, besides the writes of elements.
+pub(super) struct Edit {
     /// If it deletes the column's elements: up to how many microseconds before its timestamp.
     pub(super) clears_before: Option<u8>,
-    pub(super) elements: ElementWrites<'v>,
 }
 
 /// Gives list elements their paths. They are ordered by the time of their plan, and then by its statements.
@@ -39,49 +38,52 @@ impl ListEnds {
         Self { at, prepended: 0, appended: 0 }
     }
 
-    /// The writes that add the elements of `value` to a column of any type.
-    fn add<'v>(&mut self, ty: &Type, value: &'v [u8], in_front: bool) -> Result<ElementWrites<'v>, String> {
+    /// Adds the elements of `value` to a column of any type.
+    fn add(&mut self, ty: &Type, value: &[u8], in_front: bool, write: Sink<'_>) -> Result<(), String> {
         let elements = ty.split(value).ok_or(MALFORMED)?;
         let count = elements.len() as i32;
         let first = if in_front { -self.prepended - count } else { self.appended };
         *(if in_front { &mut self.prepended } else { &mut self.appended }) += count;
-        let writes = elements.into_iter().enumerate().map(|(index, element)| {
+        for (index, element) in elements.enumerate() {
             let path = match ty {
                 Type::List(_) if in_front => ListPath::Prepended(self.at, first + index as i32).encode(),
                 Type::List(_) => ListPath::Appended(self.at, first + index as i32).encode(),
                 _ => element.path,
             };
-            ElementWrite { path, key: element.key, value: Some(element.value) }
-        });
-        // Collecting into a vector reuses the memory of `elements`.
-        Ok(SmallVec::from_vec(writes.collect()))
+            write(ElementWrite { path, key: element.key, value: Some(element.value) });
+        }
+        Ok(())
     }
 }
 
-impl<'v> Edit<'v> {
+impl Edit {
     /// Returns `None` if the assignment changes nothing. `list` gives the paths and values of a list as the statement
     /// sees it. Fails if a list index is out of range.
-    pub(super) fn of<'l, L: Iterator<Item = (&'l [u8], &'l [u8])>>(
+    pub(super) fn of<'l, L: Iterator<Item = (Vec<u8>, &'l [u8])>>(
         ty: &Type,
-        (op, part, operand): (Op, &'v Part<'_>, Option<&'v [u8]>),
+        (op, part, operand): (Op, &Part<'_>, Option<&[u8]>),
         ends: &mut ListEnds,
         list: impl FnOnce() -> L,
+        write: Sink<'_>,
     ) -> Result<Option<Self>, String> {
-        let (clears_before, elements) = match (op, operand) {
-            (Op::Delete, _) => (Some(0), SmallVec::new()),
-            // An overwrite deletes only older elements, so two overwrites at one timestamp add up.
-            (Op::Set, Some(value)) => (Some(1), ends.add(ty, value, false)?),
-            (Op::Set, None) => (Some(1), SmallVec::new()),
-            (Op::Put, value) => (None, smallvec![put(ty, part, value, list)?]),
-            (Op::Add | Op::Prepend, Some(value)) => (None, ends.add(ty, value, op == Op::Prepend)?),
-            (Op::Subtract, Some(value)) => (None, subtract(ty, value, list)?),
+        match (op, operand) {
+            (Op::Delete, _) | (Op::Set, None) => {}
+            (Op::Put, value) => write(put(ty, part, value, list)?),
+            (Op::Set | Op::Add | Op::Prepend, Some(value)) => ends.add(ty, value, op == Op::Prepend, write)?,
+            (Op::Subtract, Some(value)) => subtract(ty, value, list, write)?,
             (Op::Add | Op::Prepend | Op::Subtract, None) | (Op::KeepKey, _) => return Ok(None),
+        }
+        let clears_before = match op {
+            Op::Delete => Some(0),
+            // An overwrite deletes only older elements, so two overwrites at one timestamp add up.
+            Op::Set => Some(1),
+            _ => None,
         };
-        Ok(Some(Self { clears_before, elements }))
+        Ok(Some(Self { clears_before }))
     }
 }
 
-fn put<'v, 'l, L: Iterator<Item = (&'l [u8], &'l [u8])>>(
+fn put<'v, 'l, L: Iterator<Item = (Vec<u8>, &'l [u8])>>(
     ty: &Type,
     part: &'v Part<'_>,
     value: Option<&'v [u8]>,
@@ -91,7 +93,7 @@ fn put<'v, 'l, L: Iterator<Item = (&'l [u8], &'l [u8])>>(
         (Type::List(_), Part::Element(index)) => {
             let index = i32::from_be_bytes((**index).try_into().map_err(|_| MALFORMED)?);
             let element = usize::try_from(index).ok().and_then(|index| list().nth(index));
-            (element.ok_or_else(|| format!("list index {index} is out of range"))?.0.to_vec(), &[])
+            (element.ok_or_else(|| format!("list index {index} is out of range"))?.0, &[])
         }
         (_, Part::Element(key)) => (ty.key_path(key).ok_or(MALFORMED)?, key),
         (Type::User(_), Part::Field(number)) => (number.to_be_bytes().to_vec(), &[]),
@@ -100,18 +102,24 @@ fn put<'v, 'l, L: Iterator<Item = (&'l [u8], &'l [u8])>>(
     Ok(ElementWrite { path, key, value })
 }
 
-fn subtract<'v, 'l, L: Iterator<Item = (&'l [u8], &'l [u8])>>(
+fn subtract<'l, L: Iterator<Item = (Vec<u8>, &'l [u8])>>(
     ty: &Type,
     value: &[u8],
     list: impl FnOnce() -> L,
-) -> Result<ElementWrites<'v>, String> {
+    write: Sink<'_>,
+) -> Result<(), String> {
     let mut removed = entries(value, 1).ok_or(MALFORMED)?;
     let removal = |path| ElementWrite { path, key: &[], value: None };
     if let Type::List(_) = ty {
         // Cassandra matches list elements by their bytes: removing 1.0 leaves 1.00.
         removed.sort_unstable();
-        let matching = list().filter(|(_, value)| removed.binary_search(value).is_ok());
-        return Ok(matching.map(|(path, _)| removal(path.to_vec())).collect());
+        for (path, _) in list().filter(|(_, value)| removed.binary_search(value).is_ok()) {
+            write(removal(path));
+        }
+        return Ok(());
     }
-    Ok(removed.iter().map(|key| ty.key_path(key).map(removal)).collect::<Option<_>>().ok_or(MALFORMED)?)
+    for key in removed {
+        write(removal(ty.key_path(key).ok_or(MALFORMED)?));
+    }
+    Ok(())
 }

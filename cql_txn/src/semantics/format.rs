@@ -138,7 +138,7 @@ impl RowFormat for CqlSemantics {
 
     fn indexer(&self, definition: &[u8]) -> Option<Indexer> {
         let definition = Definition::decode(definition)?;
-        Some(Box::new(move |key, name, value| crate::index::terms(&definition, key, name, value)))
+        Some(Box::new(move |key, name, value, most| crate::index::terms(&definition, key, name, value, most)))
     }
 
     fn purge_due(&self, table: TableId, name: &[u8], value: &[u8], purged: Hlc) -> Option<Hlc> {

@@ -25,24 +25,24 @@ pub(super) fn of<'p>(slots: &Slots<'p>, read: usize, row: Found<'p>, item: &Item
     if item.part == Part::Whole && (!ty.is_open() || item.function == Some(Function::MaxWriteTime)) {
         return show(&cells().max_by_key(Cell::write_time)?).map(Cow::Owned);
     }
-    // A whole value gives its times to each of its elements.
-    let mut elements: Vec<(Cow<'_, [u8]>, Cell<'_>)> = Vec::new();
-    for cell in cells() {
-        match cell.path {
-            Some(path) => elements.push((path.into(), cell)),
-            None => elements.extend(ty.split(cell.value?)?.into_iter().map(|of| (of.path.into(), cell))),
-        }
+    if cells().any(|cell| cell.path.is_none() && cell.value.and_then(|whole| ty.split(whole)).is_none()) {
+        return None;
     }
-    let with_path = |wanted: &[u8]| elements.iter().find(|(path, _)| **path == *wanted);
+    // A whole value gives its times to each of its elements.
+    let mut elements = cells().flat_map(|cell| {
+        let whole = cell.value.filter(|_| cell.path.is_none()).and_then(|whole| ty.split(whole));
+        let paths = whole.into_iter().flatten().map(|of| Cow::Owned(of.path)).chain(cell.path.map(Cow::Borrowed));
+        paths.map(move |path| (path, cell))
+    });
+    let mut with_path = |wanted: &[u8]| elements.find(|(path, _)| **path == *wanted);
     let element = match (&item.part, ty.unfrozen()) {
         (Part::Whole, Type::User(_)) => {
-            let fields = ty.by_field(elements.iter().map(|(path, cell)| (&**path, cell)));
-            return Some(nullable_list(fields.into_iter().map(|cell| show(cell?)).collect()).into());
+            return Some(nullable_list(ty.by_field(elements).into_iter().map(|cell| show(&cell?))).into());
         }
-        (Part::Whole, _) => return Some(nullable_list(elements.iter().map(|(_, cell)| show(cell)).collect()).into()),
+        (Part::Whole, _) => return Some(nullable_list(elements.map(|(_, cell)| show(&cell))).into()),
         (Part::Field(number), _) => with_path(&number.to_be_bytes()),
         (Part::Element(index), Type::List(_)) => {
-            elements.get(usize::try_from(i32::from_be_bytes((**index).try_into().ok()?)).ok()?)
+            elements.nth(usize::try_from(i32::from_be_bytes((**index).try_into().ok()?)).ok()?)
         }
         (Part::Element(key), _) => with_path(&ty.key_path(key)?),
     };

@@ -7,6 +7,7 @@
 mod candidate;
 mod draft;
 mod elements;
+mod packed;
 mod reconcile;
 mod stored;
 mod tombstones;

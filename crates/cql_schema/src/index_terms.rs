@@ -64,26 +64,14 @@ impl Definition {
     }
 
     /// The terms of one cell, which holds either an element of a collection or a whole value.
-    pub fn cell_terms(&self, is_element: bool, value: &[u8]) -> Vec<Vec<u8>> {
-        if is_element {
-            Vec::from_iter(self.ty.unpack_element(value).map(|(key, value)| self.element_term(key, value)))
-        } else {
-            self.terms_of(value)
-        }
-    }
-
-    /// The terms of a whole value.
-    pub fn terms_of(&self, whole: &[u8]) -> Vec<Vec<u8>> {
-        match self.target {
-            IndexTarget::Full => vec![self.element_term(whole, whole)],
-            _ => self
-                .ty
-                .split(whole)
-                .into_iter()
-                .flatten()
-                .map(|element| self.element_term(element.key, element.value))
-                .collect(),
-        }
+    pub fn cell_terms(&self, is_element: bool, value: &[u8]) -> impl Iterator<Item = Vec<u8>> {
+        let (only, elements) = match self.target {
+            _ if is_element => (self.ty.unpack_element(value), None),
+            IndexTarget::Full => (Some((value, value)), None),
+            _ => (None, self.ty.split(value)),
+        };
+        let elements = elements.into_iter().flatten().map(|element| (element.key, element.value));
+        elements.chain(only).map(|(key, value)| self.element_term(key, value))
     }
 
     /// The term of one element. For an index on the whole value, both arguments are that value.

@@ -20,6 +20,26 @@ pub fn entries(bytes: &[u8], width: usize) -> Option<Vec<&[u8]>> {
     from.end(items)
 }
 
+/// The number of entries of `width` items; `None` where [`entries`] fails. It does not allocate.
+pub(super) fn entry_count(bytes: &[u8], width: usize) -> Option<usize> {
+    let mut from = Reader(bytes);
+    let count = usize::try_from(from.u32()?).ok()?;
+    for _ in 0..count.checked_mul(width)? {
+        let length = usize::try_from(from.u32()? as i32).ok()?;
+        from.take(length)?;
+    }
+    from.end(count)
+}
+
+/// The items of a collection that [`entry_count`] has accepted.
+pub(super) fn items(bytes: &[u8]) -> impl Iterator<Item = &[u8]> + Clone {
+    let mut rest = bytes.get(4..).unwrap_or_default();
+    std::iter::from_fn(move || {
+        let length = u32::from_be_bytes(rest.split_off(..4)?.try_into().ok()?);
+        rest.split_off(..length as usize)
+    })
+}
+
 /// The elements of a list or set.
 pub fn elements(bytes: &[u8]) -> Option<Vec<&[u8]>> {
     entries(bytes, 1)
@@ -33,6 +53,20 @@ pub(super) fn build<T: AsRef<[u8]>>(items: &[T], width: usize) -> Vec<u8> {
         out.extend_from_slice(&(item.as_ref().len() as u32).to_be_bytes());
         out.extend_from_slice(item.as_ref());
     }
+    out
+}
+
+/// Like [`build`], for items that are made on demand and may be null.
+pub(super) fn build_from(items: impl Iterator<Item = Option<impl AsRef<[u8]>>>, width: usize) -> Vec<u8> {
+    let mut out = vec![0; 4];
+    let mut count = 0;
+    for item in items {
+        let bytes = item.as_ref().map(AsRef::as_ref);
+        out.extend_from_slice(&bytes.map_or(-1, |bytes| bytes.len() as i32).to_be_bytes());
+        out.extend_from_slice(bytes.unwrap_or_default());
+        count += 1;
+    }
+    out[..4].copy_from_slice(&((count / width) as u32).to_be_bytes());
     out
 }
 
@@ -84,8 +118,8 @@ pub(super) fn build_components<T: AsRef<[u8]>>(values: &[Option<T>]) -> Vec<u8> 
 }
 
 /// Serializes a list that may hold nulls, as `ttl()` and `writetime()` return it.
-pub fn nullable_list(items: Vec<Option<Vec<u8>>>) -> Vec<u8> {
-    [&(items.len() as u32).to_be_bytes(), &build_components(&items)[..]].concat()
+pub fn nullable_list(items: impl Iterator<Item = Option<Vec<u8>>>) -> Vec<u8> {
+    build_from(items, 1)
 }
 
 /// Decodes a list index; `None` if it is negative.

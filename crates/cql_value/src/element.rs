@@ -7,7 +7,7 @@
 //! | map | the key as ordered bytes | the key with its length, then the value |
 //! | user type | the number of the field, two bytes | the field |
 
-use super::collection::{build, build_components, components, entries};
+use super::collection::{build_components, build_from, components, entry_count, items};
 use super::{Type, parts};
 use crate::encoding::{Reader, put_bytes};
 use protocol::Timestamp;
@@ -71,24 +71,28 @@ impl Type {
         Some(path)
     }
 
-    /// The elements of a whole value; `None` if it is malformed.
-    pub fn split<'v>(&self, whole: &'v [u8]) -> Option<Vec<Element<'v>>> {
-        let keyed = |key, value| Some(Element { path: self.key_path(key)?, key, value });
-        match self.unfrozen() {
-            Self::List(_) => {
-                let element = |(index, value)| Element { path: ListPath::Assigned(index).encode(), key: &[], value };
-                Some((0..).zip(entries(whole, 1)?).map(element).collect())
-            }
-            Self::Set(_) => entries(whole, 1)?.into_iter().map(|key| keyed(key, &[])).collect(),
-            Self::Map(_) => entries(whole, 2)?.as_chunks().0.iter().map(|[key, value]| keyed(key, value)).collect(),
+    /// The elements of a whole value; `None` if it is malformed. It may have millions, so each is made on demand.
+    pub fn split<'v>(&self, whole: &'v [u8]) -> Option<impl ExactSizeIterator<Item = Element<'v>> + Clone> {
+        let ty = self.unfrozen();
+        let mut fields = Vec::new();
+        let count = match ty {
+            Self::List(_) | Self::Set(_) => entry_count(whole, 1)?,
+            Self::Map(_) => entry_count(whole, 2)?,
             _ => {
-                let fields = components(whole, parts(self).len())?.into_iter().zip(0..=u16::MAX);
-                let element = |(value, number): (Option<&'v [u8]>, u16)| {
-                    Some(Element { path: number.to_be_bytes().to_vec(), key: &[], value: value? })
-                };
-                Some(fields.filter_map(element).collect())
+                let all = components(whole, parts(self).len())?.into_iter().zip(0..=u16::MAX);
+                fields.extend(all.filter_map(|(value, number)| Some((number, value?))));
+                fields.len()
             }
-        }
+        };
+        let mut items = items(whole);
+        let mut item = move || items.next().unwrap_or_default();
+        let keyed = move |key, value| Element { path: ty.key_path(key).unwrap_or_default(), key, value };
+        Some((0..count).map(move |index| match ty {
+            Self::List(_) => Element { path: ListPath::Assigned(index as i32).encode(), key: &[], value: item() },
+            Self::Set(_) => keyed(item(), &[]),
+            Self::Map(_) => keyed(item(), item()),
+            _ => Element { path: fields[index].0.to_be_bytes().to_vec(), key: &[], value: fields[index].1 },
+        }))
     }
 
     /// The value of an element's cell.
@@ -109,20 +113,20 @@ impl Type {
     }
 
     /// The whole value made of `elements`, each a path, a key and a value, in the order of their paths.
-    pub fn join<'v>(&self, elements: impl Iterator<Item = (&'v [u8], &'v [u8], &'v [u8])>) -> Vec<u8> {
+    pub fn join<'v>(&self, elements: impl Iterator<Item = (impl AsRef<[u8]>, &'v [u8], &'v [u8])>) -> Vec<u8> {
         match self {
-            Self::List(_) => build(&elements.map(|(_, _, value)| value).collect::<Vec<_>>(), 1),
-            Self::Set(_) => build(&elements.map(|(_, key, _)| key).collect::<Vec<_>>(), 1),
-            Self::Map(_) => build(&elements.flat_map(|(_, key, value)| [key, value]).collect::<Vec<_>>(), 2),
+            Self::List(_) => build_from(elements.map(|(_, _, value)| Some(value)), 1),
+            Self::Set(_) => build_from(elements.map(|(_, key, _)| Some(key)), 1),
+            Self::Map(_) => build_from(elements.flat_map(|(_, key, value)| [Some(key), Some(value)]), 2),
             _ => build_components(&self.by_field(elements.map(|(path, _, value)| (path, value)))),
         }
     }
 
     /// For each field of a user type, the item with its path.
-    pub fn by_field<'v, T>(&self, items: impl Iterator<Item = (&'v [u8], T)>) -> Vec<Option<T>> {
+    pub fn by_field<T>(&self, items: impl Iterator<Item = (impl AsRef<[u8]>, T)>) -> Vec<Option<T>> {
         let mut fields: Vec<Option<T>> = parts(self).iter().map(|_| None).collect();
         for (path, item) in items {
-            if let Some(field) = Reader(path).u16().and_then(|number| fields.get_mut(usize::from(number))) {
+            if let Some(field) = Reader(path.as_ref()).u16().and_then(|number| fields.get_mut(usize::from(number))) {
                 *field = Some(item);
             }
         }

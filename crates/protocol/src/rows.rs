@@ -221,8 +221,9 @@ pub trait RowFormat: Send + Sync + 'static {
     }
 }
 
-/// See [`RowFormat::indexer`]. Takes an entry's partition, name and value.
-pub type Indexer = Box<dyn Fn(&Key, &[u8], &[u8]) -> Vec<Vec<u8>> + Send + Sync>;
+/// See [`RowFormat::indexer`]. Takes an entry's partition, name and value, and the number of terms after which it may
+/// stop. A term has at most 256 bytes.
+pub type Indexer = Box<dyn Fn(&Key, &[u8], &[u8], usize) -> Vec<Vec<u8>> + Send + Sync>;
 
 /// See [`RowFormat::is_void`]. Takes an entry's name and value.
 pub type IsVoid<'h> = Box<dyn Fn(&[u8], &[u8]) -> bool + 'h>;

@@ -1,14 +1,15 @@
 //! Limits the rows that statements hold beyond what the client port has reserved for them.
 //!
-//! Replicas send whole rows, so a statement may fetch far more than the data that its plan reads.
+//! Replicas send whole rows, so a statement may fetch far more than the data that its plan reads. Each element
+//! that it writes to a collection becomes a cell, which may be forty times as large.
 
 use crate::Failure;
 use cql_txn::Allowance;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-const TOO_LARGE: &str = "the rows that the statement must read need more than an eighth of [node] memory_max, and \
-                         nothing was written; name fewer rows, or give the node more memory";
+const TOO_LARGE: &str = "the rows that the statement must read and the elements that it writes need more than an eighth \
+                         of [node] memory_max, and nothing was written; split it, or give the node more memory";
 
 /// The memory that all statements of a node share.
 #[derive(Debug)]

@@ -121,16 +121,19 @@ impl Statement {
         }
     }
 
-    /// Limits the rows that the statement holds to `pool`, unless its allowance limits them.
+    /// Limits the rows and elements that the statement holds to `pool`. An allowance limits only the rows.
     pub fn limit_to(&mut self, pool: &Arc<RowPool>) {
-        if self.run.share().is_none() {
+        if self.run.share().is_none() || self.run.element_bytes() > 0 {
             self.claim = Claim::on(pool);
         }
     }
 
     /// Submits the first reads or writes.
     pub fn start(&mut self, submit: Submit<'_>) -> Option<Result<Blob, Error>> {
-        let answer = self.advance(submit);
+        let answer = match self.claim.set(self.run.element_bytes()) {
+            Ok(()) => self.advance(submit),
+            Err(failure) => Some(Err(Error::Replicas(failure, None))),
+        };
         self.has_ended = answer.is_some();
         answer
     }
@@ -179,7 +182,7 @@ impl Statement {
                 if self.kind != Kind::Read {
                     self.run.release_rows();
                 }
-                self.claim.set(self.run.held())?;
+                self.claim.set(self.run.held() + self.run.element_bytes())?;
             }
             (read, _) => self.has_written |= read.is_none(),
         }

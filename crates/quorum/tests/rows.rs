@@ -443,3 +443,41 @@ fn a_condition_on_a_large_row_is_computed_by_the_host_with_the_same_result() {
         assert!(result.bytes.len() > size && run(size, true) == (result, computations));
     }
 }
+
+#[test]
+fn the_elements_of_a_write_are_counted_against_the_pool_before_their_cells_are_built() {
+    const COUNT: u32 = 150_000;
+    let (mut cluster, ..) = with_large_row(1);
+    let mut run_of = |count: u32, condition: &str| {
+        let list = [&count.to_be_bytes()[..], &vec![0; 4 * count as usize]].concat();
+        let text = format!("UPDATE q SET texts = texts + ? WHERE p = 1 {condition}");
+        let prepared = cql_txn::prepare(&cql_txn::parse(&text).unwrap(), &cluster.schema, Some("k")).unwrap();
+        let Bound { keys, body, .. } = prepared.bind(&[cql_txn::Value::Bytes(&list)], &cluster.schema).unwrap();
+        (if condition.is_empty() { Run::new } else { Run::conditional })(body, keys, cluster.time(0), 0)
+    };
+    let pool = RowPool::of_node(100 << 20);
+    let mut start = |count| {
+        let mut statement = Statement::new(run_of(count, ""), Kind::Write, Consistency::ONE);
+        statement.limit_to(&pool);
+        let mut writes = 0;
+        let failure = match statement.start(&mut |_, _| writes += 1) {
+            None => None,
+            Some(Err(quorum::statement::Error::Replicas(failure, None))) => Some(failure),
+            other => panic!("{other:?}"),
+        };
+        assert_eq!(writes, usize::from(failure.is_none()));
+        (statement, failure)
+    };
+    assert!(matches!(start(2 * COUNT).1, Some(Failure::Invalid(_))));
+    let (first, failure) = start(COUNT);
+    assert_eq!((failure, start(COUNT).1), (None, Some(Failure::Overloaded)));
+    drop(first);
+    assert_eq!(start(COUNT).1, None);
+
+    let mut run = run_of(750_001, "IF v = null");
+    let Ok(RunStep::Read(queries)) = run.step() else { panic!("a condition reads first") };
+    for (index, query) in queries {
+        run.found(index, query, quorum::Answer { entries: Vec::new(), cut: None });
+    }
+    assert!(run.step().is_err_and(|error| error.message.contains("writes 750001 elements")));
+}

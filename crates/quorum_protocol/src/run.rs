@@ -32,6 +32,15 @@ const ENTRY_BYTES: usize = 96;
 /// [`Run::release_rows`] decodes the plan, so it waits until this many more bytes have been fetched.
 const RELEASE_BYTES: usize = 4 << 20;
 
+/// What a written element of a collection takes in memory besides its bytes.
+const ELEMENT_BYTES: usize = 192;
+
+/// The elements of a smaller plan are not counted.
+const COUNTED_PLAN_BYTES: usize = 256 << 10;
+
+/// A statement with IF or on a hardened table cannot store this many elements, so their cells are not built.
+const ELEMENTS_MAX: usize = 750_000;
+
 /// One statement.
 #[derive(Clone, Debug)]
 pub struct Run {
@@ -51,6 +60,8 @@ pub struct Run {
     fetched_max: usize,
     /// The memory of the entries in `open`, and of `data`.
     held: usize,
+    /// The elements of collections that the plan writes, if it is large.
+    elements: usize,
     /// The value of `fetched` when rows were last released.
     released_at: usize,
 }
@@ -169,6 +180,7 @@ impl Run {
         Self {
             fetched: 0,
             held: 0,
+            elements: if body.bytes.len() < COUNTED_PLAN_BYTES { 0 } else { by_timestamp::element_count(&body) },
             released_at: 0,
             fetched_max: Allowance::limit_of(&body).unwrap_or(usize::MAX),
             body,
@@ -256,6 +268,11 @@ impl Run {
         self.held
     }
 
+    /// About how much memory the cells of the plan's collections will take.
+    pub fn element_bytes(&self) -> usize {
+        self.elements * ELEMENT_BYTES
+    }
+
     /// Replaces the rows of each partition whose read is complete by what the plan needs of them. A write to many large
     /// rows then holds only the columns that it edits.
     pub fn release_rows(&mut self) {
@@ -330,6 +347,12 @@ impl Run {
             return Ok(RunStep::Read(queries));
         }
         drop(reader);
+        if self.elements > ELEMENTS_MAX
+            && (self.is_conditional || self.data.iter().any(|(key, _)| Storage::is_hardened(key.table)))
+        {
+            let message = format!("the statement writes {} elements of collections; split it", self.elements);
+            return Err(Error::new(Class::Invalid, At::NOWHERE, message));
+        }
         let execute = if self.is_conditional { by_timestamp::execute_conditional } else { by_timestamp::execute };
         let executed = execute(&self.body, self.at, self.timestamp, &self.data)?;
         if Allowance::limit_of(&self.body).is_some_and(|limit| executed.result.bytes.len() > limit) {

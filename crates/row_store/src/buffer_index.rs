@@ -7,6 +7,7 @@ use crate::buffer::Deltas;
 use crate::delta::Delta;
 use crate::entry_map::EntryMap;
 use crate::key;
+use crate::terms::{self, OVERFLOW};
 use protocol::message::{IndexLookup, KeysListed, ListKeys};
 use protocol::{Bytes, Indexer, Key, Span, TableId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -74,7 +75,7 @@ impl BufferIndex {
 
     /// Adds the terms of one change. Each term of a merged entry is a term of one of its changes.
     pub(crate) fn add(&mut self, key: &Key, name: &Bytes, delta: &[u8]) {
-        for term in (self.indexer)(key, name, delta) {
+        for term in terms::of(&self.indexer, key, name, delta) {
             let bytes = TERM_OVERHEAD + term.len() + name.len();
             if self.names.entry((term.into(), Some(key.clone()))).or_default().insert(name.clone(), ()).is_none() {
                 self.memory += bytes;
@@ -83,7 +84,12 @@ impl BufferIndex {
     }
 
     pub(crate) fn names_of(&self, term: &Bytes, key: &Key) -> Names {
-        self.names.get(&(term.clone(), Some(key.clone()))).cloned().unwrap_or_default()
+        let under = |term: Bytes| self.names.get(&(term, Some(key.clone()))).cloned().unwrap_or_default();
+        let mut names = under(term.clone());
+        for (name, ()) in under(Bytes::copy_of(OVERFLOW)).range((Bound::Unbounded, Bound::Unbounded), false) {
+            names.insert(name.clone(), ());
+        }
+        names
     }
 
     /// The first page of the partitions that have one of the terms. `deltas_of` returns a partition of the buffer.
@@ -108,12 +114,13 @@ impl BufferIndex {
                 delta
                     .into_iter()
                     .flat_map(Delta::runs)
-                    .any(|value| (self.indexer)(key, name, value).iter().any(|term| terms.contains(term)))
+                    .any(|value| terms::any(&terms::of(&self.indexer, key, name, value), |term| terms.contains(term)))
             };
             if names.range((Bound::Unbounded, Bound::Unbounded), false).any(|(name, ())| still_matches(name)) {
                 keys.insert(key);
             }
         }
+        keys.extend(self.names.range((Bytes::copy_of(OVERFLOW), None)..).filter_map(|((_, key), _)| key.as_ref()));
         KeysListed::of(keys.into_iter(), list)
     }
 }

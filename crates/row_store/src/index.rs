@@ -2,6 +2,7 @@
 //!
 //! The keys change in the same atomic write as their entries. A new index is built in steps, in the order of the table.
 
+use crate::terms::{self, OVERFLOW};
 use crate::update::Update;
 use crate::{Change, Error, Snapshot, Summary, key};
 use protocol::{Bytes, Indexer, RowFormat, Span, TableId};
@@ -39,6 +40,7 @@ impl IndexChanges {
     pub(crate) fn replace(
         &mut self,
         format: &dyn RowFormat,
+        snapshot: &dyn Snapshot,
         summary: &mut Summary,
         table: TableId,
         stored: &[u8],
@@ -54,7 +56,7 @@ impl IndexChanges {
         for (id, indexer) in &self.indexers[&table] {
             // The build indexes the later entries when it reaches them, with the values that they have then.
             if summary.indexes[id].built_below.as_ref().is_none_or(|end| stored < &end[..]) {
-                self.memory += reindex(&mut self.changes, summary, (*id, indexer), stored, values)?;
+                self.memory += reindex(&mut self.changes, snapshot, summary, (*id, indexer), stored, values)?;
             }
         }
         Ok(())
@@ -77,14 +79,31 @@ fn indexer(format: &dyn RowFormat, index: &StoredIndex) -> Result<Indexer, Error
 /// Returns the size of the keys that change.
 fn reindex(
     changes: &mut BTreeMap<Bytes, Option<Bytes>>,
+    snapshot: &dyn Snapshot,
     summary: &mut Summary,
     (id, indexer): (TableId, &Indexer),
     stored: &[u8],
     values: [Option<&[u8]>; 2],
 ) -> Result<usize, Error> {
     let (partition, name) = key::decode_entry(stored)?;
-    let [old, new] = values
-        .map(|value| BTreeSet::from_iter(value.map(|value| indexer(&partition, name, value)).unwrap_or_default()));
+    let [mut old, mut new] =
+        values.map(|value| value.map(|value| terms::of(indexer, &partition, name, value)).unwrap_or_default());
+    let all_terms = |value: Option<&[u8]>| indexer(&partition, name, value.unwrap_or_default(), usize::MAX);
+    if old == [OVERFLOW] {
+        let marker = key::indexed(id, OVERFLOW, stored);
+        let is_marked = match changes.get(&marker) {
+            Some(change) => change.is_some(),
+            None => snapshot.get(&marker)?.is_some(),
+        };
+        // Below cluster version 4, the entry was listed under each of its terms.
+        if !is_marked {
+            old = all_terms(values[0]);
+        }
+    }
+    if new == [OVERFLOW] && old != new && !summary.limits_terms {
+        new = all_terms(values[1]);
+    }
+    let [old, new] = [old, new].map(BTreeSet::from_iter);
     let mut bytes = 0;
     for term in old.symmetric_difference(&new) {
         let key = key::indexed(id, term, stored);
@@ -134,6 +153,7 @@ pub fn build_indexes(
             }
             let written = reindex(
                 &mut update.indexes.changes,
+                snapshot,
                 &mut update.summary,
                 (id, &indexer),
                 &stored,

@@ -40,6 +40,7 @@ mod spill;
 mod summary;
 mod survey;
 mod sweep;
+mod terms;
 mod turn;
 mod update;
 mod version1;

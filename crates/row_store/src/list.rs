@@ -2,6 +2,7 @@
 //!
 //! With an index lookup, it leaves out the partitions without an entry that has one of the terms.
 
+use crate::terms::{self, OVERFLOW};
 use crate::{Buffer, Error, RowsConfig, Snapshot, Summary, key};
 use protocol::message::{IndexLookup, KeysListed, ListKeys};
 use protocol::{Key, RowFormat, Span, paranoid};
@@ -23,7 +24,7 @@ fn with_test<T>(format: &dyn RowFormat, lookup: Option<&IndexLookup>, list: impl
         return list(None);
     };
     let terms = Span { start: lookup.start.clone(), end: lookup.end.clone() };
-    list(Some(&|key, name, value| indexer(key, name, value).iter().any(|term| terms.contains(term))))
+    list(Some(&|key, name, value| terms::any(&terms::of(&indexer, key, name, value), |term| terms.contains(term))))
 }
 
 pub(crate) fn buffered(format: &dyn RowFormat, buffer: &Buffer, list: &ListKeys) -> KeysListed {
@@ -47,14 +48,15 @@ pub(crate) fn stored(config: &RowsConfig, snapshot: &dyn Snapshot, list: &ListKe
     if let Some(lookup) = &list.index {
         let summary = Summary::read(snapshot)?;
         if summary.indexes.get(&lookup.id).is_some_and(|index| index.built_below.is_none()) {
+            let of_term = |term: &[u8]| under(config, snapshot, list, &key::term_prefix(lookup.id, term), None);
             if lookup.end.as_ref().is_some_and(|end| *end == key::successor(&lookup.start)) {
-                return under(config, snapshot, list, &key::term_prefix(lookup.id, &lookup.start), None);
+                return Ok(of_term(&lookup.start)?.join(of_term(OVERFLOW)?));
             }
             // Each page reads a whole range of the index, so for a large range it is cheaper to go through the table once.
             let table_keys = summary.tables.get(&list.table).map_or(0, |size| size.keys);
             let most = table_keys.saturating_mul(list.most.into()).isqrt().max(RANGE_KEYS_MIN);
             if let Some(listed) = in_range(config, snapshot, list, lookup, most)? {
-                return Ok(listed);
+                return Ok(listed.join(of_term(OVERFLOW)?));
             }
         }
     }

@@ -3,7 +3,7 @@
 use crate::buffer::Deltas;
 use crate::buffer_index::Names;
 use crate::layers::{Layers, merge_sorted};
-use crate::{Buffer, Error, Scan, Summary, key};
+use crate::{Buffer, Error, Scan, Summary, key, terms};
 use protocol::message::IndexLookup;
 use protocol::{Bytes, Key, Span};
 
@@ -31,10 +31,14 @@ impl<'a> Matching<'a> {
             return Ok(None);
         }
         let Some(sealed) = self.sealed_names(layers, lookup) else { return Ok(None) };
-        let prefix = key::partition_under(key::term_prefix(lookup.id, &lookup.start), self.key);
-        let stored = layers.snapshot.scan(&key::entries_in(&prefix, span), backwards);
-        let stored = stored.map(move |entry| entry.map(|(key, empty)| (Bytes::copy_of(&key[prefix.len()..]), empty)));
-        let mut names: Scan<'a> = Box::new(stored);
+        let stored = |term: &[u8]| {
+            let prefix = key::partition_under(key::term_prefix(lookup.id, term), self.key);
+            let keys = layers.snapshot.scan(&key::entries_in(&prefix, span), backwards);
+            keys.map(move |entry| entry.map(|(key, empty)| (Bytes::copy_of(&key[prefix.len()..]), empty)))
+        };
+        let mut names = merge_sorted(Box::new(stored(&lookup.start)), stored(terms::OVERFLOW), backwards, |_, _, _| {
+            Ok(Bytes::default())
+        });
         for buffered in [sealed, active.clone()] {
             let buffered = within(buffered, span.clone(), backwards).map(|name| Ok((name, Bytes::default())));
             names = merge_sorted(names, buffered, backwards, |_, _, _| Ok(Bytes::default()));
@@ -52,7 +56,10 @@ impl<'a> Matching<'a> {
         let all = Span::default();
         let mut names = Names::default();
         for (name, delta) in sealed.get(self.key).into_iter().flat_map(|of: &Deltas| of.range(all.bounds(), false)) {
-            if delta.runs().flat_map(|run| indexer(self.key, name, run)).any(|term| term == *lookup.start) {
+            if delta
+                .runs()
+                .any(|run| terms::any(&terms::of(&indexer, self.key, name, run), |term| *term == *lookup.start))
+            {
                 names.insert(name.clone(), ());
             }
         }

@@ -38,6 +38,8 @@ pub struct Summary {
     pub dropped: BTreeSet<TableId>,
     /// The secondary indexes by id. Their keys count like those of a table with that id.
     pub indexes: BTreeMap<TableId, StoredIndex>,
+    /// Whether an index may list an entry with very many terms only once. It needs cluster version 4, and is not stored.
+    pub limits_terms: bool,
 }
 
 impl Summary {

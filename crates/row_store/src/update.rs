@@ -47,7 +47,7 @@ impl<'a> Update<'a> {
         new: Option<&[u8]>,
     ) -> Result<(), Error> {
         self.summary.replace(table, key, old, new);
-        self.indexes.replace(self.format, &mut self.summary, table, key, [old, new])
+        self.indexes.replace(self.format, self.snapshot, &mut self.summary, table, key, [old, new])
     }
 
     /// Schedules a purge of the entry `key`. The sweeper has passed the current horizon, so it is scheduled above that.

@@ -1,6 +1,8 @@
 //! The work and memory of a query, as counts.
 
-use crate::toy::{NEVER, Toy, at, delete, delete_range, key, lookup, name, put, query, select, select_term};
+use crate::toy::{
+    MANY_TERMS, NEVER, Toy, at, delete, delete_range, key, lookup, name, put, query, select, select_term,
+};
 use protocol::message::{KeysListed, ListKeys, ReadOk, ReplyVerb};
 use protocol::{
     Bytes, Entry, Hlc, Indexer, Key, NodeId, Range, ReadId, Requester, RowAnswer, RowFormat, RowQuery, Span, TableId,
@@ -26,9 +28,9 @@ impl RowFormat for Counting {
     fn indexer(&self, definition: &[u8]) -> Option<Indexer> {
         let calls = Arc::clone(&self.0);
         let indexer = Toy.indexer(definition)?;
-        Some(Box::new(move |key, name, value| {
+        Some(Box::new(move |key, name, value, most| {
             calls.fetch_add(1, Ordering::Relaxed);
-            indexer(key, name, value)
+            indexer(key, name, value, most)
         }))
     }
 
@@ -266,4 +268,52 @@ fn an_idle_sweeper_scans_no_key_twice_unless_the_horizon_has_fallen() {
     assert_eq!(Some(scanned(&mut sweeper, 20).start), first.end);
     sweeper.on_flush(&format, &Checkpoint { horizon: Hlc(5), ..Checkpoint::default() });
     assert_eq!(scanned(&mut sweeper, 30).start, first.start);
+}
+
+#[test]
+fn an_entry_with_too_many_terms_has_one_index_key_and_is_found_in_every_layer() {
+    // Each term would repeat this key.
+    let long = Key::with_token(3, Token(1), TableId(0), &[1; 6600]);
+    let check = |rows: &mut Rows, files: &MemoryFiles, payload: &[u8]| {
+        let mut answer = |query| match rows.start(query, || Arc::new(files.clone())) {
+            Started::Answered(answer) => answer,
+            Started::Job(job) => rows.finish(job.run()).unwrap(),
+        };
+        for end in [lookup(7).end, Some(Bytes::copy_of(&[9]))] {
+            let index = Some(protocol::message::IndexLookup { end, ..lookup(7) });
+            let range = Range { group: 3, start: None, end: Token(i64::MAX) };
+            let list = ListKeys { range, table: TableId(0), after: None, most: 10, index };
+            let requester = Requester { node: NodeId(2), ticket: Ticket(0), txn_id: TxnId::NONE };
+            let listed =
+                answer(RowQuery::List { requester, list, known: KeysListed { keys: Vec::new(), is_all: true } });
+            let RowAnswer::Reply { verb: ReplyVerb::KeysListed(listed), .. } = listed else { panic!("no listing") };
+            assert_eq!(listed.keys, std::slice::from_ref(&long));
+        }
+        let RowAnswer::Data { data, .. } = answer(query(select_term(7, false), &long, 9)) else { panic!("no data") };
+        assert_eq!(*data[0].1, [&name(900)[..], payload].concat());
+    };
+    let mut rows = crate::toy::rows(0);
+    let (mut files, first) = indexed(&mut rows, 0);
+    files.flush(&Toy, &first).unwrap();
+    rows.release(Hlc(0));
+    // A read uses the index only in a partition with many rows.
+    for row in 0..200 {
+        rows.apply(at(1), &[(long.clone(), put(row, NEVER, &[0]))]).unwrap();
+    }
+    let many = [MANY_TERMS, &[7]].concat();
+    // The first step is below cluster version 4, and the third is like a purge, which does not know the version.
+    let steps = [(&many[..], false, 5001), (&many, true, 1), (&many, false, 1), (&[7], true, 1)];
+    for (number, (payload, limits_terms, keys)) in (2..).zip(steps) {
+        rows.apply(at(number), &[(long.clone(), put(900, NEVER, payload))]).unwrap();
+        check(&mut rows, &files, payload);
+        let checkpoint = Checkpoint { number, buffers: vec![rows.seal(number)], ..Checkpoint::default() };
+        check(&mut rows, &files, payload);
+        let summary = Summary { limits_terms, ..Summary::read(&files).unwrap() };
+        let changes = Vec::from_iter(Flush::new(&Toy, &files, summary, &checkpoint).map(Result::unwrap));
+        files.write(changes);
+        files.flush(&Toy, &Checkpoint { number, ..Checkpoint::default() }).unwrap();
+        rows.release(Hlc(0));
+        check(&mut rows, &files, payload);
+        assert_eq!(Summary::read(&files).unwrap().tables[&lookup(7).id].keys, 200 + keys);
+    }
 }

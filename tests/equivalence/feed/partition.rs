@@ -101,7 +101,7 @@ fn assigned(ty: &Type, value: &str, positions: Option<&Vec<String>>) -> Result<V
         return Ok(vec![Element { value, ..Element::default() }]);
     }
     let mut elements = Vec::new();
-    for (index, part) in ty.split(&value).ok_or("a malformed collection")?.into_iter().enumerate() {
+    for (index, part) in ty.split(&value).ok_or("a malformed collection")?.enumerate() {
         let path = match ty {
             Type::List(_) => positions.and_then(|all| all.get(index)).ok_or("a position is missing")?.clone().into(),
             _ => part.path,

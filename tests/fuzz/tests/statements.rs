@@ -55,12 +55,16 @@ impl Replica {
 
     /// Takes a statement from its text to its rows, with a large text for each marker. Returns its writes.
     fn run(&mut self, text: &str) -> Result<Vec<(Key, Bytes)>, cql_txn::Error> {
+        self.run_with(text, &vec![b'x'; LARGE])
+    }
+
+    fn run_with(&mut self, text: &str, large: &[u8]) -> Result<Vec<(Key, Bytes)>, cql_txn::Error> {
         self.clock += 1;
         let stored = self.rows.get(&schema_key(3));
         let schema = stored.map_or_else(|| Schema::new(3), |rows| Schema::decode(&rows.0[SOLE_ENTRY]).unwrap());
         let prepared = cql_txn::prepare(&cql_txn::parse(text)?, &schema, Some("k"))?;
-        let large = vec![b'x'; LARGE];
-        let values = vec![Value::Bytes(&large); prepared.variables().len()];
+
+        let values = vec![Value::Bytes(large); prepared.variables().len()];
         let moment = Moment { micros: 1, random: [0; 16] };
         let bound = prepared.bind_within(&values, Some(&moment), &schema, ClusterVersion::LATEST, TXN_MAX)?;
 
@@ -214,4 +218,26 @@ mod exhaustive {
     use super::*;
 
     random_statements!(32);
+}
+
+#[test]
+fn an_element_of_a_collection_takes_little_more_memory_than_its_cell() {
+    const COUNT: u32 = 100_000;
+    let list =
+        Vec::from_iter([COUNT].into_iter().chain((0..COUNT).flat_map(|item| [4, item])).flat_map(u32::to_be_bytes));
+    let mut replica = Replica::filled();
+    let assign = "UPDATE t SET l = ? WHERE p = 9 AND c = 0";
+    let (key, write) = replica.run_with(assign, &list).unwrap().remove(0);
+    let at = replica.now();
+    replica.rows.entry(key.clone()).or_default().apply(&CqlSemantics, key.table, at, &write).unwrap();
+    for text in [
+        assign,
+        "UPDATE t SET l = l + ? WHERE p = 10 AND c = 0",
+        "UPDATE t SET l[5] = 1 WHERE p = 9 AND c = 0",
+        "UPDATE t SET l = l - ? WHERE p = 9 AND c = 0",
+        "SELECT writetime(l) FROM t WHERE p = 9 AND c = 0",
+    ] {
+        let (_, used) = measure_memory(|| replica.run_with(text, &list).unwrap());
+        assert!(used.peak < 130 * COUNT as usize, "{text}: {} bytes", used.peak);
+    }
 }

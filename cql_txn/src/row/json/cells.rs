@@ -5,7 +5,6 @@ use crate::row::{Cell, StoredRow};
 use cql_schema::{Column, ColumnKind, Table};
 use cql_value::encoding::Reader;
 use cql_value::{Type, put_string};
-use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 /// The cells of one column.
@@ -18,8 +17,8 @@ pub(super) struct ColumnCells<'a> {
     replaces: bool,
 }
 
-/// The key and the value of an element, and the cell that has its times.
-type Element<'a> = (&'a [u8], &'a [u8], Cell<'a>);
+/// The path, key and value of an element, and the cell that has its times.
+type Element<'a> = (Vec<u8>, &'a [u8], &'a [u8], Cell<'a>);
 
 /// Groups the cells for which `is_current` holds. Those of dropped columns are left out.
 pub(super) fn by_column<'a>(
@@ -50,27 +49,32 @@ impl<'a> ColumnCells<'a> {
     pub(super) fn make_whole(&mut self) -> bool {
         self.replaces = true;
         if self.column.ty.is_open() {
-            return self.content().is_none_or(|content| !content.is_empty());
+            return self.content().is_none_or(|mut content| content.next().is_some());
         }
         self.whole.is_some_and(|whole| whole.value.is_some())
     }
 
-    /// The elements that the cells of a collection or a user type set, by their paths.
-    fn content(&self) -> Option<BTreeMap<Vec<u8>, Element<'a>>> {
+    /// The elements that the cells of a collection or a user type set, in the order of their paths. There may be
+    /// millions, so they are not collected.
+    fn content(&self) -> Option<impl Iterator<Item = Element<'a>> + Clone> {
         let ty = &self.column.ty;
-        let mut content = BTreeMap::new();
-        if let Some((whole, value)) = self.whole.and_then(|whole| Some((whole, whole.value?))) {
-            content.extend(ty.split(value)?.into_iter().map(|of| (of.path, (of.key, of.value, whole))));
+        if self.elements.iter().filter_map(|cell| cell.value).any(|packed| ty.unpack_element(packed).is_none()) {
+            return None;
         }
-        for cell in &self.elements {
-            if let Some(packed) = cell.value {
-                let (key, value) = ty.unpack_element(packed)?;
-                content.insert(cell.path?.to_vec(), (key, value, *cell));
-            } else {
-                content.remove(cell.path?);
-            }
+        let mut assigned = None;
+        if let Some(whole @ Cell { value: Some(value), .. }) = self.whole {
+            assigned = Some(ty.split(value)?.map(move |of| (of.path, of.key, of.value, whole)));
         }
-        Some(content)
+        let is_edited = |path: &[u8]| self.elements.binary_search_by(|cell| cell.path.cmp(&Some(path))).is_ok();
+        let mut assigned = assigned.into_iter().flatten().filter(move |(path, ..)| !is_edited(path)).peekable();
+        let edited = self.elements.iter().filter_map(move |cell| {
+            let (key, value) = ty.unpack_element(cell.value?)?;
+            Some((cell.path?.to_vec(), key, value, *cell))
+        });
+        let mut edited = edited.peekable();
+        Some(std::iter::from_fn(move || {
+            assigned.next_if(|first| edited.peek().is_none_or(|other| first.0 < other.0)).or_else(|| edited.next())
+        }))
     }
 }
 
@@ -145,11 +149,11 @@ fn put_element_key(out: &mut String, ty: &Type, path: &[u8], key: Option<&[u8]>)
     Some(())
 }
 
-fn put_edits(out: &mut String, cells: &ColumnCells<'_>, content: &BTreeMap<Vec<u8>, Element<'_>>) -> Option<()> {
+fn put_edits(out: &mut String, cells: &ColumnCells<'_>) -> Option<()> {
     let ty = &cells.column.ty;
     begin_member(out, &cells.column.name);
     out.push_str("{\"put\":[");
-    for (path, (key, value, _)) in content {
+    for (ref path, key, value, _) in cells.content()? {
         separate(out);
         let of = match ty {
             Type::List(of) => &**of,
@@ -194,18 +198,19 @@ pub(super) fn put(
             continue;
         }
         let content = cells.content()?;
-        members.add_times(name, content.values().map(|(.., cell)| *cell), usual);
+        members.add_times(name, content.clone().map(|(.., cell)| cell), usual);
         if !cells.replaces {
-            put_edits(&mut members.edits, cells, &content)?;
+            put_edits(&mut members.edits, cells)?;
             continue;
         }
         put_name(out, name);
-        let value = ty.join(content.iter().map(|(path, (key, value, _))| (&path[..], *key, *value)));
-        ty.put_exact_json(out, Some(&value[..]).filter(|_| !content.is_empty()));
-        if matches!(ty, Type::List(_)) && !content.is_empty() {
+        let has_elements = content.clone().next().is_some();
+        let value = ty.join(content.clone().map(|(path, key, value, _)| (path, key, value)));
+        ty.put_exact_json(out, Some(&value[..]).filter(|_| has_elements));
+        if matches!(ty, Type::List(_)) && has_elements {
             begin_member(&mut members.positions, name);
             members.positions.push('[');
-            for path in content.keys() {
+            for (path, ..) in content {
                 separate(&mut members.positions);
                 put_string(&mut members.positions, &hex::encode(path));
             }

@@ -230,7 +230,7 @@ impl Late {
             return Some(self.winners(&new, &old, false));
         };
         // A whole value stands for its elements, and for a tombstone just before them.
-        let elements = ty.split(value)?.into_iter();
+        let elements = ty.split(value)?;
         let mut elements = Vec::from_iter(elements.map(|of| (of.path, ty.pack_element(of.key, of.value))));
         elements.sort_unstable();
         let Retention { timestamp, until } = whole.implied_tombstone(self.retained_until);

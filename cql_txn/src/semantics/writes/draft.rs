@@ -41,6 +41,7 @@ impl Draft {
         self.write.rows.sort_unstable_by(|one, other| (*one.clustering).cmp(&other.clustering));
         for row in &mut self.write.rows {
             row.cells.sort_by_key(|cell| cell.column);
+            row.collections.sort_by_key(|cells| cells.column);
         }
         self.write.encode(format)
     }

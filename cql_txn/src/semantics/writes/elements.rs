@@ -6,34 +6,30 @@
 //! elements that survive are written again.
 
 use super::candidate::{Candidate, Deleted, Stamp, Time};
+use super::packed::{Group, Position, Written};
 use crate::plan::{Op, Part};
-use crate::row::{Cell, CellWrite, Retention};
+use crate::row::{Cell, CellWrite, EncodedCells, Retention};
 use crate::semantics::edits::{Edit, ElementWrite, ListEnds, MALFORMED};
+use crate::semantics::size::{self, Failure};
 use cql_value::Type;
 use protocol::Timestamp;
-use std::collections::BTreeMap;
-
-/// A write of one element.
-struct Written {
-    path: Vec<u8>,
-    /// The element of a set or the key of a map, as written.
-    key: Vec<u8>,
-    write: Candidate,
-}
 
 pub(super) struct Elements<'t> {
     ty: &'t Type,
     /// The stored elements and retained tombstones that were read, sorted by path.
-    stored: Vec<Written>,
+    stored: Vec<Position>,
     /// The column's stored tombstone, or the one that a stored whole value implies.
     stored_tombstone: Option<Retention>,
     /// Writes with USING TIMESTAMP lose to stored tombstones up to and including this timestamp.
     blocked: Option<Time>,
-    /// The plan's writes, in order, without those that lost to a stored element. Those that are `blocked` stay until
-    /// the end, because the list indices of their statement count them.
-    own: Vec<Written>,
-    /// Where the current statement's writes start in `own`.
+    /// The stored elements, and then the plan's writes in order, without those that lost to a stored element. Those
+    /// that are `blocked` stay until the end, because the list indices of their statement count them.
+    groups: Vec<Group>,
+    /// Where the plan's writes start in `groups`.
+    own: usize,
+    /// Where the current statement's writes start, and their number.
     statement: usize,
+    statement_writes: usize,
     /// How far the current statement has deleted the whole column.
     statement_deleted: Option<Time>,
     ends: ListEnds,
@@ -59,7 +55,9 @@ impl<'t> Elements<'t> {
             stored: Vec::new(),
             stored_tombstone: None,
             blocked,
-            own: Vec::new(),
+            groups: Vec::new(),
+            own: 0,
+            statement_writes: 0,
             statement: 0,
             statement_deleted: None,
             ends: ListEnds::new(at),
@@ -75,37 +73,50 @@ impl<'t> Elements<'t> {
     /// Loads the stored cells. Must precede the first statement. A new tombstone is retained `until` that second.
     pub(super) fn load<'c>(&mut self, cells: impl Iterator<Item = Cell<'c>>, until: u64) -> Result<(), String> {
         for cell in cells {
-            let written =
-                |path, key: &[u8], value| Written { path, key: key.to_vec(), write: Candidate::stored(&cell, value) };
             let (timestamp, end) = (cell.write_time(), cell.expiry.unwrap_or(u64::MAX));
             match (cell.path, cell.value) {
                 (None, None) => self.stored_tombstone = Some(Retention { timestamp, until: end }),
                 (None, Some(whole)) => {
-                    let elements = self.ty.split(whole).ok_or(MALFORMED)?;
-                    self.stored.extend(elements.into_iter().map(|of| written(of.path, of.key, Some(of.value))));
+                    for element in self.ty.split(whole).ok_or(MALFORMED)? {
+                        self.stored_group(&cell).push(&element.path, element.key, element.value);
+                    }
                     self.stored_tombstone = Some(cell.implied_tombstone(until));
                     self.is_rewritten = true;
                 }
-                (Some(path), None) => self.stored.push(written(path.to_vec(), &[], None)),
+                (Some(path), None) => self.stored_group(&cell).push(path, &[], &[]),
                 (Some(path), Some(packed)) => {
                     let (key, value) = self.ty.unpack_element(packed).ok_or(MALFORMED)?;
-                    self.stored.push(written(path.to_vec(), key, Some(value)));
+                    self.stored_group(&cell).push(path, key, value);
                 }
             }
         }
-        self.stored.sort_by(|one, other| one.path.cmp(&other.path));
+        self.own = self.groups.len();
+        let mut stored = Vec::from_iter(self.positions_from(0));
+        stored.sort_by(|one, other| self.at(*one).compare_paths(&self.at(*other)));
+        self.stored = stored;
         self.blocked = self.blocked.max(self.stored_tombstone.map(|of| of.timestamp.into()));
         Ok(())
     }
 
+    fn stored_group(&mut self, cell: &Cell<'_>) -> &mut Group {
+        let times = Candidate::stored(cell, cell.value.and(Some(&[])));
+        if self.groups.last().is_none_or(|last| *last.times() != times) {
+            self.groups.push(Group::new(times));
+        }
+        let last = self.groups.len() - 1;
+        &mut self.groups[last]
+    }
+
     pub(super) fn begin_statement(&mut self) {
-        (self.statement, self.statement_deleted) = (self.own.len(), None);
+        self.statement = self.groups.len();
+        self.statement_writes = 0;
+        self.statement_deleted = None;
     }
 
     /// How many elements an operation goes through besides those of its operand.
     pub(super) fn searched_by(&self, op: Op) -> usize {
         let searches = matches!(self.ty, Type::List(_)) && matches!(op, Op::Put | Op::Subtract);
-        if searches { self.stored.len() + self.own.len() - self.statement } else { 0 }
+        if searches { self.stored.len() + self.statement_writes } else { 0 }
     }
 
     /// Applies one operation of the current statement. Fails if a list index is out of range.
@@ -117,15 +128,19 @@ impl<'t> Elements<'t> {
         stamp: Stamp,
     ) -> Result<(), String> {
         let mut ends = self.ends;
-        let edit = Edit::of(self.ty, (op, part, operand), &mut ends, || self.visible())?;
+        let mut group = Group::new(stamp.write(operand.filter(|_| op != Op::Subtract).and(Some(&[]))));
+        let edit = Edit::of(self.ty, (op, part, operand), &mut ends, || self.visible(), &mut |element| {
+            let ElementWrite { path, key, value } = element;
+            if !stamp.is_timed || self.beats_stored(&Written::new(group.times(), &path, key, value)) {
+                group.push(&path, key, value.unwrap_or_default());
+            }
+        })?;
         self.ends = ends;
-        let Some(Edit { clears_before, elements }) = edit else { return Ok(()) };
-        let known = self.own.len();
-        for ElementWrite { path, key, value } in elements {
-            self.push(path, key, stamp.write(value));
-        }
+        let Some(Edit { clears_before }) = edit else { return Ok(()) };
+        let has_added = group.len() > 0;
+        self.statement_writes += group.len();
+        self.groups.push(group);
         if let Some(before) = clears_before {
-            let has_added = self.own.len() > known;
             self.clear(Stamp { time: stamp.time - Time::from(before), ..stamp }, stamp.is_retained || has_added);
         }
         if op == Op::Delete {
@@ -137,43 +152,54 @@ impl<'t> Elements<'t> {
         Ok(())
     }
 
-    /// The cells to write for the column with this id, in order.
-    pub(super) fn finish(self, column: u16) -> Vec<CellWrite> {
-        let Some(is_timed) = self.is_timed else { return Vec::new() };
+    /// The cells to write for the column with this id. Their size is added to `bytes`.
+    pub(super) fn finish(self, column: u16, bytes: &mut usize) -> Result<EncodedCells, Failure> {
+        let mut cells = EncodedCells::of(column);
+        let Some(is_timed) = self.is_timed else { return Ok(cells) };
+        let mut add = |cell: CellWrite| {
+            *bytes += super::size_of_cell(&cell);
+            size::check(*bytes).map(|()| cells.push(&cell))
+        };
         let survives = |time: Time| Some(time) > self.deleted.stored;
-        let stored = self.stored.iter().filter(|of| self.is_rewritten && survives(of.write.time));
-        let own = self.own.iter().filter(|of| Some(of.write.time) > self.deleted.own);
-        let mut winners = winners(stored, own.filter(|of| of.write.beats(None, self.blocked)));
-        let mut cells = Vec::with_capacity(winners.len() + 1);
+        let stored = self.stored.iter().copied().filter(|of| self.is_rewritten && survives(self.times(*of).time));
+        let own = self.positions_from(self.own).filter(|of| {
+            let times = self.times(*of);
+            Some(times.time) > self.deleted.own && times.beats(None, self.blocked)
+        });
+        let mut winners = self.winners(stored.chain(own));
         if self.is_rewritten {
-            winners.retain(|of| of.write.value.is_some() || of.write.is_timed || of.write.expiry.is_some());
-            let expiry = winners.first().and_then(|first| first.write.expiry);
+            winners.retain(|of| {
+                let times = self.times(*of);
+                times.value.is_some() || times.is_timed || times.expiry.is_some()
+            });
+            let times = || winners.iter().map(|of| self.times(*of));
+            let expiry = times().next().and_then(|first| first.expiry);
             // A whole value implies the column's tombstone. It cannot stand for an empty column or a removed element,
             // and it implies nothing once it has expired.
             let needs_tombstones = self.outlives_elements
-                || self.is_retained && (winners.is_empty() || winners.iter().any(|of| of.write.value.is_none()));
+                || self.is_retained && (winners.is_empty() || times().any(|of| of.value.is_none()));
             // Without USING TIMESTAMP, no stored element survives the statement that leaves a tombstone.
-            if !is_timed
-                && !needs_tombstones
-                && self.tombstone.is_some()
-                && winners.iter().all(|of| of.write.expiry == expiry)
-            {
-                let elements = winners.iter().map(|of| (&*of.path, &*of.key, of.write.value.as_deref().unwrap_or(&[])));
+            if !is_timed && !needs_tombstones && self.tombstone.is_some() && times().all(|of| of.expiry == expiry) {
+                let elements =
+                    winners.iter().map(|of| self.at(*of)).map(|of| (of.path(), of.key, of.value.unwrap_or(&[])));
                 let value = (!winners.is_empty()).then(|| self.ty.join(elements));
-                return vec![CellWrite { column, value, expiry, ..CellWrite::default() }];
+                add(CellWrite { column, value, expiry, ..CellWrite::default() })?;
+                return Ok(cells);
             }
             let tombstone = self.tombstone.max(self.stored_tombstone.filter(|of| survives(of.timestamp.into())));
             let (shown, expiry) = tombstone.map(|of| (of.timestamp, of.until)).unzip();
-            cells.push(CellWrite { column, shown, expiry, ..CellWrite::default() });
+            add(CellWrite { column, shown, expiry, ..CellWrite::default() })?;
         }
-        cells.extend(winners.into_iter().map(|Written { path, key, write }| CellWrite {
-            column,
-            path: Some(path.clone()),
-            value: write.value.as_ref().map(|value| self.ty.pack_element(key, value)),
-            shown: write.shown(),
-            expiry: write.expiry,
-        }));
-        cells
+        for winner in winners.into_iter().map(|of| self.at(of)) {
+            add(CellWrite {
+                column,
+                path: Some(winner.path()),
+                value: winner.value.map(|value| self.ty.pack_element(winner.key, value)),
+                shown: winner.times.shown(),
+                expiry: winner.times.expiry,
+            })?;
+        }
+        Ok(cells)
     }
 
     /// Deletes the elements up to and including the time of `stamp`.
@@ -184,33 +210,46 @@ impl<'t> Elements<'t> {
         self.is_rewritten = true;
     }
 
-    fn push(&mut self, path: Vec<u8>, key: &[u8], write: Candidate) {
-        let stored = self.stored.binary_search_by(|of| of.path.cmp(&path)).ok();
-        if write.beats(stored.map(|index| &self.stored[index].write), None) {
-            self.own.push(Written { path, key: key.to_vec(), write });
-        }
+    fn at(&self, position: Position) -> Written<'_> {
+        position.within(&self.groups)
+    }
+
+    fn times(&self, position: Position) -> &Candidate {
+        self.groups[position.group as usize].times()
+    }
+
+    fn positions_from(&self, group: usize) -> impl Iterator<Item = Position> {
+        (group..self.groups.len()).flat_map(|index| self.groups[index].positions(index))
+    }
+
+    fn beats_stored(&self, write: &Written<'_>) -> bool {
+        let found = self.stored.binary_search_by(|of| self.at(*of).compare_paths(write)).ok();
+        found.is_none_or(|index| write.compare_ranks(&self.at(self.stored[index])).is_gt())
     }
 
     /// The paths and values of the list as the current statement sees it: the stored elements with the statement's own
     /// earlier operations applied. The writes of other statements are not visible.
-    fn visible(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
-        let list = winners(self.stored.iter(), self.own[self.statement..].iter()).into_iter();
-        let undeleted = list.filter(|of| Some(of.write.time) > self.statement_deleted);
-        undeleted.filter_map(|of| Some((&*of.path, of.write.value.as_deref()?)))
+    fn visible(&self) -> impl Iterator<Item = (Vec<u8>, &[u8])> {
+        let list = self.winners(self.stored.iter().copied().chain(self.positions_from(self.statement)));
+        let undeleted =
+            list.into_iter().map(|of| self.at(of)).filter(|of| Some(of.times.time) > self.statement_deleted);
+        undeleted.filter_map(|of| Some((of.path(), of.value?)))
     }
-}
 
-/// The winning write of each element, in element order. Any of the plan's `own` writes supersedes a `stored` one.
-fn winners<'w>(stored: impl Iterator<Item = &'w Written>, own: impl Iterator<Item = &'w Written>) -> Vec<&'w Written> {
-    let mut winners: BTreeMap<&[u8], &Written> = BTreeMap::new();
-    for next in own {
-        let winner = winners.entry(&next.path).or_insert(next);
-        if next.write > winner.write {
-            *winner = next;
-        }
+    /// The winning write of each element, in element order. Any of the plan's own writes supersedes a stored one, and
+    /// the first wins a tie. The stored `writes` must come first.
+    fn winners(&self, writes: impl Iterator<Item = Position>) -> Vec<Position> {
+        let is_own = |write: &Position| write.group as usize >= self.own;
+        let mut winners = Vec::from_iter(writes);
+        winners.sort_by(|one, other| self.at(*one).compare_paths(&self.at(*other)));
+        winners.dedup_by(|next, winner| {
+            let is_rival = self.at(*next).compare_paths(&self.at(*winner)).is_eq();
+            if is_rival && is_own(next) && (!is_own(winner) || self.at(*next).compare_ranks(&self.at(*winner)).is_gt())
+            {
+                *winner = *next;
+            }
+            is_rival
+        });
+        winners
     }
-    for next in stored {
-        winners.entry(&next.path).or_insert(next);
-    }
-    winners.into_values().collect()
 }

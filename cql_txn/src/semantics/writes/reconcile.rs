@@ -71,8 +71,13 @@ impl<'p> Building<'p> {
                 // Every operand is copied before the elements that win are known.
                 let operands = target.operations.iter().filter_map(|operation| self.operand(operation.assigned));
                 size::check(operands.map(|operand| operand.len()).sum())?;
-                let cells = self.collection(&target, &stored);
-                self.add(row, cells.map_err(|why| invalid(format!("{}.{}: {why}", table.name, column.name)))?);
+                let elements = self.collection(&target, &stored);
+                let elements = elements.map_err(|why| invalid(format!("{}.{}: {why}", table.name, column.name)))?;
+                self.slots.meter.check()?;
+                let cells = elements.finish(column.id, &mut self.bytes)?;
+                if !cells.is_empty() {
+                    self.row(row.0, row.1).collections.push(cells);
+                }
             } else {
                 let cell =
                     if column.ty == Type::Counter { self.counter(&target)? } else { self.cell(&target, &stored)? };
@@ -83,8 +88,8 @@ impl<'p> Building<'p> {
         Ok(())
     }
 
-    fn add(&mut self, (key, clustering): RowId<'_>, cells: impl IntoIterator<Item = CellWrite>) {
-        for cell in cells {
+    fn add(&mut self, (key, clustering): RowId<'_>, cell: Option<CellWrite>) {
+        if let Some(cell) = cell {
             self.bytes += super::size_of_cell(&cell);
             self.row(key, clustering).cells.push(cell);
         }
@@ -158,8 +163,8 @@ impl<'p> Building<'p> {
             .map(|winner| winner.into_cell(target.column.id, None)))
     }
 
-    /// The outcome of the operations on a non-frozen collection or user type.
-    fn collection(&self, target: &Target<'p>, stored: &Stored<'p>) -> Result<Vec<CellWrite>, String> {
+    /// Applies the operations on a non-frozen collection or user type. It stops once the plan has exceeded its work.
+    fn collection(&self, target: &Target<'p>, stored: &Stored<'p>) -> Result<Elements<'p>, String> {
         let mut elements = Elements::new(&target.column.ty, self.at, target.deleted, stored.deleted(target.row));
         let until = target.operations.iter().map(|operation| operation.stamp.until).max();
         elements.load(stored.cells(target.row, target.index), until.unwrap_or_default())?;
@@ -167,11 +172,11 @@ impl<'p> Building<'p> {
             elements.begin_statement();
             for Operation { stamp, assigned, .. } in statement {
                 if !self.slots.meter.spend(LOOKUP * elements.searched_by(assigned.op)) {
-                    return Ok(Vec::new());
+                    return Ok(elements);
                 }
                 elements.apply(assigned.op, &assigned.part, self.operand(assigned).as_deref(), *stamp)?;
             }
         }
-        Ok(elements.finish(target.column.id))
+        Ok(elements)
     }
 }

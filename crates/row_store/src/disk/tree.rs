@@ -60,6 +60,11 @@ pub(crate) struct Tree {
 }
 
 impl Tree {
+    /// `summary` for a write that adds index keys. The limit needs the same cluster version as values in pieces.
+    pub(crate) fn with_term_limit(&self, summary: &Summary) -> Summary {
+        Summary { limits_terms: self.sizes.get().is_some_and(RowSizes::may_split), ..summary.clone() }
+    }
+
     /// Opens or creates the directory. Check it with [`Tables::read`] first, because lsm-tree trusts its metadata.
     pub(crate) fn open(dir: &Path, cache_bytes: u64, table_bytes: u64) -> Result<Self, Error> {
         fs::create_dir_all(dir).map_err(Error::io("create", dir))?;

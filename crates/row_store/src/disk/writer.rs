@@ -130,7 +130,7 @@ impl Writer {
         }
         let Version { tables, summary, .. } = tree.current();
         let spill = SpillFiles(&tree.dir);
-        let mut flush = Flush::new(&**format, &*tables, Summary::clone(&summary), checkpoint).spilling_to(&spill);
+        let mut flush = Flush::new(&**format, &*tables, tree.with_term_limit(&summary), checkpoint).spilling_to(&spill);
         let mut count = 0u64;
         let changes = std::iter::from_fn(|| {
             count += 1;
@@ -222,7 +222,7 @@ impl Writer {
             !summary.indexes.contains_key(id) && !self.is_gone.as_ref().is_some_and(|is_gone| is_gone(*id))
         });
         let changes = match self.sweeper.step(&**format, &*tables, summary.clone(), SWEEP_BYTES)? {
-            None => build_indexes(&**format, &*tables, summary, &self.wanted, SWEEP_BYTES)?,
+            None => build_indexes(&**format, &*tables, tree.with_term_limit(&summary), &self.wanted, SWEEP_BYTES)?,
             swept => swept,
         };
         let Some(changes) = changes else { return Ok(false) };

@@ -143,11 +143,18 @@ impl RangeReader for Concatenating<'_> {
     }
 }
 
+/// A row whose payload starts like this has 5,000 further terms.
+pub(crate) const MANY_TERMS: &[u8] = b"many terms";
+
 impl RowFormat for Toy {
     /// The term of a row is the last byte of its payload, modulo the definition.
     fn indexer(&self, definition: &[u8]) -> Option<protocol::Indexer> {
         let modulus = *definition.first()?;
-        Some(Box::new(move |_, name, value| {
+        Some(Box::new(move |_, name, value, most| {
+            if value[16..].starts_with(MANY_TERMS) {
+                let further = (0..5000u16).map(|term| term.to_be_bytes().to_vec());
+                return further.chain(value.last().map(|last| vec![last % modulus])).take(most).collect();
+            }
             let last = value[16..].last().filter(|_| name != HEADER);
             last.map(|last| vec![last % modulus]).into_iter().collect()
         }))
