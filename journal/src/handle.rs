@@ -40,6 +40,7 @@ pub struct Journal {
     options: Options,
     gauges: Arc<Gauges>,
     poison: Poison,
+    /// The reader and the writer.
     threads: Vec<JoinHandle<()>>,
 }
 
@@ -100,7 +101,11 @@ impl Journal {
     /// # Errors
     /// `Full` or `RecordTooLarge`, which leave the batch unchanged; `Poisoned` after a failure.
     pub fn append(&mut self, batch: &mut Batch) -> Result<BytePosition, Error> {
-        self.queue(batch, WriterRequest::Append)
+        let position = self.queue(batch, WriterRequest::Append)?;
+        if let Some(writer) = self.threads.last() {
+            writer.thread().unpark();
+        }
+        Ok(position)
     }
 
     /// Like [`append`](Self::append), but the records wait up to 2 ms to share the sync of the next such call.

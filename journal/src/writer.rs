@@ -6,7 +6,7 @@ use crate::poison::Poison;
 use crate::reader::{ReaderRequest, notify_reader};
 use crate::{Batch, BytePosition, Error, Options, Purged, SyncMode};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TryRecvError};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -130,18 +130,13 @@ impl WriterThread {
 
     pub(crate) fn run(mut self) {
         loop {
-            let first = match self.wait() {
-                Ok(request) => Some(request),
-                Err(RecvTimeoutError::Timeout) => None,
-                Err(RecvTimeoutError::Disconnected) => break,
-            };
-            let step = match first {
-                Some(first) => {
-                    let first = self.await_urgent(first);
+            let step = match self.next_group() {
+                Ok(first) => {
                     self.gather();
                     self.take_queued(first)
                 }
-                None => self.on_timeout(),
+                Err(RecvTimeoutError::Timeout) => self.on_timeout(),
+                Err(RecvTimeoutError::Disconnected) => break,
             };
             self.report_failure(step);
         }
@@ -169,21 +164,37 @@ impl WriterThread {
         self.inbox.recv_timeout(timeout)
     }
 
-    /// Keeps lazy batches until another request comes or their time is up. Returns the last request.
-    fn await_urgent(&mut self, mut request: WriterRequest) -> WriterRequest {
-        let deadline = Instant::now() + LAZY_WAIT_MAX;
-        while let WriterRequest::AppendLazily(batch) = request {
-            if self.mode != SyncMode::Group {
-                return WriterRequest::Append(batch);
-            }
-            let left = deadline.checked_duration_since(Instant::now());
-            match left.and_then(|left| self.inbox.recv_timeout(left).ok()) {
-                Some(next) => request = next,
-                None => return WriterRequest::Append(batch),
-            }
-            self.waiting.push(batch);
+    /// Waits for the request with which the next group is written.
+    fn next_group(&mut self) -> Result<WriterRequest, RecvTimeoutError> {
+        if self.mode != SyncMode::Group {
+            return self.wait();
         }
-        request
+        // The outcome of a transaction comes soon after the sync of its vote, and then does not wake this thread.
+        let mut first = None;
+        loop {
+            if let Some(request) = self.await_urgent(first) {
+                return Ok(request);
+            }
+            first = Some(self.wait()?);
+        }
+    }
+
+    /// Keeps lazy batches until another request comes or their time is up. Returns the last request. The thread parks
+    /// meanwhile, and only an urgent append unparks it.
+    fn await_urgent(&mut self, mut last: Option<WriterRequest>) -> Option<WriterRequest> {
+        let deadline = Instant::now() + LAZY_WAIT_MAX;
+        while matches!(last, None | Some(WriterRequest::AppendLazily(_))) {
+            match (self.inbox.try_recv(), deadline.checked_duration_since(Instant::now())) {
+                (Ok(next), _) => {
+                    if let Some(WriterRequest::AppendLazily(batch)) = last.replace(next) {
+                        self.waiting.push(batch);
+                    }
+                }
+                (Err(TryRecvError::Empty), Some(left)) => thread::park_timeout(left),
+                (Err(_), _) => break,
+            }
+        }
+        last
     }
 
     /// Group commit: waits for more appends if the last group was large. A single client is not delayed.
