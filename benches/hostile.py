@@ -103,12 +103,14 @@ def many_elements(table: str) -> Iterator[tuple[str, bytes]]:
     for count in (600_000, 2_200_000):
         value = struct.pack(">i", count) + b"".join(sized(item.to_bytes(3)) for item in range(count))
         for change in ("l = ?", "n = ?", "n = n + ?", "n = n - ?"):
-            yield f"many elements, {change} with {count:,}", query(f"{update} {change} WHERE id = 0x01", value)
+            # In a partition that another burst has filled, the statement would be refused before it runs.
+            name = f"many elements, {change} with {count:,}"
+            yield name, query(f"{update} {change} WHERE id = ?", value, name.encode())
     items = ", ".join(f"0x{item:04x}" for item in range(65_535))
     yield "many elements, under a long key", query(f"{update} n = {{{items}}} WHERE id = ?", b"k" * 60_000)
     yield "many elements, look up", query(f"SELECT id FROM {table}_many WHERE n CONTAINS 0x000001")
     if table == TABLES["transactional"]:
-        yield "many elements, edit a stored list", query(f"{update} l = l - [0x] WHERE id = 0x00")
+        yield "many elements, edit a stored list", query(f"{update} l[0] = 0x01 WHERE id = 0x00")
         yield "many elements, write times", query(f"SELECT writetime(l) FROM {table}_many WHERE id = 0x00")
         copy = f"LET a = (SELECT l FROM {table}_many WHERE id = 0x00); {update} l += a.l WHERE id = 0x02;"
         yield "many elements, append a reference", query(f"BEGIN TRANSACTION {copy} COMMIT TRANSACTION")
