@@ -19,7 +19,7 @@ use coordinator::{CoordinatorConfig, CoordinatorInput};
 use cql_txn::Schema;
 use machines::*;
 use mimalloc::MiMalloc;
-use protocol::codec::{decode, encode_diff, encode_for};
+use protocol::codec::{decode, encode_diff_for, encode_for};
 use protocol::message::{Message, Reply};
 use protocol::*;
 use row_store::{MemoryFiles, Started};
@@ -70,6 +70,7 @@ struct Cluster {
     inbox: Vec<StoreInput>,
     answered: u64,
     messages: u64,
+    peer_bytes: u64,
     journal_bytes: u64,
 }
 
@@ -91,6 +92,7 @@ impl Cluster {
             inbox: Vec::new(),
             answered: 0,
             messages: 0,
+            peer_bytes: 0,
             journal_bytes: 0,
         }
     }
@@ -170,9 +172,10 @@ impl Cluster {
         machine.drain_inbox(now, &node.clock, &mut self.inbox, &mut effects);
         for effect in effects.drain() {
             match effect {
-                Effect::Append { diff, .. } => {
+                Effect::Append { txn_id, diff } => {
                     self.diff.clear();
-                    encode_diff(&diff, &mut self.diff);
+                    let body = self.nodes[at].stores[store].0.journalled_body(txn_id, &diff);
+                    encode_diff_for(ClusterVersion::LATEST, &diff, body, &mut self.diff);
                     self.journal_bytes += self.diff.len() as u64 + 33;
                 }
                 Effect::Reply { to, ticket, reply, .. } => {
@@ -210,6 +213,7 @@ impl Cluster {
             let mut frame = self.frame();
             frame.extend_from_slice(&bytes);
             self.messages += 1;
+            self.peer_bytes += bytes.len() as u64;
             self.wire.push_back((from, node, frame));
         }
         self.spare_frames.push(bytes);
@@ -285,7 +289,7 @@ fn run_measured(cluster: &mut Cluster, txns: &[cql_txn::Bound], batch: usize) {
 
 fn time(cluster: &mut Cluster, txns: &[cql_txn::Bound], case: Case) {
     let count = case.count;
-    let (messages, bytes) = (cluster.messages, cluster.journal_bytes);
+    let Cluster { messages, peer_bytes, journal_bytes, .. } = *cluster;
     let allocations = ALLOCATIONS.load(Ordering::Relaxed);
     let answered = cluster.answered;
     let start = Instant::now();
@@ -293,13 +297,14 @@ fn time(cluster: &mut Cluster, txns: &[cql_txn::Bound], case: Case) {
     let per_txn = start.elapsed().as_nanos() as f64 / count as f64 / 1000.0;
     assert_eq!(cluster.answered - answered, count as u64);
     println!(
-        "{:<8} {} nodes {:>3} per key {:>2} at once  {per_txn:>7.1} us  {:>5.1} messages  {:>6.0} journal bytes  {:>6.1} allocations (all nodes)",
+        "{:<8} {} nodes {:>3} per key {:>2} at once  {per_txn:>7.1} us  {:>5.2} messages  {:>5.0} peer bytes  {:>6.0} journal bytes  {:>6.1} allocations (all nodes)",
         if case.is_payment { "payment" } else { "transfer" },
         case.node_count,
         case.depth,
         case.batch,
         (cluster.messages - messages) as f64 / count as f64,
-        (cluster.journal_bytes - bytes) as f64 / count as f64,
+        (cluster.peer_bytes - peer_bytes) as f64 / count as f64,
+        (cluster.journal_bytes - journal_bytes) as f64 / count as f64,
         (ALLOCATIONS.load(Ordering::Relaxed) - allocations) as f64 / count as f64,
     );
 }

@@ -1,8 +1,8 @@
-"""Fails if the instructions or allocations per transaction in the coordination benchmark exceed the recorded counts by
-more than 5 %. Needs valgrind.
+"""Fails if the instructions, allocations, messages or bytes per transaction in the coordination benchmark exceed the
+recorded counts by more than 5 %. Needs valgrind.
 
 It counts in the tests' build, which is quick to make and includes the debug assertions. Instructions depend on the
-compiler and the architecture, so with others only the allocations are compared.
+compiler and the architecture, so with others they are not compared.
 
 Run it from the repository's root: python3 -m benches.guard [--record]
 """
@@ -22,6 +22,8 @@ RISE_MAX = 1.05
 # The benchmark's arguments: the type, the finished transactions per key, and how many arrive together.
 CASES = ("transfer 2 1", "payment 2 1", "payment 2 16")
 TRANSACTIONS = 1000
+# The counts that the benchmark prints.
+PRINTED = ("allocations", "messages", "peer bytes", "journal bytes")
 
 Counts = dict[str, dict[str, float]]
 
@@ -50,8 +52,8 @@ def count(benchmark: str, case: str) -> dict[str, float]:
     instructions = total - preparation
     if instructions < total // 10:
         sys.exit("the benchmark's mode `prepare` did not stop before the measurement")
-    allocations = float(re.findall(r"([\d.]+) allocations", printed)[0])
-    return {"instructions": instructions // TRANSACTIONS, "allocations": allocations}
+    counts = {name: float(re.findall(rf"([\d.]+) {name}", printed)[0]) for name in PRINTED}
+    return {"instructions": instructions // TRANSACTIONS, **counts}
 
 
 def compare(counts: Counts, recorded: Counts, names: tuple[str, ...]) -> bool:
@@ -73,10 +75,10 @@ def main() -> None:
         RECORDED.write_text(json.dumps({"toolchain": toolchain, "counts": counts}, indent=2) + "\n")
         return
     recorded = json.loads(RECORDED.read_text())
-    names: tuple[str, ...] = ("instructions", "allocations")
+    names: tuple[str, ...] = ("instructions", *PRINTED)
     if toolchain != recorded["toolchain"]:
         print(f"SKIPPED: instructions (recorded with Rust {recorded['toolchain']})")
-        names = ("allocations",)
+        names = PRINTED
     if not compare(counts, recorded["counts"], names):
         sys.exit("a count has risen by more than 5 %; if that is intended, run python3 -m benches.guard --record")
 

@@ -23,7 +23,9 @@ class Load:
     theta: float = 0
 
     def __str__(self) -> str:
-        return f"{self.kind}, {self.clients} client{'s' * (self.clients > 1)}" + f", Zipf {self.theta:g}" * (self.theta > 0)
+        return f"{self.kind}, {self.clients} client{'s' * (self.clients > 1)}" + f", Zipf {self.theta:g}" * (
+            self.theta > 0
+        )
 
 
 @dataclass(frozen=True)

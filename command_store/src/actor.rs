@@ -51,11 +51,11 @@ pub type Loaded = Box<dyn FnOnce(Result<Command, String>) + Send>;
 
 /// A store's interface to the journal.
 pub trait Log: Unpin + 'static {
-    /// Adds a delta to the batch that the next [`Log::commit`] appends.
+    /// Adds a delta to the batch that the next [`Log::commit`] appends. It may refer to the transaction's `body`.
     ///
     /// # Errors
     /// The delta is too large for the journal. This is fatal for the store.
-    fn push(&mut self, store: StoreId, txn_id: TxnId, diff: &CommandDiff) -> Result<(), String>;
+    fn push(&mut self, store: StoreId, txn_id: TxnId, diff: &CommandDiff, body: &[u8]) -> Result<(), String>;
 
     /// Appends the pushed deltas as one batch and returns the position after it. Does not wait for the disk.
     /// Unless it `is_urgent`, the batch may wait a moment to share the sync of a later one.
@@ -242,7 +242,7 @@ impl<L: Log> Runner<L> {
     fn perform(&mut self, effect: Effect) {
         match effect {
             Effect::Append { txn_id, diff } => {
-                let pushed = self.log.push(self.store, txn_id, &diff);
+                let pushed = self.log.push(self.store, txn_id, &diff, self.machine.journalled_body(txn_id, &diff));
                 self.check(pushed);
             }
             Effect::Reply { to, ticket, reply, after } => {

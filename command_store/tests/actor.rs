@@ -33,7 +33,7 @@ struct FakeLog {
 struct SharedLog(Rc<RefCell<FakeLog>>);
 
 impl Log for SharedLog {
-    fn push(&mut self, _: StoreId, txn_id: TxnId, _: &CommandDiff) -> Result<(), String> {
+    fn push(&mut self, _: StoreId, txn_id: TxnId, _: &CommandDiff, _: &[u8]) -> Result<(), String> {
         self.0.borrow_mut().pushed.push(txn_id);
         Ok(())
     }

@@ -17,6 +17,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// How often the state machine learns how busy its thread is.
+const LOAD_PERIOD: Micros = Micros::from_millis(20);
+
 /// Receives a transaction's outcome, and its trace if one was requested. Called once, on the actor's thread.
 pub type Completion = Box<dyn FnOnce(Option<TxnId>, ClientOutcome, Option<Box<TxnTrace>>)>;
 
@@ -182,6 +185,8 @@ pub struct CoordinatorActor {
     budget: Budget,
     /// Whether another thread runs an execution.
     is_computing: bool,
+    /// When the load was last reported, and for how long the thread had been awake by then.
+    load: (Micros, Duration),
 }
 
 impl CoordinatorActor {
@@ -205,6 +210,7 @@ impl CoordinatorActor {
             armed: None,
             budget: Budget::default(),
             is_computing: false,
+            load: Default::default(),
         }
     }
 
@@ -215,6 +221,7 @@ impl CoordinatorActor {
         if self.machine.version() < ClusterVersion::LATEST {
             self.machine.raise_version((self.callbacks.version)());
         }
+        self.report_load(now.mono);
         self.machine.turn(now, &self.clock, inbox, &mut effects);
         for effect in effects.drain() {
             self.perform(effect);
@@ -233,6 +240,17 @@ impl CoordinatorActor {
         }
         self.arm(ctx);
         self.budget.spend(ctx);
+    }
+
+    fn report_load(&mut self, now: Micros) {
+        let (reported_at, before) = self.load;
+        if now < reported_at + LOAD_PERIOD {
+            return;
+        }
+        // The runtime has this thread alone, and updates the sum whenever it polls its sockets.
+        let busy = tokio::runtime::Handle::current().metrics().worker_total_busy_duration(0);
+        self.load = (now, busy);
+        self.machine.observe_load(Micros(busy.saturating_sub(before).as_micros() as u64), now - reported_at);
     }
 
     fn perform(&mut self, effect: Effect) {

@@ -210,3 +210,26 @@ async fn a_scan_reads_ranges_without_the_row_cache_also_beside_a_dead_node() {
     let alone = reads(&processes).await - before;
     assert!(alone < 20_000, "{alone} of 70,000 partitions were read one by one");
 }
+
+#[tokio::test]
+async fn a_large_value_is_journalled_once_and_survives_a_kill_of_all_nodes() {
+    const COUNT: u64 = 20;
+    let (mut processes, connection) = start("journalled-once").await;
+    run(&connection, "CREATE TABLE k.texts (p int PRIMARY KEY, s text)").await.expect("created");
+    let value = |key: u64| String::from_iter((0..20_000).map(|nth| (10_000 + key + nth).to_string()));
+    let before = metric(&processes, 0, "accordd_journal_live_bytes").await;
+    for key in 0..COUNT {
+        run(&connection, &format!("UPDATE k.texts SET s = '{}' WHERE p = {key}", value(key))).await.expect("written");
+    }
+    let each = (metric(&processes, 0, "accordd_journal_live_bytes").await - before) / COUNT;
+    assert!((50_000..110_000).contains(&each), "{each} bytes");
+
+    processes.kill_together(&[0, 1, 2]);
+    processes.start_all().await;
+    let connection = processes.connect(1).await;
+    for key in 0..COUNT {
+        let response = run(&connection, &format!("SELECT s FROM k.texts WHERE p = {key}")).await.expect("read");
+        let row = response.rows().and_then(|rows| rows.row(0)).expect("a row");
+        assert!(row.bytes(0) == Some(value(key).as_bytes()), "{key}");
+    }
+}

@@ -16,6 +16,12 @@ impl<H: Hooks> CommandStore<H> {
         self.commands.get(&id).map_or(&self.unknown, |tracked| &tracked.command)
     }
 
+    /// The body to which the outcome in `diff`, a delta of the last turn, may refer; empty if there is none. A store
+    /// journals a body before or with its outcome.
+    pub fn journalled_body(&self, id: TxnId, diff: &CommandDiff) -> &[u8] {
+        diff.outcome.as_ref().and_then(|_| self.known(id).txn()).map_or(&[], |txn| &txn.body.bytes)
+    }
+
     /// A copy of the command, for use across an update.
     pub(super) fn record(&self, id: TxnId) -> Command {
         self.known(id).clone()

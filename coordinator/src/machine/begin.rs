@@ -182,6 +182,9 @@ impl<H: Hooks> Coordinator<H> {
         let Some(id) = self.config.new_id(turn, shape) else {
             return self.refuse_admitted(out, &arrival, &members, &NotApplied::Overloaded);
         };
+        if let Some(company) = members.first().unwrap_or(&arrival).company {
+            self.filling.began(company.class, id);
+        }
         let Arrival { keys, body, mut txn_trace, .. } = arrival;
         let home = self.home(id, &keys);
         let route = Route::of_keys(keys, &home);

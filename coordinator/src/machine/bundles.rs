@@ -1,6 +1,7 @@
 //! Runs the client transactions that one turn has admitted as few bundles, and answers their members.
 //!
-//! No transaction waits for company. A member that is deferred, or whose bundle has no effect, runs again alone.
+//! A bundle waits for more members only on a busy worker; see [`super::filling`].
+//! A member that is deferred, or whose bundle has no effect, runs again alone.
 
 use super::queues::Arrival;
 use super::slow_keys::Delay;
@@ -8,8 +9,8 @@ use super::subject::Subject;
 use super::{Coordinator, Env};
 use protocol::bundle::{self, Bundling};
 use protocol::{
-    ClientOutcome, ClusterVersion, Effect, Effects, Epoch, Hooks, Key, Mutant, NodeClock, NotApplied, Note, Now,
-    RequestId, TxnId, TxnKind, TxnTrace,
+    ClientOutcome, ClusterVersion, Effect, Effects, Epoch, Hooks, Key, Micros, Mutant, NodeClock, NotApplied, Note,
+    Now, RequestId, TxnId, TxnKind, TxnTrace,
 };
 use rustc_hash::FxBuildHasher;
 use smallvec::SmallVec;
@@ -44,6 +45,10 @@ pub(super) struct Forming {
     members: Vec<Arrival>,
     /// The token of each of their keys, with its member.
     tokens: Vec<(i64, usize)>,
+    /// When its first member joined.
+    since: Micros,
+    /// When it begins at the latest, once it has outlasted a turn.
+    due: Option<Micros>,
 }
 
 impl Forming {
@@ -132,8 +137,7 @@ impl<H: Hooks> Coordinator<H> {
     /// Starts a transaction that holds its slots, at once or in a bundle at the end of the turn.
     pub(super) fn begin_or_join(&mut self, turn: (Now, &NodeClock), out: &mut Effects, arrival: Arrival) {
         let Some(company) = arrival.company else { return self.begin(turn, out, arrival, Vec::new()) };
-        let members_max =
-            self.config.bundle_max.min(if arrival.is_ephemeral { READS_MAX } else { bundle::MEMBERS_MAX });
+        let members_max = self.members_max(&arrival);
         match self
             .forming
             .iter_mut()
@@ -143,18 +147,68 @@ impl<H: Hooks> Coordinator<H> {
         {
             Some(forming) => forming.add(arrival),
             None => {
-                let mut forming = Forming { class: company.class, members: Vec::new(), tokens: Vec::new() };
+                let mut forming = Forming {
+                    class: company.class,
+                    members: Vec::new(),
+                    tokens: Vec::new(),
+                    since: turn.0.mono,
+                    due: None,
+                };
                 forming.add(arrival);
                 self.forming.push(forming);
             }
         }
     }
 
-    /// Starts the bundles that have formed.
+    fn members_max(&self, member: &Arrival) -> usize {
+        self.config.bundle_max.min(if member.is_ephemeral { READS_MAX } else { bundle::MEMBERS_MAX })
+    }
+
+    /// Reports that the worker's thread was awake for `busy` of the time that has `elapsed` since the last report.
+    pub fn observe_load(&mut self, busy: Micros, elapsed: Micros) {
+        self.filling.observe(busy, elapsed);
+    }
+
+    /// The members of the bundles that wait.
+    pub fn forming_count(&self) -> usize {
+        self.forming.iter().map(|forming| forming.members.len()).sum()
+    }
+
+    pub(super) fn forming_due(&self) -> Option<Micros> {
+        self.forming.iter().filter_map(|forming| forming.due).min()
+    }
+
+    /// Until when a bundle waits; `None` if it begins now.
+    fn wait_of(&mut self, (now, hlc): (Now, &NodeClock), forming: &Forming) -> Option<Micros> {
+        let first = &forming.members[0];
+        let is_full = forming.members.len() >= self.members_max(first)
+            || forming.tokens.len() + first.keys.len() > bundle::KEYS_MAX;
+        let most = self.config.bundle_wait.min(self.config.queue_timeout());
+        let mut wait = if is_full { Micros(0) } else { self.filling.wait(forming.class, most) };
+
+        // The clock had a reservation when the members were admitted.
+        if forming.due.is_some() && !hlc.can_issue(now) {
+            self.arrivals.wait_for_clock(now.mono);
+            wait = self.config.queue_timeout();
+        }
+        Some(forming.since + wait).filter(|due| now.mono < *due)
+    }
+
+    /// Starts the bundles that have formed, except those that wait for more members.
     pub(super) fn begin_bundles(&mut self, turn: (Now, &NodeClock), out: &mut Effects) {
-        self.queues.end_sharing();
+        if self.forming.is_empty() {
+            return self.queues.end_sharing();
+        }
+        self.filling.retain(|id| self.coordinations.get(&id).is_some_and(|ahead| ahead.subject.client.is_some()));
         let mut forming = std::mem::take(&mut self.forming);
-        for Forming { members, .. } in forming.drain(..) {
+        for one in &mut forming {
+            one.due = self.wait_of(turn, one);
+        }
+        // Transactions may still follow others into the keys of a bundle that waits.
+        if forming.iter().all(|one| one.due.is_none() || one.members[0].is_ephemeral) {
+            self.queues.end_sharing();
+        }
+        for Forming { members, .. } in forming.extract_if(.., |one| one.due.is_none()) {
             let members = match <[Arrival; 1]>::try_from(members) {
                 Ok([alone]) => {
                     self.begin(turn, out, alone, Vec::new());
@@ -162,9 +216,10 @@ impl<H: Hooks> Coordinator<H> {
                 }
                 Err(members) => members,
             };
-            let (keys, mut body) = bundle::join(members.iter().map(|member| (&member.keys[..], &member.body)));
+
             let waits_whole = self.hooks.mutant(Mutant::BundleWaitsWhole);
-            body.version = bundle::body_version(if waits_whole { ClusterVersion::V3 } else { self.config.version });
+            let version = if waits_whole { ClusterVersion::V3 } else { self.config.version };
+            let (keys, body) = bundle::join(version, members.iter().map(|member| (&member.keys[..], &member.body)));
             let is_traced = members.iter().any(|member| member.txn_trace.is_some());
             let whole = Arrival {
                 request: members[0].request,

@@ -45,6 +45,8 @@ pub struct CoordinatorConfig {
     pub key_in_flight_max: usize,
     /// Maximum members of a bundle. With 1, every transaction runs alone.
     pub bundle_max: usize,
+    /// The longest that a bundle of a busy worker waits for more members.
+    pub bundle_wait: Micros,
     /// Maximum queued transactions per key. Further ones are rejected.
     pub key_waiting_max: usize,
     /// Maximum concurrent progress checks.
@@ -108,6 +110,7 @@ impl CoordinatorConfig {
             in_flight_max: 16_384,
             key_in_flight_max: 8,
             bundle_max: protocol::bundle::MEMBERS_MAX,
+            bundle_wait: Micros::from_millis(8),
             key_waiting_max: 1000,
             inquiries_max: 256,
             range_keys_min: 16,

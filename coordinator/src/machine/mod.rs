@@ -11,6 +11,7 @@ mod config;
 mod ephemeral;
 mod evidence;
 mod execute;
+mod filling;
 mod inquire;
 mod invalidate;
 mod laggards;
@@ -229,8 +230,9 @@ pub struct Coordinator<H> {
     live_count: usize,
     arrivals: Arrivals,
     queues: Queues,
-    /// The bundles of this turn.
+    /// The bundles that have not begun.
     forming: Vec<bundles::Forming>,
+    filling: filling::Filling,
     progress_checks: ProgressChecks,
     catch_up: CatchUp,
     durable: DurableNotices,
@@ -252,6 +254,7 @@ impl<H: Hooks> Coordinator<H> {
         Self {
             queues: Self::queues(&config),
             forming: Vec::new(),
+            filling: filling::Filling::default(),
             config,
             semantics,
             hooks,
@@ -284,7 +287,7 @@ impl<H: Hooks> Coordinator<H> {
 
     /// Number of active and queued coordinations.
     pub fn len(&self) -> usize {
-        self.coordinations.len() + self.queues.len() + self.retries.len()
+        self.coordinations.len() + self.queues.len() + self.retries.len() + self.forming.len()
     }
 
     /// Whether no coordination is active or queued.
@@ -567,7 +570,7 @@ impl<H: Hooks> Machine for Coordinator<H> {
             "the count of waiting clients is wrong"
         );
         paranoid!(
-            self.queues.active_count()
+            self.queues.active_count() - self.forming_count()
                 == self
                     .coordinations
                     .values()
@@ -587,6 +590,6 @@ impl<H: Hooks> Machine for Coordinator<H> {
         let timer = self.due.next_due();
         let lookup = self.lookups.iter().map(|lookup| lookup.deadline).min();
         let others = [self.arrivals.due(), self.queue_due(), self.durable.due(), self.outcomes.due()];
-        others.into_iter().chain([timer, lookup]).flatten().min()
+        others.into_iter().chain([timer, lookup, self.forming_due()]).flatten().min()
     }
 }

@@ -2,6 +2,7 @@
 
 mod answers;
 mod computations;
+mod filling;
 mod invalidation;
 mod lookups;
 mod paths;

@@ -23,6 +23,10 @@ impl Semantics for WriteAll {
         true
     }
 
+    fn bundling(&self, body: &Blob) -> bundle::Bundling {
+        if *body == member_body() { bundle::Bundling::Shared } else { bundle::Bundling::Never }
+    }
+
     fn is_blind(&self, body: &Blob) -> bool {
         *body == blind_body()
     }
@@ -45,6 +49,11 @@ pub(crate) fn id(hlc: u64) -> TxnId {
 
 pub(crate) fn ballot(hlc: u64) -> Ballot {
     Ballot::new(Epoch(1), Hlc(hlc), NodeId(3))
+}
+
+/// The only body that joins bundles.
+pub(crate) fn member_body() -> Blob {
+    Blob { bytes: Bytes::copy_of(b"member"), ..body() }
 }
 
 pub(crate) fn body() -> Blob {

@@ -7,7 +7,9 @@
 //! A bundle that waits at some of its keys is *split*, so that only the members that need those keys wait: see [`Parts`].
 //!
 //! ```text
-//! body     key count u8 | (token 8 | table 4)* | member count u8 | (key count u8 | key index u8* | blob)*
+//! body     key count u8 | (token 8 | table 4)* | member count u8 | members
+//! members  (key count u8 | key index u8* | blob)*                                                       version 1
+//!          (key count u8 | key index u8* | kind u8 | version u8)* | size u32 | LZ4 of (length u32 | bytes)*   version 2
 //! data     for each member that has the key: 0 if it has read too much, or 1 | length u32 | what it has read
 //! result   member count u8 | (0 if it is deferred, or 1 | blob)*
 //! blob     kind u8 | version u8 | length u32 | bytes
@@ -25,11 +27,13 @@ use crate::semantics::{Execution, KeyReader, Semantics, SizeLimits, UnknownForma
 use crate::timestamp::{Epoch, Timestamp, TxnId};
 use crate::version::ClusterVersion;
 use smallvec::SmallVec;
+use std::cell::OnceCell;
 
 /// The kind of a bundle's body and of its result. No language may use it otherwise.
 pub const KIND: u8 = 32;
 const VERSION: u8 = 1;
-/// A body of this version has the same layout and outcome. It may be split, and its recovery awaits no other transaction.
+/// A body of this version has the same outcome. It may be split, and its recovery awaits no other transaction. Its members
+/// are compressed together, so that what they share, such as the shape of a statement, is sent and journalled once.
 const SPLITTABLE: u8 = 2;
 
 /// The most members, and the most keys that they have together, with repeats.
@@ -52,6 +56,9 @@ pub const DEFERRING: &[u8] = &[0; MEMBERS_MAX];
 const MEMBER_EPOCHS: u64 = 1_000_000_000_000;
 
 const KEY_BYTES: usize = 12;
+
+/// LZ4 cannot compress by more than this factor.
+const EXPANSION_MAX: usize = 255;
 
 /// Whether a body may be a member of a bundle.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -77,7 +84,7 @@ pub fn split_id(id: TxnId) -> (TxnId, Option<usize>) {
 }
 
 /// The version of the bodies that all nodes of a cluster at `cluster` can run.
-pub fn body_version(cluster: ClusterVersion) -> u8 {
+fn body_version(cluster: ClusterVersion) -> u8 {
     if cluster >= ClusterVersion::V4 { SPLITTABLE } else { VERSION }
 }
 
@@ -113,8 +120,11 @@ fn take_blob(from: &mut Reader<'_>) -> Option<Blob> {
     Some(Blob { kind: from.u8()?, version: from.u8()?, bytes: Bytes::copy_of(from.u32_prefixed()?) })
 }
 
-/// Makes a bundle of members, each with its sorted keys. Returns its sorted keys and its body, in the newest version.
-pub fn join<'a>(members: impl ExactSizeIterator<Item = (&'a [Key], &'a Blob)> + Clone) -> (Vec<Key>, Blob) {
+/// Makes a bundle of members, each with its sorted keys. Returns its sorted keys and its body, in the form of `cluster`.
+pub fn join<'a>(
+    cluster: ClusterVersion,
+    members: impl ExactSizeIterator<Item = (&'a [Key], &'a Blob)> + Clone,
+) -> (Vec<Key>, Blob) {
     let mut keys: Vec<Key> = members.clone().flat_map(|(keys, _)| keys).cloned().collect();
     invariant!(members.len() <= MEMBERS_MAX && keys.len() <= KEYS_MAX, "a bundle stays within its limits");
     let size: usize = members.clone().map(|(keys, body)| 7 + keys.len() * (1 + KEY_BYTES) + body.bytes.len()).sum();
@@ -124,12 +134,19 @@ pub fn join<'a>(members: impl ExactSizeIterator<Item = (&'a [Key], &'a Blob)> + 
     out.push(keys.len() as u8);
     out.extend(keys.iter().flat_map(name_of));
     out.push(members.len() as u8);
+    let version = body_version(cluster);
+    let mut bodies = Vec::with_capacity(if version == VERSION { 0 } else { size });
     for (own, body) in members {
         out.push(own.len() as u8);
         out.extend(own.iter().map(|key| keys.partition_point(|other| other < key) as u8));
-        put_blob(&mut out, body);
+        out.extend_from_slice(&[body.kind, body.version]);
+        put_bytes(if version == VERSION { &mut out } else { &mut bodies }, &body.bytes);
     }
-    (keys, Blob { kind: KIND, version: SPLITTABLE, bytes: out.into() })
+    if version == SPLITTABLE {
+        out.extend_from_slice(&(bodies.len() as u32).to_be_bytes());
+        out.extend_from_slice(&lz4_flex::compress(&bodies));
+    }
+    (keys, Blob { kind: KIND, version, bytes: out.into() })
 }
 
 /// The results of a bundle's members, each `None` if it was deferred. It is empty if `result` is not that of a bundle.
@@ -151,7 +168,9 @@ pub fn any_table(body: &Blob, test: impl Fn(u8, u8, TableId) -> bool) -> bool {
             let own = from.take(own.into())?;
             let kind = from.u8()?;
             let version = from.u8()?;
-            from.u32_prefixed()?;
+            if body.version == VERSION {
+                from.u32_prefixed()?;
+            }
             for index in own {
                 let table = TableId(u32::from_be_bytes(*keys.get(usize::from(*index))?.last_chunk()?));
                 if test(kind, version, table) {
@@ -167,8 +186,26 @@ pub fn any_table(body: &Blob, test: impl Fn(u8, u8, TableId) -> bool) -> bool {
 /// A decoded body. A [`Semantics`] passes the bodies of [`KIND`] to it.
 pub struct Bundle<'a> {
     keys: &'a [[u8; KEY_BYTES]],
-    /// The indices of each member's keys, and its body.
-    members: Vec<(&'a [u8], Blob)>,
+    members: Vec<Member<'a>>,
+    /// The size of the members' bodies, and their compressed form.
+    compressed: Option<(usize, &'a [u8])>,
+    /// Made on first use. A replica that only votes needs none.
+    bodies: OnceCell<Vec<Blob>>,
+}
+
+struct Member<'a> {
+    /// The indices of its keys.
+    keys: &'a [u8],
+    kind: u8,
+    version: u8,
+    /// Empty if the bodies are compressed.
+    bytes: &'a [u8],
+}
+
+impl Member<'_> {
+    fn body(&self, bytes: &[u8]) -> Blob {
+        Blob { kind: self.kind, version: self.version, bytes: Bytes::copy_of(bytes) }
+    }
 }
 
 impl<'a> Bundle<'a> {
@@ -185,24 +222,40 @@ impl<'a> Bundle<'a> {
         for _ in 0..count {
             let own = from.u8()?;
             let own = from.take(own.into()).filter(|own| own.iter().all(|index| usize::from(*index) < key_count))?;
-            members.push((own, take_blob(&mut from).filter(|body| body.kind != KIND)?));
+            let kind = from.u8().filter(|kind| *kind != KIND)?;
+            let version = from.u8()?;
+            let bytes = if body.version == VERSION { from.u32_prefixed()? } else { &[] };
+            members.push(Member { keys: own, kind, version, bytes });
         }
-        from.0.is_empty().then_some(Self { keys, members })
+        let mut compressed = None;
+        if body.version == SPLITTABLE {
+            let size = from.u32()? as usize;
+            if size > LIMITS.read.min(EXPANSION_MAX * from.0.len()) {
+                return None;
+            }
+            compressed = Some((size, std::mem::take(&mut from.0)));
+        }
+        from.0.is_empty().then_some(Self { keys, members, compressed, bodies: OnceCell::new() })
     }
 
-    /// The bodies of the members, in order.
+    /// The bodies of the members, in order. Those that cannot be decompressed are empty.
     pub fn bodies(&self) -> impl Iterator<Item = &Blob> {
-        self.members.iter().map(|(_, body)| body)
+        let bodies = self.bodies.get_or_init(|| {
+            let plain = self.compressed.and_then(|(size, bytes)| lz4_flex::decompress(bytes, size).ok());
+            let mut from = Reader(plain.as_deref().unwrap_or_default());
+            self.members.iter().map(|member| member.body(from.u32_prefixed().unwrap_or(member.bytes))).collect()
+        });
+        bodies.iter()
     }
 
     /// For each member in order, the indices of its keys among those of the bundle.
     pub fn key_indices(&self) -> impl Iterator<Item = &'a [u8]> {
-        self.members.iter().map(|(own, _)| *own)
+        self.members.iter().map(|member| member.keys)
     }
 
-    /// See [`Semantics::check_format`].
+    /// See [`Semantics::check_format`]. The kind and version of a member decide its format.
     pub fn check_format(&self, language: &dyn Semantics) -> Result<(), UnknownFormat> {
-        self.bodies().try_for_each(|body| language.check_format(body))
+        self.members.iter().try_for_each(|member| language.check_format(&member.body(&[])))
     }
 
     /// See [`Semantics::is_blind`].
@@ -216,7 +269,7 @@ impl<'a> Bundle<'a> {
             let mut out = Vec::new();
             let name = name_of(key);
             let Some(index) = self.keys.iter().position(|known| *known == name) else { return out };
-            for (_, body) in self.members.iter().filter(|(own, _)| own.contains(&(index as u8))) {
+            for (_, body) in self.key_indices().zip(self.bodies()).filter(|(own, _)| own.contains(&(index as u8))) {
                 let data = language.read(body, key, rows, at);
                 out.reserve(5 + data.len().min(MEMBER_BYTES_MAX));
                 out.push(u8::from(data.len() <= MEMBER_BYTES_MAX));
@@ -236,7 +289,7 @@ impl<'a> Bundle<'a> {
         let mut unread: Vec<Reader<'_>> = data.iter().map(|(_, bytes)| Reader(bytes)).collect();
         let mut written: Vec<Option<Bytes>> = vec![None; data.len()];
         let mut out = vec![self.members.len() as u8];
-        for (member, (own, body)) in self.members.iter().enumerate() {
+        for (member, (own, body)) in self.key_indices().zip(self.bodies()).enumerate() {
             let mut inputs = SmallVec::<[(Key, Bytes); 4]>::new();
             for index in own.iter().map(|index| usize::from(*index)) {
                 let key = &data[index].0;
@@ -311,18 +364,34 @@ mod tests {
     fn a_body_is_pinned_and_no_part_of_it_opens() {
         let keys = [5, 6].map(|token| Key::with_token(3, Token(token), TableId(9), b"k"));
         let member = Blob { kind: 1, version: 2, bytes: Bytes::copy_of(b"ab") };
-        let (joined, body) = join([(&keys[1..], &member), (&keys[..], &member)].into_iter());
+        let members = [(&keys[1..], &member), (&keys[..], &member)];
+        let (joined, body) = join(ClusterVersion::V3, members.into_iter());
         let name = |token| [0, 0, 0, 0, 0, 0, 0, token, 0, 0, 0, 9];
         let blob = b"\x01\x02\0\0\0\x02ab";
         assert_eq!(*body.bytes, [&[2][..], &name(5), &name(6), &[2, 1, 1], blob, &[2, 0, 1], blob].concat());
         assert!(joined == keys && Bundle::open(&body).unwrap().bodies().eq([&member, &member]));
-        assert_eq!((body.kind, body.version), (32, 2));
-        for (cluster, version) in [(ClusterVersion::V3, 1), (ClusterVersion::V4, 2)] {
-            let body = Blob { version: body_version(cluster), ..body.clone() };
-            assert_eq!((body.version, can_split(&body), Bundle::open(&body).is_some()), (version, version == 2, true));
-        }
+        assert_eq!((body.kind, body.version, can_split(&body)), (32, 1, false));
+        let cut = |body: &Blob, length| Blob { bytes: Bytes::copy_of(&body.bytes[..length]), ..body.clone() };
+        assert!((0..body.bytes.len()).all(|length| Bundle::open(&cut(&body, length)).is_none()));
+
+        let (_, body) = join(ClusterVersion::V4, members.into_iter());
+        let bodies = b"\0\0\0\x0c\xc0\0\0\0\x02ab\0\0\0\x02ab";
+        assert_eq!(*body.bytes, [&[2][..], &name(5), &name(6), &[2, 1, 1, 1, 2, 2, 0, 1, 1, 2], bodies].concat());
+        assert!(body.version == 2 && can_split(&body) && Bundle::open(&body).unwrap().bodies().eq([&member, &member]));
+        assert!(any_table(&body, |kind, version, table| (kind, version, table) == (1, 2, TableId(9))));
         for length in 0..body.bytes.len() {
-            assert!(Bundle::open(&Blob { bytes: Bytes::copy_of(&body.bytes[..length]), ..body.clone() }).is_none());
+            assert!(Bundle::open(&cut(&body, length)).is_none_or(|of| of.bodies().all(|body| body.bytes.is_empty())));
         }
+    }
+
+    #[test]
+    fn members_with_values_of_any_length_share_their_shape() {
+        let keys = [Key::new(3, TableId(9), b"k")];
+        let shape = Vec::from_iter(0..=255);
+        let member = |nth: u8| [&shape[..100], &vec![nth; usize::from(nth % 5)], &shape[100..]].concat();
+        let members = Vec::from_iter((0..32).map(|nth| Blob { kind: 1, version: 2, bytes: member(nth).into() }));
+        let (_, body) = join(ClusterVersion::V4, members.iter().map(|member| (&keys[..], member)));
+        assert!(body.bytes.len() < shape.len() + 32 * 24, "{}", body.bytes.len());
+        assert!(Bundle::open(&body).unwrap().bodies().eq(&members));
     }
 }

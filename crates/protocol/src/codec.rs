@@ -1,5 +1,5 @@
 //! Encoding of messages and journal deltas: a kind byte, a version byte, then the body. Version 1 is MessagePack without
-//! field names, and version 2 is defined in `compact`.
+//! field names, and versions 2 and 3 are defined in `compact`.
 //!
 //! Trailing bytes are an error. `crates/protocol/tests/golden` pins the bytes of every kind.
 
@@ -12,7 +12,7 @@ use crate::message::{
 };
 use crate::route::{Participants, Route, Scope};
 use crate::timestamp::{Ballot, TxnId};
-use crate::{ClusterVersion, paranoid};
+use crate::{ClusterVersion, excerpt, paranoid};
 use rmp_serde::decode::ReadRefReader;
 use rmp_serde::{Deserializer, Serializer};
 use serde::de::IgnoredAny;
@@ -23,6 +23,7 @@ use std::fmt;
 // The version bytes of messages and deltas.
 const MESSAGE_PACK: u8 = 1;
 const COMPACT: u8 = 2;
+const PACKED: u8 = 3;
 
 /// Maximum MessagePack nesting depth; deeper than any valid message.
 const DEPTH_MAX: usize = 32;
@@ -88,8 +89,9 @@ pub fn encode_for(version: ClusterVersion, message: &Message, out: &mut Vec<u8>)
         return encode_for(version, &Message::Reply(Reply { verb, ..*reply }), out);
     }
     let start = out.len();
-    out.extend_from_slice(&[message.kind(), COMPACT]);
-    if version < ClusterVersion::V2 || compact::put_message(message, out).is_none() {
+    let is_packed = version >= ClusterVersion::V4;
+    out.extend_from_slice(&[message.kind(), if is_packed { PACKED } else { COMPACT }]);
+    if version < ClusterVersion::V2 || compact::put_message(message, is_packed, out).is_none() {
         out.truncate(start);
         encode(message, out);
     }
@@ -124,7 +126,9 @@ fn put<T: Serialize>(value: &T, out: &mut Vec<u8>) -> Result<(), rmp_serde::enco
 /// Fails on anything that is not exactly one message of a known kind and version.
 pub fn decode(bytes: &[u8]) -> Result<Message, DecodeError> {
     let (kind, mut body) = match *bytes {
-        [kind, COMPACT, ref body @ ..] => return compact::take_message(kind, body),
+        [kind, version @ (COMPACT | PACKED), ref body @ ..] => {
+            return compact::take_message(kind, version == PACKED, body);
+        }
         [kind, version, ref body @ ..] => (kind, reader(version, body)?),
         _ => return Err(DecodeError::TooShort),
     };
@@ -151,11 +155,26 @@ pub fn decode(bytes: &[u8]) -> Result<Message, DecodeError> {
 pub fn encode_diff(diff: &CommandDiff, out: &mut Vec<u8>) {
     let start = out.len();
     out.push(COMPACT);
-    if compact::put_diff(diff, out).is_none() {
+    if compact::put_diff(diff, false, out).is_none() {
         out.truncate(start);
         out.push(MESSAGE_PACK);
         put(diff, out).expect("serializing to memory cannot fail");
     }
+}
+
+/// Like [`encode_diff`], in the newest form of `version`. `body` is that of the transaction if this delta or an earlier
+/// one has it, and otherwise empty.
+pub fn encode_diff_for(version: ClusterVersion, diff: &CommandDiff, body: &[u8], out: &mut Vec<u8>) {
+    let start = out.len();
+    if version >= ClusterVersion::V4 {
+        out.push(PACKED);
+        let shortened = excerpt::shorten(diff, body, excerpt::LENGTH_MIN);
+        if compact::put_diff(shortened.as_ref().unwrap_or(diff), true, out).is_some() {
+            return;
+        }
+        out.truncate(start);
+    }
+    encode_diff(diff, out);
 }
 
 /// Reads a journal delta that fills `bytes`.
@@ -163,8 +182,8 @@ pub fn encode_diff(diff: &CommandDiff, out: &mut Vec<u8>) {
 /// Fails on an unknown version, a wrong shape, or bytes left over.
 pub fn decode_diff(bytes: &[u8]) -> Result<CommandDiff, DecodeError> {
     let (version, body) = bytes.split_first().ok_or(DecodeError::TooShort)?;
-    if *version == COMPACT {
-        return compact::take_diff(body);
+    if matches!(*version, COMPACT | PACKED) {
+        return compact::take_diff(*version == PACKED, body);
     }
     let mut body = reader(*version, body)?;
     let diff = CommandDiff::deserialize(&mut body)?;

@@ -3,13 +3,14 @@
 use crate::bundle::{self, Parts};
 use crate::bytes::{Blob, Bytes};
 use crate::deps::Deps;
+use crate::excerpt::{self, Excerpt};
 use crate::key::Key;
-use crate::paranoid;
 use crate::route::{Route, Scope};
 use crate::semantics::Semantics;
 use crate::status::{DepsKnown, Durability, Status};
 use crate::timestamp::{Ballot, Timestamp, TxnId};
 use crate::txn::Txn;
+use crate::{invariant, paranoid};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -83,6 +84,9 @@ pub struct CommandDiff {
     /// What to add to the parts of a split bundle. It needs cluster version 4.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parts: Option<Arc<Parts>>,
+    /// The bytes of the body that the writes of `outcome` lack. Only a delta in the journal has any.
+    #[serde(skip)]
+    pub excerpts: Option<Arc<Vec<Excerpt>>>,
 }
 
 impl CommandDiff {
@@ -264,8 +268,14 @@ impl Command {
             self.deps_known = *known;
             self.deps = deps.clone();
         }
-        if let Some(outcome) = &diff.outcome {
-            self.outcome = Some(outcome.clone());
+        match (&diff.outcome, &diff.excerpts, &self.txn) {
+            (Some(outcome), None, _) => self.outcome = Some(outcome.clone()),
+            (Some(outcome), Some(excerpts), Some(txn)) => {
+                self.outcome = excerpt::restore(outcome, excerpts, &txn.body.bytes).map(Arc::new);
+                invariant!(self.outcome.is_some(), "the excerpts of an outcome lie within its transaction's body");
+            }
+            // If the body was in a deleted segment, the command is garbage-collected, or a later delta has all of it.
+            _ => {}
         }
         if let Some(durability) = diff.durability {
             self.durability = self.durability.max(durability);
@@ -295,6 +305,7 @@ impl Command {
             durability: (self.durability != Durability::NotDurable).then_some(self.durability),
             also_durable: None,
             parts: self.parts.clone(),
+            excerpts: None,
         };
         paranoid!(Self::replayed(&diff) == *self, "compaction copies the whole state of a command");
         diff

@@ -12,6 +12,7 @@ pub mod codec;
 mod command;
 mod deps;
 mod effect;
+pub mod excerpt;
 mod few;
 pub mod handshake;
 mod hlc;

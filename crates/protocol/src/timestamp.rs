@@ -35,7 +35,7 @@ pub struct Timestamp {
 pub const TIMESTAMP_BYTES: usize = 20;
 
 const EPOCH_MAX: u64 = (1 << 48) - 1;
-const HLC_MAX: u64 = (1 << 63) - 1;
+pub(crate) const HLC_MAX: u64 = (1 << 63) - 1;
 
 /// Why bytes are not a valid timestamp.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

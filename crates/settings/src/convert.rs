@@ -180,6 +180,7 @@ impl Config {
             rpc_timeout: micros(timeouts.rpc_timeout),
             client_deadline: micros(timeouts.client_deadline),
             inform_delay: micros(timeouts.inform_delay),
+            bundle_wait: micros(timeouts.bundle_wait),
             max_clock_skew: self.max_clock_skew(),
             fenced_lead: self.max_clock_skew(),
             unheard_after: self.pre_accept_timeout() + self.max_clock_skew(),

@@ -353,6 +353,11 @@ const KEYS: &[Key] = &[
         "Garbage collection and each step of a move wait for client_deadline plus this margin; with too little, replicas reject late transactions",
     ),
     key("timeouts", "inform_delay", "Maximum delay for batching notifications that outcomes are durable"),
+    key(
+        "timeouts",
+        "bundle_wait",
+        "The longest that a busy worker holds transactions back to fill a bundle; 0ms turns that off",
+    ),
     key("timeouts", "progress_delay", "Time without progress after which a replica checks on a transaction"),
     key(
         "timeouts",

@@ -455,6 +455,8 @@ pub struct TimeoutsSection {
     #[serde(with = "duration")]
     pub inform_delay: Duration,
     #[serde(with = "duration")]
+    pub bundle_wait: Duration,
+    #[serde(with = "duration")]
     pub progress_delay: Duration,
     #[serde(with = "duration")]
     pub progress_blocked_delay: Duration,
@@ -475,6 +477,7 @@ impl Default for TimeoutsSection {
             client_deadline: ANSWER_WITHIN,
             gc_margin: Duration::from_secs(4),
             inform_delay: Duration::from_millis(5),
+            bundle_wait: Duration::from_millis(8),
             progress_delay: Duration::from_secs(1),
             progress_blocked_delay: Duration::from_millis(500),
             progress_stagger: Duration::from_millis(250),

@@ -173,6 +173,12 @@ pub struct Options {
     /// Whether bundles have the format of cluster version 3, and so are never split.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_old_bundles: bool,
+    /// Whether workers are often busy, so that bundles wait for members.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_busy_workers: bool,
+    /// Whether messages and deltas pass through their encodings, and outcomes refer to their bodies.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_encodings: bool,
     pub(crate) is_batched: bool,
     pub(crate) txn_count: u32,
     pub(crate) client_count: u32,
@@ -412,6 +418,8 @@ impl Options {
             has_feed: false,
             has_bundles: false,
             has_old_bundles: false,
+            has_busy_workers: false,
+            has_encodings: false,
             is_batched: rng.percent(67),
             txn_count: if is_long { 60 + rng.below(140) as u32 } else { 2 + rng.below(span) as u32 },
             client_count: if is_long { 4 + rng.below(12) as u32 } else { 1 + rng.below(4) as u32 },

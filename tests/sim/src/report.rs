@@ -55,8 +55,14 @@ impl Counters {
         let paths = [Path::Ephemeral, Path::Fast, Path::Medium, Path::Slow].map(|path| format!("path {}", path.name()));
         let branches = RecoveryBranch::ALL.map(|branch| format!("recovery {branch:?}"));
         let reads = ["BlindWrite", "keys listed", "range reads", "partition read in a range", "Shed"];
-        let reads =
-            reads.into_iter().chain(["Bundle", "Unbundled", "ephemeral read in a bundle", "cql members share a key"]);
+        let reads = reads.into_iter().chain([
+            "Bundle",
+            "Unbundled",
+            "ephemeral read in a bundle",
+            "cql members share a key",
+            "bundle waits for members",
+            "outcome refers to its body",
+        ]);
         let reads = reads.chain(["BundleSplit", "bundle applied early", "progress checked beside a blocked key"]);
         let mixed = ["store called directly", "progress checked beside faulty nodes", "restore continued"];
         let others = reads.chain(mixed).chain(["quorum seeds", "hardened seeds"]).map(str::to_owned);

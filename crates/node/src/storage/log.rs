@@ -6,10 +6,10 @@ use cluster::JournalSpace;
 use cluster::admission::NodeMetadata;
 use command_store::actor::{Loaded, Log, Position};
 use journal::{Batch, BytePosition, Capacity, Error, Journal, Kind, Stats, Stored};
-use protocol::{Command, CommandDiff, Status, StoreId, TxnId, codec};
+use protocol::{ClusterVersion, Command, CommandDiff, Status, StoreId, TxnId, codec};
 use std::path::Path;
 use std::sync::{Arc, Mutex};
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 /// The buffer of a larger record is freed once that is in the batch.
 const BUFFER_KEPT_MAX: usize = 1 << 20;
@@ -30,6 +30,9 @@ pub(crate) struct StoreLog {
     tags: Vec<u16>,
     batch: Batch,
     buffer: Vec<u8>,
+    /// The cluster version when it was last read. It never falls.
+    version: ClusterVersion,
+    versions: watch::Receiver<ClusterVersion>,
 }
 
 impl NodeLog {
@@ -138,7 +141,20 @@ impl NodeLog {
 
 impl StoreLog {
     pub(crate) fn new(log: &Arc<NodeLog>, tags: Vec<u16>) -> Self {
-        Self { log: Arc::clone(log), tags, batch: log.batch(), buffer: Vec::new() }
+        let (_, versions) = watch::channel(ClusterVersion::V1);
+        Self {
+            log: Arc::clone(log),
+            tags,
+            batch: log.batch(),
+            buffer: Vec::new(),
+            version: ClusterVersion::V1,
+            versions,
+        }
+    }
+
+    /// Writes the newer forms of deltas once the cluster version allows them.
+    pub(crate) fn following(self, versions: watch::Receiver<ClusterVersion>) -> Self {
+        Self { versions, ..self }
     }
 }
 
@@ -147,14 +163,17 @@ fn position(lsn: BytePosition) -> Position {
 }
 
 impl Log for StoreLog {
-    fn push(&mut self, _: StoreId, txn_id: TxnId, diff: &CommandDiff) -> Result<(), String> {
+    fn push(&mut self, _: StoreId, txn_id: TxnId, diff: &CommandDiff, body: &[u8]) -> Result<(), String> {
         match diff.status {
             Some(Status::PreAccepted) => failpoint::hit("store-pre-accept"),
             Some(Status::PreApplied | Status::Applied) => failpoint::hit("store-apply"),
             _ => {}
         }
         self.buffer.clear();
-        codec::encode_diff(diff, &mut self.buffer);
+        if self.version < ClusterVersion::LATEST {
+            self.version = *self.versions.borrow();
+        }
+        codec::encode_diff_for(self.version, diff, body, &mut self.buffer);
         let id = txn_id.to_bytes();
         let pushed =
             self.batch.push(Kind::COMMAND_DELTA, DELTA_VERSION, self.tags[self.tags.len() - 1], &id, &self.buffer);

@@ -284,7 +284,7 @@ fn push_bounds(log: &mut StoreLog, store: StoreId, node: NodeId, rebuilt: &Rebui
         let records = command_store::rebuilt(node, &part.ranges, part.gc_before, part.latest);
         let rejecting = command_store::rejecting(node, &part.ranges, rebuilt.reject_before);
         for (id, diff) in records.into_iter().chain([rejecting]) {
-            log.push(store, id, &diff)?;
+            log.push(store, id, &diff, &[])?;
         }
     }
     Ok(())

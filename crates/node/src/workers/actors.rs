@@ -90,7 +90,7 @@ impl Parts {
             let callbacks = StoreCallbacks { watched: watched(), ..self.store_callbacks(index, store, &switch, fatal) };
             let rows = rows.reporting_to(quorum.row_limit.rows.of_tree(TRANSACTIONAL_TREE));
             let rows = StoreRows::new(rows, Arc::clone(&self.rows) as _);
-            let log = StoreLog::new(&self.log, self.layout.tags_of(store));
+            let log = StoreLog::new(&self.log, self.layout.tags_of(store)).following(admission.cluster_version());
             let actor = StoreActor::new(store, machine, rows, log, Arc::clone(&self.clocks[index]), callbacks);
             let direct = actor.run_direct(Context::with_receiver(mailbox));
             let address = direct.address().clone();

@@ -15,11 +15,16 @@
 //! delta      a bit for each field that is set 2 | those fields in order
 //! ```
 //!
+//! Version 3 differs only in its keys and dependencies; see [`packed`].
+//!
 //! Writing fails for a value that has no compact form. It is then written in version 1.
+
+mod packed;
 
 use super::DecodeError;
 use crate::Reader;
 use crate::bundle::Parts;
+use crate::excerpt::Excerpt;
 use crate::message::{
     Accept, AcceptKind, AcceptOutcome, AcceptReply, Apply, ApplyOutcome, ApplyReply, Backlog, Commit, CommitOutcome,
     CommitReply, EphemeralReadDeps, GetEphemeralReadDeps, INFORM_DURABLE, InformDurable, Message, PreAccept,
@@ -43,12 +48,15 @@ struct Writer<'a> {
     keys: SmallVec<[&'a Key; KNOWN_KEYS_MAX]>,
     /// The time that need not be written.
     own_time: Timestamp,
+    /// Present in version 3.
+    packing: Option<packed::Packing>,
 }
 
 struct Decoder<'a> {
     rest: Reader<'a>,
     keys: SmallVec<[Key; KNOWN_KEYS_MAX]>,
     own_time: Timestamp,
+    packing: Option<packed::Packing>,
 }
 
 trait Field: Sized {
@@ -60,8 +68,13 @@ trait Field: Sized {
 }
 
 impl<'a> Writer<'a> {
-    fn new(out: &'a mut Vec<u8>, id: TxnId) -> Self {
-        Self { out, keys: SmallVec::new(), own_time: id.as_timestamp() }
+    fn new(out: &'a mut Vec<u8>, id: TxnId, is_packed: bool) -> Self {
+        Self {
+            out,
+            keys: SmallVec::new(),
+            own_time: id.as_timestamp(),
+            packing: is_packed.then(|| packed::Packing::of(id)),
+        }
     }
 
     #[inline]
@@ -78,6 +91,18 @@ impl<'a> Writer<'a> {
             rest >>= 7;
         }
         self.raw([rest as u8])
+    }
+
+    #[inline]
+    fn whole_key(&mut self, key: &'a Key) -> Option<()> {
+        self.raw([0, key.routing.group])?;
+        key.routing.token.0.put(self)?;
+        key.table.0.put(self)?;
+        key.partition.put(self)
+    }
+
+    fn deps_max(&self) -> usize {
+        if self.packing.is_some() { packed::DEPS_MAX } else { DEPS_MAX }
     }
 
     fn list<T: Field>(&mut self, items: &'a [T]) -> Option<()> {
@@ -126,9 +151,19 @@ impl<'a> Decoder<'a> {
         if bool::take(self)? { Timestamp::from_bytes(self.raw()?).ok() } else { Some(usual) }
     }
 
+    /// Reads what follows the leading zero.
+    #[inline]
+    fn whole_key(&mut self) -> Option<Key> {
+        let routing = crate::RoutingKey { group: u8::take(self)?, token: Token(i64::take(self)?) };
+        Some(Key { routing, table: TableId(u32::take(self)?), partition: Bytes::take(self)? })
+    }
+
     fn id(&mut self) -> Option<TxnId> {
         let id = TxnId::take(self)?;
         self.own_time = id.as_timestamp();
+        if let Some(packing) = &mut self.packing {
+            *packing = packed::Packing::of(id);
+        }
         Some(id)
     }
 }
@@ -200,8 +235,25 @@ field!(
     },
     |from| from.few::<[NodeId; 4]>(4).map(Self::from_iter)
 );
+field!(Arc<Vec<Excerpt>>, |excerpts, to| to.list(excerpts), |from| Field::take(from).map(Self::new));
+field!(
+    Dep,
+    |dep, to| {
+        if to.packing.is_some() {
+            return packed::put_dep(dep, to);
+        }
+        dep.id.put(to)?;
+        dep.unstable.put(to)
+    },
+    |from| {
+        if from.packing.is_some() {
+            return packed::take_dep(from);
+        }
+        Some(Self { id: Field::take(from)?, unstable: Field::take(from)? })
+    }
+);
 field!(DepSet, |set, to| to.list(set.as_slice()), |from| {
-    let deps = from.few::<[Dep; 4]>(21)?;
+    let deps = from.few::<[Dep; 4]>(packed::DEP_BYTES_MIN)?;
     deps.is_sorted_by(|one, next| one.id < next.id).then(|| Self::from_sorted(&deps))
 });
 
@@ -213,23 +265,25 @@ field!(Bytes, |bytes, to| to.count(bytes.len()).map(|()| to.out.extend_from_slic
 field!(
     Key,
     |key, to| {
+        if to.packing.is_some() {
+            return packed::put_key(key, to);
+        }
         if let Some(index) = to.keys.iter().position(|known| *known == key) {
             return to.raw([index as u8 + 1]);
         }
         if to.keys.len() < KNOWN_KEYS_MAX {
             to.keys.push(key);
         }
-        to.raw([0, key.routing.group])?;
-        key.routing.token.0.put(to)?;
-        key.table.0.put(to)?;
-        key.partition.put(to)
+        to.whole_key(key)
     },
     |from| {
+        if from.packing.is_some() {
+            return packed::take_key(from);
+        }
         if let Some(index) = u8::take(from)?.checked_sub(1) {
             return from.keys.get(usize::from(index)).cloned();
         }
-        let routing = crate::RoutingKey { group: u8::take(from)?, token: Token(i64::take(from)?) };
-        let key = Self { routing, table: TableId(u32::take(from)?), partition: Bytes::take(from)? };
+        let key = from.whole_key()?;
         if from.keys.len() < KNOWN_KEYS_MAX {
             from.keys.push(key.clone());
         }
@@ -247,7 +301,7 @@ field!(
     |from| Route::of_sorted(from.few(2)?, u16::take(from)?).map(Self::Full)
 );
 
-field!(Deps, |deps, to| if deps.ids().nth(DEPS_MAX).is_some() { None } else { to.list(deps.sets()) }, |from| {
+field!(Deps, |deps, to| if deps.ids().nth(to.deps_max()).is_some() { None } else { to.list(deps.sets()) }, |from| {
     let sets: SmallVec<[(Key, DepSet); 2]> = from.few(2)?;
     sets.is_sorted_by(|one, next| one.0 < next.0).then(|| Self::from_sorted(sets))
 });
@@ -285,7 +339,7 @@ impl<A: Field, B: Field> Field for (A, B) {
 }
 
 structs! {
-    Dep { id, unstable }
+    Excerpt { write, gap, start, length }
     Blob { kind, version, bytes }
     Txn { body }
     Outcome { writes, result }
@@ -361,8 +415,8 @@ verbs!(
 );
 
 /// Appends the body of `message`. After a failure, `out` may have a part of it.
-pub(super) fn put_message(message: &Message, out: &mut Vec<u8>) -> Option<()> {
-    let to = &mut Writer::new(out, message.subject().unwrap_or(TxnId::NONE));
+pub(super) fn put_message(message: &Message, is_packed: bool, out: &mut Vec<u8>) -> Option<()> {
+    let to = &mut Writer::new(out, message.subject().unwrap_or(TxnId::NONE), is_packed);
     match message {
         Message::Request(Request { txn_id, scope, verb }) => {
             txn_id.put(to)?;
@@ -379,8 +433,8 @@ pub(super) fn put_message(message: &Message, out: &mut Vec<u8>) -> Option<()> {
     }
 }
 
-pub(super) fn take_message(kind: u8, body: &[u8]) -> Result<Message, DecodeError> {
-    whole(body, |from| {
+pub(super) fn take_message(kind: u8, is_packed: bool, body: &[u8]) -> Result<Message, DecodeError> {
+    whole(body, is_packed, |from| {
         Some(match kind {
             INFORM_DURABLE => Message::InformDurable(Field::take(from)?),
             ..64 => Message::Request(Request {
@@ -398,15 +452,15 @@ pub(super) fn take_message(kind: u8, body: &[u8]) -> Result<Message, DecodeError
 macro_rules! delta {
     ($($bit:literal $name:ident),+) => {
         /// Appends the body of `diff`. After a failure, `out` may have a part of it.
-        pub(super) fn put_diff(diff: &CommandDiff, out: &mut Vec<u8>) -> Option<()> {
-            let to = &mut Writer::new(out, TxnId::NONE);
+        pub(super) fn put_diff(diff: &CommandDiff, is_packed: bool, out: &mut Vec<u8>) -> Option<()> {
+            let to = &mut Writer::new(out, TxnId::NONE, is_packed);
             to.raw((0 $(| u16::from(diff.$name.is_some()) << $bit)+).to_be_bytes())?;
             $(diff.$name.iter().try_for_each(|value| value.put(to))?;)+
             Some(())
         }
 
-        pub(super) fn take_diff(body: &[u8]) -> Result<CommandDiff, DecodeError> {
-            whole(body, |from| {
+        pub(super) fn take_diff(is_packed: bool, body: &[u8]) -> Result<CommandDiff, DecodeError> {
+            whole(body, is_packed, |from| {
                 let set = u16::take(from).filter(|set| set & !(0 $(| 1 << $bit)+) == 0)?;
                 Some(CommandDiff { $($name: if set & 1 << $bit == 0 { None } else { Some(Field::take(from)?) }),+ })
             })
@@ -416,11 +470,16 @@ macro_rules! delta {
 
 delta!(
     0 status, 1 promised, 2 accepted, 3 scope, 4 txn, 5 execute_at, 6 rejected, 7 privileged_vote, 8 deps, 9 outcome,
-    10 durability, 11 also_durable, 12 parts
+    10 durability, 11 also_durable, 12 parts, 13 excerpts
 );
 
-fn whole<T>(body: &[u8], take: impl FnOnce(&mut Decoder<'_>) -> Option<T>) -> Result<T, DecodeError> {
-    let from = &mut Decoder { rest: Reader(body), keys: SmallVec::new(), own_time: Timestamp::NONE };
+fn whole<T>(body: &[u8], is_packed: bool, take: impl FnOnce(&mut Decoder<'_>) -> Option<T>) -> Result<T, DecodeError> {
+    let from = &mut Decoder {
+        rest: Reader(body),
+        keys: SmallVec::new(),
+        own_time: Timestamp::NONE,
+        packing: is_packed.then(|| packed::Packing::of(TxnId::NONE)),
+    };
     match take(from) {
         Some(value) if from.rest.is_empty() => Ok(value),
         Some(_) => Err(DecodeError::Trailing),

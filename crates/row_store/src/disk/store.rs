@@ -139,7 +139,7 @@ impl Shared {
 pub struct RowStore {
     shared: Arc<Shared>,
     /// `None` once the threads are told to stop.
-    queues: Option<(Sender<WriterRequest>, Sender<JobBatch>)>,
+    queues: Option<(Sender<WriterRequest>, crossbeam_channel::Sender<JobBatch>)>,
     threads: Vec<JoinHandle<()>>,
 }
 
@@ -166,13 +166,13 @@ impl RowStore {
         });
         shared.migrate()?;
         let (requests, inbox) = mpsc::channel();
-        let (batches, queue) = mpsc::channel();
+        let (batches, queue) = crossbeam_channel::unbounded();
         let mut store = Self { shared, queues: Some((requests, batches)), threads: Vec::new() };
         store.spawn("rows-writer", move |shared| Writer::new(shared).run(&inbox))?;
         store.spawn("rows-compactor", move |shared| Compactor::new(shared).run(&wake))?;
-        let queue = Arc::new(Mutex::new(queue));
+
         for _ in 0..store.shared.options.read_threads {
-            let queue = Arc::clone(&queue);
+            let queue = queue.clone();
             store.spawn("rows-reader", move |shared| readers::run(&shared, &queue))?;
         }
         Ok(store)

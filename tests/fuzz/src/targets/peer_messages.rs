@@ -6,7 +6,7 @@
 use super::InputReader;
 use crate::{Outcome, Target, measure_memory};
 use auth::Payload;
-use protocol::codec::{DecodeError, decode, decode_diff, encode, encode_diff, encode_for};
+use protocol::codec::{DecodeError, decode, decode_diff, encode, encode_diff, encode_diff_for, encode_for};
 use protocol::message::*;
 use protocol::*;
 use std::sync::Arc;
@@ -57,8 +57,9 @@ fn run(input: &[u8]) -> Outcome {
 fn message(bytes: &[u8]) -> Outcome {
     match within_memory(bytes, || decode(bytes)) {
         Ok(message) => {
+            let version = if bytes[1] == 3 { ClusterVersion::V4 } else { ClusterVersion::at_most(bytes[1]) };
             let mut again = Vec::new();
-            encode_for(if bytes[1] == 1 { ClusterVersion::V1 } else { ClusterVersion::V2 }, &message, &mut again);
+            encode_for(version, &message, &mut again);
             let form = form_of(bytes, &again);
             assert!(decode(&again) == Ok(message), "the message does not round-trip: {}", again.escape_ascii());
             Outcome::of(&format!("message {} {form}", Outcome::letter(1 << (bytes[0] % 26))))
@@ -71,7 +72,12 @@ fn delta(bytes: &[u8]) -> Outcome {
     match within_memory(bytes, || decode_diff(bytes)) {
         Ok(diff) => {
             let mut again = Vec::new();
-            encode_diff(&diff, &mut again);
+            encode_diff_for(
+                if bytes[0] == 3 { ClusterVersion::V4 } else { ClusterVersion::V3 },
+                &diff,
+                &[],
+                &mut again,
+            );
             let given = [diff.txn.is_some(), diff.deps.is_some(), diff.outcome.is_some()];
             let form = form_of(bytes, &again);
             assert!(decode_diff(&again) == Ok(diff), "the delta does not round-trip: {}", again.escape_ascii());
@@ -161,6 +167,11 @@ fn seeds() -> Vec<Vec<u8>> {
     for diff in deltas() {
         let mut bytes = vec![2];
         encode_diff(&diff, &mut bytes);
+        seeds.push(bytes);
+    }
+    for message in samples() {
+        let mut bytes = vec![0];
+        encode_for(ClusterVersion::V4, &message, &mut bytes);
         seeds.push(bytes);
     }
     let mut header = [0; auth::frame::HEADER_LEN];

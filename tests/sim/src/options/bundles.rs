@@ -12,6 +12,9 @@ const ISLAND_PERCENT: u32 = 30;
 /// Of the runs with bundles: those with many clients that queue at their keys, and those at cluster version 3.
 const QUEUES_PERCENT: u32 = 12;
 const OLD_PERCENT: u32 = 10;
+/// Of those too: the runs with busy workers, and those that encode their messages and deltas.
+const BUSY_PERCENT: u32 = 20;
+const ENCODINGS_PERCENT: u32 = 10;
 /// Of the storms with bundles whose two shards have different replicas.
 const OUTAGE_PERCENT: u32 = 60;
 
@@ -48,6 +51,8 @@ impl Options {
         }
         // A hold checks that no key waits for another member's, which only cluster version 4 promises.
         self.has_old_bundles = !self.has_holds && rng.percent(OLD_PERCENT);
+        self.has_busy_workers = rng.percent(BUSY_PERCENT);
+        self.has_encodings = rng.percent(ENCODINGS_PERCENT);
         self
     }
 

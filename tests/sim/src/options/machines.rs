@@ -61,6 +61,7 @@ impl Options {
             spares_laggards: self.spares_laggards,
             eager_recovery: self.is_eager,
             inform_delay: ticks(2),
+            bundle_wait: ticks(8),
             max_clock_skew: self.max_clock_skew(),
             unheard_after: ticks(self.expire + self.skew),
             inquiries_max: self.inquiries_max,

@@ -15,6 +15,9 @@ impl World<'_> {
             sent.push(Sent { at: self.time / TICK, from, to, message: message.clone() });
         }
         self.count_effort(message);
+        if self.options.has_encodings && from != to {
+            self.check_encoding(message);
+        }
         if from == to && self.options.has_workers() && self.node(from).is_up {
             return self.deliver(from, to, message.clone());
         }

@@ -7,6 +7,7 @@ mod capture;
 mod changes;
 mod clients;
 mod clocks;
+mod encodings;
 mod faults;
 mod feed;
 mod gc;

@@ -98,7 +98,12 @@ impl World<'_> {
                     early = state.load(*store, *id).known_writes(*id, &*self.options.language.semantics());
                     early.retain(|(key, _)| parts.applied.contains(key));
                 }
-                let writes = diff.outcome.iter().flat_map(|outcome| &outcome.writes).chain(&early);
+                let outcome = if diff.excerpts.is_some() {
+                    state.load(*store, *id).outcome().cloned()
+                } else {
+                    diff.outcome.clone()
+                };
+                let writes = outcome.iter().flat_map(|outcome| &outcome.writes).chain(&early);
                 logged.extend(writes.filter(|(key, _)| key.table == table()).flat_map(|(_, write)| decode_list(write)));
             }
         }

@@ -68,6 +68,7 @@ impl World<'_> {
                 if diff.parts.as_ref().is_some_and(|parts| !parts.applied.is_empty()) {
                     self.counters.add("bundle applied early", 1);
                 }
+                let diff = if self.options.has_encodings { self.journalled(node, store, txn_id, &diff) } else { diff };
                 self.node(node).log.push(Record::Delta(store, appended, txn_id, Box::new(diff)));
             }
             Effect::Reply { to, ticket, reply, after } => {
@@ -119,8 +120,14 @@ impl World<'_> {
         effects.restart(BatchNumber::default());
         let inbox = self.take_coordinator_inputs(node, worker);
         let now = self.node(node).now(time);
+        // Such a worker is idle for a quarter of the time.
+        let is_busy = self.options.has_busy_workers && time / TICK % 200 < 150;
         let state = &mut self.node(node).workers[worker];
+        state.coordinator.observe_load(Micros(is_busy.into()), Micros(1));
         state.coordinator.turn(now, &state.clock, inbox, &mut effects);
+        if is_busy && state.coordinator.forming_count() > 0 {
+            self.counters.add("bundle waits for members", 1);
+        }
         self.route_and_run(node, worker, |world| {
             for effect in effects.drain() {
                 // The previous effect may have crashed the node.

@@ -1,0 +1,70 @@
+//! When a bundle waits for more members.
+
+use super::stage::*;
+use protocol::bundle::Bundle;
+use protocol::message::Verb;
+use protocol::*;
+
+fn report(stage: &mut Stage, busy_percent: u64) {
+    for _ in 0..20 {
+        stage.coordinator.observe_load(Micros(busy_percent), Micros(100));
+    }
+}
+
+/// The number of client transactions in each PreAccept.
+fn begun(done: &Done) -> Vec<usize> {
+    let count = |body| Bundle::open(body).map_or(1, |bundle| bundle.bodies().count());
+    let bodies = done.sent().into_iter().filter_map(|(_, request)| match &request.verb {
+        Verb::PreAccept(pre_accept) => Some(&pre_accept.txn.body),
+        _ => None,
+    });
+    bodies.map(count).collect()
+}
+
+fn arrive(stage: &mut Stage, number: u8) -> Vec<usize> {
+    begun(&stage.begin_with(vec![key(number)], member_body()))
+}
+
+/// A busy worker with one member in flight, and two that wait behind it.
+fn with_two_waiting() -> Stage {
+    let mut stage = Stage::write_tuned(3, |config| config.bundle_max = 4);
+    report(&mut stage, 100);
+    let first = stage.begin_with(vec![key(2)], member_body());
+    assert_eq!(begun(&first), [1], "a lone transaction does not wait");
+    stage.id = first.sent()[0].1.txn_id;
+    assert!(arrive(&mut stage, 3).is_empty() && arrive(&mut stage, 4).is_empty());
+    stage
+}
+
+#[test]
+fn a_bundle_begins_when_the_one_ahead_is_answered() {
+    let mut stage = with_two_waiting();
+    for node in 1..=3 {
+        assert!(begun(&stage.vote(node, Deps::NONE)).is_empty());
+    }
+    assert_eq!(begun(&stage.data(1, &[key(2)])), [2]);
+}
+
+#[test]
+fn a_bundle_begins_when_it_is_full_or_its_time_is_up() {
+    let mut stage = with_two_waiting();
+    assert_eq!([5, 6, 7].map(|number| arrive(&mut stage, number)), [vec![], vec![4], vec![]]);
+    assert_eq!(stage.coordinator.next_wakeup(), Some(stage.config.bundle_wait));
+    assert_eq!(begun(&stage.wait(stage.config.bundle_wait)), [1]);
+}
+
+#[test]
+fn nothing_waits_on_a_worker_that_mostly_waits_for_its_replicas() {
+    let mut stage = with_two_waiting();
+    report(&mut stage, 15);
+    assert_eq!([5, 6, 7].map(|number| arrive(&mut stage, number)), [[3], [1], [1]]);
+}
+
+#[test]
+fn a_waiting_bundle_outlasts_the_renewal_of_the_clock_reservation() {
+    let mut stage = with_two_waiting();
+    let upto = stage.run_ahead();
+    assert!(stage.wait(stage.config.bundle_wait).nothing());
+    stage.reserve(upto);
+    assert_eq!(begun(&stage.wait(Micros::from_millis(5))), [2]);
+}
