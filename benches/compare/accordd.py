@@ -11,7 +11,6 @@ from tests.launcher import ROOT, Cluster, Sandbox
 
 from .subject import CqlSubject, Figures, Load, run
 
-
 COUNTERS = {
     "peer bytes": "accordd_link_sent_bytes_total",
     "messages": "accordd_link_sent_messages_total",
