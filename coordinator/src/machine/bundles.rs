@@ -207,6 +207,10 @@ impl<H: Hooks> Coordinator<H> {
         // Transactions may still follow others into the keys of a bundle that waits.
         if forming.iter().all(|one| one.due.is_none() || one.members[0].is_ephemeral) {
             self.queues.end_sharing();
+        } else {
+            for member in forming.iter().filter(|one| one.due.is_none()).flat_map(|one| &one.members) {
+                self.queues.end_sharing_at(member.counted());
+            }
         }
         for Forming { members, .. } in forming.extract_if(.., |one| one.due.is_none()) {
             let members = match <[Arrival; 1]>::try_from(members) {

@@ -363,6 +363,15 @@ impl Queues {
         self.round += 1;
     }
 
+    /// Like [`Self::end_sharing`], for the transactions on `keys`.
+    pub(super) fn end_sharing_at(&mut self, keys: &[Key]) {
+        for key in keys {
+            if let Some(queue) = self.keys.get_mut(key) {
+                queue.sharing = None;
+            }
+        }
+    }
+
     /// Whether a queued transaction may be able to start.
     pub(super) fn has_freed(&self) -> bool {
         let has_capacity = self.node.active < self.limits.active_max && !self.node.waiting.is_empty();

@@ -68,3 +68,20 @@ fn a_waiting_bundle_outlasts_the_renewal_of_the_clock_reservation() {
     stage.reserve(upto);
     assert_eq!(begun(&stage.wait(Micros::from_millis(5))), [2]);
 }
+
+#[test]
+fn a_waiting_bundle_does_not_raise_the_limit_at_the_keys_of_one_that_has_begun() {
+    let mut stage = Stage::write_tuned(3, |config| config.key_in_flight_max = 1);
+    report(&mut stage, 100);
+    assert_eq!([2, 3, 3].map(|number| arrive(&mut stage, number)), [vec![1], vec![], vec![]]);
+    let read = coordinator::CoordinatorInput::Begin {
+        request: RequestId(8),
+        kind: TxnKind::Read,
+        keys: vec![key(4)],
+        body: member_body(),
+        is_traced: false,
+    };
+    assert_eq!(begun(&stage.turn(vec![read.clone()])), [1]);
+    stage.turn(vec![read]);
+    assert_eq!(begun(&stage.wait(stage.config.bundle_wait)), [2], "the second read waits for its key");
+}

@@ -13,6 +13,9 @@ pub const LENGTH_MIN: usize = 512;
 /// The search ends once it has gone through the body this often. Many writes have no value from the body.
 const PASSES_MAX: usize = 8;
 
+/// Each byte that is found pays for searching this many more. That is enough for a hundred values in any order.
+const REWARD: usize = 64;
+
 /// Bytes of the body that a write lacks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Excerpt {
@@ -28,7 +31,7 @@ pub struct Excerpt {
 
 struct Search<'b> {
     body: &'b [u8],
-    /// Writes mostly have their values in the order of the body, so a search starts where the last one has ended.
+    /// A partition mostly has its values in the order of the body, so a search starts where the last one has ended.
     next: usize,
     budget: usize,
 }
@@ -66,6 +69,7 @@ impl Search<'_> {
                 kept.extend_from_slice(&rest[..gap]);
                 rest = &rest[gap + length..];
                 self.next = start + length;
+                self.budget += REWARD * length;
                 probe = 0;
             }
             // A few probes thus get past a long run of small cells.

@@ -630,6 +630,9 @@ fn large_values_are_journalled_once_in_any_order() {
     let decoded = decode_diff(&bytes).unwrap();
     assert_eq!(outcome_after(&body, &decoded), diff.outcome);
 
+    let shuffled = Vec::from_iter((0..100).map(|nth| &first[nth * 37 % 100 * 1000..][..1000]));
+    assert!(stored(ClusterVersion::V4, &writing(&shuffled), &first).len() < 5000);
+
     let mut left_over = Command::default();
     left_over.fold(&decoded);
     assert_eq!(left_over.outcome(), None, "without its body, a shortened outcome is not taken for the whole");

@@ -301,7 +301,7 @@ fn an_entry_with_too_many_terms_has_one_index_key_and_is_found_in_every_layer() 
         rows.apply(at(1), &[(long.clone(), put(row, NEVER, &[0]))]).unwrap();
     }
     let many = [MANY_TERMS, &[7]].concat();
-    // The first step is below cluster version 4, and the third is like a purge, which does not know the version.
+    // The first step is below cluster version 4, and the third is like a write before a starting node knows its version.
     let steps = [(&many[..], false, 5001), (&many, true, 1), (&many, false, 1), (&[7], true, 1)];
     for (number, (payload, limits_terms, keys)) in (2..).zip(steps) {
         rows.apply(at(number), &[(long.clone(), put(900, NEVER, payload))]).unwrap();

@@ -139,7 +139,10 @@ impl<'t> Elements<'t> {
         let Some(Edit { clears_before }) = edit else { return Ok(()) };
         let has_added = group.len() > 0;
         self.statement_writes += group.len();
-        self.groups.push(group);
+        // The meter counts only elements, so a search must not pass empty groups.
+        if has_added {
+            self.groups.push(group);
+        }
         if let Some(before) = clears_before {
             self.clear(Stamp { time: stamp.time - Time::from(before), ..stamp }, stamp.is_retained || has_added);
         }

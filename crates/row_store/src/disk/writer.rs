@@ -221,7 +221,7 @@ impl Writer {
         self.wanted.retain(|(id, ..)| {
             !summary.indexes.contains_key(id) && !self.is_gone.as_ref().is_some_and(|is_gone| is_gone(*id))
         });
-        let changes = match self.sweeper.step(&**format, &*tables, summary.clone(), SWEEP_BYTES)? {
+        let changes = match self.sweeper.step(&**format, &*tables, tree.with_term_limit(&summary), SWEEP_BYTES)? {
             None => build_indexes(&**format, &*tables, tree.with_term_limit(&summary), &self.wanted, SWEEP_BYTES)?,
             swept => swept,
         };
