@@ -214,7 +214,9 @@ impl Writer {
             return Ok(false);
         }
         if let Some(row) = self.deleted_rows.pop_first() {
-            let purged = crate::turn::run(|| crate::sweep::purge_early(&**format, &*tables, summary, &row))?;
+            let purged = crate::turn::run(|| {
+                crate::sweep::purge_early(&**format, &*tables, tree.with_term_limit(&summary), &row)
+            })?;
             let Some(changes) = purged else { return Ok(true) };
             return tree.write(changes.into_iter().map(Ok), None).map(|()| true);
         }

@@ -1,0 +1,113 @@
+//! The forms of cluster version 4: packed keys and dependencies, and outcomes that refer to their bodies.
+
+use super::*;
+use protocol::codec::encode_diff_for;
+
+fn packed(message: &Message) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    encode_for(ClusterVersion::V4, message, &mut bytes);
+    bytes
+}
+
+fn stored(version: ClusterVersion, diff: &CommandDiff, body: &[u8]) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    encode_diff_for(version, diff, body, &mut bytes);
+    bytes
+}
+
+/// The delta with the outcome of these writes.
+fn writing(writes: &[&[u8]]) -> CommandDiff {
+    let writes = (0..).zip(writes).map(|(nth, write)| (key(nth), Bytes::copy_of(write))).collect();
+    CommandDiff { outcome: Some(Arc::new(Outcome { writes, result: Blob::default() })), ..CommandDiff::default() }
+}
+
+fn outcome_after(body: &[u8], diff: &CommandDiff) -> Option<Arc<Outcome>> {
+    let mut command = Command::default();
+    let txn = Some(Txn { body: Blob { bytes: Bytes::copy_of(body), ..Blob::default() } });
+    command.fold(&CommandDiff { txn, ..CommandDiff::default() });
+    command.fold(diff);
+    command.outcome().cloned()
+}
+
+#[test]
+fn the_forms_of_cluster_version_4_keep_their_bytes() {
+    let mut lines = Vec::new();
+    for message in compact_samples() {
+        let bytes = packed(&message);
+        assert!((0..bytes.len()).all(|length| decode(&bytes[..length]).is_err()), "{message:?}");
+        assert_eq!(decode(&bytes).as_ref(), Ok(&message));
+        lines.push(format!("{} {}", message.name(), hex::encode(bytes)));
+    }
+    let value = Vec::from_iter((0..300u16).flat_map(u16::to_be_bytes));
+    let excerpted = writing(&[&[b"head", &value[2..], b"tail"].concat()]);
+    for (name, diff) in [("delta/full", full_diff(ballot(), Ballot::ZERO)), ("delta/excerpts", excerpted)] {
+        assert_eq!(stored(ClusterVersion::V3, &diff, &value), encoded_diff(&diff));
+        lines.push(format!("{name} {}", hex::encode(stored(ClusterVersion::V4, &diff, &value))));
+    }
+    assert!(lines.iter().eq(include_str!("../golden/packed.txt").lines()), "the forms are now:\n{}", lines.join("\n"));
+}
+
+#[test]
+fn large_values_are_journalled_once_in_any_order() {
+    let noise = |seed: u32| {
+        Vec::from_iter((0..12_500u32).flat_map(|nth| murmur3(&(seed << 16 | nth).to_be_bytes()).to_be_bytes()))
+    };
+    let [first, second, computed] = [1, 2, 3].map(noise);
+    let same = vec![b'x'; 100_000];
+    let body = [&b"plan"[..], &first, b"-", &second, b"-", &same, b"end"].concat();
+    let diff = writing(&[
+        &[&b"row"[..], &second, b"cell", &first].concat(),
+        b"small",
+        &[b"row", &same[..]].concat(),
+        &computed,
+    ]);
+    let bytes = stored(ClusterVersion::V4, &diff, &body);
+    assert!(bytes.len() < computed.len() + 400, "{}", bytes.len());
+    let decoded = decode_diff(&bytes).unwrap();
+    assert_eq!(outcome_after(&body, &decoded), diff.outcome);
+
+    let shuffled = Vec::from_iter((0..100).map(|nth| &first[nth * 37 % 100 * 1000..][..1000]));
+    assert!(stored(ClusterVersion::V4, &writing(&shuffled), &first).len() < 5000);
+
+    let mut left_over = Command::default();
+    left_over.fold(&decoded);
+    assert_eq!(left_over.outcome(), None, "without its body, a shortened outcome is not taken for the whole");
+}
+
+proptest! {
+    #[test]
+    fn any_outcome_comes_back_from_its_excerpts(
+        body in prop::collection::vec(0..3u8, 0..60),
+        writes in prop::collection::vec(prop::collection::vec(0..3u8, 0..60), 0..4),
+        length_min in 1..16usize,
+    ) {
+        let diff = writing(&Vec::from_iter(writes.iter().map(Vec::as_slice)));
+        let shortened = excerpt::shorten(&diff, &body, length_min);
+        prop_assert_eq!(outcome_after(&body, shortened.as_ref().unwrap_or(&diff)), diff.outcome);
+    }
+}
+
+#[test]
+fn packed_keys_and_dependencies_of_any_number_and_kind_come_back_equal() {
+    for count in [1, 9, 64, 254, 255, 300u32] {
+        let key = |nth: u32| match nth % 7 {
+            5 => Key::with_token(3, Token(nth.into()), TableId(7), b"own token"),
+            6 => Key::new(3 + (nth % 2) as u8, TableId(8), &nth.to_be_bytes()),
+            _ => Key::new(3, TableId(7), &nth.to_be_bytes()),
+        };
+        let dep = |nth: u32| {
+            let hlc = Hlc(u64::from(nth % 4) << 30);
+            let id = TxnId::new(Epoch(1 + u64::from(nth % 11 / 10)), hlc, NodeId(nth), TxnShape::default());
+            DepSet::from_entries(vec![Dep { id, unstable: nth % 2 == 1 }])
+        };
+        let deps = Deps::from_sets((0..count).map(|nth| (key(nth), dep(nth))));
+        // The writes are out of order, and some of their keys are not in the route.
+        let writes = (0..count + 9).step_by(2).map(|nth| (key(nth), Bytes::default())).collect();
+        let outcome = Arc::new(Outcome { writes, result: Blob::default() });
+        let scope = Scope::Full(Route::of_keys((0..count).map(key).collect(), &key(0)));
+        let verb = Verb::Apply(Apply { ballot: Ballot::ZERO, execute_at: at(), deps, outcome, txn: None });
+        let message = Message::Request(Request { txn_id: id(20), scope, verb });
+        assert!(packed(&message)[1] == 3 && packed(&message).len() < compact(&message).len());
+        assert_eq!(decode(&packed(&message)), Ok(message));
+    }
+}
