@@ -3,7 +3,7 @@
 use super::replay::{is_done, is_reloadable};
 use super::{CommandStore, ReplyTo, StoreInput, Tracked, Turn};
 use crate::cfk::EntryStatus;
-use protocol::{Command, CommandDiff, Durability, Effect, Hooks, Key, Scope, Status, TxnId, invariant};
+use protocol::{Command, CommandDiff, Durability, Effect, Hlc, Hooks, Key, Scope, Status, TxnId, invariant};
 use std::collections::{BTreeMap, VecDeque};
 
 /// Maximum reloaded commands kept in memory. The oldest is evicted first.
@@ -21,6 +21,8 @@ pub(super) struct Loading {
     held: BTreeMap<TxnId, Vec<StoreInput>>,
     reloaded: VecDeque<TxnId>,
     finished: Vec<TxnId>,
+    /// The highest time in the id of any command that has had an entry at a key.
+    pub(super) newest: Hlc,
 }
 
 impl<H: Hooks> CommandStore<H> {
@@ -71,6 +73,10 @@ impl<H: Hooks> CommandStore<H> {
         if scope.is_nowhere() {
             // Without a key there is no entry to check, so only the journal can tell whether the id is known.
             return true;
+        }
+        // That saves most new transactions a lookup of each key.
+        if id.hlc() > self.loading.newest {
+            return false;
         }
         // Only local keys have entries, so no ownership check is needed.
         let entry = |key| self.keys.get(key).and_then(|cfk| cfk.get(id));

@@ -177,6 +177,9 @@ impl<H: Hooks> CommandStore<H> {
             cfk.raise_max_conflict(at);
         }
         let id = entry.id;
+        if id.hlc().0 > self.loading.newest.0 {
+            self.loading.newest = id.hlc();
+        }
         let before = cfk.get(entry.id).map(Entry::gc_state);
         let after = (before.is_some() || entry.status != EntryStatus::Transitive).then(|| entry.gc_state());
         let is_below_gc = |id| self.watermarks.is_below_gc(id, key);

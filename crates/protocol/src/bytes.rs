@@ -93,7 +93,13 @@ impl Borrow<[u8]> for Bytes {
 impl PartialEq for Bytes {
     #[inline]
     fn eq(&self, other: &Self) -> bool {
-        **self == **other
+        match (&self.0, &other.0) {
+            // Both are padded with zeros, and comparing a fixed size needs no call.
+            (Form::Short { len, bytes }, Form::Short { len: other_len, bytes: others }) => {
+                len == other_len && bytes == others
+            }
+            _ => **self == **other,
+        }
     }
 }
 
