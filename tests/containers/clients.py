@@ -24,7 +24,10 @@ def connect(box: Sandbox, host: str, **options: object) -> Session:
         **options,
     )
     box.stack.callback(driver.shutdown)
-    return driver.connect(wait_for_all_pools=True)
+    session = driver.connect(wait_for_all_pools=True)
+    # The driver opens no pool to a node that is announced while it creates the session.
+    session.update_created_pools()
+    return session
 
 
 def endpoints(session: Session) -> set[str]:
