@@ -50,6 +50,8 @@ pub(super) struct Changes {
     /// When the operator rebuilds the node that has lost its disk.
     rebuild_at: u64,
     purposes: Vec<Purpose>,
+    /// The CQL statements that clients have sent while faults were injected.
+    pub(super) statement_count: u64,
     epochs: BTreeMap<Epoch, Arc<Cluster>>,
     /// The newest schema that a client was told of, if its node still had that version then.
     acknowledged: Option<Arc<Schema>>,
@@ -66,6 +68,7 @@ impl Changes {
             upgraded_at: draw_upgrades(&mut stream(seed, 81), options),
             rebuild_at: u64::MAX,
             purposes: Vec::new(),
+            statement_count: 0,
             epochs: BTreeMap::new(),
             acknowledged: None,
             is_over: false,
@@ -194,6 +197,9 @@ impl World<'_> {
     }
 
     fn start(&mut self, node: NodeId, purpose: Purpose, (kind, keys, body): (TxnKind, Vec<Key>, Blob)) {
+        if matches!(purpose, Purpose::Cell | Purpose::Ddl) && self.time < self.fault_end() {
+            self.changes.statement_count += 1;
+        }
         let request = self.request_for(purpose);
         self.give_coordinator(node, CoordinatorInput::Begin { request, kind, keys, body, is_traced: false });
     }

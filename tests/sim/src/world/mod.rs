@@ -385,8 +385,9 @@ impl<'a> World<'a> {
 
     fn events_max(&self) -> u64 {
         let epochs = self.changes.epoch_count().min(EPOCHS_MAX);
-        let txns =
-            self.workload.ops.len() as u64 + self.options.mix().map_or(0, |mix| mix.statements + mix.cells.operations);
+        let txns = self.workload.ops.len() as u64
+            + self.changes.statement_count
+            + self.options.mix().map_or(0, |mix| mix.statements + mix.cells.operations);
         EVENTS_MAX + EVENTS_PER_TXN_MAX * txns + EVENTS_PER_EPOCH_MAX * epochs
     }
 
