@@ -350,7 +350,11 @@ impl Run {
         if self.elements > ELEMENTS_MAX
             && (self.is_conditional || self.data.iter().any(|(key, _)| Storage::is_hardened(key.table)))
         {
-            let message = format!("the statement writes {} elements of collections; split it", self.elements);
+            let message = format!(
+                "the statement writes {} elements of collections, and one with IF or on a hardened table can store fewer \
+                 than {ELEMENTS_MAX}; split it",
+                self.elements
+            );
             return Err(Error::new(Class::Invalid, At::NOWHERE, message));
         }
         let execute = if self.is_conditional { by_timestamp::execute_conditional } else { by_timestamp::execute };

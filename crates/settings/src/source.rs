@@ -153,12 +153,13 @@ fn unknown_section(name: &str) -> String {
 
 fn unknown_key(section: &str, name: &str, known: &[&str]) -> String {
     let shown: String = name.chars().take(VALUE_SHOWN).collect();
-    if let Some(near) = nearest(name, known) {
-        return format!("[{section}] unknown key {shown:?}; did you mean {near:?}?");
-    }
-    match reference::section_of(name) {
-        Some(home) => format!("[{section}] unknown key {shown:?}; it belongs to [{home}]"),
-        None => format!("[{section}] unknown key {shown:?}; expected one of {}", known.join(", ")),
+    match (reference::section_of(name), nearest(name, known)) {
+        (Some(home), Some(near)) => {
+            format!("[{section}] unknown key {shown:?}; did you mean {near:?}? If not, it belongs to [{home}]")
+        }
+        (None, Some(near)) => format!("[{section}] unknown key {shown:?}; did you mean {near:?}?"),
+        (Some(home), None) => format!("[{section}] unknown key {shown:?}; it belongs to [{home}]"),
+        (None, None) => format!("[{section}] unknown key {shown:?}; expected one of {}", known.join(", ")),
     }
 }
 

@@ -252,3 +252,9 @@ fn a_character_that_only_looks_right_is_named() {
     let error = Config::from_text("a", "[cluster]\nname = \"\u{a0}\" x # \u{a0}\n").expect_err("x").to_string();
     assert!(!error.contains("U+00A0"), "{error}");
 }
+
+#[test]
+fn a_long_or_misplaced_wait_of_bundles_is_refused_with_advice() {
+    assert!(with("[timeouts]\nbundle_wait = '1s'").contains("100ms or less"));
+    assert!(with("[limits]\nbundle_wait = '1ms'").contains("it belongs to [timeouts]"));
+}

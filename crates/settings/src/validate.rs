@@ -343,6 +343,13 @@ impl Config {
         nonzero(section, "slow_pre_accept", times.slow_pre_accept)?;
         nonzero(section, "slow_read", times.slow_read)?;
         nonzero(section, "gc_margin", times.gc_margin)?;
+        if times.bundle_wait > Duration::from_millis(100) {
+            return Err(Problem::new(
+                section,
+                "bundle_wait",
+                "a transaction may be delayed by this much; choose 100ms or less",
+            ));
+        }
         nonzero(section, "progress_delay", times.progress_delay)?;
         nonzero(section, "progress_blocked_delay", times.progress_blocked_delay)?;
         not_below(section, "rpc_timeout", times.rpc_timeout, "slow_pre_accept", times.slow_pre_accept)?;
