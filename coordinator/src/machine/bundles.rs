@@ -124,14 +124,25 @@ impl<H: Hooks> Coordinator<H> {
                 }
             }
         }
-        let epoch = self.config.topology.epoch();
-        let class = FxBuildHasher.hash_one((&replicas[..], arrival.kind as u8, epoch.0, slow_token));
-        match self.semantics.bundling(&arrival.body) {
-            Bundling::Never => None,
+        let shares_keys = match self.semantics.bundling(&arrival.body) {
+            Bundling::Never => return None,
             // It may read many rows, which would delay the other members.
-            Bundling::Apart if arrival.is_ephemeral => None,
-            bundling => Some(Company { class, epoch, shares_keys: bundling == Bundling::Shared }),
-        }
+            Bundling::Apart if arrival.is_ephemeral => return None,
+            bundling => bundling == Bundling::Shared,
+        };
+        let kind = if shares_keys && self.joins_writes(arrival) { TxnKind::Write } else { arrival.kind };
+        let epoch = self.config.topology.epoch();
+        let class = FxBuildHasher.hash_one((&replicas[..], kind as u8, epoch.0, slow_token));
+        Some(Company { class, epoch, shares_keys })
+    }
+
+    /// Whether a read may be in a bundle of writes, which saves a busy worker the rounds of a second bundle. Its keys then
+    /// conflict as if they were written, so the reads of a popular key stay among themselves.
+    fn joins_writes(&self, read: &Arrival) -> bool {
+        read.kind == TxnKind::Read
+            && self.filling.is_busy()
+            && self.config.version >= ClusterVersion::V4
+            && !read.keys.iter().any(|key| self.queues.is_in_use(key))
     }
 
     /// Starts a transaction that holds its slots, at once or in a bundle at the end of the turn.
@@ -225,9 +236,10 @@ impl<H: Hooks> Coordinator<H> {
             let version = if waits_whole { ClusterVersion::V3 } else { self.config.version };
             let (keys, body) = bundle::join(version, members.iter().map(|member| (&member.keys[..], &member.body)));
             let is_traced = members.iter().any(|member| member.txn_trace.is_some());
+            let has_write = members.iter().any(|member| member.kind == TxnKind::Write);
             let whole = Arrival {
                 request: members[0].request,
-                kind: members[0].kind,
+                kind: if has_write { TxnKind::Write } else { members[0].kind },
                 txn_trace: is_traced.then(|| Box::new(TxnTrace::begin(turn.0.mono, keys.len()))),
                 held: if members[0].is_ephemeral { 0 } else { keys.len() },
                 keys,

@@ -36,6 +36,10 @@ impl Filling {
         };
     }
 
+    pub(super) fn is_busy(&self) -> bool {
+        self.level > 0
+    }
+
     /// How long a bundle of `class` may wait, if the longest wait is `most`.
     pub(super) fn wait(&self, class: u64, most: Micros) -> Micros {
         let is_behind = self.ahead.iter().any(|(known, _)| *known == class);
@@ -44,7 +48,7 @@ impl Filling {
 
     pub(super) fn began(&mut self, class: u64, id: TxnId) {
         self.ahead.retain(|(known, _)| *known != class);
-        if self.level > 0 && self.ahead.len() < CLASSES_MAX {
+        if self.is_busy() && self.ahead.len() < CLASSES_MAX {
             self.ahead.push((class, id));
         }
     }

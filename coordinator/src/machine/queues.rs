@@ -372,6 +372,11 @@ impl Queues {
         }
     }
 
+    /// Whether a transaction holds or waits for a slot at `key`.
+    pub(super) fn is_in_use(&self, key: &Key) -> bool {
+        self.keys.contains_key(key)
+    }
+
     /// Whether a queued transaction may be able to start.
     pub(super) fn has_freed(&self) -> bool {
         let has_capacity = self.node.active < self.limits.active_max && !self.node.waiting.is_empty();

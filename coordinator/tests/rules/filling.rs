@@ -71,17 +71,34 @@ fn a_waiting_bundle_outlasts_the_renewal_of_the_clock_reservation() {
 
 #[test]
 fn a_waiting_bundle_does_not_raise_the_limit_at_the_keys_of_one_that_has_begun() {
-    let mut stage = Stage::write_tuned(3, |config| config.key_in_flight_max = 1);
+    let mut stage = Stage::write_tuned(3, |config| {
+        config.key_in_flight_max = 1;
+        config.version = ClusterVersion::V3;
+    });
     report(&mut stage, 100);
     assert_eq!([2, 3, 3].map(|number| arrive(&mut stage, number)), [vec![1], vec![], vec![]]);
-    let read = coordinator::CoordinatorInput::Begin {
-        request: RequestId(8),
-        kind: TxnKind::Read,
-        keys: vec![key(4)],
-        body: member_body(),
-        is_traced: false,
-    };
-    assert_eq!(begun(&stage.turn(vec![read.clone()])), [1]);
-    stage.turn(vec![read]);
+    // Reads have bundles of their own at this version.
+    assert_eq!(begun(&stage.turn(vec![request(TxnKind::Read, 4)])), [1]);
+    stage.turn(vec![request(TxnKind::Read, 4)]);
     assert_eq!(begun(&stage.wait(stage.config.bundle_wait)), [2], "the second read waits for its key");
+}
+
+fn request(kind: TxnKind, number: u8) -> coordinator::CoordinatorInput {
+    let keys = vec![key(number)];
+    coordinator::CoordinatorInput::Begin { request: RequestId(8), kind, keys, body: member_body(), is_traced: false }
+}
+
+#[test]
+fn a_busy_worker_bundles_reads_of_unused_keys_with_writes() {
+    use TxnKind::{Read, Write};
+    let bundles = |busy_percent, requests: &[(TxnKind, u8)]| {
+        let mut stage = Stage::write_tuned(3, |config| config.bundle_wait = Micros(0));
+        report(&mut stage, busy_percent);
+        let done = stage.turn(requests.iter().map(|(kind, number)| request(*kind, *number)).collect());
+        Vec::from_iter(done.sent().iter().map(|(_, request)| request.txn_id.kind()).zip(begun(&done)))
+    };
+    assert_eq!(bundles(100, &[(Read, 2), (Write, 3)]), [(Write, 2)]);
+    assert_eq!(bundles(100, &[(Read, 2), (Read, 3)]), [(Read, 2)]);
+    assert_eq!(bundles(100, &[(Write, 3), (Read, 2), (Read, 2), (Read, 2)]), [(Write, 2), (Read, 2)]);
+    assert_eq!(bundles(15, &[(Read, 2), (Write, 3)]), [(Read, 1), (Write, 1)]);
 }
