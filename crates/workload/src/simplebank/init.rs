@@ -37,11 +37,11 @@ async fn load_bank(args: &InitArgs, progress: &mut dyn Progress) -> Result<InitR
 
     let loader = Arc::new(Loader::new(&session, args).await?);
     let work = loader.clone();
-    let insert = move |row| {
+    let insert = move |id| {
         let loader = work.clone();
-        async move { loader.insert(row).await }
+        async move { loader.insert(id).await }
     };
-    pool::for_each("rows loaded", target.customers * 2, args.in_flight, insert, progress).await?;
+    pool::for_each("customers loaded", target.customers, args.in_flight, insert, progress).await?;
     let load_s = began.elapsed().as_secs_f64();
 
     let counted = count_rows(&session, args, progress).await?;
@@ -65,7 +65,7 @@ struct Loader {
 
 impl Loader {
     async fn new(session: &Session, args: &InitArgs) -> Result<Self, Error> {
-        let text = statements::insert_row(&args.target.keyspace);
+        let text = statements::insert_customer(&args.target.keyspace);
         let prepared = session.prepare(&text).await;
         let statement =
             prepared.map_err(|source| Error::Statement { what: "prepare the insert".to_owned(), source })?;
@@ -73,22 +73,18 @@ impl Loader {
         Ok(Self { session: session.clone(), statement, initial_balance, unknown: AtomicU64::new(0) })
     }
 
-    /// Loads row `number`: checking and savings of customer 0, of customer 1, and so on.
-    async fn insert(&self, number: u64) -> Result<(), Error> {
-        let (id, account) = (number / 2, if number.is_multiple_of(2) { Account::Checking } else { Account::Savings });
-        let values = [bigint(id as i64), text(account.name()), bigint(self.initial_balance)];
+    async fn insert(&self, id: u64) -> Result<(), Error> {
+        let row = |account: Account| [bigint(id as i64), text(account.name()), bigint(self.initial_balance)];
+        let rows = [Account::Checking, Account::Savings].map(row);
         let mut pause = Duration::from_millis(20);
         for attempt in 1.. {
-            let outcome = self.session.execute(&self.statement, &values, &RequestOptions::default()).await;
+            let outcome = self.session.execute(&self.statement, rows.as_flattened(), &RequestOptions::default()).await;
             let Err(source) = outcome else { return Ok(()) };
             if source.class() == Class::Unknown {
                 self.unknown.fetch_add(1, Ordering::Relaxed);
             }
             if attempt >= INSERT_TRIES || !is_retryable(&source) {
-                return Err(Error::Statement {
-                    what: format!("insert the {} row of customer {id}", account.name()),
-                    source,
-                });
+                return Err(Error::Statement { what: format!("insert the rows of customer {id}"), source });
             }
             sleep(pause).await;
             pause *= 2;

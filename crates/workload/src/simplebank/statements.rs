@@ -12,8 +12,10 @@ pub(crate) fn create_table(keyspace: &str) -> String {
     )
 }
 
-pub(crate) fn insert_row(keyspace: &str) -> String {
-    format!("INSERT INTO {keyspace}.accounts (id, kind, balance) VALUES (?, ?, ?)")
+/// Writes both accounts. As two requests they would conflict, because they share a partition.
+pub(crate) fn insert_customer(keyspace: &str) -> String {
+    let row = format!("INSERT INTO {keyspace}.accounts (id, kind, balance) VALUES (?, ?, ?);");
+    format!("BEGIN UNLOGGED BATCH {row} {row} APPLY BATCH")
 }
 
 pub(crate) fn select_customer(keyspace: &str) -> String {

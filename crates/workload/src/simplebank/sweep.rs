@@ -124,7 +124,7 @@ fn file_error(path: &Path, error: impl ToString) -> Error {
 
 /// Number of trailing customers read to detect an incomplete load. It covers the inserts that an interrupted `init` had
 /// in flight.
-const LAST_CUSTOMERS: u64 = 128;
+const LAST_CUSTOMERS: u64 = 256;
 
 /// Runs `init` unless the rows that it loads last already exist.
 async fn load_if_missing(target: &TargetArgs, progress: &mut dyn Progress) -> Result<(), Error> {

@@ -74,9 +74,11 @@ impl State {
         if ask.text.starts_with("CREATE") {
             return Reply::new(Body::SchemaChange(["CREATED", "KEYSPACE", "bank"].map(str::to_owned).into()));
         }
-        if ask.text.starts_with("INSERT INTO bank.accounts (id, kind, balance)") {
-            let kind = String::from_utf8(ask.values[1].clone().expect("not null")).expect("text");
-            self.accounts.insert((bigint(ask.values[0].as_ref()), kind), bigint(ask.values[2].as_ref()));
+        if ask.text.starts_with("BEGIN UNLOGGED BATCH INSERT INTO bank.accounts (id, kind, balance)") {
+            for row in ask.values.chunks(3) {
+                let kind = String::from_utf8(row[1].clone().expect("not null")).expect("text");
+                self.accounts.insert((bigint(row[0].as_ref()), kind), bigint(row[2].as_ref()));
+            }
             return Reply::void();
         }
         if ask.text.starts_with("SELECT kind, balance FROM bank.accounts") {
