@@ -14,13 +14,16 @@ from collections.abc import Awaitable, Callable
 from contextlib import ExitStack, suppress
 from functools import partial
 
-from benches.rows import KEYSPACE, Cluster, Table, integer, median_latency, print_ratio, run_experiment
+from benches import markdown
+from benches.rows import KEYSPACE, Cluster, Table, integer, median_latency, print_cases, print_ratio, run_experiment
 from tests.differential.wire import HEADER, QUERY, Connection, ServerError, parameters, sized
 
 MEGABYTE = b"x" * 1_000_000
 # The partitions of k.t that `start` fills, and the highest of the light client, which no other load touches.
 LARGE, DECIMAL, LIGHT = -7, -8, -9
 LIGHT_CONNECTIONS, LIGHT_PAUSE_S = 100, 0.005
+
+ERRORS = {0x1001: "Overloaded", 0x2000: "refused", 0x2200: "refused"}
 
 Request = Callable[[Connection, int], Awaitable[object]]
 
@@ -94,7 +97,7 @@ async def repeat_for(contact: str, name: str, seconds: float) -> tuple[Counter[s
                 await request(connection, client)
                 ends["served"] += 1
             except ServerError as error:
-                ends[f"error {error.code:#06x}"] += 1
+                ends[ERRORS.get(error.code, f"error {error.code:#06x}")] += 1
             times.append(time.perf_counter() - began)
 
     with suppress(TimeoutError):
@@ -132,7 +135,8 @@ async def neighbour(stack: ExitStack, args: argparse.Namespace) -> None:
     ordinary, *abusive = loads()
     # The loads run in another process, so that they do not delay the light client's event loop.
     pool = stack.enter_context(multiprocessing.get_context("spawn").Pool(1))
-    print("| load | its answers | slowest | light p99 | ratio | light failures | peak memory |")
+    light = ("Light client's p99", "Beside small writes", "Light client's failures")
+    print(markdown.head("Heavy load", "Its answers", "Slowest", *light, "Peak memory"))
     for name in abusive:
         with ExitStack() as own:
             cluster, _connection = await start(own, args)
@@ -143,8 +147,9 @@ async def neighbour(stack: ExitStack, args: argparse.Namespace) -> None:
                 p99, failures = await light_p99(cluster.contact(1), args.seconds)
                 ends, slowest = running.get()
                 p99s.append(p99)
-            cells = f"{slowest:.2f} s | {p99:.0f} ms | {p99s[1] / p99s[0]:.1f} | {failures}"
-            print(f"| {name} | {dict(ends)} | {cells} | {max(cluster.peak_memory())} MiB |", flush=True)
+            answers = ", ".join(f"{count:,} {end}" for end, count in ends.items()) or "none read"
+            times = (f"{slowest:.2f} s" if ends else "", f"{p99:.0f} ms", f"{p99s[0]:.0f} ms")
+            print(markdown.row(name, answers, *times, failures, f"{max(cluster.peak_memory())} MiB"), flush=True)
 
 
 def peer_bytes(cluster: Cluster) -> int:
@@ -171,6 +176,7 @@ async def traffic(stack: ExitStack, args: argparse.Namespace) -> None:
         return (peer_bytes(cluster) - before) / sum(applied) / 1e6
 
     rounds = [(await per_write(at_once=False), await per_write(at_once=True)) for _ in range(args.rounds)]
+    print_cases("One write of 1 MB at a time", "64 at once")
     print_ratio("peer traffic per write", "MB", [one for one, _ in rounds], [many for _, many in rounds])
 
 
@@ -185,7 +191,8 @@ async def tables(stack: ExitStack, args: argparse.Namespace) -> None:
                 await connection.query(f"CREATE TABLE k.t{number} (id int PRIMARY KEY, a text, b int, c blob)")
             costs.append((cluster.total("accordd_cpu_microseconds_total") - cpu, peer_bytes(cluster) - sent))
     (few_cpu, few_sent), (many_cpu, many_sent) = costs
-    print_ratio("CPU", "s", [few_cpu / 1e6], [many_cpu / 1e6])
+    print_cases("Creating 100 tables", "1,000 tables")
+    print_ratio("CPU time", "s", [few_cpu / 1e6], [many_cpu / 1e6])
     print_ratio("peer traffic", "MB", [few_sent / 1e6], [many_sent / 1e6])
 
 
@@ -203,7 +210,8 @@ async def lookup(stack: ExitStack, args: argparse.Namespace) -> None:
         lookups.append(partial(table.execute, "SELECT p FROM k.indexed WHERE v = ?", b"wanted"))
         assert await lookups[-1]() == 1
     rounds = [[await median_latency(200, one) for one in lookups] for _ in range(args.rounds)]
-    print_ratio("lookup", "µs", [empty for empty, _ in rounds], [full for _, full in rounds])
+    print_cases("1 row in the write buffer", "50,000 rows")
+    print_ratio("index lookup of one row", "µs", [empty for empty, _ in rounds], [full for _, full in rounds])
     assert min(clusters[1].per_node("accordd_row_bytes")) > 10_000_000, "a checkpoint has emptied the buffer"
 
 
@@ -213,11 +221,12 @@ async def overload(stack: ExitStack, args: argparse.Namespace) -> None:
     cluster.workload("simplebank", "init", "--customers=10000")
     run = ("simplebank", "run", "--customers=10000", "--type=payment", "--theta=1", f"--duration={args.seconds}s")
     peak = json.loads(cluster.workload(*run, "--warmup=1s", "--clients=128"))["totals"]["tps"]
+    print(markdown.head("Offered", "Completed", "Of the peak rate", "Memory of the coordinator"))
     for _ in range(args.rounds):
         report = cluster.workload(*run, "--warmup=0s", "--clients=8192", f"--rate={5 * peak:.0f}")
         goodput = json.loads(report)["totals"]["tps"]
-        memory = [size >> 20 for size in cluster.per_node("accordd_memory_bytes")]
-        print(f"{goodput:,.0f}/s, {goodput / peak:.2f} of the peak; memory in MiB: {memory}", flush=True)
+        memory = f"{cluster.per_node('accordd_memory_bytes')[0] >> 20} MiB"
+        print(markdown.row(f"{5 * peak:,.0f}/s", f"{goodput:,.0f}/s", f"{goodput / peak:.2f}", memory), flush=True)
 
 
 def main() -> None:

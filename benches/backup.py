@@ -10,6 +10,7 @@ import statistics
 import time
 from contextlib import ExitStack, suppress
 
+from benches import markdown
 from benches.usage import kibibytes
 from tests.operations.support import Nodes, Sandbox
 
@@ -34,6 +35,7 @@ def main() -> None:
         box.spawn("load.log", "workload", "simplebank", "run", *bank, "--duration=2h", "--clients=64")
         time.sleep(20)
         ratios = []
+        print(markdown.head("Backup", "The mix during it", "After it", "Memory of the command", "Growth of a node"))
         for _ in range(args.rounds):
             began, first, peak, resident = time.monotonic(), applied(nodes), 0.0, []
             creating = box.spawn("create.log", *nodes.backup("create", "backup", f"--pace={args.pace}"))
@@ -48,8 +50,8 @@ def main() -> None:
             time.sleep(seconds)
             during, after = (second - first) / seconds, (applied(nodes) - second) / seconds
             ratios.append(during / after)
-            memory = f"command {peak:.0f} MiB; node {resident[0]:.0f} MiB, at most {max(resident):.0f}"
-            print(f"{seconds:.1f} s: {during:.0f}/s during, {after:.0f}/s after; {memory}", flush=True)
+            memory = (f"{peak:.0f} MiB", f"{max(resident) - resident[0]:.0f} MiB")
+            print(markdown.row(f"{seconds:.0f} s", f"{during:,.0f}/s", f"{after:,.0f}/s", *memory), flush=True)
             shutil.rmtree(box.dir / "backup")
         print(box.read("create.log"))
         print(f"median ratio {statistics.median(ratios):.2f}, from {min(ratios):.2f} to {max(ratios):.2f}")

@@ -13,6 +13,7 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
 
+from benches import markdown
 from benches.backup import applied
 from tests.operations.support import Nodes, Sandbox
 
@@ -89,17 +90,19 @@ def compare(name: str, setups: tuple[Setup, Setup], args: argparse.Namespace) ->
             samples.append(statistics.mean(logarithms))
     mean = statistics.mean(samples)
     error = statistics.stdev(samples) / math.sqrt(len(samples))
-    print(f"{name}: {math.exp(mean):.3f}, with a standard error of {error:.3f}", flush=True)
+    print(markdown.head("Comparison", "Ratio of the throughputs", "Standard error"))
+    print(markdown.row(name, f"{math.exp(mean):.2f}", f"{error:.2f}"), flush=True)
 
 
 def measure_delay(setup: Setup, seconds: float) -> None:
     with ExitStack() as stack:
         bank = setup(stack)
+        print(markdown.head("Transactions per second", "Median age of the consumer's newest event", "Highest age"))
         for options in ((), ("--rate=1000",)):
             bank.rate(seconds, *options)
             bank.ages.clear()
             rate = bank.rate(seconds, *options)
-            print(f"at {rate:.0f}/s: {statistics.median(bank.ages):.2f} s behind, {max(bank.ages):.2f} s at most")
+            print(markdown.row(f"{rate:,.0f}", f"{statistics.median(bank.ages):.1f} s", f"{max(bank.ages):.1f} s"))
 
 
 def main() -> None:

@@ -17,7 +17,7 @@ from contextlib import ExitStack
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
-from benches import hardened_statements
+from benches import hardened_statements, markdown
 from benches.usage import cpu_ticks, thread_ticks
 from tests.hardened.cluster import NODES, REPLICATION, FourNodes
 
@@ -144,7 +144,7 @@ def table(results: list[Result]) -> str:
     cells = ratios(results)
     cases = list(dict.fromkeys((of.columns, of.workload) for of in results))
     heads = [f"{workload.upper()} {columns}" for columns, workload in cases]
-    rows = [["variant", *heads, "verifications", "in background", "busiest thread"], ["---"] * (len(cases) + 4)]
+    rows = []
     for variant in dict.fromkeys(of.variant for of in results):
         own = [of for of in results if of.variant == variant]
         if variant == PLAIN:
@@ -155,7 +155,7 @@ def table(results: list[Result]) -> str:
         counts = [sum(of.verifications for of in own), sum(of.background_verifications for of in own)]
         busiest = max(of.busiest_thread for of in own)
         rows.append([variant, *figures, *(f"{count:,}" for count in counts), f"{busiest:.0%}"])
-    return "".join(f"| {' | '.join(row)} |\n" for row in rows)
+    return markdown.table(["variant", *heads, "verifications", "in background", "busiest thread"], rows) + "\n"
 
 
 def plot(results: list[Result]) -> str:

@@ -4,6 +4,7 @@ import statistics
 import time
 from collections import defaultdict
 
+from benches import markdown
 from tests.hardened.cluster import REPLICATION, FourNodes
 
 # The name of each table in the report, and its options.
@@ -72,8 +73,8 @@ def table(nodes: FourNodes, rows: int, rounds: int) -> str:
             for kind, millis in measure(nodes, name, "serial" in TABLES[label], rows).items():
                 costs[label, kind].append(millis)
     kinds = list(dict.fromkeys(kind for _, kind in costs))
-    lines = [["ms for one client", *kinds], ["---"] * (len(kinds) + 1)]
+    lines = []
     for label in names:
         cells = [costs.get((label, kind)) for kind in kinds]
         lines.append([label, *(f"{statistics.median(cell):.1f}" if cell else "" for cell in cells)])
-    return "".join(f"| {' | '.join(line)} |\n" for line in lines)
+    return markdown.table(["ms for one client", *kinds], lines)

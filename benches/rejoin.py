@@ -5,7 +5,6 @@ Run it from the repository's root: python3 -m benches.rejoin --help
 
 import argparse
 import asyncio
-import json
 import random
 import re
 import struct
@@ -16,6 +15,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
 from pathlib import Path
 
+from benches import markdown
 from benches.usage import cpu_seconds
 from tests import launcher
 from tests.differential.wire import BATCH, QUERY, Connection, ServerError, parameters, sized
@@ -172,7 +172,10 @@ def main() -> None:
     parser.add_argument("--port", type=int, help="uses the next 8 ports, and 3 from 1006 above")
     args = parser.parse_args()
     settings = f'[rows]\nmemory_max = "{args.memory}"'
-    print(json.dumps(measure(args.binary, args.megabytes * 10**6, args.row_bytes, args.percent, settings, args.port)))
+    figures = measure(args.binary, args.megabytes * 10**6, args.row_bytes, args.percent, settings, args.port)
+    times = [f"{figures[name]:.0f} s" for name in ("seconds", "cpu_seconds")]
+    sizes = [f"{figures[f'{name}_bytes'] / 1e6:,.1f} MB" for name in ("stored", "received", "sent")]
+    print(markdown.table(["Time", "CPU time of all nodes", "Rows", "The node received", "It sent"], [times + sizes]))
 
 
 if __name__ == "__main__":

@@ -19,6 +19,7 @@ from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 
+from benches import markdown
 from benches.usage import cpu_seconds, kibibytes
 from tests import launcher
 from tests.differential.wire import BATCH, EXECUTE, Connection, parameters, sized
@@ -91,9 +92,14 @@ async def median_latency(count: int, operation: Callable[[], Awaitable[object]])
     return statistics.median(times) * 1e6
 
 
+def print_cases(small: str, large: str) -> None:
+    """Begins a table for `print_ratio`."""
+    print(markdown.head("", small, large, "Ratio"))
+
+
 def print_ratio(what: str, unit: str, small: list[float], large: list[float]) -> None:
     ratio = statistics.median(second / first for first, second in zip(small, large, strict=True))
-    print(f"{what}: {statistics.median(small):,.1f} and {statistics.median(large):,.1f} {unit}, ratio {ratio:.2f}")
+    print(markdown.row(what, *(f"{statistics.median(side):,.1f} {unit}" for side in (small, large)), f"{ratio:.2f}"))
 
 
 async def wide(stack: ExitStack, args: argparse.Namespace) -> None:
@@ -115,12 +121,13 @@ async def wide(stack: ExitStack, args: argparse.Namespace) -> None:
     async def newest_10(p: int) -> None:
         assert await table.execute("SELECT v FROM k.wide WHERE p = ? ORDER BY c DESC LIMIT 10", integer(p)) == 10
 
+    print_cases("1,000 rows", "1,000,000 rows")
     for operation, count in ((insert, 200), (point_read, 3000), (newest_10, 3000)):
         times: dict[bool, list[float]] = defaultdict(list)
         for narrow in range(1, args.rounds + 1):
             for p in (narrow, 0):
                 times[p == 0].append(await median_latency(count, partial(operation, p)))
-        print_ratio(operation.__name__, "µs", times[False], times[True])
+        print_ratio(operation.__name__.replace("_", " "), "µs", times[False], times[True])
 
 
 async def queue(stack: ExitStack, args: argparse.Namespace) -> None:
@@ -151,6 +158,7 @@ async def scan(stack: ExitStack, args: argparse.Namespace) -> None:
             began = time.perf_counter()
             assert await table.execute(f"SELECT * FROM {table.name}") == count
             times[count].append((time.perf_counter() - began) * 1e3)
+    print_cases("20,000 partitions", "200,000 partitions")
     print_ratio("scan", "ms", *times.values())
 
 
@@ -178,7 +186,8 @@ async def index(stack: ExitStack, args: argparse.Namespace) -> None:
             began = time.perf_counter()
             await asyncio.gather(*(insert(Table(connection, table.name)) for connection in connections))
             rates[table.name].append(clients * inserts / (time.perf_counter() - began))
-    print_ratio(f"{clients} clients without and with the index", "inserts/s", *rates.values())
+    print_cases("Without the index", "With it")
+    print_ratio(f"{clients} clients", "inserts/s", *rates.values())
     print("peak memory in MiB:", cluster.peak_memory())
 
 
@@ -196,6 +205,7 @@ async def vectors(stack: ExitStack, args: argparse.Namespace) -> None:
     def vector() -> bytes:
         return b"".join(rng.choices(numbers, k=384))
 
+    print(markdown.head("Vectors", "Median CPU time", "Lowest", "Highest"))
     for loaded, count in ((0, 10_000), (10_000, 100_000)):
         await table.load([(p, 0) for p in range(loaded, count)], vector)
         times = []
@@ -204,7 +214,8 @@ async def vectors(stack: ExitStack, args: argparse.Namespace) -> None:
             before = cpu_seconds(cluster)
             assert await table.execute("SELECT p FROM k.notes ORDER BY v ANN OF ? LIMIT 10", vector()) == 10
             times.append((cpu_seconds(cluster) - before) * 1e3)
-        print(f"{count:,} rows: {statistics.median(times):,.0f} ms of CPU, from {min(times):,.0f} to {max(times):,.0f}")
+        spread = (statistics.median(times), min(times), max(times))
+        print(markdown.row(f"{count:,}", *(f"{millis:,.0f} ms" for millis in spread)))
 
 
 async def large(stack: ExitStack, args: argparse.Namespace) -> None:
@@ -212,20 +223,21 @@ async def large(stack: ExitStack, args: argparse.Namespace) -> None:
     cluster = Cluster(stack, args.binary, args.port, args.memory_max)
     records = f"--records={args.records}"
     seconds = json.loads(cluster.workload("ycsb", "init", records))["total_s"]
-    print(f"load: {args.records / seconds:,.0f} records/s; peak memory in MiB: {cluster.peak_memory()}", flush=True)
+    print(markdown.table(["Measure", "Result"], [["load", f"{args.records / seconds:,.0f} records/s"]]), flush=True)
     for name in "ac":
         run = cluster.workload("ycsb", "run", records, f"--workload={name}", "--clients=128", "--duration=20s")
         totals = json.loads(run)["totals"]
-        print(f"YCSB {name.upper()}: {totals['tps']:,.0f}/s, p99 {totals['st']['p99']} ms, failed {totals['failures']}")
-    for name in ("accordd_row_stored_bytes", "accordd_row_file_bytes"):
-        print(name, cluster.per_node(name))
-    print("peak memory in MiB:", cluster.peak_memory())
+        result = f"{totals['tps']:,.0f}/s, p99 {totals['st']['p99']:.0f} ms, {totals['failed_percent']:.2g} % failed"
+        print(markdown.row(f"YCSB {name.upper()}", result), flush=True)
+    for what, name in (("rows", "accordd_row_stored_bytes"), ("files", "accordd_row_file_bytes")):
+        print(markdown.row(f"{what} of a node", f"{max(cluster.per_node(name)) / 1e9:.2f} GB"))
+    print(markdown.row("peak memory of a node", f"{max(cluster.peak_memory())} MiB"))
     for node, how in ((2, signal.SIGKILL), (3, signal.SIGTERM)):
         cluster.stop(how, node)
         began = time.perf_counter()
         cluster.serve(node)
         cluster.wait_ready(node, timeout=RESTART_TIMEOUT_S)
-        print(f"ready {time.perf_counter() - began:.1f} s after the start that follows {how.name}", flush=True)
+        print(markdown.row(f"start after {how.name}", f"{time.perf_counter() - began:.1f} s"), flush=True)
 
 
 async def bank(stack: ExitStack, args: argparse.Namespace) -> None:
@@ -240,6 +252,7 @@ async def bank(stack: ExitStack, args: argparse.Namespace) -> None:
         for cluster, results in zip(clusters, rates, strict=True):
             options = ("--clients=128", "--warmup=1s", "--duration=5s", f"--seed={turn}")
             results.append(json.loads(cluster.workload("simplebank", "run", *options))["totals"]["tps"])
+    print_cases("Baseline", "Binary")
     print_ratio("mix", "transactions/s", *rates)
 
 
@@ -260,8 +273,9 @@ async def customers(stack: ExitStack, args: argparse.Namespace) -> None:
         began = time.perf_counter()
         cluster.box.run("cql", f"--contact={cluster.contact(1)}", "--timeout=600", f"--execute={text}")
         times[name][nth].append(time.perf_counter() - began)
+    print_cases("Binary", "Baseline")
     for name, (baseline, ours) in times.items():
-        print_ratio(f"{name}, binary and baseline", "s", ours, baseline)
+        print_ratio(name, "s", ours, baseline)
     print("peak memory in MiB:", clusters[1].peak_memory())
 
 

@@ -4,6 +4,8 @@ from collections.abc import Sequence
 from html import escape
 from statistics import median
 
+from benches import markdown
+
 from .subject import Figures, Load, Subject
 
 # For each load, the rounds of each subject.
@@ -23,9 +25,8 @@ def cell(rounds: list[Figures], first: list[Figures] | None = None) -> str:
 
 
 def table(subjects: Sequence[Subject], results: Results) -> str:
-    rows = [["Load", *(subject.name for subject in subjects)], ["---"] * (len(subjects) + 1)]
-    rows += [[str(load), *(cell(rounds, each[0]) for rounds in each)] for load, each in results.items()]
-    lines = [f"| {' | '.join(row)} |" for row in rows]
+    rows = [[str(load), *(cell(rounds, each[0]) for rounds in each)] for load, each in results.items()]
+    lines = [markdown.table(["Load", *(subject.name for subject in subjects)], rows)]
     lines += ["", "Bold figures are the first column's throughput divided by this one's, round by round.", ""]
     for index, subject in enumerate(subjects):
         shares = [it.busiest_thread for it in next(iter(results.values()))[index] if it.busiest_thread]
@@ -35,18 +36,18 @@ def table(subjects: Sequence[Subject], results: Results) -> str:
             else ""
         )
         lines.append(f"- {subject.name} {subject.conditions}.{busiest}")
-    return "\n".join([*lines, "", *cost_table(subjects, results)]) + "\n"
+    return "\n".join([*lines, "", cost_table(subjects, results)]) + "\n"
 
 
-def cost_table(subjects: Sequence[Subject], results: Results) -> list[str]:
+def cost_table(subjects: Sequence[Subject], results: Results) -> str:
     names = list(next(iter(results.values()))[0][0].costs)
-    rows = [["Per transaction", *names], ["---"] * (len(names) + 1)]
+    rows = []
     for load, each in results.items():
         for subject, rounds in zip(subjects, each, strict=True):
             if rounds[0].costs:
                 costs = (median(it.costs[name] for it in rounds) for name in names)
                 rows.append([f"{subject.name}: {load}", *(f"{cost:,.{2 * (cost < 50)}f}" for cost in costs)])
-    return [f"| {' | '.join(row)} |" for row in rows]
+    return markdown.table(["Per transaction", *names], rows)
 
 
 def plot(subjects: Sequence[Subject], results: Results) -> str:
