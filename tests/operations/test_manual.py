@@ -8,8 +8,11 @@ import re
 import signal
 import subprocess
 import sys
+import unittest
 from contextlib import suppress
 from pathlib import Path
+
+from benches import performance
 
 from .support import HOST, OperationsTest
 
@@ -110,3 +113,24 @@ class ManualTest(OperationsTest):
         outputs = self.follow((ROOT / "docs/learn/tutorial.md").read_text())
         # The page shows no output for the lookup, because each of these outcomes is possible.
         self.assertRegex("".join(outputs), r"(?m)^ (applied|not applied|unknown) *$")
+
+
+class PerformancePageTest(unittest.TestCase):
+    def test_every_result_has_commands_and_is_replaced_in_place(self) -> None:
+        page = performance.PAGE.read_text()
+        results = dict(re.findall(r"(?s)<!-- results: (\S+) -->(.*?)<!-- end -->", page))
+        self.assertEqual(list(results), list(performance.sections(page)))
+        for name, old in results.items():
+            self.assertIn("|", old, name)
+            self.assertEqual(performance.with_results(page, name, "new"), page.replace(old, "\n\nnew\n\n"))
+        self.assertIn(performance.headlines(results["compare"].strip()), performance.README.read_text())
+
+    def test_a_missing_marker_loses_no_text(self) -> None:
+        page = performance.PAGE.read_text().replace("<!-- end -->", "", 1)
+        self.assertRaises(RuntimeError, performance.with_results, page, "compare", "new")
+
+    def test_only_the_tables_of_a_successful_command_count(self) -> None:
+        tables = performance.tables_of("printf 'a\\n|b|\\n|---|\\nc\\n|1|\\n|d|\\n| --- |\\n'", ROOT)
+        self.assertEqual(tables, "|b|\n|---|\n|1|\n\n|d|\n| --- |")
+        for command in ("echo text", "sh -c 'echo \"|a|\"; exit 1'"):
+            self.assertRaises(RuntimeError, performance.tables_of, command, ROOT)
