@@ -15,6 +15,7 @@ from benches import markdown
 from benches.compare.accordd import Accordd
 from benches.compare.cli import PORT_MAX, integer, report_errors
 from benches.compare.subject import Load, run
+from benches.rows import SCANS
 from benches.usage import cpu_seconds
 
 NODES = 3
@@ -23,10 +24,6 @@ RATES = (1000, 4000, 16_000, 64_000, 128_000)
 CONTENDED_RATES = (4000, 16_000)
 THETAS = (0, 0.5, 0.9, 1)
 SIZE_ROUNDS = 4
-SCANS = {
-    "`SELECT sum(balance)`": "SELECT sum(balance) FROM bank.accounts",
-    "a scan with a filter that no row passes": "SELECT id FROM bank.accounts WHERE balance < 0 ALLOW FILTERING",
-}
 
 
 def listed(option: str, values: tuple[float, ...]) -> str:

@@ -29,6 +29,10 @@ NODES = (1, 2, 3)
 RESTART_TIMEOUT_S = 600
 BATCH_ROWS = 500
 KEYSPACE = f"CREATE KEYSPACE k {replication(3)}"
+SCANS = {
+    "`SELECT sum(balance)`": "SELECT sum(balance) FROM bank.accounts",
+    "a scan with a filter that no row passes": "SELECT id FROM bank.accounts WHERE balance < 0 ALLOW FILTERING",
+}
 
 
 class Cluster(launcher.Cluster):
@@ -265,11 +269,7 @@ async def customers(stack: ExitStack, args: argparse.Namespace) -> None:
         began = time.perf_counter()
         clusters[nth].workload("simplebank", "init", f"--customers={args.records}")
         times["load"][nth].append(time.perf_counter() - began)
-    texts = {
-        "sum": "SELECT sum(balance) FROM bank.accounts",
-        "filter": "SELECT id FROM bank.accounts WHERE balance < 0 ALLOW FILTERING",
-    }
-    for _, (name, text), (nth, cluster) in itertools.product(range(args.rounds), texts.items(), enumerate(clusters)):
+    for _, (name, text), (nth, cluster) in itertools.product(range(args.rounds), SCANS.items(), enumerate(clusters)):
         began = time.perf_counter()
         cluster.box.run("cql", f"--contact={cluster.contact(1)}", "--timeout=600", f"--execute={text}")
         times[name][nth].append(time.perf_counter() - began)
