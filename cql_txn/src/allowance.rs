@@ -62,7 +62,7 @@ impl Allowance {
     /// Whether `body` can carry an allowance.
     #[inline]
     pub fn applies_to(body: &Blob) -> bool {
-        matches!(body.kind, crate::BLOB_PLAN | crate::BLOB_ONCE | crate::BLOB_INDEXED)
+        matches!(body.kind, crate::BLOB_PLAN | crate::BLOB_ONCE | crate::BLOB_INDEXED | crate::BLOB_PROGRAM)
     }
 
     /// Replaces the allowance of the plan `body`.

@@ -73,6 +73,7 @@ impl From<Source> for Expr {
     fn from(source: Source) -> Self {
         match source {
             Source::Null => Self::Constant(None),
+            Source::Derived(expr) => *expr,
             Source::Bytes(bytes) => Self::Constant(Some(bytes)),
             Source::Marker { index, ty } => Self::Marker(index, ty),
             Source::Composite { ty, parts } => {

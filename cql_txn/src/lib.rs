@@ -15,9 +15,11 @@ mod bind;
 mod check;
 mod expr;
 mod index;
+pub mod interactive;
 mod nearest;
 mod once;
 mod plan;
+pub mod program;
 mod projection;
 pub mod register;
 mod result;
@@ -32,11 +34,11 @@ mod version1;
 
 pub use allowance::Allowance;
 pub use bind::{Action, Bound, ColumnSpec, Prepared, TableAccess, prepare, prepare_at, prepare_local};
-pub use cql_schema::ddl::{Change, ChangeKind, Ddl, TableChange, TypeChange, apply_ddl};
+pub use cql_schema::ddl::{Change, ChangeKind, Ddl, TableChange, TypeChange, ViewChange, apply_ddl};
 pub use cql_schema::{
-    BLOB_DDL, ChangedTables, Column, ColumnKind, Commented, DroppedColumn, Electorate, FeedState, HARDENED_OPTIONS,
-    Index, Keyspace, Layout, Replication, SCHEMA_TABLE, Schema, SchemaLog, Setting, Storage, Table, TransactionalMode,
-    schema_key,
+    BLOB_DDL, Build, ChangedTables, Column, ColumnKind, Commented, DroppedColumn, Electorate, FeedState,
+    HARDENED_OPTIONS, Index, Keyspace, Layout, Replication, SCHEMA_TABLE, Schema, SchemaLog, Setting, Storage, Table,
+    TransactionalMode, View, ViewKind, schema_key,
 };
 pub use cql_syntax::ast::IndexTarget;
 pub use cql_syntax::{Normalized, TEXT_MAX, ast, batch_member, normalize, parse, parse_with_names};
@@ -107,6 +109,8 @@ pub const BLOB_LATE_WRITE: u8 = 9;
 /// Blob kind of a [`by_timestamp::Receipt::copy`]. It needs [`protocol::ClusterVersion::V4`].
 pub const BLOB_BATCH_COPY: u8 = 10;
 
+/// Blob kind of a [`program`]. It needs [`protocol::ClusterVersion::V4`].
+pub const BLOB_PROGRAM: u8 = 11;
 /// Blob kind of a [`mode_change::Batch`]. It needs [`protocol::ClusterVersion::V3`].
 pub const BLOB_COPY: u8 = 28;
 

@@ -19,6 +19,7 @@ use crate::row::{captured, late};
 use cql_value::encoding::{Reader, put_bytes};
 use cql_value::error::{At, Error};
 use protocol::{Blob, Bytes, Entry, Execution, Key, PartitionReader, Span, TableId, Timestamp, TxnKind};
+use serde::{Deserialize, Serialize};
 
 /// The reserved table that stores request ids. Statements cannot name it.
 pub const REQUESTS_TABLE: TableId = TableId(u32::MAX);
@@ -36,7 +37,7 @@ const FORMAT: u8 = 2;
 const HEAD: usize = 16 + 16 + 4;
 
 /// Identifies a request across retries.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Once {
     /// Chosen by the client: new for each operation, and the same for its retries.
     pub request_id: [u8; 16],
@@ -101,7 +102,7 @@ impl Once {
     }
 
     /// The partition that stores this id in replication group `group`.
-    fn key(&self, group: u8) -> Key {
+    pub(crate) fn key(&self, group: u8) -> Key {
         // Client ids need not be random, so they are hashed to spread them evenly.
         let place = Key::new(group, REQUESTS_TABLE, &self.request_id).routing.token.0 as u64;
         let bucket = (place >> 48) as u16;
@@ -183,7 +184,11 @@ const UNREADABLE: u8 = 3;
 
 /// Looks up the request id of `body` as of `at`. Returns a status byte, followed by the record if the id is taken.
 pub(crate) fn read(body: &Blob, rows: &mut dyn PartitionReader, at: Timestamp) -> Vec<u8> {
-    let Some(once) = Once::of_body(body) else { return vec![UNREADABLE] };
+    Once::of_body(body).map_or_else(|| vec![UNREADABLE], |once| look_up(&once, rows, at))
+}
+
+/// Like [`read`], for a request id that is decoded.
+pub(crate) fn look_up(once: &Once, rows: &mut dyn PartitionReader, at: Timestamp) -> Vec<u8> {
     let (mut out, mut live) = (vec![FREE], 0);
     rows.scan(&Span::default(), false, &mut |_, value| {
         match Record::open(value) {

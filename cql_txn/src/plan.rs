@@ -36,12 +36,14 @@
 //! ```
 
 mod decode;
+mod derived;
 mod encode;
 mod filter;
 mod list;
 mod logic;
 mod metering;
 
+pub(crate) use derived::{DEPTH_MAX, Derived};
 pub(crate) use filter::{Filter, FilterKind};
 pub(crate) use list::List;
 pub(crate) use logic::{Branch, Logic, StatementLogic};
@@ -227,7 +229,7 @@ pub(crate) struct ColumnRef<'a> {
 }
 
 /// A part of a collection or user type.
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Part<'a> {
     Whole,
     Element(Cow<'a, [u8]>),
@@ -288,7 +290,7 @@ pub(crate) struct PageLimit {
 }
 
 /// A column of a result.
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Item<'a> {
     pub(crate) function: Option<Function>,
     /// `None` is `count(*)`.

@@ -148,6 +148,7 @@ fn take_result(bytes: &[u8]) -> Option<TxnResult> {
             Outcome::Schema(Change::take(&mut from)?, version)
         }
         REJECTED => Outcome::Rejected(take_error(&mut from)?),
+        MISSED => return Some(Outcome::Rejected(Error::invalid(At::NOWHERE, WRONG_GUESS)).into()),
         PARTIAL => Outcome::Partial(Partial::take(&mut from)?),
         _ => return None,
     };
@@ -188,6 +189,22 @@ const SCHEMA: u8 = 2;
 const REJECTED: u8 = 3;
 /// Only a version 2 plan has this result.
 const PARTIAL: u8 = 4;
+/// Only a program has this result. What it should have declared follows.
+const MISSED: u8 = 5;
+
+/// A client sees this only if it looks up an attempt whose outcome was unknown.
+const WRONG_GUESS: &str =
+    "the rows that give the keys of the transaction have changed, and it had no effect; try again";
+
+/// The result of a program that needs the encoded `footprint`.
+pub(crate) fn missed(footprint: &[u8]) -> Blob {
+    blob([&[0, MISSED], footprint].concat())
+}
+
+/// The inverse of [`missed`].
+pub(crate) fn missed_footprint(result: &Blob) -> Option<&[u8]> {
+    result.bytes.strip_prefix(&[0, MISSED])
+}
 
 /// The `result` of a DDL statement with a warning for its client.
 pub fn with_warning(result: &Blob, warning: String) -> Blob {

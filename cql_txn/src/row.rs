@@ -43,6 +43,7 @@ mod damage;
 mod deletions;
 mod fetched;
 mod header;
+pub(crate) mod image;
 pub(crate) mod json;
 pub(crate) mod late;
 mod merge;

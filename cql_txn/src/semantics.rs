@@ -6,19 +6,21 @@
 pub(crate) mod by_timestamp;
 mod collect;
 mod copy;
+mod derive;
 mod edits;
 mod execute;
 mod format;
 pub(crate) mod growth;
 mod logic;
 mod member;
-mod meter;
+pub(crate) mod meter;
 #[cfg(feature = "mutants")]
 mod mutants;
 mod range;
 mod returned;
-mod size;
+pub(crate) mod size;
 mod slots;
+pub(crate) mod step;
 mod times;
 mod writes;
 
@@ -29,6 +31,7 @@ use crate::allowance::{self, Allowance};
 use crate::index::RowTerm;
 use crate::once::{self, REQUESTS_TABLE};
 use crate::plan::{Plan, layout_of};
+use crate::program;
 use crate::roles::{self, ROLES_TABLE};
 use crate::row::{captured, late};
 use crate::{register, result};
@@ -61,6 +64,7 @@ impl Semantics for CqlSemantics {
         let is_known_plan = matches!(layout_of(body.version), crate::BLOB_VERSION | crate::PLAN_VERSION_2);
         match (body.kind, body.version) {
             (crate::BLOB_PLAN | crate::BLOB_ONCE | crate::BLOB_INDEXED, _) if is_known_plan => Ok(()),
+            (crate::BLOB_PROGRAM, version) if layout_of(version) == crate::BLOB_VERSION => Ok(()),
             (cql_schema::BLOB_DDL, version) if ddl::is_known(version) => Ok(()),
             (
                 crate::BLOB_ROLES | crate::BLOB_COPY | crate::BLOB_REGISTER | crate::BLOB_LATE_WRITE,
@@ -75,6 +79,9 @@ impl Semantics for CqlSemantics {
     fn read(&self, body: &Blob, key: &Key, rows: &mut dyn PartitionReader, at: Timestamp) -> Vec<u8> {
         if let Some(bundle) = Bundle::open(body) {
             return bundle.reader(self, at)(key, rows);
+        }
+        if body.kind == crate::BLOB_PROGRAM {
+            return program::reader(body, at)(key, rows);
         }
         if body.kind == crate::BLOB_COPY {
             return copy::read(key, rows);
@@ -99,6 +106,9 @@ impl Semantics for CqlSemantics {
     fn reader<'a>(&'a self, body: &'a Blob, at: Timestamp) -> KeyReader<'a> {
         if let Some(bundle) = Bundle::open(body) {
             return bundle.reader(self, at);
+        }
+        if body.kind == crate::BLOB_PROGRAM {
+            return program::reader(body, at);
         }
         let reads = reads_of(body);
         Box::new(move |key, rows| match &reads {
@@ -126,7 +136,11 @@ impl Semantics for CqlSemantics {
         }
         if matches!(
             body.kind,
-            crate::BLOB_COPY | crate::BLOB_REGISTER | crate::BLOB_LATE_WRITE | crate::BLOB_BATCH_COPY
+            crate::BLOB_COPY
+                | crate::BLOB_REGISTER
+                | crate::BLOB_LATE_WRITE
+                | crate::BLOB_BATCH_COPY
+                | crate::BLOB_PROGRAM
         ) {
             return SizeLimits::LARGE;
         }
@@ -160,6 +174,9 @@ impl Semantics for CqlSemantics {
         // This comes first, because the replica may then have skipped the key of the request id.
         if limit.is_some() && allowance::lacks_data(data) {
             return reject(&Allowance::error());
+        }
+        if body.kind == crate::BLOB_PROGRAM {
+            return program::execute(body, at, data).unwrap_or_else(|error| reject(&error));
         }
         let run = |plan: &[u8], data: &[(Key, Bytes)]| {
             let Some(plan) = Plan::decode(plan, body.version) else { return Ok(reject(&unreadable(body))) };
@@ -204,7 +221,7 @@ impl Semantics for CqlSemantics {
 
     fn evades_capture(&self, body: &Blob, keys: &[Key], is_captured: &dyn Fn(TableId) -> bool) -> bool {
         let evades = |kind, version, table| {
-            matches!(kind, crate::BLOB_PLAN | crate::BLOB_ONCE)
+            matches!(kind, crate::BLOB_PLAN | crate::BLOB_ONCE | crate::BLOB_PROGRAM)
                 && version & crate::PLAN_CAPTURED == 0
                 && is_captured(table)
         };
@@ -212,6 +229,24 @@ impl Semantics for CqlSemantics {
             return bundle::any_table(body, evades);
         }
         keys.iter().any(|key| evades(body.kind, body.version, key.table))
+    }
+
+    fn evades_views(&self, body: &Blob, keys: &[Key], generation: &dyn Fn(TableId) -> Option<u32>) -> bool {
+        if keys.iter().all(|key| generation(key.table).is_none()) {
+            return false;
+        }
+        if let Some(bundle) = Bundle::open(body) {
+            return bundle.bodies().any(|member| self.evades_views(member, keys, generation));
+        }
+        match body.kind {
+            crate::BLOB_PROGRAM => program::lacks_generation(body, generation),
+            crate::BLOB_LATE_WRITE => true,
+            _ => plan_bytes(body).and_then(|bytes| Plan::decode(bytes, body.version)).is_some_and(
+                |Plan { tables, steps }| {
+                    steps.writes.iter().any(|write| generation(tables[steps.keys[write.key].table].id).is_some())
+                },
+            ),
+        }
     }
 
     fn refuse(&self, why: &str) -> Execution {
@@ -237,11 +272,11 @@ fn decode_reads(body: &Blob) -> Option<Plan<'_>> {
     Plan::decode_reads(plan_bytes(body)?, body.version)
 }
 
-fn unreadable(body: &Blob) -> Error {
+pub(crate) fn unreadable(body: &Blob) -> Error {
     Error::server(format!("a body of kind {}, version {} cannot be read by this build", body.kind, body.version))
 }
 
-fn reject(error: &Error) -> Execution {
+pub(crate) fn reject(error: &Error) -> Execution {
     Execution { writes: Vec::new(), result: result::rejected(error) }
 }
 

@@ -1,6 +1,7 @@
 //! Plan templates. A template may contain bind markers; filling in their values gives a plan.
 
 mod condition;
+mod derived;
 mod expand;
 mod local;
 mod logic;
@@ -15,6 +16,8 @@ mod version;
 mod write;
 
 pub(crate) use condition::{AppliedUse, ConditionUse, Expectation, TestUse, compared_with_null};
+pub(crate) use derived::DerivedUse;
+pub(crate) use expand::join_partition;
 pub(crate) use logic::LogicUse;
 pub(crate) use page::PageRead;
 pub use part::{partition_plans, plan_part};
@@ -22,7 +25,7 @@ pub(crate) use scan::{FilterUse, IndexUse, ScanUse, TokenUse};
 pub(crate) use size::PLAN_BYTES_MAX;
 pub use size::is_plan_too_large;
 pub use source::Value;
-pub(crate) use source::{Choices, KeyPart, Source};
+pub(crate) use source::{Choices, KEY_MAX, KeyPart, Source};
 pub(crate) use version::Versions;
 pub(crate) use write::{AssignmentUse, OperandUse, Times, WriteUse, ttl_of};
 
@@ -72,6 +75,8 @@ pub(crate) struct Template {
     pub(crate) shape: Option<Box<Shape>>,
     /// The branches and expressions of a transaction.
     pub(crate) logic: LogicUse,
+    /// The keys that depend on references, in the order of their partitions.
+    pub(crate) derived: Vec<DerivedUse>,
     /// For a table that the caller holds in memory: the position in its rows, and the type, of each used column.
     pub(crate) local_columns: Vec<(usize, Type)>,
 }
@@ -84,6 +89,7 @@ pub(crate) struct FilledPlan {
     pub(crate) is_read_only: bool,
     /// See [`crate::Bound::oldest_unguarded`].
     pub(crate) oldest_unguarded: Option<i64>,
+    pub(crate) derived: Vec<crate::plan::Derived>,
 }
 
 /// The table metadata needed to build keys and to detect that the table was dropped.
@@ -108,7 +114,7 @@ pub(crate) struct TableUse {
     pub(crate) is_captured: bool,
 }
 
-/// The partitions that a statement names with `=` or IN. Without `parts`, a scan supplies them.
+/// The partitions that a statement names with `=` or IN. Without `parts`, a scan supplies them, or the key is derived.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct PartitionUse {
     pub(crate) table: usize,
@@ -290,7 +296,11 @@ impl Template {
         let bytes = steps.encode(&self.encoded_tables).into();
         let body = Blob { kind: crate::BLOB_PLAN, version: self.body_version(&steps, version), bytes };
         drop(steps);
-        Ok(FilledPlan { keys, body, is_read_only: self.writes.is_empty(), oldest_unguarded })
+        let mut derived = Vec::new();
+        for key in &self.derived {
+            derived.push(key.fill(&filling)?);
+        }
+        Ok(FilledPlan { keys, body, is_read_only: self.writes.is_empty(), oldest_unguarded, derived })
     }
 
     fn oldest_unguarded(&self, writes: &[PlanWrite<'_>], keys: &[Key]) -> Option<i64> {
@@ -336,6 +346,7 @@ impl Template {
             returning: self.returning.clone(),
             versions: self.versions.clone(),
             logic: self.logic.without_writes(),
+            derived: self.derived.iter().filter(|key| key.partition < partitions).cloned().collect(),
             ..Self::default()
         }
     }

@@ -74,9 +74,6 @@ fn syntax_errors_have_a_position() {
 #[test]
 fn unsupported_features_are_refused_by_name() {
     for (text, name) in [
-        ("CREATE MATERIALIZED VIEW v AS SELECT * FROM t WHERE p IS NOT NULL PRIMARY KEY (p)", "materialized view"),
-        ("ALTER MATERIALIZED VIEW v WITH comment = ''", "materialized view"),
-        ("DROP MATERIALIZED VIEW v", "materialized view"),
         ("CREATE OR REPLACE FUNCTION f (a int) CALLED ON NULL INPUT RETURNS int LANGUAGE java AS 'x'", "function"),
         ("DROP FUNCTION f", "function"),
         ("CREATE AGGREGATE a (int) SFUNC f STYPE int", "aggregate"),

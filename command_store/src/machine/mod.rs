@@ -32,6 +32,7 @@ mod snapshot;
 mod split;
 mod sync_point;
 mod update;
+mod views;
 mod wait;
 
 use crate::backlog::BacklogLimits;
@@ -198,6 +199,7 @@ pub struct CommandStore<H> {
     reorder: reorder::ReorderBuffer,
     pauses: pause::Pauses,
     capture: feed::Capture,
+    view_fence: views::ViewFence,
     lag: Lag,
     memory: memory::Memory,
     watermarks: Watermarks,
@@ -227,6 +229,7 @@ impl<H: Hooks> CommandStore<H> {
             progress: ProgressLog::new(config.progress),
             watermarks,
             capture: feed::Capture::new(&config.topology),
+            view_fence: views::ViewFence::default(),
             drain: Drain::default(),
             latest_write: Hlc(0),
             ledger: Ledger::new(config.period),
@@ -338,6 +341,7 @@ impl<H: Hooks> CommandStore<H> {
             StoreInput::Topology(topology) => self.on_topology(topology),
             StoreInput::Dropped(dropped) => {
                 self.learn_captured(turn.now.mono, &dropped);
+                self.learn_views(turn.now.mono, &dropped);
                 self.on_dropped(dropped);
             }
         }
@@ -434,6 +438,7 @@ impl<H: Hooks> CommandStore<H> {
     pub fn drain_inbox(&mut self, now: Now, hlc: &NodeClock, inbox: &mut Inbox<StoreInput>, out: &mut Effects) {
         let mut turn = Turn { now, hlc, out };
         self.enforce_captured(now.mono);
+        self.enforce_views(now.mono);
         self.count_memory(now.mono);
         protocol::prefetch(&self.keys, inbox.iter().flat_map(|input| self.keys_in(input)).flatten());
         for input in inbox.drain(..) {

@@ -88,6 +88,9 @@ impl<H: Hooks> CommandStore<H> {
             Verb::PreAccept(pre_accept) if self.evades_capture(request.txn_id, keys, pre_accept) => {
                 return Some("the coordinator does not know yet that a table of the transaction has a feed");
             }
+            Verb::PreAccept(pre_accept) if self.evades_views(request.txn_id, keys, pre_accept) => {
+                return Some("the coordinator does not know yet that a table of the transaction has a view");
+            }
             Verb::ReadResolved(read) => {
                 let ranges = &read.fetch.ranges;
                 epoch < topology.reshaped() || ranges.is_empty() || !ranges.iter().all(|range| self.decides(*range))
@@ -157,6 +160,7 @@ impl<H: Hooks> CommandStore<H> {
             gc_before: self.live_gc_before(),
             schema_drained: if is_drained { dropped.version } else { 0 },
             supported: Some(*highest),
+            views_enforced: self.views_enforced(),
         }
     }
 

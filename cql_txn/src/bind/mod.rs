@@ -2,6 +2,7 @@
 
 mod check;
 mod counter;
+mod derived;
 mod expression;
 mod filter;
 mod function;
@@ -21,11 +22,14 @@ mod select;
 mod single;
 mod storage;
 mod transaction;
+mod view;
 
 pub use prepared::{Action, Bound, ColumnSpec, Prepared, TableAccess};
+pub(crate) use view::view_filters;
 
 use crate::check::Check;
 use crate::plan::{Header, Name, PlanColumn, PlanTable};
+use crate::program::Followers;
 use crate::template::{ItemUse, Source, TableUse, Template};
 use cql_schema::{Column, ColumnKind, Keyspace, Schema, Table, resolve};
 use cql_syntax::ast::{Marker, Select, Statement, StatementKind, Term};
@@ -53,6 +57,9 @@ pub fn prepare_at(
     version: ClusterVersion,
 ) -> Result<Prepared, Error> {
     if let Some(action) = schema_action(&statement.kind, schema, keyspace)? {
+        if let Action::Ddl(ddl) = &action {
+            view::check_new(ddl, schema)?;
+        }
         return match statement.markers.first() {
             Some(marker) => Err(Error::syntax(marker.at, "a schema statement cannot contain bind markers")),
             None => Ok(Prepared::without_template(action, schema.version).with_clauses(&statement.kind, keyspace)),
@@ -64,11 +71,16 @@ pub fn prepare_at(
         StatementKind::Mutation(mutation) => binder.single(std::slice::from_ref(mutation))?,
         StatementKind::Batch(batch) => binder.batch(batch)?,
         StatementKind::Transaction(transaction) => binder.transaction(transaction)?,
+        StatementKind::Control(_) => {
+            return Err(Error::invalid(At::NOWHERE, "an interactive transaction is not possible here"));
+        }
         _ => return Err(Error::server("internal error: the binder does not handle this schema statement")),
     };
     binder.check_storage()?;
     let checks = check::of_writes(&binder.tables)?;
-    Ok(binder.finish(result, checks))
+    let written = binder.tables.iter().filter(|used| used.is_written).map(|used| (used.keyspace, used.table));
+    let followers = Followers::of(schema, written)?;
+    Ok(binder.finish(result, checks).with_followers(followers))
 }
 
 /// Prepares a SELECT on a table of `schema` whose rows the caller passes to [`Prepared::select_from`].
@@ -198,14 +210,14 @@ impl<'a> Binder<'a> {
             self.require_v2(At::NOWHERE, "a table with constraints");
         }
         if self.prefers_v2 || self.tables.iter().any(UsedTable::prefers_v2) {
-            let dropped = self.tables.iter().map(UsedTable::dropped).collect();
+            let dropped = self.tables.iter().map(|used| used.table.dropped_ids()).collect();
             self.template.versions.header = Some(Header { is_transaction: self.in_transaction, dropped, checks });
         }
         if let ([used], false) = (&*self.tables, self.in_transaction)
             && self.template.selects_many(used.table.clustering().len())
         {
             self.template.page_header =
-                Some(Header { is_transaction: false, dropped: vec![used.dropped()], checks: Vec::new() });
+                Some(Header { is_transaction: false, dropped: vec![used.table.dropped_ids()], checks: Vec::new() });
         }
         let Self { mut template, tables, variables, schema, extras, type_bytes, .. } = self;
         let plan_tables: Vec<PlanTable<'_>> = tables.iter().map(UsedTable::plan).collect();
@@ -244,13 +256,6 @@ impl<'a> UsedTable<'a> {
         let has_dropped = self.table.columns.len() < usize::from(self.table.next_column);
         let keeps_deletions = self.is_written && self.table.keeps_deletions();
         has_dropped || keeps_deletions || (0..self.columns.len()).any(|index| self.is_kept_as_written(index))
-    }
-
-    /// The ids of the table's dropped columns, in ascending order.
-    fn dropped(&self) -> Vec<u16> {
-        let mut current: Vec<u16> = self.table.columns.iter().map(|column| column.id).collect();
-        current.sort_unstable();
-        (0..self.table.next_column).filter(|id| current.binary_search(id).is_err()).collect()
     }
 
     /// The indices of all columns of the table, in the order of `SELECT *`.
@@ -314,7 +319,8 @@ impl<'a> UsedTable<'a> {
     fn access(&self) -> TableAccess {
         TableAccess {
             keyspace: self.keyspace.name.clone(),
-            table: self.table.name.clone(),
+            // As in Cassandra, a view has the permissions of its base.
+            table: self.table.view().map_or(&*self.table.name, |view| view.base).to_owned(),
             is_read: self.is_read,
             is_written: self.is_written,
         }

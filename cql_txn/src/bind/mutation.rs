@@ -56,6 +56,7 @@ impl Binder<'_> {
     fn insert(&mut self, table: usize, insert: &Insert) -> Result<(), Error> {
         let (mut keys, mut assignments, mut seen): (Vec<Given<'_>>, Vec<AssignmentUse>, Vec<usize>) =
             Default::default();
+        let mut references = Vec::new();
         let from_json;
         let values = match &insert.json {
             Some(json) => {
@@ -71,12 +72,11 @@ impl Binder<'_> {
             }
             seen.push(column);
             match operand {
-                Operand::Term(term) if self.tables[table].is_key(column) => {
+                Operand::Term(term) | Operand::Computed(term) if self.tables[table].is_key(column) => {
                     keys.push(Given { column, tuple: None, values: GivenValues::One(term) })
                 }
-                Operand::Reference(_) | Operand::Computed(_) if self.tables[table].is_key(column) => {
-                    let message = format!("key column {} cannot be taken from a reference", name.text);
-                    return Err(Error::invalid(name.at, message));
+                Operand::Reference(reference) if self.tables[table].is_key(column) => {
+                    references.push((column, reference.to_term()))
                 }
                 operand => {
                     let operand = self.operand(table, column, operand)?;
@@ -84,6 +84,11 @@ impl Binder<'_> {
                 }
             }
         }
+        keys.extend(references.iter().map(|(column, term)| Given {
+            column: *column,
+            tuple: None,
+            values: GivenValues::One(term),
+        }));
         let restricted = self.restricted(table, &keys, &[], insert.at)?;
         let is_static_only = restricted.is_bare() && !assignments.is_empty() && assignments.iter().all(|a| a.is_static);
         if !restricted.is_every_row && !is_static_only {
@@ -240,6 +245,11 @@ impl Binder<'_> {
             cql_schema::resolve::refuse_system(keyspace, name.name.at)?;
         }
         let table = self.table(name)?;
+        if let Some(view) = self.tables[table].table.view() {
+            let message =
+                format!("{} is a materialized view and cannot be written; write to table {}", view.name, view.base);
+            return Err(Error::invalid(name.name.at, message));
+        }
         self.tables[table].is_written = true;
         Ok(table)
     }

@@ -2,13 +2,14 @@
 
 use super::{Binder, ColumnSpec, UsedTable};
 use crate::template::{Choices, KeyPart, PartitionUse, RowsUse, Source};
-use cql_schema::{Column, ColumnKind};
+use cql_schema::{Column, ColumnKind, Keyspace, Table};
 use cql_syntax::ast::{Comparison, Name, Relation, RelationTest, TableName, Term};
 use cql_value::Type;
 use cql_value::error::{At, Error};
 use std::sync::Arc;
 
 /// What a WHERE clause selects.
+#[derive(Clone)]
 pub(super) struct Restricted {
     /// Index into the template's partitions.
     pub(super) partition: usize,
@@ -95,20 +96,25 @@ impl<'a> Binder<'a> {
         let keyspace = self.schema.keyspaces.get(keyspace_name);
         let keyspace =
             keyspace.ok_or_else(|| Error::missing(keyspace_at, format!("unknown keyspace {keyspace_name}")))?;
-        let table = keyspace.tables.get(&name.name.text).ok_or_else(|| {
+        let table = keyspace.tables.get(&name.name.text).filter(|table| !table.is_hidden()).ok_or_else(|| {
             Error::missing(name.name.at, format!("unknown table {} in keyspace {keyspace_name}", name.name.text))
         })?;
+        super::view::check_built(keyspace, table, name.name.at)?;
         if table.has_counters() {
             self.require_v2(name.name.at, "a table with counters");
         }
         if table.columns.iter().any(|column| column.ty.has(&|ty| matches!(ty, Type::Duration | Type::Vector(..)))) {
             self.require_v2(name.name.at, "a table with a duration or vector");
         }
+        Ok(self.use_table(keyspace, table, name.name.at))
+    }
+
+    pub(super) fn use_table(&mut self, keyspace: &'a Keyspace, table: &'a Table, at: At) -> usize {
         let known = self.tables.iter().position(|used| used.table.id == table.id);
-        Ok(known.unwrap_or_else(|| {
-            self.tables.push(UsedTable::new(keyspace, table, name.name.at));
+        known.unwrap_or_else(|| {
+            self.tables.push(UsedTable::new(keyspace, table, at));
             self.tables.len() - 1
-        }))
+        })
     }
 
     /// Resolves a column name to its index among the used columns of `table`.
@@ -168,7 +174,7 @@ impl<'a> Binder<'a> {
         given: &Given<'_>,
         refusal: fn(&str) -> String,
     ) -> Result<Choices, Error> {
-        let mut value = |term: &Term| match self.source_of(spec.clone(), term)? {
+        let mut value = |term: &Term| match self.key_source(spec, term)? {
             Source::Null => Err(Error::invalid(term.at, refusal(&spec.name))),
             source => Ok(source),
         };
@@ -228,6 +234,8 @@ impl<'a> Binder<'a> {
         let partition_count = self.tables[table].table.partition_key().len();
         let clustering_count = self.tables[table].table.clustering().len();
         let values_of = |column: usize| given.iter().find(|known| known.column == column);
+        // The expressions of a key have inputs of their own.
+        let other_inputs = std::mem::take(&mut self.template.logic.inputs);
         let mut parts = Vec::with_capacity(partition_count);
         for column in 0..partition_count {
             let Some(values) = values_of(column) else {
@@ -262,6 +270,10 @@ impl<'a> Binder<'a> {
         let is_every_row = rows.width() == clustering_count;
         let is_one_row = is_every_row && rows.prefix.iter().all(KeyPart::is_one) && parts.iter().all(KeyPart::is_one);
         let is_one_partition = parts.iter().all(KeyPart::is_one);
+        let inputs = std::mem::replace(&mut self.template.logic.inputs, other_inputs);
+        if !inputs.is_empty() {
+            return self.derived_from(table, parts, rows, inputs, at);
+        }
         self.template.partitions.push(PartitionUse { table, parts });
         let partition = self.template.partitions.len() - 1;
         Ok(Restricted { partition, rows: Arc::new(rows), is_every_row, is_one_row, is_one_partition })

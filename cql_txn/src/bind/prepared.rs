@@ -4,6 +4,7 @@ use super::json::{JsonRow, JsonValue};
 use crate::Row;
 use crate::expr::{Builtin, Evaluator, Expr, Moment};
 use crate::once::Once;
+use crate::program::{Followers, Program, Statement};
 use crate::projection::Projection;
 use crate::semantics::CqlSemantics;
 use crate::template::{FilledPlan, KeyPart, PLAN_BYTES_MAX, PageRead, ReturningUse, Template, Value};
@@ -78,6 +79,10 @@ pub struct Prepared {
     type_bytes: usize,
     /// The USING TIMESTAMP of a statement that drops columns.
     drop_time: Option<i64>,
+    /// Those of the tables that it writes.
+    followers: Followers,
+    /// Whether it runs as a [`Program`].
+    is_program: bool,
 }
 
 /// An expression that is evaluated at bind time.
@@ -126,12 +131,32 @@ pub struct Bound {
     pub projection: Option<Box<Projection>>,
     /// The oldest USING TIMESTAMP of the values that it writes to transactional tables without `keep_deletions`.
     pub oldest_unguarded: Option<i64>,
+    /// If present, a [`crate::program::Guesser`] must run this in place of `keys` and `body`.
+    pub program: Option<Box<Program>>,
 }
 
 impl Bound {
+    /// A transaction with keys and without a projection.
+    pub(crate) fn of(kind: TxnKind, keys: Vec<Key>, body: Blob) -> Self {
+        let ephemeral_candidate = kind == TxnKind::Read && keys.len() == 1;
+        Self {
+            kind,
+            keys,
+            body,
+            ephemeral_candidate,
+            immediate_result: None,
+            projection: None,
+            oldest_unguarded: None,
+            program: None,
+        }
+    }
+
     /// Attaches a request id, so that retries take effect only once. Fails for DDL.
     pub fn once(mut self, once: &Once) -> Result<Self, Error> {
-        once.guard(self.kind, &mut self.keys, &mut self.body)?;
+        match &mut self.program {
+            Some(program) => program.set_once(*once),
+            None => once.guard(self.kind, &mut self.keys, &mut self.body)?,
+        }
         Ok(self)
     }
 }
@@ -152,6 +177,7 @@ impl Prepared {
         let key_markers = template
             .partitions
             .iter()
+            .filter(|partition| !partition.parts.is_empty())
             .find_map(|partition| partition.parts.iter().map(marker).collect::<Option<Vec<u16>>>());
         // A driver cannot route by a value that the server computes.
         let are_values = |markers: &Vec<u16>| markers.iter().all(|index| usize::from(*index) < variables.len());
@@ -169,6 +195,8 @@ impl Prepared {
             extras,
             type_bytes: 0,
             drop_time: None,
+            followers: Followers::default(),
+            is_program: false,
         }
     }
 
@@ -418,10 +446,33 @@ impl Prepared {
         version: ClusterVersion,
         bytes_max: usize,
     ) -> Result<Bound, Error> {
-        let FilledPlan { keys, body, is_read_only, oldest_unguarded } =
+        let FilledPlan { keys, body, is_read_only, oldest_unguarded, derived } =
             self.template.fill(values, found, version, bytes_max)?;
         let kind = if is_read_only { TxnKind::Read } else { TxnKind::Write };
-        Ok(Bound { oldest_unguarded, ..self.bound(keys, body, kind) })
+        let mut bound = Bound { oldest_unguarded, ..self.bound(keys, body, kind) };
+        if self.is_program && !bound.keys.is_empty() {
+            if version < ClusterVersion::V4 {
+                let message =
+                    "a key from a reference requires cluster version 4; finish the upgrade of all nodes first";
+                return Err(Error::invalid(At::NOWHERE, message));
+            }
+            bound.program = Some(Box::new(self.program(&bound, derived)));
+        }
+        Ok(bound)
+    }
+
+    /// The program that runs `bound`, a binding of this statement.
+    pub(crate) fn program(&self, bound: &Bound, derived: Vec<crate::plan::Derived>) -> Program {
+        let groups = self.template.tables.iter().map(|table| table.group).collect();
+        let statement = Statement { plan: bound.body.clone(), groups, derived, digest: None };
+        Program::of(statement, bound.kind, self.followers.clone())
+    }
+
+    /// The batch log runs the part of a batch that Accord serves; see [`Program::around`].
+    pub(super) fn with_followers(self, followers: Followers) -> Self {
+        let is_program =
+            self.storage() == Storage::Accord && (!followers.is_empty() || !self.template.derived.is_empty());
+        Self { followers, is_program, ..self }
     }
 
     /// Binds one transaction of a page. `values` include the computed ones.
@@ -433,11 +484,10 @@ impl Prepared {
     }
 
     fn bound(&self, keys: Vec<Key>, body: Blob, kind: TxnKind) -> Bound {
-        let ephemeral_candidate = kind == TxnKind::Read && keys.len() == 1;
         // A plan without keys reads no data, so its id and timestamp do not matter.
         let run = || CqlSemantics.execute(&body, TxnId::NONE, Timestamp::NONE, &[]).result;
         let immediate_result = keys.is_empty().then(run);
-        Bound { kind, keys, body, ephemeral_candidate, immediate_result, projection: None, oldest_unguarded: None }
+        Bound { immediate_result, ..Bound::of(kind, keys, body) }
     }
 
     /// Storage for the values that [`Self::all_values`] computes.

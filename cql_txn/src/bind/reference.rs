@@ -140,7 +140,7 @@ impl<'a> Binder<'a> {
     }
 
     /// Moves the parts of `expr` that use no reference out of the plan. They are evaluated when values are bound.
-    fn hoist(&mut self, expr: &mut Expr, at: At) -> Result<(), Error> {
+    pub(super) fn hoist(&mut self, expr: &mut Expr, at: At) -> Result<(), Error> {
         let has_input = expr.has_input();
         match expr {
             Expr::Call(..) if !has_input => {

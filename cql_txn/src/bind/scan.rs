@@ -17,6 +17,8 @@ pub(super) struct Split {
     /// The relations that select rows by primary key.
     pub(super) keyed: Vec<Relation>,
     pub(super) filters: Vec<FilterUse>,
+    /// The row, if a unique index finds it.
+    pub(super) indexed: Option<Restricted>,
 }
 
 impl Binder<'_> {
@@ -32,7 +34,11 @@ impl Binder<'_> {
             gives && relation.column.text == name
         };
         let given = |name: &str| select.relations.iter().any(|relation| is_given(&relation, name));
-        let is_scan = !self.in_transaction && (self.is_local || !partition.iter().all(|column| given(&column.name)));
+        let names_partitions = partition.iter().all(|column| given(&column.name));
+        if let Some(split) = self.by_unique_index(table, select, names_partitions)? {
+            return Ok(split);
+        }
+        let is_scan = !self.in_transaction && (self.is_local || !names_partitions);
         let columns = select
             .relations
             .iter()
@@ -43,7 +49,7 @@ impl Binder<'_> {
         let is_allowed = select.clauses.allow_filtering || self.is_local;
         let may_be_indexed = !self.tables[table].table.indexes.is_empty() && is_keyed.contains(&false);
         let may_filter = !self.in_transaction && (is_allowed || may_be_indexed);
-        let mut split = Split { is_scan, keyed: Vec::new(), filters: Vec::new() };
+        let mut split = Split { is_scan, keyed: Vec::new(), filters: Vec::new(), indexed: None };
         let mut indexed_columns = BTreeSet::new();
         let mut unindexed = Vec::new();
         for ((relation, column), is_keyed) in select.relations.iter().zip(columns).zip(is_keyed) {

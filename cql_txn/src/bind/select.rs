@@ -216,9 +216,10 @@ impl Binder<'_> {
         is_let: bool,
         split: &Split,
     ) -> Result<(usize, Option<LimitUse>), Error> {
-        let restricted = match split.is_scan {
-            true => self.found_partitions(table),
-            false => self.restrict(table, &split.keyed, select.at)?,
+        let restricted = match &split.indexed {
+            Some(row) => row.clone(),
+            None if split.is_scan => self.found_partitions(table),
+            None => self.restrict(table, &split.keyed, select.at)?,
         };
         if self.in_transaction && !restricted.is_one_partition && (is_let || select.limit.is_some()) {
             let message = "in a transaction, IN on the partition key cannot be used with LET or LIMIT";

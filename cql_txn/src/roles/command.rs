@@ -60,6 +60,7 @@ impl Command {
             immediate_result: None,
             projection: None,
             oldest_unguarded: None,
+            program: None,
         }
     }
 }

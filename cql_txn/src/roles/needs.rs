@@ -42,12 +42,12 @@ impl Need {
             Ddl::CreateTable { keyspace, .. } => (Create, AllTables(keyspace.clone())),
             Ddl::CreateType { ty, .. } => (Create, AllTables(ty.keyspace.clone())),
             Ddl::CaptureAll(_) => (Alter, AllKeyspaces),
-            Ddl::AlterType { keyspace, .. } | Ddl::DropIndex { keyspace, table: None, .. } => {
-                (Alter, AllTables(keyspace.clone()))
-            }
-            Ddl::CreateIndex { keyspace, table, .. } | Ddl::DropIndex { keyspace, table: Some(table), .. } => {
-                (Alter, Table(keyspace.clone(), table.clone()))
-            }
+            Ddl::View { keyspace, base: None, .. }
+            | Ddl::AlterType { keyspace, .. }
+            | Ddl::DropIndex { keyspace, table: None, .. } => (Alter, AllTables(keyspace.clone())),
+            Ddl::View { keyspace, base: Some(table), .. }
+            | Ddl::CreateIndex { keyspace, table, .. }
+            | Ddl::DropIndex { keyspace, table: Some(table), .. } => (Alter, Table(keyspace.clone(), table.clone())),
             Ddl::DropType { keyspace, .. } => (Drop, AllTables(keyspace.clone())),
             Ddl::DropTable { keyspace, name, .. } => (Drop, Table(keyspace.clone(), name.clone())),
             Ddl::AlterTable { keyspace, name, .. } => (Alter, Table(keyspace.clone(), name.clone())),

@@ -1,7 +1,8 @@
 //! The wrapper that makes replicas keep a write for the feed. It needs cluster version 3.
 //!
 //! ```text
-//! captured   format=3 | count | (member u8 | length | write)* | [write]
+//! captured   format=3 | count | (member u8 | length | part)* | [write]
+//! part       write, or from cluster version 4: format=4 | length | the written rows as they were, as a write | write
 //! ```
 //!
 //! The members of a bundle share one execution time, and their writes to a partition are composed. The feed needs each
@@ -12,6 +13,7 @@ use protocol::Bytes;
 use smallvec::SmallVec;
 
 const FORMAT: u8 = 3;
+const WITH_ROWS: u8 = 4;
 
 /// The position of the first member's number.
 const MEMBER_AT: usize = 2;
@@ -25,6 +27,21 @@ pub(crate) fn is_captured(write: &[u8]) -> bool {
 
 pub(crate) fn wrap(write: &[u8]) -> Bytes {
     encode(&[(0, write)], &[]).into()
+}
+
+/// Like [`wrap`], with the rows `before` the write.
+pub(crate) fn wrap_with_rows(before: &[u8], write: &[u8]) -> Bytes {
+    let mut part = vec![WITH_ROWS];
+    put_bytes(&mut part, before);
+    part.extend_from_slice(write);
+    wrap(&part)
+}
+
+/// The rows before a part, if it has them, and its write.
+pub(crate) fn split_part(part: &[u8]) -> Option<(Option<&[u8]>, &[u8])> {
+    let Some(rest) = part.strip_prefix(&[WITH_ROWS]) else { return Some((None, part)) };
+    let mut from = Reader(rest);
+    Some((Some(from.bytes()?), from.0))
 }
 
 fn encode(parts: &[Part<'_>], composed: &[u8]) -> Vec<u8> {
@@ -49,7 +66,7 @@ pub(crate) fn open(write: &[u8]) -> Option<(SmallVec<[Part<'_>; 1]>, &[u8])> {
         parts.push((from.u8()?, from.bytes()?));
     }
     let effective = match parts[..] {
-        [(_, only)] if from.is_empty() => only,
+        [(_, only)] if from.is_empty() => split_part(only)?.1,
         _ => from.0,
     };
     Some((parts, effective))

@@ -2,6 +2,7 @@
 
 mod bounds;
 mod cells;
+mod images;
 
 use super::deletions::Deletions;
 use super::{Header, Row, StoredRow, captured, clustering_of};
@@ -124,6 +125,7 @@ impl<'a> ChangeJson<'a> {
     /// Appends what one transaction wrote to a partition at `at`. Its deletions come first, because they cover only
     /// older data.
     pub fn put_write(&mut self, out: &mut String, partition: &[u8], at: Timestamp, write: &[u8]) -> Option<()> {
+        let (before, write) = captured::split_part(write)?;
         let mut list = std::mem::take(&mut self.list);
         super::list_entries(write, &at.to_bytes(), &mut list)?;
         for (name, value) in list.as_slice() {
@@ -141,6 +143,9 @@ impl<'a> ChangeJson<'a> {
                 cells::put(out, &columns, row.live, Some(at.hlc().0.cast_signed()))?;
                 out.push('}');
             }
+        }
+        if let Some(before) = before {
+            self.put_images(out, partition, at, before, list.as_slice())?;
         }
         self.list = list;
         Some(())

@@ -86,6 +86,14 @@ impl EncodedCells {
         self.count == 0
     }
 
+    /// Like [`Self::push`]. Returns the size of all cells so far.
+    pub(super) fn push_stored(&mut self, cell: &Cell<'_>) -> usize {
+        self.bytes.extend_from_slice(&cell.column.to_be_bytes());
+        cell.put_body(None, &mut self.bytes);
+        self.count += 1;
+        self.bytes.len()
+    }
+
     pub(crate) fn push(&mut self, cell: &CellWrite) {
         cell.put(&mut self.bytes);
         self.count += 1;
@@ -161,7 +169,8 @@ impl RowWrite {
         self.live_shown = Some(live.write_time());
     }
 
-    fn put(&self, out: &mut Vec<u8>) {
+    /// Appends the row to an encoded write.
+    pub(crate) fn put(&self, out: &mut Vec<u8>) {
         put_bytes(out, &self.clustering);
         let (expiry, shown) = if self.live { (self.live_expiry, self.live_shown) } else { (None, None) };
         let live = flag(self.live, LIVE) | flag(expiry.is_some(), EXPIRES) | flag(shown.is_some(), LIVE_SHOWN);

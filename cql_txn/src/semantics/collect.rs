@@ -79,6 +79,25 @@ impl<'a> Reads<'a> {
     }
 }
 
+/// The rows of one of the reads of `plan`, whose partition is `key`; `None` if an entry cannot be decoded.
+pub(super) fn collect_one(
+    plan: &Plan<'_>,
+    read: &Read<'_>,
+    key: &Key,
+    rows: &mut dyn PartitionReader,
+    at: Timestamp,
+) -> Option<Vec<u8>> {
+    let index = plan.steps.keys[read.key].table;
+    let dropped = plan.steps.header.as_ref().map_or(&[][..], |header| &header.dropped[index]);
+    let header = rows.get(HEADER);
+    let header = Header::open(header.as_deref())?;
+    let table = &plan.tables[index];
+    let mut out = Vec::new();
+    Reading { key, term: None, read, table, dropped, header, now: seconds_of(at), share: None }
+        .put_slot(rows, &mut out)?;
+    Some(out)
+}
+
 /// One read of one partition. Its methods return `None` if an entry cannot be decoded.
 struct Reading<'a> {
     key: &'a Key,

@@ -38,6 +38,11 @@ impl ListEnds {
         Self { at, prepended: 0, appended: 0 }
     }
 
+    /// For a plan that follows others with the same time, which have added fewer than `offset` elements.
+    pub(super) fn after(at: Timestamp, offset: i32) -> Self {
+        Self { at, prepended: offset, appended: offset }
+    }
+
     /// Adds the elements of `value` to a column of any type.
     fn add(&mut self, ty: &Type, value: &[u8], in_front: bool, write: Sink<'_>) -> Result<(), String> {
         let elements = ty.split(value).ok_or(MALFORMED)?;

@@ -22,18 +22,23 @@ const NULL_INEQUALITY: &str = "a branch was chosen because != is true for null, 
 pub(super) fn run(plan: &Plan<'_>, version: u8, at: Timestamp, data: &[(Key, Bytes)]) -> Result<Execution, Failure> {
     let mut slots = Slots::open(plan, data, at)?;
     slots.meter = Meter::new(version & crate::PLAN_METERED != 0);
-    let execution = run_on(plan, version, &slots, at, data);
+    let execution = run_on(plan, version, &slots, at, data, None);
     // Values were missing from then on, so neither an outcome nor another error counts.
     slots.meter.check()?;
     execution
 }
 
-fn run_on(
+/// Checks a plan that has only the writes that apply.
+pub(super) type WriteCheck<'c> = &'c dyn Fn(&Plan<'_>) -> Result<(), Error>;
+
+/// Like [`run`], with reads that are made. Only the keys of `data` are used.
+pub(super) fn run_on(
     plan: &Plan<'_>,
     version: u8,
     slots: &Slots<'_>,
     at: Timestamp,
     data: &[(Key, Bytes)],
+    check: Option<WriteCheck<'_>>,
 ) -> Result<Execution, Failure> {
     let verdict = test_all(plan, slots)?;
     let is_applied = verdict != Verdict::Fails;
@@ -42,6 +47,9 @@ fn run_on(
     let resolved = decided.as_ref().map(|decided| decided.resolve(plan)).transpose()?;
     let plan = resolved.as_ref().unwrap_or(plan);
 
+    if let Some(check) = check.filter(|_| is_applied) {
+        check(plan)?;
+    }
     let (writes, mut warnings) = if is_applied { writes::build(plan, slots, at)? } else { Default::default() };
     // Earlier releases execute only plans without this flag, and report neither the branches nor this
     // warning. A statement with its own IF returns

@@ -20,7 +20,11 @@ fn only_frees(write: &PlanWrite<'_>) -> bool {
 }
 
 /// The tables and partition keys that `body` may write, except where it only deletes whole columns, rows or partitions.
+/// An empty partition key stands for any.
 pub fn growing_partitions(body: &Blob) -> BTreeSet<(TableId, Vec<u8>)> {
+    if body.kind == crate::BLOB_PROGRAM {
+        return crate::program::plans(body).iter().flat_map(growing_partitions).collect();
+    }
     let Some(Plan { tables, steps }) = plan_bytes(body).and_then(|bytes| Plan::decode(bytes, body.version)) else {
         return BTreeSet::new();
     };

@@ -4,7 +4,7 @@ use super::returned;
 use super::size::{self, Failure};
 use super::slots::Slots;
 use crate::expr::{Datum, Evaluator};
-use crate::plan::{ColumnRef, Logic, Part, Plan, Value};
+use crate::plan::{ColumnRef, Item, Logic, Part, Plan, Value};
 use crate::result;
 use crate::template::ttl_of;
 use cql_value::error::{At, Error};
@@ -25,16 +25,7 @@ pub(super) struct Decided<'p> {
 
 impl<'p> Decided<'p> {
     pub(super) fn of(plan: &Plan<'_>, logic: &'p Logic, slots: &Slots<'_>, is_applied: bool) -> Result<Self, Error> {
-        let inputs: Vec<Datum<'_>> = logic
-            .inputs
-            .iter()
-            .map(|(read, item)| match item.column {
-                Some(_) => returned::value(slots, *read, slots.rows(*read).next()?, item)
-                    .filter(|value| !slots.is_empty_value(*read, item.column, value)),
-                None => (!slots.is_null(&ColumnRef { read: *read, column: None, part: Part::Whole }))
-                    .then_some(Cow::Borrowed(&[][..])),
-            })
-            .collect();
+        let inputs = inputs(&logic.inputs, slots);
         let inputs: Vec<Option<&[u8]>> = inputs.iter().map(Option::as_deref).collect();
         let mut evaluator = Evaluator::of_plan(slots.meter.left());
         let failed = |why| Error::invalid(At::NOWHERE, why);
@@ -124,4 +115,15 @@ impl<'p> Decided<'p> {
         let put = returned.iter().try_for_each(|index| size::put_value(&mut out, self.value(*index)));
         Some(put.map(|()| result::blob(out)))
     }
+}
+
+/// The values of the inputs of expressions.
+pub(super) fn inputs<'p>(inputs: &[(usize, Item<'_>)], slots: &Slots<'p>) -> Vec<Datum<'p>> {
+    let value = |(read, item): &(usize, Item<'_>)| match item.column {
+        Some(_) => returned::value(slots, *read, slots.rows(*read).next()?, item)
+            .filter(|value| !slots.is_empty_value(*read, item.column, value)),
+        None => (!slots.is_null(&ColumnRef { read: *read, column: None, part: Part::Whole }))
+            .then_some(Cow::Borrowed(&[][..])),
+    };
+    inputs.iter().map(value).collect()
 }

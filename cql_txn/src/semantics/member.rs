@@ -22,6 +22,7 @@ pub(super) fn bundling(body: &Blob) -> Bundling {
             Bundling::Shared
         }
         crate::BLOB_PLAN | crate::BLOB_ONCE => Bundling::Apart,
+        crate::BLOB_PROGRAM => crate::program::bundling(body),
         _ => Bundling::Never,
     }
 }
@@ -57,7 +58,7 @@ fn can_share(plan: &Plan<'_>) -> bool {
 /// See [`protocol::Semantics::read_after`]. [`super::slots`] describes `data`.
 pub(super) fn read_after(body: &Blob, key: &Key, data: &[u8], write: &[u8]) -> Option<Vec<u8>> {
     if body.kind != crate::BLOB_PLAN {
-        return None;
+        return crate::program::read_after(body, key, data, write);
     }
     if data.is_empty() {
         return Some(Vec::new());

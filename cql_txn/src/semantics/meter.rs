@@ -7,30 +7,31 @@ use std::cell::Cell;
 const WORK_MAX: u64 = 1_000_000_000;
 
 /// The work of finding one value or element.
-pub(super) const LOOKUP: usize = 64;
+pub(crate) const LOOKUP: usize = 64;
 
-pub(super) struct Meter {
+#[derive(Clone)]
+pub(crate) struct Meter {
     /// `None` once the work is exceeded.
     left: Cell<Option<u64>>,
 }
 
 impl Meter {
-    pub(super) fn new(is_metered: bool) -> Self {
+    pub(crate) fn new(is_metered: bool) -> Self {
         Self { left: Cell::new(Some(if is_metered { WORK_MAX } else { u64::MAX })) }
     }
 
     /// Returns whether the work may be done. After one refusal, all further work is refused.
-    pub(super) fn spend(&self, work: usize) -> bool {
+    pub(crate) fn spend(&self, work: usize) -> bool {
         self.left.set(self.left.get().and_then(|left| left.checked_sub(work as u64)));
         self.left.get().is_some()
     }
 
-    pub(super) fn left(&self) -> u64 {
+    pub(crate) fn left(&self) -> u64 {
         self.left.get().unwrap_or_default()
     }
 
     /// Fails if any work was refused.
-    pub(super) fn check(&self) -> Result<(), Error> {
+    pub(crate) fn check(&self) -> Result<(), Error> {
         if self.left.get().is_some() {
             return Ok(());
         }

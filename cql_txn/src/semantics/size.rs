@@ -13,7 +13,7 @@ const BUILT_MAX: usize = SizeLimits::LARGE.outcome + (4 << 20);
 
 /// Why an execution has no writes.
 #[derive(Debug)]
-pub(super) enum Failure {
+pub(crate) enum Failure {
     /// An error that a request id retains as the result of its transaction.
     Rejected(Error),
     /// Like the coordinator's refusal of a large outcome, this leaves a request id unused.
@@ -27,7 +27,7 @@ impl From<Error> for Failure {
 }
 
 impl Failure {
-    pub(super) fn into_error(self, limits: SizeLimits) -> Error {
+    pub(crate) fn into_error(self, limits: SizeLimits) -> Error {
         let most = limits.outcome;
         match self {
             Self::Rejected(error) => error,
@@ -42,12 +42,12 @@ impl Failure {
     }
 }
 
-pub(super) fn check(bytes: usize) -> Result<(), Failure> {
+pub(crate) fn check(bytes: usize) -> Result<(), Failure> {
     if bytes > BUILT_MAX { Err(Failure::TooLarge) } else { Ok(()) }
 }
 
 /// Appends a value to a result, unless that would make it too large.
-pub(super) fn put_value(out: &mut Vec<u8>, value: Option<&[u8]>) -> Result<(), Failure> {
+pub(crate) fn put_value(out: &mut Vec<u8>, value: Option<&[u8]>) -> Result<(), Failure> {
     check(out.len() + value.map_or(0, <[u8]>::len))?;
     result::put_value(out, value);
     Ok(())

@@ -22,6 +22,8 @@ pub(super) struct Slots<'p> {
     pub(super) now: u64,
     /// Counts each use of a value. Once it refuses one, all values are null and the execution must fail.
     pub(super) meter: Meter,
+    /// The earlier statements of the transaction have added fewer elements than this to any list.
+    pub(super) list_offset: i32,
 }
 
 impl<'p> Found<'p> {
@@ -77,7 +79,18 @@ impl<'p> Slots<'p> {
             }
             slots.push(take_slot(from, read).ok_or_else(|| Error::server("the data read is damaged"))?);
         }
-        Ok(Self { plan, slots, now: seconds_of(at), meter: Meter::new(false) })
+        Ok(Self { plan, slots, now: seconds_of(at), meter: Meter::new(false), list_offset: 0 })
+    }
+
+    /// Like [`Self::open`], with the rows of each read apart. A read without data has found nothing.
+    pub(super) fn of_reads(plan: &'p Plan<'p>, data: &'p [Vec<u8>], at: Timestamp, meter: Meter) -> Self {
+        let slots = plan
+            .steps
+            .reads
+            .iter()
+            .zip(data)
+            .map(|(read, rows)| take_slot(&mut Reader(rows), read).unwrap_or_default());
+        Self { plan, slots: slots.collect(), now: seconds_of(at), meter, list_offset: 0 }
     }
 
     /// The rows of a read, in the order in which it returned them.

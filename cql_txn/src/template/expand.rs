@@ -35,7 +35,10 @@ pub(super) fn keys(
     let mut bytes = 0;
     for of in uses {
         let start = found.len();
-        if of.parts.is_empty() {
+        if of.parts.is_empty() && !template.derived.is_empty() {
+            // Each placeholder differs from all other keys.
+            found.push(Key::with_token(tables[of.table].group, Token(start as i64), tables[of.table].id, &[]));
+        } else if of.parts.is_empty() {
             found.extend_from_slice(listed);
         } else {
             of.keys(&tables[of.table], values, &mut found)?;
@@ -119,18 +122,27 @@ impl PartitionUse {
             }
             return Ok(Key::new(table.group, table.id, value));
         }
-        let mut whole = Vec::new();
-        for value in choice {
-            whole.extend_from_slice(&(value.len() as u16).to_be_bytes());
-            whole.extend_from_slice(value);
-            whole.push(0);
-        }
+        let whole = join_partition(choice);
         if whole.len() > KEY_MAX {
             let at = self.parts.first().map_or(At::NOWHERE, |part| part.at);
             return Err(Error::invalid(at, format!("the partition key has more than {KEY_MAX} bytes")));
         }
         Ok(Key::new(table.group, table.id, &whole))
     }
+}
+
+/// Serializes the values of a partition key. The caller must refuse a result above [`KEY_MAX`].
+pub(crate) fn join_partition(values: &[impl AsRef<[u8]>]) -> Vec<u8> {
+    if let [only] = values {
+        return only.as_ref().to_vec();
+    }
+    let mut whole = Vec::new();
+    for value in values.iter().map(AsRef::as_ref) {
+        whole.extend_from_slice(&(value.len() as u16).to_be_bytes());
+        whole.extend_from_slice(value);
+        whole.push(0);
+    }
+    whole
 }
 
 /// The allowed values of each key column.
@@ -219,7 +231,7 @@ impl RowsUse {
         out
     }
 
-    pub(super) fn slices<'v>(&'v self, values: &[Value<'v>]) -> Result<Slices<'v>, Error> {
+    pub(crate) fn slices<'v>(&self, values: &[Value<'_>]) -> Result<Slices<'v>, Error> {
         let prefixes = self.prefixes(values)?;
         if self.bounds.is_empty() {
             return Ok(prefixes.into_iter().map(|prefix| Slice::Prefix(Cow::Owned(prefix))).collect());
@@ -248,7 +260,7 @@ impl RowsUse {
     }
 
     /// The slice of rows that start with `prefix` and satisfy all bounds.
-    fn slice<'v>(&'v self, prefix: Vec<u8>, values: &[Value<'v>]) -> Result<Slice<'v>, Error> {
+    fn slice<'v>(&self, prefix: Vec<u8>, values: &[Value<'_>]) -> Result<Slice<'v>, Error> {
         let mut end = successor(&prefix);
         let mut start = prefix.clone();
         for (comparison, part) in &self.bounds {

@@ -22,14 +22,7 @@ impl LogicUse {
         for value in &mut logic.values {
             *value = value.bind(filling.values, At::NOWHERE)?;
         }
-        for (read, ItemUse { function, column, part, at }) in &self.inputs {
-            let part = match part.fill(filling, *at)? {
-                Part::Whole => Part::Whole,
-                Part::Element(key) => Part::Element(key.into_owned().into()),
-                Part::Field(number) => Part::Field(number),
-            };
-            logic.inputs.push((filling.first_reads[*read], Item { function: *function, column: *column, part }));
-        }
+        logic.inputs = fill_inputs(&self.inputs, filling)?;
         statements.iter().for_each(|statement| logic.statements[*statement].writes += 1);
         Ok(Some(logic))
     }
@@ -38,4 +31,20 @@ impl LogicUse {
         let plan = Logic { branches: Vec::new(), statements: Vec::new(), ..self.plan.clone() };
         if plan.returned.is_empty() { Self::default() } else { Self { inputs: self.inputs.clone(), plan } }
     }
+}
+
+pub(super) fn fill_inputs(
+    inputs: &[(usize, ItemUse)],
+    filling: &Filling<'_>,
+) -> Result<Vec<(usize, Item<'static>)>, Error> {
+    let mut filled = Vec::with_capacity(inputs.len());
+    for (read, ItemUse { function, column, part, at }) in inputs {
+        let part = match part.fill(filling, *at)? {
+            Part::Whole => Part::Whole,
+            Part::Element(key) => Part::Element(key.into_owned().into()),
+            Part::Field(number) => Part::Field(number),
+        };
+        filled.push((filling.first_reads[*read], Item { function: *function, column: *column, part }));
+    }
+    Ok(filled)
 }

@@ -124,7 +124,7 @@ impl Template {
         if let Some(index) = self.row_index.as_ref().filter(|_| wanted.version >= ClusterVersion::V3) {
             body = RowTerm::attach(&index.lookup(&self.filters(values)?), body);
         }
-        Ok(FilledPlan { keys, body, is_read_only: true, oldest_unguarded: None })
+        Ok(FilledPlan { keys, body, is_read_only: true, oldest_unguarded: None, derived: Vec::new() })
     }
 }
 

@@ -32,6 +32,8 @@ pub(crate) enum Source {
         ty: Type,
         parts: Vec<Self>,
     },
+    /// An expression on references in a key. The binder moves it into a [`super::DerivedUse`].
+    Derived(Box<crate::expr::Expr>),
 }
 
 /// The restriction of one primary key column, or of a tuple of clustering columns. The name is kept for error messages.
@@ -69,7 +71,7 @@ pub(super) enum Filled<'v> {
 }
 
 /// The maximum size of a partition key or clustering value, in bytes.
-pub(super) const KEY_MAX: usize = 65_535;
+pub(crate) const KEY_MAX: usize = 65_535;
 
 impl Source {
     /// The serialized value; `None` is null. Fails if it is unset or invalid for its type.
@@ -128,6 +130,7 @@ impl Source {
     fn checked_value<'v>(&'v self, values: &[Value<'v>], at: At, takes_empty: bool) -> Result<Filled<'v>, Error> {
         match self {
             Self::Null => Ok(Filled::Null),
+            Self::Derived(_) => Err(Error::invalid(at, "a reference is not allowed here")),
             Self::Bytes(bytes) => Ok(Filled::Bytes(Cow::Borrowed(bytes))),
             Self::Marker { index, ty } => match values.get(*index).copied().unwrap_or(Value::NotSet) {
                 Value::Null => Ok(Filled::Null),

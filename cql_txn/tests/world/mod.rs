@@ -3,6 +3,7 @@
 
 #![allow(dead_code, reason = "each test binary uses a different subset")]
 
+use cql_txn::program::{Guesser, Program, Verdict};
 use cql_txn::{
     Action, Bound, CqlSemantics, Error, Moment, Once, Outcome, Prepared, Schema, TxnResult, Value, schema_key,
 };
@@ -20,13 +21,16 @@ pub(crate) struct World {
     /// Every write so far.
     pub(crate) writes: Vec<(Key, Bytes)>,
     pub(crate) version: ClusterVersion,
+    /// The scouting reads and the misses of the last program.
+    pub(crate) guesses: (u32, u32),
     clock: u64,
 }
 
 impl World {
     /// An empty keyspace `bank`, as the first release creates it, with the table of SimpleBank.
     pub(crate) fn new() -> Self {
-        let mut world = Self { rows: BTreeMap::new(), writes: Vec::new(), version: ClusterVersion::V1, clock: 0 };
+        let mut world =
+            Self { rows: BTreeMap::new(), writes: Vec::new(), version: ClusterVersion::V1, guesses: (0, 0), clock: 0 };
         world.ok("CREATE KEYSPACE bank WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 3}");
         world.version = ClusterVersion::LATEST;
         world.ok(ACCOUNTS);
@@ -86,10 +90,27 @@ impl World {
         if let Some(result) = &bound.immediate_result {
             return cql_txn::decode_result(result);
         }
+        if let Some(program) = &bound.program {
+            return cql_txn::decode_result(&self.run_program((**program).clone())?);
+        }
         let before = self.writes.len();
         let result = self.run_body(&bound.keys, &bound.body);
         assert!(self.writes.len() == before || bound.kind == TxnKind::Write);
         cql_txn::decode_result(&result)
+    }
+
+    pub(crate) fn run_program(&mut self, program: Program) -> Result<protocol::Blob, Error> {
+        let mut guesser = Guesser::new(program, self.schema().version, 1000);
+        self.guesses = (0, 0);
+        loop {
+            let bound = guesser.next_txn()?;
+            self.guesses = (self.guesses.0 + u32::from(guesser.is_scouting()), guesser.misses());
+            assert!(guesser.misses() < 4, "without other clients a guess is soon right");
+            let result = self.run_body(&bound.keys, &bound.body);
+            if guesser.on_result(&result)? == Verdict::Done {
+                return Ok(result);
+            }
+        }
     }
 
     /// Runs a transaction and returns its encoded result.

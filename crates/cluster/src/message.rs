@@ -58,6 +58,11 @@ pub struct Rejoin {
 }
 
 impl Status {
+    /// Whether the node refuses the writes that lack a view of this version of the schema, also after a restart.
+    pub fn enforces_views(&self, version: u64) -> bool {
+        self.schema >= version && self.stores.views_enforced >= Some(version)
+    }
+
     /// The status without the fields that need cluster version 3.
     pub(crate) fn at_version_2(self) -> Self {
         Self { stores: StoreReport { supported: None, ..self.stores }, work: None, ..self }

@@ -169,6 +169,10 @@ impl<L: Semantics> Semantics for WithMetadata<L> {
         self.0.of_member(table, write, index)
     }
 
+    fn evades_views(&self, body: &Blob, keys: &[Key], generation: &dyn Fn(TableId) -> Option<u32>) -> bool {
+        self.0.evades_views(body, keys, generation)
+    }
+
     fn evades_capture(&self, body: &Blob, keys: &[Key], is_captured: &dyn Fn(TableId) -> bool) -> bool {
         self.0.evades_capture(body, keys, is_captured)
     }

@@ -12,10 +12,13 @@ mod v4;
 mod validate;
 #[cfg(test)]
 mod version_tests;
+mod view;
+mod view_base;
 
 pub use alter::TableChange;
 pub use user_type::TypeChange;
 pub use v2::apply_ddl;
+pub use view::ViewChange;
 
 use crate::version1;
 use crate::{Commented, Keyspace, Replication, Schema, Table, decode_exactly};
@@ -198,6 +201,17 @@ pub enum Ddl {
         /// `None` removes the comment.
         text: Option<String>,
     },
+    /// A statement on a materialized view or unique index, since version 4.
+    View {
+        /// The keyspace of the view and its base.
+        keyspace: String,
+        /// The base when the statement was prepared, for which permission was checked.
+        base: Option<String>,
+        /// The name of the view's table.
+        name: String,
+        /// What happens to the view.
+        change: ViewChange,
+    },
 }
 
 /// The effect of a DDL statement, which the client port reports in a SCHEMA_CHANGE result.
@@ -245,8 +259,10 @@ pub fn apply_body(schema: &Schema, body: &Blob) -> Result<(Schema, Change), Erro
 ///
 /// Any node may recover a transaction and must compute the same result, so even the error texts here must not change.
 fn apply_common(schema: &Schema, ddl: &Ddl) -> Result<(Schema, Change), Error> {
+    schema.check_views(ddl)?;
     let mut next = schema.clone();
     let change = match ddl {
+        Ddl::View { keyspace, base, name, change } => next.change_view(keyspace, base.as_deref(), name, change),
         Ddl::CreateKeyspace { name, if_not_exists, replication, durable_writes } => {
             next.create_keyspace(name, *if_not_exists, replication, *durable_writes)
         }
@@ -271,6 +287,7 @@ fn apply_common(schema: &Schema, ddl: &Ddl) -> Result<(Schema, Change), Error> {
         }
     }?;
     if change.kind != ChangeKind::Nothing {
+        next.follow_base(schema, ddl)?;
         next.version += 1;
     }
     Ok((next, change))

@@ -48,7 +48,13 @@ impl Schema {
     pub fn dropped_tables(&self) -> DroppedTables {
         let mut live: Vec<TableId> = self.tables().map(|(_, table)| table.id).collect();
         live.sort_unstable();
-        DroppedTables { version: self.version, assigned: FIRST_TABLE..self.next_table, live, captured: self.captured() }
+        DroppedTables {
+            version: self.version,
+            assigned: FIRST_TABLE..self.next_table,
+            live,
+            captured: self.captured(),
+            generations: self.generations(),
+        }
     }
 
     fn captured(&self) -> Vec<TableId> {
@@ -64,6 +70,9 @@ impl Schema {
     /// of `old` that are gone.
     pub fn update_dropped(&self, old: &Self, dropped: &mut DroppedTables) -> BTreeSet<u8> {
         let changed = self.changed_tables(old);
+        if changed.new.iter().chain(changed.old.iter().map(|(_, table)| table)).any(|table| table.is_followed()) {
+            dropped.generations = self.generations();
+        }
         let mut gone = BTreeMap::from_iter(changed.old.iter().map(|(group, table)| (table.id, *group)));
         for table in changed.new {
             if gone.remove(&table.id).is_none() {

@@ -19,6 +19,13 @@ pub struct DroppedColumn<'t> {
 }
 
 impl Table {
+    /// The ids of the table's dropped columns, in ascending order.
+    pub fn dropped_ids(&self) -> Vec<u16> {
+        let mut current: Vec<u16> = self.columns.iter().map(|column| column.id).collect();
+        current.sort_unstable();
+        (0..self.next_column).filter(|id| current.binary_search(id).is_err()).collect()
+    }
+
     pub(crate) fn record_dropped(&mut self, column: &Column, micros: i64) {
         let kind = if column.kind == ColumnKind::Static { "static" } else { "regular" };
         let value = format!("{micros} {kind} {}", column.ty.cql_name());

@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 pub(crate) const CDC: &str = "cdc";
+/// It needs cluster version 4.
+pub(crate) const ROW_IMAGES: &str = "cdc_row_images";
 
 /// The stored option which shows that `cdc` was set at cluster version 3. Earlier coordinators ignore `cdc`, so it could
 /// not take effect at one point of an upgrade. No statement can name this option.
@@ -56,6 +58,11 @@ impl Table {
     /// Whether consumers of the feed get the changes of this table.
     pub fn has_feed(&self) -> bool {
         self.is_marked_for_feed() && self.storage() == Storage::Accord
+    }
+
+    /// Whether the feed also gives the whole rows before and after each change.
+    pub fn has_row_images(&self) -> bool {
+        self.options.get(ROW_IMAGES).and_then(|text| parse_boolean(text)) == Some(true) && self.has_feed()
     }
 
     /// Sets `cdc = false`.

@@ -24,6 +24,7 @@ mod staging;
 mod testing;
 mod types;
 mod version1;
+mod view;
 mod warnings;
 
 pub use comments::Commented;
@@ -36,6 +37,7 @@ pub use log::SchemaLog;
 pub use mode_change::{Frozen, ModeChange};
 pub use options::Setting;
 pub use replication::{Electorate, Layout, Replication};
+pub use view::{Build, View, ViewKind};
 
 use cql_value::error::Error;
 

@@ -91,6 +91,7 @@ const OPTIONS: &[(&str, Option<&str>, Parse)] = &[
     ("auto_repair", None, maps::auto_repair),
     (KEEP_DELETIONS, None, boolean),
     (IMPORT_FINISHED, None, boolean),
+    (crate::feed::ROW_IMAGES, None, boolean),
 ];
 
 impl Setting {

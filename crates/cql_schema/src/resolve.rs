@@ -5,6 +5,7 @@ mod copy;
 mod index;
 mod keyspace;
 pub mod types;
+mod view;
 
 use crate::ddl::{Ddl, TableChange, TypeChange};
 use crate::{COLUMNS_MAX, Column, ColumnKind, KEY_COLUMNS_MAX, Schema, Table, TransactionalMode, options};
@@ -63,6 +64,8 @@ pub fn ddl(
         }
         StatementKind::AlterType(alter) => alter_type(alter, schema, keyspace)?,
         StatementKind::CreateIndex(create) => index::create(create, keyspace)?,
+        StatementKind::CreateUniqueIndex(create) => view::unique_index(create, schema, keyspace)?,
+        StatementKind::View(statement) => view::resolve(statement, schema, keyspace)?,
         StatementKind::DropIndex(drop) => index::drop(drop, schema, keyspace)?,
         _ => return Ok(None),
     };

@@ -75,7 +75,8 @@ impl QuorumOptions {
 }
 
 impl NewTxn {
-    pub(crate) fn of(bound: Bound, wants_trace: bool) -> Self {
+    /// The transaction that runs `bound` through Accord.
+    pub fn of(bound: Bound, wants_trace: bool) -> Self {
         let Bound { kind, ephemeral_candidate, keys, body, .. } = bound;
         Self { kind, ephemeral_candidate, keys, body, wants_trace, quorum: None, leaves_quorum: None }
     }

@@ -24,6 +24,7 @@ mod files;
 #[doc(hidden)]
 pub mod fuzzing;
 mod group;
+mod guessing;
 mod heavy;
 mod holding;
 mod intake;

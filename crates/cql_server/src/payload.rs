@@ -13,6 +13,11 @@ const TRACE_KEY: &str = "accord.trace";
 const REQUEST_ID_KEY: &str = "accord.request_id";
 /// A request with this key or a trace gets the branches that its transaction has taken, under the same key.
 const BRANCHES_KEY: &str = "accord.branches";
+/// The state of an interactive transaction, in both directions. START TRANSACTION takes any other value.
+pub(crate) const TRANSACTION_KEY: &str = "accord.transaction";
+/// For a program: the reads that have looked for its keys, and the attempts that had the wrong ones.
+const KEY_READS_KEY: &str = "accord.key_reads";
+const WRONG_GUESSES_KEY: &str = "accord.wrong_guesses";
 const PATH_KEY: &str = "accord.path";
 const TXN_ID_KEY: &str = "accord.txn_id";
 /// The path reported for a scan, which runs many transactions.
@@ -39,18 +44,23 @@ pub(crate) struct RequestOptions {
 }
 
 /// Reads the custom payload at the start of a request body, ignoring unknown keys.
-pub(crate) fn read(reader: &mut Reader<'_>) -> Result<RequestOptions, Error> {
+/// Also returns the state of an interactive transaction.
+pub(crate) fn read<'a>(reader: &mut Reader<'a>) -> Result<(RequestOptions, Option<&'a [u8]>), Error> {
+    let mut transaction = None;
     let mut asked = RequestOptions::default();
     for _ in 0..reader.u16("custom payload")? {
         let key = reader.string("custom payload key")?;
         let value = reader.bytes("custom payload value")?;
         asked.trace |= key == TRACE_KEY;
         asked.branches |= key == BRANCHES_KEY;
+        if key == TRANSACTION_KEY {
+            transaction = Some(value.unwrap_or_default());
+        }
         if key == REQUEST_ID_KEY {
             asked.request_id = Some(request_id(value)?);
         }
     }
-    Ok(asked)
+    Ok((asked, transaction))
 }
 
 fn request_id(value: Option<&[u8]>) -> Result<[u8; 16], Error> {
@@ -103,6 +113,12 @@ impl Trace {
         self
     }
 
+    pub(crate) fn add_guesses(&mut self, asked: RequestOptions, key_reads: u32, wrong: u32) {
+        if asked.trace {
+            self.details.extend([(KEY_READS_KEY, key_reads.to_string()), (WRONG_GUESSES_KEY, wrong.to_string())]);
+        }
+    }
+
     pub(crate) fn add_branches(&mut self, asked: RequestOptions, branches: &[u32]) {
         if asked.trace || asked.branches {
             let numbers = Vec::from_iter(branches.iter().map(u32::to_string)).join(",");
@@ -134,7 +150,7 @@ mod tests {
             body.put_string(key);
             body.put_bytes(Some(b"1"));
             let mut reader = Reader::new(&body);
-            assert_eq!(read(&mut reader), Ok(RequestOptions { trace: expected, ..RequestOptions::default() }));
+            assert_eq!(read(&mut reader), Ok((RequestOptions { trace: expected, ..RequestOptions::default() }, None)));
             assert!(reader.is_empty());
         }
     }
@@ -146,7 +162,7 @@ mod tests {
             body.put_u16(1);
             body.put_string(REQUEST_ID_KEY);
             body.put_bytes(value);
-            read(&mut Reader::new(&body)).map(|asked| asked.request_id)
+            read(&mut Reader::new(&body)).map(|(asked, _)| asked.request_id)
         };
         assert_eq!(read_id(Some(&[7; 16])), Ok(Some([7; 16])));
         for wrong in [None, Some(&[][..]), Some(&[7; 15]), Some(&[7; 17])] {

@@ -44,6 +44,8 @@ pub(crate) struct Reply {
     pub(crate) meter: Meter,
     /// See [`Origin::waited`].
     pub(crate) waited: Duration,
+    /// The state of an interactive transaction, which only a result carries.
+    state: Option<Box<[u8]>>,
     is_answered: bool,
 }
 
@@ -80,6 +82,7 @@ impl Reply {
             next_page: None,
             meter: Meter::default(),
             waited: Duration::ZERO,
+            state: None,
             is_answered: false,
         }
     }
@@ -192,6 +195,15 @@ impl Reply {
         NewTxn { quorum: self.quorum, ..NewTxn::of(bound, self.wants_trace()) }
     }
 
+    pub(crate) fn carry_state(&mut self, state: Vec<u8>) {
+        self.state = Some(state.into());
+    }
+
+    /// Records for the trace what a program has needed before its last transaction.
+    pub(crate) fn record_guesses(&mut self, key_reads: u32, wrong: u32) {
+        self.trace.add_guesses(self.asked, key_reads, wrong);
+    }
+
     pub(crate) fn warn(&mut self, warning: String) {
         self.warnings.push(warning);
     }
@@ -300,7 +312,10 @@ impl Reply {
 
     fn send(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
         self.answered(None);
-        let entries = self.trace.entries();
+        let mut entries = self.trace.entries();
+        if let Some(state) = &self.state {
+            entries.push((crate::payload::TRANSACTION_KEY, state));
+        }
         let outbox = self.permit.outbox();
         let measured = |body: &mut Vec<u8>| {
             let start = body.len();

@@ -40,6 +40,8 @@ pub(crate) struct Parameters<'a> {
     pub(crate) quorum: QuorumOptions,
     /// Whether the request sets `now_in_seconds`, which the node does not follow.
     pub(crate) sets_now: bool,
+    /// The state of an interactive transaction, from the custom payload.
+    pub(crate) transaction: Option<&'a [u8]>,
 }
 
 const VALUES: u32 = 0x01;
@@ -62,9 +64,16 @@ impl<'a> Request<'a> {
         }
         let mut reader = Reader::new(body);
         let has_payload = header.flags & flag::PAYLOAD != 0;
-        let mut asked = if has_payload { payload::read(&mut reader)? } else { RequestOptions::default() };
+        let (mut asked, transaction) = if has_payload { payload::read(&mut reader)? } else { Default::default() };
         asked.session = header.flags & flag::TRACING != 0;
-        let request = Self::decode_message(header, &mut reader)?;
+        let mut request = Self::decode_message(header, &mut reader)?;
+        if has_payload
+            && let Self::Query { parameters, .. }
+            | Self::Execute { parameters, .. }
+            | Self::Batch(Batch { parameters, .. }) = &mut request
+        {
+            parameters.transaction = transaction;
+        }
         if !reader.is_empty() {
             let left = reader.rest().len();
             return Err(Error::Protocol(format!(

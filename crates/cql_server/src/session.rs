@@ -3,14 +3,17 @@
 mod aside;
 mod feed;
 mod handshake;
+mod interactive;
 mod quorum;
 mod retry;
 mod statistics;
+mod system;
 mod timed_drop;
+mod view_build;
 
 pub(crate) use retry::Progress;
 
-use crate::backend::{NewTxn, VirtualTable};
+use crate::backend::NewTxn;
 use crate::batch::Batch;
 use crate::client_metadata::ClientMetadata;
 use crate::clients::Client;
@@ -19,23 +22,21 @@ use crate::error::Error;
 use crate::heavy;
 use crate::load::Weight;
 use crate::local_reply::LocalReply;
-use crate::members::{check_origin, fit_replication};
+use crate::members::fit_replication;
 use crate::outbox::{Outbox, Subscriptions};
 use crate::payload::RequestOptions;
 use crate::reply::{Reply, ReplyOptions, not_applied};
 use crate::request::{Parameters, Request};
 use crate::response::{Metadata, put_prepared, put_set_keyspace, put_void};
 use crate::scan;
-use crate::security::{login, logins_are_off, role_statement};
+use crate::security::{login, role_statement};
 use crate::server::{Server, size_of_values};
 use crate::statement::{Plan, Statement, Target};
 use crate::statistics::Meter;
-use crate::system::{
-    Describe, Filter, Source, SystemSelect, View, VirtualRead, estimates, is_system_keyspace, outcomes, views,
-};
+use crate::system::is_system_keyspace;
 use access::{Lapse, User};
 use cql_txn::roles::{Command, RoleStatement};
-use cql_txn::{Ddl, Once, Paging, ScanStep, Schema, Storage, Value};
+use cql_txn::{Ddl, Once, Paging, ScanStep, Schema, Storage, Value, ViewChange};
 use cql_wire::compression::Compression;
 use handshake::{Stage, put_supported};
 use protocol::{ClusterVersion, TxnKind};
@@ -317,7 +318,13 @@ impl Session {
             }
             None => &parameters.values,
         };
+        if let Some(state) = parameters.transaction
+            && !matches!(statement.plan(), Plan::System(_) | Plan::Describe(_) | Plan::Use(_))
+        {
+            return self.run_in_transaction(statement, state, values, parameters, manner);
+        }
         match statement.plan() {
+            Plan::Control(_) => Err(interactive::lacks_state()),
             Plan::System(select) if select.feed().is_some() => {
                 self.read_feed(select, values, parameters.page, self.local_reply(statement, manner))
             }
@@ -335,8 +342,7 @@ impl Session {
             }
             Plan::Roles(parsed) => self.run_on_roles(parsed, statement, values, manner),
             Plan::Language(prepared) if !self.is_schema_current && prepared.storage() != Storage::Hardened => {
-                let text = "this node was disconnected and may have missed a schema change; try again".to_owned();
-                Err(if self.renewed.is_some() { Error::Overloaded(text) } else { Error::Missing(text) })
+                Err(self.stale_schema())
             }
             Plan::Language(prepared) => {
                 let mut binding = self.ready_binding();
@@ -405,12 +411,7 @@ impl Session {
                     },
                 };
                 if let Some(request_id) = manner.asked.request_id {
-                    let retention = self.server.config().outcome_retention.as_secs().try_into().unwrap_or(u32::MAX);
-                    bound = bound.once(&Once {
-                        request_id,
-                        statement: statement.id_with(values, self.outbox.actor()),
-                        retention,
-                    })?;
+                    bound = bound.once(&self.once(request_id, statement, values))?;
                 }
                 self.server.check_size(&bound)?;
                 let ddl = crate::version1::with_side_effects(statement.ddl(), version);
@@ -434,8 +435,17 @@ impl Session {
                     reply.deliver_admitted(result);
                     return Ok(());
                 }
+                if let Some(program) = bound.program {
+                    crate::guessing::begin(Rc::clone(&self.server), reply, *program, prepared.schema_version());
+                    return Ok(());
+                }
                 let leaves_quorum = ddl.and_then(|ddl| ddl.leaves_quorum(schema));
                 let txn = NewTxn { leaves_quorum, ..reply.txn(bound) };
+                if let Some(ddl @ Ddl::View { keyspace, base: Some(base), change: ViewChange::Create { .. }, .. }) = ddl
+                {
+                    self.create_view(ddl, keyspace, base, reply, txn);
+                    return Ok(());
+                }
                 if let Some(timed_drop) = timed_drop {
                     timed_drop.submit(Rc::clone(&self.server), reply, txn);
                     return Ok(());
@@ -444,6 +454,16 @@ impl Session {
                 Ok(())
             }
         }
+    }
+
+    fn stale_schema(&self) -> Error {
+        let text = "this node was disconnected and may have missed a schema change; try again".to_owned();
+        if self.renewed.is_some() { Error::Overloaded(text) } else { Error::Missing(text) }
+    }
+
+    fn once(&self, request_id: [u8; 16], statement: &Statement, values: &[Value<'_>]) -> Once {
+        let retention = self.server.config().outcome_retention.as_secs().try_into().unwrap_or(u32::MAX);
+        Once { request_id, statement: statement.id_with(values, self.outbox.actor()), retention }
     }
 
     fn is_late(&self, timestamp: i64) -> bool {
@@ -488,73 +508,6 @@ impl Session {
             parsed.clone(),
             reply,
         ));
-        Ok(())
-    }
-
-    fn read_system(&self, select: &SystemSelect, values: &[Value<'_>], reply: LocalReply) -> Result<(), Error> {
-        let wanted = Filter::new(values, self.server.moment());
-        match select.source() {
-            Source::Port(rows) => {
-                let rows = select.pick(&wanted, &rows(&View::of(self.server.backend())))?;
-                reply.send_rows(&rows);
-            }
-            Source::Traces(rows) => {
-                // A trace contains statement text, so reading those of other roles takes a grant.
-                let rows = match self.user.as_ref().map(User::rights) {
-                    Some(rights) if rights.check(&select.table().need()).is_err() => {
-                        rows(&self.server.traces().of(rights.actor()))
-                    }
-                    _ => rows(self.server.traces()),
-                };
-                reply.send_rows(&select.pick(&wanted, &rows)?);
-            }
-            Source::Roles(rows) => {
-                let (access, user) =
-                    self.server.security().access.as_ref().zip(self.user.as_ref()).ok_or_else(logins_are_off)?;
-                let rows = select.pick(&wanted, &rows(&access.roles.catalog(), user.rights()))?;
-                reply.send_rows(&rows);
-            }
-            Source::Node(table) => {
-                let permit = self.server.admit(&self.outbox)?;
-                let read = VirtualRead::new(permit, reply, wanted);
-                self.server.backend().snapshot(table, Box::new(move |rows| read.deliver(&rows)));
-            }
-            Source::Clients => {
-                reply.send_rows(&select.pick(&wanted, &views::clients(self.server.clients()))?);
-            }
-            Source::Statistics(record) => {
-                reply.send_rows(&select.pick(&wanted, &self.statistics_rows(select, record))?);
-            }
-            Source::LargestPartitions => self.read_largest_partitions(reply, wanted)?,
-            Source::Settings => {
-                let read = VirtualRead::new(self.server.admit(&self.outbox)?, reply, wanted);
-                let answer = move |rows: Vec<_>| read.deliver(&views::settings(&rows));
-                self.server.backend().snapshot(VirtualTable::Settings, Box::new(answer));
-            }
-            Source::Estimates => {
-                let (permit, server, table) =
-                    (self.server.admit(&self.outbox)?, Rc::clone(&self.server), select.table());
-                let read = VirtualRead::new(permit, reply, wanted);
-                let answer = move |sizes: Vec<_>| read.deliver(&estimates::rows(table, server.backend(), &sizes));
-                self.server.backend().snapshot(VirtualTable::TableSizes, Box::new(answer));
-            }
-            Source::Feed => return Err(Error::Server("internal error: the feed is read by pages".into())),
-            Source::Outcomes => {
-                let (id, text) = outcomes::asked_for(select, &wanted)?;
-                check_origin(id, &self.server.backend().nodes())?;
-                let permit = self.server.admit(&self.outbox)?;
-                let read = VirtualRead::new(permit, reply, wanted);
-                let answer = move |txn_outcome| read.deliver(&[outcomes::row(text, &txn_outcome)]);
-                self.server.backend().lookup_outcome(id, Box::new(answer));
-            }
-        }
-        Ok(())
-    }
-
-    fn describe(&self, describe: &Describe, reply: &LocalReply) -> Result<(), Error> {
-        let allows_missing = self.server.config().allows_missing_replicas;
-        let view = View::of(self.server.backend()).showing_missing_data_centres(allows_missing);
-        reply.send_rows(&describe.rows(&view)?);
         Ok(())
     }
 

@@ -34,6 +34,8 @@ pub(crate) enum Plan {
     ResetStatistics(&'static SystemTable, Record),
     /// Changes or lists roles and permissions.
     Roles(RoleStatement),
+    /// Starts or ends an interactive transaction.
+    Control(cql_txn::ast::Control),
     /// Runs a transaction: a read, a write or DDL.
     Language(Box<cql_txn::Prepared>),
 }
@@ -128,6 +130,7 @@ impl Statement {
             StatementKind::Transaction(transaction) if dialect.inequality_excludes_null => {
                 transaction.use_cassandras_nulls();
             }
+            StatementKind::Control(control) => return Ok(Self::bare(text, None, target, Plan::Control(*control))),
             StatementKind::Use(name) => return Ok(Self::bare(text, None, target, Plan::Use(name.text.clone()))),
             StatementKind::AlterKeyspace(alter) if REPLICATED_SYSTEM_KEYSPACES.contains(&&*alter.name.text) => {
                 return Ok(Self::bare(text, None, target, Plan::AlterSystemKeyspace(alter.name.text.clone())));
@@ -259,7 +262,8 @@ impl Statement {
     /// The name under which statistics count the statement; `None` for those that the port answers itself.
     pub(crate) fn label(&self) -> Option<&Arc<Label>> {
         let of_text = || Arc::new(Label::of(&self.redacted_text(), self.keyspace()));
-        matches!(self.plan, Plan::Language(_) | Plan::Roles(_)).then(|| self.label.get_or_init(of_text))
+        matches!(self.plan, Plan::Language(_) | Plan::Roles(_) | Plan::Control(_))
+            .then(|| self.label.get_or_init(of_text))
     }
 
     /// The audit event that each execution causes, if any.
@@ -280,7 +284,7 @@ impl Statement {
             Plan::AlterSystemKeyspace(name) => vec![Need::new(Permission::Alter, &Resource::Keyspace(name.clone()))],
             // MODIFY cannot be granted in a system keyspace.
             Plan::ResetStatistics(table, _) => vec![Need::new(Permission::Alter, &table.resource())],
-            Plan::System(_) | Plan::Describe(_) | Plan::Use(_) | Plan::Roles(_) => Vec::new(),
+            Plan::System(_) | Plan::Describe(_) | Plan::Use(_) | Plan::Roles(_) | Plan::Control(_) => Vec::new(),
         })
     }
 

@@ -3,11 +3,13 @@
 mod ddl;
 mod term;
 mod transaction;
+mod view;
 
 pub use cql_value::arithmetic::Operator;
 pub use ddl::*;
 pub use term::*;
 pub use transaction::*;
+pub use view::*;
 
 use cql_value::error::At;
 use serde::{Deserialize, Serialize};
@@ -55,6 +57,12 @@ pub enum StatementKind {
     CreateIndex(CreateIndex),
     /// `DROP INDEX`
     DropIndex(DropTable),
+    /// `CREATE UNIQUE INDEX`
+    CreateUniqueIndex(CreateIndex),
+    /// `CREATE`, `ALTER` or `DROP MATERIALIZED VIEW`
+    View(ViewStatement),
+    /// The start or the end of an interactive transaction.
+    Control(Control),
     /// `BEGIN BATCH … APPLY BATCH`
     Batch(Batch),
     /// A SELECT outside a transaction.
@@ -183,6 +191,8 @@ pub enum RelationTest {
     Entry(Term, Comparison, Term),
     /// `column LIKE term`
     Like(Term),
+    /// `column IS NOT NULL`, in the definition of a view.
+    NotNull,
     /// A comparison, IN or NOT IN of `(columns)` with tuples; the column of the relation is the first of them.
     Tuple(Vec<Name>, Box<Self>),
 }

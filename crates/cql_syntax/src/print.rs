@@ -4,12 +4,14 @@ mod ddl;
 #[cfg(test)]
 mod laws;
 mod transaction;
+mod view;
 
 pub use ddl::Constraints;
+pub use view::Where;
 
 use crate::ast::{
-    Assignment, AssignmentOp, Batch, BatchKind, Clauses, Delete, Insert, Marker, Mutation, Name, Operand, Part,
-    Reference, Relation, RelationTest, RowCondition, RowConditionKind, RowTest, RowTestKind, Select, Selection,
+    Assignment, AssignmentOp, Batch, BatchKind, Clauses, Control, Delete, Insert, Marker, Mutation, Name, Operand,
+    Part, Reference, Relation, RelationTest, RowCondition, RowConditionKind, RowTest, RowTestKind, Select, Selection,
     Selector, Statement, StatementKind, TableName, Term, TermKind, TokenBound, TokenTest, Update, Using,
 };
 use cql_value::quote_name;
@@ -81,7 +83,12 @@ impl Printer<'_, '_> {
                 self.table(&drop.table)
             }
             StatementKind::AlterType(alter) => self.alter_type(alter),
-            StatementKind::CreateIndex(create) => self.create_index(create),
+            StatementKind::CreateIndex(create) => self.create_index("CREATE", create),
+            StatementKind::CreateUniqueIndex(create) => self.create_index("CREATE UNIQUE", create),
+            StatementKind::View(statement) => self.view(statement),
+            StatementKind::Control(Control::Start) => self.text("START TRANSACTION"),
+            StatementKind::Control(Control::Commit) => self.text("COMMIT"),
+            StatementKind::Control(Control::Rollback) => self.text("ROLLBACK"),
             StatementKind::DropIndex(drop) => {
                 self.text(if drop.if_exists { "DROP INDEX IF EXISTS " } else { "DROP INDEX " })?;
                 self.table(&drop.table)
@@ -307,6 +314,10 @@ impl Printer<'_, '_> {
             return Ok(());
         }
         self.text(" WHERE ")?;
+        self.conjunction(relations)
+    }
+
+    fn conjunction(&mut self, relations: &[Relation]) -> fmt::Result {
         self.each(relations, " AND ", |printer, Relation { column, test }| {
             if !matches!(test, RelationTest::Token(_) | RelationTest::Tuple(..)) {
                 printer.name(column)?;
@@ -327,6 +338,7 @@ impl Printer<'_, '_> {
             RelationTest::Compare(comparison, term) => (comparison.symbol(), term),
             RelationTest::InList(term) => ("IN", term),
             RelationTest::NotInList(term) => ("NOT IN", term),
+            RelationTest::NotNull => return self.text(" IS NOT NULL"),
             RelationTest::Like(term) => ("LIKE", term),
             RelationTest::Contains { is_key, is_negated, term } => {
                 self.text(if *is_negated { " NOT" } else { "" })?;

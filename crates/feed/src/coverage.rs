@@ -20,7 +20,7 @@
 //! exist. In the latest placement all must be sufficient, because either may come to decide alone. Any other replica
 //! decides only after the GC watermark has passed the floors, and has streamed the changes with the rows by then.
 
-use protocol::{FastPathKind, Hooks, Mutant, NodeId, NodeSet, Replicas, Shard, quorum};
+use protocol::{FastPathKind, Hooks, Mutant, NodeId, NodeSet, Replicas, Shard, Topology, quorum};
 
 /// The nodes that may be asked about `shard`.
 pub fn deciders(shard: &Shard) -> NodeSet {
@@ -39,6 +39,12 @@ pub fn suffices(shard: &Shard, nodes: &NodeSet, hooks: &impl Hooks) -> bool {
     };
     shard.latest().deciding_sets().all(is_enough)
         && shard.placements.iter().all(|placement| placement.deciding_sets().any(is_enough))
+}
+
+/// Whether `nodes` suffice in every shard of a replication group. If they refuse some writes, no further one can commit.
+pub fn suffices_in(topology: &Topology, group: u8, nodes: &NodeSet, hooks: &impl Hooks) -> bool {
+    let mut shards = topology.shards().iter().filter(|shard| shard.range.group == group).peekable();
+    shards.peek().is_some() && shards.all(|shard| suffices(shard, nodes, hooks))
 }
 
 fn is_sufficient(set: &Replicas, nodes: &NodeSet) -> bool {

@@ -29,6 +29,7 @@ mod startup;
 mod storage;
 mod topology;
 mod version1;
+mod views;
 mod workers;
 
 pub use backups::StoppedNode;

@@ -146,6 +146,11 @@ pub trait Semantics: Send + Sync + 'static {
         false
     }
 
+    /// Whether `body`, which has these `keys`, may write to a table without knowing the `generation` of its views.
+    fn evades_views(&self, _body: &Blob, _keys: &[Key], _generation: &dyn Fn(TableId) -> Option<u32>) -> bool {
+        false
+    }
+
     /// An execution without writes whose result is the error `why`. Empty for a language without error results.
     fn refuse(&self, _why: &str) -> Execution {
         Execution::default()

@@ -15,6 +15,8 @@ pub struct DroppedTables {
     pub live: Vec<TableId>,
     /// Those of them whose writes the feed captures, sorted.
     pub captured: Vec<TableId>,
+    /// Those with views or row images, sorted, each with the generation that its writers must know.
+    pub generations: Vec<(TableId, u32)>,
 }
 
 impl DroppedTables {
@@ -39,6 +41,10 @@ pub struct StoreReport {
     /// No id that the store has voted for, accepted or seen decided is above this. It is sent from cluster version 3 on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub supported: Option<Hlc>,
+    /// The store refuses the writes that lack a generation of this version of the schema, and has finished those that it
+    /// has supported. It is sent only while a table has a generation, which needs cluster version 4.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub views_enforced: Option<u64>,
 }
 
 impl StoreReport {
@@ -50,6 +56,7 @@ impl StoreReport {
             gc_before: self.gc_before.into_iter().chain(other.gc_before).min(),
             schema_drained: self.schema_drained.min(other.schema_drained),
             supported: self.supported.max(other.supported),
+            views_enforced: self.views_enforced.min(other.views_enforced),
         }
     }
 }

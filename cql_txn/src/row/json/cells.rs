@@ -45,6 +45,18 @@ pub(super) fn by_column<'a>(
 }
 
 impl<'a> ColumnCells<'a> {
+    /// Appends the column's name and whole value.
+    pub(super) fn put_whole(&self, out: &mut String) -> Option<()> {
+        let Column { name, ty, .. } = self.column;
+        put_name(out, name);
+        if ty.is_open() {
+            ty.put_exact_json(out, Some(&ty.join(self.content()?.map(|(path, key, value, _)| (path, key, value)))));
+        } else {
+            ty.put_exact_json(out, self.whole?.value);
+        }
+        Some(())
+    }
+
     /// Takes the cells for the column's whole value. Returns false if that is null.
     pub(super) fn make_whole(&mut self) -> bool {
         self.replaces = true;

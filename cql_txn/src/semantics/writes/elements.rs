@@ -12,7 +12,6 @@ use crate::row::{Cell, CellWrite, EncodedCells, Retention};
 use crate::semantics::edits::{Edit, ElementWrite, ListEnds, MALFORMED};
 use crate::semantics::size::{self, Failure};
 use cql_value::Type;
-use protocol::Timestamp;
 
 pub(super) struct Elements<'t> {
     ty: &'t Type,
@@ -49,7 +48,7 @@ pub(super) struct Elements<'t> {
 
 impl<'t> Elements<'t> {
     /// `deleted` is what the plan removes from the row, and `blocked` the timestamp of the row's retained tombstones.
-    pub(super) fn new(ty: &'t Type, at: Timestamp, deleted: Deleted, blocked: Option<Time>) -> Self {
+    pub(super) fn new(ty: &'t Type, ends: ListEnds, deleted: Deleted, blocked: Option<Time>) -> Self {
         Self {
             ty,
             stored: Vec::new(),
@@ -60,7 +59,7 @@ impl<'t> Elements<'t> {
             statement_writes: 0,
             statement: 0,
             statement_deleted: None,
-            ends: ListEnds::new(at),
+            ends,
             deleted,
             tombstone: None,
             is_rewritten: false,

@@ -7,6 +7,7 @@
 use super::candidate::{Candidate, Deleted, Stamp, Time};
 use super::elements::Elements;
 use super::stored::{RowId, Stored};
+use crate::semantics::edits::ListEnds;
 
 use super::{Building, invalid};
 use crate::plan::{Assigned, ColumnRef, Header, Op, Part, PlanColumn, PlanWrite, WriteKind};
@@ -165,7 +166,8 @@ impl<'p> Building<'p> {
 
     /// Applies the operations on a non-frozen collection or user type. It stops once the plan has exceeded its work.
     fn collection(&self, target: &Target<'p>, stored: &Stored<'p>) -> Result<Elements<'p>, String> {
-        let mut elements = Elements::new(&target.column.ty, self.at, target.deleted, stored.deleted(target.row));
+        let ends = ListEnds::after(self.at, self.slots.list_offset);
+        let mut elements = Elements::new(&target.column.ty, ends, target.deleted, stored.deleted(target.row));
         let until = target.operations.iter().map(|operation| operation.stamp.until).max();
         elements.load(stored.cells(target.row, target.index), until.unwrap_or_default())?;
         for statement in target.operations.chunk_by(|one, next| one.write == next.write) {

@@ -27,7 +27,9 @@ impl<'p> Stored<'p> {
             for (column, data) in read.columns.iter().zip(row.values()) {
                 let Some(data) = data else { continue };
                 if read.mode == ReadMode::Stored {
-                    stored.cells.insert(((read.key, row.clustering()), fetched_of(column).1), data);
+                    // Two derived keys may turn out to be one, and a read of all cells includes the column's own.
+                    let cells = stored.cells.entry(((read.key, row.clustering()), fetched_of(column).1)).or_default();
+                    *cells = data.max(*cells);
                 } else if let Ok(newest) = data.try_into() {
                     stored.full.insert(read.key, i64::from_be_bytes(newest));
                 }

@@ -31,8 +31,8 @@ impl Schema {
                 Err(invalid(message))
             }
         };
-        if let Some((_, index)) = name.as_ref().and_then(|name| of.index(name)) {
-            return exists(format!("index {keyspace}.{} exists already", index.name));
+        if let Some(name) = name.as_ref().filter(|name| free_name(of, name) != **name) {
+            return exists(format!("index {keyspace}.{name} exists already"));
         }
         let column = table.column(column).ok_or_else(|| invalid(format!("column {column} does not exist")))?;
         let target = target_of(table, column, *target, class.is_some(), vectors)?;
@@ -82,6 +82,10 @@ impl Schema {
         name: &str,
         if_exists: bool,
     ) -> Result<Change, Error> {
+        if let Some(index) = self.keyspaces.get(keyspace).and_then(|of| of.unique_index(name)) {
+            let name = index.name.clone();
+            return self.change_view(keyspace, expected, &name, &super::ViewChange::Drop { if_exists });
+        }
         let table = self.keyspaces.get_mut(keyspace).and_then(|of| {
             let table = of.index(name)?.0.name.clone();
             of.tables.get_mut(&table)
@@ -122,9 +126,9 @@ impl Table {
 }
 
 /// `base`, or else the first name with a number after it that no index of `keyspace` has.
-fn free_name(keyspace: &Keyspace, base: &str) -> String {
+pub(super) fn free_name(keyspace: &Keyspace, base: &str) -> String {
     let mut names = (0..).map(|number| if number == 0 { base.to_owned() } else { format!("{base}_{number}") });
-    names.find(|name| keyspace.index(name).is_none()).unwrap_or_default()
+    names.find(|name| keyspace.index(name).is_none() && keyspace.unique_index(name).is_none()).unwrap_or_default()
 }
 
 /// Checks that the options suit the column. A body before version 3 has only options that suit any.

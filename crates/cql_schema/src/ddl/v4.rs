@@ -1,5 +1,5 @@
-//! Version 4 DDL: comments, new tables that have indexes from the start, and the end of an import. Nodes before cluster
-//! version 4 cannot decode the first, would store the second with wrong ids, and would not show the third.
+//! Version 4 DDL: comments, views, new tables that have indexes from the start, and two options. Nodes before cluster
+//! version 4 cannot decode the first two, would store the third with wrong ids, and would ignore the options.
 
 use super::{Ddl, TableChange, invalid};
 use crate::Table;
@@ -11,6 +11,7 @@ impl Ddl {
     /// The part of the statement that a node before cluster version 4 could not execute, if any.
     pub(super) fn v4_feature(&self) -> Option<&'static str> {
         match self {
+            Self::View { .. } => Some("a materialized view or unique index"),
             Self::Comment { .. } => Some("a comment on anything but a table"),
             Self::CreateTable { table, .. } if !table.indexes.is_empty() => Some("LIKE with INDEXES"),
             Self::CreateTable { table, .. } if table.has_column_comments() => Some("LIKE with COMMENTS"),
@@ -18,7 +19,13 @@ impl Ddl {
             | Self::AlterTable {
                 change: TableChange::With { options, .. } | TableChange::BeginModeChange { options },
                 ..
-            } if options.contains_key(IMPORT_FINISHED) => Some("the table option import_finished"),
+            } => {
+                let known = [
+                    (IMPORT_FINISHED, "the table option import_finished"),
+                    (crate::feed::ROW_IMAGES, "the table option cdc_row_images"),
+                ];
+                known.into_iter().find(|(name, _)| options.contains_key(*name)).map(|(_, feature)| feature)
+            }
             _ => None,
         }
     }

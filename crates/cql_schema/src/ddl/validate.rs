@@ -3,7 +3,7 @@
 //! During a rolling upgrade a statement must not succeed on one node and fail on the next, so version 1 accepts all that
 //! the first release accepts. These checks are not part of the DDL format and may change between builds.
 
-use super::{Ddl, TableChange, TypeChange, invalid};
+use super::{Ddl, TableChange, TypeChange, ViewChange, invalid};
 use crate::{Column, Commented, Keyspace, Schema, Setting, Storage, Table, TransactionalMode, options};
 use cql_value::Type;
 use cql_value::error::{At, Class, Error};
@@ -54,6 +54,7 @@ impl Ddl {
                 schema.keyspaces.get(name).and_then(|keyspace| keyspace.tables.values().find(is_hardened))
             }
             Self::CreateTable { keyspace, table, if_not_exists: false } => schema.table(keyspace, &table.name),
+            Self::View { keyspace, name, .. } => schema.table(keyspace, name),
             _ => self.target(schema).map(|(_, table)| table),
         };
         if let Some(table) = hardened.filter(is_hardened) {
@@ -123,6 +124,13 @@ impl Ddl {
             Self::AlterTable { keyspace, name, change: TableChange::With { options, .. }, .. } => {
                 let current = schema.table(keyspace, name).map(|table| table.options.clone());
                 check_options(options, current.unwrap_or_default())
+            }
+            Self::View {
+                change: ViewChange::Create { view: Table { options, .. }, .. } | ViewChange::Alter { options, .. },
+                ..
+            } => {
+                let given = options.iter().filter(|(name, _)| options::is_known(name));
+                check_options(&given.map(|(name, text)| (name.clone(), text.clone())).collect(), BTreeMap::new())
             }
             Self::CreateType { ty, .. } if schema.user_type(&ty.keyspace, &ty.name).is_none() => {
                 ty.fields.iter().try_for_each(|(name, field)| check_field(name, field))

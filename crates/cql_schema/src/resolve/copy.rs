@@ -60,6 +60,13 @@ fn source_of<'s>(copy: &CopyTable, schema: &'s Schema, current: Option<&str>) ->
     };
     let missing = || Error::missing(name.at, format!("table {keyspace}.{} does not exist", name.text));
     let source = schema.table(&keyspace, &name.text).ok_or_else(missing)?;
+    if source.view().is_some() {
+        return Err(Error::invalid(name.at, "LIKE cannot copy a materialized view"));
+    }
+    if copy.with_indexes && schema.keyspaces[&keyspace].views_of(source).any(|(_, view)| view.is_unique()) {
+        let message = "LIKE cannot copy a unique index; remove WITH INDEXES, and create the indexes afterwards";
+        return Err(Error::invalid(name.at, message));
+    }
     if source.storage() == Storage::Hardened {
         let message = format!(
             "LIKE cannot copy the hardened table {}; run the statement that DESCRIBE prints with `accordd hardened ddl`",

@@ -55,6 +55,9 @@ pub(super) fn create(create: &CreateIndex, current: Option<&str>) -> Result<Ddl,
 pub(super) fn drop(drop: &DropTable, schema: &Schema, current: Option<&str>) -> Result<Ddl, Error> {
     let keyspace = keyspace_of(&drop.table, current)?;
     let name = drop.table.name.text.clone();
-    let table = schema.keyspaces.get(&keyspace).and_then(|of| of.index(&name)).map(|(table, _)| table.name.clone());
+    let table = schema.keyspaces.get(&keyspace).and_then(|of| match of.index(&name) {
+        Some((table, _)) => Some(table.name.clone()),
+        None => Some(of.unique_index(&name)?.view()?.base.to_owned()),
+    });
     Ok(Ddl::DropIndex { keyspace, table, name, if_exists: drop.if_exists })
 }

@@ -18,6 +18,17 @@ pub struct Transaction {
     pub at: At,
 }
 
+/// The start or the end of an interactive transaction.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Control {
+    /// `START TRANSACTION`
+    Start,
+    /// `COMMIT`
+    Commit,
+    /// `ROLLBACK`
+    Rollback,
+}
+
 /// `LET name = (SELECT …)`
 #[derive(Clone, PartialEq, Debug)]
 pub struct Let {

@@ -4,7 +4,7 @@ use super::{Parser, unquote};
 use crate::ast::{
     AlterTable, AlterType, Alteration, ColumnDefinition, CopyTable, CreateKeyspace, CreateTable, CreateType,
     DropKeyspace, DropTable, Name, OptionValue, PrimaryKey, StatementKind, TableName, TableOption, TypeAlteration,
-    TypeName,
+    TypeName, ViewStatement,
 };
 use crate::lexer::{Kind, Symbol};
 use cql_value::error::Error;
@@ -33,10 +33,16 @@ impl Parser<'_> {
         if self.accept_word("type")? {
             return self.create_type().map(StatementKind::CreateType);
         }
+        if self.accept_word("materialized")? {
+            return self.create_view().map(StatementKind::View);
+        }
+        if self.accept_word("unique")? {
+            return self.create_index().map(StatementKind::CreateUniqueIndex);
+        }
         if self.is_word("index") || self.is_word("custom") {
             return self.create_index().map(StatementKind::CreateIndex);
         }
-        Err(self.unsupported_object("KEYSPACE, TABLE, TYPE, INDEX or ROLE"))
+        Err(self.unsupported_object("KEYSPACE, TABLE, TYPE, INDEX, MATERIALIZED VIEW or ROLE"))
     }
 
     /// Parses the rest of a statement that starts with DROP.
@@ -53,11 +59,14 @@ impl Parser<'_> {
             let if_exists = self.if_exists()?;
             return Ok(StatementKind::DropType(DropTable { table: self.table_name()?, if_exists }));
         }
+        if self.accept_word("materialized")? {
+            return Ok(StatementKind::View(ViewStatement::Drop(self.existing_view()?)));
+        }
         if self.accept_word("index")? {
             let if_exists = self.if_exists()?;
             return Ok(StatementKind::DropIndex(DropTable { table: self.table_name()?, if_exists }));
         }
-        Err(self.unsupported_object("KEYSPACE, TABLE, TYPE, INDEX or ROLE"))
+        Err(self.unsupported_object("KEYSPACE, TABLE, TYPE, INDEX, MATERIALIZED VIEW or ROLE"))
     }
 
     /// Parses the rest of a statement that starts with ALTER.
@@ -67,12 +76,13 @@ impl Parser<'_> {
             if !self.is_word("with") {
                 return Err(self.unexpected("WITH"));
             }
-            let options = self.keyspace_options()?;
+            let options = self.with_options()?;
             return Ok(StatementKind::AlterKeyspace(crate::ast::AlterKeyspace { name, if_exists, options }));
         }
         if !self.accept_word("table")? && !self.accept_word("columnfamily")? {
             return match () {
                 () if self.accept_word("type")? => self.alter_type().map(StatementKind::AlterType),
+                () if self.accept_word("materialized")? => self.alter_view().map(StatementKind::View),
                 () if self.is_word("keyspace") => Err(self.unsupported("this statement")),
                 () => Err(self.unsupported_object("TABLE, TYPE or ROLE")),
             };
@@ -222,7 +232,6 @@ impl Parser<'_> {
 
     fn unsupported_object(&self, wanted: &str) -> Error {
         match () {
-            () if self.is_word("materialized") => self.refused("materialized views"),
             () if self.is_word("trigger") => self.refused("triggers"),
             () if ["function", "aggregate", "or"].iter().any(|word| self.is_word(word)) => {
                 self.refused("user-defined functions and aggregates")
@@ -249,10 +258,10 @@ impl Parser<'_> {
     fn create_keyspace(&mut self) -> Result<CreateKeyspace, Error> {
         let if_not_exists = self.if_not_exists()?;
         let name = self.name("a keyspace")?;
-        Ok(CreateKeyspace { name, if_not_exists, options: self.keyspace_options()? })
+        Ok(CreateKeyspace { name, if_not_exists, options: self.with_options()? })
     }
 
-    fn keyspace_options(&mut self) -> Result<Vec<TableOption>, Error> {
+    pub(super) fn with_options(&mut self) -> Result<Vec<TableOption>, Error> {
         let mut options = Vec::new();
         if self.accept_word("with")? {
             options.push(self.option()?);
@@ -307,14 +316,19 @@ impl Parser<'_> {
         self.expect(Symbol::Close)?;
         let mut create =
             CreateTable { table, if_not_exists, columns, primary_key, clustering_order: vec![], options: vec![] };
+        self.table_options(&mut create)?;
+        Ok(create)
+    }
+
+    pub(super) fn table_options(&mut self, create: &mut CreateTable) -> Result<(), Error> {
         if self.accept_word("with")? {
-            self.table_option(&mut create)?;
+            self.table_option(create)?;
             while self.accept_word("and")? {
                 self.check_list_limit(create.options.len())?;
-                self.table_option(&mut create)?;
+                self.table_option(create)?;
             }
         }
-        Ok(create)
+        Ok(())
     }
 
     fn column_definition(&mut self) -> Result<ColumnDefinition, Error> {
@@ -336,7 +350,7 @@ impl Parser<'_> {
         Ok(ColumnDefinition { name, type_name, is_static, is_primary_key, constraints })
     }
 
-    fn primary_key(&mut self) -> Result<PrimaryKey, Error> {
+    pub(super) fn primary_key(&mut self) -> Result<PrimaryKey, Error> {
         self.expect_word("primary")?;
         self.expect_word("key")?;
         self.expect(Symbol::Open)?;

@@ -14,9 +14,11 @@ pub(crate) mod roles;
 mod select;
 mod term;
 mod transaction;
+mod view;
 
 pub use check::parse_constraints;
 pub use ddl::parse_option_map;
+pub use view::parse_view_where;
 
 use crate::ast::{Marker, Mutation, Name, Statement, StatementKind, TableName};
 use crate::lexer::{Kind, Lexer, Symbol, Token};
@@ -81,6 +83,7 @@ struct Parser<'a> {
     token: Token,
     markers: Vec<Marker>,
     in_transaction: bool,
+    in_view: bool,
     /// What a name in a term may stand for.
     names: Names,
     /// The number of statements in the blocks of a transaction so far.
@@ -103,6 +106,7 @@ impl<'a> Parser<'a> {
             token,
             markers: Vec::new(),
             in_transaction: false,
+            in_view: false,
             names: Names::None,
             steps: 0,
             value_count: 0,
@@ -157,7 +161,10 @@ impl<'a> Parser<'a> {
             let message = "CQL has no SHOW; write DESCRIBE TABLES, DESCRIBE KEYSPACES or DESCRIBE TABLE name";
             return Err(Error::syntax(self.token.at, message));
         }
-        if ["start", "commit", "rollback", "abort", "end", "savepoint"].iter().any(|word| self.is_word(word)) {
+        if let Some(control) = self.control()? {
+            return Ok(StatementKind::Control(control));
+        }
+        if ["abort", "end", "savepoint"].iter().any(|word| self.is_word(word)) {
             return Err(self.open_transaction());
         }
         Err(self

@@ -1,6 +1,6 @@
 //! Parses WHERE.
 
-use super::Parser;
+use super::{Names, Parser};
 use crate::ast::{Comparison, Name, Relation, RelationTest, Term, TokenBound, TokenTest};
 use crate::lexer::Symbol;
 use cql_value::error::Error;
@@ -60,6 +60,11 @@ impl Parser<'_> {
         if self.accept_word("like")? {
             return Ok(vec![RelationTest::Like(self.term()?)]);
         }
+        if self.in_view && self.accept_word("is")? {
+            self.expect_word("not")?;
+            self.expect_word("null")?;
+            return Ok(vec![RelationTest::NotNull]);
+        }
         if self.is_word("is") {
             return Err(self.refused("IS NULL and IS NOT NULL in WHERE, which belong to materialized views,"));
         }
@@ -77,7 +82,7 @@ impl Parser<'_> {
     /// The tests that apply to a column and to a tuple of columns.
     fn value_tests(&mut self) -> Result<Vec<RelationTest>, Error> {
         if !self.is_word("in") && !self.is_word("not") {
-            let bounds = self.bounds(Self::term)?;
+            let bounds = self.bounds(Self::key_term)?;
             return Ok(bounds.into_iter().map(|(comparison, term)| RelationTest::Compare(comparison, term)).collect());
         }
         let is_negated = self.accept_word("not")?;
@@ -88,6 +93,14 @@ impl Parser<'_> {
             (false, false) => RelationTest::In(self.listed_terms()?),
             (false, true) => RelationTest::NotIn(self.listed_terms()?),
         }])
+    }
+
+    /// A term that may contain references inside a transaction. A constant such as `P1D` is not taken for a name.
+    fn key_term(&mut self) -> Result<Term, Error> {
+        match self.attempt(Self::term) {
+            Err(_) if self.in_transaction => self.with_names(Names::References, Self::expression),
+            parsed => parsed,
+        }
     }
 
     /// `op value`, or `BETWEEN low AND high`, which is the same as `>= low` and `<= high`.
@@ -103,7 +116,7 @@ impl Parser<'_> {
     /// Parses `(term, …)`, which may be empty.
     pub(super) fn listed_terms(&mut self) -> Result<Vec<Term>, Error> {
         self.expect(Symbol::Open)?;
-        let terms = if self.is(Symbol::Close) { Vec::new() } else { self.items(Self::term)? };
+        let terms = if self.is(Symbol::Close) { Vec::new() } else { self.items(Self::key_term)? };
         self.expect(Symbol::Close)?;
         Ok(terms)
     }

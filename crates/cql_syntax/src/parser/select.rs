@@ -64,7 +64,7 @@ impl Parser<'_> {
         Ok((clauses, selection))
     }
 
-    fn selector(&mut self) -> Result<Selector, Error> {
+    pub(super) fn selector(&mut self) -> Result<Selector, Error> {
         Ok(Selector { term: self.selected_term()?, alias: self.alias()? })
     }
 

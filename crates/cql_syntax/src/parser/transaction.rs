@@ -1,7 +1,9 @@
 //! Parses BEGIN TRANSACTION and BEGIN BATCH.
 
 use super::{Names, Parser};
-use crate::ast::{Batch, BatchKind, BodyStatement, Branch, Condition, ConditionTest, Let, StatementKind, Transaction};
+use crate::ast::{
+    Batch, BatchKind, BodyStatement, Branch, Condition, ConditionTest, Control, Let, StatementKind, Transaction,
+};
 use crate::lexer::{Kind, Symbol};
 use cql_value::error::{At, Error};
 use cql_value::keyword;
@@ -28,10 +30,24 @@ impl Parser<'_> {
         self.is(Symbol::Semicolon) || self.token.kind == Kind::End
     }
 
-    /// The error for SQL's statements that begin or end a transaction of several requests.
+    /// Parses START TRANSACTION, COMMIT or ROLLBACK, if one is next.
+    pub(super) fn control(&mut self) -> Result<Option<Control>, Error> {
+        if self.accept_word("start")? {
+            return self.expect_word("transaction").map(|()| Some(Control::Start));
+        }
+        for (word, control) in [("commit", Control::Commit), ("rollback", Control::Rollback)] {
+            if self.accept_word(word)? {
+                self.accept_word("transaction")?;
+                return Ok(Some(control));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The error for SQL's other statements about a transaction of several requests.
     pub(super) fn open_transaction(&self) -> Error {
-        let message = "a transaction is one statement, and none stays open; send BEGIN TRANSACTION, its reads and \
-                       writes, and COMMIT TRANSACTION together";
+        let message = "send BEGIN TRANSACTION, its reads and writes, and COMMIT TRANSACTION as one statement; a \
+                       transaction of several statements takes START TRANSACTION, and COMMIT or ROLLBACK";
         Error::syntax(self.token.at, message)
     }
 

@@ -120,8 +120,9 @@ impl Printer<'_, '_> {
         }
     }
 
-    pub(super) fn create_index(&mut self, create: &CreateIndex) -> fmt::Result {
-        self.text(if create.if_not_exists { "CREATE INDEX IF NOT EXISTS " } else { "CREATE INDEX " })?;
+    pub(super) fn create_index(&mut self, verb: &str, create: &CreateIndex) -> fmt::Result {
+        self.text(verb)?;
+        self.text(if create.if_not_exists { " INDEX IF NOT EXISTS " } else { " INDEX " })?;
         if let Some(name) = &create.name {
             self.name(name)?;
             self.text(" ")?;
@@ -148,8 +149,14 @@ impl Printer<'_, '_> {
         self.table(&create.table)?;
         self.text(" (")?;
         self.each(&create.columns, ", ", Self::column_definition)?;
+        self.primary_key(",", create)?;
+        self.text(")")?;
+        self.table_options(create)
+    }
+
+    pub(super) fn primary_key(&mut self, before: &str, create: &CreateTable) -> fmt::Result {
         if let Some(key) = &create.primary_key {
-            self.text(", PRIMARY KEY ((")?;
+            write!(self.f, "{before} PRIMARY KEY ((")?;
             self.each(&key.partition, ", ", Self::name)?;
             self.text(")")?;
             self.each(&key.clustering, "", |printer, column| {
@@ -158,7 +165,10 @@ impl Printer<'_, '_> {
             })?;
             self.text(")")?;
         }
-        self.text(")")?;
+        Ok(())
+    }
+
+    pub(super) fn table_options(&mut self, create: &CreateTable) -> fmt::Result {
         if create.clustering_order.is_empty() {
             return self.options(" WITH ", &create.options);
         }

@@ -82,7 +82,7 @@ impl Worker {
                 Leg::Answer(result) => (Answer::Quorum(Ok(result)), None),
                 Leg::Accord(body) => {
                     self.handle().capacity.take();
-                    self.transact(NewTxn { body, quorum: None, ..txn.clone() }).await?
+                    self.transact_with_views(NewTxn { body, quorum: None, ..txn.clone() }).await?
                 }
                 Leg::Quorum(body) => {
                     let (sender, receiver) = oneshot::channel();

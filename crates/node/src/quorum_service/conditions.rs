@@ -165,6 +165,13 @@ impl QuorumService {
             quorum: None,
             leaves_quorum: None,
         };
-        worker.submit(txn, move |answer, _| then(verdict_of(answer)));
+        if txn.body.kind == cql_txn::BLOB_REGISTER {
+            return worker.submit(txn, move |answer, _| then(verdict_of(answer)));
+        }
+        spawn_local(async move {
+            if let Some((answer, _)) = worker.transact_with_views(txn).await {
+                then(verdict_of(answer));
+            }
+        });
     }
 }

@@ -157,7 +157,10 @@ impl RowLimit {
         let mut full = txn.keys.iter().filter_map(|key| Some((key, self.excess(key)?))).peekable();
         full.peek()?;
         let growing = cql_txn::growing_partitions(&txn.body);
-        let (key, excess) = full.find(|(key, _)| growing.contains(&(key.table, key.partition.to_vec())))?;
+        let may_grow = |key: &Key| {
+            [key.partition.to_vec(), Vec::new()].into_iter().any(|partition| growing.contains(&(key.table, partition)))
+        };
+        let (key, excess) = full.find(|(key, _)| may_grow(key))?;
         Some(explain(&schema.load(), key, excess))
     }
 

@@ -1,0 +1,273 @@
+//! Interactive transactions, which are optimistic and hold nothing on a node. They need cluster version 4.
+//!
+//! The client carries a [`Transaction`] from each response to its next request. It has the statements so far, and a
+//! digest of each result that the client has seen. COMMIT is one [`Program`] that runs them all again, and writes only if
+//! every result is the same. The transaction is then as if it had run at that one time.
+//!
+//! The state has texts and values but no plans, so a forged one can do only what its sender could do with statements.
+
+use crate::plan::Returning;
+use crate::program::{Program, Step, digest_of};
+use crate::{Action, Moment, Prepared, Projection, Value};
+use cql_schema::{Schema, Storage, decode_exactly};
+use cql_syntax::ast::Function;
+use cql_value::error::{At, Error};
+use protocol::{Blob, Bytes, ClusterVersion, TableId};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// The message of a conflict. Clients recognize it by the words before the colon.
+pub const CONFLICT: &str = "transaction conflict: another transaction has changed what this one has read; nothing was \
+                            written, so run it again from START TRANSACTION";
+/// The most bytes of a state. Every request and response carries it.
+pub const STATE_BYTES_MAX: usize = 4 << 20;
+const STATEMENTS_MAX: usize = 4096;
+const FORMAT: u8 = 1;
+
+/// The text of a statement, and the keyspace of its unqualified names.
+pub type Text = (String, Option<String>);
+
+/// The state of a transaction.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Transaction {
+    id: [u8; 16],
+    /// Each once.
+    texts: Vec<Text>,
+    statements: Vec<Recorded>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+struct Recorded {
+    text: usize,
+    /// Each is 0 if it is unset, or 1 and a nullable value.
+    values: Bytes,
+    /// It gives `now()` and `uuid()` the same values in every run.
+    moment: Option<(u64, [u8; 16])>,
+    digest: Option<[u8; 16]>,
+}
+
+/// What binding the statements of a transaction needs.
+#[derive(Clone, Copy)]
+pub struct Context<'c> {
+    /// One for each of the [`Transaction::texts`]. The caller must check the permissions of all.
+    pub prepared: &'c [&'c Prepared],
+    /// The schema for which they are prepared.
+    pub schema: &'c Schema,
+    /// The most bytes of all plans.
+    pub bytes_max: usize,
+}
+
+/// Partitions by table and key. An empty key stands for any.
+#[derive(Default)]
+struct Partitions(BTreeSet<(TableId, Vec<u8>)>);
+
+impl Partitions {
+    fn meet(&self, other: &Self) -> bool {
+        other.0.iter().any(|named @ (table, key)| {
+            let first = self.0.range((*table, Vec::new())..).next().filter(|(of, _)| of == table);
+            first.is_some_and(|(_, first)| key.is_empty() || first.is_empty() || self.0.contains(named))
+        })
+    }
+}
+
+/// One bound statement.
+struct Part {
+    program: Program,
+    projection: Option<Box<Projection>>,
+    /// The partitions on which its result or its writes may depend.
+    used: Partitions,
+    written: Partitions,
+    reads_write_times: bool,
+}
+
+fn refuse<T>(what: &str) -> Result<T, Error> {
+    Err(Error::invalid(At::NOWHERE, format!("an interactive transaction {what}")))
+}
+
+fn damaged() -> Error {
+    Error::invalid(
+        At::NOWHERE,
+        "the state of the transaction is damaged; send accord.transaction exactly as the last response had it",
+    )
+}
+
+impl Recorded {
+    fn values(&self, count: usize) -> Option<Vec<Value<'_>>> {
+        let mut from = cql_value::encoding::Reader(&self.values);
+        let mut values = Vec::new();
+        // One too many suffices for the error about their number.
+        while !from.is_empty() && values.len() <= count {
+            values.push(if from.u8()? == 0 {
+                Value::NotSet
+            } else {
+                from.nullable()?.map_or(Value::Null, Value::Bytes)
+            });
+        }
+        Some(values)
+    }
+
+    fn bind(&self, context: &mut Context<'_>) -> Result<Part, Error> {
+        let prepared = context.prepared[self.text];
+        if *prepared.action() != Action::Txn {
+            return refuse("cannot change the schema");
+        }
+        if prepared.storage() != Storage::Accord {
+            return refuse("needs tables with transactional_mode = 'full'");
+        }
+        if prepared.lists_partitions() {
+            return refuse(
+                "reads only the partitions that it names; restrict the partition key, or use a view or a unique index",
+            );
+        }
+        let values = self.values(prepared.variables().len()).ok_or_else(damaged)?;
+        let moment = self.moment.map(|(micros, random)| Moment { micros, random });
+        let mut bound =
+            prepared.bind_within(&values, moment.as_ref(), context.schema, ClusterVersion::V4, context.bytes_max)?;
+        context.bytes_max = context.bytes_max.saturating_sub(bound.body.bytes.len());
+        let mut program = bound.program.take().map_or_else(|| prepared.program(&bound, Vec::new()), |program| *program);
+        let [Step::Statement(statement)] = &mut program.work.steps[..] else { unreachable!("a statement is one step") };
+        statement.digest = self.digest;
+        let plan = statement.decode().ok_or_else(damaged)?;
+        if plan.steps.writes.iter().any(|write| write.shown.is_some()) {
+            return refuse("orders its own writes; remove USING TIMESTAMP");
+        }
+        let returned = if let Returning::Rows { items, .. } = &plan.steps.returning { &items[..] } else { &[] };
+        let computed =
+            plan.steps.logic.iter().filter(|logic| !logic.returned.is_empty()).flat_map(|logic| &logic.inputs);
+        let functions =
+            Vec::from_iter(returned.iter().chain(computed.map(|(_, item)| item)).filter_map(|item| item.function));
+        if functions.contains(&Function::Ttl) {
+            return refuse("cannot return ttl(), which would change before it commits");
+        }
+        let name = |key: usize| (plan.tables[plan.steps.keys[key].table].id, plan.steps.keys[key].partition.to_vec());
+        let mut used = Partitions((0..plan.steps.keys.len()).map(name).collect());
+        let mut written = Partitions(plan.steps.writes.iter().map(|write| name(write.key)).collect());
+        for (view, is_unique) in program.work.followers.views() {
+            written.0.insert((view, Vec::new()));
+            used.0.extend(is_unique.then(|| (view, Vec::new())));
+        }
+        let reads_write_times = functions.into_iter().any(Function::is_time);
+        Ok(Part { program, projection: bound.projection, used, written, reads_write_times })
+    }
+}
+
+fn join(parts: impl Iterator<Item = Program>) -> Program {
+    let mut all = Program::default();
+    for Program { work, .. } in parts {
+        all.work.steps.extend(work.steps);
+        all.work.followers.extend(&work.followers);
+        all.work.commits |= work.commits;
+        all.work.is_captured |= work.is_captured;
+    }
+    all
+}
+
+/// The read that answers a statement.
+pub struct Trial {
+    /// It runs the statement after those earlier writes that it may see. Its result goes to [`Transaction::record`].
+    pub program: Program,
+    /// See [`crate::Bound::projection`].
+    pub projection: Option<Box<Projection>>,
+}
+
+impl Transaction {
+    /// A transaction without statements. `id` must be random.
+    pub fn start(id: [u8; 16]) -> Self {
+        Self { id, texts: Vec::new(), statements: Vec::new() }
+    }
+
+    /// The request id of its COMMIT, so that a client can repeat that.
+    pub fn id(&self) -> [u8; 16] {
+        self.id
+    }
+
+    /// Reads the state that a client has sent.
+    pub fn decode(state: &[u8]) -> Result<Self, Error> {
+        let bytes = state.strip_prefix(&[FORMAT]).filter(|_| state.len() <= STATE_BYTES_MAX);
+        let is_sound = |of: &Self| {
+            (of.texts.len()..=STATEMENTS_MAX).contains(&of.statements.len())
+                && of.statements.iter().all(|statement| statement.text < of.texts.len())
+        };
+        bytes.and_then(decode_exactly).filter(is_sound).ok_or_else(damaged)
+    }
+
+    /// The state for the client. Fails if the last statement has made it too large.
+    pub fn encode(&self) -> Result<Vec<u8>, Error> {
+        let mut state = vec![FORMAT];
+        rmp_serde::encode::write(&mut state, self).expect("encoding into a vector cannot fail");
+        if state.len() > STATE_BYTES_MAX || self.statements.len() > STATEMENTS_MAX {
+            return refuse(&format!(
+                "can have {STATEMENTS_MAX} statements, with {STATE_BYTES_MAX} bytes of text and values; split it"
+            ));
+        }
+        Ok(state)
+    }
+
+    /// The distinct texts of its statements.
+    pub fn texts(&self) -> &[Text] {
+        &self.texts
+    }
+
+    /// Adds a statement. [`Self::trial`] must follow.
+    pub fn push(&mut self, text: &str, keyspace: Option<&str>, values: &[Value<'_>], moment: Option<Moment>) {
+        let known = self.texts.iter().position(|known| known.0 == text && known.1.as_deref() == keyspace);
+        let text = known.unwrap_or_else(|| {
+            self.texts.push((text.to_owned(), keyspace.map(str::to_owned)));
+            self.texts.len() - 1
+        });
+        let mut encoded = Vec::new();
+        for value in values {
+            encoded.push(u8::from(*value != Value::NotSet));
+            match value {
+                Value::NotSet => {}
+                Value::Null => cql_value::encoding::put_nullable(&mut encoded, None),
+                Value::Bytes(bytes) => cql_value::encoding::put_nullable(&mut encoded, Some(bytes)),
+            }
+        }
+        let moment = moment.map(|moment| (moment.micros, moment.random));
+        self.statements.push(Recorded { text, values: encoded.into(), moment, digest: None });
+    }
+
+    /// Checks the last statement. Returns `None` if it has no rows to return, so that nothing need run before COMMIT.
+    pub fn trial(&self, mut context: Context<'_>) -> Result<Option<Trial>, Error> {
+        let (last, earlier) = self.statements.split_last().ok_or_else(damaged)?;
+        let Part { program, projection, mut used, reads_write_times, .. } = last.bind(&mut context)?;
+        if context.prepared[last.text].result_columns().is_none() {
+            return Ok(None);
+        }
+        let mut parts = vec![program];
+        for statement in earlier.iter().rev() {
+            if context.prepared[statement.text].accesses().iter().all(|access| !access.is_written) {
+                continue;
+            }
+            let part = statement.bind(&mut context)?;
+            if used.meet(&part.written) {
+                used.0.extend(part.used.0);
+                parts.push(part.program);
+            }
+        }
+        if reads_write_times && parts.len() > 1 {
+            return refuse(
+                "cannot return writetime() from a partition that it has written, because it has no time yet",
+            );
+        }
+        let mut program = join(parts.into_iter().rev());
+        program.work.commits = false;
+        program.work.returns_last = true;
+        Ok(Some(Trial { program, projection }))
+    }
+
+    /// Records the result of the last statement's trial.
+    pub fn record(&mut self, result: &Blob) {
+        if let Some(last) = self.statements.last_mut() {
+            last.digest = Some(digest_of(result));
+        }
+    }
+
+    /// The program that commits. `None` if there is nothing to write or to check, as a single read needs no check.
+    pub fn commit(&self, mut context: Context<'_>) -> Result<Option<Program>, Error> {
+        let parts = self.statements.iter().map(|statement| statement.bind(&mut context).map(|part| part.program));
+        let program = join(parts.collect::<Result<Vec<_>, _>>()?.into_iter());
+        Ok((program.work.commits || self.statements.len() > 1).then_some(program))
+    }
+}

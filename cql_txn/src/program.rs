@@ -1,0 +1,233 @@
+//! Programs: transactions that find out during their execution which rows they need. They need cluster version 4.
+//!
+//! Accord needs the keys of a transaction in advance. A program therefore declares a *footprint*, which is a guess of
+//! its partitions and of the rows that it reads in them. Replicas return whole copies of those rows. The execution runs
+//! the program's steps in order on that *image*, and maintains the views of each table that a step writes. If it needs
+//! anything outside the footprint, it *misses*: it writes nothing and returns the footprint that it needed. All of that
+//! is deterministic, so recovery agrees.
+//!
+//! A [`Guesser`] finds the footprint by running the program on the rows that it has read so far. Keys from references,
+//! views, unique indexes, row images and interactive transactions all run this way.
+//!
+//! ```text
+//! body       shares keys u8 | length | head | work         both in MessagePack; a replica decodes only the head
+//! ```
+
+mod builder;
+mod fetch;
+mod followers;
+mod guesser;
+mod image;
+mod maintain;
+mod run;
+mod view_row;
+
+pub use builder::{BuildTask, Builder, TaskResult};
+pub(crate) use fetch::{read_after, reader};
+pub(crate) use followers::{Followers, KeyFilter};
+pub use guesser::{Guesser, Verdict};
+pub(crate) use image::Image;
+pub(crate) use run::{digest_of, execute};
+pub(crate) use view_row::index_key;
+
+use crate::once::Once;
+use crate::plan::{Derived, Plan, PlanKey};
+use crate::{Bound, CqlSemantics};
+use cql_schema::Schema;
+use cql_value::encoding::{Reader, put_bytes};
+use cql_value::error::Error;
+use fetch::{Fetch, Footprint};
+use protocol::bundle::Bundling;
+use protocol::{Blob, Key, Semantics, TableId, TxnKind};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// A program with more steps may take long although it is small.
+const QUICK_STEPS_MAX: usize = 32;
+
+/// A bound program, without its footprint.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Program {
+    pub(crate) work: Work,
+    once: Option<Once>,
+    /// The body of [`Step::Native`].
+    native: Option<Blob>,
+}
+
+/// What a replica needs to vote and to read.
+#[derive(Default, Serialize, Deserialize)]
+struct Head {
+    /// The tables that the program may write, each with the generation that it knows.
+    generations: Vec<(TableId, u32)>,
+    once: Option<Once>,
+    native: Option<Blob>,
+    /// The keys with rows to fetch, sorted.
+    fetches: Vec<(Key, BTreeSet<Fetch>)>,
+}
+
+/// What only the execution needs.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Work {
+    /// Without any, the program returns the data that it has fetched.
+    pub(crate) steps: Vec<Step>,
+    pub(crate) followers: Followers,
+    /// If not, only its own later steps see its writes.
+    pub(crate) commits: bool,
+    /// Whether its result is that of its last step. Otherwise it has only the warnings of the steps without a digest.
+    pub(crate) returns_last: bool,
+    /// See [`crate::PLAN_CAPTURED`].
+    pub(crate) is_captured: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) enum Step {
+    Statement(Statement),
+    /// A transaction of the batch log with these keys. Its replicas read for it as they would without the program.
+    Native(Vec<Key>),
+    /// Copies these rows of a base table into its followers.
+    Fill(Vec<(Key, fetch::Rows)>),
+}
+
+/// A bound statement.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct Statement {
+    pub(crate) plan: Blob,
+    /// The replication group of each table of the plan.
+    pub(crate) groups: Vec<u8>,
+    pub(crate) derived: Vec<Derived>,
+    /// If the client has seen its result, the digest that the result must still have.
+    pub(crate) digest: Option<[u8; 16]>,
+}
+
+impl Statement {
+    pub(crate) fn decode(&self) -> Option<Plan<'_>> {
+        let plan = Plan::decode(&self.plan.bytes, self.plan.version)?;
+        (plan.tables.len() == self.groups.len() && self.derived.iter().all(|key| key.fits(&plan))).then_some(plan)
+    }
+
+    pub(crate) fn key(&self, plan: &Plan<'_>, key: &PlanKey<'_>) -> Key {
+        Key::new(self.groups[key.table], plan.tables[key.table].id, &key.partition)
+    }
+}
+
+impl Work {
+    pub(crate) fn statements(&self) -> impl Iterator<Item = &Statement> {
+        self.steps.iter().filter_map(|step| if let Step::Statement(statement) = step { Some(statement) } else { None })
+    }
+}
+
+impl Program {
+    pub(crate) fn of(statement: Statement, kind: TxnKind, followers: Followers) -> Self {
+        let is_captured = statement.plan.version & crate::PLAN_CAPTURED != 0;
+        let steps = vec![Step::Statement(statement)];
+        let work = Work { steps, followers, commits: kind == TxnKind::Write, returns_last: true, is_captured };
+        Self { work, ..Self::default() }
+    }
+
+    /// The program that runs a write which was not bound for Accord, such as a part of a logged batch. `None` if none of
+    /// its tables is followed, so that it runs as it is.
+    pub fn around(keys: &[Key], body: &Blob, schema: &Schema) -> Result<Option<Self>, Error> {
+        let followers = Followers::of_ids(schema, &keys.iter().map(|key| key.table).collect())?;
+        if !CqlSemantics.evades_views(body, keys, &|table| followers.of_table(table).map(|_| 0)) {
+            return Ok(None);
+        }
+        let work = Work {
+            steps: vec![Step::Native(keys.to_vec())],
+            followers,
+            commits: true,
+            returns_last: true,
+            is_captured: false,
+        };
+        Ok(Some(Self { work, once: None, native: Some(body.clone()) }))
+    }
+
+    /// Read or Write.
+    pub fn kind(&self) -> TxnKind {
+        if self.work.commits { TxnKind::Write } else { TxnKind::Read }
+    }
+
+    /// Attaches a request id, unless the program only reads.
+    pub fn set_once(&mut self, once: Once) {
+        self.once = self.work.commits.then_some(once);
+    }
+
+    /// The size of its plans.
+    pub fn bytes(&self) -> usize {
+        self.work.statements().map(|statement| &statement.plan).chain(&self.native).map(|plan| plan.bytes.len()).sum()
+    }
+
+    fn is_metered(&self) -> bool {
+        self.work.steps.len() > QUICK_STEPS_MAX
+            || self.work.statements().any(|statement| statement.plan.version & crate::PLAN_METERED != 0)
+    }
+
+    /// The transaction that runs the program with this footprint. `may_share` is false if a later member of a bundle
+    /// could misread its writes.
+    fn bind(&self, footprint: &Footprint, may_share: bool) -> Bound {
+        let mut keys = Vec::from_iter(footprint.keys().cloned());
+        // Every attempt must find the request id in the same place.
+        let group = self.work.statements().flat_map(|statement| &statement.groups).max();
+        if let Some((once, group)) = self.once.zip(group) {
+            let key = once.key(*group);
+            keys.insert(keys.partition_point(|other| *other < key), key);
+        }
+        let fetches = footprint.iter().filter(|(_, fetches)| !fetches.is_empty());
+        let head = Head {
+            generations: if self.work.commits { self.work.followers.generations().collect() } else { Vec::new() },
+            once: self.once,
+            native: self.native.clone(),
+            fetches: fetches.map(|(key, fetches)| (key.clone(), fetches.clone())).collect(),
+        };
+        let mut bytes = Vec::with_capacity(self.bytes() + 256);
+        bytes.push(u8::from(may_share && footprint.values().flatten().all(Fetch::is_small)));
+        put_bytes(&mut bytes, &encode(&head));
+        rmp_serde::encode::write(&mut bytes, &self.work).expect("bound expressions can be encoded into a vector");
+        let mut version = crate::BLOB_VERSION | crate::PLAN_LARGE;
+        // A native step decides for itself, and a program that only reads cannot evade the feed.
+        if self.work.is_captured || self.native.is_some() || !self.work.commits {
+            version |= crate::PLAN_CAPTURED;
+        }
+        if self.is_metered() {
+            version |= crate::PLAN_METERED;
+        }
+        Bound::of(self.kind(), keys, Blob { kind: crate::BLOB_PROGRAM, version, bytes: bytes.into() })
+    }
+}
+
+fn encode(value: &impl Serialize) -> Vec<u8> {
+    rmp_serde::to_vec(value).expect("encoding into a vector cannot fail")
+}
+
+fn decode<'b, T: Deserialize<'b>>(bytes: &'b [u8]) -> Option<T> {
+    /// Above what the parser's limits on expressions and types allow.
+    const DEPTH_MAX: usize = 410;
+    let mut from = rmp_serde::Deserializer::from_read_ref(bytes);
+    from.set_max_depth(DEPTH_MAX);
+    T::deserialize(&mut from).ok()
+}
+
+/// The head of a body, and its encoded work.
+fn open(body: &Blob) -> Option<(Head, &[u8])> {
+    let mut from = Reader(body.bytes.get(1..)?);
+    Some((decode(from.bytes()?)?, from.0))
+}
+
+/// See [`Semantics::bundling`].
+pub(crate) fn bundling(body: &Blob) -> Bundling {
+    if body.bytes.first() == Some(&1) { Bundling::Shared } else { Bundling::Apart }
+}
+
+/// See [`Semantics::evades_views`].
+pub(crate) fn lacks_generation(body: &Blob, needed: &dyn Fn(TableId) -> Option<u32>) -> bool {
+    open(body).is_some_and(|(head, _)| head.generations.iter().any(|(table, known)| needed(*table) > Some(*known)))
+}
+
+/// The plans in a body.
+pub(crate) fn plans(body: &Blob) -> Vec<Blob> {
+    let work: Work = open(body).and_then(|(_, work)| decode(work)).unwrap_or_default();
+    work.statements().map(|statement| statement.plan.clone()).collect()
+}
+
+pub(crate) fn damaged() -> Error {
+    Error::server("the stored rows cannot be read by this build")
+}

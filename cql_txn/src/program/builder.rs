@@ -1,0 +1,197 @@
+//! Builds materialized views and unique indexes while their base tables take writes.
+//!
+//! Before each stage of a [`Build`] does its work, every write that was bound for the stage before must have finished or
+//! be refused. The copy then lists the base's partitions in token order, and adds their rows to the view in transactions
+//! that also read them. Such a transaction is right whenever it runs and however often, so any number of nodes may
+//! build at once, and one that takes over starts from the progress in the schema.
+
+mod copy;
+
+use crate::{Bound, Outcome, decode_result};
+use copy::{Copy, Progress};
+use cql_schema::ddl::{Ddl, ViewChange};
+use cql_schema::{Build, Keyspace, Schema, Table, schema_key};
+use protocol::message::{KeysListed, ListKeys};
+use protocol::{Blob, ClusterVersion, Micros, TableId, TxnKind};
+use std::collections::BTreeMap;
+
+/// Each report of progress is a change of the schema, after which all statements are prepared again.
+const REPORT_PERIOD: Micros = Micros::from_secs(5);
+const RETRY_PAUSE: Micros = Micros::from_millis(200);
+/// By then the replicas that are up know that a table has lost its last view.
+const RELEASE_DELAY: Micros = Micros::from_secs(5);
+
+/// Work for the host, which answers each task with one call of [`Builder::on_result`].
+#[derive(Clone, PartialEq, Debug)]
+pub enum BuildTask {
+    /// List keys through Accord.
+    List(ListKeys),
+    /// Run a transaction.
+    Transact(Bound),
+}
+
+/// The result of a [`BuildTask`].
+#[derive(Clone, PartialEq, Debug)]
+pub enum TaskResult {
+    /// The keys.
+    Listed(KeysListed),
+    /// The result of the transaction.
+    Executed(Blob),
+    /// The task has failed, or its outcome is unknown.
+    Failed,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Stage {
+    Announced,
+    Copying,
+    /// The table is a base without followers.
+    Releasing,
+}
+
+/// The work for one table at one stage.
+#[derive(Debug)]
+struct Job {
+    keyspace: String,
+    name: String,
+    stage: Stage,
+    /// A version of the schema that has the stage.
+    version: u64,
+    /// Present once the writers of the stage before are gone.
+    copy: Option<Copy>,
+    due: Micros,
+    reported_at: Micros,
+}
+
+/// The state machine. It has at most one task in flight, and its views take turns.
+#[derive(Debug)]
+pub struct Builder {
+    /// Bytes per second.
+    rate: u64,
+    jobs: BTreeMap<TableId, Job>,
+    /// The version of the schema that has those jobs.
+    listed_version: u64,
+    /// The version that its last change of the schema has seen. It decides nothing by an older one.
+    seen_version: u64,
+    /// The job of the last task, and whether that task changes the schema.
+    last: (TableId, bool),
+    resume_at: Micros,
+}
+
+fn stage_of(table: &Table) -> Option<Stage> {
+    match table.build() {
+        Build::Announced => Some(Stage::Announced),
+        Build::Copying { .. } => Some(Stage::Copying),
+        _ => (table.is_followed() && !table.has_followers()).then_some(Stage::Releasing),
+    }
+}
+
+impl Builder {
+    /// A builder that copies at most `rate` bytes per second.
+    pub fn new(rate: u64) -> Self {
+        Self {
+            rate: rate.max(1),
+            jobs: BTreeMap::new(),
+            listed_version: 0,
+            seen_version: 0,
+            last: Default::default(),
+            resume_at: Micros(0),
+        }
+    }
+
+    /// Whether it has a view to build. [`Self::poll`] is then due every few milliseconds.
+    pub fn is_busy(&self) -> bool {
+        self.jobs.values().any(|job| job.stage != Stage::Releasing)
+    }
+
+    fn list_jobs(&mut self, now: Micros, schema: &Schema) {
+        if std::mem::replace(&mut self.listed_version, schema.version) == schema.version {
+            return;
+        }
+        let mut known = std::mem::take(&mut self.jobs);
+        // A restore installs its tables before it has loaded their rows, and fails if the schema changes meanwhile.
+        if schema.unfinished_restore().is_some() {
+            return;
+        }
+        for (keyspace, table) in schema.tables() {
+            let Some(stage) = stage_of(table) else { continue };
+            let is_same = |job: &Job| job.stage == stage && job.keyspace == keyspace.name && job.name == table.name;
+            let job = known.remove(&table.id).filter(is_same).unwrap_or_else(|| Job {
+                keyspace: keyspace.name.clone(),
+                name: table.name.clone(),
+                stage,
+                version: schema.version,
+                copy: None,
+                due: if stage == Stage::Releasing { now + RELEASE_DELAY } else { now },
+                reported_at: now,
+            });
+            self.jobs.insert(table.id, job);
+        }
+    }
+
+    /// The next task, if one is due. No task may be in flight.
+    ///
+    /// `is_enforced` tells whether enough replicas of a replication group have persisted a version of the schema and
+    /// [enforce its views](protocol::StoreReport::views_enforced).
+    pub fn poll(&mut self, now: Micros, schema: &Schema, is_enforced: &dyn Fn(u8, u64) -> bool) -> Option<BuildTask> {
+        self.list_jobs(now, schema);
+        if schema.version < self.seen_version || now < self.resume_at {
+            return None;
+        }
+        let mut due = Vec::from_iter(self.jobs.iter_mut().filter(|(_, job)| job.due <= now));
+        due.sort_by_key(|(id, _)| **id <= self.last.0);
+        for (id, job) in due {
+            let keyspace = &schema.keyspaces[&job.keyspace];
+            let table = &keyspace.tables[&job.name];
+            let change = match job.stage {
+                Stage::Releasing => ViewChange::Release,
+                _ if job.copy.is_none() && !is_enforced(keyspace.group_of(table), job.version) => continue,
+                Stage::Announced => ViewChange::Advance(*id, Build::Copying { through: None, rows: 0 }),
+                Stage::Copying => match job.copy_next(now, schema, keyspace, table) {
+                    Progress::Task(task) => {
+                        self.last = (*id, false);
+                        return Some(task);
+                    }
+                    Progress::Reached(build) => ViewChange::Advance(*id, build),
+                },
+            };
+            self.last = (*id, true);
+            let ddl = Ddl::View { keyspace: job.keyspace.clone(), base: None, name: job.name.clone(), change };
+            let body = ddl.encode(schema, ClusterVersion::V4).ok()?;
+            return Some(BuildTask::Transact(Bound::of(TxnKind::Write, vec![schema_key(schema.largest_group)], body)));
+        }
+        None
+    }
+
+    /// Takes the result of the task in flight.
+    pub fn on_result(&mut self, now: Micros, result: TaskResult) {
+        let (id, changes_schema) = self.last;
+        let Some(job) = self.jobs.get_mut(&id) else { return };
+        job.due = now + RETRY_PAUSE;
+        if changes_schema {
+            if let TaskResult::Executed(result) = &result
+                && let Ok(Outcome::Schema(_, version)) = decode_result(result).map(|result| result.outcome)
+            {
+                self.seen_version = version;
+                job.due = now;
+            }
+        } else if let Some(bytes) = job.copy.as_mut().and_then(|copy| copy.on_result(result)) {
+            job.due = now;
+            self.resume_at = now + Micros((bytes as u64).saturating_mul(1_000_000) / self.rate);
+        }
+    }
+}
+
+impl Job {
+    fn copy_next(&mut self, now: Micros, schema: &Schema, keyspace: &Keyspace, view: &Table) -> Progress {
+        let stored = view.build();
+        // Another node may have got further.
+        self.copy.take_if(|copy| copy.reached() < stored);
+        let copy = self.copy.get_or_insert_with(|| Copy::after(&stored));
+        if now >= self.reported_at + REPORT_PERIOD && copy.reached() > stored {
+            self.reported_at = now;
+            return Progress::Reached(copy.reached());
+        }
+        copy.next(schema, keyspace, view).unwrap_or_else(|error| Progress::Reached(Build::Failed(error.message)))
+    }
+}

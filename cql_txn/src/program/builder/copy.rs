@@ -1,0 +1,192 @@
+//! Copies the rows of a base table into one view, a batch at a time: a read finds the keys, and a write fills them.
+
+use super::{BuildTask, TaskResult};
+use crate::program::fetch::{Fetch, Footprint, Rows};
+use crate::program::guesser::{Scouted, image_of, scouted};
+use crate::program::maintain::DUPLICATES;
+use crate::program::run::Run;
+use crate::program::{Followers, Program, Step, Work};
+use crate::row::span_of;
+use crate::{Outcome, decode_result, result};
+use cql_schema::{Build, Keyspace, Schema, Table};
+use cql_value::error::Error;
+use protocol::message::ListKeys;
+use protocol::{Bytes, Key, Range, SizeLimits, Token};
+use std::collections::VecDeque;
+
+const LISTED_KEYS: u32 = 4096;
+/// The rows of the first batch and of the largest. Writes to its partitions wait while it executes.
+const FIRST_ROWS: usize = 16;
+const ROWS_MAX: usize = 256;
+/// A batch grows while it reads less than half of this.
+const BATCH_BYTES: usize = 512 << 10;
+
+pub(super) enum Progress {
+    Task(BuildTask),
+    /// The schema should record this state.
+    Reached(Build),
+}
+
+#[derive(Debug)]
+enum Phase {
+    Idle,
+    Scouting(Footprint),
+    Scouted(Vec<Scouted>),
+    /// For each of the first pending partitions, where it goes on after the batch, if it does.
+    Filling(Vec<Option<Bytes>>),
+    Failed(String),
+}
+
+#[derive(Debug)]
+pub(super) struct Copy {
+    /// The token after which this node has begun.
+    start: Option<Token>,
+    listed_through: Option<Key>,
+    has_listed_all: bool,
+    /// The listed partitions in order, each with the name from which its rows are not copied yet.
+    pending: VecDeque<(Key, Bytes)>,
+    phase: Phase,
+    batch_rows: usize,
+    /// The size of the rows of the last batch.
+    batch_bytes: usize,
+    rows: u64,
+}
+
+impl Copy {
+    pub(super) fn after(build: &Build) -> Self {
+        let (start, rows) = if let Build::Copying { through, rows } = *build { (through, rows) } else { (None, 0) };
+        let pending = VecDeque::new();
+        Self {
+            start,
+            listed_through: None,
+            has_listed_all: false,
+            pending,
+            phase: Phase::Idle,
+            batch_rows: FIRST_ROWS,
+            batch_bytes: 0,
+            rows,
+        }
+    }
+
+    /// The progress from which another node can go on.
+    pub(super) fn reached(&self) -> Build {
+        // Several partitions may have one token.
+        let next = self.pending.front().map(|(key, _)| key).or(self.listed_through.as_ref());
+        let through = next.and_then(|key| key.routing.token.0.checked_sub(1)).map(Token);
+        Build::Copying { through: through.max(self.start), rows: self.rows }
+    }
+
+    pub(super) fn next(&mut self, schema: &Schema, keyspace: &Keyspace, view: &Table) -> Result<Progress, Error> {
+        let base = view.view().and_then(|view| keyspace.tables.get(view.base));
+        let base = base.ok_or_else(|| Error::server("its base table does not exist"))?;
+        let task = match &self.phase {
+            Phase::Failed(why) => return Ok(Progress::Reached(Build::Failed(why.clone()))),
+            Phase::Scouted(scouted) => {
+                let mut followers = Followers::of(schema, [(keyspace, base)].into_iter())?;
+                followers.keep_view(view.id);
+                let image = image_of(scouted, false)?;
+                let mut batch = Vec::new();
+                for ((key, fetches, _), (_, start)) in scouted.iter().zip(&self.pending) {
+                    let last = fetches.first().and_then(|fetch| image.detail(key, fetch));
+                    // The write covers exactly the range that the read has seen.
+                    let end = last.map(|last| [&last[..], &[0]].concat().into());
+                    batch.push((key.clone(), Rows::all(protocol::Span { start: start.clone(), end })));
+                }
+                self.phase = Phase::Filling(batch.iter().map(|(_, rows)| rows.end.clone()).collect());
+                let work = Work {
+                    steps: vec![Step::Fill(batch)],
+                    followers,
+                    commits: true,
+                    returns_last: true,
+                    is_captured: schema.captures(view),
+                };
+                let program = Program { work, ..Program::default() };
+                let mut run = Run::new(&program.work, None, image);
+                // The write skips the rows whose keys it lacks, so it must not follow a guess that has stopped halfway.
+                if let Err(failure) = run.step(&program.work.steps[0], false) {
+                    self.phase = Phase::Idle;
+                    self.on_rejected(failure.into_error(SizeLimits::LARGE));
+                    return self.next(schema, keyspace, view);
+                }
+                BuildTask::Transact(program.bind(&run.image.into_footprint(), false))
+            }
+            _ if self.pending.is_empty() && self.has_listed_all => return Ok(Progress::Reached(Build::Done)),
+            _ if self.pending.is_empty() => {
+                let range = Range { group: keyspace.group_of(base), start: self.start, end: Token(i64::MAX) };
+                BuildTask::List(ListKeys {
+                    range,
+                    table: base.id,
+                    after: self.listed_through.clone(),
+                    most: LISTED_KEYS,
+                    index: None,
+                })
+            }
+            _ => {
+                // A partition with clustering columns is known to end only if it has fewer rows than the limit.
+                let least = if base.clustering().is_empty() { 1 } else { 4 };
+                let count = self.batch_rows.div_ceil(least).min(self.pending.len());
+                let limit = (self.batch_rows / count) as u32;
+                let fetch =
+                    |start: &Bytes| Fetch::Rows(Rows { start: start.clone(), end: None, backwards: false, limit });
+                let footprint =
+                    self.pending.iter().take(count).map(|(key, start)| (key.clone(), [fetch(start)].into())).collect();
+                let read = Program::default().scout(&footprint);
+                self.phase = Phase::Scouting(footprint);
+                BuildTask::Transact(read)
+            }
+        };
+        Ok(Progress::Task(task))
+    }
+
+    /// Returns the bytes that the task has copied, or `None` if it has failed.
+    pub(super) fn on_result(&mut self, result: TaskResult) -> Option<usize> {
+        match (std::mem::replace(&mut self.phase, Phase::Idle), result) {
+            (_, TaskResult::Listed(listed)) => {
+                self.has_listed_all = listed.is_all;
+                self.listed_through = listed.keys.last().cloned().or(self.listed_through.take());
+                self.pending.extend(listed.keys.into_iter().map(|key| (key, span_of(&[], None).start)));
+            }
+            (Phase::Scouting(footprint), TaskResult::Executed(result)) => {
+                self.batch_bytes = result.bytes.len();
+                match scouted(footprint, &result) {
+                    Ok(scouted) => self.phase = Phase::Scouted(scouted),
+                    Err(error) => self.on_rejected(error),
+                }
+            }
+            (Phase::Filling(ends), TaskResult::Executed(result)) if result::missed_footprint(&result).is_none() => {
+                match decode_result(&result).ok()?.outcome {
+                    Outcome::Rows(count) => return self.on_filled(ends, count.first()?.first()?.as_deref()?),
+                    Outcome::Rejected(error) => self.on_rejected(error),
+                    _ => return None,
+                }
+            }
+            _ => {
+                self.batch_rows = self.batch_rows.div_ceil(2);
+                return None;
+            }
+        }
+        Some(0)
+    }
+
+    fn on_filled(&mut self, ends: Vec<Option<Bytes>>, count: &[u8]) -> Option<usize> {
+        self.rows += u64::from_be_bytes(count.try_into().ok()?);
+        let batch = self.pending.drain(..ends.len()).zip(ends);
+        for unfinished in Vec::from_iter(batch.filter_map(|((key, _), end)| Some((key, end?)))).into_iter().rev() {
+            self.pending.push_front(unfinished);
+        }
+        if self.batch_bytes > BATCH_BYTES {
+            self.batch_rows = self.batch_rows.div_ceil(2);
+        } else if 2 * self.batch_bytes < BATCH_BYTES {
+            self.batch_rows = ROWS_MAX.min(2 * self.batch_rows);
+        }
+        Some(self.batch_bytes)
+    }
+
+    /// The batch may only have been too large. If one row fails, so does the build.
+    fn on_rejected(&mut self, error: Error) {
+        if self.batch_rows == 1 || error.message.starts_with(DUPLICATES) {
+            self.phase = Phase::Failed(error.message);
+        }
+        self.batch_rows = self.batch_rows.div_ceil(4);
+    }
+}

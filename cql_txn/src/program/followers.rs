@@ -1,0 +1,266 @@
+//! What a program knows of the views, unique indexes and row images of the tables that it writes.
+
+use super::fetch::{Fetch, Rows};
+use super::image::Image;
+use crate::plan::{Plan, PlanWrite, Returning, Value, WriteKind};
+use crate::row::{name_of, span_of};
+use cql_schema::{Build, Column, Keyspace, Schema, Table, ViewKind};
+use cql_syntax::ast::Comparison;
+use cql_value::Type;
+use cql_value::error::Error;
+use protocol::{Bytes, Key, TableId};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// Each table that a program may write, with its followers if it [is followed](Table::is_followed).
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Followers(Arc<BTreeMap<TableId, Option<Base>>>);
+
+impl Serialize for Followers {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        BTreeMap::serialize(&self.0, serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Followers {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        BTreeMap::deserialize(deserializer).map(|tables| Self(Arc::new(tables)))
+    }
+}
+
+/// A table that is followed.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(super) struct Base {
+    generation: u32,
+    pub(super) key: PrimaryKey,
+    /// The ids of its dropped columns, sorted.
+    pub(super) dropped: Vec<u16>,
+    pub(super) has_images: bool,
+    pub(super) views: Vec<View>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(super) struct PrimaryKey {
+    pub(super) partition: Vec<KeyColumn>,
+    pub(super) clustering: Vec<KeyColumn>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(super) struct KeyColumn {
+    pub(super) id: u16,
+    pub(super) ty: Type,
+    pub(super) descending: bool,
+}
+
+/// A materialized view or unique index.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(super) struct View {
+    pub(super) id: TableId,
+    /// `keyspace.name`, for errors.
+    pub(super) name: String,
+    pub(super) is_unique: bool,
+    /// See [`Build::Announced`].
+    pub(super) only_removes: bool,
+    /// In columns of the base. A unique index has only its column.
+    pub(super) key: PrimaryKey,
+    /// The one of them that is not in the primary key of the base, if any.
+    pub(super) regular: Option<u16>,
+    /// The ids of the other columns that it copies. `None` is all, even those that the program's schema lacks.
+    pub(super) columns: Option<Vec<u16>>,
+    pub(super) filters: Vec<KeyFilter>,
+}
+
+/// A [`crate::plan::Filter`] on the primary key of a base table.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct KeyFilter {
+    pub(crate) column: usize,
+    pub(crate) comparison: Comparison,
+    /// The number of columns, if the values are tuples.
+    pub(crate) width: Option<usize>,
+    pub(crate) is_negated: bool,
+    pub(crate) values: Vec<Bytes>,
+}
+
+impl PrimaryKey {
+    fn of(partition: &[Column], clustering: &[Column]) -> Self {
+        let of = |column: &Column| KeyColumn { id: column.id, ty: column.ty.clone(), descending: column.descending };
+        Self { partition: partition.iter().map(of).collect(), clustering: clustering.iter().map(of).collect() }
+    }
+
+    pub(super) fn columns(&self) -> impl Iterator<Item = &KeyColumn> {
+        self.partition.iter().chain(&self.clustering)
+    }
+
+    pub(super) fn position(&self, id: u16) -> Option<usize> {
+        self.columns().position(|column| column.id == id)
+    }
+}
+
+impl View {
+    /// Whether a write of these columns may change the view. `None` is a deletion of the row.
+    fn is_affected(&self, written: Option<&[u16]>) -> bool {
+        // Without a regular column in its key, a row is in the view while any of its columns has a value.
+        let (Some(written), Some(regular), Some(copied)) = (written, self.regular, &self.columns) else { return true };
+        written.iter().any(|column| *column == regular || copied.contains(column))
+    }
+}
+
+impl Base {
+    fn of(schema: &Schema, keyspace: &Keyspace, base: &Table) -> Result<Self, Error> {
+        let base_key = PrimaryKey::of(base.partition_key(), base.clustering());
+        let mut views = Vec::new();
+        for (table, view) in keyspace.views_of(base).filter(|(table, _)| !matches!(table.build(), Build::Failed(_))) {
+            let (key, columns, filters) = match view.kind {
+                ViewKind::Unique(id) => {
+                    let column = Vec::from_iter(base.columns.iter().filter(|column| column.id == id).cloned());
+                    (PrimaryKey::of(&column, &[]), Some(Vec::new()), Vec::new())
+                }
+                ViewKind::Materialized { filter, has_all_columns } => {
+                    let key = PrimaryKey::of(table.partition_key(), table.clustering());
+                    let others = table.columns.iter().skip(key.columns().count()).map(|column| column.id);
+                    (
+                        key,
+                        (!has_all_columns).then(|| others.collect()),
+                        crate::bind::view_filters(schema, keyspace, base, filter)?,
+                    )
+                }
+            };
+            let regular = key.columns().map(|column| column.id).find(|id| base_key.position(*id).is_none());
+            let name = format!("{}.{}", keyspace.name, view.name);
+            let only_removes = table.build() == Build::Announced;
+            views.push(View {
+                id: table.id,
+                name,
+                is_unique: view.is_unique(),
+                only_removes,
+                key,
+                regular,
+                columns,
+                filters,
+            });
+        }
+        let dropped = base.dropped_ids();
+        Ok(Self { generation: base.generation(), key: base_key, dropped, has_images: base.has_row_images(), views })
+    }
+
+    fn affects_views(&self, written: Option<&[u16]>) -> bool {
+        self.views.iter().any(|view| view.is_affected(written))
+    }
+
+    pub(super) fn is_static(&self, clustering: &[u8]) -> bool {
+        clustering.is_empty() && !self.key.clustering.is_empty()
+    }
+
+    /// Whether a write of these columns needs the row as it was. `None` is a deletion.
+    pub(super) fn needs_row(&self, clustering: &[u8], written: Option<&[u16]>) -> bool {
+        self.has_images || !self.is_static(clustering) && self.affects_views(written)
+    }
+}
+
+/// The ids of the columns that `write` assigns; `None` if it deletes rows.
+fn written_columns(plan: &Plan<'_>, write: &PlanWrite<'_>) -> Option<Vec<u16>> {
+    let table = &plan.tables[plan.steps.keys[write.key].table];
+    let columns = write.assignments.iter().map(|assigned| table.columns[assigned.column].id);
+    matches!(write.kind, WriteKind::Insert | WriteKind::Update).then(|| columns.collect())
+}
+
+impl Followers {
+    pub(crate) fn of<'s>(
+        schema: &Schema,
+        written: impl Iterator<Item = (&'s Keyspace, &'s Table)>,
+    ) -> Result<Self, Error> {
+        let mut tables = BTreeMap::new();
+        for (keyspace, table) in written {
+            tables.insert(table.id, table.is_followed().then(|| Base::of(schema, keyspace, table)).transpose()?);
+        }
+        Ok(Self(Arc::new(tables)))
+    }
+
+    pub(super) fn of_ids(schema: &Schema, written: &BTreeSet<TableId>) -> Result<Self, Error> {
+        Self::of(schema, schema.tables().filter(|(_, table)| written.contains(&table.id)))
+    }
+
+    /// Takes the followers that the tables have in `schema`. A table that it lacks keeps its own.
+    pub(super) fn renew(&mut self, schema: &Schema) -> Result<(), Error> {
+        self.extend(&Self::of_ids(schema, &self.0.keys().copied().collect())?);
+        Ok(())
+    }
+
+    pub(crate) fn extend(&mut self, other: &Self) {
+        for (table, base) in other.0.iter() {
+            if self.0.get(table) != Some(base) {
+                Arc::make_mut(&mut self.0).insert(*table, base.clone());
+            }
+        }
+    }
+
+    /// Keeps only the view with this id.
+    pub(super) fn keep_view(&mut self, id: TableId) {
+        for base in Arc::make_mut(&mut self.0).values_mut().flatten() {
+            base.views.retain(|view| view.id == id);
+        }
+    }
+
+    /// Whether no table is followed.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.values().all(Option::is_none)
+    }
+
+    pub(super) fn of_table(&self, table: TableId) -> Option<&Base> {
+        self.0.get(&table)?.as_ref()
+    }
+
+    pub(super) fn generations(&self) -> impl Iterator<Item = (TableId, u32)> {
+        self.0.iter().map(|(table, base)| (*table, base.as_ref().map_or(0, |base| base.generation)))
+    }
+
+    /// The id of each view, and whether it is a unique index.
+    pub(crate) fn views(&self) -> impl Iterator<Item = (TableId, bool)> {
+        self.0.values().flatten().flat_map(|base| &base.views).map(|view| (view.id, view.is_unique))
+    }
+
+    /// Whether the footprint of `plan` probably depends on stored rows. An INSERT usually finds none.
+    pub(super) fn need_scouting(&self, plan: &Plan<'_>) -> bool {
+        let steps = &plan.steps;
+        let is_unconditional = steps.logic.is_none()
+            && (steps.conditions.is_empty() || matches!(steps.returning, Returning::Conditional { .. }));
+        steps.writes.iter().any(|write| {
+            let key = &steps.keys[write.key];
+            let Some(base) = self.of_table(plan.tables[key.table].id) else { return false };
+            let written = written_columns(plan, write);
+            if key.partition.is_empty() {
+                return base.has_images || base.affects_views(written.as_deref());
+            }
+            let has_constants =
+                write.assignments.iter().all(|assigned| matches!(assigned.value, Value::Null | Value::Bytes(_)));
+            let is_plain_insert = write.kind == WriteKind::Insert && is_unconditional && has_constants;
+            !is_plain_insert && base.affects_views(written.as_deref())
+        })
+    }
+
+    /// Declares the rows that `write` needs if it applies.
+    pub(crate) fn declare_rows(&self, plan: &Plan<'_>, write: &PlanWrite<'_>, key: &Key, image: &mut Image) {
+        let written = || written_columns(plan, write);
+        let Some(base) = self.of_table(key.table).filter(|base| base.has_images || !base.views.is_empty()) else {
+            return;
+        };
+        match write.kind {
+            WriteKind::DeletePartition => image.declare(key, Some(Fetch::Rows(Rows::all(span_of(&[], None))))),
+            WriteKind::DeleteFound(read) => {
+                for (start, end) in plan.steps.reads[read].slices.iter().map(|slice| slice.deleted_range()) {
+                    image.declare(key, Some(Fetch::Rows(Rows::all(span_of(&start, end.as_deref())))));
+                }
+            }
+            WriteKind::Insert | WriteKind::Update | WriteKind::DeleteRow => {
+                let table = &plan.tables[plan.steps.keys[write.key].table];
+                let has_static = write.assignments.iter().any(|assigned| table.columns[assigned.column].is_static);
+                for clustering in has_static.then_some(&[][..]).into_iter().chain([&*write.clustering]) {
+                    if base.needs_row(clustering, written().as_deref()) {
+                        image.declare(key, Some(Fetch::Row(Bytes::copy_of(&name_of(clustering)))));
+                    }
+                }
+            }
+        }
+    }
+}

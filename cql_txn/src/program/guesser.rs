@@ -1,0 +1,232 @@
+//! Chooses the transactions that run one program: reads that *scout* its footprint, and attempts until one does not miss.
+//!
+//! It has one transaction in flight at a time, and only the last can have an effect.
+
+use super::Program;
+use super::fetch::{Fetch, Footprint};
+use super::image::Image;
+use super::run::Run;
+use crate::{Bound, Outcome, result};
+use cql_schema::Schema;
+use cql_value::error::{At, Error};
+use protocol::{Blob, Key, Micros};
+use std::collections::BTreeSet;
+
+/// The most rounds of scouting before an attempt, and the most data that they keep.
+const ROUNDS_MAX: u32 = 64;
+const SCOUTED_BYTES_MAX: usize = 32 << 20;
+/// An attempt also declares the footprints of earlier misses, while those have at most this many keys and fetches. A
+/// value that alternates among a few then stops causing misses.
+const REMEMBERED_MAX: usize = 64;
+/// The longest pause doubles between these two.
+const PAUSE_MIN: Micros = Micros::from_millis(1);
+const PAUSE_MAX: Micros = Micros::from_millis(128);
+/// A guess on this many bytes may take milliseconds.
+const COSTLY_BYTES: usize = 128 << 10;
+
+const ADVICE: &str = "each changed row is read whole and changes up to two partitions of each view or unique index, so \
+                      write or delete fewer rows at a time";
+
+/// What follows the result of a transaction.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Verdict {
+    /// The result is that of the program.
+    Done,
+    /// Nothing has had an effect so far. The next transaction is due after a random time up to this one.
+    Again(Micros),
+}
+
+/// The state machine.
+#[derive(Clone, Debug)]
+pub struct Guesser {
+    program: Program,
+    keys_max: usize,
+    schema_version: u64,
+    /// See [`Image::scouts_all`].
+    scouts_all: bool,
+    /// See [`Program::bind`].
+    may_share: bool,
+    /// The fetches of the scouting read in flight.
+    scouting: Option<Footprint>,
+    scouted: Vec<Scouted>,
+    rounds: u32,
+    /// What the missed attempts have needed.
+    needed: Footprint,
+    misses: u32,
+}
+
+/// The data of one key, and the fetches that it answers.
+pub(super) type Scouted = (Key, BTreeSet<Fetch>, Vec<u8>);
+
+/// The data in the `result` of a read of `footprint`.
+pub(super) fn scouted(footprint: Footprint, result: &Blob) -> Result<Vec<Scouted>, Error> {
+    match result::decode_result(result)?.outcome {
+        Outcome::Rows(rows) if rows.len() == footprint.len() => {
+            let data = rows.into_iter().map(|mut row| row.pop().flatten().unwrap_or_default());
+            Ok(footprint.into_iter().zip(data).map(|((key, fetches), data)| (key, fetches, data)).collect())
+        }
+        Outcome::Rejected(error) => Err(error),
+        _ => Err(super::damaged()),
+    }
+}
+
+pub(super) fn image_of(scouted: &[Scouted], scouts_all: bool) -> Result<Image, Error> {
+    let mut image = Image::for_guess(scouts_all);
+    for (key, fetches, data) in scouted {
+        image.load(key, Some(fetches), data).ok_or_else(super::damaged)?;
+    }
+    Ok(image)
+}
+
+fn join(into: &mut Footprint, other: Footprint) {
+    for (key, fetches) in other {
+        into.entry(key).or_default().extend(fetches);
+    }
+}
+
+impl Program {
+    /// Runs the program for its footprint. A guess has no result, and its steps cannot fail.
+    pub(super) fn guess(&self, image: Image) -> Image {
+        let mut run = Run::new(&self.work, self.native.as_ref(), image);
+        drop(run.steps());
+        run.image
+    }
+
+    /// The read that returns the data of `footprint`.
+    pub(super) fn scout(&self, footprint: &Footprint) -> Bound {
+        Self { native: self.native.clone(), ..Self::default() }.bind(footprint, true)
+    }
+}
+
+impl Guesser {
+    /// `program` was bound for the schema of this version. No transaction gets more than `keys_max` keys.
+    pub fn new(program: Program, schema_version: u64, keys_max: usize) -> Self {
+        let mut scouts_all = program.native.is_some();
+        let mut may_share = true;
+        for plan in program.work.statements().filter_map(super::Statement::decode) {
+            scouts_all |= program.work.followers.need_scouting(&plan);
+            may_share &= plan.steps.writes.iter().all(|write| write.fixed_expiry().is_none());
+        }
+        let needed = Footprint::new();
+        Self {
+            program,
+            keys_max,
+            schema_version,
+            scouts_all,
+            may_share,
+            scouting: None,
+            scouted: Vec::new(),
+            rounds: 0,
+            needed,
+            misses: 0,
+        }
+    }
+
+    /// Takes the views of a newer `schema`. Returns whether they differ, so that an attempt that was refused is worth
+    /// repeating.
+    pub fn follow(&mut self, schema: &Schema) -> Result<bool, Error> {
+        if schema.version <= self.schema_version {
+            return Ok(false);
+        }
+        self.schema_version = schema.version;
+        let old = self.program.work.followers.clone();
+        self.program.work.followers.renew(schema)?;
+        let has_changed = old != self.program.work.followers;
+        if has_changed {
+            // It may have keys of a dropped view.
+            self.needed.clear();
+        }
+        Ok(has_changed)
+    }
+
+    /// The size of the rows that it holds.
+    pub fn held_bytes(&self) -> usize {
+        self.scouted.iter().map(|(.., data)| data.len()).sum()
+    }
+
+    /// Whether [`Self::next_txn`] may take more than a few milliseconds.
+    pub fn is_costly(&self) -> bool {
+        let bytes = self.program.bytes() + self.held_bytes();
+        bytes > if self.program.is_metered() { COSTLY_BYTES / 8 } else { COSTLY_BYTES }
+    }
+
+    /// Whether the last transaction only scouts, so that the program has had no effect whatever becomes of it.
+    pub fn is_scouting(&self) -> bool {
+        self.scouting.is_some()
+    }
+
+    /// How many attempts have missed.
+    pub fn misses(&self) -> u32 {
+        self.misses
+    }
+
+    /// The next transaction. It has an [immediate result](Bound::immediate_result) if it needs no key.
+    pub fn next_txn(&mut self) -> Result<Bound, Error> {
+        self.scouting = None;
+        // A miss has seen newer rows than any scout, but only the first wrong key of each chain. So the two take turns.
+        let mut footprint = if self.misses % 2 == 1 && !self.needed.is_empty() {
+            self.needed.clone()
+        } else {
+            let mut image = self.program.guess(image_of(&self.scouted, self.scouts_all || self.misses > 0)?);
+            let lacking = image.take_decisive();
+            if !lacking.is_empty() && self.rounds < ROUNDS_MAX && self.held_bytes() < SCOUTED_BYTES_MAX {
+                self.rounds += 1;
+                self.check_keys(&lacking)?;
+                return Ok(self.program.scout(self.scouting.insert(lacking)));
+            }
+            let mut footprint = image.into_footprint();
+            if footprint.len() + self.needed.len() < self.keys_max {
+                join(&mut footprint, self.needed.clone());
+            }
+            footprint
+        };
+        self.scouted.clear();
+        self.rounds = 0;
+        if !self.program.work.commits {
+            footprint.retain(|_, fetches| !fetches.is_empty());
+        }
+        self.check_keys(&footprint)?;
+        let mut bound = self.program.bind(&footprint, self.may_share);
+        if bound.keys.is_empty() {
+            bound.immediate_result = Some(super::execute(&bound.body, protocol::Timestamp::NONE, &[])?.result);
+        }
+        Ok(bound)
+    }
+
+    fn check_keys(&self, footprint: &Footprint) -> Result<(), Error> {
+        let keys = footprint.len() + usize::from(self.program.once.is_some());
+        if keys <= self.keys_max {
+            return Ok(());
+        }
+        let message =
+            format!("the transaction touches {keys} keys; the limit here is {} (txn_keys_max)", self.keys_max);
+        Err(self.with_advice(Error::invalid(At::NOWHERE, message)))
+    }
+
+    fn with_advice(&self, error: Error) -> Error {
+        if self.program.work.followers.is_empty() {
+            return error;
+        }
+        Error { message: format!("{}; {ADVICE}", error.message), ..error }
+    }
+
+    /// Takes the result of the last transaction. After an error the program has had no effect.
+    pub fn on_result(&mut self, result: &Blob) -> Result<Verdict, Error> {
+        if let Some(footprint) = self.scouting.take() {
+            let data = scouted(footprint, result).map_err(|error| self.with_advice(error))?;
+            self.scouted.extend(data);
+            return Ok(Verdict::Again(Micros(0)));
+        }
+        let Some(footprint) = result::missed_footprint(result) else { return Ok(Verdict::Done) };
+        let footprint: Footprint = super::decode(footprint).ok_or_else(super::damaged)?;
+        let remembered: usize = self.needed.values().map(|fetches| 1 + fetches.len()).sum();
+        if remembered > REMEMBERED_MAX || footprint.len() + self.needed.len() >= self.keys_max {
+            self.needed.clear();
+        }
+        join(&mut self.needed, footprint);
+        self.misses += 1;
+        // Of the programs that change one row's key at once, only one succeeds. Pauses thin out the others.
+        let pause = if self.misses % 2 == 1 { Micros(0) } else { Micros(PAUSE_MIN.0 << (self.misses / 2).min(16)) };
+        Ok(Verdict::Again(pause.min(PAUSE_MAX)))
+    }
+}

@@ -1,0 +1,197 @@
+//! Applies the writes of one step to the image, and changes the views and unique indexes to match.
+
+use super::fetch::{Fetch, Rows};
+use super::followers::{Base, Followers, View};
+use super::image::Image;
+use super::view_row::{BaseRow, ViewRow};
+use crate::row::image::{deleted_spans, written_columns};
+use crate::row::{RowWrite, Write, clustering_of};
+use crate::semantics::size::{self, Failure};
+use cql_value::encoding::Reader;
+use cql_value::error::{At, Error};
+use protocol::{Bytes, Entry, HEADER, Key, SOLE_ENTRY};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// How many duplicates a failed build names, and how many characters of each.
+const LISTED_MAX: usize = 5;
+const SHOWN_MAX: usize = 100;
+pub(super) const DUPLICATES: &str = "several rows have each of these values";
+
+/// The changes of one step to the views.
+pub(super) struct Maintenance<'m> {
+    followers: &'m Followers,
+    image: &'m mut Image,
+    /// Whether a later step may read what this one writes.
+    is_read_later: bool,
+    /// By partition and clustering key.
+    changes: BTreeMap<Key, BTreeMap<Bytes, RowWrite>>,
+    /// These wait for all removals, so that two rows can exchange their unique values.
+    additions: Vec<(&'m View, ViewRow)>,
+    /// A lower bound of their size.
+    bytes: usize,
+}
+
+impl<'m> Maintenance<'m> {
+    pub(super) fn new(followers: &'m Followers, image: &'m mut Image, is_read_later: bool) -> Self {
+        Self { followers, image, is_read_later, changes: BTreeMap::new(), additions: Vec::new(), bytes: 0 }
+    }
+
+    /// Applies the writes of a statement.
+    pub(super) fn apply(mut self, writes: Vec<(Key, Bytes)>) -> Result<(), Failure> {
+        for (key, write) in writes {
+            match self.followers.of_table(key.table).filter(|base| base.has_images || !base.views.is_empty()) {
+                Some(base) => self.write_base(base, &key, write)?,
+                None => self.write(&key, write)?,
+            }
+        }
+        match self.finish()?.first() {
+            // The message leaves out the value, because the client may lack the permission to read it.
+            Some((view, _)) => {
+                let message =
+                    format!("duplicate value in unique index {}: another row has it; nothing was written", view.name);
+                Err(Error::invalid(At::NOWHERE, message).into())
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Adds the stored `rows` to the views. Fails with some of the values that a unique index has twice.
+    pub(super) fn fill(mut self, rows: &[(Key, Rows)]) -> Result<u64, Failure> {
+        let mut count = 0;
+        for (key, rows) in rows {
+            let Some(base) = self.followers.of_table(key.table) else { continue };
+            for name in self.image.need_rows(key, &rows.span()) {
+                let Some(row) = BaseRow::of(base, key, self.image.row(key, &name)?)? else { continue };
+                count += 1;
+                for view in &base.views {
+                    // If the key has changed since the guess, the writer has added the row. So no build waits for a hot row.
+                    if let Some(new) = row.in_view(view)?.filter(|(key, _)| self.image.is_declared(key)) {
+                        self.add(view, new)?;
+                    }
+                }
+            }
+        }
+        let duplicates = BTreeSet::from_iter(self.finish()?.iter().filter_map(|(view, key)| shown(view, key)));
+        if duplicates.is_empty() {
+            return Ok(count);
+        }
+        let listed = Vec::from_iter(duplicates.into_iter().take(LISTED_MAX)).join(", ");
+        Err(Error::invalid(At::NOWHERE, format!("{DUPLICATES}: {listed}")).into())
+    }
+
+    fn write(&mut self, key: &Key, write: Bytes) -> Result<(), Failure> {
+        let entries = if self.is_read_later { self.image.entries(key, &write)? } else { Vec::new() };
+        self.image.write(key, write, entries)
+    }
+
+    /// The names of the rows whose change by `entries` concerns a follower.
+    fn affected(&mut self, base: &Base, key: &Key, entries: &[Entry]) -> Option<BTreeSet<Bytes>> {
+        let mut names = BTreeSet::new();
+        for (name, value) in entries {
+            if **name == *HEADER {
+                for span in deleted_spans(value)? {
+                    names.extend(self.image.need_rows(key, &span));
+                }
+            } else if base.needs_row(clustering_of(name)?, written_columns(value).as_deref()) {
+                self.image.need_row(key, name);
+                names.insert(name.clone());
+            }
+        }
+        Some(names)
+    }
+
+    fn write_base(&mut self, base: &'m Base, key: &Key, write: Bytes) -> Result<(), Failure> {
+        let entries = self.image.entries(key, &write)?;
+        let names = self.affected(base, key, &entries).ok_or_else(super::damaged)?;
+        let before = names.iter().map(|name| self.image.row(key, name)).collect::<Result<Vec<_>, _>>()?;
+        self.image.write(key, write, entries)?;
+        for (name, before) in names.iter().zip(before) {
+            if base.has_images {
+                self.image.keep_before(key, name, &before);
+            }
+            if base.views.is_empty() {
+                continue;
+            }
+            let before = BaseRow::of(base, key, before)?;
+            let after = BaseRow::of(base, key, self.image.row(key, name)?)?;
+            for view in &base.views {
+                // A row from before the view may be unfit for it, and must still be able to change.
+                let old = before.as_ref().and_then(|row| row.in_view(view).ok().flatten());
+                let new = after.as_ref().map_or(Ok(None), |row| row.in_view(view))?;
+                if old == new {
+                    continue;
+                }
+                if let Some(old) = old {
+                    self.remove(view, old)?;
+                }
+                if let Some(new) = new.filter(|_| !view.only_removes) {
+                    self.add(view, new)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the entry of a unique index belongs to another row than the one that `claim` names.
+    fn is_taken(&mut self, (key, claim): &ViewRow) -> Result<bool, Error> {
+        let differs = |entry: &RowWrite| {
+            entry.live && !entry.cells.iter().map(|cell| &cell.value).eq(claim.cells.iter().map(|cell| &cell.value))
+        };
+        if let Some(changed) = self.changes.get(key).and_then(|rows| rows.values().next()) {
+            return Ok(differs(changed));
+        }
+        self.image.need(key, Fetch::Row(Bytes::copy_of(SOLE_ENTRY)), false);
+        Ok(differs(&self.image.row(key, SOLE_ENTRY)?))
+    }
+
+    fn remove(&mut self, view: &View, old: ViewRow) -> Result<(), Failure> {
+        // During a build two rows may have the value, and the entry may be that of the other.
+        if view.is_unique && self.is_taken(&old)? {
+            return Ok(());
+        }
+        let (key, RowWrite { clustering, .. }) = old;
+        self.bytes += key.partition.len() + clustering.len();
+        self.changes
+            .entry(key)
+            .or_default()
+            .insert(clustering.clone(), RowWrite { clustering, delete: true, ..RowWrite::default() });
+        size::check(self.bytes)
+    }
+
+    fn add(&mut self, view: &'m View, new: ViewRow) -> Result<(), Failure> {
+        let cells = new.1.cells.iter().map(|cell| size_of::<u64>() + cell.value.as_ref().map_or(0, Vec::len));
+        self.bytes += new.0.partition.len() + new.1.clustering.len() + cells.sum::<usize>();
+        self.additions.push((view, new));
+        size::check(self.bytes)
+    }
+
+    /// Writes the changes. Returns the keys of unique indexes that two rows claim.
+    fn finish(mut self) -> Result<Vec<(&'m View, Key)>, Failure> {
+        let mut duplicates = Vec::new();
+        for (view, new) in std::mem::take(&mut self.additions) {
+            if view.is_unique && self.is_taken(&new)? {
+                duplicates.push((view, new.0));
+                continue;
+            }
+            let (key, row) = new;
+            let change = self.changes.entry(key).or_default().entry(row.clustering.clone()).or_default();
+            *change = RowWrite { delete: change.delete, ..row };
+        }
+        for (key, rows) in std::mem::take(&mut self.changes) {
+            let write = Write { rows: rows.into_values().collect(), ..Write::default() };
+            self.write(&key, write.encode(crate::PLAN_VERSION_2).into())?;
+        }
+        Ok(duplicates)
+    }
+}
+
+/// The value that has this key in a unique index, in JSON.
+fn shown(index: &View, key: &Key) -> Option<String> {
+    let ty = &index.key.partition.first()?.ty;
+    let mut text = String::new();
+    ty.put_json(&mut text, ty.take_ordered(&mut Reader(&key.partition), false).as_deref());
+    if let Some((end, _)) = text.char_indices().nth(SHOWN_MAX) {
+        text.replace_range(end.., "…");
+    }
+    Some(text)
+}

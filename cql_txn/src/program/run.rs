@@ -1,0 +1,136 @@
+//! Runs the steps of a program, to execute it or to guess its footprint.
+
+use super::fetch::Fetch;
+use super::image::Image;
+use super::maintain::Maintenance;
+use super::{Head, Step, Work, damaged};
+use crate::allowance::{self, Allowance};
+use crate::interactive::CONFLICT;
+use crate::row::captured;
+use crate::semantics::size::{self, Failure};
+use crate::semantics::{reject, step, unreadable};
+use crate::{CqlSemantics, REQUESTS_TABLE, once, result};
+use cql_value::error::{At, Error};
+use protocol::{Blob, Bytes, Execution, Key, Semantics, SizeLimits, Timestamp, TxnId};
+use sha2::{Digest, Sha256};
+
+/// See [`super::Statement::digest`].
+pub(crate) fn digest_of(result: &Blob) -> [u8; 16] {
+    *Sha256::digest(&*result.bytes).first_chunk().expect("the digest has 32 bytes")
+}
+
+/// One run of a program.
+pub(super) struct Run<'r> {
+    work: &'r Work,
+    native: Option<&'r Blob>,
+    pub(super) image: Image,
+    is_captured: bool,
+    warnings: Vec<String>,
+}
+
+impl<'r> Run<'r> {
+    pub(super) fn new(work: &'r Work, native: Option<&'r Blob>, image: Image) -> Self {
+        Self { work, native, image, is_captured: work.is_captured, warnings: Vec::new() }
+    }
+
+    /// Returns the result, which counts only if the image has not missed. After a miss the run goes on through errors,
+    /// to find the rest of the footprint.
+    pub(super) fn steps(&mut self) -> Result<Blob, Failure> {
+        let mut last = Blob::default();
+        let mut is_guess = self.image.is_guess;
+        for (index, step) in self.work.steps.iter().enumerate() {
+            match self.step(step, index + 1 < self.work.steps.len()) {
+                Ok(result) => last = result,
+                Err(_) if is_guess || self.image.has_missed_read() => is_guess = true,
+                Err(failure) => return Err(failure),
+            }
+        }
+        Ok(if self.work.returns_last { last } else { result::void(&self.warnings) })
+    }
+
+    pub(super) fn step(&mut self, step: &Step, is_read_later: bool) -> Result<Blob, Failure> {
+        let followers = &self.work.followers;
+        let (Execution { writes, result }, digest) = match step {
+            Step::Statement(statement) => (step::run(statement, followers, &mut self.image)?, statement.digest),
+            Step::Native(keys) => (self.run_native(keys)?, None),
+            Step::Fill(rows) => {
+                let count = Maintenance::new(followers, &mut self.image, is_read_later).fill(rows)?;
+                return column_of([&count.to_be_bytes()[..]].into_iter());
+            }
+        };
+        let applied = Maintenance::new(followers, &mut self.image, is_read_later).apply(writes);
+        if !self.image.is_guess && digest.is_some_and(|digest| digest != digest_of(&result)) {
+            return Err(Error::invalid(At::NOWHERE, CONFLICT).into());
+        }
+        if digest.is_none() && !self.work.returns_last {
+            for warning in result::decode_result(&result)?.warnings {
+                if !self.warnings.contains(&warning) {
+                    self.warnings.push(warning);
+                }
+            }
+        }
+        applied.map(|()| result)
+    }
+
+    fn run_native(&mut self, keys: &[Key]) -> Result<Execution, Error> {
+        let data = keys.iter().map(|key| (key.clone(), self.image.need(key, Fetch::Native, true).unwrap_or_default()));
+        let data = Vec::from_iter(data);
+        let mut execution = CqlSemantics.execute(self.native.ok_or_else(damaged)?, TxnId::NONE, self.image.at, &data);
+        for (_, write) in execution.writes.iter_mut().filter(|(key, _)| key.table != REQUESTS_TABLE) {
+            self.is_captured |= captured::is_captured(write);
+            *write = Bytes::copy_of(captured::effective(write).ok_or_else(damaged)?);
+        }
+        Ok(execution)
+    }
+}
+
+/// A result with one column.
+fn column_of<'v>(values: impl ExactSizeIterator<Item = &'v [u8]>) -> Result<Blob, Failure> {
+    let mut out = result::begin(&[]);
+    result::put_rows_head(&mut out, 1, values.len());
+    for value in values {
+        size::put_value(&mut out, Some(value))?;
+    }
+    Ok(result::blob(out))
+}
+
+fn outcome(head: &Head, work: &Work, at: Timestamp, data: &[(Key, Bytes)]) -> Result<Execution, Failure> {
+    if work.steps.is_empty() {
+        return Ok(Execution { writes: Vec::new(), result: column_of(data.iter().map(|(_, data)| &**data))? });
+    }
+    let mut image = Image::new(at);
+    for (key, data) in data {
+        image.load(key, head.fetches_of(key), data).ok_or_else(damaged)?;
+    }
+    let mut run = Run::new(work, head.native.as_ref(), image);
+    let result = run.steps()?;
+    if run.image.has_missed_read() || work.commits && run.image.has_undeclared_write() {
+        let result = result::missed(&super::encode(&run.image.into_footprint()));
+        return Ok(Execution { writes: Vec::new(), result });
+    }
+    let writes = if work.commits { run.image.into_writes(run.is_captured)? } else { Vec::new() };
+    Ok(Execution { writes, result })
+}
+
+/// See [`Semantics::execute`]. An error leaves the request id unused, and so does a miss.
+pub(crate) fn execute(body: &Blob, at: Timestamp, data: &[(Key, Bytes)]) -> Result<Execution, Error> {
+    let (head, work) = super::open(body).ok_or_else(|| unreadable(body))?;
+    let work: Work = super::decode(work).ok_or_else(|| unreadable(body))?;
+    let limit = Allowance::limit_of(body);
+    let mut missed = None;
+    let mut run = |_: &[u8], data: &[(Key, Bytes)]| match outcome(&head, &work, at, data) {
+        Ok(execution) if limit.is_some_and(|limit| allowance::is_above(&execution, limit)) => Err(Allowance::error()),
+        Ok(execution) if result::missed_footprint(&execution.result).is_some() => {
+            missed = Some(execution);
+            Err(Error::server("the program has missed"))
+        }
+        Ok(execution) => Ok(execution),
+        Err(Failure::Rejected(error)) => Ok(reject(&error)),
+        Err(too_large @ Failure::TooLarge) => Err(too_large.into_error(SizeLimits::LARGE)),
+    };
+    let execution = match head.once {
+        Some(once) => once::execute((once, &[]), at, data, run),
+        None => run(&[], data),
+    };
+    missed.map_or(execution, Ok)
+}

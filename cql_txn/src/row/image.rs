@@ -1,0 +1,127 @@
+//! Copies of stored rows to which a [`crate::program`] applies several writes at one execution time.
+//!
+//! A copy has write times but no versions, so it does not depend on what its replica has purged. The writes then get
+//! made-up versions that rise in their order.
+
+use super::{
+    Cell, CellWrite, EncodedCells, Header, RangeWrite, Retention, Row, RowWrite, StoredRow, Version, Write,
+    clustering_of, span_of,
+};
+use protocol::{Bytes, Entry, HEADER, MemoryPartition, Span, Timestamp};
+
+/// The version of the copied cells.
+pub(crate) const COPIED: &Version = &[0; _];
+
+/// The version of the write with this number, from 1. It has the write time of `at`.
+pub(crate) fn version_of(at: Timestamp, number: usize) -> Version {
+    let mut version = at.to_bytes();
+    version[..6].copy_from_slice(&(number as u64).to_be_bytes()[2..]);
+    version
+}
+
+/// Merges `entries` into `partition`, and returns the size of the results. `None` if one cannot be decoded.
+pub(crate) fn merge_into(partition: &mut MemoryPartition, entries: Vec<Entry>) -> Option<usize> {
+    let mut bytes = 0;
+    for (name, new) in entries {
+        let merged = match partition.0.get(&name) {
+            Some(old) => super::merge_shared(&name, old, &new)?,
+            None => new,
+        };
+        bytes += merged.len();
+        partition.0.insert(name, merged);
+    }
+    Some(bytes)
+}
+
+impl<'a> Row<'a> {
+    /// The write that stores all that a plan can see of this row; `None` if it is damaged.
+    pub(crate) fn copy(&self) -> Option<RowWrite> {
+        let cells = self.copied_cells().map(|cell| CellWrite::from(&cell)).collect();
+        self.end(RowWrite { cells, ..self.copied_head() })
+    }
+
+    /// Appends [`Self::copy`] to a write. It leaves out the cells that follow after `bytes_max`.
+    pub(crate) fn put_copy(&self, out: &mut Vec<u8>, bytes_max: usize) -> Option<()> {
+        let mut cells = EncodedCells::of(0);
+        for cell in self.copied_cells() {
+            let value = cell.value.map(|value| &value[..value.len().min(bytes_max)]);
+            if cells.push_stored(&Cell { shown: Some(cell.write_time()), value, ..cell }) > bytes_max {
+                break;
+            }
+        }
+        RowWrite { collections: vec![cells], ..self.copied_head() }.put(out);
+        self.end(())
+    }
+
+    fn copied_cells(&self) -> impl Iterator<Item = Cell<'a>> {
+        let exists = self.exists_without(&[]);
+        self.all_cells().filter(move |cell| exists || !cell.is_key_as_written())
+    }
+
+    fn copied_head(&self) -> RowWrite {
+        let mut copy = RowWrite { clustering: Bytes::copy_of(self.clustering), ..RowWrite::default() };
+        copy.retention = self.tombstone().map(|newest| Retention { timestamp: newest.write_time(), until: u64::MAX });
+        if let Some(live) = self.liveness() {
+            copy.set_liveness(&live);
+        }
+        copy
+    }
+}
+
+/// The rows that the header in a write deletes.
+pub(crate) fn deleted_spans(header: &[u8]) -> Option<Vec<Span>> {
+    let segments = Header::open(Some(header))?.decode()?;
+    let ends = segments.iter().skip(1).map(|(start, _)| Some(*start)).chain([None]);
+    let deleted = segments.iter().zip(ends).filter(|((_, deletions), _)| !deletions.is_empty());
+    Some(deleted.map(|((start, _), end)| span_of(start, end)).collect())
+}
+
+/// The ids of the columns that the entry of a write changes; `None` if it may change any.
+pub(crate) fn written_columns(entry: &[u8]) -> Option<Vec<u16>> {
+    let row = StoredRow::open(entry).filter(|row| row.deletions.is_empty())?;
+    let mut columns = Vec::from_iter(row.cells.map(|cell| cell.column));
+    columns.dedup();
+    Some(columns)
+}
+
+/// One write with the effect of `writes` in their order. They have no USING TIMESTAMP, or there is only one.
+///
+/// What a write stores survives its own deletions, so it suffices to leave out what a later write has deleted.
+pub(crate) fn flatten(writes: &[Bytes], at: Timestamp) -> Option<Bytes> {
+    if let [only] = writes {
+        return Some(only.clone());
+    }
+    let mut merged = MemoryPartition::default();
+    for (number, write) in (1..).zip(writes) {
+        merge_into(&mut merged, super::entries(write, &version_of(at, number))?)?;
+    }
+    let header = merged.0.remove(HEADER);
+    let header = Header::open(header.as_deref())?;
+    let mut flat = Write::default();
+    let segments = header.decode()?;
+    for (index, (start, deletions)) in segments.iter().enumerate() {
+        let end = segments.get(index + 1).map(|(end, _)| end.to_vec());
+        let retained = deletions.retained().map(|of| Some(of.retention));
+        for retention in deletions.plain.map(|_| None).into_iter().chain(retained) {
+            flat.ranges.push(RangeWrite { start: start.to_vec(), end: end.clone(), retention });
+        }
+    }
+    for (name, value) in &merged.0 {
+        let clustering = clustering_of(name)?;
+        let outer = header.covering(clustering)?;
+        let stored = StoredRow::open(value)?;
+        let live = stored.live.filter(|live| !outer.covers(live));
+        let cells = stored.cells.filter(|cell| !outer.covers(cell));
+        flat.rows.push(RowWrite {
+            clustering: Bytes::copy_of(clustering),
+            delete: stored.deletions.plain.is_some(),
+            retention: stored.deletions.retained().map(|of| of.retention).max(),
+            live: live.is_some(),
+            live_expiry: live.and_then(|live| live.expiry),
+            live_shown: live.and_then(|live| live.shown),
+            cells: cells.map(|cell| CellWrite { shown: cell.shown, ..CellWrite::from(&cell) }).collect(),
+            collections: Vec::new(),
+        });
+    }
+    Some(flat.encode(crate::PLAN_VERSION_2).into())
+}

@@ -1,0 +1,175 @@
+//! Runs one statement of a [`crate::program`] on the program's image of the rows.
+
+use super::derive::{self, NoKey, Rows};
+use super::size::{self, Failure};
+use super::slots::Slots;
+use super::{collect, execute, unreadable};
+use crate::expr::{Evaluator, Expr};
+use crate::plan::{Plan, ReadMode};
+use crate::program::{Followers, Image, Statement};
+use cql_value::encoding::put_nullable;
+use cql_value::error::Error;
+use protocol::{Bytes, Execution, Key};
+use std::collections::BTreeMap;
+
+struct Step<'s> {
+    statement: &'s Statement,
+    plan: Plan<'s>,
+    /// For each key of the plan. A placeholder stays one if its statement has no key.
+    keys: Vec<(Key, Bytes)>,
+    /// The derived keys so far, by their index.
+    derived: BTreeMap<usize, Result<Rows, NoKey>>,
+    /// For each read, its rows.
+    data: Vec<Vec<u8>>,
+}
+
+/// Returns the statement's result, and its writes, which are not applied yet.
+pub(crate) fn run(statement: &Statement, followers: &Followers, image: &mut Image) -> Result<Execution, Failure> {
+    let plan = statement.decode().ok_or_else(|| unreadable(&statement.plan))?;
+    let keys = plan.steps.keys.iter().map(|key| (statement.key(&plan, key), Bytes::default())).collect();
+    let data = vec![Vec::new(); plan.steps.reads.len()];
+    let mut step = Step { statement, plan, keys, derived: BTreeMap::new(), data };
+    step.read(image)?;
+    step.aim_writes();
+    for write in step.plan.steps.writes.iter().filter(|write| step.failure(write.key).is_none()) {
+        followers.declare_rows(&step.plan, write, &step.keys[write.key].0, image);
+    }
+    step.execute(image)
+}
+
+impl Step<'_> {
+    fn failure(&self, key: usize) -> Option<&NoKey> {
+        self.derived.get(&key)?.as_ref().err()
+    }
+
+    /// For each read, whether its rows decide what else the program must declare. The clustering key of a write that
+    /// reads nothing does not.
+    fn decisive_reads(&self) -> Vec<bool> {
+        let mut is_read = vec![false; self.keys.len()];
+        for read in self.plan.steps.reads.iter().filter(|read| !read.slices.is_empty()) {
+            is_read[read.key] = true;
+        }
+        let mut is_decisive = vec![false; self.data.len()];
+        let guessed =
+            self.statement.derived.iter().filter(|key| is_read[key.key] || key.partition.iter().any(Expr::has_input));
+        for (read, _) in guessed.flat_map(|key| &key.inputs) {
+            is_decisive[*read] = true;
+        }
+        is_decisive
+    }
+
+    /// Makes the reads, each once its key is known.
+    fn read(&mut self, image: &mut Image) -> Result<(), Failure> {
+        let mut depths = vec![0; self.keys.len()];
+        for derived in &self.statement.derived {
+            depths[derived.key] = derived.depth;
+        }
+        let is_decisive = self.decisive_reads();
+        let mut evaluator = Evaluator::of_plan(image.meter.left());
+        let mut bytes = 0;
+        for depth in 0..=depths.iter().copied().max().unwrap_or(0) {
+            if depth > 0 {
+                self.derive(depth, &mut evaluator, image);
+            }
+            for (index, is_decisive) in is_decisive.iter().enumerate() {
+                if depths[self.plan.steps.reads[index].key] == depth {
+                    self.data[index] = self.rows_of(index, *is_decisive, image)?;
+                    bytes += self.data[index].len();
+                    size::check(bytes)?;
+                    image.meter.check()?;
+                }
+            }
+        }
+        for write in &self.plan.steps.writes {
+            let (key, _) = &self.keys[write.key];
+            if !key.partition.is_empty() {
+                image.declare(key, None);
+            }
+        }
+        Ok(())
+    }
+
+    fn derive(&mut self, depth: u8, evaluator: &mut Evaluator, image: &mut Image) {
+        let slots = Slots::of_reads(&self.plan, &self.data, image.at, image.meter.clone());
+        let due = self.statement.derived.iter().filter(|derived| derived.depth == depth);
+        let computed =
+            Vec::from_iter(due.map(|derived| (derived.key, derive::compute(&self.plan, derived, &slots, evaluator))));
+        image.meter = slots.meter;
+        for (index, computed) in computed {
+            if let Some(partition) = computed.partition {
+                self.plan.steps.keys[index].partition = partition.into();
+                self.keys[index].0 = self.statement.key(&self.plan, &self.plan.steps.keys[index]);
+            }
+            self.derived.insert(index, computed.rows);
+        }
+    }
+
+    fn rows_of(&mut self, index: usize, is_decisive: bool, image: &mut Image) -> Result<Vec<u8>, Error> {
+        let read = &mut self.plan.steps.reads[index];
+        match self.derived.get(&read.key) {
+            Some(Ok(rows)) => rows.aim_read(read),
+            Some(Err(_)) => return Ok(Vec::new()),
+            None => {}
+        }
+        let read = &self.plan.steps.reads[index];
+        let (key, _) = &self.keys[read.key];
+        if read.mode == ReadMode::Retained {
+            let Some(newest) = image.newest_if_full(key) else { return Ok(Vec::new()) };
+            // One row, with an empty clustering key.
+            let mut out = vec![1, 0];
+            put_nullable(&mut out, Some(&newest));
+            return Ok(out);
+        }
+        let at = image.at;
+        let rows = collect::collect_one(&self.plan, read, key, &mut image.reader(key, read.limit, is_decisive), at);
+        rows.ok_or_else(crate::program::damaged)
+    }
+
+    /// Gives the writes their rows, and one index to the keys that have turned out equal.
+    fn aim_writes(&mut self) {
+        if self.derived.is_empty() {
+            return;
+        }
+        let mut first = BTreeMap::new();
+        let mut same = Vec::with_capacity(self.keys.len());
+        for (index, (key, _)) in self.keys.iter().enumerate() {
+            same.push(if self.failure(index).is_some() { index } else { *first.entry(key).or_insert(index) });
+        }
+        let Plan { tables, steps } = &mut self.plan;
+        for write in &mut steps.writes {
+            if let Some(Ok(rows)) = self.derived.get(&write.key) {
+                rows.aim_write(write, &tables[steps.keys[write.key].table]);
+            }
+            write.key = same[write.key];
+        }
+        for read in &mut steps.reads {
+            read.key = same[read.key];
+        }
+    }
+
+    fn execute(&self, image: &mut Image) -> Result<Execution, Failure> {
+        let mut of_reads = BTreeMap::from_iter(self.derived.iter().filter_map(|(key, rows)| match rows {
+            Err(NoKey::Failed(error)) => Some((*key, error)),
+            _ => None,
+        }));
+        for write in &self.plan.steps.writes {
+            of_reads.remove(&write.key);
+        }
+        if let Some((_, error)) = of_reads.pop_first() {
+            return Err(error.clone().into());
+        }
+        let check = |applying: &Plan<'_>| match applying.steps.writes.iter().find_map(|write| self.failure(write.key)) {
+            Some(NoKey::Impossible(error) | NoKey::Failed(error)) => Err(error.clone()),
+            None if self.derived.is_empty() => Ok(()),
+            None => derive::refuse_overlap(applying),
+        };
+        let mut slots = Slots::of_reads(&self.plan, &self.data, image.at, image.meter.clone());
+        // Each element takes more than a byte, and the writes are limited to megabytes.
+        slots.list_offset = image.written_bytes() as i32;
+        let version = self.statement.plan.version & !crate::PLAN_CAPTURED;
+        let execution = execute::run_on(&self.plan, version, &slots, image.at, &self.keys, Some(&check));
+        image.meter = slots.meter;
+        image.meter.check()?;
+        execution
+    }
+}

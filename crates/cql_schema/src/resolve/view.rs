@@ -1,0 +1,188 @@
+//! Resolves the statements on materialized views, by Cassandra's rules, and CREATE UNIQUE INDEX.
+
+use super::{TABLE_NAME_MAX, check_columns, check_name, clustering_order, keyspace_of, table_options};
+use crate::ddl::{Ddl, ViewChange};
+use crate::view::{ALL_COLUMNS, BASE, UNIQUE, WHERE, index_table_name};
+use crate::{Column, ColumnKind, Index, Schema, Storage, Table, TransactionalMode, feed, options};
+use cql_syntax::ast::{CreateIndex, CreateView, Name, PrimaryKey, Relation, RelationTest, TableOption, ViewStatement};
+use cql_syntax::print::Where;
+use cql_value::error::{At, Class, Error};
+use cql_value::{Type, quote_name};
+use protocol::TableId;
+use std::collections::BTreeMap;
+
+/// The longest WHERE clause. Every write to the base carries its values.
+const WHERE_MAX: usize = 16 << 10;
+
+pub(super) fn resolve(statement: &ViewStatement, schema: &Schema, current: Option<&str>) -> Result<Ddl, Error> {
+    let (view, change) = match statement {
+        ViewStatement::Create(create) => return materialized(create, schema, current),
+        ViewStatement::Alter(view, given) => {
+            (view, ViewChange::Alter { if_exists: view.if_exists, options: view_options(given, view.table.name.at)? })
+        }
+        ViewStatement::Drop(view) => (view, ViewChange::Drop { if_exists: view.if_exists }),
+    };
+    check_name(&view.table.name, "view", TABLE_NAME_MAX, Class::Invalid)?;
+    let keyspace = keyspace_of(&view.table, current)?;
+    let name = view.table.name.text.clone();
+    let base = schema.table(&keyspace, &name).and_then(Table::view).map(|view| view.base.to_owned());
+    Ok(Ddl::View { keyspace, base, name, change })
+}
+
+fn view_options(given: &[TableOption], at: At) -> Result<BTreeMap<String, String>, Error> {
+    let (_, options) = table_options(given)?;
+    if options.get(options::DEFAULT_TTL).is_some_and(|seconds| seconds != "0") {
+        return Err(Error::invalid(
+            at,
+            "the rows of a view expire with those of its base; set default_time_to_live there",
+        ));
+    }
+    if feed::asks_for_feed(&options) {
+        return Err(Error::invalid(at, "a view cannot have a feed; set cdc on its base table"));
+    }
+    Ok(options)
+}
+
+/// The table called `name`, if it can have `what`.
+fn base_of<'s>(schema: &'s Schema, keyspace: &str, name: &Name, what: &str) -> Result<&'s Table, Error> {
+    let shown = format!("{}.{}", quote_name(keyspace), quote_name(&name.text));
+    let base = schema.table(keyspace, &name.text).filter(|base| !base.is_hidden());
+    let base = base.ok_or_else(|| Error::missing(name.at, format!("table {shown} does not exist")))?;
+    let why = match base.storage() {
+        Storage::Hardened => "it is hardened".to_owned(),
+        Storage::Quorum if base.mode_change().is_some() => {
+            "it is still changing its mode; accord.mode_changes shows the progress".to_owned()
+        }
+        Storage::Quorum => format!("it is not transactional; run ALTER TABLE {shown} WITH transactional_mode = 'full'"),
+        Storage::Accord if base.has_counters() => "it has counters".to_owned(),
+        Storage::Accord if base.view().is_some() => "it is a view".to_owned(),
+        Storage::Accord => return Ok(base),
+    };
+    Err(Error::invalid(name.at, format!("{shown} cannot have {what}, because {why}")))
+}
+
+fn column_of<'t>(base: &'t Table, name: &Name) -> Result<&'t Column, Error> {
+    match base.column(&name.text) {
+        None => Err(Error::missing(name.at, format!("unknown column {} in table {}", name.text, base.name))),
+        Some(column) if column.kind == ColumnKind::Static => {
+            Err(Error::invalid(name.at, format!("static column {} cannot be in a view or unique index", name.text)))
+        }
+        Some(column) => Ok(column),
+    }
+}
+
+fn table_of(name: String, base: &Table, columns: Vec<Column>, mut options: BTreeMap<String, String>) -> Table {
+    options.insert(BASE.to_owned(), base.name.clone());
+    let next_column = columns.iter().map(|column| column.id + 1).max().unwrap_or_default();
+    let transactional_mode = TransactionalMode::Full;
+    Table { id: TableId::default(), name, columns, next_column, transactional_mode, options, indexes: Vec::new() }
+}
+
+fn creation(keyspace: String, base: &Table, view: Table, if_not_exists: bool, may_rename: bool) -> Ddl {
+    let name = view.name.clone();
+    let change = ViewChange::Create { if_not_exists, view, may_rename, base_columns: base.columns.clone() };
+    Ddl::View { keyspace, base: Some(base.name.clone()), name, change }
+}
+
+fn materialized(create: &CreateView, schema: &Schema, current: Option<&str>) -> Result<Ddl, Error> {
+    let name = &create.view.table.name;
+    let keyspace = keyspace_of(&create.view.table, current)?;
+    if create.base.keyspace.as_ref().is_some_and(|other| other.text != keyspace) {
+        return Err(Error::invalid(name.at, "a view must be in the keyspace of its base table"));
+    }
+    check_name(name, "view", TABLE_NAME_MAX, Class::Config)?;
+    let base = base_of(schema, &keyspace, &create.base.name, "a materialized view")?;
+    let key = create.view.primary_key.as_ref().ok_or_else(|| Error::invalid(name.at, "a view needs a PRIMARY KEY"))?;
+    let mut columns = key_columns(base, key, name.at)?;
+    check_where(base, &columns, &create.relations, name.at)?;
+    clustering_order(&create.view.clustering_order, key, &mut columns)?;
+    let all = Vec::from_iter(base.columns.iter().map(|column| Name { text: column.name.clone(), at: name.at }));
+    let selected = create.columns.as_ref().unwrap_or(&all).iter().map(|name| column_of(base, name));
+    let selected = selected.collect::<Result<Vec<_>, _>>()?;
+    for column in base.columns.iter().filter(|column| selected.contains(column)) {
+        if columns.iter().all(|key| key.id != column.id) {
+            columns.push(column.clone());
+        }
+    }
+    check_columns(&columns, name)?;
+    let mut options = view_options(&create.view.options, name.at)?;
+    let filter = Where(&create.relations).to_string();
+    if filter.len() > WHERE_MAX {
+        return Err(Error::invalid(name.at, format!("the WHERE clause of a view can have {WHERE_MAX} bytes")));
+    }
+    options.insert(WHERE.to_owned(), filter);
+    if create.columns.is_none() {
+        options.insert(ALL_COLUMNS.to_owned(), "true".to_owned());
+    }
+    let view = table_of(name.text.clone(), base, columns, options);
+    Ok(creation(keyspace, base, view, create.view.if_not_exists, false))
+}
+
+/// The primary key of a view has that of its base, so no two rows of the base share a row of the view.
+fn key_columns(base: &Table, key: &PrimaryKey, at: At) -> Result<Vec<Column>, Error> {
+    let mut columns = Vec::<Column>::new();
+    for name in key.partition.iter().chain(&key.clustering) {
+        let column = column_of(base, name)?;
+        if columns.iter().any(|known| known.id == column.id) {
+            return Err(Error::invalid(name.at, format!("the primary key names column {} twice", name.text)));
+        }
+        let is_clustering = columns.len() >= key.partition.len();
+        let kind = if is_clustering { ColumnKind::Clustering } else { ColumnKind::PartitionKey };
+        columns.push(Column { kind, descending: is_clustering && column.descending, ..column.clone() });
+    }
+    let base_key = &base.columns[..base.partition_key().len() + base.clustering().len()];
+    if let Some(missing) = base_key.iter().find(|column| columns.iter().all(|own| own.id != column.id)) {
+        let message = format!("the primary key of a view needs that of its base table; add column {}", missing.name);
+        return Err(Error::invalid(at, message));
+    }
+    if columns.len() > base_key.len() + 1 {
+        return Err(Error::invalid(at, "the primary key of a view can have only one column that is not in its base's"));
+    }
+    Ok(columns)
+}
+
+fn check_where(base: &Table, key: &[Column], relations: &[Relation], at: At) -> Result<(), Error> {
+    let mut restricted = Vec::new();
+    for Relation { column, test } in relations {
+        let names = if let RelationTest::Tuple(names, _) = test { names } else { std::slice::from_ref(column) };
+        for name in names {
+            if column_of(base, name)?.kind == ColumnKind::Regular && *test != RelationTest::NotNull {
+                let message =
+                    format!("a view can test column {} only with IS NOT NULL, as it is no key of the base", name.text);
+                return Err(Error::invalid(name.at, message));
+            }
+            restricted.push(&name.text);
+        }
+    }
+    match key.iter().find(|column| !restricted.contains(&&column.name)) {
+        Some(Column { name, .. }) => {
+            Err(Error::invalid(at, format!("key column {name} needs a restriction; add {name} IS NOT NULL to WHERE")))
+        }
+        None => Ok(()),
+    }
+}
+
+pub(super) fn unique_index(create: &CreateIndex, schema: &Schema, current: Option<&str>) -> Result<Ddl, Error> {
+    let keyspace = keyspace_of(&create.table, current)?;
+    if let Some(name) = &create.name {
+        check_name(name, "unique index", TABLE_NAME_MAX, Class::Config)?;
+    }
+    let base = base_of(schema, &keyspace, &create.table.name, "a unique index")?;
+    let column = column_of(base, &create.column)?;
+    let refuse = |why: &str| Err(Error::invalid(create.column.at, format!("a unique index on {} {why}", column.name)));
+    if create.class.is_some() || !create.options.is_empty() || create.target.is_some() {
+        return refuse("compares whole values exactly, and takes no USING, OPTIONS or function");
+    }
+    if column.ty.is_open() || column.ty.has_duration() {
+        return refuse(&format!("is not possible, because type {} cannot be part of a key", column.ty.cql_name()));
+    }
+    let of = |id: u16, ty, kind| Column { id, name: format!("k{id:03}"), ty, kind, descending: false };
+    let mut columns = vec![of(0, Type::Blob, ColumnKind::PartitionKey)];
+    for (id, key) in (1..).zip(base.partition_key().iter().chain(base.clustering())) {
+        columns.push(of(id, key.ty.clone(), ColumnKind::Regular));
+    }
+    let name =
+        create.name.as_ref().map_or_else(|| Index::default_name(&base.name, &column.name), |name| name.text.clone());
+    let view = table_of(index_table_name(&name), base, columns, [(UNIQUE.to_owned(), column.id.to_string())].into());
+    Ok(creation(keyspace, base, view, create.if_not_exists, create.name.is_none()))
+}

@@ -1,0 +1,192 @@
+//! Materialized views and unique indexes as the schema stores them. They need cluster version 4.
+//!
+//! A view is a table whose columns have the ids of their namesakes in its *base* table. A unique index is a hidden view:
+//! its partition key is the indexed value in ordered bytes, and its other columns hold the primary key of the base row.
+//! What links them is stored in options that no statement can name.
+//!
+//! The base has a *generation*, which rises whenever its writers must do more than before. Replicas refuse a write
+//! whose coordinator knows only a lower one.
+
+use crate::{Keyspace, Schema, Table};
+use protocol::{TableId, Token};
+use serde::{Deserialize, Serialize};
+
+pub(crate) const BASE: &str = "view:base";
+pub(crate) const WHERE: &str = "view:where";
+/// Present for `SELECT *`.
+pub(crate) const ALL_COLUMNS: &str = "view:all";
+/// The id of the indexed column.
+pub(crate) const UNIQUE: &str = "view:unique";
+const BUILD: &str = "view:build";
+/// The names of a base's views, separated by spaces. See [`Table::is_followed`].
+const NAMES: &str = "views:names";
+const GENERATION: &str = "views:generation";
+/// Follows the name of a unique index in that of its table. No other table has a dot in its name.
+const INDEX_SUFFIX: &str = ".unique";
+
+/// What makes a table a view.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct View<'t> {
+    /// The name of the view or index.
+    pub name: &'t str,
+    /// The name of the base table, which is in the same keyspace.
+    pub base: &'t str,
+    /// What it holds.
+    pub kind: ViewKind<'t>,
+}
+
+/// What a view holds.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ViewKind<'t> {
+    /// The rows of the base under another key.
+    Materialized {
+        /// The text after WHERE.
+        filter: &'t str,
+        /// Whether it gets the columns that are added to the base.
+        has_all_columns: bool,
+    },
+    /// The row that has each value of the base's column with this id.
+    Unique(u16),
+}
+
+impl View<'_> {
+    /// Whether it is a unique index.
+    pub fn is_unique(&self) -> bool {
+        matches!(self.kind, ViewKind::Unique(_))
+    }
+
+    /// What it is and its name, for messages.
+    pub fn title(&self, keyspace: &str) -> String {
+        format!("{} {keyspace}.{}", if self.is_unique() { "unique index" } else { "materialized view" }, self.name)
+    }
+}
+
+/// The state of a view's build. It only advances in this order, and the last two are final.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub enum Build {
+    /// Writers remove rows from the view but add none, because a writer that does not know it would leave them behind.
+    Announced,
+    /// Writers maintain the view, and a node copies the other rows.
+    Copying {
+        /// The partitions up to and including this token are copied.
+        through: Option<Token>,
+        /// The rows of the base that they had.
+        rows: u64,
+    },
+    /// Nothing maintains or reads the view. The reason may quote values of the base.
+    Failed(String),
+    /// The view can be read.
+    Done,
+}
+
+impl Build {
+    /// Whether a node has work to do for it.
+    pub fn is_active(&self) -> bool {
+        matches!(self, Self::Announced | Self::Copying { .. })
+    }
+
+    /// The share of the ring that is copied, rounded down.
+    pub fn percent(&self) -> u8 {
+        match self {
+            Self::Copying { through, .. } => crate::ModeChange { converted: *through, ..Default::default() }.percent(),
+            Self::Done => 100,
+            Self::Announced | Self::Failed(_) => 0,
+        }
+    }
+}
+
+pub(crate) fn index_table_name(index: &str) -> String {
+    format!("{index}{INDEX_SUFFIX}")
+}
+
+impl Table {
+    /// Present if this table holds a materialized view or a unique index.
+    pub fn view(&self) -> Option<View<'_>> {
+        let base = self.options.get(BASE)?;
+        let kind = match self.options.get(UNIQUE) {
+            Some(column) => ViewKind::Unique(column.parse().ok()?),
+            None => ViewKind::Materialized {
+                filter: self.options.get(WHERE)?,
+                has_all_columns: self.options.contains_key(ALL_COLUMNS),
+            },
+        };
+        Some(View { name: self.name.strip_suffix(INDEX_SUFFIX).unwrap_or(&self.name), base, kind })
+    }
+
+    /// Whether it holds a unique index, so that clients see no such table.
+    pub fn is_hidden(&self) -> bool {
+        self.options.contains_key(UNIQUE)
+    }
+
+    /// The state of a view's build. It is done for any other table.
+    pub fn build(&self) -> Build {
+        let Some(text) = self.options.get(BUILD) else { return Build::Done };
+        let build = hex::decode(text).ok().and_then(|bytes| crate::decode_exactly(&bytes));
+        build.unwrap_or_else(|| Build::Failed("its state cannot be decoded".to_owned()))
+    }
+
+    pub(crate) fn set_build(&mut self, build: &Build) {
+        if *build == Build::Done {
+            self.options.remove(BUILD);
+            return;
+        }
+        let bytes = rmp_serde::to_vec(build).expect("encoding into a vector cannot fail");
+        self.options.insert(BUILD.to_owned(), hex::encode(bytes));
+    }
+
+    /// The names of the tables that hold its views and unique indexes.
+    pub fn view_names(&self) -> impl Iterator<Item = &str> {
+        self.options.get(NAMES).into_iter().flat_map(|names| names.split_whitespace())
+    }
+
+    /// `None` makes the table an ordinary one again.
+    pub(crate) fn set_view_names(&mut self, names: Option<Vec<String>>) {
+        match names {
+            Some(names) => self.options.insert(NAMES.to_owned(), names.join(" ")),
+            None => self.options.remove(NAMES),
+        };
+    }
+
+    /// Whether its writes state its generation. That outlasts the last view until the replicas know that it is gone, so
+    /// that they refuse no write meanwhile.
+    pub fn is_followed(&self) -> bool {
+        self.options.contains_key(NAMES) || self.has_row_images()
+    }
+
+    /// Whether its writes must change more than its own rows.
+    pub fn has_followers(&self) -> bool {
+        self.view_names().next().is_some() || self.has_row_images()
+    }
+
+    /// See the module's description.
+    pub fn generation(&self) -> u32 {
+        self.options.get(GENERATION).and_then(|text| text.parse().ok()).unwrap_or(0)
+    }
+
+    pub(crate) fn raise_generation(&mut self) {
+        self.options.entry(NAMES.to_owned()).or_default();
+        self.options.insert(GENERATION.to_owned(), self.generation().saturating_add(1).to_string());
+    }
+}
+
+impl Keyspace {
+    /// The views and unique indexes of `base`.
+    pub fn views_of<'k>(&'k self, base: &'k Table) -> impl Iterator<Item = (&'k Table, View<'k>)> {
+        base.view_names().filter_map(|name| self.tables.get(name)).filter_map(|table| Some((table, table.view()?)))
+    }
+
+    /// The table of the unique index called `name`.
+    pub fn unique_index(&self, name: &str) -> Option<&Table> {
+        self.tables.get(&index_table_name(name))
+    }
+}
+
+impl Schema {
+    /// The generation that the writes to each table with followers must know, sorted by table.
+    pub(crate) fn generations(&self) -> Vec<(TableId, u32)> {
+        let tables = self.tables().map(|(_, table)| table).filter(|table| table.has_followers());
+        let mut generations = Vec::from_iter(tables.map(|table| (table.id, table.generation())));
+        generations.sort_unstable();
+        generations
+    }
+}

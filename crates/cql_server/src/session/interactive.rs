@@ -1,0 +1,218 @@
+//! Serves the statements of interactive transactions. Their state travels in the custom payload, and is not trusted.
+
+use super::Session;
+use crate::error::Error;
+use crate::payload::TRANSACTION_KEY;
+use crate::reply::{Reply, ReplyOptions};
+use crate::request::Parameters;
+use crate::server::Server;
+use crate::statement::{Dialect, Plan, Statement, Target};
+use crate::{guessing, heavy};
+use access::User;
+use cql_txn::ast::Control;
+use cql_txn::interactive::{Context, Transaction, Trial};
+use cql_txn::{Once, Outcome, Schema, TxnResult, Value};
+use protocol::{ClusterVersion, TxnKind};
+use std::rc::Rc;
+use std::sync::Arc;
+use tokio::task::spawn_local;
+
+/// A larger state is bound on another thread.
+const INLINE_STATE_BYTES: usize = 16 << 10;
+/// The most memory, by [`Statement::weight`], of the compiled statements of one transaction.
+const COMPILED_BYTES_MAX: usize = 64 << 20;
+
+/// The error for START TRANSACTION, COMMIT or ROLLBACK from a client that carries no state. It would otherwise take its
+/// next statements for a part of a transaction.
+pub(super) fn lacks_state() -> Error {
+    Error::Invalid(format!(
+        "no transaction is open: each statement of an interactive transaction needs the custom payload {TRANSACTION_KEY}, \
+         which `accordd cql` and the helpers for drivers send; or send BEGIN TRANSACTION … COMMIT TRANSACTION as one statement"
+    ))
+}
+
+fn only_rows() -> Error {
+    Error::Invalid("an interactive transaction can only read and write the rows of transactional tables".into())
+}
+
+/// One request of a transaction.
+struct Request {
+    server: Rc<Server>,
+    user: Option<User>,
+    /// The size of the state and the new statement.
+    bytes: usize,
+    /// Present for COMMIT.
+    once: Option<Once>,
+}
+
+impl Session {
+    /// Runs a statement that has come with the `state` of a transaction.
+    pub(super) fn run_in_transaction(
+        &self,
+        statement: &Arc<Statement>,
+        state: &[u8],
+        values: &[Value<'_>],
+        parameters: &Parameters<'_>,
+        manner: ReplyOptions,
+    ) -> Result<(), Error> {
+        if self.server.backend().verifies() {
+            return Err(only_rows());
+        }
+        if self.server.backend().cluster_version() < ClusterVersion::V4 {
+            return Err(Error::Invalid(
+                "an interactive transaction requires cluster version 4; finish the upgrade of all nodes first".into(),
+            ));
+        }
+        if parameters.page.state.is_some() {
+            return Err(super::no_page());
+        }
+        if let Plan::Control(control @ (Control::Start | Control::Rollback)) = statement.plan() {
+            let is_start = *control == Control::Start;
+            if is_start && Transaction::decode(state).is_ok() {
+                return Err(Error::Invalid("a transaction is open already; send COMMIT or ROLLBACK first".into()));
+            }
+            let started = is_start.then(|| Transaction::start(self.server.moment().random).encode()).transpose()?;
+            let mut reply = self.reply(statement, manner, TxnKind::Read, 0)?;
+            if let Some(state) = started {
+                reply.carry_state(state);
+            }
+            reply.deliver_outcome(Outcome::Void);
+            return Ok(());
+        }
+        if !self.is_schema_current {
+            return Err(self.stale_schema());
+        }
+        let mut transaction = Transaction::decode(state)?;
+        let once = match statement.plan() {
+            Plan::Control(_) => {
+                Some(self.once(manner.asked.request_id.unwrap_or(transaction.id()), statement, &[Value::Bytes(state)]))
+            }
+            Plan::Language(prepared) => {
+                let moment = prepared.needs_moment().then(|| self.server.moment());
+                transaction.push(statement.text(), statement.keyspace(), values, moment);
+                None
+            }
+            _ => return Err(only_rows()),
+        };
+        let bytes = state.len() + statement.text().len() + super::size_of_values(values);
+        let kind = if once.is_some() { TxnKind::Write } else { TxnKind::Read };
+        // The request holds the state, its plans and the body made of them.
+        let mut reply = self.reply(statement, manner, kind, 4 * bytes)?;
+        let request = Request { server: Rc::clone(&self.server), user: self.user.clone(), bytes, once };
+        let statement = Arc::clone(statement);
+        drop(spawn_local(async move {
+            match request.run(&mut reply, &statement, transaction).await {
+                Ok(result) => reply.deliver_result(result),
+                Err(error) => reply.deliver_error(&error),
+            }
+        }));
+        Ok(())
+    }
+}
+
+impl Request {
+    async fn run(
+        &self,
+        reply: &mut Reply,
+        statement: &Statement,
+        transaction: Transaction,
+    ) -> Result<TxnResult, Error> {
+        let schema = self.server.backend().schema();
+        let statements = self.compile(reply, &transaction, &schema).await?;
+        if let Some(user) = &self.user {
+            statements.iter().flat_map(|statement| statement.needs()).try_for_each(|need| user.rights().check(need))?;
+        }
+        let is_own = |other: &&Arc<Statement>| other.is_of(statement.text(), statement.keyspace());
+        if statements.iter().find(is_own).is_some_and(|own| own.result_metadata_id() != statement.result_metadata_id())
+        {
+            return Err(Error::Overloaded("the schema has just changed; send the statement again".into()));
+        }
+        let version = schema.version;
+        let (mut transaction, trial) = self.bind(reply, transaction, statements, schema).await?;
+        let mut result = Outcome::Void.into();
+        if let Some(Trial { mut program, projection }) = trial {
+            if let Some(once) = self.once {
+                program.set_once(once);
+            }
+            reply.projection = projection;
+            let encoded;
+            (encoded, result) = guessing::run(&self.server, reply, program, version).await?;
+            transaction.record(&encoded);
+        }
+        if self.once.is_none() {
+            reply.carry_state(transaction.encode()?);
+        }
+        Ok(result)
+    }
+
+    async fn compile(
+        &self,
+        reply: &Reply,
+        transaction: &Transaction,
+        schema: &Arc<Schema>,
+    ) -> Result<Vec<Arc<Statement>>, Error> {
+        let version = self.server.backend().cluster_version();
+        let texts = transaction.texts();
+        let cache = self.server.statements();
+        if !cache.is_long(texts.iter().map(|(text, _)| text.len()).sum(), schema) {
+            return texts
+                .iter()
+                .map(|(text, keyspace)| cache.text(text, keyspace.as_deref(), Target { schema, version }))
+                .collect();
+        }
+        let texts = texts.to_vec();
+        let schema = Arc::clone(schema);
+        let dialect = Dialect::of(self.server.config());
+        let compile = move || {
+            let mut statements = Vec::new();
+            let mut bytes = 0;
+            for (text, keyspace) in texts {
+                let statement =
+                    Statement::of(&text, keyspace.as_deref(), Target { schema: &schema, version }, dialect)?;
+                bytes += statement.weight();
+                if bytes > COMPILED_BYTES_MAX {
+                    return Err(Error::Invalid(format!(
+                        "the statements of the transaction need more than {COMPILED_BYTES_MAX} bytes; split it"
+                    )));
+                }
+                statements.push(Arc::new(statement));
+            }
+            Ok(statements)
+        };
+        heavy::compute(&self.server, || reply.is_client_gone(), compile).await?
+    }
+
+    /// Also returns what must run for the request, if anything.
+    async fn bind(
+        &self,
+        reply: &Reply,
+        transaction: Transaction,
+        statements: Vec<Arc<Statement>>,
+        schema: Arc<Schema>,
+    ) -> Result<(Transaction, Option<Trial>), Error> {
+        let commits = self.once.is_some();
+        let is_costly = |statement: &Arc<Statement>| matches!(statement.plan(), Plan::Language(prepared) if prepared.is_costly(self.bytes));
+        let is_inline = self.bytes <= INLINE_STATE_BYTES && !statements.iter().any(is_costly);
+        let bind = move |transaction: &Transaction, bytes_max| {
+            let prepared = statements.iter().map(|statement| match statement.plan() {
+                Plan::Language(prepared) => Ok(&**prepared),
+                _ => Err(cql_txn::Error::invalid(cql_txn::At::NOWHERE, only_rows().to_string())),
+            });
+            let context = Context { prepared: &prepared.collect::<Result<Vec<_>, _>>()?, schema: &schema, bytes_max };
+            if commits {
+                Ok(transaction.commit(context)?.map(|program| Trial { program, projection: None }))
+            } else {
+                transaction.trial(context)
+            }
+        };
+        let txn_max = self.server.txn_max();
+        if is_inline {
+            match bind(&transaction, txn_max.min(super::INLINE_PLAN_BYTES)) {
+                Err(error) if cql_txn::is_plan_too_large(&error) => {}
+                trial => return Ok((transaction, trial?)),
+            }
+        }
+        let bind = move || bind(&transaction, txn_max).map(|trial| (transaction, trial));
+        Ok(heavy::compute(&self.server, || reply.is_client_gone(), bind).await??)
+    }
+}

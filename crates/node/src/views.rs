@@ -1,0 +1,89 @@
+//! Performs the tasks of the node's [`Builder`], and runs the batch log's writes to tables with views.
+
+use crate::clients::backend::NodeBackend;
+
+use crate::workers::Worker;
+use cql_server::{Answer, NewTxn, Reason};
+use cql_txn::program::{BuildTask, Builder, Guesser, Program, TaskResult, Verdict};
+use protocol::message::KeysListed;
+use protocol::{NoHooks, NodeSet, TxnKind, TxnTrace};
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::sync::oneshot;
+use tokio::time::sleep;
+
+/// The pause between two polls of the builder, with and without a view to build.
+const BUSY_POLL: Duration = Duration::from_millis(5);
+const IDLE_POLL: Duration = Duration::from_millis(100);
+/// The batch log tries a write again later, so it need not outlast contention.
+const MISSES_MAX: u32 = 8;
+
+/// Runs until the task is cancelled. Only the lowest node that is up builds, which saves work and decides nothing.
+pub(crate) async fn run_builder(node: Rc<NodeBackend>) {
+    let now = || node.time.now().mono;
+    let mut builder = Builder::new(node.view.config.cluster.stream_rate);
+    loop {
+        let statuses = node.topology.statuses();
+        let able = || statuses.iter().filter(|(_, status)| status.is_able);
+        let is_enforced = |group, version| {
+            let enforcing = able().filter(|(_, status)| status.enforces_views(version));
+            let nodes: NodeSet = enforcing.map(|(id, _)| *id).collect();
+            feed::coverage::suffices_in(&node.view.cluster.load().topology, group, &nodes, &NoHooks)
+        };
+        let builds = able().map(|(id, _)| *id).min() == Some(node.view.node) && !node.is_stopping();
+        match if builds { builder.poll(now(), &node.schema.current(), &is_enforced) } else { None } {
+            Some(task) => {
+                let result = perform(&node.worker, task).await.unwrap_or(TaskResult::Failed);
+                builder.on_result(now(), result);
+            }
+            None => sleep(if builds && builder.is_busy() { BUSY_POLL } else { IDLE_POLL }).await,
+        }
+    }
+}
+
+async fn perform(worker: &Worker, task: BuildTask) -> Option<TaskResult> {
+    match task {
+        BuildTask::List(list) => {
+            let (sender, receiver) = oneshot::channel();
+            worker.list_keys(list, None, Box::new(move |listed| drop(sender.send(listed))));
+            let read = receiver.await.ok()?.ok()?;
+            let keys = read.parts.into_iter().map(|part| part.last).collect();
+            Some(TaskResult::Listed(KeysListed { keys, is_all: read.through.is_none() }))
+        }
+        BuildTask::Transact(bound) => match worker.transact(NewTxn::of(bound, false)).await? {
+            (Answer::Applied { result, .. }, _) => Some(TaskResult::Executed(result)),
+            _ => None,
+        },
+    }
+}
+
+impl Worker {
+    /// Like [`Self::transact`], for a transaction that was bound without regard to views.
+    pub(crate) async fn transact_with_views(&self, txn: NewTxn) -> Option<(Answer, Option<Box<TxnTrace>>)> {
+        let refused = |reason, text| Some((Answer::NotApplied { reason, text, txn_id: None }, None));
+        let schema = self.view.schema.load_full();
+        let program =
+            if txn.kind == TxnKind::Write { Program::around(&txn.keys, &txn.body, &schema) } else { Ok(None) };
+        let mut guesser = match program {
+            Ok(Some(program)) => Guesser::new(program, schema.version, self.view.config.limits.txn_keys_max),
+            Ok(None) => return self.transact(txn).await,
+            Err(error) => return refused(Reason::Internal, error.message),
+        };
+        while guesser.misses() < MISSES_MAX {
+            let answer = match guesser.next_txn() {
+                Ok(bound) => self.transact(NewTxn::of(bound, txn.wants_trace)).await?,
+                Err(error) => return refused(Reason::Refused, error.message),
+            };
+            let (Answer::Applied { result, .. }, _) = &answer else { return Some(answer) };
+            match guesser.on_result(result) {
+                Ok(Verdict::Done) => return Some(answer),
+                Ok(Verdict::Again(_)) => {}
+                Err(error) => return refused(Reason::Refused, error.message),
+            }
+        }
+        refused(
+            Reason::Invalidated,
+            "other transactions keep changing the keys of the row's views; try again".to_owned(),
+        )
+    }
+}
