@@ -7,7 +7,9 @@ use crate::once::REQUESTS_TABLE;
 use crate::plan::{Op, Part, Plan, PlanTable, Test, Value, WriteKind};
 use cql_syntax::ast::Comparison;
 use protocol::bundle::{Bundle, Bundling};
-use protocol::{Blob, Bytes, Execution, Key, MemoryPartition, Mutant, PartitionReader, Semantics, Timestamp, TxnId};
+use protocol::{
+    Blob, Bytes, Execution, Key, MemoryPartition, Mutant, PartitionReader, Semantics, TableId, Timestamp, TxnId,
+};
 
 /// [`CqlSemantics`] with one injected bug.
 #[derive(Clone, Copy, Debug)]
@@ -42,6 +44,11 @@ impl Semantics for MutantSemantics {
         if let Some(bundle) = Bundle::open(body) {
             return bundle.execute(self, id, at, data);
         }
+        if body.kind == crate::BLOB_PROGRAM
+            && let Some(execution) = crate::program::mutants::execute(self.0, body, at, data)
+        {
+            return execution;
+        }
         let mutated = self.mutated(body, |plan| self.mutate(plan, data, at));
         CqlSemantics.execute(mutated.as_ref().unwrap_or(body), id, at, data)
     }
@@ -72,6 +79,18 @@ impl Semantics for MutantSemantics {
         } else {
             CqlSemantics.compose(first, second)
         }
+    }
+
+    fn of_member(&self, table: TableId, write: Bytes, index: usize) -> Bytes {
+        CqlSemantics.of_member(table, write, index)
+    }
+
+    fn evades_capture(&self, body: &Blob, keys: &[Key], is_captured: &dyn Fn(TableId) -> bool) -> bool {
+        CqlSemantics.evades_capture(body, keys, is_captured)
+    }
+
+    fn evades_views(&self, body: &Blob, keys: &[Key], generation: &dyn Fn(TableId) -> Option<u32>) -> bool {
+        self.0 != Mutant::StaleWriterAdmitted && CqlSemantics.evades_views(body, keys, generation)
     }
 
     fn refuse(&self, why: &str) -> Execution {

@@ -193,11 +193,35 @@ pub enum Mutant {
     MemberReadsExpired,
     /// A new index counts as built without the rows that were stored before it.
     IndexBuiltWithoutRows,
+    /// Programs: a program that has missed takes effect on the rows that it has.
+    WrongGuessApplied,
+    /// Programs: a miss stores the request id, so that the next attempt does nothing.
+    MissUsesRequestId,
+    /// Programs: the coordinator repeats its first guess after a miss.
+    MissForgotten,
+    /// Programs: a view keeps the row under its old partition key.
+    ViewKeepsOldRow,
+    /// Programs: a write does not see the entries of a unique index.
+    UniquenessUnchecked,
+    /// Programs: COMMIT does not compare the results that the client has seen.
+    CommitSkipsDigests,
+    /// Programs: a row image says that the row did not exist before.
+    ImageLacksOldRow,
+    /// Programs: replicas accept a write that was bound without a view.
+    StaleWriterAdmitted,
+    /// Programs: a build does not wait until replicas refuse the writers of the stage before.
+    BuildSkipsFence,
+    /// Programs: writers add rows to a view that other writers do not know yet.
+    BuildSkipsAnnouncement,
+    /// Programs: a builder stops when one of its tasks fails.
+    BuildNeverRetries,
+    /// Programs: a build takes the entry that a row already has in a unique index for a duplicate.
+    OwnEntryFailsBuild,
 }
 
 impl Mutant {
     /// Every mutant.
-    pub const ALL: [Self; 94] = [
+    pub const ALL: [Self; 106] = [
         Self::ApplyBeforeDependencies,
         Self::FastQuorumMinusOne,
         Self::RecoveryIgnoresFastRejects,
@@ -292,11 +316,28 @@ impl Mutant {
         Self::FirstMemberWins,
         Self::MemberReadsExpired,
         Self::IndexBuiltWithoutRows,
+        Self::WrongGuessApplied,
+        Self::MissUsesRequestId,
+        Self::MissForgotten,
+        Self::ViewKeepsOldRow,
+        Self::UniquenessUnchecked,
+        Self::CommitSkipsDigests,
+        Self::ImageLacksOldRow,
+        Self::StaleWriterAdmitted,
+        Self::BuildSkipsFence,
+        Self::BuildSkipsAnnouncement,
+        Self::BuildNeverRetries,
+        Self::OwnEntryFailsBuild,
     ];
 
     /// Whether the bug takes effect only if the topology or the schema changes.
     pub const fn is_of_topology(self) -> bool {
         self as u8 >= Self::BarrierSkipped as u8 && !self.is_of_language()
+    }
+
+    /// Whether the bug is in the transactions whose keys depend on their reads, or in the build of a view.
+    pub const fn is_of_programs(self) -> bool {
+        self as u8 >= Self::WrongGuessApplied as u8
     }
 
     /// Whether the bug is in the query language and not in the protocol.

@@ -158,6 +158,16 @@ impl Search {
             }
             Mutant::RequestIdIgnored => (Swarm, None, 1000, &["T-REPLAY"]),
             Mutant::IndexBuiltWithoutRows => (Swarm, None, 1000, &["T-INDEX"]),
+            Mutant::WrongGuessApplied | Mutant::MissUsesRequestId | Mutant::CommitSkipsDigests => {
+                (Reshape, None, 500, &["T-REPLAY"])
+            }
+            Mutant::ViewKeepsOldRow
+            | Mutant::StaleWriterAdmitted
+            | Mutant::BuildSkipsFence
+            | Mutant::BuildSkipsAnnouncement => (Reshape, None, 5000, &["T-VIEW"]),
+            Mutant::UniquenessUnchecked | Mutant::OwnEntryFailsBuild => (Reshape, None, 500, &["T-UNIQUE"]),
+            Mutant::ImageLacksOldRow => (Reshape, None, 500, &["T-IMAGE"]),
+            Mutant::MissForgotten | Mutant::BuildNeverRetries => (Reshape, None, 500, &["T-FINISH"]),
         };
         Self { generator, layout, limit, checkers }
     }
