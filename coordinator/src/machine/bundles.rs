@@ -17,7 +17,7 @@ use smallvec::SmallVec;
 use std::hash::BuildHasher;
 
 /// A larger transaction gains little from a bundle.
-const MEMBER_BODY_MAX: usize = 4 << 10;
+const MEMBER_BODY_MAX: usize = 12 << 10;
 const MEMBER_KEYS_MAX: usize = 8;
 
 /// One thread reads the uncached partitions of a bundle, one after another.
