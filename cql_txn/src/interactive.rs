@@ -264,6 +264,18 @@ impl Transaction {
         }
     }
 
+    /// The read that fails with a conflict unless all results so far still hold. `None` if there is none.
+    pub fn check(&self, mut context: Context<'_>) -> Result<Option<Program>, Error> {
+        let Some(last) = self.statements.iter().rposition(|statement| statement.digest.is_some()) else {
+            return Ok(None);
+        };
+        let parts =
+            self.statements[..=last].iter().map(|statement| statement.bind(&mut context).map(|part| part.program));
+        let mut program = join(parts.collect::<Result<Vec<_>, _>>()?.into_iter());
+        program.work.commits = false;
+        Ok(Some(program))
+    }
+
     /// The program that commits. `None` if there is nothing to write or to check, as a single read needs no check.
     pub fn commit(&self, mut context: Context<'_>) -> Result<Option<Program>, Error> {
         let parts = self.statements.iter().map(|statement| statement.bind(&mut context).map(|part| part.program));

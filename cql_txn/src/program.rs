@@ -19,6 +19,8 @@ mod followers;
 mod guesser;
 mod image;
 mod maintain;
+#[cfg(feature = "mutants")]
+pub(crate) mod mutants;
 mod run;
 mod view_row;
 
@@ -42,14 +44,16 @@ use protocol::{Blob, Key, Semantics, TableId, TxnKind};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// A program with more steps may take long although it is small.
-const QUICK_STEPS_MAX: usize = 32;
+/// A program with more uses of stored values may take long although it is small, so it joins no bundle.
+const QUICK_USES_MAX: usize = 160;
 
 /// A bound program, without its footprint.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Program {
     pub(crate) work: Work,
     once: Option<Once>,
+    /// How often its steps use a stored value, once a [`Guesser`] has counted that.
+    uses: usize,
     /// The body of [`Step::Native`].
     native: Option<Blob>,
 }
@@ -138,7 +142,7 @@ impl Program {
             returns_last: true,
             is_captured: false,
         };
-        Ok(Some(Self { work, once: None, native: Some(body.clone()) }))
+        Ok(Some(Self { work, native: Some(body.clone()), ..Self::default() }))
     }
 
     /// Read or Write.
@@ -157,8 +161,7 @@ impl Program {
     }
 
     fn is_metered(&self) -> bool {
-        self.work.steps.len() > QUICK_STEPS_MAX
-            || self.work.statements().any(|statement| statement.plan.version & crate::PLAN_METERED != 0)
+        self.uses > QUICK_USES_MAX
     }
 
     /// The transaction that runs the program with this footprint. `may_share` is false if a later member of a bundle

@@ -24,7 +24,6 @@ fn syntax_errors() -> Vec<String> {
         format!("{UPDATE} SELECT * FROM t WHERE p = 1;"),
         format!("{LET} {LET} UPDATE t SET w = a.w + WHERE p = 1;"),
         format!("{LET} UPDATE t SET w = z + 1 WHERE p = 1;"),
-        format!("{LET} UPDATE t SET w = 1 WHERE p = a.w;"),
         format!("{LET} INSERT INTO t (p, w) VALUES (1, a.w 1);"),
         "LET \"A\" = (SELECT w FROM t WHERE p = 1); SELECT a.w;".to_owned(),
         "LET user = (SELECT w FROM t WHERE p = 1); SELECT user.w;".to_owned(),

@@ -266,7 +266,7 @@ fn binder_errors_have_a_class_and_position() {
         txn("INSERT INTO flat (id, n) VALUES (1, 1);"),
         txn(&format!("LET a = (SELECT w FROM grid WHERE p = 1 AND q = 1); IF a = 1 THEN {write} END IF")),
         txn("LET a = (SELECT id, body FROM notes WHERE id = 1); UPDATE grid SET w = a.body WHERE p = 1 AND q = 1;"),
-        txn("LET a = (SELECT id FROM notes WHERE id = 1); INSERT INTO grid (p, q) VALUES (a.id, 1);"),
+        txn("LET a = (SELECT body FROM notes WHERE id = 1); INSERT INTO grid (p, q) VALUES (a.body, 1);"),
         txn("UPDATE notes SET ok += true WHERE id = 1;"),
         txn("UPDATE notes SET body -= 'x' WHERE id = 1;"),
         "UPDATE grid SET w += 1 WHERE p = 1 AND q = 1".into(),

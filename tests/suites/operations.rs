@@ -9,6 +9,13 @@ python_suites! { unittest, "needs tests/drivers/install python":
     statistics = "tests.operations.test_statistics",
 }
 
+python_tests! { views = "tests.operations.test_views.ViewTest":
+    a_view_is_built_through_a_kill_and_a_move_and_always_equals_its_base,
+    exactly_one_of_the_clients_that_race_for_a_value_gets_it,
+    clients_see_no_error_while_views_come_and_go_and_guesses_fail,
+    permissions_cover_duplicates_views_and_the_state_of_a_transaction,
+}
+
 python_tests! { import_switch = "tests.operations.test_import_switch.SwitchTest":
     a_finished_import_writes_nothing_even_if_it_is_running,
     a_repair_after_the_switch_counts_its_deletions_and_they_can_be_undone,
@@ -24,6 +31,14 @@ python_tests! { backup = "tests.operations.test_backup.BackupTest":
     hardened_tables_are_restored_for_the_same_administrator_and_clients,
     an_interrupted_backup_and_restore_continue,
     a_damaged_or_incomplete_backup_is_refused_before_anything_changes,
+}
+
+python_tests! { view_copies = "tests.operations.test_view_copies.ViewCopyTest":
+    every_form_of_restore_brings_them_with_their_table,
+    a_build_since_the_full_backup_is_repeated,
+    a_salvage_without_some_ranges_builds_them_from_what_is_left,
+    a_logged_batch_from_before_them_is_completed_in_them_too,
+    an_import_succeeds_only_once_they_are_built,
 }
 
 python_tests! { batch_backup = "tests.operations.test_batch_backup.BatchBackupTest":
@@ -175,6 +190,7 @@ mod exhaustive {
         rebuild_of_a_blocking_node = "tests.operations.test_failures.FailureTest.test_the_node_that_blocks_a_shard_is_rebuilt",
         rebuild_beside_a_fenced_node = "tests.operations.test_failures.FailureTest.test_a_rebuild_waits_for_the_fenced_node_of_a_blocked_shard",
         salvage_of_the_last_copy = "tests.operations.test_backup_faults.SalvageTest.test_a_rebuild_waits_for_the_node_with_the_last_copy_which_the_salvage_reads_too",
+        views_after_a_rebuild = "tests.operations.test_view_copies.ViewCopyTest.test_a_rebuild_that_loses_rows_says_how_to_correct_them",
         any_damage_to_a_backup = "tests.operations.test_capture_faults.CaptureFaultsTest.test_offered_moments_restore_exactly_after_any_damage",
         capture_beside_a_blocked_keyspace = "tests.operations.test_capture_health.CaptureHealthTest.test_a_capture_begins_beside_a_blocked_keyspace_and_outlasts_a_lost_replica",
         long_outage_of_the_store = "tests.operations.test_capture_faults.CaptureFaultsTest.test_an_idle_capture_writes_little_and_outlasts_the_retries_of_a_request",

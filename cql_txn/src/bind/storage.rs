@@ -43,9 +43,9 @@ impl Binder<'_> {
             if !is_mixable || self.is_conditional || other.table.has_counters() {
                 return Err(invalid(refusal));
             }
-            // A duplicate would fail one part of the batch after others have been applied.
-            if other.keyspace.views_of(other.table).any(|(_, view)| view.is_unique()) {
-                return Err(invalid(format!("{refusal}, which has a unique index")));
+            // A duplicate, or a limit on keys or size, would fail one part of the batch after others have been applied.
+            if other.table.has_followers() {
+                return Err(invalid(format!("{refusal}, which has a view, a unique index or row images")));
             }
             // A replay of the batch could otherwise undo a later deletion.
             if !other.table.keeps_deletions() {

@@ -17,6 +17,11 @@ impl Steps<'_> {
     }
 
     pub(crate) fn needs_metering(&self) -> bool {
+        self.uses() > USES_MAX
+    }
+
+    /// How often the plan uses a stored value.
+    pub(crate) fn uses(&self) -> usize {
         let returned = match &self.returning {
             Returning::Rows { items, filters, .. } => {
                 items.len() + filters.iter().map(|filter| filter.values.len().max(1)).sum::<usize>()
@@ -28,6 +33,6 @@ impl Steps<'_> {
         let uses_stored = |of: &&Assigned<'_>| of.read.is_some() || matches!(of.value, Value::Reference(_));
         let assigned = self.writes.iter().flat_map(|write| &write.assignments).filter(uses_stored).count();
         let computed: usize = self.logic.iter().flat_map(|logic| &logic.values).map(Expr::input_count).sum();
-        returned + self.conditions.len() + assigned + computed > USES_MAX
+        returned + self.conditions.len() + assigned + computed
     }
 }

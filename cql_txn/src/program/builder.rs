@@ -109,11 +109,8 @@ impl Builder {
             return;
         }
         let mut known = std::mem::take(&mut self.jobs);
-        // A restore installs its tables before it has loaded their rows, and fails if the schema changes meanwhile.
-        if schema.unfinished_restore().is_some() {
-            return;
-        }
-        for (keyspace, table) in schema.tables() {
+        // A restore installs its tables before it has loaded their rows.
+        for (keyspace, table) in schema.tables().filter(|(keyspace, _)| Keyspace::staged_by(&keyspace.name).is_none()) {
             let Some(stage) = stage_of(table) else { continue };
             let is_same = |job: &Job| job.stage == stage && job.keyspace == keyspace.name && job.name == table.name;
             let job = known.remove(&table.id).filter(is_same).unwrap_or_else(|| Job {

@@ -202,6 +202,13 @@ impl Followers {
         }
     }
 
+    #[cfg(feature = "mutants")]
+    pub(super) fn set_only_removes(&mut self, only_removes: bool) {
+        for view in Arc::make_mut(&mut self.0).values_mut().flatten().flat_map(|base| &mut base.views) {
+            view.only_removes = only_removes;
+        }
+    }
+
     /// Whether no table is followed.
     pub(crate) fn is_empty(&self) -> bool {
         self.0.values().all(Option::is_none)

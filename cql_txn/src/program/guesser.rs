@@ -100,10 +100,11 @@ impl Program {
 
 impl Guesser {
     /// `program` was bound for the schema of this version. No transaction gets more than `keys_max` keys.
-    pub fn new(program: Program, schema_version: u64, keys_max: usize) -> Self {
+    pub fn new(mut program: Program, schema_version: u64, keys_max: usize) -> Self {
         let mut scouts_all = program.native.is_some();
         let mut may_share = true;
         for plan in program.work.statements().filter_map(super::Statement::decode) {
+            program.uses += 1 + plan.steps.uses();
             scouts_all |= program.work.followers.need_scouting(&plan);
             may_share &= plan.steps.writes.iter().all(|write| write.fixed_expiry().is_none());
         }

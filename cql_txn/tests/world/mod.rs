@@ -3,13 +3,14 @@
 
 #![allow(dead_code, reason = "each test binary uses a different subset")]
 
-use cql_txn::program::{Guesser, Program, Verdict};
+use cql_txn::program::{BuildTask, Builder, Guesser, Program, TaskResult, Verdict};
 use cql_txn::{
     Action, Bound, CqlSemantics, Error, Moment, Once, Outcome, Prepared, Schema, TxnResult, Value, schema_key,
 };
+use protocol::message::KeysListed;
 use protocol::{
-    Bytes, ClusterVersion, Epoch, Hlc, Key, MemoryPartition, NodeId, SOLE_ENTRY, Semantics, Timestamp, TxnId, TxnKind,
-    TxnShape,
+    Bytes, ClusterVersion, Epoch, Hlc, Key, MemoryPartition, Micros, NodeId, SOLE_ENTRY, Semantics, Timestamp, TxnId,
+    TxnKind, TxnShape,
 };
 use std::collections::BTreeMap;
 
@@ -135,6 +136,25 @@ impl World {
         }
         self.writes.extend(execution.writes);
         execution.result
+    }
+
+    /// Runs DDL, and the builds that it starts. `between` runs before each task.
+    pub(crate) fn build_with(&mut self, ddl: &str, mut between: impl FnMut(&mut Self)) {
+        self.ok(ddl);
+        let mut builder = Builder::new(u64::MAX);
+        while let Some(task) = builder.poll(Micros(0), &self.schema(), &|_, _| true) {
+            between(self);
+            let result = match task {
+                BuildTask::List(list) => TaskResult::Listed(KeysListed::of(self.rows.keys(), &list)),
+                BuildTask::Transact(bound) => TaskResult::Executed(self.run_body(&bound.keys, &bound.body)),
+            };
+            builder.on_result(Micros(0), result);
+        }
+        assert!(!builder.is_busy(), "no task has failed");
+    }
+
+    pub(crate) fn build(&mut self, ddl: &str) {
+        self.build_with(ddl, |_| {});
     }
 
     /// The encoded read data and result of a read of one partition.

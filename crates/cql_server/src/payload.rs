@@ -15,6 +15,8 @@ const REQUEST_ID_KEY: &str = "accord.request_id";
 const BRANCHES_KEY: &str = "accord.branches";
 /// The state of an interactive transaction, in both directions. START TRANSACTION takes any other value.
 pub(crate) const TRANSACTION_KEY: &str = "accord.transaction";
+/// A ROLLBACK with this key, with any value, fails with a conflict if COMMIT would.
+const CHECK_READS_KEY: &str = "accord.check_reads";
 /// For a program: the reads that have looked for its keys, and the attempts that had the wrong ones.
 const KEY_READS_KEY: &str = "accord.key_reads";
 const WRONG_GUESSES_KEY: &str = "accord.wrong_guesses";
@@ -37,6 +39,8 @@ pub(crate) struct RequestOptions {
     pub(crate) trace: bool,
     /// Whether to return the branches, even without a trace.
     pub(crate) branches: bool,
+    /// See [`CHECK_READS_KEY`].
+    pub(crate) checks_reads: bool,
     /// Whether to record a session in `system_traces`. The envelope's tracing flag sets this.
     pub(crate) session: bool,
     /// All requests with this id execute their transaction at most once in total.
@@ -53,6 +57,7 @@ pub(crate) fn read<'a>(reader: &mut Reader<'a>) -> Result<(RequestOptions, Optio
         let value = reader.bytes("custom payload value")?;
         asked.trace |= key == TRACE_KEY;
         asked.branches |= key == BRANCHES_KEY;
+        asked.checks_reads |= key == CHECK_READS_KEY;
         if key == TRANSACTION_KEY {
             transaction = Some(value.unwrap_or_default());
         }

@@ -41,8 +41,15 @@ struct Request {
     user: Option<User>,
     /// The size of the state and the new statement.
     bytes: usize,
-    /// Present for COMMIT.
-    once: Option<Once>,
+    purpose: Purpose,
+}
+
+#[derive(Clone, Copy)]
+enum Purpose {
+    Statement,
+    Commit(Once),
+    /// A ROLLBACK whose client wants to know whether it has seen a consistent state.
+    Check,
 }
 
 impl Session {
@@ -66,8 +73,8 @@ impl Session {
         if parameters.page.state.is_some() {
             return Err(super::no_page());
         }
-        if let Plan::Control(control @ (Control::Start | Control::Rollback)) = statement.plan() {
-            let is_start = *control == Control::Start;
+        let is_start = matches!(statement.plan(), Plan::Control(Control::Start));
+        if is_start || matches!(statement.plan(), Plan::Control(Control::Rollback)) && !manner.asked.checks_reads {
             if is_start && Transaction::decode(state).is_ok() {
                 return Err(Error::Invalid("a transaction is open already; send COMMIT or ROLLBACK first".into()));
             }
@@ -83,22 +90,25 @@ impl Session {
             return Err(self.stale_schema());
         }
         let mut transaction = Transaction::decode(state)?;
-        let once = match statement.plan() {
-            Plan::Control(_) => {
-                Some(self.once(manner.asked.request_id.unwrap_or(transaction.id()), statement, &[Value::Bytes(state)]))
-            }
+        let purpose = match statement.plan() {
+            Plan::Control(Control::Rollback) => Purpose::Check,
+            Plan::Control(_) => Purpose::Commit(self.once(
+                manner.asked.request_id.unwrap_or(transaction.id()),
+                statement,
+                &[Value::Bytes(state)],
+            )),
             Plan::Language(prepared) => {
                 let moment = prepared.needs_moment().then(|| self.server.moment());
                 transaction.push(statement.text(), statement.keyspace(), values, moment);
-                None
+                Purpose::Statement
             }
             _ => return Err(only_rows()),
         };
         let bytes = state.len() + statement.text().len() + super::size_of_values(values);
-        let kind = if once.is_some() { TxnKind::Write } else { TxnKind::Read };
+        let kind = if matches!(purpose, Purpose::Commit(_)) { TxnKind::Write } else { TxnKind::Read };
         // The request holds the state, its plans and the body made of them.
         let mut reply = self.reply(statement, manner, kind, 4 * bytes)?;
-        let request = Request { server: Rc::clone(&self.server), user: self.user.clone(), bytes, once };
+        let request = Request { server: Rc::clone(&self.server), user: self.user.clone(), bytes, purpose };
         let statement = Arc::clone(statement);
         drop(spawn_local(async move {
             match request.run(&mut reply, &statement, transaction).await {
@@ -131,7 +141,7 @@ impl Request {
         let (mut transaction, trial) = self.bind(reply, transaction, statements, schema).await?;
         let mut result = Outcome::Void.into();
         if let Some(Trial { mut program, projection }) = trial {
-            if let Some(once) = self.once {
+            if let Purpose::Commit(once) = self.purpose {
                 program.set_once(once);
             }
             reply.projection = projection;
@@ -139,7 +149,7 @@ impl Request {
             (encoded, result) = guessing::run(&self.server, reply, program, version).await?;
             transaction.record(&encoded);
         }
-        if self.once.is_none() {
+        if let Purpose::Statement = self.purpose {
             reply.carry_state(transaction.encode()?);
         }
         Ok(result)
@@ -190,7 +200,7 @@ impl Request {
         statements: Vec<Arc<Statement>>,
         schema: Arc<Schema>,
     ) -> Result<(Transaction, Option<Trial>), Error> {
-        let commits = self.once.is_some();
+        let purpose = self.purpose;
         let is_costly = |statement: &Arc<Statement>| matches!(statement.plan(), Plan::Language(prepared) if prepared.is_costly(self.bytes));
         let is_inline = self.bytes <= INLINE_STATE_BYTES && !statements.iter().any(is_costly);
         let bind = move |transaction: &Transaction, bytes_max| {
@@ -199,11 +209,12 @@ impl Request {
                 _ => Err(cql_txn::Error::invalid(cql_txn::At::NOWHERE, only_rows().to_string())),
             });
             let context = Context { prepared: &prepared.collect::<Result<Vec<_>, _>>()?, schema: &schema, bytes_max };
-            if commits {
-                Ok(transaction.commit(context)?.map(|program| Trial { program, projection: None }))
-            } else {
-                transaction.trial(context)
-            }
+            let program = match purpose {
+                Purpose::Statement => return transaction.trial(context),
+                Purpose::Commit(_) => transaction.commit(context)?,
+                Purpose::Check => transaction.check(context)?,
+            };
+            Ok(program.map(|program| Trial { program, projection: None }))
         };
         let txn_max = self.server.txn_max();
         if is_inline {

@@ -1,0 +1,188 @@
+//! Materialized views, unique indexes and row images.
+
+use crate::world::World;
+use cql_txn::{Build, ChangeJson, CqlSemantics, members_of};
+use protocol::Semantics;
+
+const VIEW: &str = "CREATE MATERIALIZED VIEW by_g AS SELECT g, p, c, v FROM t \
+                    WHERE g IS NOT NULL AND p IS NOT NULL AND c IS NOT NULL PRIMARY KEY (g, p, c)";
+const INDEX: &str = "CREATE UNIQUE INDEX one_v ON t (v)";
+const ALL: &str = "SELECT g, p, c, v FROM by_g WHERE g IN (0, 1, 2)";
+
+fn with(ddl: &[&str]) -> World {
+    let mut world = World::new();
+    world.ok("CREATE TABLE t (p int, c int, g int, v int, other int, PRIMARY KEY (p, c))");
+    for text in ddl {
+        world.build(text);
+    }
+    world
+}
+
+#[test]
+fn a_write_reads_ahead_only_if_it_needs_the_old_key() {
+    let mut world = with(&[VIEW]);
+    for (write, guesses, rows) in [
+        ("INSERT INTO t (p, c, g, v) VALUES (1, 1, 0, 5)", (0, 0), vec![["0", "1", "1", "5"]]),
+        ("UPDATE t SET other = 1 WHERE p = 1 AND c = 1", (0, 0), vec![["0", "1", "1", "5"]]),
+        ("UPDATE t SET g = 1 WHERE p = 1 AND c = 1", (1, 0), vec![["1", "1", "1", "5"]]),
+        ("INSERT INTO t (p, c, g) VALUES (1, 1, 2)", (0, 1), vec![["2", "1", "1", "5"]]),
+        ("DELETE v FROM t WHERE p = 1 AND c = 1", (1, 0), vec![["2", "1", "1", "null"]]),
+        ("DELETE FROM t USING TIMESTAMP 1 WHERE p = 1", (1, 0), vec![["2", "1", "1", "null"]]),
+        ("DELETE FROM t WHERE p = 1 AND c >= 0", (1, 0), vec![]),
+    ] {
+        world.ok(write);
+        assert_eq!(world.guesses, guesses, "{write}");
+        assert_eq!(world.rows_of(ALL), rows, "{write}");
+    }
+}
+
+#[test]
+fn other_tables_and_reads_run_no_program() {
+    let world = with(&[VIEW, INDEX]);
+    for text in [ALL, "SELECT * FROM t WHERE p = 1", "DELETE FROM accounts WHERE id = 1"] {
+        assert_eq!(world.prepare(text).unwrap().bind(&[], &world.schema()).unwrap().program, None, "{text}");
+    }
+}
+
+#[test]
+fn a_row_leaves_its_view_and_frees_its_value_when_the_key_expires() {
+    let mut world = with(&[VIEW, INDEX]);
+    world.ok("UPDATE t USING TTL 20 SET v = 5 WHERE p = 1 AND c = 1");
+    world.ok("UPDATE t USING TTL 10 SET g = 1 WHERE p = 1 AND c = 1");
+    world.wait(10);
+    assert!(world.rows_of(ALL).is_empty());
+    world.ok("UPDATE t SET g = 1 WHERE p = 1 AND c = 1");
+    assert_eq!(world.rows_of(ALL), [["1", "1", "1", "5"]]);
+    world.error("INSERT INTO t (p, c, v) VALUES (2, 2, 5)");
+    world.wait(10);
+    world.ok("INSERT INTO t (p, c, v) VALUES (2, 2, 5)");
+    assert_eq!(world.rows_of(ALL), [["1", "1", "1", "null"]]);
+}
+
+#[test]
+fn a_build_copies_wide_partitions_and_does_not_wait_for_a_hot_row() {
+    let mut world = with(&[]);
+    for row in 0..900 {
+        world.ok(&format!("INSERT INTO t (p, c, g, v) VALUES ({}, {row}, {}, {row})", row.min(100), row % 3));
+    }
+    let mut key = 10;
+    world.build_with(VIEW, |world| {
+        key += 1;
+        world.ok(&format!("UPDATE t SET g = {key} WHERE p = 100 AND c = 500"));
+        assert!(world.error(ALL).message.contains("still being built"));
+    });
+    assert!(key < 100, "the batches grow");
+    assert_eq!(world.rows_of(ALL).len(), 899);
+    let all = Vec::from_iter((10..=key).map(|key| key.to_string())).join(", ");
+    assert_eq!(world.rows_of(&format!("SELECT g FROM by_g WHERE g IN ({all})")), [[key.to_string()]]);
+}
+
+#[test]
+fn a_write_to_too_many_view_partitions_is_refused_whole() {
+    let mut world = with(&[]);
+    for row in 0..1001 {
+        world.ok(&format!("INSERT INTO t (p, c, g) VALUES (1, {row}, {row})"));
+    }
+    world.build(VIEW);
+    let before = world.writes.len();
+    assert!(world.error("DELETE FROM t WHERE p = 1").message.contains("fewer rows at a time"));
+    assert_eq!(world.writes.len(), before);
+    world.ok("DELETE FROM t WHERE p = 1 AND c < 900");
+    assert_eq!(world.guesses, (1, 0));
+    assert!(world.rows_of(ALL).is_empty());
+}
+
+#[test]
+fn a_unique_index_refuses_duplicates_but_not_nulls_or_an_exchange() {
+    let mut world = with(&[INDEX]);
+    world.ok("INSERT INTO t (p, c, v) VALUES (1, 1, 1)");
+    assert_eq!(world.guesses, (0, 0));
+    world.ok("INSERT INTO t (p, c, v) VALUES (2, 2, 2)");
+    world.ok("UPDATE t SET g = 0, v = null WHERE p = 3 AND c IN (1, 2)");
+    for write in ["INSERT INTO t (p, c, v) VALUES (1, 2, 1)", "UPDATE t SET v = 9 WHERE p = 3 AND c IN (1, 2)"] {
+        assert!(world.error(write).message.contains("unique index bank.one_v"));
+    }
+    world.ok(
+        "BEGIN BATCH UPDATE t SET v = 2 WHERE p = 1 AND c = 1; UPDATE t SET v = 1 WHERE p = 2 AND c = 2; APPLY BATCH",
+    );
+    assert!(!world.prepare("SELECT * FROM t WHERE v = 2").unwrap().lists_partitions());
+    assert_eq!(world.rows_of("SELECT p, c FROM t WHERE v = 2"), [["1", "1"]]);
+    assert_eq!(world.guesses, (1, 0));
+    assert_eq!(world.rows_of("SELECT count(*) FROM t WHERE v = 2 AND p = 2"), [["0"]]);
+    assert!(world.rows_of("SELECT JSON * FROM t WHERE v = 9").is_empty());
+    world
+        .ok("BEGIN TRANSACTION LET r = (SELECT * FROM t WHERE v = 2); DELETE FROM t WHERE p = r.p; COMMIT TRANSACTION");
+    world.ok("INSERT INTO t (p, c, v) VALUES (7, 7, 2)");
+    world.ok("TRUNCATE t");
+    world.ok("INSERT INTO t (p, c, v) VALUES (8, 8, 2)");
+    world.ok("DROP INDEX one_v");
+    world.ok("INSERT INTO t (p, c, v) VALUES (9, 9, 2)");
+}
+
+#[test]
+fn equal_values_collide_whatever_their_bytes() {
+    let mut world = with(&[
+        "CREATE TABLE d (p int PRIMARY KEY, v decimal, s text)",
+        "CREATE UNIQUE INDEX ON d (v)",
+        "CREATE UNIQUE INDEX ON d (s)",
+    ]);
+    world.ok("INSERT INTO d (p, v, s) VALUES (1, 1.0, '')");
+    assert!(world.error("INSERT INTO d (p, v) VALUES (2, 1.00)").message.contains("d_v_idx"));
+    assert!(world.error("INSERT INTO d (p, s) VALUES (2, '')").message.contains("d_s_idx"));
+    assert!(
+        world
+            .error(&format!("INSERT INTO d (p, s) VALUES (2, '{}')", "x".repeat(70_000)))
+            .message
+            .contains("65535 bytes")
+    );
+    assert_eq!(world.rows_of("SELECT p FROM d WHERE s = ''"), [["1"]]);
+}
+
+#[test]
+fn a_build_that_meets_duplicates_lists_them_and_can_be_repeated() {
+    let mut world = with(&[
+        "UPDATE t SET v = 41 WHERE p = 1 AND c IN (1, 2)",
+        "UPDATE t SET v = 42 WHERE p IN (2, 3) AND c = 1",
+        INDEX,
+    ]);
+    let build = |world: &World| world.schema().keyspaces["bank"].unique_index("one_v").unwrap().build();
+    assert_eq!(build(&world), Build::Failed("several rows have each of these values: 41, 42".to_owned()));
+    world.ok("DELETE FROM t WHERE p IN (1, 2) AND c = 1");
+    world.build(INDEX);
+    assert_eq!(build(&world), Build::Done);
+}
+
+#[test]
+fn only_a_write_to_the_base_evades_its_views() {
+    let world = with(&[]);
+    let base = world.schema().table("bank", "t").unwrap().id;
+    let read = "BEGIN TRANSACTION SELECT * FROM t WHERE p = 1; DELETE FROM accounts WHERE id = 1; COMMIT TRANSACTION";
+    for (text, evades) in [("DELETE FROM t WHERE p = 1", true), (read, false)] {
+        let bound = world.prepare(text).unwrap().bind(&[], &world.schema()).unwrap();
+        assert_eq!(CqlSemantics.evades_views(&bound.body, &bound.keys, &|table| (table == base).then_some(1)), evades);
+    }
+}
+
+#[test]
+fn the_feed_has_each_row_before_and_after() {
+    let mut world = with(&["ALTER TABLE t WITH cdc = true AND cdc_row_images = true"]);
+    let schema = world.schema();
+    for (write, images) in [
+        ("INSERT INTO t (p, c, g) VALUES (1, 2, 3)", r#""before":null,"after":{"g":3}"#),
+        ("UPDATE t SET v = 4 WHERE p = 1 AND c = 2", r#""before":{"g":3},"after":{"g":3,"v":4}"#),
+        ("DELETE FROM t WHERE p = 1", r#""before":{"g":3,"v":4},"after":null"#),
+    ] {
+        world.ok(write);
+        assert_eq!(world.guesses, (0, 0));
+        let (key, write) = world.writes.last().unwrap();
+        let (_, part) = members_of(write).unwrap().next().unwrap();
+        let mut out = String::from("[");
+        ChangeJson::new("bank", schema.table("bank", "t").unwrap())
+            .put_write(&mut out, &key.partition, world.now(), part)
+            .unwrap();
+        assert!(
+            out.ends_with(&format!(r#",{{"op":"row","keyspace":"bank","table":"t","key":{{"p":1,"c":2}},{images}}}"#)),
+            "{out}"
+        );
+    }
+}

@@ -1,0 +1,213 @@
+"""Materialized views, unique indexes and keys from references on real nodes."""
+
+import random
+import threading
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
+
+from cassandra import DriverException, InvalidRequest, Unauthorized
+from cassandra.auth import PlainTextAuthProvider
+from cassandra.cluster import Cluster, NoHostAvailable
+from cassandra.connection import ConnectionException
+from cassandra.policies import ConstantReconnectionPolicy
+from cassandra.protocol import IsBootstrappingErrorMessage, OverloadedErrorMessage
+
+from .support import HOST, TIMEOUT_S, Nodes, OperationsTest, replication, wait_until
+
+FAULTS = (DriverException, OverloadedErrorMessage, IsBootstrappingErrorMessage, NoHostAvailable, ConnectionException)
+TABLE = f"CREATE KEYSPACE k {replication(3)}; CREATE TABLE k.t (p int PRIMARY KEY, g int, v int, name text)"
+VIEW = "CREATE MATERIALIZED VIEW k.by_g AS SELECT * FROM k.t WHERE g IS NOT NULL AND p IS NOT NULL PRIMARY KEY (g, p)"
+INDEX = "CREATE UNIQUE INDEX one_name ON k.t (name)"
+GROUPS = range(3)
+ROWS = 600
+RACERS = 32
+STATE = "accord.transaction"
+
+
+class ViewTest(OperationsTest):
+    def connect(self, nodes, role=None):
+        cluster = Cluster(
+            [HOST],
+            port=nodes.client_port(1),
+            connect_timeout=TIMEOUT_S,
+            control_connection_timeout=TIMEOUT_S,
+            reconnection_policy=ConstantReconnectionPolicy(0.2, None),
+            auth_provider=role and PlainTextAuthProvider(role, "secret"),
+        )
+        session = self.enterContext(cluster).connect(wait_for_all_pools=True)
+        session.default_timeout = TIMEOUT_S
+        return session
+
+    def await_builds(self, nodes):
+        query = "SELECT state FROM accord.view_builds"
+        for node in nodes.running:
+            command = ("cql", *nodes.contacts([node]), *nodes.login, "--format=csv", "-e", query)
+            wait_until("the builds end", lambda command=command: set(self.box.run(*command).split()[1:]) == {"done"})
+
+    @contextmanager
+    def repeating(self, *actions):
+        """Runs each action over and over. Yields a function that waits until each has succeeded some more times."""
+        stop = threading.Event()
+        counts = [0] * len(actions)
+
+        def repeat(index):
+            draw = random.Random(index)
+            while not stop.wait(0.005):
+                with suppress(*FAULTS):
+                    actions[index](draw)
+                    counts[index] += 1
+
+        def progress():
+            wanted = [count + 20 for count in counts]
+            for index, future in enumerate(futures):
+                wait_until("the clients go on", lambda i=index, f=future: f.done() or counts[i] >= wanted[i])
+
+        with ThreadPoolExecutor(len(actions)) as pool:
+            futures = [pool.submit(repeat, index) for index in range(len(actions))]
+            try:
+                yield progress
+            finally:
+                stop.set()
+        for future in futures:
+            future.result()
+
+    def test_a_view_is_built_through_a_kill_and_a_move_and_always_equals_its_base(self):
+        nodes = Nodes(self.box, "cluster", 3, deadline="2s").start()
+        inserts = "".join(f"INSERT INTO k.t (p, g, v) VALUES ({p}, {p % 3}, 0);" for p in range(ROWS))
+        nodes.cql(f"{TABLE}; BEGIN BATCH {inserts} APPLY BATCH")
+        session = self.connect(nodes)
+
+        def write(draw):
+            p = draw.randrange(draw.choice([4, ROWS]))
+            texts = [
+                f"UPDATE k.t SET g = {draw.choice(GROUPS)} WHERE p = {p}",
+                f"INSERT INTO k.t (p, g, v) VALUES ({p}, {draw.choice(GROUPS)}, {draw.randrange(1000)})",
+                f"BEGIN TRANSACTION UPDATE k.t SET v = {draw.randrange(1000)} WHERE p = {p}; COMMIT TRANSACTION",
+                f"DELETE {draw.choice(['', 'g'])} FROM k.t WHERE p = {p}",
+            ]
+            session.execute(draw.choice(texts))
+
+        def compare(draw):
+            p = draw.randrange(draw.choice([4, ROWS]))
+            lets = "".join(f"LET v{g} = (SELECT * FROM k.by_g WHERE g = {g} AND p = {p});" for g in GROUPS)
+            columns = ", ".join(f"v{g}.g, v{g}.v" for g in GROUPS)
+            base = f"LET b = (SELECT * FROM k.t WHERE p = {p})"
+            row = session.execute(f"BEGIN TRANSACTION {lets} {base}; SELECT b.g, b.v, {columns}; COMMIT TRANSACTION")
+            group, value, *found = row.one()
+            self.assertEqual(found, [cell if g == group else None for g in GROUPS for cell in (g, value)])
+
+        with self.repeating(write, write, write) as writing:
+            writing()
+            self.box.spawn("create.log", "cql", *nodes.contacts([2]), "-e", VIEW)
+            states = "SELECT state FROM accord.view_builds"
+            state = wait_until("the build begins", lambda: session.execute(states).one(), pause=0.01).state
+            self.assertNotEqual(state, "done")
+            # The lowest node builds.
+            nodes.kill(1)
+            nodes.prepare_joiner(4)
+            nodes.serve(4)
+            with self.repeating(compare, compare) as comparing:
+                self.box.run("node", "replace", "1", "4", "--config=cluster/4.toml", "--yes")
+                self.await_builds(nodes)
+                for node in (2, 3):
+                    nodes.kill(node)
+                    writing()
+                    comparing()
+                    nodes.start_nodes(node)
+
+        def is_equal():
+            base = [row for row in nodes.cql("SELECT g, p, v FROM k.t") if row[0].isdigit()]
+            return len(base) > ROWS / 4 and sorted(base) == sorted(nodes.cql("SELECT g, p, v FROM k.by_g"))
+
+        # Two scans are no snapshot, and a write of a killed coordinator may still be recovered.
+        wait_until("the whole view equals its base", is_equal)
+
+    def test_exactly_one_of_the_clients_that_race_for_a_value_gets_it(self):
+        nodes = Nodes(self.box, "cluster", 3, deadline="2s").start()
+        nodes.cql(f"{TABLE}; {INDEX}")
+        self.await_builds(nodes)
+        session = self.connect(nodes)
+        start = threading.Barrier(RACERS + 1)
+
+        def claim(p, name):
+            def attempt():
+                with suppress(*FAULTS):
+                    try:
+                        session.execute("INSERT INTO k.t (p, name) VALUES (%s, %s)", (p, name))
+                    except InvalidRequest as error:
+                        self.assertIn("duplicate value in unique index k.one_name", str(error))
+                        return "lost"
+                    return "won"
+                return None
+
+            start.wait()
+            return wait_until("the claim is decided", attempt)
+
+        for number, victim in enumerate([None, 1, 2, 3]):
+            name = f"name {number}"
+            with ThreadPoolExecutor(RACERS) as pool:
+                claims = {p: pool.submit(claim, p, name) for p in range(number * RACERS, (number + 1) * RACERS)}
+                start.wait()
+                if victim:
+                    nodes.kill(victim)
+            nodes.start()
+            winners = [str(p) for p, claimed in claims.items() if claimed.result() == "won"]
+            self.assertEqual(len(winners), 1)
+            self.assertEqual(nodes.cql(f"SELECT p FROM k.t WHERE name = '{name}'"), winners)
+        self.assertEqual(list(Counter(nodes.cql("SELECT name FROM k.t")).values()), [1] * 4)
+
+    def test_clients_see_no_error_while_views_come_and_go_and_guesses_fail(self):
+        nodes = Nodes(self.box, "cluster", 3).start()
+        nodes.cql(f"{TABLE}; INSERT INTO k.t (p, g, v) VALUES (0, 0, 1)")
+        session = self.connect(nodes)
+        number = session.prepare("""BEGIN TRANSACTION LET c = (SELECT v FROM k.t WHERE p = 0); SELECT c.v;
+            UPDATE k.t SET v += 1 WHERE p = 0; INSERT INTO k.t (p, g) VALUES (c.v, 1); COMMIT TRANSACTION""")
+        numbers, wrong = [], []
+
+        def take(_):
+            try:
+                future = session.execute_async(number, custom_payload={"accord.trace": b"1"})
+                numbers.append(future.result().one()[0])
+                wrong.append(int(future.custom_payload["accord.wrong_guesses"]))
+                session.execute("UPDATE k.t SET g = 2 WHERE p = %s", (numbers[-1],))
+            except FAULTS as error:
+                self.fail(error)
+
+        with self.repeating(take, take, take) as progress:
+            nodes.cql(f"{VIEW}; {INDEX}")
+            self.await_builds(nodes)
+            nodes.cql("DROP INDEX k.one_name; DROP MATERIALIZED VIEW k.by_g")
+            progress()
+        self.assertEqual(sorted(numbers), list(range(1, len(numbers) + 1)))
+        self.assertEqual(nodes.cql("SELECT count(*) FROM k.t"), [str(len(numbers) + 1)])
+        self.assertGreater(sum(wrong), 0)
+
+    def test_permissions_cover_duplicates_views_and_the_state_of_a_transaction(self):
+        nodes = Nodes.with_logins(self.box, "cluster", 3, "secret").start()
+        nodes.cql(f"""{TABLE}; UPDATE k.t SET name = 'private', g = 1 WHERE p IN (1, 2); {VIEW};
+            CREATE ROLE app WITH LOGIN = true AND PASSWORD = 'secret'; GRANT ALTER ON k.t TO app""")
+        self.await_builds(nodes)
+        admin, app = self.connect(nodes, "admin"), self.connect(nodes, "app")
+        for session in (app, admin):
+            try:
+                session.execute(INDEX)
+            except InvalidRequest as error:
+                self.assertEqual("private" in str(error), session is admin, error)
+            failed = "SELECT detail FROM accord.view_builds WHERE state = 'failed'"
+            detail = wait_until("the build fails", lambda: admin.execute(failed).one()).detail
+            self.assertIn('"private"', detail)
+        self.assertRaises(Unauthorized, app.execute, "SELECT * FROM k.by_g WHERE g = 1")
+
+        payload = {STATE: b""}
+        for text in ("START TRANSACTION", "DELETE FROM k.t WHERE p = 1"):
+            payload = admin.execute(text, custom_payload=payload).response_future.custom_payload
+        self.assertRaises(Unauthorized, app.execute, "COMMIT", custom_payload=payload)
+        self.assertRaisesRegex(InvalidRequest, "no transaction is open", admin.execute, "START TRANSACTION")
+        self.assertRaisesRegex(InvalidRequest, "damaged", admin.execute, "COMMIT", custom_payload={STATE: b"x"})
+        admin.execute("COMMIT", custom_payload=payload)
+        self.assertEqual(nodes.cql("SELECT p FROM k.by_g"), ["2"])
+        # A repeated COMMIT writes nothing.
+        nodes.cql("UPDATE k.t SET g = 1 WHERE p = 1")
+        admin.execute("COMMIT", custom_payload=payload)
+        self.assertEqual(nodes.cql("SELECT p FROM k.by_g"), ["1", "2"])
