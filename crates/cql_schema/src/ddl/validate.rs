@@ -126,11 +126,21 @@ impl Ddl {
                 check_options(options, current.unwrap_or_default())
             }
             Self::View {
-                change: ViewChange::Create { view: Table { options, .. }, .. } | ViewChange::Alter { options, .. },
+                keyspace,
+                name,
+                change:
+                    change @ (ViewChange::Create { view: Table { options, .. }, .. } | ViewChange::Alter { options, .. }),
                 ..
             } => {
+                let current = schema.table(keyspace, name).map(|view| view.options.clone());
+                if let (ViewChange::Create { view, .. }, None) = (change, &current) {
+                    check_unique_id(view, schema)?;
+                }
                 let given = options.iter().filter(|(name, _)| options::is_known(name));
-                check_options(&given.map(|(name, text)| (name.clone(), text.clone())).collect(), BTreeMap::new())
+                check_options(
+                    &given.map(|(name, text)| (name.clone(), text.clone())).collect(),
+                    current.unwrap_or_default(),
+                )
             }
             Self::CreateType { ty, .. } if schema.user_type(&ty.keyspace, &ty.name).is_none() => {
                 ty.fields.iter().try_for_each(|(name, field)| check_field(name, field))

@@ -3,7 +3,7 @@
 use super::{TABLE_NAME_MAX, check_columns, check_name, clustering_order, keyspace_of, table_options};
 use crate::ddl::{Ddl, ViewChange};
 use crate::view::{ALL_COLUMNS, BASE, UNIQUE, WHERE, index_table_name};
-use crate::{Column, ColumnKind, Index, Schema, Storage, Table, TransactionalMode, feed, options};
+use crate::{Build, Column, ColumnKind, Index, Schema, Setting, Storage, Table, TransactionalMode, feed, options};
 use cql_syntax::ast::{CreateIndex, CreateView, Name, PrimaryKey, Relation, RelationTest, TableOption, ViewStatement};
 use cql_syntax::print::Where;
 use cql_value::error::{At, Class, Error};
@@ -18,6 +18,9 @@ pub(super) fn resolve(statement: &ViewStatement, schema: &Schema, current: Optio
     let (view, change) = match statement {
         ViewStatement::Create(create) => return materialized(create, schema, current),
         ViewStatement::Alter(view, given) => {
+            if let Some(id) = given.iter().find(|option| option.name.text == "id") {
+                return Err(Error::config(id.name.at, "the id of a view cannot be changed"));
+            }
             (view, ViewChange::Alter { if_exists: view.if_exists, options: view_options(given, view.table.name.at)? })
         }
         ViewStatement::Drop(view) => (view, ViewChange::Drop { if_exists: view.if_exists }),
@@ -31,7 +34,9 @@ pub(super) fn resolve(statement: &ViewStatement, schema: &Schema, current: Optio
 
 fn view_options(given: &[TableOption], at: At) -> Result<BTreeMap<String, String>, Error> {
     let (_, options) = table_options(given)?;
-    if options.get(options::DEFAULT_TTL).is_some_and(|seconds| seconds != "0") {
+    if let Some(seconds) = options.get(options::DEFAULT_TTL)
+        && options::parse(options::DEFAULT_TTL, seconds)? != Setting::Int(0)
+    {
         return Err(Error::invalid(
             at,
             "the rows of a view expire with those of its base; set default_time_to_live there",
@@ -61,9 +66,13 @@ fn base_of<'s>(schema: &'s Schema, keyspace: &str, name: &Name, what: &str) -> R
     Err(Error::invalid(name.at, format!("{shown} cannot have {what}, because {why}")))
 }
 
+fn unknown_column(base: &Table, name: &Name) -> Error {
+    Error::missing(name.at, format!("unknown column {} in table {}", name.text, base.name))
+}
+
 fn column_of<'t>(base: &'t Table, name: &Name) -> Result<&'t Column, Error> {
     match base.column(&name.text) {
-        None => Err(Error::missing(name.at, format!("unknown column {} in table {}", name.text, base.name))),
+        None => Err(unknown_column(base, name)),
         Some(column) if column.kind == ColumnKind::Static => {
             Err(Error::invalid(name.at, format!("static column {} cannot be in a view or unique index", name.text)))
         }
@@ -92,9 +101,25 @@ fn materialized(create: &CreateView, schema: &Schema, current: Option<&str>) -> 
     }
     check_name(name, "view", TABLE_NAME_MAX, Class::Config)?;
     let base = base_of(schema, &keyspace, &create.base.name, "a materialized view")?;
+    // An application that replays its schema must still start after a change of the base, such as a renamed column.
+    let existing = schema.table(&keyspace, &name.text).filter(|table| {
+        table.view().is_some_and(|view| view.base == base.name) && !matches!(table.build(), Build::Failed(_))
+    });
+    let view = match (definition(create, base), existing) {
+        (Err(_), Some(existing)) => existing.clone(),
+        (view, _) => view?,
+    };
+    Ok(creation(keyspace, base, view, create.view.if_not_exists, false))
+}
+
+fn definition(create: &CreateView, base: &Table) -> Result<Table, Error> {
+    let name = &create.view.table.name;
     let key = create.view.primary_key.as_ref().ok_or_else(|| Error::invalid(name.at, "a view needs a PRIMARY KEY"))?;
     let mut columns = key_columns(base, key, name.at)?;
     check_where(base, &columns, &create.relations, name.at)?;
+    if (1..key.clustering.len()).contains(&create.view.clustering_order.len()) {
+        return Err(Error::invalid(name.at, "CLUSTERING ORDER BY of a view must list all its clustering columns"));
+    }
     clustering_order(&create.view.clustering_order, key, &mut columns)?;
     let all = Vec::from_iter(base.columns.iter().map(|column| Name { text: column.name.clone(), at: name.at }));
     let selected = create.columns.as_ref().unwrap_or(&all).iter().map(|name| column_of(base, name));
@@ -114,8 +139,7 @@ fn materialized(create: &CreateView, schema: &Schema, current: Option<&str>) -> 
     if create.columns.is_none() {
         options.insert(ALL_COLUMNS.to_owned(), "true".to_owned());
     }
-    let view = table_of(name.text.clone(), base, columns, options);
-    Ok(creation(keyspace, base, view, create.view.if_not_exists, false))
+    Ok(table_of(name.text.clone(), base, columns, options))
 }
 
 /// The primary key of a view has that of its base, so no two rows of the base share a row of the view.
@@ -146,7 +170,14 @@ fn check_where(base: &Table, key: &[Column], relations: &[Relation], at: At) -> 
     for Relation { column, test } in relations {
         let names = if let RelationTest::Tuple(names, _) = test { names } else { std::slice::from_ref(column) };
         for name in names {
-            if column_of(base, name)?.kind == ColumnKind::Regular && *test != RelationTest::NotNull {
+            let column = base.column(&name.text).ok_or_else(|| unknown_column(base, name))?;
+            if column.ty.is_open() {
+                return Err(Error::invalid(
+                    name.at,
+                    format!("a view cannot test column {}, as it is not frozen", name.text),
+                ));
+            }
+            if matches!(column.kind, ColumnKind::Regular | ColumnKind::Static) && *test != RelationTest::NotNull {
                 let message =
                     format!("a view can test column {} only with IS NOT NULL, as it is no key of the base", name.text);
                 return Err(Error::invalid(name.at, message));

@@ -201,7 +201,8 @@ fn a_mutation(operand: BoxedStrategy<Operand>) -> impl Strategy<Value = Mutation
 
 fn a_statement() -> impl Strategy<Value = StatementKind> {
     let mutation = a_mutation(a_term().prop_map(Operand::Term).boxed()).prop_map(StatementKind::Mutation);
-    prop_oneof![a_select(), mutation, whole::a_batch(), whole::a_transaction(), schema::a_schema_statement()]
+    let transaction = prop_oneof![4 => whole::a_transaction(), 1 => whole::a_control()];
+    prop_oneof![a_select(), mutation, whole::a_batch(), transaction, schema::a_schema_statement()]
 }
 
 proptest! {

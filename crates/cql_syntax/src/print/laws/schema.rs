@@ -1,10 +1,10 @@
 //! Generators of random DDL statements.
 
-use super::{AT, a_name, a_table};
+use super::{AT, a_name, a_table, relations};
 use crate::ast::{
     AlterTable, AlterType, Alteration, ColumnDefinition, CreateIndex, CreateKeyspace, CreateTable, CreateType,
-    DropKeyspace, DropTable, IndexTarget, Name, OptionValue, PrimaryKey, StatementKind, TableOption, TypeAlteration,
-    TypeName,
+    CreateView, DropKeyspace, DropTable, IndexTarget, Name, OptionValue, PrimaryKey, Relation, RelationTest,
+    StatementKind, TableOption, TypeAlteration, TypeName, ViewStatement,
 };
 use proptest::prelude::*;
 
@@ -51,14 +51,28 @@ fn options(from: usize) -> impl Strategy<Value = Vec<TableOption>> {
     prop::collection::vec((a_name(), value).prop_map(|(name, value)| TableOption { name, value }), from..3)
 }
 
-fn a_new_table() -> impl Strategy<Value = StatementKind> {
+fn a_new_table() -> impl Strategy<Value = CreateTable> {
     let key = (names(1), names(0)).prop_map(|(partition, clustering)| PrimaryKey { partition, clustering });
     let order = prop::collection::vec((a_name(), any::<bool>()), 0..3);
     let columns = prop::collection::vec(a_column(), 1..4);
     (a_table(), any::<bool>(), columns, prop::option::of(key), order, options(0)).prop_map(
-        |(table, if_not_exists, columns, primary_key, clustering_order, options)| {
-            let create = CreateTable { table, if_not_exists, columns, primary_key, clustering_order, options };
-            StatementKind::CreateTable(create)
+        |(table, if_not_exists, columns, primary_key, clustering_order, options)| CreateTable {
+            table,
+            if_not_exists,
+            columns,
+            primary_key,
+            clustering_order,
+            options,
+        },
+    )
+}
+
+fn a_new_view() -> impl Strategy<Value = CreateView> {
+    let table = a_new_table().prop_filter("a view has a primary key", |table| table.primary_key.is_some());
+    (table, prop::option::of(names(1)), a_table(), relations(), names(0)).prop_map(
+        |(table, columns, base, mut relations, not_null)| {
+            relations.extend(not_null.into_iter().map(|column| Relation { column, test: RelationTest::NotNull }));
+            CreateView { view: CreateTable { columns: Vec::new(), ..table }, columns, base, relations }
         },
     )
 }
@@ -89,21 +103,13 @@ fn a_type_alteration() -> impl Strategy<Value = StatementKind> {
         .prop_map(|(name, if_exists, change)| StatementKind::AlterType(AlterType { name, if_exists, change }))
 }
 
-fn an_index() -> impl Strategy<Value = StatementKind> {
+fn an_index() -> impl Strategy<Value = CreateIndex> {
     use IndexTarget::{Entries, Full, Keys, Values};
     let target = prop::option::of(prop::sample::select(vec![Keys, Values, Entries, Full]));
     (prop::option::of(a_name()), any::<[bool; 2]>(), a_table(), a_name(), target).prop_map(
         |(name, [if_not_exists, is_attached], table, column, target)| {
             let class = is_attached.then(|| "sai".to_owned());
-            StatementKind::CreateIndex(CreateIndex {
-                name,
-                if_not_exists,
-                table,
-                column,
-                target,
-                class,
-                options: Vec::new(),
-            })
+            CreateIndex { name, if_not_exists, table, column, target, class, options: Vec::new() }
         },
     )
 }
@@ -118,11 +124,15 @@ pub(super) fn a_schema_statement() -> impl Strategy<Value = StatementKind> {
         }),
         (a_name(), any::<bool>())
             .prop_map(|(name, if_exists)| StatementKind::DropKeyspace(DropKeyspace { name, if_exists })),
-        a_new_table().boxed(),
+        a_new_table().prop_map(StatementKind::CreateTable).boxed(),
         dropped().prop_map(StatementKind::DropTable),
         dropped().prop_map(StatementKind::DropType),
         dropped().prop_map(StatementKind::DropIndex),
-        an_index().boxed(),
+        an_index().prop_map(StatementKind::CreateIndex).boxed(),
+        an_index().prop_map(StatementKind::CreateUniqueIndex).boxed(),
+        a_new_view().prop_map(|create| StatementKind::View(ViewStatement::Create(Box::new(create)))).boxed(),
+        (dropped(), options(1)).prop_map(|(view, options)| StatementKind::View(ViewStatement::Alter(view, options))),
+        dropped().prop_map(|view| StatementKind::View(ViewStatement::Drop(view))),
         a_type_alteration().boxed(),
         (a_table(), any::<bool>(), an_alteration().boxed())
             .prop_map(|(table, if_exists, change)| StatementKind::AlterTable(AlterTable { table, if_exists, change })),

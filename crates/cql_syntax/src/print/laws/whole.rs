@@ -4,8 +4,8 @@ use super::{
     AT, a_comparison, a_limit, a_mutation, a_name, a_selector, a_table, a_term, an_expression, relations, using,
 };
 use crate::ast::{
-    Batch, BatchKind, BodyStatement, Branch, Clauses, Condition, ConditionTest, Let, Name, Operand, Part, Reference,
-    Returning, Select, Selection, Selector, StatementKind, Term, Transaction,
+    Batch, BatchKind, BodyStatement, Branch, Clauses, Condition, ConditionTest, Control, Let, Name, Operand, Part,
+    Reference, Relation, RelationTest, Returning, Select, Selection, Selector, StatementKind, Term, Transaction,
 };
 use proptest::prelude::*;
 
@@ -13,6 +13,10 @@ pub(super) fn a_batch() -> impl Strategy<Value = StatementKind> {
     let mutations = prop::collection::vec(a_mutation(a_term().prop_map(Operand::Term).boxed()), 0..3);
     (prop::sample::select(vec![BatchKind::Logged, BatchKind::Unlogged, BatchKind::Counter]), using(), mutations)
         .prop_map(|(kind, using, mutations)| StatementKind::Batch(Batch { kind, using, mutations, at: AT }))
+}
+
+pub(super) fn a_control() -> impl Strategy<Value = StatementKind> {
+    prop::sample::select(vec![Control::Start, Control::Commit, Control::Rollback]).prop_map(StatementKind::Control)
 }
 
 /// A reference to a column of a LET, optionally with an element or field.
@@ -35,7 +39,10 @@ fn a_select(is_let: bool) -> impl Strategy<Value = Select> {
     let columns = prop::collection::vec(a_selector(is_let), 1..3);
     let selection = prop_oneof![1 => Just(None), 3 => columns.prop_map(Some)];
     let clauses = (prop::collection::vec((a_name(), any::<bool>()), 0..3), any::<bool>());
-    (selection, a_table(), relations(), clauses, prop::option::of(a_limit())).prop_map(
+    let derived = (a_name(), a_comparison(), a_value())
+        .prop_map(|(column, comparison, term)| Relation { column, test: RelationTest::Compare(comparison, term) });
+    let relations = prop_oneof![relations(), prop::collection::vec(derived, 1..3)].boxed();
+    (selection, a_table(), relations, clauses, prop::option::of(a_limit())).prop_map(
         move |(selection, table, relations, (order_by, allow_filtering), limit)| {
             let clauses = match is_let {
                 true => Clauses::default(),
