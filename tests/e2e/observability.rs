@@ -14,7 +14,7 @@ use workload::simplebank;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-const TABLES: [&str; 19] = [
+const TABLES: [&str; 20] = [
     "auth_caches",
     "blocked_by",
     "caches",
@@ -34,6 +34,7 @@ const TABLES: [&str; 19] = [
     "table_reads",
     "table_sizes",
     "transactions",
+    "view_builds",
 ];
 
 async fn rows(connection: &Connection, text: &str) -> Rows {
@@ -99,6 +100,7 @@ async fn tables_are_described_and_read(connection: &Connection) {
             "mode_changes",
             "slow_statements",
             "transactions",
+            "view_builds",
         ]
         .contains(&table);
         assert!(may_be_empty || !shown.is_empty(), "{table} is empty");

@@ -71,6 +71,7 @@ struct Report {
     problems: Vec<String>,
     caught_lying: Vec<Caught>,
     mode_changes: Vec<query::ModeChange>,
+    view_builds: Vec<query::ViewBuild>,
     continuous_backup: Option<Capture>,
     nodes: Vec<NodeStatus>,
 }
@@ -236,6 +237,7 @@ impl Report {
             problems: Vec::new(),
             caught_lying,
             mode_changes,
+            view_builds: nodes.iter().find(|node| node.up).map(|node| node.view_builds.clone()).unwrap_or_default(),
             continuous_backup: Capture::latest(&nodes),
             nodes,
         };

@@ -72,11 +72,14 @@ impl Table {
         };
     }
 
-    /// Whether `other` is this table at another step of its change of mode, which drivers cannot tell apart.
+    /// Whether `other` is this table at another step of its change of mode or of a view's build, which drivers cannot
+    /// tell apart.
     pub fn differs_only_in_progress(&self, other: &Self) -> bool {
-        let (Some(_), Some(change)) = (self.mode_change(), other.mode_change()) else { return false };
         let mut advanced = self.clone();
-        advanced.set_mode_change(Some(change));
+        if let (Some(_), Some(change)) = (self.mode_change(), other.mode_change()) {
+            advanced.set_mode_change(Some(change));
+        }
+        advanced.copy_view_state(other);
         advanced == *other
     }
 

@@ -7,7 +7,7 @@
 //! The base has a *generation*, which rises whenever its writers must do more than before. Replicas refuse a write
 //! whose coordinator knows only a lower one.
 
-use crate::{Keyspace, Schema, Table};
+use crate::{Column, Keyspace, Schema, Table};
 use protocol::{TableId, Token};
 use serde::{Deserialize, Serialize};
 
@@ -134,6 +134,16 @@ impl Table {
         self.options.insert(BUILD.to_owned(), hex::encode(bytes));
     }
 
+    /// Takes from `other` the options about views that no system table of the schema shows.
+    pub(crate) fn copy_view_state(&mut self, other: &Self) {
+        for name in [BUILD, NAMES, GENERATION] {
+            match other.options.get(name) {
+                Some(text) => self.options.insert(name.to_owned(), text.clone()),
+                None => self.options.remove(name),
+            };
+        }
+    }
+
     /// The names of the tables that hold its views and unique indexes.
     pub fn view_names(&self) -> impl Iterator<Item = &str> {
         self.options.get(NAMES).into_iter().flat_map(|names| names.split_whitespace())
@@ -175,6 +185,13 @@ impl Keyspace {
         base.view_names().filter_map(|name| self.tables.get(name)).filter_map(|table| Some((table, table.view()?)))
     }
 
+    /// The name of each unique index of `base`, and the indexed column.
+    pub fn unique_indexes_of<'k>(&'k self, base: &'k Table) -> impl Iterator<Item = (&'k str, &'k Column)> {
+        self.views_of(base).filter_map(|(_, view)| {
+            Some((view.name, base.columns.iter().find(|column| view.kind == ViewKind::Unique(column.id))?))
+        })
+    }
+
     /// The table of the unique index called `name`.
     pub fn unique_index(&self, name: &str) -> Option<&Table> {
         self.tables.get(&index_table_name(name))
@@ -182,6 +199,11 @@ impl Keyspace {
 }
 
 impl Schema {
+    /// All materialized views and unique indexes.
+    pub fn views(&self) -> impl Iterator<Item = (&Keyspace, &Table, View<'_>)> {
+        self.tables().filter_map(|(keyspace, table)| Some((keyspace, table, table.view()?)))
+    }
+
     /// The generation that the writes to each table with followers must know, sorted by table.
     pub(crate) fn generations(&self) -> Vec<(TableId, u32)> {
         let tables = self.tables().map(|(_, table)| table).filter(|table| table.has_followers());

@@ -92,33 +92,37 @@ fn table_changes(
     made: &mut Vec<SchemaChange>,
 ) {
     let none = OrdMap::new();
+    let before = before.map_or(&none, |keyspace| &keyspace.tables);
     // The comparison skips the tables that both versions share.
-    for difference in before.map_or(&none, |keyspace| &keyspace.tables).diff(&now.tables) {
+    let mut events = Vec::new();
+    for difference in before.diff(&now.tables) {
         match difference {
-            DiffItem::Add(name, _) => made.push(SchemaChange::of_table(CREATED, now, name)),
-            DiffItem::Remove(name, _) => dropped.push(SchemaChange::of_table(DROPPED, now, name)),
+            DiffItem::Add(_, table) => events.push((CREATED, table)),
+            DiffItem::Remove(_, table) => events.push((DROPPED, table)),
             DiffItem::Update { old: (_, old), new: (_, new) } if old.differs_only_in_progress(new) => {}
-            DiffItem::Update { old: (name, old), new: (_, new) } if old.id == new.id => {
-                made.push(SchemaChange::of_table(UPDATED, now, name));
-            }
-            DiffItem::Update { old: (name, _), .. } => {
-                dropped.push(SchemaChange::of_table(DROPPED, now, name));
-                made.push(SchemaChange::of_table(CREATED, now, name));
-            }
+            DiffItem::Update { old: (_, old), new: (_, new) } if old.id == new.id => events.push((UPDATED, new)),
+            DiffItem::Update { old: (_, old), new: (_, new) } => events.extend([(DROPPED, old), (CREATED, new)]),
         }
+    }
+    // To drivers a unique index is a part of its base.
+    let (indexes, mut events): (Vec<_>, Vec<_>) = events.into_iter().partition(|(_, table)| table.is_hidden());
+    for base in indexes.iter().filter_map(|(_, index)| now.tables.get(index.view()?.base)) {
+        if events.iter().all(|(_, table)| table.name != base.name) {
+            events.push((UPDATED, base));
+        }
+    }
+    // Drivers attach a view to its base, so it is dropped before the base and created after it.
+    events.sort_by_key(|(word, table)| table.view().is_some() != (*word == DROPPED));
+    for (word, table) in events {
+        let list = if word == DROPPED { &mut *dropped } else { &mut *made };
+        list.push(SchemaChange::of_table(word, now, &table.name));
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn run(schema: &Schema, text: &str) -> Schema {
-        let parsed = cql_txn::parse(text).expect("text");
-        let prepared = cql_txn::prepare(&parsed, schema, None).expect("statement");
-        let cql_txn::Action::Ddl(ddl) = prepared.action() else { panic!("not DDL") };
-        cql_txn::apply_ddl(schema, ddl).expect("applies").0
-    }
+    use crate::system::view_builds::tests::{advanced, announced, run};
 
     fn words(old: &Schema, new: &Schema) -> Vec<String> {
         let word = |change: SchemaChange| match change.object {
@@ -140,6 +144,19 @@ mod tests {
                 schema = next;
             }
         }
+    }
+
+    #[test]
+    fn a_view_is_reported_as_a_table_and_a_unique_index_as_a_change_of_its_base() {
+        let built = advanced(&cql_txn::Build::Done);
+        assert!(words(&announced(), &built).is_empty());
+        let after = |statement| words(&built, &run(&built, statement));
+        assert_eq!(after("CREATE UNIQUE INDEX ON k.t (c)"), ["UPDATED TABLE k.t"]);
+        assert_eq!(after("DROP INDEX k.one_v"), ["UPDATED TABLE k.t"]);
+        assert_eq!(after("DROP MATERIALIZED VIEW k.by_v"), ["DROPPED TABLE k.by_v"]);
+        assert_eq!(after("ALTER TABLE k.t ADD w int"), ["UPDATED TABLE k.t", "UPDATED TABLE k.by_v"]);
+        let recreated = ["DROPPED TABLE k.by_v", "DROPPED TABLE k.t", "CREATED TABLE k.t", "CREATED TABLE k.by_v"];
+        assert_eq!(after("TRUNCATE k.t"), recreated);
     }
 
     #[test]

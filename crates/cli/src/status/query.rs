@@ -69,6 +69,9 @@ pub(super) struct NodeStatus {
     /// The tables that are changing their mode.
     #[serde(skip)]
     pub(super) mode_changes: Vec<ModeChange>,
+    /// The views and unique indexes that are being built.
+    #[serde(skip)]
+    pub(super) view_builds: Vec<ViewBuild>,
     /// What it knows of a continuous backup.
     #[serde(skip)]
     pub(super) capture: Option<Capture>,
@@ -94,6 +97,16 @@ pub(super) struct ModeChange {
     pub(super) percent: i32,
     pub(super) rows: i64,
     pub(super) waits_for: Option<String>,
+}
+
+/// A row of `accord.view_builds`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub(super) struct ViewBuild {
+    pub(super) keyspace: String,
+    pub(super) name: String,
+    pub(super) kind: String,
+    pub(super) percent: i32,
+    pub(super) rows: i64,
 }
 
 /// A row of `accord.nodes`.
@@ -242,6 +255,10 @@ async fn read_status(target: &mut Target, timeout: Duration) -> Result<NodeStatu
         true => rows(&connection, MODE_CHANGES).await.map(|rows| rows.iter().filter_map(mode_change).collect()),
         false => Ok(Vec::new()),
     };
+    let view_builds = match samples.iter().any(|(name, _, count)| name == "accordd_view_builds" && *count > 0) {
+        true => rows(&connection, VIEW_BUILDS).await?.iter().filter_map(view_build).collect(),
+        false => Vec::new(),
+    };
     let status = NodeStatus {
         id: *id,
         address: address.clone(),
@@ -255,6 +272,7 @@ async fn read_status(target: &mut Target, timeout: Duration) -> Result<NodeStatu
         figures: Some(figures),
         problems,
         mode_changes: mode_changes.unwrap_or_default(),
+        view_builds,
         capture: Capture::of(&samples),
         critical: critical_nodes(&samples),
         has_cluster_time: samples
@@ -322,6 +340,8 @@ const HEALTH: &str = "SELECT condition, level, node, detail FROM accord.health";
 const KEYSPACES: &str = "SELECT keyspace_name, toJson(replication) FROM system_schema.keyspaces";
 const MEMBERS: &str = r#"SELECT node, client_address, "token" FROM accord.nodes"#;
 const MODE_CHANGES: &str = "SELECT keyspace_name, table_name, percent, rows, waits_for FROM accord.mode_changes";
+const VIEW_BUILDS: &str = "SELECT keyspace_name, name, kind, percent, rows FROM accord.view_builds \
+                           WHERE state IN ('starting', 'copying') ALLOW FILTERING";
 const PEERS: &str = "SELECT node, connected, clock_lead_us, queued_bytes, dropped_messages, failure FROM accord.peers";
 
 async fn rows(connection: &Connection, text: &str) -> Result<Rows, Failure> {
@@ -348,6 +368,16 @@ fn mode_change(row: Row<'_>) -> Option<ModeChange> {
         percent: row.int(2).ok()??,
         rows: number(&row, 3).ok()??,
         waits_for: word(&row, 4).ok()?,
+    })
+}
+
+fn view_build(row: Row<'_>) -> Option<ViewBuild> {
+    Some(ViewBuild {
+        keyspace: word(&row, 0).ok()??,
+        name: word(&row, 1).ok()??,
+        kind: word(&row, 2).ok()??,
+        percent: row.int(3).ok()??,
+        rows: number(&row, 4).ok()??,
     })
 }
 

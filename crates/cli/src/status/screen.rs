@@ -1,7 +1,7 @@
 //! Formats the status report as text.
 
 use super::Report;
-use super::query::{Metrics, ModeChange, NodeStatus};
+use super::query::{Metrics, ModeChange, NodeStatus, ViewBuild};
 use std::fmt::Write;
 
 /// Length in seconds of the window of the last-minute counters.
@@ -17,6 +17,9 @@ pub(super) fn screen(report: &Report) -> String {
     for ModeChange { keyspace, table, percent, rows, waits_for } in &report.mode_changes {
         let obstacle = waits_for.as_ref().map(|obstacle| format!("; it waits for {obstacle}")).unwrap_or_default();
         let _ = writeln!(text, "{keyspace}.{table} is changing to 'full': {percent} %, {rows} rows{obstacle}");
+    }
+    for ViewBuild { keyspace, name, kind, percent, rows } in &report.view_builds {
+        let _ = writeln!(text, "{kind} {keyspace}.{name} is being built: {percent} %, {rows} rows");
     }
     for problem in &report.problems {
         let _ = writeln!(text, "  ! {problem}");

@@ -7,8 +7,8 @@ use crate::reply::Reply;
 use crate::server::Server;
 use crate::system::auth;
 use access::{Access, User, password};
-use cql_txn::Outcome;
-use cql_txn::roles::{Command, RoleChange, RoleStatement, Secret};
+use cql_txn::roles::{Command, Resource, RoleChange, RoleStatement, Secret};
+use cql_txn::{Outcome, Schema, Table};
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -35,6 +35,11 @@ pub(crate) async fn run(server: Rc<Server>, user: Option<User>, statement: RoleS
             }
         }
         RoleStatement::Change { change, password } => {
+            match check_view(&change, &server.backend().schema()) {
+                Ok(Some(warning)) => reply.warn(warning),
+                Ok(None) => {}
+                Err(error) => return reply.deliver_error(&error),
+            }
             let wants_trace = reply.wants_trace();
             let submit = async {
                 lease::submit(&server, &command(&server, access, &user, change, password).await?, wants_trace).await
@@ -54,6 +59,22 @@ pub(crate) async fn run(server: Rc<Server>, user: Option<User>, statement: RoleS
                 Err(error) => reply.deliver_error(&error),
             }
         }
+    }
+}
+
+/// Returns the warning for a GRANT or REVOKE on a view. It is no error, because the writers of a table in Cassandra need
+/// MODIFY on its views, so existing scripts grant that.
+fn check_view(change: &RoleChange, schema: &Schema) -> Result<Option<String>, Error> {
+    let (RoleChange::Grant { resource, .. } | RoleChange::Revoke { resource, .. }) = change else { return Ok(None) };
+    let Resource::Table(keyspace, name) = resource else { return Ok(None) };
+    match schema.table(keyspace, name).and_then(Table::view) {
+        Some(view) if view.is_unique() => Err(Error::Invalid(format!("{resource} does not exist"))),
+        Some(view) => Ok(Some(format!(
+            "permissions on {} have no effect; grant or revoke them on its base table {keyspace}.{}",
+            view.title(keyspace),
+            view.base
+        ))),
+        None => Ok(None),
     }
 }
 

@@ -6,7 +6,7 @@ use super::tables::{self, ColumnKind, SystemTable};
 use crate::error::Error;
 use crate::response::ColumnSpec;
 use crate::wire_type::{Cell, WireType, text};
-use cql_txn::{Commented, Index, Keyspace, Table, UserType, quote_name, quote_text};
+use cql_txn::{Commented, Index, Keyspace, Table, UserType, ViewKind, quote_name, quote_text};
 use std::fmt::Write;
 
 /// The target of a DESCRIBE statement. Names are unquoted.
@@ -31,7 +31,8 @@ pub(crate) enum Describe {
     Table(String, String),
     Type(String, String),
     Index(String, String),
-    /// A keyspace, or a table, type or index of the keyspace in use.
+    MaterializedView(String, String),
+    /// A keyspace, or a table, view, type or index of the keyspace in use.
     Any(Option<String>, String),
 }
 
@@ -82,7 +83,11 @@ impl Describe {
                 Self::Index(keyspace, name)
             }
             () if scan.word("materialized") => {
-                return Err(Error::Invalid("materialized views are not supported".into()));
+                if !scan.word("view") {
+                    return Err(syntax_error(scan));
+                }
+                let (keyspace, name) = Self::qualified(scan, used)?;
+                Self::MaterializedView(keyspace, name)
             }
             () if scan.word("type") => {
                 let (keyspace, name) = Self::qualified(scan, used)?;
@@ -147,7 +152,8 @@ impl Describe {
             }
             Self::Tables(wanted) => {
                 let own = tables::all().map(|table| (table.keyspace, table.name));
-                let of_users = users().flat_map(|of| of.tables.keys().map(|name| (of.name.as_str(), name.as_str())));
+                let of_users = view.schema().tables().filter(|(_, table)| table.view().is_none());
+                let of_users = of_users.map(|(of, table)| (of.name.as_str(), table.name.as_str()));
                 Ok(names(own.chain(of_users), "table", wanted.as_deref()))
             }
             Self::Types(wanted) => {
@@ -164,14 +170,17 @@ impl Describe {
             Self::Table(of, name) => table(view, of, name).ok_or_else(|| missing("table", of, name)),
             Self::Type(of, name) => user_type(view, of, name).ok_or_else(|| missing("type", of, name)),
             Self::Index(of, name) => index(view, of, name).ok_or_else(|| missing("index", of, name)),
+            Self::MaterializedView(of, name) => {
+                materialized_view(view, of, name).ok_or_else(|| missing("materialized view", of, name))
+            }
             Self::Any(of, name) => any(view, of.as_deref(), name),
         }
     }
 }
 
 fn syntax_error(scan: &Scanner<'_>) -> Error {
-    let objects =
-        "CLUSTER, KEYSPACES, TABLES, TYPES, SCHEMA, KEYSPACE name, TABLE name, TYPE name, INDEX name or a name";
+    let objects = "CLUSTER, KEYSPACES, TABLES, TYPES, SCHEMA, KEYSPACE name, TABLE name, TYPE name, INDEX name, \
+                   MATERIALIZED VIEW name or a name";
     Error::Syntax(format!("syntax error near {:?}: DESCRIBE takes {objects}", scan.shown()))
 }
 
@@ -181,8 +190,7 @@ fn missing(what: &str, keyspace: &str, name: &str) -> Error {
 
 fn any(view: &View<'_>, of: Option<&str>, name: &str) -> Result<Vec<Vec<Cell>>, Error> {
     let found = keyspace(view, name, false).filter(|_| of.is_none_or(|of| of != name));
-    let within =
-        |of: &str| table(view, of, name).or_else(|| user_type(view, of, name)).or_else(|| index(view, of, name));
+    let within = |of: &str| [table, user_type, index, materialized_view].iter().find_map(|find| find(view, of, name));
     let found = of.and_then(within).or(found).or_else(|| keyspace(view, name, false));
     found.ok_or_else(|| match of {
         Some(of) => Error::Invalid(format!("no table or type is named {} in keyspace {of}", quote_name(name))),
@@ -212,23 +220,64 @@ fn keyspace(view: &View<'_>, name: &str, is_only: bool) -> Option<Vec<Vec<Cell>>
 }
 
 fn table(view: &View<'_>, keyspace: &str, name: &str) -> Option<Vec<Vec<Cell>>> {
-    let of_user = view.schema().table(keyspace, name).map(|table| user_table(keyspace, table).collect());
+    let of_user = view.schema().keyspaces.get(keyspace).and_then(|of| user_table(of, of.tables.get(name)?));
     of_user.or_else(|| Some(vec![system_definition(tables::find(keyspace, name)?).row()]))
 }
 
-/// The table and its indexes.
-fn user_table(keyspace: &str, table: &Table) -> impl Iterator<Item = Vec<Cell>> {
+/// The table, its indexes and its views; `None` if it holds a view or unique index.
+fn user_table(of: &Keyspace, table: &Table) -> Option<Vec<Vec<Cell>>> {
+    if table.view().is_some() {
+        return None;
+    }
+    let keyspace = of.name.as_str();
     let mut statement = user_definition(keyspace, table).statement();
     for column in &table.columns {
         put_comment(&mut statement, "COLUMN", &[keyspace, &table.name, &column.name], table.column_comment(column));
     }
-    std::iter::once(element(keyspace, "table", &table.name, statement))
-        .chain(table.indexes.iter().map(move |index| index_row(keyspace, table, index)))
+    let mut rows = vec![element(keyspace, "table", &table.name, statement)];
+    rows.extend(table.indexes.iter().map(|index| index_row(keyspace, table, index)));
+    rows.extend(of.unique_indexes_of(table).filter_map(|(name, _)| unique_index_row(of, name)));
+    rows.extend(of.views_of(table).filter_map(|(view, _)| view_row(of, view)));
+    Some(rows)
+}
+
+fn materialized_view(view: &View<'_>, keyspace: &str, name: &str) -> Option<Vec<Vec<Cell>>> {
+    let keyspace = view.schema().keyspaces.get(keyspace)?;
+    Some(vec![view_row(keyspace, keyspace.tables.get(name)?)?])
+}
+
+/// `None` unless `table` holds a materialized view.
+fn view_row(keyspace: &Keyspace, table: &Table) -> Option<Vec<Cell>> {
+    let view = table.view()?;
+    let ViewKind::Materialized { filter, has_all_columns } = view.kind else { return None };
+    // `*` would be refused if the base has gained a static column.
+    let selected = if has_all_columns && table.columns.len() == keyspace.tables.get(view.base)?.columns.len() {
+        "*".to_owned()
+    } else {
+        Vec::from_iter(table.columns.iter().map(|column| quote_name(&column.name))).join(", ")
+    };
+    let mut definition = user_definition(&keyspace.name, table);
+    let of_base = ["default_time_to_live", "fast_path", "transactional_mode"];
+    definition.options.retain(|option| !of_base.iter().any(|name| option.starts_with(name)));
+    let [of, name, base] = [&*keyspace.name, view.name, view.base].map(quote_name);
+    let statement = format!(
+        "CREATE MATERIALIZED VIEW {of}.{name} AS\n    SELECT {selected}\n    FROM {of}.{base}\n    WHERE {filter}\n{}",
+        definition.key_and_options("")
+    );
+    Some(element(&keyspace.name, "materialized_view", view.name, statement))
 }
 
 fn index(view: &View<'_>, keyspace: &str, name: &str) -> Option<Vec<Vec<Cell>>> {
-    let (table, index) = view.schema().keyspaces.get(keyspace)?.index(name)?;
-    Some(vec![index_row(keyspace, table, index)])
+    let of = view.schema().keyspaces.get(keyspace)?;
+    let ordinary = of.index(name).map(|(table, index)| index_row(keyspace, table, index));
+    Some(vec![ordinary.or_else(|| unique_index_row(of, name))?])
+}
+
+fn unique_index_row(keyspace: &Keyspace, name: &str) -> Option<Vec<Cell>> {
+    let base = keyspace.tables.get(keyspace.unique_index(name)?.view()?.base)?;
+    let (_, column) = keyspace.unique_indexes_of(base).find(|(other, _)| *other == name)?;
+    let [index, of, base, column] = [name, &keyspace.name, &base.name, &column.name].map(quote_name);
+    Some(element(&keyspace.name, "index", name, format!("CREATE UNIQUE INDEX {index} ON {of}.{base} ({column});")))
 }
 
 fn index_row(keyspace: &str, table: &Table, index: &Index) -> Vec<Cell> {
@@ -273,7 +322,7 @@ fn user_keyspace(view: &View<'_>, keyspace: &Keyspace, is_only: bool) -> Vec<Vec
     let mut rows = vec![element(of, "keyspace", of, statement)];
     if !is_only {
         rows.extend(keyspace.types_in_dependency_order().into_iter().map(|ty| type_row(keyspace, ty)));
-        rows.extend(keyspace.tables.values().flat_map(|table| user_table(of, table)));
+        rows.extend(keyspace.tables.values().filter_map(|table| user_table(keyspace, table)).flatten());
     }
     rows
 }
@@ -359,6 +408,11 @@ impl TableDefinition<'_> {
             let check = check.as_ref().map(|check| format!(" CHECK {check}")).unwrap_or_default();
             let _ = writeln!(out, "    {} {ty}{after}{check},", quote_name(name));
         }
+        out + &self.key_and_options(")")
+    }
+
+    /// The text from PRIMARY KEY on, with `closing` before WITH.
+    fn key_and_options(&self, closing: &str) -> String {
         let key = |wanted: ColumnKind| self.columns.iter().filter(move |column| column.kind == wanted);
         let partition: Vec<String> = key(ColumnKind::Partition).map(|column| quote_name(&column.name)).collect();
         let clustering: Vec<String> = key(ColumnKind::Clustering).map(|column| quote_name(&column.name)).collect();
@@ -367,7 +421,7 @@ impl TableDefinition<'_> {
             several => format!("({})", several.join(", ")),
         };
         let key_text = [vec![partition], clustering].concat().join(", ");
-        let _ = write!(out, "    PRIMARY KEY ({key_text})\n) WITH ");
+        let mut out = format!("    PRIMARY KEY ({key_text})\n{closing} WITH ");
         let order = |column: &ColumnDefinition| {
             format!("{} {}", quote_name(&column.name), if column.descending { "DESC" } else { "ASC" })
         };
@@ -461,13 +515,32 @@ mod tests {
     }
 
     #[test]
+    fn views_and_unique_indexes_follow_their_base_and_round_trip() {
+        let mut schema = crate::system::view_builds::tests::announced();
+        for (change, part) in [
+            ("ALTER TABLE k.t ADD w list<int>", "SELECT *\n    FROM k.t\n"),
+            (r#"ALTER TABLE k.t RENAME c TO "C c""#, r#"AND "C c" > 0"#),
+            ("ALTER MATERIALIZED VIEW k.by_v WITH comment = 'it''s'", "comment = 'it''s'"),
+            ("ALTER TABLE k.t ADD s int STATIC", r#"SELECT v, p, "C c", w"#),
+        ] {
+            schema = apply(&schema, change);
+            let described = statements(schema.clone());
+            let [_, _, index, view] = &described[..] else { panic!("{described:?}") };
+            assert_eq!(index, "CREATE UNIQUE INDEX one_v ON k.t (v);");
+            assert!(view.contains(part), "{view}");
+            assert_eq!(statements(described.iter().fold(Schema::new(1), |new, text| apply(&new, text))), described);
+        }
+    }
+
+    #[test]
     fn listings_cover_the_current_keyspace_or_all_keyspaces() {
         assert_eq!(run("DESCRIBE TABLES", Some("bank")), Ok(vec![vec!["bank".into(), "table".into(), "t".into()]]));
         let all = run("DESCRIBE TABLES", None).expect("tables");
         assert!(all.is_sorted() && all.iter().any(|row| row[0] == "accord" && row[2] == "nodes"), "{all:?}");
         let keyspaces = run("DESCRIBE KEYSPACES", None).expect("keyspaces");
         let names: Vec<&str> = keyspaces.iter().map(|row| row[2].as_str()).collect();
-        let listed = "accord bank system system_auth system_schema system_traces system_views system_virtual_schema";
+        let listed = "accord bank system system_auth system_distributed system_schema system_traces system_views \
+                      system_virtual_schema";
         assert_eq!(names.join(" "), listed);
         assert_eq!(run("DESCRIBE FUNCTIONS", None), Ok(vec![]));
         assert_eq!(run("DESCRIBE CLUSTER", None).expect("a cluster")[0], ["two", "Murmur3Partitioner", "SimpleSnitch"]);

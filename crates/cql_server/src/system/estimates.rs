@@ -43,7 +43,7 @@ pub(crate) fn rows(system_table: &SystemTable, backend: &dyn Backend, sizes: &[V
     let has_types = system_table.columns.iter().any(|column| column.name == "range_type");
     let types = if has_types { &[Some("local_primary"), Some("primary")][..] } else { &[None] };
     let mut rows = Vec::new();
-    for (keyspace, table) in schema.tables() {
+    for (keyspace, table) in schema.tables().filter(|(_, table)| !table.is_hidden()) {
         let (keys, bytes) = sizes.get(&table.id.0.into()).copied().unwrap_or_default();
         let stored_share = (f64::from(keyspace.replication.factor) / nodes.len() as f64).min(1.0);
         for (range_type, (start, end)) in types.iter().flat_map(|of| ranges.iter().map(move |range| (of, range))) {

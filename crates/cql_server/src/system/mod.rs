@@ -14,6 +14,7 @@ mod select;
 pub(crate) mod statistics;
 mod tables;
 mod traces;
+pub(crate) mod view_builds;
 pub(crate) mod views;
 mod virtual_read;
 mod virtual_tables;

@@ -5,7 +5,7 @@ use crate::backend::{Backend, NodeInfo};
 use crate::wire_type::{
     Cell, bigint, boolean, double, inet, int, text, text_list, text_map, text_set, uuid, uuid_from_digest,
 };
-use cql_txn::{Keyspace, Schema, Setting, Table};
+use cql_txn::{Build, Keyspace, Schema, Setting, Table, ViewKind, quote_name};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -71,6 +71,10 @@ impl<'a> View<'a> {
         uuid(uuid_from_digest("host", &[cluster.as_bytes(), &node.id.0.to_be_bytes()]))
     }
 
+    pub(super) fn host_ids(&self) -> impl Iterator<Item = Cell> {
+        self.nodes.iter().map(|node| self.host_id(node))
+    }
+
     fn peers(&self) -> impl Iterator<Item = &NodeInfo> {
         let local = self.backend.local_node();
         // Drivers warn about a peer without an address or tokens, so such peers are left out.
@@ -83,8 +87,9 @@ impl<'a> View<'a> {
         self.schema.keyspaces.values()
     }
 
+    /// The tables and materialized views.
     fn user_tables(&self) -> impl Iterator<Item = (&Keyspace, &Table)> {
-        self.keyspaces().flat_map(|keyspace| keyspace.tables.values().map(move |table| (keyspace, table)))
+        self.schema.tables().filter(|(_, table)| !table.is_hidden())
     }
 }
 
@@ -162,7 +167,9 @@ pub(super) fn peers_v2(view: &View<'_>) -> Vec<Vec<Cell>> {
 }
 
 pub(super) fn keyspaces(view: &View<'_>) -> Vec<Vec<Cell>> {
-    let own = tables::described_keyspaces().map(|name| vec![text(name), boolean(true), text_map(LOCAL_REPLICATION)]);
+    // The first release let users create `system_distributed`.
+    let own = tables::described_keyspaces().filter(|name| !view.schema.keyspaces.contains_key(*name));
+    let own = own.map(|name| vec![text(name), boolean(true), text_map(LOCAL_REPLICATION)]);
     let users = view.keyspaces().map(|keyspace| {
         let options = view.replication(keyspace, "org.apache.cassandra.locator.");
         let replication = Vec::from_iter(options.iter().map(|(name, value)| (name.as_str(), value.as_str())));
@@ -177,8 +184,8 @@ pub(super) fn tables(view: &View<'_>) -> Vec<Vec<Cell>> {
         let id = uuid_from_digest("system table", &[table.keyspace.as_bytes(), table.name.as_bytes()]);
         table_row(table.keyspace, table.name, id, &defaults, "off", false)
     });
-    let users = view.user_tables().map(|(keyspace, table)| {
-        let id = uuid_from_digest("table", &[&table.id.0.to_be_bytes()]);
+    let users = view.user_tables().filter(|(_, table)| table.view().is_none()).map(|(keyspace, table)| {
+        let id = table_uuid(table);
         table_row(&keyspace.name, &table.name, id, &table.settings(), table.mode().name(), table.has_counters())
     });
     own.chain(users).collect()
@@ -212,6 +219,32 @@ fn table_row(
         }
     };
     tables::SCHEMA_TABLES.iter().map(cell).collect()
+}
+
+/// The id of a table that has no option `id`.
+fn table_uuid(table: &Table) -> [u8; 16] {
+    uuid_from_digest("table", &[&table.id.0.to_be_bytes()])
+}
+
+pub(super) fn views(cluster: &View<'_>) -> Vec<Vec<Cell>> {
+    let mut rows = Vec::new();
+    for (keyspace, table, view) in cluster.schema.views() {
+        let ViewKind::Materialized { filter, has_all_columns } = view.kind else { continue };
+        let as_table = |table: &Table| {
+            let row = table_row(&keyspace.name, &table.name, table_uuid(table), &table.settings(), "full", false);
+            BTreeMap::from_iter(tables::SCHEMA_TABLES.iter().map(|column| column.name).zip(row))
+        };
+        let mut cells = as_table(table);
+        cells.extend([
+            ("view_name", text(view.name)),
+            ("base_table_id", keyspace.tables.get(view.base).and_then(|base| as_table(base).remove("id")?)),
+            ("base_table_name", text(view.base)),
+            ("include_all_columns", boolean(has_all_columns)),
+            ("where_clause", text(filter)),
+        ]);
+        rows.push(tables::SCHEMA_VIEWS.iter().map(|column| cells.remove(column.name).flatten()).collect());
+    }
+    rows
 }
 
 fn setting_cell(setting: &Setting) -> Cell {
@@ -252,6 +285,11 @@ pub(super) fn indexes(view: &View<'_>) -> Vec<Vec<Cell>> {
             let kind = if index.class.is_some() { "CUSTOM" } else { "COMPOSITES" };
             rows.push(vec![text(&keyspace.name), text(&table.name), text(&index.name), text(kind), text_map(&options)]);
         }
+        // Drivers fail on a kind that Cassandra does not have.
+        for (name, column) in keyspace.unique_indexes_of(table) {
+            let options = text_map(&[("target", &quote_name(&column.name)), ("unique", "true")]);
+            rows.push(vec![text(&keyspace.name), text(&table.name), text(name), text("COMPOSITES"), options]);
+        }
     }
     rows
 }
@@ -274,12 +312,13 @@ pub(super) fn dropped_columns(view: &View<'_>) -> Vec<Vec<Cell>> {
     rows
 }
 
-/// The indexes that can be queried, which is all of them.
+/// The indexes that can be queried. Only a unique index has to wait for its build.
 pub(super) fn index_info(view: &View<'_>) -> Vec<Vec<Cell>> {
     let all = view
         .keyspaces()
         .flat_map(|keyspace| keyspace.indexes().map(|(_, index)| vec![text(&keyspace.name), text(&index.name), None]));
-    all.collect()
+    let unique = view.schema.views().filter(|(_, table, index)| index.is_unique() && table.build() == Build::Done);
+    all.chain(unique.map(|(keyspace, _, index)| vec![text(&keyspace.name), text(index.name), None])).collect()
 }
 
 pub(super) fn columns(view: &View<'_>) -> Vec<Vec<Cell>> {
@@ -441,7 +480,7 @@ pub(super) mod tests {
 
     #[test]
     fn every_row_has_a_cell_for_every_column() {
-        with_view(|view| {
+        with_schema(crate::system::view_builds::tests::announced(), |view| {
             for table in tables::all() {
                 let rows = match table.source {
                     tables::Source::Port(rows) => rows(view),

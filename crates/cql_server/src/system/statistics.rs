@@ -5,9 +5,9 @@ use crate::backend::{Field, VirtualRow};
 use crate::statistics::{Record, SlowStatement, StatementTotals, Statistics};
 use crate::wire::Put;
 use crate::wire_type::{Cell, WireType, bigint, inet, text};
-use cql_txn::Schema;
 use cql_txn::ast::{Statement, StatementKind};
 use cql_txn::roles::{Actor, Need, Permission, Resource, Rights};
+use cql_txn::{Schema, Table};
 
 const T: WireType = WireType::TEXT;
 const L: WireType = WireType::BIGINT;
@@ -110,6 +110,8 @@ pub(crate) fn may_see_key(reader: &Rights, row: &VirtualRow, schema: &Schema, or
         _ => None,
     };
     let (Some(keyspace), Some(table)) = (name("keyspace_name"), name("table_name")) else { return false };
+    // A view has the permissions of its base.
+    let table = schema.table(&keyspace, &table).and_then(Table::view).map_or(table, |view| view.base.to_owned());
     crate::security::hardened::may_read(reader, &Resource::Table(keyspace, table), schema, ordinary)
 }
 

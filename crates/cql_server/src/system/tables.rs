@@ -1,7 +1,7 @@
 //! Definitions of the system tables.
 
 use super::rows::{self, View};
-use super::{auth, estimates, traces, views, virtual_tables};
+use super::{auth, estimates, traces, view_builds, views, virtual_tables};
 use crate::backend::VirtualTable;
 use crate::statistics::Record;
 use crate::traces::Traces;
@@ -27,7 +27,7 @@ impl SystemTable {
             (self.keyspace, self.name),
             ("system", "local" | "peers" | "peers_v2" | "size_estimates" | "table_estimates")
                 | ("system_schema" | VIRTUAL | TRACES, _)
-        ) || matches!(self.source, Source::Statistics(_))
+        ) || matches!(self.source, Source::Statistics(_) | Source::ViewBuilds)
     }
 
     /// The permission to read all rows.
@@ -55,6 +55,8 @@ pub(crate) enum Source {
     Statistics(Record),
     /// The node finds the largest partitions, and the port keeps those that the reader may see.
     LargestPartitions,
+    /// The port lists the builds of views, with the reasons that the reader may see.
+    ViewBuilds,
     /// The port renames the settings that the node reports.
     Settings,
     /// The node asks the cluster for the outcome of one transaction.
@@ -105,7 +107,7 @@ pub(super) const VIRTUAL_KEYSPACES: [&str; 3] = [NODE_KEYSPACE, views::KEYSPACE,
 
 /// The system keyspaces that `system_schema.keyspaces` lists.
 pub(crate) fn described_keyspaces() -> impl Iterator<Item = &'static str> {
-    ["system", auth::KEYSPACE, "system_schema", TRACES].into_iter()
+    ["system", auth::KEYSPACE, "system_distributed", "system_schema", TRACES].into_iter()
 }
 
 /// All system keyspaces that have tables, including the virtual ones.
@@ -164,6 +166,9 @@ static TABLES: &[SystemTable] = &[
     estimated("size_estimates", estimates::SIZE_ESTIMATES),
     estimated("table_estimates", estimates::TABLE_ESTIMATES),
     table(("system", "IndexInfo"), INDEX_INFO, rows::index_info),
+    table(("system", "built_views"), view_builds::BUILT, view_builds::built),
+    table(("system", "view_builds_in_progress"), view_builds::IN_PROGRESS, view_builds::in_progress),
+    table(("system_distributed", "view_build_status"), view_builds::STATUS, view_builds::status),
     table(("system_schema", "keyspaces"), SCHEMA_KEYSPACES, rows::keyspaces),
     table(("system_schema", "tables"), SCHEMA_TABLES, rows::tables),
     table(("system_schema", "columns"), SCHEMA_COLUMNS, rows::columns),
@@ -172,7 +177,7 @@ static TABLES: &[SystemTable] = &[
     table(("system_schema", "aggregates"), SCHEMA_AGGREGATES, empty),
     table(("system_schema", "indexes"), SCHEMA_INDEXES, rows::indexes),
     table(("system_schema", "triggers"), SCHEMA_TRIGGERS, empty),
-    table(("system_schema", "views"), SCHEMA_VIEWS, empty),
+    table(("system_schema", "views"), SCHEMA_VIEWS, rows::views),
     table(("system_schema", "dropped_columns"), SCHEMA_DROPPED, rows::dropped_columns),
     table(("system_schema", "column_masks"), SCHEMA_MASKS, empty),
     traced("events", traces::EVENTS, traces::events),
@@ -335,7 +340,7 @@ const SCHEMA_TRIGGERS: &[SystemColumn] = &[
     regular("options", WireType::TEXT_MAP),
 ];
 
-const SCHEMA_VIEWS: &[SystemColumn] = &[
+pub(super) const SCHEMA_VIEWS: &[SystemColumn] = &[
     partition("keyspace_name", T),
     clustering("view_name", T),
     regular("additional_write_policy", T),

@@ -79,6 +79,13 @@ pub(super) static TABLES: &[SystemTable] = &[
         statistics::TABLE_SIZES,
     ),
     table("transactions", VirtualTable::Transactions, "active transactions on this node, at most 1000", TRANSACTIONS),
+    SystemTable {
+        keyspace: NODE_KEYSPACE,
+        name: "view_builds",
+        columns: super::view_builds::COLUMNS,
+        comment: "the materialized views and unique indexes, with the state of their builds",
+        source: Source::ViewBuilds,
+    },
 ];
 
 const NODES: &[SystemColumn] = &[

@@ -41,6 +41,8 @@ pub(super) fn samples(snapshot: &Snapshot) -> List {
     );
     let changing = snapshot.backend.schema.current().mode_changes().count() as u64;
     list.gauge("accordd_mode_changes", changing, "Tables that are changing from 'off' to 'full'");
+    let building = snapshot.backend.schema.current().views().filter(|(_, table, _)| table.build().is_active()).count();
+    list.gauge("accordd_view_builds", building as u64, "Materialized views and unique indexes that are being built");
     add_cluster(&mut list, snapshot);
     list
 }

@@ -163,9 +163,10 @@ pub(super) async fn tables(observer: &Observer) -> Vec<TableSizes> {
         let (sizes, stats) = stored.unwrap_or_default();
         let bytes_of = |id| sizes.get(&id).map_or(0, |size| size.bytes);
         let found = &observer.surveys.found.borrow()[index];
-        for (keyspace, table) in schema.tables().filter(|(_, table)| table.storage() == storage) {
+        for (keyspace, table) in schema.tables().filter(|(_, table)| table.storage() == storage && !table.is_hidden()) {
             let bytes = bytes_of(table.id);
-            let index_bytes = table.indexes.iter().map(|index| bytes_of(index.id)).sum();
+            let unique = keyspace.views_of(table).filter(|(_, view)| view.is_unique()).map(|(index, _)| index.id);
+            let index_bytes = table.indexes.iter().map(|index| index.id).chain(unique).map(bytes_of).sum();
             let share = (bytes + index_bytes) as f64 / stats.live.bytes.max(1) as f64;
             let surveyed = found.get(&table.id).filter(|_| bytes > 0);
             let largest = surveyed.iter().flat_map(|(_, survey)| &survey.largest);

@@ -77,6 +77,8 @@ conditions! {
     TransactionBlocked = "transaction_blocked", Degraded;
     MoveStalled = "move_stalled", Degraded;
     ModeChangeStalled = "mode_change_stalled", Degraded;
+    ViewBuildStalled = "view_build_stalled", Degraded;
+    ViewBuildFailed = "view_build_failed", Degraded;
     HardenedMove = "hardened_move", Degraded;
     ClientFrozen = "client_frozen", Degraded;
     RestoreUnfinished = "restore_unfinished", Degraded;

@@ -43,6 +43,7 @@ pub(crate) fn facts(backend: &NodeBackend) -> Facts {
     let cluster = view.cluster.load_full();
     add_members(&mut facts, backend, &cluster, now);
     add_progress(&mut facts, backend, now);
+    add_view_builds(&mut facts, backend, now);
     add_quorum_tables(&mut facts, &backend.quorum);
     facts
 }
@@ -102,6 +103,13 @@ fn add_progress(facts: &mut Facts, backend: &NodeBackend, now: Now) {
         let own = backend.quorum.move_wait().map(|why| format!("; on node {}, {why}", facts.node.0));
         facts.move_waits_for = format!("it waits for {awaited}{}", own.unwrap_or_default());
     }
+}
+
+fn add_view_builds(facts: &mut Facts, backend: &NodeBackend, now: Now) {
+    let mut builds = backend.health.view_builds.borrow_mut();
+    builds.observe(&backend.schema.current(), now.mono);
+    facts.view_build_idle = builds.idle(now.mono);
+    facts.failed_views.clone_from(&builds.failed);
 }
 
 fn add_quorum_tables(facts: &mut Facts, service: &QuorumService) {

@@ -7,6 +7,7 @@ mod progress;
 mod refusals;
 mod tolerance;
 pub mod verdict;
+mod view_builds;
 pub(crate) mod watch;
 
 pub(crate) use gather::{facts, hardened_only_facts};
@@ -25,6 +26,7 @@ pub(crate) struct Health {
     catch_up: Cell<CatchUpStatus>,
     fatal: RefCell<Option<String>>,
     move_progress: RefCell<MoveProgress>,
+    view_builds: RefCell<view_builds::ViewBuilds>,
     pub(crate) peer_refusals: PeerRefusals,
     pub(crate) capture: RefCell<Option<capture::CaptureRecord>>,
 }

@@ -94,6 +94,10 @@ pub struct Facts {
     pub move_waits_for: String,
     /// If tables are changing their mode: the time since the last progress, and the state of one of them.
     pub mode_change: Option<(Micros, String)>,
+    /// If views or unique indexes are being built, the time since the last progress.
+    pub view_build_idle: Micros,
+    /// The kind and name of each one whose build has failed.
+    pub failed_views: Vec<String>,
     /// The policy epoch that began an unfinished move of hardened tables.
     pub hardened_move: Option<u64>,
     /// The names of the clients of hardened tables whose revocation has not ended.
@@ -298,6 +302,18 @@ impl Verdict {
             let detail = format!("a change of mode has made no progress for {} s: {state}", seconds(*idle));
             self.report(Condition::ModeChangeStalled, None, detail);
         }
+        if facts.view_build_idle > facts.gc_lag + stall_after(facts) {
+            let detail = format!(
+                "the build of a view or unique index has made no progress for {} s: query accord.view_builds",
+                seconds(facts.view_build_idle)
+            );
+            self.report(Condition::ViewBuildStalled, None, detail);
+        }
+        for title in &facts.failed_views {
+            let detail =
+                format!("{title} could not be built: accord.view_builds shows why; create it again or drop it");
+            self.report(Condition::ViewBuildFailed, None, detail);
+        }
         if let Some(epoch) = facts.hardened_move {
             let detail = format!(
                 "the move of hardened tables that began in policy epoch {epoch} has not ended: \
@@ -395,6 +411,8 @@ mod tests {
             Condition::TransactionBlocked => facts.oldest_blocked = Micros::from_secs(11),
             Condition::MoveStalled => facts.move_idle = Micros::from_secs(45),
             Condition::ModeChangeStalled => facts.mode_change = Some((Micros::from_secs(33), "state".to_owned())),
+            Condition::ViewBuildStalled => facts.view_build_idle = Micros::from_secs(45),
+            Condition::ViewBuildFailed => facts.failed_views = vec!["unique index k.i".to_owned()],
             Condition::HardenedMove => facts.hardened_move = Some(7),
             Condition::ClientFrozen => facts.frozen_clients = vec!["app".to_owned()],
             Condition::RestoreUnfinished => facts.unfinished_restore = Some(BackupId(7)),

@@ -16,8 +16,14 @@ const PERIOD: Duration = Duration::from_secs(1);
 const LOG_PERIOD: Micros = Micros::from_secs(60);
 
 /// No event marks the start of these, so no other part of the node logs them.
-const LOGGED: [Condition; 4] =
-    [Condition::DiskFull, Condition::GcStalled, Condition::MoveStalled, Condition::BackupSilent];
+const LOGGED: [Condition; 6] = [
+    Condition::DiskFull,
+    Condition::GcStalled,
+    Condition::MoveStalled,
+    Condition::BackupSilent,
+    Condition::ViewBuildStalled,
+    Condition::ViewBuildFailed,
+];
 
 #[derive(Default)]
 struct Watch {

@@ -1,0 +1,43 @@
+//! Follows the builds of views and unique indexes. It keeps no reason of a failure, which may quote values.
+
+use cql_txn::{Build, Keyspace, Schema};
+use protocol::{Micros, TableId};
+
+/// The builds in the last schema that was observed.
+#[derive(Debug, Default)]
+pub(super) struct ViewBuilds {
+    version: u64,
+    active: Vec<(TableId, Build)>,
+    /// When `active` last changed.
+    progressed_at: Micros,
+    /// The title of each view whose build has failed.
+    pub(super) failed: Vec<String>,
+}
+
+impl ViewBuilds {
+    pub(super) fn observe(&mut self, schema: &Schema, now: Micros) {
+        if self.version == schema.version {
+            return;
+        }
+        self.version = schema.version;
+        self.failed.clear();
+        let mut active = Vec::new();
+        // The views of an unfinished restore are not built yet.
+        for (keyspace, table, view) in schema.views().filter(|(of, ..)| Keyspace::staged_by(&of.name).is_none()) {
+            match table.build() {
+                Build::Done => {}
+                Build::Failed(_) => self.failed.push(view.title(&keyspace.name)),
+                build => active.push((table.id, build)),
+            }
+        }
+        if active != self.active {
+            self.active = active;
+            self.progressed_at = now;
+        }
+    }
+
+    /// The time since any build made progress, or zero if none is active.
+    pub(super) fn idle(&self, now: Micros) -> Micros {
+        if self.active.is_empty() { Micros(0) } else { now - self.progressed_at }
+    }
+}
