@@ -1,6 +1,7 @@
 //! Materialized views, unique indexes and row images.
 
 use crate::world::World;
+use cql_txn::program::Guesser;
 use cql_txn::{Build, ChangeJson, CqlSemantics, members_of};
 use protocol::Semantics;
 
@@ -61,7 +62,7 @@ fn a_row_leaves_its_view_and_frees_its_value_when_the_key_expires() {
 
 #[test]
 fn a_build_copies_wide_partitions_and_does_not_wait_for_a_hot_row() {
-    let mut world = with(&[]);
+    let mut world = with(&["ALTER TABLE t WITH cdc = true"]);
     for row in 0..900 {
         world.ok(&format!("INSERT INTO t (p, c, g, v) VALUES ({}, {row}, {}, {row})", row.min(100), row % 3));
     }
@@ -185,4 +186,31 @@ fn the_feed_has_each_row_before_and_after() {
             "{out}"
         );
     }
+}
+
+/// A journal may hold such a body for a later build to recover. `UPDATE=1` rewrites the file; review the diff.
+#[test]
+fn the_format_of_a_program_is_pinned() {
+    let mut world = with(&[VIEW, INDEX, "ALTER TABLE t WITH cdc = true AND cdc_row_images = true"]);
+    world.ok("INSERT INTO t (p, c, g, v) VALUES (1, 2, 3, 4) USING TIMESTAMP 5");
+    let text = "BEGIN TRANSACTION LET r = (SELECT * FROM t WHERE v = 4); UPDATE t SET g = 6 WHERE p = r.p AND c = r.c; \
+                DELETE FROM t WHERE p = 1 AND c > r.g; COMMIT TRANSACTION";
+    let bound = world.prepare(text).unwrap().bind(&[], &world.schema()).unwrap();
+    let mut guesser = Guesser::new(*bound.program.unwrap(), 0, 100);
+    let mut lines = String::new();
+    world.writes.clear();
+    while world.writes.is_empty() {
+        let bound = guesser.next_txn().unwrap();
+        let result = world.run_body(&bound.keys, &bound.body);
+        guesser.on_result(&result).unwrap();
+        lines += &format!("body {}\nresult {}\n", hex::encode(&*bound.body.bytes), hex::encode(&*result.bytes));
+    }
+    for (_, write) in &world.writes {
+        lines += &format!("write {}\n", hex::encode(&**write));
+    }
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/program.txt");
+    if std::env::var_os("UPDATE").is_some() {
+        std::fs::write(path, &lines).unwrap();
+    }
+    assert_eq!(lines, std::fs::read_to_string(path).unwrap());
 }

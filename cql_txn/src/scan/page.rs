@@ -122,7 +122,10 @@ impl PagingState {
         let (body, _) =
             state.split_last_chunk().filter(|(body, checksum)| murmur3(body).to_be_bytes() == **checksum)?;
         let mut from = Reader(body.strip_prefix(&[VERSION_2])?);
-        let (fingerprint, left, key) = (Some(from.u64()?), from.u32()?, key(from.bytes()?)?);
+        let fingerprint = Some(from.u64()?);
+        let left = from.u32()?;
+        // A view may have a partition with an empty key.
+        let key = Key::new(table.group, table.id, from.bytes()?);
         let inside = match from.nullable()? {
             Some(clustering) => Some(Inside { clustering: clustering.to_vec(), left: from.u32()? }),
             None => None,

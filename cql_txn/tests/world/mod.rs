@@ -146,7 +146,11 @@ impl World {
             between(self);
             let result = match task {
                 BuildTask::List(list) => TaskResult::Listed(KeysListed::of(self.rows.keys(), &list)),
-                BuildTask::Transact(bound) => TaskResult::Executed(self.run_body(&bound.keys, &bound.body)),
+                BuildTask::Transact(bound) => {
+                    let captured = self.schema().dropped_tables().captured;
+                    assert!(!CqlSemantics.evades_capture(&bound.body, &bound.keys, &|table| captured.contains(&table)));
+                    TaskResult::Executed(self.run_body(&bound.keys, &bound.body))
+                }
             };
             builder.on_result(Micros(0), result);
         }

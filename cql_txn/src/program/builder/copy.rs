@@ -98,7 +98,8 @@ impl Copy {
                     followers,
                     commits: true,
                     returns_last: true,
-                    is_captured: schema.captures(view),
+                    // Replicas demand this of any write that has a key of a captured table.
+                    is_captured: schema.captures(base),
                 };
                 let program = Program { work, ..Program::default() };
                 let mut run = Run::new(&program.work, None, image);
