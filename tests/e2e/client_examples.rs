@@ -3,6 +3,8 @@
 
 #[path = "../../crates/client/examples/follow.rs"]
 mod follow;
+#[path = "../../crates/client/examples/interactive.rs"]
+mod interactive;
 #[path = "../../crates/client/examples/paging.rs"]
 mod paging;
 #[path = "../../crates/client/examples/transfer.rs"]
@@ -19,6 +21,22 @@ async fn balance(session: &Session, id: i32) -> Option<i64> {
     response.rows().expect("rows").row(0)?.bigint(0).expect("a bigint")
 }
 
+/// A transfer falls between the two reads of the first attempt.
+async fn an_error_from_inconsistent_reads_is_not_returned(session: &Session) {
+    let audit = session.transaction(|txn| async move {
+        let mut total = 0;
+        for id in [1, 2] {
+            let response = txn.query("SELECT balance FROM demo.wallets WHERE id = ?", &[int(id)]).await?;
+            total += response.rows().and_then(|rows| rows.row(0)).expect("a row").bigint(0)?.expect("a balance");
+            if id == 1 && txn.attempt() == 1 {
+                transfer::run(session).await?;
+            }
+        }
+        Err::<(), Box<dyn std::error::Error>>(format!("the total is {total}").into())
+    });
+    assert_eq!(audit.await.expect_err("the closure fails").to_string(), "the total is 200");
+}
+
 #[tokio::test]
 async fn the_examples_transfer_once_page_and_follow_the_feed() {
     node::abort_on_panic_of_a_node();
@@ -33,11 +51,21 @@ async fn the_examples_transfer_once_page_and_follow_the_feed() {
     assert_eq!(balance(&session, 2).await, Some(110));
     assert_eq!(balance(&session, 3).await, None);
 
+    let mut bookings = interactive::run(&session).await.expect("interactive");
+    bookings.sort();
+    assert_eq!(bookings, ["seat 1", "seat 2", "the flight is full"]);
+    an_error_from_inconsistent_reads_is_not_returned(&session).await;
+
     assert_eq!(paging::run(&session).await.expect("paging"), Vec::from_iter(0..10));
 
     let [first, second] = follow::run(&session).await.expect("follow");
     assert_eq!(first[0]["key"]["id"], 1, "{first}");
     assert_eq!(second[0]["key"]["id"], 2, "{second}");
+
+    let alter = "ALTER TABLE demo.orders WITH cdc_row_images = true";
+    session.query(alter, &[], &RequestOptions::default()).await.expect(alter);
+    let [first, _] = follow::run(&session).await.expect("follow with row images");
+    assert_eq!(first[1]["op"], "row", "{first}");
 
     cluster.stop().expect("stopped");
 }

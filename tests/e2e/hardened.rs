@@ -44,6 +44,10 @@ async fn a_prepared_statement_follows_a_hardened_table_that_hides_its_own() {
     let response = session.execute(&select, &[], &options).await.unwrap();
     assert_eq!((response.rows().unwrap().len(), hardened.counts().operations), (0, 1));
 
+    let insert = session.transaction(|txn| async move { txn.query("INSERT INTO k.t (id) VALUES (1)", &[]).await });
+    assert!(matches!(insert.await, Err(Error::Transaction { .. })));
+    assert_eq!(hardened.counts().operations, 1, "the write must not run outside the transaction");
+
     // Two nodes cannot tell that a table is not hardened. The last confirmation lasts for a second.
     processes.kill_together(&[2, 3]);
     let error = loop {

@@ -161,9 +161,26 @@ pub enum Error {
         /// Which of them is invalid, and why.
         reason: String,
     },
+    /// The client has refused a statement of an interactive transaction.
+    #[error("interactive transaction: {reason}")]
+    Transaction {
+        /// Why it was refused.
+        reason: String,
+    },
 }
 
 impl Error {
+    pub(crate) fn misuse(reason: &str) -> Self {
+        Self::Transaction { reason: reason.to_owned() }
+    }
+
+    /// Whether an interactive transaction has failed because another one changed what it had read. It wrote nothing, and
+    /// may run again from its start.
+    pub fn is_conflict(&self) -> bool {
+        self.server()
+            .is_some_and(|error| error.code == ErrorCode::Invalid && error.message.starts_with("transaction conflict:"))
+    }
+
     /// Whether the failed request may have been applied.
     pub fn class(&self) -> Class {
         match self {
@@ -187,6 +204,7 @@ impl Error {
             | Self::Tls { .. }
             | Self::TlsOptions { .. }
             | Self::Key { .. }
+            | Self::Transaction { .. }
             | Self::Options { .. } => Class::DefiniteNo,
         }
     }

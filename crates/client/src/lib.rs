@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`Session`] | an application: it routes requests over several nodes, reconnects, and caches prepared statements |
 //! | [`Connection`] | one socket to one node, with pipelined requests and named or unset values |
+//! | [`Transaction`] | several statements that commit together, with the application's logic between them |
 //! | [`Feed`] | the committed changes of tables with `cdc = true` |
 //! | [`Hardened`] | signed writes and verified reads of hardened tables; pass it to [`Session::connect_with_key`] |
 //!
@@ -23,7 +24,7 @@
 //!
 //! # Transactions and retries
 //!
-//! The client never repeats a write that may have been applied. After an error, [`Error::class`] tells the two cases apart:
+//! `query` and `execute` never repeat a write that may have been applied. [`Error::class`] tells the two cases apart:
 //!
 //! - [`Class::DefiniteNo`]: this attempt was not applied, so sending it again is safe.
 //! - [`Class::Unknown`]: it may have been applied. Sending `balance -= 10` again could subtract 20.
@@ -33,6 +34,15 @@
 //!
 //! ```no_run
 #![doc = include_str!("../examples/transfer.rs")]
+//! ```
+//!
+//! # Interactive transactions
+//!
+//! [`Session::transaction`] runs a closure whose statements commit together, and runs it again after a conflict. It needs no
+//! request id. Prefer one `BEGIN TRANSACTION` statement where that suffices: it takes one request and never conflicts.
+//!
+//! ```no_run
+#![doc = include_str!("../examples/interactive.rs")]
 //! ```
 //!
 //! # Paging
@@ -67,6 +77,7 @@ mod inbox;
 mod payload;
 mod request;
 mod response;
+mod retry;
 mod ring;
 mod rows;
 mod session;
@@ -74,6 +85,7 @@ mod slot;
 mod socket;
 mod streams;
 mod tls_options;
+mod transaction;
 mod value;
 mod wire;
 
@@ -85,10 +97,12 @@ pub use error::{Class, Detail, Error, ErrorCode, ServerError};
 pub use feed::{Feed, FeedEvent, FeedStart};
 pub use frame::Version;
 pub use hardened::{Hardened, HardenedCounts, HardenedOptions, HardenedStatement, Proof};
-pub use payload::{BRANCHES_KEY, PATH_KEY, Payload, TRACE_KEY, TXN_ID_KEY};
+pub use payload::{BRANCHES_KEY, PATH_KEY, Payload, TRACE_KEY, TRANSACTION_KEY, TXN_ID_KEY};
 pub use request::{Consistency, Page, RequestOptions};
 pub use response::{Answer, Prepared, Response, SchemaChange};
+pub use retry::CommitRetries;
 pub use rows::{Row, Rows};
 pub use session::{Session, SessionOptions, Statement};
 pub use tls_options::TlsOptions;
+pub use transaction::{Transaction, TransactionControl, TransactionOptions};
 pub use value::{Value, bigint, boolean, bytes, decode_bigint, decode_boolean, decode_int, decode_text, int, text};

@@ -11,6 +11,10 @@ pub const PATH_KEY: &str = "accord.path";
 pub const TXN_ID_KEY: &str = "accord.txn_id";
 /// In a request, asks for [`crate::Response::branches`] without the cost of a trace. The value is ignored.
 pub const BRANCHES_KEY: &str = "accord.branches";
+/// The state of an interactive transaction, in both directions. [`crate::Session::transaction`] carries it.
+pub const TRANSACTION_KEY: &str = "accord.transaction";
+/// Makes ROLLBACK report a conflict if the transaction's reads are no longer valid. The value is ignored.
+pub(crate) const CHECK_READS_KEY: &str = "accord.check_reads";
 
 /// A custom payload of at most 65,535 entries, in insertion order. An empty payload is not sent.
 ///

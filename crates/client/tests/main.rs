@@ -3,6 +3,7 @@
 mod against_fake;
 mod fake;
 mod proof_format;
+mod transactions;
 #[rustfmt::skip]
 #[allow(dead_code, deprecated, clippy::all, reason = "the program is frozen, and the test is that it compiles")]
 mod program_554b340;

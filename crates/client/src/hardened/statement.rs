@@ -40,6 +40,14 @@ pub(super) struct Plan {
     columns: Arc<[Column]>,
 }
 
+/// The client runs the statement itself, so it would take effect at once, outside the transaction.
+fn check_no_transaction(options: &RequestOptions) -> Result<(), Error> {
+    match options.payload.get(crate::TRANSACTION_KEY) {
+        Some(_) => Err(Error::misuse("it cannot read or write a hardened table")),
+        None => Ok(()),
+    }
+}
+
 impl HardenedStatement {
     pub(super) fn new(client: Hardened, text: &str, keyspace: Option<&str>) -> Result<Self, Error> {
         let plan = Plan::new(text, keyspace, client.policy().definitions())?;
@@ -58,6 +66,7 @@ impl HardenedStatement {
     ///
     /// After [`Error::Unverified`], a write may be stored. To repeat it safely, give it a fixed USING TIMESTAMP.
     pub async fn execute(&self, binds: Binds<'_>, options: &RequestOptions, page: Page<'_>) -> Result<Response, Error> {
+        check_no_transaction(options)?;
         self.client.check_clock().await;
         let mut plan = self.plan()?;
         let source = Source::live(&self.client, options.timeout);
@@ -75,6 +84,7 @@ impl HardenedStatement {
 
     /// Runs a SELECT without markers on a table in public-key mode, and returns its result with a proof of it.
     pub async fn prove(&self, options: &RequestOptions) -> Result<(Response, Proof), Error> {
+        check_no_transaction(options)?;
         self.client.refresh().await;
         self.client.check_clock().await;
         let (policy, plan) = (self.client.policy(), self.plan()?);
