@@ -1,9 +1,10 @@
 //! Runs `accordd cql` against a cluster and checks its output and exit codes.
 
+use crate::e2e::cluster::processes::Processes;
 use crate::e2e::cluster::{TempDir, three_nodes};
 use settings::Config;
-use std::io::Write;
-use std::process::{Command, Output, Stdio};
+use std::io::{BufRead, BufReader, Write};
+use std::process::{Child, Command, Output, Stdio};
 
 /// Runs the shell with fixed contact points.
 struct Shell {
@@ -95,6 +96,7 @@ async fn shell_runs_arguments_files_and_pipes() {
         a_pipe_runs_commands_of_the_shell(&shell);
         scripts_run_in_any_line_ending_and_unicode_encoding(&shell);
         described_keyspace_loads_again(&shell);
+        a_transaction_commits_whole_or_not_at_all(&shell);
         usage_and_connection_errors_end_the_shell(&shell);
     });
     checks.await.expect("all checks hold");
@@ -238,6 +240,71 @@ fn described_keyspace_loads_again(shell: &Shell) {
     assert_eq!(shell.printed("DESCRIBE KEYSPACE copy"), copy);
 }
 
+fn a_transaction_commits_whole_or_not_at_all(shell: &Shell) {
+    shell.printed("CREATE TABLE bank.log (p int, c int, PRIMARY KEY (p, c))");
+    // The script, its exit code, and the rows that it leaves without and with --continue. `+n` inserts a row.
+    let cases = [
+        ("START TRANSACTION; +1; SELECT key FROM system.local; USE bank; +2; COMMIT; +3", 0, ["123", "123"]),
+        ("start /* a */ transaction; +1; rollback transaction; +2", 0, ["2", "2"]),
+        ("+1; START TRANSACTION; +2", 1, ["1", "1"]),
+        ("START TRANSACTION; +1; EXIT; COMMIT", 1, ["", ""]),
+        ("START TRANSACTION; +1; SELEC; +2; COMMIT; +3", 1, ["", "3"]),
+        ("START TRANSACTION; +1; SOURCE; +2; COMMIT", 1, ["", ""]),
+        ("START TRANSACTION; +1; TRUNCATE log; +2; ROLLBACK; +3", 1, ["", "3"]),
+        ("START TRANSACTION; +1; START TRANSACTION; +2; COMMIT", 1, ["", ""]),
+        ("START TRANSACTION\n +1; +2; COMMIT", 1, ["", ""]),
+        ("USE copy; START TRANSACTION; SELEC; USE bank; COMMIT; +1", 1, ["", "1"]),
+        ("+1; ROLLBACK", 1, ["1", "1"]),
+    ];
+    let mut partition = 0;
+    for (script, code, rows) in cases {
+        for (flag, rows) in ["--no-footer", "--continue"].into_iter().zip(rows) {
+            partition += 1;
+            let mut text = script.to_owned();
+            for row in 1..=3 {
+                text = text.replace(&format!("+{row}"), &format!("INSERT INTO log (p, c) VALUES ({partition}, {row})"));
+            }
+            let output = shell.run(&["-k", "bank", flag, "-e", &text]);
+            assert_eq!(output.status.code(), Some(code), "{script} {flag}: {}", err(&output));
+            let left = shell.run(&["--format", "csv", "-e", &format!("SELECT c FROM bank.log WHERE p = {partition}")]);
+            assert_eq!(out(&left).replace('\n', ""), format!("c{rows}"), "{script} {flag}");
+        }
+    }
+}
+
+/// Returns once the shell has run `text`, with what it has printed.
+fn converse(child: &mut Child, text: &str) -> String {
+    writeln!(child.stdin.as_mut().expect("piped"), "{text}\nTRACING").expect("the shell is running");
+    let lines = BufReader::new(child.stdout.as_mut().expect("piped")).lines().map(|line| line.expect("UTF-8"));
+    Vec::from_iter(lines.take_while(|line| line != "tracing off")).join(" ")
+}
+
+#[tokio::test]
+async fn a_transaction_reports_a_conflict_and_outlives_its_node() {
+    let mut processes = Processes::prepare("shell-transaction");
+    processes.start_all().await;
+    let shell = Shell { contacts: processes.contacts.clone(), scratch: TempDir::new("shell-transaction-scripts") };
+    shell.printed(&format!("{SCHEMA} INSERT INTO accounts (owner, kind, balance) VALUES ('Ann', 'main;', 100)"));
+    let mut command = shell.command(&["--keyspace", "bank", "--format", "csv", "--continue"]);
+    let mut child =
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("starts");
+    let select = "SELECT balance FROM accounts WHERE owner = 'Ann';";
+    let deposit = format!("START TRANSACTION; BEGIN TRANSACTION {update} COMMIT TRANSACTION; {select}");
+
+    assert_eq!(converse(&mut child, &deposit), "balance 101");
+    shell.printed(PAYMENT);
+    assert_eq!(converse(&mut child, &format!("COMMIT; {select}")), "balance 90");
+
+    assert_eq!(converse(&mut child, &deposit), "balance 91");
+    processes.kill_together(&[0]);
+    assert_eq!(converse(&mut child, &format!("COMMIT; {select}")), "balance 91");
+
+    let output = child.wait_with_output().expect("ends");
+    let error = err(&output);
+    assert!(error.starts_with("Invalid (0x2200): transaction conflict:") && error.lines().count() == 1, "{error}");
+    assert_eq!(output.status.code(), Some(1));
+}
+
 fn usage_and_connection_errors_end_the_shell(shell: &Shell) {
     for arguments in [&["--format", "xml"][..], &["--user", "ann"], &["-e", "x", "-f", "y"], &["-f", "/nonexistent"]] {
         assert_eq!(shell.run(arguments).status.code(), Some(2), "{arguments:?}");
@@ -248,8 +315,12 @@ fn usage_and_connection_errors_end_the_shell(shell: &Shell) {
     let output = shell.run(&["--keyspace", "nothing", "-e", "SELECT * FROM t;"]);
     assert_eq!(output.status.code(), Some(1));
     assert!(err(&output).contains("Invalid (0x2200)"), "{}", err(&output));
-    let unreachable = Shell { contacts: vec!["127.0.0.1:1".to_owned()], scratch: TempDir::new("shell-unreachable") };
+    // A port that is bound but does not listen refuses connections, and no other program can take it.
+    let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
+    socket.bind(([127, 0, 0, 1], 0).into()).expect("a free port");
+    let address = socket.local_addr().expect("bound");
+    let unreachable = Shell { contacts: vec![address.to_string()], scratch: TempDir::new("shell-unreachable") };
     let output = unreachable.execute("SELECT 1");
     assert_eq!(output.status.code(), Some(1));
-    assert!(err(&output).starts_with("accordd: cql: 127.0.0.1:1: cannot connect: "), "{}", err(&output));
+    assert!(err(&output).starts_with(&format!("accordd: cql: {address}: cannot connect: ")), "{}", err(&output));
 }

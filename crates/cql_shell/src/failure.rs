@@ -1,6 +1,6 @@
 //! Formats the error of a failed statement.
 
-use client::{Class, Error, ErrorCode, TXN_ID_KEY};
+use client::{Class, Error, ErrorCode, TXN_ID_KEY, TransactionControl};
 
 use crate::caret::{explain, explain_syntax_error};
 use crate::escape::clean;
@@ -11,6 +11,15 @@ use crate::splitter::Statement;
 pub(crate) fn describe(statement: &Statement, source: Option<&str>, error: &Error) -> String {
     let is_read =
         only_reads(&statement.text) || error.server().is_some_and(|server| server.code == ErrorCode::ReadTimeout);
+    format_error(statement, source, error, is_read)
+}
+
+/// Like [`describe`], for a statement of an open transaction, which writes nothing before COMMIT.
+pub(crate) fn describe_unapplied(statement: &Statement, source: Option<&str>, error: &Error) -> String {
+    format_error(statement, source, error, true)
+}
+
+fn format_error(statement: &Statement, source: Option<&str>, error: &Error, is_read: bool) -> String {
     let mut out = match error.server() {
         Some(server) => {
             let explain = if server.code == ErrorCode::SyntaxError { explain_syntax_error } else { explain };
@@ -22,7 +31,10 @@ pub(crate) fn describe(statement: &Statement, source: Option<&str>, error: &Erro
     };
     if error.class() == Class::Unknown && !is_read {
         out.push_str("The outcome is unknown: the statement may have been applied, or may be applied later.\n");
-        if let Some(id) = error.server().and_then(|server| server.payload.text(TXN_ID_KEY)) {
+        // A COMMIT was sent several times, so the outcome of one attempt would mislead.
+        if TransactionControl::of(&statement.text).is_none()
+            && let Some(id) = error.server().and_then(|server| server.payload.text(TXN_ID_KEY))
+        {
             let id = quoted(&clean(id));
             out.push_str(&format!("To check, run: SELECT outcome FROM accord.outcomes WHERE txn_id = {id};\n"));
         }

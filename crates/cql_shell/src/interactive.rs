@@ -19,7 +19,7 @@ pub(crate) async fn run(shell: &mut Shell) -> Result<(), Error> {
             refresh(shell, &names).await;
         }
         let user = shell.link.user().map(|user| format!("{}@", escape(user))).unwrap_or_default();
-        let prompt = format!("{user}{}> ", escape(shell.link.keyspace().unwrap_or("cql")));
+        let prompt = format!("{user}{}{}> ", escape(shell.link.keyspace().unwrap_or("cql")), shell.transaction.mark());
         // Read on a blocking thread, so that the connection's task keeps running.
         let reading = tokio::task::spawn_blocking(move || {
             let input = terminal.read(&prompt);

@@ -1,7 +1,8 @@
 //! `accordd cql`, a CQL shell that understands `BEGIN TRANSACTION` blocks.
 //!
 //! `encoding` decodes scripts and `splitter` divides text into statements. `shell` runs each one locally (`command`) or
-//! on the server (`link`). `table`, `json` and `csv` format the rows.
+//! on the server (`link`), in the open `transaction` if there is one.
+//! `table`, `json` and `csv` format the rows.
 
 mod args;
 mod block;
@@ -31,6 +32,7 @@ mod secret;
 mod shell;
 mod splitter;
 mod table;
+mod transaction;
 
 pub use args::{Args, Format};
 pub use error::Error;

@@ -5,7 +5,7 @@ pub(crate) const NAMES_MAX: usize = 10_000;
 /// Maximum number of completion candidates.
 const CANDIDATES_MAX: usize = 200;
 
-const KEYWORDS: [&str; 84] = [
+const KEYWORDS: [&str; 90] = [
     "ALL",
     "ALTER",
     "AND",
@@ -36,6 +36,7 @@ const KEYWORDS: [&str; 84] = [
     "HELP",
     "IF",
     "IN",
+    "INDEX",
     "INSERT",
     "INTO",
     "IS",
@@ -47,6 +48,7 @@ const KEYWORDS: [&str; 84] = [
     "LIMIT",
     "LIST",
     "LOGIN",
+    "MATERIALIZED",
     "MODIFY",
     "NORECURSIVE",
     "NOSUPERUSER",
@@ -65,9 +67,11 @@ const KEYWORDS: [&str; 84] = [
     "REVOKE",
     "ROLE",
     "ROLES",
+    "ROLLBACK",
     "SELECT",
     "SET",
     "SOURCE",
+    "START",
     "STATIC",
     "SUPERUSER",
     "TABLE",
@@ -81,6 +85,7 @@ const KEYWORDS: [&str; 84] = [
     "TRANSACTIONAL_MODE",
     "TRUNCATE",
     "TTL",
+    "UNIQUE",
     "UNLOGGED",
     "UPDATE",
     "USE",
@@ -88,12 +93,13 @@ const KEYWORDS: [&str; 84] = [
     "USERS",
     "USING",
     "VALUES",
+    "VIEW",
     "WHERE",
     "WITH",
 ];
 
 /// Keywords that precede a table name.
-const BEFORE_TABLES: [&str; 5] = ["FROM", "INTO", "UPDATE", "TABLE", "TRUNCATE"];
+const BEFORE_TABLES: [&str; 6] = ["FROM", "INTO", "UPDATE", "TABLE", "TRUNCATE", "VIEW"];
 
 /// Schema identifiers, quoted where CQL requires it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -196,6 +202,9 @@ mod tests {
     #[test]
     fn keywords_keep_the_case_of_what_was_typed() {
         assert_eq!(offered("sel"), ["select"]);
+        assert_eq!(offered("star"), ["start"]);
+        assert_eq!(offered("ROLL"), ["ROLLBACK"]);
+        assert_eq!(offered("CREATE MAT"), ["MATERIALIZED"]);
         assert_eq!(offered("SEL"), ["SELECT"]);
         assert_eq!(offered("SELECT ba"), ["balance", "bank", "batch"]);
         assert_eq!(offered("SELECT a.ow"), ["owner"]);

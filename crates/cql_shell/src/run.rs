@@ -12,7 +12,7 @@ use crate::escape::clean;
 use crate::grid::Grid;
 use crate::link::Link;
 use crate::script::{self, Source};
-use crate::shell::Shell;
+use crate::shell::{Outcome, Shell};
 use crate::{csv, interactive, json, table};
 
 /// Exit code on success.
@@ -20,7 +20,8 @@ const OK: u8 = 0;
 /// Exit code if a statement failed.
 const FAILED: u8 = 1;
 
-/// Runs the shell inside a tokio runtime. Returns the exit code: 0, or 1 if a statement of a script failed.
+/// Runs the shell inside a tokio runtime. Returns the exit code: 0, or 1 if a statement of a script failed or a
+/// transaction was left open.
 ///
 /// Fails with [`Error::Usage`] if a file cannot be read, or [`Error::Failed`] if no node or terminal is available.
 pub fn run(args: &Args) -> Boxed<'_, Result<u8, Error>> {
@@ -41,9 +42,13 @@ async fn run_shell(args: &Args) -> Result<u8, Error> {
     match source {
         Some(source) => {
             script::run(&mut shell, source).await;
+            shell.finish();
             Ok(if shell.has_failed { FAILED } else { OK })
         }
-        None => interactive::run(&mut shell).await.map(|()| OK),
+        None => {
+            interactive::run(&mut shell).await?;
+            Ok(if shell.finish() == Outcome::Failed { FAILED } else { OK })
+        }
     }
 }
 

@@ -33,11 +33,14 @@ fn description(rows: &Rows) -> String {
     }
 }
 
-/// Loads keyspace, table, column and role names for completion.
+/// Loads keyspace, table, view, column and role names for completion.
 pub(crate) async fn names(link: &mut Link) -> Result<Names, Error> {
     let quote = |found: String| name(&found);
     let keyspaces = keyspaces(link).await?.into_iter().map(quote).collect();
-    let tables = tables(link).await?.into_iter().map(|(keyspace, table)| (quote(keyspace), quote(table))).collect();
+    let mut tables = tables(link).await?;
+    let views = select(link, "SELECT keyspace_name, view_name FROM system_schema.views").await?;
+    tables.extend(each(&views, |row| (text(row, 0), text(row, 1))));
+    let tables = tables.into_iter().map(|(keyspace, table)| (quote(keyspace), quote(table))).collect();
     let rows = select(link, "SELECT column_name FROM system_schema.columns").await?;
     let columns = each(&rows, |row| text(row, 0)).into_iter().map(quote).collect();
     let roles = roles(link).await.unwrap_or_default();

@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::time::{Duration, Instant};
 
-use client::{Answer, Consistency, Credentials, Page, Payload, RequestOptions, Response, Rows};
+use client::{Answer, Consistency, Credentials, Page, Payload, RequestOptions, Response, Rows, TRANSACTION_KEY};
 use client_args::{Password, prompt_password};
 
 use crate::args::{Args, Format};
@@ -13,6 +13,7 @@ use crate::grid::Grid;
 use crate::link::Link;
 use crate::script::{self, Source};
 use crate::splitter::Statement;
+use crate::transaction::Transaction;
 use crate::{csv, failure, footer, json, schema, table};
 
 /// Maximum nesting depth of SOURCE.
@@ -33,6 +34,7 @@ pub(crate) enum Outcome {
 /// State of the shell.
 pub(crate) struct Shell {
     pub(crate) link: Link,
+    pub(crate) transaction: Transaction,
     format: Format,
     escape_formulas: bool,
     has_footer: bool,
@@ -51,6 +53,7 @@ impl Shell {
     pub(crate) fn new(link: Link, args: &Args) -> Self {
         Self {
             link,
+            transaction: Transaction::Closed,
             format: args.format,
             escape_formulas: args.escape_formulas,
             has_footer: !args.no_footer,
@@ -103,12 +106,21 @@ impl Shell {
     /// Reports a statement interrupted by Ctrl-C and resets the SOURCE depth.
     pub(crate) fn abandon(&mut self, statement: &Statement) -> Outcome {
         self.depth = 0;
-        if failure::only_reads(&statement.text) {
+        // A transaction writes only in COMMIT, which closes it first.
+        if failure::only_reads(&statement.text) || !self.transaction.is_closed() {
             return self.fail("Interrupted.\n");
         }
         self.fail(
             "Interrupted. The outcome is unknown: the statement may have been applied, or may be applied later.\n",
         )
+    }
+
+    /// Discards a transaction that the input has left open, which is a failure.
+    pub(crate) fn finish(&mut self) -> Outcome {
+        if std::mem::take(&mut self.transaction).is_closed() {
+            return Outcome::Done;
+        }
+        self.fail("error: the transaction did not reach COMMIT, so it was rolled back; it wrote nothing\n")
     }
 
     /// Whether a script continues after this outcome.
@@ -123,6 +135,7 @@ impl Shell {
     /// Prints an error to standard error and records the failure.
     pub(crate) fn fail(&mut self, text: &str) -> Outcome {
         self.has_failed = true;
+        self.transaction.fail();
         let _ = std::io::stderr().lock().write_all(text.as_bytes());
         Outcome::Failed
     }
@@ -145,6 +158,9 @@ impl Shell {
         loop {
             let response = match self.fetch(&statement.text, state.as_deref()).await {
                 Ok(response) => response,
+                Err(error) if !self.transaction.is_closed() => {
+                    return self.fail(&failure::describe_unapplied(statement, source, &error));
+                }
                 Err(error) => return self.fail(&failure::describe(statement, source, &error)),
             };
             let changed = matches!(response.answer, Answer::SchemaChange(_) | Answer::SetKeyspace(_));
@@ -172,7 +188,7 @@ impl Shell {
     async fn fetch(&mut self, text: &str, state: Option<&[u8]>) -> Result<Response, client::Error> {
         let options =
             RequestOptions { consistency: self.consistency, payload: Payload::trace(), ..RequestOptions::default() };
-        let outcome = self.link.query_page(text, &options, Page { size: Some(PAGE_ROWS), state }).await;
+        let outcome = self.transaction.run(&mut self.link, text, options, Page { size: Some(PAGE_ROWS), state }).await;
         let warnings = match &outcome {
             Ok(response) => &response.warnings[..],
             Err(error) => error.server().map_or(&[][..], |server| &server.warnings[..]),
@@ -184,7 +200,8 @@ impl Shell {
             Ok(response) => Some(&response.payload),
             Err(error) => error.server().map(|server| &server.payload),
         };
-        for (key, value) in payload.filter(|_| self.is_tracing).into_iter().flat_map(Payload::iter) {
+        let entries = payload.filter(|_| self.is_tracing).into_iter().flat_map(Payload::iter);
+        for (key, value) in entries.filter(|(key, _)| *key != TRANSACTION_KEY) {
             let entry = format!("{}: {}", key.trim_start_matches("accord."), String::from_utf8_lossy(value));
             let _ = writeln!(std::io::stderr().lock(), "trace: {}", escape(&entry));
         }
@@ -250,11 +267,13 @@ resource:   ALL KEYSPACES, KEYSPACE keyspace, TABLE [keyspace.]table, ALL ROLES,
 ";
 
 const HELP: &str = "\
-End a statement with ;, a transaction with COMMIT TRANSACTION and a batch with APPLY BATCH. Shell commands:
+End a statement with ;, BEGIN TRANSACTION with COMMIT TRANSACTION and a batch with APPLY BATCH. Shell commands:
   HELP                              show this help
   HELP ROLES                        show the statements for roles and permissions
   LOGIN user ['password']           reconnect as another user; prompts if the password is omitted
   USE keyspace                      set the keyspace for unqualified names
+  START TRANSACTION;                open a transaction; the prompt shows *, or ! after an error
+  COMMIT; ROLLBACK;                 apply or discard its writes; after an error both discard them
   DESCRIBE KEYSPACES                list keyspaces; DESCRIBE can be shortened to DESC
   DESCRIBE TABLES                   list tables, only of the current keyspace if one is set
   DESCRIBE SCHEMA                   print the CREATE statements of all user keyspaces

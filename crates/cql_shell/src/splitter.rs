@@ -373,6 +373,15 @@ mod tests {
     }
 
     #[test]
+    fn the_statements_of_an_interactive_transaction_are_separate() {
+        let block = "BEGIN TRANSACTION a; COMMIT TRANSACTION";
+        let statements =
+            ["START TRANSACTION", "a", block, "COMMIT", "start transaction", "ROLLBACK", "COMMIT TRANSACTION"];
+        assert_eq!(texts(&statements.join(";\n")), statements);
+        assert!(is_complete("START TRANSACTION;"));
+    }
+
+    #[test]
     fn batch_ends_with_apply_batch() {
         let text = "BEGIN UNLOGGED BATCH INSERT a; INSERT b; APPLY BATCH";
         assert_eq!(texts(&format!("{text};\nSELECT 1")), [text, "SELECT 1"]);
