@@ -50,6 +50,18 @@ impl Harness {
         self.kill(&dead);
         dead
     }
+
+    /// Waits for a conflict, and for `more` interactive transactions that read their own appends and commit.
+    async fn wait_interactive(&self, more: u64) {
+        let before = self.load.interactive_counts();
+        while !self.load.has_failed() {
+            let counts = self.load.interactive_counts();
+            if counts.own_reads >= before.own_reads + more && counts.conflicts > before.conflicts {
+                return;
+            }
+            sleep(Duration::from_millis(20)).await;
+        }
+    }
 }
 
 #[tokio::test]
@@ -81,8 +93,40 @@ async fn run_kills(kills: usize, workers: Option<&[u16]>) {
     harness.close().await.assert_faultless();
 }
 
+#[tokio::test]
+async fn interactive_transactions_are_strictly_serializable() {
+    run_interactive(setting("TORTURE_KILLS", 4), 5).await;
+}
+
+/// At least `commits` transactions commit between two kills.
+async fn run_interactive(kills: usize, commits: u64) {
+    let mut harness = Harness::open("interactive", |_| {}, |_| {}).await;
+    harness.load.make_interactive().await.expect("connected");
+    let mut first_deaths = [Death::One, Death::All].into_iter();
+    let mut count = 0;
+    while count < kills {
+        harness.wait_interactive(commits).await;
+        let death = first_deaths.next().unwrap_or_else(|| harness.draw_death());
+        let dead = harness.strike(death).await;
+        count += dead.len();
+        if death != Death::All {
+            harness.wait_interactive(commits).await;
+        }
+        harness.start_again(&dead).await;
+    }
+    harness.wait_interactive(commits).await;
+    println!("interactive: {count} kills; {:?}", harness.load.interactive_counts());
+    harness.close().await.assert_faultless();
+}
+
 mod exhaustive {
     use super::*;
+
+    #[tokio::test]
+    #[ignore = "needs about two minutes"]
+    async fn interactive_transactions_are_strictly_serializable_through_many_kills() {
+        run_interactive(setting("TORTURE_KILLS", 30), 50).await;
+    }
 
     #[tokio::test]
     #[ignore = "needs about two minutes"]

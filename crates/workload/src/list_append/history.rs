@@ -27,7 +27,7 @@ pub struct History {
 pub struct Op {
     pub id: u32,
     pub client: u32,
-    /// Position of the node among the contacts.
+    /// Position of the node among the contacts. An interactive transaction uses them all, and has their number.
     pub node: u32,
     pub invoke: u64,
     pub complete: u64,

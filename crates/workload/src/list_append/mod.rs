@@ -3,13 +3,14 @@
 //! The method is from Kingsbury and Alvaro, "Elle" (VLDB 2020).
 
 mod history;
+mod interactive;
 mod lists;
 mod rotation;
 mod statement;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use client::{Class, Connection, RequestOptions, Session, SessionOptions};
@@ -18,6 +19,7 @@ use tokio::task::JoinSet;
 use crate::error::Error;
 use crate::keyspace::create_schema;
 use crate::outcome::{Failure, FailureClass};
+use crate::random::{Purpose, Random};
 use lists::{Lists, Plan};
 use rotation::RotatingConnection;
 
@@ -28,6 +30,18 @@ const FINAL_READ_KEYS: usize = 32;
 /// How long each final read is retried.
 const FINAL_READ_TIMEOUT: Duration = Duration::from_secs(60);
 const FINAL_READ_BACKOFF: Duration = Duration::from_millis(100);
+
+/// In the interactive mode, one client in this many still sends one-shot transactions, so that both kinds meet.
+const ONE_SHOT_EVERY: u32 = 4;
+
+/// How the interactive transactions have ended so far.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct InteractiveCounts {
+    pub commits: u64,
+    /// The commits that have read one of their own appends.
+    pub own_reads: u64,
+    pub conflicts: u64,
+}
 
 /// Options of a list-append run.
 #[derive(Debug, Clone)]
@@ -57,6 +71,9 @@ struct Shared {
     options: Options,
     contacts: Mutex<Arc<[String]>>,
     lists: Lists,
+    /// Set in the interactive mode.
+    session: OnceLock<Session>,
+    interactive: Mutex<InteractiveCounts>,
     next_id: AtomicU32,
     applied: AtomicU64,
     started: Instant,
@@ -76,6 +93,8 @@ impl Load {
             lists: Lists::new(options.lists, options.appends_max),
             contacts: Mutex::new(options.contacts.as_slice().into()),
             options,
+            session: OnceLock::new(),
+            interactive: Mutex::default(),
             next_id: AtomicU32::new(0),
             applied: AtomicU64::new(0),
             started: Instant::now(),
@@ -86,6 +105,25 @@ impl Load {
         let mut clients = JoinSet::new();
         (0..shared.options.clients).for_each(|client| _ = clients.spawn(run_client(shared.clone(), client)));
         Ok(Self { shared, clients })
+    }
+
+    /// Switches three clients in four to interactive transactions, whose statements go to the present contacts in turn.
+    ///
+    /// *Errors*: [`Error::Connect`].
+    pub async fn make_interactive(&self) -> Result<(), Error> {
+        let options = SessionOptions::new(self.shared.contacts().to_vec());
+        let session = Session::connect(options).await.map_err(Error::Connect)?;
+        self.shared.session.get_or_init(|| session);
+        Ok(())
+    }
+
+    pub fn interactive_counts(&self) -> InteractiveCounts {
+        *self.shared.interactive.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether an error has stopped the clients. [`Self::finish`] returns it.
+    pub fn has_failed(&self) -> bool {
+        self.shared.is_over.load(Ordering::Relaxed)
     }
 
     /// Returns the current time on the history's clock, in nanoseconds.
@@ -119,7 +157,7 @@ impl Load {
     /// The final reads are part of the history, so diverged replicas show up as an anomaly.
     ///
     /// *Errors*: [`Error::Refused`] if the server rejected a statement as invalid; [`Error::Closing`] if a list cannot
-    /// be read.
+    /// be read; [`Error::Answer`] if the reads of one interactive transaction contradict each other.
     pub async fn finish(mut self) -> Result<History, Error> {
         self.shared.is_over.store(true, Ordering::Relaxed);
         while let Some(ended) = self.clients.join_next().await {
@@ -142,10 +180,16 @@ impl Load {
 async fn run_client(shared: Arc<Shared>, client: u32) {
     let mut rotating = RotatingConnection::new(client);
     while !shared.is_over.load(Ordering::Relaxed) {
-        let Some((node, connection)) = rotating.take(&shared.contacts()).await else { continue };
-        let id = shared.take_id();
-        let plan = shared.lists.plan(shared.options.seed, id);
-        shared.issue(client, node, &connection, id, plan).await;
+        if let Some(session) = shared.session.get()
+            && !client.is_multiple_of(ONE_SHOT_EVERY)
+        {
+            shared.issue_interactive(client, session).await;
+        } else {
+            let Some((node, connection)) = rotating.take(&shared.contacts()).await else { continue };
+            let id = shared.take_id();
+            let plan = shared.lists.plan(shared.options.seed, id);
+            shared.issue(client, node, &connection, id, plan).await;
+        }
         tokio::time::sleep(shared.options.pause).await;
     }
 }
@@ -168,8 +212,47 @@ impl Shared {
         let text = statement::text(&self.options.keyspace, &plan, id);
         let invoke = self.now();
         let answer = connection.query(&text, &[], &RequestOptions::default()).await;
+        let lists = answer.and_then(|response| statement::lists(&plan, &response));
+        self.record(client, node, id, invoke, plan, lists)
+    }
+
+    async fn issue_interactive(&self, client: u32, session: &Session) {
+        let id = self.take_id();
+        let plan = self.lists.plan(self.options.seed, id);
+        // The plan has used the sequence of the seed itself.
+        let steps = interactive::steps(&plan, &mut Random::new(!self.options.seed, u64::from(id), Purpose::Keys));
+        let invoke = self.now();
+        let answer = interactive::run(session, &self.options.keyspace, &steps, id).await;
+        let mut counts = self.interactive.lock().unwrap_or_else(PoisonError::into_inner);
+        let lists = match answer {
+            Ok(reads) => {
+                counts.commits += 1;
+                counts.own_reads += u64::from(reads.iter().any(|read| read.follows_append));
+                match interactive::lists_before(reads, id) {
+                    Ok(lists) => Ok(lists),
+                    Err(got) => return self.stop(Error::Answer { what: format!("transaction {id}"), got }),
+                }
+            }
+            Err(error) => {
+                counts.conflicts += u64::from(error.is_conflict());
+                Err(error)
+            }
+        };
+        self.record(client, self.contacts().len(), id, invoke, plan, lists);
+    }
+
+    /// Adds a transaction that has just ended to the history.
+    fn record(
+        &self,
+        client: u32,
+        node: usize,
+        id: u32,
+        invoke: u64,
+        plan: Plan,
+        lists: Result<Vec<(u32, Vec<u32>)>, client::Error>,
+    ) -> Outcome {
         let complete = self.now();
-        let (outcome, reads, error) = match answer.and_then(|response| statement::lists(&plan, &response)) {
+        let (outcome, reads, error) = match lists {
             Ok(reads) => (Outcome::Applied, reads, None),
             Err(error) => (self.failed(id, &error), Vec::new(), Some(error.to_string())),
         };
@@ -181,12 +264,15 @@ impl Shared {
 
     fn failed(&self, id: u32, error: &client::Error) -> Outcome {
         let outcome = if error.class() == Class::Unknown { Outcome::Unknown } else { Outcome::NotApplied };
-        if Failure::from(error).class == FailureClass::Invalid {
-            self.is_over.store(true, Ordering::Relaxed);
-            let refused = Error::Refused { cycle: u64::from(id), kind: "list-append", source: error.clone() };
-            self.refused.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(refused);
+        if Failure::from(error).class == FailureClass::Invalid && !error.is_conflict() {
+            self.stop(Error::Refused { cycle: u64::from(id), kind: "list-append", source: error.clone() });
         }
         outcome
+    }
+
+    fn stop(&self, error: Error) {
+        self.is_over.store(true, Ordering::Relaxed);
+        self.refused.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(error);
     }
 
     /// Reads lists through `node`, retrying until the read succeeds or the timeout expires.

@@ -42,7 +42,7 @@ pub(super) fn lists(plan: &Plan, response: &Response) -> Result<Vec<(u32, Vec<u3
 }
 
 /// Decodes a `list<bigint>`: an element count followed by length-prefixed elements.
-fn list(bytes: &[u8]) -> Result<Vec<u32>, Error> {
+pub(super) fn list(bytes: &[u8]) -> Result<Vec<u32>, Error> {
     let malformed = || Error::Value { wanted: "list of transaction numbers", length: bytes.len() };
     let (_count, mut rest) = bytes.split_first_chunk::<4>().ok_or_else(malformed)?;
     let mut elements = Vec::new();
