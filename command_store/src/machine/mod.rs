@@ -473,7 +473,7 @@ impl<H: Hooks> Machine for CommandStore<H> {
         if is_idle {
             let late_outcome = self.late_outcomes.front().map(|(due, _)| *due);
             let timers = [self.progress.next_due(), self.reorder.next_due(), self.pauses.next_due(), late_outcome];
-            timers.into_iter().flatten().min()
+            timers.into_iter().flatten().chain(self.view_fence.next_due()).min()
         } else {
             Some(Micros(0))
         }

@@ -39,6 +39,13 @@ pub(super) struct ViewFence {
     newest: Option<Generations>,
 }
 
+impl ViewFence {
+    /// A store without traffic must also enforce its pending generations, because a build waits for that.
+    pub(super) fn next_due(&self) -> Option<Micros> {
+        self.pending.as_ref().map(|(due, _)| *due)
+    }
+}
+
 impl<H: Hooks> CommandStore<H> {
     pub(super) fn learn_views(&mut self, now: Micros, schema: &DroppedTables) {
         let newest = Generations { version: Some(schema.version), tables: schema.generations.clone() };

@@ -5,7 +5,7 @@
 use crate::layout::Layout;
 use crate::options::{Generator, Overrides, Work};
 use crate::world::run_seed;
-use Generator::{Duel, Island, Lagging, LostDisk, Orphan, Relapse, Reshape, Storm, Swarm};
+use Generator::{Duel, Island, Lagging, LostDisk, Orphan, Programs, Relapse, Reshape, Storm, Swarm};
 use protocol::Mutant;
 
 /// The checkers that use only client-visible behaviour: serializability, CQL results and liveness.
@@ -15,6 +15,10 @@ pub const BLACK_BOX: &[&str] = &[
     "T-OUTCOME",
     "T-RANGE",
     "T-INDEX",
+    "T-VIEW",
+    "T-UNIQUE",
+    "T-IMAGE",
+    "T-FINISH",
     "T-BACKUP",
     "T-SALVAGE",
     "T-RESTORE",
@@ -159,15 +163,15 @@ impl Search {
             Mutant::RequestIdIgnored => (Swarm, None, 1000, &["T-REPLAY"]),
             Mutant::IndexBuiltWithoutRows => (Swarm, None, 1000, &["T-INDEX"]),
             Mutant::WrongGuessApplied | Mutant::MissUsesRequestId | Mutant::CommitSkipsDigests => {
-                (Reshape, None, 500, &["T-REPLAY"])
+                (Programs, None, 500, &["T-REPLAY"])
             }
             Mutant::ViewKeepsOldRow
             | Mutant::StaleWriterAdmitted
             | Mutant::BuildSkipsFence
-            | Mutant::BuildSkipsAnnouncement => (Reshape, None, 5000, &["T-VIEW"]),
-            Mutant::UniquenessUnchecked | Mutant::OwnEntryFailsBuild => (Reshape, None, 500, &["T-UNIQUE"]),
-            Mutant::ImageLacksOldRow => (Reshape, None, 500, &["T-IMAGE"]),
-            Mutant::MissForgotten | Mutant::BuildNeverRetries => (Reshape, None, 500, &["T-FINISH"]),
+            | Mutant::BuildSkipsAnnouncement => (Programs, None, 5000, &["T-VIEW"]),
+            Mutant::UniquenessUnchecked | Mutant::OwnEntryFailsBuild => (Programs, None, 500, &["T-UNIQUE"]),
+            Mutant::ImageLacksOldRow => (Programs, None, 500, &["T-IMAGE"]),
+            Mutant::MissForgotten | Mutant::BuildNeverRetries => (Programs, None, 500, &["T-FINISH"]),
         };
         Self { generator, layout, limit, checkers }
     }

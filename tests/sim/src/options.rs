@@ -2,20 +2,22 @@
 
 mod bundles;
 mod capture;
+mod language;
 mod machines;
 mod mix;
 mod mixed;
+mod programs;
+
+pub(crate) use language::Language;
 
 use crate::checker::Rng;
 use crate::cql::Cql;
 use crate::faults::{Fault, FaultClass, Planned, Storm};
 use crate::features::Features;
 use crate::layout::Layout;
-use crate::list_append::ListAppend;
-use crate::reshape::{Founding, ListsAndSchema};
 use crate::world::stream;
 use command_store::Slices;
-use protocol::{Micros, Mutant, NodeId, NodeSet, RowFormat, Semantics, Token, Topology};
+use protocol::{Micros, Mutant, NodeId, NodeSet, Token, Topology};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -52,6 +54,8 @@ pub enum Generator {
     Mixed,
     /// Like `Storm`, while the commands of a continuous backup run against a faulty store, and are killed.
     Capture,
+    /// Like `Storm`, with keys from references, views and their builds, row images and interactive transactions.
+    Programs,
 }
 
 impl Generator {
@@ -67,34 +71,6 @@ pub enum Work {
     ListAppend,
     /// CQL statements on randomly generated tables.
     Cql,
-}
-
-/// The language of a run's transactions.
-#[derive(Clone, Debug, Default)]
-pub(crate) enum Language {
-    #[default]
-    ListAppend,
-    Cql(Arc<Cql>),
-    /// List-append, with the cluster's metadata and the schema.
-    Reshape(Arc<Founding>),
-}
-
-impl Language {
-    pub(crate) fn semantics(&self) -> Arc<dyn Semantics> {
-        match self {
-            Self::ListAppend => Arc::new(ListAppend),
-            Self::Cql(cql) => cql.semantics(),
-            Self::Reshape(founding) => Arc::new(cluster::WithMetadata(ListsAndSchema::of(founding))),
-        }
-    }
-
-    pub(crate) fn format(&self) -> Arc<dyn RowFormat> {
-        match self {
-            Self::ListAppend => Arc::new(ListAppend),
-            Self::Cql(_) => Arc::new(cql_txn::CqlSemantics),
-            Self::Reshape(founding) => Arc::new(cluster::WithMetadata(ListsAndSchema::of(founding))),
-        }
-    }
 }
 
 /// Percentage of runs that use the CQL workload.
@@ -179,6 +155,9 @@ pub struct Options {
     /// Whether messages and deltas pass through their encodings, and outcomes refer to their bodies.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_encodings: bool,
+    /// Whether the run is one of [`Generator::Programs`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_programs: bool,
     pub(crate) is_batched: bool,
     pub(crate) txn_count: u32,
     pub(crate) client_count: u32,
@@ -261,6 +240,11 @@ fn placeholder_topology() -> Arc<Topology> {
 impl Options {
     /// Generates all parameters for `seed`.
     pub(crate) fn of_seed(seed: u64, overrides: &Overrides) -> Self {
+        if overrides.generator == Some(Generator::Programs)
+            || overrides.generator.is_none() && overrides.mutant.is_some_and(Mutant::is_of_programs)
+        {
+            return Self::with_programs(seed, overrides);
+        }
         if let Some(features) = overrides.mixed_features(seed) {
             return Self::mixed(seed, overrides, features);
         }
@@ -272,6 +256,9 @@ impl Options {
         let options = options.with_language(&mut stream(seed, 7), overrides);
         if options.yields_to_changes(seed, overrides) {
             return Self::of_seed(seed, &Overrides { generator: Some(Generator::Reshape), ..*overrides });
+        }
+        if options.yields_to_programs(seed, overrides) {
+            return Self::with_programs(seed, overrides);
         }
         let options = options.with_gc(&mut stream(seed, 8)).with_rot(&mut stream(seed, 11));
         // Island generators target recovery, so they disable ephemeral reads and other ways to avoid conflicts.
@@ -340,7 +327,7 @@ impl Options {
             Generator::Storm => options.make_storm(rng, 4000),
             Generator::Lagging => options.make_lagging(rng),
             Generator::Swarm | Generator::Island | Generator::Calm => {}
-            Generator::Reshape | Generator::Quorum | Generator::Mixed | Generator::Capture => {}
+            Generator::Reshape | Generator::Quorum | Generator::Mixed | Generator::Capture | Generator::Programs => {}
         }
         options
     }
@@ -420,6 +407,7 @@ impl Options {
             has_old_bundles: false,
             has_busy_workers: false,
             has_encodings: false,
+            has_programs: false,
             is_batched: rng.percent(67),
             txn_count: if is_long { 60 + rng.below(140) as u32 } else { 2 + rng.below(span) as u32 },
             client_count: if is_long { 4 + rng.below(12) as u32 } else { 1 + rng.below(4) as u32 },

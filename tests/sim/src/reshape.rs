@@ -1,6 +1,7 @@
 //! The first epoch, the language and the parameters of a run in which the topology and the schema change.
 
 use crate::checker::Rng;
+use crate::cql::programs::Catalog;
 use crate::faults::{Fault, FaultClass, Planned, Tail};
 use crate::layout::Layout;
 use crate::list_append::{self, ListAppend};
@@ -49,6 +50,8 @@ pub(crate) struct Founding {
     pub(crate) mix: Option<Mix>,
     /// Whether the nodes serve backups. The schema then decides which writes they keep for the feed.
     pub(crate) has_capture: bool,
+    /// Present if clients run programs.
+    pub(crate) catalog: Option<Arc<Catalog>>,
     /// The factor by which the intervals of the agents are longer than usual.
     pub(crate) slowness: u64,
 }
@@ -102,6 +105,7 @@ impl Founding {
             sites,
             mix: None,
             has_capture: false,
+            catalog: None,
             slowness: 1,
         }
     }
@@ -136,7 +140,9 @@ impl Options {
     /// Restores the founding of `seed`, which a case file does not store and a run changes.
     pub(crate) fn found_again(&mut self, seed: u64) {
         let rng = &mut stream(seed, STREAM);
-        self.found(if self.features.is_empty() {
+        self.found(if self.has_programs {
+            Founding::draw_programs(rng, self.has_moves(), self.mutant)
+        } else if self.features.is_empty() {
             Founding::draw(rng)
         } else if self.features.has(crate::Feature::QuorumTables) {
             Founding::draw_mixed(seed, rng, self.features)
@@ -178,6 +184,9 @@ pub(crate) struct ListsAndSchema {
     last_of_cql: TableId,
     /// If set, those are of CQL too.
     has_capture: bool,
+    /// Likewise. Only CQL then forms bundles.
+    has_programs: bool,
+    cql: Arc<dyn Semantics>,
 }
 
 impl ListsAndSchema {
@@ -185,29 +194,34 @@ impl ListsAndSchema {
         Self {
             last_of_cql: if founding.mix.is_some() { mixed::LISTS } else { CELLS },
             has_capture: founding.has_capture,
+            has_programs: founding.catalog.is_some(),
+            cql: match &founding.catalog {
+                Some(catalog) => catalog.semantics(),
+                None => Arc::new(CqlSemantics),
+            },
         }
     }
 
     fn format(&self, table: TableId) -> &'static dyn RowFormat {
         let is_created_later = table > self.last_of_cql && table != cql_txn::REQUESTS_TABLE;
-        if table == list_append::table() || (is_created_later && !self.has_capture) {
+        if table == list_append::table() || (is_created_later && !self.has_capture && !self.has_programs) {
             &ListAppend
         } else {
             &CqlSemantics
         }
     }
-}
 
-/// The language of `body`, and the body as that language knows it.
-fn language(body: &Blob) -> (&'static dyn Semantics, Cow<'_, Blob>) {
-    match body.kind {
-        list_append::BODY => (&ListAppend, Cow::Borrowed(body)),
-        CELLS_BODY => (&CqlSemantics, Cow::Owned(Blob { kind: cql_txn::BLOB_PLAN, ..body.clone() })),
-        // All members of a bundle have one replication group, and so one language.
-        _ if Bundle::open(body).is_some_and(|of| of.bodies().all(|member| member.kind == list_append::BODY)) => {
-            (&ListAppend, Cow::Borrowed(body))
+    /// The language of `body`, and the body as that language knows it.
+    fn language<'b>(&self, body: &'b Blob) -> (&dyn Semantics, Cow<'b, Blob>) {
+        match body.kind {
+            list_append::BODY => (&ListAppend, Cow::Borrowed(body)),
+            CELLS_BODY => (&CqlSemantics, Cow::Owned(Blob { kind: cql_txn::BLOB_PLAN, ..body.clone() })),
+            // All members of a bundle have one replication group, and so one language.
+            _ if Bundle::open(body).is_some_and(|of| of.bodies().all(|member| member.kind == list_append::BODY)) => {
+                (&ListAppend, Cow::Borrowed(body))
+            }
+            _ => (&*self.cql, Cow::Borrowed(body)),
         }
-        _ => (&CqlSemantics, Cow::Borrowed(body)),
     }
 }
 
@@ -223,7 +237,7 @@ pub(crate) fn persisted_schema(before: &Schema, value: &[u8]) -> Arc<Schema> {
 
 impl Semantics for ListsAndSchema {
     fn read(&self, body: &Blob, key: &Key, rows: &mut dyn PartitionReader, at: Timestamp) -> Vec<u8> {
-        let (language, body) = language(body);
+        let (language, body) = self.language(body);
         language.read(&body, key, rows, at)
     }
 
@@ -232,26 +246,32 @@ impl Semantics for ListsAndSchema {
     }
 
     fn is_blind(&self, body: &Blob) -> bool {
-        let (language, body) = language(body);
+        let (language, body) = self.language(body);
         language.is_blind(&body)
     }
 
     fn bundling(&self, body: &Blob) -> Bundling {
-        if body.kind == CELLS_BODY { Bundling::Never } else { language(body).0.bundling(body) }
+        let runs_alone = body.kind == CELLS_BODY || self.has_programs && body.kind == list_append::BODY;
+        if runs_alone { Bundling::Never } else { self.language(body).0.bundling(body) }
     }
 
     fn evades_capture(&self, body: &Blob, keys: &[Key], is_captured: &dyn Fn(TableId) -> bool) -> bool {
-        let (language, body) = language(body);
-        self.has_capture && language.evades_capture(&body, keys, is_captured)
+        let (language, body) = self.language(body);
+        (self.has_capture || self.has_programs) && language.evades_capture(&body, keys, is_captured)
+    }
+
+    fn evades_views(&self, body: &Blob, keys: &[Key], generation: &dyn Fn(TableId) -> Option<u32>) -> bool {
+        let (language, body) = self.language(body);
+        language.evades_views(&body, keys, generation)
     }
 
     fn size_limits(&self, body: &Blob) -> protocol::SizeLimits {
-        let (language, body) = language(body);
+        let (language, body) = self.language(body);
         language.size_limits(&body)
     }
 
     fn execute(&self, body: &Blob, id: TxnId, at: Timestamp, data: &[(Key, Bytes)]) -> Execution {
-        let (language, body) = language(body);
+        let (language, body) = self.language(body);
         language.execute(&body, id, at, data)
     }
 }

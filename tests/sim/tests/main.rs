@@ -16,6 +16,7 @@ mod hardened;
 mod hardened_mutants;
 mod mixed;
 mod mutants;
+mod programs;
 mod quorum_ranges;
 mod refills;
 mod replay;

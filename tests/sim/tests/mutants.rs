@@ -68,7 +68,7 @@ fn assert_found_by_random_schedules(mutants: impl IntoIterator<Item = Mutant>) {
 /// The bugs that neither a script nor the search of the default seeds covers.
 fn quick_to_find() -> impl Iterator<Item = Mutant> {
     let others = [&ONLY_SCRIPTED[..], &SLOW_TO_FIND, &OF_DEFAULT_SEEDS].concat();
-    Mutant::ALL.into_iter().filter(move |mutant| !others.contains(mutant))
+    Mutant::ALL.into_iter().filter(move |mutant| !others.contains(mutant) && !mutant.is_of_programs())
 }
 
 #[test]
@@ -101,6 +101,14 @@ fn each_bug_that_is_slow_to_find_has_a_script() {
     for mutant in SLOW_TO_FIND {
         let is_of_a_move = of_moves.contains(&format!("(Mutant::{mutant:?}, "));
         assert!(scripted.contains(&mutant) || is_of_a_move, "{mutant:?}");
+    }
+}
+
+#[test]
+fn each_bug_of_programs_has_a_script() {
+    let scripts = include_str!("../src/world/programs/scripts.rs");
+    for mutant in Mutant::ALL.into_iter().filter(|mutant| mutant.is_of_programs()) {
+        assert!(scripts.contains(&format!("(Mutant::{mutant:?}, ")), "{mutant:?}");
     }
 }
 

@@ -72,6 +72,8 @@ pub(super) enum GeneratorName {
     Mixed,
     /// Storms while a continuous backup is taken, pruned and restored, with a faulty store and killed commands.
     Capture,
+    /// Storms under keys from references, views, unique indexes, their builds, row images and interactive transactions.
+    Programs,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -150,6 +152,7 @@ impl From<GeneratorName> for Generator {
             GeneratorName::Quorum => Self::Quorum,
             GeneratorName::Mixed => Self::Mixed,
             GeneratorName::Capture => Self::Capture,
+            GeneratorName::Programs => Self::Programs,
         }
     }
 }

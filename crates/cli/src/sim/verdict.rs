@@ -17,7 +17,7 @@ pub(super) const SAME_RUN: &str = "T-SAME";
 /// The exit code for a violation found by `checker`.
 pub(super) fn code_of(checker: &str) -> u8 {
     match checker {
-        "L1" | "L2" | "T-LIVE" | "Q-LIVE" => LIVENESS,
+        "L1" | "L2" | "T-LIVE" | "T-FINISH" | "Q-LIVE" => LIVENESS,
         SAME_RUN => DETERMINISM,
         "L5" | "T-MEM" => RESOURCES,
         _ => SAFETY,

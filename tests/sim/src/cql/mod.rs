@@ -4,6 +4,7 @@
 mod draw;
 pub(crate) mod indexes;
 pub(crate) mod oracle;
+pub(crate) mod programs;
 mod reference;
 mod request;
 mod table;

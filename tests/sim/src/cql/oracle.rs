@@ -181,7 +181,7 @@ fn first_divergence(case: &Case<'_>, committed: &[Committed]) -> String {
 }
 
 /// Formats a result for failure messages.
-struct Formatted<'t>(&'t Answer);
+pub(super) struct Formatted<'t>(pub(super) &'t Answer);
 
 impl fmt::Display for Formatted<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

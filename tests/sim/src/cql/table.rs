@@ -33,6 +33,16 @@ pub(crate) struct Table {
     pub(crate) columns: Vec<Column>,
     /// Whether the columns outside the key are counters. Their values are those of `bigint`.
     pub(crate) has_counters: bool,
+    pub(crate) view: Option<View>,
+}
+
+/// What makes a table a materialized view. Its columns have the names of those of its base.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct View {
+    /// The index of the base among the tables.
+    pub(crate) base: usize,
+    /// Its WHERE clause leaves out the partitions with a lower key.
+    pub(crate) least_key: Option<i64>,
 }
 
 impl Table {
@@ -66,7 +76,7 @@ impl Table {
         for nth in 1..1 + rng.index(4) {
             add(format!("v{nth}"), value_type(rng), Role::Regular, false);
         }
-        Self { name, columns, has_counters: false }
+        Self { name, columns, has_counters: false, view: None }
     }
 
     /// Generates a table of counters.
@@ -94,6 +104,10 @@ impl Table {
 
     /// The CREATE TABLE statement.
     pub(crate) fn ddl(&self) -> String {
+        self.ddl_in(KEYSPACE)
+    }
+
+    pub(crate) fn ddl_in(&self, keyspace: &str) -> String {
         let of_role = |role| self.of_role(role).map(|at| self.columns[at].name.as_str()).collect::<Vec<_>>().join(", ");
         let column = |column: &Column| {
             let role = if column.role == Role::Static { " static" } else { "" };
@@ -113,7 +127,7 @@ impl Table {
         // Counters are transactional in either mode.
         let mode = if self.has_counters { "off" } else { "full" };
         format!(
-            "CREATE TABLE {KEYSPACE}.{} ({columns}PRIMARY KEY (({key}){behind})) WITH {order}transactional_mode = '{mode}' \
+            "CREATE TABLE {keyspace}.{} ({columns}PRIMARY KEY (({key}){behind})) WITH {order}transactional_mode = '{mode}' \
              AND gc_grace_seconds = {GC_GRACE_SECONDS}",
             self.name
         )

@@ -97,6 +97,7 @@ impl Options {
 
     /// Whether an operator changes the members and the replication factors of a run with agents.
     pub(crate) fn has_moves(&self) -> bool {
-        self.features.has(Feature::Moves) || (self.mix().is_none() && !self.features.has(Feature::Capture))
+        self.features.has(Feature::Moves)
+            || (self.mix().is_none() && !self.features.has(Feature::Capture) && !self.has_programs)
     }
 }

@@ -35,6 +35,8 @@ enum Purpose {
     Probe(TableId, bool),
     /// A transaction or a listing with this ticket of the quorum tables.
     Tables(u64),
+    /// A listing with this ticket of a view's builder.
+    Build(u64),
     /// A request of a backup command, with the version of the schema if it installs one.
     Call(u64, Option<u64>),
 }
@@ -190,9 +192,16 @@ impl World<'_> {
         self.give_coordinator(node, CoordinatorInput::List { request, list, body: None });
     }
 
+    pub(super) fn list_for_builder(&mut self, node: NodeId, ticket: u64, list: ListKeys) {
+        let request = self.request_for(Purpose::Build(ticket));
+        self.give_coordinator(node, CoordinatorInput::List { request, list, body: None });
+    }
+
     pub(super) fn on_change_listed(&mut self, request: RequestId, listed: Result<RangeRead, NotApplied>) {
-        if let Purpose::Tables(ticket) = self.changes.purposes[request.0 as u32 as usize] {
-            self.on_listed_for_tables(ticket, listed);
+        match self.changes.purposes[request.0 as u32 as usize] {
+            Purpose::Tables(ticket) => self.on_listed_for_tables(ticket, listed),
+            Purpose::Build(ticket) => self.on_listed_for_builder(ticket, listed),
+            _ => {}
         }
     }
 
@@ -221,8 +230,8 @@ impl World<'_> {
         let schema = Arc::clone(&self.host(node).published);
         let side = schema.tables().find(|(keyspace, _)| keyspace.name == "side");
         let Some((keyspace, table)) = side.filter(|_| self.node(node).is_up) else { return };
-        if self.founding().has_capture {
-            // A backup cannot hold a list.
+        if self.founding().has_capture || self.options.has_programs {
+            // A backup cannot hold a list, and no id tells a new view from a table of lists.
             return self
                 .run_on_cells(node, &format!("INSERT INTO side.probe (k) VALUES ({})", self.changes.count() % 4));
         }

@@ -140,5 +140,6 @@ impl World<'_> {
             let pause = self.tape.number(|| format!("pause {client}"), 1, draw);
             self.after(pause, Event::Client(client, generation));
         }
+        self.notify_programs(request.0 as u32);
     }
 }

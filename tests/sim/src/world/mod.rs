@@ -17,6 +17,7 @@ mod listing;
 mod log;
 mod messages;
 mod outcomes;
+mod programs;
 mod progress;
 mod rebuild;
 mod restore;
@@ -100,6 +101,7 @@ enum Event {
     Feed(feed::FeedEvent),
     Capture(Box<capture::CaptureEvent>),
     Tables(Box<tables::TableEvent>),
+    Programs(programs::ProgramEvent),
     /// Notifies node `to` that its link to `about` broke or reconnected.
     LinkChanged {
         to: NodeId,
@@ -167,6 +169,7 @@ pub(crate) struct World<'a> {
     /// The quorum and hardened tables, if the run has any.
     pub(crate) tables: Option<Box<crate::hardened::Tables>>,
     mixed: tables::Mixed,
+    programs: programs::Programs,
     clocks: clocks::Clocks,
     outcome_queries: outcomes::OutcomeQueries,
     /// Unanswered transactions, by operation number.
@@ -241,6 +244,7 @@ impl<'a> World<'a> {
             changes: changes::Changes::new(seed, &options),
             tables: None,
             mixed: tables::Mixed::new(seed, &options),
+            programs: programs::Programs::new(seed),
             clocks: clocks::Clocks::new(seed),
             backups: backup::Backups::new(seed),
             capture: capture::Capture::of_run(seed, &options),
@@ -434,6 +438,7 @@ impl<'a> World<'a> {
             };
             judge(&end, &mut self.ghost, &mut self.counters);
         }
+        self.judge_programs();
         self.check_final_gc();
         check_restart_equivalence(&self.options, &self.nodes, &mut self.ghost);
         if let Some((one, other)) = times_are_unique(&self.ghost) {
@@ -533,6 +538,7 @@ impl<'a> World<'a> {
             Event::Capture(event) => self.on_capture_event(*event),
             Event::Feed(event) => self.on_feed_event(event),
             Event::Tables(event) => self.on_table_event(*event),
+            Event::Programs(event) => self.on_program_event(event),
             Event::LinkChanged { to, about } => self.on_link_changed(to, about),
         }
     }

@@ -80,6 +80,10 @@ impl World<'_> {
                     );
                     self.ghost.violate("I6", verdict);
                 }
+                if matches!(&reply.verb, protocol::message::ReplyVerb::Unavailable(refused) if refused.why.ends_with("has a view"))
+                {
+                    self.counters.add("programs: stale writer refused", 1);
+                }
                 self.node(node).held.push(Held { store, after, to, ticket, reply });
             }
             Effect::Load { txn_id } => {

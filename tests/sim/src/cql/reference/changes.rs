@@ -38,19 +38,20 @@ pub(super) struct Changes {
 }
 
 impl Changes {
-    pub(super) fn applied_to(mut self, before: &Stored, tables: &[Table]) -> Stored {
+    pub(super) fn applied_to(mut self, before: &Stored, tables: &[Table], now: i64) -> Stored {
         let mut state = before.clone();
-        state.inserts.retain(|(id, row), time| Some(*time) > self.of_stored.latest(id, Some(row)));
+        state.inserts.retain(|(id, row), insert| Some(insert.time) > self.of_stored.latest(id, Some(row)));
         for (id, column) in &mut state.columns {
             column.delete(self.of_stored.latest(&id.partition, id.clustering(tables)));
         }
         self.inserts.sort_by_key(|(.., stamp)| stamp.time);
-        for (id, row, Stamp { time, is_explicit, .. }) in self.inserts {
+        for (id, row, Stamp { time, is_explicit, expires }) in self.inserts {
             let (own, retained) = (self.of_own.latest(&id, Some(&row)), before.deletions.latest(&id, Some(&row)));
             let key = (id, row);
-            let stored = retained.max(before.inserts.get(&key).copied()).filter(|_| is_explicit);
+            let live = before.inserts.get(&key).filter(|insert| !insert.is_expired(now));
+            let stored = retained.max(live.map(|insert| insert.time)).filter(|_| is_explicit);
             if Some(time) > own.max(stored) {
-                state.inserts.insert(key, time);
+                state.inserts.insert(key, Element { value: None, time, expires });
             }
         }
         for (id, changes) in self.columns {

@@ -9,15 +9,17 @@ mod select;
 mod stored;
 mod transaction;
 mod validation;
+mod views;
 mod write;
 
 pub(crate) use rows::PartitionId;
+pub(crate) use views::NamedRows;
 
-use super::table::Table;
+use super::table::{Role, Table};
 use super::value::{Given, Type, Value, value_of};
 use cql_txn::ast::{
-    ColumnSelector, Function, Mutation, Part, RowCondition, Select, Selection, Statement, StatementKind, TableName,
-    Using,
+    ColumnSelector, Function, Mutation, Part, Relation, RelationTest, RowCondition, Select, Selection, Statement,
+    StatementKind, TableName, Using,
 };
 use rows::{Found, Partitions};
 use std::collections::BTreeSet;
@@ -57,6 +59,8 @@ impl Replayed {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Stop {
     Refused,
+    /// A key from a reference is null. A read finds no row, and a write is refused.
+    NullKey,
     /// The generator produced a construct that the reference does not support.
     Unsupported(&'static str),
 }
@@ -65,6 +69,8 @@ pub(crate) enum Stop {
 #[derive(Clone, Debug)]
 pub(crate) struct Reference<'m> {
     tables: &'m [Table],
+    /// The indices of the tables that no name stands for.
+    hidden: BTreeSet<usize>,
     stored: Stored,
     /// What reads see of `stored` once all that can expire has done so.
     partitions: Partitions,
@@ -73,6 +79,7 @@ pub(crate) struct Reference<'m> {
 /// The execution of one statement against the state before it.
 struct Run<'r> {
     tables: &'r [Table],
+    hidden: &'r BTreeSet<usize>,
     before: &'r Partitions,
     history: &'r Stored,
     binds: &'r [Given],
@@ -95,12 +102,12 @@ struct Done {
 
 impl<'m> Reference<'m> {
     pub(crate) fn new(tables: &'m [Table]) -> Self {
-        Self { tables, stored: Stored::default(), partitions: Partitions::new() }
+        Self { tables, hidden: BTreeSet::new(), stored: Stored::default(), partitions: Partitions::new() }
     }
 
     fn reader<'r>(&'r self, binds: &'r [Given]) -> Run<'r> {
         let (tables, before, history) = (self.tables, &self.partitions, &self.stored);
-        Run { tables, before, history, binds, time: 0, lets: Vec::new(), is_batch: false }
+        Run { tables, hidden: &self.hidden, before, history, binds, time: 0, lets: Vec::new(), is_batch: false }
     }
 
     /// Executes `statement` at `time`. Fails if the reference does not support it.
@@ -115,7 +122,7 @@ impl<'m> Reference<'m> {
                 }
                 Ok(Replayed { answer, dropped, condition, relies_on_null, branches })
             }
-            Err(Stop::Refused) => Ok(Replayed {
+            Err(Stop::Refused | Stop::NullKey) => Ok(Replayed {
                 answer: Answer::Refused,
                 dropped: 0,
                 condition: Some(true),
@@ -187,7 +194,8 @@ impl<'r> Run<'r> {
     }
 
     fn table(&self, name: &TableName) -> Result<usize, Stop> {
-        self.tables.iter().position(|table| table.name == name.name.text).ok_or(Stop::Unsupported("an unknown table"))
+        let is_named = |table: &usize| self.tables[*table].name == name.name.text && !self.hidden.contains(table);
+        (0..self.tables.len()).find(is_named).ok_or(Stop::Unsupported("an unknown table"))
     }
 
     /// The table and rows that a statement writes.
@@ -203,7 +211,18 @@ impl<'r> Run<'r> {
 
     fn rows_of(&self, select: &Select, is_limited: bool) -> Result<(usize, Vec<Found>), Stop> {
         let table = self.table(&select.table)?;
-        let of = self.restrict(&self.tables[table], &select.relations)?;
+        if let [Relation { column, test: RelationTest::Compare(_, term) }] = &select.relations[..] {
+            let column = self.column(table, &column.text)?;
+            let indexed = &self.tables[table].columns[column];
+            if indexed.role == Role::Regular {
+                let value = self.evaluated(term, &indexed.ty)?;
+                return Ok((table, value.map_or_else(Vec::new, |value| self.rows_with(table, column, &value))));
+            }
+        }
+        let of = match self.restrict(&self.tables[table], &select.relations) {
+            Err(Stop::NullKey) => return Ok((table, Vec::new())),
+            of => of?,
+        };
         let limit = match select.limit.as_ref().filter(|_| is_limited) {
             None => None,
             Some(term) => match value_of(term, &Type::Int, self.binds) {

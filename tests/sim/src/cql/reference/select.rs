@@ -90,7 +90,12 @@ impl Where {
 impl Run<'_> {
     pub(super) fn restrict(&self, table: &Table, relations: &[Relation]) -> Result<Where, Stop> {
         let values = |ty: &Type, terms: &[&Term]| {
-            let value = |term: &&Term| value_of(term, ty, self.binds).ok_or(Stop::Unsupported("a key that is null"));
+            let value = |term: &&Term| {
+                if term.reads_rows() {
+                    return self.evaluated(term, ty)?.ok_or(Stop::NullKey);
+                }
+                value_of(term, ty, self.binds).ok_or(Stop::Unsupported("a key that is null"))
+            };
             terms.iter().map(value).collect::<Result<Vec<_>, _>>()
         };
         let partition_count = table.of_role(Role::Partition).count();
@@ -123,7 +128,8 @@ impl Run<'_> {
 
     pub(super) fn found_in(&self, place: &PartitionId, of: &Where, backwards: bool, limit: usize) -> Vec<Found> {
         let table = &self.tables[place.0];
-        let Some(partition) = self.before.get(place) else { return Vec::new() };
+        let derived = table.view.as_ref().and_then(|view| self.view_partition(place, view));
+        let Some(partition) = derived.as_ref().or(self.before.get(place)) else { return Vec::new() };
         let accepted = partition.rows.iter().filter(|(clustering, _)| of.accepts(clustering));
         let mut rows: Vec<Found> =
             accepted.map(|(clustering, row)| Found::of_row(place, partition, clustering, row)).collect();

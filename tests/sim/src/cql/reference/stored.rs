@@ -94,8 +94,8 @@ impl Deletions {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Stored {
     pub(super) columns: BTreeMap<CellId, Column>,
-    /// The timestamp of each row's INSERT.
-    pub(super) inserts: BTreeMap<(PartitionId, Vec<Value>), i64>,
+    /// The timestamp and the expiry of each row's INSERT.
+    pub(super) inserts: BTreeMap<(PartitionId, Vec<Value>), Element>,
     /// The deletions with USING TIMESTAMP.
     pub(super) deletions: Deletions,
 }
@@ -103,13 +103,17 @@ pub(super) struct Stored {
 impl Stored {
     /// Whether any value has expired at `now`, or ever will if that is the highest time.
     pub(super) fn has_expired(&self, now: i64) -> bool {
-        self.columns.values().flat_map(|column| column.elements.values()).any(|element| element.is_expired(now))
+        self.columns
+            .values()
+            .flat_map(|column| column.elements.values())
+            .chain(self.inserts.values())
+            .any(|element| element.is_expired(now))
     }
 
     /// The rows that reads see at `now`.
     pub(super) fn visible(&self, tables: &[Table], now: i64) -> Partitions {
         let mut state = Partitions::new();
-        for (id, row) in self.inserts.keys() {
+        for ((id, row), _) in self.inserts.iter().filter(|(_, insert)| !insert.is_expired(now)) {
             state.entry(id.clone()).or_default().rows.entry(row.clone()).or_default().is_inserted = true;
         }
         for (id, stored) in &self.columns {

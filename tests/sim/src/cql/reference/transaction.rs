@@ -105,7 +105,7 @@ impl<'r> Run<'r> {
     }
 
     /// Evaluates an expression whose constants have type `ty`.
-    fn evaluated(&self, term: &Term, ty: &Type) -> Result<Option<Value>, Stop> {
+    pub(super) fn evaluated(&self, term: &Term, ty: &Type) -> Result<Option<Value>, Stop> {
         if let Some(reference) = term.as_reference() {
             return self.value(&reference);
         }

@@ -5,7 +5,9 @@ use super::stored::{CellId, Stored};
 use super::{Run, Stop, clauses};
 use crate::cql::table::{Column, Role};
 use crate::cql::value::{Given, Type, Value, value_of};
-use cql_txn::ast::{Assignment, AssignmentOp, Insert, Mutation, Operand, Part, Relation, RelationTest, Term, Using};
+use cql_txn::ast::{
+    Assignment, AssignmentOp, Insert, Mutation, Operand, Part, Relation, RelationTest, Term, TermKind, Using,
+};
 
 /// The key columns of an INSERT as a WHERE clause, and the values that it assigns to the other columns.
 pub(super) type Inserted = (Vec<Relation>, Vec<(usize, Given)>);
@@ -54,7 +56,7 @@ impl Run<'_> {
                 changes.of_stored.0.push((table, of, stamp.reach()));
             }
         }
-        Ok((changes.applied_to(self.history, self.tables), dropped))
+        Ok((changes.applied_to(self.history, self.tables, self.time), dropped))
     }
 
     fn changes_of(&self, cell: &CellId) -> ColumnChanges {
@@ -85,7 +87,7 @@ impl Run<'_> {
     }
 
     pub(super) fn inserted(&self, table: usize, insert: &Insert) -> Result<Inserted, Stop> {
-        if insert.json.is_some() || insert.using.ttl.is_some() {
+        if insert.json.is_some() {
             return Err(Stop::Unsupported("this INSERT"));
         }
         let (mut relations, mut assigned) = (Vec::new(), Vec::new());
@@ -97,7 +99,11 @@ impl Run<'_> {
                     let test = RelationTest::In(vec![term.clone()]);
                     relations.push(Relation { column: name.clone(), test });
                 }
-                (Role::Partition | Role::Clustering, _) => return Err(Stop::Unsupported("a key from a reference")),
+                (Role::Partition | Role::Clustering, _) => {
+                    let Given::Value(value) = self.operand(operand, &column.ty)? else { return Err(Stop::NullKey) };
+                    let term = Term { kind: TermKind::Integer(value.literal()), at: name.at };
+                    relations.push(Relation { column: name.clone(), test: RelationTest::In(vec![term]) });
+                }
                 _ => assigned.push((number, self.operand(operand, &column.ty)?)),
             }
         }

@@ -5,7 +5,7 @@ use super::Purpose;
 use crate::ghost::Decision;
 use crate::reshape::{CELLS, CELLS_BODY};
 use crate::rows::{SimRows, files_of};
-use protocol::{Blob, Entry, Key, NodeId};
+use protocol::{Blob, Entry, Key, NodeId, TableId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -40,14 +40,18 @@ impl World<'_> {
         self.start(node, Purpose::Cell, (bound.kind, bound.keys, Blob { kind, ..bound.body }));
     }
 
-    /// Describes a partition that is not the merge of all committed writes on a replica, or that another node keeps.
     pub(super) fn divergent_cell(&self) -> Option<String> {
+        self.divergent_partition(CELLS)
+    }
+
+    /// Describes a partition that is not the merge of all committed writes on a replica, or that another node keeps.
+    pub(in crate::world) fn divergent_partition(&self, table: TableId) -> Option<String> {
         let format = self.options.language.format();
         let mut written: BTreeMap<&Key, Vec<Entry>> = BTreeMap::new();
         for txn in self.ghost.txns.values() {
             let (Some(Decision::Commit(at)), Some(outcome)) = (txn.decided, &txn.outcome) else { continue };
-            for (key, write) in outcome.writes.iter().filter(|(key, _)| key.table == CELLS) {
-                written.entry(key).or_default().extend(format.entries(CELLS, at, write).expect("a known format"));
+            for (key, write) in outcome.writes.iter().filter(|(key, _)| key.table == table) {
+                written.entry(key).or_default().extend(format.entries(table, at, write).expect("a known format"));
             }
         }
         let cluster = self.newest_cluster();

@@ -48,6 +48,7 @@ impl World<'_> {
             self.found_tables();
         }
         self.begin_capture();
+        self.begin_programs();
         let mut fenced = NodeSet::new();
         while self.is_faulty() && self.ghost.violation.is_none() {
             self.run_until((self.time + POLL_TICKS * TICK).min(self.fault_end()));
@@ -197,6 +198,7 @@ impl World<'_> {
             }
         }
         self.finish_capture();
+        self.finish_programs();
         self.await_stable();
         self.check_capture();
         self.changes.is_over = true;

@@ -1,0 +1,241 @@
+//! Random requests on the tables of a [`Catalog`].
+
+use super::{BASES, Catalog, KEYS, Request, UNIQUE_VALUES};
+use crate::checker::Rng;
+use crate::cql::table::Table;
+use cql_txn::Schema;
+
+struct Draw<'d> {
+    rng: &'d mut Rng,
+    catalog: &'d Catalog,
+}
+
+/// The USING clauses that a write may have. The reference does not break ties by TTL, so no write has both.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Using {
+    Ttl,
+    Timestamp,
+    Either,
+}
+
+impl Catalog {
+    /// A batch that gives both bases some rows, without duplicates.
+    pub(crate) fn draw_first_rows(&self, rng: &mut Rng) -> Request {
+        let mut draw = Draw { rng, catalog: self };
+        let mut text = "BEGIN BATCH ".to_owned();
+        for nth in 0..KEYS {
+            let [p, g, n] = [(); 3].map(|()| draw.key());
+            text += &format!("INSERT INTO owners (p, g, n, u) VALUES ({nth}, {g}, {n}, {nth}); ");
+            text += &format!("INSERT INTO items (p, c, g, n, u) VALUES ({p}, {nth}, {n}, {g}, {nth}); ");
+        }
+        Request::of([text + "APPLY BATCH"], true)
+    }
+
+    /// A request that reads only the views which are built in `schema`.
+    pub(crate) fn draw_request(&self, rng: &mut Rng, schema: &Schema) -> Request {
+        let mut draw = Draw { rng, catalog: self };
+        let choice = draw.rng.below(20);
+        loop {
+            let texts = match choice {
+                0..8 => vec![draw.plain_write(Using::Either)],
+                8 => vec![draw.batch()],
+                9 => vec![draw.conditional_write()],
+                10 => vec![draw.exchange()],
+                11..15 => vec![draw.chain()],
+                15..17 => vec![draw.read()],
+                _ => (0..2 + draw.rng.below(3)).map(|_| draw.interactive_step()).collect(),
+            };
+            let request = Request::of(texts, draw.rng.percent(40));
+            if request.steps.iter().all(|step| step.statement.can_run(schema)) {
+                return request;
+            }
+        }
+    }
+}
+
+impl<'d> Draw<'d> {
+    /// Low keys are more frequent, so that requests meet.
+    fn key(&mut self) -> u64 {
+        let bound = if self.rng.percent(50) { 2 } else { KEYS };
+        self.rng.below(bound)
+    }
+
+    fn base(&mut self) -> &'d Table {
+        &self.catalog.tables[usize::from(self.rng.percent(35))]
+    }
+
+    fn view(&mut self) -> &'d Table {
+        let views = &self.catalog.tables[BASES.len()..];
+        &views[self.rng.index(views.len())]
+    }
+
+    /// A key, which mostly depends on one of the first `lets` references if there are any.
+    fn term(&mut self, lets: u64) -> String {
+        if lets == 0 || self.rng.percent(25) {
+            return self.key().to_string();
+        }
+        let nth = if self.rng.percent(70) { lets - 1 } else { self.rng.below(lets) };
+        match self.rng.below(5) {
+            0 => format!("r{nth}.p"),
+            1 => format!("(r{nth}.n + 1) % {KEYS}"),
+            _ => format!("r{nth}.n"),
+        }
+    }
+
+    fn row(&mut self, table: &Table, lets: u64) -> String {
+        let partition = format!("p = {}", self.term(lets));
+        if table.has_clustering() { format!("{partition} AND c = {}", self.term(lets)) } else { partition }
+    }
+
+    /// A range of rows, or a whole partition.
+    fn rows(&mut self, table: &Table, lets: u64) -> String {
+        let partition = format!("p = {}", self.term(lets));
+        if !table.has_clustering() || self.rng.percent(35) {
+            return partition;
+        }
+        format!("{partition} AND c {} {}", ["<", "<=", ">", ">="][self.rng.index(4)], self.term(lets))
+    }
+
+    /// At least one column, each with a value.
+    fn values(&mut self, table: &Table, percent: u32, lets: u64) -> Vec<(&'static str, String)> {
+        let all = [
+            ("g", percent, self.term(lets)),
+            ("n", percent, self.term(lets)),
+            ("u", 30, self.rng.below(UNIQUE_VALUES).to_string()),
+            ("l", 10, format!("[{}]", self.key())),
+            ("m", 10, format!("{{{}: {}}}", self.key(), self.key())),
+            ("t", 15, format!("{{{}, {KEYS}}}", self.key())),
+        ];
+        let sure = self.rng.index(all.len());
+        let mut values = Vec::new();
+        for (index, (name, percent, value)) in all.into_iter().enumerate() {
+            if index == sure || self.rng.percent(percent) {
+                values.push((name, if self.rng.percent(8) { "null".to_owned() } else { value }));
+            }
+        }
+        if table.column("s").is_some() && self.rng.percent(15) {
+            values.push(("s", self.key().to_string()));
+        }
+        values
+    }
+
+    fn insert(&mut self, table: &Table, lets: u64) -> String {
+        let mut values = self.values(table, 80, lets);
+        values.push(("p", self.term(lets)));
+        values.extend(table.has_clustering().then(|| ("c", self.term(lets))));
+        let (names, values): (Vec<_>, Vec<_>) = values.into_iter().unzip();
+        format!("INSERT INTO {} ({}) VALUES ({})", table.name, names.join(", "), values.join(", "))
+    }
+
+    fn update(&mut self, table: &Table, using: &str, lets: u64) -> String {
+        let mut assignments = Vec::new();
+        for (name, value) in self.values(table, 35, lets) {
+            let operator = match (name, self.rng.below(4)) {
+                ("l" | "m" | "t", 0 | 1) if value != "null" => "+=",
+                ("l" | "t", 2) if value != "null" => "-=",
+                _ => "=",
+            };
+            assignments.push(format!("{name} {operator} {value}"));
+        }
+        format!("UPDATE {}{using} SET {} WHERE {}", table.name, assignments.join(", "), self.row(table, lets))
+    }
+
+    fn write(&mut self, table: &Table, using: Using, lets: u64) -> String {
+        let choice = self.rng.below(20);
+        let using = if using != Using::Ttl && self.rng.percent(20) {
+            // Half of them are newer than every transaction.
+            format!(" USING TIMESTAMP {}", 1 + self.rng.below(4) + (self.rng.below(2) << 50))
+        } else if using != Using::Timestamp && choice < 15 && self.rng.percent(25) {
+            format!(" USING TTL {}", 1 + self.rng.below(3))
+        } else {
+            String::new()
+        };
+        let from = format!("FROM {}{using} WHERE", table.name);
+        match choice {
+            0..7 => self.insert(table, lets) + &using,
+            7..15 => self.update(table, &using, lets),
+            15..17 => format!("DELETE {} {from} {}", ["g", "u", "t", "m[0]"][self.rng.index(4)], self.row(table, lets)),
+            17 => format!("DELETE {from} {}", self.row(table, lets)),
+            _ => format!("DELETE {from} {}", self.rows(table, lets)),
+        }
+    }
+
+    fn plain_write(&mut self, using: Using) -> String {
+        let table = self.base();
+        self.write(table, using, 0)
+    }
+
+    fn batch(&mut self) -> String {
+        let writes = Vec::from_iter((0..2 + self.rng.below(2)).map(|_| self.plain_write(Using::Timestamp)));
+        format!("BEGIN BATCH {}; APPLY BATCH", writes.join("; "))
+    }
+
+    fn conditional_write(&mut self) -> String {
+        let table = self.base();
+        match self.rng.below(3) {
+            0 => self.insert(table, 0) + " IF NOT EXISTS",
+            1 => self.update(table, "", 0) + " IF EXISTS",
+            _ => format!("{} IF g = {}", self.update(table, "", 0), self.key()),
+        }
+    }
+
+    /// Two rows exchange their unique values.
+    fn exchange(&mut self) -> String {
+        let one = self.key();
+        let other = (one + 1) % KEYS;
+        format!(
+            "BEGIN TRANSACTION LET r0 = (SELECT * FROM owners WHERE p = {one}); LET r1 = (SELECT * FROM owners WHERE p = {other}); \
+             UPDATE owners SET u = r1.u WHERE p = {one}; UPDATE owners SET u = r0.u WHERE p = {other}; COMMIT TRANSACTION"
+        )
+    }
+
+    /// `limit` follows a SELECT that may find several rows.
+    fn select(&mut self, lets: u64, limit: &str) -> String {
+        let mut table = self.base();
+        let restriction = match self.rng.below(8) {
+            0..2 => self.row(table, lets),
+            2..4 => self.rows(table, lets) + limit,
+            4 => format!("u = {}", self.term(lets)),
+            _ => {
+                table = self.view();
+                format!("{} = {}{limit}", table.columns[0].name, self.term(lets))
+            }
+        };
+        format!("SELECT * FROM {} WHERE {restriction}", table.name)
+    }
+
+    fn read(&mut self) -> String {
+        let limit = if self.rng.percent(30) { " LIMIT 2" } else { "" };
+        self.select(0, limit)
+    }
+
+    /// A transaction that follows references through up to three rows. Each of its writes has a table of its own.
+    fn chain(&mut self) -> String {
+        let lets = 1 + self.rng.below(3);
+        let last = lets - 1;
+        let mut text = "BEGIN TRANSACTION ".to_owned();
+        for nth in 0..lets {
+            text += &format!("LET r{nth} = ({}); ", self.select(nth, " LIMIT 1"));
+        }
+        let returned = if self.rng.percent(50) { self.select(lets, "") } else { format!("SELECT r0.p, r{last}.n") };
+        let mut writes = String::new();
+        for table in &self.catalog.tables[..BASES.len()] {
+            if self.rng.percent(60) {
+                writes += &(self.write(table, Using::Ttl, lets) + "; ");
+            }
+        }
+        if !writes.is_empty() && self.rng.percent(70) {
+            writes = format!("IF r{last}.n IS NOT NULL THEN {writes}ELSE {}; END IF ", self.plain_write(Using::Ttl));
+        }
+        format!("{text}{returned}; {writes}COMMIT TRANSACTION")
+    }
+
+    fn interactive_step(&mut self) -> String {
+        match self.rng.below(10) {
+            0..4 => self.read(),
+            4 => self.conditional_write(),
+            5 => self.chain(),
+            _ => self.plain_write(Using::Ttl),
+        }
+    }
+}

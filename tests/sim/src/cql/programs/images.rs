@@ -1,0 +1,58 @@
+//! T-IMAGE: the feed's objects have an image of each changed row, and each image has the rows of the reference.
+
+use super::KEYSPACE;
+use crate::cql::reference::NamedRows;
+use crate::cql::value::Value;
+use cql_txn::{ChangeJson, Table, members_of};
+use protocol::{Bytes, Key, Timestamp};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A row, if it exists. JSON and CQL write collections differently, so each value is reduced to its numbers.
+type Image = Option<BTreeMap<String, Vec<i64>>>;
+
+fn numbers(text: &str) -> Vec<i64> {
+    text.split(|letter: char| !letter.is_ascii_digit()).filter_map(|digits| digits.parse().ok()).collect()
+}
+
+/// The objects that the feed makes of the writes of one member of a bundle to `table`. `None` if they are malformed.
+pub(super) fn objects(
+    table: &Table,
+    at: Timestamp,
+    writes: &[(Key, Bytes)],
+    member: usize,
+) -> Option<Vec<serde_json::Value>> {
+    let mut text = "[".to_owned();
+    for (key, write) in writes.iter().filter(|(key, _)| key.table == table.id) {
+        for (_, part) in members_of(write)?.filter(|(index, _)| usize::from(*index) == member) {
+            ChangeJson::new(KEYSPACE, table).put_write(&mut text, &key.partition, at, part)?;
+        }
+    }
+    serde_json::from_str(&(text + "]")).ok()
+}
+
+/// Returns the number of images among `objects`, or what is wrong with them.
+pub(super) fn check(objects: &[serde_json::Value], before: &NamedRows, after: &NamedRows) -> Result<u64, String> {
+    let mut shown = BTreeSet::new();
+    for object in objects.iter().filter(|object| object["op"] == "row") {
+        let key = ["p", "c"].into_iter().flat_map(|column| numbers(&object["key"][column].to_string()));
+        let key = Vec::from_iter(key.map(Value::Integer));
+        for (member, rows) in [("before", before), ("after", after)] {
+            let found: Image = object[member]
+                .as_object()
+                .map(|row| row.iter().map(|(name, value)| (name.clone(), numbers(&value.to_string()))).collect());
+            let expected: Image = rows
+                .get(&key)
+                .map(|row| row.iter().map(|(name, value)| (name.clone(), numbers(&value.literal()))).collect());
+            if found != expected {
+                return Err(format!("the feed has {object}, but the row {member} is {expected:?}"));
+            }
+        }
+        if !shown.insert(key) {
+            return Err(format!("the feed has {object} twice"));
+        }
+    }
+    match before.keys().chain(after.keys()).find(|key| before.get(*key) != after.get(*key) && !shown.contains(*key)) {
+        Some(key) => Err(format!("the feed has no image of the changed row {key:?}")),
+        None => Ok(shown.len() as u64),
+    }
+}

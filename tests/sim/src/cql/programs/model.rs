@@ -1,0 +1,91 @@
+//! What the reference interpreter expects of one attempt, with unique indexes and interactive transactions.
+
+use super::{Attempt, BASES, Catalog, KEYSPACE, Purpose, Told, UNIQUE, index_of};
+use crate::cql::reference::{Answer, Reference};
+use crate::cql::table::Table;
+use cql_txn::{Build, Schema};
+use protocol::TableId;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// Every base and materialized view that a run has had. TRUNCATE makes new ones, and stale coordinators use the old.
+#[derive(Default)]
+pub(super) struct Tables {
+    pub(super) all: Vec<Table>,
+    ids: Vec<TableId>,
+}
+
+/// The verdict of the reference on the result of an attempt.
+pub(super) enum Expected {
+    Told(Told),
+    /// An earlier write of the interactive transaction fails now. A trial runs it only if the last statement may see it.
+    Anything,
+}
+
+impl Tables {
+    pub(super) fn of<'s>(catalog: &Catalog, schemas: impl Iterator<Item = &'s Arc<Schema>>) -> Self {
+        let mut tables = Self::default();
+        for schema in schemas {
+            for table in &catalog.tables {
+                let Some(new) = schema.table(KEYSPACE, &table.name).filter(|of| !tables.ids.contains(&of.id)) else {
+                    continue;
+                };
+                let mut table = table.clone();
+                if let Some(view) = &mut table.view {
+                    view.base = tables.base(schema, BASES[view.base]);
+                }
+                tables.all.push(table);
+                tables.ids.push(new.id);
+            }
+        }
+        tables
+    }
+
+    /// The index of the base that has this name in `schema`.
+    pub(super) fn base(&self, schema: &Schema, name: &str) -> usize {
+        let id = schema.table(KEYSPACE, name).map(|table| table.id);
+        self.ids.iter().position(|known| Some(*known) == id).expect("every schema is committed, and has the bases")
+    }
+
+    /// The indices of the tables that `schema` lacks.
+    pub(super) fn absent_from(&self, schema: &Schema) -> BTreeSet<usize> {
+        let id_of = |index: usize| schema.table(KEYSPACE, &self.all[index].name).map(|table| table.id);
+        (0..self.ids.len()).filter(|index| id_of(*index) != Some(self.ids[*index])).collect()
+    }
+
+    /// Runs the steps of `attempt`. The caller undoes them unless they commit. An index that is being built may or may
+    /// not have the entry of a duplicate, so there the reference follows what the client was `told`.
+    pub(super) fn run(&self, reference: &mut Reference<'_>, attempt: &Attempt, told: &Told, time: i64) -> Expected {
+        reference.hide(self.absent_from(&attempt.bound));
+        let void = Told::Answer(Answer::Void, Vec::new());
+        let mut last = void.clone();
+        for (index, step) in attempt.steps.iter().enumerate() {
+            let statement = &step.statement;
+            let is_optional = attempt.purpose == Purpose::Trial && index + 1 < attempt.steps.len();
+            if is_optional && !statement.may_write() {
+                continue;
+            }
+            let replayed = reference.run(&statement.parsed, &[], time).expect(&statement.text);
+            last = Told::Answer(replayed.answer, replayed.branches);
+            let refuses = |base: &&str| {
+                let is_checked = match attempt.followed.table(KEYSPACE, &index_of(base)).map(cql_txn::Table::build) {
+                    Some(Build::Done) => true,
+                    Some(Build::Copying { .. }) => *told == Told::Duplicate,
+                    _ => false,
+                };
+                is_checked
+                    && statement.writes(base)
+                    && reference.duplicate(self.base(&attempt.bound, base), UNIQUE, time).is_some()
+            };
+            if last.is_success() && step.seen.as_ref().is_some_and(|seen| *seen != last) {
+                last = Told::Conflict;
+            } else if last.is_success() && BASES.iter().any(refuses) {
+                last = Told::Duplicate;
+            }
+            if !last.is_success() {
+                return if is_optional { Expected::Anything } else { Expected::Told(last) };
+            }
+        }
+        Expected::Told(if attempt.purpose == Purpose::Commit { void } else { last })
+    }
+}

@@ -1,0 +1,94 @@
+//! The cluster and the faults of a run with programs; see [`crate::cql::programs`].
+
+use super::{Generator, Options, Overrides, Work};
+use crate::checker::Rng;
+use crate::cql::programs::Catalog;
+use crate::faults::{Fault, FaultClass, Planned, Tail};
+use crate::features::{Feature, Features};
+use crate::layout::Layout;
+use crate::reshape::{self, Founding};
+use crate::world::stream;
+use protocol::{Mutant, NodeId};
+use std::sync::Arc;
+
+/// Of the runs with programs. A run with moves costs several times as much as one without.
+const MOVES_PERCENT: u32 = 12;
+
+/// A build waits for the stores' grace period twice, so the agents need not be faster.
+const SLOWNESS: u64 = 3;
+
+impl Founding {
+    pub(crate) fn draw_programs(rng: &mut Rng, has_moves: bool, mutant: Option<Mutant>) -> Self {
+        let (layout, count, factor) = match rng.below(10) {
+            choice if has_moves => (Layout::Five, 3 + choice as u32 % 2, 3),
+            0 => (Layout::Five, 5, [3, 5][rng.index(2)]),
+            1 => (Layout::FourOverlapping, 4, 3),
+            2 => (Layout::Three, 3, [1, 2][rng.index(2)]),
+            _ => (Layout::Three, 3, 3),
+        };
+        let journal_max = if has_moves { [150, u64::MAX][rng.index(2)] } else { u64::MAX };
+        let founding = Self { layout, journal_max, slowness: SLOWNESS, ..Self::new(count, factor) };
+        let catalog = Catalog::draw(rng, mutant);
+        let percent = [0, 30, 60][rng.index(3)];
+        founding.with_catalog(catalog, || rng.percent(percent))
+    }
+
+    /// See [`Catalog::found`].
+    pub(crate) fn with_catalog(self, catalog: Catalog, has_next: impl FnMut() -> bool) -> Self {
+        Self { schema: Arc::new(catalog.found(&self.schema, has_next)), catalog: Some(Arc::new(catalog)), ..self }
+    }
+}
+
+impl Options {
+    /// Whether `seed`, which has drawn these options, runs programs instead. The seeds that reach the rare branches of
+    /// recovery keep their meaning.
+    pub(super) fn yields_to_programs(&self, seed: u64, overrides: &Overrides) -> bool {
+        let percent = match self.generator {
+            Generator::Calm => 80,
+            Generator::Swarm => 15,
+            _ => 0,
+        };
+        overrides.is_free() && overrides.work.is_none() && !overrides.has_feed && stream(seed, 150).percent(percent)
+    }
+
+    pub(super) fn with_programs(seed: u64, overrides: &Overrides) -> Self {
+        let rng = &mut stream(seed, 151);
+        let overrides = &Overrides { generator: Some(Generator::Reshape), work: Some(Work::ListAppend), ..*overrides };
+        let mut options = Self { has_programs: true, ..Self::of_seed(seed, overrides) };
+        options.features = Features::default().with(Feature::Transactions);
+        if rng.percent(MOVES_PERCENT) || overrides.features.has(Feature::Moves) {
+            options.features = options.features.with(Feature::Moves);
+        }
+        options.found(Founding::draw_programs(&mut stream(seed, reshape::STREAM), options.has_moves(), options.mutant));
+        options.make_storm(rng, 3600);
+        // The cluster's faults may end early, but clients must outlast a build.
+        options.fault_end = options.fault_end.max(2500);
+        if rng.percent(85) {
+            options.soften_storm();
+        }
+        let kept_percent = [25, 50, 100][rng.index(3)];
+        options.storm.planned.retain(|_| rng.percent(kept_percent));
+        options.storm.links.retain(|_| rng.percent(kept_percent));
+        if rng.percent(25) {
+            // A whole build may pass without this node.
+            let fault = Fault::Crash { tail: Tail::Torn(0), down: Some(500 + rng.below(2000)) };
+            let node = NodeId(1 + rng.below(3) as u32);
+            options.storm.planned.push(Planned { at: rng.below(1500), node, fault, class: FaultClass::PowerCut });
+        }
+        match rng.below(10) {
+            0 => options = options.with_clock_faults(rng),
+            1..4 => {}
+            _ => options.correct_clocks(),
+        }
+        // The sessions take the place of the clients of the lists, and need the latest cluster version.
+        Self {
+            txn_count: 0,
+            client_count: 0,
+            keys: 1,
+            has_holds: false,
+            has_feed: false,
+            has_old_bundles: false,
+            ..options
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! Performs the tasks of each node's [`Builder`], as a real node does.
+
+use super::super::World;
+use super::{ProgramEvent, Waiter};
+use crate::checker::Rng;
+use crate::cql::programs::{Attempt, Purpose};
+use cql_txn::program::{BuildTask, Builder, TaskResult};
+use protocol::message::{KeysListed, RangeRead};
+use protocol::{ClientOutcome, Mutant, NoHooks, NodeId, NodeSet, NotApplied};
+use std::collections::BTreeMap;
+
+const POLL_TICKS: u64 = 40;
+
+struct Process {
+    incarnation: u32,
+    builder: Builder,
+    /// The ticket of the task in flight.
+    task: Option<u64>,
+}
+
+pub(super) struct Builders {
+    processes: BTreeMap<NodeId, Process>,
+    /// Bytes per second. At the lowest rate a build lasts long enough to store its progress.
+    pub(super) rate: u64,
+    /// A node that builds although it is not the lowest, as one does that wrongly takes its peers for down.
+    pub(super) rival: Option<NodeId>,
+    last_ticket: u64,
+    is_stopped: bool,
+}
+
+impl Builders {
+    pub(super) fn draw(rng: &mut Rng) -> Self {
+        let rate = if rng.percent(5) { 200 } else { [3000, 1 << 20][rng.index(2)] };
+        let rival = rng.percent(30).then(|| NodeId(2 + rng.below(2) as u32));
+        Self { processes: BTreeMap::new(), rate, rival, last_ticket: 0, is_stopped: false }
+    }
+
+    pub(super) fn stop(&mut self) {
+        self.is_stopped = true;
+    }
+}
+
+impl World<'_> {
+    pub(super) fn poll_builders(&mut self) {
+        if !self.programs.builders.is_stopped {
+            self.programs_after(POLL_TICKS, ProgramEvent::PollBuilders);
+            for node in self.options.node_ids() {
+                self.poll_builder(node);
+            }
+        }
+    }
+
+    fn next_build_task(&mut self, node: NodeId) -> Option<BuildTask> {
+        let state = self.nodes.get(node.0 as usize - 1).filter(|state| state.is_up)?;
+        let host = &self.hosts[node.0 as usize - 1];
+        let builders = &mut self.programs.builders;
+        let now = state.now(self.time);
+        let statuses = host.agent.statuses(now);
+        let able = || statuses.iter().filter(|(_, status)| status.is_able);
+        if able().map(|(id, _)| *id).min() != Some(node) && builders.rival != Some(node) {
+            return None;
+        }
+        let start = || Process { incarnation: state.incarnation, builder: Builder::new(builders.rate), task: None };
+        let process = builders.processes.entry(node).or_insert_with(start);
+        if process.incarnation != state.incarnation {
+            *process = start();
+        }
+        if process.task.is_some() {
+            return None;
+        }
+        let is_enforced = |group, version| {
+            let nodes: NodeSet =
+                able().filter(|(_, status)| status.enforces_views(version)).map(|(id, _)| *id).collect();
+            self.options.mutant == Some(Mutant::BuildSkipsFence)
+                || feed::coverage::suffices_in(&state.topology, group, &nodes, &NoHooks)
+        };
+        let task = process.builder.poll(now.mono, &host.published, &is_enforced)?;
+        builders.last_ticket += 1;
+        process.task = Some(builders.last_ticket);
+        Some(task)
+    }
+
+    fn poll_builder(&mut self, node: NodeId) {
+        let Some(task) = self.next_build_task(node) else { return };
+        let builders = &self.programs.builders;
+        let ticket = builders.last_ticket;
+        let busy = builders
+            .processes
+            .iter()
+            .filter(|(node, of)| of.task.is_some() && self.is_alive(**node, of.incarnation))
+            .count();
+        self.counters.add("programs: two builders at once", (busy > 1).into());
+        self.counters.add("programs: build during a move", self.newest_cluster().metadata.moving.is_some().into());
+        match task {
+            BuildTask::List(list) => {
+                self.list_for_builder(node, ticket, list);
+                self.programs_after(2 * self.options.deadline, ProgramEvent::TaskLost(ticket));
+            }
+            BuildTask::Transact(bound) => {
+                let attempt = Attempt::new(Purpose::Build, &[], &self.host(node).published);
+                self.start_attempt(node, bound, attempt, Waiter::Builder(ticket));
+            }
+        }
+    }
+
+    pub(in crate::world) fn on_listed_for_builder(&mut self, ticket: u64, listed: Result<RangeRead, NotApplied>) {
+        let result = listed.map_or(TaskResult::Failed, |read| {
+            let keys = read.parts.into_iter().map(|part| part.last).collect();
+            TaskResult::Listed(KeysListed { keys, is_all: read.through.is_none() })
+        });
+        self.end_build_task(ticket, result);
+    }
+
+    pub(super) fn on_build_transacted(&mut self, ticket: u64, outcome: ClientOutcome) {
+        let result = if let ClientOutcome::Applied { result, .. } = outcome {
+            TaskResult::Executed(result)
+        } else {
+            TaskResult::Failed
+        };
+        self.end_build_task(ticket, result);
+    }
+
+    fn end_build_task(&mut self, ticket: u64, result: TaskResult) {
+        let mut processes = self.programs.builders.processes.iter_mut();
+        let Some((node, process)) = processes.find(|(_, process)| process.task == Some(ticket)) else { return };
+        if result == TaskResult::Failed {
+            self.counters.add("programs: build task failed", 1);
+            if self.options.mutant == Some(Mutant::BuildNeverRetries) {
+                return;
+            }
+        }
+        process.task = None;
+        process.builder.on_result(self.nodes[node.0 as usize - 1].now(self.time).mono, result);
+    }
+}

@@ -1,0 +1,182 @@
+//! Scripted programs and builds. Each script passes, and fails with the bugs that it is about.
+
+use super::super::{World, stream};
+use crate::cql::programs::{Catalog, KEYSPACE, Request};
+use crate::layout::Layout;
+use crate::options::{Generator, Options, TICK};
+use crate::reshape::Founding;
+use crate::script::Setting;
+use cql_txn::Build;
+use protocol::{Mutant, NodeId};
+
+const VIEW: &str = "owners_by_g";
+const INDEX: &str = "owners_u.unique";
+
+struct Scene {
+    world: World<'static>,
+}
+
+impl Scene {
+    /// Three nodes and one owner. If `has_views`, all views and indexes are built and the tables have row images.
+    fn new(has_views: bool, mutant: Option<Mutant>) -> Self {
+        let calm = Setting { mutant, ..Setting::default() }.options();
+        let mut options = Options { generator: Generator::Reshape, has_programs: true, ..calm };
+        let founding = Founding { layout: Layout::Three, ..Founding::new(3, 3) };
+        options.found(founding.with_catalog(Catalog::draw(&mut stream(7, 0), mutant), || has_views));
+        let mut scene = Self { world: World::new(7, options, None) };
+        scene.world.programs.builders.rate = u64::MAX;
+        scene.world.programs.builders.rival = None;
+        scene.world.await_stable();
+        scene.world.poll_builders();
+        scene.run("INSERT INTO owners (p, g, n, u) VALUES (0, 1, 1, 5)");
+        scene
+    }
+
+    fn until(&mut self, is_reached: impl Fn(&World<'_>) -> bool) {
+        let deadline = self.world.time + 10_000 * TICK;
+        while !is_reached(&self.world) && self.world.ghost.violation.is_none() {
+            assert!(self.world.time < deadline, "the script's next event has not happened");
+            self.world.run_until(self.world.time + TICK);
+        }
+    }
+
+    /// Runs a request with an id up to its first write, which is bound and waits for [`Self::release`].
+    fn hold(&mut self, texts: &[&str]) -> u32 {
+        let number = self.world.programs.session_count;
+        self.world.open_session(NodeId(2), Request::of(texts.iter().map(|text| (*text).to_owned()), true), 1_000_000);
+        self.until(|world| world.programs.sessions[&number].delay == 0);
+        number
+    }
+
+    fn release(&mut self, number: u32) {
+        self.world.resume_session(number);
+        self.until(|world| !world.programs.sessions.contains_key(&number));
+    }
+
+    fn run(&mut self, text: &str) {
+        let number = self.world.programs.session_count;
+        self.world.open_session(NodeId(1), Request::of([text.to_owned()], false), 0);
+        self.until(|world| !world.programs.sessions.contains_key(&number));
+    }
+
+    fn create(&mut self, name: &str) {
+        let text = self.world.catalog().creation(name);
+        self.world.run_ddl(NodeId(1), &text);
+    }
+
+    /// Runs until the first node knows that the build has reached `stage`.
+    fn await_build(&mut self, name: &str, stage: &Build) {
+        self.until(|world| world.hosts[0].published.table(KEYSPACE, name).is_some_and(|view| view.build() >= *stage));
+    }
+}
+
+/// Without a bug the script must pass and count the `event`. With each of `mutants` its checker must fail.
+fn check(has_views: bool, event: &str, mutants: &[(Mutant, &str)], script: impl Fn(&mut Scene)) {
+    let run = |mutant| {
+        let mut scene = Scene::new(has_views, mutant);
+        script(&mut scene);
+        scene.world.finish_programs();
+        scene.world.run_until(scene.world.time + 100 * TICK);
+        scene.world.judge_programs();
+        scene.world.report(0)
+    };
+    let clean = run(None);
+    assert_eq!(clean.violation, None);
+    assert!(clean.counters.get(&format!("programs: {event}")) > 0, "{}", clean.counters);
+    for (mutant, checker) in mutants {
+        let violation = run(Some(*mutant)).violation;
+        assert_eq!(violation.as_ref().map(|found| found.checker), Some(*checker), "{mutant:?}: {violation:?}");
+    }
+}
+
+#[test]
+fn a_wrong_guess_has_no_effect_and_leaves_the_request_id_unused() {
+    let mutants = [(Mutant::WrongGuessApplied, "T-REPLAY"), (Mutant::MissUsesRequestId, "T-REPLAY")];
+    check(false, "miss with a request id", &mutants, |scene| {
+        let guess = scene.hold(&["BEGIN TRANSACTION LET r0 = (SELECT * FROM owners WHERE p = 0); \
+                                  UPDATE owners SET g = 3 WHERE p = r0.n; COMMIT TRANSACTION"]);
+        scene.run("UPDATE owners SET n = 2 WHERE p = 0");
+        scene.release(guess);
+    });
+}
+
+#[test]
+fn an_insert_over_a_row_moves_it_in_the_view_and_shows_both_images() {
+    let mutants = [
+        (Mutant::ViewKeepsOldRow, "T-VIEW"),
+        (Mutant::ImageLacksOldRow, "T-IMAGE"),
+        (Mutant::MissForgotten, "T-FINISH"),
+    ];
+    check(true, "image compared", &mutants, |scene| scene.run("INSERT INTO owners (p, g) VALUES (0, 2)"));
+}
+
+#[test]
+fn a_second_row_cannot_take_a_unique_value() {
+    check(true, "duplicate refused", &[(Mutant::UniquenessUnchecked, "T-UNIQUE")], |scene| {
+        scene.run("INSERT INTO owners (p, u) VALUES (1, 5)");
+    });
+}
+
+#[test]
+fn a_commit_fails_if_a_row_has_changed_since_it_was_read() {
+    check(false, "conflict", &[(Mutant::CommitSkipsDigests, "T-REPLAY")], |scene| {
+        let commit = scene.hold(&["SELECT * FROM owners WHERE p = 0", "UPDATE owners SET n = 1 WHERE p = 1"]);
+        scene.run("UPDATE owners SET n = 2 WHERE p = 0");
+        scene.release(commit);
+    });
+}
+
+#[test]
+fn a_write_from_before_a_view_is_refused_after_its_build() {
+    let mutants = [(Mutant::StaleWriterAdmitted, "T-VIEW"), (Mutant::BuildSkipsFence, "T-VIEW")];
+    check(false, "stale writer refused", &mutants, |scene| {
+        let stale = scene.hold(&["UPDATE owners SET g = 2 WHERE p = 0"]);
+        scene.create(VIEW);
+        scene.await_build(VIEW, &Build::Done);
+        scene.release(stale);
+    });
+}
+
+#[test]
+fn a_write_from_before_a_view_leaves_no_row_of_a_newer_writer_behind() {
+    check(false, "view built", &[(Mutant::BuildSkipsAnnouncement, "T-VIEW")], |scene| {
+        let stale = scene.hold(&["DELETE FROM owners WHERE p = 0"]);
+        scene.create(VIEW);
+        scene.await_build(VIEW, &Build::Announced);
+        scene.run("UPDATE owners SET g = 2 WHERE p = 0");
+        scene.release(stale);
+    });
+}
+
+#[test]
+fn a_build_accepts_the_entry_that_a_writer_has_added() {
+    check(false, "index built", &[(Mutant::OwnEntryFailsBuild, "T-UNIQUE")], |scene| {
+        scene.create("owners");
+        scene.await_build(INDEX, &Build::Copying { through: None, rows: 0 });
+        scene.run("UPDATE owners SET u = 6 WHERE p = 0");
+    });
+}
+
+#[test]
+fn a_build_fails_if_two_rows_have_one_value() {
+    check(false, "build failed", &[], |scene| {
+        scene.create("owners");
+        scene.await_build(INDEX, &Build::Copying { through: None, rows: 0 });
+        scene.run("INSERT INTO owners (p, u) VALUES (1, 5)");
+    });
+}
+
+#[test]
+fn a_build_goes_on_after_a_task_has_timed_out() {
+    check(false, "build task failed", &[(Mutant::BuildNeverRetries, "T-FINISH")], |scene| {
+        scene.create(VIEW);
+        scene.until(|world| !world.programs.waiters.is_empty());
+        for node in [2, 3] {
+            scene.world.stall_syncs(NodeId(node), true);
+        }
+        scene.until(|world| world.programs.waiters.is_empty());
+        for node in [2, 3] {
+            scene.world.stall_syncs(NodeId(node), false);
+        }
+    });
+}

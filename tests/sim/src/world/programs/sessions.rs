@@ -1,0 +1,257 @@
+//! Runs each request as the CQL server does, with the real [`Guesser`] and [`Transaction`]. After a failure or an
+//! unknown outcome its client sends the statement again, to any node.
+
+use super::super::World;
+use super::{ProgramEvent, Waiter};
+use crate::cql::programs::{Attempt, KEYSPACE, Purpose, Request, Told};
+use crate::options::TICK;
+use cql_txn::interactive::{Context, Transaction};
+use cql_txn::program::{Guesser, Program, Verdict};
+use cql_txn::{Bound, Error, Once, Schema, prepare};
+use protocol::{Blob, ClientOutcome, Mutant, NodeId, TxnKind};
+use std::sync::Arc;
+
+/// Every second miss needs a write of another request, and a run has fewer that meet.
+const MISSES_MAX: u32 = 64;
+const KEYS_MAX: usize = 1024;
+/// Seconds, which no jump of the clocks reaches.
+const RETENTION: u32 = 1 << 24;
+
+pub(super) struct Session {
+    request: Request,
+    node: NodeId,
+    /// The number of steps that are done. An interactive transaction commits after the last.
+    position: usize,
+    /// The state that an interactive client has from its last response.
+    state: Vec<u8>,
+    /// The ticks between binding its first write and sending it, during which the schema may change.
+    pub(super) delay: u64,
+    misses: u32,
+    failures: u32,
+    running: Option<Running>,
+}
+
+/// What a node holds for the current statement.
+struct Running {
+    incarnation: u32,
+    attempt: Attempt,
+    /// `None` for a statement whose keys are known.
+    guesser: Option<Guesser>,
+    /// The transaction that is bound and not sent yet.
+    next: Option<Bound>,
+    /// The interactive transaction with this statement.
+    transaction: Option<Transaction>,
+}
+
+fn request_id(session: u32) -> [u8; 16] {
+    u128::from(session).to_be_bytes()
+}
+
+impl Session {
+    pub(super) fn text(&self) -> &str {
+        &self.request.steps[self.position.min(self.request.steps.len() - 1)].statement.text
+    }
+
+    /// The transaction with its next statement, and what must run for that or for COMMIT.
+    fn bind_interactive(&self, schema: &Schema) -> Result<(Transaction, Option<Program>), Error> {
+        let mut transaction = Transaction::decode(&self.state)?;
+        let commits = self.position == self.request.steps.len();
+        if !commits {
+            transaction.push(self.text(), Some(KEYSPACE), &[], None);
+        }
+        let compiled = transaction
+            .texts()
+            .iter()
+            .map(|(text, keyspace)| prepare(&cql_txn::parse(text)?, schema, keyspace.as_deref()));
+        let prepared = compiled.collect::<Result<Vec<_>, _>>()?;
+        let context = Context { prepared: &Vec::from_iter(&prepared), schema, bytes_max: 1 << 20 };
+        let program =
+            if commits { transaction.commit(context)? } else { transaction.trial(context)?.map(|trial| trial.program) };
+        Ok((transaction, program))
+    }
+
+    /// Binds the current statement. Neither a guesser nor a transaction results if it need not run before COMMIT.
+    fn bind(&self, number: u32, schema: &Arc<Schema>, incarnation: u32) -> Result<Running, Error> {
+        let Request { steps, is_interactive, has_id } = &self.request;
+        let attempt = match steps.get(..=self.position) {
+            Some(steps) => {
+                Attempt::new(if *is_interactive { Purpose::Trial } else { Purpose::Statement }, steps, schema)
+            }
+            None => Attempt::new(Purpose::Commit, steps, schema),
+        };
+        let mut running = Running { incarnation, attempt, guesser: None, next: None, transaction: None };
+        let mut program = if *is_interactive {
+            let (transaction, program) = self.bind_interactive(schema)?;
+            running.transaction = Some(transaction);
+            program
+        } else {
+            let mut bound = prepare(&steps[0].statement.parsed, schema, Some(KEYSPACE))?.bind(&[], schema)?;
+            let program = bound.program.take().map(|program| *program);
+            running.next = program.is_none().then_some(bound);
+            program
+        };
+        let kind = program.as_ref().map(Program::kind).or(running.next.as_ref().map(|bound| bound.kind));
+        if *has_id && kind == Some(TxnKind::Write) {
+            let once = Once { request_id: request_id(number), statement: request_id(number), retention: RETENTION };
+            running.attempt.request_id = Some(number);
+            running.next = running.next.map(|bound| bound.once(&once)).transpose()?;
+            if let Some(program) = &mut program {
+                program.set_once(once);
+            }
+        }
+        running.guesser = program.map(|program| Guesser::new(program, schema.version, KEYS_MAX));
+        Ok(running)
+    }
+}
+
+impl Running {
+    fn next_txn(&mut self, schema: &Arc<Schema>) -> Result<Option<Bound>, Error> {
+        let Some(guesser) = self.guesser.as_mut().filter(|_| self.next.is_none()) else { return Ok(self.next.take()) };
+        // The oracle knows one schema for all views of an attempt, and a truncated table would keep those of another.
+        let mut bases =
+            self.attempt.bound.tables().filter(|(keyspace, table)| keyspace.name == KEYSPACE && table.view().is_none());
+        if schema.version > self.attempt.followed.version && !bases.any(|(_, base)| schema.has_dropped(base.id)) {
+            guesser.follow(schema)?;
+            self.attempt.followed = Arc::clone(schema);
+        }
+        guesser.next_txn().map(Some)
+    }
+}
+
+impl World<'_> {
+    pub(super) fn open_session(&mut self, node: NodeId, request: Request, delay: u64) {
+        let number = self.programs.session_count;
+        self.programs.session_count += 1;
+        let state = Transaction::start(request_id(number)).encode().expect("an empty transaction is small");
+        let session = Session { request, node, position: 0, state, delay, misses: 0, failures: 0, running: None };
+        self.programs.sessions.insert(number, session);
+        self.resume_session(number);
+    }
+
+    /// Lets `step` work on a session, which stays open if that returns true.
+    fn step_session(&mut self, number: u32, step: impl FnOnce(&mut Self, &mut Session) -> Result<bool, Error>) {
+        let Some(mut session) = self.programs.sessions.remove(&number) else { return };
+        match step(self, &mut session) {
+            Ok(true) => drop(self.programs.sessions.insert(number, session)),
+            Ok(false) => {}
+            Err(error) => self.ghost.violate("T-REPLAY", format!("`{}` is refused: {error}", session.text())),
+        }
+    }
+
+    pub(super) fn resume_session(&mut self, number: u32) {
+        self.step_session(number, |world, session| world.send_attempt(number, session));
+    }
+
+    pub(super) fn on_attempt_answered(&mut self, number: u32, outcome: ClientOutcome) {
+        self.step_session(number, |world, session| world.take_attempt(number, session, outcome));
+    }
+
+    fn send_attempt(&mut self, number: u32, session: &mut Session) -> Result<bool, Error> {
+        let node = session.node;
+        let incarnation = session.running.as_ref().map_or(self.node(node).incarnation, |running| running.incarnation);
+        if !self.is_alive(node, incarnation) {
+            self.send_again(number, session);
+            return Ok(true);
+        }
+        let schema = Arc::clone(&self.host(node).published);
+        let running = match session.running.take() {
+            Some(running) => running,
+            // The client gets the error for a view that is dropped or not built.
+            None if !session.request.steps.iter().all(|step| step.statement.can_run(&schema)) => return Ok(false),
+            None => session.bind(number, &schema, incarnation)?,
+        };
+        let running = session.running.insert(running);
+        let Some(mut bound) = running.next_txn(&schema)? else { return self.end_step(number, session, None) };
+        if let Some(result) = &bound.immediate_result {
+            return self.end_step(number, session, Some(result));
+        }
+        if bound.kind == TxnKind::Write && session.delay > 0 {
+            running.next = Some(bound);
+            self.programs_after(std::mem::take(&mut session.delay), ProgramEvent::Resume(number));
+            return Ok(true);
+        }
+        let mut attempt = running.attempt.clone();
+        if running.guesser.as_ref().is_some_and(Guesser::is_scouting) {
+            attempt.purpose = Purpose::Scout;
+            // Other reads need an execution time for the replay.
+            if self.options.is_ephemeral && bound.ephemeral_candidate {
+                bound.kind = TxnKind::EphemeralRead;
+            }
+        }
+        self.start_attempt(node, bound, attempt, Waiter::Session(number));
+        Ok(true)
+    }
+
+    fn take_attempt(&mut self, number: u32, session: &mut Session, outcome: ClientOutcome) -> Result<bool, Error> {
+        let running = session.running.as_mut().expect("the session has sent an attempt");
+        let pause = match (outcome, &mut running.guesser) {
+            (ClientOutcome::Applied { result, .. }, guesser) => {
+                let verdict = guesser.as_mut().map_or(Ok(Verdict::Done), |guesser| guesser.on_result(&result))?;
+                let Verdict::Again(pause) = verdict else { return self.end_step(number, session, Some(&result)) };
+                if Told::of(&result) == Told::Missed {
+                    self.count_miss(session);
+                }
+                self.programs.rng.below(pause.0 / TICK + 1)
+            }
+            // The server takes the views of a newer schema, and keeps its guess.
+            (ClientOutcome::NotApplied(_), Some(_)) if session.failures == 0 => {
+                session.failures += 1;
+                50
+            }
+            _ => {
+                self.send_again(number, session);
+                return Ok(true);
+            }
+        };
+        self.programs_after(pause, ProgramEvent::Resume(number));
+        Ok(session.misses < MISSES_MAX)
+    }
+
+    fn count_miss(&mut self, session: &mut Session) {
+        self.counters.add("programs: miss", 1);
+        self.counters.add("programs: miss with a request id", session.request.has_id.into());
+        session.misses += 1;
+        if session.misses == MISSES_MAX {
+            self.ghost.violate("T-FINISH", format!("`{}` has missed {MISSES_MAX} times", session.text()));
+        }
+        if self.options.mutant == Some(Mutant::MissForgotten) {
+            session.running = None;
+        }
+    }
+
+    fn send_again(&mut self, number: u32, session: &mut Session) {
+        session.running = None;
+        session.node = self.draw_coordinator();
+        session.failures += 1;
+        let pause = 1 + self.programs.rng.below(50 << session.failures.min(6));
+        self.programs_after(pause, ProgramEvent::Resume(number));
+    }
+
+    fn end_step(&mut self, number: u32, session: &mut Session, result: Option<&Blob>) -> Result<bool, Error> {
+        let running = session.running.take().expect("the statement is bound");
+        let Some(mut transaction) = running.transaction.filter(|_| running.attempt.purpose == Purpose::Trial) else {
+            let is_response_lost =
+                running.attempt.request_id.is_some() && self.is_faulty() && self.programs.rng.percent(15);
+            if is_response_lost {
+                self.send_again(number, session);
+            }
+            return Ok(is_response_lost);
+        };
+        if let Some(result) = result {
+            let told = Told::of(result);
+            if !told.is_success() {
+                return Ok(false);
+            }
+            transaction.record(result);
+            session.request.steps[session.position].seen = Some(told);
+        }
+        session.state = transaction.encode()?;
+        session.position += 1;
+        if self.programs.rng.percent(30) {
+            session.node = self.draw_coordinator();
+        }
+        let pause = self.programs.rng.below(60);
+        self.programs_after(pause, ProgramEvent::Resume(number));
+        Ok(true)
+    }
+}
