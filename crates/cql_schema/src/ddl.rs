@@ -492,7 +492,11 @@ impl Ddl {
     pub fn changes_grants(&self) -> bool {
         matches!(
             self,
-            Self::CreateKeyspace { .. } | Self::DropKeyspace { .. } | Self::CreateTable { .. } | Self::DropTable { .. }
+            Self::CreateKeyspace { .. }
+                | Self::DropKeyspace { .. }
+                | Self::CreateTable { .. }
+                | Self::DropTable { .. }
+                | Self::View { change: ViewChange::Drop { .. }, .. }
         )
     }
 }
