@@ -95,7 +95,7 @@ class ImportTest(MigrationTest):
                 "table lossy.custom: neither it nor its rows",
                 "table lossy.t: it gets neither masks",
                 "table lossy.t: cdc",
-                "materialized view lossy.by_v",
+                "materialized view lossy.by_v: .*--mode full",
             ):
                 self.assertRegex(report, f"(?m)^loss: {loss}")
             self.assertIn("note: keyspace lossy: security labels are left out", report)
@@ -117,6 +117,22 @@ class ImportTest(MigrationTest):
         self.assertIn(
             "lacks the grant of SELECT on data/lossy/t", await self.command(3, *lossy, "--verify", "--accept-losses")
         )
+
+    async def test_views_are_built_on_transactional_tables(self) -> None:
+        await self.start(1)
+        await self.source.run(
+            f"CREATE KEYSPACE viewed {ONE_COPY}",
+            'CREATE TABLE viewed.t (p int, "C" text, v int, l list<int>, PRIMARY KEY (p, "C"))',
+            """CREATE MATERIALIZED VIEW viewed.whole AS SELECT * FROM viewed.t
+               WHERE v IS NOT NULL AND p IS NOT NULL AND "C" IS NOT NULL PRIMARY KEY ((v, "C"), p)""",
+            """CREATE MATERIALIZED VIEW viewed."Some" AS SELECT p, "C", l FROM viewed.t
+               WHERE p > 0 AND "C" IN ('a; b', 'b') PRIMARY KEY ("C", p) WITH CLUSTERING ORDER BY (p DESC)""",
+            """UPDATE viewed.t SET v = 1, l = [2, 1] WHERE p IN (0, 1, 2) AND "C" IN ('a; b', 'c')""",
+        )
+        viewed = ("--only=viewed", "--no-roles")
+        self.assertIn("\nbuilt materialized view viewed.Some", await self.command(0, *viewed, "--mode=full"))
+        await self.assert_same("SELECT * FROM viewed.whole", 'SELECT * FROM viewed."Some"')
+        await self.command(0, *viewed, "--verify")
 
     async def test_differences_and_refused_rows_are_listed_and_repaired_as_far_as_timestamps_allow(self) -> None:
         await self.start(1)

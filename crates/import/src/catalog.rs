@@ -40,6 +40,9 @@ pub(crate) struct Catalog {
     pub(crate) has_frozen_times: bool,
     /// Whether it is an accordd cluster that takes comments on more than tables, as from cluster version 4 on.
     pub(crate) takes_comments: bool,
+    /// Likewise for views and unique indexes.
+    pub(crate) takes_views: bool,
+    pub(crate) builds: Builds,
     /// Whether every connected node is an accordd with `null_inequality = "cassandra"`.
     pub(crate) has_cassandra_inequality: bool,
 }
@@ -51,12 +54,40 @@ pub(crate) struct Keyspace {
     /// The name and type of each field.
     pub(crate) types: BTreeMap<String, Vec<(String, String)>>,
     pub(crate) tables: BTreeMap<String, Table>,
+    pub(crate) views: BTreeMap<String, View>,
     pub(crate) unsupported: Vec<Unsupported>,
     /// The COMMENT ON and SECURITY LABEL statements of DESCRIBE.
     pub(crate) annotations: Vec<String>,
 }
 
-/// A view, function, aggregate or trigger.
+/// A materialized view.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct View {
+    pub(crate) base: String,
+    /// The text after WHERE.
+    pub(crate) filter: String,
+    pub(crate) has_all_columns: bool,
+    /// Its columns and options.
+    pub(crate) table: Table,
+}
+
+/// The state of a view or unique index of accordd.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Build {
+    Active,
+    Failed(String),
+    Done,
+}
+
+/// By kind and name, as in `unique index shop.by_email`.
+pub(crate) type Builds = BTreeMap<String, Build>;
+
+/// Whether the options are those of a unique index.
+pub(crate) fn is_unique(index: &BTreeMap<String, String>) -> bool {
+    index.get("unique").is_some_and(|value| value == "true")
+}
+
+/// A function, aggregate or trigger.
 #[derive(Clone, Debug)]
 pub(crate) struct Unsupported {
     pub(crate) kind: &'static str,

@@ -26,6 +26,7 @@ mod survey;
 mod undo;
 mod undo_file;
 mod verify;
+mod views;
 
 pub use args::Args;
 pub use run::run;

@@ -16,6 +16,7 @@ use crate::side::Side;
 use crate::state_file::StateFile;
 use crate::undo::undo;
 use crate::verify::{Findings, Verifier};
+use crate::views;
 use crate::{Args, Ask, Error, Outcome, survey};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use std::cell::RefCell;
@@ -177,7 +178,7 @@ fn report(plan: &Plan, args: &Args, sides: [&Side; 2]) {
     for note in &plan.notes {
         say(&format!("note: {note}"));
     }
-    let missing = plan.steps.len() + plan.constraints.len();
+    let missing = plan.missing().count();
     say(&format!(
         "tables: {}; objects and grants to create: {missing}; losses: {}",
         plan.tables.len(),
@@ -185,7 +186,7 @@ fn report(plan: &Plan, args: &Args, sides: [&Side; 2]) {
     ));
 }
 
-/// Returns whether the target has taken every row.
+/// Returns whether the target has taken every row, and built every view.
 async fn copy(work: &Work<'_>, plan: &Plan, target_catalog: &Catalog, file: StateFile) -> Result<bool, Error> {
     let Work { args, source, target, progress, .. } = work;
     // A new table may get the id of one that an earlier cluster had, so its progress must be gone before it exists.
@@ -198,6 +199,9 @@ async fn copy(work: &Work<'_>, plan: &Plan, target_catalog: &Catalog, file: Stat
     create(target, &plan.steps).await?;
     if args.schema_only {
         say("The schema is ready. No rows were copied.");
+        if !plan.views.is_empty() {
+            say("The views and unique indexes do not exist until the copy has ended.");
+        }
         return Ok(true);
     }
     check_version(target, &plan.tables).await?;
@@ -224,6 +228,7 @@ async fn copy(work: &Work<'_>, plan: &Plan, target_catalog: &Catalog, file: Stat
     })?;
     saved?;
     create(target, &plan.constraints).await?;
+    let are_built = views::build(target, &plan.views).await?;
 
     let mut progress = progress.borrow_mut();
     for name in &names {
@@ -245,7 +250,7 @@ async fn copy(work: &Work<'_>, plan: &Plan, target_catalog: &Catalog, file: Stat
         file.save(&progress)?;
     }
     say(&format!("Rows read: {}. Refused by the target: {}.", total.rows, total.refused));
-    Ok(total.refused == 0)
+    Ok(total.refused == 0 && are_built)
 }
 
 async fn create(target: &Side, steps: &[Step]) -> Result<(), Error> {
@@ -289,8 +294,8 @@ async fn identify<'l>(work: &Work<'_>, layouts: &'l [Layout]) -> Result<Vec<(&'l
 
 /// Returns whether the target has all that the source has, and no other rows.
 async fn verify(work: &Work<'_>, plan: &Plan, target: &Catalog, ask: Option<Ask<'_>>) -> Result<bool, Error> {
-    let missing = plan.steps.len() + plan.constraints.len();
-    for step in plan.steps.iter().chain(&plan.constraints) {
+    let missing = plan.missing().count();
+    for step in plan.missing() {
         say(&format!("differs: the target lacks {}", step.what));
     }
     let tables = Vec::from_iter(plan.tables.iter().filter(|layout| !layout.is_new));

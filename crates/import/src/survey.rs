@@ -2,7 +2,8 @@
 
 use crate::Error;
 use crate::catalog::{
-    Catalog, Cluster, Column, Keyspace, Role, Table, Unsupported, first_statement, is_system, map_literal, quoted,
+    Build, Builds, Catalog, Cluster, Column, Keyspace, Role, Table, Unsupported, View, first_statement, is_system,
+    is_unique, map_literal, quoted,
 };
 use crate::pace::PageSize;
 use crate::rows::{Statement, items};
@@ -12,12 +13,13 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
 /// The tables that list what accordd does not have: the table, the kind, and the columns with the name and the base table.
-const UNSUPPORTED: [[&str; 4]; 4] = [
-    ["views", "materialized view", "view_name", "base_table_name"],
+const UNSUPPORTED: [[&str; 4]; 3] = [
     ["triggers", "trigger", "trigger_name", "table_name"],
     ["functions", "user-defined function", "function_name", ""],
     ["aggregates", "user-defined aggregate", "aggregate_name", ""],
 ];
+
+const SELECT_BUILDS: &str = "SELECT * FROM accord.view_builds";
 
 /// The values of a row that are not null, by column. Each release has other columns, so a missing one counts as null.
 struct Entry(BTreeMap<String, (ColumnType, Vec<u8>)>);
@@ -66,6 +68,14 @@ impl Entry {
         let address =
             <[u8; 4]>::try_from(bytes).map(IpAddr::from).or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from));
         address.ok().filter(|address| !address.is_unspecified())
+    }
+
+    /// The options in the row of a table or view, which are its columns but for the `others`.
+    fn options(&self, others: &[&str]) -> BTreeMap<String, String> {
+        // The column `fast_path` has another form than the option.
+        let is_option = |name: &str| !["keyspace_name", "fast_path"].contains(&name) && !others.contains(&name);
+        let names = self.0.keys().filter(|name| is_option(name));
+        names.filter_map(|name| Some((name.clone(), self.literal(name)?))).collect()
     }
 
     /// The value as a CQL literal, if it has the type of a table option.
@@ -200,7 +210,15 @@ async fn catalog(side: &Side) -> Result<Catalog, Error> {
     catalog.has_frozen_times =
         catalog.is_accordd || accepts(side, "SELECT writetime(replication) FROM system_schema.keyspaces").await?;
     catalog.takes_comments = catalog.is_accordd && accepts(side, "COMMENT ON KEYSPACE k IS NULL").await?;
+    // Both came with cluster version 4.
+    catalog.takes_views = catalog.takes_comments;
     catalog.keyspaces = keyspaces(side).await?;
+    let has_builds = |keyspace: &Keyspace| {
+        !keyspace.views.is_empty() || keyspace.tables.values().flat_map(|table| table.indexes.values()).any(is_unique)
+    };
+    if catalog.is_accordd && catalog.keyspaces.values().any(has_builds) {
+        catalog.builds = builds_in(&entries(side, SELECT_BUILDS).await?);
+    }
     for (name, keyspace) in catalog.keyspaces.iter_mut().filter(|(name, _)| !is_system(name)) {
         for entry in optional_entries(side, &format!("DESCRIBE KEYSPACE {}", quoted(name))).await? {
             let text = entry.text("create_statement");
@@ -220,6 +238,25 @@ async fn catalog(side: &Side) -> Result<Catalog, Error> {
         Err(error) => return Err(error),
     }
     Ok(catalog)
+}
+
+fn builds_in(rows: &[Entry]) -> Builds {
+    let build = |row: &Entry| match row.text("state").as_str() {
+        "done" => Build::Done,
+        "failed" => Build::Failed(row.text("detail")),
+        _ => Build::Active,
+    };
+    let title = |row: &Entry| format!("{} {}.{}", row.text("kind"), row.text("keyspace_name"), row.text("name"));
+    rows.iter().map(|row| (title(row), build(row))).collect()
+}
+
+/// The builds as each node that answers knows them.
+pub(crate) async fn builds(target: &Side) -> Result<Vec<Builds>, Error> {
+    let mut all = vec![builds_in(&entries(target, SELECT_BUILDS).await?)];
+    for connection in target.connections() {
+        all.extend(ask(&connection, SELECT_BUILDS).await.map(|rows| builds_in(&rows)));
+    }
+    Ok(all)
 }
 
 /// The comments and security labels among the statements of a row of DESCRIBE.
@@ -244,7 +281,9 @@ pub(crate) async fn table_ids(side: &Side) -> Result<BTreeMap<String, String>, E
 
 async fn keyspaces(side: &Side) -> Result<BTreeMap<String, Keyspace>, Error> {
     fn table_of<'k>(keyspaces: &'k mut BTreeMap<String, Keyspace>, entry: &Entry) -> Option<&'k mut Table> {
-        keyspaces.get_mut(&entry.text("keyspace_name"))?.tables.get_mut(&entry.text("table_name"))
+        let Keyspace { tables, views, .. } = keyspaces.get_mut(&entry.text("keyspace_name"))?;
+        let name = entry.text("table_name");
+        tables.get_mut(&name).or_else(|| views.get_mut(&name).map(|view| &mut view.table))
     }
     let mut keyspaces = BTreeMap::new();
     for entry in entries(side, "SELECT * FROM system_schema.keyspaces").await? {
@@ -264,12 +303,20 @@ async fn keyspaces(side: &Side) -> Result<BTreeMap<String, Keyspace>, Error> {
         let Some(keyspace) = keyspaces.get_mut(&entry.text("keyspace_name")) else { continue };
         let flags = entry.texts("flags");
         let has = |flag: &str| flags.iter().any(|known| known == flag);
-        // The column `fast_path` has another form than the option.
-        let names =
-            entry.0.keys().filter(|name| !["keyspace_name", "table_name", "fast_path"].contains(&name.as_str()));
-        let options = names.filter_map(|name| Some((name.clone(), entry.literal(name)?))).collect();
+        let options = entry.options(&["table_name"]);
         let table = Table { is_compact: !has("compound") || has("dense") || has("super"), options, ..Table::default() };
         keyspace.tables.insert(entry.text("table_name"), table);
+    }
+    for entry in entries(side, "SELECT * FROM system_schema.views").await? {
+        let Some(keyspace) = keyspaces.get_mut(&entry.text("keyspace_name")) else { continue };
+        let options = entry.options(&["view_name", "base_table_name", "where_clause", "include_all_columns"]);
+        let view = View {
+            base: entry.text("base_table_name"),
+            filter: entry.text("where_clause"),
+            has_all_columns: entry.flag("include_all_columns"),
+            table: Table { options, ..Table::default() },
+        };
+        keyspace.views.insert(entry.text("view_name"), view);
     }
     for entry in entries(side, "SELECT * FROM system_schema.columns").await? {
         let Some(table) = table_of(&mut keyspaces, &entry) else { continue };

@@ -10,6 +10,7 @@ mod roles;
 mod schema;
 #[cfg(test)]
 mod tests;
+mod views;
 
 use crate::catalog::{Catalog, is_system};
 use crate::ranges::MURMUR3;
@@ -53,6 +54,8 @@ pub(crate) struct Plan {
     pub(crate) steps: Vec<Step>,
     /// They come after the rows, because a constraint does not hold for the rows that are older than it.
     pub(crate) constraints: Vec<Step>,
+    /// The views and unique indexes that are not built yet. They come last, because a partial copy may have duplicates.
+    pub(crate) views: Vec<Step>,
     pub(crate) tables: Vec<Layout>,
     /// The chosen tables whose import is finished.
     pub(crate) finished: Vec<String>,
@@ -97,6 +100,11 @@ pub(crate) fn target_layouts(target: &Catalog) -> BTreeMap<String, Layout> {
 }
 
 impl Plan {
+    /// All that the target lacks, apart from rows.
+    pub(crate) fn missing(&self) -> impl Iterator<Item = &Step> {
+        self.steps.iter().chain(&self.constraints).chain(&self.views)
+    }
+
     fn loss(&mut self, subject: &str, text: &str) {
         self.losses.push(format!("{subject}: {text}"));
     }
@@ -117,6 +125,15 @@ impl Wishes {
             let (keyspace, table) =
                 name.split_once('.').map_or((name.as_str(), None), |(keyspace, table)| (keyspace, Some(table)));
             let known = catalog.keyspaces.get(keyspace).filter(|_| !is_system(keyspace));
+            if let Some(view) = known.zip(table).and_then(|(known, table)| known.views.get(table)) {
+                if self.exclude.contains(name) {
+                    continue;
+                }
+                return Err(format!(
+                    "{name} is a materialized view, which comes with its base; name {keyspace}.{}",
+                    view.base
+                ));
+            }
             if known.is_none_or(|known| table.is_some_and(|table| !known.tables.contains_key(table))) {
                 return Err(format!("the {side} has no user keyspace or table {name}; names are case-sensitive"));
             }

@@ -1,8 +1,8 @@
 //! Plans the keyspaces, types, tables, indexes and constraints.
 
 use super::definition::{self, applied, printed};
-use super::{IMPORT_FINISHED, Mode, Plan, Step, Wishes, comments, covers, replication};
-use crate::catalog::{Catalog, Keyspace, Table, map_literal, quoted};
+use super::{IMPORT_FINISHED, Mode, Plan, Step, Wishes, comments, covers, replication, views};
+use crate::catalog::{Catalog, Keyspace, Table, is_unique, map_literal, quoted};
 use crate::rows::{Column, Layout};
 use cql_txn::ast::{
     AlterTable, Alteration, Constraint, ConstraintKind, CreateTable, Name, OptionValue, StatementKind, TableOption,
@@ -100,6 +100,7 @@ impl Planner<'_> {
             }
         }
         comments::plan(self.plan, name, keyspace, self.target, &self.schema);
+        views::plan(self.plan, name, self.source, self.target, self.wishes, &self.schema);
         for object in &keyspace.unsupported {
             let is_chosen = match &object.table {
                 Some(table) => self.wishes.takes_table(name, table),
@@ -132,11 +133,16 @@ impl Planner<'_> {
             .iter_mut()
             .map(|column| (column.name.clone(), std::mem::take(&mut column.constraints)))
             .collect();
-        let mode = self.wishes.mode.unwrap_or_else(|| mode_in(&create));
+        if self.target.keyspaces.get(keyspace).is_some_and(|known| known.views.contains_key(name)) {
+            return Err("the target has a materialized view of this name".to_owned());
+        }
+        let known = self.target.table(keyspace, name);
+        let known_definition = known.and_then(|known| definition::parse_table(known.described.as_deref()?).ok());
+        let mode = known_definition.as_ref().map(mode_in).or(self.wishes.mode).unwrap_or_else(|| mode_in(&create));
         let wanted = wanted_options(&mut create, mode);
         let bare = applied(&self.schema, &StatementKind::CreateTable(create.clone()))?;
         let columns = &bare.table(keyspace, name).ok_or("DESCRIBE defines another table")?.columns;
-        let known = self.target.table(keyspace, name);
+
         if known.is_some() {
             check_columns(columns, self.existing.table(keyspace, name))?;
         }
@@ -146,7 +152,7 @@ impl Planner<'_> {
         self.add_options(&format!("{keyspace}.{name}"), &mut create, wanted, known.is_none());
         let statement = StatementKind::CreateTable(create.clone());
         self.schema = applied(&self.schema, &statement)?;
-        let known_definition = known.and_then(|known| definition::parse_table(known.described.as_deref()?).ok());
+
         let layout = self.layout(keyspace, name, &constraints, known.is_none());
         if known.is_none() {
             self.plan.step(subject.clone(), printed(&statement));
@@ -272,7 +278,7 @@ impl Planner<'_> {
 
     fn indexes(&mut self, keyspace: &str, table_name: &str, table: &Table) {
         let known = self.target.table(keyspace, table_name);
-        for (name, options) in &table.indexes {
+        for (name, options) in table.indexes.iter().filter(|(_, options)| !is_unique(options)) {
             if known.is_some_and(|known| known.indexes.contains_key(name)) {
                 continue;
             }

@@ -1,5 +1,5 @@
 use super::*;
-use crate::catalog::{Cluster, Column, Keyspace, Role, Table, Unsupported};
+use crate::catalog::{Build, Cluster, Column, Keyspace, Role, Table, Unsupported, View};
 use std::collections::BTreeMap;
 
 const HASH: &str = "$2a$10$.....................................................";
@@ -99,13 +99,13 @@ fn everything_that_cannot_be_carried_over_is_reported() {
     ]);
     source.has_element_times = false;
     source.cluster.partitioner = "RandomPartitioner".to_owned();
-    let view = Unsupported { kind: "materialized view", name: "m".to_owned(), table: Some("t".to_owned()) };
-    source.keyspaces.get_mut("k").unwrap().unsupported.push(view);
+    let trigger = Unsupported { kind: "trigger", name: "m".to_owned(), table: Some("t".to_owned()) };
+    source.keyspaces.get_mut("k").unwrap().unsupported.push(trigger);
     let target = catalog(vec![("other", table("text"))]);
     let plan = planned(&source, &target);
     let tables = ["compact", "custom", "masked", "other", "t", "t"].map(|name| format!("table k.{name}"));
     assert_eq!(subjects(&plan.losses)[..6], tables);
-    assert_eq!(subjects(&plan.losses)[6..], ["index k.i", "materialized view k.m", "partitioner"]);
+    assert_eq!(subjects(&plan.losses)[6..], ["index k.i", "trigger k.m", "partitioner"]);
     assert!(plan.notes.iter().any(|note| note.starts_with("table k.t") && note.contains("memtable")));
     assert_eq!(made(&plan.steps), ["table k.masked", "table k.t"]);
     assert!(plan.steps[0].text.ends_with("comment = 'kept'"));
@@ -229,4 +229,27 @@ fn only_the_option_at_the_target_finishes_a_table() {
     assert!(planned(&catalog(vec![("other", table("int"))]), &target).finished.is_empty());
     let onward = planned(&catalog(vec![with("done", "import_finished = true")]), &catalog(vec![]));
     assert!(onward.finished.is_empty() && !onward.steps[1].text.contains(IMPORT_FINISHED));
+}
+
+#[test]
+fn a_view_is_planned_until_the_target_has_built_the_same_one() {
+    let with_view = |filter: &str, build: Build| {
+        let described = "CREATE TABLE k.t (p int PRIMARY KEY, v int) WITH transactional_mode = 'full'";
+        let mut catalog = catalog(vec![("t", Table { described: Some(described.to_owned()), ..table("int") })]);
+        let mut view =
+            View { base: "t".to_owned(), filter: filter.to_owned(), has_all_columns: true, table: table("int") };
+        view.table.columns[1].kind = "clustering".to_owned();
+        catalog.keyspaces.get_mut("k").unwrap().views.insert("m".to_owned(), view);
+        Catalog { takes_views: true, builds: [("materialized view k.m".to_owned(), build)].into(), ..catalog }
+    };
+    let filter = "p > 0 AND v IS NOT NULL";
+    let source = with_view(filter, Build::Done);
+    for (build, count) in [(Build::Active, 1), (Build::Failed(String::new()), 1), (Build::Done, 0)] {
+        let plan = planned(&source, &with_view(filter, build));
+        assert_eq!((plan.views.len(), plan.losses), (count, Vec::new()));
+    }
+    assert!(
+        planned(&source, &with_view("p > 1 AND v IS NOT NULL", Build::Done)).losses[0].contains("another definition")
+    );
+    assert!(planned(&source, &catalog(vec![])).losses[0].contains("requires cluster version 4"));
 }
