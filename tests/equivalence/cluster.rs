@@ -2,6 +2,7 @@
 
 use super::path::{BASELINE_KEYSPACE, Companion, KEYSPACE, Table, VAULT, create_keyspace};
 use super::shape::Shape;
+use super::views;
 use crate::e2e::catch_up::metric;
 use crate::e2e::cluster::processes::{Processes, WAIT_TIMEOUT, node_program};
 use client::{
@@ -148,14 +149,19 @@ impl Cluster {
 
     /// Creates the tables that do not exist yet. The hardened ones do.
     pub(super) async fn create_tables<'s>(&self, keyspace: &str, tables: impl Iterator<Item = (Table, &'s Shape)>) {
-        let mut definitions = Vec::new();
+        let mut creations = Vec::new();
         for (table, shape) in tables.filter(|(table, _)| !table.is_hardened()) {
             let name = table.name(keyspace, shape);
             if self.tables.borrow_mut().insert(name.clone()) {
-                definitions.push(table.definition(&name, shape));
+                creations.push(async move {
+                    self.run_all(&table.definition(&name, shape)).await;
+                    if table.has_views() {
+                        views::build(self, &name, shape).await;
+                    }
+                });
             }
         }
-        join_all(definitions.iter().map(|statements| self.run_all(statements))).await;
+        join_all(creations).await;
     }
 
     /// Runs statements that must succeed.

@@ -3,7 +3,7 @@
 use super::cluster::Cluster;
 use super::coverage::Fact;
 use super::event::{Event, advance};
-use super::path::{BASELINE, BASELINE_KEYSPACE, KEYSPACE, Path};
+use super::path::{BASELINE, BASELINE_KEYSPACE, KEYSPACE, Path, Table, Wrap};
 use super::render::Place;
 use super::rules::{Rule, may_respell};
 use super::run::Run;
@@ -66,7 +66,10 @@ fn judge(run: Run<'_>, baseline: &Run<'_>, verdict: &mut Verdict) {
         if own.outcome.agrees_with(&other.outcome, true) {
             continue;
         }
-        if run.path.is_bundled && own.outcome.agrees_with(&other.outcome, false) {
+        if own.is_interactive && own.outcome.agrees_with(&other.outcome.without_times(), true) {
+            continue;
+        }
+        if (run.path.is_bundled || run.path.is_interactive) && own.outcome.agrees_with(&other.outcome, false) {
             verdict.facts.push(Fact::Rule(Rule::BundleWriteTime));
             continue;
         }
@@ -87,7 +90,12 @@ fn judge(run: Run<'_>, baseline: &Run<'_>, verdict: &mut Verdict) {
 }
 
 fn place<'a>(cluster: &Cluster, keyspace: &str, job: Job<'a>) -> Place<'a> {
-    Place { case: job.case, table: job.path.table.name(keyspace, job.case.shape), id: cluster.next_number() }
+    Place {
+        case: job.case,
+        table: job.path.table.name(keyspace, job.case.shape),
+        id: cluster.next_number(),
+        has_unique: job.path.table_in(Phase::Final).has_views(),
+    }
 }
 
 async fn run_paths<'a>(cluster: &Cluster, start: Start, jobs: &[Job<'a>]) -> Vec<Run<'a>> {
@@ -109,6 +117,11 @@ async fn run_paths<'a>(cluster: &Cluster, start: Start, jobs: &[Job<'a>]) -> Vec
         create_tables(cluster, KEYSPACE, &group).await;
         run_group(cluster, KEYSPACE, group).await;
     }
+    // Builds change the schema often, after which every other statement would be prepared again.
+    if let Some(group) = groups.remove(&Some(Event::Build)) {
+        create_tables(cluster, &keyspaces[&Some(Event::Build)], &group).await;
+        run_group(cluster, &keyspaces[&Some(Event::Build)], group).await;
+    }
     for (event, group) in &groups {
         create_tables(cluster, &keyspaces[event], group).await;
     }
@@ -117,6 +130,8 @@ async fn run_paths<'a>(cluster: &Cluster, start: Start, jobs: &[Job<'a>]) -> Vec
 }
 
 async fn create_tables(cluster: &Cluster, keyspace: &str, group: &[&mut Run<'_>]) {
+    let referring = group.iter().filter(|run| run.path.wraps.contains(&Wrap::References));
+    cluster.create_tables(KEYSPACE, referring.map(|run| (Table::Keys, run.case().shape))).await;
     cluster.create_tables(keyspace, group.iter().map(|run| (run.path.table, run.case().shape))).await;
 }
 

@@ -32,6 +32,13 @@ pub(super) enum Proof {
     CopiedFromSnapshot,
     CopiedFromChange,
     Restored,
+    /// A view had rows, and they were those of its base.
+    ViewEqualsBase,
+    UniqueLookup,
+    ReadThroughReferences,
+    WriteThroughReferences,
+    ReadAfterUncommittedWrite,
+    RowImage,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

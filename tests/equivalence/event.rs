@@ -6,6 +6,7 @@ use super::feed::Consumer;
 use super::path::{KEYSPACE, Table, create_keyspace};
 use super::run::Run;
 use super::statement::Phase;
+use super::views;
 use futures_util::future::{join, join_all};
 use futures_util::{StreamExt, stream};
 use std::collections::BTreeMap;
@@ -13,7 +14,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-/// How many runs of one group are active at once, unless they are paced.
+/// How many runs of one group are active at once, unless they are paced. Programs take several rounds, so fewer run.
 const RUNS_MAX: usize = 96;
 
 /// The partitions of 1 KiB that make a table change its mode in at least seven steps.
@@ -28,6 +29,8 @@ pub(super) enum Event {
     Move,
     /// The later statements run in a new cluster, into which a backup is restored.
     Restore,
+    /// The table gets its views and its unique index.
+    Build,
 }
 
 /// Spreads the statements of [`Phase::During`] over the time that an event is expected to take.
@@ -57,6 +60,7 @@ impl Event {
         let (name, factor) = match self {
             Self::ModeChange => ("changing", 3),
             Self::Move => ("moving", 2),
+            Self::Build => ("building", 3),
             Self::Feed | Self::Restore => return KEYSPACE.to_owned(),
         };
         let keyspace = format!("{name}_{}", cluster.next_number());
@@ -72,13 +76,15 @@ impl Event {
             Self::ModeChange => change_modes(cluster, runs).await,
             Self::Move => move_replicas(cluster, keyspace, runs).await,
             Self::Restore => restore(cluster, runs).await,
+            Self::Build => build_views(cluster, runs).await,
         }
     }
 }
 
 pub(super) async fn advance(cluster: &Cluster, runs: &mut [&mut Run<'_>], phase: Phase) {
+    let most = if runs.iter().all(|run| run.path.runs_programs()) { RUNS_MAX / 6 } else { RUNS_MAX };
     let steps = stream::iter(runs).map(|run| run.advance(cluster, phase, None));
-    steps.buffer_unordered(RUNS_MAX).count().await;
+    steps.buffer_unordered(most).count().await;
 }
 
 /// Runs [`Phase::During`] until `end` returns the last time at which the event was active, and then the rest.
@@ -149,6 +155,19 @@ async fn move_replicas(cluster: &Cluster, keyspace: &str, runs: &mut [&mut Run<'
     cluster.wait_while(period, async || !is_moving().await).await;
     // A move waits three times for garbage collection.
     run_through(cluster, runs, 3 * CLIENT_DEADLINE, cluster.wait_while(period, is_moving)).await;
+}
+
+async fn build_views(cluster: &Cluster, runs: &mut [&mut Run<'_>]) {
+    let tables = BTreeMap::from_iter(runs.iter().map(|run| (run.place.table.clone(), run.case().shape)));
+    let end = async {
+        let builds = tables.iter().filter(|(_, shape)| !shape.has_counters).map(async |(table, shape)| {
+            views::build(cluster, table, shape).await;
+            Instant::now()
+        });
+        join_all(builds).await.into_iter().min()
+    };
+    // A build waits twice for the replicas to refuse the writers that do not know its stage.
+    run_through(cluster, runs, Duration::from_secs(3), end).await;
 }
 
 async fn restore(cluster: &Cluster, runs: &mut [&mut Run<'_>]) {

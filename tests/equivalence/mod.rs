@@ -23,6 +23,7 @@ mod event;
 mod feed;
 mod outcome;
 mod path;
+mod references;
 mod render;
 mod round;
 mod rules;
@@ -33,6 +34,7 @@ mod shrink;
 mod statement;
 mod times;
 mod types;
+mod views;
 
 use path::{PATHS, Path};
 use round::{Report, run_round};
@@ -97,7 +99,12 @@ async fn check(settings: Settings) {
 
 #[tokio::test]
 async fn tables_bundles_batches_and_reads_agree() {
-    check(Settings::new(1, 1_000, 30, |path| !path.is_slow())).await;
+    check(Settings::new(1, 1_000, 30, |path| !path.is_slow() && !path.runs_programs())).await;
+}
+
+#[tokio::test]
+async fn views_references_images_and_interactive_transactions_agree() {
+    check(Settings::new(1, 1_000, 30, |path| !path.is_slow() && path.runs_programs())).await;
 }
 
 #[tokio::test]

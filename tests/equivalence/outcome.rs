@@ -78,6 +78,8 @@ fn cells(columns: &[Column], row: Row<'_>, context: Context) -> Vec<Cell> {
             Cell::Times(Times(numbers(kind, raw).into_iter().map(|item| item.map_or(Time::Null, time)).collect()))
         };
         match name.as_str() {
+            // Only some paths write it, and a failed IF NOT EXISTS returns it.
+            super::views::UNIQUE => Cell::Value(None),
             "id" => Cell::Partition(numbers(kind, raw)[0].map(|id| id - context.id)),
             _ if name.starts_with("writetime(") => times(&write_time),
             _ if name.starts_with("ttl(") => times(&life),
@@ -140,6 +142,18 @@ impl Outcome {
             }
         }
         Self::Rows(Arc::clone(columns), rows)
+    }
+
+    /// The outcome without the columns of `writetime()` and `ttl()`.
+    pub(super) fn without_times(&self) -> Self {
+        let Self::Rows(columns, rows) = self else { return self.clone() };
+        let is_value = |column: &&Column| !column.name.starts_with("writetime(") && !column.name.starts_with("ttl(");
+        let values = |row: &Vec<Cell>| row.iter().filter(|cell| !matches!(cell, Cell::Times(_))).cloned().collect();
+        Self::Rows(columns.iter().filter(is_value).cloned().collect(), rows.iter().map(values).collect())
+    }
+
+    pub(super) fn rows(&self) -> &[Vec<Cell>] {
+        if let Self::Rows(_, rows) = self { rows } else { &[] }
     }
 
     pub(super) fn has_rows(&self) -> bool {

@@ -2,6 +2,7 @@
 
 use super::coverage::Proof;
 use super::event::Event;
+use super::references;
 use super::shape::Shape;
 use super::statement::{Access, Body, Partitions, Phase, Statement};
 use super::times::HARDENED_SKEW;
@@ -21,17 +22,25 @@ const FIRST_CASES: usize = 120;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Table {
-    /// Transactional, with `keep_deletions`. So are the next three.
+    /// Transactional, with `keep_deletions`. So are the others up to `Forgetful`.
     Baseline,
     Indexed,
     Captured,
     /// What the consumer of the feed has made of `Captured`.
     Copy,
+    /// Like `Captured`, with row images.
+    Imaged,
+    /// With materialized views and a unique index.
+    Viewed,
+    /// What becomes `Viewed` in the middle of a case.
+    Unbuilt,
     /// Transactional, without `keep_deletions`.
     Forgetful,
     Quorum,
     Hardened,
     Serial,
+    /// The keys that [`Wrap::References`] looks up.
+    Keys,
 }
 
 /// A table with one row for each run, which a batch writes beside the run's own.
@@ -52,6 +61,8 @@ pub(super) enum Wrap {
     /// A batch with a condition that holds.
     Conditional,
     Transaction,
+    /// A transaction that takes its key from references. It can also hold a read.
+    References,
 }
 
 pub(super) struct Path {
@@ -61,6 +72,8 @@ pub(super) struct Path {
     pub(super) wraps: &'static [Wrap],
     /// Whether it sends consecutive writes, or consecutive reads, without waiting for their replies.
     pub(super) is_bundled: bool,
+    /// Whether it groups consecutive statements in interactive transactions.
+    pub(super) is_interactive: bool,
     pub(super) event: Option<Event>,
     /// A costly path takes only one case in so many: of the first cases of a round, and of the later ones. The numbers
     /// are odd, so that it gets every shape.
@@ -75,6 +88,7 @@ pub(super) const BASELINE: Path = Path {
     table: Table::Baseline,
     wraps: &[Wrap::Alone],
     is_bundled: false,
+    is_interactive: false,
     event: None,
     one_in: [1, 1],
     proofs: &[],
@@ -83,6 +97,9 @@ pub(super) const BASELINE: Path = Path {
 const QUORUM_WRAPS: &[Wrap] =
     &[Wrap::Alone, Wrap::Logged(Companion::Quorum), Wrap::Unlogged(Companion::Quorum), Wrap::Conditional];
 
+const PROGRAM_WRAPS: &[Wrap] =
+    &[Wrap::Alone, Wrap::Logged(Companion::Transactional), Wrap::Conditional, Wrap::References];
+const PROGRAM: Path = Path { one_in: [3, 3], ..BASELINE };
 const RESTORED: Path = Path { event: Some(Event::Restore), one_in: [5, 11], proofs: &[Proof::Restored], ..BASELINE };
 
 pub(super) static PATHS: &[Path] = &[
@@ -197,6 +214,85 @@ pub(super) static PATHS: &[Path] = &[
         proofs: &[Proof::QuorumWriteDuringEvent],
         ..BASELINE
     },
+    Path {
+        name: "references",
+        table: Table::Forgetful,
+        wraps: &[Wrap::Alone, Wrap::References, Wrap::References, Wrap::References],
+        proofs: &[Proof::ReadThroughReferences, Proof::WriteThroughReferences],
+        ..PROGRAM
+    },
+    Path {
+        name: "interactive",
+        table: Table::Captured,
+        is_interactive: true,
+        proofs: &[Proof::ReadAfterUncommittedWrite],
+        ..PROGRAM
+    },
+    Path {
+        name: "views",
+        table: Table::Viewed,
+        wraps: PROGRAM_WRAPS,
+        proofs: &[Proof::ViewEqualsBase, Proof::LoggedBatch, Proof::WriteThroughReferences],
+        ..PROGRAM
+    },
+    Path {
+        name: "views-bundled",
+        table: Table::Viewed,
+        is_bundled: true,
+        proofs: &[Proof::ViewEqualsBase, Proof::UniqueLookup, Proof::KeySharedInBundle],
+        ..PROGRAM
+    },
+    Path {
+        name: "views-interactive",
+        table: Table::Viewed,
+        wraps: &[Wrap::Alone, Wrap::References, Wrap::Logged(Companion::Transactional)],
+        is_interactive: true,
+        proofs: &[Proof::ViewEqualsBase, Proof::UniqueLookup, Proof::ReadAfterUncommittedWrite],
+        ..PROGRAM
+    },
+    Path {
+        name: "views-built",
+        table: Table::Unbuilt,
+        wraps: &[Wrap::Alone, Wrap::Alone, Wrap::Logged(Companion::Quorum)],
+        event: Some(Event::Build),
+        proofs: &[
+            Proof::ViewEqualsBase,
+            Proof::UniqueLookup,
+            Proof::TransactionDuringEvent,
+            Proof::BatchWroteQuorumTable,
+        ],
+        ..PROGRAM
+    },
+    Path {
+        name: "images",
+        table: Table::Imaged,
+        wraps: PROGRAM_WRAPS,
+        event: Some(Event::Feed),
+        proofs: &[Proof::RowImage, Proof::LoggedBatch],
+        ..PROGRAM
+    },
+    Path {
+        name: "images-bundled",
+        table: Table::Imaged,
+        is_bundled: true,
+        event: Some(Event::Feed),
+        proofs: &[Proof::RowImage, Proof::KeySharedInBundle],
+        ..PROGRAM
+    },
+    Path {
+        name: "images-interactive",
+        table: Table::Imaged,
+        is_interactive: true,
+        event: Some(Event::Feed),
+        proofs: &[Proof::RowImage],
+        ..PROGRAM
+    },
+    Path {
+        name: "views-restored",
+        table: Table::Viewed,
+        proofs: &[Proof::Restored, Proof::ViewEqualsBase, Proof::UniqueLookup],
+        ..RESTORED
+    },
     Path { name: "restored", table: Table::Indexed, ..RESTORED },
     Path { name: "quorum-restored", table: Table::Quorum, ..RESTORED },
     Path { name: "hardened-restored", table: Table::Hardened, ..RESTORED },
@@ -217,6 +313,10 @@ impl Table {
         self != Self::Quorum && !self.is_hardened()
     }
 
+    pub(super) fn has_views(self) -> bool {
+        self == Self::Viewed
+    }
+
     fn has_indexes(self) -> bool {
         matches!(self, Self::Indexed | Self::Quorum)
     }
@@ -227,13 +327,17 @@ impl Table {
         format!("{keyspace}.{self:?}_{}", shape.number).to_lowercase()
     }
 
-    /// The statements that create it.
+    /// The statements that create it, without its views.
     pub(super) fn definition(self, name: &str, shape: &Shape) -> Vec<String> {
         let sign = if shape.number.is_multiple_of(2) { "row" } else { "column" };
         let hardened = |more: &str| format!("hardened = true AND hardened_options = {{'sign': '{sign}', {more}}}");
         let options = match self {
-            Self::Baseline | Self::Indexed | Self::Copy => "keep_deletions = true".to_owned(),
+            Self::Baseline | Self::Indexed | Self::Copy | Self::Viewed | Self::Unbuilt => {
+                "keep_deletions = true".to_owned()
+            }
             Self::Captured => "keep_deletions = true AND cdc = true".to_owned(),
+            Self::Imaged => "keep_deletions = true AND cdc = true AND cdc_row_images = true".to_owned(),
+            Self::Keys => return vec![references::definition(name, shape)],
             Self::Forgetful => "transactional_mode = 'full'".to_owned(),
             Self::Quorum => "transactional_mode = 'off'".to_owned(),
             Self::Hardened => hardened(&format!("'max_future_skew_ms': '{}'", HARDENED_SKEW * 1000)),
@@ -277,14 +381,23 @@ impl Wrap {
 
     /// Whether CQL can put the write into this kind of batch and keep its meaning.
     pub(super) fn holds(self, statement: &Statement, shape: &Shape) -> bool {
-        let Body::Write(mutations) = &statement.body else { return self == Self::Alone };
+        if self == Self::References && references::relations(statement, shape).is_none() {
+            return false;
+        }
+        let mutations = match (&statement.body, self) {
+            (Body::Write(mutations), _) => mutations,
+            (Body::Read(select), Self::References) => {
+                return select.filter.is_none() && !select.is_count && !select.is_reversed;
+            }
+            _ => return matches!(self, Self::Alone | Self::References),
+        };
         let is_simple = mutations.len() == 1 && !statement.is_conditional() && !statement.has_timestamp();
         let is_one_row = statement.partitions() != Partitions::Both && !mutations[0].has_several_rows;
         match self {
             Self::Alone => true,
             Self::Logged(_) | Self::Unlogged(_) => !statement.is_conditional(),
             Self::Conditional => is_simple && is_one_row && !shape.has_counters,
-            Self::Transaction => is_simple,
+            Self::Transaction | Self::References => is_simple,
         }
     }
 }
@@ -299,6 +412,12 @@ impl Path {
         matches!(self.event, Some(Event::Move | Event::Restore))
     }
 
+    /// Whether its transactions find some of their keys or rows only when they execute.
+    pub(super) fn runs_programs(&self) -> bool {
+        let has_followers = self.table == Table::Imaged || self.table_in(Phase::Final).has_views();
+        has_followers || self.is_interactive || self.wraps.contains(&Wrap::References)
+    }
+
     /// Whether it runs the case with this number.
     pub(super) fn takes(&self, case: usize) -> bool {
         case.is_multiple_of(self.one_in[usize::from(case >= FIRST_CASES)])
@@ -308,6 +427,7 @@ impl Path {
     pub(super) fn table_in(&self, phase: Phase) -> Table {
         match self.event {
             Some(Event::ModeChange) if phase >= Phase::After => Table::Indexed,
+            Some(Event::Build) if phase >= Phase::After => Table::Viewed,
             Some(Event::Feed) if phase == Phase::Final => Table::Copy,
             _ => self.table,
         }

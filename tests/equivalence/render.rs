@@ -2,6 +2,7 @@
 
 use super::path::{Companion, Wrap};
 use super::statement::{Access, Body, Case, Guard, Kind, Mutation, Partitions, Select, Statement};
+use super::views::UNIQUE;
 
 /// Where a case runs.
 pub(super) struct Place<'a> {
@@ -9,10 +10,12 @@ pub(super) struct Place<'a> {
     pub(super) table: String,
     /// The `id` of the first partition. The second has the next one.
     pub(super) id: i64,
+    /// Whether the table has or will get a unique index.
+    pub(super) has_unique: bool,
 }
 
 impl Place<'_> {
-    fn id_of(&self, partitions: Partitions) -> i64 {
+    pub(super) fn id_of(&self, partitions: Partitions) -> i64 {
         self.id + i64::from(partitions == Partitions::Second)
     }
 
@@ -32,6 +35,13 @@ impl Place<'_> {
         relations.join(" AND ")
     }
 
+    /// What a mutation writes to the column [`UNIQUE`]. No other row gets that value.
+    pub(super) fn unique_value(&self, mutation: &Mutation) -> Option<i64> {
+        let inserts_row = mutation.verb == Kind::Insert && mutation.rows.len() == self.case.shape.clustering.len();
+        let row = format!("{} {:?}", self.id_of(mutation.partitions), mutation.rows);
+        (self.has_unique && inserts_row).then(|| protocol::murmur3(row.as_bytes()))
+    }
+
     fn mutation(&self, mutation: &Mutation) -> String {
         let Self { case, table, .. } = self;
         let mut clauses = Vec::from_iter(mutation.timestamp.map(|(timestamp, _)| format!("TIMESTAMP {timestamp}")));
@@ -45,9 +55,12 @@ impl Place<'_> {
             names.extend(case.shape.clustering.iter().take(mutation.rows.len()).map(|column| column.name.as_str()));
             names.extend(mutation.parts.iter().map(|part| case.shape.columns[part.column].name.as_str()));
             let key = self.key_values(self.id_of(mutation.partitions));
+            let unique = self.unique_value(mutation).map(|value| value.to_string());
+            names.extend(unique.as_ref().map(|_| UNIQUE));
             let mut values = vec![key.as_str()];
             values.extend(mutation.rows.iter().map(String::as_str));
             values.extend(parts);
+            values.extend(unique.as_deref());
             return format!(
                 "INSERT INTO {table} ({}) VALUES ({}){condition}{using}",
                 names.join(", "),
@@ -88,7 +101,9 @@ impl Place<'_> {
         }
         let begin = match wrap {
             Wrap::Alone if members.len() == 1 => return members.remove(0),
-            Wrap::Transaction => return format!("BEGIN TRANSACTION {}; COMMIT TRANSACTION", members[0]),
+            Wrap::Transaction | Wrap::References => {
+                return format!("BEGIN TRANSACTION {}; COMMIT TRANSACTION", members[0]);
+            }
             Wrap::Conditional => {
                 let partition = self.restriction(statement.partitions(), &[]);
                 members.push(format!("UPDATE {} SET spare = null WHERE {partition} IF spare = null", self.table));
@@ -106,12 +121,12 @@ impl Place<'_> {
         format!("SELECT seen FROM {} WHERE id = {}", companion.table(), self.id)
     }
 
-    fn selectors(&self) -> String {
+    fn selectors(&self, has_times: bool) -> String {
         let shape = self.case.shape;
         let mut selectors = vec![shape.partition_key().to_owned()];
         selectors.extend(shape.clustering.iter().map(|column| column.name.clone()));
         for name in self.case.columns.iter().map(|column| &shape.columns[*column].name) {
-            selectors.push(if shape.has_counters {
+            selectors.push(if shape.has_counters || !has_times {
                 name.clone()
             } else {
                 format!("{name}, writetime({name}), ttl({name})")
@@ -120,7 +135,7 @@ impl Place<'_> {
         selectors.join(", ")
     }
 
-    pub(super) fn read(&self, select: &Select, access: Access) -> String {
+    pub(super) fn read(&self, select: &Select, access: Access, has_times: bool) -> String {
         let shape = self.case.shape;
         let mut relations = Vec::new();
         if !matches!(access, Access::Scan | Access::Index) {
@@ -131,7 +146,7 @@ impl Place<'_> {
             relations.push(format!("{column} >= {token} AND {column} <= {token}"));
         }
         relations.extend(select.slice.iter().chain(&select.filter).cloned());
-        let selectors = if select.is_count { "count(*)".to_owned() } else { self.selectors() };
+        let selectors = if select.is_count { "count(*)".to_owned() } else { self.selectors(has_times) };
         let mut text = format!("SELECT {selectors} FROM {}", self.table);
         if !relations.is_empty() {
             text += &format!(" WHERE {}", relations.join(" AND "));

@@ -136,10 +136,10 @@ async fn is_index_used(cluster: &Cluster, cases: &[Case<'_>]) -> bool {
         if select.access != Access::Index {
             continue;
         }
-        let place = Place { case, table: Table::Indexed.name(KEYSPACE, case.shape), id: 0 };
+        let place = Place { case, table: Table::Indexed.name(KEYSPACE, case.shape), id: 0, has_unique: false };
         let mut select = select.clone();
         select.is_unbounded = true;
-        let by_index = partition_reads(cluster, case.shape, &place.read(&select, Access::Index)).await;
+        let by_index = partition_reads(cluster, case.shape, &place.read(&select, Access::Index, true)).await;
         let by_scan = partition_reads(cluster, case.shape, &format!("SELECT id FROM {}", place.table)).await;
         if 2 * by_index < by_scan {
             return true;

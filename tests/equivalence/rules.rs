@@ -4,16 +4,19 @@
 
 use super::path::{Companion, Path, Table};
 use super::shape::Shape;
-use super::statement::{Body, Kind, Mutation, Partitions, Statement};
+use super::statement::{Body, Kind, Mutation, Partitions, Phase, Statement};
 use super::times::Start;
+use super::views::views_of;
 
 listed! {
     Rule {
         // See `omission`.
         FutureWriteTime, ExpiredValue, ForgottenDeletion,
+        EmptyViewKey,
         // See `refusal`.
         Transactions, HardenedConditions, HardenedTimestamps, HardenedEmptyValues,
         SerialTimestamps, SerialPartitions, SerialArithmetic,
+        MixedBatchWithViews,
         // See `takes_shape`.
         Counters,
         // The write is sent alone, because `Wrap::holds` fails.
@@ -39,8 +42,13 @@ pub(super) fn refusal(path: &Path, statement: &Statement, start: Start) -> Optio
     let is_out_of_range = |mutation: &Mutation| {
         mutation.timestamp.is_some_and(|(timestamp, _)| !(0..start.hardened_limit()).contains(&timestamp))
     };
+    let may_have_views = path.table == Table::Unbuilt && statement.phase > Phase::Before;
+    let is_mixed = path.wrap_of(statement).companion() == Some(Companion::Quorum)
+        && matches!(statement.body, Body::Write(_))
+        && !statement.is_conditional();
     let writes_both = !statement.is_read() && statement.partitions() == Partitions::Both;
     match table {
+        _ if may_have_views && is_mixed => Some(Rule::MixedBatchWithViews),
         _ if table.is_transactional() => None,
         _ if matches!(statement.body, Body::Transaction(..)) => Some(Rule::Transactions),
         Table::Hardened | Table::Serial if statement.has(Kind::AssignEmpty) => Some(Rule::HardenedEmptyValues),
@@ -54,9 +62,21 @@ pub(super) fn refusal(path: &Path, statement: &Statement, start: Start) -> Optio
 }
 
 /// Why the path does not run a statement after the `earlier` writes that it has run.
-pub(super) fn omission(path: &Path, earlier: &[&Statement], statement: &Statement, start: Start) -> Option<Rule> {
+pub(super) fn omission(
+    path: &Path,
+    shape: &Shape,
+    earlier: &[&Statement],
+    statement: &Statement,
+    start: Start,
+) -> Option<Rule> {
     let table = path.table_in(statement.phase);
+    let is_view_key = |column| {
+        path.table_in(Phase::Final).has_views() && views_of(shape).iter().any(|view| view.regular == Some(column))
+    };
     for new in statement.mutations() {
+        if new.parts.iter().any(|part| part.kind == Kind::AssignEmpty && is_view_key(part.column)) {
+            return Some(Rule::EmptyViewKey);
+        }
         let mut rivals = earlier.iter().flat_map(|earlier| earlier.mutations()).filter(|old| old.overlaps(new));
         if let Some(rule) = rivals.find_map(|old| conflict(table, old, new, start)) {
             return Some(rule);

@@ -1,10 +1,14 @@
 //! Runs one case along one path.
 
+mod followers;
+mod interactive;
+
 use super::cluster::{Cluster, NODES, ORDERED_NODE, Reply, Request, UNBUNDLED_NODE};
 use super::coverage::{Fact, Proof};
 use super::event::{Event, Pace};
 use super::outcome::{Context, Outcome};
 use super::path::{Companion, Path, Wrap};
+use super::references;
 use super::render::Place;
 use super::rules::{self, Rule};
 use super::statement::{Access, Body, Case, Partitions, Phase, Select, Statement};
@@ -13,6 +17,7 @@ use client::{Consistency, Error, ErrorCode, PATH_KEY, Payload, TXN_ID_KEY};
 use futures_util::future::join_all;
 use protocol::TxnId;
 use protocol::bundle::split_id;
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use tokio::time::Instant;
 
@@ -24,6 +29,8 @@ pub(super) struct Exchange {
     pub(super) outcome: Outcome,
     /// Whether it was sent without waiting for the others of its burst.
     pub(super) is_concurrent: bool,
+    /// Whether it was a part of an interactive transaction, whose reads show no times.
+    pub(super) is_interactive: bool,
     wrap: Wrap,
     page_count: usize,
     /// The id of its transaction or bundle, and its position in the bundle.
@@ -40,6 +47,8 @@ pub(super) struct Run<'a> {
     start: Start,
     /// The indexes of the statements that have not been sent.
     pending: VecDeque<usize>,
+    /// The state of the open interactive transaction.
+    transaction: RefCell<Option<Vec<u8>>>,
     /// In the order of execution, without the statements that a rule has excepted.
     pub(super) exchanges: Vec<Exchange>,
     pub(super) facts: Vec<Fact>,
@@ -59,7 +68,17 @@ fn go_together(one: &Statement, other: &Statement) -> bool {
 impl<'a> Run<'a> {
     /// A run of the statements with these indexes, in this order.
     pub(super) fn new(path: &'static Path, place: Place<'a>, start: Start, pending: VecDeque<usize>) -> Self {
-        Self { path, place, start, pending, exchanges: Vec::new(), facts: Vec::new(), obstacle: None, fault: None }
+        Self {
+            path,
+            place,
+            start,
+            pending,
+            transaction: RefCell::default(),
+            exchanges: Vec::new(),
+            facts: Vec::new(),
+            obstacle: None,
+            fault: None,
+        }
     }
 
     pub(super) fn case(&self) -> &'a Case<'a> {
@@ -93,22 +112,40 @@ impl<'a> Run<'a> {
             while self.path.is_bundled && is_due(self) && go_together(first, self.statement(self.pending[0])) {
                 burst.extend(self.pending.pop_front());
             }
+            let is_interactive = self.path.is_interactive && interactive::can_hold(first);
+            let most = if is_interactive { 2 + first.choice % 7 } else { 0 };
+            while burst.len() < most && is_due(self) && interactive::can_hold(self.statement(self.pending[0])) {
+                burst.extend(self.pending.pop_front());
+            }
             taken += burst.len();
             burst.retain(|index| !self.omits(*index));
-            let exchanges = join_all(burst.iter().map(|index| self.exchange(cluster, *index, burst.len() > 1))).await;
-            match exchanges.into_iter().collect::<Result<Vec<_>, _>>() {
-                Ok(exchanges) => self.record_burst(exchanges),
-                Err(obstacle) => self.obstacle = Some(obstacle),
+            if let Err(obstacle) = self.run_burst(cluster, &burst, is_interactive).await {
+                self.obstacle = Some(obstacle);
             }
         }
         if phase == Phase::Final && self.obstacle.is_none() {
+            self.obstacle = self.check_followers(cluster).await.err();
             self.check_companions(cluster).await;
         }
     }
 
+    async fn run_burst(&mut self, cluster: &Cluster, burst: &[usize], is_interactive: bool) -> Result<(), String> {
+        let Some(last) = burst.last() else { return Ok(()) };
+        if is_interactive {
+            Box::pin(self.run_interactively(cluster, burst)).await?;
+        } else {
+            let exchanges = join_all(burst.iter().map(|index| self.exchange(cluster, *index, burst.len() > 1))).await;
+            self.record_burst(exchanges.into_iter().collect::<Result<_, _>>()?);
+        }
+        self.check_view_after(cluster, *last).await
+    }
+
     fn omits(&mut self, index: usize) -> bool {
         let earlier = Vec::from_iter(self.exchanges.iter().map(|exchange| self.statement(exchange.index)));
-        let Some(rule) = rules::omission(self.path, &earlier, self.statement(index), self.start) else { return false };
+        let Some(rule) = rules::omission(self.path, self.case().shape, &earlier, self.statement(index), self.start)
+        else {
+            return false;
+        };
         self.except(index, rule);
         true
     }
@@ -131,13 +168,25 @@ impl<'a> Run<'a> {
     async fn exchange(&self, cluster: &Cluster, index: usize, is_concurrent: bool) -> Result<Exchange, String> {
         let statement = self.statement(index);
         let select = if let Body::Read(select) = &statement.body { Some(select) } else { None };
-        let access = select.map(|select| self.path.access(select.access, statement.phase));
+
         let wanted = self.path.wrap_of(statement);
         let wrap = if wanted.holds(statement, self.case().shape) { wanted } else { Wrap::Alone };
-        let text = match select.zip(access) {
-            Some((select, access)) => self.place.read(select, access),
+        let is_interactive = self.is_in_transaction();
+        let access = select.map(|select| match wrap {
+            Wrap::References => Access::Transaction,
+            _ if is_interactive => Access::Point,
+            _ => self.path.access(select.access, statement.phase),
+        });
+        let mut text = match select.zip(access) {
+            Some((select, access)) => self.place.read(select, access, !is_interactive),
             None => self.place.write(statement, index, wrap),
         };
+        let mut preparation = String::new();
+        if wrap == Wrap::References {
+            (preparation, text) = references::rewrite(&self.place, index, &text);
+            self.query(cluster, &preparation).await?;
+            preparation += ";\n";
+        }
         let mut request = Request::new(&text, self.node());
         if access == Some(Access::Serial) {
             request.options.consistency = Consistency::Serial;
@@ -150,7 +199,7 @@ impl<'a> Run<'a> {
         }
         let context = Context { start: self.start, sent: now(), id: self.place.id };
         let mut is_in_parts = false;
-        let (mut outcome, Reply { pages, payload }) = match cluster.send(&request).await {
+        let (mut outcome, Reply { pages, payload }) = match self.send(cluster, request).await {
             Ok(reply) => (Outcome::of_pages(&reply.pages, context), reply),
             Err(Error::Server(error)) => {
                 is_in_parts = self.has_failed_in_parts(statement, wrap, &error.message);
@@ -174,9 +223,10 @@ impl<'a> Run<'a> {
         }
         Ok(Exchange {
             index,
-            text,
+            text: preparation + &text,
             outcome,
             is_concurrent,
+            is_interactive,
             wrap,
             page_count: pages.len(),
             id: payload.text(TXN_ID_KEY).map(|id| split_id(id.parse().expect("an id"))),
@@ -247,6 +297,8 @@ impl<'a> Run<'a> {
             return;
         }
         match self.path.access(select.access, phase) {
+            _ if exchange.wrap == Wrap::References => self.prove(Proof::ReadThroughReferences),
+            _ if exchange.is_interactive => {}
             Access::Point => {}
             Access::Serial => self.prove(Proof::SerialRead),
             Access::Transaction => self.prove(Proof::ReadInTransaction),
@@ -267,6 +319,7 @@ impl<'a> Run<'a> {
             Wrap::Unlogged(_) => self.prove(Proof::UnloggedBatch),
             Wrap::Conditional => self.prove(Proof::ConditionalBatch),
             Wrap::Transaction => self.prove(Proof::WriteInTransaction),
+            Wrap::References => self.prove(Proof::WriteThroughReferences),
         }
     }
 

@@ -1,9 +1,10 @@
 //! Prints what two paths have run as a script for `accordd cql`, with their different answers as comments.
 
 use super::event::Event;
-use super::path::{Companion, KEYSPACE, VAULT, create_keyspace};
+use super::path::{Companion, KEYSPACE, Table, VAULT, Wrap, create_keyspace};
 use super::run::Run;
 use super::statement::{Body, Phase};
+use super::views;
 
 pub(super) fn script(baseline: &Run<'_>, run: &Run<'_>, differing: Option<usize>, fault: Option<&String>) -> String {
     let mut lines = Vec::from_iter(fault.map(|fault| format!("-- {fault}")));
@@ -24,6 +25,12 @@ fn put_definitions(lines: &mut Vec<String>, run: &Run<'_>) {
         statements.extend(create_keyspace(keyspace, if keyspace == VAULT { 4 } else { 1 }));
     }
     statements.extend(run.path.table.definition(&run.path.table.name(keyspace, shape), shape));
+    if run.path.table.has_views() {
+        statements.extend(views::definitions(&run.place.table, shape));
+    }
+    if run.path.wraps.contains(&Wrap::References) {
+        statements.extend(Table::Keys.definition(&Table::Keys.name(KEYSPACE, shape), shape));
+    }
     let companions = [Companion::Transactional, Companion::Quorum, Companion::Hardened].into_iter();
     let is_written = |companion: &Companion| run.exchanges.iter().any(|of| of.text.contains(&companion.table()));
     statements.extend(companions.filter(is_written).map(Companion::definition));
@@ -44,6 +51,10 @@ fn note(run: &Run<'_>, phase: Phase) -> Option<String> {
             return Some(format!("ALTER TABLE {} WITH transactional_mode = 'full';", run.place.table));
         }
         (Event::ModeChange, Phase::After) => "The change of mode has ended.",
+        (Event::Build, Phase::During) => {
+            return Some(views::definitions(&run.place.table, run.case().shape).join(";\n") + ";");
+        }
+        (Event::Build, Phase::After) => "The builds have ended.",
         (Event::Move, Phase::During) => "The replication factor begins to rise from 2 to 3.",
         (Event::Move, Phase::After) => "The move has ended.",
         (Event::Restore, Phase::After) => {

@@ -202,6 +202,7 @@ impl Shape {
             columns.push(format!("{} {}{}", column.name, column.ty().declaration(), static_if(column.is_static)));
         }
         if !self.has_counters {
+            columns.push(format!("{} bigint", super::views::UNIQUE));
             columns.push(format!("spare blob{}", static_if(!self.clustering.is_empty())));
         }
         let mut options = options.to_owned();

@@ -32,6 +32,8 @@ pub(super) struct Change {
     pub(super) up_to_writetime: Option<i64>,
     pub(super) from: Option<Bound>,
     pub(super) to: Option<Bound>,
+    pub(super) before: Option<Members>,
+    pub(super) after: Option<Members>,
 }
 
 #[derive(Deserialize)]

@@ -10,17 +10,36 @@ use super::run::Run;
 use super::shape::Shape;
 use super::statement::Partitions;
 use client::{Feed, FeedStart, Session, SessionOptions};
-use json::Event;
+use json::{Change, Event};
 use partition::Partition;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// One partition of a run.
 struct Followed<'a> {
     shape: &'a Shape,
+    has_images: bool,
     rows: Partition,
     proofs: BTreeSet<Proof>,
     /// The first change that could not be applied.
     fault: Option<String>,
+}
+
+impl Followed<'_> {
+    /// Applies the changes that `event` has for this partition.
+    fn apply(&mut self, event: &Event, changes: Vec<&Change>) -> Result<(), String> {
+        let (images, changes): (Vec<_>, Vec<_>) =
+            changes.into_iter().partition(|change| self.has_images && change.op == "row");
+        let before = self.rows.images(self.shape);
+        for change in changes {
+            self.rows.apply(self.shape, change, event.time)?;
+        }
+        // Until the snapshot has ended, the copy is not the table at any one time.
+        if self.has_images && !event.snapshot {
+            self.rows.check_images(self.shape, before, &images)?;
+            self.proofs.extend(images.first().map(|_| Proof::RowImage));
+        }
+        Ok(())
+    }
 }
 
 pub(super) struct Consumer<'a> {
@@ -41,8 +60,16 @@ impl<'a> Consumer<'a> {
         for run in runs {
             for id in [run.place.id, run.place.id + 1] {
                 let shape = run.case().shape;
-                partitions
-                    .insert(id, Followed { shape, rows: Partition::default(), proofs: BTreeSet::new(), fault: None });
+                partitions.insert(
+                    id,
+                    Followed {
+                        shape,
+                        has_images: run.path.table == Table::Imaged,
+                        rows: Partition::default(),
+                        proofs: BTreeSet::new(),
+                        fault: None,
+                    },
+                );
             }
         }
         let feed = session.feed(&tables, FeedStart::Snapshot);
@@ -67,12 +94,16 @@ impl<'a> Consumer<'a> {
         let next = self.feed.next().await.expect("an event");
         self.cursor = next.cursor;
         let event: Event = serde_json::from_str(&next.json).unwrap_or_else(|error| panic!("{error}: {}", next.json));
+        let mut by_partition = BTreeMap::<i64, Vec<&Change>>::new();
         for change in &event.changes {
             // The definition of a table has no key.
             let Some(id) = change.key.get("id") else { continue };
-            let Some(followed) = self.partitions.get_mut(&id.get().parse::<i64>().expect("an id")) else { continue };
+            by_partition.entry(id.get().parse().expect("an id")).or_default().push(change);
+        }
+        for (id, changes) in by_partition {
+            let Some(followed) = self.partitions.get_mut(&id) else { continue };
             followed.proofs.insert(if event.snapshot { Proof::CopiedFromSnapshot } else { Proof::CopiedFromChange });
-            if let Err(why) = followed.rows.apply(followed.shape, change, event.time) {
+            if let Err(why) = followed.apply(&event, changes) {
                 followed
                     .fault
                     .get_or_insert_with(|| format!("cannot apply an event of the feed: {why}: {}", next.json));

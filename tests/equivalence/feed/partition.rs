@@ -154,7 +154,61 @@ impl Row {
     }
 }
 
+/// The values of a row by column and path. The elements of a list have no path, because an image shows no positions.
+type Image = Vec<(usize, Vec<u8>, Vec<u8>)>;
+
+fn image_of<'e>(shape: &Shape, elements: impl Iterator<Item = (usize, &'e Element)>) -> Image {
+    let item = |(column, element): (usize, &Element)| {
+        let is_list = matches!(shape.columns[column].holds, Holds::List(_));
+        (column, if is_list { Vec::new() } else { element.path.clone() }, element.value.clone())
+    };
+    elements.filter(|(column, _)| *column != MARKER).map(item).collect()
+}
+
+fn parse_image(shape: &Shape, members: &Members) -> Result<Image, String> {
+    let mut elements = Vec::new();
+    for (number, column) in shape.columns.iter().enumerate() {
+        let Some(value) = members.get(&column.name) else { continue };
+        let positions = vec![String::new(); value.get().len()];
+        elements.extend(assigned(&column.ty(), value.get(), Some(&positions))?.into_iter().map(|of| (number, of)));
+    }
+    Ok(image_of(shape, elements.iter().map(|(number, element)| (*number, element))))
+}
+
 impl Partition {
+    /// The rows that a read would return.
+    pub(super) fn images(&self, shape: &Shape) -> BTreeMap<RowKey, Image> {
+        let mut images = BTreeMap::new();
+        for (key, row) in &self.0 {
+            let live = row.cells.iter().filter(|(_, cell)| cell.expiry.is_none_or(|expiry| expiry > now()));
+            if live.clone().next().is_some() {
+                images.insert(key.clone(), image_of(shape, live.map(|((column, _), cell)| (*column, &cell.element))));
+            }
+        }
+        images
+    }
+
+    /// Fails unless the `images` of an event start from the `rows` before it, and lead to the present ones.
+    pub(super) fn check_images(
+        &self,
+        shape: &Shape,
+        mut rows: BTreeMap<RowKey, Image>,
+        images: &[&Change],
+    ) -> Result<(), String> {
+        for change in images {
+            let (_, key) = clustering(shape, &change.key)?;
+            let [before, after] = [&change.before, &change.after]
+                .map(|side| side.as_ref().map(|members| parse_image(shape, members)).transpose());
+            let known = rows.remove(&key);
+            if known != before? {
+                return Err(format!("the row before it was {known:?}"));
+            }
+            rows.extend(after?.map(|image| (key, image)));
+        }
+        let present = self.images(shape);
+        if rows == present { Ok(()) } else { Err(format!("its images give {rows:?}, and its changes {present:?}")) }
+    }
+
     /// `time` is that of the event.
     pub(super) fn apply(&mut self, shape: &Shape, change: &Change, time: Option<i64>) -> Result<(), String> {
         let (values, key) = clustering(shape, &change.key)?;
