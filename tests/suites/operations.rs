@@ -7,6 +7,7 @@ python_suites! { unittest, "needs tests/drivers/install python":
     manual = "tests.operations.test_manual",
     monitoring = "tests.operations.test_monitoring",
     statistics = "tests.operations.test_statistics",
+    view_metadata = "tests.operations.test_view_metadata",
 }
 
 python_tests! { views = "tests.operations.test_views.ViewTest":
@@ -178,6 +179,12 @@ python_tests! { setup = "tests.operations.test_setup.SetupTest":
     demo_names_its_console_and_ends_with_its_verdict,
 }
 
+python_tests! { tpcc = "tests.operations.test_tpcc.TpccTest":
+    the_conditions_hold_after_a_kill,
+    check_fails_for_each_broken_condition,
+    a_used_damaged_or_incomplete_keyspace_is_reported,
+}
+
 mod exhaustive {
     use super::*;
 
@@ -194,6 +201,7 @@ mod exhaustive {
         any_damage_to_a_backup = "tests.operations.test_capture_faults.CaptureFaultsTest.test_offered_moments_restore_exactly_after_any_damage",
         capture_beside_a_blocked_keyspace = "tests.operations.test_capture_health.CaptureHealthTest.test_a_capture_begins_beside_a_blocked_keyspace_and_outlasts_a_lost_replica",
         long_outage_of_the_store = "tests.operations.test_capture_faults.CaptureFaultsTest.test_an_idle_capture_writes_little_and_outlasts_the_retries_of_a_request",
+        tpcc_through_kills = "tests.operations.test_tpcc.TpccTest.test_the_conditions_hold_after_many_kills",
         backup_under_load = "tests.operations.test_backup.BackupTest.test_a_backup_under_load_survives_a_kill_and_restores_into_other_sizes",
     }
 

@@ -82,6 +82,7 @@ group! { rolling_from_version_3:
         "tests.upgrade.test_rolling_v3.RollingUpgrade.test_quorum_tables_and_the_feed_lose_no_acknowledged_write",
     hardened_tables = "tests.upgrade.test_rolling_v3.RollingUpgrade.test_hardened_tables_lose_no_acknowledged_write",
     mixed_cluster = "tests.upgrade.test_rolling_v3.MixedCluster",
+    programs = "tests.upgrade.test_programs.Programs",
     rollback = "tests.upgrade.test_rolling_v3.Rollback.test_a_node_goes_back_and_forward_with_its_data",
 }
 

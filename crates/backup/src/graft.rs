@@ -6,19 +6,24 @@
 use crate::restore::{check_factors, simple_replication, staged_by};
 use crate::{BackupId, TableName, staging_prefix};
 use cluster::Metadata;
-use cql_txn::{Keyspace, Schema, Table, is_system_keyspace, quote_name};
+use cql_txn::{Keyspace, Schema, Table, ViewKind, is_system_keyspace, quote_name};
 use protocol::{ClusterVersion, Entry, Key, TableId};
 use std::collections::BTreeMap;
+
+/// The longest name that a statement on a view accepts.
+const VIEW_NAME_MAX: usize = 222;
 
 /// One table or keyspace of a backup, and its new name.
 #[derive(Debug)]
 pub struct Graft {
-    /// As the backup has it, with only the tables to restore.
+    /// As the backup has it, but with only the tables to restore, which have their new names.
     source: Keyspace,
     /// The keyspace that has the tables in the end.
     keyspace: String,
     /// The new name of the only table; `None` if the whole keyspace is restored.
     table: Option<String>,
+    /// Whether that table gets another name or keyspace.
+    is_copy: bool,
     staging: String,
     version: ClusterVersion,
 }
@@ -51,12 +56,22 @@ fn check_name(kind: &str, name: &str) -> Result<(), String> {
 }
 
 impl Graft {
-    /// `schema` has only the table to restore.
+    /// `schema` has only the table to restore, with its views and unique indexes.
     pub fn new(backup: BackupId, schema: &Schema, target: TableName) -> Result<Self, String> {
-        let (source, table) = schema.tables().next().ok_or("the backup has no such table")?;
+        let (source, table) =
+            schema.tables().find(|(_, table)| table.view().is_none()).ok_or("the backup has no such table")?;
         check_name("table", &target.1)?;
-        let tables = [(table.name.clone(), table.clone())].into_iter().collect();
-        Self::to(backup, Keyspace { tables, ..source.clone() }, target.0, Some(target.1))
+        let is_copy = target.0 != source.name || target.1 != table.name;
+        let renamed = source.with_only(table, &target.1);
+        if let Some(view) = renamed.tables.values().filter_map(Table::view).find(|view| view.name.len() > VIEW_NAME_MAX)
+        {
+            let title = view.title(&target.0);
+            return Err(format!(
+                "the name of {} would be too long; choose a shorter one for the table",
+                title.escape_debug()
+            ));
+        }
+        Ok(Self { is_copy, ..Self::to(backup, renamed, target.0, Some(target.1))? })
     }
 
     /// `schema` has only the keyspace to restore. `factor` replaces its replication.
@@ -80,7 +95,7 @@ impl Graft {
             return Err(format!("{} is the name of an unfinished restore; choose another", keyspace.escape_debug()));
         }
         let staging = staging_prefix(backup) + &keyspace;
-        Ok(Self { source, keyspace, table, staging, version: ClusterVersion::LATEST })
+        Ok(Self { source, keyspace, table, is_copy: false, staging, version: ClusterVersion::LATEST })
     }
 
     /// Fits the tables to a cluster of this version.
@@ -103,9 +118,15 @@ impl Graft {
     pub fn warnings(&self, current: &Schema) -> Vec<String> {
         let mut warnings = Vec::new();
         for table in self.source.tables.values() {
-            let name = format!("{}.{}", self.keyspace, self.new_name(table));
+            if let Some(view) = table.view() {
+                if self.is_copy {
+                    warnings.push(format!("the new table comes with {}", view.title(&self.keyspace).escape_debug()));
+                }
+                continue;
+            }
+            let name = format!("{}.{}", self.keyspace, table.name);
             let name = name.escape_debug();
-            if table.has_feed() && self.keeps_feed(table) {
+            if table.has_feed() && self.keeps_feed() {
                 warnings
                     .push(format!("the feed lacks the restored rows of {name}; start its consumers from a snapshot"));
             } else if table.has_feed() {
@@ -121,20 +142,15 @@ impl Graft {
         warnings
     }
 
-    fn new_name<'a>(&'a self, table: &'a Table) -> &'a str {
-        self.table.as_deref().unwrap_or(&table.name)
-    }
-
     /// A restored table with a feed sends its consumers to a snapshot. A copy beside the original must not do that to the
     /// consumers of the keyspace. Below cluster version 4, some nodes would let a consumer go on without the rows.
-    fn keeps_feed(&self, table: &Table) -> bool {
-        let is_copy = self.table.as_ref().is_some_and(|name| *name != table.name || self.keyspace != self.source.name);
-        !is_copy && self.version >= ClusterVersion::V4
+    fn keeps_feed(&self) -> bool {
+        !self.is_copy && self.version >= ClusterVersion::V4
     }
 
     /// `table` with the user types of `target`.
     fn fitted(&self, table: &Table, target: &Keyspace) -> Result<Table, String> {
-        table.with_types_of(target).map_err(|ty| {
+        table.with_types_of(target).and_then(|fitted| self.check_compared_types(fitted)).map_err(|ty| {
             format!(
                 "keyspace {} has no type {} that reads the table's values; restore the table with the types that it had, \
                  by `restore --keyspace {} --as NEW_KEYSPACE`",
@@ -143,6 +159,35 @@ impl Graft {
                 quote_name(&self.source.name)
             )
         })
+    }
+
+    /// Fails with the name of a type that has changed since the backup, although a unique index or the WHERE of a view may
+    /// compare its values.
+    fn check_compared_types(&self, fitted: Table) -> Result<Table, String> {
+        let source = self.source.with_types_in(&self.keyspace);
+        let Some(base) = source.tables.get(&fitted.name) else { return Ok(fitted) };
+        for (old, _) in base.columns.iter().zip(&fitted.columns).filter(|(old, new)| old.ty != new.ty) {
+            let is_key = base.partition_key().contains(old) || base.clustering().contains(old);
+            if source.views_of(base).any(|(_, view)| is_key || view.kind == ViewKind::Unique(old.id)) {
+                return Err(old.ty.cql_name().into_owned());
+            }
+        }
+        Ok(fitted)
+    }
+
+    /// Fails if `target` has the name of one of the table's views or unique indexes.
+    fn check_view_names(&self, target: &Keyspace) -> Result<(), String> {
+        for table in self.source.tables.values() {
+            let Some(view) = table.view() else { continue };
+            if target.tables.contains_key(&table.name) || view.is_unique() && target.index(view.name).is_some() {
+                let title = view.title(&self.keyspace);
+                return Err(format!(
+                    "the name of the table's {} is taken; choose another name for the table",
+                    title.escape_debug()
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// The keyspace that gets a single table. Fails if the new name cannot be taken.
@@ -157,7 +202,8 @@ impl Graft {
             (Some(found), Some(name)) if found.tables.contains_key(name) => {
                 Err(format!("table {keyspace}.{name} exists; choose another name"))
             }
-            (found, _) => Ok(found),
+            (Some(found), Some(_)) => self.check_view_names(found).map(|()| Some(found)),
+            (None, None) => Ok(None),
         }
     }
 
@@ -169,12 +215,11 @@ impl Graft {
         };
         template.name.clone_from(&self.staging);
         for (_, mut table) in std::mem::take(&mut template.tables) {
-            if !self.keeps_feed(&table) {
+            if !self.keeps_feed() {
                 table.remove_feed();
             }
             if let Some(target) = target {
-                let name = self.new_name(&table).to_owned();
-                table = Table { name, indexes: Vec::new(), ..self.fitted(&table, target)? };
+                table = Table { indexes: Vec::new(), ..self.fitted(&table, target)? };
             }
             template.tables.insert(table.name.clone(), table);
         }
@@ -185,7 +230,9 @@ impl Graft {
     fn supersedes(&self, keyspace: &Keyspace) -> bool {
         keyspace.name != self.staging
             && staged_by(&keyspace.name).is_some_and(|other| keyspace.name == staging_prefix(other) + &self.keyspace)
-            && self.table.as_ref().is_none_or(|name| keyspace.tables.keys().all(|staged| staged == name))
+            && self.table.as_ref().is_none_or(|name| {
+                keyspace.tables.values().all(|staged| staged.name == *name || staged.view().is_some())
+            })
     }
 
     /// The schema under which the rows are loaded, as the version after `current`; `None` if that is it already.
@@ -209,6 +256,7 @@ impl Graft {
         }
         if self.version < ClusterVersion::V4 {
             staged.remove_comments();
+            staged.release_bases();
         }
         staged.version += 1;
         Ok(Some(staged))
@@ -220,7 +268,7 @@ impl Graft {
     }
 
     fn place_in(&self, keyspace: &Keyspace) -> Option<Place> {
-        let ids = |table: &Table| Some((table.id, keyspace.tables.get(self.new_name(table))?.id));
+        let ids = |table: &Table| Some((table.id, keyspace.tables.get(&table.name)?.id));
         let tables = self.source.tables.values().map(ids).collect::<Option<_>>()?;
         Some(Place { tables, group: keyspace.replication.group() })
     }
@@ -243,10 +291,12 @@ impl Graft {
         schema.version += 1;
         let staged = schema.keyspaces.remove(&self.staging).filter(|_| is_intact);
         let staged = staged.ok_or("the keyspace was dropped or truncated meanwhile")?;
-        if let Some((target, name)) = target.zip(self.table.as_ref()) {
+        if let Some(target) = target {
             // ALTER TYPE does not reach into the staging keyspace.
-            let table = self.fitted(&staged.tables[name], target)?;
-            schema.keyspaces[&self.keyspace].tables.insert(name.clone(), table);
+            for name in self.source.tables.keys() {
+                let table = self.fitted(&staged.tables[name], target)?;
+                schema.keyspaces[&self.keyspace].tables.insert(name.clone(), table);
+            }
         } else {
             schema.keyspaces.insert(self.keyspace.clone(), Keyspace { name: self.keyspace.clone(), ..staged });
         }

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// What is restored or left out as a unit.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Subject {
-    /// A transactional or quorum table.
+    /// A transactional or quorum table, with its views and unique indexes.
     Table(TableName),
     /// All hardened tables, which share one signed policy.
     Hardened,
@@ -269,7 +269,8 @@ impl<'a> Walk<'a> {
     fn visit(&mut self, schema: &Schema, time: Hlc, moment: Hlc) {
         self.bypassed.extend(bypasses_feed(schema));
         let mut earlier = std::mem::take(&mut self.open);
-        for (keyspace, table) in schema.tables().filter(|(keyspace, _)| staged_by(&keyspace.name).is_none()) {
+        let published = schema.tables().filter(|(keyspace, _)| staged_by(&keyspace.name).is_none());
+        for (keyspace, table) in published.filter(|(_, table)| table.view().is_none()) {
             let stage = Stage::of(table);
             let mut offer = earlier.remove(&(table.id, stage)).unwrap_or_else(|| {
                 let subject = Subject::Table((keyspace.name.clone(), table.name.clone()));

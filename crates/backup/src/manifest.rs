@@ -200,7 +200,10 @@ impl Manifest {
     /// The stored form.
     pub fn encode(&self) -> Vec<u8> {
         let has_batches = self.sections.contains_key(&Stage::Batches) || !self.unread_batch_logs.is_empty();
-        let format = if has_batches || !self.omitted.is_empty() || self.encrypted_for.is_some() {
+        // An earlier build would restore a view as a table that nothing maintains.
+        let has_followers = cql_txn::Schema::decode(&self.schema)
+            .is_ok_and(|schema| schema.tables().any(|(_, table)| table.is_followed()));
+        let format = if has_batches || has_followers || !self.omitted.is_empty() || self.encrypted_for.is_some() {
             LATEST_FORMAT
         } else if self.salvage.is_some() {
             SALVAGE_FORMAT

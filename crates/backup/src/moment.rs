@@ -4,7 +4,7 @@ use crate::files::row_times;
 use crate::restore::staged_by;
 use crate::{BackupId, Files, Manifest, Segment, SegmentId, Span, Stage, Subject};
 use cluster::Register;
-use cql_txn::{CqlSemantics, REQUESTS_TABLE, Schema};
+use cql_txn::{Build, CqlSemantics, REQUESTS_TABLE, Schema, Table};
 use protocol::{Bytes, ChangeKey, Entry, Hlc, Key, Micros, RowFormat, TableId};
 use std::collections::BTreeSet;
 
@@ -17,10 +17,29 @@ pub type TableName = (String, String);
 
 /// The tables that get rows without a change in the feed: by a change of mode, or by a restore.
 pub fn bypasses_feed(schema: &Schema) -> impl Iterator<Item = TableId> {
-    let is_bypassed = |(keyspace, table): &(&cql_txn::Keyspace, &cql_txn::Table)| {
+    let is_bypassed = |(keyspace, table): &(&cql_txn::Keyspace, &Table)| {
         table.mode_change().is_some() || staged_by(&keyspace.name).is_some()
     };
     schema.tables().filter(is_bypassed).map(|(_, table)| table.id)
+}
+
+fn building(schema: &Schema) -> impl Iterator<Item = TableId> {
+    schema.tables().filter(|(_, table)| table.build().is_active()).map(|(_, table)| table.id)
+}
+
+/// Begins the builds of the views whose rows in the backup may differ from their bases'.
+///
+/// A salvage may have a transaction in part. The `unfinished` views were being built at or after the point of the `full`
+/// backup. The schema may record their progress at an earlier time than that of the writes on which it rests, because only
+/// transactions on a common key are certain to execute in the order of their times.
+fn restart_builds(schema: &mut Schema, full: &Manifest, unfinished: &BTreeSet<TableId>) {
+    for (keyspace, table) in schema.clone().tables() {
+        let may_differ =
+            full.salvage.is_some() || unfinished.contains(&table.id) || full.omission(Some(table.id)).is_some();
+        if table.view().is_some() && may_differ && !matches!(table.build(), Build::Failed(_)) {
+            schema.keyspaces[&keyspace.name].restart_build(&table.name);
+        }
+    }
 }
 
 /// The tables that a restore is asked for. The default is all.
@@ -61,6 +80,14 @@ impl Choice {
     fn check(&self, schema: &Schema) -> Result<(), String> {
         let has_keyspace = |name: &str| schema.keyspaces.contains_key(name) && staged_by(name).is_none();
         for (keyspace, table) in &self.tables {
+            if let Some(view) = schema.table(keyspace, table).and_then(Table::view) {
+                let why = format!(
+                    "{} is restored with its base table, so name {keyspace}.{}",
+                    view.title(keyspace),
+                    view.base
+                );
+                return Err(format!("{}, which has it at that time", why.escape_debug()));
+            }
             if !has_keyspace(keyspace) || schema.table(keyspace, table).is_none() {
                 let name = format!("{}.{}", keyspace.escape_debug(), table.escape_debug());
                 return Err(format!("the backup has no transactional or quorum table {name} at that time"));
@@ -94,10 +121,12 @@ impl Moment {
     pub fn new(files: &Files, full: usize, moment: Hlc, choice: &Choice, left_out: &[Subject]) -> Result<Self, String> {
         let full = &files.fulls[full];
         let mut schema = full.schema.clone();
+        let mut unfinished = BTreeSet::from_iter(building(&schema));
         for ((_, version), write) in files.schema_changes.range((full.point(), 0)..(moment, 0)) {
             if *version > schema.version {
                 let next = Schema::newest(Some(&schema), write).map_err(|error| error.to_string())?;
                 schema = next.ok_or("a version of the schema is missing")?;
+                unfinished.extend(building(&schema));
             }
         }
         choice.check(&schema)?;
@@ -105,14 +134,17 @@ impl Moment {
         for name in Vec::from_iter(schema.keyspaces.keys().cloned()) {
             let tables = &mut schema.keyspaces[&name].tables;
             let all = std::mem::take(tables).into_iter();
-            *tables = all.filter(|(table, _)| is_kept(Subject::Table((name.clone(), table.clone())))).collect();
+            let base_of = |table: &Table| table.view().map_or(&*table.name, |view| view.base).to_owned();
+            *tables = all.filter(|(_, table)| is_kept(Subject::Table((name.clone(), base_of(table))))).collect();
             let is_wanted = !tables.is_empty() || choice.is_all() || choice.keyspaces.contains(&name);
             if !is_wanted || staged_by(&name).is_some() {
                 schema.keyspaces.remove(&name);
             }
         }
+        restart_builds(&mut schema, &full.manifest, &unfinished);
         let mut kept = BTreeSet::new();
-        for (keyspace, table) in schema.tables() {
+        // A build only adds rows, so it must start without any.
+        for (keyspace, table) in schema.tables().filter(|(_, table)| table.build() == Build::Done) {
             for stage in Stage::ALL.into_iter().filter(|stage| stage.has(table)) {
                 kept.insert((stage, table.id, keyspace.group_of(table)));
             }

@@ -98,6 +98,7 @@ impl Restore {
         }
         if version < protocol::ClusterVersion::V4 {
             self.schema.remove_comments();
+            self.schema.release_bases();
             self.schema.feed.lineage = None;
         }
         self
@@ -159,9 +160,16 @@ impl Restore {
         schema
     }
 
-    /// Whether `current` has exactly the keyspaces with which this restore ends.
+    /// Whether `current` has the keyspaces with which this restore ends, apart from the progress of builds.
     pub fn is_published(&self, current: &Schema) -> bool {
-        current.keyspaces == self.schema.keyspaces
+        let mut keyspaces = current.keyspaces.clone();
+        for (keyspace, table) in self.schema.tables().filter(|(_, table)| table.is_followed() || table.view().is_some())
+        {
+            if let Some(found) = keyspaces.get_mut(&keyspace.name).and_then(|of| of.tables.get_mut(&table.name)) {
+                found.options.clone_from(&table.options);
+            }
+        }
+        keyspaces == self.schema.keyspaces
     }
 }
 

@@ -175,3 +175,29 @@ fn each_whole_restore_has_its_own_lineage_from_version_4() {
     assert_eq!(restore(8).published(&staged).feed.lineage, staged.feed.lineage, "a repeated command continues");
     assert_eq!(stage(restore(4).at_version(ClusterVersion::V3)).feed.lineage, None);
 }
+
+#[test]
+fn a_table_brings_its_unique_index_unless_the_name_is_taken_or_the_type_has_changed() {
+    let backup = run(&with_table("p int PRIMARY KEY, v frozen<point>"), "CREATE UNIQUE INDEX i ON t (v)");
+    let graft = table_as(1, &backup, "u");
+    let published = publish(&graft, &stage(&graft, &backup));
+    let keyspace = &published.keyspaces["k"];
+    for (table, index) in [("t", "i"), ("u", "u_i")] {
+        let views = keyspace.views_of(&keyspace.tables[table]).map(|(_, view)| (view.base, view.name));
+        assert_eq!(Vec::from_iter(views), [(table, index)]);
+    }
+    let refusal = |statements| graft.staged(&run(&backup, statements)).unwrap_err();
+    assert!(refusal("CREATE INDEX u_i ON t (v)").contains("unique index k.u_i is taken"));
+    assert!(refusal("DROP INDEX i; ALTER TYPE point ADD z int").contains("has no type"));
+}
+
+#[test]
+fn below_version_4_a_table_is_restored_only_once_it_has_lost_its_followers() {
+    let backup = run(&with_table("p int PRIMARY KEY, v int"), "CREATE UNIQUE INDEX i ON t (v)");
+    assert!(serve::check_followers(&backup, ClusterVersion::V3).is_err());
+    let backup = run(&backup, "DROP INDEX i");
+    assert_eq!(serve::check_followers(&backup, ClusterVersion::V3), Ok(()));
+    let graft = table_as(1, &backup, "u").at_version(ClusterVersion::V3);
+    let published = publish(&graft, &stage(&graft, &run(&Schema::new(1), KEYSPACE)));
+    assert!(!published.table("k", "u").unwrap().is_followed());
+}

@@ -75,6 +75,17 @@ pub fn check_load(
     Ok(())
 }
 
+/// Fails if a cluster of this version would not maintain the views, unique indexes or row images of `schema`.
+pub fn check_followers(schema: &Schema, version: protocol::ClusterVersion) -> Result<(), String> {
+    match schema.first_follower() {
+        Some(follower) if version < protocol::ClusterVersion::V4 => Err(format!(
+            "{} requires cluster version 4; finish the upgrade of all nodes first",
+            follower.escape_debug()
+        )),
+        _ => Ok(()),
+    }
+}
+
 /// The schema to store when a restore installs `wanted`. The command of 0.3.0 would end a running capture with it.
 pub fn installed(mut wanted: Schema, current: &Schema) -> Schema {
     if current.feed.captures_all && wanted.version == current.version + 1 {

@@ -17,6 +17,8 @@ pub const PAUSE_MAX: Micros = Micros::from_secs(2);
 
 /// Why a [`Request::Install`] has had no effect, if another may succeed.
 pub const SCHEMA_CHANGED: &str = "the schema has changed meanwhile";
+/// Starts the error for a [`Request::Complete`] that the table cannot take, for example because of one of its views.
+pub const WRITE_REJECTED: &str = "a write of a logged batch is rejected by table";
 
 /// The [`Reply::Gap`] that follows the last change before `accordd backup stop`.
 pub const CAPTURE_STOPPED: &str = "the capture was stopped";

@@ -7,6 +7,7 @@ use crate::parts::schema_of;
 use crate::quorum_snapshot::may_have_batches;
 use crate::restore::refused;
 use crate::source::{Piece, Source};
+use crate::text::plain;
 use backup::part::PartId;
 use backup::wire::Request;
 use backup::{BackupId, Load, Stage};
@@ -22,6 +23,7 @@ pub(crate) struct Batches {
     completion: Completion,
     /// The files that have batches or captured receipts.
     pieces: Vec<Piece>,
+    accept_loss: bool,
 }
 
 fn collect(found: impl Iterator<Item = Result<Option<Finding>, Undecodable>>) -> Result<Vec<Finding>, Error> {
@@ -51,7 +53,7 @@ impl Batches {
     /// Changes nothing. Fails if a batch may stay in part, unless the caller would `accept_loss`.
     pub(crate) async fn find(nodes: &Nodes, source: &Source, accept_loss: bool) -> Result<Self, Error> {
         let schema = schema_of(&source.moment.manifest)?;
-        let mut batches = Self { completion: Completion::new(&schema, None), pieces: Vec::new() };
+        let mut batches = Self { completion: Completion::new(&schema, None), pieces: Vec::new(), accept_loss };
         if !may_have_batches(&schema) {
             return Ok(batches);
         }
@@ -110,6 +112,22 @@ impl Batches {
         Ok(())
     }
 
+    /// One write that its table rejects must not make the whole backup useless.
+    async fn add_write(&self, nodes: &mut Nodes, request: Request) -> Result<(), Error> {
+        let node = nodes.available().iter().next().ok_or_else(|| incomplete(nodes))?;
+        let (_, reply) = nodes.try_each([(node, request)]).await.pop().ok_or_else(|| incomplete(nodes))?;
+        let Err(why) = reply else { return Ok(()) };
+        if !why.starts_with(backup::wire::WRITE_REJECTED) {
+            nodes.fail(node, why);
+            return Err(incomplete(nodes));
+        }
+        if !self.accept_loss {
+            return Err(unfinished(format!("{}; to go on without that write, add --accept-loss", plain(why))));
+        }
+        nodes.env.log(&format!("warning: NOT RESTORED: {}", plain(why)));
+        Ok(())
+    }
+
     /// Call it once the nodes have all rows, and their clocks have passed the moment. An interrupted restore repeats it.
     pub(crate) async fn complete(
         &self,
@@ -134,8 +152,7 @@ impl Batches {
                 let mut placed = vec![(write.key, Entry::default())];
                 adapt(&mut placed);
                 write.key = placed.pop().ok_or_else(unplaced)?.0;
-                let node = nodes.available().iter().next().ok_or_else(|| incomplete(nodes))?;
-                require(nodes, vec![(node, Request::Complete(backup, cluster::encode(&[], &write).into()))]).await?;
+                self.add_write(nodes, Request::Complete(backup, cluster::encode(&[], &write).into())).await?;
             }
         }
         Ok(())

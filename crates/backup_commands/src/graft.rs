@@ -6,6 +6,7 @@ use crate::parts::schema_of;
 use crate::restore::{NewName, check_shortages, refused};
 use crate::source::Source;
 use crate::text::{date, plain};
+use crate::views;
 use crate::{Error, Mutant};
 use backup::wire::{Mark, Request};
 use backup::{BackupId, Graft};
@@ -36,6 +37,7 @@ pub(crate) async fn prepare(
         NewName::Keyspace(keyspace) => Graft::of_keyspace(id, &schema, keyspace.clone(), factor),
     };
     let version = nodes.version().await?;
+    backup::serve::check_followers(&schema, version).map_err(refused)?;
     let graft = graft.map_err(refused)?.at_version(version);
     graft.staged(&nodes.schema).map_err(refused)?;
     check_shortages(nodes, graft.check_nodes(&nodes.cluster.metadata).err().as_slice()).await?;
@@ -92,6 +94,8 @@ pub(crate) async fn run(nodes: &mut Nodes, source: &mut Source, graft: &Graft, n
     for index in graft.omitted_indexes() {
         env.log(&format!("warning: the new table lacks the index {}; create it under another name", plain(index)));
     }
+    let unbuilt = views::unbuilt(&schema_of(&source.moment.manifest)?).filter_map(|view| place.table(view)).collect();
+    views::await_builds(nodes, unbuilt).await?;
     env.say(&format!("restored {kind} {name} from backup {}\n{}", source.full.id, source.description()));
     Ok(())
 }

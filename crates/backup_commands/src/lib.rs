@@ -28,6 +28,7 @@ mod source;
 pub mod text;
 pub mod trust;
 pub mod verify;
+mod views;
 pub mod writer;
 
 pub use archive::Archive;

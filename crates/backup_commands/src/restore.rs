@@ -4,9 +4,11 @@ use crate::batches::Batches;
 use crate::effects::Administrator;
 use crate::loading::{advance_time, await_placement, install, is_far_behind, load, require, unfinished};
 use crate::nodes::Nodes;
+use crate::parts::schema_of;
 use crate::source::{self, Source, State};
 use crate::text::{date, plain};
 use crate::verify::summary;
+use crate::views;
 use crate::{Archive, Error, Location, Mutant, Target, graft};
 use auth::IdentityRecord;
 use backup::wire::{Mark, Request};
@@ -157,6 +159,7 @@ async fn prepare(
 ) -> Result<Prepared<'static>, Error> {
     let version = nodes.version().await?;
     let now = nodes.descriptions.values().map(|of| of.now).max().unwrap_or_default();
+    backup::serve::check_followers(&schema_of(manifest)?, version).map_err(refused)?;
     let restore = Restore::new(manifest, &nodes.cluster.metadata, options.replication_factor).map_err(refused)?;
     check_shortages(nodes, &restore.shortages(&nodes.cluster.metadata)).await?;
     let restore = Box::new(restore.at_version(version).begun_at(now));
@@ -217,6 +220,8 @@ async fn restore_whole(
         _ => Err(unfinished("the schema was changed meanwhile")),
     };
     install(nodes, &roles, &published).await?;
+    let unbuilt = views::unbuilt(&schema_of(&source.moment.manifest)?).collect();
+    views::await_builds(nodes, unbuilt).await?;
     let note = if roles.is_empty() { "" } else { "; the roles and passwords are now those of the backup" };
     nodes.env.say(&format!("{}{}the restore is complete{note}\n", summary(&source.full), source.description()));
     Ok(())

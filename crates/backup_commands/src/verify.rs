@@ -54,7 +54,9 @@ fn tables(full: &Full, counts: Option<&EntryCounts>) -> String {
             (None, Some(counts)) => counted_entries(counts.get(&table.id).copied().unwrap_or(0)),
             (None, None) => "encrypted".to_owned(),
         };
-        out += &format!("  {}: {contents}\n", plain(format!("{}.{}", keyspace.name, table.name)));
+        let name =
+            table.view().map_or_else(|| format!("{}.{}", keyspace.name, table.name), |view| view.title(&keyspace.name));
+        out += &format!("  {}: {contents}\n", plain(name));
     }
     out
 }

@@ -53,6 +53,9 @@ pub(super) fn statements(remnant: &Remnant) -> Vec<String> {
             lines.push(format!("keyspace {}, {} tables: {state}", plain(name), stage.name()));
         }
     }
+    if remnant.schema.tables().any(|(_, table)| table.view().is_some()) {
+        lines.push("views and unique indexes: a restore builds them again from their tables".to_owned());
+    }
     for (kind, what) in [
         (LossKind::Partial, "may be only partly in the backup"),
         (LossKind::Dependent, "whole in the backup, but earlier writes to the same partitions may be lost"),
@@ -131,6 +134,9 @@ fn label(kind: LossKind) -> &'static str {
 fn transactions(remnant: &Remnant) -> impl Iterator<Item = String> {
     let tables: BTreeMap<TableId, _> = remnant.schema.tables().map(|(of, table)| (table.id, (of, table))).collect();
     let name = move |key: &Key| match tables.get(&key.table) {
+        Some((of, table)) if table.is_hidden() => {
+            plain(String::from_iter(table.view().map(|index| index.title(&of.name))))
+        }
         Some((of, table)) => plain(format!("{}.{} ({})", of.name, table.name, table.partition_text(&key.partition))),
         None if key.table == SCHEMA_TABLE => "the schema".to_owned(),
         None if key.table == ROLES_TABLE => "the roles".to_owned(),

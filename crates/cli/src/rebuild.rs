@@ -12,6 +12,11 @@ use std::sync::Arc;
 /// Exit code for a node that was rebuilt without the rows that only it, or only it and a fenced node, had.
 const ROWS_LOST: u8 = 3;
 
+/// A row and its copy in a view have different replicas, so either may be lost without the other.
+const VIEWS_ADVICE: &str = "the materialized views and unique indexes of the affected keyspaces may now differ from their tables: \
+    once the node is up, get their CREATE statements from DESCRIBE KEYSPACE, run DROP MATERIALIZED VIEW or DROP INDEX for each, \
+    and create it again\n";
+
 /// Options of `rebuild`.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct Args {
@@ -50,6 +55,9 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
              node {} has its other {partitions} partitions again; start it with `accordd serve`\n",
             id.0
         )),
+    }
+    if loss.is_some() || doubt.is_some() {
+        super::say(VIEWS_ADVICE);
     }
     super::say("it then refills its quorum and hardened tables, and is not ready until it has\n");
     Ok(if loss.is_some() || doubt.is_some() { ROWS_LOST } else { OK })

@@ -67,7 +67,9 @@ impl Selection {
     fn named<'s>(name: &(String, Option<String>), schema: &'s Schema) -> Vec<(&'s Keyspace, &'s Table)> {
         let Some(keyspace) = schema.keyspaces.get(&name.0) else { return Vec::new() };
         match &name.1 {
-            Some(table) => Vec::from_iter(keyspace.tables.get(table).map(|table| (keyspace, table))),
+            Some(table) => Vec::from_iter(
+                keyspace.tables.get(table).filter(|table| !table.is_hidden()).map(|table| (keyspace, table)),
+            ),
             None => keyspace.tables.values().map(|table| (keyspace, table)).collect(),
         }
     }
@@ -103,6 +105,9 @@ impl Selection {
                 (Some(table), []) => format!("table {keyspace}.{} does not exist", quote_name(table)),
                 (Some(table), [(_, found), ..]) if found.storage() != cql_txn::Storage::Accord => {
                     format!("table {keyspace}.{} has no feed, because it is not transactional", quote_name(table))
+                }
+                (Some(table), [(_, found), ..]) if found.view().is_some() => {
+                    format!("materialized view {keyspace}.{} has no feed; follow its base table", quote_name(table))
                 }
                 (Some(table), _) => {
                     let table = format!("{keyspace}.{}", quote_name(table));

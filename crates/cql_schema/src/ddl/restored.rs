@@ -2,7 +2,8 @@
 
 use super::user_type::is_in_stored_key;
 use super::{KEYSPACES_MAX, TABLES_MAX, invalid};
-use crate::{Column, Keyspace, Schema, Table};
+use crate::view::{BASE, index_table_name};
+use crate::{Build, Column, Keyspace, Schema, Table};
 use cql_value::error::Error;
 use cql_value::{DEPTH_MAX, Type, UserType};
 use protocol::{Hlc, TableId};
@@ -40,7 +41,58 @@ impl Schema {
     }
 }
 
+impl Schema {
+    /// Names something whose upkeep needs cluster version 4, if there is any. Earlier nodes would let it fall behind.
+    pub fn first_follower(&self) -> Option<String> {
+        self.tables().find_map(|(keyspace, table)| match table.view() {
+            Some(view) => Some(view.title(&keyspace.name)),
+            None => table.has_row_images().then(|| format!("cdc_row_images of table {}.{}", keyspace.name, table.name)),
+        })
+    }
+
+    /// Removes what former views and row images have left in the options, for a cluster below version 4.
+    pub fn release_bases(&mut self) {
+        let unused = self.tables().filter(|(_, table)| !table.has_followers());
+        for (keyspace, name) in Vec::from_iter(unused.map(|(of, table)| (of.name.clone(), table.name.clone()))) {
+            let table = &mut self.keyspaces[&keyspace].tables[&name];
+            table.set_view_names(None);
+            table.options.remove(crate::feed::ROW_IMAGES);
+        }
+    }
+}
+
 impl Keyspace {
+    /// Begins the build of the view in the table `name` again. The table must have no rows.
+    pub fn restart_build(&mut self, name: &str) {
+        let Some(base) = self.tables.get(name).and_then(Table::view).map(|view| view.base.to_owned()) else { return };
+        self.tables[name].set_build(&Build::Announced);
+        if let Some(base) = self.tables.get_mut(&base) {
+            base.raise_generation();
+        }
+    }
+
+    /// This keyspace with only `base`, which is called `name`, and its views and unique indexes. If that name is new, it
+    /// is put before theirs, because the originals may still exist.
+    #[must_use]
+    pub fn with_only(&self, base: &Table, name: &str) -> Self {
+        let prefix = if base.name == name { String::new() } else { format!("{name}_") };
+        let mut only = Self { tables: Default::default(), ..self.clone() };
+        let mut names = Vec::new();
+        for (table, view) in self.views_of(base) {
+            let mut table = Table { name: format!("{prefix}{}", view.name), ..table.clone() };
+            if view.is_unique() {
+                table.name = index_table_name(&table.name);
+            }
+            table.options.insert(BASE.to_owned(), name.to_owned());
+            names.push(table.name.clone());
+            only.tables.insert(table.name.clone(), table);
+        }
+        let mut base = Table { name: name.to_owned(), ..base.clone() };
+        base.set_view_names((!names.is_empty()).then_some(names));
+        only.tables.insert(name.to_owned(), base);
+        only
+    }
+
     /// This keyspace, with its user types and all their uses moved to the keyspace called `name`.
     #[must_use]
     pub fn with_types_in(&self, name: &str) -> Self {

@@ -2,13 +2,12 @@
 
 use super::MALFORMED;
 use crate::topology::Host;
-use backup::wire::QuorumStep;
+use backup::wire::{QuorumStep, WRITE_REJECTED};
 use backup::{BackupId, Stage, staging_prefix};
-use cql_server::{Answer, NewTxn};
+use cql_server::{Answer, NewTxn, Reason};
 use cql_txn::{Outcome, decode_result};
 use protocol::ClusterVersion;
 use quorum::backups::MissingWrite;
-use tokio::sync::oneshot;
 
 fn check_version(host: &Host) -> Result<(), String> {
     if *host.backend.view.cluster_version.borrow() < ClusterVersion::V4 {
@@ -39,15 +38,18 @@ pub(super) async fn complete(host: &Host, id: BackupId, write: &[u8]) -> Result<
             && Stage::of(table) == Stage::Transactional
     });
     let (_, table) = staged.ok_or("a batch's write is not to a table that is being restored")?;
+    let rejected = |why: &str| format!("{WRITE_REJECTED} {}: {why}", table.name);
     let (keys, body) = write.transaction(table);
-    let (answered, answer) = oneshot::channel();
-    host.backend.worker.submit(NewTxn::write(keys, body), move |answer, _| drop(answered.send(answer)));
-    match answer.await {
-        Ok(Answer::Applied { result, .. }) if decode_result(&result).is_ok_and(|of| of.outcome == Outcome::Void) => {
-            Ok(())
+    match host.backend.worker.transact_with_views(NewTxn::write(keys, body)).await {
+        Some((Answer::Applied { result, .. }, _)) => match decode_result(&result).map(|result| result.outcome) {
+            Ok(Outcome::Void) => Ok(()),
+            Ok(Outcome::Rejected(error)) | Err(error) => Err(rejected(&error.message)),
+            Ok(_) => Err(rejected("it is damaged")),
+        },
+        Some((Answer::NotApplied { reason: Reason::Refused, text, .. }, _)) if table.has_followers() => {
+            Err(rejected(&text))
         }
-        Ok(Answer::Applied { .. }) => Err(format!("a batch's write to table {} is damaged or too large", table.name)),
-        Ok(Answer::NotApplied { text, .. }) => Err(text),
+        Some((Answer::NotApplied { text, .. }, _)) => Err(text),
         _ => Err("cannot confirm that a batch's write was stored".to_owned()),
     }
 }

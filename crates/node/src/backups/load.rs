@@ -85,6 +85,7 @@ pub(super) async fn install(host: &Host, schema: &[u8], roles: &[u8]) -> Result<
     {
         return Err("the backup's roles need cluster version 4; upgrade all nodes, or pass --skip-roles".to_owned());
     }
+    backup::serve::check_followers(&schema, *host.backend.view.cluster_version.borrow())?;
     let schema = installed(schema, &host.backend.schema.current());
     let Proposal { keys, body } = Proposal::install(&schema, roles.as_ref());
     let txn = NewTxn::write(keys, body);
