@@ -289,6 +289,7 @@ async fn a_transaction_reports_a_conflict_and_outlives_its_node() {
     let mut child =
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("starts");
     let select = "SELECT balance FROM accounts WHERE owner = 'Ann';";
+    let update = "UPDATE accounts SET balance += 1 WHERE owner = 'Ann' AND kind = 'main;';";
     let deposit = format!("START TRANSACTION; BEGIN TRANSACTION {update} COMMIT TRANSACTION; {select}");
 
     assert_eq!(converse(&mut child, &deposit), "balance 101");
