@@ -25,7 +25,8 @@ CREATE TABLE IF NOT EXISTS totals (total INTEGER PRIMARY KEY);
 
 def apply(copy: sqlite3.Connection, change: dict[str, Any]) -> int:
     """Returns by how much the sum of the balances has grown."""
-    if change["op"] in ("create_table", "alter_table"):
+    # A row image repeats what the changes before it have done.
+    if change["op"] in ("create_table", "alter_table", "row"):
         return 0
     if change["op"] not in ("insert", "update"):
         sys.exit(f"SimpleBank makes no such change: {change}")
