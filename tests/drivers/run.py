@@ -63,6 +63,7 @@ def run(binary: str, suite: Suite, schemas: Path) -> None:
             "ACCORDD_HOST": HOSTS[0],
             "ACCORDD_PORT": str(nodes.port),
             "ACCORDD_PID": str(nodes.running[1].pid),
+            "PYTHONPATH": str(ROOT),
             "ACCORDD_SCHEMAS": str(schemas.resolve()),
         }
         subprocess.run(suite.tests, cwd=ROOT, env=environment, check=True, timeout=SUITE_TIMEOUT_S)

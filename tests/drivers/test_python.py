@@ -6,10 +6,14 @@ import signal
 import unittest
 import uuid
 from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+from unittest.mock import patch
 
-from cassandra import FunctionFailure, OperationTimedOut, RequestExecutionException
+from cassandra import FunctionFailure, InvalidRequest, OperationTimedOut, RequestExecutionException
 from cassandra.cluster import Cluster, NoHostAvailable
 from cassandra.query import BatchStatement
+
+from examples.python.interactive import Transaction, UnknownOutcomeError, is_conflict, transact
 
 MOVE = """
     BEGIN TRANSACTION
@@ -104,6 +108,69 @@ class HealthyCluster(Connected):
             self.assertEqual((row.added, row.note), ("new column", "old column"))
 
 
+class Interactive(Connected):
+    def setUp(self) -> None:
+        super().setUp()
+        self.select = self.session.prepare("SELECT units FROM shop.stock WHERE id = 10")
+        self.update = self.session.prepare("UPDATE shop.stock SET units = ? WHERE id = 10")
+        self.session.execute(self.update, [1])
+
+    def test_reads_its_writes_and_retries_a_conflict(self) -> None:
+        seen = []
+
+        def increment(txn: Transaction) -> int:
+            before: int = txn.execute(self.select).one().units
+            txn.execute(BatchStatement().add(self.update, [before + 1]))
+            txn.execute("SELECT key FROM system.local")
+            seen.append(txn.execute(self.select).one().units)
+            self.assertEqual(self.units(10), [before])
+            if len(seen) < 3:
+                self.session.execute(self.update, [10 * before])
+            return before
+
+        with self.assertRaises(InvalidRequest) as raised:
+            transact(self.session, increment, attempts=1)
+        self.assertTrue(is_conflict(raised.exception))
+        self.assertEqual(transact(self.session, increment), 100)
+        self.assertEqual((seen, self.units(10)), ([2, 11, 101], [101]))
+
+    def test_rolls_back_with_an_error_from_valid_reads(self) -> None:
+        def refusing(txn: Transaction) -> None:
+            first = txn.execute(self.select).one()
+            self.session.execute(self.update, [2])
+            self.assertEqual(txn.execute(self.select).one(), first)
+            txn.execute(self.update, [3])
+            raise LookupError
+
+        self.assertRaises(LookupError, transact, self.session, refusing)
+        for wrong, error in [("SELECT * FROM shop.nothing", InvalidRequest), ("ROLLBACK", RuntimeError)]:
+            txn = Transaction(self.session)
+            txn.execute(self.update, [4])
+            self.assertRaises(error, txn.execute, wrong)
+            self.assertRaises(error, txn.commit)
+        self.assertEqual(self.units(10), [2])
+
+    def test_a_commit_whose_response_is_lost_applies_once(self) -> None:
+        execute = self.session.execute
+        errors = [OperationTimedOut()]
+
+        def lossy(statement: Any, *values: Any, **options: Any) -> Any:
+            result = execute(statement, *values, **options)
+            if errors and getattr(statement, "query_string", "") == "COMMIT":
+                raise errors.pop(0)
+            return result
+
+        def increment(txn: Transaction) -> None:
+            txn.execute(self.update, [txn.execute(self.select).one().units + 1])
+
+        with patch.object(self.session, "execute", lossy):
+            transact(self.session, increment)
+            self.assertEqual((errors, self.units(10)), ([], [2]))
+            errors += [OperationTimedOut(), InvalidRequest("the table was dropped")]
+            self.assertRaises(UnknownOutcomeError, transact, self.session, increment)
+        self.assertEqual(self.units(10), [3])
+
+
 class NodeFailure(Connected):
     def test_transactions_apply_once_when_a_node_is_killed(self) -> None:
         statement = self.session.prepare(MOVE)
@@ -126,4 +193,4 @@ class NodeFailure(Connected):
 
 
 if __name__ == "__main__":
-    unittest.main(defaultTest=["HealthyCluster", "NodeFailure"])
+    unittest.main(defaultTest=["HealthyCluster", "Interactive", "NodeFailure"])

@@ -5,7 +5,10 @@ go 1.22
 require (
 	github.com/apache/cassandra-gocql-driver/v2 v2.1.2
 	github.com/gocql/gocql v1.7.0
+	transfer v0.0.0
 )
+
+replace transfer => ../../../examples/go
 
 require (
 	github.com/golang/snappy v0.0.3 // indirect

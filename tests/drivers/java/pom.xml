@@ -74,6 +74,8 @@
   </dependencies>
 
   <build>
+    <!-- The tests use the helper for interactive transactions. -->
+    <sourceDirectory>../../../examples/java/src/main/java</sourceDirectory>
     <plugins>
       <plugin>
         <artifactId>maven-compiler-plugin</artifactId>

@@ -1,7 +1,9 @@
 package drivers;
 
 import static org.junit.Assert.assertEquals;
+import static org.junit.Assert.assertThrows;
 
+import accordd.Transaction;
 import com.datastax.oss.driver.api.core.CqlSession;
 import com.datastax.oss.driver.api.core.cql.Row;
 import com.datastax.oss.driver.api.core.data.UdtValue;
@@ -10,8 +12,10 @@ import com.datastax.oss.driver.api.core.metadata.NodeState;
 import com.datastax.oss.driver.api.core.metadata.schema.KeyspaceMetadata;
 import com.datastax.oss.driver.api.core.type.DataTypes;
 import java.nio.ByteBuffer;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.Set;
+import java.util.function.Function;
 import org.junit.AfterClass;
 import org.junit.BeforeClass;
 import org.junit.ClassRule;
@@ -21,6 +25,8 @@ import org.junit.rules.TestRule;
 /** Tests the Java driver against a healthy cluster. */
 public final class DriverTest {
   @ClassRule public static final TestRule NO_WARNINGS = new NoWarnings();
+  private static final String GET_UNITS = "SELECT units FROM stock WHERE id = ?";
+  private static final String SET_UNITS = "UPDATE stock SET units = ? WHERE id = ?";
   private static CqlSession session;
 
   /** Opens the session that all tests share. */
@@ -62,6 +68,52 @@ public final class DriverTest {
     for (int key = 0; key < 30; key++) {
       assertEquals(nodes(), ring.getReplicas("shop", ByteBuffer.allocate(4).putInt(0, key)));
     }
+  }
+
+  @Test
+  public void interactiveTransactionReadsItsWritesAndRetriesConflict() {
+    var get = session.prepare(GET_UNITS).bind(10);
+    var set = session.prepare(SET_UNITS);
+    session.execute(set.bind(1, 10));
+    var seen = new ArrayList<Integer>();
+    Function<Transaction, Integer> increment =
+        txn -> {
+          int before = txn.execute(get).one().getInt(0);
+          txn.execute(set.bind(before + 1, 10));
+          txn.execute("SELECT key FROM system.local");
+          seen.add(txn.execute(GET_UNITS, 10).one().getInt(0));
+          assertEquals(before, session.execute(get).one().getInt(0));
+          if (seen.size() == 1) {
+            session.execute(set.bind(50, 10));
+          }
+          return before;
+        };
+    assertEquals(50, Transaction.run(session, increment).intValue());
+    assertEquals(List.of(2, 51), seen);
+    assertEquals(51, session.execute(get).one().getInt(0));
+  }
+
+  @Test
+  public void interactiveTransactionRollsBackWithErrorFromValidReads() {
+    session.execute(SET_UNITS, 1, 11);
+    Function<Transaction, Void> refusing =
+        txn -> {
+          int first = txn.execute(GET_UNITS, 11).one().getInt(0);
+          session.execute(SET_UNITS, 2, 11);
+          assertEquals(first, txn.execute(GET_UNITS, 11).one().getInt(0));
+          txn.execute(SET_UNITS, 3, 11);
+          throw new ArithmeticException();
+        };
+    assertThrows(ArithmeticException.class, () -> Transaction.run(session, refusing));
+    for (String wrong : List.of("SELEC", "ROLLBACK")) {
+      Function<Transaction, Exception> ignoring =
+          txn -> {
+            txn.execute(SET_UNITS, 4, 11);
+            return assertThrows(RuntimeException.class, () -> txn.execute(wrong));
+          };
+      assertThrows(RuntimeException.class, () -> Transaction.run(session, ignoring));
+    }
+    assertEquals(2, session.execute(GET_UNITS, 11).one().getInt(0));
   }
 
   @Test

@@ -1,0 +1,167 @@
+package accordd;
+
+import com.datastax.oss.driver.api.core.AllNodesFailedException;
+import com.datastax.oss.driver.api.core.CqlSession;
+import com.datastax.oss.driver.api.core.DriverTimeoutException;
+import com.datastax.oss.driver.api.core.connection.ClosedConnectionException;
+import com.datastax.oss.driver.api.core.connection.HeartbeatException;
+import com.datastax.oss.driver.api.core.cql.ResultSet;
+import com.datastax.oss.driver.api.core.cql.SimpleStatement;
+import com.datastax.oss.driver.api.core.cql.Statement;
+import com.datastax.oss.driver.api.core.servererrors.FunctionFailureException;
+import com.datastax.oss.driver.api.core.servererrors.InvalidQueryException;
+import com.datastax.oss.driver.api.core.servererrors.OverloadedException;
+import com.datastax.oss.driver.api.core.servererrors.QueryValidationException;
+import com.datastax.oss.driver.api.core.servererrors.ReadTimeoutException;
+import com.datastax.oss.driver.api.core.servererrors.UnavailableException;
+import java.nio.ByteBuffer;
+import java.time.Duration;
+import java.util.HashMap;
+import java.util.Map;
+import java.util.concurrent.ThreadLocalRandom;
+import java.util.concurrent.locks.LockSupport;
+import java.util.function.Function;
+
+/**
+ * One attempt of an interactive transaction. Copy this file into your application.
+ *
+ * <p>Only the statements that go through it belong to the transaction. After one has failed, it
+ * cannot commit.
+ */
+public final class Transaction {
+  private static final String STATE = "accord.transaction";
+  private static final int ATTEMPTS = 32;
+  // It must stay well below the nodes' outcome_retention, after which a COMMIT would execute again.
+  private static final Duration COMMIT_RETRY_TIME = Duration.ofSeconds(30);
+
+  private final CqlSession session;
+  private ByteBuffer state = ByteBuffer.allocate(0);
+  private RuntimeException failure;
+
+  /** The transaction may have committed. After any other exception it has not. */
+  public static final class UnknownOutcomeException extends RuntimeException {
+    private static final long serialVersionUID = 1;
+
+    UnknownOutcomeException(Throwable cause) {
+      super("the transaction may have committed", cause);
+    }
+  }
+
+  private Transaction(CqlSession session) {
+    this.session = session;
+  }
+
+  /** Runs the body and commits, unless it throws. Retries conflicts and transient failures. */
+  public static <T> T run(CqlSession session, Function<Transaction, T> body) {
+    for (int attempt = 1; ; attempt++) {
+      try {
+        return new Transaction(session).attempt(body);
+      } catch (RuntimeException error) {
+        if (attempt == ATTEMPTS || !mayRunAgain(error) || !backOff(attempt)) {
+          throw error;
+        }
+      }
+    }
+  }
+
+  /** Whether another transaction has changed what this one had read. */
+  public static boolean isConflict(Throwable error) {
+    return error instanceof InvalidQueryException
+        && error.getMessage().startsWith("transaction conflict:");
+  }
+
+  /** Runs a text with values for its markers. Do not pass COMMIT or ROLLBACK. */
+  public ResultSet execute(String text, Object... values) {
+    return execute(SimpleStatement.newInstance(text, values));
+  }
+
+  /** Runs a simple, bound or batch statement. */
+  public synchronized ResultSet execute(Statement<?> statement) {
+    if (failure != null) {
+      throw failure;
+    }
+    try {
+      ResultSet result = send(statement);
+      ByteBuffer next = result.getExecutionInfo().getIncomingPayload().get(STATE);
+      if (next != null) {
+        state = next;
+      } else if (result.getColumnDefinitions().size() == 0) {
+        // Only a read of a system table may return no state.
+        throw new IllegalStateException("the statement did not become a part of the transaction");
+      }
+      return result;
+    } catch (RuntimeException error) {
+      failure = error;
+      throw error;
+    }
+  }
+
+  private ResultSet send(Statement<?> statement) {
+    var payload = new HashMap<>(statement.getCustomPayload());
+    payload.put(STATE, state);
+    return session.execute(statement.setCustomPayload(payload));
+  }
+
+  private <T> T attempt(Function<Transaction, T> body) {
+    execute("START TRANSACTION");
+    T result;
+    try {
+      result = body.apply(this);
+    } catch (RuntimeException | AssertionError error) {
+      end(false);
+      // The error may come from rows that never existed together. A conflict then replaces it.
+      var check = Map.of("accord.check_reads", ByteBuffer.allocate(1));
+      send(SimpleStatement.newInstance("ROLLBACK").setCustomPayload(check));
+      throw error;
+    }
+    end(true);
+    commit();
+    return result;
+  }
+
+  private synchronized void end(boolean commits) {
+    if (failure != null && (commits || mayRunAgain(failure))) {
+      throw failure;
+    }
+    failure = new IllegalStateException("the transaction has ended");
+  }
+
+  private void commit() {
+    long began = System.nanoTime();
+    for (int sent = 1; ; sent++) {
+      try {
+        // A retry by the driver would hide that an earlier COMMIT may have been applied.
+        send(SimpleStatement.newInstance("COMMIT").setIdempotent(false));
+        return;
+      } catch (RuntimeException error) {
+        boolean refused =
+            error instanceof QueryValidationException || error instanceof FunctionFailureException;
+        // Of the refusals, only a conflict also holds for an earlier COMMIT.
+        if (isConflict(error) || (refused && sent == 1)) {
+          throw error;
+        }
+        if (refused || !backOff(sent) || System.nanoTime() - began > COMMIT_RETRY_TIME.toNanos()) {
+          throw new UnknownOutcomeException(error);
+        }
+      }
+    }
+  }
+
+  private static boolean mayRunAgain(RuntimeException error) {
+    return isConflict(error)
+        || error instanceof AllNodesFailedException
+        || error instanceof ClosedConnectionException
+        || error instanceof DriverTimeoutException
+        || error instanceof HeartbeatException
+        || error instanceof OverloadedException
+        || error instanceof ReadTimeoutException
+        || error instanceof UnavailableException;
+  }
+
+  /** Returns false if the thread is interrupted. */
+  private static boolean backOff(int failures) {
+    long longest = Duration.ofMillis(1L << Math.min(failures, 10)).toNanos();
+    LockSupport.parkNanos(ThreadLocalRandom.current().nextLong(longest));
+    return !Thread.currentThread().isInterrupted();
+  }
+}

@@ -1,0 +1,145 @@
+"""Interactive transactions for the Python driver. Copy this file into your application.
+
+    def withdraw(txn: Transaction) -> None:
+        balance = txn.execute("SELECT balance FROM bank.accounts WHERE id = 1").one().balance
+        txn.execute("UPDATE bank.accounts SET balance = %s WHERE id = 1", [balance - 10])
+
+    transact(session, withdraw)
+
+Only the statements that go through `txn` belong to the transaction.
+"""
+
+import random
+import threading
+import time
+from collections.abc import Callable
+from typing import Any, TypeVar
+
+from cassandra import (
+    FunctionFailure,
+    InvalidRequest,
+    OperationTimedOut,
+    ReadTimeout,
+    RequestValidationException,
+    Unavailable,
+)
+from cassandra.cluster import NoHostAvailable, ResultSet, Session
+from cassandra.connection import ConnectionException
+from cassandra.policies import FallthroughRetryPolicy
+from cassandra.protocol import IsBootstrappingErrorMessage, OverloadedErrorMessage
+from cassandra.query import SimpleStatement
+
+T = TypeVar("T")
+STATE = "accord.transaction"
+# It must stay well below the nodes' outcome_retention, after which a COMMIT would execute again.
+COMMIT_RETRY_S = 30
+TRANSIENT = (
+    ConnectionException,
+    IsBootstrappingErrorMessage,
+    NoHostAvailable,
+    OperationTimedOut,
+    OverloadedErrorMessage,
+    ReadTimeout,
+    Unavailable,
+)
+
+
+class UnknownOutcomeError(Exception):
+    """The transaction may have committed. After any other error it has not."""
+
+
+def is_conflict(error: BaseException) -> bool:
+    message = str(error).partition('message="')[2]
+    return isinstance(error, InvalidRequest) and message.startswith("transaction conflict:")
+
+
+def may_run_again(error: BaseException) -> bool:
+    return is_conflict(error) or isinstance(error, TRANSIENT)
+
+
+def back_off(failures: int) -> None:
+    time.sleep(random.uniform(0, 2 ** min(failures, 10) / 1000))
+
+
+class Transaction:
+    """One attempt. After a failed statement it cannot commit."""
+
+    def __init__(self, session: Session) -> None:
+        self.session = session
+        self.state = b""
+        self.failure: Exception | None = None
+        self.lock = threading.Lock()
+        self.execute("START TRANSACTION")
+
+    def execute(self, statement: Any, values: Any = None) -> ResultSet:
+        """Takes a text, a prepared statement or a batch. Do not pass COMMIT or ROLLBACK."""
+        with self.lock:
+            if self.failure:
+                raise self.failure
+            try:
+                result = self.session.execute(statement, values, custom_payload={STATE: self.state})
+            except Exception as error:
+                self.failure = error
+                raise
+            if state := (result.response_future.custom_payload or {}).get(STATE):
+                self.state = state
+            elif not result.column_names:
+                # Only a read of a system table may return no state.
+                self.failure = RuntimeError("the statement did not become a part of the transaction")
+                raise self.failure
+            return result
+
+    def _end(self) -> Exception | None:
+        with self.lock:
+            failure = self.failure
+            self.failure = RuntimeError("the transaction has ended")
+            return failure
+
+    def rollback(self) -> None:
+        """Raises a conflict if the reads are no longer valid."""
+        failure = self._end()
+        if failure and may_run_again(failure):
+            raise failure
+        self.session.execute("ROLLBACK", custom_payload={STATE: self.state, "accord.check_reads": b"1"})
+
+    def commit(self) -> None:
+        if failure := self._end():
+            raise failure
+        # A retry by the driver would hide that an earlier COMMIT may have been applied.
+        commit = SimpleStatement("COMMIT", retry_policy=FallthroughRetryPolicy())
+        deadline = time.monotonic() + COMMIT_RETRY_S
+        failures = 0
+        while True:
+            try:
+                self.session.execute(commit, custom_payload={STATE: self.state})
+                return
+            except Exception as error:
+                is_refused = isinstance(error, RequestValidationException | FunctionFailure)
+                # Of the refusals, only a conflict also holds for an earlier COMMIT.
+                if is_conflict(error) or (is_refused and failures == 0):
+                    raise
+                failures += 1
+                back_off(failures)
+                if is_refused or time.monotonic() >= deadline:
+                    raise UnknownOutcomeError("the transaction may have committed") from error
+
+
+def transact(session: Session, body: Callable[[Transaction], T], attempts: int = 32) -> T:
+    """Runs `body` and commits, unless it raises. Runs it again after a conflict or a transient failure."""
+    attempt = 1
+    while True:
+        try:
+            txn = Transaction(session)
+            try:
+                result = body(txn)
+            except Exception:
+                # The exception may come from rows that never existed together. A conflict then replaces it.
+                txn.rollback()
+                raise
+            txn.commit()
+            return result
+        except Exception as error:
+            if attempt >= attempts or not may_run_again(error):
+                raise
+        back_off(attempt)
+        attempt += 1
