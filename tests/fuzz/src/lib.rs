@@ -9,6 +9,7 @@ pub mod chosen;
 mod corpus;
 mod export;
 mod replay;
+mod replica;
 /// One module per fuzz target.
 pub mod targets;
 
@@ -16,6 +17,7 @@ pub use alloc::{CountingAllocator, MemoryUse, measure_memory};
 pub use corpus::{directory, load_corpus};
 pub use export::export;
 pub use replay::{Failure, replay};
+pub use replica::Replica;
 
 /// A fuzz target.
 pub struct Target {

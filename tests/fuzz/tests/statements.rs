@@ -2,17 +2,10 @@
 //!
 //! Each must be served or refused within a fixed amount of memory. The bytes that it allocates in all stand for its work.
 
-use cql_txn::{CqlSemantics, Moment, Outcome, Schema, Value, decode_result, schema_key};
-use fuzz::measure_memory;
+use fuzz::{Replica, measure_memory};
 use proptest::prelude::*;
 use proptest::sample::select;
-use protocol::{
-    Bytes, ClusterVersion, Epoch, Hlc, Key, MemoryPartition, NodeId, SOLE_ENTRY, Semantics, Timestamp, TxnId,
-};
-use std::collections::BTreeMap;
-
-/// The default of `[limits] txn_max`.
-const TXN_MAX: usize = 2 << 20;
+use protocol::{Bytes, Key};
 
 /// The most that one statement may hold at once, and allocate in all.
 const PEAK_MAX: usize = 320 << 20;
@@ -20,77 +13,28 @@ const TOTAL_MAX: usize = 4 << 30;
 
 const LARGE: usize = 1_500_000;
 
-/// One replica without consensus.
-#[derive(Default)]
-struct Replica {
-    rows: BTreeMap<Key, MemoryPartition>,
-    clock: u64,
+/// Row (7, 0) has large values of each kind, and partition 8 has many small rows.
+fn filled() -> Replica {
+    let mut replica = Replica::default();
+    let entries: Vec<String> = (0..20_000).map(|key| format!("{key}: 'value'")).collect();
+    for text in [
+        "CREATE KEYSPACE k WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 3}".to_owned(),
+        "CREATE TABLE t (p int, c int, s text, v int, d decimal, l list<int>, m map<int, text>, PRIMARY KEY (p, c))"
+            .to_owned(),
+        "UPDATE t SET s = ?, v = 1 WHERE p = 7 AND c = 0".to_owned(),
+        format!("UPDATE t SET d = {}, l = [{}] WHERE p = 7 AND c = 0", "7".repeat(199), numbers(20_000)),
+        format!("UPDATE t SET m = {{{}}} WHERE p = 7 AND c = 0", entries.join(", ")),
+        format!("UPDATE t SET v = 1 WHERE p = 8 AND c IN ({})", numbers(2000)),
+    ] {
+        let writes = run(&replica, &text).unwrap_or_else(|why| panic!("{text:.80}: {why}"));
+        replica.apply(&writes);
+    }
+    replica
 }
 
-impl Replica {
-    /// Row (7, 0) has large values of each kind, and partition 8 has many small rows.
-    fn filled() -> Self {
-        let mut replica = Self::default();
-        let entries: Vec<String> = (0..20_000).map(|key| format!("{key}: 'value'")).collect();
-        for text in [
-            "CREATE KEYSPACE k WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 3}".to_owned(),
-            "CREATE TABLE t (p int, c int, s text, v int, d decimal, l list<int>, m map<int, text>, PRIMARY KEY (p, c))"
-                .to_owned(),
-            "UPDATE t SET s = ?, v = 1 WHERE p = 7 AND c = 0".to_owned(),
-            format!("UPDATE t SET d = {}, l = [{}] WHERE p = 7 AND c = 0", "7".repeat(199), numbers(20_000)),
-            format!("UPDATE t SET m = {{{}}} WHERE p = 7 AND c = 0", entries.join(", ")),
-            format!("UPDATE t SET v = 1 WHERE p = 8 AND c IN ({})", numbers(2000)),
-        ] {
-            for (key, write) in replica.run(&text).unwrap_or_else(|why| panic!("{text:.80}: {why}")) {
-                let at = replica.now();
-                replica.rows.entry(key.clone()).or_default().apply(&CqlSemantics, key.table, at, &write).unwrap();
-            }
-        }
-        replica
-    }
-
-    fn now(&self) -> Timestamp {
-        Timestamp::new(Epoch(1), Hlc(self.clock), 0, NodeId(1))
-    }
-
-    /// Takes a statement from its text to its rows, with a large text for each marker. Returns its writes.
-    fn run(&mut self, text: &str) -> Result<Vec<(Key, Bytes)>, cql_txn::Error> {
-        self.run_with(text, &vec![b'x'; LARGE])
-    }
-
-    fn run_with(&mut self, text: &str, large: &[u8]) -> Result<Vec<(Key, Bytes)>, cql_txn::Error> {
-        self.clock += 1;
-        let stored = self.rows.get(&schema_key(3));
-        let schema = stored.map_or_else(|| Schema::new(3), |rows| Schema::decode(&rows.0[SOLE_ENTRY]).unwrap());
-        let prepared = cql_txn::prepare(&cql_txn::parse(text)?, &schema, Some("k"))?;
-
-        let values = vec![Value::Bytes(large); prepared.variables().len()];
-        let moment = Moment { micros: 1, random: [0; 16] };
-        let bound = prepared.bind_within(&values, Some(&moment), &schema, ClusterVersion::LATEST, TXN_MAX)?;
-
-        let read = CqlSemantics.reader(&bound.body, self.now());
-        let empty = MemoryPartition::default();
-        let data: Vec<(Key, Bytes)> = bound
-            .keys
-            .iter()
-            .map(|key| (key.clone(), read(key, &mut self.rows.get(key).unwrap_or(&empty)).into()))
-            .collect();
-        if data.iter().map(|(_, bytes)| bytes.len()).sum::<usize>() > protocol::SizeLimits::LARGE.read {
-            return Ok(Vec::new());
-        }
-        let execution = CqlSemantics.execute(&bound.body, TxnId::NONE, self.now(), &data);
-        if execution.result.bytes.len() > protocol::SizeLimits::LARGE.outcome {
-            return Ok(Vec::new());
-        }
-        let mut result = decode_result(&execution.result)?;
-        if let Some(projection) = bound.projection.clone() {
-            result = projection.apply(result);
-        }
-        match result.outcome {
-            Outcome::Rejected(error) => Err(error),
-            _ => Ok(execution.writes),
-        }
-    }
+/// Runs a statement with a large text for each marker. Returns its writes.
+fn run(replica: &Replica, text: &str) -> Result<Vec<(Key, Bytes)>, cql_txn::Error> {
+    replica.run(text, &vec![b'x'; LARGE])
 }
 
 fn numbers(count: usize) -> String {
@@ -169,8 +113,8 @@ fn a_batch() -> impl Strategy<Value = String> {
 
 /// Fails if the statement is refused for another reason than a limit, so that the generator cannot decay unnoticed.
 fn check(text: &str) -> Result<(), TestCaseError> {
-    let mut replica = Replica::filled();
-    let (outcome, memory) = measure_memory(|| replica.run(text).map(drop));
+    let replica = filled();
+    let (outcome, memory) = measure_memory(|| run(&replica, text).map(drop));
     prop_assert!(memory.peak <= PEAK_MAX && memory.total <= TOTAL_MAX, "{memory:?} for {text:.300}");
     if let Err(error) = outcome {
         let is_expected =
@@ -187,6 +131,17 @@ fn the_statements_and_edits_that_share_a_clause_do_not_copy_it() {
     check(&in_transaction(&edits)).unwrap();
     let updates = repeated("UPDATE t SET v = 1 WHERE p = # AND c = 0", 10_000, "; ");
     check(&format!("BEGIN BATCH USING TIMESTAMP {}5 {updates} APPLY BATCH", "0".repeat(1_000_000))).unwrap();
+}
+
+#[test]
+fn keys_from_references_stay_within_the_budgets() {
+    for piece in [
+        "UPDATE t SET s = a.s WHERE p = a.v + # AND c = 0;",
+        "UPDATE t SET v = 2 WHERE p = 7 AND c = collection_count(a.l) + #;",
+        "LET b# = (SELECT s FROM t WHERE p = a.v + 6 AND c = 0);",
+    ] {
+        check(&in_transaction(&format!("{} DELETE FROM t WHERE p = 9;", repeated(piece, 400, " ")))).unwrap();
+    }
 }
 
 macro_rules! random_statements {
@@ -225,11 +180,10 @@ fn an_element_of_a_collection_takes_little_more_memory_than_its_cell() {
     const COUNT: u32 = 100_000;
     let list =
         Vec::from_iter([COUNT].into_iter().chain((0..COUNT).flat_map(|item| [4, item])).flat_map(u32::to_be_bytes));
-    let mut replica = Replica::filled();
+    let mut replica = filled();
     let assign = "UPDATE t SET l = ? WHERE p = 9 AND c = 0";
-    let (key, write) = replica.run_with(assign, &list).unwrap().remove(0);
-    let at = replica.now();
-    replica.rows.entry(key.clone()).or_default().apply(&CqlSemantics, key.table, at, &write).unwrap();
+    let writes = replica.run(assign, &list).unwrap();
+    replica.apply(&writes);
     for text in [
         assign,
         "UPDATE t SET l = l + ? WHERE p = 10 AND c = 0",
@@ -237,7 +191,7 @@ fn an_element_of_a_collection_takes_little_more_memory_than_its_cell() {
         "UPDATE t SET l = l - ? WHERE p = 9 AND c = 0",
         "SELECT writetime(l) FROM t WHERE p = 9 AND c = 0",
     ] {
-        let (_, used) = measure_memory(|| replica.run_with(text, &list).unwrap());
+        let (_, used) = measure_memory(|| replica.run(text, &list).unwrap());
         assert!(used.peak < 130 * COUNT as usize, "{text}: {} bytes", used.peak);
     }
 }

@@ -67,6 +67,26 @@ fn hardened() {
     check(&targets::hardened::TARGET, 5_000);
 }
 
+#[test]
+fn programs() {
+    check(&targets::programs::TARGET, 6_000);
+}
+
+#[test]
+fn interactive() {
+    check(&targets::interactive::TARGET, 2_000);
+}
+
+mod exhaustive {
+    use super::*;
+
+    #[test]
+    fn every_edit_of_programs_and_states() {
+        check(&targets::programs::TARGET, 1_000_000);
+        check(&targets::interactive::TARGET, 1_000_000);
+    }
+}
+
 /// A renamed target would otherwise lose its corpus unnoticed.
 #[test]
 fn every_corpus_directory_belongs_to_a_target() {

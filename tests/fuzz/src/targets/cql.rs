@@ -137,6 +137,15 @@ fn seeds() -> Vec<Vec<u8>> {
         "CREATE TABLE t (a int PRIMARY KEY, b text)",
         "DROP TABLE IF EXISTS k.t",
         "DROP KEYSPACE k",
+        "START TRANSACTION",
+        "ROLLBACK TRANSACTION",
+        "CREATE UNIQUE INDEX IF NOT EXISTS i ON accounts (balance)",
+        "CREATE MATERIALIZED VIEW v AS SELECT * FROM accounts WHERE id IS NOT NULL AND kind > 'a' \
+         PRIMARY KEY (kind, id) WITH CLUSTERING ORDER BY (id DESC)",
+        "ALTER MATERIALIZED VIEW v WITH comment = 'x'",
+        "DROP MATERIALIZED VIEW IF EXISTS k.v",
+        "BEGIN TRANSACTION LET a = (SELECT * FROM accounts WHERE id = 1 LIMIT 1); \
+         DELETE FROM accounts WHERE id = a.balance + 1 AND kind > a.kind; COMMIT TRANSACTION",
         "USE \"K\"",
         "BEGIN TRANSACTION LET a = (SELECT * FROM accounts WHERE id = 1 AND kind = 'a'); \
          LET b = (SELECT balance FROM accounts WHERE id = 2 LIMIT 1); SELECT a.balance, b.balance; \

@@ -2,10 +2,12 @@ pub mod client_frames;
 pub mod config;
 pub mod cql;
 pub mod hardened;
+pub mod interactive;
 pub mod journal;
 pub mod operations;
 pub mod paging;
 pub mod peer_messages;
+pub mod programs;
 pub mod sets;
 pub mod snapshots;
 pub mod stamps;
@@ -13,7 +15,7 @@ pub mod stamps;
 use crate::Target;
 
 /// Every target.
-pub fn all() -> [&'static Target; 11] {
+pub fn all() -> [&'static Target; 13] {
     [
         &client_frames::TARGET,
         &cql::TARGET,
@@ -26,6 +28,8 @@ pub fn all() -> [&'static Target; 11] {
         &sets::TARGET,
         &stamps::TARGET,
         &hardened::TARGET,
+        &programs::TARGET,
+        &interactive::TARGET,
     ]
 }
 
