@@ -39,7 +39,8 @@ def parse_arguments() -> argparse.Namespace:
     add("--seed", type=int, default=1, help="determines all tables and statements (default: %(default)s)")
     add("--statements", type=positive, default=10_000, help="number to draw; some never run (default: %(default)s)")
     add("--workers", type=positive, default=8, help="tables tested concurrently (default: %(default)s)")
-    add("--profile", action="append", choices=[it.name for it in PROFILES], help="may be repeated (default: all)")
+    add("--profile", action="append", choices=[it.name for it in PROFILES], help="may be repeated (see --views)")
+    add("--views", action="store_true", help="run the profiles with materialized views instead of the others")
     add("--tables", type=int, nargs="+", default=[], metavar="N", help="repeat only these tables of a run")
     add("--mode", choices=("full", "off"), default="full", help="accordd's transactional_mode (default: %(default)s)")
     add("--shrink", type=int, default=1, help="cases to write per kind of difference (default: %(default)s)")
@@ -47,6 +48,8 @@ def parse_arguments() -> argparse.Namespace:
     args = parser.parse_args()
     if args.record and args.replay:
         parser.error("--record needs --cassandra")
+    if args.views and (args.profile or args.mode != "full"):
+        parser.error("--views needs --mode full, and no --profile")
     for profile in PROFILES:
         if profile.name in (args.profile or ()) and args.mode not in profile.modes:
             parser.error(f"profile {profile.name} does not run with --mode {args.mode}")
@@ -55,7 +58,8 @@ def parse_arguments() -> argparse.Namespace:
 
 def main() -> int:
     args = parse_arguments()
-    profiles = [it for it in PROFILES if args.mode in it.modes and (not args.profile or it.name in args.profile)]
+    chosen = args.profile or [it.name for it in PROFILES if it.has_views == args.views]
+    profiles = [it for it in PROFILES if args.mode in it.modes and it.name in chosen]
     args.out.parent.mkdir(parents=True, exist_ok=True)
     answers: recording.Recording = recording.load(args.replay) if args.replay else {}
     with ExitStack() as stack:

@@ -79,6 +79,8 @@ class Step:
     plain: Outcome | None = None
     # If they differ in their kind or their number of rows: the steps of `pieces.split_read`.
     pieces: tuple["Step", ...] = ()
+    # If the contents of a view differ: Cassandra's outcome of `Statement.base_read`.
+    base: Outcome | None = None
 
     @property
     def comparable(self) -> bool:

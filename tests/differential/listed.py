@@ -48,6 +48,7 @@ from .footprint import (
 from .outcome import Outcome, Spec
 from .pieces import errors_recur, fails_only_on_other_rows, has_invalid_piece, shows_cause
 from .statement import Marker, Operand, Statement, Tag
+from .views import drifted_in_cassandra, is_right_in_both, only_capped_ttls
 
 ACCEPTED = "(void|rows|ok) instead of invalid"
 REFUSED = "invalid instead of (void|rows)"
@@ -131,6 +132,9 @@ REASONS = {
     "unset-value": "Unset means unchanged.",
     "unsupported-access": "These restrictions and grants would have no effect.",
     "untested-row": "An acknowledged write must take effect.",
+    "view-drift": "A view must have the rows of its base.",
+    "view-empty-key": "Every key has its Murmur3 hash as its token.",
+    "view-ttl": "The row of a view ends when a column of its key expires.",
     "year-before-1": "The text reads back as the same time.",
     "zone-abbreviation": "A wrong guess would go unnoticed.",
 }
@@ -755,7 +759,14 @@ TRANSACTIONS = (
     Rule("null-operand", REFUSED, ours="null cannot be added"),
 )
 
-RULES = VALUES + STATEMENTS + TRANSACTIONS
+# No other rule excuses a difference in the contents of a view.
+VIEWS = (
+    Rule("view-ttl", "values", when=only_capped_ttls),
+    Rule("view-empty-key", "values", when=is_right_in_both),
+    Rule("view-drift", DATA, when=drifted_in_cassandra),
+)
+
+RULES = VALUES + STATEMENTS + TRANSACTIONS + VIEWS
 
 # Quorum tables have no transactions, so the rules about those must excuse nothing there.
 QUORUM_RULES = VALUES + STATEMENTS
@@ -778,7 +789,9 @@ def listed_in_pieces(difference: Difference) -> str | None:
 
 
 def listed_as(difference: Difference) -> str | None:
-    rules = RULES if difference.table.transactional else QUORUM_RULES
+    rules: Sequence[Rule] = RULES if difference.table.transactional else QUORUM_RULES
+    if difference.cause.base_read and re.fullmatch(DATA, difference.aspect):
+        rules = VIEWS
 
     def name_of(it: Difference) -> str | None:
         return next((rule.name for rule in rules if rule.matches(it)), None)

@@ -8,12 +8,16 @@ from itertools import count
 from .compare import Difference, Step, compare
 from .draw.scenarios import Profile
 from .draw.tables import Table, names
+from .draw.views import NEW_VIEW
 from .listed import listed_as
 from .outcome import Outcome
 from .pieces import split_read
 from .recording import Reference
 from .statement import Statement
 from .wire import Connection, ServerError
+
+BUILD_TIMEOUT_SECONDS = 120
+BUILD_POLL_SECONDS = 0.05
 
 
 class Keyspace:
@@ -76,14 +80,37 @@ class TablePair:
             await asyncio.sleep(statement.delay_ms / 1000)
         if statement.kind in ("alter", "truncate"):
             async with self.keyspace.ddl_lock:
-                return await self.send(statement)
+                step = await self.send(statement)
+            if NEW_VIEW.name in statement.tags:
+                await self.await_views(self.ours)
+                await self.await_views(self.theirs)
+            return step
         return await self.send(statement)
+
+    async def views(self, server: Reference, listing: str = "system_schema.views") -> set[str]:
+        """The views of the table that the system table `listing` has."""
+        keyspace = self.keyspace.name
+        listed = await server.query(f"SELECT view_name FROM {listing} WHERE keyspace_name = '{keyspace}'")
+        qualified = (f"{keyspace}.{name.decode()}" for (name,) in listed.rows if name)
+        return {name for name in qualified if name.startswith(f"{self.name}_")}
+
+    async def await_views(self, server: Reference) -> None:
+        async with asyncio.timeout(BUILD_TIMEOUT_SECONDS):
+            while await self.views(server) - await self.views(server, "system.built_views"):
+                await asyncio.sleep(BUILD_POLL_SECONDS)
+
+    async def drop_ours(self) -> None:
+        for view in await self.views(self.ours):
+            await self.ours.query(f"DROP MATERIALIZED VIEW {view}")
+        await self.ours.query(f"DROP TABLE {self.name}")
 
     async def send(self, statement: Statement) -> Step:
         ours, theirs = await self.ours.run(statement, self.name), await self.theirs.run(statement, self.name)
         self.last_step = Step(statement, ours, theirs)
         if not (statement.is_read and ours.kind in ("rows", "invalid", "function_failure") and compare(ours, theirs)):
             return self.last_step
+        if read := statement.base_read:
+            return replace(self.last_step, base=await self.theirs.run(Statement("scan", read.name), self.name))
         has_other_shape = ours.kind != theirs.kind or len(ours.rows) != len(theirs.rows)
         pieces = split_read(statement) if has_other_shape and theirs.kind != "failure" else []
         steps = [await self.send(piece) for piece in pieces]

@@ -136,7 +136,7 @@ class Runner:
                 self.cases.write(conformance_case(name, shrunk, self.user_types))
                 self.cases.flush()
         # A long run would otherwise reach accordd's limit on the number of tables.
-        await pair.ours.query(f"DROP TABLE {pair.name}")
+        await pair.drop_ours()
         self.report.tables += 1
         if self.report.tables % TABLES_PER_PROGRESS_LINE == 0:
             print(self.report.summary(), file=sys.stderr)

@@ -64,6 +64,17 @@ class Operand(Tag):
 
 
 @dataclass(frozen=True, slots=True)
+class BaseRead(Tag):
+    """Says that the query `name` finds the rows of a view in its base table.
+
+    They start with the view's key, and end with the TTL of the key column that the base's key lacks, if there is one.
+    """
+
+    partition_width: int
+    key_width: int
+
+
+@dataclass(frozen=True, slots=True)
 class Items:
     """A list that may shrink to `minimum` items. `prefix` is written only if there are items."""
 
@@ -161,7 +172,11 @@ class Statement:
     def is_read(self) -> bool:
         if self.kind == "truncated":
             return self.template.startswith("SELECT ")
-        return self.kind in ("select", "scan", "distinct", "grouped", "indexed", "check")
+        return self.kind in ("select", "scan", "distinct", "grouped", "indexed", "view", "check")
+
+    @property
+    def base_read(self) -> BaseRead | None:
+        return next((leaf for leaf in self.leaves if isinstance(leaf, BaseRead)), None)
 
     @cached_property
     def template(self) -> str:

@@ -24,6 +24,7 @@ from .pieces import split_read
 from .shrink import Shrinker
 from .statement import (
     MUTATION,
+    BaseRead,
     Comparison,
     Computed,
     Element,
@@ -86,6 +87,29 @@ class CompareTest(unittest.TestCase):
         self.assertFalse(Step(statement, VOID, failure).comparable)
         self.assertTrue(Step(statement, failure, failure).comparable)
         self.assertIsNotNone(compare(failure, failure))
+
+
+class ViewTest(unittest.TestCase):
+    def test_a_view_is_excused_only_if_it_equals_the_base_in_cassandra(self) -> None:
+        columns = (Spec("k", "text"), Spec("v", "text"), Spec("ttl(v)", "int"))
+        ttl = (9000).to_bytes(4, "big")
+        empty, first, second = ((key, b"x", None) for key in (b"", b"a", b"b"))
+        right = (empty, first, second)
+        capped = (empty, first, (b"b", b"x", ttl))
+        for ours, theirs, key_ttl, rule in [
+            (capped, right, ttl, "view-ttl"),
+            (capped, right, None, None),
+            (right, right[:2], None, "view-drift"),
+            (right[:2], right, None, None),
+            (right[:2], right[:1], None, None),
+            ((empty, first, (b"b", b"y", ttl)), right, ttl, None),
+            ((first, empty, second), right, None, "view-empty-key"),
+            ((empty, second, first), right, None, None),
+        ]:
+            base = Outcome("rows", rows=((*second, key_ttl), (*first, None), (*empty, None), (None, b"x", None, None)))
+            statement = Statement("view", (BaseRead("", 1, 1), "SELECT"))
+            step = Step(statement, Outcome("rows", columns, ours), Outcome("rows", columns, theirs), base=base)
+            self.assertEqual(listed_as(Difference(TABLE, [step], str(compare(step.ours, step.theirs)))), rule, ours)
 
 
 class ListedTest(unittest.TestCase):
@@ -586,7 +610,7 @@ class DrawTest(unittest.TestCase):
 
     def test_a_quarter_of_the_statements_are_transactions(self) -> None:
         counts = {}
-        for profile in (it for it in PROFILES if "full" in it.modes):
+        for profile in (it for it in PROFILES if "full" in it.modes and not it.has_views):
             rng = Random(1)
             drawn = profile.scenario(Context(rng, profile.table(rng, draw_user_types(rng))))
             counts[profile.name] = (

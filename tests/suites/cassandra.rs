@@ -3,9 +3,10 @@
 use super::{PROGRAM, ROOT, python, run, unittest};
 use std::process::Command;
 
-/// The options of the differential runs whose answers are recorded, by the mode of the tables.
+/// The options of the differential runs whose answers are recorded.
 const FULL: [&str; 4] = ["--mode", "full", "--statements", "10000"];
 const OFF: [&str; 4] = ["--mode", "off", "--statements", "6000"];
+const VIEWS: [&str; 3] = ["--views", "--statements", "2000"];
 
 python_suites! { unittest, "needs tests/drivers/install python":
     differential_tester = "tests.differential.test_differential",
@@ -49,27 +50,32 @@ impl Drop for Cassandra {
     }
 }
 
-fn differential(options: [&str; 4], seed: &str) -> Command {
+fn differential(options: &[&str], seed: &str) -> Command {
     let mut command = python("tests.differential");
     command.args(["--binary", PROGRAM, "--seed", seed]).args(options);
     command
 }
 
-fn replay(options: [&str; 4]) {
-    let [_, mode, ..] = options;
-    run(differential(options, "1").args(["--replay", &format!("tests/differential/answers/{mode}.json.xz")]));
+fn replay(options: &[&str], name: &str) {
+    run(differential(options, "1").args(["--replay", &format!("tests/differential/answers/{name}.json.xz")]));
 }
 
 #[test]
 #[ignore = "needs tests/drivers/install python"]
 fn recorded_answers_on_transactional_tables() {
-    replay(FULL);
+    replay(&FULL, "full");
 }
 
 #[test]
 #[ignore = "needs tests/drivers/install python"]
 fn recorded_answers_on_quorum_tables() {
-    replay(OFF);
+    replay(&OFF, "off");
+}
+
+#[test]
+#[ignore = "needs tests/drivers/install python"]
+fn recorded_answers_on_views() {
+    replay(&VIEWS, "views");
 }
 
 #[test]
@@ -114,11 +120,11 @@ mod exhaustive {
     #[ignore = "needs Python, Java 17 and Maven"]
     fn live_comparison_of_statements() {
         // With logins, Cassandra would read its role tables for each statement.
-        let cassandra = Cassandra::start("9", &[]);
+        let cassandra = Cassandra::start("9", &[("EXTRA", "materialized_views_enabled: true")]);
         let fresh = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_secs().to_string();
         for seed in ["1", &fresh] {
             println!("seed {seed}");
-            for options in [FULL, OFF] {
+            for options in [&FULL[..], &OFF, &VIEWS] {
                 run(differential(options, seed).args(["--cassandra", &cassandra.host]));
             }
         }

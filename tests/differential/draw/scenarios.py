@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
+from itertools import chain
 from random import Random
 
 from ..statement import Node, Statement, flatten
@@ -14,6 +15,7 @@ from .indexes import Index, can_index, draw_index, lookup
 from .spellings import ALL_TYPES, spelling
 from .tables import Column, Table, draw_table
 from .transactions import transaction
+from .views import draw_view
 
 Draw = Callable[[Context], Node]
 
@@ -143,6 +145,33 @@ def indexes(cx: Context) -> Iterator[Statement]:
         yield from mix(cx, [*WRITES, writes.batch, *[indexed] * 10], 250)
 
 
+def with_views(cx: Context, writes_of_round: Callable[[], Iterator[Statement]]) -> Iterator[Statement]:
+    """Creates one view on the empty table and two over its rows. Each check of the table also reads the views."""
+    checks = []
+    for number in range(3):
+        view = draw_view(cx, number)
+        checks.append(view.check)
+        yield view.create
+        yield view.check
+        for statement in writes_of_round():
+            yield statement
+            if statement.kind == "check":
+                yield from checks
+
+
+def views(cx: Context) -> Iterator[Statement]:
+    return with_views(cx, lambda: mix(cx, [*WRITES, *WRITES, writes.batch, writes.conditional], 25))
+
+
+def view_timestamps(cx: Context) -> Iterator[Statement]:
+    cx.timestamp = 1000
+    return with_views(cx, lambda: mix(cx, [*WRITES, writes.batch], 25))
+
+
+def view_expiry(cx: Context) -> Iterator[Statement]:
+    return with_views(cx, lambda: chain(expired_writes(cx), mix(cx, WRITES, 10)))
+
+
 @dataclass(frozen=True)
 class Profile:
     """A kind of scenario. Each scenario starts with an empty table."""
@@ -156,6 +185,8 @@ class Profile:
     accord: bool = False
     # The values of `transactional_mode` in accordd with which the profile runs.
     modes: tuple[str, ...] = ("full", "off")
+    # Cassandra has views only if its configuration enables them, so such a profile runs only on request.
+    has_views: bool = False
 
     @property
     def name(self) -> str:
@@ -169,9 +200,8 @@ class Profile:
         table = ALL_TYPES if self.scenario is spellings else draw_table(rng, user_types)
         if self.scenario is counters:
             return with_counters(table)
-        return (
-            replace(table, default_ttl=0) if self.accord or self.scenario in (timestamps, mixed_timestamps) else table
-        )
+        has_timestamps = self.scenario in (timestamps, mixed_timestamps, view_timestamps)
+        return replace(table, default_ttl=0) if self.accord or has_timestamps else table
 
 
 PROFILES = (
@@ -185,4 +215,7 @@ PROFILES = (
     Profile(timestamps, weight=1, scenarios_per_table=1),
     Profile(expiry, weight=1, scenarios_per_table=4),
     Profile(mixed_timestamps, weight=2, scenarios_per_table=1, modes=("off",)),
+    Profile(views, weight=2, scenarios_per_table=1, modes=("full",), has_views=True),
+    Profile(view_timestamps, weight=2, scenarios_per_table=1, modes=("full",), has_views=True),
+    Profile(view_expiry, weight=1, scenarios_per_table=1, modes=("full",), has_views=True),
 )
