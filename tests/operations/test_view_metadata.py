@@ -1,0 +1,102 @@
+"""What a driver and an operator see of materialized views and unique indexes."""
+
+import json
+from contextlib import suppress
+
+from cassandra import InvalidRequest, Unauthorized
+from cassandra.auth import PlainTextAuthProvider
+from cassandra.cluster import Cluster, Session
+from cassandra.query import SimpleStatement
+
+from .support import HOST, TIMEOUT_S, Nodes, OperationsTest, replication, wait_until
+
+TABLE = f"CREATE KEYSPACE k {replication(1)}; CREATE TABLE k.t (p int PRIMARY KEY, v text)"
+VIEW = "CREATE MATERIALIZED VIEW k.by_v AS SELECT * FROM k.t WHERE v IS NOT NULL AND p IS NOT NULL PRIMARY KEY (v, p)"
+INDEX = "CREATE UNIQUE INDEX one_v ON k.t (v)"
+
+
+class ViewMetadataTest(OperationsTest):
+    def connect(self, nodes: Nodes, role: str = "") -> Session:
+        cluster = Cluster(
+            [HOST],
+            port=nodes.client_port(1),
+            connect_timeout=TIMEOUT_S,
+            control_connection_timeout=TIMEOUT_S,
+            schema_event_refresh_window=0,
+            auth_provider=PlainTextAuthProvider(role, "secret") if role else None,
+        )
+        session = self.enterContext(cluster).connect()
+        session.default_timeout = TIMEOUT_S
+        return session
+
+    def await_states(self, nodes: Nodes, *states: str) -> None:
+        wait_until("the builds end", lambda: nodes.cql("SELECT state FROM accord.view_builds") == list(states))
+
+    def status(self, nodes: Nodes, *options: str) -> str:
+        return self.box.attempt("status", *nodes.contacts([1]), *nodes.login, *options).stdout
+
+    def test_a_driver_follows_the_schema_and_pages_over_the_empty_key(self) -> None:
+        nodes = Nodes(self.box, "cluster", 1).start()
+        nodes.cql(TABLE)
+        session = self.connect(nodes)
+        keyspace = session.cluster.metadata.keyspaces["k"]
+        nodes.cql(INDEX)
+        index = wait_until("the driver has the index", lambda: keyspace.indexes.get("one_v"))
+        self.assertEqual(dict(index.index_options), {"target": "v", "unique": "true"})
+        nodes.cql(VIEW)
+        view = wait_until("the driver has the view", lambda: keyspace.views.get("by_v"))
+        self.assertEqual([column.name for column in view.partition_key + view.clustering_key], ["v", "p"])
+        self.assertEqual(list(self.connect(nodes).cluster.metadata.keyspaces["k"].tables), ["t"])
+
+        nodes.cql("DROP INDEX k.one_v; DROP MATERIALIZED VIEW k.by_v")
+        wait_until("the driver has dropped both", lambda: not keyspace.views and not keyspace.indexes)
+        values = ["", "", *"abcdxy"]
+        for row in enumerate(values):
+            session.execute("INSERT INTO k.t (p, v) VALUES (%s, %s)", row)
+        session.execute(view.as_cql_query())
+        self.await_states(nodes, "done")
+        for size in (1, 2, 100):
+            rows = session.execute(SimpleStatement("SELECT v, token(v) FROM k.by_v", fetch_size=size))
+            self.assertCountEqual([row.v for row in rows], values)
+
+    def test_only_a_reader_of_the_base_sees_its_values(self) -> None:
+        nodes = Nodes.with_logins(self.box, "cluster", 1, "secret", '[rows]\ncheckpoint_period = "200ms"').start()
+        nodes.cql(f"""{TABLE}; UPDATE k.t SET v = 'confidential' WHERE p IN (1, 2); {VIEW};
+            CREATE ROLE app WITH LOGIN = true AND PASSWORD = 'secret'; GRANT SELECT ON KEYSPACE accord TO app""")
+        admin = self.connect(nodes, "admin")
+        # The statement fails only if the build ends while it waits.
+        with suppress(InvalidRequest):
+            admin.execute(INDEX)
+        self.await_states(nodes, "done", "failed")
+        granted = admin.execute("GRANT SELECT ON k.by_v TO app")
+        self.assertIn("base table k.t", str(granted.response_future.warnings))
+        self.assertRaises(InvalidRequest, admin.execute, 'GRANT SELECT ON k."one_v.unique" TO app')
+        app = self.connect(nodes, "app")
+        self.assertRaises(Unauthorized, app.execute, "SELECT * FROM k.by_v")
+
+        def revealing(session: Session) -> list[str]:
+            tables = ("health", "largest_partitions", "slow_statements", "statements", "view_builds")
+            return [it for it in tables if "confidential" in str(session.execute(f"SELECT * FROM accord.{it}").all())]
+
+        wait_until("the rows are checkpointed", lambda: "largest_partitions" in revealing(admin))
+        self.assertEqual(revealing(app), [])
+        admin.execute("GRANT SELECT ON k.t TO app")
+        self.assertEqual(revealing(app), ["largest_partitions", "view_builds"])
+        self.assertIn("unique index k.one_v could not be built", self.status(nodes))
+        self.assertNotIn("confidential", (self.box.dir / nodes.log_file(1)).read_text())
+        admin.execute("DROP INDEX k.one_v")
+        self.assertNotIn("one_v", self.status(nodes))
+        # The grant on the view must not pass to a table of its name.
+        nodes.cql("DROP MATERIALIZED VIEW k.by_v; CREATE TABLE k.by_v (p int PRIMARY KEY)")
+        self.assertRaises(Unauthorized, app.execute, "SELECT * FROM k.by_v")
+
+    def test_status_shows_a_build(self) -> None:
+        nodes = Nodes(self.box, "cluster", 1, cluster_keys='stream_rate = "64KiB"').start()
+        nodes.cql(TABLE)
+        session = self.connect(nodes)
+        # At that rate these rows take over a minute.
+        for p in range(300):
+            session.execute("INSERT INTO k.t (p, v) VALUES (%s, %s)", (p, "x" * 16_000))
+        session.execute_async(VIEW)
+        wait_until("the build begins", lambda: "materialized view k.by_v is being built: " in self.status(nodes))
+        self.assertEqual([it["name"] for it in json.loads(self.status(nodes, "--json"))["view_builds"]], ["by_v"])
