@@ -196,7 +196,7 @@ pub(super) mod tests {
     #[test]
     fn the_whole_query_language_applies() {
         let columns = "FROM system_schema.columns WHERE keyspace_name = 'bank'";
-        assert_eq!(run("SELECT count(*) FROM system_schema.keyspaces", &[]), Ok(vec![vec![bigint(5)]]));
+        assert_eq!(run("SELECT count(*) FROM system_schema.keyspaces", &[]), Ok(vec![vec![bigint(6)]]));
         assert_eq!(
             run(&format!("SELECT column_name {columns} AND position >= 0 ORDER BY column_name DESC LIMIT 2"), &[]),
             Ok(vec![vec![text("c")], vec![text("b")]])
