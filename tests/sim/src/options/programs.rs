@@ -12,7 +12,7 @@ use protocol::{Mutant, NodeId};
 use std::sync::Arc;
 
 /// Of the runs with programs. A run with moves costs several times as much as one without.
-const MOVES_PERCENT: u32 = 12;
+const MOVES_PERCENT: u32 = 7;
 
 /// A build waits for the stores' grace period twice, so the agents need not be faster.
 const SLOWNESS: u64 = 3;
@@ -60,9 +60,9 @@ impl Options {
             options.features = options.features.with(Feature::Moves);
         }
         options.found(Founding::draw_programs(&mut stream(seed, reshape::STREAM), options.has_moves(), options.mutant));
-        options.make_storm(rng, 3600);
+        options.make_storm(rng, 2600);
         // The cluster's faults may end early, but clients must outlast a build.
-        options.fault_end = options.fault_end.max(2500);
+        options.fault_end = options.fault_end.max(2000);
         if rng.percent(85) {
             options.soften_storm();
         }

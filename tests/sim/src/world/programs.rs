@@ -120,6 +120,13 @@ impl World<'_> {
         if self.programs.sessions.len() >= SESSIONS_MAX || !self.node(node).is_up {
             return;
         }
+        if self.options.has_bundles && self.programs.rng.percent(10) {
+            for _ in 0..4 {
+                let request = self.catalog().draw_insert(&mut self.programs.rng);
+                self.open_session(node, request, 0);
+            }
+            return;
+        }
         let schema = Arc::clone(&self.host(node).published);
         for _ in 0..[1, 1, 2, 4][self.programs.rng.index(4)] {
             let request = self.catalog().draw_request(&mut self.programs.rng, &schema);
@@ -129,7 +136,7 @@ impl World<'_> {
     }
 
     fn change_views(&mut self) {
-        let pause = self.programs.rng.below(1000);
+        let pause = self.programs.rng.below(800);
         self.programs_after(pause, ProgramEvent::Operator);
         let node = self.draw_coordinator();
         if self.node(node).is_up {

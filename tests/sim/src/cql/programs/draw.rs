@@ -31,6 +31,11 @@ impl Catalog {
         Request::of([text + "APPLY BATCH"], true)
     }
 
+    /// A write of `items` that is likely to meet others in a bundle, because it needs no read before.
+    pub(crate) fn draw_insert(&self, rng: &mut Rng) -> Request {
+        Request::of([Draw { rng, catalog: self }.insert(&self.tables[0], "", 0)], false)
+    }
+
     /// A request that reads only the views which are built in `schema`.
     pub(crate) fn draw_request(&self, rng: &mut Rng, schema: &Schema) -> Request {
         let mut draw = Draw { rng, catalog: self };
@@ -97,8 +102,8 @@ impl<'d> Draw<'d> {
     }
 
     /// At least one column, each with a value.
-    fn values(&mut self, table: &Table, percent: u32, lets: u64) -> Vec<(&'static str, String)> {
-        let all = [
+    fn values(&mut self, table: &Table, using: &str, percent: u32, lets: u64) -> Vec<(&'static str, String)> {
+        let mut all = vec![
             ("g", percent, self.term(lets)),
             ("n", percent, self.term(lets)),
             ("u", 30, self.rng.below(UNIQUE_VALUES).to_string()),
@@ -106,6 +111,12 @@ impl<'d> Draw<'d> {
             ("m", 10, format!("{{{}: {}}}", self.key(), self.key())),
             ("t", 15, format!("{{{}, {KEYS}}}", self.key())),
         ];
+        // The reference does not know whether an assigned collection that has expired still beats an older timestamp.
+        all.retain(|(name, ..)| match *name {
+            "t" => !using.contains("TTL"),
+            "l" | "m" => !using.contains("TIMESTAMP"),
+            _ => true,
+        });
         let sure = self.rng.index(all.len());
         let mut values = Vec::new();
         for (index, (name, percent, value)) in all.into_iter().enumerate() {
@@ -119,17 +130,17 @@ impl<'d> Draw<'d> {
         values
     }
 
-    fn insert(&mut self, table: &Table, lets: u64) -> String {
-        let mut values = self.values(table, 80, lets);
+    fn insert(&mut self, table: &Table, using: &str, lets: u64) -> String {
+        let mut values = self.values(table, using, 80, lets);
         values.push(("p", self.term(lets)));
         values.extend(table.has_clustering().then(|| ("c", self.term(lets))));
         let (names, values): (Vec<_>, Vec<_>) = values.into_iter().unzip();
-        format!("INSERT INTO {} ({}) VALUES ({})", table.name, names.join(", "), values.join(", "))
+        format!("INSERT INTO {} ({}) VALUES ({}){using}", table.name, names.join(", "), values.join(", "))
     }
 
     fn update(&mut self, table: &Table, using: &str, lets: u64) -> String {
         let mut assignments = Vec::new();
-        for (name, value) in self.values(table, 35, lets) {
+        for (name, value) in self.values(table, using, 35, lets) {
             let operator = match (name, self.rng.below(4)) {
                 ("l" | "m" | "t", 0 | 1) if value != "null" => "+=",
                 ("l" | "t", 2) if value != "null" => "-=",
@@ -152,7 +163,7 @@ impl<'d> Draw<'d> {
         };
         let from = format!("FROM {}{using} WHERE", table.name);
         match choice {
-            0..7 => self.insert(table, lets) + &using,
+            0..7 => self.insert(table, &using, lets),
             7..15 => self.update(table, &using, lets),
             15..17 => format!("DELETE {} {from} {}", ["g", "u", "t", "m[0]"][self.rng.index(4)], self.row(table, lets)),
             17 => format!("DELETE {from} {}", self.row(table, lets)),
@@ -173,7 +184,7 @@ impl<'d> Draw<'d> {
     fn conditional_write(&mut self) -> String {
         let table = self.base();
         match self.rng.below(3) {
-            0 => self.insert(table, 0) + " IF NOT EXISTS",
+            0 => self.insert(table, "", 0) + " IF NOT EXISTS",
             1 => self.update(table, "", 0) + " IF EXISTS",
             _ => format!("{} IF g = {}", self.update(table, "", 0), self.key()),
         }

@@ -81,9 +81,10 @@ fn micros(at: Timestamp) -> i64 {
 
 /// Returns the first violation, with its checker.
 pub(crate) fn judge(case: &Case<'_>, ghost: &Ghost, counters: &mut Counters) -> Verdict<()> {
-    let committed = in_order(case, ghost);
+    let mut committed = in_order(case, ghost);
     check_answers(case, &committed)?;
     check_serializable(&history(case, &committed)).map_err(|anomaly| ("T-DSG", anomaly.to_string()))?;
+    order_after_copies(case, &mut committed);
     let schemas = || std::iter::once(case.first_schema).chain(committed.iter().filter_map(|txn| txn.schema.as_ref()));
     let tables = Tables::of(case.catalog, schemas());
     let mut replay = Replay {
@@ -141,6 +142,25 @@ fn in_order<'c>(case: &Case<'c>, ghost: &'c Ghost) -> Vec<Committed<'c>> {
     }
     committed.retain(|txn| txn.schema.is_some() || !txn.members.is_empty());
     committed
+}
+
+/// Moves each schema change of a builder behind the transactions of builders that had ended before it began. They share
+/// no key, so its execution time may be lower, although every reader that it admits to a view sees their rows.
+fn order_after_copies(case: &Case<'_>, committed: &mut [Committed<'_>]) {
+    let mut ended = Vec::new();
+    for txn in &*committed {
+        for member in txn.members.iter().filter(|member| member.attempt.purpose == Purpose::Build) {
+            ended.extend(case.ops[member.number as usize].known_done().map(|event| (event, txn.at)));
+        }
+    }
+    let mut latest = Timestamp::NONE;
+    for txn in committed.iter_mut().filter(|txn| txn.schema.is_some()) {
+        let began = txn.members.first().map_or(0, |member| case.ops[member.number as usize].invoke);
+        latest =
+            ended.iter().filter(|(event, _)| *event <= began).map(|(_, at)| *at).fold(latest.max(txn.at), Ord::max);
+        txn.at = latest;
+    }
+    committed.sort_by_key(|txn| (txn.at, txn.schema.is_some()));
 }
 
 /// Each definite answer, also that of an outcome lookup, is the committed result.
@@ -369,7 +389,9 @@ impl Replay<'_> {
     /// the build, if they share no key.
     fn reads_unwatched_view(&self, attempt: &Attempt) -> bool {
         let names = attempt.steps.iter().flat_map(|step| step.statement.views());
-        names.filter_map(|name| attempt.bound.table(KEYSPACE, &name)).any(|view| !self.watched.contains_key(&view.id))
+        names
+            .filter_map(|name| attempt.bound.table(KEYSPACE, &name))
+            .any(|view| !self.watched.contains_key(&view.id) || attempt.followed.has_dropped(view.id))
     }
 
     /// The same for the unique indexes of the tables that `attempt` writes.

@@ -29,6 +29,8 @@ impl World<'_> {
         let survey_rounds = self.changes.survey_rounds;
         let epoch = self.node(node).topology.epoch();
         let has_caught_up = self.node(node).workers[0].coordinator.catch_up_status() == CatchUpStatus::CaughtUp;
+        // Sync points would cause half of the events of such a run, which waits for none.
+        let pause_min = if self.options.has_programs && !self.options.has_moves() { 4 } else { 1 };
         let state = &mut self.host(node).maintenance;
         if is_faulty || state.epoch != epoch {
             state.epoch = epoch;
@@ -36,7 +38,7 @@ impl World<'_> {
         }
         state.in_epoch += 1;
         state.paused += 1;
-        if state.paused < (1 + state.in_epoch / BACKOFF_INTERVALS).min(PAUSE_MAX) {
+        if state.paused < (1 + state.in_epoch / BACKOFF_INTERVALS).min(PAUSE_MAX).max(pause_min) {
             return;
         }
         state.paused = 0;
