@@ -14,6 +14,7 @@ use crate::plot::PlotArgs;
 use crate::rate_args::RateArgs;
 use crate::stress::StressArgs;
 use crate::sweep::SweepArgs;
+use crate::tpcc::TpccArgs;
 use crate::ycsb::YcsbArgs;
 
 /// Options of `workload`.
@@ -32,6 +33,8 @@ pub enum Workload {
     Ycsb(Box<YcsbArgs>),
     /// The default write and read workloads of cassandra-stress.
     Stress(Box<StressArgs>),
+    /// The transactions and consistency conditions of TPC-C. Its results are not audited.
+    Tpcc(Box<TpccArgs>),
     /// Plot JSON run reports as SVG or HTML.
     Plot(PlotArgs),
     /// Compare two run reports and show which differences exceed noise. Exits with code 4 if a --fail-if condition is

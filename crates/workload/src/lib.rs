@@ -2,7 +2,7 @@
 //!
 //! [`run`] implements the command line. [`simplebank`] offers the same commands with an in-memory ledger,
 //! [`list_append`] records histories for serializability checking, [`ycsb`] implements the YCSB core workloads,
-//! [`stress`] those of cassandra-stress, and [`plot`] renders reports.
+//! [`stress`] those of cassandra-stress, [`tpcc`] the transactions of TPC-C, and [`plot`] renders reports.
 //!
 //! A *cycle* is the sequence number of a transaction within a run. A *tick* is one progress-reporting interval.
 
@@ -46,6 +46,7 @@ mod stats;
 pub mod stress;
 mod sweep;
 mod ticker;
+pub mod tpcc;
 mod window;
 pub mod ycsb;
 mod zipf;
@@ -94,6 +95,7 @@ async fn dispatch(args: &Args, progress: &mut dyn Progress) -> Result<Report, Er
         Workload::Simplebank(bank) => simplebank::command(&bank.action, progress).await,
         Workload::Ycsb(ycsb) => ycsb::command(&ycsb.action, progress).await,
         Workload::Stress(args) => stress::run(args, progress).await.map(|report| Report::Run(Box::new(report))),
+        Workload::Tpcc(tpcc) => tpcc::command(&tpcc.action, progress).await,
         Workload::Plot(args) => plot::plot(args).map(Report::Plot),
         Workload::Compare(args) => compare::compare(args).map(Report::Compare),
     }
@@ -106,6 +108,7 @@ impl Args {
             Workload::Simplebank(bank) => bank.action.format(),
             Workload::Ycsb(ycsb) => ycsb.action.format(),
             Workload::Stress(args) => args.format,
+            Workload::Tpcc(tpcc) => tpcc.action.format(),
             Workload::Plot(_) => RunFormat::Text,
             Workload::Compare(args) => args.format.into(),
         }

@@ -21,6 +21,7 @@ use crate::stats::{PATHS, TypeStats};
 use crate::stress::StressInfo;
 use crate::sweep::SweepReport;
 use crate::ticker::{SeriesPoint, rate};
+use crate::tpcc::{TpccCheckReport, TpccInfo, TpccInitReport};
 use crate::ycsb::{YcsbInfo, YcsbInitReport};
 
 /// Version of the JSON report format.
@@ -35,6 +36,10 @@ pub enum Report {
     Check(CheckReport),
     #[serde(rename = "init")]
     YcsbInit(YcsbInitReport),
+    #[serde(rename = "init")]
+    TpccInit(TpccInitReport),
+    #[serde(rename = "check")]
+    TpccCheck(TpccCheckReport),
     Plot(PlotReport),
     Sweep(SweepReport),
     Compare(CompareReport),
@@ -48,7 +53,9 @@ impl Report {
     /// if a `--fail-if` condition was met.
     pub fn exit_code(&self) -> u8 {
         match self {
-            Self::Init(_) | Self::YcsbInit(_) | Self::Plot(_) => 0,
+            Self::Init(_) | Self::YcsbInit(_) | Self::TpccInit(_) | Self::Plot(_) => 0,
+            Self::TpccCheck(report) if report.is_ok() => 0,
+            Self::TpccCheck(_) => 3,
             Self::Run(report) if !report.checks.iter().all(|check| check.ok) => 3,
             Self::Run(report) => u8::from(report.totals.failed_percent > report.errors_max),
             Self::FindMax(report) => report.exit_code(),
@@ -194,6 +201,7 @@ pub enum LoadInfo {
     Simplebank(SimplebankInfo),
     Ycsb(YcsbInfo),
     Stress(StressInfo),
+    Tpcc(TpccInfo),
 }
 
 /// Results for one transaction type, or for all types together.

@@ -34,6 +34,8 @@ impl Report {
                 let YcsbInitReport { keyspace, records, total_s } = report;
                 format!("{keyspace}.usertable: {records} records loaded in {total_s:.1} s\n")
             }
+            Self::TpccInit(report) => report.text(),
+            Self::TpccCheck(report) => report.heading() + &check_lines(&report.checks),
             Self::Plot(report) => format!("{}: reports plotted: {}\n", report.path, report.runs),
         }
     }
@@ -108,6 +110,9 @@ fn closing_block(report: &RunReport) -> String {
         workload.duration_s,
         loop_text(workload)
     )];
+    if let LoadInfo::Tpcc(info) = &workload.load {
+        lines.extend(info.result_lines());
+    }
     lines.extend(report.schedule.as_ref().map(schedule_text));
     lines.extend(
         totals
@@ -138,6 +143,7 @@ fn closing_block(report: &RunReport) -> String {
                 LoadInfo::Simplebank(info) => info.to_string(),
                 LoadInfo::Ycsb(info) => info.to_string(),
                 LoadInfo::Stress(info) => info.to_string(),
+                LoadInfo::Tpcc(info) => info.to_string(),
             },
             workload.protocol
         ),

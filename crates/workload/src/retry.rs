@@ -21,13 +21,22 @@ pub(crate) enum Idempotent<'a> {
 /// *Errors*: [`Error::Statement`] after a permanent error or the last attempt.
 pub(crate) async fn send_with_retry(session: &Session, request: Idempotent<'_>, what: &str) -> Result<Response, Error> {
     let options = RequestOptions::default();
+    match request {
+        Idempotent::Query(text) => with_retry(what, || session.query(text, &[], &options)).await,
+        Idempotent::Execute(statement, values) => {
+            with_retry(what, || session.execute(statement, values, &options)).await
+        }
+    }
+}
+
+/// Like [`send_with_retry`], for any idempotent requests that `send` makes.
+pub(crate) async fn with_retry<F>(what: &str, send: impl Fn() -> F) -> Result<Response, Error>
+where
+    F: Future<Output = Result<Response, client::Error>>,
+{
     let mut pause = PAUSE_MIN;
     for attempt in 1.. {
-        let outcome = match &request {
-            Idempotent::Query(text) => session.query(text, &[], &options).await,
-            Idempotent::Execute(statement, values) => session.execute(statement, values, &options).await,
-        };
-        match outcome {
+        match send().await {
             Ok(response) => return Ok(response),
             Err(error) if attempt < TRIES && is_retryable(&error) => sleep(pause).await,
             Err(source) => return Err(Error::Statement { what: what.to_owned(), source }),
