@@ -1,6 +1,6 @@
 """Runs SimpleBank in turns on accordd, Apache Cassandra and PostgreSQL, checks the balances, and writes a table and a
 plot. It starts all servers on this machine, and needs Linux and PostgreSQL 15 or later, and for Cassandra Java 17 and
-Maven.
+Maven. With --tpcc, it runs TPC-C on accordd and PostgreSQL instead, and writes only tables.
 """
 
 import argparse
@@ -8,16 +8,16 @@ import tempfile
 from contextlib import ExitStack
 from pathlib import Path
 
+from . import tpcc
 from .accordd import Accordd, build
 from .cassandra import Cassandra
-from .cli import CUSTOMERS_MIN, PORT_MAX, build_spec, integer, report_errors
+from .cli import CUSTOMERS_MIN, PORT_MAX, PORTS_PER_SUBJECT, build_spec, integer, report_errors
 from .postgres import Postgres
 from .report import Results, cell, plot, table
 from .subject import SHARES, Load, Subject
 
 LOADS = ("mix", "balance", "transfer", "payment", "payment:1", "balance:1")
 OTHERS = ("cassandra", "postgres")
-PORTS_PER_SUBJECT = 10
 
 
 def load(text: str) -> Load:
@@ -38,7 +38,9 @@ def parse_arguments() -> argparse.Namespace:
         metavar="BUILD[,workers=N]",
         help="a binary or a commit (default: HEAD)",
     )
-    add("--others", nargs="*", choices=OTHERS, default=OTHERS, help="the other databases (default: both)")
+    add("--others", nargs="*", choices=OTHERS, help="the other databases (default: all that can run the load)")
+    add("--tpcc", nargs="+", type=integer(1, 1000), metavar="WAREHOUSES", help="run TPC-C at each of these sizes")
+    add("--scale-down", type=integer(1, 300), default=1, metavar="N", help="divide TPC-C's customers and items by N")
     add(
         "--loads",
         nargs="+",
@@ -65,6 +67,14 @@ def parse_arguments() -> argparse.Namespace:
     )
     add("--out", type=Path, default=Path("target/compare"), help="writes OUT.md and OUT.svg (default: %(default)s)")
     args = parser.parse_args()
+    if args.others is None:
+        args.others = ["postgres"] if args.tpcc else OTHERS
+    if args.tpcc and "cassandra" in args.others:
+        parser.error("Cassandra cannot run --tpcc, whose transactions take keys from references")
+    if args.tpcc and any(getattr(args, name) != parser.get_default(name) for name in ("loads", "customers")):
+        parser.error("--loads and --customers are options of SimpleBank, not of --tpcc")
+    if args.scale_down > 1 and not args.tpcc:
+        parser.error("--scale-down needs --tpcc")
     if "postgres" in args.others and any(it.theta for it in args.loads):
         parser.error("PostgreSQL gets only uniform keys; leave it out with --others")
     return args
@@ -90,6 +100,9 @@ def start(stack: ExitStack, args: argparse.Namespace) -> list[Subject]:
 def main() -> None:
     args = parse_arguments()
     args.out.parent.mkdir(parents=True, exist_ok=True)
+    if args.tpcc:
+        tpcc.compare(args)
+        return
     with ExitStack() as stack:
         subjects = start(stack, args)
         results: Results = {load: [[] for _ in subjects] for load in args.loads}

@@ -44,21 +44,31 @@ def build(source: str) -> Path:
     return cache / "accordd"
 
 
+def name_of(spec: str) -> str:
+    return f"accordd {Path(spec).name}".replace("accordd accordd", "accordd").replace(",", ", ")
+
+
+def start_cluster(stack: ExitStack, spec: str, port: int, nodes: int) -> Cluster:
+    """`spec` has the form BUILD[,workers=N]."""
+    source, _, workers = spec.partition(",workers=")
+    ids = range(1, nodes + 1)
+    cluster = Cluster(Sandbox(stack, build(source)), port)
+    cluster.create(ids, f"[node]\nworkers = {int(workers)}" if workers else "")
+    cluster.start_nodes(*ids)
+    cluster.wait_healthy()
+    return cluster
+
+
 class Accordd(CqlSubject):
     def __init__(
         self, stack: ExitStack, spec: str, driver: Path, folder: Path, port: int, nodes: int, customers: int
     ) -> None:
-        source, _, workers = spec.partition(",workers=")
-        binary, ids = build(source), range(1, nodes + 1)
-        self.name = f"accordd {Path(spec).name}".replace("accordd accordd", "accordd").replace(",", ", ")
+        self.name = name_of(spec)
         self.conditions = "syncs its journal before it answers"
         if nodes > 1:
             self.conditions = "syncs the journal of a quorum before it answers; peer frames carry a MAC"
-        self.cluster = Cluster(Sandbox(stack, binary), port)
-        self.cluster.create(ids, f"[node]\nworkers = {int(workers)}" if workers else "")
-        self.cluster.start_nodes(*ids)
-        self.cluster.wait_healthy()
-        super().__init__(driver, folder, [self.cluster.contact(node) for node in ids], customers)
+        self.cluster = start_cluster(stack, spec, port, nodes)
+        super().__init__(driver, folder, [self.cluster.contact(node) for node in self.cluster.running], customers)
         self.conditions += f". Loading the customers and reading them back took {self.load_seconds:.1f} s"
 
     def metrics(self, *prefixes: str) -> tuple[int, ...]:

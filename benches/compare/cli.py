@@ -9,6 +9,7 @@ from collections.abc import Callable
 CUSTOMERS_MIN = 4
 # Leaves space for the ports above the first.
 PORT_MAX = 64_000
+PORTS_PER_SUBJECT = 10
 
 
 def integer(least: int, most: int | None = None) -> Callable[[str], int]:

@@ -35,14 +35,12 @@ def programs() -> Path:
     return Path(initdb).resolve().parent
 
 
-class Postgres(Subject):
-    conditions = (
-        "syncs the primary and one standby before it answers, at SERIALIZABLE; reads only from the primary; pgbench "
-        f"has one request per connection, and the better of {CONNECTIONS[0]} and {CONNECTIONS[1]} connections counts"
-    )
+class Servers:
+    """A primary. After `replicate` it has its standbys, and transactions are serializable."""
 
-    def __init__(self, stack: ExitStack, folder: Path, port: int, nodes: int, customers: int) -> None:
-        self.programs, self.folder, self.customers = programs(), folder, customers
+    def __init__(self, stack: ExitStack, folder: Path, port: int, settings: str) -> None:
+        self.stack, self.folder, self.port = stack, folder, port
+        self.programs = programs()
         self.server = ["--host", HOST, "--port", str(port + 1), "--username", "bank"]
         # The server refuses to run as root.
         self.user = "nobody" if os.geteuid() == 0 else None
@@ -51,20 +49,57 @@ class Postgres(Subject):
             shutil.chown(folder, self.user)
         self.name = "PostgreSQL " + self.run("postgres", "--version").split()[2]
         self.run("initdb", "--pgdata=1", "--username=bank", "--auth=trust")
-        with (folder / "1/postgresql.conf").open("a") as settings:
-            settings.write(f"listen_addresses = '{HOST}'\nunix_socket_directories = ''\nmax_connections = 200\n")
-            settings.write("shared_buffers = 1GB\nmax_wal_size = 4GB\n")
-        for node in range(1, nodes + 1):
-            if node > 1:
-                self.run(
-                    "pg_basebackup", *self.server, f"--pgdata={node}", "--write-recovery-conf", "--checkpoint=fast"
-                )
-            stack.callback(self.stop, node)
-            self.run("pg_ctl", "start", f"--pgdata={node}", f"--log={node}.log", f"--options=-p {claim(port + node)}")
+        with (folder / "1/postgresql.conf").open("a") as file:
+            file.write(f"listen_addresses = '{HOST}'\nunix_socket_directories = ''\nmax_connections = 200\n")
+            file.write(f"max_wal_size = 4GB\n{settings}\n")
+        self.start(1)
+
+    def replicate(self, nodes: int) -> None:
+        for node in range(2, nodes + 1):
+            self.run("pg_basebackup", *self.server, f"--pgdata={node}", "--write-recovery-conf", "--checkpoint=fast")
+            self.start(node)
         self.sql(
             f"ALTER SYSTEM SET synchronous_standby_names = '{'ANY 1 (*)' * (nodes > 1)}'",
             "SELECT pg_reload_conf()",
             "ALTER ROLE bank SET default_transaction_isolation = serializable",
+        )
+
+    def start(self, node: int) -> None:
+        self.stack.callback(self.stop, node)
+        self.run("pg_ctl", "start", f"--pgdata={node}", f"--log={node}.log", f"--options=-p {claim(self.port + node)}")
+
+    def run(self, program: str, *args: str) -> str:
+        return run(self.programs / program, *args, cwd=self.folder, user=self.user)
+
+    def stop(self, node: int) -> None:
+        if (self.folder / f"{node}/postmaster.pid").exists():
+            self.run("pg_ctl", "stop", f"--pgdata={node}", "--mode=immediate")
+
+    def psql(self, *args: str) -> str:
+        return self.run("psql", *self.server, "--dbname=postgres", "-AtX", "--set=ON_ERROR_STOP=1", *args)
+
+    def sql(self, *statements: str) -> str:
+        return self.psql(*(f"--command={statement}" for statement in statements))
+
+    def take_log(self) -> str:
+        """Removes the log of pgbench's last run, and returns its text."""
+        (log,) = self.folder.glob("pgbench_log.*")
+        text = log.read_text()
+        log.unlink()
+        return text
+
+
+class Postgres(Servers, Subject):
+    conditions = (
+        "syncs the primary and one standby before it answers, at SERIALIZABLE; reads only from the primary; pgbench "
+        f"has one request per connection, and the better of {CONNECTIONS[0]} and {CONNECTIONS[1]} connections counts"
+    )
+
+    def __init__(self, stack: ExitStack, folder: Path, port: int, nodes: int, customers: int) -> None:
+        super().__init__(stack, folder, port, "shared_buffers = 1GB")
+        self.customers = customers
+        self.replicate(nodes)
+        self.sql(
             "CREATE TABLE accounts (id bigint, kind text, balance bigint, PRIMARY KEY (id, kind)) WITH (fillfactor=80)",
             f"INSERT INTO accounts SELECT id, kind, {INITIAL_BALANCE} FROM generate_series(0, {customers - 1}) id, "
             "unnest(ARRAY['CHECKING', 'SAVINGS']) kind",
@@ -77,17 +112,6 @@ class Postgres(Subject):
         for kind, statement in STATEMENTS.items():
             (folder / f"{kind}.sql").write_text(f"\\set a random(0, {customers - 1})\n{steps}{statement};\n")
 
-    def run(self, program: str, *args: str) -> str:
-        return run(self.programs / program, *args, cwd=self.folder, user=self.user)
-
-    def stop(self, node: int) -> None:
-        if (self.folder / f"{node}/postmaster.pid").exists():
-            self.run("pg_ctl", "stop", f"--pgdata={node}", "--mode=immediate")
-
-    def sql(self, *statements: str) -> str:
-        commands = (f"--command={statement}" for statement in statements)
-        return self.run("psql", *self.server, "--dbname=postgres", "-AtX", "--set=ON_ERROR_STOP=1", *commands)
-
     def pgbench(self, kind: str, connections: int, seconds: int) -> Figures:
         shares = SHARES if kind == "mix" else {kind: 1}
         options = [*self.server, "--no-vacuum", "--protocol=prepared", f"--client={connections}", "--max-tries=10"]
@@ -95,10 +119,8 @@ class Postgres(Subject):
         self.run("pgbench", *options, f"--time={WARMUP_S}", "postgres")
         logging = ("--log", f"--sampling-rate={1 if connections == 1 else 0.1}")
         report = self.run("pgbench", *options, f"--time={seconds}", *logging, "postgres")
-        (log,) = self.folder.glob("pgbench_log.*")
-        times = (line.split()[2] for line in log.read_text().splitlines())
+        times = (line.split()[2] for line in self.take_log().splitlines())
         latencies = sorted(int(time) for time in times if time.isdigit())
-        log.unlink()
         if not latencies:
             raise RuntimeError(f"pgbench logged no transaction in {seconds} s; raise --seconds:\n{report}")
         rate, failed = (float(re.findall(it, report)[0]) for it in (r"tps = ([\d.]+)", r"failed.*: \d+ \(([\d.]+)%"))
