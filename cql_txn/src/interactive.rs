@@ -122,7 +122,7 @@ impl Recorded {
         let values = self.values(prepared.variables().len()).ok_or_else(damaged)?;
         let moment = self.moment.map(|(micros, random)| Moment { micros, random });
         let mut bound =
-            prepared.bind_within(&values, moment.as_ref(), context.schema, ClusterVersion::V4, context.bytes_max)?;
+            prepared.bind_step(&values, moment.as_ref(), context.schema, ClusterVersion::V4, context.bytes_max)?;
         context.bytes_max = context.bytes_max.saturating_sub(bound.body.bytes.len());
         let mut program = bound.program.take().map_or_else(|| prepared.program(&bound, Vec::new()), |program| *program);
         let [Step::Statement(statement)] = &mut program.work.steps[..] else { unreachable!("a statement is one step") };

@@ -71,6 +71,8 @@ pub(crate) struct Template {
     /// How many entries of `partitions` and `reads` belong to LET and SELECT. The rest belong to the writes.
     pub(crate) own: (usize, usize),
     pub(crate) versions: Versions,
+    /// Set if the statement is valid only in an interactive transaction.
+    pub(crate) error_alone: Option<Error>,
     /// Present if the coordinator computes the result from the rows that the plan returns.
     pub(crate) shape: Option<Box<Shape>>,
     /// The branches and expressions of a transaction.

@@ -1,6 +1,7 @@
 //! Binds INSERT, UPDATE and DELETE.
 
 use super::names::{Given, GivenValues, Restricted};
+use protocol::ClusterVersion;
 
 use super::part::Usage;
 use super::{Binder, ColumnSpec};
@@ -335,7 +336,14 @@ impl Binder<'_> {
         }
         if !self.in_transaction && !self.is_conditional && !ty.is_multi_cell_collection() && ty != Type::Counter {
             let message = format!("arithmetic on column {name} requires an IF condition or BEGIN TRANSACTION");
-            return Err(Error::invalid(at, message));
+            // PREPARE does not tell whether the statement is meant for an interactive transaction.
+            let may_be_interactive = self.version >= ClusterVersion::V4
+                && !self.template.is_batch
+                && self.tables[table].table.storage() == Storage::Accord;
+            if !may_be_interactive {
+                return Err(Error::invalid(at, message));
+            }
+            self.template.error_alone.get_or_insert(Error::invalid(at, message));
         }
         let mut spec = self.tables[table].spec(self.column_at(table, column));
         if let (Type::Map(of), AssignmentOp::Subtract) = (&ty, of.op) {

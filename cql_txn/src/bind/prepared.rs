@@ -354,7 +354,23 @@ impl Prepared {
     }
 
     /// Like [`Self::bind_at`], but fails as soon as the body is known to exceed `bytes_max`. It may still exceed it.
+    #[inline]
     pub fn bind_within(
+        &self,
+        values: &[Value<'_>],
+        moment: Option<&Moment>,
+        schema: &Schema,
+        version: ClusterVersion,
+        bytes_max: usize,
+    ) -> Result<Bound, Error> {
+        if let Some(error) = &self.template.error_alone {
+            return Err(error.clone());
+        }
+        self.bind_step(values, moment, schema, version, bytes_max)
+    }
+
+    /// Like [`Self::bind_within`], for a statement of an interactive transaction.
+    pub(crate) fn bind_step(
         &self,
         values: &[Value<'_>],
         moment: Option<&Moment>,
