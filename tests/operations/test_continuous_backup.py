@@ -3,8 +3,10 @@
 import json
 import shutil
 import signal
+import subprocess
 import unittest
 from datetime import datetime
+from typing import Any
 
 from . import test_backup
 from .support import Nodes, OperationsTest, replication, wait_until
@@ -12,33 +14,33 @@ from .support import Nodes, OperationsTest, replication, wait_until
 BANK = ("--customers=300", "--timeout=60s")
 
 
-def micros(text):
+def micros(text: str) -> int:
     return round(datetime.fromisoformat(text).timestamp() * 10**6)
 
 
 class CaptureTest(OperationsTest):
     location = "b"
 
-    def follow(self, nodes, *options):
+    def follow(self, nodes: Nodes, *options: str) -> subprocess.Popen[bytes]:
         command = nodes.backup("continuous", self.location, "--period=200ms", "--pace=100", *options)
         return self.box.spawn("backup.log", *command)
 
-    def listing(self):
+    def listing(self) -> Any:
         listed = self.box.attempt("backup", "list", self.location, "--json")
         return json.loads(listed.stdout or '{"restorable": [], "full": []}')
 
-    def now(self, nodes):
+    def now(self, nodes: Nodes) -> int:
         """A time of the cluster after all that it has acknowledged."""
         nodes.cql("INSERT INTO clock.t (p, v) VALUES (1, 1)")
         return int(nodes.cql("SELECT writetime(v) FROM clock.t")[0])
 
-    def await_coverage(self, nodes):
+    def await_coverage(self, nodes: Nodes) -> None:
         time = self.now(nodes)
         wait_until(
             "the backup has caught up", lambda: any(micros(it["to"]) >= time for it in self.listing()["restorable"])
         )
 
-    def start(self, nodes):
+    def start(self, nodes: Nodes) -> Nodes:
         nodes.start().cql(
             f"CREATE KEYSPACE clock {replication(len(nodes.ids))}; CREATE TABLE clock.t (p int PRIMARY KEY, v int)"
         )
@@ -46,7 +48,7 @@ class CaptureTest(OperationsTest):
 
 
 class ContinuousBackupTest(CaptureTest):
-    def test_a_dropped_table_returns_as_it_was_a_second_before(self):
+    def test_a_dropped_table_returns_as_it_was_a_second_before(self) -> None:
         nodes = self.start(Nodes(self.box, "old", 3))
         self.box.run("workload", "simplebank", "init", *nodes.contacts(), *BANK)
         nodes.cql("CREATE TABLE bank.sequence (n int PRIMARY KEY)")
@@ -95,7 +97,7 @@ class ContinuousBackupTest(CaptureTest):
         self.assertEqual(numbers, list(range(len(numbers))))
         self.assertTrue(acknowledged < len(numbers) < sequence.acknowledged)
 
-    def test_schema_roles_deletions_gaps_and_pruning(self):
+    def test_schema_roles_deletions_gaps_and_pruning(self) -> None:
         nodes = self.start(Nodes.with_logins(self.box, "old", 1, "secret"))
         nodes.cql(f"""CREATE KEYSPACE k {replication(1)}; CREATE TABLE k.t (p int, c int, v int, PRIMARY KEY (p, c));
             CREATE TABLE k.q (p int PRIMARY KEY) WITH transactional_mode = 'off'; INSERT INTO k.q (p) VALUES (1);
