@@ -14,9 +14,8 @@ use super::reference::Answer;
 use super::table::{Column, Role, Table, View};
 use super::value::Type;
 use crate::checker::Rng;
-use crate::reshape::altered;
-use cql_txn::{Build, Ddl, Outcome, Schema, ViewChange, apply_ddl, ast, decode_result, parse};
-use protocol::{Blob, Key, Mutant, Semantics};
+use cql_txn::{Build, CqlSemantics, Ddl, Outcome, Schema, ViewChange, apply_ddl, ast, decode_result, parse, prepare};
+use protocol::{Blob, Key, Mutant, Semantics, Timestamp, TxnId};
 use std::fmt;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -195,6 +194,15 @@ impl Attempt {
 /// The name in the schema of the unique index of `base`.
 fn index_of(base: &str) -> String {
     format!("{base}_u.unique")
+}
+
+/// `schema` after a statement. Only binding it makes `cdc` take effect.
+fn altered(schema: &Schema, text: &str) -> Schema {
+    let bound = parse(text).and_then(|parsed| prepare(&parsed, schema, None)?.bind(&[], schema)).expect(text);
+    let stored = [(bound.keys[0].clone(), schema.encode().into())];
+    let execution = CqlSemantics.execute(&bound.body, TxnId::NONE, Timestamp::NONE, &stored);
+    let (_, write) = execution.writes.first().expect(text);
+    Arc::unwrap_or_clone(crate::reshape::persisted_schema(schema, write))
 }
 
 fn base_table(rng: &mut Rng, name: &str) -> Table {

@@ -11,6 +11,8 @@ use protocol::{Mutant, NodeId};
 
 const VIEW: &str = "owners_by_g";
 const INDEX: &str = "owners_u.unique";
+const FOLLOWS_REFERENCE: &str = "BEGIN TRANSACTION LET r0 = (SELECT * FROM owners WHERE p = 0); \
+                                  UPDATE owners SET g = 3 WHERE p = r0.n; COMMIT TRANSACTION";
 
 struct Scene {
     world: World<'static>,
@@ -93,8 +95,7 @@ fn check(has_views: bool, event: &str, mutants: &[(Mutant, &str)], script: impl 
 fn a_wrong_guess_has_no_effect_and_leaves_the_request_id_unused() {
     let mutants = [(Mutant::WrongGuessApplied, "T-REPLAY"), (Mutant::MissUsesRequestId, "T-REPLAY")];
     check(false, "miss with a request id", &mutants, |scene| {
-        let guess = scene.hold(&["BEGIN TRANSACTION LET r0 = (SELECT * FROM owners WHERE p = 0); \
-                                  UPDATE owners SET g = 3 WHERE p = r0.n; COMMIT TRANSACTION"]);
+        let guess = scene.hold(&[FOLLOWS_REFERENCE]);
         scene.run("UPDATE owners SET n = 2 WHERE p = 0");
         scene.release(guess);
     });
@@ -108,6 +109,17 @@ fn an_insert_over_a_row_moves_it_in_the_view_and_shows_both_images() {
         (Mutant::MissForgotten, "T-FINISH"),
     ];
     check(true, "image compared", &mutants, |scene| scene.run("INSERT INTO owners (p, g) VALUES (0, 2)"));
+}
+
+#[test]
+fn a_program_that_learns_of_row_images_after_a_miss_gives_them() {
+    check(false, "image compared", &[], |scene| {
+        let guess = scene.hold(&[FOLLOWS_REFERENCE]);
+        scene.world.run_ddl(NodeId(1), "ALTER TABLE lists.owners WITH cdc = true AND cdc_row_images = true");
+        scene.until(|world| world.hosts[1].published.tables().any(|(_, table)| table.has_row_images()));
+        scene.run("UPDATE owners SET n = 2 WHERE p = 0");
+        scene.release(guess);
+    });
 }
 
 #[test]
