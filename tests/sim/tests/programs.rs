@@ -1,6 +1,6 @@
 //! Random runs with keys from references, views, unique indexes, row images and interactive transactions.
 
-use sim::{Generator, Overrides, Summary, run_seed};
+use sim::{Case, Generator, Mutant, Overrides, Summary, run_seed};
 
 fn programs() -> Overrides {
     Overrides { generator: Some(Generator::Programs), ..Overrides::default() }
@@ -9,35 +9,34 @@ fn programs() -> Overrides {
 /// Runs at least `seeds`, and further ones until each kind of event has occurred.
 fn assert_programs_are_clean(seeds: u64) {
     let mut missing = vec![
-        "TRUNCATE sent",
-        "build during a move",
-        "build failed",
-        "build task failed",
-        "commit replayed",
-        "conflict",
-        "duplicate refused",
-        "image compared",
-        "index built",
-        "members share a key of a view",
-        "miss with a request id",
-        "null key refused",
-        "request repeated",
-        "stale writer refused",
-        "trial replayed",
-        "two builders at once",
-        "view built",
-        "view compared",
-        "view dropped",
+        "disk rebuilt",
+        "outcome told",
+        "programs: TRUNCATE sent",
+        "programs: build during a move",
+        "programs: build failed",
+        "programs: build task failed",
+        "programs: commit replayed",
+        "programs: conflict",
+        "programs: duplicate refused",
+        "programs: image compared",
+        "programs: index built",
+        "programs: members share a key of a view",
+        "programs: miss with a request id",
+        "programs: null key refused",
+        "programs: request repeated",
+        "programs: stale writer refused",
+        "programs: trial replayed",
+        "programs: two builders at once",
+        "programs: view built",
+        "programs: view compared",
+        "programs: view dropped",
     ];
     let mut summary = Summary::default();
     while summary.seeds < seeds || !missing.is_empty() {
         assert!(summary.seeds < seeds + 200, "no run has covered {missing:?}");
         summary.take(run_seed(summary.seeds + 1, &programs(), None));
         assert_eq!(summary.failures, []);
-        missing.retain(|name| summary.counters.get(&format!("programs: {name}")) == 0);
-    }
-    for name in ["outcome told", "disk rebuilt"] {
-        assert!(summary.counters.get(name) > 0, "no run has covered {name}");
+        missing.retain(|name| summary.counters.get(name) == 0);
     }
     let unfinished = summary.counters.get("programs: replay ended by a write that read an unwatched view");
     assert!(unfinished * 20 <= summary.seeds, "{unfinished} runs were replayed only in part");
@@ -53,6 +52,15 @@ fn a_seed_gives_the_same_programs_twice() {
     for seed in 1..=3 {
         assert_eq!(run_seed(seed, &programs(), None), run_seed(seed, &programs(), Some(&mut |_| ())));
     }
+}
+
+#[test]
+fn the_case_file_of_a_failing_run_replays_it() {
+    let overrides = Overrides { mutant: Some(Mutant::MissForgotten), ..programs() };
+    let case = (1..=20).find_map(|seed| Case::record(seed, &overrides)).expect("a random run exposes the bug");
+    let stored: Case = toml::from_str(&toml::to_string(&case).expect("a case is TOML")).expect("it parses");
+    let replayed = stored.replay(None).expect("it is valid").violation;
+    assert_eq!(replayed.map(|found| found.verdict), Some(case.verdict));
 }
 
 mod exhaustive {

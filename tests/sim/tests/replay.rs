@@ -50,7 +50,7 @@ fn cql_runs_among(seeds: u64) -> u64 {
         let drawn = run_seed(seed, &Overrides::default(), None);
         if drawn.counters.get("cql seeds") > 0 {
             cql += 1;
-        } else if Overrides::default().quorum_options(seed).is_none() {
+        } else if Overrides::default().quorum_options(seed).is_none() && drawn.counters.get("programs: seeds") == 0 {
             assert_eq!(drawn, run_seed(seed, &lists, None), "seed {seed}");
         }
     }
