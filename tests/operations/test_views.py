@@ -3,12 +3,13 @@
 import random
 import threading
 from collections import Counter
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 
 from cassandra import DriverException, InvalidRequest, Unauthorized
 from cassandra.auth import PlainTextAuthProvider
-from cassandra.cluster import Cluster, NoHostAvailable
+from cassandra.cluster import Cluster, NoHostAvailable, Session
 from cassandra.connection import ConnectionException
 from cassandra.policies import ConstantReconnectionPolicy
 from cassandra.protocol import IsBootstrappingErrorMessage, OverloadedErrorMessage
@@ -26,7 +27,7 @@ STATE = "accord.transaction"
 
 
 class ViewTest(OperationsTest):
-    def connect(self, nodes, role=None):
+    def connect(self, nodes: Nodes, role: str | None = None) -> Session:
         cluster = Cluster(
             [HOST],
             port=nodes.client_port(1),
@@ -39,29 +40,31 @@ class ViewTest(OperationsTest):
         session.default_timeout = TIMEOUT_S
         return session
 
-    def await_builds(self, nodes):
-        query = "SELECT state FROM accord.view_builds"
-        for node in nodes.running:
-            command = ("cql", *nodes.contacts([node]), *nodes.login, "--format=csv", "-e", query)
-            wait_until("the builds end", lambda command=command: set(self.box.run(*command).split()[1:]) == {"done"})
+    def await_builds(self, nodes: Nodes) -> None:
+        command = ("cql", *nodes.login, "--format=csv", "-e", "SELECT state FROM accord.view_builds")
+
+        def states(node: int) -> set[str]:
+            return set(self.box.run(*command, *nodes.contacts([node])).split()[1:])
+
+        wait_until("the builds end", lambda: all(states(node) == {"done"} for node in nodes.running))
 
     @contextmanager
-    def repeating(self, *actions):
+    def repeating(self, *actions: Callable[[random.Random], None]) -> Iterator[Callable[[], None]]:
         """Runs each action over and over. Yields a function that waits until each has succeeded some more times."""
         stop = threading.Event()
         counts = [0] * len(actions)
 
-        def repeat(index):
+        def repeat(index: int) -> None:
             draw = random.Random(index)
             while not stop.wait(0.005):
                 with suppress(*FAULTS):
                     actions[index](draw)
                     counts[index] += 1
 
-        def progress():
+        def progress() -> None:
             wanted = [count + 20 for count in counts]
-            for index, future in enumerate(futures):
-                wait_until("the clients go on", lambda i=index, f=future: f.done() or counts[i] >= wanted[i])
+            indices = range(len(actions))
+            wait_until("the clients go on", lambda: all(futures[i].done() or counts[i] >= wanted[i] for i in indices))
 
         with ThreadPoolExecutor(len(actions)) as pool:
             futures = [pool.submit(repeat, index) for index in range(len(actions))]
@@ -72,13 +75,13 @@ class ViewTest(OperationsTest):
         for future in futures:
             future.result()
 
-    def test_a_view_is_built_through_a_kill_and_a_move_and_always_equals_its_base(self):
+    def test_a_view_is_built_through_a_kill_and_a_move_and_always_equals_its_base(self) -> None:
         nodes = Nodes(self.box, "cluster", 3, deadline="2s").start()
         inserts = "".join(f"INSERT INTO k.t (p, g, v) VALUES ({p}, {p % 3}, 0);" for p in range(ROWS))
         nodes.cql(f"{TABLE}; BEGIN BATCH {inserts} APPLY BATCH")
         session = self.connect(nodes)
 
-        def write(draw):
+        def write(draw: random.Random) -> None:
             p = draw.randrange(draw.choice([4, ROWS]))
             texts = [
                 f"UPDATE k.t SET g = {draw.choice(GROUPS)} WHERE p = {p}",
@@ -88,7 +91,7 @@ class ViewTest(OperationsTest):
             ]
             session.execute(draw.choice(texts))
 
-        def compare(draw):
+        def compare(draw: random.Random) -> None:
             p = draw.randrange(draw.choice([4, ROWS]))
             lets = "".join(f"LET v{g} = (SELECT * FROM k.by_g WHERE g = {g} AND p = {p});" for g in GROUPS)
             columns = ", ".join(f"v{g}.g, v{g}.v" for g in GROUPS)
@@ -116,22 +119,22 @@ class ViewTest(OperationsTest):
                     comparing()
                     nodes.start_nodes(node)
 
-        def is_equal():
+        def is_equal() -> bool:
             base = [row for row in nodes.cql("SELECT g, p, v FROM k.t") if row[0].isdigit()]
             return len(base) > ROWS / 4 and sorted(base) == sorted(nodes.cql("SELECT g, p, v FROM k.by_g"))
 
         # Two scans are no snapshot, and a write of a killed coordinator may still be recovered.
         wait_until("the whole view equals its base", is_equal)
 
-    def test_exactly_one_of_the_clients_that_race_for_a_value_gets_it(self):
+    def test_exactly_one_of_the_clients_that_race_for_a_value_gets_it(self) -> None:
         nodes = Nodes(self.box, "cluster", 3, deadline="2s").start()
         nodes.cql(f"{TABLE}; {INDEX}")
         self.await_builds(nodes)
         session = self.connect(nodes)
         start = threading.Barrier(RACERS + 1)
 
-        def claim(p, name):
-            def attempt():
+        def claim(p: int, name: str) -> str:
+            def attempt() -> str | None:
                 with suppress(*FAULTS):
                     try:
                         session.execute("INSERT INTO k.t (p, name) VALUES (%s, %s)", (p, name))
@@ -157,7 +160,7 @@ class ViewTest(OperationsTest):
             self.assertEqual(nodes.cql(f"SELECT p FROM k.t WHERE name = '{name}'"), winners)
         self.assertEqual(list(Counter(nodes.cql("SELECT name FROM k.t")).values()), [1] * 4)
 
-    def test_clients_see_no_error_while_views_come_and_go_and_guesses_fail(self):
+    def test_clients_see_no_error_while_views_come_and_go_and_guesses_fail(self) -> None:
         nodes = Nodes(self.box, "cluster", 3).start()
         nodes.cql(f"{TABLE}; INSERT INTO k.t (p, g, v) VALUES (0, 0, 1)")
         session = self.connect(nodes)
@@ -165,7 +168,7 @@ class ViewTest(OperationsTest):
             UPDATE k.t SET v += 1 WHERE p = 0; INSERT INTO k.t (p, g) VALUES (c.v, 1); COMMIT TRANSACTION""")
         numbers, wrong = [], []
 
-        def take(_):
+        def take(_: random.Random) -> None:
             try:
                 future = session.execute_async(number, custom_payload={"accord.trace": b"1"})
                 numbers.append(future.result().one()[0])
@@ -183,18 +186,18 @@ class ViewTest(OperationsTest):
         self.assertEqual(nodes.cql("SELECT count(*) FROM k.t"), [str(len(numbers) + 1)])
         self.assertGreater(sum(wrong), 0)
 
-    def test_permissions_cover_duplicates_views_and_the_state_of_a_transaction(self):
+    def test_permissions_cover_duplicates_views_and_the_state_of_a_transaction(self) -> None:
         nodes = Nodes.with_logins(self.box, "cluster", 3, "secret").start()
         nodes.cql(f"""{TABLE}; UPDATE k.t SET name = 'private', g = 1 WHERE p IN (1, 2); {VIEW};
             CREATE ROLE app WITH LOGIN = true AND PASSWORD = 'secret'; GRANT ALTER ON k.t TO app""")
         self.await_builds(nodes)
         admin, app = self.connect(nodes, "admin"), self.connect(nodes, "app")
+        failed = "SELECT detail FROM accord.view_builds WHERE state = 'failed'"
         for session in (app, admin):
             try:
                 session.execute(INDEX)
             except InvalidRequest as error:
                 self.assertEqual("private" in str(error), session is admin, error)
-            failed = "SELECT detail FROM accord.view_builds WHERE state = 'failed'"
             detail = wait_until("the build fails", lambda: admin.execute(failed).one()).detail
             self.assertIn('"private"', detail)
         self.assertRaises(Unauthorized, app.execute, "SELECT * FROM k.by_g WHERE g = 1")

@@ -6,8 +6,10 @@ use super::Program;
 use super::fetch::{Fetch, Footprint};
 use super::image::Image;
 use super::run::Run;
+use crate::plan::{Plan, PlanWrite};
 use crate::{Bound, Outcome, result};
 use cql_schema::Schema;
+use cql_value::Type;
 use cql_value::error::{At, Error};
 use protocol::{Blob, Key, Micros};
 use std::collections::BTreeSet;
@@ -78,6 +80,14 @@ pub(super) fn image_of(scouted: &[Scouted], scouts_all: bool) -> Result<Image, E
     Ok(image)
 }
 
+/// Whether other members of a bundle may have the key of `write`. They take each written value for live, and they have
+/// the same time, so their list elements would get the same positions.
+fn can_share(plan: &Plan<'_>, write: &PlanWrite<'_>) -> bool {
+    let columns = &plan.tables[plan.steps.keys[write.key].table].columns;
+    write.fixed_expiry().is_none()
+        && write.assignments.iter().all(|assigned| !matches!(columns[assigned.column].ty, Type::List(_)))
+}
+
 fn join(into: &mut Footprint, other: Footprint) {
     for (key, fetches) in other {
         into.entry(key).or_default().extend(fetches);
@@ -102,11 +112,11 @@ impl Guesser {
     /// `program` was bound for the schema of this version. No transaction gets more than `keys_max` keys.
     pub fn new(mut program: Program, schema_version: u64, keys_max: usize) -> Self {
         let mut scouts_all = program.native.is_some();
-        let mut may_share = true;
+        let mut may_share = program.native.is_none();
         for plan in program.work.statements().filter_map(super::Statement::decode) {
             program.uses += 1 + plan.steps.uses();
             scouts_all |= program.work.followers.need_scouting(&plan);
-            may_share &= plan.steps.writes.iter().all(|write| write.fixed_expiry().is_none());
+            may_share &= plan.steps.writes.iter().all(|write| can_share(&plan, write));
         }
         let needed = Footprint::new();
         Self {
@@ -132,7 +142,12 @@ impl Guesser {
         self.schema_version = schema.version;
         let old = self.program.work.followers.clone();
         self.program.work.followers.renew(schema)?;
-        let has_changed = old != self.program.work.followers;
+        let work = &mut self.program.work;
+        let is_written = |id| work.followers.generations().any(|(table, _)| table == id);
+        let gains_feed =
+            !work.is_captured && schema.tables().any(|(_, table)| is_written(table.id) && schema.captures(table));
+        work.is_captured |= gains_feed;
+        let has_changed = gains_feed || old != work.followers;
         if has_changed {
             // It may have keys of a dropped view.
             self.needed.clear();

@@ -88,7 +88,7 @@ pub(crate) async fn run(
         if Instant::now() >= deadline {
             let misses = guesser.misses();
             return Err(safe_to_retry(&format!(
-                "the time ran out after the rows that give the transaction's keys had changed {misses} times"
+                "the time ran out while looking for the transaction's keys (wrong guesses: {misses})"
             )));
         }
     }
