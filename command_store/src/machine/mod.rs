@@ -438,7 +438,9 @@ impl<H: Hooks> CommandStore<H> {
     pub fn drain_inbox(&mut self, now: Now, hlc: &NodeClock, inbox: &mut Inbox<StoreInput>, out: &mut Effects) {
         let mut turn = Turn { now, hlc, out };
         self.enforce_captured(now.mono);
-        self.enforce_views(now.mono);
+        if self.view_fence.next_due().is_some() {
+            self.enforce_views(now.mono);
+        }
         self.count_memory(now.mono);
         protocol::prefetch(&self.keys, inbox.iter().flat_map(|input| self.keys_in(input)).flatten());
         for input in inbox.drain(..) {

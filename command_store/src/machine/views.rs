@@ -41,6 +41,7 @@ pub(super) struct ViewFence {
 
 impl ViewFence {
     /// A store without traffic must also enforce its pending generations, because a build waits for that.
+    #[inline]
     pub(super) fn next_due(&self) -> Option<Micros> {
         self.pending.as_ref().map(|(due, _)| *due)
     }
@@ -57,7 +58,6 @@ impl<H: Hooks> CommandStore<H> {
         self.enforce_views(now);
     }
 
-    #[inline]
     pub(super) fn enforce_views(&mut self, now: Micros) {
         let fence = &mut self.view_fence;
         if let Some((_, due)) = fence.pending.take_if(|(due, _)| *due <= now) {
