@@ -8,7 +8,7 @@ use crate::features::{Feature, Features};
 use crate::layout::Layout;
 use crate::reshape::{self, Founding};
 use crate::world::stream;
-use protocol::{Mutant, NodeId};
+use protocol::{Mutant, NodeId, Shard};
 use std::sync::Arc;
 
 /// Of the runs with programs. A run with moves costs several times as much as one without.
@@ -75,10 +75,18 @@ impl Options {
             let node = NodeId(1 + rng.below(3) as u32);
             options.storm.planned.push(Planned { at: rng.below(1500), node, fault, class: FaultClass::PowerCut });
         }
-        match rng.below(10) {
-            0 => options = options.with_clock_faults(rng),
-            1..4 => {}
-            _ => options.correct_clocks(),
+        let clocks = rng.below(10);
+        let has_wrong_clocks = clocks < 4;
+        if clocks == 0 {
+            options = options.with_clock_faults(rng);
+        } else if !has_wrong_clocks {
+            options.correct_clocks();
+        }
+        // Nodes with programs keep the cluster time. Clocks that stay apart are a harder test, but the ids of a slow node
+        // would stay below the GC watermark of a shard that it does not replicate.
+        let is_partial = |shard: &Shard| shard.nodes().len() < options.node_ids().len();
+        if has_wrong_clocks && (options.has_moves() || options.topology.shards().iter().any(is_partial)) {
+            options.storm.keeps_time = true;
         }
         // The sessions take the place of the clients of the lists, and need the latest cluster version.
         Self {
