@@ -68,11 +68,11 @@ class Database(ABC):
 
 
 class AccorddDatabase(Database):
-    client_counts = (32, 64, 128)
-
     def __init__(self, stack: ExitStack, spec: str, driver: Path, port: int, nodes: int, scale: Scale) -> None:
         self.name = name_of(spec)
         self.driver = driver
+        # With more clients, a short round would end while they still pile up behind a warehouse's deliveries.
+        self.client_counts = (8, 16, 32) if scale.warehouses < 5 else (32, 64, 128)
         self.runs = 0
         self.cluster = start_cluster(stack, spec, port, nodes)
         self.tpcc("init", f"--rf={nodes}", *(f"--{name}={value}" for name, value in asdict(scale).items()))
