@@ -36,9 +36,9 @@ pub use allowance::Allowance;
 pub use bind::{Action, Bound, ColumnSpec, Prepared, TableAccess, prepare, prepare_at, prepare_local};
 pub use cql_schema::ddl::{Change, ChangeKind, Ddl, TableChange, TypeChange, ViewChange, apply_ddl};
 pub use cql_schema::{
-    BLOB_DDL, Build, ChangedTables, Column, ColumnKind, Commented, DroppedColumn, Electorate, FeedState,
-    HARDENED_OPTIONS, Index, Keyspace, Layout, Replication, SCHEMA_TABLE, Schema, SchemaLog, Setting, Storage, Table,
-    TransactionalMode, View, ViewKind, schema_key,
+    BLOB_DDL, Build, ChangedTables, Column, ColumnKind, Commented, DroppedColumn, Electorate, FeedState, Fence,
+    HARDENED_OPTIONS, Index, Keyspace, Layout, Pause, Replication, SCHEMA_TABLE, Schema, SchemaLog, Setting, Storage,
+    Table, TransactionalMode, View, ViewKind, schema_key,
 };
 pub use cql_syntax::ast::IndexTarget;
 pub use cql_syntax::{Normalized, TEXT_MAX, ast, batch_member, normalize, parse, parse_with_names};

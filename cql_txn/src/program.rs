@@ -24,7 +24,7 @@ pub(crate) mod mutants;
 mod run;
 mod view_row;
 
-pub use builder::{BuildTask, Builder, TaskResult};
+pub use builder::{Awaited, BuildTask, Builder, TaskResult};
 pub(crate) use fetch::{read_after, reader};
 pub(crate) use followers::{Followers, KeyFilter};
 pub use guesser::{Guesser, Verdict};

@@ -2,7 +2,7 @@
 
 use crate::world::World;
 use cql_txn::program::Guesser;
-use cql_txn::{Build, ChangeJson, CqlSemantics, members_of};
+use cql_txn::{Build, ChangeJson, CqlSemantics, Ddl, Pause, ViewChange, apply_ddl, members_of};
 use protocol::Semantics;
 
 const VIEW: &str = "CREATE MATERIALIZED VIEW by_g AS SELECT g, p, c, v FROM t \
@@ -151,6 +151,48 @@ fn a_build_that_meets_duplicates_lists_them_and_can_be_repeated() {
     world.ok("DELETE FROM t WHERE p IN (1, 2) AND c = 1");
     world.build(INDEX);
     assert_eq!(build(&world), Build::Done);
+}
+
+#[test]
+fn a_writer_that_has_not_learned_of_a_failed_build_finds_no_false_duplicate() {
+    let mut world = with(&["UPDATE t SET v = 41 WHERE p = 1 AND c IN (1, 2)"]);
+    let mut stale = None;
+    world.build_with(INDEX, |world| {
+        world.ok("DELETE FROM t WHERE p = 2");
+        world.ok("UPDATE t SET v = 5 WHERE p = 2 AND c = 1");
+        let claim = world.prepare("UPDATE t SET v = 5 WHERE p = 3 AND c = 1").unwrap();
+        stale = claim.bind(&[], &world.schema()).unwrap().program;
+    });
+    world.ok("UPDATE t SET v = 41 WHERE p = 2 AND c = 1");
+    world.run_program(*stale.unwrap()).unwrap();
+    assert_eq!(world.rows_of("SELECT v FROM t WHERE p = 3"), [["5"]]);
+}
+
+#[test]
+fn writes_wait_until_a_drop_is_confirmed() {
+    for (creation, drop) in [(VIEW, "DROP MATERIALIZED VIEW by_g"), (INDEX, "DROP INDEX one_v")] {
+        let mut world = with(&[creation]);
+        let mut errors = Vec::new();
+        world.build_with(drop, |world| errors.push(world.error("DELETE FROM t WHERE p = 1").message));
+        assert_eq!(errors, [Pause::Drop.reason()]);
+        world.ok("DELETE FROM t WHERE p = 1");
+    }
+}
+
+#[test]
+fn writes_wait_while_a_restore_builds_a_finished_index_again() {
+    let mut schema = cql_txn::Schema::clone(&with(&[VIEW, INDEX]).schema());
+    let pause = |schema: &cql_txn::Schema| schema.keyspaces["bank"].pause_of(schema.table("bank", "t").unwrap());
+    schema.keyspaces["bank"].restart_build("by_g");
+    assert_eq!(pause(&schema), None);
+    schema.keyspaces["bank"].restart_build("one_v.unique");
+    let index = schema.table("bank", "one_v.unique").unwrap();
+    for build in [Build::Copying { through: None, rows: 0 }, Build::Failed(String::new()), Build::Done] {
+        let expected = build.is_active().then_some(Pause::Restore);
+        let change = ViewChange::Advance(index.id, build);
+        let ddl = Ddl::View { keyspace: "bank".to_owned(), base: None, name: index.name.clone(), change };
+        assert_eq!(pause(&apply_ddl(&schema, &ddl).unwrap().0), expected);
+    }
 }
 
 #[test]

@@ -186,6 +186,19 @@ class ViewTest(OperationsTest):
         self.assertEqual(nodes.cql("SELECT count(*) FROM k.t"), [str(len(numbers) + 1)])
         self.assertGreater(sum(wrong), 0)
 
+    def test_a_drop_that_would_block_writes_is_refused(self) -> None:
+        nodes = Nodes(self.box, "cluster", 3, deadline="2s").start()
+        nodes.cql(f"{TABLE.replace(replication(3), replication(2))}; {VIEW}; {INDEX}")
+        self.await_builds(nodes)
+        nodes.kill(3)
+        wait_until("node 1 knows", lambda: nodes.metric(1, "accordd_link_connected") == 1)
+        drops = ("DROP INDEX k.one_name", "DROP MATERIALIZED VIEW k.by_g")
+        for drop in drops:
+            self.assert_fails(1, "too many replicas are down", "cql", *nodes.contacts([1]), "-e", drop)
+        nodes.start()
+        nodes.cql(f"{'; '.join(drops)}; UPDATE k.t SET name = 'twice' WHERE p IN (1, 2)")
+        self.assertEqual(nodes.cql("SELECT name FROM k.t"), ["twice"] * 2)
+
     def test_permissions_cover_duplicates_views_and_the_state_of_a_transaction(self) -> None:
         nodes = Nodes.with_logins(self.box, "cluster", 3, "secret").start()
         nodes.cql(f"""{TABLE}; UPDATE k.t SET name = 'private', g = 1 WHERE p IN (1, 2); {VIEW};

@@ -15,6 +15,7 @@ python_tests! { views = "tests.operations.test_views.ViewTest":
     a_view_is_built_through_a_kill_and_a_move_and_always_equals_its_base,
     exactly_one_of_the_clients_that_race_for_a_value_gets_it,
     clients_see_no_error_while_views_come_and_go_and_guesses_fail,
+    a_drop_that_would_block_writes_is_refused,
     permissions_cover_duplicates_views_and_the_state_of_a_transaction,
 }
 

@@ -4,13 +4,15 @@
 //! be refused. The copy then lists the base's partitions in token order, and adds their rows to the view in transactions
 //! that also read them. Such a transaction is right whenever it runs and however often, so any number of nodes may
 //! build at once, and one that takes over starts from the progress in the schema.
+//!
+//! The builder also confirms each [`Fence`] of a base.
 
 mod copy;
 
 use crate::{Bound, Outcome, decode_result};
 use copy::{Copy, Progress};
 use cql_schema::ddl::{Ddl, ViewChange};
-use cql_schema::{Build, Keyspace, Schema, Table, schema_key};
+use cql_schema::{Build, Fence, Keyspace, Schema, Table, schema_key};
 use protocol::message::{KeysListed, ListKeys};
 use protocol::{Blob, ClusterVersion, Micros, TableId, TxnKind};
 use std::collections::BTreeMap;
@@ -30,6 +32,15 @@ pub enum BuildTask {
     Transact(Bound),
 }
 
+/// What a replica must report about a version of the schema, which it has persisted.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Awaited {
+    /// See [`protocol::StoreReport::views_enforced`].
+    Generations(u64),
+    /// See [`protocol::StoreReport::schema_drained`].
+    Drops(u64),
+}
+
 /// The result of a [`BuildTask`].
 #[derive(Clone, PartialEq, Debug)]
 pub enum TaskResult {
@@ -45,6 +56,7 @@ pub enum TaskResult {
 enum Stage {
     Announced,
     Copying,
+    Fencing(Fence),
     /// The table is a base without followers.
     Releasing,
 }
@@ -79,6 +91,9 @@ pub struct Builder {
 }
 
 fn stage_of(table: &Table) -> Option<Stage> {
+    if let Some(fence) = table.fence() {
+        return Some(Stage::Fencing(fence));
+    }
     match table.build() {
         Build::Announced => Some(Stage::Announced),
         Build::Copying { .. } => Some(Stage::Copying),
@@ -99,7 +114,7 @@ impl Builder {
         }
     }
 
-    /// Whether it has a view to build. [`Self::poll`] is then due every few milliseconds.
+    /// Whether it has a build or a fence. [`Self::poll`] is then due every few milliseconds.
     pub fn is_busy(&self) -> bool {
         self.jobs.values().any(|job| job.stage != Stage::Releasing)
     }
@@ -128,21 +143,32 @@ impl Builder {
 
     /// The next task, if one is due. No task may be in flight.
     ///
-    /// `is_enforced` tells whether enough replicas of a replication group have persisted a version of the schema and
-    /// [enforce its views](protocol::StoreReport::views_enforced).
-    pub fn poll(&mut self, now: Micros, schema: &Schema, is_enforced: &dyn Fn(u8, u64) -> bool) -> Option<BuildTask> {
+    /// `is_enforced` tells whether enough replicas of a replication group have reported what is awaited.
+    pub fn poll(
+        &mut self,
+        now: Micros,
+        schema: &Schema,
+        is_enforced: &dyn Fn(u8, Awaited) -> bool,
+    ) -> Option<BuildTask> {
         self.list_jobs(now, schema);
-        if schema.version < self.seen_version || now < self.resume_at {
+        if schema.version < self.seen_version {
             return None;
         }
-        let mut due = Vec::from_iter(self.jobs.iter_mut().filter(|(_, job)| job.due <= now));
+        // The rate limits only the copies, because writes may wait for a fence.
+        let is_due = |job: &Job| job.due <= now && (job.stage != Stage::Copying || self.resume_at <= now);
+        let mut due = Vec::from_iter(self.jobs.iter_mut().filter(|(_, job)| is_due(job)));
         due.sort_by_key(|(id, _)| **id <= self.last.0);
         for (id, job) in due {
             let keyspace = &schema.keyspaces[&job.keyspace];
             let table = &keyspace.tables[&job.name];
+            let awaited = match job.stage {
+                Stage::Fencing(Fence::Readers(_)) => Awaited::Drops(job.version),
+                _ => Awaited::Generations(job.version),
+            };
             let change = match job.stage {
                 Stage::Releasing => ViewChange::Release,
-                _ if job.copy.is_none() && !is_enforced(keyspace.group_of(table), job.version) => continue,
+                _ if job.copy.is_none() && !is_enforced(keyspace.group_of(table), awaited) => continue,
+                Stage::Fencing(fence) => ViewChange::Confirm(*id, fence),
                 Stage::Announced => ViewChange::Advance(*id, Build::Copying { through: None, rows: 0 }),
                 Stage::Copying => match job.copy_next(now, schema, keyspace, table) {
                     Progress::Task(task) => {

@@ -4,7 +4,7 @@ use super::fetch::{Fetch, Rows};
 use super::image::Image;
 use crate::plan::{Plan, PlanWrite, Returning, Value, WriteKind};
 use crate::row::{name_of, span_of};
-use cql_schema::{Build, Column, Keyspace, Schema, Table, ViewKind};
+use cql_schema::{Build, Column, Keyspace, Pause, Schema, Table, ViewKind};
 use cql_syntax::ast::Comparison;
 use cql_value::Type;
 use cql_value::error::Error;
@@ -38,6 +38,9 @@ pub(super) struct Base {
     pub(super) dropped: Vec<u16>,
     pub(super) has_images: bool,
     pub(super) views: Vec<View>,
+    /// A program is not sent while it has one.
+    #[serde(skip)]
+    pause: Option<Pause>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -60,7 +63,7 @@ pub(super) struct View {
     /// `keyspace.name`, for errors.
     pub(super) name: String,
     pub(super) is_unique: bool,
-    /// See [`Build::Announced`].
+    /// See [`Build::Announced`] and [`Build::Failed`].
     pub(super) only_removes: bool,
     /// In columns of the base. A unique index has only its column.
     pub(super) key: PrimaryKey,
@@ -110,7 +113,12 @@ impl Base {
     fn of(schema: &Schema, keyspace: &Keyspace, base: &Table) -> Result<Self, Error> {
         let base_key = PrimaryKey::of(base.partition_key(), base.clustering());
         let mut views = Vec::new();
-        for (table, view) in keyspace.views_of(base).filter(|(table, _)| !matches!(table.build(), Build::Failed(_))) {
+        for (table, view) in keyspace.views_of(base) {
+            let only_removes = match table.build() {
+                Build::Failed(_) if !view.is_unique() => continue,
+                Build::Announced | Build::Failed(_) => true,
+                Build::Copying { .. } | Build::Done => false,
+            };
             let (key, columns, filters) = match view.kind {
                 ViewKind::Unique(id) => {
                     let column = Vec::from_iter(base.columns.iter().filter(|column| column.id == id).cloned());
@@ -128,7 +136,7 @@ impl Base {
             };
             let regular = key.columns().map(|column| column.id).find(|id| base_key.position(*id).is_none());
             let name = format!("{}.{}", keyspace.name, view.name);
-            let only_removes = table.build() == Build::Announced;
+
             views.push(View {
                 id: table.id,
                 name,
@@ -141,7 +149,14 @@ impl Base {
             });
         }
         let dropped = base.dropped_ids();
-        Ok(Self { generation: base.generation(), key: base_key, dropped, has_images: base.has_row_images(), views })
+        Ok(Self {
+            generation: base.generation(),
+            key: base_key,
+            dropped,
+            has_images: base.has_row_images(),
+            views,
+            pause: keyspace.pause_of(base),
+        })
     }
 
     fn affects_views(&self, written: Option<&[u16]>) -> bool {
@@ -212,6 +227,10 @@ impl Followers {
     /// Whether no table is followed.
     pub(crate) fn is_empty(&self) -> bool {
         self.0.values().all(Option::is_none)
+    }
+
+    pub(super) fn pause(&self) -> Option<Pause> {
+        self.0.values().flatten().find_map(|base| base.pause)
     }
 
     pub(super) fn of_table(&self, table: TableId) -> Option<&Base> {

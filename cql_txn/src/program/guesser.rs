@@ -8,7 +8,7 @@ use super::image::Image;
 use super::run::Run;
 use crate::plan::{Plan, PlanWrite};
 use crate::{Bound, Outcome, result};
-use cql_schema::Schema;
+use cql_schema::{Pause, Schema};
 use cql_value::Type;
 use cql_value::error::{At, Error};
 use protocol::{Blob, Key, Micros};
@@ -155,6 +155,11 @@ impl Guesser {
         Ok(has_changed)
     }
 
+    /// Present while it has no next transaction, until it [follows](Self::follow) a newer schema.
+    pub fn pause(&self) -> Option<Pause> {
+        self.program.work.followers.pause()
+    }
+
     /// The size of the rows that it holds.
     pub fn held_bytes(&self) -> usize {
         self.scouted.iter().map(|(.., data)| data.len()).sum()
@@ -178,6 +183,9 @@ impl Guesser {
 
     /// The next transaction. It has an [immediate result](Bound::immediate_result) if it needs no key.
     pub fn next_txn(&mut self) -> Result<Bound, Error> {
+        if let Some(pause) = self.pause() {
+            return Err(Error::invalid(At::NOWHERE, pause.reason()));
+        }
         self.scouting = None;
         // A miss has seen newer rows than any scout, but only the first wrong key of each chain. So the two take turns.
         let mut footprint = if self.misses % 2 == 1 && !self.needed.is_empty() {

@@ -117,7 +117,10 @@ impl<'m> Maintenance<'m> {
             for view in &base.views {
                 // A row from before the view may be unfit for it, and must still be able to change.
                 let old = before.as_ref().and_then(|row| row.in_view(view).ok().flatten());
-                let new = after.as_ref().map_or(Ok(None), |row| row.in_view(view))?;
+                let new = match after.as_ref().map_or(Ok(None), |row| row.in_view(view)) {
+                    Err(_) if view.only_removes => None,
+                    new => new?,
+                };
                 if old == new {
                     continue;
                 }

@@ -34,6 +34,9 @@ fn building(schema: &Schema) -> impl Iterator<Item = TableId> {
 /// transactions on a common key are certain to execute in the order of their times.
 fn restart_builds(schema: &mut Schema, full: &Manifest, unfinished: &BTreeSet<TableId>) {
     for (keyspace, table) in schema.clone().tables() {
+        if table.fence().is_some() {
+            schema.keyspaces[&keyspace.name].tables[&table.name].remove_fences();
+        }
         let may_differ =
             full.salvage.is_some() || unfinished.contains(&table.id) || full.omission(Some(table.id)).is_some();
         if table.view().is_some() && may_differ && !matches!(table.build(), Build::Failed(_)) {

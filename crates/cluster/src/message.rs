@@ -1,6 +1,7 @@
 //! The messages between agents.
 
 use crate::Register;
+use cql_txn::program::Awaited;
 use protocol::{Bytes, Epoch, StoreReport};
 use serde::{Deserialize, Serialize};
 
@@ -58,9 +59,12 @@ pub struct Rejoin {
 }
 
 impl Status {
-    /// Whether the node refuses the writes that lack a view of this version of the schema, also after a restart.
-    pub fn enforces_views(&self, version: u64) -> bool {
-        self.schema >= version && self.stores.views_enforced >= Some(version)
+    /// Whether the node refuses the transactions that a builder wants fenced, also after a restart.
+    pub fn enforces(&self, awaited: Awaited) -> bool {
+        match awaited {
+            Awaited::Generations(version) => self.schema >= version && self.stores.views_enforced >= Some(version),
+            Awaited::Drops(version) => self.schema >= version && self.stores.schema_drained >= version,
+        }
     }
 
     /// The status without the fields that need cluster version 3.

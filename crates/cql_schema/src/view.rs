@@ -7,6 +7,7 @@
 //! The base has a *generation*, which rises whenever its writers must do more than before. Replicas refuse a write
 //! whose coordinator knows only a lower one.
 
+use crate::fence::{READERS, REBUILT, WRITERS};
 use crate::{Column, Keyspace, Schema, Table};
 use protocol::{TableId, Token};
 use serde::{Deserialize, Serialize};
@@ -73,7 +74,8 @@ pub enum Build {
         /// The rows of the base that they had.
         rows: u64,
     },
-    /// Nothing maintains or reads the view. The reason may quote values of the base.
+    /// Nothing reads the view. Writers still remove entries from a unique index, because a writer of the stage before
+    /// would take them for duplicates. The reason may quote values of the base.
     Failed(String),
     /// The view can be read.
     Done,
@@ -126,6 +128,9 @@ impl Table {
     }
 
     pub(crate) fn set_build(&mut self, build: &Build) {
+        if !build.is_active() {
+            self.options.remove(REBUILT);
+        }
         if *build == Build::Done {
             self.options.remove(BUILD);
             return;
@@ -136,7 +141,7 @@ impl Table {
 
     /// Takes from `other` the options about views that no system table of the schema shows.
     pub(crate) fn copy_view_state(&mut self, other: &Self) {
-        for name in [BUILD, NAMES, GENERATION] {
+        for name in [BUILD, REBUILT, NAMES, GENERATION, READERS, WRITERS] {
             match other.options.get(name) {
                 Some(text) => self.options.insert(name.to_owned(), text.clone()),
                 None => self.options.remove(name),
@@ -163,9 +168,9 @@ impl Table {
         self.options.contains_key(NAMES) || self.has_row_images()
     }
 
-    /// Whether its writes must change more than its own rows.
+    /// Whether its writes must change more than its own rows, or wait for a DROP.
     pub fn has_followers(&self) -> bool {
-        self.view_names().next().is_some() || self.has_row_images()
+        self.view_names().next().is_some() || self.has_row_images() || self.fence().is_some()
     }
 
     /// See the module's description.

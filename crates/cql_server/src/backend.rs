@@ -366,6 +366,11 @@ pub trait Backend: 'static {
     /// Calls `agreed` once all live nodes have schema `version` or later. The caller enforces the timeout.
     fn when_schema_agreed(&self, version: u64, agreed: Box<dyn FnOnce()>);
 
+    /// Whether enough replicas of a replication group are up to confirm a [`cql_txn::Fence`].
+    fn can_fence(&self, _group: u8) -> bool {
+        true
+    }
+
     /// All nodes, this one included.
     fn nodes(&self) -> Vec<NodeInfo>;
 

@@ -17,6 +17,8 @@ use tokio::time::{Instant, sleep};
 
 /// How long a refused attempt waits for the schema that may explain the refusal.
 const SCHEMA_WAIT: Duration = Duration::from_millis(50);
+/// How often a paused write looks for a newer schema.
+const PAUSE_POLL: Duration = Duration::from_millis(10);
 
 /// Runs `program`, which was bound for the schema of this version, and answers its client.
 pub(crate) fn begin(server: Rc<Server>, mut reply: Reply, program: Program, schema_version: u64) {
@@ -28,8 +30,8 @@ pub(crate) fn begin(server: Rc<Server>, mut reply: Reply, program: Program, sche
     }));
 }
 
-/// The error for a program that has had no effect. Drivers may retry it on another node.
-fn safe_to_retry(why: &str) -> Error {
+/// The error for a statement that has had no effect. Drivers may retry it on another node.
+pub(crate) fn safe_to_retry(why: &str) -> Error {
     Error::Unavailable {
         message: format!("{why}; nothing was written, and the statement is safe to retry"),
         required: 1,
@@ -50,6 +52,13 @@ pub(crate) async fn run(
     let mut scouts = 0;
     loop {
         guesser.follow(&server.backend().schema())?;
+        if let Some(pause) = guesser.pause() {
+            if Instant::now() >= deadline {
+                return Err(safe_to_retry(pause.reason()));
+            }
+            sleep(PAUSE_POLL).await;
+            continue;
+        }
         let bound;
         (bound, guesser) = next_txn(server, reply, guesser).await?;
         if let Some(result) = bound.immediate_result {

@@ -36,7 +36,7 @@ use crate::statistics::Meter;
 use crate::system::is_system_keyspace;
 use access::{Lapse, User};
 use cql_txn::roles::{Command, RoleStatement};
-use cql_txn::{Ddl, Once, Paging, ScanStep, Schema, Storage, Value, ViewChange};
+use cql_txn::{Ddl, Once, Paging, ScanStep, Schema, Storage, Value};
 use cql_wire::compression::Compression;
 use handshake::{Stage, put_supported};
 use protocol::{ClusterVersion, TxnKind};
@@ -420,6 +420,7 @@ impl Session {
                     bound = Command::Ddl(self.outbox.actor().cloned(), bound.body).bind(schema.largest_group);
                 }
                 let timed_drop = self.timed_drop(prepared, schema)?;
+                let follower_change = ddl.map_or(Ok(None), |ddl| self.follower_change(ddl, schema))?;
                 let mut reply = begin(bound.kind, bound.body.bytes.len() + KEY_BYTES * bound.keys.len())?;
                 reply.projection = bound.projection.take();
                 for warning in statement.ddl().map(Ddl::warnings).unwrap_or_default() {
@@ -441,9 +442,8 @@ impl Session {
                 }
                 let leaves_quorum = ddl.and_then(|ddl| ddl.leaves_quorum(schema));
                 let txn = NewTxn { leaves_quorum, ..reply.txn(bound) };
-                if let Some(ddl @ Ddl::View { keyspace, base: Some(base), change: ViewChange::Create { .. }, .. }) = ddl
-                {
-                    self.create_view(ddl, keyspace, base, reply, txn);
+                if let Some(follower_change) = follower_change {
+                    follower_change.submit(reply, txn);
                     return Ok(());
                 }
                 if let Some(timed_drop) = timed_drop {

@@ -10,7 +10,7 @@ use protocol::{NoHooks, NodeSet, TxnKind, TxnTrace};
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::oneshot;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 /// The pause between two polls of the builder, with and without a view to build.
 const BUSY_POLL: Duration = Duration::from_millis(5);
@@ -25,8 +25,8 @@ pub(crate) async fn run_builder(node: Rc<NodeBackend>) {
     loop {
         let statuses = node.topology.statuses();
         let able = || statuses.iter().filter(|(_, status)| status.is_able);
-        let is_enforced = |group, version| {
-            let enforcing = able().filter(|(_, status)| status.enforces_views(version));
+        let is_enforced = |group, awaited| {
+            let enforcing = able().filter(|(_, status)| status.enforces(awaited));
             let nodes: NodeSet = enforcing.map(|(id, _)| *id).collect();
             feed::coverage::suffices_in(&node.view.cluster.load().topology, group, &nodes, &NoHooks)
         };
@@ -36,7 +36,9 @@ pub(crate) async fn run_builder(node: Rc<NodeBackend>) {
                 let result = perform(&node.worker, task).await.unwrap_or(TaskResult::Failed);
                 builder.on_result(now(), result);
             }
-            None => sleep(if builds && builder.is_busy() { BUSY_POLL } else { IDLE_POLL }).await,
+            None if builds && builder.is_busy() => sleep(BUSY_POLL).await,
+            // Writes may wait for the fence of a new schema.
+            None => drop(timeout(IDLE_POLL, node.schema.published.notified()).await),
         }
     }
 }
@@ -69,6 +71,9 @@ impl Worker {
             Ok(None) => return self.transact(txn).await,
             Err(error) => return refused(Reason::Internal, error.message),
         };
+        if let Some(pause) = guesser.pause() {
+            return refused(Reason::Invalidated, format!("{}; try again", pause.reason()));
+        }
         while guesser.misses() < MISSES_MAX {
             let answer = match guesser.next_txn() {
                 Ok(bound) => self.transact(NewTxn::of(bound, txn.wants_trace)).await?,

@@ -211,6 +211,8 @@ pub enum Mutant {
     StaleWriterAdmitted,
     /// Programs: a build does not wait until replicas refuse the writers of the stage before.
     BuildSkipsFence,
+    /// Programs: writers leave out a dropped view while replicas still serve it.
+    DropSkipsFence,
     /// Programs: writers add rows to a view that other writers do not know yet.
     BuildSkipsAnnouncement,
     /// Programs: a builder stops when one of its tasks fails.
@@ -221,7 +223,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// Every mutant.
-    pub const ALL: [Self; 106] = [
+    pub const ALL: [Self; 107] = [
         Self::ApplyBeforeDependencies,
         Self::FastQuorumMinusOne,
         Self::RecoveryIgnoresFastRejects,
@@ -325,6 +327,7 @@ impl Mutant {
         Self::ImageLacksOldRow,
         Self::StaleWriterAdmitted,
         Self::BuildSkipsFence,
+        Self::DropSkipsFence,
         Self::BuildSkipsAnnouncement,
         Self::BuildNeverRetries,
         Self::OwnEntryFailsBuild,

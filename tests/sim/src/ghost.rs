@@ -88,7 +88,7 @@ pub(crate) struct Ghost {
     /// The keys at which a store has applied a split bundle ahead of its other keys.
     applied_early: BTreeSet<(At, TxnId, Key)>,
     /// The committed transactions, in the order of their decisions.
-    commits: Vec<(TxnId, Timestamp)>,
+    pub(crate) commits: Vec<(TxnId, Timestamp)>,
     /// For each store, how many of `commits` it has been compared with, and those that it may still have to apply.
     unapplied: BTreeMap<At, (usize, Vec<(TxnId, Timestamp)>)>,
     last_write: BTreeMap<(At, Key), Timestamp>,

@@ -18,6 +18,7 @@ pub const BLACK_BOX: &[&str] = &[
     "T-VIEW",
     "T-UNIQUE",
     "T-IMAGE",
+    "T-DROP",
     "T-FINISH",
     "T-BACKUP",
     "T-SALVAGE",
@@ -165,11 +166,10 @@ impl Search {
             Mutant::WrongGuessApplied | Mutant::MissUsesRequestId | Mutant::CommitSkipsDigests => {
                 (Programs, None, 500, &["T-REPLAY"])
             }
-            Mutant::ViewKeepsOldRow
-            | Mutant::StaleWriterAdmitted
-            | Mutant::BuildSkipsFence
-            | Mutant::BuildSkipsAnnouncement => (Programs, None, 5000, &["T-VIEW"]),
+            Mutant::ViewKeepsOldRow | Mutant::BuildSkipsAnnouncement => (Programs, None, 5000, &["T-VIEW"]),
             Mutant::UniquenessUnchecked | Mutant::OwnEntryFailsBuild => (Programs, None, 500, &["T-UNIQUE"]),
+            Mutant::StaleWriterAdmitted | Mutant::BuildSkipsFence => (Programs, None, 5000, &["T-VIEW", "T-IMAGE"]),
+            Mutant::DropSkipsFence => (Programs, None, 20_000, &["T-DROP"]),
             Mutant::ImageLacksOldRow => (Programs, None, 500, &["T-IMAGE"]),
             Mutant::MissForgotten | Mutant::BuildNeverRetries => (Programs, None, 500, &["T-FINISH"]),
         };

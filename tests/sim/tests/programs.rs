@@ -30,6 +30,7 @@ fn assert_programs_are_clean(seeds: u64) {
         "programs: view built",
         "programs: view compared",
         "programs: view dropped",
+        "programs: write paused",
     ];
     let mut summary = Summary::default();
     while summary.seeds < seeds || !missing.is_empty() {

@@ -2,6 +2,7 @@
 
 use super::user_type::is_in_stored_key;
 use super::{KEYSPACES_MAX, TABLES_MAX, invalid};
+use crate::fence::REBUILT;
 use crate::view::{BASE, index_table_name};
 use crate::{Build, Column, Keyspace, Schema, Table};
 use cql_value::error::Error;
@@ -65,7 +66,11 @@ impl Keyspace {
     /// Begins the build of the view in the table `name` again. The table must have no rows.
     pub fn restart_build(&mut self, name: &str) {
         let Some(base) = self.tables.get(name).and_then(Table::view).map(|view| view.base.to_owned()) else { return };
-        self.tables[name].set_build(&Build::Announced);
+        let view = &mut self.tables[name];
+        if view.is_hidden() && view.build() == Build::Done {
+            view.options.insert(REBUILT.to_owned(), String::new());
+        }
+        view.set_build(&Build::Announced);
         if let Some(base) = self.tables.get_mut(&base) {
             base.raise_generation();
         }

@@ -2,9 +2,10 @@
 
 use super::alter::unknown;
 use super::index::free_name;
-use super::{Change, ChangeKind, Ddl, exists, invalid};
+use super::{Change, ChangeKind, Ddl, TableChange, exists, invalid};
+use crate::feed::ROW_IMAGES;
 use crate::view::index_table_name;
-use crate::{Build, Column, Keyspace, Schema, Storage, Table};
+use crate::{Build, Column, Fence, Keyspace, Schema, Storage, Table};
 use cql_value::error::Error;
 use protocol::TableId;
 use serde::{Deserialize, Serialize};
@@ -43,6 +44,8 @@ pub enum ViewChange {
     Advance(TableId, Build),
     /// A node ends [`Table::is_followed`] for a base without followers, which is then the named table.
     Release,
+    /// A node ends a fence of the base with this id, which is then the named table.
+    Confirm(TableId, Fence),
 }
 
 impl Ddl {
@@ -50,6 +53,38 @@ impl Ddl {
     pub fn created_view<'s>(&self, schema: &'s Schema) -> Option<&'s Table> {
         let Self::View { keyspace, change: ViewChange::Create { view, .. }, .. } = self else { return None };
         schema.keyspaces.get(keyspace)?.twin_of(view)
+    }
+
+    /// The base table for which this statement may start a build or a fence, in the `schema` before it.
+    pub fn awaited_base<'s>(&self, schema: &'s Schema) -> Option<(&'s Keyspace, &'s Table)> {
+        let (keyspace, base) = match self {
+            Self::View { keyspace, base, change: ViewChange::Create { .. }, .. } => (keyspace, base.as_deref()?),
+            Self::View { keyspace, .. } | Self::DropIndex { keyspace, .. } => {
+                (keyspace, self.removed_view(schema)?.view()?.base)
+            }
+            Self::AlterTable { keyspace, name, change: TableChange::With { options, .. }, .. }
+                if options.contains_key(ROW_IMAGES)
+                    || schema.table(keyspace, name)?.options.contains_key(ROW_IMAGES) =>
+            {
+                (keyspace, &**name)
+            }
+            _ => return None,
+        };
+        let keyspace = schema.keyspaces.get(keyspace)?;
+        Some((keyspace, keyspace.tables.get(base)?))
+    }
+
+    /// Whether this statement would make the writes to its [base](Self::awaited_base) wait.
+    pub fn pauses_writes(&self, schema: &Schema) -> bool {
+        self.removed_view(schema).is_some_and(Table::may_be_in_use)
+    }
+
+    fn removed_view<'s>(&self, schema: &'s Schema) -> Option<&'s Table> {
+        match self {
+            Self::View { keyspace, name, change: ViewChange::Drop { .. }, .. } => schema.table(keyspace, name),
+            Self::DropIndex { keyspace, name, .. } => schema.keyspaces.get(keyspace)?.unique_index(name),
+            _ => self.created_view(schema).filter(|twin| matches!(twin.build(), Build::Failed(_))),
+        }
     }
 }
 
@@ -64,11 +99,14 @@ impl Keyspace {
     }
 
     /// Removes the table of a view or unique index, and its entry in the base.
-    pub fn remove_view(&mut self, name: &str) {
+    fn remove_view(&mut self, name: &str) {
         let Some(table) = self.tables.remove(name) else { return };
         if let Some(base) = table.view().and_then(|view| self.tables.get_mut(view.base)) {
             let others = base.view_names().filter(|other| *other != name).map(str::to_owned).collect();
             base.set_view_names(Some(others));
+            if table.may_be_in_use() {
+                base.begin_fence(Fence::Readers(table.id));
+            }
         }
     }
 }
@@ -99,7 +137,13 @@ impl Schema {
                 self.keyspaces[keyspace].tables[name].set_view_names(None);
                 return Ok(Change::of(ChangeKind::Updated, keyspace, name));
             }
-            ViewChange::Release | ViewChange::Advance(..) => true,
+            ViewChange::Confirm(id, fence)
+                if self.table(keyspace, name).is_some_and(|base| base.id == *id && base.fence() == Some(*fence)) =>
+            {
+                self.keyspaces[keyspace].tables[name].end_fence(*fence);
+                return Ok(Change::of(ChangeKind::Updated, keyspace, name));
+            }
+            ViewChange::Release | ViewChange::Confirm(..) | ViewChange::Advance(..) => true,
             ViewChange::Alter { if_exists, .. } | ViewChange::Drop { if_exists } => *if_exists,
         };
         let Some(base) = self.table(keyspace, name).and_then(Table::view).map(|view| view.base.to_owned()) else {

@@ -2,7 +2,7 @@
 
 use super::{Ddl, invalid};
 use crate::view::WHERE;
-use crate::{Build, ColumnKind, Commented, Schema, Table, ViewKind};
+use crate::{Build, ColumnKind, Commented, Fence, Schema, Table, ViewKind};
 use cql_syntax::ast::RelationTest;
 use cql_syntax::parser::parse_view_where;
 use cql_syntax::print::Where;
@@ -44,6 +44,9 @@ impl Schema {
         let tables = &mut self.keyspaces[keyspace].tables;
         if let Some(after) = tables.get_mut(name).filter(|after| after.has_row_images() != before.has_row_images()) {
             after.raise_generation();
+            if after.has_row_images() {
+                after.begin_fence(Fence::Writers(after.generation()));
+            }
         }
         for (table, view) in old.keyspaces[keyspace].views_of(before) {
             let blocked =

@@ -1,12 +1,13 @@
-//! Makes CREATE MATERIALIZED VIEW and CREATE UNIQUE INDEX wait for a short build, so that a script can go on.
+//! Makes a statement on views, unique indexes or row images wait for its build or fence, so that a script can go on.
 
 use super::Session;
 use crate::backend::NewTxn;
 use crate::error::Error;
+use crate::guessing::safe_to_retry;
 use crate::reply::Reply;
 use crate::server::Server;
 use cql_txn::roles::{Need, Permission, Resource};
-use cql_txn::{Build, Ddl, Outcome, TxnResult};
+use cql_txn::{Build, Ddl, Outcome, Pause, Schema, TxnResult, ViewChange};
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::task::spawn_local;
@@ -15,6 +16,8 @@ use tokio::time::{Instant, sleep};
 /// Most drivers give up after ten seconds.
 const WAIT_MAX: Duration = Duration::from_secs(6);
 const POLL_PERIOD: Duration = Duration::from_millis(10);
+const BUILD_GOES_ON: &str = "the build goes on in the background and may still fail; do not rely on the view or index \
+                             until accord.view_builds shows that it is done";
 
 impl Session {
     /// Whether the client may see the values of a table.
@@ -23,29 +26,40 @@ impl Session {
         self.user.as_ref().is_none_or(|user| user.rights().check(&need).is_ok())
     }
 
-    /// Submits `txn`, which creates a view of the table `base`.
-    pub(super) fn create_view(&self, ddl: &Ddl, keyspace: &str, base: &str, mut reply: Reply, txn: NewTxn) {
-        let waiting = Waiting {
+    /// Present if `ddl` may start a build or a fence.
+    pub(super) fn follower_change(&self, ddl: &Ddl, schema: &Schema) -> Result<Option<Box<FollowerChange>>, Error> {
+        let Some((keyspace, base)) = ddl.awaited_base(schema) else { return Ok(None) };
+        if ddl.pauses_writes(schema) && !self.server.backend().can_fence(keyspace.group_of(base)) {
+            return Err(safe_to_retry(
+                "too many replicas are down to drop a view or unique index without blocking writes",
+            ));
+        }
+        Ok(Some(Box::new(FollowerChange {
             server: Rc::clone(&self.server),
             ddl: ddl.clone(),
-            keyspace: keyspace.to_owned(),
-            may_read: self.may_read(keyspace, base),
-        };
-        reply.origin().submit(txn, move |answer, txn_trace| match reply.record(answer, txn_trace) {
-            Ok(result) => drop(spawn_local(waiting.answer(reply, result))),
-            Err(error) => reply.deliver_error(&error),
-        });
+            keyspace: keyspace.name.clone(),
+            base: base.name.clone(),
+            may_read: self.may_read(&keyspace.name, &base.name),
+        })))
     }
 }
 
-struct Waiting {
+pub(super) struct FollowerChange {
     server: Rc<Server>,
     ddl: Ddl,
     keyspace: String,
+    base: String,
     may_read: bool,
 }
 
-impl Waiting {
+impl FollowerChange {
+    pub(super) fn submit(self: Box<Self>, mut reply: Reply, txn: NewTxn) {
+        reply.origin().submit(txn, move |answer, txn_trace| match reply.record(answer, txn_trace) {
+            Ok(result) => drop(spawn_local(self.answer(reply, result))),
+            Err(error) => reply.deliver_error(&error),
+        });
+    }
+
     async fn answer(self, mut reply: Reply, mut result: TxnResult) {
         let Outcome::Schema(_, version) = &mut result.outcome else { return reply.deliver_result(result) };
         let deadline = Instant::now() + WAIT_MAX;
@@ -65,19 +79,23 @@ impl Waiting {
                     return reply.deliver_error(&Error::Invalid(message));
                 }
                 Some((_, build)) if build.is_active() => {}
+                _ if schema.table(&self.keyspace, &self.base).is_some_and(|base| base.fence().is_some()) => {}
                 _ => {
-                    // The other nodes must know that it is built.
+                    // The other nodes must know that it is complete.
                     *version = schema.version;
                     return reply.deliver_result(result);
                 }
             }
             sleep(POLL_PERIOD).await;
         }
-        reply.warn(
-            "the build goes on in the background and may still fail; do not rely on the view or index until \
-                    accord.view_builds shows that it is done"
-                .to_owned(),
-        );
+        let warning = match self.ddl {
+            Ddl::View { change: ViewChange::Create { .. }, .. } => BUILD_GOES_ON,
+            Ddl::AlterTable { .. } => {
+                "writes may lack row images until enough replicas are up; repeat the statement to wait"
+            }
+            _ => Pause::Drop.reason(),
+        };
+        reply.warn(warning.to_owned());
         reply.deliver_result(result);
     }
 }

@@ -277,6 +277,11 @@ impl Backend for NodeProxy {
         self.ask(wait, Box::new(|()| agreed()));
     }
 
+    fn can_fence(&self, group: u8) -> bool {
+        let up = self.view.nodes().iter().filter(|node| node.is_up).map(|node| node.id).collect();
+        feed::coverage::suffices_in(&self.view.cluster.load().topology, group, &up, &protocol::NoHooks)
+    }
+
     fn nodes(&self) -> Vec<NodeInfo> {
         self.view.nodes()
     }

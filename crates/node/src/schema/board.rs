@@ -26,6 +26,8 @@ pub(crate) struct SchemaBoard {
     /// Callbacks waiting for the next schema refresh.
     refresh_callbacks: RefCell<Vec<RefreshCallback>>,
     wake: Notify,
+    /// Wakes its waiters when a newer schema is published.
+    pub(crate) published: Notify,
     staleness: Arc<Staleness>,
 }
 
@@ -38,6 +40,7 @@ impl SchemaBoard {
             waiters: VersionWaiters::default(),
             refresh_callbacks: RefCell::default(),
             wake: Notify::new(),
+            published: Notify::new(),
             staleness: Arc::default(),
         }
     }
@@ -97,6 +100,7 @@ impl SchemaBoard {
             info!(version = schema.version, "new schema");
         }
         self.current.store(schema);
+        self.published.notify_waiters();
         if let Some(clients) = self.clients.get() {
             clients.schema_changed();
         }

@@ -4,6 +4,7 @@
 //! transactions follow to another row, the unique `u`, and three collections. All values are small numbers.
 
 mod draw;
+mod fences;
 mod images;
 mod model;
 pub(crate) mod oracle;
@@ -88,6 +89,8 @@ pub(crate) struct Attempt {
     pub(crate) request_id: Option<u32>,
     pub(crate) keys: Vec<Key>,
     pub(crate) is_write: bool,
+    /// How many transactions had committed when it began.
+    pub(crate) commits_before: usize,
     /// The schema in which its names are resolved.
     pub(crate) bound: Arc<Schema>,
     /// The schema whose views it maintains.
@@ -162,6 +165,11 @@ impl Statement {
         ["INSERT INTO", "UPDATE"].iter().any(|verb| self.text.contains(&format!("{verb} {base} ")))
     }
 
+    fn deletes(&self, base: &str) -> bool {
+        let mut targets = self.text.split("DELETE ").skip(1).filter_map(|rest| rest.split_once("FROM "));
+        targets.any(|(_, target)| target.starts_with(base))
+    }
+
     fn may_write(&self) -> bool {
         ["INSERT ", "UPDATE ", "DELETE "].iter().any(|verb| self.text.contains(verb))
     }
@@ -182,7 +190,21 @@ impl Attempt {
     pub(crate) fn new(purpose: Purpose, steps: &[Step], schema: &Arc<Schema>) -> Self {
         let bound = Arc::clone(schema);
         let followed = Arc::clone(schema);
-        Self { purpose, steps: steps.to_vec(), request_id: None, keys: Vec::new(), is_write: false, bound, followed }
+        Self {
+            purpose,
+            steps: steps.to_vec(),
+            request_id: None,
+            keys: Vec::new(),
+            is_write: false,
+            commits_before: 0,
+            bound,
+            followed,
+        }
+    }
+
+    /// Whether one of its statements may assign or delete anything in `base`.
+    fn may_change(&self, base: &str) -> bool {
+        self.steps.iter().any(|step| step.statement.writes(base) || step.statement.deletes(base))
     }
 
     pub(crate) fn text(&self) -> String {

@@ -1,6 +1,6 @@
 //! Runs programs and the builds of views, while an operator creates and drops views and truncates their bases.
 //!
-//! T-FINISH: once the faults are over, every request gets a result and every build ends.
+//! T-FINISH: once the faults are over, every request gets a result and every build and fence ends.
 
 mod builders;
 #[cfg(all(test, feature = "mutants"))]
@@ -151,7 +151,12 @@ impl World<'_> {
 
     /// Starts `bound` as an operation of the history, so that its outcome is looked up if it stays unknown.
     fn start_attempt(&mut self, node: NodeId, bound: Bound, attempt: Attempt, waiter: Waiter) {
-        let attempt = Attempt { keys: bound.keys.clone(), is_write: bound.kind == TxnKind::Write, ..attempt };
+        let attempt = Attempt {
+            keys: bound.keys.clone(),
+            is_write: bound.kind == TxnKind::Write,
+            commits_before: self.ghost.commits.len(),
+            ..attempt
+        };
         let number = self.begin_body(node, (bound.kind, bound.keys, bound.body));
         self.trace.say(self.time, || format!("** op {number} runs {}", attempt.text()));
         self.programs.attempts.insert(number, attempt);
@@ -173,8 +178,8 @@ impl World<'_> {
             return Some(("T-FINISH", format!("`{}` has no result", session.text())));
         }
         let mut tables = self.newest_schema().tables();
-        let (_, view) = tables.find(|(_, table)| table.build().is_active())?;
-        Some(("T-FINISH", format!("the build of {} is at {:?}", view.name, view.build())))
+        let (_, view) = tables.find(|(_, table)| table.build().is_active() || table.fence().is_some())?;
+        Some(("T-FINISH", format!("{} is at {:?}, with the fence {:?}", view.name, view.build(), view.fence())))
     }
 
     fn await_programs(&mut self, unfinished: impl Fn(&Self) -> Option<(&'static str, String)>) {

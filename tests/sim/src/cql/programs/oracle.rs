@@ -8,10 +8,10 @@
 
 use super::model::{Expected, Tables};
 use super::stored::{Probe, Rows};
-use super::{Attempt, BASES, Catalog, KEYSPACE, Purpose, Told, UNIQUE, images, index_of};
+use super::{Attempt, BASES, Catalog, KEYSPACE, Purpose, Told, UNIQUE, fences, images, index_of};
 use crate::checker::{History, Observed, Op, Read, check_serializable};
 use crate::cql::reference::Reference;
-use crate::ghost::{Decision, Ghost};
+use crate::ghost::Ghost;
 use crate::report::Counters;
 use crate::reshape::persisted_schema;
 use cql_txn::{Build, SCHEMA_TABLE, Schema};
@@ -19,7 +19,7 @@ use protocol::{Blob, ClientOutcome, Key, Outcome, Path, TableId, Timestamp, TxnI
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-type Verdict<T> = Result<T, (&'static str, String)>;
+pub(super) type Verdict<T> = Result<T, (&'static str, String)>;
 
 const SECOND: i64 = 1_000_000;
 
@@ -33,20 +33,22 @@ pub(crate) struct Case<'c> {
     pub(crate) answers: &'c BTreeMap<u32, ClientOutcome>,
 }
 
-struct Committed<'c> {
+pub(super) struct Committed<'c> {
     at: Timestamp,
-    outcome: &'c Outcome,
-    members: Vec<Member<'c>>,
+    /// How many transactions had committed before it, in real time.
+    pub(super) position: usize,
+    pub(super) outcome: &'c Outcome,
+    pub(super) members: Vec<Member<'c>>,
     /// The schema that it has made.
-    schema: Option<Arc<Schema>>,
+    pub(super) schema: Option<Arc<Schema>>,
 }
 
-struct Member<'c> {
+pub(super) struct Member<'c> {
     /// Its position in its bundle, or 0.
     index: usize,
-    number: u32,
-    attempt: &'c Attempt,
-    result: Blob,
+    pub(super) number: u32,
+    pub(super) attempt: &'c Attempt,
+    pub(super) result: Blob,
 }
 
 /// A base, view or unique index.
@@ -64,9 +66,9 @@ struct Replay<'r> {
     reference: Reference<'r>,
     rows: Rows,
     watched: BTreeMap<TableId, Watched>,
-    /// Every view and unique index of the run, with its name and the id of its base.
-    views: BTreeMap<TableId, (String, TableId)>,
-    /// Those that a writer has left out, because it knew that they are dropped or have failed.
+    /// Every view and unique index of the run, with the id of its base.
+    views: BTreeMap<TableId, TableId>,
+    /// Those that a writer has left out, because it knew that they are dropped.
     abandoned: BTreeSet<TableId>,
     /// The indexes whose base had duplicates when a transaction of a builder executed.
     may_fail: BTreeSet<TableId>,
@@ -84,6 +86,8 @@ pub(crate) fn judge(case: &Case<'_>, ghost: &Ghost, counters: &mut Counters) -> 
     let mut committed = in_order(case, ghost);
     check_answers(case, &committed)?;
     check_serializable(&history(case, &committed)).map_err(|anomaly| ("T-DSG", anomaly.to_string()))?;
+    fences::check_drops(&committed)?;
+    fences::check_images(&committed)?;
     order_after_copies(case, &mut committed);
     let schemas = || std::iter::once(case.first_schema).chain(committed.iter().filter_map(|txn| txn.schema.as_ref()));
     let tables = Tables::of(case.catalog, schemas());
@@ -124,13 +128,13 @@ fn in_order<'c>(case: &Case<'c>, ghost: &'c Ghost) -> Vec<Committed<'c>> {
         Some(Member { index, number, attempt: case.attempts.get(&number)?, result })
     };
     let mut committed = Vec::new();
-    for (id, txn) in &ghost.txns {
-        let (Some(Decision::Commit(at)), Some(outcome)) = (txn.decided, &txn.outcome) else { continue };
+    for (position, (id, at)) in ghost.commits.iter().enumerate() {
+        let Some(outcome) = &ghost.txns[id].outcome else { continue };
         let mut members = Vec::from_iter(member(*id, 0, outcome.result.clone()));
         for (index, result) in bundle::results(&outcome.result).into_iter().enumerate() {
             members.extend(result.and_then(|result| member(bundle::member_id(*id, index), index, result)));
         }
-        committed.push(Committed { at, outcome, members, schema: None });
+        committed.push(Committed { at: *at, position, outcome, members, schema: None });
     }
     committed.sort_by_key(|txn| txn.at);
     let mut schema = Arc::clone(case.first_schema);
@@ -211,7 +215,7 @@ impl Replay<'_> {
         for base in BASES.iter().filter_map(|name| schema.table(KEYSPACE, name)) {
             self.watch(schema, base);
             for (view, _) in schema.keyspaces[KEYSPACE].views_of(base) {
-                if self.views.insert(view.id, (view.name.clone(), base.id)).is_none() {
+                if self.views.insert(view.id, base.id).is_none() {
                     self.watch(schema, view);
                 }
             }
@@ -338,7 +342,7 @@ impl Replay<'_> {
         }
         if commits {
             self.check_images(txn, member, &after)?;
-            self.abandon_views(attempt);
+            self.abandon_views(txn, member);
             self.reference = after;
         }
         Ok(true)
@@ -385,13 +389,11 @@ impl Replay<'_> {
         }
     }
 
-    /// Replicas serve a view until they learn of its drop. A slow clock can also give a reader a time before the end of
-    /// the build, if they share no key.
+    /// The execution times of transactions without a common key need not follow real time. So a reader may have a time
+    /// before the end of the build, or after a write that has begun later and leaves the view out. See [`fences`].
     fn reads_unwatched_view(&self, attempt: &Attempt) -> bool {
         let names = attempt.steps.iter().flat_map(|step| step.statement.views());
-        names
-            .filter_map(|name| attempt.bound.table(KEYSPACE, &name))
-            .any(|view| !self.watched.contains_key(&view.id) || attempt.followed.has_dropped(view.id))
+        names.filter_map(|name| attempt.bound.table(KEYSPACE, &name)).any(|view| !self.watched.contains_key(&view.id))
     }
 
     /// The same for the unique indexes of the tables that `attempt` writes.
@@ -402,13 +404,9 @@ impl Replay<'_> {
         })
     }
 
-    fn abandon_views(&mut self, attempt: &Attempt) {
-        let schema = &attempt.followed;
-        for (id, (name, _)) in
-            self.views.iter().filter(|(_, (_, base))| attempt.keys.iter().any(|key| key.table == *base))
-        {
-            let view = schema.table(KEYSPACE, name).filter(|view| view.id == *id);
-            if view.map_or_else(|| schema.has_dropped(*id), |view| matches!(view.build(), Build::Failed(_))) {
+    fn abandon_views(&mut self, txn: &Committed<'_>, member: &Member<'_>) {
+        for (id, base) in &self.views {
+            if member.attempt.followed.has_dropped(*id) && fences::written(txn, member).any(|table| table.id == *base) {
                 self.abandoned.insert(*id);
                 self.counters.add("programs: view dropped", self.watched.remove(id).is_some().into());
             }

@@ -4,7 +4,7 @@ use super::super::World;
 use super::{ProgramEvent, Waiter};
 use crate::checker::Rng;
 use crate::cql::programs::{Attempt, Purpose};
-use cql_txn::program::{BuildTask, Builder, TaskResult};
+use cql_txn::program::{Awaited, BuildTask, Builder, TaskResult};
 use protocol::message::{KeysListed, RangeRead};
 use protocol::{ClientOutcome, Mutant, NoHooks, NodeId, NodeSet, NotApplied};
 use std::collections::BTreeMap;
@@ -68,10 +68,13 @@ impl World<'_> {
         if process.task.is_some() {
             return None;
         }
-        let is_enforced = |group, version| {
-            let nodes: NodeSet =
-                able().filter(|(_, status)| status.enforces_views(version)).map(|(id, _)| *id).collect();
-            self.options.mutant == Some(Mutant::BuildSkipsFence)
+        let is_enforced = |group, awaited| {
+            let nodes: NodeSet = able().filter(|(_, status)| status.enforces(awaited)).map(|(id, _)| *id).collect();
+            let skipping = match awaited {
+                Awaited::Generations(_) => Mutant::BuildSkipsFence,
+                Awaited::Drops(_) => Mutant::DropSkipsFence,
+            };
+            self.options.mutant == Some(skipping)
                 || feed::coverage::suffices_in(&state.topology, group, &nodes, &NoHooks)
         };
         let task = process.builder.poll(now.mono, &host.published, &is_enforced)?;

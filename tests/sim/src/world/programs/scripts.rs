@@ -3,10 +3,12 @@
 use super::super::{World, stream};
 use crate::cql::programs::{Catalog, KEYSPACE, Request};
 use crate::layout::Layout;
+use crate::network::Ruling;
 use crate::options::{Generator, Options, TICK};
 use crate::reshape::Founding;
 use crate::script::Setting;
 use cql_txn::Build;
+use protocol::message::Message;
 use protocol::{Mutant, NodeId};
 
 const VIEW: &str = "owners_by_g";
@@ -190,5 +192,39 @@ fn a_build_goes_on_after_a_task_has_timed_out() {
         for node in [2, 3] {
             scene.world.stall_syncs(NodeId(node), false);
         }
+    });
+}
+
+#[test]
+fn a_write_leaves_out_a_dropped_view_only_after_its_last_reader() {
+    check(true, "write paused", &[(Mutant::DropSkipsFence, "T-DROP")], |scene| {
+        let number = scene.world.workload.ops.len() as u32;
+        scene.world.open_session(NodeId(3), Request::of([format!("SELECT * FROM {VIEW} WHERE g = 1")], false), 0);
+        scene.until(|world| world.ids.contains_key(&number));
+        let reader = protocol::bundle::split_id(scene.world.ids[&number]).0;
+        scene.world.network.rule = Some(Box::new(move |_, _, message| match message {
+            Message::Reply(reply) if reply.txn_id == reader => Ruling::Hold,
+            _ => Ruling::Pass,
+        }));
+        scene.until(|world| world.network.held.len() >= 2);
+        scene.world.run_ddl(NodeId(1), &format!("DROP MATERIALIZED VIEW lists.{VIEW}"));
+        scene.until(|world| world.hosts[0].published.table(KEYSPACE, VIEW).is_none());
+        scene.world.open_session(NodeId(1), Request::of(["UPDATE owners SET g = 2 WHERE p = 0".to_owned()], false), 0);
+        scene.world.run_until(scene.world.time + 600 * TICK);
+        scene.world.network.rule = None;
+        scene.world.release_held(|_, _, _| true);
+    });
+}
+
+#[test]
+fn a_write_from_before_row_images_is_refused_once_they_are_confirmed() {
+    let mutants = [(Mutant::StaleWriterAdmitted, "T-IMAGE"), (Mutant::BuildSkipsFence, "T-IMAGE")];
+    check(false, "stale writer refused", &mutants, |scene| {
+        let stale = scene.hold(&["UPDATE owners SET g = 2 WHERE p = 0"]);
+        scene.world.run_ddl(NodeId(1), "ALTER TABLE lists.owners WITH cdc = true AND cdc_row_images = true");
+        scene.until(|world| {
+            world.hosts[0].published.tables().any(|(_, table)| table.has_row_images() && table.fence().is_none())
+        });
+        scene.release(stale);
     });
 }

@@ -105,8 +105,9 @@ impl Session {
 }
 
 impl Running {
-    fn next_txn(&mut self, schema: &Arc<Schema>) -> Result<Option<Bound>, Error> {
-        let Some(guesser) = self.guesser.as_mut().filter(|_| self.next.is_none()) else { return Ok(self.next.take()) };
+    /// Takes the views of `schema`. Returns whether the next transaction must wait.
+    fn follow(&mut self, schema: &Arc<Schema>) -> Result<bool, Error> {
+        let Some(guesser) = self.guesser.as_mut().filter(|_| self.next.is_none()) else { return Ok(false) };
         // The oracle knows one schema for all views of an attempt, and a truncated table would keep those of another.
         let mut bases =
             self.attempt.bound.tables().filter(|(keyspace, table)| keyspace.name == KEYSPACE && table.view().is_none());
@@ -114,7 +115,14 @@ impl Running {
             guesser.follow(schema)?;
             self.attempt.followed = Arc::clone(schema);
         }
-        guesser.next_txn().map(Some)
+        Ok(guesser.pause().is_some())
+    }
+
+    fn next_txn(&mut self) -> Result<Option<Bound>, Error> {
+        match &mut self.guesser {
+            Some(guesser) if self.next.is_none() => guesser.next_txn().map(Some),
+            _ => Ok(self.next.take()),
+        }
     }
 }
 
@@ -161,7 +169,17 @@ impl World<'_> {
             None => session.bind(number, &schema, incarnation)?,
         };
         let running = session.running.insert(running);
-        let Some(mut bound) = running.next_txn(&schema)? else { return self.end_step(number, session, None) };
+        if running.follow(&schema)? {
+            self.counters.add("programs: write paused", 1);
+            // The server waits for a newer schema until the client's time is up.
+            if self.programs.rng.percent(90) {
+                self.programs_after(30, ProgramEvent::Resume(number));
+            } else {
+                self.send_again(number, session);
+            }
+            return Ok(true);
+        }
+        let Some(mut bound) = running.next_txn()? else { return self.end_step(number, session, None) };
         if let Some(result) = &bound.immediate_result {
             return self.end_step(number, session, Some(result));
         }
