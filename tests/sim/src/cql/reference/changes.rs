@@ -17,6 +17,8 @@ pub(super) struct Stamp {
     pub(super) is_explicit: bool,
     /// See [`Element::expires`].
     pub(super) expires: Option<i64>,
+    /// See [`Element::second`].
+    pub(super) second: i64,
 }
 
 impl Stamp {
@@ -45,13 +47,13 @@ impl Changes {
             column.delete(self.of_stored.latest(&id.partition, id.clustering(tables)));
         }
         self.inserts.sort_by_key(|(.., stamp)| stamp.time);
-        for (id, row, Stamp { time, is_explicit, expires }) in self.inserts {
+        for (id, row, Stamp { time, is_explicit, expires, second }) in self.inserts {
             let (own, retained) = (self.of_own.latest(&id, Some(&row)), before.deletions.latest(&id, Some(&row)));
             let key = (id, row);
             let live = before.inserts.get(&key).filter(|insert| !insert.is_expired(now));
             let stored = retained.max(live.map(|insert| insert.time)).filter(|_| is_explicit);
             if Some(time) > own.max(stored) {
-                state.inserts.insert(key, Element { value: None, time, expires });
+                state.inserts.insert(key, Element { value: None, time, expires, second });
             }
         }
         for (id, changes) in self.columns {
@@ -98,8 +100,8 @@ impl ColumnChanges {
     }
 
     pub(super) fn write(&mut self, key: Value, value: Option<Value>) {
-        let Stamp { time, is_explicit, expires } = self.stamp;
-        let element = Element { value, time, expires };
+        let Stamp { time, is_explicit, expires, second } = self.stamp;
+        let element = Element { value, time, expires, second };
         let stored = self.stored.elements.get(&key).map(Element::rank);
         self.has_explicit |= is_explicit;
         if !is_explicit || Some(element.rank()) > stored {

@@ -29,6 +29,8 @@ pub(super) struct Element {
     pub(super) time: i64,
     /// The time in microseconds from which the value is gone.
     pub(super) expires: Option<i64>,
+    /// The second in which it was written.
+    pub(super) second: i64,
 }
 
 impl Element {
@@ -36,9 +38,10 @@ impl Element {
         self.expires.is_some_and(|expires| expires <= now)
     }
 
-    /// The higher timestamp wins, then a deletion, then the greater serialized value.
-    pub(super) fn rank(&self) -> (i64, bool, Option<Vec<u8>>) {
-        (self.time, self.value.is_none(), self.value.as_ref().map(Value::encoded))
+    /// The higher timestamp wins, then a deletion, then the deletion that is retained longer, then the greater
+    /// serialized value.
+    pub(super) fn rank(&self) -> (i64, Option<i64>, Option<Vec<u8>>) {
+        (self.time, self.value.is_none().then_some(self.second), self.value.as_ref().map(Value::encoded))
     }
 }
 

@@ -28,7 +28,12 @@ impl Run<'_> {
         for (statement, mutation) in mutations.iter().enumerate() {
             let shown = self.shown_time(clauses(mutation).0.timestamp.as_ref().or(time))?.filter(|_| !is_conditional);
             let expires = self.expires(clauses(mutation).0)?;
-            let stamp = Stamp { time: shown.unwrap_or(self.time), is_explicit: shown.is_some(), expires };
+            let stamp = Stamp {
+                time: shown.unwrap_or(self.time),
+                is_explicit: shown.is_some(),
+                expires,
+                second: self.time / 1_000_000,
+            };
             let (table, of) = self.target(mutation)?;
             let (rows, operations) = (of.rows(&self.tables[table]), self.operations(table, mutation)?);
             for key in &of.partitions {
