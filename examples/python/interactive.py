@@ -10,6 +10,7 @@ Only the statements that go through `txn` belong to the transaction.
 """
 
 import random
+import re
 import threading
 import time
 from collections.abc import Callable
@@ -33,6 +34,7 @@ T = TypeVar("T")
 STATE = "accord.transaction"
 # It must stay well below the nodes' outcome_retention, after which a COMMIT would execute again.
 COMMIT_RETRY_S = 30
+ENDING = re.compile(r"\s*(COMMIT|ROLLBACK)\b", re.IGNORECASE)
 TRANSIENT = (
     ConnectionException,
     IsBootstrappingErrorMessage,
@@ -72,11 +74,13 @@ class Transaction:
         self.execute("START TRANSACTION")
 
     def execute(self, statement: Any, values: Any = None) -> ResultSet:
-        """Takes a text, a prepared statement or a batch. Do not pass COMMIT or ROLLBACK."""
+        """Takes a text, a prepared statement or a batch. It refuses COMMIT and ROLLBACK."""
         with self.lock:
             if self.failure:
                 raise self.failure
             try:
+                if ENDING.match(str(getattr(statement, "query_string", statement))):
+                    raise ValueError("the body cannot end its transaction; return to commit, or raise to roll back")
                 result = self.session.execute(statement, values, custom_payload={STATE: self.state})
             except Exception as error:
                 self.failure = error

@@ -143,7 +143,11 @@ class Interactive(Connected):
             raise LookupError
 
         self.assertRaises(LookupError, transact, self.session, refusing)
-        for wrong, error in [("SELECT * FROM shop.nothing", InvalidRequest), ("ROLLBACK", RuntimeError)]:
+        for wrong, error in [
+            ("SELECT * FROM shop.no", InvalidRequest),
+            ("ROLLBACK", ValueError),
+            (" commit;", ValueError),
+        ]:
             txn = Transaction(self.session)
             txn.execute(self.update, [4])
             self.assertRaises(error, txn.execute, wrong)

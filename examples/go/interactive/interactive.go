@@ -8,6 +8,7 @@ import (
 	"io"
 	"math/rand"
 	"net"
+	"regexp"
 	"strings"
 	"sync"
 	"time"
@@ -24,6 +25,8 @@ const (
 
 // ErrUnknownOutcome means that the transaction may have committed. After any other error it has not.
 var ErrUnknownOutcome = errors.New("the transaction may have committed")
+
+var ending = regexp.MustCompile(`(?i)^\s*(COMMIT|ROLLBACK)\b`)
 
 // Txn is one attempt. Only the statements that go through it belong to the transaction. After one has failed, it cannot
 // commit.
@@ -54,11 +57,15 @@ func Run(ctx context.Context, session *gocql.Session, body func(*Txn) error) err
 	}
 }
 
-// Query runs a statement and returns all its rows. Do not pass COMMIT or ROLLBACK.
+// Query runs a statement and returns all its rows. It refuses COMMIT and ROLLBACK.
 func (t *Txn) Query(statement string, values ...any) ([]map[string]any, error) {
 	t.mutex.Lock()
 	defer t.mutex.Unlock()
 	if t.failure != nil {
+		return nil, t.failure
+	}
+	if ending.MatchString(statement) {
+		t.failure = errors.New("the body cannot end its transaction; return nil to commit, or an error to roll back")
 		return nil, t.failure
 	}
 	iter := t.query(statement, values...).Iter()

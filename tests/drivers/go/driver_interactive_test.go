@@ -56,7 +56,7 @@ func TestInteractiveRollsBackWithAnErrorFromValidReads(t *testing.T) {
 		check(t, txn.Exec(setUnits, 3, 11))
 		return refusal
 	}), refusal)
-	for _, wrong := range []string{"SELEC", "ROLLBACK"} {
+	for _, wrong := range []string{"SELEC", "ROLLBACK", " commit;"} {
 		var ignored error
 		err := interactive.Run(context.Background(), s, func(txn *interactive.Txn) error {
 			check(t, txn.Exec(setUnits, 4, 11))

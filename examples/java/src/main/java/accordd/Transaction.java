@@ -21,6 +21,7 @@ import java.util.Map;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.locks.LockSupport;
 import java.util.function.Function;
+import java.util.regex.Pattern;
 
 /**
  * One attempt of an interactive transaction. Copy this file into your application.
@@ -31,6 +32,7 @@ import java.util.function.Function;
 public final class Transaction {
   private static final String STATE = "accord.transaction";
   private static final int ATTEMPTS = 32;
+  private static final Pattern ENDING = Pattern.compile("(?i)\\s*(COMMIT|ROLLBACK)\\b");
   // It must stay well below the nodes' outcome_retention, after which a COMMIT would execute again.
   private static final Duration COMMIT_RETRY_TIME = Duration.ofSeconds(30);
 
@@ -81,6 +83,11 @@ public final class Transaction {
       throw failure;
     }
     try {
+      if (statement instanceof SimpleStatement simple
+          && ENDING.matcher(simple.getQuery()).lookingAt()) {
+        throw new IllegalArgumentException(
+            "the body cannot end its transaction; return to commit, or throw to roll back");
+      }
       ResultSet result = send(statement);
       ByteBuffer next = result.getExecutionInfo().getIncomingPayload().get(STATE);
       if (next != null) {

@@ -105,7 +105,7 @@ public final class DriverTest {
           throw new ArithmeticException();
         };
     assertThrows(ArithmeticException.class, () -> Transaction.run(session, refusing));
-    for (String wrong : List.of("SELEC", "ROLLBACK")) {
+    for (String wrong : List.of("SELEC", "ROLLBACK", " commit;")) {
       Function<Transaction, Exception> ignoring =
           txn -> {
             txn.execute(SET_UNITS, 4, 11);
