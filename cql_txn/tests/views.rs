@@ -148,6 +148,7 @@ fn a_build_that_meets_duplicates_lists_them_and_can_be_repeated() {
     ]);
     let build = |world: &World| world.schema().keyspaces["bank"].unique_index("one_v").unwrap().build();
     assert_eq!(build(&world), Build::Failed("several rows have each of these values: 41, 42".to_owned()));
+    assert!(world.error("SELECT * FROM t WHERE v = 41").message.contains("its unique index is not built"));
     world.ok("DELETE FROM t WHERE p IN (1, 2) AND c = 1");
     world.build(INDEX);
     assert_eq!(build(&world), Build::Done);
@@ -166,6 +167,16 @@ fn a_writer_that_has_not_learned_of_a_failed_build_finds_no_false_duplicate() {
     world.ok("UPDATE t SET v = 41 WHERE p = 2 AND c = 1");
     world.run_program(*stale.unwrap()).unwrap();
     assert_eq!(world.rows_of("SELECT v FROM t WHERE p = 3"), [["5"]]);
+}
+
+#[test]
+fn if_not_exists_does_not_take_another_index_for_a_unique_one() {
+    let mut world = with(&["CREATE INDEX plain ON t (g)", INDEX]);
+    for name in ["plain", "one_v"] {
+        let error = world.error(&format!("CREATE UNIQUE INDEX IF NOT EXISTS {name} ON t (g)"));
+        assert!(error.message.contains("does not make this column unique"), "{error}");
+    }
+    world.ok("CREATE UNIQUE INDEX IF NOT EXISTS one_v ON t (v)");
 }
 
 #[test]

@@ -68,6 +68,17 @@ class ViewCopyTest(CaptureTest):
         self.assertNotIn(REBUILT, self.outputs(*new.backup("restore", "b", "--table=k.t")))
         self.assert_followed(new, rows)
 
+    def test_an_index_or_option_without_effect_is_pointed_out(self) -> None:
+        nodes = self.fill(Nodes(self.box, "old", 1).start())
+        shell = ("cql", *nodes.contacts(), "-e")
+        self.assertIn("no effect without cdc", self.outputs(*shell, "ALTER TABLE k.t WITH cdc_row_images = true"))
+        nodes.cql("UPDATE k.t SET name = 'twice' WHERE p IN (0, 1)")
+        self.box.attempt(*shell, INDEX)
+        wait_until("the build fails", lambda: nodes.cql("SELECT state FROM accord.view_builds") == ["failed"])
+        self.assertIn("not enforced", self.outputs(*shell, "DESCRIBE TABLE k.t"))
+        self.box.run(*nodes.backup("create", "b"))
+        self.assertIn("k.one_name had failed", self.outputs(*nodes.backup("restore", "b", "--table=k.t", "--as=k.u")))
+
     def test_a_build_since_the_full_backup_is_repeated(self) -> None:
         old = self.fill(self.start(Nodes(self.box, "old", 1, cluster_keys='stream_rate = "64KiB"')), INDEX)
         # The first batch of the build uses up the rate of some seconds.

@@ -53,7 +53,10 @@ impl<'a> Binder<'a> {
     pub(super) fn reference(&mut self, reference: &Reference) -> Result<(ReferenceUse, usize), Error> {
         let name = &reference.name;
         let Some(place) = self.lets.iter().position(|known| known.name == name.text) else {
-            return Err(Error::invalid(name.at, format!("unknown reference {}; no LET has this name", name.text)));
+            return Err(Error::invalid(
+                name.at,
+                format!("unknown reference {}; no earlier LET has this name", name.text),
+            ));
         };
         let UsedLet { read, table, .. } = self.lets[place];
         let of = |column| ReferenceUse { read, column, part: PartUse::Whole, at: name.at };

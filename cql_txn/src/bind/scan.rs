@@ -3,7 +3,7 @@
 use super::names::{Given, GivenValues, Restricted};
 use super::{Binder, ColumnSpec};
 use crate::template::{FilterUse, PartitionUse, TokenUse};
-use cql_schema::Storage;
+use cql_schema::{Build, Storage, ViewKind};
 use cql_syntax::ast::{Comparison, Relation, RelationTest, Select, TermKind, TokenBound, TokenTest};
 use cql_value::Type;
 use cql_value::error::Error;
@@ -119,7 +119,16 @@ impl Binder<'_> {
         let column = used.column(name).map(|column| column.id);
         let indexes: Vec<_> = used.indexes.iter().filter(|index| Some(index.column) == column).collect();
         let has_analyzer = indexes.iter().any(|index| !index.analyzer().is_exact());
-        let reason = if indexes.is_empty() { "" } else { ", because no index of that column serves it" };
+        let unique = self.tables[table]
+            .keyspace
+            .views_of(used)
+            .find(|(_, view)| Some(view.kind) == column.map(ViewKind::Unique));
+        let reason = match unique.map(|(index, _)| index.build()) {
+            _ if !indexes.is_empty() => ", because no index of that column serves it",
+            Some(Build::Done) => ", because its unique index serves only =",
+            Some(_) => ", because its unique index is not built (see accord.view_builds)",
+            None => "",
+        };
         let may_index = used.storage() != Storage::Hardened && !has_analyzer;
         let index = match (may_index, indexes.is_empty()) {
             (false, _) => "",

@@ -94,7 +94,9 @@ pub(crate) async fn run(nodes: &mut Nodes, source: &mut Source, graft: &Graft, n
     for index in graft.omitted_indexes() {
         env.log(&format!("warning: the new table lacks the index {}; create it under another name", plain(index)));
     }
-    let unbuilt = views::unbuilt(&schema_of(&source.moment.manifest)?).filter_map(|view| place.table(view)).collect();
+    let restored = schema_of(&source.moment.manifest)?;
+    views::warn_of_failed(nodes, &restored);
+    let unbuilt = views::unbuilt(&restored).filter_map(|view| place.table(view)).collect();
     views::await_builds(nodes, unbuilt).await?;
     env.say(&format!("restored {kind} {name} from backup {}\n{}", source.full.id, source.description()));
     Ok(())

@@ -220,7 +220,9 @@ async fn restore_whole(
         _ => Err(unfinished("the schema was changed meanwhile")),
     };
     install(nodes, &roles, &published).await?;
-    let unbuilt = views::unbuilt(&schema_of(&source.moment.manifest)?).collect();
+    let restored = schema_of(&source.moment.manifest)?;
+    views::warn_of_failed(nodes, &restored);
+    let unbuilt = views::unbuilt(&restored).collect();
     views::await_builds(nodes, unbuilt).await?;
     let note = if roles.is_empty() { "" } else { "; the roles and passwords are now those of the backup" };
     nodes.env.say(&format!("{}{}the restore is complete{note}\n", summary(&source.full), source.description()));

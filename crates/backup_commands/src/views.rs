@@ -14,6 +14,16 @@ pub(crate) fn unbuilt(schema: &Schema) -> impl Iterator<Item = TableId> {
     schema.tables().filter(|(_, table)| table.build().is_active()).map(|(_, table)| table.id)
 }
 
+/// Names the views of a restored `schema` that stay unusable.
+pub(crate) fn warn_of_failed(nodes: &Nodes, schema: &Schema) {
+    for (keyspace, _, view) in schema.views().filter(|(_, table, _)| matches!(table.build(), Build::Failed(_))) {
+        let title = plain(view.title(&keyspace.name));
+        nodes
+            .env
+            .log(&format!("warning: the build of {title} had failed before the backup, so its copy has no effect"));
+    }
+}
+
 /// The roles of the backup end the command's login. Its password may be valid among them too.
 async fn refresh(nodes: &mut Nodes) -> Result<(), Error> {
     if nodes.describe().await.is_ok() {

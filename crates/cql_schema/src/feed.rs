@@ -49,6 +49,11 @@ pub(crate) fn asks_for_feed(options: &BTreeMap<String, String>) -> bool {
     options.get(CDC).and_then(|text| parse_boolean(text)) == Some(true)
 }
 
+/// Whether `options` set `cdc_row_images = true`.
+pub(crate) fn asks_for_images(options: &BTreeMap<String, String>) -> bool {
+    options.get(ROW_IMAGES).and_then(|text| parse_boolean(text)) == Some(true)
+}
+
 /// Makes `cdc = true` in `options` take effect. Returns whether that changed them.
 pub(crate) fn activate_feed(options: &mut BTreeMap<String, String>) -> bool {
     asks_for_feed(options) && options.insert(CAPTURE.to_owned(), "true".to_owned()).is_none()
@@ -62,7 +67,7 @@ impl Table {
 
     /// Whether the feed also gives the whole rows before and after each change.
     pub fn has_row_images(&self) -> bool {
-        self.options.get(ROW_IMAGES).and_then(|text| parse_boolean(text)) == Some(true) && self.has_feed()
+        asks_for_images(&self.options) && self.has_feed()
     }
 
     /// Sets `cdc = false`.

@@ -1,7 +1,7 @@
 //! Warnings about options that are stored, but do not do what they do in Cassandra.
 
 use crate::ddl::{Ddl, TableChange};
-use crate::feed::asks_for_feed;
+use crate::feed::{CDC, asks_for_feed, asks_for_images};
 use crate::{Schema, Setting, Storage, TransactionalMode, options};
 use protocol::ClusterVersion;
 use std::collections::BTreeMap;
@@ -28,15 +28,18 @@ impl Ddl {
 
     /// The warning for a `cdc = true` that starts no feed.
     pub fn feed_warning(&self, schema: &Schema, cluster: ClusterVersion) -> Option<String> {
-        let (options, is_transactional) = match self {
-            Self::CreateTable { table, .. } => (&table.options, table.storage() == Storage::Accord),
+        let (options, is_transactional, keeps_feed) = match self {
+            Self::CreateTable { table, .. } => (&table.options, table.storage() == Storage::Accord, false),
             Self::AlterTable { keyspace, name, change: TableChange::With { mode, options }, .. } => {
                 let table = schema.table(keyspace, name)?;
                 let becomes = *mode == Some(TransactionalMode::Full) || table.mode_change().is_some();
-                (options, becomes || table.storage() == Storage::Accord)
+                (options, becomes || table.storage() == Storage::Accord, table.has_feed() && !options.contains_key(CDC))
             }
             _ => return None,
         };
+        if asks_for_images(options) && !asks_for_feed(options) && !keeps_feed {
+            return Some("cdc_row_images = true is stored but has no effect without cdc = true".to_owned());
+        }
         let why = if !is_transactional {
             "only transactional tables have a feed"
         } else if cluster < ClusterVersion::V3 {

@@ -198,8 +198,12 @@ impl Schema {
                 return taken(invalid(format!("{} covers the same column already", twin.title(keyspace))));
             }
             let free = free_name(&of, index.name);
+            // IF NOT EXISTS would leave the client believing that the column is unique.
             if free != index.name && !may_rename {
-                return taken(invalid(format!("index {keyspace}.{} exists already", index.name)));
+                return Err(invalid(format!(
+                    "index {keyspace}.{} exists already, and does not make this column unique; choose another name",
+                    index.name
+                )));
             }
             view.name = index_table_name(&free);
         }

@@ -26,7 +26,8 @@ const COMPILED_BYTES_MAX: usize = 64 << 20;
 /// next statements for a part of a transaction.
 pub(super) fn lacks_state() -> Error {
     Error::Invalid(format!(
-        "no transaction is open: each statement of an interactive transaction needs the custom payload {TRANSACTION_KEY}, \
+        "no transaction is open, so each statement commits by itself: an interactive transaction needs the \
+         custom payload {TRANSACTION_KEY}, \
          which `accordd cql` and the helpers for drivers send; or send BEGIN TRANSACTION … COMMIT TRANSACTION as one statement"
     ))
 }

@@ -6,7 +6,7 @@ use super::tables::{self, ColumnKind, SystemTable};
 use crate::error::Error;
 use crate::response::ColumnSpec;
 use crate::wire_type::{Cell, WireType, text};
-use cql_txn::{Commented, Index, Keyspace, Table, UserType, ViewKind, quote_name, quote_text};
+use cql_txn::{Build, Commented, Index, Keyspace, Table, UserType, ViewKind, quote_name, quote_text};
 use std::fmt::Write;
 
 /// The target of a DESCRIBE statement. Names are unquoted.
@@ -274,10 +274,17 @@ fn index(view: &View<'_>, keyspace: &str, name: &str) -> Option<Vec<Vec<Cell>>> 
 }
 
 fn unique_index_row(keyspace: &Keyspace, name: &str) -> Option<Vec<Cell>> {
-    let base = keyspace.tables.get(keyspace.unique_index(name)?.view()?.base)?;
+    let table = keyspace.unique_index(name)?;
+    let base = keyspace.tables.get(table.view()?.base)?;
+    let remark = if table.build() == Build::Done { "" } else { " /* not enforced; see accord.view_builds */" };
     let (_, column) = keyspace.unique_indexes_of(base).find(|(other, _)| *other == name)?;
     let [index, of, base, column] = [name, &keyspace.name, &base.name, &column.name].map(quote_name);
-    Some(element(&keyspace.name, "index", name, format!("CREATE UNIQUE INDEX {index} ON {of}.{base} ({column});")))
+    Some(element(
+        &keyspace.name,
+        "index",
+        name,
+        format!("CREATE UNIQUE INDEX {index} ON {of}.{base} ({column}){remark};"),
+    ))
 }
 
 fn index_row(keyspace: &str, table: &Table, index: &Index) -> Vec<Cell> {
@@ -526,7 +533,7 @@ mod tests {
             schema = apply(&schema, change);
             let described = statements(schema.clone());
             let [_, _, index, view] = &described[..] else { panic!("{described:?}") };
-            assert_eq!(index, "CREATE UNIQUE INDEX one_v ON k.t (v);");
+            assert_eq!(index, "CREATE UNIQUE INDEX one_v ON k.t (v) /* not enforced; see accord.view_builds */;");
             assert!(view.contains(part), "{view}");
             assert_eq!(statements(described.iter().fold(Schema::new(1), |new, text| apply(&new, text))), described);
         }
