@@ -3,10 +3,9 @@
 use super::super::{World, stream};
 use crate::cql::programs::{Catalog, KEYSPACE, Request};
 use crate::layout::Layout;
-use crate::network::Ruling;
 use crate::options::{Generator, Options, TICK};
 use crate::reshape::Founding;
-use crate::script::Setting;
+use crate::script::{Ruling, Setting};
 use cql_txn::Build;
 use protocol::message::Message;
 use protocol::{Mutant, NodeId};
