@@ -116,7 +116,7 @@ fn a_unique_index_refuses_duplicates_but_not_nulls_or_an_exchange() {
     world.ok("INSERT INTO t (p, c, v) VALUES (7, 7, 2)");
     world.ok("TRUNCATE t");
     world.ok("INSERT INTO t (p, c, v) VALUES (8, 8, 2)");
-    world.ok("DROP INDEX one_v");
+    world.build("DROP INDEX one_v");
     world.ok("INSERT INTO t (p, c, v) VALUES (9, 9, 2)");
 }
 
@@ -244,7 +244,8 @@ fn the_feed_has_each_row_before_and_after() {
 /// A journal may hold such a body for a later build to recover. `UPDATE=1` rewrites the file; review the diff.
 #[test]
 fn the_format_of_a_program_is_pinned() {
-    let mut world = with(&[VIEW, INDEX, "ALTER TABLE t WITH cdc = true AND cdc_row_images = true"]);
+    let mut world = with(&[VIEW, INDEX]);
+    world.ok("ALTER TABLE t WITH cdc = true AND cdc_row_images = true");
     world.ok("INSERT INTO t (p, c, g, v) VALUES (1, 2, 3, 4) USING TIMESTAMP 5");
     let text = "BEGIN TRANSACTION LET r = (SELECT * FROM t WHERE v = 4); UPDATE t SET g = 6 WHERE p = r.p AND c = r.c; \
                 DELETE FROM t WHERE p = 1 AND c > r.g; COMMIT TRANSACTION";

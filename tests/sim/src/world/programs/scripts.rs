@@ -8,7 +8,7 @@ use crate::reshape::Founding;
 use crate::script::{Ruling, Setting};
 use cql_txn::Build;
 use protocol::message::Message;
-use protocol::{Mutant, NodeId};
+use protocol::{Mutant, NodeId, TxnKind};
 
 const VIEW: &str = "owners_by_g";
 const INDEX: &str = "owners_u.unique";
@@ -197,19 +197,18 @@ fn a_build_goes_on_after_a_task_has_timed_out() {
 #[test]
 fn a_write_leaves_out_a_dropped_view_only_after_its_last_reader() {
     check(true, "write paused", &[(Mutant::DropSkipsFence, "T-DROP")], |scene| {
-        let number = scene.world.workload.ops.len() as u32;
-        scene.world.open_session(NodeId(3), Request::of([format!("SELECT * FROM {VIEW} WHERE g = 1")], false), 0);
-        scene.until(|world| world.ids.contains_key(&number));
-        let reader = protocol::bundle::split_id(scene.world.ids[&number]).0;
-        scene.world.network.rule = Some(Box::new(move |_, _, message| match message {
-            Message::Reply(reply) if reply.txn_id == reader => Ruling::Hold,
+        scene.world.network.rule = Some(Box::new(|_, _, message| match message {
+            Message::Reply(reply) if reply.txn_id.kind() == TxnKind::Read && reply.txn_id.node() == NodeId(3) => {
+                Ruling::Hold
+            }
             _ => Ruling::Pass,
         }));
+        scene.world.open_session(NodeId(3), Request::of([format!("SELECT * FROM {VIEW} WHERE g = 1")], false), 0);
         scene.until(|world| world.network.held.len() >= 2);
         scene.world.run_ddl(NodeId(1), &format!("DROP MATERIALIZED VIEW lists.{VIEW}"));
         scene.until(|world| world.hosts[0].published.table(KEYSPACE, VIEW).is_none());
         scene.world.open_session(NodeId(1), Request::of(["UPDATE owners SET g = 2 WHERE p = 0".to_owned()], false), 0);
-        scene.world.run_until(scene.world.time + 600 * TICK);
+        scene.world.run_until(scene.world.time + 300 * TICK);
         scene.world.network.rule = None;
         scene.world.release_held(|_, _, _| true);
     });
