@@ -25,6 +25,8 @@ def connect(box: Sandbox, host: str, **options: object) -> Session:
     )
     box.stack.callback(driver.shutdown)
     session = driver.connect(wait_for_all_pools=True)
+    # The driver discards an announcement that arrives while it sets up its control connection.
+    driver.refresh_nodes()
     # The driver opens no pool to a node that is announced while it creates the session.
     session.update_created_pools()
     return session
