@@ -59,6 +59,7 @@ macro_rules! python_tests {
 // After the macros, which they use.
 mod cassandra;
 mod containers;
+mod hardened;
 mod operations;
 mod simulator;
 mod upgrade;
@@ -66,8 +67,6 @@ mod upgrade;
 python_suites! { unittest, "needs tests/drivers/install python":
     hardened_language = "tests.hardened.test_language",
     hardened_serial = "tests.hardened.test_serial",
-    hardened_tables = "tests.hardened.test_hardened",
-    hardened_trust = "tests.hardened.test_trust",
     placement_as_drivers_compute_it = "tests.topology.test_drivers",
 }
 

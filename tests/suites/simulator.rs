@@ -1,6 +1,8 @@
 //! The simulator's commands.
 
-use super::{PROGRAM, run};
+use super::{PROGRAM, ROOT, run};
+use crate::e2e::cluster::TempDir;
+use std::fs;
 use std::process::Command;
 
 fn sim(arguments: &[&str]) {
@@ -12,22 +14,33 @@ fn sim_run(arguments: &[&str]) {
     sim(&[&["run", "--jobs", "1"], arguments].concat());
 }
 
-#[test]
-#[ignore = "needs an optimised build"]
-fn first_seeds() {
-    sim_run(&["--from", "1", "--seeds", "100"]);
+/// Declares a test for each call. A test that ran all seeds would exceed its time limit on busy cores.
+macro_rules! parts {
+    ($($name:ident = $call:expr,)*) => {$(
+        #[test]
+        #[ignore = "needs an optimised build"]
+        fn $name() {
+            $call;
+        }
+    )*};
 }
 
-#[test]
-#[ignore = "needs an optimised build"]
-fn further_seeds() {
-    sim_run(&["--from", "101", "--seeds", "400"]);
+parts! {
+    first_seeds = sim_run(&["--from", "1", "--seeds", "100"]),
+    further_seeds_from_101 = sim_run(&["--from", "101", "--seeds", "200"]),
+    further_seeds_from_301 = sim_run(&["--from", "301", "--seeds", "200"]),
+    regression_seeds_0 = quarter_of_regressions(0),
+    regression_seeds_1 = quarter_of_regressions(1),
+    regression_seeds_2 = quarter_of_regressions(2),
+    regression_seeds_3 = quarter_of_regressions(3),
 }
 
-#[test]
-#[ignore = "needs an optimised build"]
-fn regression_seeds() {
-    sim(&["run", "--file", "tests/sim/seeds/regressions.txt"]);
+fn quarter_of_regressions(index: usize) {
+    let all = fs::read_to_string(format!("{ROOT}/tests/sim/seeds/regressions.txt")).expect("readable");
+    let dir = TempDir::new("seeds");
+    let file = dir.path().join("regressions.txt");
+    fs::write(&file, String::from_iter(all.split_inclusive('\n').skip(index).step_by(4))).expect("writable");
+    sim(&["run", "--file", &file.to_string_lossy()]);
 }
 
 #[test]

@@ -6,10 +6,29 @@ use sim::Feature;
 use sim::default_mix::{search_mixed, search_quorum_tables, search_transactions};
 use sim::mutants::OF_DEFAULT_SEEDS;
 
-#[test]
-fn default_seeds_detect_the_bugs_of_clocks_rebuilds_and_backups() {
-    for mutant in OF_DEFAULT_SEEDS.into_iter().filter(|mutant| !mutant.is_of_topology()) {
-        search_transactions(mutant);
+/// One test for all would exceed its time limit on busy cores.
+mod default_seeds_detect_the_bugs_of_clocks_rebuilds_and_backups {
+    use super::*;
+
+    fn search_third(index: usize) {
+        for mutant in OF_DEFAULT_SEEDS.into_iter().filter(|mutant| !mutant.is_of_topology()).skip(index).step_by(3) {
+            search_transactions(mutant);
+        }
+    }
+
+    #[test]
+    fn first_third() {
+        search_third(0);
+    }
+
+    #[test]
+    fn second_third() {
+        search_third(1);
+    }
+
+    #[test]
+    fn last_third() {
+        search_third(2);
     }
 }
 

@@ -96,24 +96,29 @@ fn deleted_rows_are_freed_in_merges_that_are_small_against_the_tree() {
     }
 }
 
+fn assert_freed_in_small_merges(remove_all: impl FnOnce(&Node)) {
+    let dir = TempDir::new();
+    let mut node = open(&dir);
+    load(&mut node);
+    remove_all(&node);
+    wait_for_size(&mut node, LOADED / 10);
+    let stats = node.store.stats();
+    println!("{stats:?}");
+    assert!(stats.largest_merge_bytes <= MERGE_MAX, "{stats:?}");
+    assert_eq!(stats.live.keys, 0);
+}
+
 #[test]
-fn erased_and_dropped_rows_are_freed_in_merges_that_are_small_against_the_tree() {
-    for is_erased in [true, false] {
-        let dir = TempDir::new();
-        let mut node = open(&dir);
-        load(&mut node);
-        if is_erased {
-            let (done, erased) = mpsc::channel();
-            node.store.erase(Eraser::new(Vec::new()), move || done.send(()).expect("the receiver is alive"));
-            erased.recv().expect("the eraser finishes");
-            assert!(node.store.erased_steps() > 0);
-        } else {
-            node.store.drop_tables(Arc::new(|table| table == TableId(1)));
-        }
-        wait_for_size(&mut node, LOADED / 10);
-        let stats = node.store.stats();
-        println!("{stats:?}");
-        assert!(stats.largest_merge_bytes <= MERGE_MAX, "{stats:?}");
-        assert_eq!(stats.live.keys, 0);
-    }
+fn erased_rows_are_freed_in_merges_that_are_small_against_the_tree() {
+    assert_freed_in_small_merges(|node| {
+        let (done, erased) = mpsc::channel();
+        node.store.erase(Eraser::new(Vec::new()), move || done.send(()).expect("the receiver is alive"));
+        erased.recv().expect("the eraser finishes");
+        assert!(node.store.erased_steps() > 0);
+    });
+}
+
+#[test]
+fn dropped_rows_are_freed_in_merges_that_are_small_against_the_tree() {
+    assert_freed_in_small_merges(|node| node.store.drop_tables(Arc::new(|table| table == TableId(1))));
 }

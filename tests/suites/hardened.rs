@@ -1,0 +1,30 @@
+//! The Python tests of hardened tables that take too long to run as whole modules.
+
+use super::{run, unittest};
+
+python_tests! { tables = "tests.hardened.test_hardened.HardenedTest":
+    every_variant_survives_changing_quorums_and_a_kill_of_all_nodes,
+    tables_move_onto_a_new_node_and_off_a_dead_one,
+    only_tables_that_need_it_verify_signatures_before_they_answer,
+    concurrent_reads_share_requests_also_without_a_node,
+    a_direct_driver_reads_with_a_warning_and_changes_nothing,
+    an_unmodified_driver_works_through_the_gateway,
+    the_policy_decides_who_reads_and_writes,
+    a_proof_is_checked_without_the_cluster,
+    half_of_the_nodes_confirm_nothing,
+    a_node_without_data_gets_the_policy_and_refills_itself,
+    a_node_whose_accord_state_is_broken_serves_hardened_tables,
+    the_demo_catches_its_liar_and_serve_cannot_lie,
+}
+
+python_tests! { trust = "tests.hardened.test_trust.TrustTest":
+    a_revocation_on_a_wrong_clock_keeps_the_writes_and_stops_the_key,
+    a_client_that_becomes_read_only_keeps_a_wide_partition,
+    a_node_cannot_choose_the_keyspace,
+    a_gateway_outlives_a_wrong_clock,
+    permissions_know_hardened_tables_and_operations_are_audited,
+    the_creator_of_an_ordinary_name_gets_no_right_on_hardened_tables,
+    publish_revokes_write_access_that_has_expired,
+    a_row_that_exceeds_an_answer_is_refused_at_once_and_can_be_replaced,
+    the_administrator_repairs_nodes_that_cannot_check_logins,
+}
