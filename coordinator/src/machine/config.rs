@@ -28,7 +28,7 @@ pub struct CoordinatorConfig {
     pub version: ClusterVersion,
     /// Minimum time after which a replica that has not voted counts as slow.
     pub slow_pre_accept: Micros,
-    /// Time after which a read is also sent to another replica, and a bundle is split.
+    /// Minimum time after which a read is also sent to another replica, and a bundle is split.
     pub slow_read: Micros,
     /// Base interval for resending unanswered requests. It grows with each attempt.
     pub rpc_timeout: Micros,

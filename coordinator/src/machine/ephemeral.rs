@@ -139,7 +139,7 @@ impl Reading {
             }
             _ => {
                 self.attempt = 0;
-                self.due = env.now.mono + env.config.slow_read;
+                self.due = env.now.mono + env.laggards.read_threshold(env.config);
                 subject.stopwatch.has_conflict = true;
                 subject.stopwatch.ask_for_data(env.now.mono);
                 self.read_at(subject, env, self.reader);

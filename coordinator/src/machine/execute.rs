@@ -70,7 +70,7 @@ impl Executing {
         }
         subject.stopwatch.ask_for_data(env.now.mono);
         let first = |group: &VotingGroup| env.by_preference(&group.readers, subject.txn_id).first().copied();
-        let due = env.now.mono + subject.scope.stretch(env.config.slow_read);
+        let due = env.now.mono + subject.scope.stretch(env.laggards.read_threshold(env.config));
         let can_announce = decision.kind != StableKind::Fast || !subject.txn_id.shape().fast_path.is_privileged();
         let readers = match can_announce {
             true => subject.groups.iter().filter_map(first).collect(),

@@ -2,8 +2,10 @@
 //!
 //! A frozen or lagging node would otherwise delay every transaction by the full fast-path timeout. Such a node still
 //! receives requests, and is waited for again after one timely vote. "Late" means more than twice the median, so a
-//! uniformly slow cluster has no late nodes and is not burdened with extra rounds.
+//! uniformly slow cluster has no late nodes and is not burdened with extra rounds. The same median tells when a read
+//! is late.
 
+use super::config::CoordinatorConfig;
 use protocol::message::{Reply, ReplyVerb};
 use protocol::{Micros, NodeClock, NodeId, NodeSet, Now};
 use smallvec::SmallVec;
@@ -12,6 +14,9 @@ use smallvec::SmallVec;
 const LATE_FACTOR: u64 = 2;
 /// A vote that takes longer than this is late regardless of the median.
 const LATE_THRESHOLD_MAX: Micros = Micros::from_secs(1);
+/// A read is late after this multiple of the median latency. It may wait for a chain of dependencies, each of which
+/// takes a few rounds.
+const READ_FACTOR: u64 = 16;
 /// Each sample has a weight of 1 / `SMOOTHING` in the moving average.
 const SMOOTHING: u64 = 8;
 
@@ -44,7 +49,19 @@ impl Laggards {
 
     /// The latency above which a vote is late: `least`, or more if most nodes are slow.
     pub(super) fn late_threshold(&self, least: Micros) -> Micros {
-        let is_quick = |(_, average): &(NodeId, Micros)| average.0 * LATE_FACTOR <= least.0;
+        self.times_median(LATE_FACTOR, least, LATE_THRESHOLD_MAX)
+    }
+
+    /// The time after which a read is sent to another replica, and its bundle is split. Both add work, so with a fixed
+    /// time a busy cluster would make ever more of its reads late.
+    pub(super) fn read_threshold(&self, config: &CoordinatorConfig) -> Micros {
+        self.times_median(READ_FACTOR, config.slow_read, config.rpc_timeout)
+    }
+
+    /// If the bounds contradict each other, `least` holds.
+    #[inline]
+    fn times_median(&self, factor: u64, least: Micros, most: Micros) -> Micros {
+        let is_quick = |(_, average): &(NodeId, Micros)| average.0 * factor <= least.0;
         let quick_count = self.averages.iter().filter(|one| is_quick(one)).count();
         if quick_count * 2 >= self.averages.len() {
             return least;
@@ -52,7 +69,7 @@ impl Laggards {
         let mut averages: SmallVec<[u64; 8]> = self.averages.iter().map(|(_, average)| average.0).collect();
         averages.sort_unstable();
         let usual = averages[(averages.len() - 1) / 2];
-        Micros(usual * LATE_FACTOR).clamp(least, LATE_THRESHOLD_MAX.max(least))
+        Micros(usual * factor).clamp(least, most.max(least))
     }
 
     /// Marks nodes that did not reply in time as late.

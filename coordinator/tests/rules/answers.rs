@@ -81,6 +81,20 @@ fn outcome_is_fetched_if_every_replica_has_applied_it() {
 }
 
 #[test]
+fn a_read_is_repeated_later_only_if_most_replicas_vote_slowly() {
+    for (votes_ms, due_ms) in [([1, 2, 3], 100), ([1, 2, 45], 100), ([1, 20, 30], 320), ([40, 45, 45], 500)] {
+        let mut stage = Stage::write(3);
+        let mut elapsed = 0;
+        for (node, ms) in (1..).zip(votes_ms) {
+            stage.wait(Micros::from_millis(ms - std::mem::replace(&mut elapsed, ms)));
+            stage.vote(node, deps(&[]));
+        }
+        assert!(stage.wait(Micros::from_millis(due_ms - 1)).nothing(), "{votes_ms:?}");
+        assert!(stage.wait(Micros::from_millis(2)).notes(Note::AnotherReader), "{votes_ms:?}");
+    }
+}
+
+#[test]
 fn fast_stable_refused_by_a_promise_is_preempted() {
     let mut stage = executing();
     let refused = StableReply { outcome: CommitOutcome::Rejected, promised: ballot(99) };

@@ -340,7 +340,7 @@ const KEYS: &[Key] = &[
         "Evict finished transactions from memory and reload them from the journal on demand",
     ),
     key("timeouts", "slow_pre_accept", "Time after which a replica that has not answered PreAccept counts as slow"),
-    key("timeouts", "slow_read", "Time after which a replica that has not answered a read counts as slow"),
+    key("timeouts", "slow_read", "Minimum time after which a replica that has not answered a read counts as slow"),
     key("timeouts", "rpc_timeout", "Time after which unanswered messages are resent"),
     key(
         "timeouts",
