@@ -309,9 +309,12 @@ impl Verdict {
             );
             self.report(Condition::ViewBuildStalled, None, detail);
         }
-        for title in &facts.failed_views {
-            let detail =
-                format!("{title} could not be built: accord.view_builds shows why; create it again or drop it");
+        // `accordd status` shows one problem for each condition and node.
+        if !facts.failed_views.is_empty() {
+            let detail = format!(
+                "{} could not be built: accord.view_builds shows why; repeat the CREATE, or use DROP",
+                facts.failed_views.join(", ")
+            );
             self.report(Condition::ViewBuildFailed, None, detail);
         }
         if let Some(epoch) = facts.hardened_move {
@@ -450,6 +453,13 @@ mod tests {
         assert!(verdict.problems[2].detail.ends_with("garbage collection must resume"));
         let verdict = Verdict::of(&Facts { fenced: third(), ..facts });
         assert!(verdict.problems[2].detail.contains("it has waited for node 3"), "{verdict:?}");
+    }
+
+    #[test]
+    fn one_problem_names_all_failed_builds() {
+        let failed_views = vec!["unique index k.a".to_owned(), "unique index k.b".to_owned()];
+        let verdict = Verdict::of(&Facts { failed_views, ..healthy() });
+        assert!(verdict.problems[0].detail.starts_with("unique index k.a, unique index k.b could not"), "{verdict:?}");
     }
 
     #[test]
