@@ -79,7 +79,8 @@ class Transaction:
             if self.failure:
                 raise self.failure
             try:
-                if ENDING.match(str(getattr(statement, "query_string", statement))):
+                unbound = getattr(statement, "prepared_statement", statement)
+                if ENDING.match(str(getattr(unbound, "query_string", unbound))):
                     raise ValueError("the body cannot end its transaction; return to commit, or raise to roll back")
                 result = self.session.execute(statement, values, custom_payload={STATE: self.state})
             except Exception as error:

@@ -147,6 +147,7 @@ class Interactive(Connected):
             ("SELECT * FROM shop.no", InvalidRequest),
             ("ROLLBACK", ValueError),
             (" commit;", ValueError),
+            (self.session.prepare("COMMIT").bind([]), ValueError),
         ]:
             txn = Transaction(self.session)
             txn.execute(self.update, [4])

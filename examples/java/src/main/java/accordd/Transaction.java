@@ -5,6 +5,7 @@ import com.datastax.oss.driver.api.core.CqlSession;
 import com.datastax.oss.driver.api.core.DriverTimeoutException;
 import com.datastax.oss.driver.api.core.connection.ClosedConnectionException;
 import com.datastax.oss.driver.api.core.connection.HeartbeatException;
+import com.datastax.oss.driver.api.core.cql.BoundStatement;
 import com.datastax.oss.driver.api.core.cql.ResultSet;
 import com.datastax.oss.driver.api.core.cql.SimpleStatement;
 import com.datastax.oss.driver.api.core.cql.Statement;
@@ -83,8 +84,7 @@ public final class Transaction {
       throw failure;
     }
     try {
-      if (statement instanceof SimpleStatement simple
-          && ENDING.matcher(simple.getQuery()).lookingAt()) {
+      if (ENDING.matcher(textOf(statement)).lookingAt()) {
         throw new IllegalArgumentException(
             "the body cannot end its transaction; return to commit, or throw to roll back");
       }
@@ -101,6 +101,13 @@ public final class Transaction {
       failure = error;
       throw error;
     }
+  }
+
+  private static String textOf(Statement<?> statement) {
+    if (statement instanceof BoundStatement bound) {
+      return bound.getPreparedStatement().getQuery();
+    }
+    return statement instanceof SimpleStatement simple ? simple.getQuery() : "";
   }
 
   private ResultSet send(Statement<?> statement) {

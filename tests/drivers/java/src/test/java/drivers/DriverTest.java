@@ -113,6 +113,12 @@ public final class DriverTest {
           };
       assertThrows(RuntimeException.class, () -> Transaction.run(session, ignoring));
     }
+    Function<Transaction, Object> committing =
+        txn -> {
+          txn.execute(SET_UNITS, 5, 11);
+          return txn.execute(session.prepare("COMMIT").bind());
+        };
+    assertThrows(IllegalArgumentException.class, () -> Transaction.run(session, committing));
     assertEquals(2, session.execute(GET_UNITS, 11).one().getInt(0));
   }
 
