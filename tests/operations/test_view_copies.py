@@ -120,6 +120,22 @@ class ViewCopyTest(CaptureTest):
         self.await_builds(other)
         self.assert_followed(other, rows)
 
+    def test_a_restored_table_takes_no_write_until_its_unique_index_is_built_again(self) -> None:
+        old = self.fill(Nodes(self.box, "old", 2).start(), VIEW, INDEX)
+        old.cql(f"UPDATE k.t SET pad = '{'x' * 100_000}' WHERE p IN {tuple(range(ROWS))}")
+        old.kill(1, 2)
+        self.box.run("backup", "salvage", "b", old.config, "--data-dir=old/data/node-1", "--yes")
+        # The first batch of a build uses up the rate of many seconds.
+        new = Nodes(self.box, "new", 1, deadline="2s", cluster_keys='stream_rate = "64KiB"').start()
+        self.box.spawn("restore.log", *new.backup("restore", "b"))
+        write = ("cql", *new.contacts(), "-e", "INSERT INTO k.t (p, g, name) VALUES (99, 0, 'early')")
+        wait_until("a write is refused", lambda: "takes no writes until" in self.outputs(*write, code=1))
+        rows = self.rows(new)
+        new.kill(1)
+        new.write_config(1, self.box.read("new/cluster.toml").replace("64KiB", "64MiB"))
+        self.await_builds(new.start())
+        self.assert_followed(new, rows)
+
     def test_a_logged_batch_from_before_them_is_completed_in_them_too(self) -> None:
         old = self.fill(Nodes(self.box, "old", 3, '[quorum]\ntimeout = "60s"').start())
         old.cql(f"""CREATE KEYSPACE q {replication(3)};

@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
+from signal import SIGSTOP
 
 from cassandra import DriverException, InvalidRequest, Unauthorized
 from cassandra.auth import PlainTextAuthProvider
@@ -197,6 +198,32 @@ class ViewTest(OperationsTest):
             self.assert_fails(1, "too many replicas are down", "cql", *nodes.contacts([1]), "-e", drop)
         nodes.start()
         nodes.cql(f"{'; '.join(drops)}; UPDATE k.t SET name = 'twice' WHERE p IN (1, 2)")
+        self.assertEqual(nodes.cql("SELECT name FROM k.t"), ["twice"] * 2)
+
+    def test_changes_that_wait_for_a_silent_replica_warn_and_end_when_it_returns(self) -> None:
+        nodes = Nodes(self.box, "cluster", 3).start()
+        nodes.cql(f"""{TABLE.replace(replication(3), replication(2))}; {INDEX};
+            CREATE TABLE k.fed (p int PRIMARY KEY) WITH cdc = true; CREATE TABLE k.u (p int PRIMARY KEY, v int)""")
+        self.await_builds(nodes)
+        session = self.connect(nodes)
+        session.cluster.max_schema_agreement_wait = 0
+        first = session.cluster.get_control_connection_host()
+        warnings = {
+            "DROP INDEX k.one_name": "takes no writes until enough replicas confirm",
+            "ALTER TABLE k.fed WITH cdc_row_images = true": "writes may lack row images",
+            "CREATE UNIQUE INDEX ON k.u (v)": "the build goes on in the background",
+        }
+        # Its links stay open, so node 1 does not refuse the DROP.
+        nodes.running[3].send_signal(SIGSTOP)
+        futures = {text: session.execute_async(text, host=first) for text in warnings}
+        for text, future in futures.items():
+            future.result()
+            self.assertIn(warnings[text], str(future.warnings))
+        shell = ("cql", *nodes.contacts([1]), "--timeout=60", "-e")
+        self.assert_fails(1, "confirm the DROP.*safe to retry", *shell, "INSERT INTO k.t (p, name) VALUES (0, 'no')")
+        nodes.kill(3)
+        self.await_builds(nodes.start())
+        nodes.cql("UPDATE k.t SET name = 'twice' WHERE p IN (1, 2)")
         self.assertEqual(nodes.cql("SELECT name FROM k.t"), ["twice"] * 2)
 
     def test_permissions_cover_duplicates_views_and_the_state_of_a_transaction(self) -> None:

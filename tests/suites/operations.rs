@@ -16,6 +16,7 @@ python_tests! { views = "tests.operations.test_views.ViewTest":
     exactly_one_of_the_clients_that_race_for_a_value_gets_it,
     clients_see_no_error_while_views_come_and_go_and_guesses_fail,
     a_drop_that_would_block_writes_is_refused,
+    changes_that_wait_for_a_silent_replica_warn_and_end_when_it_returns,
     permissions_cover_duplicates_views_and_the_state_of_a_transaction,
 }
 
@@ -41,6 +42,7 @@ python_tests! { view_copies = "tests.operations.test_view_copies.ViewCopyTest":
     an_index_or_option_without_effect_is_pointed_out,
     a_build_since_the_full_backup_is_repeated,
     a_salvage_without_some_ranges_builds_them_from_what_is_left,
+    a_restored_table_takes_no_write_until_its_unique_index_is_built_again,
     a_logged_batch_from_before_them_is_completed_in_them_too,
     an_import_succeeds_only_once_they_are_built,
 }
