@@ -86,7 +86,7 @@ fn a_read_is_repeated_later_only_if_most_replicas_vote_slowly() {
         let mut stage = Stage::write(3);
         let mut elapsed = 0;
         for (node, ms) in (1..).zip(votes_ms) {
-            stage.wait(Micros::from_millis(ms - std::mem::replace(&mut elapsed, ms)));
+            stage.age(Micros::from_millis(ms - std::mem::replace(&mut elapsed, ms)));
             stage.vote(node, deps(&[]));
         }
         assert!(stage.wait(Micros::from_millis(due_ms - 1)).nothing(), "{votes_ms:?}");

@@ -183,6 +183,7 @@ pub(crate) struct Stage {
     pub(crate) coordinator: Coordinator<NoHooks>,
     hlc: NodeClock,
     mono: Micros,
+    wall: Micros,
     pub(crate) config: CoordinatorConfig,
     pub(crate) id: TxnId,
     pub(crate) ballot: Ballot,
@@ -199,11 +200,11 @@ impl Stage {
         let hlc = NodeClock::new(NodeId(1), Epoch(1), Hlc(0));
         hlc.reserved(Hlc(10 * WALL));
         let coordinator = Coordinator::new(config.clone(), Arc::new(WriteAll), NoHooks);
-        Self { coordinator, hlc, mono: Micros(0), config, id: TxnId::NONE, ballot: Ballot::ZERO }
+        Self { coordinator, hlc, mono: Micros(0), wall: Micros(WALL), config, id: TxnId::NONE, ballot: Ballot::ZERO }
     }
 
     pub(crate) fn turn(&mut self, inbox: Vec<CoordinatorInput>) -> Done {
-        let now = Now { mono: self.mono, wall: Micros(WALL) };
+        let now = Now { mono: self.mono, wall: self.wall };
         let mut out = Effects::default();
         self.coordinator.turn(now, &self.hlc, inbox, &mut out);
         Done(out.drain().collect())
@@ -372,6 +373,12 @@ impl Stage {
     pub(crate) fn wait(&mut self, span: Micros) -> Done {
         self.mono = self.mono + span;
         self.turn(Vec::new())
+    }
+
+    /// Like [`Stage::wait`], but the wall clock advances too, by which the latency of a vote is measured.
+    pub(crate) fn age(&mut self, span: Micros) {
+        self.wall = self.wall + span;
+        self.wait(span);
     }
 
     /// Delivers a fast-path vote.
