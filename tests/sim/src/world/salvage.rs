@@ -91,8 +91,16 @@ impl World<'_> {
         let log = state.log.clone();
         state.log.extend(lost);
         let mut logged = BTreeSet::new();
+        let mut begun = BTreeSet::new();
         for record in &log {
             if let Record::Delta(store, _, id, diff) = record {
+                if diff.scope.is_some() {
+                    begun.insert((*store, *id));
+                }
+                // A compaction has deleted the start of this command. A real node's journal is not whole after any deletion.
+                if !begun.contains(&(*store, *id)) {
+                    continue;
+                }
                 let mut early = Vec::new();
                 if let Some(parts) = &diff.parts {
                     early = state.load(*store, *id).known_writes(*id, &*self.options.language.semantics());
