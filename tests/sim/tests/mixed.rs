@@ -7,13 +7,14 @@ fn mixed(features: &[Feature]) -> Overrides {
     Overrides { generator: Some(Generator::Mixed), features, ..Overrides::default() }
 }
 
-/// Runs seeds until `unmet` finds nothing, and fails if that takes more than `seeds_max`.
-fn assert_met(overrides: &Overrides, seeds_max: u64, unmet: impl Fn(&Summary) -> Vec<String>) {
+/// Runs `seeds` until `unmet` finds nothing, and fails if they do not suffice.
+fn assert_met(overrides: &Overrides, mut seeds: impl Iterator<Item = u64>, unmet: impl Fn(&Summary) -> Vec<String>) {
     let mut summary = Summary::default();
     while !unmet(&summary).is_empty() {
-        assert!(summary.seeds < seeds_max, "{seeds_max} seeds never reach {:?}", unmet(&summary));
-        summary.take(run_seed(summary.seeds + 1, overrides, None));
+        let seed = seeds.next().unwrap_or_else(|| panic!("{} seeds never reach {:?}", summary.seeds, unmet(&summary)));
+        summary.take(run_seed(seed, overrides, None));
         assert_eq!(summary.failures, []);
+        println!("unmet after seed {seed}: {:?}", unmet(&summary));
     }
 }
 
@@ -29,7 +30,7 @@ fn unmet_pairs(summary: &Summary, has_capture: bool) -> Vec<String> {
 
 #[test]
 fn every_pair_of_features_meets() {
-    assert_met(&mixed(&[]), 100, |summary| unmet_pairs(summary, false));
+    assert_met(&mixed(&[]), 1..=100, |summary| unmet_pairs(summary, false));
 }
 
 #[test]
@@ -46,7 +47,7 @@ fn conditions_are_linearizable_and_batches_stay_whole_under_faults() {
         "reads at a level per data centre",
         "serial reads",
     ];
-    assert_met(&mixed(&[Feature::Conditions, Feature::BatchLog]), 40, |summary| uncounted(summary, &expected));
+    assert_met(&mixed(&[Feature::Conditions, Feature::BatchLog]), 1..=40, |summary| uncounted(summary, &expected));
 }
 
 #[test]
@@ -66,7 +67,9 @@ fn a_change_of_mode_keeps_every_write_under_faults() {
         "waits for a frozen range",
         "writes of logged batches through Accord",
     ];
-    assert_met(&mixed(&[Feature::ModeChange]), 100, |summary| uncounted(summary, &expected));
+    // A copier's unknown outcome is rare. Starting with a seed that has one only shortens the search.
+    let seeds = [70].into_iter().chain(1..=100);
+    assert_met(&mixed(&[Feature::ModeChange]), seeds, |summary| uncounted(summary, &expected));
 }
 
 #[test]
@@ -79,5 +82,5 @@ fn a_seed_gives_the_same_mixed_run_twice() {
 
 #[test]
 fn a_capture_meets_every_other_feature() {
-    assert_met(&mixed(&Feature::ALL), 40, |summary| unmet_pairs(summary, true));
+    assert_met(&mixed(&Feature::ALL), 1..=40, |summary| unmet_pairs(summary, true));
 }

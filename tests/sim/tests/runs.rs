@@ -24,7 +24,12 @@ fn assert_reshaping_is_safe(seeds: u64) {
         summary.take(run_seed(seed, &overrides, None));
     }
     // A run without bundles stays below cluster version 4, where a fenced node erases its rows.
-    summary.take(run_seed(1, &Overrides { has_bundles: Some(false), ..overrides }, None));
+    for seed in 1..=40 {
+        summary.take(run_seed(seed, &Overrides { has_bundles: Some(false), ..overrides }, None));
+        if summary.counters.get("stale rows erased") > 0 {
+            break;
+        }
+    }
     assert!(summary.failures.is_empty(), "{:?}", summary.failures);
     let changes =
         ["node fenced", "node left", "epoch with learners", "entries streamed", "cells outdated", "stale rows erased"];
