@@ -8,7 +8,7 @@ resources:
   # - external.yaml
 
 images:
-  - { name: accordd, newName: localhost/accordd, newTag: "0.4.0" }
+  - { name: accordd, newName: localhost/accordd, newTag: "0.5.0" }
 
 # The generated names end in a hash of the files, so a change restarts the pods one at a time.
 # keys/admin.secret and keys/ca.key stay on the administrator's machine.

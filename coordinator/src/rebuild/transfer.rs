@@ -210,7 +210,7 @@ impl Transfer {
         let ranges = self.ranges.clone();
         let verb = match newest {
             ClusterVersion::V1 => self.partitions.request(ranges),
-            ClusterVersion::V2 | ClusterVersion::V3 | ClusterVersion::V4 => {
+            ClusterVersion::V2 | ClusterVersion::V3 | ClusterVersion::V4 | ClusterVersion::V5 => {
                 Verb::FetchEntries(FetchEntries { ranges, from: self.from.clone() })
             }
         };

@@ -191,7 +191,7 @@ impl Server {
         let config = &self.group.config;
         match self.backend().cluster_version() {
             ClusterVersion::V1 | ClusterVersion::V2 => config.txn_max_bytes.min(config.txn_max_bytes_before_v3),
-            ClusterVersion::V3 | ClusterVersion::V4 => config.txn_max_bytes,
+            ClusterVersion::V3 | ClusterVersion::V4 | ClusterVersion::V5 => config.txn_max_bytes,
         }
     }
 

@@ -14,11 +14,13 @@ pub enum ClusterVersion {
     V3 = 3,
     /// Adds the formats that keep the features of version 3 right beside each other.
     V4 = 4,
+    /// Adds the formats that tell clusters apart and compare replicas.
+    V5 = 5,
 }
 
 impl ClusterVersion {
     /// The newest version that this build supports.
-    pub const LATEST: Self = Self::V4;
+    pub const LATEST: Self = Self::V5;
 
     /// The newest version of this build that is not above `number`, which a peer has reported.
     pub const fn at_most(number: u8) -> Self {
@@ -26,7 +28,8 @@ impl ClusterVersion {
             0 | 1 => Self::V1,
             2 => Self::V2,
             3 => Self::V3,
-            4.. => Self::V4,
+            4 => Self::V4,
+            5.. => Self::V5,
         }
     }
 }

@@ -269,7 +269,7 @@ impl Backend for NodeProxy {
             let active = *node.view.cluster_version.borrow();
             match active {
                 ClusterVersion::V1 => node.schema.agreement_v1.when_agreed(version, Box::new(|| tell(()))),
-                ClusterVersion::V2 | ClusterVersion::V3 | ClusterVersion::V4 => {
+                ClusterVersion::V2 | ClusterVersion::V3 | ClusterVersion::V4 | ClusterVersion::V5 => {
                     node.topology.when_agreed(version, || tell(()))
                 }
             }
