@@ -3,6 +3,7 @@
 import json
 import random
 import re
+import time
 
 from .support import Nodes, OperationsTest, replication, wait_until
 
@@ -10,6 +11,10 @@ ROWS = 200
 ROW_BYTES = 20_000
 # A page holds 1 MiB.
 LARGE_BYTES = 1_300_000
+# A returning node hashes two pages of 8 MiB before it receives a partition's deletions.
+WIDE_ROWS = 100
+WIDE_ROW_BYTES = 200_000
+GRACE_S = 25
 SCHEMA = f"""
     CREATE KEYSPACE k {replication(3)};
     CREATE TABLE k.t (p int, c int, tag int, s set<int>, v text, PRIMARY KEY (p, c)) WITH cdc = true;
@@ -47,6 +52,14 @@ class RejoinTest(OperationsTest):
     def states(self, nodes: Nodes) -> list[str]:
         return [node["state"] for node in json.loads(self.box.run("node", nodes.config, "list", "--json"))["nodes"]]
 
+    def fence_node_3(self, nodes: Nodes) -> None:
+        nodes.shut_down(3)
+        # A replacement fences the node sooner than this test could fill the journals.
+        nodes.prepare_joiner(4)
+        self.box.run("node", "--config=cluster/4.toml", "replace", "3", "4", "--yes", "--no-wait")
+        wait_until("node 3 is fenced", lambda: nodes.metric(1, "accordd_cluster_fenced_nodes"))
+        self.box.run("node", nodes.config, "cancel", "4", "--yes")
+
     def test_a_fenced_node_receives_only_what_differs_although_both_sides_are_killed(self) -> None:
         keys = 'fence_after = "3s"\nstream_rate = "256KiB"'
         nodes = Nodes(self.box, "cluster", 3, '[rows]\ncheckpoint_period = "2s"', deadline="2s", cluster_keys=keys)
@@ -58,12 +71,7 @@ class RejoinTest(OperationsTest):
             for row in range(ROWS)
         )
         self.run_script(nodes, 3, SCHEMA + "".join(inserts) + "INSERT INTO k.large (p, v) VALUES (1, 'old');")
-        nodes.shut_down(3)
-        # A replacement fences the node sooner than this test could fill the journals.
-        nodes.prepare_joiner(4)
-        self.box.run("node", "--config=cluster/4.toml", "replace", "3", "4", "--yes", "--no-wait")
-        wait_until("node 3 is fenced", lambda: nodes.metric(1, "accordd_cluster_fenced_nodes"))
-        self.box.run("node", nodes.config, "cancel", "4", "--yes")
+        self.fence_node_3(nodes)
         stored = nodes.metric(1, "accordd_row_stored_bytes")
         self.run_script(nodes, 1, MISSED)
         purged = stored - 12 * ROW_BYTES
@@ -97,6 +105,38 @@ class RejoinTest(OperationsTest):
         # A coordinator reads its own rows.
         self.assertEqual(self.run_script(nodes, 3, READS), expected)
         wait_until("node 3 has all changes", lambda: len(set(nodes.per_node("accordd_feed_stored_bytes"))) == 1)
+
+    def test_deleted_rows_of_many_pages_do_not_return_when_their_deletion_ends(self) -> None:
+        settings = '[rows]\ncheckpoint_period = "500ms"'
+        nodes = Nodes(self.box, "cluster", 3, settings, deadline="2s", cluster_keys='fence_after = "3s"').start()
+        nodes.cql(f"CREATE KEYSPACE k {replication(3)}")
+        value = "v" * WIDE_ROW_BYTES
+        for table, keeps in (("kept", "true"), ("stamped", "false")):
+            nodes.cql(
+                f"CREATE TABLE k.{table} (p int, c int, v text, PRIMARY KEY (p, c)) "
+                f"WITH keep_deletions = {keeps} AND gc_grace_seconds = {GRACE_S}"
+            )
+            inserts = (f"INSERT INTO k.{table} (p, c, v) VALUES (0, {row}, '{value}');\n" for row in range(WIDE_ROWS))
+            self.run_script(nodes, 3, "".join(inserts))
+        self.fence_node_3(nodes)
+        deletions = f"""
+            DELETE FROM k.kept WHERE p = 0;
+            DELETE FROM k.stamped USING TIMESTAMP {time.time_ns() // 1000} WHERE p = 0 AND c > 0;
+            INSERT INTO k.kept (p, c, v) VALUES (1, 0, '{value}') USING TTL {GRACE_S + 1};
+        """
+        self.run_script(nodes, 1, deletions)
+
+        def stores_at_most(rows: int) -> bool:
+            return max(nodes.per_node("accordd_row_stored_bytes")) < (rows + 0.5) * WIDE_ROW_BYTES
+
+        wait_until("the deletions are swept", lambda: stores_at_most(2))
+        nodes.serve(3)
+        wait_until("node 3 is back", lambda: "node 3 is normal" in nodes.log(3))
+        nodes.start()
+        wait_until("the deleted rows are purged, and the row that outlasts their deletions", lambda: stores_at_most(1))
+        for node in nodes.ids:
+            self.assertEqual(self.run_script(nodes, node, "SELECT c FROM k.kept WHERE p = 0;").split(), ["c"])
+            self.assertEqual(self.run_script(nodes, node, "SELECT c FROM k.stamped WHERE p = 0;").split(), ["c", "0"])
 
     def test_a_removal_and_an_addition_are_cancelled(self) -> None:
         nodes = Nodes(self.box, "cluster", 3, deadline="1s").start()

@@ -169,6 +169,7 @@ python_tests! { large_rows = "tests.operations.test_large_rows.LargeRowsTest":
 
 python_tests! { rejoin = "tests.operations.test_rejoin.RejoinTest":
     a_fenced_node_receives_only_what_differs_although_both_sides_are_killed,
+    deleted_rows_of_many_pages_do_not_return_when_their_deletion_ends,
     a_removal_and_an_addition_are_cancelled,
 }
 

@@ -3,8 +3,8 @@
 use crate::version1::PartitionCursor;
 use protocol::message::{EntriesFetched, EntryPosition, FetchEntries, Message, Piece, Request, RowsFetched, Verb};
 use protocol::{
-    Bytes, Cardinality, ClusterVersion, Domain, Effect, Effects, Entry, Hlc, Key, Micros, NodeClock, NodeId, Now,
-    Participants, Range, RowFormat, Scope, TxnId, TxnKind, TxnShape, UnknownFormat,
+    Bytes, Cardinality, ClusterVersion, Domain, Effect, Effects, Entry, HEADER, Hlc, Key, Micros, NodeClock, NodeId,
+    Now, Participants, Range, RowFormat, Scope, TxnId, TxnKind, TxnShape, UnknownFormat,
 };
 use std::collections::{BTreeMap, VecDeque};
 
@@ -50,6 +50,8 @@ pub struct Transfer {
     source: Option<NodeId>,
     /// The first pieces of the value at `from`, with its length and hash.
     partial: Option<((u64, i64), Vec<u8>)>,
+    /// The header of the partition at `from`, if an earlier page has had it.
+    header: Option<(Key, Bytes)>,
     partitions: PartitionCursor,
     latest: Hlc,
     is_done: bool,
@@ -71,6 +73,7 @@ impl Transfer {
             source: None,
             from: None,
             partial: None,
+            header: None,
             partitions: PartitionCursor::default(),
             latest: bound,
             is_done,
@@ -127,6 +130,34 @@ impl Transfer {
 
     /// Takes the reply of `sender` to a request for the next page.
     pub fn take_entries(&mut self, sender: NodeId, page: EntriesFetched, out: &mut Vec<Copied>) {
+        let first = out.len();
+        self.take_page(sender, page, out);
+        self.repeat_header(first, out);
+    }
+
+    /// Puts a partition's header before each later page of its rows. `out` has the page from `first` on.
+    ///
+    /// The source of a move sends rows that the header deletes, and the receiver may purge the header between two pages.
+    fn repeat_header(&mut self, first: usize, out: &mut Vec<Copied>) {
+        if let (Some((key, header)), Some(Copied::Entry(next, (name, _)))) = (&self.header, out.get(first))
+            && key == next
+            && **name != *HEADER
+        {
+            out.insert(first, Copied::Entry(key.clone(), (Bytes::copy_of(HEADER), header.clone())));
+        }
+        let unfinished = self.from.as_ref().map(|from| &from.key);
+        self.header.take_if(|(key, _)| Some(&*key) != unfinished);
+        for copied in &out[first..] {
+            if let Copied::Entry(key, (name, value)) = copied
+                && **name == *HEADER
+                && Some(key) == unfinished
+            {
+                self.header = Some((key.clone(), value.clone()));
+            }
+        }
+    }
+
+    fn take_page(&mut self, sender: NodeId, page: EntriesFetched, out: &mut Vec<Copied>) {
         self.asked.clear();
         let is_other = self.source.replace(sender).is_some_and(|source| source != sender);
         self.timeouts = 0;
@@ -170,7 +201,7 @@ impl Transfer {
     /// Like [`Self::take_entries`], if all replicas purge their pages alike. Any of them can then continue a partition.
     pub fn take_purged_alike(&mut self, sender: NodeId, page: EntriesFetched, out: &mut Vec<Copied>) {
         self.source = Some(sender);
-        self.take_entries(sender, page, out);
+        self.take_page(sender, page, out);
     }
 
     /// Like [`Self::take_entries`], for a replica that runs the first release.
@@ -228,6 +259,26 @@ impl Transfer {
 mod tests {
     use super::*;
     use protocol::TableId;
+
+    #[test]
+    fn each_page_of_a_partition_comes_with_its_header() {
+        let entries: [(&[u8], &[u8]); 4] = [(b"k", HEADER), (b"k", b"a"), (b"k", b"b"), (b"other", b"a")];
+        let positions = entries.map(|(key, name)| EntryPosition {
+            name: Bytes::copy_of(name),
+            ..EntryPosition::start_of(Key::new(3, TableId(64), key))
+        });
+        let value = Bytes::copy_of(b"value");
+        let entry =
+            |nth: usize| Copied::Entry(positions[nth].key.clone(), (positions[nth].name.clone(), value.clone()));
+        let mut transfer = Transfer::new(Vec::new(), vec![NodeId(2)], Hlc(1));
+        for (nth, expected) in [vec![0], vec![0, 1], vec![0, 2], vec![3]].into_iter().enumerate() {
+            let pieces = vec![Piece::of(positions[nth].clone(), &value, usize::MAX)];
+            let page = EntriesFetched { pieces, next: positions.get(nth + 1).cloned(), ..Default::default() };
+            let mut copied = Vec::new();
+            transfer.take_entries(NodeId(2), page, &mut copied);
+            assert_eq!(copied, Vec::from_iter(expected.into_iter().map(entry)));
+        }
+    }
 
     #[test]
     fn a_value_that_changes_between_its_pieces_is_fetched_again() {

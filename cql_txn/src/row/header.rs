@@ -105,13 +105,15 @@ impl<'a> Header<'a> {
         Some(out.finish(self.unswept.min(other.unswept)))
     }
 
-    /// The rows to purge before the header is purged at `horizon`: none until a deletion is below the horizon, and then
-    /// those of all unswept deletions.
+    /// The rows to purge before the header is purged at `horizon`: those of all unswept deletions, once one of them is
+    /// below the horizon, and those of the retained tombstones that end.
+    ///
+    /// A tombstone that ends is swept again, because 0.4.0 stored another replica's mark over rows that were not swept.
     pub(crate) fn deleted_spans(&self, horizon: u64) -> Vec<Span> {
-        let segments = if self.unswept < horizon { self.decode().unwrap_or_default() } else { Vec::new() };
         let (mut spans, mut open) = (Vec::new(), None);
-        for (start, deletions) in segments {
-            if oldest_unswept(deletions) != ALL_SWEPT {
+        for (start, deletions) in self.decode().unwrap_or_default() {
+            let is_unswept = self.unswept < horizon && oldest_unswept(deletions) != ALL_SWEPT;
+            if is_unswept || deletions.retained().any(|of| of.end() <= horizon) {
                 open = open.or(Some(start));
             } else if let Some(first) = open.take() {
                 spans.push(span_of(first, Some(start)));
@@ -119,6 +121,23 @@ impl<'a> Header<'a> {
         }
         spans.extend(open.map(|first| span_of(first, None)));
         spans
+    }
+
+    /// The header with no tombstone marked as swept; `None` if it has no such mark, or is malformed.
+    pub(crate) fn without_sweep_marks(&self) -> Option<Vec<u8>> {
+        let mut segments = self.offsets.iter().filter_map(|offset| self.segment(*offset));
+        if !segments.any(|(_, deletions)| deletions.retained().any(|of| of.is_swept)) {
+            return None;
+        }
+        let mut out = Builder::new(self.segments.len());
+        let mut unswept = self.unswept;
+        for (start, deletions) in self.decode()? {
+            let records = Vec::from_iter(deletions.retained().map(|of| Retained { is_swept: false, ..of }.encode()));
+            let unmarked = Deletions { plain: deletions.plain, records: &records };
+            unswept = unswept.min(oldest_unswept(unmarked));
+            out.push(start, unmarked);
+        }
+        Some(out.finish(unswept))
     }
 
     /// Drops the tombstones below `horizon`, except that retained ones are only marked as swept until they end. The

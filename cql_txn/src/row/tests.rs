@@ -194,6 +194,23 @@ proptest! {
         prop_assert!(partition.0.keys().map(|name| clustering_of(name)).eq(visible.map(|(key, _)| Some(*key))));
     }
 
+    /// A rejoin under 0.4.0 has left such partitions.
+    #[test]
+    fn rows_under_a_header_that_was_swept_elsewhere_never_return(writes in writes(), horizon in 0..16u64) {
+        let mut partition = apply(MemoryPartition::default(), &writes);
+        let mut elsewhere = partition.clone();
+        sweep(&mut elsewhere, at(horizon).hlc());
+        let Some(swept) = elsewhere.0.get(HEADER) else { return Ok(()) };
+        // Only the rows that the swept header hides have escaped the comparison.
+        let hides = CqlSemantics.purge(TABLE, Some(swept), at(horizon).hlc());
+        partition.0.retain(|name, value| hides(name, value).is_none());
+        partition.0.extend(elsewhere.0.clone());
+        for second in horizon..=16 {
+            sweep(&mut partition, at(second).hlc());
+            prop_assert_eq!(read(&partition, second), naive(&writes, second));
+        }
+    }
+
     #[test]
     fn omitting_void_entries_never_changes_a_read(writes in writes(), split in 0..10usize, now in 0..16u64) {
         let (early, late) = writes.split_at(split.min(writes.len()));

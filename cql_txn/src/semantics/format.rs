@@ -108,6 +108,10 @@ impl RowFormat for CqlSemantics {
         header_of(table, Some(header)).map_or_else(Vec::new, |header| header.deleted_spans(horizon.0))
     }
 
+    fn without_sweep_marks(&self, table: TableId, header: &[u8]) -> Option<Bytes> {
+        header_of(table, Some(header))?.without_sweep_marks().map(Bytes::from)
+    }
+
     fn is_void<'h>(&self, table: TableId, header: Option<&'h [u8]>) -> IsVoid<'h> {
         match header_of(table, header) {
             Some(header) => Box::new(move |name, value| row::is_void(&header, name, value)),

@@ -245,6 +245,10 @@ impl<L: RowFormat> RowFormat for WithMetadata<L> {
         self.0.deleted_spans(table, header, horizon)
     }
 
+    fn without_sweep_marks(&self, table: TableId, header: &[u8]) -> Option<Bytes> {
+        self.0.without_sweep_marks(table, header)
+    }
+
     fn is_void<'h>(&self, table: TableId, header: Option<&'h [u8]>) -> IsVoid<'h> {
         if table == METADATA_TABLE { Box::new(|_, _| false) } else { self.0.is_void(table, header) }
     }

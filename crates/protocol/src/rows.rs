@@ -165,10 +165,16 @@ pub trait RowFormat: Send + Sync + 'static {
     }
 
     /// The spans of the deletions in `header` that executed below `horizon`, sorted and disjoint. They never include the
-    /// header itself, nor a deletion that an earlier purge of the header has dealt with. They may include newer
+    /// header itself, nor a deletion that an earlier purge has dealt with and this one keeps. They may include newer
     /// deletions, because one of those may have superseded a deletion below the horizon.
     fn deleted_spans(&self, _table: TableId, _header: &[u8], _horizon: Hlc) -> Vec<Span> {
         Vec::new()
+    }
+
+    /// `header` without its marks of the deletions whose entries have been purged; `None` if it has none. Such a mark is
+    /// true only in the store that has set it.
+    fn without_sweep_marks(&self, _table: TableId, _header: &[u8]) -> Option<Bytes> {
+        None
     }
 
     /// Whether reads treat the entry as absent at any time, also after newer writes are merged into it. A cache omits

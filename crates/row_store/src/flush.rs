@@ -99,7 +99,11 @@ impl<'a> Flush<'a> {
         let mut stored = key::partition_prefix(key);
         let name_start = stored.len();
         let merge = |name: &[u8], old: Option<&Bytes>, delta: &Delta| {
-            let delta = delta.merged(format, table, name)?;
+            let mut delta = delta.merged(format, table, name)?;
+            if name == HEADER {
+                // A stream or a restore brings a header that was swept elsewhere. This tree may still have its rows.
+                delta = format.without_sweep_marks(table, &delta).unwrap_or(delta);
+            }
             old.map_or(Ok(delta.clone()), |old| format.merge(table, name, old, &delta))
         };
         let mut old_header = None;

@@ -47,8 +47,10 @@ impl Sweeper {
         }
         let Some(HeaderSweep { partition, horizon, .. }) = &self.header else { return };
         let headers = checkpoint.buffers.iter().filter_map(|buffer| buffer.get(partition)?.get(HEADER));
-        let is_old =
-            |run: &Bytes| format.purge_due(partition.table, HEADER, run, Hlc(0)).is_some_and(|due| due <= *horizon);
+        let is_old = |run: &Bytes| {
+            let flushed = format.without_sweep_marks(partition.table, run).unwrap_or_else(|| run.clone());
+            format.purge_due(partition.table, HEADER, &flushed, Hlc(0)).is_some_and(|due| due <= *horizon)
+        };
         let has_old_deletion = headers.flat_map(|header| header.runs()).any(is_old);
         if has_old_deletion {
             self.header = None;
