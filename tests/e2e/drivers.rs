@@ -49,6 +49,12 @@ fn python_default_retry_policy() {
 }
 
 #[test]
+#[ignore = "needs tests/drivers/install python, and --features mutants"]
+fn python_ttls_after_stalls() {
+    run("test_stalls.py", &[]);
+}
+
+#[test]
 #[ignore = "needs tests/drivers/install python"]
 fn python_driver_and_example() {
     run("run.py", &["python"]);

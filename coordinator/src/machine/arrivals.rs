@@ -1,7 +1,8 @@
 //! Holds client requests while the clock cannot issue ids, until its next reservation is durable.
 //!
 //! This is common. A peer that restarts quickly resumes at the end of its own reservation, ahead of real time. One
-//! conflict with that peer pushes this node's clock past its reservation.
+//! conflict with that peer pushes this node's clock past its reservation. A reservation also runs out while the process
+//! is paused or its fsync hangs.
 
 use super::CoordinatorInput;
 use protocol::{Inbox, Micros, NodeClock, Now};

@@ -179,7 +179,7 @@ impl<H: Hooks> Coordinator<H> {
                 false => FastPathKind::Unoptimised,
             },
         };
-        let Some(id) = self.config.new_id(turn, shape) else {
+        let Some(id) = self.config.current_id(turn, shape) else {
             return self.refuse_admitted(out, &arrival, &members, &NotApplied::Overloaded);
         };
         if let Some(company) = members.first().unwrap_or(&arrival).company {

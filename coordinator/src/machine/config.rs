@@ -95,6 +95,11 @@ impl CoordinatorConfig {
         hlc.txn_id(now, shape).map(|id| id.in_epoch(self.topology.epoch()))
     }
 
+    /// Like [`Self::new_id`], but never in the past. TTLs start and end by the time of a client's transaction.
+    pub(super) fn current_id(&self, (now, hlc): (Now, &NodeClock), shape: TxnShape) -> Option<TxnId> {
+        self.new_id((now, hlc), shape).filter(|id| id.hlc().0 >= now.wall.0)
+    }
+
     /// Returns the default settings for `node` in `topology`.
     pub fn new(node: NodeId, topology: Arc<Topology>) -> Self {
         Self {

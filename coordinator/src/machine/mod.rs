@@ -339,7 +339,7 @@ impl<H: Hooks> Coordinator<H> {
             ..TxnShape::default()
         };
         let groups = self.config.topology.voting_groups_of_range(&list.range);
-        let id = match self.config.new_id(turn, shape) {
+        let id = match self.config.current_id(turn, shape) {
             _ if groups.is_empty() => return out.push(Effect::Listed { request, listed: Err(NotApplied::Misplaced) }),
             Some(id) if self.live_count < self.config.in_flight_max => id,
             _ => return out.push(Effect::Listed { request, listed: Err(NotApplied::Overloaded) }),

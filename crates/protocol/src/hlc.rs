@@ -174,11 +174,11 @@ impl NodeClock {
         (reserved != 0 && next <= reserved + SLACK).then_some(next)
     }
 
-    /// Whether the reservation has enough values left for all ids and ballots of one turn.
+    /// Whether the reservation covers the present, and has enough values left for all ids and ballots of one turn.
     pub fn can_issue(&self, now: Now) -> bool {
         let reserved = self.shared.reserved.load(Ordering::Relaxed);
         let next = self.next(now, self.issued().load(Ordering::Relaxed));
-        let Some(next) = next.filter(|next| *next <= reserved + SLACK / 2) else { return false };
+        let Some(next) = next.filter(|next| (now.wall.0..=reserved + SLACK / 2).contains(next)) else { return false };
         let is_in_reach = || next <= self.read(now).0 + WORKER_LEAD_MAX;
         if !is_in_reach() {
             self.keep_pace(now);
@@ -216,7 +216,7 @@ impl NodeClock {
         Some(hlc)
     }
 
-    /// A fresh transaction id.
+    /// A new transaction id. It is in the past if the reservation has run out, as after a pause or during a stalled fsync.
     pub fn txn_id(&self, now: Now, shape: TxnShape) -> Option<TxnId> {
         self.issue(now).map(|hlc| TxnId::new(self.epoch, hlc, self.node, shape))
     }

@@ -26,6 +26,7 @@ fn issued_values_stay_below_what_is_durable_when_the_wall_jumps() {
     clock.reserved(upto);
     let id = clock.txn_id(now(9_000_000_000), TxnShape::default()).expect("the clock advances within its reservation");
     assert!(id.hlc() <= upto);
+    assert!(!clock.can_issue(now(9_000_000_000)), "clients wait for an id of the present");
 }
 
 #[test]
