@@ -125,6 +125,8 @@ pub enum Mutant {
     TimeFollowsJumps,
     /// The purge horizon of a quorum table never falls.
     HorizonNeverFalls,
+    /// A client's transaction gets an id from a reservation that has run out.
+    IdFromStaleReservation,
     /// Old placements are retired without waiting for their transactions.
     BarrierSkipped,
     /// Transactions on a moving shard need only a quorum of its current replicas.
@@ -141,6 +143,8 @@ pub enum Mutant {
     FencedNodeErasesAtOnce,
     /// A fenced node drops none of its stale rows, and merges the streamed ones into them.
     StaleRowsKept,
+    /// A replica takes a deletion for swept because the replica that has sent it had swept it.
+    ForeignSweepTrusted,
     /// A returning node also drops the new writes from an entry that differs.
     OutdatedEntryLosesNewWrites,
     /// A returning node compares its rows although some outdated entries are not pruned yet.
@@ -223,7 +227,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// Every mutant.
-    pub const ALL: [Self; 107] = [
+    pub const ALL: [Self; 109] = [
         Self::ApplyBeforeDependencies,
         Self::FastQuorumMinusOne,
         Self::RecoveryIgnoresFastRejects,
@@ -284,6 +288,7 @@ impl Mutant {
         Self::BallotBoundByClock,
         Self::TimeFollowsJumps,
         Self::HorizonNeverFalls,
+        Self::IdFromStaleReservation,
         Self::BarrierSkipped,
         Self::OneQuorumWhileMoving,
         Self::FencedReplicaCounts,
@@ -292,6 +297,7 @@ impl Mutant {
         Self::JoinerVotesAtOnce,
         Self::FencedNodeErasesAtOnce,
         Self::StaleRowsKept,
+        Self::ForeignSweepTrusted,
         Self::OutdatedEntryLosesNewWrites,
         Self::ComparedBeforeFlush,
         Self::RejoinsBeforeApplying,

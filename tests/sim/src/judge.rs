@@ -1,6 +1,9 @@
 //! The checks that run at the end of a simulation, after faults have stopped and the cluster is quiescent.
 
+mod ageing;
 mod dependencies;
+
+pub(crate) use ageing::check_aged_rows;
 
 use crate::checker::{Op, check_per_key, check_serializable};
 use crate::cql::{Cql, oracle};

@@ -85,7 +85,7 @@ impl Search {
             Mutant::ClockFromWall => (Storm, None, 500, &["I11"]),
             Mutant::BallotBoundByClock => (Storm, None, 1000, &["T-LIVE", "L1", "L2"]),
             Mutant::TimeFollowsJumps => (Storm, None, 200, &["T-CLOCK"]),
-            Mutant::HorizonNeverFalls => (Storm, None, 500, &["T-TTL"]),
+            Mutant::HorizonNeverFalls | Mutant::IdFromStaleReservation => (Storm, None, 500, &["T-TTL"]),
             Mutant::InvalidatedIdsAwaited => (Reshape, None, 100, &["T-META", "L1"]),
             Mutant::DoubleCount => (Swarm, None, 300, &["I8", "I12"]),
             Mutant::FailedSyncTrusted => (Storm, None, 1000, LOST),
@@ -140,6 +140,7 @@ impl Search {
             Mutant::FencedBeforeOthersApply => (Reshape, None, 10_000, LOST),
             Mutant::StaleRowsKept => (Reshape, None, 300, &["T-CONV"]),
             Mutant::OutdatedEntryLosesNewWrites | Mutant::ComparedBeforeFlush => (Reshape, None, 10_000, LOST),
+            Mutant::ForeignSweepTrusted => (Reshape, None, 10_000, &["T-CONV"]),
             Mutant::RejoinsBeforeApplying => (Reshape, None, 10_000, LOST),
             Mutant::SnapshotReadsStaleRows => (Reshape, None, 10_000, &["T-FEED"]),
             Mutant::ProposesWithoutQuorum => (Reshape, None, 100, &["T-ADMIT"]),
@@ -219,6 +220,7 @@ impl Search {
                 mutant,
                 Mutant::BundleRetriedWhole
                     | Mutant::OutdatedEntryLosesNewWrites
+                    | Mutant::ForeignSweepTrusted
                     | Mutant::ComparedBeforeFlush
                     | Mutant::RejoinsBeforeApplying
                     | Mutant::SnapshotReadsStaleRows

@@ -187,6 +187,8 @@ pub(crate) struct ListsAndSchema {
     /// Likewise. Only CQL then forms bundles.
     has_programs: bool,
     cql: Arc<dyn Semantics>,
+    /// An injected bug.
+    trusts_sweep_marks: bool,
 }
 
 impl ListsAndSchema {
@@ -195,11 +197,17 @@ impl ListsAndSchema {
             last_of_cql: if founding.mix.is_some() { mixed::LISTS } else { CELLS },
             has_capture: founding.has_capture,
             has_programs: founding.catalog.is_some(),
+            trusts_sweep_marks: false,
             cql: match &founding.catalog {
                 Some(catalog) => catalog.semantics(),
                 None => Arc::new(CqlSemantics),
             },
         }
+    }
+
+    /// With the bug [`protocol::Mutant::ForeignSweepTrusted`].
+    pub(crate) fn trusting_sweep_marks(founding: &Founding) -> Self {
+        Self { trusts_sweep_marks: true, ..Self::of(founding) }
     }
 
     fn format(&self, table: TableId) -> &'static dyn RowFormat {
@@ -294,7 +302,15 @@ impl RowFormat for ListsAndSchema {
     }
 
     fn deleted_spans(&self, table: TableId, header: &[u8], horizon: Hlc) -> Vec<Span> {
+        // These bytes of a header have the time of its oldest deletion that is not marked as swept.
+        if self.trusts_sweep_marks && header.get(1..9) == Some(&[u8::MAX; 8]) {
+            return Vec::new();
+        }
         self.format(table).deleted_spans(table, header, horizon)
+    }
+
+    fn without_sweep_marks(&self, table: TableId, header: &[u8]) -> Option<Bytes> {
+        self.format(table).without_sweep_marks(table, header).filter(|_| !self.trusts_sweep_marks)
     }
 
     fn is_void<'h>(&self, table: TableId, header: Option<&'h [u8]>) -> IsVoid<'h> {

@@ -1,6 +1,7 @@
 //! The rows of a simulated store: the real write buffer and cache, over files in memory.
 
-use crate::options::Options;
+use crate::options::{Language, Options};
+use crate::reshape::ListsAndSchema;
 use protocol::{BatchNumber, Bytes, Entry, Hlc, Key, MemoryPartition, Mutant, RowFormat, RowQuery, StoreId, Timestamp};
 use row_store::{Buffer, Checkpoint, MemoryFiles, Rows, RowsConfig, Snapshot, Started, Summary, Sweeper};
 use std::sync::Arc;
@@ -13,6 +14,7 @@ const BUILD_BYTES: usize = 2000;
 const KNOWN: &str = "the simulator writes only known formats";
 
 /// The state of a store's checkpoint.
+#[derive(Clone)]
 enum Phase {
     Idle,
     /// The buffer may be flushed once the journal is durable up to this batch.
@@ -21,6 +23,7 @@ enum Phase {
     Flushed(Hlc),
 }
 
+#[derive(Clone)]
 pub(crate) struct SimRows {
     pub(crate) rows: Rows,
     /// What survives a crash.
@@ -59,13 +62,19 @@ pub(crate) fn files_of(format: &dyn RowFormat, entries: impl IntoIterator<Item =
 
 impl SimRows {
     pub(crate) fn open(options: &Options, store: StoreId, files: MemoryFiles) -> Self {
-        let (format, semantics) = (options.language.format(), options.language.semantics());
+        let format: Arc<dyn RowFormat> = match (&options.language, options.mutant) {
+            (Language::Reshape(founding), Some(Mutant::ForeignSweepTrusted)) => {
+                Arc::new(cluster::WithMetadata(ListsAndSchema::trusting_sweep_marks(founding)))
+            }
+            (language, _) => language.format(),
+        };
+        let semantics = options.language.semantics();
         let tokens = options.slices().tokens_of(store);
         let rows =
             Rows::new(RowsConfig { format: Arc::clone(&format), semantics, tokens, cache_bytes: options.row_cache });
         let horizon = Summary::read(&files).expect(KNOWN).horizon;
         let indexes = match &options.language {
-            crate::options::Language::Cql(cql) => cql.wanted_indexes(),
+            Language::Cql(cql) => cql.wanted_indexes(),
             _ => Vec::new(),
         };
         let builds_without_rows = options.mutant == Some(Mutant::IndexBuiltWithoutRows);
@@ -122,9 +131,7 @@ impl SimRows {
             Phase::Sealed(checkpoint, after) if after <= durable => {
                 self.sweeper.on_flush(&*self.format, &checkpoint);
                 self.files.flush(&*self.format, &checkpoint).expect(KNOWN);
-                let summary = Summary::read(&self.files).expect(KNOWN);
-                let swept = self.sweeper.step(&*self.format, &self.files, summary, SWEEP_BYTES).expect(KNOWN);
-                self.files.write(swept.unwrap_or_default());
+                self.sweep();
                 let summary = Summary::read(&self.files).expect(KNOWN);
                 let source = if self.builds_without_rows { &MemoryFiles::default() } else { &self.files };
                 let built = row_store::build_indexes(&*self.format, source, summary, &self.indexes, BUILD_BYTES);
@@ -137,6 +144,33 @@ impl SimRows {
                 Phase::Idle
             }
         };
+    }
+
+    /// Takes one step of the sweeper. Returns whether anything was due.
+    fn sweep(&mut self) -> bool {
+        let summary = Summary::read(&self.files).expect(KNOWN);
+        let swept = self.sweeper.step(&*self.format, &self.files, summary, SWEEP_BYTES).expect(KNOWN);
+        let Some(changes) = swept else { return false };
+        self.files.write(changes);
+        true
+    }
+
+    /// A copy that has flushed and swept all that is due at each of the `horizons`.
+    pub(crate) fn aged(&self, horizons: &[Hlc]) -> Self {
+        let mut aged = self.clone();
+        for horizon in horizons {
+            aged.checkpoint(*horizon);
+            while aged.sweep() {}
+        }
+        aged
+    }
+
+    /// The name of a stored entry of which nothing should remain at `horizon`.
+    pub(crate) fn garbage(&self, key: &Key, horizon: Hlc) -> Option<Bytes> {
+        let stored = self.rows.partition(&self.files, key).expect(KNOWN);
+        let mut purged = stored.clone();
+        purged.purge(&*self.format, key.table, horizon);
+        stored.0.into_keys().find(|name| !purged.0.contains_key(name))
     }
 
     /// Removes the partitions outside `kept`. They must have been flushed.

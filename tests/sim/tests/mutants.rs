@@ -20,7 +20,9 @@ const SCHEDULES: [(Mutant, &str); 7] = [
 ];
 
 /// The bugs that no random search finds within a test's time.
-const ONLY_SCRIPTED: [Mutant; 25] = [
+const ONLY_SCRIPTED: [Mutant; 27] = [
+    Mutant::ForeignSweepTrusted,
+    Mutant::IdFromStaleReservation,
     Mutant::OutdatedEntryLosesNewWrites,
     Mutant::ComparedBeforeFlush,
     Mutant::RejoinsBeforeApplying,

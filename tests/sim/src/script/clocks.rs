@@ -2,7 +2,7 @@
 
 use super::{Script, Setting};
 use crate::faults::Leftover;
-use crate::node::SimNode;
+use crate::node::{SimNode, Stall};
 use crate::options::TICK;
 use crate::world::World;
 use protocol::{Hlc, StoreReport};
@@ -18,6 +18,11 @@ impl Script {
         let is_confirmed = |node: &SimNode| node.keeper.as_ref().is_some_and(|keeper| keeper.is_confirmed());
         assert!(world.nodes.iter().all(is_confirmed), "the nodes agree on the time");
         Self { world, rebuild: None }
+    }
+
+    /// Suspends the process of `node` for `ticks`.
+    pub fn freeze(&mut self, node: u32, ticks: u64) {
+        self.world.nodes[node as usize - 1].stall = Stall { until: self.world.time + ticks * TICK, step: None };
     }
 
     /// Restarts all nodes with reservations that are `ticks` ahead, as an older release leaves them after a jump.

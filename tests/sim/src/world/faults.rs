@@ -42,7 +42,7 @@ impl World<'_> {
                 state.delayed_until = state.delay_end();
                 state.stall = Stall { until: until(ticks), step: Some(step) };
             }
-            Fault::ClockJump(micros) => self.node(node).clock_error.offset += micros,
+            Fault::ClockJump(micros) => self.shift_clock(node, micros),
             Fault::Leftover(leftover, lead) => self.leave_over(leftover, lead),
             Fault::Rot(place) => return self.rot(node, place as usize),
         }

@@ -19,6 +19,7 @@ mod messages;
 mod outcomes;
 mod programs;
 mod progress;
+mod real_time;
 mod rebuild;
 mod restore;
 mod row_io;
@@ -39,7 +40,7 @@ pub(crate) use traps::{Death, KillPoint, Trap};
 use crate::checker::Rng;
 use crate::faults::ClockError;
 use crate::ghost::Ghost;
-use crate::judge::{End, check_restart_equivalence, judge, times_are_unique};
+use crate::judge::{End, check_aged_rows, check_restart_equivalence, judge, times_are_unique};
 use crate::network::Network;
 use crate::node::SimNode;
 use crate::options::{Generator, Options, Overrides, TICK};
@@ -171,6 +172,7 @@ pub(crate) struct World<'a> {
     mixed: tables::Mixed,
     programs: programs::Programs,
     clocks: clocks::Clocks,
+    real_time: real_time::RealTime,
     outcome_queries: outcomes::OutcomeQueries,
     /// Unanswered transactions, by operation number.
     waiting: BTreeMap<u32, clients::Waiting>,
@@ -246,6 +248,7 @@ impl<'a> World<'a> {
             mixed: tables::Mixed::new(seed, &options),
             programs: programs::Programs::new(seed),
             clocks: clocks::Clocks::new(seed),
+            real_time: real_time::RealTime::default(),
             backups: backup::Backups::new(seed),
             capture: capture::Capture::of_run(seed, &options),
             listings: listing::Listings::new(seed, &options),
@@ -441,6 +444,7 @@ impl<'a> World<'a> {
         self.judge_programs();
         self.check_final_gc();
         check_restart_equivalence(&self.options, &self.nodes, &mut self.ghost);
+        check_aged_rows(&self.options, &self.nodes, &mut self.ghost);
         if let Some((one, other)) = times_are_unique(&self.ghost) {
             self.ghost.violate("I3", format!("{one} and {other} execute at the same time"));
         }

@@ -59,6 +59,7 @@ impl World<'_> {
     }
 
     pub(crate) fn shift_clock(&mut self, node: NodeId, micros: i64) {
+        self.note_clock_lag();
         let node = self.node(node);
         node.clock_error.offset += micros;
     }

@@ -7,7 +7,7 @@ use command_store::StoreInput;
 use coordinator::CoordinatorInput;
 use protocol::bundle::{Bundle, member_id};
 use protocol::message::{Message, Verb};
-use protocol::{BatchNumber, ClientOutcome, Effect, Machine, Micros, NodeId, NodeSet, NotApplied, StoreId};
+use protocol::{BatchNumber, ClientOutcome, Effect, Machine, Micros, Mutant, NodeId, NodeSet, NotApplied, StoreId};
 
 impl World<'_> {
     pub(super) fn give_store(&mut self, node: NodeId, store: StoreId, input: StoreInput) {
@@ -123,7 +123,10 @@ impl World<'_> {
         let mut effects = std::mem::take(&mut self.effects);
         effects.restart(BatchNumber::default());
         let inbox = self.take_coordinator_inputs(node, worker);
-        let now = self.node(node).now(time);
+        let mut now = self.node(node).now(time);
+        if self.options.mutant == Some(Mutant::IdFromStaleReservation) {
+            now.wall = now.wall.min(Micros(self.node(node).clock.highest().0));
+        }
         // Such a worker is idle for a quarter of the time.
         let is_busy = self.options.has_busy_workers && time / TICK % 200 < 150;
         let state = &mut self.node(node).workers[worker];
@@ -152,6 +155,9 @@ impl World<'_> {
             Effect::Answer { request, txn_id, outcome, txn_trace } => {
                 if let Some(txn_trace) = txn_trace {
                     self.ghost.on_trace(&outcome, &txn_trace);
+                }
+                if let ClientOutcome::Applied { at, .. } = &outcome {
+                    self.check_request_time(node, request, at.hlc());
                 }
                 // Simulated load is far below the admission limit, so only a recent pause or stall of the disk
                 // justifies Overloaded.
@@ -201,6 +207,11 @@ impl World<'_> {
             }
             if let Verb::PreAccept(pre_accept) = &request.verb {
                 self.match_id(node, request.txn_id, &pre_accept.txn.body);
+            }
+            if matches!(request.verb, Verb::ReadRange(_))
+                && let Some(client) = self.node(node).worker_for(request.txn_id).coordinator.request_of(request.txn_id)
+            {
+                self.check_request_time(node, client, request.txn_id.hlc());
             }
             if let Verb::GetEphemeralReadDeps(get) = &request.verb {
                 self.claim(node, request.txn_id, &get.txn.body);

@@ -26,6 +26,9 @@ impl World<'_> {
     }
 
     pub(super) fn give_coordinator(&mut self, node: NodeId, input: CoordinatorInput) {
+        if let CoordinatorInput::Begin { request, .. } | CoordinatorInput::List { request, .. } = &input {
+            self.note_request(node, *request);
+        }
         let count = self.node(node).workers.len();
         let worker = match &input {
             CoordinatorInput::Begin { keys, .. } => self.options.slices().home_of(keys, count),

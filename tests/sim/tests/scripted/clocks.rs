@@ -215,3 +215,53 @@ fn the_only_journal_that_has_reserved_the_cluster_time_is_followed() {
     }
     script.finish();
 }
+
+/// Node 1 gets requests 8 s after it has last synced a reservation, and recovers `stall` ticks later.
+fn serve_after_stall(is_frozen: bool, stall: u64, send: impl Fn(&mut Script) -> Vec<u32>) {
+    let mut script = Script::keeping_time(Setting { has_bundles: true, ..setting() });
+    if is_frozen {
+        script.freeze(1, 8000 + stall);
+    } else {
+        script.stall_syncs(1, true);
+    }
+    script.run_for(8000);
+    let sent = send(&mut script);
+    script.run_for(stall);
+    script.stall_syncs(1, false);
+    script.run_for(500);
+    assert_eq!(script.violation(), None);
+    let is_refused = !is_frozen && stall > setting().deadline / 2;
+    for number in sent {
+        assert_eq!(script.is_applied(number), !is_refused, "{:?}", script.answer(number));
+    }
+    script.finish();
+}
+
+fn serve_after_each_stall(send: impl Fn(&mut Script) -> Vec<u32>) {
+    for (is_frozen, stall) in [(true, 100), (false, 100), (false, 1000)] {
+        serve_after_stall(is_frozen, stall, &send);
+    }
+}
+
+#[test]
+pub(crate) fn write_after_a_stall_has_the_present_time() {
+    serve_after_each_stall(|script| vec![script.begin(1, 0b1, 0b1)]);
+}
+
+#[test]
+pub(crate) fn bundle_after_a_stall_has_the_present_time() {
+    serve_after_each_stall(|script| (0..4).map(|key| script.begin(1, 0, 1 << key)).collect());
+}
+
+#[test]
+pub(crate) fn ephemeral_read_after_a_stall_has_the_present_time() {
+    serve_after_each_stall(|script| vec![script.read(1, 0)]);
+}
+
+#[test]
+pub(crate) fn range_read_after_a_stall_has_the_present_time() {
+    serve_after_each_stall(|script| {
+        script.read_range(1, 4);
+        Vec::new()
+    });
+}

@@ -6,7 +6,11 @@ use sim::Mutant;
 use std::panic::catch_unwind;
 
 /// Each scenario with a bug that it must detect.
-pub(crate) const CAUGHT: [(fn(), Mutant); 50] = [
+pub(crate) const CAUGHT: [(fn(), Mutant); 54] = [
+    (write_after_a_stall_has_the_present_time, Mutant::IdFromStaleReservation),
+    (bundle_after_a_stall_has_the_present_time, Mutant::IdFromStaleReservation),
+    (ephemeral_read_after_a_stall_has_the_present_time, Mutant::IdFromStaleReservation),
+    (range_read_after_a_stall_has_the_present_time, Mutant::IdFromStaleReservation),
     (member_does_not_wait_for_the_blocked_key_of_another, Mutant::BundleWaitsWhole),
     (member_does_not_wait_for_the_blocked_key_of_another, Mutant::SplitKeyReadAgain),
     (key_that_a_member_links_to_a_blocked_one_keeps_waiting, Mutant::SplitIgnoresLinks),

@@ -1,6 +1,7 @@
 //! Scripted faults while a node that was fenced compares its rows.
 
 use super::{Outage, Outcome, Scene, check, with_small_journals};
+use crate::node::WALL_START;
 use crate::options::TICK;
 use crate::reshape::CELLS;
 use crate::script::Ruling;
@@ -73,6 +74,37 @@ fn a_returning_node_receives_only_the_changed_rows_and_drops_the_deleted_ones() 
         scene.finish()
     };
     check(script, &[(Mutant::StaleRowsKept, "its writes give")]);
+}
+
+/// The header arrives with the first page, and hides the rows of the later pages from the comparison.
+#[test]
+fn rows_of_many_pages_stay_deleted_when_the_retention_of_their_deletion_ends() {
+    for (rows, is_killed) in [("k = 0", false), ("k = 0 AND c > 2 AND c < 28", false), ("k = 0", true)] {
+        let script = |mutant| {
+            let deletion = format!("DELETE FROM lists.cells USING TIMESTAMP {} WHERE {rows}", 2 * WALL_START);
+            let mut scene = Scene::with_stale_rows((1, 30), &[&deletion], mutant)?;
+            scene.world.end_outage(RETURNING);
+            if is_killed {
+                scene.until_world("the header", |world| world.counters.get("cells streamed") > 0)?;
+                while !scene.world.node(RETURNING).write_rows() {
+                    scene.run_for(1)?;
+                }
+                scene.world.begin_outage(RETURNING, Outage::Dead);
+                scene.world.end_outage(RETURNING);
+            }
+            scene.finish_rejoin()?;
+            scene.run_for(3000)?;
+            if mutant.is_none() {
+                let key = Key::new(scene.world.options.group(), CELLS, &0i32.to_be_bytes());
+                let store =
+                    &scene.world.nodes[2].stores[usize::from(scene.world.options.slices().store_of(key.routing).0)];
+                let stored = store.rows.rows.partition(&store.rows.files, &key).expect("a known format");
+                assert_eq!(stored.0.len(), 1 + store.rows.partition(&key).0.len(), "only the header waits for its end");
+            }
+            scene.finish()
+        };
+        check(script, &[(Mutant::ForeignSweepTrusted, "after every TTL and retention")]);
+    }
 }
 
 #[test]

@@ -1,0 +1,46 @@
+//! Holds the times of clients' transactions to real time (T-TTL).
+//!
+//! A write's TTL starts at its execution time, and a read judges expiry by its own. Neither may be earlier than the moment
+//! at which the client has sent the request, by more than any system clock has been slow.
+
+use super::World;
+use protocol::{Hlc, NodeId, RequestId};
+use std::collections::BTreeMap;
+
+#[derive(Default)]
+pub(super) struct RealTime {
+    /// The true time at which each unanswered request has reached its node, less the error of the node's cluster time.
+    sent_at: BTreeMap<(NodeId, u64), u64>,
+    /// The most by which a system clock has been slow, in microseconds.
+    lag: u64,
+}
+
+impl World<'_> {
+    /// Call it before a system clock jumps.
+    pub(super) fn note_clock_lag(&mut self) {
+        for node in &self.nodes {
+            let lag = node.true_time(self.time).saturating_sub(node.system(self.time).wall.0);
+            self.real_time.lag = self.real_time.lag.max(lag);
+        }
+    }
+
+    pub(super) fn note_request(&mut self, node: NodeId, request: RequestId) {
+        let state = &self.nodes[node.0 as usize - 1];
+        let mut sent_at = state.true_time(self.time);
+        if state.keeper.is_some() {
+            sent_at = sent_at.min(state.now(self.time).wall.0);
+        }
+        self.real_time.sent_at.insert((node, request.0), sent_at);
+    }
+
+    /// `node` serves `request` as of the time `at`.
+    pub(super) fn check_request_time(&mut self, node: NodeId, request: RequestId, at: Hlc) {
+        let Some(sent_at) = self.real_time.sent_at.remove(&(node, request.0)) else { return };
+        self.note_clock_lag();
+        let early = sent_at.saturating_sub(at.0);
+        if early > self.real_time.lag {
+            let verdict = format!("{node} serves request {} as of {early} µs before it was sent", request.0);
+            self.ghost.violate("T-TTL", verdict);
+        }
+    }
+}
