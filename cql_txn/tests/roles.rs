@@ -216,6 +216,28 @@ fn grants_of_cluster_version_3_still_cover_hardened_tables_unless_a_creator_may_
 }
 
 #[test]
+fn the_refusal_of_an_earlier_grant_gives_the_statement_that_extends_it() {
+    for resource in ["KEYSPACE k", "TABLE k.t"] {
+        let grant = format!("GRANT ALL ON {resource} TO 'A team'");
+        let mut replica =
+            Replica::with(&[KEYSPACE, TABLE, "CREATE ROLE 'A team'", "CREATE USER a", "GRANT 'A team' TO a", &grant]);
+        let refusal = |replica: &Replica| {
+            let catalog = replica.catalog();
+            let rights = catalog.rights(&catalog.actor("a").unwrap()).unwrap();
+            let need = Need::new(Permission::Select, &Resource::Table("k".into(), "t".into()));
+            rights.check_hardened(&need, &replica.schema()).unwrap_err().message
+        };
+        let message = refusal(&replica);
+        let (_, statement) = message.split_once("can run: ").expect(&message);
+        assert_eq!(statement, format!("GRANT SELECT ON {resource} TO \"A team\""));
+        assert_eq!(replica.grant(ADMIN, statement, true), Ok(Outcome::Void));
+        assert_eq!(replica.may_read("a"), [true; 2]);
+        replica.run(ADMIN, "REVOKE 'A team' FROM a").unwrap();
+        assert!(!refusal(&replica).contains("GRANT"));
+    }
+}
+
+#[test]
 fn the_bytes_of_a_grant_of_cluster_version_4_are_pinned() {
     let mut replica = Replica::with(&["CREATE USER r"]);
     replica.run("r", KEYSPACE).unwrap();

@@ -21,6 +21,8 @@ pub(super) struct HardenedRights {
     certain: BTreeMap<Resource, Permissions>,
     /// These count only where the ordinary schema has no object of that name.
     unless_created: BTreeMap<Resource, Permissions>,
+    /// The grants that are not all in `certain`, each with the role that has it.
+    partial: Vec<(String, Resource, Permissions)>,
 }
 
 /// Whether a grant may be that of a creator. UNMASK has no effect, so it stays when others are revoked.
@@ -40,8 +42,11 @@ pub fn is_object_of(resource: &Resource, schema: &Schema) -> bool {
 
 impl HardenedRights {
     /// Adds the grants of one role.
-    pub(super) fn add(&mut self, role: &Role) {
+    pub(super) fn add(&mut self, name: &str, role: &Role) {
         for (resource, granted) in &role.grants {
+            if role.hardened.get(resource).map_or(looks_created(resource, *granted), |recorded| recorded != granted) {
+                self.partial.push((name.to_owned(), resource.clone(), *granted));
+            }
             let (rights, added) = match role.hardened.get(resource) {
                 Some(recorded) => (&mut self.certain, *recorded & *granted),
                 None if looks_created(resource, *granted) => (&mut self.unless_created, *granted),
@@ -50,6 +55,19 @@ impl HardenedRights {
             let all = rights.entry(resource.clone()).or_default();
             *all = *all | added;
         }
+    }
+
+    /// The statement that extends an existing grant to the hardened tables of `need`. It names the role that has the
+    /// grant, so that a member still loses the permission with its membership.
+    fn missing_grant(&self, need: &Need) -> Option<RoleChange> {
+        let mut partial = self.partial.iter();
+        let (role, resource, _) = partial
+            .find(|(_, resource, granted)| need.chain.contains(resource) && granted.contains(need.permission))?;
+        Some(RoleChange::Grant {
+            permissions: Permissions::of(&[need.permission]),
+            resource: resource.clone(),
+            role: role.clone(),
+        })
     }
 
     /// The permissions on exactly `resource`. `ordinary` is the schema without the hardened tables.
@@ -65,6 +83,19 @@ impl HardenedRights {
 impl Rights {
     /// Like [`Self::check`], for hardened tables. `ordinary` is the schema without those.
     pub fn check_hardened(&self, need: &Need, ordinary: &Schema) -> Result<(), Error> {
+        self.check_covered(need, ordinary).map_err(|mut error| {
+            if let Some(statement) = self.hardened.missing_grant(need) {
+                error.message += &format!(
+                    ". The same holds for a GRANT ALL from before cluster version 4. With that version or a later one \
+                     active, a superuser can run: {statement}"
+                );
+            }
+            error
+        })
+    }
+
+    /// Its error can be the outcome of a transaction, so the text must not change.
+    fn check_covered(&self, need: &Need, ordinary: &Schema) -> Result<(), Error> {
         let is_granted = |resource| self.hardened.on(resource, ordinary).contains(need.permission);
         if self.is_superuser() || need.chain.iter().any(is_granted) {
             return Ok(());
@@ -88,7 +119,7 @@ impl Rights {
         ordinary: &Schema,
     ) -> Result<(), Error> {
         for permission in [Authorize].into_iter().chain(permissions.iter()) {
-            self.check_hardened(&Need::new(permission, resource), ordinary)?;
+            self.check_covered(&Need::new(permission, resource), ordinary)?;
         }
         Ok(())
     }
@@ -114,8 +145,8 @@ impl Catalog {
             return Err(Error::server("the role command is malformed"));
         };
         let mut own = HardenedRights::default();
-        if let Some(role) = self.role(role) {
-            own.add(role);
+        if let Some(grantee) = self.role(role) {
+            own.add(role, grantee);
         }
         let before = own.on(resource, ordinary);
         let authority = by.check_hardened_delegation(*permissions, resource, ordinary);

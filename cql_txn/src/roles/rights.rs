@@ -29,8 +29,8 @@ impl Catalog {
             *all = *all | *permissions;
         }
         let mut hardened = HardenedRights::default();
-        for role in held.values() {
-            hardened.add(role);
+        for (name, role) in &held {
+            hardened.add(name, role);
         }
         Some(Rights {
             actor: actor.clone(),
