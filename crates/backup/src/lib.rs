@@ -25,6 +25,7 @@ mod load;
 mod manifest;
 mod merge;
 mod moment;
+pub mod older_commands;
 pub mod part;
 pub mod pieces;
 mod restore;

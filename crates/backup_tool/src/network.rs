@@ -58,7 +58,11 @@ impl Network for Sockets {
     fn connect(&self, address: &str) -> Pending<'_, Result<Rc<dyn Link>, Error>> {
         let address = address.to_owned();
         Box::pin(async move {
-            let options = ConnectOptions { credentials: self.0.credentials.clone(), ..ConnectOptions::default() };
+            let options = ConnectOptions {
+                credentials: self.0.credentials.clone(),
+                driver_name: backup::older_commands::driver_name(),
+                ..ConnectOptions::default()
+            };
             match Connection::connect_with_tls(&address, &options, self.0.tls.as_ref()).await {
                 Ok(connection) => Ok(Rc::new(Socket(connection)) as Rc<dyn Link>),
                 Err(error @ (client::Error::Connect { .. } | client::Error::Handshake { .. })) => {

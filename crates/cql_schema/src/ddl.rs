@@ -44,7 +44,7 @@ pub(crate) const DDL_V3: u8 = 3;
 pub(crate) const DDL_V4: u8 = 4;
 
 /// Flag in the version of a body that may write itself in place of the whole schema. It needs cluster version 3.
-const DDL_LOGGED: u8 = 0x80;
+pub(crate) const DDL_LOGGED: u8 = 0x80;
 
 /// Whether this build can execute a body of this version.
 pub fn is_known(version: u8) -> bool {

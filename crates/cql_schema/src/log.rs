@@ -12,10 +12,10 @@
 //! Writes may reach a replica in any order, so a log may lack its snapshot or have gaps until all have arrived.
 
 use super::{Schema, stored_version};
-use crate::ddl::apply_body;
+use crate::ddl::{DDL_LOGGED, apply_body};
 use cql_value::encoding::{Reader, put_bytes};
 use cql_value::error::Error;
-use protocol::{Blob, Bytes, ChangeKind, Hlc, Key, SizeLimits};
+use protocol::{Blob, Bytes, ChangeKind, ClusterVersion, Hlc, Key, SizeLimits};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
@@ -77,6 +77,24 @@ impl<'a> SchemaLog<'a> {
         }
         let change = Reader(self.changes).bytes()?;
         (change.get(size_of::<u64>()) == Some(&TIMED)).then_some(ChangeKind::SchemaStep)
+    }
+
+    /// The cluster version that a build must support to replay the changes. `None` if there are none, or they are damaged.
+    pub fn version_of_changes(self) -> Option<ClusterVersion> {
+        let mut needed = None;
+        let mut rest = Reader(self.changes);
+        while !rest.0.is_empty() {
+            let mut change = Reader(rest.bytes()?);
+            change.u64()?;
+            let mut body_version = change.u8()?;
+            if body_version == TIMED {
+                change.u64()?;
+                body_version = change.u8()?;
+            }
+            // A version of DDL has the number of the cluster version that added it. The log itself needs version 3.
+            needed = needed.max(Some(ClusterVersion::at_most(body_version & !DDL_LOGGED).max(ClusterVersion::V3)));
+        }
+        needed
     }
 
     /// The changes above `version`, encoded.
@@ -221,7 +239,6 @@ mod tests {
     use super::*;
     use crate::testing;
     use proptest::prelude::*;
-    use protocol::ClusterVersion;
     use std::cell::RefCell;
     use std::collections::BTreeSet;
 

@@ -15,6 +15,7 @@ const OPTION_BYTES_MAX: usize = 128;
 pub(crate) struct Clients(Mutex<BTreeMap<u64, Arc<Client>>>);
 
 /// One connection. Only its own thread changes it.
+#[derive(Debug)]
 pub(crate) struct Client {
     pub(crate) address: SocketAddr,
     pub(crate) is_tls: bool,

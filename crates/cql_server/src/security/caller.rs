@@ -1,9 +1,11 @@
 //! The client behind a relayed request, and the audit of what it asks of the node.
 
 use super::Security;
+use crate::clients::Client;
 use crate::wire::truncate;
 use access::{Event, Record};
 use std::net::IpAddr;
+use std::sync::Arc;
 
 /// The sender of a request to [`crate::Backend::relay`].
 #[derive(Clone, Debug)]
@@ -16,6 +18,14 @@ pub struct Caller {
     pub role: Option<String>,
     /// The client's address.
     pub address: IpAddr,
+    pub(crate) client: Arc<Client>,
+}
+
+impl Caller {
+    /// The `DRIVER_NAME` that the client gave in STARTUP.
+    pub fn driver_name(&self) -> Option<String> {
+        self.client.info().driver_name
+    }
 }
 
 impl Security {

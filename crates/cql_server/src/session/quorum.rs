@@ -62,6 +62,7 @@ impl Session {
             connection: self.number,
             role: self.outbox.actor().map(|actor| actor.name.clone()),
             address: self.outbox.client(),
+            client: self.client.clone(),
         };
         self.server.backend().relay(request.to_vec(), caller, Box::new(answer));
         Ok(())

@@ -81,7 +81,10 @@ async fn admit(host: &Rc<Host>, request: Vec<u8>, caller: &Caller) -> Result<Rep
         return host.backend.pins.large_replies.next(caller.connection);
     }
     let operation = operation_of(&request);
-    let reply = serve(host, request).await;
+    let driver_name = caller.driver_name();
+    let supported =
+        host.backend.pins.commands.borrow_mut().observe(caller.connection, driver_name.as_deref(), &request);
+    let reply = serve(host, request).await.and_then(|reply| backup::older_commands::if_readable(reply, supported));
     if let Some(operation) = operation {
         host.backend.view.security.audit_operation(caller, &operation, reply.as_ref().err().map(String::as_str));
     }

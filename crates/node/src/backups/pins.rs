@@ -47,6 +47,7 @@ pub(crate) struct Pins {
     /// Each request in progress holds a clone.
     pub(super) serving: Rc<()>,
     pub(super) assembly: RefCell<backup::pieces::Assembly>,
+    pub(super) commands: RefCell<backup::older_commands::Commands>,
     pub(super) large_replies: super::large_replies::LargeReplies,
 }
 
