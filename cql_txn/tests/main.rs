@@ -26,6 +26,7 @@ mod simple_bank;
 mod surface;
 mod timestamps;
 mod unknown_formats;
+mod version_4;
 mod versions;
 mod views;
 mod world;

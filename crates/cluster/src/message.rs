@@ -131,6 +131,10 @@ mod tests {
                 Status { rejoin: Some(Rejoin { percent: 7, seconds_left: Some(8) }), ..newer },
                 r"\x9b\x00\x00\x95\x00\x00\xc0\x00\x05\xc2\xc2\xc2\xa3Low\x00\x93\x00\x00\x00\x06\x92\x07\x08",
             ),
+            (
+                Status { stores: StoreReport { views_enforced: Some(9), ..stores }, ..newer },
+                r"\x9a\x00\x00\x96\x00\x00\xc0\x00\x05\t\xc2\xc2\xc2\xa3Low\x00\x93\x00\x00\x00\x06",
+            ),
         ];
         for (status, pinned) in pins {
             let bytes = Message::Status(status).encode();
