@@ -18,6 +18,7 @@ fn with_build(release: &str, test: &str) -> Command {
         "0.1.0" => "c63537e",
         "0.2.0" => "554b340",
         "0.3.0" => "6ff301bf",
+        "0.4.0" => "6dc3186d",
         _ => panic!("no commit is known for release {release}"),
     };
     let binary = run(Command::new(format!("{ROOT}/tests/tools/build-release")).arg(commit));
@@ -62,6 +63,12 @@ group! { fixtures_since_version_3:
     salvaged_backup = "tests.upgrade.test_data_v3.SalvagedBackup",
 }
 
+group! { fixtures_since_version_4:
+    views_and_programs = "tests.upgrade.test_data_v4.Programs",
+    encrypted_and_partial_backups = "tests.upgrade.test_data_v4.Backups",
+    large_values_batches_and_imports = "tests.upgrade.test_data_v4.StoredData",
+}
+
 group! { peers_of_any_version:
     commands = "tests.upgrade.test_commands.Commands",
     rebuild = "tests.upgrade.test_rebuild.Rebuild",
@@ -76,17 +83,26 @@ group! { rolling_from_version_2:
     rollback = "tests.upgrade.test_rolling_v2.Rollback",
 }
 
-group! { rolling_from_version_3:
+group! { rolling_since_version_3:
     transactions = "tests.upgrade.test_rolling_v3.RollingUpgrade.test_no_acknowledged_transaction_is_lost",
     quorum_tables_and_feed =
         "tests.upgrade.test_rolling_v3.RollingUpgrade.test_quorum_tables_and_the_feed_lose_no_acknowledged_write",
     hardened_tables = "tests.upgrade.test_rolling_v3.RollingUpgrade.test_hardened_tables_lose_no_acknowledged_write",
     mixed_cluster = "tests.upgrade.test_rolling_v3.MixedCluster",
-    programs = "tests.upgrade.test_programs.Programs",
+    released_commands = "tests.upgrade.test_released_commands.ReleasedCommands",
     rollback = "tests.upgrade.test_rolling_v3.Rollback.test_a_node_goes_back_and_forward_with_its_data",
 }
 
-group! { long_rollback_to_version_3:
+group! { rolling_from_version_3:
+    programs = "tests.upgrade.test_programs.Programs",
+    grants = "tests.upgrade.test_grants.Grants",
+}
+
+group! { rolling_since_version_4:
+    views = "tests.upgrade.test_rolling_v4.RollingUpgrade",
+}
+
+group! { long_rollback_since_version_3:
     full_rollback = "tests.upgrade.test_rolling_v3.Rollback.test_the_upgraded_nodes_go_back_after_a_rebuild",
 }
 
@@ -117,8 +133,12 @@ release! { fixtures_0_3, with_fixtures("0.3.0"), "needs Python and a C compiler"
     fixtures_of_any_version, fixtures_since_version_2, fixtures_since_version_3
 }
 
-release! { from_0_3, with_build("0.3.0"), "needs Python and the git history":
-    peers_of_any_version, rolling_from_version_3
+release! { fixtures_0_4, with_fixtures("0.4.0"), "needs Python and a C compiler":
+    fixtures_of_any_version, fixtures_since_version_2, fixtures_since_version_3, fixtures_since_version_4
+}
+
+release! { from_0_4, with_build("0.4.0"), "needs Python and the git history":
+    peers_of_any_version, rolling_since_version_3, rolling_since_version_4
 }
 
 mod exhaustive {
@@ -133,6 +153,12 @@ mod exhaustive {
     }
 
     release! { from_0_3, with_build("0.3.0"), "needs Python and the git history":
-        fixtures_of_any_version, fixtures_since_version_2, fixtures_since_version_3, long_rollback_to_version_3
+        fixtures_of_any_version, fixtures_since_version_2, fixtures_since_version_3, peers_of_any_version,
+        rolling_since_version_3, rolling_from_version_3, long_rollback_since_version_3
+    }
+
+    release! { from_0_4, with_build("0.4.0"), "needs Python and the git history":
+        fixtures_of_any_version, fixtures_since_version_2, fixtures_since_version_3, fixtures_since_version_4,
+        long_rollback_since_version_3
     }
 }

@@ -2,7 +2,7 @@
 
 from cassandra.cluster import Session
 
-from . import dataset, dataset_v2, dataset_v3, vault, vault_v3
+from . import dataset, dataset_v2, dataset_v3, dataset_v4, vault, vault_v3
 from .cluster import Cluster
 from .release import NEW, OLD, RELEASED_VERSION
 from .rows import Snapshot
@@ -20,6 +20,10 @@ def create(cluster: Cluster) -> None:
             dataset_v3.create(session, factor=4)
             vault_v3.create(cluster)
             session.execute("GRANT SELECT ON vault.sym TO readers")
+        if RELEASED_VERSION >= 4:
+            dataset_v4.create(session, factor=4)
+            # The role records that this grant is not that of a creator.
+            session.execute("GRANT ALL ON KEYSPACE four TO readers")
 
 
 def write(cluster: Cluster, node: int, g: int) -> None:
@@ -30,12 +34,16 @@ def write(cluster: Cluster, node: int, g: int) -> None:
         if RELEASED_VERSION >= 3:
             dataset_v3.write(session, g)
             vault_v3.write(cluster, OLD, g)
+        if RELEASED_VERSION >= 4:
+            dataset_v4.write(session, g)
 
 
 def snapshot(session: Session) -> Snapshot:
     found = dataset.snapshot(session) | dataset_v2.snapshot(session) | dataset_v2.roles(session)
     if RELEASED_VERSION >= 3:
         found |= dataset_v3.snapshot(session)
+    if RELEASED_VERSION >= 4:
+        found |= dataset_v4.snapshot(session)
     return found
 
 
@@ -44,6 +52,8 @@ def verify_tables(session: Session, g: int) -> None:
     dataset_v2.verify(session, g)
     if RELEASED_VERSION >= 3:
         dataset_v3.verify(session, g)
+    if RELEASED_VERSION >= 4:
+        dataset_v4.verify(session, g)
 
 
 def verify_vault(cluster: Cluster, *generations: int) -> None:

@@ -42,6 +42,12 @@ if RELEASED_VERSION >= 3:
         "feed k.t --config missing.toml",
         "import --from missing --password visible",
     ]
+if RELEASED_VERSION >= 4:
+    FAILING_COMMANDS += [
+        "backup keygen missing/backup.secret",
+        "backup verify missing --secret-key missing",
+        "node cancel --config missing.toml",
+    ]
 
 
 def exit_codes(program: str) -> set[str]:

@@ -157,7 +157,11 @@ class Backups(unittest.TestCase):
             cluster.start(NEW, 1)
             done = cluster.run(NEW, *backups.command(cluster, "create", "--pace=100"))
             self.assertEqual(done.returncode, 0, done.stderr)
-            self.assertRegex(done.stderr, r"continuing backup \S+ after [1-9]")
+            if RELEASED_VERSION >= 4:
+                # The quorum tables are read from a snapshot too, which the node has lost with its restart.
+                self.assertIn("too few nodes still have its snapshot; starting again", done.stderr)
+            else:
+                self.assertRegex(done.stderr, r"continuing backup \S+ after [1-9]")
             backups.erase(cluster)
             backups.start_empty(cluster, NEW)
             self.check_restore(cluster, expected["rows"])

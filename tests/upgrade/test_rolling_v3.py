@@ -1,4 +1,4 @@
-"""A cluster of version 3 upgrades one node at a time under load, and goes back."""
+"""A cluster of version 3 or later upgrades one node at a time under load, and goes back."""
 
 import shutil
 import unittest

@@ -2,7 +2,7 @@
 
 from ..fixture import Recorder
 from ..release import RELEASED_VERSION
-from . import backups, changes, interfaces, stored, unfinished
+from . import backups, backups_v4, changes, interfaces, programs, stored, unfinished
 
 RECORDERS: list[Recorder] = [interfaces.interfaces, unfinished.transactions]
 if RELEASED_VERSION == 1:
@@ -13,3 +13,6 @@ if RELEASED_VERSION >= 2:
 if RELEASED_VERSION >= 3:
     RECORDERS += [unfinished.mode_change, unfinished.batch_log, unfinished.revocation, unfinished.import_target]
     RECORDERS += [changes.feed, changes.continuous_backup, backups.salvaged_backup]
+if RELEASED_VERSION >= 4:
+    RECORDERS += [programs.view_builds, programs.programs, stored.large_values, unfinished.mixed_batch]
+    RECORDERS += [backups_v4.encrypted_backup, backups_v4.partial_backup, backups_v4.finished_import]

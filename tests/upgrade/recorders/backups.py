@@ -53,20 +53,26 @@ def write_both_modes(cluster: Cluster) -> Snapshot:
         return dataset_v2.snapshot(session)
 
 
+def interrupt_backup(cluster: Cluster) -> None:
+    """Kills the release's `backup create` while it copies the quorum tables."""
+    progress = cluster.directory / "backup/progress.json"
+
+    def stage() -> str:
+        return str(json.loads(progress.read_text())["contents"]["stage"]).lower()
+
+    before = ("batches", "transactional")
+    copying = cluster.spawn(OLD, *command(cluster, "create", "--pace=1"))
+    wait_until("the transactional tables are copied", lambda: stage() not in before, pause=0.001)
+    copying.kill()
+    copying.wait()
+    assert stage() == "quorum" and not (cluster.directory / "backup/manifest.json").exists()
+
+
 def unfinished_backup(folder: Path) -> None:
     """A backup that has copied only the transactional tables, and its node."""
     with recording(1) as cluster:
         snapshot = write_both_modes(cluster)
-        progress = cluster.directory / "backup/progress.json"
-
-        def stage() -> str:
-            return str(json.loads(progress.read_text())["contents"]["stage"]).lower()
-
-        copying = cluster.spawn(OLD, *command(cluster, "create", "--pace=1"))
-        wait_until("the transactional tables are copied", lambda: stage() != "transactional", pause=0.001)
-        copying.kill()
-        copying.wait()
-        assert stage() == "quorum" and not (cluster.directory / "backup/manifest.json").exists()
+        interrupt_backup(cluster)
         cluster.shut_down(1)
         save(cluster, folder / "unfinished_backup", {"rows": snapshot})
 

@@ -60,13 +60,11 @@ def feed(folder: Path) -> None:
         save(cluster, folder / "feed", {"expired": expired, "cursor": cursor, "paging": paging, "events": lines})
 
 
-def follow(cluster: Cluster, program: str, session: Session) -> int:
+def follow(cluster: Cluster, program: str, session: Session, *options: str) -> int:
     """Runs the continuous backup until it covers all acknowledged transactions, and kills it. Returns their time."""
-    following = cluster.spawn(program, *command(cluster, "continuous", "--period=200ms", "--pace=100"))
+    following = cluster.spawn(program, *command(cluster, "continuous", "--period=200ms", "--pace=100", *options))
     # A full backup that began later would cover that time too, but the command continues only from stored changes.
     wait_until("changes are stored", lambda: any(cluster.directory.glob("backup/changes/*.part")))
-    session.execute("UPDATE k.clock SET v = 0 WHERE k = 0")
-    now = int(session.execute("SELECT writetime(v) FROM k.clock").one()[0])
 
     def is_covered() -> bool:
         assert following.poll() is None, "the continuous backup has ended"
@@ -77,7 +75,11 @@ def follow(cluster: Cluster, program: str, session: Session) -> int:
         needed = max([now, *partial_ends])
         return any(datetime.fromisoformat(span["to"]).timestamp() * 1e6 > needed for span in spans)
 
-    wait_until("the backup has caught up", is_covered)
+    # Roles count from the time at which the command has read them, which may follow the end of its first segment.
+    for _ in range(2 if cluster.is_secure else 1):
+        session.execute("UPDATE k.clock SET v = 0 WHERE k = 0")
+        now = int(session.execute("SELECT writetime(v) FROM k.clock WHERE k = 0").one()[0])
+        wait_until("the backup has caught up", is_covered)
     following.kill()
     following.wait()
     return now

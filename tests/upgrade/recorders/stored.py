@@ -10,6 +10,10 @@ from ..cluster import Cluster, wait_until
 from ..fixture import recording, save
 from ..release import OLD, RELEASED_VERSION
 
+# A row above 1 MiB is stored in pieces.
+LARGE_MAP = {key: bytes([key]) * (300 << 10) for key in range(4)}
+TERMS = 1200
+
 
 def restart_without_checkpoints(cluster: Cluster) -> None:
     """Afterwards all earlier writes are in the row checkpoints, and later ones will be only in the journals."""
@@ -108,3 +112,31 @@ def hints(folder: Path) -> None:
         count = int(cluster.total("accordd_hints_saved_total"))
         cluster.shut_down(*others)
         save(cluster, folder / "hints", {"hints": count})
+
+
+def large_values(folder: Path) -> None:
+    """Checkpoints with values in pieces and a row with too many index terms, and a hint in a file for node 2."""
+    with recording(2) as cluster:
+        with cluster.session(1) as session:
+            dataset.create_keyspace(session, "k", 2)
+            for mode in ("full", "off"):
+                columns = "(p int PRIMARY KEY, m map<int, blob>)"
+                session.execute(f"CREATE TABLE k.mode_{mode} {columns} WITH transactional_mode = '{mode}'")
+                update = session.prepare(f"UPDATE k.mode_{mode} SET m[?] = ? WHERE p = 0")
+                update.consistency_level = ConsistencyLevel.ALL
+                for element in LARGE_MAP.items():
+                    session.execute(update, element)
+            session.execute("CREATE TABLE k.terms (p blob PRIMARY KEY, e set<int>)")
+            session.execute("CREATE INDEX ON k.terms (e)")
+            # Each term counts for the length of the key, and together they may have 32 MiB.
+            insert = session.prepare("INSERT INTO k.terms (p, e) VALUES (?, ?)")
+            session.execute(insert, [b"k" * 30_000, set(range(TERMS))])
+            cluster.shut_down(2)
+            wait_until("node 2 is known to be down", lambda: cluster.metric(1, "accordd_link_connected") == 0)
+            session.execute(session.prepare("UPDATE k.mode_off SET m[1] = ? WHERE p = 1"), [LARGE_MAP[1]])
+        wait_until("the hint has a file", lambda: any(cluster.data(1).glob("hints/large/*")))
+        cluster.shut_down(1)
+        for store in ("rows", "quorum/rows"):
+            # Compression leaves only the end of the mark as it is.
+            assert any(b" in pieces" in file.read_bytes() for file in cluster.data(1).glob(f"{store}/tables/*"))
+        save(cluster, folder / "large_values", {})

@@ -119,7 +119,8 @@ def fenced_node(folder: Path) -> None:
             return not any(path.exists() for path in first_segments[node])
 
         first_segments = {node: sorted(cluster.data(node).glob("journal/segment-*.log")) for node in (1, 2)}
-        for _ in range(60):
+        # Before cluster version 4, a journal has each value twice.
+        for _ in range(60 if RELEASED_VERSION < 4 else 120):
             wait_until("a filler is written", is_written)
         wait_until("node 3 is fenced", lambda: states(cluster, OLD) == ["normal", "normal", "fenced"])
         wait_until("the first segments are deleted", lambda: has_reclaimed(1) and has_reclaimed(2))
@@ -186,6 +187,23 @@ def batch_log(folder: Path) -> None:
         assert cluster.metric(1, "accordd_batch_log_entries") == 1
         cluster.stop(SIGKILL, *cluster.nodes)
         save(cluster, folder / "batch_log", {})
+
+
+def mixed_batch(folder: Path) -> None:
+    """Like `batch_log`, with the receipt of a write to a transactional table. A later statement has undone that."""
+    with recording(settings={"quorum.hint_window": "0s"}) as cluster, cluster.session(1) as session:
+        create_keyspace(session, "k", 3)
+        create_keyspace(session, "one", 1)
+        session.execute("CREATE TABLE k.lists (p int PRIMARY KEY, l list<int>) WITH keep_deletions = true")
+        session.execute(f"CREATE TABLE one.t (p int PRIMARY KEY) WITH {OFF}")
+        cluster.running[3].send_signal(SIGSTOP)
+        inserts = "".join(f"INSERT INTO one.t (p) VALUES ({p});" for p in BATCH_KEYS)
+        session.execute_async(f"BEGIN BATCH UPDATE k.lists SET l = l + [1, 2] WHERE p = 0; {inserts} APPLY BATCH")
+        wait_until("the list is written", lambda: session.execute("SELECT l FROM k.lists WHERE p = 0").all())
+        session.execute("UPDATE k.lists SET l = l - [1] WHERE p = 0")
+        assert cluster.metric(1, "accordd_batch_log_entries") == 1
+        cluster.stop(SIGKILL, *cluster.nodes)
+        save(cluster, folder / "mixed_batch", {})
 
 
 def revocation(folder: Path) -> None:

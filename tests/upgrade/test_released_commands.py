@@ -1,0 +1,70 @@
+"""The commands of a release against a cluster at the current version."""
+
+import unittest
+
+from . import changes, dataset_v2
+from .cluster import SETTINGS, stopped_cluster
+from .recorders import backups
+from .recorders.changes import follow
+from .release import CURRENT_VERSION, NEW, OLD, RELEASED_VERSION, only_if
+from .rows import assert_same
+
+# Each with the cluster version that it needs.
+STATEMENTS = (
+    ("ALTER TABLE k.t ADD added int", 3),
+    ("COMMENT ON COLUMN k.t.v IS 'a column'", 4),
+    ("CREATE UNIQUE INDEX ON k.t (added)", 4),
+)
+
+
+@only_if(RELEASED_VERSION >= 3)
+class ReleasedCommands(unittest.TestCase):
+    def setUp(self):
+        self.cluster = self.enterContext(stopped_cluster([1], SETTINGS))
+        self.cluster.create_keys(NEW)
+        self.cluster.start(NEW, 1)
+        self.cluster.wait_for_version(CURRENT_VERSION)
+        self.session = self.enterContext(self.cluster.session(1))
+        changes.create(self.session, "k", factor=1)
+        self.transactions = changes.write(self.session, "k.t", 1)
+
+    def test_they_list_repair_follow_capture_and_restore(self):
+        cluster = self.cluster
+        for command in (("status",), ("node", "list"), ("repair",)):
+            cluster.output(OLD, *command, "--config", cluster.config)
+        # The first event has the table's definition.
+        self.assertEqual(len(changes.transactions(changes.read(cluster, OLD, "k.t", "oldest"))), 1 + self.transactions)
+        self.session.execute("CREATE TABLE k.clock (k int PRIMARY KEY, v int)")
+        follow(cluster, OLD, self.session)
+        changes.write(self.session, "k.t", 2)
+        follow(cluster, OLD, self.session)
+        cluster.output(OLD, *backups.command(cluster, "restore", "--table=k.t", "--as=k.restored"))
+        assert_same(changes.snapshot(self.session, "k.restored"), changes.snapshot(self.session, "k.t"))
+
+    def test_the_current_command_continues_their_backup(self):
+        cluster = self.cluster
+        rows = backups.write_both_modes(cluster)
+        backups.interrupt_backup(cluster)
+        done = cluster.run(NEW, *backups.command(cluster, "create", "--pace=100"))
+        self.assertRegex(done.stderr, r"continuing backup \S+ after [1-9]")
+        backups.erase(cluster)
+        backups.start_empty(cluster, NEW)
+        cluster.output(NEW, *backups.command(cluster, "restore"))
+        with cluster.session(1) as session:
+            assert_same(dataset_v2.snapshot(session), rows)
+
+    def test_a_backup_succeeds_or_says_to_upgrade_the_command(self):
+        cluster = self.cluster
+        for number, (statement, needed) in enumerate(STATEMENTS):
+            # This makes a new snapshot of the schema, which is so large that the next statement is only logged.
+            columns = ", ".join(f"column_{column} int" for column in range(100 << number))
+            self.session.execute(f"CREATE TABLE k.wide_{number} (p int PRIMARY KEY, {columns})")
+            self.session.execute(statement)
+            options = ("--pace=100", "--config", cluster.config)
+            done = cluster.run(OLD, "backup", "create", f"backup-{number}", *options)
+            if needed > RELEASED_VERSION:
+                self.assertEqual(done.returncode, 1, statement)
+                self.assertIn("upgrade the command", done.stderr.splitlines()[-1])
+                done = cluster.run(NEW, "backup", "create", f"backup-{number}", *options)
+            self.assertEqual(done.returncode, 0, done.stderr)
+            cluster.output(NEW, "backup", "verify", f"backup-{number}")
