@@ -1,15 +1,15 @@
 //! Formats `varint` and `decimal` values.
 
-use num_bigint::BigInt;
+use cql_value::Type;
 
-/// Size limit for a formatted number, in bytes, because conversion to decimal takes superlinear time.
-const BYTES_MAX: usize = 4096;
+/// Far above the 8 KiB that a node stores, because it may compute longer numbers. Conversion takes superlinear time.
+const BYTES_MAX: usize = 1 << 20;
 /// Maximum leading zeros in a fraction before exponent notation is used.
 const ZEROS_MAX: i64 = 30;
 
-/// Formats a big-endian two's complement integer; `None` if it is empty or longer than `BYTES_MAX`.
+/// Formats a big-endian two's complement integer as a node does; `None` if it is empty or longer than `BYTES_MAX`.
 pub(crate) fn varint(raw: &[u8]) -> Option<String> {
-    (1..=BYTES_MAX).contains(&raw.len()).then(|| BigInt::from_signed_bytes_be(raw).to_string())
+    (1..=BYTES_MAX).contains(&raw.len()).then(|| Type::VarInt.text_of(raw))
 }
 
 /// Formats a decimal, serialized as a four-byte scale and an unscaled varint; `None` if malformed.
