@@ -97,6 +97,7 @@ async fn shell_runs_arguments_files_and_pipes() {
         scripts_run_in_any_line_ending_and_unicode_encoding(&shell);
         described_keyspace_loads_again(&shell);
         a_transaction_commits_whole_or_not_at_all(&shell);
+        the_longest_numbers_are_printed_whole(&shell);
         usage_and_connection_errors_end_the_shell(&shell);
     });
     checks.await.expect("all checks hold");
@@ -255,6 +256,13 @@ fn a_transaction_commits_whole_or_not_at_all(shell: &Shell) {
         ("START TRANSACTION\n +1; +2; COMMIT", 1, ["", ""]),
         ("USE copy; START TRANSACTION; SELEC; USE bank; COMMIT; +1", 1, ["", "1"]),
         ("+1; ROLLBACK", 1, ["1", "1"]),
+        ("BEGIN; +1; ROLLBACK; +2", 0, ["2", "2"]),
+        ("/* a */ begin work; +1; /* b */ commit work; +2", 0, ["12", "12"]),
+        ("BEGIN TRANSACTION; BEGIN BATCH +1; APPLY BATCH; +2; ROLLBACK WORK; +3", 0, ["3", "3"]),
+        ("BEGIN\n +1; +2; ROLLBACK; +3", 1, ["", "3"]),
+        ("BEGIN ISOLATION LEVEL SERIALIZABLE; +1; ROLLBACK; +3", 1, ["", "3"]),
+        ("BEGIN TRANSACTION READ WRITE; BEGIN BATCH +1; APPLY BATCH; +2; ROLLBACK; +3", 1, ["", "3"]),
+        ("BEGIN TRANSACTION +1; SELEC; COMMIT TRANSACTION; BEGIN BATCH +2; APPLY BATCH", 1, ["", "2"]),
     ];
     let mut partition = 0;
     for (script, code, rows) in cases {
@@ -268,6 +276,18 @@ fn a_transaction_commits_whole_or_not_at_all(shell: &Shell) {
             assert_eq!(output.status.code(), Some(code), "{script} {flag}: {}", err(&output));
             let left = shell.run(&["--format", "csv", "-e", &format!("SELECT c FROM bank.log WHERE p = {partition}")]);
             assert_eq!(out(&left).replace('\n', ""), format!("c{rows}"), "{script} {flag}");
+        }
+    }
+}
+
+fn the_longest_numbers_are_printed_whole(shell: &Shell) {
+    let digits = "1234567890".repeat(1970);
+    shell.printed("CREATE TABLE bank.numbers (p int PRIMARY KEY, v varint, d decimal, l list<varint>)");
+    shell.printed(&format!("INSERT INTO bank.numbers (p, v, d, l) VALUES (1, -{digits}, {digits}.5, [{digits}])"));
+    for format in ["table", "csv", "json"] {
+        let printed = out(&shell.run(&["--format", format, "-e", "SELECT * FROM bank.numbers"]));
+        for value in [format!("-{digits}"), format!("{digits}.5"), format!("[{digits}]")] {
+            assert!(printed.contains(&value), "{format}: {printed:.200}");
         }
     }
 }

@@ -7,10 +7,11 @@ use cql_txn::ast::{Control, StatementKind};
 use tokio::sync::Mutex;
 use tokio::time::sleep;
 
+use crate::column::Column;
 use crate::error::{Class, Error};
 use crate::payload::{CHECK_READS_KEY, Payload, TRANSACTION_KEY};
 use crate::request::RequestOptions;
-use crate::response::Response;
+use crate::response::{Answer, Response};
 use crate::retry::{COMMIT_RETRY_TIME, CommitRetries, backoff, definite_if_function_failed, is_transient};
 use crate::session::{Session, Statement};
 use crate::value::Value;
@@ -46,7 +47,7 @@ impl TransactionOptions {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum TransactionControl {
-    /// `START TRANSACTION`
+    /// `START TRANSACTION`, or `BEGIN` alone
     Start,
     /// `COMMIT`
     Commit,
@@ -59,7 +60,7 @@ impl TransactionControl {
     pub fn of(text: &str) -> Option<Self> {
         // Most statements need no parsing. The word is empty if a comment comes first.
         let word = text.trim_start().split(|c: char| !c.is_ascii_alphabetic()).next()?;
-        if !["", "start", "commit", "rollback"].iter().any(|known| word.eq_ignore_ascii_case(known)) {
+        if !["", "begin", "start", "commit", "rollback"].iter().any(|known| word.eq_ignore_ascii_case(known)) {
             return None;
         }
         match cql_txn::parse(text).ok()?.kind {
@@ -67,6 +68,22 @@ impl TransactionControl {
             StatementKind::Control(Control::Commit) => Some(Self::Commit),
             StatementKind::Control(Control::Rollback) => Some(Self::Rollback),
             _ => None,
+        }
+    }
+}
+
+impl Response {
+    /// The state of an interactive transaction after this response to a statement that was `sent` with a state.
+    ///
+    /// Fails if the response lacks one, because COMMIT would then neither check nor apply the statement.
+    pub fn transaction_state<'a>(&'a self, sent: &'a [u8]) -> Result<&'a [u8], Error> {
+        let is_system = |column: &Column| cql_txn::is_system_keyspace(&column.keyspace);
+        match (self.payload.get(TRANSACTION_KEY), &self.answer) {
+            (Some(state), _) if !state.is_empty() => Ok(state),
+            // A node of 0.4.0 returns no state for the statements that run outside the transaction.
+            (None, Answer::SetKeyspace(_)) => Ok(sent),
+            (None, Answer::Rows(rows)) if rows.columns().iter().any(is_system) => Ok(sent),
+            _ => Err(Error::misuse("the server returned no state; a proxy may drop payloads")),
         }
     }
 }
@@ -122,14 +139,12 @@ impl Transaction {
             Some(statement) => self.session.execute(statement, values, &options).await,
             None => self.session.query(text, values, &options).await,
         };
-        let outcome = outcome.map_err(before_commit);
+        let outcome = outcome.map_err(before_commit).and_then(|response| {
+            progress.state = response.transaction_state(&progress.state)?.to_vec();
+            Ok(response)
+        });
         progress.failure = outcome.as_ref().err().cloned();
-        let response = outcome?;
-        // A read of a system table returns no state.
-        if let Some(state) = response.payload.get(TRANSACTION_KEY) {
-            state.clone_into(&mut progress.state);
-        }
-        Ok(response)
+        outcome
     }
 }
 
@@ -188,8 +203,7 @@ impl Session {
     async fn start(&self) -> Result<Arc<Mutex<Progress>>, Error> {
         let options = carrying(Vec::new(), Payload::default());
         let response = self.query("START TRANSACTION", &[], &options).await.map_err(before_commit)?;
-        let state = response.payload.get(TRANSACTION_KEY);
-        let state = state.ok_or_else(|| Error::misuse("the server returned no state; a proxy may drop payloads"))?;
+        let state = response.transaction_state(&[])?;
         Ok(Arc::new(Mutex::new(Progress { state: state.to_vec(), failure: None })))
     }
 

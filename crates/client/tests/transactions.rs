@@ -126,7 +126,7 @@ async fn an_error_of_the_closure_is_returned_only_with_confirmed_reads() {
 #[tokio::test]
 async fn a_failed_refused_or_cancelled_statement_prevents_the_commit() {
     let fake = Scripted::start(vec![("wrong", invalid()), ("slow", Reply::new(Body::Silence))]).await;
-    for text in ["wrong", "COMMIT", "/* a */ rollback;", "slow"] {
+    for text in ["wrong", "COMMIT", "/* a */ rollback;", "-- a\ncommit work", "BEGIN;", "slow"] {
         let ignoring = fake.session.transaction(|txn| async move {
             drop(tokio::time::timeout(Duration::from_millis(50), txn.query(text, &[])).await);
             assert!(txn.query("next", &[]).await.is_err());
@@ -138,11 +138,26 @@ async fn a_failed_refused_or_cancelled_statement_prevents_the_commit() {
 }
 
 #[tokio::test]
+async fn a_result_without_a_state_prevents_the_commit() {
+    for reply in [Reply::void(), Reply::rows(&[("v", 9)], Vec::new()), Reply::void().with_payload(TRANSACTION_KEY, "")]
+    {
+        let fake = Scripted::start(vec![("1", reply)]).await;
+        let ignoring = fake.session.transaction(|txn| async { Ok::<_, Error>(numbered(txn).await.is_ok()) });
+        assert!(matches!(ignoring.await, Err(Error::Transaction { .. })));
+        assert!(fake.log().is_empty());
+    }
+}
+
+#[tokio::test]
 async fn every_statement_carries_the_latest_state() {
-    let fake = Scripted::start(vec![("system", Reply::void()), ("START TRANSACTION", Reply::void())]).await;
+    let fake = Scripted::start(vec![
+        ("USE k", Reply::new(Body::SetKeyspace("k".into()))),
+        ("START TRANSACTION", Reply::void()),
+    ])
+    .await;
     let prepared = &fake.session.prepare("b").await.unwrap();
     let escaping = fake.session.transaction(|txn| async move {
-        tokio::try_join!(txn.query("a", &[]), txn.query("system", &[]), txn.execute(prepared, &[]))?;
+        tokio::try_join!(txn.query("a", &[]), txn.query("USE k", &[]), txn.execute(prepared, &[]))?;
         Ok::<_, Error>(txn)
     });
     let ended = escaping.await.unwrap();

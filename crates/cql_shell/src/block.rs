@@ -10,6 +10,8 @@ pub(crate) enum StatementKind {
     Line,
     /// After `BEGIN` and an optional batch type. The next word decides whether a block starts.
     Begin,
+    /// After `BEGIN TRANSACTION`, which opens an interactive transaction if a `;` follows, and otherwise a block.
+    Opening,
     /// Inside a transaction or batch.
     Block(Last),
     /// The block is closed; a `;` may follow.
@@ -47,7 +49,11 @@ impl StatementKind {
             (Self::Fresh, "BEGIN") => Self::Begin,
             (Self::Fresh, word) if LINE_WORDS.contains(&word) => Self::Line,
             (Self::Fresh, _) => Self::Plain,
-            (Self::Begin, "TRANSACTION" | "BATCH") => Self::Block(Last::Boundary),
+            (Self::Begin, "TRANSACTION") => Self::Opening,
+            // SQL's modes of a transaction.
+            (Self::Opening, "ISOLATION" | "READ") => Self::Plain,
+            (Self::Opening, word) => Self::Block(Last::Boundary).after_word(word),
+            (Self::Begin, "BATCH") => Self::Block(Last::Boundary),
             (Self::Begin, "UNLOGGED" | "LOGGED" | "COUNTER") => Self::Begin,
             (Self::Begin, _) => Self::Plain,
             (Self::Block(Last::Boundary), "COMMIT" | "APPLY" | "ROLLBACK" | "END") => Self::Block(Last::Ending),
@@ -63,7 +69,7 @@ impl StatementKind {
     pub(crate) fn after_symbol(self, symbol: char) -> Self {
         match self {
             Self::Fresh | Self::Begin => Self::Plain,
-            Self::Block(_) => Self::Block(if symbol == ';' { Last::Boundary } else { Last::Other }),
+            Self::Opening | Self::Block(_) => Self::Block(if symbol == ';' { Last::Boundary } else { Last::Other }),
             other => other,
         }
     }

@@ -310,6 +310,14 @@ pub(crate) fn is_complete(text: &str) -> bool {
     splitter.push(text).and_then(|()| splitter.push("\n")).is_err() || !splitter.is_inside()
 }
 
+/// Whether the statement `text` is a transaction or batch that contains its statements.
+pub(crate) fn is_block(text: &str) -> bool {
+    let mut splitter = Splitter::default();
+    let is_read = splitter.push(text).is_ok();
+    splitter.finish_token();
+    is_read && matches!(splitter.kind, StatementKind::Block(_) | StatementKind::Closed)
+}
+
 fn is_word(c: char) -> bool {
     c.is_ascii_alphanumeric() || c == '_'
 }

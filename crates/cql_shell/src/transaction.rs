@@ -6,6 +6,7 @@ use client::{
 };
 
 use crate::link::Link;
+use crate::splitter::is_block;
 
 /// The shell's transaction.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -66,11 +67,8 @@ impl Transaction {
             }
             _ => return link.query_page(text, &options, page).await,
         };
-        let response = link.query_page(text, &carrying(options, state), page).await?;
-        // USE and reads of system tables return no state.
-        if let Some(state) = response.payload.get(TRANSACTION_KEY) {
-            *self = Self::Open(state.to_vec());
-        }
+        let response = link.query_page(text, &carrying(options, state.clone()), page).await?;
+        *self = Self::Open(response.transaction_state(&state)?.to_vec());
         Ok(response)
     }
 
@@ -97,9 +95,10 @@ impl Transaction {
     }
 }
 
-/// Also holds for a START that the server will refuse, such as one that lacks its `;`.
+/// Also holds for a START or BEGIN that the server will refuse, such as one that lacks its `;`.
 fn is_meant_to_start(text: &str) -> bool {
-    text.split(|c: char| !c.is_ascii_alphabetic()).next().is_some_and(|word| word.eq_ignore_ascii_case("START"))
+    let word = text.split(|c: char| !c.is_ascii_alphabetic()).next().unwrap_or_default();
+    word.eq_ignore_ascii_case("START") || word.eq_ignore_ascii_case("BEGIN") && !is_block(text)
 }
 
 fn carrying(options: RequestOptions, state: Vec<u8>) -> RequestOptions {

@@ -15,15 +15,22 @@ impl Parser<'_> {
         if self.is_word("batch") || self.is_word("unlogged") || self.is_word("counter") {
             return self.batch(at).map(StatementKind::Batch);
         }
-        if self.at_statement_end() || self.is_word("work") {
-            return Err(self.open_transaction());
+        if self.accept_word("work")? || self.at_statement_end() {
+            return self.bare_begin();
         }
         self.expect_word("transaction")?;
         if self.at_statement_end() {
-            return Err(self.open_transaction());
+            return self.bare_begin();
         }
         self.in_transaction = true;
         self.transaction(at).map(StatementKind::Transaction)
+    }
+
+    /// A BEGIN with nothing after it is SQL's way to write START TRANSACTION.
+    fn bare_begin(&mut self) -> Result<StatementKind, Error> {
+        let advice = self.open_transaction();
+        self.expect_end().map_err(|_| advice)?;
+        Ok(StatementKind::Control(Control::Start))
     }
 
     fn at_statement_end(&self) -> bool {
@@ -37,7 +44,9 @@ impl Parser<'_> {
         }
         for (word, control) in [("commit", Control::Commit), ("rollback", Control::Rollback)] {
             if self.accept_word(word)? {
-                self.accept_word("transaction")?;
+                if !self.accept_word("work")? {
+                    self.accept_word("transaction")?;
+                }
                 return Ok(Some(control));
             }
         }
