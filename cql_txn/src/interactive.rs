@@ -6,12 +6,16 @@
 //!
 //! The state has texts and values but no plans, so a forged one can do only what its sender could do with statements.
 
-use crate::plan::Returning;
+mod dry_run;
+
+pub use dry_run::needs_of_dry_run;
+
+use crate::plan::Plan;
 use crate::program::{Program, Step, digest_of};
 use crate::{Action, Moment, Prepared, Projection, Value};
 use cql_schema::{Schema, Storage, decode_exactly};
-use cql_syntax::ast::Function;
 use cql_value::error::{At, Error};
+use dry_run::Times;
 use protocol::{Blob, Bytes, ClusterVersion, TableId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -58,10 +62,15 @@ pub struct Context<'c> {
 }
 
 /// Partitions by table and key. An empty key stands for any.
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Partitions(BTreeSet<(TableId, Vec<u8>)>);
 
 impl Partitions {
+    fn of(plan: &Plan<'_>, keys: impl Iterator<Item = usize>) -> Self {
+        let keys = keys.map(|key| &plan.steps.keys[key]);
+        Self(keys.map(|key| (plan.tables[key.table].id, key.partition.to_vec())).collect())
+    }
+
     fn meet(&self, other: &Self) -> bool {
         other.0.iter().any(|named @ (table, key)| {
             let first = self.0.range((*table, Vec::new())..).next().filter(|(of, _)| of == table);
@@ -77,7 +86,7 @@ struct Part {
     /// The partitions on which its result or its writes may depend.
     used: Partitions,
     written: Partitions,
-    reads_write_times: bool,
+    times: Times,
 }
 
 fn refuse<T>(what: &str) -> Result<T, Error> {
@@ -131,23 +140,17 @@ impl Recorded {
         if plan.steps.writes.iter().any(|write| write.shown.is_some()) {
             return refuse("orders its own writes; remove USING TIMESTAMP");
         }
-        let returned = if let Returning::Rows { items, .. } = &plan.steps.returning { &items[..] } else { &[] };
-        let computed =
-            plan.steps.logic.iter().filter(|logic| !logic.returned.is_empty()).flat_map(|logic| &logic.inputs);
-        let functions =
-            Vec::from_iter(returned.iter().chain(computed.map(|(_, item)| item)).filter_map(|item| item.function));
-        if functions.contains(&Function::Ttl) {
+        let times = Times::of(&plan, &statement.derived);
+        if times.returns_ttl {
             return refuse("cannot return ttl(), which would change before it commits");
         }
-        let name = |key: usize| (plan.tables[plan.steps.keys[key].table].id, plan.steps.keys[key].partition.to_vec());
-        let mut used = Partitions((0..plan.steps.keys.len()).map(name).collect());
-        let mut written = Partitions(plan.steps.writes.iter().map(|write| name(write.key)).collect());
+        let mut used = Partitions::of(&plan, 0..plan.steps.keys.len());
+        let mut written = Partitions::of(&plan, plan.steps.writes.iter().map(|write| write.key));
         for (view, is_unique) in program.work.followers.views() {
             written.0.insert((view, Vec::new()));
             used.0.extend(is_unique.then(|| (view, Vec::new())));
         }
-        let reads_write_times = functions.into_iter().any(Function::is_time);
-        Ok(Part { program, projection: bound.projection, used, written, reads_write_times })
+        Ok(Part { program, projection: bound.projection, used, written, times })
     }
 }
 
@@ -160,6 +163,29 @@ fn join(parts: impl Iterator<Item = Program>) -> Program {
         all.work.is_captured |= work.is_captured;
     }
     all
+}
+
+/// Binds the wanted `statements`, and the writes that they or a later read of `used` may see. Keeps their order.
+fn needed_parts(
+    statements: &[Recorded],
+    mut used: Partitions,
+    is_wanted: impl Fn(&Recorded) -> bool,
+    context: &mut Context<'_>,
+) -> Result<Vec<Part>, Error> {
+    let mut parts = Vec::new();
+    for statement in statements.iter().rev() {
+        let writes = context.prepared[statement.text].accesses().iter().any(|access| access.is_written);
+        if !writes && !is_wanted(statement) {
+            continue;
+        }
+        let part = statement.bind(context)?;
+        if is_wanted(statement) || used.meet(&part.written) {
+            used.0.extend(part.used.0.iter().cloned());
+            parts.push(part);
+        }
+    }
+    parts.reverse();
+    Ok(parts)
 }
 
 /// The read that answers a statement.
@@ -231,27 +257,15 @@ impl Transaction {
     /// Checks the last statement. Returns `None` if it has no rows to return, so that nothing need run before COMMIT.
     pub fn trial(&self, mut context: Context<'_>) -> Result<Option<Trial>, Error> {
         let (last, earlier) = self.statements.split_last().ok_or_else(damaged)?;
-        let Part { program, projection, mut used, reads_write_times, .. } = last.bind(&mut context)?;
+        let mut part = last.bind(&mut context)?;
         if context.prepared[last.text].result_columns().is_none() {
             return Ok(None);
         }
-        let mut parts = vec![program];
-        for statement in earlier.iter().rev() {
-            if context.prepared[statement.text].accesses().iter().all(|access| !access.is_written) {
-                continue;
-            }
-            let part = statement.bind(&mut context)?;
-            if used.meet(&part.written) {
-                used.0.extend(part.used.0);
-                parts.push(part.program);
-            }
-        }
-        if reads_write_times && parts.len() > 1 {
-            return refuse(
-                "cannot return writetime() from a partition that it has written, because it has no time yet",
-            );
-        }
-        let mut program = join(parts.into_iter().rev());
+        let projection = part.projection.take();
+        let mut parts = needed_parts(earlier, part.used.clone(), |_| false, &mut context)?;
+        parts.push(part);
+        dry_run::check_times(&parts)?;
+        let mut program = join(parts.into_iter().map(|part| part.program));
         program.work.commits = false;
         program.work.returns_last = true;
         Ok(Some(Trial { program, projection }))
@@ -265,13 +279,13 @@ impl Transaction {
     }
 
     /// The read that fails with a conflict unless all results so far still hold. `None` if there is none.
+    ///
+    /// It leaves out the writes that no result depends on, so it does not tell whether they would fail.
     pub fn check(&self, mut context: Context<'_>) -> Result<Option<Program>, Error> {
-        let Some(last) = self.statements.iter().rposition(|statement| statement.digest.is_some()) else {
-            return Ok(None);
-        };
-        let parts =
-            self.statements[..=last].iter().map(|statement| statement.bind(&mut context).map(|part| part.program));
-        let mut program = join(parts.collect::<Result<Vec<_>, _>>()?.into_iter());
+        let has_result = |statement: &Recorded| statement.digest.is_some();
+        let Some(last) = self.statements.iter().rposition(has_result) else { return Ok(None) };
+        let parts = needed_parts(&self.statements[..=last], Partitions::default(), has_result, &mut context)?;
+        let mut program = join(parts.into_iter().map(|part| part.program));
         program.work.commits = false;
         Ok(Some(program))
     }
@@ -279,7 +293,16 @@ impl Transaction {
     /// The program that commits. `None` if there is nothing to write or to check, as a single read needs no check.
     pub fn commit(&self, mut context: Context<'_>) -> Result<Option<Program>, Error> {
         let parts = self.statements.iter().map(|statement| statement.bind(&mut context).map(|part| part.program));
-        let program = join(parts.collect::<Result<Vec<_>, _>>()?.into_iter());
-        Ok((program.work.commits || self.statements.len() > 1).then_some(program))
+        let mut program = join(parts.collect::<Result<Vec<_>, _>>()?.into_iter());
+        if !program.work.commits {
+            if self.statements.len() <= 1 {
+                return Ok(None);
+            }
+            // It must store its outcome under its request id, or a repeat could conflict after a success.
+            program.work.commits = true;
+            // It writes no row, so it cannot evade the feed.
+            program.work.is_captured = true;
+        }
+        Ok(Some(program))
     }
 }

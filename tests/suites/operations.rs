@@ -4,6 +4,7 @@ use super::{run, unittest};
 
 python_suites! { unittest, "needs tests/drivers/install python":
     import = "tests.operations.test_import",
+    interactive = "tests.operations.test_interactive",
     view_bundles = "tests.operations.test_view_bundles",
     manual = "tests.operations.test_manual",
     monitoring = "tests.operations.test_monitoring",

@@ -159,7 +159,14 @@ impl<'s> Turn<'s> {
 
 /// Sends `error` for a request of `bytes`. Overloaded is delayed for a large request: a client that retries at once
 /// would keep the worker busy with receiving it.
-pub(crate) fn refuse(server: &Server, outbox: &Rc<Outbox>, stream: i16, bytes: usize, error: Error) {
+pub(crate) fn refuse(
+    server: &Server,
+    outbox: &Rc<Outbox>,
+    stream: i16,
+    bytes: usize,
+    prefix: Prefix<'static>,
+    error: Error,
+) {
     if bytes >= LARGE_BYTES
         && matches!(error, Error::Overloaded(_))
         && let Ok(permit) = server.admit(outbox)
@@ -167,10 +174,10 @@ pub(crate) fn refuse(server: &Server, outbox: &Rc<Outbox>, stream: i16, bytes: u
         let delay = Duration::from_millis((bytes / REFUSED_BYTES_PER_MS) as u64).min(REFUSAL_DELAY_MAX);
         drop(spawn_local(async move {
             sleep(delay).await;
-            permit.outbox().send_error(stream, Prefix::NONE, &error);
+            permit.outbox().send_error(stream, prefix, &error);
         }));
     } else {
-        outbox.send_error(stream, Prefix::NONE, &error);
+        outbox.send_error(stream, prefix, &error);
     }
 }
 

@@ -3,6 +3,7 @@
 use crate::envelope::{Prefix, opcode};
 use crate::error::Error;
 use crate::outbox::Outbox;
+use crate::payload::TRANSACTION_KEY;
 use crate::reply::ReplyOptions;
 use crate::response::put_page;
 use crate::server::Server;
@@ -19,6 +20,7 @@ pub(crate) struct LocalReply {
     pub(crate) statement: Arc<Statement>,
     manner: ReplyOptions,
     traced: Option<Traced>,
+    state: Option<Box<[u8]>>,
 }
 
 impl LocalReply {
@@ -29,12 +31,31 @@ impl LocalReply {
         manner: ReplyOptions,
     ) -> Self {
         let traced = manner.asked.session.then(|| server.trace(outbox, &statement.redacted_text()));
-        Self { server: Rc::clone(server), outbox: Rc::clone(outbox), statement: Arc::clone(statement), manner, traced }
+        Self {
+            server: Rc::clone(server),
+            outbox: Rc::clone(outbox),
+            statement: Arc::clone(statement),
+            manner,
+            traced,
+            state: None,
+        }
+    }
+
+    /// Makes the result return the `state` of an interactive transaction unchanged, so that a client can take any result
+    /// without a state for an error.
+    pub(crate) fn echoing(self, state: Option<&[u8]>) -> Self {
+        Self { state: state.map(Box::from), ..self }
+    }
+
+    /// The size of the state that it holds.
+    pub(crate) fn held_bytes(&self) -> usize {
+        self.state.as_ref().map_or(0, |state| state.len())
     }
 
     /// Sends a result with the body that `write` appends.
     pub(crate) fn send(&self, warnings: &[String], write: impl FnOnce(&mut Vec<u8>)) {
-        let prefix = Prefix { warnings, ..self.end_trace(None) };
+        let state = self.state.as_deref().map(|state| (TRANSACTION_KEY, state));
+        let prefix = Prefix { warnings, payload: state.as_slice(), ..self.end_trace(None) };
         self.outbox.send(self.manner.stream, opcode::RESULT, prefix, write);
     }
 

@@ -17,6 +17,8 @@ const BRANCHES_KEY: &str = "accord.branches";
 pub(crate) const TRANSACTION_KEY: &str = "accord.transaction";
 /// A ROLLBACK with this key, with any value, fails with a conflict if COMMIT would.
 const CHECK_READS_KEY: &str = "accord.check_reads";
+/// With this key, a client of the Python driver says that speculative execution is off for the request.
+const NO_SPECULATION_KEY: &str = "accord.no_speculation";
 /// For a program: the reads that have looked for its keys, and the attempts that had the wrong ones.
 const KEY_READS_KEY: &str = "accord.key_reads";
 const WRONG_GUESSES_KEY: &str = "accord.wrong_guesses";
@@ -41,6 +43,8 @@ pub(crate) struct RequestOptions {
     pub(crate) branches: bool,
     /// See [`CHECK_READS_KEY`].
     pub(crate) checks_reads: bool,
+    /// See [`NO_SPECULATION_KEY`].
+    pub(crate) never_speculates: bool,
     /// Whether to record a session in `system_traces`. The envelope's tracing flag sets this.
     pub(crate) session: bool,
     /// All requests with this id execute their transaction at most once in total.
@@ -58,6 +62,7 @@ pub(crate) fn read<'a>(reader: &mut Reader<'a>) -> Result<(RequestOptions, Optio
         asked.trace |= key == TRACE_KEY;
         asked.branches |= key == BRANCHES_KEY;
         asked.checks_reads |= key == CHECK_READS_KEY;
+        asked.never_speculates |= key == NO_SPECULATION_KEY;
         if key == TRANSACTION_KEY {
             transaction = Some(value.unwrap_or_default());
         }

@@ -10,6 +10,7 @@ use crate::payload::{RequestOptions, Trace};
 use crate::reservation::Origin;
 use crate::response::{Metadata, SchemaChange, put_page, put_rows, put_schema_change, put_void};
 use crate::server::Server;
+use crate::session::LOST_STATE;
 use crate::statement::Statement;
 use crate::statistics::Meter;
 use crate::traces::{TraceDetails, Traced};
@@ -46,6 +47,8 @@ pub(crate) struct Reply {
     pub(crate) waited: Duration,
     /// The state of an interactive transaction, which only a result carries.
     state: Option<Box<[u8]>>,
+    /// Whether an error carries [`LOST_STATE`].
+    pub(crate) marks_errors: bool,
     is_answered: bool,
 }
 
@@ -83,6 +86,7 @@ impl Reply {
             meter: Meter::default(),
             waited: Duration::ZERO,
             state: None,
+            marks_errors: false,
             is_answered: false,
         }
     }
@@ -340,7 +344,10 @@ impl Reply {
 
     fn fail(&mut self, error: &Error) {
         self.answered(Some(error));
-        let entries = self.trace.entries();
+        let mut entries = self.trace.entries();
+        if self.marks_errors {
+            entries.push((crate::payload::TRANSACTION_KEY, LOST_STATE));
+        }
         self.permit.outbox().send_error(self.stream, self.prefix(&entries), error);
     }
 }

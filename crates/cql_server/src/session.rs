@@ -4,6 +4,7 @@ mod aside;
 mod feed;
 mod handshake;
 mod interactive;
+mod old_helpers;
 mod quorum;
 mod retry;
 mod statistics;
@@ -11,6 +12,7 @@ mod system;
 mod timed_drop;
 mod view_build;
 
+pub(crate) use old_helpers::LOST_STATE;
 pub(crate) use retry::Progress;
 
 use crate::backend::NewTxn;
@@ -40,7 +42,7 @@ use cql_txn::{Ddl, Once, Paging, ScanStep, Schema, Storage, Value};
 use cql_wire::compression::Compression;
 use handshake::{Stage, put_supported};
 use protocol::{ClusterVersion, TxnKind};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -86,6 +88,7 @@ pub(crate) struct Session {
     metadata: ClientMetadata,
     /// Started with the current request.
     meter: Meter,
+    has_warned_of_speculation: Cell<bool>,
 }
 
 /// The worker leaves the binding of a larger plan to another thread.
@@ -128,6 +131,7 @@ impl Session {
             is_schema_current: false,
             metadata: ClientMetadata::new(),
             meter: Meter::default(),
+            has_warned_of_speculation: Cell::new(false),
         }
     }
 
@@ -157,7 +161,7 @@ impl Session {
             }
             attempted => attempted,
         };
-        self.conclude(header.stream, body.len(), attempted)
+        self.conclude(header.stream, body.len(), attempted, |session| session.error_prefix(header, body))
     }
 
     /// Returns the node's schema and records whether it is current. The flag is read first, because a refresh that
@@ -179,7 +183,13 @@ impl Session {
         self.perform(header.stream, request, asked)
     }
 
-    fn conclude(&mut self, stream: i16, bytes: usize, attempted: Result<Step, Error>) -> Step {
+    fn conclude(
+        &mut self,
+        stream: i16,
+        bytes: usize,
+        attempted: Result<Step, Error>,
+        error_prefix: impl FnOnce(&Self) -> Prefix<'static>,
+    ) -> Step {
         match attempted {
             Ok(step) => step,
             Err(error) => {
@@ -187,7 +197,7 @@ impl Session {
                     self.metadata.record_unprepared();
                 }
                 self.server.security().audit_request(&self.outbox, None, Some(&error));
-                heavy::refuse(&self.server, &self.outbox, stream, bytes, error);
+                heavy::refuse(&self.server, &self.outbox, stream, bytes, error_prefix(self), error);
                 // An error during the handshake closes the connection. Later errors leave the framing intact.
                 let must_close = !self.is_open() || self.is_replaced && self.outbox.in_flight() == 0;
                 if must_close { Step::Close } else { Step::Continue }
@@ -323,17 +333,18 @@ impl Session {
         {
             return self.run_in_transaction(statement, state, values, parameters, manner);
         }
+        let echoing = |session: &Self| session.local_reply(statement, manner).echoing(parameters.transaction);
         match statement.plan() {
             Plan::Control(_) => Err(interactive::lacks_state()),
             Plan::System(select) if select.feed().is_some() => {
-                self.read_feed(select, values, parameters.page, self.local_reply(statement, manner))
+                self.read_feed(select, values, parameters.page, echoing(self))
             }
             Plan::System(_) | Plan::Describe(_) | Plan::Use(_) | Plan::Roles(_) if parameters.page.state.is_some() => {
                 Err(no_page())
             }
-            Plan::System(select) => self.read_system(select, values, self.local_reply(statement, manner)),
-            Plan::Describe(describe) => self.describe(describe, &self.local_reply(statement, manner)),
-            Plan::Use(keyspace) => self.use_keyspace(keyspace, schema, &self.local_reply(statement, manner)),
+            Plan::System(select) => self.read_system(select, values, echoing(self)),
+            Plan::Describe(describe) => self.describe(describe, &echoing(self)),
+            Plan::Use(keyspace) => self.use_keyspace(keyspace, schema, &echoing(self)),
             Plan::ResetStatistics(_, record) => self.reset_statistics(*record, &self.local_reply(statement, manner)),
             Plan::AlterSystemKeyspace(name) => {
                 let warnings = [format!("ALTER KEYSPACE {name} has no effect: the cluster places its own data")];

@@ -26,7 +26,7 @@ impl Session {
             let why = "the feed requires cluster version 3; finish the upgrade of all nodes first";
             return Err(Error::Invalid(why.into()));
         }
-        let permit = self.admit(Weight { bytes: 0, returns_rows: true })?;
+        let permit = self.admit(Weight { bytes: reply.held_bytes(), returns_rows: true })?;
         let query = read.query.clone();
         let answer = move |page| {
             read.deliver(&reply, page);

@@ -1,6 +1,7 @@
 //! Serves the statements of interactive transactions. Their state travels in the custom payload, and is not trusted.
 
 use super::Session;
+use super::old_helpers::{COMMITTED_STATE, refuse_marker, starts_with_comment};
 use crate::error::Error;
 use crate::payload::TRANSACTION_KEY;
 use crate::reply::{Reply, ReplyOptions};
@@ -10,7 +11,7 @@ use crate::statement::{Dialect, Plan, Statement, Target};
 use crate::{guessing, heavy};
 use access::User;
 use cql_txn::ast::Control;
-use cql_txn::interactive::{Context, Transaction, Trial};
+use cql_txn::interactive::{Context, Transaction, Trial, needs_of_dry_run};
 use cql_txn::{Once, Outcome, Schema, TxnResult, Value};
 use protocol::{ClusterVersion, TxnKind};
 use std::rc::Rc;
@@ -21,6 +22,9 @@ use tokio::task::spawn_local;
 const INLINE_STATE_BYTES: usize = 16 << 10;
 /// The most memory, by [`Statement::weight`], of the compiled statements of one transaction.
 const COMPILED_BYTES_MAX: usize = 64 << 20;
+
+const ID_BELONGS_TO_COMMIT: &str =
+    "in an interactive transaction, only COMMIT takes accord.request_id, because no other statement has an effect";
 
 /// The error for START TRANSACTION, COMMIT or ROLLBACK from a client that carries no state. It would otherwise take its
 /// next statements for a part of a transaction.
@@ -74,18 +78,13 @@ impl Session {
         if parameters.page.state.is_some() {
             return Err(super::no_page());
         }
-        let is_start = matches!(statement.plan(), Plan::Control(Control::Start));
-        if is_start || matches!(statement.plan(), Plan::Control(Control::Rollback)) && !manner.asked.checks_reads {
-            if is_start && Transaction::decode(state).is_ok() {
-                return Err(Error::Invalid("a transaction is open already; send COMMIT or ROLLBACK first".into()));
+        match statement.plan() {
+            Plan::Control(Control::Start) => return self.start_transaction(statement, state, manner),
+            Plan::Control(Control::Commit) if state == COMMITTED_STATE => return self.confirm(statement, manner),
+            Plan::Control(Control::Rollback) if !manner.asked.checks_reads && state != COMMITTED_STATE => {
+                return self.confirm(statement, manner);
             }
-            let started = is_start.then(|| Transaction::start(self.server.moment().random).encode()).transpose()?;
-            let mut reply = self.reply(statement, manner, TxnKind::Read, 0)?;
-            if let Some(state) = started {
-                reply.carry_state(state);
-            }
-            reply.deliver_outcome(Outcome::Void);
-            return Ok(());
+            _ => refuse_marker(state)?,
         }
         if !self.is_schema_current {
             return Err(self.stale_schema());
@@ -99,6 +98,9 @@ impl Session {
                 &[Value::Bytes(state)],
             )),
             Plan::Language(prepared) => {
+                if manner.asked.request_id.is_some() && prepared.accesses().iter().any(|access| access.is_written) {
+                    return Err(Error::Invalid(ID_BELONGS_TO_COMMIT.into()));
+                }
                 let moment = prepared.needs_moment().then(|| self.server.moment());
                 transaction.push(statement.text(), statement.keyspace(), values, moment);
                 Purpose::Statement
@@ -109,6 +111,15 @@ impl Session {
         let kind = if matches!(purpose, Purpose::Commit(_)) { TxnKind::Write } else { TxnKind::Read };
         // The request holds the state, its plans and the body made of them.
         let mut reply = self.reply(statement, manner, kind, 4 * bytes)?;
+        reply.marks_errors = self.may_mix_responses(manner.asked);
+        if parameters.sets_now {
+            reply.warn(super::NOW_IS_IGNORED.to_owned());
+        }
+        match purpose {
+            Purpose::Commit(_) if starts_with_comment(statement.text()) => reply.carry_state(COMMITTED_STATE.to_vec()),
+            Purpose::Statement if manner.asked.request_id.is_some() => reply.warn(ID_BELONGS_TO_COMMIT.to_owned()),
+            _ => {}
+        }
         let request = Request { server: Rc::clone(&self.server), user: self.user.clone(), bytes, purpose };
         let statement = Arc::clone(statement);
         drop(spawn_local(async move {
@@ -117,6 +128,27 @@ impl Session {
                 Err(error) => reply.deliver_error(&error),
             }
         }));
+        Ok(())
+    }
+
+    fn start_transaction(&self, statement: &Arc<Statement>, state: &[u8], manner: ReplyOptions) -> Result<(), Error> {
+        if Transaction::decode(state).is_ok() {
+            return Err(Error::Invalid("a transaction is open already; send COMMIT or ROLLBACK first".into()));
+        }
+        let state = Transaction::start(self.server.moment().random).encode()?;
+        let mut reply = self.reply(statement, manner, TxnKind::Read, 0)?;
+        reply.carry_state(state);
+        self.warn_of_speculation(&mut reply, manner.asked);
+        if manner.asked.request_id.is_some() {
+            reply.warn(ID_BELONGS_TO_COMMIT.to_owned());
+        }
+        reply.deliver_outcome(Outcome::Void);
+        Ok(())
+    }
+
+    /// Answers a request that leaves nothing to do.
+    fn confirm(&self, statement: &Arc<Statement>, manner: ReplyOptions) -> Result<(), Error> {
+        self.reply(statement, manner, TxnKind::Read, 0)?.deliver_outcome(Outcome::Void);
         Ok(())
     }
 }
@@ -204,18 +236,23 @@ impl Request {
         let purpose = self.purpose;
         let is_costly = |statement: &Arc<Statement>| matches!(statement.plan(), Plan::Language(prepared) if prepared.is_costly(self.bytes));
         let is_inline = self.bytes <= INLINE_STATE_BYTES && !statements.iter().any(is_costly);
+        let rights = self.user.as_ref().map(|user| Arc::clone(user.rights()));
         let bind = move |transaction: &Transaction, bytes_max| {
             let prepared = statements.iter().map(|statement| match statement.plan() {
                 Plan::Language(prepared) => Ok(&**prepared),
                 _ => Err(cql_txn::Error::invalid(cql_txn::At::NOWHERE, only_rows().to_string())),
             });
             let context = Context { prepared: &prepared.collect::<Result<Vec<_>, _>>()?, schema: &schema, bytes_max };
-            let program = match purpose {
-                Purpose::Statement => return transaction.trial(context),
-                Purpose::Commit(_) => transaction.commit(context)?,
-                Purpose::Check => transaction.check(context)?,
+            let without_rows = |program| Trial { program, projection: None };
+            let dry_run = match purpose {
+                Purpose::Commit(_) => return transaction.commit(context).map(|program| program.map(without_rows)),
+                Purpose::Statement => transaction.trial(context)?,
+                Purpose::Check => transaction.check(context)?.map(without_rows),
             };
-            Ok(program.map(|program| Trial { program, projection: None }))
+            if let (Some(rights), Some(dry_run)) = (&rights, &dry_run) {
+                needs_of_dry_run(&dry_run.program, &schema).iter().try_for_each(|need| rights.check(need))?;
+            }
+            Ok(dry_run)
         };
         let txn_max = self.server.txn_max();
         if is_inline {

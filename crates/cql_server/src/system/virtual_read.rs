@@ -19,7 +19,8 @@ pub(crate) struct VirtualRead {
 }
 
 impl VirtualRead {
-    pub(crate) fn new(permit: Permit, reply: LocalReply, wanted: Filter) -> Self {
+    pub(crate) fn new(mut permit: Permit, reply: LocalReply, wanted: Filter) -> Self {
+        permit.weigh_waiting(reply.held_bytes());
         Self { _permit: permit, reply, wanted, is_answered: false }
     }
 

@@ -1,0 +1,68 @@
+//! Limits the harm from two faults in the helpers for interactive transactions that applications copied from 0.4.0.
+//!
+//! Both measures send a marker in place of a state. The helper returns it with its next request. No real state starts
+//! with a letter, so a node of 0.4.0 refuses a marker as damaged.
+
+use super::Session;
+use crate::envelope::{Header, Prefix, flag};
+use crate::error::Error;
+use crate::payload::{self, RequestOptions, TRANSACTION_KEY};
+use crate::reply::Reply;
+use crate::wire::Reader;
+
+/// With speculative execution, the Python driver replaces the payload of a result by that of a later error. If the error
+/// had none, the helper would keep its previous state, and COMMIT would not check the read.
+pub(crate) const LOST_STATE: &[u8] = b"lost";
+
+/// The helpers pass on a COMMIT that starts with a comment. If its response had no state, they would then report that
+/// nothing was written. A node cannot refuse that COMMIT, because other clients send it on purpose.
+pub(super) const COMMITTED_STATE: &[u8] = b"committed";
+
+/// A later result replaces the payload too. Each execution goes to another node, so no node can notice that.
+const SPECULATION_WARNING: &str = "with speculative execution, the Python driver may return the rows of one response \
+    with the state of another, and an interactive transaction then loses updates; use the helper of accordd 0.5.0 or \
+    later, or mark none of its statements as idempotent and send the payload key accord.no_speculation";
+
+pub(super) fn starts_with_comment(text: &str) -> bool {
+    text.trim_start().starts_with(['/', '-'])
+}
+
+pub(super) fn refuse_marker(state: &[u8]) -> Result<(), Error> {
+    let message = match state {
+        LOST_STATE => {
+            "transaction conflict: the driver has replaced the state by the payload of an error; nothing was written, \
+             so run it again from START TRANSACTION"
+        }
+        COMMITTED_STATE => {
+            "the transaction has already committed, and its writes are applied; a helper's body must not send COMMIT"
+        }
+        _ => return Ok(()),
+    };
+    Err(Error::Invalid(message.into()))
+}
+
+impl Session {
+    /// Whether the client may take the rows and the payload of a request from different responses.
+    pub(super) fn may_mix_responses(&self, asked: RequestOptions) -> bool {
+        !asked.never_speculates
+            && self.client.state().options.get("DRIVER_NAME").is_some_and(|name| name.ends_with("Python Driver"))
+    }
+
+    /// Warns once for each connection, because the driver logs every warning.
+    pub(super) fn warn_of_speculation(&self, reply: &mut Reply, asked: RequestOptions) {
+        if self.may_mix_responses(asked) && !self.has_warned_of_speculation.replace(true) {
+            reply.warn(SPECULATION_WARNING.to_owned());
+        }
+    }
+
+    /// The prefix of the error for a request that is refused before it has a [`Reply`].
+    pub(super) fn error_prefix(&self, header: &Header, body: &[u8]) -> Prefix<'static> {
+        if header.flags & flag::PAYLOAD != 0
+            && let Ok((asked, Some(_))) = payload::read(&mut Reader::new(body))
+            && self.may_mix_responses(asked)
+        {
+            return Prefix { payload: &[(TRANSACTION_KEY, LOST_STATE)], ..Prefix::NONE };
+        }
+        Prefix::NONE
+    }
+}
