@@ -6,9 +6,10 @@
 
     transact(session, withdraw)
 
-Only the statements that go through `txn` belong to the transaction.
+Only the statements that go through `txn` belong to the transaction. They run without speculative execution.
 """
 
+import copy
 import random
 import re
 import threading
@@ -34,7 +35,8 @@ T = TypeVar("T")
 STATE = "accord.transaction"
 # It must stay well below the nodes' outcome_retention, after which a COMMIT would execute again.
 COMMIT_RETRY_S = 30
-ENDING = re.compile(r"\s*(COMMIT|ROLLBACK)\b", re.IGNORECASE)
+SPACE_OR_COMMENT = r"\s|(--|//)[^\r\n]*[\r\n]|/\*([^*]|\*+[^*/])*\*+/"
+ENDING = re.compile(rf"({SPACE_OR_COMMENT})*(COMMIT|ROLLBACK)\b", re.IGNORECASE)
 TRANSIENT = (
     ConnectionException,
     IsBootstrappingErrorMessage,
@@ -63,6 +65,17 @@ def back_off(failures: int) -> None:
     time.sleep(random.uniform(0, 2 ** min(failures, 10) / 1000))
 
 
+def without_speculation(statement: Any) -> Any:
+    """The driver keeps the payload of whichever response came last, which need not be the one whose rows it returned.
+
+    COMMIT would then check other rows than the body has seen. The driver speculates only on idempotent statements.
+    """
+    if getattr(statement, "is_idempotent", False):
+        statement = copy.copy(statement)
+        statement.is_idempotent = False
+    return statement
+
+
 class Transaction:
     """One attempt. After a failed statement it cannot commit."""
 
@@ -82,17 +95,18 @@ class Transaction:
                 unbound = getattr(statement, "prepared_statement", statement)
                 if ENDING.match(str(getattr(unbound, "query_string", unbound))):
                     raise ValueError("the body cannot end its transaction; return to commit, or raise to roll back")
-                result = self.session.execute(statement, values, custom_payload={STATE: self.state})
+                result = self.session.execute(without_speculation(statement), values, custom_payload=self._payload())
+                state = (result.response_future.custom_payload or {}).get(STATE)
+                if not state:
+                    raise RuntimeError("the response has no state; a retry policy may have ignored an error")
             except Exception as error:
                 self.failure = error
                 raise
-            if state := (result.response_future.custom_payload or {}).get(STATE):
-                self.state = state
-            elif not result.column_names:
-                # Only a read of a system table may return no state.
-                self.failure = RuntimeError("the statement did not become a part of the transaction")
-                raise self.failure
+            self.state = state
             return result
+
+    def _payload(self) -> dict[str, bytes]:
+        return {STATE: self.state, "accord.no_speculation": b"1"}
 
     def _end(self) -> Exception | None:
         with self.lock:
@@ -105,7 +119,9 @@ class Transaction:
         failure = self._end()
         if failure and may_run_again(failure):
             raise failure
-        self.session.execute("ROLLBACK", custom_payload={STATE: self.state, "accord.check_reads": b"1"})
+        # Another policy might ignore an error, which would look like valid reads.
+        rollback = SimpleStatement("ROLLBACK", retry_policy=FallthroughRetryPolicy())
+        self.session.execute(rollback, custom_payload=self._payload() | {"accord.check_reads": b"1"})
 
     def commit(self) -> None:
         if failure := self._end():
@@ -116,7 +132,7 @@ class Transaction:
         failures = 0
         while True:
             try:
-                self.session.execute(commit, custom_payload={STATE: self.state})
+                self.session.execute(commit, custom_payload=self._payload())
                 return
             except Exception as error:
                 is_refused = isinstance(error, RequestValidationException | FunctionFailure)

@@ -40,7 +40,10 @@ SUITES = {
     "python": Suite(
         [sys.executable, "tests/drivers/test_python.py", "-v"], [sys.executable, "examples/python/transfer.py"]
     ),
-    "java": Suite([*JUNIT, "drivers.DriverTest", "drivers.NodeFailureTest"], java("examples/java", "Transfer")),
+    "java": Suite(
+        [*JUNIT, "drivers.DriverTest", "drivers.PoliciesTest", "drivers.NodeFailureTest"],
+        java("examples/java", "Transfer"),
+    ),
     "gocql": Suite(["tests/drivers/go/v1.test", "-test.v", "-test.skip=Login"], ["examples/go/transfer"]),
     "gocql-v2": Suite(["tests/drivers/go/v2.test", "-test.v", "-test.skip=Login"]),
     "node": Suite(["node", "tests/drivers/node/driver.test.mjs"], ["node", "examples/node/transfer.mjs"]),

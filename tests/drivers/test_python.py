@@ -10,8 +10,9 @@ from typing import Any
 from unittest.mock import patch
 
 from cassandra import FunctionFailure, InvalidRequest, OperationTimedOut, RequestExecutionException
-from cassandra.cluster import Cluster, NoHostAvailable
-from cassandra.query import BatchStatement
+from cassandra.cluster import EXEC_PROFILE_DEFAULT, Cluster, ExecutionProfile, NoHostAvailable
+from cassandra.policies import ConstantSpeculativeExecutionPolicy, RetryPolicy, RoundRobinPolicy
+from cassandra.query import BatchStatement, SimpleStatement
 
 from examples.python.interactive import Transaction, UnknownOutcomeError, is_conflict, transact
 
@@ -121,7 +122,7 @@ class Interactive(Connected):
         def increment(txn: Transaction) -> int:
             before: int = txn.execute(self.select).one().units
             txn.execute(BatchStatement().add(self.update, [before + 1]))
-            txn.execute("SELECT key FROM system.local")
+            txn.execute("-- commit\n/* a */ SELECT key AS /* b */ commit FROM system.local")
             seen.append(txn.execute(self.select).one().units)
             self.assertEqual(self.units(10), [before])
             if len(seen) < 3:
@@ -147,6 +148,8 @@ class Interactive(Connected):
             ("SELECT * FROM shop.no", InvalidRequest),
             ("ROLLBACK", ValueError),
             (" commit;", ValueError),
+            ("/* a\n**/COMMIT", ValueError),
+            (SimpleStatement("-- a\r// b\n commit work"), ValueError),
             (self.session.prepare("COMMIT").bind([]), ValueError),
         ]:
             txn = Transaction(self.session)
@@ -154,6 +157,53 @@ class Interactive(Connected):
             self.assertRaises(error, txn.execute, wrong)
             self.assertRaises(error, txn.commit)
         self.assertEqual(self.units(10), [2])
+
+    def test_rows_without_a_state_prevent_the_commit(self) -> None:
+        txn = Transaction(self.session)
+        with patch.object(self.session, "execute", return_value=self.session.execute(self.select)):
+            self.assertRaisesRegex(RuntimeError, "no state", txn.execute, self.select)
+        self.assertRaisesRegex(RuntimeError, "no state", txn.commit)
+
+    def test_no_update_is_lost_with_speculation_and_retries(self) -> None:
+        profile = ExecutionProfile(
+            RoundRobinPolicy(), RetryPolicy(), speculative_execution_policy=ConstantSpeculativeExecutionPolicy(0, 2)
+        )
+        profiles = {EXEC_PROFILE_DEFAULT: profile}
+        cluster = Cluster(self.cluster.contact_points, self.cluster.port, execution_profiles=profiles)
+        session = self.enterContext(cluster).connect(wait_for_all_pools=True)
+        self.select.is_idempotent = self.update.is_idempotent = True
+        reads = [self.select, self.select.bind([]), SimpleStatement(self.select.query_string, is_idempotent=True)]
+        inside: list[int] = []
+        outside: list[int] = []
+
+        def speculations(result: Any) -> int:
+            future = result.response_future
+            return len(set(future.attempted_hosts) - set(future._errors)) - 1
+
+        def commits(number: int) -> bool:
+            read = reads[number % len(reads)]
+
+            def increment(txn: Transaction) -> None:
+                result = txn.execute(read)
+                txn.execute(self.update, [result.one().units + 1])
+                inside.append(speculations(result))
+                outside.append(speculations(session.execute(read)))
+
+            try:
+                transact(session, increment)
+            except InvalidRequest as error:
+                self.assertTrue(is_conflict(error), error)
+                return False
+            return True
+
+        with ThreadPoolExecutor(8) as pool:
+            count = sum(pool.map(commits, range(80)))
+        self.assertEqual(self.units(10), [1 + count])
+        self.assertTrue(0 < count < len(inside), "the run has commits and conflicts")
+        # A loss is rare, so this checks its cause: the same statements speculate, but never within the transaction.
+        self.assertGreater(max(outside), 0)
+        self.assertEqual(max(inside), 0)
+        self.assertTrue(all(read.is_idempotent for read in reads))
 
     def test_a_commit_whose_response_is_lost_applies_once(self) -> None:
         execute = self.session.execute

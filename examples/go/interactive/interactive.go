@@ -8,7 +8,9 @@ import (
 	"io"
 	"math/rand"
 	"net"
+	"reflect"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -26,22 +28,26 @@ const (
 // ErrUnknownOutcome means that the transaction may have committed. After any other error it has not.
 var ErrUnknownOutcome = errors.New("the transaction may have committed")
 
-var ending = regexp.MustCompile(`(?i)^\s*(COMMIT|ROLLBACK)\b`)
+const spaceOrComment = `\s|(--|//)[^\r\n]*[\r\n]|/\*([^*]|\*+[^*/])*\*+/`
+
+var ending = regexp.MustCompile(`(?i)^(` + spaceOrComment + `)*(COMMIT|ROLLBACK)\b`)
 
 // Txn is one attempt. Only the statements that go through it belong to the transaction. After one has failed, it cannot
 // commit.
 type Txn struct {
 	ctx     context.Context
 	session *gocql.Session
+	options []func(*gocql.Query)
 	mutex   sync.Mutex
 	state   []byte
 	failure error
 }
 
 // Run calls body and commits, unless body returns an error. It starts again after a conflict or a transient failure.
-func Run(ctx context.Context, session *gocql.Session, body func(*Txn) error) error {
+// The options are applied to each query, for example to set a policy for speculative execution.
+func Run(ctx context.Context, session *gocql.Session, body func(*Txn) error, options ...func(*gocql.Query)) error {
 	for attempt := 1; ; attempt++ {
-		txn := &Txn{ctx: ctx, session: session}
+		txn := &Txn{ctx: ctx, session: session, options: options}
 		bodyErr := txn.Exec("START TRANSACTION")
 		if bodyErr == nil {
 			bodyErr = body(txn)
@@ -57,7 +63,7 @@ func Run(ctx context.Context, session *gocql.Session, body func(*Txn) error) err
 	}
 }
 
-// Query runs a statement and returns all its rows. It refuses COMMIT and ROLLBACK.
+// Query runs a statement and returns all its rows, with nil for null. It refuses COMMIT and ROLLBACK.
 func (t *Txn) Query(statement string, values ...any) ([]map[string]any, error) {
 	t.mutex.Lock()
 	defer t.mutex.Unlock()
@@ -70,15 +76,16 @@ func (t *Txn) Query(statement string, values ...any) ([]map[string]any, error) {
 	}
 	iter := t.query(statement, values...).Iter()
 	state := iter.GetCustomPayload()[stateKey]
-	rows, err := iter.SliceMap()
-	if state != nil {
-		t.state = state
-	} else if err == nil && len(iter.Columns()) == 0 {
-		// Only a read of a system table may return no state.
-		err = errors.New("the statement did not become a part of the transaction")
+	rows, err := readRows(iter)
+	if err == nil && len(state) == 0 {
+		err = errors.New("the response has no state; a proxy may drop payloads")
 	}
-	t.failure = err
-	return rows, err
+	if err != nil {
+		t.failure = err
+		return nil, err
+	}
+	t.state = state
+	return rows, nil
 }
 
 // Exec runs a statement that returns no rows.
@@ -88,7 +95,12 @@ func (t *Txn) Exec(statement string, values ...any) error {
 }
 
 func (t *Txn) query(statement string, values ...any) *gocql.Query {
-	return t.session.Query(statement, values...).WithContext(t.ctx).CustomPayload(map[string][]byte{stateKey: t.state})
+	query := t.session.Query(statement, values...).WithContext(t.ctx)
+	for _, option := range t.options {
+		option(query)
+	}
+	// The columns of a statement with IF depend on its outcome, so only the response can name them.
+	return query.NoSkipMetadata().CustomPayload(map[string][]byte{stateKey: t.state})
 }
 
 // finish returns nil if the result of the body stands.
@@ -153,4 +165,102 @@ func code(err error) int {
 
 func backOff(failures int) {
 	time.Sleep(time.Duration(rand.Int63n(int64(time.Millisecond) << min(failures, 10))))
+}
+
+// readRows is like SliceMap, which cannot tell null from zero.
+func readRows(iter *gocql.Iter) ([]map[string]any, error) {
+	layout, err := iter.RowData()
+	if err != nil {
+		return nil, err
+	}
+	rows := []map[string]any{}
+	values := make([]any, len(layout.Columns))
+	for iter.Scan(cellsFor(values)...) {
+		row := make(map[string]any, len(values))
+		for i, name := range layout.Columns {
+			row[name] = values[i]
+		}
+		rows = append(rows, row)
+	}
+	return rows, iter.Close()
+}
+
+// cell decodes a value into its target.
+type cell struct{ target *any }
+
+func cellsFor(values []any) []any {
+	cells := make([]any, len(values))
+	for i := range values {
+		cells[i] = cell{&values[i]}
+	}
+	return cells
+}
+
+func (c cell) UnmarshalCQL(info gocql.TypeInfo, data []byte) (err error) {
+	*c.target, err = decode(info, data)
+	return err
+}
+
+// element decodes a value of a collection.
+type element struct{ value any }
+
+func (e *element) UnmarshalCQL(info gocql.TypeInfo, data []byte) (err error) {
+	e.value, err = decode(info, data)
+	return err
+}
+
+// fields decodes a user-defined type.
+type fields map[string]any
+
+func (f fields) UnmarshalUDT(name string, info gocql.TypeInfo, data []byte) (err error) {
+	f[name], err = decode(info, data)
+	return err
+}
+
+// decode returns the Go type that gocql would choose, but nil for null at any depth.
+func decode(info gocql.TypeInfo, data []byte) (any, error) {
+	if data == nil {
+		return nil, nil
+	}
+	pointer, err := info.NewWithError()
+	if err != nil {
+		return nil, err
+	}
+	value := reflect.ValueOf(pointer).Elem()
+	switch info.Type() {
+	case gocql.TypeUDT:
+		named := map[string]any{}
+		return named, gocql.Unmarshal(info, data, fields(named))
+	case gocql.TypeTuple:
+		parts := make([]any, len(info.(gocql.TupleTypeInfo).Elems))
+		return parts, gocql.Unmarshal(info, data, cellsFor(parts))
+	case gocql.TypeList, gocql.TypeSet:
+		var elements []element
+		if err := gocql.Unmarshal(info, data, &elements); err != nil {
+			return nil, err
+		}
+		kind := value.Type()
+		// Only a computed list, such as the ttl() of a collection, can contain null.
+		if slices.Contains(elements, element{}) {
+			kind = reflect.TypeOf([]any{})
+		}
+		value = reflect.MakeSlice(kind, len(elements), len(elements))
+		for i, item := range elements {
+			if item.value != nil {
+				value.Index(i).Set(reflect.ValueOf(item.value))
+			}
+		}
+	case gocql.TypeMap:
+		var entries map[element]element
+		if err := gocql.Unmarshal(info, data, &entries); err != nil {
+			return nil, err
+		}
+		value = reflect.MakeMap(value.Type())
+		for key, item := range entries {
+			value.SetMapIndex(reflect.ValueOf(key.value), reflect.ValueOf(item.value))
+		}
+	default:
+		err = gocql.Unmarshal(info, data, pointer)
+	}
+	return value.Interface(), err
 }

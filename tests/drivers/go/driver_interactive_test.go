@@ -7,7 +7,11 @@ package drivers
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"testing"
+	"time"
+
+	"github.com/gocql/gocql"
 
 	"transfer/interactive"
 )
@@ -31,7 +35,7 @@ func TestInteractiveReadsItsWritesAndRetriesConflict(t *testing.T) {
 	check(t, interactive.Run(context.Background(), s, func(txn *interactive.Txn) error {
 		before := unitsIn(t, txn, 10)
 		check(t, txn.Exec(setUnits, before+1, 10))
-		check(t, txn.Exec("SELECT key FROM system.local"))
+		check(t, txn.Exec("-- commit\n/* a */ SELECT key AS /* b */ commit FROM system.local"))
 		seen = append(seen, unitsIn(t, txn, 10))
 		equal(t, units(t, s, 10), []int{before})
 		if len(seen) == 1 {
@@ -56,7 +60,7 @@ func TestInteractiveRollsBackWithAnErrorFromValidReads(t *testing.T) {
 		check(t, txn.Exec(setUnits, 3, 11))
 		return refusal
 	}), refusal)
-	for _, wrong := range []string{"SELEC", "ROLLBACK", " commit;"} {
+	for _, wrong := range []string{"SELEC", "ROLLBACK", " commit;", "/* a\n**/COMMIT", "-- a\r// b\n commit work"} {
 		var ignored error
 		err := interactive.Run(context.Background(), s, func(txn *interactive.Txn) error {
 			check(t, txn.Exec(setUnits, 4, 11))
@@ -66,4 +70,85 @@ func TestInteractiveRollsBackWithAnErrorFromValidReads(t *testing.T) {
 		equal(t, err, ignored)
 	}
 	equal(t, units(t, s, 11), []int{2})
+}
+
+func TestInteractiveReturnsAppliedAndNull(t *testing.T) {
+	type row = map[string]any
+	s := connect(t, false)
+	check(t, s.Query(`CREATE TABLE shapes (id int PRIMARY KEY, n varint, pair tuple<int, text>,
+		pairs map<text, frozen<tuple<int, int>>>, homes list<frozen<address>>)`).Exec())
+	check(t, s.Query(`INSERT INTO shapes (id, pair, pairs, homes)
+		VALUES (1, (null, ''), {'a': (0, null)}, [{street: 'Elm'}])`).Exec())
+	check(t, interactive.Run(context.Background(), s, func(txn *interactive.Txn) error {
+		for _, step := range []struct {
+			statement string
+			want      row
+		}{
+			{"INSERT INTO stock (id) VALUES (12) IF NOT EXISTS", row{"[applied]": true}},
+			{"INSERT INTO stock (id) VALUES (12) IF NOT EXISTS", row{"[applied]": false, "id": 12, "units": nil}},
+			{"UPDATE stock SET units = 0 WHERE id = 12 IF units = null", row{"[applied]": true}},
+			{"BEGIN BATCH DELETE FROM stock WHERE id = 12 IF units = 1 APPLY BATCH",
+				row{"[applied]": false, "id": 12, "units": 0}},
+			{"SELECT n, pair, pairs, homes FROM shapes WHERE id = 1", row{
+				"n": nil, "pair[0]": nil, "pair[1]": "", "pairs": map[string][]any{"a": {0, nil}},
+				"homes": []row{{"street": "Elm", "number": nil}},
+			}},
+		} {
+			rows, err := txn.Query(step.statement)
+			if err != nil {
+				return err
+			}
+			equal(t, rows, []row{step.want})
+		}
+		return nil
+	}))
+}
+
+// readCounter counts the executions of getUnits that were answered, or cancelled because another was faster.
+type readCounter struct{ atomic.Int64 }
+
+func (c *readCounter) ObserveQuery(_ context.Context, query gocql.ObservedQuery) {
+	if query.Statement == getUnits && (query.Err == nil || errors.Is(query.Err, context.Canceled)) {
+		c.Add(1)
+	}
+}
+
+func TestInteractiveLosesNoUpdateWithSpeculationAndRetries(t *testing.T) {
+	const clients, rounds = 8, 10
+	s := connect(t, false)
+	check(t, s.Query(setUnits, 0, 13).Exec())
+	var reads atomic.Int64
+	var executions readCounter
+	eager := func(query *gocql.Query) {
+		query.Idempotent(true).Observer(&executions).RetryPolicy(&gocql.SimpleRetryPolicy{NumRetries: 3})
+		query.SetSpeculativeExecutionPolicy(&gocql.SimpleSpeculativeExecution{NumAttempts: 2, TimeoutDelay: time.Microsecond})
+	}
+	increment := func(txn *interactive.Txn) error {
+		reads.Add(1)
+		rows, err := txn.Query(getUnits, 13)
+		if err != nil {
+			return err
+		}
+		return txn.Exec(setUnits, rows[0]["units"].(int)+1, 13)
+	}
+	outcomes := make(chan error, clients*rounds)
+	for range clients {
+		go func() {
+			for range rounds {
+				outcomes <- interactive.Run(context.Background(), s, increment, eager)
+			}
+		}()
+	}
+	commits := 0
+	for range clients * rounds {
+		if err := <-outcomes; !interactive.IsConflict(err) {
+			check(t, err)
+			commits++
+		}
+	}
+	equal(t, units(t, s, 13), []int{commits})
+	t.Logf("%d commits, %d reads, %d executions", commits, reads.Load(), executions.Load())
+	if commits == 0 || reads.Load() <= int64(commits) || executions.Load() <= reads.Load() {
+		t.Fatal("the run lacks commits, conflicts or speculation")
+	}
 }

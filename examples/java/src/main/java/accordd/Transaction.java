@@ -33,7 +33,9 @@ import java.util.regex.Pattern;
 public final class Transaction {
   private static final String STATE = "accord.transaction";
   private static final int ATTEMPTS = 32;
-  private static final Pattern ENDING = Pattern.compile("(?i)\\s*(COMMIT|ROLLBACK)\\b");
+  private static final String SPACE_OR_COMMENT = "\\s|(?:--|//)[^\\r\\n]*|/\\*.*?\\*/";
+  private static final Pattern ENDING =
+      Pattern.compile("(?is)(?>" + SPACE_OR_COMMENT + ")*+(COMMIT|ROLLBACK)\\b");
   // It must stay well below the nodes' outcome_retention, after which a COMMIT would execute again.
   private static final Duration COMMIT_RETRY_TIME = Duration.ofSeconds(30);
 
@@ -73,7 +75,7 @@ public final class Transaction {
         && error.getMessage().startsWith("transaction conflict:");
   }
 
-  /** Runs a text with values for its markers. Do not pass COMMIT or ROLLBACK. */
+  /** Runs a text with values for its markers. It refuses COMMIT and ROLLBACK. */
   public ResultSet execute(String text, Object... values) {
     return execute(SimpleStatement.newInstance(text, values));
   }
@@ -90,12 +92,10 @@ public final class Transaction {
       }
       ResultSet result = send(statement);
       ByteBuffer next = result.getExecutionInfo().getIncomingPayload().get(STATE);
-      if (next != null) {
-        state = next;
-      } else if (result.getColumnDefinitions().size() == 0) {
-        // Only a read of a system table may return no state.
-        throw new IllegalStateException("the statement did not become a part of the transaction");
+      if (next == null || !next.hasRemaining()) {
+        throw new IllegalStateException("the response has no state; a proxy may drop payloads");
       }
+      state = next;
       return result;
     } catch (RuntimeException error) {
       failure = error;
@@ -113,7 +113,12 @@ public final class Transaction {
   private ResultSet send(Statement<?> statement) {
     var payload = new HashMap<>(statement.getCustomPayload());
     payload.put(STATE, state);
-    return session.execute(statement.setCustomPayload(payload));
+    ResultSet result = session.execute(statement.setCustomPayload(payload));
+    // For an ignored error the driver makes up a result, which looks like that of a COMMIT.
+    if (result.getExecutionInfo().getResponseSizeInBytes() < 0) {
+      throw new IllegalStateException("the retry policy has ignored an error");
+    }
+    return result;
   }
 
   private <T> T attempt(Function<Transaction, T> body) {
