@@ -1,6 +1,7 @@
 """A bucket of S3-compatible storage on a loopback port, whose requests a test can fail or hold."""
 
 import threading
+from base64 import b64encode
 from collections.abc import Callable
 from contextlib import suppress
 from hashlib import sha256
@@ -20,6 +21,10 @@ class Bucket:
         self.has_conditions = True
         # Whether `If-Match` matches only without quotes, as users report of Ceph.
         self.wants_bare_tags = False
+        # Whether a write needs a checksum, as with Object Lock.
+        self.demands_checksums = False
+        # The next write of each of these keys is too slow for the bucket.
+        self.slow_writes: set[str] = set()
         # With this many files, the bucket takes no write.
         self.files_max: int | None = None
         # Called with the method and the key before a request takes effect. A status that it returns is the reply.
@@ -34,7 +39,6 @@ class Bucket:
             "AWS_ALLOW_HTTP": "true",
             "AWS_ACCESS_KEY_ID": "key",
             "AWS_SECRET_ACCESS_KEY": "secret",
-            "AWS_DISABLE_BULK_DELETE": "true",
             "NO_PROXY": HOST,
         }
 
@@ -66,6 +70,12 @@ class Bucket:
             return (200, self.files[key]) if key in self.files else (404, b"")
         if self.files_max is not None and len(self.files) >= self.files_max:
             return 403, b"<Error><Code>QuotaExceeded</Code></Error>"
+        if key in self.slow_writes:
+            self.slow_writes.remove(key)
+            return 400, b"<Error><Code>RequestTimeout</Code></Error>"
+        checksum = b64encode(sha256(body).digest()).decode()
+        if self.demands_checksums and request.headers.get("x-amz-checksum-sha256") != checksum:
+            return 400, b"<Error><Code>InvalidRequest</Code><Message>Send Content-MD5 or a checksum</Message></Error>"
         is_unexpected = key in self.files and "If-None-Match" in request.headers
         tag = self.tag(key)
         if tag and self.wants_bare_tags:

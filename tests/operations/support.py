@@ -1,6 +1,7 @@
 """The clusters of the operations tests. ACCORDD_BINARY names the program."""
 
 import os
+import shutil
 import unittest
 from contextlib import ExitStack
 from functools import partial
@@ -77,6 +78,12 @@ class Nodes(Cluster):
         for node in self.ids:
             self.wait_for_node(node, "is ready", partial(self.is_ready, node))
         return self
+
+    def refound(self) -> None:
+        """Starts the nodes with the same configuration and without their data, which goes to the folder `lost`."""
+        self.kill(*self.running)
+        shutil.move(self.box.dir / self.name / "data", self.box.dir / "lost")
+        self.start()
 
     def is_ready(self, node: int) -> bool:
         wanted = {"accordd_ready": 1, "accordd_cluster_version": 5, "accordd_link_connected": len(self.ids) - 1}

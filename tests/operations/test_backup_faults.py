@@ -146,6 +146,18 @@ class LocationTest(OperationsTest):
         again = self.box.attempt(*self.create(PLACE))
         self.assertRegex(again.stderr + again.stdout, "(?s)^continuing backup.*is complete")
 
+    def test_a_bucket_that_times_out_and_demands_checksums_needs_no_variables(self) -> None:
+        bucket = Bucket(self.box)
+        bucket.demands_checksums = True
+        bucket.slow_writes = {"b/LOCK", FIRST_PART, "b/manifest.json"}
+        self.box.run(*self.create(PLACE))
+        self.assertEqual((set(bucket.files), bucket.slow_writes), ({"b/manifest.json", FIRST_PART}, set()))
+        self.assertIn("k.t: 1 entry", self.box.run("backup", "verify", PLACE))
+        for mistyped in ("s3:/backups/c", "S3:backups/c", "s3//backups/c"):
+            self.assert_fails(2, "write s3://BUCKET/PREFIX", *self.create(mistyped))
+        self.assertEqual(list(self.box.dir.glob("[sS]3*")), [])
+        self.assert_fails(2, "7d for days", "backup", "prune", PLACE, "--keep=7")
+
     def test_a_request_is_retried_more_than_ten_times(self) -> None:
         bucket, attempts = Bucket(self.box), itertools.count(1)
         bucket.intercept = lambda method, key: (
@@ -299,6 +311,7 @@ class SalvageTest(OperationsTest):
 
     def test_hardened_tables_are_salvaged_for_nodes_with_new_keys(self) -> None:
         old = Nodes(self.box, "old", 4).start()
+        old.cql(f"CREATE KEYSPACE h {replication(4)}")
         table = "CREATE TABLE h.t (p int PRIMARY KEY, v text) WITH hardened = true"
         self.box.run("hardened", old.config, "ddl", f"CREATE KEYSPACE h {replication(4)}", table)
         self.box.run("hardened", old.config, "add-client", "app", "--out=app.key", "--write=h")
@@ -316,6 +329,9 @@ class SalvageTest(OperationsTest):
         (self.box.dir / "kept").rename(self.box.dir / "old/data")
         new = Nodes(self.box, "new", 4, like=old).start()
         self.box.run(*new.backup("restore", "b"))
+        partial = self.box.attempt(*new.backup("restore", "b", "--keyspace=h", "--as=copy"))
+        self.assertEqual(partial.returncode, 0, partial.stderr)
+        self.assertIn("NOT RESTORED: h.t", partial.stderr)
         self.assert_shut_out(old, new)
         found = [new.cql(f"SELECT v FROM h.t WHERE p = {p}", "--key=app.key") for p in range(8)]
         self.assertEqual(found, [[] if p == 3 else [f"value {p}"] for p in range(8)])

@@ -96,7 +96,7 @@ class BatchBackupTest(OperationsTest):
         self.assertEqual([self.writes(new, table) for table in ("k.q", "one.t")], [expected] * 2)
 
         new = Nodes(self.box, "full", 1).start()
-        self.box.run(*new.backup("restore", str(next((self.box.dir / "b").glob("full-*")))))
+        self.box.run(*new.backup("restore", str(min((self.box.dir / "b").glob("full-*")))))
         found = self.writes(new, "k.q")
         self.assertEqual(found, dict.fromkeys(range(len(found)), PARTITIONS))
         self.assertEqual(self.writes(new, "one.t"), found)

@@ -71,6 +71,11 @@ class CaptureFaultsTest(CaptureTest):
         self.box.run("backup", "stop", self.nodes.config, *self.nodes.login)
         self.assertEqual(self.backup.wait(TIMEOUT_S), 0, self.box.read("backup.log"))
 
+    def pause(self):
+        """Unlike a stop, it takes no last full backup."""
+        self.backup.terminate()
+        self.assertEqual(self.backup.wait(TIMEOUT_S), 0, self.box.read("backup.log"))
+
     def restore(self, *options):
         return self.nodes.backup("restore", self.location, *options)
 
@@ -89,7 +94,8 @@ class CaptureFaultsTest(CaptureTest):
     def test_a_hole_fails_verify_and_restore_unless_the_time_is_before_it(self):
         self.begin()
         times = [self.write_segment(key) for key in (1, 2, 3)]
-        self.stop()
+        self.pause()
+        self.box.run("backup", "stop", self.nodes.config)
         self.assert_fails(1, "no continuous backup to stop", "backup", "stop", self.nodes.config)
         self.assert_fails(1, "has a continuous backup", *self.nodes.backup("create", "b"))
         older = self.box.attempt(*self.restore("--keyspace=k", "--as=whole"))
@@ -113,7 +119,7 @@ class CaptureFaultsTest(CaptureTest):
     def test_a_write_below_the_point_that_only_the_changes_have_is_restored(self):
         self.begin()
         last = self.write_segment(2)
-        self.stop()
+        self.pause()
         # Release 0.3.0 could leave such a full backup after a restart.
         (file,) = (self.box.dir / "b").glob("*/manifest.json")
         manifest = json.loads(file.read_text())
@@ -141,6 +147,8 @@ class CaptureFaultsTest(CaptureTest):
         self.await_coverage(self.nodes)
         self.assertLess(windows(self.listing(), "t")[-1][0], during)
 
+        # With a quorum table, a last full backup would replace the damaged one.
+        self.nodes.cql("DROP TABLE k.q")
         (mounted / self.only_full() / "transactional/00000000.part").write_bytes(b"")
         self.box.run("backup", "stop", self.nodes.config)
         self.assertEqual(self.backup.wait(TIMEOUT_S), 1)
@@ -214,7 +222,7 @@ class CaptureFaultsTest(CaptureTest):
         self.box.await_output(self.backup, "backup.log", "waits to start")
         self.nodes.start()
         self.write_segment(3)
-        self.stop()
+        self.pause()
         self.assertEqual(len(self.listing()["restorable"]), 1)
         self.assertEqual(self.restored(f"--until={during}"), [0, 1])
 
@@ -261,8 +269,12 @@ class CaptureFaultsTest(CaptureTest):
         self.assert_fails(2, "is encrypted; pass --encrypt-for", *self.nodes.backup("continuous", "b"))
         self.backup = self.follow(self.nodes, encrypt)
         self.write_segment(2)
-        self.stop()
-        self.only_full()
+        # The capture may have read the roles only after that write.
+        self.await_coverage(self.nodes)
+        self.pause()
+        for inside in ("b/plain", "b/a/b", f"b/{self.only_full()}/c"):
+            self.assert_fails(1, "inside the encrypted backup", *self.nodes.backup("create", inside))
+        self.assert_fails(1, "inside the encrypted backup", *self.nodes.backup("continuous", "b/plain"))
         self.box.run(*self.nodes.backup("create", "plain", "--pace=100"))
         self.box.run(*self.nodes.backup("create", "single", "--pace=100", encrypt))
         for location in ("plain", "single", "b"):
@@ -280,6 +292,8 @@ class CaptureFaultsTest(CaptureTest):
         self.box.run(*new.backup("restore", "b", "--secret-key=key"))
         self.assertEqual((self.keys("k.t", new), self.keys("k.q", new)), ([0, 1, 2], [0]))
         self.assertEqual(new.cql("SELECT key FROM system.local", "--user=confidential", "--password=c"), ["local"])
+        unguarded = self.box.attempt(*Nodes(self.box, "open", 1).start().backup("restore", "b", "--secret-key=key"))
+        self.assertRegex(unguarded.stderr + unguarded.stdout, "(?s)no login, so anyone can read.*is complete")
 
     def check_damage(self, count):
         """Damages one file at a time in `count` of the possible ways, or in all."""

@@ -182,6 +182,17 @@ class SwitchTest(OperationsTest):
             [ttl] = self.target.cql(f"SELECT ttl(v) FROM k.{table} WHERE p = 2 AND c = 0")
             self.assertIn(int(ttl), range(8000, 9000))
 
+    def test_a_copy_starts_over_if_the_target_has_lost_its_data(self) -> None:
+        self.start(f"{TABLE} {rows(0, 100)}")
+        copying = self.box.spawn("import.log", *self.copy, "--rate=2", "--parallel=1")
+        wait_until("rows are saved", lambda: saved_rows(self.box))
+        copying.kill()
+        copying.wait()
+        self.target.refound()
+        self.target.cql(f"CREATE KEYSPACE k {replication(1)}; {TABLE}")
+        self.expect(0, "starts over", *self.copy)
+        self.assertEqual(self.target.cql(DUMP), self.source.cql(DUMP))
+
     def test_a_killed_copy_or_repair_can_be_repeated_and_disturbs_no_other(self) -> None:
         self.start(f"{TABLE} CREATE TABLE k.u (p int PRIMARY KEY); {rows(0, 100)}")
         copying = self.box.spawn("import.log", *self.copy, "--rate=2", "--parallel=1")

@@ -27,6 +27,7 @@ python_tests! { import_switch = "tests.operations.test_import_switch.SwitchTest"
     a_copy_saves_the_counters_that_it_overwrites_and_only_their_cluster_takes_them_back,
     a_repair_asks_on_a_terminal_and_deletes_no_more_than_it_said,
     every_kind_of_value_is_put_back_but_never_over_a_later_write,
+    a_copy_starts_over_if_the_target_has_lost_its_data,
     a_killed_copy_or_repair_can_be_repeated_and_disturbs_no_other,
 }
 
@@ -65,8 +66,17 @@ python_tests! { backup_locations = "tests.operations.test_backup_faults.Location
     a_second_backup_to_a_bucket_is_refused_while_the_first_runs,
     a_frozen_backup_to_a_bucket_is_replaced_and_its_late_write_is_refused,
     a_failed_backup_frees_the_bucket_and_is_continued,
+    a_bucket_that_times_out_and_demands_checksums_needs_no_variables,
     a_request_is_retried_more_than_ten_times,
     a_store_without_conditional_writes_gets_a_warning_and_a_missing_bucket_an_error,
+}
+
+python_tests! { backup_leftovers = "tests.operations.test_backup_leftovers.LeftoverTest":
+    a_cluster_that_has_lost_all_disks_continues_no_backup,
+    the_cursors_and_files_of_a_lost_cluster_are_not_taken_for_its_successors,
+    a_stop_leaves_a_named_gap_and_loses_no_write_of_a_quorum_table,
+    one_of_two_captures_that_dies_is_an_alarm_until_it_is_retired,
+    restores_run_side_by_side_and_a_table_keeps_its_index,
 }
 
 python_tests! { salvage = "tests.operations.test_backup_faults.SalvageTest":

@@ -1,10 +1,14 @@
 //! What was found in the location of a backup, and what is missing from it.
 
 use crate::ledger::{FullRecord, Ledger};
+use crate::origin::Origin;
 use crate::{Groups, Manifest, Segment, SegmentId, Span, Times};
 use cql_txn::{Schema, SchemaLog};
-use protocol::{Bytes, ChangeKey, ChangeKind, Hlc};
+use protocol::{Bytes, ChangeKey, ChangeKind, Hlc, Micros};
 use std::collections::{BTreeMap, BTreeSet};
+
+/// How soon after a gap a capture has the point of its next full backup, if at most one attempt fails.
+const RESTART_DELAY_MAX: Micros = Micros::from_secs(60);
 
 /// A full backup whose manifest can be read.
 #[derive(Clone, Debug)]
@@ -78,7 +82,7 @@ impl Files {
     }
 
     /// Adds the files that were found to the ledger, which may be missing or behind. A gap that the ledger does not explain
-    /// counts as a lost file.
+    /// counts as a lost file. Without a ledger, the full backups may explain it.
     pub fn complete_ledger(&mut self) {
         for full in &self.fulls {
             let record = FullRecord { folder: full.folder.clone(), id: Some(full.manifest.id), point: full.point() };
@@ -91,11 +95,56 @@ impl Files {
         let explained = end(&self.ledger.segments).max(self.ledger.restarted_at).max(self.first_point());
         let unexplained = Times::from(Span { from: explained, until: end(&self.segments) });
         let mut claimed = std::mem::take(&mut self.ledger.segments);
+        let has_ledger = !claimed.is_empty();
         for span in unexplained.without(&schema_times(&self.segments)).spans() {
-            claimed.push(SegmentId { span: *span, groups: Groups::ALL });
+            if has_ledger || !self.was_stopped_during(*span) {
+                claimed.push(SegmentId { span: *span, groups: Groups::ALL });
+            }
         }
         claimed.extend_from_slice(&self.segments);
         self.ledger.segments = SegmentId::joined(claimed);
+    }
+
+    /// Stopping and starting the capture are two changes of the schema, and a full backup follows at once.
+    fn was_stopped_during(&self, gap: Span) -> bool {
+        let before = self.fulls.iter().rfind(|full| full.point() <= gap.from);
+        let after = self.fulls.iter().find(|full| full.point() >= gap.until);
+        before.zip(after).is_some_and(|(before, after)| {
+            after.schema.version >= before.schema.version + 2
+                && gap.contains(after.schema.feed.changed_at)
+                && after.point().0 - gap.until.0 <= RESTART_DELAY_MAX.0
+        })
+    }
+
+    /// The times between two segments whose changes were never stored.
+    pub fn gaps(&self) -> Times {
+        let captured = schema_times(&self.ledger.segments);
+        captured.spans().windows(2).map(|pair| Span { from: pair[0].until, until: pair[1].from }).collect()
+    }
+
+    /// The first full backup after each gap in the changes, behind the one before it.
+    pub fn restarts(&self) -> impl Iterator<Item = (&Full, &Full)> {
+        let captured = schema_times(&self.segments);
+        let pairs = self.fulls.iter().zip(self.fulls.iter().skip(1));
+        pairs.filter(move |(earlier, later)| {
+            earlier.manifest.cluster_id == later.manifest.cluster_id
+                && later.schema.feed.captures_all
+                && captured.first_missing(earlier.point()) < later.point()
+        })
+    }
+
+    /// The last full backup of a lost cluster, and the first of an empty one that was founded with its id. Releases up to
+    /// 0.4.0 stored both in one location. Read the segments between the [`Self::restarts`] first.
+    pub fn refounding(&self) -> Option<(&Full, &Full)> {
+        // A restore has filled the last cluster, so its operator knows of the loss.
+        if self.fulls.last()?.schema.feed.lineage.is_some() {
+            return None;
+        }
+        self.restarts().find(|(earlier, later)| {
+            let mut before = self.schema_changes.range(..(later.schema.feed.changed_at, 0));
+            let repeats_version = before.any(|((_, version), _)| *version >= later.schema.version);
+            repeats_version || !Origin::of(earlier).can_lead_to(&later.schema)
+        })
     }
 
     /// No moment needs a change before this time.

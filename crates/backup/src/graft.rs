@@ -109,9 +109,16 @@ impl Graft {
         if self.table.is_some() { Ok(()) } else { check_factors(&self.source, metadata) }
     }
 
-    /// The indexes of a single table. They are left out, because the original table may still have their names.
-    pub fn omitted_indexes(&self) -> impl Iterator<Item = &str> {
-        self.source.indexes().filter(|_| self.table.is_some()).map(|(_, index)| &*index.name)
+    /// The indexes that the new tables lack in the `published` schema.
+    pub fn omitted_indexes(&self, published: &Schema) -> Vec<&str> {
+        let mut omitted = Vec::new();
+        for (table, index) in self.source.indexes() {
+            let new = published.table(&self.keyspace, &table.name);
+            if new.is_some_and(|new| new.indexes.iter().all(|kept| kept.name != index.name)) {
+                omitted.push(&*index.name);
+            }
+        }
+        omitted
     }
 
     /// What the operator should know about the feeds and the types of the new tables.
@@ -148,8 +155,16 @@ impl Graft {
         !self.is_copy && self.version >= ClusterVersion::V4
     }
 
-    /// `table` with the user types of `target`.
+    /// `table` with the user types of `target`, and with the indexes whose names are free there. A copy leaves those names
+    /// to the original.
     fn fitted(&self, table: &Table, target: &Keyspace) -> Result<Table, String> {
+        let is_unique_index = |name: &str| {
+            target.tables.values().filter_map(Table::view).any(|view| view.is_unique() && view.name == name)
+        };
+        let mut table = table.clone();
+        table
+            .indexes
+            .retain(|index| !self.is_copy && target.index(&index.name).is_none() && !is_unique_index(&index.name));
         table.with_types_of(target).and_then(|fitted| self.check_compared_types(fitted)).map_err(|ty| {
             format!(
                 "keyspace {} has no type {} that reads the table's values; restore the table with the types that it had, \
@@ -219,7 +234,7 @@ impl Graft {
                 table.remove_feed();
             }
             if let Some(target) = target {
-                table = Table { indexes: Vec::new(), ..self.fitted(&table, target)? };
+                table = self.fitted(&table, target)?;
             }
             template.tables.insert(table.name.clone(), table);
         }
@@ -248,7 +263,8 @@ impl Graft {
             Some(target) => target.replication.group() == place.group,
             None => current.keyspaces[&self.staging].replication.options == template.replication.options,
         });
-        if !can_continue {
+        // This attempt may leave out a table that the last has loaded in part.
+        if !can_continue || current.keyspaces[&self.staging].tables.len() != template.tables.len() {
             staged.keyspaces.remove(&self.staging);
             staged.add_staged(template, target.is_some()).map_err(|error| error.to_string())?;
         } else if staged.keyspaces.len() == current.keyspaces.len() {

@@ -138,6 +138,24 @@ impl Inventory {
         spans.into_iter().map(|(subject, spans)| (subject.clone(), Times::from_iter(spans))).collect()
     }
 
+    /// For each table that has no changes, the point of the full backup from which its last moment takes the rows.
+    pub fn copied_at(&self) -> BTreeMap<&Subject, Hlc> {
+        let mut points = BTreeMap::new();
+        for route in &self.routes {
+            let mut offers =
+                Vec::from_iter(route.offers.iter().filter(|offer| offer.restorable().contains(offer.exists.from)));
+            offers.sort_by_key(|offer| offer.exists.from);
+            for offer in offers {
+                if offer.stage == Stage::Transactional {
+                    points.remove(&offer.subject);
+                } else {
+                    points.insert(&offer.subject, route.moments.from);
+                }
+            }
+        }
+        points
+    }
+
     /// The tables that exist at some of these moments, and cannot be restored together with the others then.
     pub fn lacking(&self, moments: Span) -> BTreeSet<&Subject> {
         let offers = self.routes.iter().flat_map(|route| &route.offers);

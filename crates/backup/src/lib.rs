@@ -26,6 +26,7 @@ mod manifest;
 mod merge;
 mod moment;
 pub mod older_commands;
+pub mod origin;
 pub mod part;
 pub mod pieces;
 mod restore;

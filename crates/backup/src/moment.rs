@@ -104,7 +104,7 @@ impl Choice {
 }
 
 /// The schema and the roles at a time, and which entries belong to it.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Moment {
     /// That of this state. Its sections are those of the full backup.
     pub manifest: Manifest,

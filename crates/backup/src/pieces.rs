@@ -7,6 +7,9 @@ use serde::{Deserialize, Serialize};
 /// The size of a piece. A request of up to twice this size is sent whole.
 const PIECE_BYTES: usize = 512 << 10;
 
+/// The most requests that a node receives in pieces at once.
+const ASSEMBLIES_MAX: usize = 4;
+
 /// Consecutive bytes of an encoded request or reply.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Piece {
@@ -58,9 +61,43 @@ impl Assembly {
     }
 }
 
+/// The requests that are arriving at a node. One too many replaces the one that has waited longest for a piece.
+#[derive(Debug, Default)]
+pub struct Assemblies(Vec<Assembly>);
+
+impl Assemblies {
+    /// Returns the request if `piece` is its last.
+    pub fn add(&mut self, piece: &Piece) -> Result<Option<Vec<u8>>, &'static str> {
+        let begun = self.0.iter().position(|assembly| assembly.hash == piece.hash);
+        let mut assembly = begun.map(|index| self.0.remove(index)).unwrap_or_default();
+        let whole = assembly.add(piece)?;
+        if whole.is_none() {
+            self.0.push(assembly);
+        }
+        if self.0.len() > ASSEMBLIES_MAX {
+            self.0.remove(0);
+        }
+        Ok(whole)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn four_requests_arrive_side_by_side() {
+        let requests = [1, 2, 3, 4, 5].map(|byte| vec![byte; PIECE_BYTES + 1]);
+        let mut assemblies = Assemblies::default();
+        for request in &requests {
+            assert_eq!(assemblies.add(&split(request).next().unwrap()), Ok(None));
+        }
+        let arrived = requests.map(|request| {
+            let last = split(&request).last().unwrap();
+            assemblies.add(&last) == Ok(Some(request))
+        });
+        assert_eq!(arrived, [false, true, true, true, true]);
+    }
 
     #[test]
     fn a_piece_is_pinned() {

@@ -123,6 +123,28 @@ fn a_single_table_keeps_its_feed_only_under_its_own_name() {
     assert!(!has_feed("copy", ClusterVersion::V4) && !has_feed("t", ClusterVersion::V3));
 }
 
+#[test]
+fn a_table_under_its_own_name_keeps_the_indexes_whose_names_are_free() {
+    let backup =
+        run(&with_table("p int PRIMARY KEY, v int, w int"), "CREATE INDEX i ON t (v); CREATE INDEX j ON t (w)");
+    let graft = table_as(1, &backup, "t");
+    let staged = stage(&graft, &run(&backup, "DROP TABLE t; CREATE TABLE u (p int PRIMARY KEY, v int)"));
+    assert_eq!(publish(&graft, &staged).table("k", "t").unwrap().indexes.len(), 2);
+    for rival in ["CREATE INDEX j ON u (v)", "CREATE UNIQUE INDEX j ON u (v)"] {
+        assert_eq!(graft.omitted_indexes(&publish(&graft, &run(&staged, rival))), ["j"]);
+    }
+}
+
+#[test]
+fn a_repeated_restore_does_not_publish_a_table_that_it_now_leaves_out() {
+    let fewer = with_table("p int PRIMARY KEY");
+    let all = run(&fewer, "CREATE TABLE u (p int PRIMARY KEY)");
+    let [first, second] =
+        [&all, &fewer].map(|backup| Graft::of_keyspace(BackupId(1), backup, "copy".to_owned(), None).unwrap());
+    let published = publish(&second, &stage(&second, &stage(&first, &all)));
+    assert_eq!(Vec::from_iter(published.keyspaces["copy"].tables.keys()), ["t"]);
+}
+
 fn capturing(schema: &Schema, is_on: bool) -> Schema {
     apply_ddl(schema, &Ddl::CaptureAll(is_on)).unwrap().0
 }

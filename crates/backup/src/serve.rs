@@ -8,6 +8,9 @@ use feed::{CaptureRead, Captured, Error};
 use protocol::{Bytes, Entry, Hlc, Key, Micros, NodeId, RoutingKey, RowFormat, Timestamp};
 use std::collections::BTreeSet;
 
+/// Why a node refuses to load entries, if the command should ask for the replicas again.
+pub const PLACEMENT_CHANGED: &str = "the replicas of the keyspaces have changed";
+
 /// Starts to serve a request for changes.
 pub fn read_changes(groups: &Groups, from: Option<Timestamp>, now: Micros) -> CaptureRead {
     CaptureRead::new((0..=u8::MAX).filter(|group| groups.contains(*group)).collect(), from, now)
@@ -55,7 +58,7 @@ pub fn check_load(
     entries: &[(Key, Entry)],
 ) -> Result<(), String> {
     if crate::placement(cluster, schema) != Some(placement) {
-        return Err("the replicas of the keyspaces have changed".to_owned());
+        return Err(PLACEMENT_CHANGED.to_owned());
     }
     let prefix = staging_prefix(id);
     let staged = schema.tables().filter(|(keyspace, table)| keyspace.name.starts_with(&prefix) && stage.has(table));

@@ -101,6 +101,14 @@ pub enum Request {
     Complete(BackupId, Bytes),
     /// Ask whether a keyspace may have more replicas than nodes. It needs cluster version 4.
     AllowsMissingReplicas,
+    /// Answered by [`Reply::Identity`]. It needs cluster version 5.
+    Identity,
+    /// Like [`Self::Report`], with the id and the name of the location. It needs cluster version 5.
+    ReportOf(BackupId, String, CaptureReport),
+    /// Expect no further reports about this location. [`Reply::Flag`] says if the node did. It needs cluster version 5.
+    Retire(BackupId),
+    /// [`Reply::Flag`] says whether clients must log in. It needs cluster version 5.
+    HasLogins,
 }
 
 /// The steps that `quorum::backups` explains, in their order.
@@ -158,6 +166,10 @@ pub enum Reply {
     Hindered(Hindrance),
     /// The node's `[cluster] allow_missing_replicas`.
     AllowsMissingReplicas(bool),
+    /// The identity of the cluster, which [`Description::metadata`] lacks.
+    Identity(cluster::identity::Identity),
+    /// Yes or no.
+    Flag(bool),
 }
 
 /// Why the changes of one group cannot be read.
@@ -264,6 +276,13 @@ mod tests {
         assert_eq!(text(Request::Mark(mark)), r"\xd2\x01\x81\xa4Mark\x92\xb00000000000000007\x03");
         assert_eq!(text(Request::Capture(true)), r"\xd2\x01\x81\xa7Capture\xc3");
         assert_eq!(text(Request::Changes { from: None, roles: 3 }), r"\xd2\x01\x81\xa7Changes\x92\xc0\x03");
+        assert_eq!(text(Request::Identity), r"\xd2\x01\xa8Identity");
+        assert_eq!(text(Request::HasLogins), r"\xd2\x01\xa9HasLogins");
+        assert_eq!(text(Request::Retire(BackupId(7))), r"\xd2\x01\x81\xa6Retire\xb00000000000000007");
+        assert_eq!(
+            text(Request::ReportOf(BackupId(7), "b".to_owned(), CaptureReport::default())),
+            r"\xd2\x01\x81\xa8ReportOf\x93\xb00000000000000007\xa1b\x95\xc0\xc0\x00\x00\x90"
+        );
         assert_eq!(text(Request::Describe), r"\xd2\x01\xa8Describe");
         assert_eq!(text(Request::AllowsMissingReplicas), r"\xd2\x01\xb5AllowsMissingReplicas");
         assert_eq!(text(Request::Version), r"\xd2\x01\xa7Version");

@@ -42,10 +42,41 @@ pub(crate) fn time_of_folder(folder: &str) -> Option<Hlc> {
 /// Whether a capture has written to the location.
 pub(crate) async fn is_continuous(location: &Location) -> Result<bool, Error> {
     let listing = location.list("").await?;
-    if listing.folders.iter().any(|folder| time_of_folder(folder).is_some()) {
+    if listing.files.iter().any(|file| file == Ledger::FILE)
+        || listing.folders.iter().any(|folder| time_of_folder(folder).is_some())
+    {
         return Ok(true);
     }
     Ok(listing.folders.iter().any(|folder| folder == SegmentId::FOLDER) && !list_segments(location).await?.is_empty())
+}
+
+/// Fails if the location is inside a continuous backup that would take it for one of its own folders, or whose owner
+/// would take it for encrypted.
+pub(crate) async fn check_surroundings(location: &Location) -> Result<(), Error> {
+    let mut store = location.store.clone();
+    while let Some((parent, child)) = store.parent() {
+        store = parent;
+        let outer = Location::new(location.env.clone(), store.clone(), None);
+        // The command may have no permission outside its location.
+        if outer.has(Ledger::FILE).await != Ok(true) {
+            continue;
+        }
+        let Ok(archive) = Archive::survey(&outer).await else { continue };
+        let mut is_encrypted = archive.files.fulls.iter().any(|full| full.manifest.encrypted_for.is_some());
+        if let Some(last) = archive.listed.last() {
+            is_encrypted |= outer.segment(last).await.is_ok_and(|segment| segment.encrypted_for.is_some());
+        }
+        let is_reserved = archive.has_ledger && (child.starts_with(FULL_PREFIX) || child == SegmentId::FOLDER);
+        if is_reserved || is_encrypted && location.public_key().is_none() {
+            let kind = if is_encrypted { "encrypted" } else { "continuous" };
+            return Err(Error::Failed(format!(
+                "{} is inside the {kind} backup {}; choose another location",
+                location.name(""),
+                outer.name("")
+            )));
+        }
+    }
+    Ok(())
 }
 
 async fn list_segments(location: &Location) -> Result<Vec<SegmentId>, Error> {
@@ -312,6 +343,28 @@ impl Archive {
             }
         }
         self.read_segments(Span::since(self.files.first_needed(Hlc(u64::MAX)))).await
+    }
+
+    /// Reads what [`Self::refounding`] needs.
+    pub(crate) async fn read_restarts(&mut self) -> Result<(), Error> {
+        let spans = self.files.restarts().map(|(earlier, later)| Span { from: earlier.point(), until: later.point() });
+        for span in Vec::from_iter(spans) {
+            self.read_segments(span).await?;
+        }
+        Ok(())
+    }
+
+    /// Describes the [`Files::refounding`], if there is one.
+    pub(crate) fn refounding(&self) -> Option<String> {
+        let (earlier, later) = self.files.refounding()?;
+        let inventory = self.inventory();
+        let last = inventory.whole().within(Span { from: Hlc(0), until: later.point() }).last();
+        Some(format!(
+            "from {} on, the backup is of another cluster, which started without data under the same id; restore the \
+             first cluster with --until {}, and give the second another location",
+            text::plain(&later.folder),
+            text::until(last.unwrap_or(earlier.point()))
+        ))
     }
 
     /// Says so if the loss of the last files would go unnoticed.

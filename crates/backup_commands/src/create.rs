@@ -4,6 +4,7 @@ use crate::Error;
 use crate::copy::{Plan, RENEW_PERIOD, Reader};
 use crate::nodes::Nodes;
 use crate::omissions::{self, Tolerance};
+use crate::ownership::{self, Ownership};
 use crate::parts::{Parts, Screen, schema_of};
 use crate::point::{self, Point, Purpose};
 use crate::quorum_snapshot::QuorumSnapshot;
@@ -12,11 +13,12 @@ use crate::trust::Attested;
 use crate::verify::{check_parts, summary};
 use crate::writer::{self, Writer};
 use crate::{Location, Target, race};
+use backup::origin::{Origin, Owner};
 use backup::wire::{QuorumStep, Request};
 use backup::{Coverage, Manifest, Omission, Stage};
 use cql_txn::Schema;
 use protocol::message::EntryPosition;
-use protocol::{Bytes, ClusterVersion, Key, NodeSet, TableId, Token};
+use protocol::{Bytes, ClusterVersion, Hlc, Key, NodeSet, TableId, Token};
 use quorum::hardened::quorum_size;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -215,9 +217,31 @@ impl Creation<'_> {
         self.save(progress).await
     }
 
+    /// Records the cluster. Fails if another has `begun` the backup, whose later stages need no snapshot and would copy the
+    /// wrong rows. A capture has done both for its whole location.
+    async fn claim(&mut self, begun: Option<&Manifest>) -> Result<(), Error> {
+        if self.purpose == Purpose::Capture {
+            return Ok(());
+        }
+        let location = &self.writer.location;
+        let identity = ownership::identity(&self.nodes, self.nodes.version().await?).await?;
+        if let Some(manifest) = begun {
+            let origin = Origin { at: Hlc(manifest.point_us), schema: schema_of(manifest)? };
+            if Ownership::read(location, Some(origin)).await?.excludes(&mut self.nodes, identity).await? {
+                return Err(ownership::foreign(location));
+            }
+        }
+        match identity {
+            Some(cluster) => ownership::store(self.writer, Owner { cluster, location: self.writer.id }).await,
+            None => Ok(()),
+        }
+    }
+
     /// The unfinished backup at the location, if it can be continued.
-    async fn resume(&self) -> Result<Option<Progress>, Error> {
-        let Some(mut progress) = self.writer.unfinished(&self.nodes.cluster_id).await? else { return Ok(None) };
+    async fn resume(&mut self) -> Result<Option<Progress>, Error> {
+        let progress = self.writer.unfinished(&self.nodes.cluster_id).await?;
+        self.claim(progress.as_ref().map(|progress| &progress.manifest)).await?;
+        let Some(mut progress) = progress else { return Ok(None) };
         self.writer.location.check_same_key(progress.manifest.encrypted_for.as_ref())?;
         let id = progress.manifest.id;
         if let Some(why) = self.obstacle(&mut progress).await? {

@@ -136,6 +136,11 @@ pub trait Store {
     /// Removes what interrupted writes have left in a folder, and the folder if it is then empty. No command may be
     /// writing to it.
     fn tidy(&self, _folder: &str) {}
+
+    /// The folder that contains the location, and the name of the location in it.
+    fn parent(&self) -> Option<(Rc<dyn Store>, String)> {
+        None
+    }
 }
 
 /// The administrator of hardened tables, who signs their policy for a new cluster.

@@ -8,10 +8,14 @@ use crate::source::Source;
 use crate::text::{date, plain};
 use crate::views;
 use crate::{Error, Mutant};
+use backup::serve::PLACEMENT_CHANGED;
 use backup::wire::{Mark, Request};
-use backup::{BackupId, Graft};
+use backup::{BackupId, Graft, Place};
 use cql_txn::Schema;
 use protocol::{Bytes, ClusterVersion};
+
+/// How often the rows are loaded while keyspaces come and go, as those of other restores do.
+const LOADS_MAX: usize = 16;
 
 /// Identifies the restore of a state under a name.
 pub(crate) fn id_of(state: BackupId, name: &NewName) -> BackupId {
@@ -50,6 +54,26 @@ pub(crate) async fn prepare(
     Ok(graft)
 }
 
+/// After a change of the placement, it continues as a repeated command would.
+async fn load_staged(nodes: &mut Nodes, source: &mut Source, graft: &Graft, id: BackupId) -> Result<Place, Error> {
+    let unloaded = source.moment.clone();
+    let mut first_place = None;
+    for _ in 0..LOADS_MAX {
+        let placement = await_placement(nodes).await?;
+        let place =
+            graft.place(&nodes.schema).filter(|place| first_place.get_or_insert_with(|| place.clone()) == place);
+        let place = place.ok_or_else(|| unfinished("its keyspace was dropped"))?;
+        let loaded = load(nodes, source, (id, placement), None, &|entries| graft.relocate(&place, entries)).await;
+        if loaded.is_ok() || !nodes.has_failure(PLACEMENT_CHANGED) {
+            return loaded.map(|()| place);
+        }
+        nodes.env.log("continuing with the new replicas");
+        *nodes = Nodes::connect(&nodes.target).await?;
+        source.moment = unloaded.clone();
+    }
+    Err(unfinished("the replicas keep changing; run the same command again"))
+}
+
 pub(crate) async fn run(nodes: &mut Nodes, source: &mut Source, graft: &Graft, name: &NewName) -> Result<(), Error> {
     let env = nodes.env.clone();
     let manifest = &source.moment.manifest;
@@ -81,9 +105,7 @@ pub(crate) async fn run(nodes: &mut Nodes, source: &mut Source, graft: &Graft, n
         NewName::Keyspace(keyspace) => ("keyspace", plain(keyspace)),
     };
     env.log(&format!("restoring the {kind}; if this is interrupted, run the same command again"));
-    let placement = await_placement(nodes).await?;
-    let place = graft.place(&nodes.schema).ok_or_else(|| unfinished("its keyspace was dropped"))?;
-    load(nodes, source, (id, placement), None, &|entries| graft.relocate(&place, entries)).await?;
+    let place = load_staged(nodes, source, graft, id).await?;
     let published = |current: &Schema| {
         if graft.is_published(current, &place) {
             return Ok(None);
@@ -91,7 +113,8 @@ pub(crate) async fn run(nodes: &mut Nodes, source: &mut Source, graft: &Graft, n
         graft.published(current, &place).map(Some).map_err(unfinished)
     };
     install(nodes, &Bytes::default(), &published).await?;
-    for index in graft.omitted_indexes() {
+    let schema = published(&nodes.schema)?.unwrap_or_else(|| nodes.schema.clone());
+    for index in graft.omitted_indexes(&schema) {
         env.log(&format!("warning: the new table lacks the index {}; create it under another name", plain(index)));
     }
     let restored = schema_of(&source.moment.manifest)?;

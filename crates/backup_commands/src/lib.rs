@@ -19,6 +19,7 @@ mod location;
 mod mutant;
 mod nodes;
 mod omissions;
+mod ownership;
 pub mod parts;
 mod point;
 pub mod prune;

@@ -4,6 +4,7 @@ use crate::text::{self, counted, date, mebibytes, plain};
 use crate::{Archive, Error, Location};
 use backup::{Full, Inventory, Span, Subject, Times};
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 
 /// How to list.
 #[derive(Clone, Copy, Debug, Default)]
@@ -40,11 +41,17 @@ fn as_json(archive: &Archive, inventory: &Inventory) -> String {
     };
     let window = |span: &Span| json!({"from": text::until(span.from), "to": text::until(span.last())});
     let windows = |moments: &Times| Value::from_iter(moments.spans().iter().map(window));
-    let table = |(subject, moments): (Subject, Times)| match subject {
-        Subject::Table((keyspace, table)) => {
-            json!({"keyspace": keyspace, "table": table, "restorable": windows(&moments)})
-        }
-        Subject::Hardened => json!({"hardened": true, "restorable": windows(&moments)}),
+    let copied_at = inventory.copied_at();
+    let table = |(subject, moments): (Subject, Times)| {
+        let writes_until = copied_at.get(&subject).copied().or(moments.last()).map(text::until);
+        let mut entry = match subject {
+            Subject::Table((keyspace, table)) => {
+                json!({"keyspace": keyspace, "table": table, "restorable": windows(&moments)})
+            }
+            Subject::Hardened => json!({"hardened": true, "restorable": windows(&moments)}),
+        };
+        entry["writes_until"] = writes_until.into();
+        entry
     };
     let listing = json!({
         "full": Value::from_iter(archive.files.fulls.iter().map(full)),
@@ -53,6 +60,7 @@ fn as_json(archive: &Archive, inventory: &Inventory) -> String {
         "restorable": windows(&inventory.whole()),
         "tables": Value::from_iter(inventory.tables().into_iter().map(table)),
         "damage": archive.damage(),
+        "refounding": archive.refounding(),
     });
     format!("{listing}\n")
 }
@@ -75,7 +83,31 @@ fn as_text(archive: &Archive, inventory: &Inventory) -> String {
     for line in archive.damage() {
         out += &format!("DAMAGED: {line}\n");
     }
-    out + &offers(inventory) + &doubts(archive)
+    if let Some(line) = archive.refounding() {
+        out += &format!("WARNING: {line}\n");
+    }
+    out + &offers(inventory) + &uncaptured(archive, inventory) + &doubts(archive)
+}
+
+/// Lines for the writes that were never stored: those of a gap, and the last ones of tables that have no changes.
+pub(crate) fn uncaptured(archive: &Archive, inventory: &Inventory) -> String {
+    let mut out = String::new();
+    for gap in archive.files.gaps().spans() {
+        out += &format!(
+            "gap: no changes were captured after {} and up to {}\n",
+            text::until(gap.from),
+            text::until(gap.until)
+        );
+    }
+    let mut by_point = BTreeMap::<_, Vec<String>>::new();
+    for (subject, point) in inventory.copied_at() {
+        by_point.entry(point).or_default().push(text::name(subject));
+    }
+    for (point, names) in by_point {
+        let names = text::listed(names, ", ");
+        out += &format!("only in full backups, and so without the writes after {}: {names}\n", text::until(point));
+    }
+    out
 }
 
 /// A line for each full backup that may have a logged batch in part.

@@ -15,4 +15,6 @@ pub enum Mutant {
     PruneTrustsLastFull,
     /// The full backup of a capture ends while writes can still commit below its point.
     PointLeftOpen,
+    /// A command continues the files of any cluster that has the same configured id.
+    ConfiguredIdSuffices,
 }

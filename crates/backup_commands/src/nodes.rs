@@ -264,6 +264,11 @@ impl Nodes {
         self.failures.insert(node, why);
     }
 
+    /// Whether a node has failed for this reason.
+    pub(crate) fn has_failure(&self, why: &str) -> bool {
+        self.failures.values().any(|known| known == why)
+    }
+
     /// An error that also lists the failed nodes.
     pub(crate) fn error(&self, what: &str) -> Error {
         let failures = self.failures.iter().map(|(node, why)| format!("\n  node {}: {why}", node.0));

@@ -27,6 +27,9 @@ pub async fn run(location: &Location, options: Options) -> Result<(), Error> {
     let mut unwritten = None;
     if let Some(first) = first_kept(&mut archive, options.keep).await? {
         let below = archive.files.fulls[first].point();
+        if archive.files.refounding().is_some_and(|(earlier, _)| earlier.point() < below) {
+            return Err(Error::Failed(format!("nothing was deleted: {}", archive.refounding().unwrap_or_default())));
+        }
         let kept = archive.files.fulls[first].folder.clone();
         for (folder, point) in &archive.folders {
             // A capture continues no folder before that of a complete backup.

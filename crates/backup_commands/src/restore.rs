@@ -11,7 +11,7 @@ use crate::verify::summary;
 use crate::views;
 use crate::{Archive, Error, Location, Mutant, Target, graft};
 use auth::IdentityRecord;
-use backup::wire::{Mark, Request};
+use backup::wire::{Mark, Reply, Request};
 use backup::{BackupId, Choice, Graft, Manifest, Restore, Subject, TableName};
 use cluster::{Cluster, Member};
 use cql_txn::{Keyspace, Schema};
@@ -86,6 +86,12 @@ pub async fn run(
         let point = date(archive.files.fulls[0].point().0);
         return Err(Error::Config(format!("--until needs a continuous backup; this one has only {point}")));
     }
+    if options.until.is_none() {
+        archive.read_restarts().await?;
+        if let Some(why) = archive.refounding() {
+            return Err(refused(why));
+        }
+    }
     let mut nodes = Nodes::connect(target).await?;
     // The parts are read last, because that takes longest. If they are damaged, an earlier full backup may serve.
     let (mut source, prepared) = loop {
@@ -109,6 +115,9 @@ pub async fn run(
     for warning in archive.damage().iter().chain(&source.warnings) {
         location.env.log(&format!("warning: {warning}"));
     }
+    if !source.moment.manifest.roles.is_empty() {
+        warn_without_logins(&nodes).await?;
+    }
     nodes.describe().await?;
     match &prepared {
         Prepared::Graft(graft, name) => graft::run(&mut nodes, &mut source, graft, name).await?,
@@ -122,6 +131,22 @@ pub async fn run(
         point: Hlc(source.full.point_us),
         left_out: source.left_out,
     })
+}
+
+async fn warn_without_logins(nodes: &Nodes) -> Result<(), Error> {
+    let finding = if nodes.version().await? < ClusterVersion::V5 {
+        "unless this cluster requires logins,"
+    } else {
+        let replies = nodes.try_each(nodes.to_all(&Request::HasLogins)).await;
+        if replies.iter().all(|(_, reply)| *reply != Ok(Reply::Flag(false))) {
+            return Ok(());
+        }
+        "this cluster requires no login, so"
+    };
+    nodes
+        .env
+        .log(&format!("warning: the backup has roles, but {finding} anyone can read and write the restored tables"));
+    Ok(())
 }
 
 /// The state that an interrupted run of this command has begun to load.

@@ -8,6 +8,7 @@ use crate::{Archive, Error, Location};
 use backup::part::PartId;
 use backup::{BackupId, Choice, Manifest, Moment, Obstacle, Route, Segment, SegmentId, Span, Stage, Subject};
 use protocol::{Entry, Hlc, Key};
+use quorum::hardened::Policy;
 
 /// One file to load.
 #[derive(Clone)]
@@ -62,6 +63,17 @@ pub(crate) fn interrupted(archive: &Archive, options: &Options, is_begun: impl F
 fn lacking<'r>(route: &'r Route, moment: Hlc, options: &Options) -> Vec<(&'r Subject, &'r Obstacle)> {
     let wanted = route.offers(moment).filter(|offer| options.wants(&offer.subject));
     wanted.filter_map(|offer| Some((&offer.subject, offer.obstacle(moment)?))).collect()
+}
+
+/// Names the hardened tables that `choice` seems to ask for. They share one signed policy, so none is restored alone.
+fn unchosen_hardened(full: &Manifest, choice: &Choice) -> Option<String> {
+    if choice.has(&Subject::Hardened) {
+        return None;
+    }
+    let schema = Policy::claimed_tables(&full.policy)?;
+    let tables = schema.tables().map(|(keyspace, table)| Subject::Table((keyspace.name.clone(), table.name.clone())));
+    let names = text::listed(tables.filter(|table| choice.has(table)).map(|table| text::name(&table)), ", ");
+    (!names.is_empty()).then(|| format!("NOT RESTORED: {names}: only a restore of all tables brings hardened ones"))
 }
 
 impl Source {
@@ -127,9 +139,12 @@ impl Source {
                 "only transactional tables have changes, so these lack their writes after {point}: {older}"
             ));
         }
+        let hardened = unchosen_hardened(&full.manifest, &options.choice);
+        warnings.extend(hardened.clone());
         let mut moment = Moment::new(&archive.files, route.full, at, &options.choice, &left_out).map_err(|why| {
             let advice = if archive.is_continuous { "; if it was dropped, give --until an earlier time" } else { "" };
-            refused(format!("{why}, {}{advice}", text::until(at)))
+            let hardened = hardened.map(|line| format!("\n  {line}")).unwrap_or_default();
+            refused(format!("{why}, {}{advice}{hardened}", text::until(at)))
         })?;
         let times = Moment::times(full.point(), at);
         let segments = Vec::from_iter(archive.files.segments.iter().filter(|id| id.span.overlaps(times)).cloned());

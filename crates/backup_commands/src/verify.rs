@@ -18,9 +18,12 @@ pub async fn run(location: &Location) -> Result<(), Error> {
     let env = &location.env;
     let inventory = archive.inventory();
     if archive.is_continuous {
-        env.say(&(list::offers(&inventory) + &list::doubts(&archive)));
+        env.say(&(list::offers(&inventory) + &list::uncaptured(&archive, &inventory) + &list::doubts(&archive)));
     }
     archive.warn_without_ledger();
+    if let Some(why) = archive.refounding() {
+        return Err(Error::Failed(why));
+    }
     let damage = archive.damage();
     if !damage.is_empty() {
         return Err(Error::Damaged(format!("the backup is damaged\n  {}", text::listed(damage, "\n  "))));

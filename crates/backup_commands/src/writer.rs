@@ -7,6 +7,7 @@ use crate::create::{PROGRESS_FILE, Progress};
 use crate::effects::{Condition, Exclusion, FileVersion, Written};
 use crate::{Error, Location, Mutant, archive, race, random_id};
 use backup::lease::{self, Claim, Contender, Lease};
+use backup::origin::Owner;
 use backup::part::PartId;
 use backup::{BackupId, Manifest, Stage};
 use protocol::Micros;
@@ -35,13 +36,16 @@ pub(crate) fn exists(location: &Location) -> Error {
     Error::Failed(format!("{name} exists; a backup is never overwritten, so choose another location"))
 }
 
-/// Fails if the location has a finished or a continuous backup.
+/// Fails if the location has a finished or a continuous backup, or belongs to one.
 pub async fn check_unused(location: &Location) -> Result<(), Error> {
     if location.get(Manifest::FILE).await?.is_some() {
         return Err(exists(location));
     }
     if archive::is_continuous(location).await? {
         return Err(Error::Failed(format!("{} has a continuous backup; choose another location", location.name(""))));
+    }
+    if location.folder.is_empty() {
+        Box::pin(archive::check_surroundings(location)).await?;
     }
     Ok(())
 }
@@ -151,9 +155,10 @@ impl Writer {
         Ok(())
     }
 
-    /// Deletes what the manifest does not list: the progress, the further parts of earlier attempts, and the lock.
+    /// Deletes what the manifest does not list: the progress and its owner, the further parts of earlier attempts, and the lock.
     async fn clean_up(&self, manifest: &Manifest) -> Result<(), Error> {
         self.location.delete(PROGRESS_FILE).await?;
+        self.location.delete(Owner::FILE).await?;
         for stage in Stage::ALL {
             let first = manifest.sections.get(&stage).map_or(0, |section| section.parts);
             for file in (first..).map(|number| PartId { backup: manifest.id, stage, number }.file()) {

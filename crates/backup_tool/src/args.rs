@@ -1,7 +1,7 @@
 //! The sub-commands of `accordd backup`, and their options.
 
 use crate::{salvage, until};
-use backup::{Choice, TableName};
+use backup::{BackupId, Choice, TableName};
 use backup_commands::Error;
 use backup_commands::restore::{self, NewName};
 use client_args::SecurityArgs;
@@ -24,6 +24,14 @@ pub(crate) enum Action {
     Continuous(ContinuousArgs),
     /// End the capture of all tables that `continuous` has begun.
     Stop(TargetArgs),
+    /// End the alarm about one of several continuous backups that has ended for good. The others go on.
+    Retire {
+        /// The id that `accordd status` gives in the alarm.
+        #[arg(value_parser = parse_id)]
+        id: BackupId,
+        #[command(flatten)]
+        target: TargetArgs,
+    },
     /// Read a continuous backup, and show which tables and times it can restore.
     List(ListArgs),
     /// Delete the parts of a continuous backup that only older times need.
@@ -201,8 +209,15 @@ impl RestoreArgs {
     }
 }
 
+fn parse_id(text: &str) -> Result<BackupId, &'static str> {
+    BackupId::try_from(text.to_owned()).map_err(|_| "give the 16 hexadecimal digits that `accordd status` shows")
+}
+
 fn parse_time(text: &str) -> Result<Micros, String> {
-    let time = humantime::parse_duration(text).map_err(|error| error.to_string())?;
+    let time = humantime::parse_duration(text).map_err(|error| match text.parse::<u64>() {
+        Ok(number) => format!("add a unit: {number}d for days, {number}h for hours or {number}s for seconds"),
+        Err(_) => error.to_string(),
+    })?;
     Ok(Micros(u64::try_from(time.as_micros()).unwrap_or(u64::MAX)))
 }
 

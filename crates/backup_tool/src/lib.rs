@@ -48,6 +48,7 @@ async fn dispatch(env: &Env, action: &Action) -> Result<(), Error> {
                 .map(drop)
         }
         Action::Stop(target) => capture::stop(&target.resolve(env)?).await,
+        Action::Retire { id, target } => capture::retire(&target.resolve(env)?, *id).await,
         Action::List(args) => {
             let options = list::Options { json: args.json, quick: args.quick };
             list::run(&args.location.open(env, false, None)?, options).await.map(drop)

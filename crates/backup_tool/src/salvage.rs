@@ -119,6 +119,13 @@ impl Remnant {
         for dir in &args.data_dirs {
             eprintln!("reading {}", dir.display());
             let node = StoppedNode::open(config, dir, !args.skip_hardened).map_err(from_node)?;
+            if let Some(other) = nodes.values().find(|other| node.is_foreign_to(other)) {
+                return Err(Error::Failed(format!(
+                    "{} is of another cluster than node {}, with the same id; pass the directories of only one",
+                    dir.display(),
+                    other.id.0
+                )));
+            }
             if let Some(other) = nodes.insert(node.id, node) {
                 return Err(Error::Config(format!("two data directories are of node {}; pass the newer", other.id.0)));
             }
@@ -174,7 +181,7 @@ impl Remnant {
                 member.identity = Bytes::copy_of(&record.encode());
             }
         }
-        metadata.encode().into()
+        metadata.encode_without_identity().into()
     }
 
     /// The schema and the topology of a stage's tables; `None` without hardened tables.

@@ -4,17 +4,18 @@ use backup_commands::Error;
 use backup_commands::effects::{Condition, Exclusion, FileVersion, Listing, Pending, Store, VersionedFile, Written};
 use backup_commands::text::plain;
 use journal::DirLock;
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::client::{HttpError, HttpErrorKind};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{
     BackoffConfig, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode, PutPayload, RetryConfig, UpdateVersion,
 };
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
 use std::io::ErrorKind;
 use std::os::unix::fs::DirBuilderExt;
-use std::time::Duration;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
 
 /// How long a request to S3 is retried.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -24,6 +25,9 @@ const BACKOFF_MAX: Duration = Duration::from_secs(5);
 
 /// More retries than fit into [`RETRY_TIMEOUT`], since object_store pauses at least 100 ms and stops at either limit.
 const RETRIES_MAX: usize = 1000;
+
+/// The pause before a write is repeated that the store has found too slow.
+const SLOW_WRITE_PAUSE: Duration = Duration::from_millis(500);
 
 /// The error code of S3, whose status is that of a missing file.
 const NO_BUCKET: &str = "NoSuchBucket";
@@ -39,7 +43,10 @@ pub(crate) struct Options {
 
 /// An open location.
 pub(crate) struct Storage {
-    store: Box<dyn ObjectStore>,
+    store: Rc<dyn ObjectStore>,
+    /// Takes the writes once the store has demanded a checksum, as one with Object Lock does. Other stores reject those.
+    with_checksums: OnceCell<Box<dyn ObjectStore>>,
+    options: Options,
     prefix: Path,
     location: String,
     is_directory: bool,
@@ -55,19 +62,28 @@ impl Storage {
         let opened = match location.split_once("://") {
             Some(("s3", rest)) => open_bucket(rest, AmazonS3Builder::from_env(), options),
             Some(_) => Err("give a directory or s3://BUCKET/PREFIX".to_owned()),
+            // An earlier release may have written a backup to such a directory.
+            None if is_mistyped_url(location) && (options.creates || !std::path::Path::new(location).is_dir()) => {
+                Err("write s3://BUCKET/PREFIX, or begin the name of a directory with ./".to_owned())
+            }
             None => open_directory(location, options).map_err(|error| error.to_string()),
         };
         let (store, prefix) = opened.map_err(|why| format!("{location}: {why}"))?;
-        let is_directory = !location.contains("://");
         let location = location.trim_end_matches('/').to_owned();
-        Ok(Self {
+        Ok(Self::new(store.into(), prefix, location, options))
+    }
+
+    fn new(store: Rc<dyn ObjectStore>, prefix: Path, location: String, options: Options) -> Self {
+        Self {
             store,
+            with_checksums: OnceCell::new(),
+            options,
             prefix,
+            is_directory: !location.contains("://"),
             location,
-            is_directory,
             wants_bare_tags: Cell::new(false),
             has_lock: Cell::new(false),
-        })
+        }
     }
 
     fn full_name(&self, file: &str) -> String {
@@ -82,7 +98,7 @@ impl Storage {
         let text = plain(format!("{}: {}", self.full_name(file), explain(&error.to_string())));
         if is_out_of_space(error) {
             Error::NoSpace(text)
-        } else if is_refusal(error) {
+        } else if is_refusal(error) && !is_slow_request(error) {
             Error::Failed(text)
         } else {
             Error::Unavailable(text)
@@ -100,10 +116,34 @@ impl Storage {
         Ok(())
     }
 
+    /// object_store repeats no request with status 400, although S3 uses that for two answers that ask for another try.
+    async fn send(&self, file: &str, payload: PutPayload, mode: PutMode) -> object_store::Result<()> {
+        let began = Instant::now();
+        loop {
+            let with_checksums = self.with_checksums.get();
+            let store = with_checksums.map_or(&*self.store, |store| &**store);
+            let Err(error) = store.put_opts(&self.path(file), payload.clone(), mode.clone().into()).await else {
+                return Ok(());
+            };
+            if is_slow_request(&error) && began.elapsed() < RETRY_TIMEOUT {
+                tokio::time::sleep(SLOW_WRITE_PAUSE).await;
+            } else if with_checksums.is_none()
+                && demands_checksum(&error)
+                && let Some(rest) = self.location.strip_prefix("s3://")
+            {
+                let builder = AmazonS3Builder::from_env().with_checksum_algorithm(Checksum::SHA256);
+                let (store, _) = open_bucket(rest, builder, self.options).map_err(|_| error)?;
+                self.with_checksums.get_or_init(|| store);
+            } else {
+                return Err(error);
+            }
+        }
+    }
+
     async fn write(&self, file: &str, payload: PutPayload, mode: PutMode) -> Result<Written, Error> {
         let has_condition = mode != PutMode::Overwrite;
-        match self.store.put_opts(&self.path(file), payload, mode.into()).await {
-            Ok(_) => Ok(Written::Stored),
+        match self.send(file, payload, mode).await {
+            Ok(()) => Ok(Written::Stored),
             Err(object_store::Error::AlreadyExists { .. } | object_store::Error::Precondition { .. }) => {
                 Ok(Written::Unconfirmed)
             }
@@ -241,6 +281,21 @@ impl Store for Storage {
         })
     }
 
+    fn parent(&self) -> Option<(Rc<dyn Store>, String)> {
+        if self.is_directory {
+            let dir = std::path::absolute(&self.location).ok()?;
+            let existing = dir.ancestors().find(|dir| dir.exists())?;
+            let dir = existing.canonicalize().ok()?.join(dir.strip_prefix(existing).ok()?);
+            let parent = Self::open(dir.parent()?.to_str()?, self.options).ok()?;
+            return Some((Rc::new(parent), dir.file_name()?.to_str()?.to_owned()));
+        }
+        let mut parts = Vec::from_iter(self.prefix.parts());
+        parts.pop()?;
+        let (location, name) = self.location.rsplit_once('/')?;
+        let parent = Self::new(Rc::clone(&self.store), Path::from_iter(parts), location.to_owned(), self.options);
+        Some((Rc::new(parent), name.to_owned()))
+    }
+
     fn tidy(&self, folder: &str) {
         if !self.is_directory {
             return;
@@ -257,6 +312,21 @@ impl Store for Storage {
         }
         let _ = std::fs::remove_dir(self.full_name(folder));
     }
+}
+
+/// Whether a name without `://` was meant as a bucket. Tools that normalise paths turn `s3://` into `s3:/`.
+fn is_mistyped_url(location: &str) -> bool {
+    let lower = location.to_ascii_lowercase();
+    ["s3:", "s3//", "s3a:/", "gs:/", "http:/", "https:/", "file:/"].iter().any(|start| lower.starts_with(start))
+}
+
+fn is_slow_request(error: &object_store::Error) -> bool {
+    error.to_string().contains("<Code>RequestTimeout</Code>")
+}
+
+fn demands_checksum(error: &object_store::Error) -> bool {
+    let text = error.to_string().to_ascii_lowercase();
+    text.contains("400 bad request") && (text.contains("md5") || text.contains("checksum"))
 }
 
 /// The words of the operating system, and the codes of Ceph and MinIO.
@@ -339,6 +409,8 @@ fn open_bucket(rest: &str, builder: AmazonS3Builder, options: Options) -> Result
     let _ = rustls::crypto::ring::default_provider().install_default();
     let backoff = BackoffConfig { max_backoff: BACKOFF_MAX, ..BackoffConfig::default() };
     let retry = RetryConfig { backoff, max_retries: RETRIES_MAX, retry_timeout: RETRY_TIMEOUT };
+    // The commands delete one file at a time, and some stores lack the request for several.
+    let builder = builder.with_disable_bulk_delete(true);
     let store = builder.with_bucket_name(bucket).with_retry(retry).build().map_err(|error| error.to_string())?;
     Ok((Box::new(store), Path::parse(prefix).map_err(|error| error.to_string())?))
 }

@@ -24,6 +24,8 @@ pub enum Change {
     Keep(NodeId),
     /// Removes a node that was added, unless its move has been cut over. Released nodes cannot decode it.
     Withdraw(NodeId),
+    /// Gives the cluster an identity with this time, unless it has one. Only a node asks for it.
+    Identify(protocol::Hlc),
 }
 
 impl Change {
@@ -46,6 +48,7 @@ impl Change {
                 ));
             }
             Self::Withdraw(node) => remove(&mut next, *node)?,
+            Self::Identify(now) => next.identify(*now, schema),
             Self::TrimFeed(floor) => return Ok(Metadata { feed_floor: next.feed_floor.max(Some(*floor)), ..next }),
             Self::All(changes) if changes.len() > MEMBERS_MAX => {
                 return Err(format!("a request changes at most {MEMBERS_MAX} nodes"));

@@ -9,6 +9,7 @@ pub mod admission;
 mod agent;
 mod change;
 mod gate;
+pub mod identity;
 mod install;
 mod layout;
 mod listing;

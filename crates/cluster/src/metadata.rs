@@ -1,5 +1,6 @@
 //! One epoch of the cluster's metadata.
 
+use crate::identity::Identity;
 use crate::register::{self, Register};
 use crate::{layout, tokens};
 use protocol::{Bytes, Epoch, GROUP_MAX, Hlc, NodeId, Replicas, Shard, ShardMap, Token, Topology};
@@ -79,6 +80,9 @@ pub struct Metadata {
     /// Replicas may remove the feed's changes that executed before this time. It needs cluster version 3.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub feed_floor: Option<Hlc>,
+    /// It needs cluster version 5. `feed_floor` is then set too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub identity: Option<Identity>,
 }
 
 /// Valid metadata.
@@ -104,7 +108,7 @@ impl Metadata {
             let shards = vec![Shard::new(layout::metadata_range(group), replicas)];
             ShardMap { epoch: Epoch(1), ring, shards, ..ShardMap::default() }
         };
-        Ok(Self { map, group, members, moving: None, feed_floor: None })
+        Ok(Self { map, group, members, moving: None, feed_floor: None, identity: None })
     }
 
     /// Evenly spaced tokens, `count` for each node. Data centres and racks alternate; within a rack the order is kept.

@@ -13,6 +13,9 @@ pub(crate) struct Progress {
     /// The names of the source and the target.
     clusters: [String; 2],
     tables: BTreeMap<String, TableProgress>,
+    /// The id and the identity of the target. Releases up to 0.4.0 did not record them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    target: Option<String>,
 }
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
@@ -60,7 +63,7 @@ impl Counts {
 
 impl Progress {
     pub(crate) fn new(clusters: [String; 2]) -> Self {
-        Self { format: FORMAT, clusters, tables: BTreeMap::new() }
+        Self { format: FORMAT, clusters, tables: BTreeMap::new(), target: None }
     }
 
     pub(crate) fn decode(bytes: &[u8], clusters: &[String; 2]) -> Result<Self, String> {
@@ -77,6 +80,16 @@ impl Progress {
 
     pub(crate) fn encode(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("the progress has only maps with simple keys")
+    }
+
+    /// Makes all tables start from the beginning if their rows went to another cluster, whose name and table ids may be
+    /// the same. Returns whether they did.
+    pub(crate) fn retarget(&mut self, target: &str) -> bool {
+        let is_other = self.target.replace(target.to_owned()).is_some_and(|known| known != target);
+        if is_other {
+            self.tables.clear();
+        }
+        is_other
     }
 
     /// Makes `table` start from the beginning, unless its progress is that of `identity`.

@@ -205,6 +205,10 @@ async fn copy(work: &Work<'_>, plan: &Plan, target_catalog: &Catalog, file: Stat
         return Ok(true);
     }
     check_version(target, &plan.tables).await?;
+    let founding = survey::founding(target).await?;
+    if progress.borrow_mut().retarget(&founding) {
+        say(&format!("{} is from a copy to another cluster, so this one starts over.", args.state.display()));
+    }
     let tables = identify(work, &plan.tables).await?;
     let names: Vec<&str> = plan.tables.iter().map(|layout| layout.name.as_str()).collect();
     let earlier = progress.borrow().total(&names).rows;

@@ -272,6 +272,16 @@ fn annotations(mut text: &str) -> Vec<String> {
     found
 }
 
+/// Tells an accordd cluster from an earlier one with the same configuration, once it has a keyspace.
+pub(crate) async fn founding(side: &Side) -> Result<String, Error> {
+    // The role may not read the settings.
+    if side.cluster.id.is_empty() {
+        return Ok(String::new());
+    }
+    let found = entries(side, "SELECT value FROM system_views.settings WHERE name = 'cluster.identity'").await?;
+    Ok(format!("{} {}", side.cluster.id, found.first().map(|entry| entry.text("value")).unwrap_or_default()))
+}
+
 /// The id of each table, by `keyspace.table`.
 pub(crate) async fn table_ids(side: &Side) -> Result<BTreeMap<String, String>, Error> {
     let tables = entries(side, "SELECT keyspace_name, table_name, id FROM system_schema.tables").await?;

@@ -5,10 +5,10 @@ use super::state::Task;
 use super::{Capture, Ending, SEGMENT_BYTES};
 use crate::text::{self, plain};
 use crate::writer::Writer;
-use crate::{Error, Mutant};
+use crate::{Error, Mutant, ownership};
 use backup::ledger::Ledger;
 use backup::wire::{CAPTURE_STOPPED, Changes, Hindrance, Reply, Request};
-use backup::{Groups, Manifest, Segment, SegmentId, Span};
+use backup::{Groups, Manifest, Segment, SegmentId, Span, Stage};
 use protocol::{ClusterVersion, Hlc, Micros, Timestamp, first_time_at};
 
 /// How long the nodes may answer without anything new. They have a heartbeat every second.
@@ -49,10 +49,13 @@ impl<'a> Follower<'a> {
         }
     }
 
-    /// Ends only if the capture was stopped, or the lease is lost.
+    /// Ends only if the capture was stopped, the lease is lost, or another cluster answers.
     pub(super) async fn run(&mut self) -> Result<Ending, Error> {
         let capture = self.capture;
         loop {
+            if capture.is_cluster_replaced.get() {
+                return Err(ownership::foreign(&capture.location));
+            }
             let groups = Groups::AllBut(capture.state.borrow().hindered.keys().copied().collect());
             let is_due =
                 self.bytes >= SEGMENT_BYTES || capture.env.now().mono - self.stored_at >= capture.options.period;
@@ -68,7 +71,10 @@ impl<'a> Follower<'a> {
                 Ok(Reply::Gap(why)) => {
                     self.persist(true).await?;
                     match self.is_stopped().await {
-                        Ok(true) => return self.finish(&why).await,
+                        Ok(true) => match self.has_uncaptured_tables().await {
+                            Ok(needs_full) => return self.finish(&why, needs_full).await,
+                            Err(error) => self.wait(error).await,
+                        },
                         Ok(false) => self.restart(&why).await,
                         Err(error) => self.wait(error).await,
                     }
@@ -114,10 +120,23 @@ impl<'a> Follower<'a> {
         Ok(!nodes.schema.feed.captures_all)
     }
 
-    async fn finish(&self, why: &str) -> Result<Ending, Error> {
+    /// Whether the cluster has quorum or hardened tables, whose rows only full backups have.
+    async fn has_uncaptured_tables(&mut self) -> Result<bool, Error> {
+        let nodes = self.session.nodes().await?;
+        if nodes.schema.tables().any(|(_, table)| Stage::of(table) == Stage::Quorum) {
+            return Ok(true);
+        }
+        Ok(!nodes.target.skip_hardened && nodes.policies().await?.values().any(Option::is_some))
+    }
+
+    async fn finish(&self, why: &str, needs_full: bool) -> Result<Ending, Error> {
         match self.times {
             Some((end, _)) if why == CAPTURE_STOPPED => {
                 self.capture.state.borrow_mut().is_following = true;
+                if needs_full {
+                    self.capture.env.log("the changes lack quorum and hardened tables, so a last full backup follows");
+                    self.capture.state.borrow_mut().last_full_from = Some(end);
+                }
                 self.capture.finish(end).await.map(|()| Ending::Stopped)
             }
             _ => {
@@ -198,6 +217,7 @@ impl<'a> Follower<'a> {
 
     /// The nodes learn of a moment only afterwards, so that `verify` notices the loss of any moment that they show.
     async fn store_ledger(&mut self) -> Result<(), Error> {
+        self.capture.claim(self.writer).await?;
         let ledger = self.capture.state.borrow().files.ledger.clone();
         let achieved = self.capture.state.borrow().achieved();
         if self.capture.version.get() >= ClusterVersion::V4 && self.stored_ledger.as_ref() != Some(&ledger) {

@@ -17,13 +17,17 @@ mod state;
 
 use crate::effects::Pending;
 use crate::nodes::Nodes;
+use crate::ownership::{self, Ownership};
+use crate::parts::schema_of;
 use crate::text::{self, date};
 use crate::trust::Attested;
 use crate::writer::{self, Writer};
 use crate::{Archive, Env, Error, Location, Target, create, race, random_id};
 use backup::lease::CAPTURE_RENEWAL_PERIOD;
-use backup::wire::Request;
+use backup::origin::{Origin, Owner};
+use backup::wire::{Reply, Request};
 use backup::{BackupId, Segment, SegmentId, Span};
+use cluster::identity::Identity;
 use follower::Follower;
 use futures_util::future::join3;
 use protocol::{ClusterVersion, Hlc, Micros};
@@ -72,6 +76,12 @@ struct Capture {
     /// It learns the cluster's id and its members from each connection.
     target: RefCell<Target>,
     version: Cell<ClusterVersion>,
+    /// That of the cluster of the last connection.
+    identity: Cell<Option<Identity>>,
+    /// Every connection must be to this cluster.
+    ownership: RefCell<Ownership>,
+    /// Whether one was not, which ends the command.
+    is_cluster_replaced: Cell<bool>,
     state: RefCell<State>,
     problems: Problems,
 }
@@ -85,8 +95,26 @@ pub async fn stop(target: &Target) -> Result<(), Error> {
     switch(&mut nodes, false).await?;
     target.env.say(
         "the cluster captures only the tables with cdc = true from now on\n\
-         if `accordd backup continuous` is running, it now stores the last changes and exits; if not, the backup lacks them\n",
+         if `accordd backup continuous` is running, it now stores the last changes and exits; if not, the backup lacks them\n\
+         for quorum and hardened tables it also takes a last full backup, so keep the cluster up until it has exited\n",
     );
+    Ok(())
+}
+
+/// `accordd backup retire`.
+pub async fn retire(target: &Target, id: BackupId) -> Result<(), Error> {
+    let mut nodes = Nodes::connect(target).await?;
+    if nodes.version().await? < ClusterVersion::V5 {
+        return Err(Error::Failed("the nodes tell continuous backups apart only at cluster version 5".to_owned()));
+    }
+    let replies = nodes.ask_all(&Request::Retire(id)).await;
+    if !nodes.has_all() {
+        return Err(nodes.error("some nodes may still expect the backup; run the command again once they are up"));
+    }
+    if !replies.values().any(|reply| *reply == Reply::Flag(true)) {
+        return Err(Error::Failed(format!("no node knows the continuous backup {id}; see `accordd status`")));
+    }
+    target.env.say(&format!("the nodes no longer expect reports of the continuous backup {id}\n"));
     Ok(())
 }
 
@@ -113,6 +141,9 @@ pub async fn run(
         options,
         target: RefCell::new(target.clone()),
         version: Cell::new(ClusterVersion::V2),
+        identity: Cell::new(None),
+        ownership: RefCell::default(),
+        is_cluster_replaced: Cell::new(false),
         state: RefCell::default(),
         problems: Problems::new(&location.env),
     };
@@ -142,14 +173,19 @@ impl Capture {
             is_first = false;
             let mut follower = Follower::new(self, &writer);
             let background = async {
-                let tasks = join3(catch_up::run(self, &writer), fulls::run(self, archive), self.report());
+                // Each race would otherwise hold another copy of these large futures.
+                let tasks = Box::pin(join3(catch_up::run(self, &writer), fulls::run(self, archive), self.report()));
                 Err(race(writer.keep_lease(CAPTURE_RENEWAL_PERIOD), async { match tasks.await.0 {} }).await)
             };
             let interrupted = async {
                 interrupt.as_mut().await;
+                if self.state.borrow().lacks_last_full() {
+                    let why = "interrupted before the last full backup, so quorum and hardened tables lack writes";
+                    return Err(Error::Failed(format!("{why}; take one with `accordd backup create`")));
+                }
                 Ok(Ending::Paused)
             };
-            let ending = race(interrupted, race(follower.run(), background)).await;
+            let ending = race(interrupted, race(Box::pin(follower.run()), background)).await;
             // The store may only have lost the lease's file. Another capture refuses the next attempt.
             if let Err(Error::Contended(why)) = ending {
                 self.problems.set(Task::Start, why);
@@ -171,12 +207,13 @@ impl Capture {
     /// At the start, only an outage is worth waiting for. Anything else is likely a mistake in the command.
     async fn open_in_time(&self, id: BackupId, is_first: bool) -> Result<(Writer, Archive), Error> {
         loop {
-            match self.open(id, is_first).await {
+            match Box::pin(self.open(id, is_first)).await {
                 Ok(opened) => {
                     self.problems.clear(Task::Start);
                     return Ok(opened);
                 }
                 Err(error @ Error::Contended(_)) => return Err(error),
+                Err(error) if self.is_cluster_replaced.get() => return Err(error),
                 Err(error) if is_first && !matches!(error, Error::Unavailable(_) | Error::NoSpace(_)) => {
                     return Err(error);
                 }
@@ -197,12 +234,20 @@ impl Capture {
             return Err(mistake);
         }
         // The first check leaves no lock in a location that is not this capture's.
-        self.survey(&nodes).await?;
+        self.survey(&mut nodes).await?;
+        crate::archive::check_surroundings(&self.location).await?;
         let (writer, _) = Writer::acquire(&self.location, id).await?;
         self.location.store.tidy(&self.location.path(SegmentId::FOLDER));
-        let archive = self.survey(&nodes).await?;
+        let (archive, ownership) = self.survey(&mut nodes).await?;
+        self.ownership.replace(ownership);
+        self.claim(&writer).await?;
         if is_first {
             switch(&mut nodes, true).await?;
+        }
+        if self.identity.get().is_none() {
+            nodes.describe().await?;
+            let at = nodes.descriptions.values().map(|of| of.now).max().unwrap_or_default();
+            self.ownership.borrow_mut().origin = Some(Origin { at, schema: nodes.schema });
         }
         self.state.replace(State::new(&archive));
         if let Some(from) = self.state.borrow().stored_until() {
@@ -211,8 +256,18 @@ impl Capture {
         Ok((writer, archive))
     }
 
+    /// Binds the location to the cluster, once that has an identity.
+    async fn claim(&self, writer: &Writer) -> Result<(), Error> {
+        let is_claimed = self.ownership.borrow().owner.is_some();
+        let Some(cluster) = self.identity.get().filter(|_| !is_claimed) else { return Ok(()) };
+        let owner = Owner { cluster, location: writer.id };
+        ownership::store(writer, owner).await?;
+        self.ownership.borrow_mut().owner = Some(owner);
+        Ok(())
+    }
+
     /// Finds the last intact segment. Fails unless this capture may continue what the location has.
-    async fn survey(&self, nodes: &Nodes) -> Result<Archive, Error> {
+    async fn survey(&self, nodes: &mut Nodes) -> Result<(Archive, Ownership), Error> {
         let mut archive = Archive::survey(&self.location).await?;
         let name = self.location.name("");
         if !archive.is_continuous && self.location.has(backup::Manifest::FILE).await? {
@@ -227,9 +282,20 @@ impl Capture {
             }
             self.location.check_same_key(encrypted_for)
         };
+        let mut origin = None;
         let owner = archive.cluster_id();
         if let Some(full) = archive.files.fulls.iter().rfind(|full| owner == Some(&full.manifest.cluster_id)) {
             check(&full.manifest.cluster_id, full.manifest.encrypted_for.as_ref())?;
+            origin = Some(Origin::of(full));
+        } else if let Some(folder) = archive.unfinished().pop() {
+            match self.location.join(folder).record::<create::Progress>(create::PROGRESS_FILE).await {
+                Ok(Some(create::Progress { manifest, .. })) => {
+                    check(&manifest.cluster_id, manifest.encrypted_for.as_ref())?;
+                    origin = Some(Origin { at: Hlc(manifest.point_us), schema: schema_of(&manifest)? });
+                }
+                Ok(None) | Err(Error::Damaged(_)) => {}
+                Err(error) => return Err(error),
+            }
         }
         while let Some(last) = state::last_segment(&archive.files).cloned() {
             archive.read_segments(Span::since(last.span.last())).await?;
@@ -242,7 +308,11 @@ impl Capture {
                 break;
             }
         }
-        Ok(archive)
+        let ownership = Ownership::read(&self.location, origin).await?;
+        if ownership.excludes(nodes, self.identity.get()).await? {
+            return Err(ownership::foreign(&self.location));
+        }
+        Ok((archive, ownership))
     }
 
     fn retry_pause(&self) -> Micros {
@@ -269,8 +339,13 @@ impl Capture {
         loop {
             let report = self.state.borrow().report(self.options, self.problems.lines());
             if let Some(report) = report.filter(|_| self.version.get() >= ClusterVersion::V4) {
-                session.tell_all(&Request::Report(report)).await;
-            } else {
+                let request = match self.ownership.borrow().owner {
+                    Some(owner) => Request::ReportOf(owner.location, self.location.name(""), report),
+                    None => Request::Report(report),
+                };
+                session.tell_all(&request).await;
+            }
+            if self.identity.get().is_none() {
                 session.refresh_version().await;
             }
             self.env.sleep(self.options.period.clamp(PAUSE_MIN, REPORT_PERIOD_MAX)).await;
@@ -280,7 +355,7 @@ impl Capture {
     /// After a stop at `end`, waits until the other tasks have done their part. Fails once one of them cannot.
     async fn finish(&self, end: Hlc) -> Result<(), Error> {
         let failures = self.problems.failures();
-        while self.state.borrow().restorable().is_none_or(|last| last < end) {
+        while !self.state.borrow().is_complete_at(end) {
             if self.problems.failures() > failures + 1 {
                 return Err(Error::Failed(format!(
                     "the capture was ended by `accordd backup stop`, but the backup cannot restore all tables at {}; see \

@@ -3,8 +3,9 @@
 use super::Capture;
 use crate::Error;
 use crate::nodes::Nodes;
+use crate::ownership;
 use backup::wire::{Reply, Request};
-use protocol::Micros;
+use protocol::{ClusterVersion, Micros};
 
 /// After this many retry pauses, a task tries again to reach the nodes that it lacks.
 const PAUSES_PER_RECONNECT: u64 = 10;
@@ -12,8 +13,18 @@ const PAUSES_PER_RECONNECT: u64 = 10;
 /// Connects, and remembers all members as contacts, because those of the command may leave the cluster.
 pub(super) async fn connect(capture: &Capture) -> Result<Nodes, Error> {
     let target = capture.target.borrow().clone();
-    let nodes = Nodes::connect_quietly(&target).await?;
-    capture.version.set(nodes.version().await?.max(capture.version.get()));
+    let mut nodes = Nodes::connect_quietly(&target).await?;
+    let version = nodes.version().await?;
+    let identity = ownership::identity(&nodes, version).await?;
+    let known = capture.ownership.borrow().clone();
+    if known.excludes(&mut nodes, identity).await? {
+        capture.is_cluster_replaced.set(true);
+    }
+    if capture.is_cluster_replaced.get() {
+        return Err(ownership::foreign(&capture.location));
+    }
+    capture.identity.set(identity);
+    capture.version.set(version.max(capture.version.get()));
     let mut target = capture.target.borrow_mut();
     target.cluster_id = Some(nodes.cluster_id.clone());
     let mut contacts = nodes.addresses();
@@ -86,6 +97,8 @@ impl<'a> Session<'a> {
     pub(super) async fn refresh_version(&mut self) {
         let Ok(nodes) = self.nodes().await else { return };
         match nodes.version().await {
+            // The next connection asks for the identity.
+            Ok(version) if version >= ClusterVersion::V5 => self.nodes = None,
             Ok(version) => self.capture.version.set(version.max(self.capture.version.get())),
             Err(_) => self.nodes = None,
         }

@@ -1,6 +1,7 @@
 //! What the tasks of a capture know about its files and about each other's trouble.
 
 use super::Options;
+use crate::archive::time_of_folder;
 use crate::omissions::Troubled;
 use crate::text::plain;
 use crate::{Archive, Env};
@@ -37,6 +38,8 @@ pub(super) struct State {
     pub(super) lost_until: BTreeMap<u8, Hlc>,
     /// What the stored ledger covers: the last restorable moment, and the point of the last whole full backup.
     pub(super) recorded: Option<(Option<Hlc>, Option<Hlc>)>,
+    /// The time of the stop, if the cluster has tables whose writes are not in the changes.
+    pub(super) last_full_from: Option<Hlc>,
 }
 
 impl State {
@@ -88,7 +91,24 @@ impl State {
         schedule::arrears(&self.files, &self.lost_until)
     }
 
+    /// The full backups that began after `time`. A folder is named after the end of the changes that were stored by then.
+    fn fulls_from(&self, time: Hlc) -> impl Iterator<Item = &Full> {
+        self.files.fulls.iter().filter(move |full| full.damage.is_none() && time_of_folder(&full.folder) >= Some(time))
+    }
+
+    pub(super) fn lacks_last_full(&self) -> bool {
+        self.last_full_from.is_some_and(|stop| !self.fulls_from(stop).any(Full::is_whole))
+    }
+
+    /// Whether the backup has all writes before a stop at `end`.
+    pub(super) fn is_complete_at(&self, end: Hlc) -> bool {
+        self.restorable() >= Some(end) && !self.lacks_last_full()
+    }
+
     pub(super) fn due(&self, period: Micros) -> Due {
+        if self.last_full_from.is_some_and(|stop| self.fulls_from(stop).next().is_none()) {
+            return Due::ByAge;
+        }
         if self.is_surveyed && self.is_following {
             schedule::due(&self.files, &self.arrears(), period)
         } else {

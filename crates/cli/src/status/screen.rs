@@ -13,6 +13,7 @@ pub(super) fn screen(report: &Report) -> String {
     let _ = writeln!(text, "writes: {}", report.writes.text);
     if let Some(capture) = report.continuous_backup {
         let _ = writeln!(text, "continuous backup: {}", capture.describe());
+        text += "  any quorum and hardened tables are as old as that full backup\n";
     }
     for ModeChange { keyspace, table, percent, rows, waits_for } in &report.mode_changes {
         let obstacle = waits_for.as_ref().map(|obstacle| format!("; it waits for {obstacle}")).unwrap_or_default();

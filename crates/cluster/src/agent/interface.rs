@@ -36,6 +36,8 @@ pub struct Local {
     /// Whether every node can compare entries, which needs cluster version 4. Once an `Erase` that began with it has
     /// succeeded, it must also hold after a restart.
     pub compares_rows: bool,
+    /// Whether every node can read the identity in the metadata, which needs cluster version 5.
+    pub allows_identity: bool,
     /// The journal's number of syncs, if records are waiting for the next one.
     pub awaited_sync: Option<u64>,
     /// See [`crate::Status::is_able`].

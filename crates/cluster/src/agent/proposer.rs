@@ -99,6 +99,9 @@ impl<H: Hooks> Agent<H> {
         let Some(mut next) = requested.or_else(|| self.next_step(now, clock, statuses)) else { return };
         invariant!(next.epoch() == self.cluster.epoch(), "a proposal builds on the adopted epoch");
         next.map.epoch = Epoch(next.epoch().0 + 1);
+        if self.local.allows_identity {
+            next.identify(Hlc(now.wall.0), &self.schema);
+        }
         let value = next.encode();
         // An invalid epoch would stop every node.
         let checked = Cluster::new(next).and_then(|next| {

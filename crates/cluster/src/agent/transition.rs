@@ -9,6 +9,10 @@ use protocol::{Shard, paranoid};
 pub(super) fn check(current: &Cluster, next: &Cluster) {
     paranoid!(keeps_floors(current, next), "the GC floor of a range never falls");
     paranoid!(current.metadata.feed_floor <= next.metadata.feed_floor, "removed changes never return");
+    paranoid!(
+        current.metadata.identity.is_none_or(|identity| next.metadata.identity == Some(identity)),
+        "a cluster keeps its identity"
+    );
     paranoid!(keeps_members(current, next), "a member stays listed, and one that has left never returns");
     paranoid!(has_data_only_on_members(next), "a node that has left has no token and no vote");
     paranoid!(

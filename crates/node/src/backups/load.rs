@@ -19,6 +19,7 @@ const POINT_MAX: Hlc = Hlc(253_402_300_799_999_999);
 
 pub(super) async fn mark(host: &Host, mark: Mark) -> Result<(), String> {
     host.rows.checkpointer.flush_all().await.ok_or(STOPPING)?;
+    let _turn = host.backend.pins.marking.lock().await;
     let files = host.files.clone();
     off_thread(move || files.write_restore_mark(&mark).map_err(|error| format!("cannot store the progress: {error}")))
         .await

@@ -102,6 +102,7 @@ fn operation_of(request: &Request) -> Option<String> {
         Request::Mark(mark) => Some(format!("restore {}: {} parts loaded", mark.backup, mark.parts)),
         Request::Capture(true) => Some("continuous backup: start".to_owned()),
         Request::Capture(false) => Some("continuous backup: stop".to_owned()),
+        Request::Retire(id) => Some(format!("continuous backup: retire {id}")),
         Request::Install { .. } => Some("restore: replace the schema".to_owned()),
         _ => None,
     }
@@ -153,11 +154,28 @@ async fn serve(host: &Rc<Host>, request: Request) -> Result<Reply, String> {
         Request::Changes { from, roles } => without_hindrance(changes::read(host, &Groups::ALL, from, roles).await?),
         Request::ChangesOf { groups, from, roles } => changes::read(host, &groups, from, roles).await,
         Request::Report(report) => {
-            reports::take(&host.backend, report);
+            reports::take(&host.backend, None, report);
             Ok(Reply::Done)
         }
+        Request::ReportOf(id, location, report) => {
+            reports::take(&host.backend, Some((id, location)), report);
+            Ok(Reply::Done)
+        }
+        Request::Retire(id) => Ok(Reply::Flag(reports::retire(&host.backend, id))),
+        Request::HasLogins => Ok(Reply::Flag(host.backend.view.security.access.is_some())),
+        Request::Identity => identity(host).await,
         Request::Piece(_) | Request::NextPiece => Err(MALFORMED.to_owned()),
     }
+}
+
+/// A cluster that has had no epoch at version 5 gets its identity now.
+async fn identity(host: &Host) -> Result<Reply, String> {
+    let backend = &host.backend;
+    let known = || backend.view.cluster.load().metadata.identity;
+    if known().is_none() && *backend.view.cluster_version.borrow() >= ClusterVersion::V5 {
+        backend.topology.change(cluster::Change::Identify(Hlc(backend.time.now().wall.0))).await?;
+    }
+    known().map(Reply::Identity).ok_or_else(|| "the node does not know the cluster's identity yet".to_owned())
 }
 
 async fn signed_page(host: &Host, fetch: FetchEntries, nonce: Bytes) -> Result<Reply, String> {
@@ -182,7 +200,7 @@ async fn describe(host: &Host) -> Result<Description, String> {
         node: backend.view.node,
         cluster_id: backend.view.config.cluster_id().to_string(),
         cluster_name: backend.view.config.cluster.name.clone(),
-        metadata: backend.view.cluster.load().metadata.encode().into(),
+        metadata: backend.view.cluster.load().metadata.encode_without_identity().into(),
         schema: backend.schema.current().encode().into(),
         now: Hlc(backend.time.now().wall.0),
     })

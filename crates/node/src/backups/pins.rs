@@ -46,8 +46,10 @@ pub(crate) struct Pins {
     pins: RefCell<BTreeMap<BackupId, Pin>>,
     /// Each request in progress holds a clone.
     pub(super) serving: Rc<()>,
-    pub(super) assembly: RefCell<backup::pieces::Assembly>,
     pub(super) commands: RefCell<backup::older_commands::Commands>,
+    pub(super) assembly: RefCell<backup::pieces::Assemblies>,
+    /// Held while a restore replaces the file with the mark.
+    pub(super) marking: tokio::sync::Mutex<()>,
     pub(super) large_replies: super::large_replies::LargeReplies,
 }
 

@@ -4,6 +4,7 @@ use super::off_thread;
 use crate::clients::backend::NodeBackend;
 use crate::observability::health::capture::{CaptureFacts, CaptureRecord};
 use crate::topology::Files;
+use backup::BackupId;
 use backup::wire::CaptureReport;
 use protocol::{ClusterVersion, Hlc};
 use std::rc::Rc;
@@ -23,11 +24,21 @@ fn now(node: &NodeBackend) -> Hlc {
     Hlc(node.time.now().wall.0)
 }
 
-pub(super) fn take(node: &NodeBackend, report: CaptureReport) {
+pub(super) fn take(node: &NodeBackend, location: Option<(BackupId, String)>, report: CaptureReport) {
     if expects_reports(node) {
         let now = now(node);
-        node.health.capture.borrow_mut().get_or_insert_with(|| CaptureRecord::new(now)).hear(report, now);
+        let mut record = node.health.capture.borrow_mut();
+        let record = record.get_or_insert_with(|| CaptureRecord::new(now));
+        match location.filter(|_| *node.view.cluster_version.borrow() >= ClusterVersion::V5) {
+            Some((id, name)) => record.hear_of(id, &name, report, now),
+            None => record.hear(report, now),
+        }
     }
+}
+
+/// Returns whether the node has expected reports about this location.
+pub(super) fn retire(node: &NodeBackend, id: BackupId) -> bool {
+    node.health.capture.borrow_mut().as_mut().is_some_and(|record| record.retire(id))
 }
 
 /// `None` while the capture is off.

@@ -50,6 +50,8 @@ pub struct StoppedNode {
     pub survivor: Survivor,
     /// The latest execution time of the writes in its journal.
     pub last_write: Option<Hlc>,
+    /// The id of the first journal of each admitted node, unless this node knows of a rebuild.
+    first_journals: BTreeMap<NodeId, u64>,
     dir: PathBuf,
     journal: CommandJournal,
     stores: BTreeMap<Stage, Store>,
@@ -85,6 +87,15 @@ impl StoppedNode {
             return Err(Error::Config(format!("{} is not a data directory: {why}", dir.display())));
         }
         Self::read(config, dir, with_hardened).map_err(unusable(dir))
+    }
+
+    /// Whether the two nodes are of different clusters that had the same configuration.
+    pub fn is_foreign_to(&self, other: &Self) -> bool {
+        if let Some((own, others)) = self.cluster.metadata.identity.zip(other.cluster.metadata.identity) {
+            return own != others;
+        }
+        // A cluster admits only one journal of each node, apart from rebuilt ones.
+        self.first_journals.iter().any(|(node, own)| other.first_journals.get(node).is_some_and(|others| own != others))
     }
 
     fn read(config: &Config, dir: &Path, with_hardened: bool) -> Result<Self, String> {
@@ -128,6 +139,9 @@ impl StoppedNode {
         };
         let layout = Layout::of(metadata.stores.unwrap_or(config.node.stores), log.stores());
         let has_whole_journal = first == BytePosition::ZERO && !has_foreign_rows;
+        let mut journals = metadata.peers.clone();
+        journals.extend(metadata.own.map(|own| (id, own)));
+        journals.retain(|_, known| known.is_admitted && !known.is_rebuilt);
         let mut node = Self {
             id,
             schema: files.schema().map_err(text)?,
@@ -135,6 +149,7 @@ impl StoppedNode {
             survivor: Survivor { topology: Arc::clone(&cluster.topology), held: Vec::new(), has_whole_journal },
             cluster,
             last_write: None,
+            first_journals: journals.into_iter().map(|(node, known)| (node, known.journal)).collect(),
             dir: dir.to_path_buf(),
             journal: CommandJournal { log, layout },
             stores: BTreeMap::new(),

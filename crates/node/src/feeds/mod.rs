@@ -56,7 +56,8 @@ pub(crate) async fn serve(node: &NodeBackend, query: FeedQuery) -> Result<feed::
         let why = format!("the node serves at most {READS_MAX} queries of the feed at once; try again or use another");
         return Err(cql_server::Error::Overloaded(why));
     }
-    let cluster = feed::issuer(&node.view.config.cluster_id().0, &node.schema.current(), &NoHooks);
+    let id = node.view.cluster.load().metadata.id_for_cursors(node.view.config.cluster_id().0);
+    let cluster = feed::issuer(&id, &node.schema.current(), &NoHooks);
     let FeedQuery { selection, after, position, events_max } = query;
     // A paging state does not name its cluster, so the cursor is checked on every page.
     let start = Position::parse(&after, &cluster)?;

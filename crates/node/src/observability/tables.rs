@@ -29,7 +29,19 @@ pub(crate) fn rows(snapshot: &Snapshot, table: VirtualTable) -> Vec<VirtualRow> 
             reports.into_iter().map(mode_change).collect()
         }
         VirtualTable::Peers => peers(snapshot),
-        VirtualTable::Settings => settings(&snapshot.backend.view.config),
+        VirtualTable::Settings => {
+            let view = &snapshot.backend.view;
+            let mut rows = settings(&view.config);
+            if let Some(identity) = view.cluster.load().metadata.identity {
+                let value = Field::Text(identity.since.0.to_string());
+                let after_id = rows
+                    .iter()
+                    .position(|row| row[0].1 == text("cluster") && row[1].1 == text("id"))
+                    .map_or(0, |id| id + 1);
+                rows.insert(after_id, vec![("section", text("cluster")), ("name", text("identity")), ("value", value)]);
+            }
+            rows
+        }
         VirtualTable::TableSizes => table_sizes(snapshot),
         // The observer answers these without a snapshot.
         VirtualTable::Sizes(_) => Vec::new(),

@@ -124,6 +124,7 @@ impl Host {
             allows_learners: version >= ClusterVersion::V3,
             // The journal has the version by now, and an erasure begins by making the journal durable.
             compares_rows: version >= ClusterVersion::V4,
+            allows_identity: version >= ClusterVersion::V5,
             awaited_sync: stats.filter(|stats| stats.pending_bytes > 0).map(|stats| stats.sync_count),
             is_able: admission.is_admitted() && usage.space != JournalSpace::Exhausted && !self.backend.is_stopping(),
             is_behind: health.catch_up_remaining() > 0,
@@ -136,6 +137,9 @@ impl Host {
     pub(super) fn check(&self, change: &Change) -> Result<(), String> {
         if let Change::All(changes) = change {
             return changes.iter().try_for_each(|change| self.check(change));
+        }
+        if let Change::Identify(_) = change {
+            return Err("only the nodes give the cluster its identity".to_owned());
         }
         if let Change::TrimFeed(_) = change {
             return Err("only the nodes raise the floor of the feed".to_owned());

@@ -291,6 +291,12 @@ impl Policy {
         Ok(policy)
     }
 
+    /// The tables that `signed` claims, without verifying it. Use them only for messages.
+    pub fn claimed_tables(signed: &[u8]) -> Option<Schema> {
+        let body: Body = crate::decode(signed.get(SIGNATURE_LEN..)?.strip_prefix(DOMAIN)?)?;
+        Schema::decode(&body.schema).ok()
+    }
+
     /// The epoch that `signed` claims, without verifying it.
     pub fn claimed_epoch(signed: &[u8]) -> Option<u64> {
         // The body begins with an array marker and the cluster id, which takes 18 bytes.

@@ -167,6 +167,7 @@ impl World<'_> {
                 is_enabled: true,
                 allows_learners,
                 compares_rows,
+                allows_identity: compares_rows,
                 awaited_sync: state.is_syncing.then_some(state.synced as u64),
                 is_able: true,
                 is_behind: matches!(state.workers[0].coordinator.catch_up_status(), CatchUpStatus::Behind { .. }),

@@ -1,9 +1,11 @@
 //! Judges a continuous backup by the reports of its command, and by their absence.
 
 use super::condition::Condition;
+use backup::BackupId;
 use backup::wire::CaptureReport;
 use protocol::{Hlc, Micros, NodeId};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// How long the capture may be on before the first report.
 const FIRST_REPORT_WAIT: Micros = Micros::from_secs(60);
@@ -18,6 +20,12 @@ const FULL_SLACK: Micros = Micros::from_secs(60);
 const PROBLEMS_MAX: usize = 16;
 const PROBLEM_CHARS_MAX: usize = 500;
 
+/// The most locations that a node tells apart. Further ones count as one.
+const LOCATIONS_MAX: usize = 8;
+
+/// Stands for the commands that name no location.
+const UNNAMED: BackupId = BackupId(0);
+
 /// What a node has heard since the capture was turned on. It outlasts a restart.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct CaptureRecord {
@@ -26,6 +34,9 @@ pub(crate) struct CaptureRecord {
     /// When the last report came; `since` without one.
     heard_at: Hlc,
     report: Option<CaptureReport>,
+    /// The name and the record of each location whose command names it, which needs cluster version 5.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    locations: BTreeMap<BackupId, (String, Self)>,
 }
 
 /// The state of a continuous backup at one time.
@@ -39,18 +50,22 @@ pub struct CaptureFacts {
     pub restorable_age: Micros,
     /// The age of the last full backup.
     pub full_age: Micros,
+    /// The id and the name of its location, if the cluster has several continuous backups.
+    pub location: Option<(BackupId, String)>,
+}
+
+fn shortened(line: &str) -> String {
+    line.chars().take(PROBLEM_CHARS_MAX).map(|letter| if letter.is_control() { ' ' } else { letter }).collect()
 }
 
 impl CaptureRecord {
     pub(crate) fn new(now: Hlc) -> Self {
-        Self { since: now, heard_at: now, report: None }
+        Self { since: now, heard_at: now, report: None, locations: BTreeMap::new() }
     }
 
     pub(crate) fn hear(&mut self, mut report: CaptureReport, now: Hlc) {
-        let printable = |letter: char| if letter.is_control() { ' ' } else { letter };
-        let shortened = |line: &String| line.chars().take(PROBLEM_CHARS_MAX).map(printable).collect();
         let omitted = report.problems.len().saturating_sub(PROBLEMS_MAX);
-        report.problems = report.problems.iter().take(PROBLEMS_MAX).map(shortened).collect();
+        report.problems = report.problems.iter().take(PROBLEMS_MAX).map(|line| shortened(line)).collect();
         if omitted > 0 {
             report.problems.push(format!("{omitted} further problems are in the command's log"));
         }
@@ -58,9 +73,44 @@ impl CaptureRecord {
         self.report = Some(report);
     }
 
+    pub(crate) fn hear_of(&mut self, id: BackupId, name: &str, report: CaptureReport, now: Hlc) {
+        if !self.locations.contains_key(&id) {
+            if self.locations.len() >= LOCATIONS_MAX {
+                return self.hear(report, now);
+            }
+            // The same command has reported without a name until the upgrade.
+            self.report = None;
+        }
+        let (_, record) = self.locations.entry(id).or_insert_with(|| (shortened(name), Self::new(now)));
+        record.hear(report, now);
+    }
+
+    pub(crate) fn retire(&mut self, id: BackupId) -> bool {
+        if id == UNNAMED { self.report.take().is_some() } else { self.locations.remove(&id).is_some() }
+    }
+
+    /// Those of the backup in the worst state, so that a healthy one cannot hide it.
     pub(crate) fn facts(&self, now: Hlc) -> CaptureFacts {
+        let mut all = Vec::from_iter(self.locations.iter().map(|(id, (name, record))| (*id, name.as_str(), record)));
+        if self.report.is_some() {
+            all.push((UNNAMED, "an unnamed location", self));
+        }
+        let each = all.iter().map(|(id, name, record)| CaptureFacts {
+            location: (all.len() > 1).then(|| (*id, (*name).to_owned())),
+            ..record.own_facts(now)
+        });
+        let severity = |facts: &CaptureFacts| {
+            let problems = facts.problems(NodeId(0));
+            let is_silent = problems.iter().any(|(condition, _)| *condition == Condition::BackupSilent);
+            (is_silent, problems.len(), facts.restorable_age)
+        };
+        each.max_by_key(severity).unwrap_or_else(|| self.own_facts(now))
+    }
+
+    fn own_facts(&self, now: Hlc) -> CaptureFacts {
         let age = |time: Option<Hlc>| Micros(now.0.saturating_sub(time.unwrap_or(self.since).0));
         CaptureFacts {
+            location: None,
             report: self.report.clone(),
             report_age: age(Some(self.heard_at)),
             restorable_age: age(self.report.as_ref().and_then(|report| report.restorable)),
@@ -103,10 +153,14 @@ impl CaptureFacts {
 
     /// The problems that `node` reports.
     pub(super) fn problems(&self, node: NodeId) -> Vec<(Condition, String)> {
+        let (place, ending) = match &self.location {
+            Some((id, name)) => (format!(" to {name}"), format!("retire it with `accordd backup retire {id}`")),
+            None => (String::new(), "end the capture with `accordd backup stop`".to_owned()),
+        };
         let silence = |remark: &str| {
             let detail = format!(
-                "the continuous backup has not reported to node {} for {}; {remark}: \
-                 start `accordd backup continuous`, or end the capture with `accordd backup stop`",
+                "the continuous backup{place} has not reported to node {} for {}; {remark}: \
+                 start `accordd backup continuous`, or {ending}",
                 node.0,
                 rounded(self.report_age)
             );
@@ -123,15 +177,19 @@ impl CaptureFacts {
         }
         let mut problems = Vec::new();
         if self.restorable_age > limit {
-            problems.push((Condition::BackupBehind, format!("the continuous backup is behind: {}", self.ages())));
+            problems
+                .push((Condition::BackupBehind, format!("the continuous backup{place} is behind: {}", self.ages())));
         }
         if self.full_age.0 > report.full_period_us.saturating_mul(2).saturating_add(FULL_SLACK.0) {
-            let detail =
-                format!("a full backup is due every {}, but {}", rounded(Micros(report.full_period_us)), self.ages());
+            let detail = format!(
+                "a full backup{place} is due every {}, but {}",
+                rounded(Micros(report.full_period_us)),
+                self.ages()
+            );
             problems.push((Condition::FullBackupOverdue, detail));
         }
         if !report.problems.is_empty() {
-            let detail = format!("the continuous backup reports: {}", report.problems.join("; "));
+            let detail = format!("the continuous backup{place} reports: {}", report.problems.join("; "));
             problems.push((Condition::BackupHindered, detail));
         }
         problems
@@ -183,5 +241,8 @@ mod tests {
         let report = CaptureReport { restorable: Some(Hlc(3)), full: None, period_us: 4, full_period_us: 5, problems };
         record.hear(report, Hlc(2));
         assert_eq!(cluster::encode(&[], &record), b"\x93\x01\x02\x95\x03\xc0\x04\x05\x91\xa1p");
+        record.hear_of(BackupId(7), "b", CaptureReport::default(), Hlc(6));
+        let pinned = b"\x94\x01\x02\xc0\x81\xb00000000000000007\x92\xa1b\x93\x06\x06\x95\xc0\xc0\x00\x00\x90";
+        assert_eq!(cluster::encode(&[], &record), pinned);
     }
 }

@@ -90,7 +90,8 @@ impl World<'_> {
     /// What the cursors of `node` are bound to.
     pub(super) fn issuer(&mut self, node: NodeId) -> [u8; 16] {
         let hooks = SimHooks::with_mutant(self.options.mutant);
-        feed::issuer(&CLUSTER_ID, &self.host(node).published, &hooks)
+        let host = self.host(node);
+        feed::issuer(&host.agent.cluster().metadata.id_for_cursors(CLUSTER_ID), &host.published, &hooks)
     }
 
     /// Asks any node for the next page, unless the consumer is waiting.

@@ -37,7 +37,7 @@ const RETRIES_MAX: u64 = 2;
 const CUT_BATCHES: &str = "--accept-loss restores the backup as it is";
 
 pub(super) struct NewCluster<'a> {
-    world: World<'a>,
+    pub(super) world: World<'a>,
     order: Order,
     faulty_attempts: u64,
     retries: u64,

@@ -1,6 +1,7 @@
 //! Scripted faults of a continuous backup. Each script passes, and fails with the bugs that it is about.
 
 use super::World;
+use super::commands::Command;
 use super::grafts::Graft;
 use super::plan::{Action, Plan};
 use crate::layout::Layout;
@@ -8,6 +9,7 @@ use crate::options::{Options, TICK};
 use crate::report::Violation;
 use crate::reshape::Founding;
 use backup::SegmentId;
+use backup::origin::Owner;
 use backup_commands::Mutant;
 use protocol::{Hlc, Micros, NodeId};
 
@@ -170,6 +172,45 @@ fn a_restored_cluster_refuses_the_cursors_of_the_old_one() {
     if cfg!(feature = "mutants") {
         assert_fails(run(script, None, Some(protocol::Mutant::FeedIgnoresRestore)), "accepts a cursor");
     }
+}
+
+/// Starts a capture of an empty cluster with the same id on the files. Only if it refuses them does the old cluster go on.
+fn capture_an_empty_successor(world: &mut World<'_>) {
+    let files = world.capture().store.files.clone();
+    let mut successor = world.found_new_cluster(None).world;
+    successor.capture().store.files = files.clone();
+    successor.start_command(Command::Capture);
+    successor.await_capture("the capture neither ends nor works", |successor| {
+        successor.capture().promises.reported_full > world.highest_time()
+    });
+    if let Some(refusal) = &successor.capture().operator.last_error {
+        assert!(refusal.to_string().contains("is of another cluster"), "{refusal}");
+        assert!(successor.capture().store.files.0 == files.0 && !successor.newest_schema().feed.captures_all);
+        return;
+    }
+    world.capture().store.files = successor.capture().store.files.clone();
+    restore_last_moment(world);
+    let capture = world.capture();
+    if let Err(verdict) = capture.restored.iter().try_for_each(|state| state.check(&capture.history)) {
+        world.ghost.violate("T-CAPTURE", verdict);
+    }
+}
+
+#[test]
+fn a_cluster_that_has_lost_all_disks_does_not_continue_the_backup() {
+    let script: Script = |world| {
+        capture_an_empty_successor(world);
+        // Releases up to 0.4.0 stored no owner.
+        assert!(world.capture().store.files.0.remove(Owner::FILE).is_some());
+        if world.ghost.violation.is_none() {
+            capture_an_empty_successor(world);
+        }
+        world.act(Action::Interrupt);
+        world.await_capture("the capture does not claim its own files", |world| {
+            world.capture().store.files.0.contains_key(Owner::FILE)
+        });
+    };
+    assert_detects(script, Mutant::ConfiguredIdSuffices, "as None, and the history has");
 }
 
 /// Runs until the points of the nodes' snapshots are as wanted.

@@ -8,7 +8,7 @@ use crate::world::Event;
 use crate::world::agents::AgentEvent;
 use backup::wire::{Description, PREFIX, Reply, Request, SCHEMA_CHANGED};
 use backup::{BackupId, Round, Stage};
-use cluster::{Input, Proposal};
+use cluster::{Change, Input, Proposal};
 use cql_txn::{Ddl, Outcome, Schema, decode_result, schema_key};
 use protocol::message::EntriesFetched;
 use protocol::{Blob, ClientOutcome, ClusterVersion, Entry, Hlc, Key, NodeId, TxnKind};
@@ -118,7 +118,8 @@ impl World<'_> {
                 self.node(node).clock.advance_to(point);
                 Ok(Reply::Done)
             }
-            Request::Report(report) => {
+            Request::Identity => self.identity(node),
+            Request::Report(report) | Request::ReportOf(_, _, report) => {
                 self.capture().promises.on_report(&report);
                 Ok(Reply::Done)
             }
@@ -138,13 +139,23 @@ impl World<'_> {
         self.reply(call, reply);
     }
 
+    /// A real node answers once the change has ended. Here the capture asks again.
+    fn identity(&mut self, node: NodeId) -> Result<Reply, String> {
+        if let Some(identity) = self.host(node).agent.cluster().metadata.identity {
+            return Ok(Reply::Identity(identity));
+        }
+        let change = Change::Identify(self.describe(node).now);
+        self.step_agent(node, Some(Input::Change(0, change)));
+        Err("the cluster has no identity yet".to_owned())
+    }
+
     fn describe(&mut self, node: NodeId) -> Description {
         let time = self.time;
         Description {
             node,
             cluster_id: CLUSTER_ID.map(|byte| format!("{byte:02x}")).concat(),
             cluster_name: "simulated".to_owned(),
-            metadata: self.host(node).agent.cluster().metadata.encode().into(),
+            metadata: self.host(node).agent.cluster().metadata.encode_without_identity().into(),
             schema: self.host(node).published.encode().into(),
             now: Hlc(self.node(node).now(time).wall.0),
             mark: self.capture().marks.get(&node).copied(),
