@@ -21,7 +21,7 @@ pub(crate) use expand::join_partition;
 pub(crate) use logic::LogicUse;
 pub(crate) use page::PageRead;
 pub use part::{partition_plans, plan_part};
-pub(crate) use scan::{FilterUse, IndexUse, ScanUse, TokenUse};
+pub(crate) use scan::{FilterUse, IndexUse, RING_END, ScanUse, TokenUse};
 pub(crate) use size::PLAN_BYTES_MAX;
 pub use size::is_plan_too_large;
 pub use source::Value;

@@ -68,6 +68,12 @@ fn java_driver_and_example() {
 
 #[test]
 #[ignore = "needs tests/drivers/install java"]
+fn java_scans_by_token_ranges_on_one_node_and_after_a_removal() {
+    run("token_ranges.py", &[]);
+}
+
+#[test]
+#[ignore = "needs tests/drivers/install java"]
 fn java_writes_and_reads_every_table_of_the_schema_files() {
     run("run.py", &["schemas"]);
 }

@@ -60,6 +60,7 @@ QUERIES = [
     "SELECT p, c, d FROM {t} WHERE v > 11 ALLOW FILTERING",
     "SELECT p FROM {t} WHERE s CONTAINS 'c' ALLOW FILTERING",
     "SELECT c, d FROM {t} WHERE p = 4 ORDER BY c DESC LIMIT 3",
+    "SELECT p, c, d FROM {t} WHERE token(p) > 0 AND token(p) <= -9223372036854775808",
 ]
 
 Rows = list[tuple[Any, ...]]

@@ -2,6 +2,7 @@
 
 use super::time::{Moment, TimeFunction};
 use super::units::Quantity;
+use crate::template::RING_END;
 use cql_syntax::ast::{Comparison, Operator};
 use cql_value::arithmetic::{absolute, calculate, common_type, convert, negate, round, through_double};
 use cql_value::error::Class;
@@ -186,6 +187,7 @@ impl Builtin {
             (Self::ToText(ty), [value]) => ty.text_of(value).into_bytes(),
             (Self::Length, [value]) => count(String::from_utf8_lossy(value).encode_utf16().count()),
             (Self::OctetLength, [value]) => count(value.len()),
+            (Self::Token, [[]]) => RING_END.0.to_be_bytes().to_vec(),
             (Self::Token, [value]) => protocol::murmur3(value).to_be_bytes().to_vec(),
             (Self::Token, parts) => {
                 let part = |part: &&[u8]| [&(part.len() as u16).to_be_bytes()[..], part, &[0]].concat();

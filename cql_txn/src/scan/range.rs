@@ -1,6 +1,6 @@
 //! Intersects token bounds into one range of the ring.
 
-use crate::template::{ScanUse, TableUse, Value};
+use crate::template::{RING_END, ScanUse, TableUse, Value};
 use cql_syntax::ast::Comparison;
 use cql_value::error::Error;
 use protocol::{Range, Token};
@@ -10,7 +10,12 @@ pub(super) fn of(scan: &ScanUse, table: &TableUse, values: &[Value<'_>]) -> Resu
     // The start is exclusive and the end inclusive. i128 avoids overflow at the ends of the ring.
     let (mut start, mut end) = (i128::from(i64::MIN) - 1, i128::from(i64::MAX));
     for (comparison, bound) in &scan.bounds {
-        let token = i128::from(bound.token(table, values)?.0);
+        let token = bound.token(table, values)?;
+        if token == RING_END {
+            // Cassandra reads even `=` as the range from this token around the ring to itself.
+            continue;
+        }
+        let token = i128::from(token.0);
         let (from, to) = match comparison {
             Comparison::Eq => (token - 1, token),
             Comparison::Gt => (token, end),
@@ -51,8 +56,10 @@ mod tests {
         assert_eq!(range(&[(Ge, 5), (Lt, 9), (Gt, 3)]), Some((Some(4), 8)));
         assert_eq!(range(&[(Eq, 7)]), Some((Some(6), 7)));
         assert_eq!(range(&[(Ge, i64::MIN)]), Some((None, i64::MAX)));
-        assert_eq!(range(&[(Gt, i64::MIN), (Le, i64::MAX)]), Some((Some(i64::MIN), i64::MAX)));
-        for nothing in [&[(Gt, 9), (Lt, 9)][..], &[(Lt, i64::MIN)], &[(Gt, i64::MAX)], &[(Eq, 1), (Eq, 2)]] {
+        assert_eq!(range(&[(Gt, i64::MIN), (Le, i64::MAX)]), Some((None, i64::MAX)));
+        assert_eq!(range(&[(Gt, 5), (Le, i64::MIN)]), Some((Some(5), i64::MAX)));
+        assert_eq!(range(&[(Lt, i64::MIN)]), Some((None, i64::MAX)));
+        for nothing in [&[(Gt, 9), (Lt, 9)][..], &[(Gt, 9), (Le, -9)], &[(Gt, i64::MAX)], &[(Eq, 1), (Eq, 2)]] {
             assert_eq!(range(nothing), None, "{nothing:?}");
         }
     }

@@ -1,7 +1,7 @@
 //! Expands the values of a WHERE clause into partition keys and clustering slices, one per combination of IN values.
 
 use super::source::{KEY_MAX, KeyPart, Known, Value};
-use super::{PartitionUse, RowsUse, TableUse, Template, slices};
+use super::{PartitionUse, RING_END, RowsUse, TableUse, Template, slices};
 use crate::plan::{Slice, Slices};
 use cql_syntax::ast::Comparison;
 use cql_value::error::{At, Error};
@@ -46,7 +46,9 @@ pub(super) fn keys(
         // Only a SELECT has these, and it has one use.
         for (comparison, bound) in token_bounds {
             let token = bound.token(&tables[of.table], values)?;
-            found.retain(|key| comparison.holds(key.routing.token.cmp(&token)));
+            if token != RING_END || *comparison == Comparison::Eq {
+                found.retain(|key| comparison.holds(key.routing.token.cmp(&token)));
+            }
         }
         ends.push(found.len());
         bytes += found[start..].iter().map(|key| size_of::<Key>() + key.partition.len()).sum::<usize>();
@@ -86,6 +88,9 @@ impl PartitionUse {
         let known = self.parts.iter().map(|part| part.values(values)).collect::<Result<Chosen<'_>, _>>()?;
         let only: SmallVec<[&[u8]; 2]> =
             known.iter().filter_map(|values| values.first().map(|value| &**value)).collect();
+        if matches!(only[..], [[]]) {
+            return Ok(RING_END);
+        }
         Ok(self.key(table, &only)?.routing.token)
     }
 

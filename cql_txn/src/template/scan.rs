@@ -10,6 +10,10 @@ use cql_value::{components, elements};
 use protocol::{TableId, Token};
 use std::borrow::Cow;
 
+/// The token at which the ring both starts and ends, so that it bounds a range on neither side. No stored key has it.
+/// Drivers end their last range with it, and it is the value of `token('')`.
+pub(crate) const RING_END: Token = Token(i64::MIN);
+
 /// The token bounds within which a scan lists partitions.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub(crate) struct ScanUse {
