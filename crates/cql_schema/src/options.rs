@@ -136,14 +136,13 @@ pub(crate) fn parse(name: &str, text: &str) -> Result<Setting, Error> {
     parse(text).map_err(|error| of_option(name, error))
 }
 
-/// Checks the value that a statement gives to option `name`. That is stricter than [`parse`], which must go on reading
-/// what earlier releases have stored.
-pub(crate) fn check(name: &str, text: &str) -> Result<(), Error> {
-    parse(name, text)?;
-    if name == "compression" {
-        maps::check_compression(text).map_err(|error| of_option(name, error))?;
+/// The warning for a value of option `name` that [`parse`] accepts, although it contradicts itself.
+pub(crate) fn contradiction(name: &str, text: &str) -> Option<String> {
+    if name != "compression" {
+        return None;
     }
-    Ok(())
+    let why = maps::compression_contradiction(text)?;
+    Some(format!("table option {name} is stored, but Cassandra would refuse it: {why}"))
 }
 
 fn of_option(name: &str, error: Error) -> Error {

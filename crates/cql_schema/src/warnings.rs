@@ -1,6 +1,6 @@
 //! Warnings about options that are stored, but do not do what they do in Cassandra.
 
-use crate::ddl::{Ddl, TableChange};
+use crate::ddl::{Ddl, TableChange, ViewChange};
 use crate::feed::{CDC, asks_for_feed, asks_for_images};
 use crate::{Schema, Setting, Storage, TransactionalMode, options};
 use protocol::ClusterVersion;
@@ -22,6 +22,8 @@ impl Ddl {
             }
             Self::CreateTable { table, .. } => of_options(&table.options),
             Self::AlterTable { change: TableChange::With { options, .. }, .. } => of_options(options),
+            Self::View { change: ViewChange::Create { view, .. }, .. } => contradictions(&view.options),
+            Self::View { change: ViewChange::Alter { options, .. }, .. } => contradictions(options),
             _ => Vec::new(),
         }
     }
@@ -51,8 +53,12 @@ impl Ddl {
     }
 }
 
+fn contradictions(given: &BTreeMap<String, String>) -> Vec<String> {
+    given.iter().filter_map(|(name, text)| options::contradiction(name, text)).collect()
+}
+
 fn of_options(given: &BTreeMap<String, String>) -> Vec<String> {
-    let mut warnings = Vec::new();
+    let mut warnings = contradictions(given);
     let defaults = Setting::defaults();
     for (name, value) in options::settings(given) {
         if let Some((_, instead)) = WITHOUT_EFFECT.iter().find(|(known, _)| *known == name)

@@ -152,7 +152,7 @@ impl Ddl {
 }
 
 fn check_options(given: &BTreeMap<String, String>, mut current: BTreeMap<String, String>) -> Result<(), Error> {
-    given.iter().try_for_each(|(name, text)| options::check(name, text))?;
+    given.iter().try_for_each(|(name, text)| options::parse(name, text).map(drop))?;
     let bounds = ["min_index_interval", "max_index_interval"];
     current.extend(given.clone());
     let settings = BTreeMap::from_iter(options::settings(&current));

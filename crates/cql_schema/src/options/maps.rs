@@ -153,35 +153,31 @@ pub(super) fn compression(text: &str) -> Result<Setting, Error> {
     Ok(Setting::Map(entries))
 }
 
-/// Refuses sub-options of `compression` that contradict each other, or that ask for the impossible.
-pub(super) fn check_compression(text: &str) -> Result<(), Error> {
-    let entries = entries(text)?;
-    if parse_option_map(text).is_some_and(|given| given.len() > entries.len()) {
-        return Err(Error::syntax(At::NOWHERE, "a sub-option is given twice"));
+/// How the sub-options of `compression` contradict each other or ask for the impossible, if they do.
+pub(super) fn compression_contradiction(text: &str) -> Option<String> {
+    let entries = entries(text).ok()?;
+    if parse_option_map(text)?.len() > entries.len() {
+        return Some("a sub-option is given twice".to_owned());
     }
-    let refuse = |why: String| Err(Error::config(At::NOWHERE, why));
     for (old, new) in RENAMED_COMPRESSION {
         if entries.contains_key(old) && entries.contains_key(new) {
-            return refuse(format!("{old} is the old name of {new}; give only one of them"));
+            return Some(format!("{old} is the old name of {new}; give only one of them"));
         }
     }
     let is_disabled = entries.get("enabled").is_some_and(|value| value.eq_ignore_ascii_case("false"));
     if is_disabled && let Some(other) = entries.keys().find(|name| *name != "enabled") {
-        return refuse(format!("'enabled': 'false' allows no other sub-option; remove {other}"));
+        return Some(format!("'enabled': 'false' allows no other sub-option; remove {other:.100}"));
     }
     if entries.get("class").is_some_and(String::is_empty) {
-        return refuse("class is empty; write {'enabled': 'false'} to turn compression off".to_owned());
+        return Some("class is empty; write {'enabled': 'false'} to turn compression off".to_owned());
     }
     let number = |name: &str| entries.get(name).and_then(|value| value.parse::<f64>().ok());
-    if let Some(ratio) = number("min_compress_ratio").filter(|ratio| *ratio > 0.0 && *ratio < 1.0) {
-        return Err(wrong_value("0 or at least 1 for min_compress_ratio", &ratio.to_string()));
+    if number("min_compress_ratio").is_some_and(|ratio| ratio > 0.0 && ratio < 1.0) {
+        return Some("min_compress_ratio must be 0 or at least 1".to_owned());
     }
-    for (name, most) in COMPRESSION_MAXIMA {
-        if number(name).is_some_and(|value| value > most) {
-            return Err(wrong_value(&format!("at most {most} for {name}"), &entries[name]));
-        }
-    }
-    Ok(())
+    let (name, most) =
+        COMPRESSION_MAXIMA.iter().find(|(name, most)| number(name).is_some_and(|value| value > *most))?;
+    Some(format!("{name} must be at most {most}"))
 }
 
 /// Cassandra accepts any map here and discards it: only server plug-ins can set extensions.

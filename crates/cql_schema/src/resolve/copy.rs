@@ -88,7 +88,7 @@ fn copied_options(source: &Table) -> BTreeMap<String, String> {
             Ok(_) => text.clone(),
             Err(_) => continue,
         };
-        if options::check(name, &text).is_ok() {
+        if options::parse(name, &text).is_ok() {
             copied.insert(name.clone(), text);
         }
     }
