@@ -24,7 +24,12 @@ fn has_applied(world: &mut World) -> bool {
 }
 
 /// Each with whether it holds by our rule, and by Cassandra's.
-const INEQUALITIES: [(&str, bool, bool); 10] = [
+const INEQUALITIES: [(&str, bool, bool); 15] = [
+    ("a.w != a.w", false, false),
+    ("none.v + 1 != a.w", false, false),
+    ("NOT a.s != none.s", true, true),
+    ("a.v != a.v", false, false),
+    ("a.w != a.v", true, false),
     ("none.v != 1", true, false),
     ("1 != a.w AND a.v = 10", true, false),
     ("a.v != 1", true, true),

@@ -160,7 +160,7 @@ impl<'a> Binder<'a> {
                 let (at, right) = (right.at, self.other_side(&spec, right)?);
                 let ty = comparable(&left.ty, &right.ty, at)?;
                 let sides = [left, right].map(|side| if is_number(&ty) { side.converted(&ty) } else { side });
-                Ok(Typed::call(Builtin::Compare(comparison, ty), sides, Type::Boolean).expr)
+                Ok(compared(comparison, ty, sides.map(|side| side.expr)))
             }
             ConditionTest::In(terms) => {
                 let (left, spec) = self.tested(left)?;
@@ -226,6 +226,18 @@ impl<'a> Binder<'a> {
         }
         Ok(())
     }
+}
+
+/// The test of two values of type `ty`. Two nulls are not unequal, as in `UPDATE ... IF`.
+fn compared(comparison: Comparison, ty: Type, sides: [Expr; 2]) -> Expr {
+    let function = Builtin::Compare(comparison, ty);
+    if comparison != Comparison::Ne || sides.iter().any(|side| matches!(side, Expr::Constant(Some(_)))) {
+        return Expr::Call(function, sides.into());
+    }
+    // The function is true for two nulls, and must stay so for the plans that releases have stored.
+    let nulls = sides.iter().map(|side| Expr::Call(Builtin::IsNull, vec![side.clone()])).collect();
+    let has_value = Expr::Call(Builtin::Not, vec![Expr::Call(Builtin::All, nulls)]);
+    Expr::Call(Builtin::All, vec![has_value, Expr::Call(function, sides.into())])
 }
 
 /// The type in which two values are compared.

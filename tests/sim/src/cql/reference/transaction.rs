@@ -153,11 +153,12 @@ impl<'r> Run<'r> {
         }
     }
 
-    /// A comparison with null is false, except for `!=` if `null_differs`.
+    /// A comparison with null is false, except for `!=` with a value if `null_differs`.
     fn compares(&self, left: &Term, comparison: Comparison, right: &Term, null_differs: bool) -> Result<bool, Stop> {
         let ty = self.type_of(if left.reads_rows() { left } else { right })?;
         Ok(match (self.evaluated(left, ty)?, self.evaluated(right, ty)?) {
             (Some(left), Some(right)) => select::compare(comparison, left.cmp(&right)),
+            (None, None) => false,
             _ => null_differs && comparison == Comparison::Ne,
         })
     }
