@@ -97,6 +97,7 @@ impl<'a> Binder<'a> {
         table: usize,
         select: &Select,
         names_partitions: bool,
+        is_let: bool,
     ) -> Result<Option<Split>, Error> {
         let UsedTable { keyspace, table: base, .. } = self.tables[table];
         let index_for = |relation: &Relation| {
@@ -118,9 +119,8 @@ impl<'a> Binder<'a> {
         };
         let mut filters = Vec::new();
         for (_, other) in select.relations.iter().enumerate().filter(|(other, _)| *other != position) {
-            if self.in_transaction {
-                let message =
-                    "in a transaction, a lookup by a unique index takes no other restriction; test the row with IF";
+            if is_let {
+                let message = "in a LET, a lookup by a unique index takes no other restriction; test the row with IF";
                 return Err(Error::invalid(other.column.at, message));
             }
             let column = self.restricted_column(table, other)?;

@@ -4,7 +4,7 @@
 //! usual one for its spelling.
 
 use super::label::label;
-use super::literal::{KEPT, constant, part_name, part_types};
+use super::literal::{KEPT, constant, is_parenthesized, part_name, part_types};
 use super::prepared::Extra;
 use super::{Binder, ColumnSpec};
 use crate::expr::{Builtin, Expr, TimeFunction};
@@ -160,9 +160,7 @@ impl Binder<'_> {
     pub(super) fn expression_for(&mut self, spec: &ColumnSpec, term: &Term) -> Result<Expr, Error> {
         let wrong = |why: String| Error::invalid(term.at, format!("column {}: {why}", spec.name));
         match &term.kind {
-            TermKind::Tuple(terms) if terms.len() == 1 && !matches!(spec.ty.unfrozen(), Type::Tuple(_)) => {
-                self.expression_for(spec, &terms[0])
-            }
+            TermKind::Tuple(terms) if is_parenthesized(&spec.ty, terms) => self.expression_for(spec, &terms[0]),
             TermKind::List(_) | TermKind::Set(_) | TermKind::Tuple(_) | TermKind::Map(_) | TermKind::Fields(_)
                 if term.reads_rows() =>
             {

@@ -17,13 +17,15 @@ impl Binder<'_> {
     pub(super) fn filter(&mut self, table: usize, column: usize, relation: &Relation) -> Result<FilterUse, Error> {
         let (at, name) = (relation.column.at, &relation.column.text);
         let spec = self.tables[table].spec(self.column_at(table, column));
+        let known_references = self.template.logic.inputs.len();
         let (kind, is_negated, choices) = match (&relation.test, Given::of(column, &relation.test)) {
             (_, Some((comparison, given))) => {
                 if spec.ty.is_open() && !self.is_local {
-                    self.refuse_from_v2(Error::invalid(
-                        at,
-                        format!("column {name} is not frozen, so WHERE cannot compare it"),
-                    ));
+                    let error = Error::invalid(at, format!("column {name} is not frozen, so WHERE cannot compare it"));
+                    if self.in_transaction {
+                        return Err(error);
+                    }
+                    self.refuse_from_v2(error);
                 }
                 if spec.ty.has_duration() && !matches!(comparison, Comparison::Eq | Comparison::Ne) {
                     return Err(Error::invalid(at, "durations have no order; compare them with '=' or '!='"));
@@ -72,6 +74,10 @@ impl Binder<'_> {
             }
             _ => return Err(Error::invalid(at, "token() cannot be restricted in this statement")),
         };
+        if self.template.logic.inputs.len() > known_references {
+            let message = format!("the filter on column {name} cannot use a reference; give a value or a bind marker");
+            return Err(Error::invalid(at, message));
+        }
         if is_negated || !matches!(kind, FilterKind::Compare(_)) {
             self.require_v2(at, &format!("this restriction on column {name}"));
         }

@@ -56,10 +56,7 @@ impl Binder<'_> {
             (Type::Timestamp, TermKind::Text(text)) if text.eq_ignore_ascii_case("now") => {
                 self.current_timestamp(term.at)
             }
-            // The parser cannot tell a parenthesized term from a tuple with one component.
-            (ty, TermKind::Tuple(terms)) if terms.len() == 1 && !matches!(ty, Type::Tuple(_)) => {
-                self.source_of(spec, &terms[0])
-            }
+            (ty, TermKind::Tuple(terms)) if is_parenthesized(ty, terms) => self.source_of(spec, &terms[0]),
             (ty, kind) => match constant(kind) {
                 Some(constant) => from_text(ty, constant).map(Source::Bytes).map_err(wrong),
                 None => self.composite_of(&spec, part_types(ty, kind).map_err(wrong)?, term),
@@ -95,6 +92,22 @@ impl Binder<'_> {
     }
 }
 
+/// Whether `(terms)` is a value of type `ty` in parentheses. The parser cannot tell that from a tuple with one component.
+pub(super) fn is_parenthesized(ty: &Type, terms: &[Term]) -> bool {
+    let [only] = terms else { return false };
+    match ty.unfrozen() {
+        Type::Tuple(_) => false,
+        // The term is the only field if it cannot be the whole value.
+        Type::User(user) if user.fields.len() == 1 => match &only.kind {
+            TermKind::List(_) | TermKind::Map(_) => false,
+            TermKind::Set(elements) => elements.is_empty(),
+            TermKind::Tuple(components) => components.len() == 1,
+            kind => constant(kind).is_none(),
+        },
+        _ => true,
+    }
+}
+
 /// Pairs the terms of a collection, tuple or user type literal with their types, in serialization order.
 pub(super) fn part_types<'t>(ty: &'t Type, kind: &'t TermKind) -> Result<Vec<(&'t Type, Option<&'t Term>)>, String> {
     Ok(match (ty.unfrozen(), kind) {
@@ -114,6 +127,9 @@ pub(super) fn part_types<'t>(ty: &'t Type, kind: &'t TermKind) -> Result<Vec<(&'
         (Type::Map(_), TermKind::Set(terms)) if terms.is_empty() => Vec::new(),
         (Type::Tuple(of), TermKind::Tuple(terms)) if terms.len() <= of.len() => {
             of.iter().enumerate().map(|(at, ty)| (ty, terms.get(at))).collect()
+        }
+        (Type::User(of), TermKind::Tuple(terms)) if terms.len() == of.fields.len() => {
+            of.fields.iter().zip(terms).map(|((_, ty), term)| (ty, Some(term))).collect()
         }
         (Type::User(of), TermKind::Set(terms)) if terms.is_empty() => {
             of.fields.iter().map(|(_, ty)| (ty, None)).collect()

@@ -36,7 +36,7 @@ impl<'a> Binder<'a> {
                 aliases.push((&alias.text, item.clone(), spec.ty));
             }
         }
-        let split = self.split(table, &of.select)?;
+        let split = self.split(table, &of.select, true)?;
         let (read, _) = self.read(table, &of.select, &items, true, &split)?;
         let columns = match of.select.selection {
             Selection::All => None,

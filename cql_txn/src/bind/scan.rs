@@ -23,7 +23,7 @@ pub(super) struct Split {
 
 impl Binder<'_> {
     /// Sorts the relations of a SELECT into key restrictions, token bounds and filters.
-    pub(super) fn split(&mut self, table: usize, select: &Select) -> Result<Split, Error> {
+    pub(super) fn split(&mut self, table: usize, select: &Select, is_let: bool) -> Result<Split, Error> {
         self.check_relations(&select.relations);
         let partition = self.tables[table].table.partition_key();
         let is_given = |relation: &&Relation, name: &str| {
@@ -35,7 +35,7 @@ impl Binder<'_> {
         };
         let given = |name: &str| select.relations.iter().any(|relation| is_given(&relation, name));
         let names_partitions = partition.iter().all(|column| given(&column.name));
-        if let Some(split) = self.by_unique_index(table, select, names_partitions)? {
+        if let Some(split) = self.by_unique_index(table, select, names_partitions, is_let)? {
             return Ok(split);
         }
         let is_scan = !self.in_transaction && (self.is_local || !names_partitions);
@@ -48,7 +48,7 @@ impl Binder<'_> {
         // An index makes ALLOW FILTERING unnecessary if it serves all that the primary key does not.
         let is_allowed = select.clauses.allow_filtering || self.is_local;
         let may_be_indexed = !self.tables[table].table.indexes.is_empty() && is_keyed.contains(&false);
-        let may_filter = !self.in_transaction && (is_allowed || may_be_indexed);
+        let may_filter = !is_let && (is_scan || names_partitions) && (is_allowed || may_be_indexed);
         let mut split = Split { is_scan, keyed: Vec::new(), filters: Vec::new(), indexed: None };
         let mut indexed_columns = BTreeSet::new();
         let mut unindexed = Vec::new();
@@ -67,7 +67,9 @@ impl Binder<'_> {
             }
             let names_partition = column < partition.len() && Given::of(column, &relation.test).is_some();
             let names_rows = !is_scan && self.tables[table].is_key(column);
-            if may_filter && (is_scan || !names_partition) {
+            // A page narrows its reads by the filters on clustering columns, but a transaction has no pages.
+            let narrows_read = self.in_transaction && is_keyed;
+            if may_filter && (is_scan || !names_partition) && !narrows_read {
                 let filter = self.filter(table, column, relation)?;
                 let filter = if is_keyed { filter } else { self.analyzed(table, filter) };
                 if self.index_for(table, &filter).is_some() {
@@ -76,7 +78,7 @@ impl Binder<'_> {
                     unindexed.push((relation, column));
                 }
                 split.filters.push(filter);
-            } else if names_rows || self.in_transaction {
+            } else if names_rows || is_let || self.in_transaction && !names_partitions {
                 split.keyed.push(relation.clone());
             } else {
                 return Err(self.needs_filtering(table, relation));

@@ -46,7 +46,7 @@ impl Binder<'_> {
                 (std::mem::take(&mut self.items), specs)
             }
         };
-        let split = self.split(table, select)?;
+        let split = self.split(table, select, false)?;
         if select.clauses.distinct && !self.is_local {
             self.check_distinct(table, select, &items, split.is_scan)?;
         }

@@ -43,7 +43,8 @@ impl<'a> Resolver<'a> {
         let arguments = name.arguments.iter().map(|argument| self.expand(argument)).collect::<Result<Vec<_>, _>>()?;
         let (text, at) = (&*name.name.text, name.name.at);
         match (text, &arguments[..]) {
-            ("set", [key]) | ("map", [key, _]) if key.has_duration() => {
+            // As in Cassandra, a duration inside another type sorts by its bytes.
+            ("set", [key]) | ("map", [key, _]) if *key.unfrozen() == Type::Duration => {
                 Err(Error::invalid(at, "durations have no order, so they cannot be set elements or map keys"))
             }
             ("vector", [element]) => match name.dimension.and_then(|dimension| u16::try_from(dimension).ok()) {
