@@ -126,7 +126,7 @@ struct UsedLet<'a> {
 struct Binder<'a> {
     schema: &'a Schema,
     keyspace: Option<&'a str>,
-    /// Affects only result types. Everything else follows the version at which values are bound.
+    /// Affects result types and how floats are added. Everything else follows the version at which values are bound.
     version: ClusterVersion,
     markers: &'a [Marker],
     variables: Vec<Option<ColumnSpec>>,

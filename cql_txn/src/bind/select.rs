@@ -10,7 +10,7 @@ use cql_syntax::ast::{
     ColumnSelector, Comparison, Function, Name, RelationTest, Select, Selection, Selector, Term, TermKind,
 };
 use cql_value::error::{At, Error};
-use cql_value::{Type, is_number};
+use cql_value::{FloatTotal, Type, is_number};
 use protocol::ClusterVersion;
 use std::borrow::Cow;
 
@@ -34,7 +34,8 @@ impl Binder<'_> {
         let is_sorted = is_sorted && (!has_aggregate || !select.clauses.group_by.is_empty());
         let is_plain = !(select.clauses.json || is_sorted || self.is_local)
             && select.clauses.group_by.is_empty()
-            && select.clauses.nearest.is_none();
+            && select.clauses.nearest.is_none()
+            && !simple.iter().flatten().any(|selector| self.adds_floats(table, selector));
         let (mut items, specs) = match simple.filter(|_| is_plain) {
             Some(simple) => self.selected(table, &selectors, &simple)?,
             None => {
@@ -58,6 +59,14 @@ impl Binder<'_> {
         let (read, limit) = self.read(table, select, &items, false, &split)?;
         self.template.returning = ReturningUse::Rows { read, items, filters: split.filters, limit };
         Ok(specs)
+    }
+
+    /// Whether the selector is a sum or average that the coordinator must compute, because a plan would add its floats
+    /// without compensation. Until cluster version 5, the plan of an interactive statement must be that of 0.4.0.
+    fn adds_floats(&self, table: usize, selector: &ColumnSelector) -> bool {
+        matches!(selector.function, Some(Function::Sum | Function::Avg))
+            && self.version >= ClusterVersion::V5
+            && self.tables[table].table.column(&selector.column.text).is_some_and(|of| FloatTotal::serves(&of.ty))
     }
 
     /// The select list, with `*` spelled out.

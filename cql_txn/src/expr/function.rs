@@ -6,7 +6,7 @@ use crate::template::RING_END;
 use cql_syntax::ast::{Comparison, Operator};
 use cql_value::arithmetic::{absolute, calculate, common_type, convert, negate, round, through_double};
 use cql_value::error::Class;
-use cql_value::{Similarity, Type, add, average, composite, element, entries, field, logarithm, zero};
+use cql_value::{FloatTotal, Similarity, Type, add, average, composite, element, entries, field, logarithm, zero};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 
@@ -60,6 +60,8 @@ pub(crate) enum Builtin {
     All,
     Any,
     Similarity(Similarity),
+    /// The compensated sum, or with the flag the average, of a collection of floats. Requires cluster version 5.
+    FloatTotal(Type, bool),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -204,6 +206,13 @@ impl Builtin {
             }
             (Self::Sum(ty), [value]) => items(value, 1).try_fold(zero(ty), |sum, item| add(ty, &sum, item, false))?,
             (Self::Average(ty), [value]) => average(ty, items(value, 1))?,
+            (Self::FloatTotal(ty, is_average), [value]) => {
+                let mut total = FloatTotal::new(*is_average);
+                for item in items(value, 1) {
+                    total.take(ty, item);
+                }
+                total.finish(ty)
+            }
             (Self::Similarity(similarity), [left, right]) => {
                 similarity.check(left)?;
                 similarity.check(right)?;

@@ -7,7 +7,7 @@ use crate::template::{ReturningUse, Template};
 use crate::version1;
 use cql_syntax::ast::Function;
 use cql_value::error::{At, Error};
-use cql_value::{Average, Type, add, integer, zero};
+use cql_value::{Average, FloatTotal, Type, add, integer, zero};
 use std::cmp::Ordering;
 
 /// The running aggregates.
@@ -29,6 +29,8 @@ pub(crate) enum Running {
     },
     Sum(Option<Vec<u8>>),
     Average(Average),
+    /// The sum or average of floating-point numbers.
+    Floats(FloatTotal),
     /// The minimum or maximum: a value replaces the current one if it compares like this.
     Extreme(Ordering, Option<Vec<u8>>),
 }
@@ -70,7 +72,7 @@ impl Combined {
         let take = |(running, _): &mut (Running, Type)| match running {
             Running::Count { count, .. } => Some(std::mem::take(count).to_be_bytes().to_vec()),
             Running::First(value) | Running::Sum(value) | Running::Extreme(_, value) => value.take(),
-            Running::Average(_) => None,
+            Running::Average(_) | Running::Floats(_) => None,
         };
         std::mem::take(&mut self.has_rows).then(|| self.columns.iter_mut().map(take).collect())
     }
@@ -109,6 +111,9 @@ impl Running {
     pub(crate) fn of(function: Option<Function>, ty: &Type, counts_nulls: bool) -> Self {
         match function {
             Some(Function::Count) => Self::Count { count: 0, counts_nulls },
+            Some(total @ (Function::Sum | Function::Avg)) if FloatTotal::serves(ty) => {
+                Self::Floats(FloatTotal::new(total == Function::Avg))
+            }
             Some(Function::Sum) => Self::Sum(None),
             Some(Function::Avg) => Self::Average(Average::new(ty)),
             Some(Function::Min) => Self::Extreme(Ordering::Less, None),
@@ -122,9 +127,10 @@ impl Running {
             Self::First(value) | Self::Extreme(_, value) => value,
             Self::Count { count, .. } => Some(count.to_be_bytes().to_vec()),
             Self::Sum(None) => Some(zero(ty)),
-            // Adding zero, as Cassandra does, turns 1E+2 into 100 and -0.0 into 0.0.
+            // Adding zero, as Cassandra does, turns 1E+2 into 100.
             Self::Sum(Some(sum)) => Some(add(ty, &zero(ty), &sum, false).unwrap_or(sum)),
             Self::Average(average) => Some(average.finish(ty)),
+            Self::Floats(total) => Some(total.finish(ty)),
         }
     }
 
@@ -137,6 +143,7 @@ impl Running {
             (Self::Sum(Some(sum)), Some(value)) => *sum = add(ty, sum, value, false).map_err(failed)?,
             (Self::Sum(sum), Some(value)) => *sum = Some(value.to_vec()),
             (Self::Average(average), Some(value)) => average.take(ty, value).map_err(failed)?,
+            (Self::Floats(total), Some(value)) => total.take(ty, value),
             (Self::Extreme(wanted, best), Some(value)) => {
                 if best.as_ref().is_none_or(|best| ty.compare(value, best) == *wanted) {
                     *best = Some(value.to_vec());
