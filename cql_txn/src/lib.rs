@@ -12,6 +12,7 @@
 
 mod allowance;
 mod bind;
+mod caveat;
 mod check;
 mod expr;
 mod index;

@@ -29,6 +29,7 @@ pub(crate) use source::{Choices, KEY_MAX, KeyPart, Source};
 pub(crate) use version::Versions;
 pub(crate) use write::{AssignmentUse, OperandUse, Times, WriteUse, ttl_of};
 
+use crate::caveat::Caveats;
 use crate::plan::{
     ColumnRef, Columns, Header, Item, Op, Part, PlanKey, PlanTable, PlanWrite, Read, ReadMode, Returning, Slices,
     Steps, WriteKind,
@@ -71,6 +72,7 @@ pub(crate) struct Template {
     /// How many entries of `partitions` and `reads` belong to LET and SELECT. The rest belong to the writes.
     pub(crate) own: (usize, usize),
     pub(crate) versions: Versions,
+    pub(crate) caveats: Caveats,
     /// Set if the statement is valid only in an interactive transaction.
     pub(crate) error_alone: Option<Error>,
     /// Present if the coordinator computes the result from the rows that the plan returns.

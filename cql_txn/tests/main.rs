@@ -3,6 +3,7 @@
 mod branches;
 mod budgets;
 mod bundles;
+mod caveats;
 mod checks;
 mod counters;
 mod damage;

@@ -2,6 +2,7 @@
 
 use super::expression::{Scope, Typed, is_untyped, unbracketed, unknown_type};
 use super::{Binder, ColumnSpec};
+use crate::caveat::Caveat;
 use crate::expr::{Builtin, Math, Quantity, TimeFunction};
 use cql_syntax::ast::{Function, Name, Term, TermKind};
 use cql_value::error::Error;
@@ -28,6 +29,11 @@ impl Call<'_> {
             format!("{}() takes {what}, not a value of type {}", self.name.text, found.cql_name()),
         )
     }
+}
+
+/// Whether the term is a number that is valid for a `date`, as well as for a `timestamp`.
+fn is_number_of_date(term: &Term) -> bool {
+    matches!(&unbracketed(term).kind, TermKind::Integer(digits) | TermKind::Text(digits) if digits.parse::<u32>().is_ok())
 }
 
 impl Binder<'_> {
@@ -136,6 +142,15 @@ impl Binder<'_> {
             }
             _ => return Ok(None),
         };
+        match function {
+            TimeFunction::MinTimeUuid(_) | TimeFunction::MaxTimeUuid(_) if call.wanted == Some(&Type::Uuid) => {
+                self.template.caveats.add(Caveat::UuidBound);
+            }
+            TimeFunction::ToTimestamp(_) if is_number_of_date(&call.terms[0]) => {
+                self.template.caveats.add(Caveat::NumberAsTimestamp);
+            }
+            _ => {}
+        }
         let ty = function.ty();
         Ok(Some(Typed::call(Builtin::Time(function), arguments, ty)))
     }
@@ -235,6 +250,9 @@ impl Binder<'_> {
             ("collectionmin" | "collectionmax", ty) => return Err(call.takes("a list or set", ty)),
             (_, ty) => return Err(call.takes("a list or set of numbers", ty)),
         };
+        if function == Builtin::Average(Type::Decimal) {
+            self.template.caveats.add(Caveat::DecimalAverage);
+        }
         Ok(Typed::call(function, [collection], ty))
     }
 

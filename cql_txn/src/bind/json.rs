@@ -58,6 +58,9 @@ impl Binder<'_> {
         let known = &self.tables[table];
         let columns: Vec<ColumnSpec> = known.table.columns.iter().map(|column| known.spec(column)).collect();
         let names: Vec<String> = columns.iter().map(|column| column.name.clone()).collect();
+        if columns.iter().any(has_address) {
+            self.template.caveats.json_with_addresses.push(source.clone());
+        }
         let row = JsonRow { source, columns, keeps_others: json.keeps_others, at };
         let first = self.hide(names.len(), Extra::Json(row), at)?;
         let hidden = (first..).zip(names).map(|(index, text)| {
@@ -109,6 +112,9 @@ impl Binder<'_> {
     pub(super) fn json_value(&mut self, spec: &ColumnSpec, name: &Name, text: &Term) -> Result<Source, Error> {
         let argument = ColumnSpec { name: format!("arg0(system.{})", name.text), ty: Type::Text, ..spec.clone() };
         let source = self.source_of(argument, text)?;
+        if has_address(spec) {
+            self.template.caveats.json_with_addresses.push(source.clone());
+        }
         let value = JsonValue { source, spec: spec.clone(), function: name.text.clone(), at: name.at };
         Ok(Source::Marker { index: self.hide(1, Extra::FromJson(value), name.at)?, ty: spec.ty.clone() })
     }
@@ -124,6 +130,10 @@ impl JsonValue {
             Error { class, ..error }
         })
     }
+}
+
+fn has_address(spec: &ColumnSpec) -> bool {
+    spec.ty.has(&|ty| *ty == Type::Inet)
 }
 
 fn value_of(spec: &ColumnSpec, value: &RawValue, schema: &Schema, at: At) -> Result<Given, Error> {

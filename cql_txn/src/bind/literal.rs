@@ -1,6 +1,7 @@
 //! Type checking of terms and their conversion to value sources.
 
 use super::{Binder, ColumnSpec};
+use crate::caveat::{Caveat, is_mapped_address};
 use crate::template::Source;
 use cql_syntax::ast::{Term, TermKind};
 use cql_value::error::{At, Error};
@@ -45,6 +46,9 @@ impl Binder<'_> {
                 *variable = Some(spec);
             }
             return Ok(Source::Marker { index: *index, ty });
+        }
+        if matches!((&spec.ty, &term.kind), (Type::Inet, TermKind::Text(text)) if is_mapped_address(text)) {
+            self.template.caveats.add(Caveat::MappedAddress);
         }
         let wrong = |why: String| Error::invalid(term.at, format!("column {}: {why}", spec.name));
         match (spec.ty.unfrozen(), &term.kind) {

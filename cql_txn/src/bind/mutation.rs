@@ -5,6 +5,7 @@ use protocol::ClusterVersion;
 
 use super::part::Usage;
 use super::{Binder, ColumnSpec};
+use crate::caveat::Caveat;
 use crate::plan::{Op, StatementLogic, TIME_TO_LIVE, WriteKind};
 use crate::template::{AssignmentUse, OperandUse, PartUse, ReadUse, Source, Times, WriteUse};
 use cql_schema::{ColumnKind, Storage};
@@ -277,8 +278,26 @@ impl Binder<'_> {
             Type::User(_) => true,
             ty => ty.is_open() && of.op.reads_old_value(),
         });
+        if rows.prefix.iter().any(|part| !part.is_one()) {
+            for assignment in &assignments {
+                if let Some(caveat) = self.caveat_with_in(table, assignment) {
+                    self.template.caveats.add(caveat);
+                }
+            }
+        }
         let counts = self.tables[table].table.has_counters();
         self.template.writes.push(WriteUse { partition, kind, rows, times, counts, assignments, at });
+    }
+
+    /// How Cassandra differs for an assignment in a statement with IN on a clustering column.
+    fn caveat_with_in(&self, table: usize, assignment: &AssignmentUse) -> Option<Caveat> {
+        let ty = &self.column_at(table, assignment.column).ty;
+        let needs_old_value = match (ty, assignment.op) {
+            (Type::List(_), op) if assignment.is_static && op != Op::Delete => return Some(Caveat::StaticListWithIn),
+            (Type::List(_), op) => matches!(op, Op::Put | Op::Subtract),
+            (ty, op) => !ty.is_open() && matches!(op, Op::Add | Op::Subtract),
+        };
+        (self.in_transaction && needs_old_value && !assignment.is_static).then_some(Caveat::EditWithIn)
     }
 
     /// Resolves a column to be written. Fails for a primary key column.

@@ -4,6 +4,7 @@ use super::expression::{Scope, Typed, is_untyped, unbracketed, unknown_type};
 use super::label::selector_label;
 use super::select::{column_term, is_fixed, ordered_columns};
 use super::{Binder, ColumnSpec};
+use crate::caveat::Caveat;
 use crate::expr::Expr;
 use crate::nearest::NEAREST_MAX;
 use crate::projection::{Aggregate, Form, Nearest};
@@ -162,6 +163,9 @@ impl Binder<'_> {
                 term.at,
                 format!("{}() requires a number, not a value of type {}", function.name(), ty.cql_name()),
             ));
+        }
+        if function == Function::Avg && ty == Type::Decimal {
+            self.template.caveats.add(Caveat::DecimalAverage);
         }
         let ty = if function == Function::Count { Type::BigInt } else { ty };
         let inputs = &mut self.form().inputs;

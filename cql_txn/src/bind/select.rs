@@ -3,6 +3,7 @@
 use super::part::Usage;
 use super::scan::Split;
 use super::{Binder, ColumnSpec};
+use crate::caveat::Caveat;
 use crate::plan::{CELLS, Columns, TIME_TO_LIVE, WRITE_TIME};
 use crate::template::{Fetch, ItemUse, LimitUse, PartUse, ReadUse, ReturningUse, Source};
 use cql_schema::ColumnKind;
@@ -184,6 +185,9 @@ impl Binder<'_> {
                     at,
                     format!("{word}() requires a number, but column {} has type {ty}", spec.name),
                 ));
+            }
+            if function == Function::Avg && spec.ty == Type::Decimal {
+                self.template.caveats.add(Caveat::DecimalAverage);
             }
             self.prefers_v2 |=
                 function == Function::Sum && matches!(spec.ty, Type::Decimal | Type::Float | Type::Double);

@@ -104,6 +104,11 @@ impl Binder<'_> {
         // Unlike Cassandra, a single INSERT returns the stored static values: the first release did, and they are true.
         if writes_statics || !is_batch && expects(Expectation::NotExists) {
             fetched.extend(used.static_columns());
+            if !writes_statics {
+                // The result starts with `[applied]`.
+                let statics = (1..).zip(&shown).filter(|(_, column)| used.is_static(**column));
+                self.template.caveats.returned_statics = statics.map(|(position, _)| position).collect();
+            }
         }
         let fetches_statics = fetched.iter().any(|column| used.is_static(*column));
         self.template.returning = ReturningUse::Applied(AppliedUse {

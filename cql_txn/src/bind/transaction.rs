@@ -2,9 +2,11 @@
 
 use super::expression::{Scope, Typed, is_untyped, unbracketed};
 use super::{Binder, ColumnSpec};
+use crate::caveat::Caveat;
 use crate::expr::{Builtin, Expr};
 use crate::plan;
 use crate::template::{ConditionUse, ReferenceUse, Source, TestUse, compared_with_null};
+use cql_schema::ColumnKind;
 use cql_syntax::ast::{
     BodyStatement, Branch, Comparison, Condition, ConditionTest, Part, Reference, Returning, Term, TermKind,
     Transaction,
@@ -122,15 +124,24 @@ impl<'a> Binder<'a> {
     fn tested_for_null(&mut self, reference: &Reference) -> Result<ReferenceUse, Error> {
         match reference.part {
             None => {
-                let (mut tested, _) = self.reference(reference)?;
+                let (mut tested, table) = self.reference(reference)?;
                 if tested.column.is_none() && self.counts_static_row {
                     // The first column is of the partition key, which a static row has too.
                     tested.column = Some(0);
+                } else if tested.column.is_none() && self.may_find_static_row(table, tested.read) {
+                    self.template.caveats.add(Caveat::StaticRowIsNull);
                 }
                 Ok(tested)
             }
             Some(_) => Ok(self.column_reference(reference, "IS NULL")?.0),
         }
+    }
+
+    /// Whether the read can find static values without a row. One that restricts a clustering column cannot.
+    fn may_find_static_row(&self, table: usize, read: usize) -> bool {
+        let rows = &self.template.reads[read].rows;
+        let has_statics = self.tables[table].table.columns.iter().any(|column| column.kind == ColumnKind::Static);
+        has_statics && rows.prefix.is_empty() && rows.bounds.is_empty()
     }
 
     fn condition(&mut self, condition: &Condition) -> Result<Expr, Error> {

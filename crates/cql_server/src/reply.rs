@@ -11,7 +11,7 @@ use crate::reservation::Origin;
 use crate::response::{Metadata, SchemaChange, put_page, put_rows, put_schema_change, put_void};
 use crate::server::Server;
 use crate::session::LOST_STATE;
-use crate::statement::Statement;
+use crate::statement::{Plan, Statement};
 use crate::statistics::Meter;
 use crate::traces::{TraceDetails, Traced};
 use cql_txn::{Bound, CELL_BYTES, Ddl, Outcome, Projection, Scanned, TxnResult, decode_result};
@@ -218,6 +218,11 @@ impl Reply {
             Outcome::Rows(rows) => {
                 self.meter.rows = rows.len();
                 let statement = Arc::clone(&self.statement);
+                if let Plan::Language(prepared) = statement.plan()
+                    && let Some(warning) = prepared.warning_for(&rows)
+                {
+                    self.warn(warning.to_owned());
+                }
                 match statement.columns() {
                     Some(columns) => {
                         let metadata = if statement.first_column().is_some() { Metadata::Full } else { self.metadata };

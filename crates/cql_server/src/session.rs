@@ -373,6 +373,7 @@ impl Session {
                     if let Some(warning) = fitted.as_ref().and_then(|fitted| fitted.warning.clone()) {
                         reply.warn(warning);
                     }
+                    prepared.warn_of_differences(values, |warning| reply.warn(warning.to_owned()));
                     if parameters.sets_now {
                         reply.warn(NOW_IS_IGNORED.to_owned());
                     }
