@@ -47,11 +47,6 @@ def branches_on_frozen_map(difference: Difference) -> bool:
     return compares_frozen_map(difference) and only_written_cells(difference)
 
 
-def warned_of_inequality(difference: Difference) -> bool:
-    steps = (step for step in difference.steps[-2:] if step.statement is difference.cause)
-    return any("!= is true for null" in warning for step in steps for warning in step.ours.warnings)
-
-
 def skips_branch_for_empty_element(difference: Difference) -> bool:
     """Only accordd has written, behind a comparison that Cassandra finds false because one side is empty."""
     is_unchanged = compare(difference.before, difference.theirs) is None

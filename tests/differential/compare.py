@@ -111,6 +111,12 @@ class Difference:
         return self.steps[-2 if is_check else -1].statement
 
     @property
+    def warnings(self) -> str:
+        """What accordd has warned of in its answer to `cause`."""
+        cause = next(step for step in reversed(self.steps) if step.statement is self.cause)
+        return "\n".join(cause.ours.warnings)
+
+    @property
     def before(self) -> Outcome:
         """Cassandra's contents at the last check before `cause`."""
         checks = [step.theirs for step in self.steps[:-1] if step.statement.kind == "check"]

@@ -126,12 +126,6 @@ def each_cell(is_excused: Callable[[Cell, list[Mutation]], bool]) -> Callable[[D
 
 
 @each_cell
-def only_writes_to_deleted_rows(cell: Cell, written: list[Mutation]) -> bool:
-    is_written = any(it.names_cell(cell) for it in written if not it.text.startswith("DELETE"))
-    return cell.theirs is None and is_written and any(it.deletes_rows and it.names_row(cell) for it in written)
-
-
-@each_cell
 def only_rows_of_element_deletions(cell: Cell, written: list[Mutation]) -> bool:
     deletions = (it for it in written if it.text.startswith("DELETE") and "list-element" in it.tags)
     return cell.theirs is None and any(it.names_row(cell) for it in deletions)

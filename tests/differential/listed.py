@@ -26,7 +26,6 @@ from .branches import (
     tests_frozen_map,
     tests_part_of_key,
     uses_part_of_key,
-    warned_of_inequality,
 )
 from .compare import Difference, compare, different_cells, is_ttl
 from .draw.scalars import varint
@@ -41,7 +40,6 @@ from .footprint import (
     only_rows_of_element_deletions,
     only_unset_appends,
     only_untested_cells,
-    only_writes_to_deleted_rows,
     only_written_cells,
     stored_cells,
 )
@@ -56,20 +54,22 @@ FAILED = "function_failure instead of (void|rows)"
 ACCEPTED_OR_FAILED = f"{ACCEPTED}|function_failure instead of invalid"
 ONE_REFUSED = f"{ACCEPTED}|{REFUSED}"
 DATA = "values|row count"
+STATIC_LIST_WARNING = "a static list is changed once"
 
+# A rule with this reason may excuse other rows or values only if the client was warned.
 COMPATIBILITY = "Released versions of accordd behave this way, and programs may rely on it."
 
 # Why accordd differs, for each rule below and for each difference in permissions/scripts.toml.
 REASONS = {
     "added-field": "Drivers read a missing field as null.",
     "aggregate-partition-limit": COMPATIBILITY,
-    "aggregate-rounding": COMPATIBILITY,
+    "average-overflow": "Cassandra rounds such an average to the digits with which its values are printed.",
     "canonical-value": "Equal keys need equal bytes.",
     "computed-nan": "Every node must compute the same bytes.",
     "condition-order": "The outcome of a condition must not vary.",
     "counter-column": COMPATIBILITY,
     "counter-minimum": "It wraps like any other overflow.",
-    "delete-and-write": COMPATIBILITY,
+    "decimal-average": COMPATIBILITY,
     "deleted-static-collection": "A result must not depend on a tombstone.",
     "descending-column": "A column's order does not change its type.",
     "disabled-role": "Disabling a role must lock it out.",
@@ -87,10 +87,10 @@ REASONS = {
     "impossible-time": "Such a time is probably a mistake.",
     "in-in-conditional-batch": "The ranges are in the batch's partition.",
     "in-in-transaction": "A reference needs one row, and no LIMIT has a special meaning.",
-    "increment-with-in": "Released versions do so, also outside a transaction.",
+    "increment-with-in": COMPATIBILITY,
     "index-combination": "One kind of index serves all queries.",
     "index-or-paging": "All matching rows must be returned, as Cassandra does without indexes and paging.",
-    "inet-spelling": "A node makes no DNS lookups for values, and stored keys must stay reachable.",
+    "inet-spelling": "A node makes no DNS lookups for values.",
     "infinite-integer": "A varint has no limit.",
     "integer-as-decimal": "No precision is lost.",
     "java-name": "Drivers cannot use Java class names.",
@@ -99,16 +99,16 @@ REASONS = {
     "julian-calendar": "Dates are printed by the Gregorian calendar.",
     "key-entry-filter": "A filter must hold for every row.",
     "literal-in-name": "Cassandra's spelling is that of Java.",
+    "mapped-address": COMPATIBILITY,
     "marker-in-collection": COMPATIBILITY,
     "marker-in-token": COMPATIBILITY,
-    "minimum-token": COMPATIBILITY,
     "mistyped-cast": "Such a conversion is probably a mistake.",
     "mistyped-literal": "Such a literal is probably a mistake.",
     "more-restrictions": "The meaning of these restrictions is clear.",
     "no-rows": "The statement affects no row.",
     "null-element": "Released versions refuse it, also outside a transaction.",
     "null-in-collection": "Drivers cannot decode a collection with a null.",
-    "null-inequality": "Released versions do so, it matches UPDATE ... IF, and a setting selects the other rule.",
+    "null-inequality": COMPATIBILITY,
     "null-operand": "Ignoring the addition would lose half of a transfer.",
     "null-slice": "A null bound means the same as an omitted one.",
     "order-across-partitions": "Drivers page by default, and rows beyond the LIMIT cannot be in the result.",
@@ -150,6 +150,8 @@ class Rule:
     cql: str = ""
     ours: str = ""
     theirs: str = ""
+    # Searched in the warnings that accordd has sent.
+    warns: str = ""
     when: Callable[[Difference], bool] | None = None
 
     def matches(self, difference: Difference) -> bool:
@@ -158,6 +160,7 @@ class Rule:
             and re.search(self.cql, difference.cause.text(), re.DOTALL)
             and re.search(self.ours, difference.ours.message)
             and re.search(self.theirs, difference.theirs.message, re.DOTALL)
+            and re.search(self.warns, difference.warnings)
             and (self.when is None or self.when(difference))
         )
 
@@ -326,20 +329,25 @@ def is_canonical_form(difference: Difference) -> bool:
     return ours == theirs[:start] + varint(int.from_bytes(theirs[start:], signed=True))
 
 
-def is_rounding(spec: Spec, ours: bytes | None, theirs: bytes | None) -> bool:
-    if not (ours and theirs and re.match(r"system\.(collection_)?(sum|avg)|e$", spec.name)):
-        return False
-    if spec.type == "decimal":
-        # Cassandra rounds a running average to the scale of the values that it has seen so far.
-        return "avg" in spec.name or spec.name == "e"
-    if spec.type not in ("float", "double"):
-        return False
-    left, right = struct.unpack(">2f" if spec.type == "float" else ">2d", ours + theirs)
-    return not math.isfinite(left + right) or math.isclose(left, right, rel_tol=1e-6, abs_tol=1e-6)
+def is_average(spec: Spec, ty: str) -> bool:
+    return spec.type == ty and bool(re.match(r"system\.(collection_)?avg|e$", spec.name))
 
 
-def only_rounding(difference: Difference) -> bool:
-    return all(is_rounding(*cell) for cell in different_cells(difference.ours, difference.theirs))
+def only_decimal_averages(difference: Difference) -> bool:
+    """Cassandra rounds a running average to the scale of the values that it has seen so far."""
+    cells = different_cells(difference.ours, difference.theirs)
+    return all(ours and theirs and is_average(spec, "decimal") for spec, ours, theirs in cells)
+
+
+def only_huge_averages(difference: Difference) -> bool:
+    """The last digits differ in averages of doubles whose sum can have overflowed."""
+    for spec, ours, theirs in different_cells(difference.ours, difference.theirs):
+        if not (ours and theirs and is_average(spec, "double")):
+            return False
+        left, right = struct.unpack(">2d", ours + theirs)
+        if not (abs(left) > 1e300 and math.isclose(left, right, rel_tol=1e-12)):
+            return False
+    return True
 
 
 def only_nan_signs(difference: Difference) -> bool:
@@ -364,7 +372,7 @@ VALUES = (
     Rule("time-spelling", ACCEPTED, theirs=rf"Unable to coerce '({DATE}| ?{TIME} ?)' to a formatted"),
     Rule("zone-abbreviation", REFUSED, ours="BST' is not a valid timestamp"),
     Rule("inet-spelling", REFUSED, ours=r"'(\d+(\.\d+){0,2}|00[\d.]+|\[.*\])' is not a valid inet"),
-    Rule("inet-spelling", "values", cql=r"v_inet.*::ffff:1"),
+    Rule("mapped-address", "values", cql=r"v_inet.*::ffff:1", warns="stays IPv6"),
     Rule("json-number", "values", cql=r'"v_decimal": -?[\d.]*(\d{17}|[eE])'),
     Rule(
         "marker-in-collection",
@@ -372,8 +380,9 @@ VALUES = (
         theirs=r"not supported inside collection literals|has to be a (set|map), .*\?",
     ),
     Rule("time-function", ACCEPTED, theirs=r"Ambiguous call to function to|Invalid call to function to.*none of its"),
-    Rule("time-function", f"values|{ACCEPTED}", cql=r"to_?[Tt]imestamp\((-?\d+|'[^']*:[^']*')\)"),
-    Rule("time-function", "values", cql=r"v_uuid\) VALUES \(0, m(in|ax)_?[Tt]imeuuid"),
+    Rule("time-function", "values", cql=r"to_?[Tt]imestamp\(\d+\)", warns="takes a number as milliseconds"),
+    Rule("time-function", ACCEPTED, cql=r"to_?[Tt]imestamp\((-?\d+|'[^']*:[^']*')\)"),
+    Rule("time-function", "values", cql=r"v_uuid\) VALUES \(0, m(in|ax)_?[Tt]imeuuid", warns="the order of type uuid"),
     Rule("time-before-1970", "values", cql=r"\(0, to", when=is_rounded_down),
     Rule("time-overflow", REFUSED, cql=r"to_?[Dd]ate\(", ours="argument is out of range"),
     Rule("time-overflow", "values", cql=r"m(in|ax)_?[Tt]imeuuid\(", when=is_clamped),
@@ -442,9 +451,10 @@ def excludes_removed_static_element(difference: Difference) -> bool:
 
 
 def follows_unchecked_in(difference: Difference) -> bool:
-    """Only static lists differ, and an UPDATE since the previous check has IN on a clustering column."""
+    """Only static lists differ, and accordd has warned of an UPDATE with IN since the previous check."""
     unchecked = takewhile(lambda step: step.statement.kind != "check", reversed(difference.steps[:-1]))
-    has_in = any(re.search(r"UPDATE .*\b[cde] IN ", step.statement.text()) for step in unchecked)
+    warned = (step for step in unchecked if STATIC_LIST_WARNING in "".join(step.ours.warnings))
+    has_in = any(re.search(r"UPDATE .*\b[cde] IN ", step.statement.text()) for step in warned)
     return has_in and difference.steps[-1].statement.kind == "check" and only_static_lists(difference)
 
 
@@ -541,7 +551,6 @@ CONDITIONAL = "^(?!BEGIN TRANSACTION).* IF "
 STATEMENTS = (
     Rule("java-name", "column (types|names)|marker names", when=only_specs(JAVA)),
     Rule("literal-in-name", "(column|marker) names", when=only_specs(rf"\[.*({RESPELLED})|\"Z z\"[.[]|{JAVA}")),
-    Rule("minimum-token", DATA, when=lambda it: "minimum-token" in it.cause.tags and is_empty(it.ours, it.cause)),
     # Only stored data can show that an element is missing.
     Rule("early-validation", "invalid instead of rows", ours=f"^(?!.*({MISSING_ELEMENT}))", when=not_applied),
     Rule(
@@ -553,7 +562,6 @@ STATEMENTS = (
     Rule("no-rows", ACCEPTED, theirs=BAD_VALUE, when=tagged("empty-in")),
     Rule("no-rows", ACCEPTED, theirs="Cannot page queries with both ORDER BY", when=tagged("empty-in")),
     Rule("no-rows", REFUSED, ours="null|unset|empty|bound value|TTL must be", when=tagged("empty-in")),
-    Rule("minimum-token", REFUSED, cql=r"token\((''|0x|\?|:m\d+)\)", ours="key column p .* empty"),
     Rule("marker-in-token", "marker names", when=only_specs(r"^arg\d\(system\.token\)[.[]")),
     Rule("unset-value", ACCEPTED, cql=r"\] = \?", theirs=NO_ELEMENT, when=tagged("unset")),
     Rule("unset-value", ACCEPTED, cql="DEFAULT UNSET", theirs="Invalid unset value for column [cde]$"),
@@ -567,9 +575,12 @@ STATEMENTS = (
     Rule("unset-value", "values", when=lambda it: only_ttls(it) and only_unset_appends(it)),
     Rule("untested-row", DATA, cql=CONDITIONAL, when=only_untested_cells),
     Rule("untested-row", ACCEPTED, cql=CONDITIONAL, theirs=f"{NO_ELEMENT}|non counter", when=tagged("untested-read")),
-    Rule("aggregate-rounding", "values", cql=r"(sum|avg)\(", when=only_rounding),
-    Rule("computed-nan", "values", cql=r"[+-]=| [-+*/%] |log(10)?\(|[ (]-[a-z\"]", when=only_nan_signs),
-    Rule("static-list-with-in", "values", cql=r"UPDATE .*\b[cde] IN ", when=only_static_lists),
+    Rule("decimal-average", "values", cql=r"avg\(", warns="rounded once", when=only_decimal_averages),
+    Rule("average-overflow", "values", cql=r"avg\(", when=only_huge_averages),
+    Rule("computed-nan", "values", cql=r"[+-]=| [-+*/%] |(log|log10|sum|avg)\(|[ (]-[a-z\"]", when=only_nan_signs),
+    Rule(
+        "static-list-with-in", "values", cql=r"UPDATE .*\b[cde] IN ", warns=STATIC_LIST_WARNING, when=only_static_lists
+    ),
     Rule("literal-in-name", "marker names", cql=r" (IF|WHERE) .*\[[({]", when=only_specs(r"\[\?\]")),
     Rule(
         "no-rows",
@@ -621,7 +632,7 @@ STATEMENTS = (
         theirs="the operation '.* [/%] int' failed",
         when=has_invalid_piece,
     ),
-    Rule("static-in-failed-insert", "values", cql="IF NOT EXISTS", when=only_missing_statics),
+    Rule("static-in-failed-insert", "values", cql="IF NOT EXISTS", warns="stored static", when=only_missing_statics),
     Rule("static-with-clustering", ACCEPTED, theirs="selecting only static columns"),
     Rule("aggregate-partition-limit", ACCEPTED, theirs="PER PARTITION LIMIT is not allowed with aggregate"),
     # accordd computes the selectors before it knows whether the rows fit one page.
@@ -716,7 +727,11 @@ TRANSACTIONS = (
         "increment-with-in", ACCEPTED, cql=TXN + r"(UPDATE|DELETE) [^;]*\b[pq] IN ", theirs="select a single partition"
     ),
     Rule(
-        "increment-with-in", "values", cql=TXN, when=lambda it: only_edits_with_in(it) and is_unchanged_in_cassandra(it)
+        "increment-with-in",
+        "values",
+        cql=TXN,
+        warns="every row that IN names",
+        when=lambda it: only_edits_with_in(it) and is_unchanged_in_cassandra(it),
     ),
     Rule(
         "increment-with-in", ACCEPTED, cql=TXN + r"(UPDATE|DELETE) [^;]*\[[^;]*\b[cde] IN ", theirs="list which is null"
@@ -724,7 +739,7 @@ TRANSACTIONS = (
     Rule("early-validation", REFUSED, cql=TXN + " THEN ", ours="index or key of an element may not be null"),
     Rule("early-validation", REFUSED, cql=f"{TXN} THEN DELETE FROM.*{RANGE}", ours="invalid comparison with null"),
     Rule("null-element", REFUSED, cql=TXN + r"\br\d\.[^;]*\[", ours="index or key of an element may not be null"),
-    Rule("null-inequality", DATA, when=lambda it: warned_of_inequality(it) and only_written_cells(it)),
+    Rule("null-inequality", DATA, warns="!= is true for null", when=only_written_cells),
     Rule("frozen-map-condition", DATA, cql=TXN, when=branches_on_frozen_map),
     Rule("empty-element", DATA, when=skips_branch_for_empty_element),
     Rule("empty-element", REFUSED, ours="list index .* out of range", when=holds_with_empty_side),
@@ -735,7 +750,6 @@ TRANSACTIONS = (
     Rule("static-with-clustering", ACCEPTED, cql=TXN, theirs="modifies only static columns"),
     Rule("repeated-assignment", REFUSED, cql=TXN, ours="earlier statement"),
     Rule("repeated-assignment", ACCEPTED, cql=TXN + r"(null|\?|:m)", theirs="multiple updates to the same key"),
-    Rule("delete-and-write", DATA, cql=TXN, when=only_writes_to_deleted_rows),
     Rule(
         "redundant-clause",
         "(void|rows) instead of syntax",

@@ -17,7 +17,7 @@ from .draw.scalars import SCALARS, Value
 from .draw.scenarios import PROFILES, Profile, cut
 from .draw.tables import Column, Table
 from .draw.transactions import condition
-from .listed import REASONS, RULES, listed_as
+from .listed import COMPATIBILITY, REASONS, RULES, STATIC_LIST_WARNING, follows_unchecked_in, listed_as
 from .outcome import Outcome, Spec
 from .permissions.scripts import LISTED
 from .pieces import split_read
@@ -47,6 +47,10 @@ VOID = Outcome("void")
 def rows(*values: int | None, name: str = "v", ty: str = "int") -> Outcome:
     cells = (None if value is None else value.to_bytes(4, "big") for value in values)
     return Outcome("rows", (Spec(name, ty),), tuple((cell,) for cell in cells))
+
+
+def warned(text: str) -> Outcome:
+    return replace(VOID, warnings=(text,))
 
 
 def texts(*cells: bytes) -> Outcome:
@@ -158,23 +162,21 @@ class ListedTest(unittest.TestCase):
         for text in ("UPDATE t SET s = 9 WHERE p = 1 IF s = null", "INSERT INTO t (p, s) VALUES (1, 1) IF NOT EXISTS"):
             self.assertIsNone(listed_as(difference(text, applied, refused)))
 
-    def test_a_deletion_excuses_only_what_its_transaction_writes_to_the_same_row(self) -> None:
-        def number(value: int) -> bytes:
-            return value.to_bytes(4, "big")
+    def test_compatibility_excuses_other_rows_or_values_only_with_a_warning(self) -> None:
+        for rule in RULES:
+            is_about_data = any(re.fullmatch(rule.aspect, it) for it in ("values", "row count", "column count"))
+            if is_about_data and REASONS[rule.name] == COMPATIBILITY:
+                # That function looks for the warning in earlier steps.
+                self.assertTrue(rule.warns or rule.when is follows_unchecked_in, rule)
 
-        def listed(deleted: int, ours: list[tuple[int, ...]], theirs: list[tuple[int, ...]]) -> str | None:
-            delete = MUTATION, "DELETE FROM t WHERE c = ", Names("c", number(deleted)), f"{deleted}; "
-            update = MUTATION, "UPDATE t SET v = 7 WHERE c = ", Names("c", number(1)), "1; "
-            write = Step(Statement("transaction", ("BEGIN TRANSACTION ", delete, update)), VOID, VOID)
-            specs = tuple(Spec(name, "int") for name in "pcv")
-            found = (Outcome("rows", specs, tuple(tuple(map(number, row)) for row in it)) for it in (ours, theirs))
-            check = Step(Statement("check", "SELECT"), next(found), next(found))
-            return listed_as(Difference(TABLE, [write, check], str(compare(check.ours, check.theirs))))
-
-        self.assertEqual(listed(1, [(0, 1, 7)], []), "delete-and-write")
-        self.assertIsNone(listed(2, [(0, 1, 7)], []))
-        self.assertIsNone(listed(2, [(0, 1, 7), (0, 2, 5)], [(0, 1, 7)]))
-        self.assertIsNone(listed(1, [], [(0, 1, 7)]))
+    def test_a_rule_with_a_warning_does_not_excuse_a_silent_answer(self) -> None:
+        update = Statement("update", "UPDATE t SET s += [1] WHERE p = 0 AND c IN (1, 2)")
+        table = replace(TABLE, cells=(Column("s", Type("list", (INT,)), static=True),))
+        check = Step(Statement("check", "SELECT"), rows(1, name="s"), rows(2, name="s"))
+        for between in ([], [Step(Statement("delete", "DELETE"), VOID, VOID)]):
+            for ours, name in [(warned(STATIC_LIST_WARNING), "static-list-with-in"), (warned("?"), None), (VOID, None)]:
+                steps = [Step(update, ours, VOID), *between, check]
+                self.assertEqual(listed_as(Difference(table, steps, "values")), name)
 
     def test_only_a_constant_selector_may_fail_without_rows(self) -> None:
         def listed(selector: str, ours: Outcome) -> str | None:
@@ -370,7 +372,8 @@ class ListedTest(unittest.TestCase):
         def listed(update: str, theirs: int) -> str | None:
             check = Statement("check", "SELECT")
             write = Statement("transaction", ("BEGIN TRANSACTION ", MUTATION, f"UPDATE t SET {update};"))
-            steps = [Step(check, rows(1), rows(1)), Step(write, VOID, VOID), Step(check, rows(2), rows(theirs))]
+            ours = warned("every row that IN names")
+            steps = [Step(check, rows(1), rows(1)), Step(write, ours, VOID), Step(check, rows(2), rows(theirs))]
             return listed_as(Difference(TABLE, steps, "values"))
 
         self.assertEqual(listed("v += 1 WHERE p = 0 AND c IN (1, 2)", 1), "increment-with-in")
@@ -379,7 +382,8 @@ class ListedTest(unittest.TestCase):
         self.assertIsNone(listed("v = 2 WHERE p = 0 AND c IN (1, 2)", 1))
 
     def test_a_static_list_may_have_been_added(self) -> None:
-        update = Step(Statement("update", "UPDATE t SET b = [1] + b WHERE p = 0 AND c IN (1, 2)"), VOID, VOID)
+        text = "UPDATE t SET b = [1] + b WHERE p = 0 AND c IN (1, 2)"
+        update = Step(Statement("update", text), warned(STATIC_LIST_WARNING), VOID)
         check = Step(Statement("check", "SELECT"), rows(1, name="b"), rows(2, name="b"))
         for ty, name in [("list<int> STATIC", "static-list-with-in"), ("list<int>", None), ("set<int> STATIC", None)]:
             alter = Step(Statement("alter", f"ALTER TABLE t ADD b {ty}"), VOID, VOID)

@@ -1,6 +1,6 @@
 """SELECT statements."""
 
-from ..statement import TABLE, Computed, Items, Node, Operand, Tag, optional
+from ..statement import TABLE, Computed, Items, Node, Operand, optional
 from .context import RANGES, Context
 from .datatypes import Type
 from .expressions import expression
@@ -88,11 +88,9 @@ def token_bound(cx: Context, operator: str) -> Node:
         values = [cx.value(column) for column in key]
         terms = tuple(cx.term(column.type, value) for column, value in zip(key, values, strict=True))
         right: Node = "token(", Items(terms, minimum=len(key)), ")"
-        is_minimum = [value.data for value in values] == [b""]
     else:
-        value = cx.rng.choice(SCALARS["bigint"])
-        right, is_minimum = cx.term(Type("bigint"), value), value.literal == str(-(2**63))
-    return Tag("minimum-token") if is_minimum and ">" not in operator else "", left, right
+        right = cx.term(Type("bigint"), cx.rng.choice(SCALARS["bigint"]))
+    return left, right
 
 
 def scan(cx: Context) -> Node:
