@@ -9,11 +9,13 @@ from .recorders.changes import follow
 from .release import CURRENT_VERSION, NEW, OLD, RELEASED_VERSION, only_if
 from .rows import assert_same
 
-# Each with the cluster version that it needs.
+# Each with the cluster version that a backup command must support afterwards.
 STATEMENTS = (
     ("ALTER TABLE k.t ADD added int", 3),
     ("COMMENT ON COLUMN k.t.v IS 'a column'", 4),
     ("CREATE UNIQUE INDEX ON k.t (added)", 4),
+    # DDL of version 5 writes a snapshot, which the releases can read.
+    ("ALTER TABLE k.wide_0 DROP column_0 USING TIMESTAMP 5", 3),
 )
 
 
