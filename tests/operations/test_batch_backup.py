@@ -66,6 +66,30 @@ class BatchBackupTest(OperationsTest):
         new = self.restored("new")
         self.assertEqual([self.writes(new, table) for table in ("k.q", "one.t")], [{7: PARTITIONS}] * 2)
 
+    def test_a_batch_is_whole_without_the_only_replica_that_was_up(self) -> None:
+        nodes = Nodes(self.box, "old", 4, '[quorum]\nhint_window = "0s"\ntimeout = "60s"').start()
+        table = "(p int, c int, l list<int>, PRIMARY KEY (p, c)) WITH transactional_mode = 'off'"
+        nodes.cql(f"CREATE KEYSPACE k {replication(3)}; CREATE TABLE k.q {table}")
+        session = self.connect(nodes)
+        metadata = session.cluster.metadata
+
+        def is_on_first(p: int) -> bool:
+            return any(host.endpoint.port == nodes.client_port(1) for host in metadata.get_replicas("k", p.to_bytes(4)))
+
+        keys = [next(filter(is_on_first, range(100))), next(itertools.filterfalse(is_on_first, range(100)))]
+        nodes.kill(3, 4)
+        wait_until("two nodes are down", lambda: all(nodes.metric(n, "accordd_link_connected") == 1 for n in (1, 2)))
+        writes = " ".join(f"UPDATE k.q SET l = [7] WHERE p = {p} AND c = 0;" for p in keys)
+        self.box.run("cql", *nodes.contacts([1]), "-e", f"CONSISTENCY ONE; BEGIN BATCH {writes} APPLY BATCH")
+        nodes.kill(2)
+        for node in (3, 4):
+            nodes.serve(node)
+        wait_until("they are back", lambda: all(nodes.metric(n, "accordd_ready") == 1 for n in (1, 3, 4)))
+        created = self.box.attempt(*nodes.backup("create", "b", "--pace=100"))
+        nodes.kill(1, 3, 4)
+        self.assertEqual(self.writes(self.restored("new"), "k.q"), {7: 2})
+        self.assertIn("the quorum tables of node 2 are not read", created.stderr)
+
     def test_batches_during_and_after_a_full_backup_are_whole(self) -> None:
         nodes = self.start(1)
         session = self.connect(nodes)

@@ -51,6 +51,7 @@ python_tests! { view_copies = "tests.operations.test_view_copies.ViewCopyTest":
 
 python_tests! { batch_backup = "tests.operations.test_batch_backup.BatchBackupTest":
     a_batch_that_waits_in_the_logs_is_completed,
+    a_batch_is_whole_without_the_only_replica_that_was_up,
     batches_during_and_after_a_full_backup_are_whole,
     a_backup_without_two_batch_logs_is_restored_only_if_the_loss_is_accepted,
 }

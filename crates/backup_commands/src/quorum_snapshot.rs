@@ -88,6 +88,19 @@ impl QuorumSnapshot {
         }
         if let Some(doubt) = manifest.doubt_about_batches() {
             nodes.env.log(&format!("warning: {doubt}{}", self.failures));
+        } else {
+            // A batch leaves the logs once two replicas have each partition, so a second one must not fail during the copy.
+            for (_, replicas, needed) in &mut self.rows.0 {
+                *needed = (*needed).max(replicas.count_in(&members).saturating_sub(1));
+            }
+            let holds_rows = |node: &_| self.rows.0.iter().any(|(_, replicas, _)| replicas.contains(*node));
+            for node in members.without(&self.pinned).iter().filter(holds_rows) {
+                nodes.env.log(&format!(
+                    "warning: the quorum tables of node {} are not read; if it has been the only replica that was up, \
+                     the backup may lack the writes of that time, or have a logged batch in part",
+                    node.0
+                ));
+            }
         }
         self.logs = Coverage(vec![(LOG.1, members, needed)]);
         Ok(())

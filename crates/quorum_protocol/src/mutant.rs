@@ -119,6 +119,8 @@ pub enum Mutant {
     BatchLoggedAlone,
     /// A batch leaves the log as soon as its level is reached.
     BatchRemovedEarly,
+    /// A batch leaves the log although only one replica has one of its partitions, because the others are down.
+    BatchLeftOnOneReplica,
     /// A replay skips the tables that have become transactional.
     LateWriteSkipped,
     /// A logged batch writes a transactional partition by its coordinator's time. Its list elements are then out of order,

@@ -8,7 +8,8 @@
 //! 4. The backup finds its point in the order of the transactions.
 //! 5. The recordings stop, and the backup stores them.
 //!
-//! No partition is written before two nodes have logged its batch. So if at most one recording is missing:
+//! No partition is written before two nodes have logged its batch. The batch stays in the logs until two
+//! replicas have each partition; see `batch_log::await_replicas` for the limit. So if at most one node is not read:
 //!
 //! - A batch that is in no recording was either finished before step 2 and is whole, or it is absent.
 //! - An early batch may be there in part. It began before the point, and a restore completes it.

@@ -6,7 +6,7 @@
 
 use super::context::Context;
 use cql_txn::by_timestamp::{self, CellChange, Grace, Receipt, Replay, RowChange, Undecodable};
-use protocol::{Bytes, Entry, Key, Micros, Range, SOLE_ENTRY, TableId, Timestamp};
+use protocol::{Bytes, Entry, Key, Micros, NodeId, NodeSet, Range, SOLE_ENTRY, TableId, Timestamp};
 use quorum_protocol::codec::encoded;
 use quorum_protocol::message::{Status, Write};
 use quorum_protocol::query::{Answer, Query};
@@ -32,6 +32,9 @@ const KEEP_MIN: Micros = Micros::from_secs(3600);
 
 /// The pause between two replays of a batch doubles up to this.
 const PAUSE_MAX: Micros = Micros::from_secs(60);
+
+/// A batch that waits for replicas is still replayed this often, because it may have expired or got other replicas.
+const WAITING_PAUSE: Micros = Micros::from_secs(1800);
 
 pub(crate) type Writes = Vec<(Key, Vec<Entry>)>;
 
@@ -77,6 +80,8 @@ struct Held {
     bytes: usize,
     replay_at: Micros,
     pause: Micros,
+    /// The replicas that it waits for; see [`await_replicas`].
+    awaited: NodeSet,
 }
 
 /// The index of one slice's batches.
@@ -95,10 +100,13 @@ impl BatchLog {
         self.bytes -= self.held.remove(key).map_or(0, |held| held.bytes);
     }
 
-    /// The batches that are due for a replay. Each is due again after a pause.
-    pub(super) fn take_due(&mut self, now: Micros) -> Vec<Key> {
+    /// The batches that are due for a replay. Each is due again after a pause. `is_down` holds for a member that is not
+    /// connected.
+    pub(super) fn take_due(&mut self, now: Micros, is_down: impl Fn(NodeId) -> bool) -> Vec<Key> {
+        let is_due = |held: &Held| held.replay_at <= now || !held.awaited.iter().all(&is_down);
         let mut due = Vec::new();
-        for (key, held) in self.held.iter_mut().filter(|(_, held)| held.replay_at <= now) {
+        for (key, held) in self.held.iter_mut().filter(|(_, held)| is_due(held)) {
+            held.awaited = NodeSet::new();
             held.replay_at = now + held.pause;
             held.pause = (held.pause + held.pause).min(PAUSE_MAX);
             due.push(key.clone());
@@ -118,8 +126,30 @@ pub(super) fn hold(context: &mut Context, key: &Key, bytes: usize) {
     let log = &mut context.batch_log;
     if !log.held.contains_key(key) {
         log.bytes += bytes;
-        log.held.insert(key.clone(), Held { bytes, replay_at: context.now.mono + pause, pause });
+        log.held
+            .insert(key.clone(), Held { bytes, replay_at: context.now.mono + pause, pause, awaited: NodeSet::new() });
     }
+}
+
+/// Keeps a batch that is written until one of the `awaited` replicas returns. Returns false if the log is half full: it
+/// must go on taking batches through an outage of any length.
+pub(super) fn await_replicas(context: &mut Context, key: &Key, awaited: NodeSet) -> bool {
+    let parts = 2 * context.slices.count();
+    let log = &mut context.batch_log;
+    if log.held.len() > BATCHES_MAX / parts || log.held.len() > 1 && log.bytes > BYTES_MAX / parts {
+        return false;
+    }
+    if let Some(held) = log.held.get_mut(key) {
+        held.replay_at = context.now.mono + WAITING_PAUSE;
+        held.awaited = awaited;
+    }
+    true
+}
+
+/// Whether the tables keep their tombstones for as long as the batch is logged. If not, a late replay could bring deleted
+/// data back.
+pub(super) fn may_wait(context: &Context, writes: &Writes) -> bool {
+    writes.iter().filter_map(|(key, _)| context.tables.get(&key.table)).all(|table| table.gc_grace >= KEEP_MIN)
 }
 
 /// Follows a write to the log in the index. Fails if the log is full.
@@ -304,6 +334,18 @@ mod tests {
         assert!(others.iter().all(|write| admit(&mut context, write).is_ok()));
         assert_eq!(admit(&mut context, last), Err(Status::Busy));
         assert_eq!(admit(&mut context, &others[0]), Ok(()));
+    }
+
+    #[test]
+    fn batches_wait_for_replicas_only_in_half_of_the_log() {
+        let context = &mut node().context;
+        let awaited = || NodeSet::from_iter([NodeId(2), NodeId(3)]);
+        hold(context, &key(0), 256 << 20);
+        assert!(await_replicas(context, &key(0), awaited()));
+        assert!(context.batch_log.take_due(PAUSE_MAX, |_| true).is_empty());
+        assert_eq!(context.batch_log.take_due(PAUSE_MAX, |node| node == NodeId(2)), [key(0)]);
+        hold(context, &key(1), 1);
+        assert!(!await_replicas(context, &key(1), awaited()));
     }
 
     #[test]

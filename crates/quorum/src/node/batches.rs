@@ -2,7 +2,8 @@
 //!
 //! 1. The coordinator sends the batch to the [`batch_log`] of itself and two other nodes, and waits until two have it.
 //! 2. It writes each partition, and answers the client once each has reached the level.
-//! 3. It removes the batch from the logs once no partition depends on the coordinator any more.
+//! 3. It removes the batch from the logs once no partition depends on the coordinator any more. If only one replica of a
+//!    partition is up, the batch waits in the logs for a second, because a backup may do without any one node.
 //!
 //! A node that still holds the batch after that time takes the same three steps. So no partition is written before two
 //! nodes hold the batch, and the loss of any one node leaves all of the batch or none. Writes carry their timestamps, so
@@ -111,6 +112,8 @@ struct Batch {
     unacknowledged: usize,
     at_risk: usize,
     running: usize,
+    /// The replicas that are down, of the partitions that have only one copy. `None` if the batch must not wait for them.
+    awaited: Option<NodeSet>,
     /// The partitions that wait for a transaction, and the number of those in flight.
     converted: Vec<Unsent>,
     transactions: usize,
@@ -124,6 +127,14 @@ impl Batch {
     fn may_be_overtaken(&self, index: usize, now: Micros) -> bool {
         let was_converted_since = self.terms.as_ref().is_some_and(|terms| !terms.is_transactional[index]);
         self.origin.is_some() && was_converted_since && now >= self.replayed_from
+    }
+
+    fn await_second_copy(&mut self, context: &Context, index: usize, stored: &NodeSet) {
+        if let Some(awaited) = &mut self.awaited
+            && let Ok(quorums) = Quorums::of_write(context, &self.partitions[index].key, Consistency::ONE)
+        {
+            *awaited = awaited.union(&quorums.beside_sole_copy(stored));
+        }
     }
 
     /// Takes the next partition that waits for a transaction.
@@ -211,7 +222,8 @@ impl Batches {
             self.scan(context, from);
         }
         if self.due.is_empty() {
-            self.due = context.batch_log.take_due(context.now.mono);
+            let down: NodeSet = members(context).iter().filter(|node| !context.is_live(*node)).collect();
+            self.due = context.batch_log.take_due(context.now.mono, |node| down.contains(node));
         }
     }
 
@@ -344,6 +356,10 @@ impl Coordinator {
         let holders = self.holders(context, &record.key);
         let needed = if context.crypto.has(Mutant::BatchLoggedAlone) { 1 } else { holders.len().min(2) };
         let quorums = Quorums::among(holders.clone(), needed, &NodeSet::new());
+        // Without terms, no backup completes the batch.
+        let may_wait = terms.is_some()
+            && batch_log::may_wait(context, &writes)
+            && !context.crypto.has(Mutant::BatchLeftOnOneReplica);
         let batch = Batch {
             ticket: client.as_ref().map(|client| client.ticket),
             origin: client.map(|client| client.origin),
@@ -356,6 +372,7 @@ impl Coordinator {
             unacknowledged: writes.len(),
             at_risk: writes.len(),
             running: writes.len(),
+            awaited: may_wait.then(NodeSet::new),
             converted: Vec::new(),
             transactions: 0,
             uncaptured: row_to_capture(context, &record),
@@ -401,12 +418,15 @@ impl Coordinator {
     /// Handles the reports of the step so far, and starts the replays that are due.
     pub(super) fn advance_batches(&mut self, context: &mut Context) {
         while let Some(report) = self.batches.reports.pop_front() {
-            let Some(batch) = self.batches.active.get(&report.part.batch) else { continue };
+            let Some(batch) = self.batches.active.get_mut(&report.part.batch) else { continue };
             match report.part.index {
                 None => self.on_logged(context, &report),
                 Some(index) => {
                     let is_safe = is_safe(context, &batch.partitions[index].key, &report, &batch.holders)
                         || report.shortfall.is_none() && context.crypto.has(Mutant::BatchRemovedEarly);
+                    if is_safe && report.is_over {
+                        batch.await_second_copy(context, index, &report.stored);
+                    }
                     self.on_written(context, &report, is_safe);
                 }
             }
@@ -563,7 +583,9 @@ impl Coordinator {
         invariant!(batch.ticket.is_none(), "a batch ends only after its client has an answer");
         let is_replay = batch.origin.is_none();
         self.batches.replays -= usize::from(is_replay);
-        if batch.at_risk == 0 {
+        let awaited = batch.awaited.filter(|awaited| !awaited.is_empty());
+        if batch.at_risk == 0 && !awaited.is_some_and(|awaited| batch_log::await_replicas(context, &batch.key, awaited))
+        {
             context.counts.batches_replayed += u64::from(is_replay);
             let removal = batch_log::removal(context, batch.key);
             self.write(context, removal, Quorums::all(batch.holders), Then::Nothing);

@@ -88,6 +88,13 @@ impl Quorums {
         self.majorities > 0 && self.sets[..self.majorities].iter().all(|(set, needed)| set.count_in(nodes) >= *needed)
     }
 
+    /// The replicas that lack a write, in each set of three or more where only one has `stored` it. The majority that a
+    /// backup reads may consist of them. With fewer replicas it reads all.
+    pub(super) fn beside_sole_copy(&self, stored: &NodeSet) -> NodeSet {
+        let thin = self.sets.iter().filter(|(set, _)| set.len() > 2 && set.count_in(stored) < 2);
+        thin.flat_map(|(set, _)| set.iter()).filter(|node| !stored.contains(*node)).collect()
+    }
+
     /// The quorums of the same write, if the shards have changed since it began.
     pub(super) fn renewed(&self, context: &Context, key: &Key) -> Option<Self> {
         let (level, reshaped) = self.basis?;

@@ -2,10 +2,10 @@
 
 use super::{A, assert_only_the_mutant_fails, is_message, nodes};
 use protocol::{Micros, NodeId, NodeSet};
-use quorum::Consistency;
 use quorum::hardened::Mutant;
+use quorum::{Consistency, Counts, Outcome};
 use sim::conditions::BackupStep::{Pin, Record, Seal, Stop};
-use sim::conditions::{BackupStep, Cluster, Event, Layout, Restored};
+use sim::conditions::{BackupStep, Cluster, Event, Layout, Reply, Restored};
 use std::collections::BTreeSet;
 
 const WHOLE: [usize; 4] = [1; 4];
@@ -61,6 +61,46 @@ fn a_batch_in_the_logs_is_completed_once_without_its_coordinator() {
         take(cluster, &[Record, Pin, Seal, Stop]);
         restored_at(cluster, cluster.point(), cluster.point()) != WHOLE
     });
+}
+
+/// Runs a batch to its end while node 3 is the only replica of one partition that is up.
+fn write_beside_sole_replica(cluster: &mut Cluster) {
+    cluster.connect(&nodes(&[4, 5]));
+    let batch = "BEGIN BATCH INSERT INTO b (p, c) VALUES (1, 7); INSERT INTO b (p, c) VALUES (3, 7); APPLY BATCH";
+    let number = cluster.write(A, batch, Consistency::ONE);
+    cluster.settle(10);
+    assert_eq!(cluster.replies[&number], Reply::Plain(Outcome::Written));
+}
+
+#[test]
+fn a_batch_is_whole_without_the_only_replica_that_has_one_of_its_partitions() {
+    assert_only_the_mutant_fails(Mutant::BatchLeftOnOneReplica, |mutant| {
+        let cluster = &mut cluster(false, mutant);
+        write_beside_sole_replica(cluster);
+        cluster.stop(NodeId(3));
+        cluster.connect(&NodeSet::new());
+        take(cluster, &[Record, Pin, Seal, Stop]);
+        let [first, second, ..] = restored_at(cluster, 0, 0);
+        assert_eq!(first, 1);
+        second == 0
+    });
+}
+
+#[test]
+fn a_batch_waits_for_a_second_replica_without_replays_and_then_leaves_the_logs() {
+    let total = |cluster: &Cluster, count: fn(Counts) -> u64| -> u64 {
+        cluster.nodes().iter().filter_map(|node| cluster.node(node)).map(|node| count(node.counts())).sum()
+    };
+    let cluster = &mut cluster(false, None);
+    write_beside_sole_replica(cluster);
+    let writes = total(cluster, |counts| counts.writes);
+    cluster.settle(70);
+    assert_eq!(total(cluster, |counts| counts.writes), writes);
+    assert!(total(cluster, |counts| counts.batches_held) >= 2);
+    cluster.connect(&nodes(&[5]));
+    cluster.settle(10);
+    assert_eq!(total(cluster, |counts| counts.batches_held), 0);
+    assert_eq!(cluster.holders(&cluster.key("b", 3), 7), nodes(&[3, 4]));
 }
 
 #[test]
