@@ -55,7 +55,7 @@ pub use scan::{CELL_BYTES, PAGE_BYTES, Page, Paging, Row, Scan, ScanStep, Scanne
 pub use semantics::CqlSemantics;
 #[cfg(feature = "mutants")]
 pub use semantics::MutantSemantics;
-pub use semantics::growth::growing_partitions;
+pub use semantics::growth::{Growth, assigned_column};
 pub use template::{Value, is_plan_too_large};
 
 /// Statements and rows of quorum and hardened tables, on which the write with the newest timestamp wins.

@@ -28,3 +28,7 @@ python_tests! { trust = "tests.hardened.test_trust.TrustTest":
     a_row_that_exceeds_an_answer_is_refused_at_once_and_can_be_replaced,
     the_administrator_repairs_nodes_that_cannot_check_logins,
 }
+
+python_tests! { large_rows = "tests.hardened.test_large_rows.LargeRowsTest":
+    only_the_full_row_takes_no_data,
+}

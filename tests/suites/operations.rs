@@ -176,7 +176,7 @@ python_tests! { health = "tests.operations.test_health.HealthTest":
 }
 
 python_tests! { large_rows = "tests.operations.test_large_rows.LargeRowsTest":
-    a_full_partition_takes_only_deletions_and_survives_a_restart,
+    a_full_row_takes_only_deletions_and_survives_a_restart,
 }
 
 python_tests! { rejoin = "tests.operations.test_rejoin.RejoinTest":

@@ -1,34 +1,87 @@
-//! Finds the partitions in which a statement may make a row larger.
+//! Finds the rows and the columns to which a statement may add data.
 
 use super::plan_bytes;
-use crate::plan::{Assigned, Op, Part, Plan, PlanWrite, Value, WriteKind};
-use protocol::{Blob, TableId};
-use std::collections::BTreeSet;
+use crate::plan::{Assigned, Op, Part, Plan, PlanTable, PlanWrite, Value, WriteKind};
+use crate::row::name_of;
+use protocol::{Blob, Bytes, HEADER, Key, TableId};
+use std::collections::{BTreeMap, BTreeSet};
 
-/// The deletion of an element or of a range may itself stay as a tombstone, of which there can be any number.
-fn only_frees(write: &PlanWrite<'_>) -> bool {
-    let deletes_column = |assigned: &Assigned<'_>| match assigned.op {
+/// The deletion of an element may itself stay as a tombstone, of which there can be any number.
+fn only_frees(assigned: &Assigned<'_>) -> bool {
+    match assigned.op {
         Op::Delete | Op::KeepKey => assigned.part == Part::Whole,
         Op::Set => assigned.part == Part::Whole && assigned.value == Value::Null,
         Op::Add | Op::Subtract | Op::Prepend | Op::Put => false,
-    };
-    match write.kind {
-        WriteKind::DeleteRow | WriteKind::DeletePartition => true,
-        WriteKind::DeleteFound(_) | WriteKind::Insert => false,
-        WriteKind::Update => write.assignments.iter().all(deletes_column),
     }
 }
 
-/// The tables and partition keys that `body` may write, except where it only deletes whole columns, rows or partitions.
-/// An empty partition key stands for any.
-pub fn growing_partitions(body: &Blob) -> BTreeSet<(TableId, Vec<u8>)> {
+/// Calls `visit` with each write in `body`, its table and its partition key. That is empty if the execution computes it.
+fn visit_writes(body: &Blob, visit: &mut dyn FnMut(&PlanWrite<'_>, &PlanTable<'_>, &[u8])) {
     if body.kind == crate::BLOB_PROGRAM {
-        return crate::program::plans(body).iter().flat_map(growing_partitions).collect();
+        for plan in crate::program::plans(body) {
+            visit_writes(&plan, visit);
+        }
+    } else if let Some(Plan { tables, steps }) = plan_bytes(body).and_then(|bytes| Plan::decode(bytes, body.version)) {
+        for write in &steps.writes {
+            let key = &steps.keys[write.key];
+            visit(write, &tables[key.table], &key.partition);
+        }
     }
-    let Some(Plan { tables, steps }) = plan_bytes(body).and_then(|bytes| Plan::decode(bytes, body.version)) else {
-        return BTreeSet::new();
-    };
-    let indices = BTreeSet::from_iter(steps.writes.iter().filter(|write| !only_frees(write)).map(|write| write.key));
-    let keys = indices.into_iter().map(|index| &steps.keys[index]);
-    keys.map(|key| (tables[key.table].id, key.partition.to_vec())).collect()
+}
+
+/// The full name of one of the `columns` to which `body` may give a value. Each is the id of a table and of its column.
+pub fn assigned_column(body: &Blob, columns: &BTreeSet<(TableId, u16)>) -> Option<String> {
+    let mut found = None;
+    visit_writes(body, &mut |write, table, _| {
+        for assigned in write.assignments.iter().filter(|assigned| !only_frees(assigned)) {
+            let column = &table.columns[assigned.column];
+            if columns.contains(&(table.id, column.id)) {
+                found.get_or_insert_with(|| format!("{}.{}", table.name, column.name));
+            }
+        }
+    });
+    found
+}
+
+/// The entries that a statement may make larger. Deleting whole columns, rows or partitions makes none larger.
+#[derive(Debug, Default)]
+pub struct Growth {
+    /// The names of the entries, by table and partition key.
+    named: BTreeMap<(TableId, Bytes), BTreeSet<Bytes>>,
+    /// The tables in which only the execution finds the row.
+    derived: BTreeSet<TableId>,
+}
+
+impl Growth {
+    /// That of the transaction with this body.
+    pub fn of(body: &Blob) -> Self {
+        let mut growth = Self::default();
+        visit_writes(body, &mut |write, table, partition| {
+            if matches!(write.kind, WriteKind::DeleteFound(_)) {
+                growth.add(table.id, partition, HEADER);
+            }
+            for assigned in write.assignments.iter().filter(|assigned| !only_frees(assigned)) {
+                let clustering = if table.columns[assigned.column].is_static { &[] } else { &*write.clustering };
+                growth.add(table.id, partition, &name_of(clustering));
+            }
+        });
+        growth
+    }
+
+    fn add(&mut self, table: TableId, partition: &[u8], name: &[u8]) {
+        if partition.is_empty() {
+            self.derived.insert(table);
+        } else {
+            self.named.entry((table, Bytes::copy_of(partition))).or_default().insert(Bytes::copy_of(name));
+        }
+    }
+
+    /// The names of those in the partition `key`. `None` stands for any entry.
+    pub fn entries_of(&self, key: &Key) -> Vec<Option<&[u8]>> {
+        if self.derived.contains(&key.table) {
+            return vec![None];
+        }
+        let names = self.named.get(&(key.table, key.partition.clone()));
+        names.into_iter().flatten().map(|name| Some(&**name)).collect()
+    }
 }

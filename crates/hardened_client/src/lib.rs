@@ -21,6 +21,6 @@ pub use clock::CheckedClock;
 pub use proof::ProvenRead;
 pub use range_listing::RangeListing;
 pub use rollout::{Command, Plan, Rollout};
-pub use serial::{Bodies, SerialError, SerialRun, SerialStep};
+pub use serial::{Bodies, SerialError, SerialRun, SerialStep, newly_proposed};
 pub use survey::{Survey, Trust};
 pub use verifier::{Attempt, Grouped, Listing, Operation, Progress, ProvenListing, Sharing, Unsigned, Verifier};

@@ -26,8 +26,13 @@ pub enum Excess {
     Stored,
 }
 
-/// The partitions that have a row above the limit.
-pub type FullPartitions = BTreeMap<(TableId, Token), Excess>;
+/// The rows above the limit, each with its [`row_hash`].
+pub type FullRows = BTreeMap<(TableId, Token, u128), Excess>;
+
+/// Identifies the entry `name` of a partition. Nodes exchange it.
+pub fn row_hash(key: &Key, name: &[u8]) -> u128 {
+    xxh3_128(&[&key::partition_prefix(key)[..], name].concat())
+}
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct RowId {
@@ -84,13 +89,13 @@ impl LargeRows {
         self.may_split.store(true, Relaxed);
     }
 
-    /// The partitions that should take no further data.
-    pub fn full(&self) -> FullPartitions {
-        let mut full = FullPartitions::new();
+    /// The rows that should take no further data.
+    pub fn full(&self) -> FullRows {
+        let mut full = FullRows::new();
         let rows = self.rows();
         for (id, sizes) in rows.iter() {
             if let Some(excess) = sizes.excess(self.row_max) {
-                let worst = full.entry((id.table, id.token)).or_insert(excess);
+                let worst = full.entry((id.table, id.token, id.hash)).or_insert(excess);
                 *worst = excess.max(*worst);
             }
         }
@@ -139,13 +144,13 @@ impl RowSizes {
         bytes >= self.all.row_max / COUNTED_SHARE && !table.is_reserved()
     }
 
-    fn id(&self, key: &Key, stored_key: &[u8]) -> RowId {
-        RowId { table: key.table, token: key.routing.token, tree: self.tree, hash: xxh3_128(stored_key) }
+    fn id(&self, key: &Key, name: &[u8]) -> RowId {
+        RowId { table: key.table, token: key.routing.token, tree: self.tree, hash: row_hash(key, name) }
     }
 
     fn ids_in(&self, key: &Key) -> std::ops::RangeInclusive<RowId> {
-        let any = self.id(key, &[]);
-        RowId { hash: 0, ..any }..=RowId { hash: u128::MAX, ..any }
+        let first = RowId { table: key.table, token: key.routing.token, tree: self.tree, hash: 0 };
+        first..=RowId { hash: u128::MAX, ..first }
     }
 
     /// The stored keys of all rows above the limit whose partitions `checkpoint` has deleted from.
@@ -160,15 +165,20 @@ impl RowSizes {
         own.filter_map(|(_, sizes)| sizes.stored_key.clone()).filter(has_deletion).collect()
     }
 
-    /// Takes the size of a row's changes in the active buffer. Returns whether its partition is full.
+    /// Takes the size of a row's changes in the active buffer. Returns whether they may change a row above the limit.
     pub(crate) fn on_buffered(&mut self, key: &Key, name: &[u8], bytes: usize) -> bool {
         if self.is_counted(key.table, bytes) {
-            let id = self.id(key, &[&key::partition_prefix(key)[..], name].concat());
+            let id = self.id(key, name);
             self.all.change(id, |sizes| sizes.active = bytes);
             self.active.insert(id);
         }
+        let is_changed = |id: &RowId| name == HEADER || id.hash == row_hash(key, name);
         self.all.may_have_full.load(Relaxed)
-            && self.all.rows().range(self.ids_in(key)).any(|(_, sizes)| sizes.total() > self.all.row_max)
+            && self
+                .all
+                .rows()
+                .range(self.ids_in(key))
+                .any(|(id, sizes)| sizes.total() > self.all.row_max && is_changed(id))
     }
 
     pub(crate) fn on_sealed(&mut self) {
@@ -198,9 +208,9 @@ impl RowSizes {
             let Some(table) = key::table_of(stored_key).filter(|_| stored_key[0] == key::ENTRY) else { return };
             let bytes = value.as_ref().map(|value| value.len()).filter(|bytes| self.is_counted(table, *bytes));
             if (bytes.is_some() || tables.contains(&table))
-                && let Ok((key, _)) = key::decode_entry(stored_key)
+                && let Ok((key, name)) = key::decode_entry(stored_key)
             {
-                self.all.change(self.id(&key, stored_key), |sizes| {
+                self.all.change(self.id(&key, name), |sizes| {
                     sizes.stored = bytes.unwrap_or(0);
                     sizes.stored_key = (sizes.stored > self.all.row_max).then(|| stored_key.clone());
                     if is_checkpoint {

@@ -52,7 +52,7 @@ pub use error::Error;
 pub use flush::{Checkpoint, Flush};
 pub use index::{StoredIndex, WantedIndex, build_indexes};
 pub use job::{Job, JobResult, JobRunner};
-pub use large_rows::{Excess, FullPartitions, LARGE_ROWS_MAX, LargeRows, RowSizes};
+pub use large_rows::{Excess, FullRows, LARGE_ROWS_MAX, LargeRows, RowSizes, row_hash};
 pub use pager::{PageSource, page_of};
 pub use rows::{Rows, RowsConfig, RowsUsage, Started};
 pub use snapshot::{Change, Cursor, MemoryFiles, Scan, Snapshot};

@@ -162,11 +162,16 @@ impl Link {
         self.supported_version().is_none_or(|version| version >= 3)
     }
 
-    /// Whether the peer may be sent the formats of cluster version 4. A node that serves only hardened tables has no
-    /// cluster version, and goes by the peer's build.
+    /// See [`Self::has_version`].
     pub fn has_version_4(&self) -> bool {
+        self.has_version(4)
+    }
+
+    /// Whether the peer may be sent the formats of this cluster version. A node that serves only hardened tables has no
+    /// cluster version, and goes by the peer's build.
+    pub fn has_version(&self, version: u8) -> bool {
         let own = self.endpoint.versions();
-        own.active >= 4 || own.is_hardened_only && self.supported_version().is_some_and(|version| version >= 4)
+        own.active >= version || own.is_hardened_only && self.supported_version() >= Some(version)
     }
 
     /// The newest cluster version that the peer's build supports, while it is connected.

@@ -21,6 +21,8 @@ use quorum_protocol::query::{Answer, Query};
 use reading::Reading;
 use writing::Writing;
 
+pub use registers::newly_proposed;
+
 /// Writes to entries: the name of each, and a body whose signer is yet to be set. See [`super::Verifier::adopt`].
 pub type Bodies = Vec<(Bytes, Bytes)>;
 

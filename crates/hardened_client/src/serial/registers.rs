@@ -12,7 +12,7 @@
 
 use super::Bodies;
 use cql_txn::by_timestamp::CellChange;
-use protocol::{Bytes, Micros};
+use protocol::{Bytes, Entry, Micros};
 use quorum_protocol::codec::encoded;
 use quorum_protocol::hardened::envelope::{self, Envelope};
 use quorum_protocol::hardened::is_register;
@@ -161,6 +161,15 @@ impl Registers {
             committed: Commit { timestamp, proposal: committed },
         }
     }
+}
+
+/// The entries, without proofs, that the sender of this write to a serial table proposes for its own statement.
+///
+/// Only those may be refused. All else finishes earlier statements, without which the partition takes no later ones.
+pub fn newly_proposed(entries: Vec<Entry>) -> Vec<Entry> {
+    let Registers { accepted, proposal, .. } = Registers::of(&Answer { entries, cut: None });
+    let writes = proposal.filter(|proposal| proposal.id == accepted.id).map(|own| own.writes).unwrap_or_default();
+    writes.into_iter().map(|(name, body)| (name, unproven(&body))).collect()
 }
 
 fn write(name: &[u8], timestamp: u64, value: Vec<u8>) -> (Bytes, Bytes) {

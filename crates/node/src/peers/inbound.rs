@@ -4,7 +4,7 @@ use super::switch::route_and_run;
 use crate::clients::backend::NodeBackend;
 use crate::observability::console::CONSOLE_PREFIX;
 use crate::observability::health::REFUSAL_PREFIX;
-use crate::storage::row_limit::NOTICE_PREFIX;
+use crate::storage::row_limit;
 use crate::workers::{ToWorker, Worker};
 use auth::{Party, Verified};
 use cluster::Input;
@@ -132,7 +132,7 @@ impl Inbound for InboundHandler {
             } else if votes && bytes.starts_with(&REFUSAL_PREFIX) {
                 let notice = bytes.to_vec();
                 self.on_node(move |node| node.health.peer_refusals.take(from, &notice, node.time.now().mono));
-            } else if bytes.starts_with(&NOTICE_PREFIX) {
+            } else if row_limit::is_notice(bytes) {
                 self.worker.quorum.row_limit.take(from, !votes, bytes);
             } else if votes && bytes.starts_with(&CONSOLE_PREFIX) {
                 let message = bytes.to_vec();

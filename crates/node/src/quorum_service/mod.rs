@@ -72,6 +72,8 @@ pub(crate) struct QuorumSetup {
     interceptor: Option<Mutex<Box<dyn Interceptor>>>,
     probe: Option<PathBuf>,
     row_limit: Arc<RowLimit>,
+    /// The schema of the policy. The first worker stores it for all.
+    hardened: Arc<ArcSwap<Schema>>,
 }
 
 impl QuorumSetup {
@@ -87,6 +89,7 @@ impl QuorumSetup {
             interceptor: setup.interceptor.take().map(Mutex::new),
             probe: setup.probe.clone(),
             row_limit: Arc::new(RowLimit::new(setup.id, setup.config.row_max())),
+            hardened: Arc::new(ArcSwap::from_pointee(Schema::hardened(1))),
         }
     }
 

@@ -131,7 +131,7 @@ impl QuorumWorker {
             computing: Default::default(),
             worker: OnceCell::new(),
             conditions: RefCell::new(ConditionHost::new(conditions)),
-            hardened: Arc::new(ArcSwap::from_pointee(Schema::hardened(1))),
+            hardened: Arc::clone(&stores.setup.hardened),
             on_new_policy: OnceCell::new(),
             status: RefCell::default(),
             policy_members: RefCell::default(),

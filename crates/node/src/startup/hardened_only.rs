@@ -11,7 +11,7 @@ use crate::observability::http::{MetricsPort, Observed};
 use crate::observability::quorum::{evidence_rows, health_rows, not_ready, samples};
 use crate::peers::links::Links;
 use crate::quorum_service::{QuorumService, QuorumSetup, has_policy};
-use crate::storage::row_limit::NOTICE_PREFIX;
+use crate::storage::row_limit;
 use crate::workers::Threads;
 use crate::{Fatal, NodeSetup};
 use auth::Verified;
@@ -176,7 +176,7 @@ impl Inbound for Handler {
 
     fn deliver(&self, from: u32, batch: Verified<Batch<'_>>) {
         for bytes in batch.into_inner() {
-            if bytes.starts_with(&NOTICE_PREFIX) {
+            if row_limit::is_notice(bytes) {
                 self.service.row_limit.take(NodeId(from), true, bytes);
                 continue;
             }

@@ -1,23 +1,25 @@
-//! Enforces `[limits] row_max`. A coordinator refuses to add to a partition in which any replica has a larger row.
+//! Enforces `[limits] row_max`. A coordinator refuses to add to a row that is larger on any replica.
 //!
 //! A replica must store whatever was decided or acknowledged elsewhere, so it cannot refuse itself. From cluster version 4
 //! it tells its peers instead. The writes that are in flight by then still add to the row.
 //!
 //! ```text
-//! notice   0xdf 2 | (table u32 | token i64 | 1 if the stored row alone is too large, else 0)*     replaces the last one
+//! notice     0xdf 3 | (table u32 | token i64 | hash of the row u128 | flag)*     replaces the last one
+//! version 2  0xdf 2 | (table u32 | token i64 | flag)*                            below cluster version 5; stands for all rows
+//! flag       1 if the stored row alone is too large, else 0
 //! ```
 
 use crate::lock::lock;
 use crate::peers::links::Links;
 use arc_swap::ArcSwap;
 use cql_server::{NewTxn, Reason};
-use cql_txn::{Schema, Storage};
+use cql_txn::{Growth, Schema, Storage};
 use protocol::{ClusterVersion, Key, NodeId, Reader, TableId, Token, TxnKind};
 use quorum::hardened::envelope::envelopes;
-use quorum::hardened::faults_tolerated;
+use quorum::hardened::{faults_tolerated, newly_proposed};
 use quorum::message::Request;
-use row_store::{Excess, FullPartitions, LARGE_ROWS_MAX, LargeRows};
-use std::collections::BTreeMap;
+use row_store::{Excess, FullRows, LARGE_ROWS_MAX, LargeRows, row_hash};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -26,9 +28,13 @@ use tokio::time::timeout;
 use tracing::warn;
 
 /// The kind and version bytes that start a notice on a peer link.
-pub(crate) const NOTICE_PREFIX: [u8; 2] = [0xdf, 2];
+const OF_ROWS: [u8; 2] = [0xdf, 3];
+const OF_PARTITIONS: [u8; 2] = [0xdf, 2];
 
-/// A node with full partitions repeats its notice this often. One that is not repeated is void after its lifetime.
+/// Stands for the hash that a notice of partitions lacks.
+const ANY_ROW: u128 = 0;
+
+/// A node with full rows repeats its notice this often. One that is not repeated is void after its lifetime.
 const PERIOD: Duration = Duration::from_secs(1);
 const LIFETIME: Duration = Duration::from_secs(15);
 
@@ -39,27 +45,43 @@ pub(crate) struct RowLimit {
     own: NodeId,
     pub(crate) rows: Arc<LargeRows>,
     changed: Arc<Notify>,
-    /// The full partitions of each node that has any, with the time of its notice.
-    full: Mutex<BTreeMap<NodeId, (FullPartitions, Instant)>>,
+    /// The full rows of each node that has any, with the time of its notice.
+    full: Mutex<BTreeMap<NodeId, (FullRows, Instant)>>,
     /// Saves every write the lock while `full` is empty.
     has_full: AtomicBool,
 }
 
-fn encode(full: &FullPartitions) -> Vec<u8> {
-    let mut notice = NOTICE_PREFIX.to_vec();
-    for ((table, token), excess) in full {
+pub(crate) fn is_notice(message: &[u8]) -> bool {
+    message.starts_with(&OF_ROWS) || message.starts_with(&OF_PARTITIONS)
+}
+
+fn encode(prefix: [u8; 2], full: &FullRows) -> Vec<u8> {
+    let mut notice = prefix.to_vec();
+    // The last row of a partition decides in a notice of partitions.
+    let mut rows = Vec::from_iter(full);
+    rows.sort_by_key(|(_, excess)| **excess);
+    for ((table, token, hash), excess) in rows {
         notice.extend(table.0.to_be_bytes());
         notice.extend(token.0.to_be_bytes());
+        if prefix == OF_ROWS {
+            notice.extend(hash.to_be_bytes());
+        }
         notice.push(u8::from(*excess == Excess::Stored));
     }
     notice
 }
 
-fn decode(notice: &[u8]) -> FullPartitions {
-    let mut from = Reader(&notice[NOTICE_PREFIX.len()..]);
+fn decode(notice: &[u8]) -> FullRows {
+    let mut from = Reader(&notice[OF_ROWS.len()..]);
     let next = || {
-        let partition = (TableId(from.u32()?), Token(from.u64()?.cast_signed()));
-        Some((partition, if from.u8()? == 1 { Excess::Stored } else { Excess::Buffered }))
+        let table = TableId(from.u32()?);
+        let token = Token(from.u64()?.cast_signed());
+        let hash = if notice.starts_with(&OF_ROWS) {
+            u128::from(from.u64()?) << 64 | u128::from(from.u64()?)
+        } else {
+            ANY_ROW
+        };
+        Some(((table, token, hash), if from.u8()? == 1 { Excess::Stored } else { Excess::Buffered }))
     };
     std::iter::from_fn(next).take(LARGE_ROWS_MAX).collect()
 }
@@ -75,8 +97,8 @@ fn explain(schema: &Schema, key: &Key, excess: Excess) -> (Reason, String) {
         Excess::Stored => (
             Reason::Refused,
             format!(
-                "{row} is above [limits] row_max; raise the limit, or delete whole columns, rows or the partition, \
-                 but no element or range"
+                "{row} is above [limits] row_max, and the write may add to it; raise the limit, or delete whole \
+                 columns, the row or the partition"
             ),
         ),
     }
@@ -90,39 +112,35 @@ impl RowLimit {
         Self { own, rows, changed, full: Mutex::default(), has_full: AtomicBool::new(false) }
     }
 
-    fn set(&self, node: NodeId, partitions: FullPartitions, now: Instant) {
+    fn set(&self, node: NodeId, rows: FullRows, now: Instant) {
         let mut full = lock(&self.full);
-        full.insert(node, (partitions, now));
-        full.retain(|_, (partitions, at)| !partitions.is_empty() && now.duration_since(*at) < LIFETIME);
+        full.insert(node, (rows, now));
+        full.retain(|_, (rows, at)| !rows.is_empty() && now.duration_since(*at) < LIFETIME);
         self.has_full.store(!full.is_empty(), Relaxed);
     }
 
     /// Takes a peer's notice. A node that serves only hardened tables is not trusted with any other.
     pub(crate) fn take(&self, from: NodeId, is_hardened_only: bool, notice: &[u8]) {
-        let mut partitions = decode(notice);
-        partitions.retain(|(table, _), _| !is_hardened_only || Storage::is_hardened(*table));
-        self.set(from, partitions, Instant::now());
+        let mut rows = decode(notice);
+        rows.retain(|(table, ..), _| !is_hardened_only || Storage::is_hardened(*table));
+        self.set(from, rows, Instant::now());
     }
 
     /// Follows this node's rows and tells the peers, until the task is cancelled.
     pub(crate) async fn announce(self: Arc<Self>, links: Links) {
-        let mut last = FullPartitions::new();
+        let mut last = FullRows::new();
         loop {
             let full = self.rows.full();
-            for ((table, token), excess) in &full {
-                if *excess == Excess::Stored && last.get(&(*table, *token)) != Some(excess) {
-                    warn!(
-                        table = table.0,
-                        token = token.0,
-                        "a row is above [limits] row_max; its partition takes only deletions"
-                    );
+            for (row @ (table, token, _), excess) in &full {
+                if *excess == Excess::Stored && last.get(row) != Some(excess) {
+                    warn!(table = table.0, token = token.0, "a row is above [limits] row_max; it takes only deletions");
                 }
             }
             if !full.is_empty() || !last.is_empty() {
-                let notice = encode(&full);
+                let [of_rows, of_partitions] = [OF_ROWS, OF_PARTITIONS].map(|prefix| encode(prefix, &full));
                 for link in links.all().values().filter(|link| link.has_version_4()) {
                     // The link counts and logs a lost message, and the notice is repeated or expires.
-                    let _ = link.send(&notice);
+                    let _ = link.send(if link.has_version(5) { &of_rows } else { &of_partitions });
                 }
             }
             self.set(self.own, full.clone(), Instant::now());
@@ -139,9 +157,27 @@ impl RowLimit {
         }
     }
 
-    fn excess(&self, key: &Key) -> Option<Excess> {
+    /// The names of the tables of `schema` in which this node stores a row above the limit.
+    pub(crate) fn full_tables(&self, schema: &Schema) -> Vec<String> {
         let full = lock(&self.full);
-        let report = |(partitions, _): &(FullPartitions, _)| partitions.get(&(key.table, key.routing.token)).copied();
+        let Some((rows, _)) = full.get(&self.own) else { return Vec::new() };
+        let stored = rows.iter().filter(|(_, excess)| **excess == Excess::Stored);
+        let ids = BTreeSet::from_iter(stored.map(|((table, ..), _)| *table));
+        let tables = schema.tables().filter(|(_, table)| ids.contains(&table.id));
+        tables.map(|(keyspace, table)| format!("{}.{}", keyspace.name, table.name)).collect()
+    }
+
+    /// That of the entry `name`, or without one the worst in the partition.
+    fn excess(&self, key: &Key, name: Option<&[u8]>) -> Option<Excess> {
+        let id = |hash| (key.table, key.routing.token, hash);
+        let ids = match name.map(|name| id(row_hash(key, name))) {
+            Some(row) => row..=row,
+            None => id(0)..=id(u128::MAX),
+        };
+        let full = lock(&self.full);
+        let report = |(rows, _): &(FullRows, _)| {
+            rows.range(ids.clone()).map(|(_, excess)| excess).chain(rows.get(&id(ANY_ROW))).max().copied()
+        };
         // Lying replicas must not be able to stop the writes to a hardened table, whose group is its replication factor.
         let liars = if Storage::is_hardened(key.table) { faults_tolerated(key.routing.group.into()) } else { 0 };
         let mut reports = Vec::from_iter(full.values().filter_map(report));
@@ -149,18 +185,16 @@ impl RowLimit {
         reports.into_iter().nth_back(liars).max(full.get(&self.own).and_then(report))
     }
 
-    /// Returns the reason if a client's statement may add to a full partition.
+    /// Returns the reason if a client's statement may add to a full row.
     pub(crate) fn refusal(&self, schema: &ArcSwap<Schema>, txn: &NewTxn) -> Option<(Reason, String)> {
         if !self.has_full.load(Relaxed) || txn.kind != TxnKind::Write {
             return None;
         }
-        let mut full = txn.keys.iter().filter_map(|key| Some((key, self.excess(key)?))).peekable();
+        let mut full = txn.keys.iter().filter(|key| self.excess(key, None).is_some()).peekable();
         full.peek()?;
-        let growing = cql_txn::growing_partitions(&txn.body);
-        let may_grow = |key: &Key| {
-            [key.partition.to_vec(), Vec::new()].into_iter().any(|partition| growing.contains(&(key.table, partition)))
-        };
-        let (key, excess) = full.find(|(key, _)| may_grow(key))?;
+        let growth = Growth::of(&txn.body);
+        let worst = |key| growth.entries_of(key).into_iter().filter_map(|name| self.excess(key, name)).max();
+        let (key, excess) = full.find_map(|key| Some((key, worst(key)?)))?;
         Some(explain(&schema.load(), key, excess))
     }
 
@@ -170,10 +204,15 @@ impl RowLimit {
             return None;
         }
         let Request::Write { write, .. } = quorum::decode(request)? else { return None };
-        let excess = self.excess(&write.key)?;
-        let mut writes = write.entries.iter().flat_map(|(_, value)| envelopes(value));
-        let only_frees = writes.all(|write| write.open().is_some_and(|body| body.is_whole_deletion()));
-        (!only_frees).then(|| explain(&schema.load(), &write.key, excess).1)
+        self.excess(&write.key, None)?;
+        let schema = schema.load();
+        let is_serial = schema.tables().any(|(_, table)| table.id == write.key.table && table.is_serial());
+        let entries = if is_serial { newly_proposed(write.entries) } else { write.entries };
+        let only_frees =
+            |value| envelopes(value).all(|write| write.open().is_some_and(|body| body.is_whole_deletion()));
+        let growing = entries.iter().filter(|(_, value)| !only_frees(value));
+        let excess = growing.filter_map(|(name, _)| self.excess(&write.key, Some(name))).max()?;
+        Some(explain(&schema, &write.key, excess).1)
     }
 }
 
@@ -187,7 +226,24 @@ mod tests {
     }
 
     fn notice(key: &Key) -> Vec<u8> {
-        encode(&[((key.table, key.routing.token), Excess::Stored)].into())
+        encode(OF_PARTITIONS, &full(key))
+    }
+
+    fn full(key: &Key) -> FullRows {
+        [((key.table, key.routing.token, row_hash(key, b"\x01a")), Excess::Stored)].into()
+    }
+
+    #[test]
+    fn only_a_notice_of_partitions_stops_the_other_rows() {
+        let limit = RowLimit::new(NodeId(1), 0);
+        let key = key(false);
+        for (prefix, other) in [(OF_PARTITIONS, Some(Excess::Stored)), (OF_ROWS, None)] {
+            limit.take(NodeId(2), false, &encode(prefix, &full(&key)));
+            assert_eq!([b"\x01a", b"\x01b"].map(|name| limit.excess(&key, Some(name))), [Some(Excess::Stored), other]);
+        }
+        let hash = 0x0960_e5e6_980e_a207_e71d_1e84_4a68_e361_u128.to_be_bytes();
+        let pinned = [&b"\xdf\x03\0\0\0\x40\xff\xff\xff\xff\xff\xff\xff\xfe"[..], &hash, &[1]].concat();
+        assert_eq!(encode(OF_ROWS, &full(&key)), pinned);
     }
 
     #[test]
@@ -197,9 +253,9 @@ mod tests {
         assert_eq!(notice(&key), b"\xdf\x02\0\0\0\x40\xff\xff\xff\xff\xff\xff\xff\xfe\x01");
         for (node, delay) in [(2, Duration::ZERO), (1, LIFETIME)] {
             limit.take(NodeId(2), false, &notice(&key));
-            assert_eq!(limit.excess(&key), Some(Excess::Stored));
-            limit.set(NodeId(node), FullPartitions::new(), Instant::now() + delay);
-            assert_eq!((limit.excess(&key), limit.has_full.load(Relaxed)), (None, false));
+            assert_eq!(limit.excess(&key, None), Some(Excess::Stored));
+            limit.set(NodeId(node), FullRows::new(), Instant::now() + delay);
+            assert_eq!((limit.excess(&key, None), limit.has_full.load(Relaxed)), (None, false));
         }
     }
 
@@ -208,9 +264,9 @@ mod tests {
         let limit = RowLimit::new(NodeId(1), 0);
         for key in [key(false), key(true)] {
             limit.take(NodeId(2), true, &notice(&key));
-            assert_eq!(limit.excess(&key), None);
+            assert_eq!(limit.excess(&key, None), None);
         }
         limit.take(NodeId(3), true, &notice(&key(true)));
-        assert_eq!(limit.excess(&key(true)), Some(Excess::Stored));
+        assert_eq!(limit.excess(&key(true), None), Some(Excess::Stored));
     }
 }

@@ -72,6 +72,7 @@ conditions! {
     ClockSkewed = "clock_skewed", Degraded;
     WritesFailing = "writes_failing", Degraded;
     DiskFull = "disk_full", Degraded;
+    RowTooLarge = "row_too_large", Degraded;
     GcStalled = "gc_stalled", Degraded;
     JournalNearlyFull = "journal_nearly_full", Degraded;
     TransactionBlocked = "transaction_blocked", Degraded;

@@ -29,6 +29,7 @@ pub(crate) fn facts(backend: &NodeBackend) -> Facts {
         lag: health.lag_reason(),
         writes_failed: writes.fold(WriteOutcomes::default(), WriteOutcomes::join).failing_at().map(|at| now.mono - at),
         is_disk_full: backend.observer.get().is_some_and(|observer| !observer.rows.has_space(0)),
+        full_tables: backend.quorum.row_limit.full_tables(&backend.schema.current()),
         journal_bytes: backend.log.stats().map_or(0, |stats| stats.live_bytes),
         journal_max_bytes: view.config.journal.max_bytes,
         unfinished_restore: backup::unfinished_restore(&backend.schema.current()),
@@ -119,6 +120,7 @@ fn add_quorum_tables(facts: &mut Facts, service: &QuorumService) {
     facts.refill = service.refill_wait();
     facts.caught_lying = status.caught.len();
     let Some(policy) = status.policy else { return };
+    facts.full_tables.extend(service.row_limit.full_tables(policy.definitions()));
     facts.revoked = policy.members().keys().copied().filter(|node| !policy.is_member(*node, now.wall)).collect();
     facts.hardened_move = policy.moving().map(|moving| moving.since);
     facts.frozen_clients = policy.frozen_clients().map(str::to_owned).collect();

@@ -80,6 +80,8 @@ pub struct Facts {
     pub writes_failed: Option<Micros>,
     /// The disk has no space for the smallest checkpoint.
     pub is_disk_full: bool,
+    /// The tables in which this node has a row above `[limits] row_max`.
+    pub full_tables: Vec<String>,
     /// The age of the lowest GC watermark of the node's stores.
     pub gc_age: Micros,
     /// The size of the journal.
@@ -317,6 +319,14 @@ impl Verdict {
             );
             self.report(Condition::ViewBuildFailed, None, detail);
         }
+        if !facts.full_tables.is_empty() {
+            let detail = format!(
+                "a row above [limits] row_max takes no further data in {}: accord.largest_partitions helps to find \
+                 it; delete it or its largest columns, or raise the limit",
+                facts.full_tables.join(", ")
+            );
+            self.report(Condition::RowTooLarge, Some(facts.node), detail);
+        }
         if let Some(epoch) = facts.hardened_move {
             let detail = format!(
                 "the move of hardened tables that began in policy epoch {epoch} has not ended: \
@@ -409,6 +419,7 @@ mod tests {
             Condition::ClockSkewed => facts.clock_warning = why,
             Condition::WritesFailing => facts.writes_failed = Some(SECOND),
             Condition::DiskFull => facts.is_disk_full = true,
+            Condition::RowTooLarge => facts.full_tables = vec!["k.t".to_owned()],
             Condition::GcStalled => facts.gc_age = Micros::from_secs(33),
             Condition::JournalNearlyFull => facts.journal_bytes = 900,
             Condition::TransactionBlocked => facts.oldest_blocked = Micros::from_secs(11),
