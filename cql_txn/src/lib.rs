@@ -35,7 +35,7 @@ mod version1;
 
 pub use allowance::Allowance;
 pub use bind::{Action, Bound, ColumnSpec, Prepared, TableAccess, prepare, prepare_at, prepare_local};
-pub use cql_schema::ddl::{Change, ChangeKind, Ddl, TableChange, TypeChange, ViewChange, apply_ddl};
+pub use cql_schema::ddl::{Change, ChangeKind, Ddl, DropStep, TableChange, TypeChange, ViewChange, apply_ddl};
 pub use cql_schema::{
     BLOB_DDL, Build, ChangedTables, Column, ColumnKind, Commented, DroppedColumn, Electorate, FeedState, Fence,
     HARDENED_OPTIONS, Index, Keyspace, Layout, Pause, Replication, SCHEMA_TABLE, Schema, SchemaLog, Setting, Storage,

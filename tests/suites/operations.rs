@@ -9,6 +9,7 @@ python_suites! { unittest, "needs tests/drivers/install python":
     manual = "tests.operations.test_manual",
     monitoring = "tests.operations.test_monitoring",
     statistics = "tests.operations.test_statistics",
+    timed_drop = "tests.operations.test_timed_drop",
     view_metadata = "tests.operations.test_view_metadata",
 }
 

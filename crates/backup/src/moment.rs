@@ -37,6 +37,9 @@ fn restart_builds(schema: &mut Schema, full: &Manifest, unfinished: &BTreeSet<Ta
         if table.fence().is_some() {
             schema.keyspaces[&keyspace.name].tables[&table.name].remove_fences();
         }
+        if table.is_dropping_columns() {
+            schema.keyspaces[&keyspace.name].tables[&table.name].reopen_columns();
+        }
         let may_differ =
             full.salvage.is_some() || unfinished.contains(&table.id) || full.omission(Some(table.id)).is_some();
         if table.view().is_some() && may_differ && !matches!(table.build(), Build::Failed(_)) {

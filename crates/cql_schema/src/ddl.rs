@@ -5,10 +5,12 @@ mod index;
 mod keyspace;
 pub mod mode_change;
 mod restored;
+mod timed_drop;
 mod user_type;
 mod v2;
 mod v3;
 mod v4;
+mod v5;
 mod validate;
 #[cfg(test)]
 mod version_tests;
@@ -16,6 +18,7 @@ mod view;
 mod view_base;
 
 pub use alter::TableChange;
+pub use timed_drop::DropStep;
 pub use user_type::TypeChange;
 pub use v2::apply_ddl;
 pub use view::ViewChange;
@@ -43,12 +46,15 @@ pub(crate) const DDL_V3: u8 = 3;
 /// Like [`DDL_V3`], with comments and with the indexes of a new table. Only statements that need it use it.
 pub(crate) const DDL_V4: u8 = 4;
 
+/// Like [`DDL_V4`], with further steps that nodes take. Only statements that need it use it.
+pub(crate) const DDL_V5: u8 = 5;
+
 /// Flag in the version of a body that may write itself in place of the whole schema. It needs cluster version 3.
 pub(crate) const DDL_LOGGED: u8 = 0x80;
 
 /// Whether this build can execute a body of this version.
 pub fn is_known(version: u8) -> bool {
-    matches!(version & !DDL_LOGGED, DDL_V1 | DDL_V2 | DDL_V3 | DDL_V4)
+    matches!(version & !DDL_LOGGED, DDL_V1 | DDL_V2 | DDL_V3 | DDL_V4 | DDL_V5)
 }
 
 /// See [`crate::SchemaLog`].
@@ -250,7 +256,7 @@ pub fn apply_body(schema: &Schema, body: &Blob) -> Result<(Schema, Change), Erro
     match (body.version & !DDL_LOGGED, Ddl::decode(&body.bytes)) {
         (DDL_V1, Some(ddl)) if version1::can_encode(&ddl) => apply_common(schema, &ddl),
         (DDL_V2, Some(ddl)) => v3::apply_at_v2(schema, &ddl),
-        (DDL_V3 | DDL_V4, Some(ddl)) => apply_ddl(schema, &ddl),
+        (DDL_V3 | DDL_V4 | DDL_V5, Some(ddl)) => apply_ddl(schema, &ddl),
         _ => Err(Error::server("this DDL statement cannot be read by this build")),
     }
 }
@@ -316,6 +322,7 @@ impl Ddl {
     /// Validates the statement and encodes it as a transaction body that every node of the cluster can execute.
     pub fn encode(&self, schema: &Schema, cluster: ClusterVersion) -> Result<Blob, Error> {
         self.check_v4(cluster)?;
+        self.check_v5(cluster)?;
         self.validate(schema, cluster)?;
         if cluster >= ClusterVersion::V3
             && let Some(online) = self.with_online_mode()
@@ -356,6 +363,7 @@ impl Ddl {
         let version = match self {
             // Both versions execute these alike.
             Self::DropKeyspace { .. } | Self::DropTable { .. } | Self::Truncate { .. } => DDL_V1,
+            _ if self.v5_feature().is_some() => DDL_V5,
             _ if self.v4_feature().is_some() => DDL_V4,
             _ if cluster >= ClusterVersion::V3 && (feature.is_some() || self.may_deepen()) => DDL_V3,
             _ if feature.is_some() => return Err(v3::needs_version_3(&feature.unwrap_or_default())),
@@ -365,7 +373,8 @@ impl Ddl {
         let ddl = if version >= DDL_V2 { &self.with_v2_order().with_layout() } else { self };
         let bytes = rmp_serde::to_vec(ddl).expect("encoding a DDL statement into a vector cannot fail");
         // A change to a type changes all its uses, so it can grow the schema far more than the log.
-        let is_logged = cluster >= ClusterVersion::V3 && !matches!(self, Self::AlterType { .. });
+        // Version 5 writes a snapshot too: the backup commands of 0.4.0 can read that, and it keeps nothing of the old log.
+        let is_logged = cluster >= ClusterVersion::V3 && version < DDL_V5 && !matches!(self, Self::AlterType { .. });
         let version = if is_logged { version | DDL_LOGGED } else { version };
         Ok(Blob { kind: crate::BLOB_DDL, version, bytes: bytes.into() })
     }

@@ -143,7 +143,7 @@ pub enum Answer {
         /// The transaction id, if one was assigned.
         txn_id: Option<TxnId>,
     },
-    /// The result or error of a statement that did not go through Accord.
+    /// The result or error of a statement that did not go through Accord, or an error of the port itself.
     Quorum(Result<Blob, Error>),
     /// The outcome is not known yet; the transaction may still execute.
     Unknown {
@@ -365,6 +365,11 @@ pub trait Backend: 'static {
 
     /// Calls `agreed` once all live nodes have schema `version` or later. The caller enforces the timeout.
     fn when_schema_agreed(&self, version: u64, agreed: Box<dyn FnOnce()>);
+
+    /// Calls `answer` with whether every node has reported schema `version`. Agreement leaves out those that are silent.
+    fn is_schema_everywhere(&self, _version: u64, answer: Box<dyn FnOnce(bool)>) {
+        answer(true);
+    }
 
     /// Whether enough replicas of a replication group are up to confirm a [`cql_txn::Fence`].
     fn can_fence(&self, _group: u8) -> bool {

@@ -15,6 +15,7 @@ mod batch;
 mod cache;
 mod client_metadata;
 mod clients;
+mod closed_columns;
 mod codec;
 mod config;
 mod connection;

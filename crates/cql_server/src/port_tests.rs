@@ -284,4 +284,5 @@ mod pages;
 mod schema;
 mod statements;
 mod statistics;
+mod timed_drop;
 mod weights;

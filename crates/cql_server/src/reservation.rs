@@ -65,7 +65,24 @@ pub(crate) fn result_of(answer: &Answer) -> Option<&Blob> {
 
 impl Origin {
     /// Runs `txn`, and calls `answered` once.
-    pub(crate) fn submit(self, mut txn: NewTxn, answered: impl FnOnce(Answer, Option<Box<TxnTrace>>) + 'static) {
+    pub(crate) fn submit(self, txn: NewTxn, answered: impl FnOnce(Answer, Option<Box<TxnTrace>>) + 'static) {
+        if txn.kind != TxnKind::Write {
+            return self.start(txn, answered);
+        }
+        let (_, bound_at) = self.statement.generation();
+        let refusal = self.server.closed_columns().refusal(&txn.body, bound_at);
+        if let Some(refusal) = refusal {
+            return answered(refusal, None);
+        }
+        let server = Rc::clone(&self.server);
+        let body = txn.body.clone();
+        self.start(txn, move |answer, txn_trace| {
+            let correction = server.closed_columns().correction(&body, bound_at, &answer);
+            answered(correction.unwrap_or(answer), txn_trace);
+        });
+    }
+
+    fn start(self, mut txn: NewTxn, answered: impl FnOnce(Answer, Option<Box<TxnTrace>>) + 'static) {
         let allowance = self.first_allowance(&txn);
         if allowance > Some(Allowance::Small) || heavy::is_large(&txn) {
             return Waiting::new(self, txn, allowance, Box::new(answered)).spawn();

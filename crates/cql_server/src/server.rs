@@ -3,6 +3,7 @@
 use crate::admission::{Admission, Permit};
 use crate::backend::Backend;
 use crate::clients::Clients;
+use crate::closed_columns::ClosedColumns;
 use crate::config::PortConfig;
 use crate::envelope::{Prefix, opcode};
 use crate::error::Error;
@@ -54,6 +55,7 @@ pub(crate) struct Server {
     outboxes: RefCell<Vec<Weak<Outbox>>>,
     /// The schema up to which change events have been sent.
     announced: RefCell<Arc<Schema>>,
+    closed_columns: RefCell<ClosedColumns>,
     scratch: RefCell<Vec<u8>>,
     takes_allowances: Cell<bool>,
     is_stopping: Cell<bool>,
@@ -71,6 +73,7 @@ impl Server {
             statements: Statements::new(&group),
             outboxes: RefCell::default(),
             announced: RefCell::new(backend.schema()),
+            closed_columns: RefCell::default(),
             scratch: RefCell::new(Vec::with_capacity(SCRATCH_BYTES)),
             takes_allowances: Cell::new(false),
             is_stopping: Cell::new(false),
@@ -88,6 +91,16 @@ impl Server {
 
     pub(crate) fn backend(&self) -> &dyn Backend {
         &*self.backend
+    }
+
+    /// Those of the node's current schema.
+    pub(crate) fn closed_columns(&self) -> RefMut<'_, ClosedColumns> {
+        let mut closed = self.closed_columns.borrow_mut();
+        let schema = self.backend.schema();
+        if closed.version != schema.version {
+            *closed = ClosedColumns::of(&schema);
+        }
+        closed
     }
 
     pub(crate) fn config(&self) -> &PortConfig {

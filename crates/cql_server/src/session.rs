@@ -431,7 +431,7 @@ impl Session {
                 if ddl.is_some_and(Ddl::changes_grants) {
                     bound = Command::Ddl(self.outbox.actor().cloned(), bound.body).bind(schema.largest_group);
                 }
-                let timed_drop = self.timed_drop(prepared, schema)?;
+                let timed_drop = self.timed_drop(prepared, schema);
                 let follower_change = ddl.map_or(Ok(None), |ddl| self.follower_change(ddl, schema))?;
                 let mut reply = begin(bound.kind, bound.body.bytes.len() + KEY_BYTES * bound.keys.len())?;
                 reply.projection = bound.projection.take();
@@ -459,7 +459,7 @@ impl Session {
                     return Ok(());
                 }
                 if let Some(timed_drop) = timed_drop {
-                    timed_drop.submit(Rc::clone(&self.server), reply, txn);
+                    timed_drop.submit(reply, txn);
                     return Ok(());
                 }
                 reply.origin().submit(txn, move |answer, txn_trace| reply.deliver(answer, txn_trace));

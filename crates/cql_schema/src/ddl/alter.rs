@@ -1,6 +1,6 @@
 //! Execution of ALTER TABLE, TRUNCATE, CREATE TYPE and DROP TYPE. The error texts are part of the DDL format.
 
-use super::{Change, ChangeKind, exists, invalid};
+use super::{Change, ChangeKind, Ddl, DropStep, apply_ddl, exists, invalid};
 use crate::{Column, ColumnKind, ModeChange, Schema, Table, TransactionalMode};
 use cql_value::error::Error;
 use cql_value::{Type, UserType};
@@ -74,6 +74,15 @@ pub enum TableChange {
         /// The new state.
         next: ModeChange,
     },
+    /// A step of `DROP … USING TIMESTAMP`, which its coordinator takes. Since version 5.
+    TimedDrop {
+        /// Whether missing columns are skipped instead of causing an error.
+        if_exists: bool,
+        /// The column names.
+        names: Vec<String>,
+        /// What happens to them.
+        step: DropStep,
+    },
 }
 
 /// The maximum number of user types in a keyspace.
@@ -87,13 +96,22 @@ impl Schema {
         if_exists: bool,
         change: &TableChange,
     ) -> Result<Change, Error> {
+        if let TableChange::TimedDrop { if_exists: may_lack, names, step: DropStep::Close } = change {
+            // A column that cannot be dropped must go on taking writes.
+            let change = TableChange::DropRecorded { if_exists: *may_lack, names: names.clone(), micros: 0 };
+            apply_ddl(
+                self,
+                &Ddl::AlterTable { keyspace: keyspace.to_owned(), name: name.to_owned(), if_exists, change },
+            )?;
+        }
+        let next_version = self.version + 1;
         let tables = &mut self.keyspace_mut(keyspace)?.tables;
         let Some(table) = tables.get_mut(name) else {
             let nothing = Change::of(ChangeKind::Nothing, keyspace, name);
             return if if_exists { Ok(nothing) } else { Err(unknown(keyspace, name)) };
         };
         let mut next = table.clone();
-        next.change(change)?;
+        next.change(change, next_version)?;
         if !next.is_well_formed() {
             return Err(invalid(format!("table {keyspace}.{name} would not be sound after this change")));
         }
@@ -147,7 +165,8 @@ impl Schema {
 }
 
 impl Table {
-    fn change(&mut self, change: &TableChange) -> Result<(), Error> {
+    /// `version` is that of the schema after the change.
+    pub(super) fn change(&mut self, change: &TableChange, version: u64) -> Result<(), Error> {
         match change {
             TableChange::Add { if_not_exists, columns } => {
                 columns.iter().try_for_each(|column| self.add(column, *if_not_exists))
@@ -201,6 +220,7 @@ impl Table {
                 self.begin_mode_change(options);
                 Ok(())
             }
+            TableChange::TimedDrop { if_exists, names, step } => self.take_drop_step(*if_exists, names, *step, version),
             TableChange::ModeStep { table, next } => {
                 self.take_mode_step(*table, *next);
                 Ok(())

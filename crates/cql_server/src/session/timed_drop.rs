@@ -1,78 +1,163 @@
 //! `ALTER TABLE … DROP column USING TIMESTAMP`, which must not remove values with a later write time.
 //!
 //! Cassandra keeps those values, and shows them once the column is added again. Here a dropped column loses all its
-//! values, so the coordinator scans the table first, and refuses the statement if it finds one.
+//! values, so the coordinator scans the table first, and refuses the statement if it finds one. From cluster version 5
+//! it then closes the column and scans again, for the values that were written meanwhile; see [`DropStep`].
 
 use super::Session;
 use crate::backend::{NewTxn, QuorumOptions};
-use crate::error::Error;
-use crate::reply::Reply;
+use crate::error::{Error, Shortfall};
+use crate::guessing::safe_to_retry;
+use crate::reply::{Reply, dropped};
 use crate::scan;
 use crate::server::Server;
-use crate::statement::{Plan, Statement};
-use cql_txn::{Action, ColumnKind, Ddl, Page, Paging, Prepared, Scan, Schema, Storage, TableChange, quote_name};
-use protocol::ClusterVersion;
+use crate::statement::{Plan, Target};
+use cql_txn::{
+    Action, ColumnKind, Ddl, DropStep, Outcome, Page, Paging, Prepared, Row, Schema, Storage, Table, TableChange,
+    TxnResult, quote_name, schema_key,
+};
+use protocol::{ClusterVersion, TxnKind};
 use std::rc::Rc;
-use std::sync::Arc;
+use tokio::sync::oneshot;
 use tokio::task::spawn_local;
+use tokio::time::timeout;
 
-/// The number of the consistency level at which a quorum table is scanned.
+/// The numbers of the consistency levels at which a quorum table is scanned.
 const QUORUM: u16 = 4;
+const ALL: u16 = 5;
 
-/// The scan that precedes a drop.
+const NOT_CLOSED: &str = "before cluster version 5, a value that is written while this statement runs is dropped too";
+const NODE_MISSING: &str =
+    "a node could not be reached; a newer value that only it has, or that it has just accepted, is dropped too";
+
+/// The coordination of one statement.
 pub(super) struct TimedDrop {
+    server: Rc<Server>,
+    ddl: Ddl,
     timestamp: i64,
-    columns: Vec<String>,
-    /// Selects the newest write time of each of `columns`.
-    select: Arc<Statement>,
-    scan: Scan,
-    quorum: Option<QuorumOptions>,
+    /// Whether the statement may have closed its columns.
+    has_closed: bool,
+    /// Whether some node has had no part in the check.
+    lacks_node: bool,
+}
+
+/// The keyspace, the table and the existing columns whose values `ddl` would drop, if there are any.
+fn subject<'s>(ddl: &'s Ddl, schema: &'s Schema) -> Option<(&'s str, &'s Table, Vec<&'s String>)> {
+    let Ddl::AlterTable { keyspace, name, change, .. } = ddl else { return None };
+    let (TableChange::Drop(names) | TableChange::DropIfExists(names)) = change else { return None };
+    // Cassandra never adds a dropped counter again.
+    let table = schema.table(keyspace, name).filter(|table| !table.has_counters())?;
+    let values = table.columns.iter().filter(|column| column.kind >= ColumnKind::Static);
+    let columns = Vec::from_iter(values.map(|column| &column.name).filter(|name| names.contains(name)));
+    (!columns.is_empty()).then_some((keyspace, table, columns))
+}
+
+fn internal() -> Error {
+    Error::Server("internal error: a step of DROP USING TIMESTAMP has the wrong form".into())
+}
+
+async fn transact(reply: &mut Reply, txn: NewTxn) -> Result<TxnResult, Error> {
+    let (sender, receiver) = oneshot::channel();
+    reply.origin().submit(txn, move |answer, txn_trace| drop(sender.send((answer, txn_trace))));
+    let (answer, txn_trace) = receiver.await.map_err(|_| dropped(TxnKind::Write))?;
+    match reply.record(answer, txn_trace)? {
+        TxnResult { outcome: Outcome::Rejected(error), .. } => Err(error.into()),
+        result => Ok(result),
+    }
 }
 
 impl Session {
     /// Returns `None` unless `prepared` drops columns with USING TIMESTAMP.
-    pub(super) fn timed_drop(&self, prepared: &Prepared, schema: &Schema) -> Result<Option<TimedDrop>, Error> {
-        let Some(timestamp) = prepared.drop_time() else { return Ok(None) };
-        let Action::Ddl(Ddl::AlterTable { keyspace, name, change, .. }) = prepared.action() else { return Ok(None) };
-        let (TableChange::Drop(names) | TableChange::DropIfExists(names)) = change else { return Ok(None) };
-        // Cassandra never adds a dropped counter again.
-        let Some(table) = schema.table(keyspace, name).filter(|table| !table.has_counters()) else { return Ok(None) };
-        let values = table.columns.iter().filter(|column| column.kind >= ColumnKind::Static);
-        let columns = Vec::from_iter(values.map(|column| &column.name).filter(|name| names.contains(name)).cloned());
-        let target = self.target(schema);
+    pub(super) fn timed_drop(&self, prepared: &Prepared, schema: &Schema) -> Option<Box<TimedDrop>> {
+        let timestamp = prepared.drop_time()?;
+        let Action::Ddl(ddl) = prepared.action() else { return None };
         // A version 1 plan cannot read the write times of elements.
-        if columns.is_empty() || target.version == ClusterVersion::V1 {
-            return Ok(None);
+        if subject(ddl, schema).is_none() || self.server.backend().cluster_version() == ClusterVersion::V1 {
+            return None;
         }
-        let newest = Vec::from_iter(columns.iter().map(|name| format!("max(maxwritetime({}))", quote_name(name))));
-        let text = format!("SELECT {} FROM {}.{}", newest.join(", "), quote_name(keyspace), quote_name(name));
-        let select = self.server.statements().text(&text, None, target)?;
-        let no_scan = || Error::Server("internal error: the check of a drop is not a scan".into());
-        let Plan::Language(read) = select.plan() else { return Err(no_scan()) };
-        let paging = Paging { page: Page::default(), text: &text, bytes_max: self.server.config().result_max_bytes };
-        let scan = read.scan(&[], Some(&self.server.moment()), schema, paging, target.version)?.ok_or_else(no_scan)?;
-        let quorum = QuorumOptions { consistency: QUORUM, ..QuorumOptions::default() };
-        let quorum = (read.storage() != Storage::Accord).then_some(quorum);
-        Ok(Some(TimedDrop { timestamp, columns, select, scan, quorum }))
+        let server = Rc::clone(&self.server);
+        Some(Box::new(TimedDrop { server, ddl: ddl.clone(), timestamp, has_closed: false, lacks_node: false }))
     }
 }
 
 impl TimedDrop {
-    /// Scans the table, and then submits `txn`, which drops the columns, or refuses it.
-    pub(super) fn submit(self, server: Rc<Server>, mut reply: Reply, txn: NewTxn) {
+    /// Drops the columns, or refuses that. `txn` would drop them in one step.
+    pub(super) fn submit(mut self: Box<Self>, mut reply: Reply, txn: NewTxn) {
         drop(spawn_local(async move {
-            match self.check(&server, &mut reply).await {
-                Ok(()) => reply.origin().submit(txn, move |answer, trace| reply.deliver(answer, trace)),
-                Err(error) => reply.deliver_error(&error),
+            match self.run(&mut reply, txn).await {
+                Ok(result) => {
+                    if self.lacks_node {
+                        reply.warn(NODE_MISSING.to_owned());
+                    }
+                    reply.deliver_result(result);
+                }
+                Err(error) => {
+                    self.reopen(&mut reply).await;
+                    reply.deliver_error(&error);
+                }
             }
         }));
     }
 
-    async fn check(self, server: &Rc<Server>, reply: &mut Reply) -> Result<(), Error> {
-        reply.quorum = self.quorum;
-        let rows = scan::rows(server, &self.select, reply, self.scan).await;
-        reply.quorum = None;
-        for (column, newest) in self.columns.iter().zip(rows?.into_iter().flatten()) {
+    async fn run(&mut self, reply: &mut Reply, txn: NewTxn) -> Result<TxnResult, Error> {
+        // An old migration that runs again must not stop the writes to a column that is in use.
+        self.check(reply).await?;
+        if self.server.backend().cluster_version() < ClusterVersion::V5 {
+            reply.warn(NOT_CLOSED.to_owned());
+            return transact(reply, txn).await;
+        }
+        self.has_closed = true;
+        let scanned = self.announce(reply, DropStep::Close).await?;
+        let (sender, receiver) = oneshot::channel();
+        self.server.backend().is_schema_everywhere(scanned, Box::new(move |is_known| _ = sender.send(is_known)));
+        self.lacks_node = receiver.await != Ok(true);
+        self.check(reply).await?;
+        self.take(reply, DropStep::Finish { scanned, micros: self.timestamp }).await
+    }
+
+    /// Also opens the columns that an interrupted statement has left closed.
+    async fn reopen(&self, reply: &mut Reply) {
+        let schema = self.server.backend().ordinary_schema();
+        let are_closed =
+            self.has_closed || subject(&self.ddl, &schema).is_some_and(|(_, table, _)| table.is_dropping_columns());
+        if are_closed && self.announce(reply, DropStep::Reopen).await.is_err() {
+            reply.warn("the column may take no values until this statement is repeated".to_owned());
+        }
+    }
+
+    async fn take(&self, reply: &mut Reply, step: DropStep) -> Result<TxnResult, Error> {
+        let schema = self.server.backend().ordinary_schema();
+        let body =
+            self.ddl.drop_step(step).ok_or_else(internal)?.encode(&schema, self.server.backend().cluster_version())?;
+        let txn =
+            NewTxn { wants_trace: reply.wants_trace(), ..NewTxn::write(vec![schema_key(schema.largest_group)], body) };
+        transact(reply, txn).await
+    }
+
+    /// Takes a step, and returns the version of the schema once the nodes that are up have it.
+    async fn announce(&self, reply: &mut Reply, step: DropStep) -> Result<u64, Error> {
+        let Outcome::Schema(_, version) = self.take(reply, step).await?.outcome else { return Err(internal()) };
+        let (sender, receiver) = oneshot::channel();
+        self.server.backend().when_schema_agreed(version, Box::new(move || _ = sender.send(())));
+        match timeout(self.server.config().schema_agreement_timeout, receiver).await {
+            Ok(Ok(())) => Ok(version),
+            _ => Err(safe_to_retry("not all nodes have confirmed that the column takes no further values")),
+        }
+    }
+
+    /// Fails if a column has a newer value.
+    async fn check(&mut self, reply: &mut Reply) -> Result<(), Error> {
+        let schema = self.server.backend().schema();
+        let Some((keyspace, table, columns)) = subject(&self.ddl, &schema) else { return Ok(()) };
+        let newest = Vec::from_iter(columns.iter().map(|name| format!("max(maxwritetime({}))", quote_name(name))));
+        let text = format!("SELECT {} FROM {}.{}", newest.join(", "), quote_name(keyspace), quote_name(&table.name));
+        // A write at ONE may be on any replica.
+        let mut rows = self.scan(reply, &schema, &text, ALL).await;
+        if matches!(rows, Err(Error::TooFewReplicas { kind: Shortfall::Unavailable, .. })) {
+            self.lacks_node = true;
+            rows = self.scan(reply, &schema, &text, QUORUM).await;
+        }
+        for (column, newest) in columns.iter().zip(rows?.into_iter().flatten()) {
             let newest = newest.and_then(|bytes| bytes.try_into().ok()).map(i64::from_be_bytes);
             if newest.is_some_and(|newest| newest > self.timestamp) {
                 return Err(Error::Invalid(format!(
@@ -83,5 +168,19 @@ impl TimedDrop {
             }
         }
         Ok(())
+    }
+
+    async fn scan(&self, reply: &mut Reply, schema: &Schema, text: &str, consistency: u16) -> Result<Vec<Row>, Error> {
+        let server = &self.server;
+        let version = server.backend().cluster_version();
+        let select = server.statements().text(text, None, Target { schema, version })?;
+        let Plan::Language(read) = select.plan() else { return Err(internal()) };
+        let paging = Paging { page: Page::default(), text, bytes_max: server.config().result_max_bytes };
+        let scan = read.scan(&[], Some(&server.moment()), schema, paging, version)?.ok_or_else(internal)?;
+        let quorum = QuorumOptions { consistency, ..QuorumOptions::default() };
+        reply.quorum = (read.storage() != Storage::Accord).then_some(quorum);
+        let rows = scan::rows(server, &select, reply, scan).await;
+        reply.quorum = None;
+        rows
     }
 }

@@ -4,7 +4,7 @@ use cql_server::{Answer, Answered, Backend, Caller, Listed, NewTxn, NodeInfo, Re
 use cql_txn::roles::{Catalog, roles_key};
 use cql_txn::{CqlSemantics, Schema, schema_key};
 use protocol::message::{KeysListed, ListKeys};
-use protocol::{Epoch, Hlc, Key, MemoryPartition, NodeId, SOLE_ENTRY, Semantics, TxnId, TxnShape};
+use protocol::{ClusterVersion, Epoch, Hlc, Key, MemoryPartition, NodeId, SOLE_ENTRY, Semantics, TxnId, TxnShape};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, Ipv4Addr};
@@ -29,6 +29,7 @@ pub(crate) struct OneNode {
     /// Whether schema agreement is reported immediately, or never.
     agrees: Cell<bool>,
     security: Security,
+    pub(crate) version: Cell<ClusterVersion>,
 }
 
 impl Default for OneNode {
@@ -44,6 +45,7 @@ impl Default for OneNode {
             takes_allowances: Cell::new(false),
             agrees: Cell::new(true),
             security: Security::default(),
+            version: Cell::new(ClusterVersion::LATEST),
         }
     }
 }
@@ -80,6 +82,12 @@ impl OneNode {
         while let Some((txn, answer)) = self.next_held() {
             answer(self.run(&txn), None);
         }
+    }
+
+    /// Executes the held transaction at this position, and goes on holding the others.
+    pub(crate) fn release_one(&self, position: usize) {
+        let (txn, answer) = self.held.borrow_mut().remove(position).expect("a held transaction");
+        answer(self.run(&txn), None);
     }
 
     /// Completes each held transaction with the outcome from `make`.
@@ -155,6 +163,10 @@ impl Backend for OneNode {
 
     fn security(&self) -> Security {
         self.security.clone()
+    }
+
+    fn cluster_version(&self) -> ClusterVersion {
+        self.version.get()
     }
 
     fn takes_allowances(&self) -> bool {

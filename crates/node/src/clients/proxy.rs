@@ -277,6 +277,15 @@ impl Backend for NodeProxy {
         self.ask(wait, Box::new(|()| agreed()));
     }
 
+    fn is_schema_everywhere(&self, version: u64, answer: Box<dyn FnOnce(bool)>) {
+        let check = move |node: &Rc<NodeBackend>, tell: Box<dyn FnOnce(bool)>| {
+            let statuses = node.topology.statuses();
+            let has_it = |member: &NodeInfo| statuses.get(&member.id).is_some_and(|status| status.schema >= version);
+            tell(node.view.nodes().iter().all(has_it));
+        };
+        self.ask(check, answer);
+    }
+
     fn can_fence(&self, group: u8) -> bool {
         let up = self.view.nodes().iter().filter(|node| node.is_up).map(|node| node.id).collect();
         feed::coverage::suffices_in(&self.view.cluster.load().topology, group, &up, &protocol::NoHooks)
