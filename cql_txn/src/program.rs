@@ -14,6 +14,7 @@
 //! ```
 
 mod builder;
+mod duplicates;
 mod fetch;
 mod followers;
 mod guesser;
@@ -25,6 +26,7 @@ mod run;
 mod view_row;
 
 pub use builder::{Awaited, BuildTask, Builder, TaskResult};
+pub use duplicates::{duplicates_in, read_duplicates};
 pub(crate) use fetch::{read_after, reader};
 pub(crate) use followers::{Followers, KeyFilter};
 pub use guesser::{Guesser, Verdict};

@@ -1,9 +1,11 @@
 //! Materialized views, unique indexes and row images.
 
 use crate::world::World;
-use cql_txn::program::Guesser;
-use cql_txn::{Build, ChangeJson, CqlSemantics, Ddl, Pause, ViewChange, apply_ddl, members_of};
-use protocol::Semantics;
+use cql_txn::program::{Guesser, duplicates_in, read_duplicates};
+use cql_txn::{
+    Build, ChangeJson, CqlSemantics, Ddl, Pause, Schema, SchemaLog, ViewChange, apply_ddl, members_of, schema_key,
+};
+use protocol::{ClusterVersion, SOLE_ENTRY, Semantics};
 
 const VIEW: &str = "CREATE MATERIALIZED VIEW by_g AS SELECT g, p, c, v FROM t \
                     WHERE g IS NOT NULL AND p IS NOT NULL AND c IS NOT NULL PRIMARY KEY (g, p, c)";
@@ -139,6 +141,56 @@ fn equal_values_collide_whatever_their_bytes() {
     assert_eq!(world.rows_of("SELECT p FROM d WHERE s = ''"), [["1"]]);
 }
 
+const DUPLICATES: &str = "several rows have each of these values: 41, 42";
+
+fn duplicates(world: &mut World) -> Option<String> {
+    let schema = world.schema();
+    let keyspace = &schema.keyspaces["bank"];
+    let read = read_duplicates(&schema, keyspace, keyspace.unique_index("one_v").unwrap()).unwrap();
+    assert_eq!(*read.keys[0].partition, *b"duplicates");
+    duplicates_in(&world.run_body(&read.keys, &read.body))
+}
+
+/// A snapshot of the schema has the state of a build in hexadecimal digits.
+fn quotes_duplicates(stored: &[u8]) -> bool {
+    ["41, 42", "34312c203432"].iter().any(|values| String::from_utf8_lossy(stored).contains(values))
+}
+
+#[test]
+fn the_duplicates_that_an_older_builder_has_stored_leave_the_schema() {
+    let mut forms = std::collections::BTreeSet::new();
+    // The number of earlier statements decides whether the failure is stored as a statement or in a snapshot.
+    for (earlier, has_feed) in (0..12).map(|number| (number / 2, number % 2 == 1)) {
+        let mut world = with(&[&format!("ALTER TABLE t WITH cdc = {has_feed}")]);
+        world.ok(INDEX);
+        for number in 0..earlier {
+            world.ok(&format!("ALTER TABLE t WITH comment = '{number}'"));
+        }
+        let before = world.schema();
+        let index = before.table("bank", "one_v.unique").unwrap();
+        let ddl = |change| Ddl::View { keyspace: "bank".to_owned(), base: None, name: index.name.clone(), change };
+        let failure = ddl(ViewChange::Advance(index.id, Build::Failed(DUPLICATES.to_owned())));
+        world.run_body(&[schema_key(3)], &failure.encode(&before, ClusterVersion::V4).unwrap());
+
+        let (_, write) = world.writes.last().unwrap();
+        let log = SchemaLog::open(write).unwrap();
+        forms.insert((log.snapshot_version().is_some(), has_feed));
+        let redacted = log.redacted().unwrap();
+        assert!(quotes_duplicates(write) && !quotes_duplicates(&redacted));
+        assert_eq!(Schema::newest(Some(&before), &redacted).unwrap(), Some(world.schema().redacted()));
+
+        for (version, is_stored) in [(ClusterVersion::V4, true), (ClusterVersion::V5, false)] {
+            world.version = version;
+            world.build("DELETE FROM t WHERE p = 1");
+            assert_eq!(quotes_duplicates(&world.rows[&schema_key(3)].0[SOLE_ENTRY]), is_stored);
+        }
+        assert_eq!(duplicates(&mut world).as_deref(), Some(DUPLICATES));
+        let body = ddl(ViewChange::Redact).encode(&before, ClusterVersion::V5).unwrap();
+        assert_eq!((body.version, &*body.bytes), (5, &b"\x81\xa4View\x94\xa4bank\xc0\xacone_v.unique\xa6Redact"[..]));
+    }
+    assert_eq!(forms.len(), 4);
+}
+
 #[test]
 fn a_build_that_meets_duplicates_lists_them_and_can_be_repeated() {
     let mut world = with(&[
@@ -147,7 +199,9 @@ fn a_build_that_meets_duplicates_lists_them_and_can_be_repeated() {
         INDEX,
     ]);
     let build = |world: &World| world.schema().keyspaces["bank"].unique_index("one_v").unwrap().build();
-    assert_eq!(build(&world), Build::Failed("several rows have each of these values: 41, 42".to_owned()));
+    assert_eq!(build(&world), Build::Failed("several rows have the same value".to_owned()));
+    assert_eq!(duplicates(&mut world).as_deref(), Some(DUPLICATES));
+    assert!(!world.writes.iter().any(|(key, write)| *key == schema_key(3) && quotes_duplicates(write)));
     assert!(world.error("SELECT * FROM t WHERE v = 41").message.contains("its unique index is not built"));
     world.ok("DELETE FROM t WHERE p IN (1, 2) AND c = 1");
     world.build(INDEX);
@@ -192,8 +246,8 @@ fn writes_wait_until_a_drop_is_confirmed() {
 
 #[test]
 fn writes_wait_while_a_restore_builds_a_finished_index_again() {
-    let mut schema = cql_txn::Schema::clone(&with(&[VIEW, INDEX]).schema());
-    let pause = |schema: &cql_txn::Schema| schema.keyspaces["bank"].pause_of(schema.table("bank", "t").unwrap());
+    let mut schema = Schema::clone(&with(&[VIEW, INDEX]).schema());
+    let pause = |schema: &Schema| schema.keyspaces["bank"].pause_of(schema.table("bank", "t").unwrap());
     schema.keyspaces["bank"].restart_build("by_g");
     assert_eq!(pause(&schema), None);
     schema.keyspaces["bank"].restart_build("one_v.unique");

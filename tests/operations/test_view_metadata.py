@@ -1,6 +1,7 @@
 """What a driver and an operator see of materialized views and unique indexes."""
 
 import json
+from base64 import b64decode
 from contextlib import suppress
 
 from cassandra import InvalidRequest, Unauthorized
@@ -89,6 +90,44 @@ class ViewMetadataTest(OperationsTest):
         # The grant on the view must not pass to a table of its name.
         nodes.cql("DROP MATERIALIZED VIEW k.by_v; CREATE TABLE k.by_v (p int PRIMARY KEY)")
         self.assertRaises(Unauthorized, app.execute, "SELECT * FROM k.by_v")
+
+    def test_duplicates_reach_their_client_but_no_log_and_no_readable_part_of_a_backup(self) -> None:
+        # Compression finds nothing to repeat in it.
+        value = "q7Zx@w9Kj"
+        nodes = Nodes.with_logins(self.box, "cluster", 1, "secret").start()
+        nodes.cql(f"{TABLE}; UPDATE k.t SET v = '{value}' WHERE p IN (1, 2)")
+        options = (f"--encrypt-for={self.box.run('backup', 'keygen', 'key').strip()}", "--pace=100")
+        capture = self.box.spawn("b.log", *nodes.backup("continuous", "b", "--period=200ms", *options))
+        self.box.await_output(capture, "b.log", "is complete")
+        admin = self.connect(nodes, "admin")
+
+        def names_duplicate() -> bool:
+            try:
+                admin.execute(INDEX, trace=True)
+            except InvalidRequest as error:
+                return value in str(error)
+            return False
+
+        wait_until("a build fails while its statement waits", names_duplicate)
+        self.assertNotIn(value, str(admin.execute("SELECT * FROM system_traces.events").all()))
+        self.box.run(*nodes.backup("create", "single", *options))
+        self.box.run("backup", "stop", nodes.config, *nodes.login)
+        self.assertEqual(capture.wait(), 0, self.box.read("b.log"))
+        audit = next(self.box.dir.glob("**/audit.jsonl"))
+        wait_until("the failure is audited", lambda: "could not be built" in audit.read_text())
+        nodes.kill(1)
+
+        # A snapshot of the schema has a build in hexadecimal digits.
+        forms = [value, value.encode().hex()]
+        schema = b64decode(json.loads(self.box.read("single/manifest.json"))["contents"]["schema"])
+        self.assertIn(b"several rows".hex().encode(), schema)
+        self.assertNotIn(forms[1].encode(), schema)
+        for pattern in ("b/**/*", "single/**/*", "**/metadata/*", "**/audit.jsonl", "b.log", nodes.log_file(1)):
+            files = [file for file in self.box.dir.glob(pattern) if file.is_file()]
+            self.assertTrue(files, pattern)
+            self.assertEqual([file for file in files if any(it.encode() in file.read_bytes() for it in forms)], [])
+        nodes.start()
+        self.assertIn(value, nodes.cql("SELECT detail FROM accord.view_builds")[0])
 
     def test_status_shows_a_build(self) -> None:
         nodes = Nodes(self.box, "cluster", 1, cluster_keys='stream_rate = "64KiB"').start()

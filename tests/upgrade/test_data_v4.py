@@ -38,6 +38,12 @@ class Programs(unittest.TestCase):
             lookup = session.prepare("SELECT p FROM k.t WHERE v = ?")
             self.assertEqual([(session.execute(lookup, [v]).one()[0], v) for _, v in rows], rows)
 
+            # The duplicate leaves the schema, which has it in hexadecimal digits, and its reader still finds it.
+            schema = cluster.data(1) / "metadata/schema"
+            wait_until("it is redacted", lambda: b"the same value".hex().encode() in schema.read_bytes())
+            self.assertNotIn(programs.DUPLICATE.encode().hex().encode(), schema.read_bytes())
+            self.assertIn(programs.DUPLICATE, str(execute(session, "SELECT detail FROM accord.view_builds")))
+
             session.execute("DELETE FROM k.users WHERE p = 2")
             session.execute(programs.FAILING_INDEX)
             wait_until("the index is built", lambda: builds(session)["one_email"] == "done")

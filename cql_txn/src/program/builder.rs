@@ -5,10 +5,11 @@
 //! that also read them. Such a transaction is right whenever it runs and however often, so any number of nodes may
 //! build at once, and one that takes over starts from the progress in the schema.
 //!
-//! The builder also confirms each [`Fence`] of a base.
+//! The builder also confirms each [`Fence`] of a base, and keeps the values of rows out of the schema.
 
 mod copy;
 
+use super::duplicates;
 use crate::{Bound, Outcome, decode_result};
 use copy::{Copy, Progress};
 use cql_schema::ddl::{Ddl, ViewChange};
@@ -59,6 +60,17 @@ enum Stage {
     Fencing(Fence),
     /// The table is a base without followers.
     Releasing,
+    /// Release 0.4.0 has stored values in the reason of a failure.
+    Redacting,
+}
+
+/// What a task is for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+enum Purpose {
+    #[default]
+    Copy,
+    Duplicates,
+    Schema,
 }
 
 /// The work for one table at one stage.
@@ -71,6 +83,7 @@ struct Job {
     version: u64,
     /// Present once the writers of the stage before are gone.
     copy: Option<Copy>,
+    has_stored_duplicates: bool,
     due: Micros,
     reported_at: Micros,
 }
@@ -85,8 +98,9 @@ pub struct Builder {
     listed_version: u64,
     /// The version that its last change of the schema has seen. It decides nothing by an older one.
     seen_version: u64,
-    /// The job of the last task, and whether that task changes the schema.
-    last: (TableId, bool),
+    /// The job of the last task, and its purpose.
+    last: (TableId, Purpose),
+    cluster_version: ClusterVersion,
     resume_at: Micros,
 }
 
@@ -97,6 +111,7 @@ fn stage_of(table: &Table) -> Option<Stage> {
     match table.build() {
         Build::Announced => Some(Stage::Announced),
         Build::Copying { .. } => Some(Stage::Copying),
+        build if build.quoting_reason().is_some() => Some(Stage::Redacting),
         _ => (table.is_followed() && !table.has_followers()).then_some(Stage::Releasing),
     }
 }
@@ -110,13 +125,19 @@ impl Builder {
             listed_version: 0,
             seen_version: 0,
             last: Default::default(),
+            cluster_version: ClusterVersion::V4,
             resume_at: Micros(0),
         }
     }
 
+    /// Takes the active version. A cluster with views has at least version 4.
+    pub fn set_cluster_version(&mut self, version: ClusterVersion) {
+        self.cluster_version = self.cluster_version.max(version);
+    }
+
     /// Whether it has a build or a fence. [`Self::poll`] is then due every few milliseconds.
     pub fn is_busy(&self) -> bool {
-        self.jobs.values().any(|job| job.stage != Stage::Releasing)
+        self.jobs.values().any(|job| !matches!(job.stage, Stage::Releasing | Stage::Redacting))
     }
 
     fn list_jobs(&mut self, now: Micros, schema: &Schema) {
@@ -134,6 +155,7 @@ impl Builder {
                 stage,
                 version: schema.version,
                 copy: None,
+                has_stored_duplicates: false,
                 due: if stage == Stage::Releasing { now + RELEASE_DELAY } else { now },
                 reported_at: now,
             });
@@ -165,22 +187,35 @@ impl Builder {
                 Stage::Fencing(Fence::Readers(_)) => Awaited::Drops(job.version),
                 _ => Awaited::Generations(job.version),
             };
-            let change = match job.stage {
+            let mut change = match job.stage {
                 Stage::Releasing => ViewChange::Release,
+                Stage::Redacting if self.cluster_version < ClusterVersion::V5 => continue,
+                Stage::Redacting => ViewChange::Redact,
                 _ if job.copy.is_none() && !is_enforced(keyspace.group_of(table), awaited) => continue,
                 Stage::Fencing(fence) => ViewChange::Confirm(*id, fence),
                 Stage::Announced => ViewChange::Advance(*id, Build::Copying { through: None, rows: 0 }),
                 Stage::Copying => match job.copy_next(now, schema, keyspace, table) {
                     Progress::Task(task) => {
-                        self.last = (*id, false);
+                        self.last = (*id, Purpose::Copy);
                         return Some(task);
                     }
                     Progress::Reached(build) => ViewChange::Advance(*id, build),
                 },
             };
-            self.last = (*id, true);
+            let build = match &mut change {
+                ViewChange::Advance(_, build) => std::mem::replace(build, build.redacted()),
+                _ => table.build(),
+            };
+            // A client that learns of the failure must find the values that the schema lacks.
+            if let Some(reason) = build.quoting_reason().filter(|_| !job.has_stored_duplicates)
+                && let Ok(bound) = duplicates::store(schema, keyspace, table, reason)
+            {
+                self.last = (*id, Purpose::Duplicates);
+                return Some(BuildTask::Transact(bound));
+            }
+            self.last = (*id, Purpose::Schema);
             let ddl = Ddl::View { keyspace: job.keyspace.clone(), base: None, name: job.name.clone(), change };
-            let body = ddl.encode(schema, ClusterVersion::V4).ok()?;
+            let body = ddl.encode(schema, self.cluster_version).ok()?;
             return Some(BuildTask::Transact(Bound::of(TxnKind::Write, vec![schema_key(schema.largest_group)], body)));
         }
         None
@@ -188,10 +223,15 @@ impl Builder {
 
     /// Takes the result of the task in flight.
     pub fn on_result(&mut self, now: Micros, result: TaskResult) {
-        let (id, changes_schema) = self.last;
+        let (id, purpose) = self.last;
         let Some(job) = self.jobs.get_mut(&id) else { return };
         job.due = now + RETRY_PAUSE;
-        if changes_schema {
+        if purpose == Purpose::Duplicates {
+            if matches!(result, TaskResult::Executed(_)) {
+                job.has_stored_duplicates = true;
+                job.due = now;
+            }
+        } else if purpose == Purpose::Schema {
             if let TaskResult::Executed(result) = &result
                 && let Ok(Outcome::Schema(_, version)) = decode_result(result).map(|result| result.outcome)
             {

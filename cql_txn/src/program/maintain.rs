@@ -7,6 +7,7 @@ use super::view_row::{BaseRow, ViewRow};
 use crate::row::image::{deleted_spans, written_columns};
 use crate::row::{RowWrite, Write, clustering_of};
 use crate::semantics::size::{self, Failure};
+use cql_schema::QUOTED_DUPLICATES;
 use cql_value::encoding::Reader;
 use cql_value::error::{At, Error};
 use protocol::{Bytes, Entry, HEADER, Key, SOLE_ENTRY};
@@ -15,7 +16,6 @@ use std::collections::{BTreeMap, BTreeSet};
 /// How many duplicates a failed build names, and how many characters of each.
 const LISTED_MAX: usize = 5;
 const SHOWN_MAX: usize = 100;
-pub(super) const DUPLICATES: &str = "several rows have each of these values";
 
 /// The changes of one step to the views.
 pub(super) struct Maintenance<'m> {
@@ -76,7 +76,7 @@ impl<'m> Maintenance<'m> {
             return Ok(count);
         }
         let listed = Vec::from_iter(duplicates.into_iter().take(LISTED_MAX)).join(", ");
-        Err(Error::invalid(At::NOWHERE, format!("{DUPLICATES}: {listed}")).into())
+        Err(Error::invalid(At::NOWHERE, format!("{QUOTED_DUPLICATES}: {listed}")).into())
     }
 
     fn write(&mut self, key: &Key, write: Bytes) -> Result<(), Failure> {

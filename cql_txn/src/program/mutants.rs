@@ -2,11 +2,11 @@
 //! outcome of the real implementation.
 
 use super::fetch::Fetch;
-use super::maintain::DUPLICATES;
 use super::run::Run;
 use super::{Head, Image, Step, Work, decode, encode, open};
 use crate::row::{RowWrite, clustering_of};
 use crate::{CqlSemantics, REQUESTS_TABLE, result};
+use cql_schema::QUOTED_DUPLICATES;
 use protocol::{Blob, Bytes, Execution, Key, MemoryPartition, Mutant, Semantics, Timestamp, TxnId};
 
 /// Executes a program with the bug. Returns `None` if the bug does not concern this execution.
@@ -36,7 +36,7 @@ pub(crate) fn execute(mutant: Mutant, body: &Blob, at: Timestamp, data: &[(Key, 
         }
         Mutant::UniquenessUnchecked => Some(execute(&work, &without_entries(body, &work, at, data))),
         Mutant::OwnEntryFailsBuild if is_fill && without_entries(body, &work, at, data) != data => {
-            Some(CqlSemantics.refuse(&format!("{DUPLICATES}: 0")))
+            Some(CqlSemantics.refuse(&format!("{QUOTED_DUPLICATES}: 0")))
         }
         Mutant::CommitSkipsDigests => {
             for step in &mut work.steps {

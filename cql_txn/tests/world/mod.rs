@@ -142,6 +142,7 @@ impl World {
     pub(crate) fn build_with(&mut self, ddl: &str, mut between: impl FnMut(&mut Self)) {
         self.ok(ddl);
         let mut builder = Builder::new(u64::MAX);
+        builder.set_cluster_version(self.version);
         while let Some(task) = builder.poll(Micros(0), &self.schema(), &|_, _| true) {
             between(self);
             let result = match task {

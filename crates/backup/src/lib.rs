@@ -21,6 +21,8 @@ mod groups;
 mod inventory;
 pub mod lease;
 pub mod ledger;
+#[cfg(test)]
+mod leftover_tests;
 mod load;
 mod manifest;
 mod merge;

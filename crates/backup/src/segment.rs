@@ -3,6 +3,7 @@
 //! It is sealed like a [part](crate::part), under the label `changes | from u64 | until u64 | suffix of the name`.
 
 use crate::{Groups, Span, part};
+use cql_txn::SchemaLog;
 use protocol::{Bytes, ChangeKey, ChangeKind, Hlc};
 use serde::{Deserialize, Serialize};
 
@@ -118,7 +119,11 @@ impl Segment {
     pub fn outline(&self) -> Self {
         let is_of_schema =
             |(key, _): &&(Bytes, Bytes)| ChangeKey::decode(key).is_some_and(|key| key.kind != ChangeKind::Rows);
-        let changes = self.changes.iter().filter(is_of_schema).cloned().collect();
+        let redacted = |(key, write): &(Bytes, Bytes)| {
+            let redacted = SchemaLog::open(write).and_then(SchemaLog::redacted);
+            (key.clone(), redacted.map_or_else(|| write.clone(), Bytes::from))
+        };
+        let changes = self.changes.iter().filter(is_of_schema).map(redacted).collect();
         Self { cluster_id: self.cluster_id.clone(), roles: Vec::new(), changes }
     }
 

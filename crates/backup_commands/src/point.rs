@@ -132,7 +132,7 @@ async fn attempt(
         started_at_us,
         point_us: point.0,
         sections: BTreeMap::new(),
-        schema: schema.encode().into(),
+        schema: schema.redacted().encode().into(),
         roles: registers.remove(&ROLES_TABLE).unwrap_or_default(),
         policy: Bytes::default(),
         salvage: None,

@@ -62,7 +62,7 @@ pub(crate) async fn await_builds(nodes: &mut Nodes, views: BTreeSet<TableId>) ->
         let mut failed = Vec::new();
         for (keyspace, table) in nodes.schema.tables().filter(|(_, table)| views.contains(&table.id)) {
             let Some(title) = table.view().map(|view| plain(view.title(&keyspace.name))) else { continue };
-            match table.build() {
+            match table.build().redacted() {
                 Build::Done => {}
                 Build::Failed(why) => failed.push(format!("{title}: {}", plain(why))),
                 build => active.push(format!("{title} ({} %)", build.percent())),
@@ -74,7 +74,8 @@ pub(crate) async fn await_builds(nodes: &mut Nodes, views: BTreeSet<TableId>) ->
         if active.is_empty() {
             let failed = listed(failed, "\n  ");
             return Err(Error::Failed(format!(
-                "the rows are restored, but these could not be built; correct the rows and create them again\n  {failed}"
+                "the rows are restored, but these could not be built; correct the rows and create them again; \
+                 accord.view_builds names any duplicates\n  {failed}"
             )));
         }
         reporter.report(|| format!("building {}", listed(active, ", ")));

@@ -18,6 +18,7 @@ pub mod index_terms;
 mod log;
 mod mode_change;
 pub(crate) mod options;
+mod redaction;
 mod replication;
 pub mod resolve;
 mod staging;
@@ -38,6 +39,7 @@ pub use index::{SIMILARITY_FUNCTION, VECTOR_TUNING};
 pub use log::SchemaLog;
 pub use mode_change::{Frozen, ModeChange};
 pub use options::Setting;
+pub use redaction::QUOTED_DUPLICATES;
 pub use replication::{Electorate, Layout, Replication};
 pub use view::{Build, View, ViewKind};
 

@@ -13,6 +13,7 @@
 
 use super::{Schema, stored_version};
 use crate::ddl::{DDL_LOGGED, apply_body};
+use crate::redaction::redacted_statement;
 use cql_value::encoding::{Reader, put_bytes};
 use cql_value::error::Error;
 use protocol::{Blob, Bytes, ChangeKind, ClusterVersion, Hlc, Key, SizeLimits};
@@ -144,6 +145,28 @@ impl<'a> SchemaLog<'a> {
         let changes = &changes[..changes.len().checked_sub(self.changes_above(through)?.len())?];
         let snapshot = if self.snapshot_version() > Some(above) { self.snapshot } else { &[] };
         Some(SchemaLog { snapshot, changes, version: through }.encode())
+    }
+
+    /// This log, encoded so that it leads to [`Schema::redacted`]. Returns `None` if it cannot be decoded.
+    pub fn redacted(self) -> Option<Vec<u8>> {
+        let mut snapshot = Vec::new();
+        if !self.snapshot.is_empty() {
+            snapshot = Schema::decode_snapshot(self.snapshot).ok()?.redacted().encode();
+        }
+        let mut changes = Vec::new();
+        let mut rest = Reader(self.changes);
+        while !rest.0.is_empty() {
+            let change = rest.bytes()?;
+            let mut body = Reader(change);
+            body.u64()?;
+            if body.u8()? == TIMED {
+                body.u64()?;
+                body.u8()?;
+            }
+            let head = &change[..change.len() - body.0.len()];
+            put_bytes(&mut changes, &[head, redacted_statement(body.0).as_deref().unwrap_or(body.0)].concat());
+        }
+        Some(SchemaLog { snapshot: &snapshot, changes: &changes, version: self.version }.encode())
     }
 
     /// The newest schema that follows from this log and `known`. It is `None` if there is neither a snapshot nor a known

@@ -75,7 +75,7 @@ pub enum Build {
         rows: u64,
     },
     /// Nothing reads the view. Writers still remove entries from a unique index, because a writer of the stage before
-    /// would take them for duplicates. The reason may quote values of the base.
+    /// would take them for duplicates. Only release 0.4.0 has stored reasons that quote values of the base.
     Failed(String),
     /// The view can be read.
     Done,

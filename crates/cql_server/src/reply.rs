@@ -283,6 +283,12 @@ impl Reply {
         self.fail(error);
     }
 
+    /// Sends an `error` that quotes the values of rows. The audit log and the trace get the `redacted` one.
+    pub(crate) fn deliver_confidential_error(mut self, error: &Error, redacted: &Error) {
+        self.answered(Some(redacted));
+        self.send_error(error);
+    }
+
     /// Responds once all live nodes have the new schema, or with a warning after the agreement timeout.
     fn await_agreement(self, change: SchemaChange, version: u64) {
         let server = Rc::clone(&self.server);
@@ -349,6 +355,10 @@ impl Reply {
 
     fn fail(&mut self, error: &Error) {
         self.answered(Some(error));
+        self.send_error(error);
+    }
+
+    fn send_error(&self, error: &Error) {
         let mut entries = self.trace.entries();
         if self.marks_errors {
             entries.push((crate::payload::TRANSACTION_KEY, LOST_STATE));

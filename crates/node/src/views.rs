@@ -23,6 +23,7 @@ pub(crate) async fn run_builder(node: Rc<NodeBackend>) {
     let now = || node.time.now().mono;
     let mut builder = Builder::new(node.view.config.cluster.stream_rate);
     loop {
+        builder.set_cluster_version(*node.view.cluster_version.borrow());
         let statuses = node.topology.statuses();
         let able = || statuses.iter().filter(|(_, status)| status.is_able);
         let is_enforced = |group, awaited| {

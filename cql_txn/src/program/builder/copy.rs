@@ -3,12 +3,11 @@
 use super::{BuildTask, TaskResult};
 use crate::program::fetch::{Fetch, Footprint, Rows};
 use crate::program::guesser::{Scouted, image_of, scouted};
-use crate::program::maintain::DUPLICATES;
 use crate::program::run::Run;
 use crate::program::{Followers, Program, Step, Work};
 use crate::row::span_of;
 use crate::{Outcome, decode_result, result};
-use cql_schema::{Build, Keyspace, Schema, Table};
+use cql_schema::{Build, Keyspace, QUOTED_DUPLICATES, Schema, Table};
 use cql_value::error::Error;
 use protocol::message::ListKeys;
 use protocol::{Bytes, Key, Range, SizeLimits, Token};
@@ -185,7 +184,7 @@ impl Copy {
 
     /// The batch may only have been too large. If one row fails, so does the build.
     fn on_rejected(&mut self, error: Error) {
-        if self.batch_rows == 1 || error.message.starts_with(DUPLICATES) {
+        if self.batch_rows == 1 || error.message.starts_with(QUOTED_DUPLICATES) {
             self.phase = Phase::Failed(error.message);
         }
         self.batch_rows = self.batch_rows.div_ceil(4);

@@ -1,6 +1,6 @@
 //! Version 5 DDL: steps that nodes take, and that those before cluster version 5 cannot decode.
 
-use super::{Ddl, TableChange, invalid};
+use super::{Ddl, TableChange, ViewChange, invalid};
 use cql_value::error::Error;
 use protocol::ClusterVersion;
 
@@ -9,6 +9,7 @@ impl Ddl {
     pub(super) fn v5_feature(&self) -> Option<&'static str> {
         match self {
             Self::AlterTable { change: TableChange::TimedDrop { .. }, .. } => Some("closing a column"),
+            Self::View { change: ViewChange::Redact, .. } => Some("redacting a failed build"),
             _ => None,
         }
     }

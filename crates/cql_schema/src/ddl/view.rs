@@ -46,6 +46,8 @@ pub enum ViewChange {
     Release,
     /// A node ends a fence of the base with this id, which is then the named table.
     Confirm(TableId, Fence),
+    /// A node takes the values out of the reason of a failed build. Since version 5.
+    Redact,
 }
 
 impl Ddl {
@@ -143,7 +145,7 @@ impl Schema {
                 self.keyspaces[keyspace].tables[name].end_fence(*fence);
                 return Ok(Change::of(ChangeKind::Updated, keyspace, name));
             }
-            ViewChange::Release | ViewChange::Confirm(..) | ViewChange::Advance(..) => true,
+            ViewChange::Release | ViewChange::Confirm(..) | ViewChange::Advance(..) | ViewChange::Redact => true,
             ViewChange::Alter { if_exists, .. } | ViewChange::Drop { if_exists } => *if_exists,
         };
         let Some(base) = self.table(keyspace, name).and_then(Table::view).map(|view| view.base.to_owned()) else {
@@ -174,6 +176,7 @@ impl Schema {
                     base.raise_generation();
                 }
             }
+            ViewChange::Redact if table.build().quoting_reason().is_some() => table.redact(),
             _ => return nothing,
         }
         Ok(reported)

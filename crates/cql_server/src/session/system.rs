@@ -6,9 +6,7 @@ use crate::error::Error;
 use crate::local_reply::LocalReply;
 use crate::members::check_origin;
 use crate::security::logins_are_off;
-use crate::system::{
-    Describe, Filter, Source, SystemSelect, View, VirtualRead, estimates, outcomes, view_builds, views,
-};
+use crate::system::{Describe, Filter, Source, SystemSelect, View, VirtualRead, estimates, outcomes, views};
 use access::User;
 use cql_txn::Value;
 use std::rc::Rc;
@@ -54,11 +52,7 @@ impl Session {
                 reply.send_rows(&select.pick(&wanted, &self.statistics_rows(select, record))?);
             }
             Source::LargestPartitions => self.read_largest_partitions(reply, wanted)?,
-            Source::ViewBuilds => {
-                let schema = self.server.backend().schema();
-                let rows = view_builds::rows(&schema, |keyspace, table| self.may_read(keyspace, table));
-                reply.send_rows(&select.pick(&wanted, &rows)?);
-            }
+            Source::ViewBuilds => self.read_view_builds(reply, wanted)?,
             Source::Settings => {
                 let read = VirtualRead::new(self.server.admit(&self.outbox)?, reply, wanted);
                 let answer = move |rows: Vec<_>| read.deliver(&views::settings(&rows));

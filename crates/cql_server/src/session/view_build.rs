@@ -1,17 +1,24 @@
 //! Makes a statement on views, unique indexes or row images wait for its build or fence, so that a script can go on.
+//! Tells a client why a build has failed.
 
 use super::Session;
 use crate::backend::NewTxn;
 use crate::error::Error;
 use crate::guessing::safe_to_retry;
+use crate::local_reply::LocalReply;
 use crate::reply::Reply;
+use crate::reservation::result_of;
 use crate::server::Server;
+use crate::system::{Filter, VirtualRead, view_builds};
+use cql_txn::program::{duplicates_in, read_duplicates};
 use cql_txn::roles::{Need, Permission, Resource};
-use cql_txn::{Build, Ddl, Outcome, Pause, Schema, TxnResult, ViewChange};
+use cql_txn::{Build, Ddl, Keyspace, Outcome, Pause, Schema, Table, TxnResult, ViewChange};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
+use tokio::sync::oneshot;
 use tokio::task::spawn_local;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout_at};
 
 /// Most drivers give up after ten seconds.
 const WAIT_MAX: Duration = Duration::from_secs(6);
@@ -19,7 +26,54 @@ const POLL_PERIOD: Duration = Duration::from_millis(10);
 const BUILD_GOES_ON: &str = "the build goes on in the background and may still fail; do not rely on the view or index \
                              until accord.view_builds shows that it is done";
 
+/// `accord.view_builds` must answer although the replicas of an index are down.
+const REASON_WAIT: Duration = Duration::from_secs(2);
+
+/// Why the build of `view` has failed, with the values that the schema leaves out. Returns `None` if it has not.
+async fn whole_reason(
+    server: &Server,
+    schema: &Schema,
+    keyspace: &Keyspace,
+    view: &Table,
+    deadline: Instant,
+) -> Option<String> {
+    let build = view.build();
+    let Build::Failed(why) = &build else { return None };
+    if !build.is_redacted() {
+        return Some(why.clone());
+    }
+    let (sender, receiver) = oneshot::channel();
+    if Instant::now() < deadline
+        && let Ok(read) = read_duplicates(schema, keyspace, view)
+    {
+        server.backend().submit(NewTxn::of(read, false), Box::new(move |answer, _| drop(sender.send(answer))));
+    }
+    let answer = timeout_at(deadline, receiver).await.ok().and_then(Result::ok);
+    let duplicates = answer.as_ref().and_then(result_of).and_then(duplicates_in);
+    Some(duplicates.unwrap_or_else(|| format!("{why}, which a new build will name")))
+}
+
 impl Session {
+    /// Answers a read of `accord.view_builds`.
+    pub(super) fn read_view_builds(&self, reply: LocalReply, wanted: Filter) -> Result<(), Error> {
+        let server = Rc::clone(&self.server);
+        let read = VirtualRead::new(server.admit(&self.outbox)?, reply, wanted);
+        let schema = server.backend().schema();
+        let may_read =
+            Vec::from_iter(schema.views().map(|(keyspace, _, view)| self.may_read(&keyspace.name, view.base)));
+        drop(spawn_local(async move {
+            let deadline = Instant::now() + REASON_WAIT;
+            let mut reasons = BTreeMap::new();
+            for ((keyspace, table, _), may_read) in schema.views().zip(may_read) {
+                if may_read && let Some(why) = whole_reason(&server, &schema, keyspace, table, deadline).await {
+                    reasons.insert(table.id, why);
+                }
+            }
+            read.deliver_cells(&view_builds::rows(&schema, &reasons));
+        }));
+        Ok(())
+    }
+
     /// Whether the client may see the values of a table.
     pub(super) fn may_read(&self, keyspace: &str, table: &str) -> bool {
         let need = Need::new(Permission::Select, &Resource::Table(keyspace.to_owned(), table.to_owned()));
@@ -60,24 +114,32 @@ impl FollowerChange {
         });
     }
 
+    async fn report_failure(&self, reply: Reply, schema: &Schema, table: &Table) {
+        let title = table.view().map(|view| view.title(&self.keyspace)).unwrap_or_default();
+        let error = |why: &str| {
+            Error::Invalid(format!(
+                "{title} could not be built: {why}; correct the rows and create it again, or drop it"
+            ))
+        };
+        let redacted = error("a role that may read the table finds the reason in accord.view_builds");
+        let keyspace = &schema.keyspaces[&self.keyspace];
+        let deadline = Instant::now() + REASON_WAIT;
+        if self.may_read
+            && let Some(why) = whole_reason(&self.server, schema, keyspace, table, deadline).await
+        {
+            return reply.deliver_confidential_error(&error(&why), &redacted);
+        }
+        reply.deliver_error(&redacted);
+    }
+
     async fn answer(self, mut reply: Reply, mut result: TxnResult) {
         let Outcome::Schema(_, version) = &mut result.outcome else { return reply.deliver_result(result) };
         let deadline = Instant::now() + WAIT_MAX;
         while Instant::now() < deadline && !self.server.is_stopping() {
             let schema = self.server.backend().ordinary_schema();
-            match self.ddl.created_view(&schema).and_then(|table| Some((table.view()?, table.build()))) {
+            match self.ddl.created_view(&schema).map(|table| (table, table.build())) {
                 _ if schema.version < *version => {}
-                Some((view, Build::Failed(why))) => {
-                    let why = if self.may_read {
-                        &why
-                    } else {
-                        "a role that may read the table finds the reason in accord.view_builds"
-                    };
-                    let title = view.title(&self.keyspace);
-                    let message =
-                        format!("{title} could not be built: {why}; correct the rows and create it again, or drop it");
-                    return reply.deliver_error(&Error::Invalid(message));
-                }
+                Some((table, Build::Failed(_))) => return self.report_failure(reply, &schema, table).await,
                 Some((_, build)) if build.is_active() => {}
                 _ if schema.table(&self.keyspace, &self.base).is_some_and(|base| base.fence().is_some()) => {}
                 _ => {

@@ -6,6 +6,8 @@ use super::rows::View;
 use super::tables::{SystemColumn, clustering, partition, regular};
 use crate::wire_type::{Cell, WireType, bigint, boolean, int, text};
 use cql_txn::{Build, Schema};
+use protocol::TableId;
+use std::collections::BTreeMap;
 
 const T: WireType = WireType::TEXT;
 
@@ -40,15 +42,15 @@ pub(super) const STATUS: &[SystemColumn] = &[
     regular("status", T),
 ];
 
-/// The rows of `accord.view_builds`. `may_read` says whether the client may see the values of a keyspace's table.
-pub(crate) fn rows(schema: &Schema, may_read: impl Fn(&str, &str) -> bool) -> Vec<Vec<Cell>> {
+/// The rows of `accord.view_builds`. `reasons` has those of the failed builds whose bases the client may read.
+pub(crate) fn rows(schema: &Schema, reasons: &BTreeMap<TableId, String>) -> Vec<Vec<Cell>> {
     let mut all = Vec::new();
     for (keyspace, table, view) in schema.views() {
         let build = table.build();
         let (state, copied, detail) = match &build {
             Build::Announced => ("starting", bigint(0), text("it waits until the replicas know of it")),
             Build::Copying { rows, .. } => ("copying", bigint(rows.cast_signed()), None),
-            Build::Failed(why) if may_read(&keyspace.name, view.base) => ("failed", None, text(why)),
+            Build::Failed(_) if reasons.contains_key(&table.id) => ("failed", None, text(&reasons[&table.id])),
             Build::Failed(_) => ("failed", None, text("only a role with SELECT on the base table sees the reason")),
             Build::Done => ("done", None, None),
         };
@@ -147,7 +149,7 @@ pub(crate) mod tests {
             (Build::Done, "done", 100, [0, 1, 1], "SUCCESS"),
         ] {
             with_schema(advanced(&build), |cluster| {
-                let shown = rows(cluster.schema(), |_, _| true);
+                let shown = rows(cluster.schema(), &BTreeMap::new());
                 assert_eq!(shown[1][..4], ["k", "one_v", "unique index", "t"].map(text));
                 assert!(shown.iter().all(|row| row[5] == int(percent) && row[7] == text(state)), "{state}");
                 assert_eq!([in_progress(cluster).len(), built(cluster).len(), index_info(cluster).len()], counts);
@@ -159,7 +161,8 @@ pub(crate) mod tests {
     #[test]
     fn only_a_reader_of_the_base_sees_why_a_build_failed() {
         let schema = advanced(&Build::Failed("secret".to_owned()));
-        assert!(rows(&schema, |_, table| table == "t").concat().contains(&text("secret")));
-        assert!(!rows(&schema, |_, table| table != "t").concat().contains(&text("secret")));
+        let reasons = schema.views().map(|(_, table, _)| (table.id, "secret".to_owned())).collect();
+        assert!(rows(&schema, &reasons).concat().contains(&text("secret")));
+        assert!(!rows(&schema, &BTreeMap::new()).concat().contains(&text("secret")));
     }
 }

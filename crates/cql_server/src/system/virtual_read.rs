@@ -25,10 +25,19 @@ impl VirtualRead {
     }
 
     /// Responds with the rows that match the statement.
-    pub(crate) fn deliver(mut self, rows: &[VirtualRow]) {
+    pub(crate) fn deliver(self, rows: &[VirtualRow]) {
+        self.respond(|select, wanted| select.pick(wanted, &cells(select, rows)?));
+    }
+
+    /// Like [`Self::deliver`], for rows with the table's columns in order.
+    pub(crate) fn deliver_cells(self, rows: &[Vec<Cell>]) {
+        self.respond(|select, wanted| select.pick(wanted, rows));
+    }
+
+    fn respond(mut self, pick: impl FnOnce(&SystemSelect, &Filter) -> Result<Vec<Vec<Cell>>, Error>) {
         let Plan::System(select) = self.reply.statement.plan() else { return };
         self.is_answered = true;
-        match cells(select, rows).and_then(|rows| select.pick(&self.wanted, &rows)) {
+        match pick(select, &self.wanted) {
             Ok(rows) => self.reply.send_rows(&rows),
             Err(error) => self.reply.fail(&error),
         }
