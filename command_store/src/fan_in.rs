@@ -159,6 +159,7 @@ fn merge(one: ReplyVerb, other: ReplyVerb) -> ReplyVerb {
         (ReplyVerb::EntriesFetched(a), ReplyVerb::EntriesFetched(b)) => ReplyVerb::EntriesFetched(a.join(b)),
         (ReplyVerb::EntriesHashed(a), ReplyVerb::EntriesHashed(b)) => ReplyVerb::EntriesHashed(a.join(b)),
         (ReplyVerb::EntriesCompared(a), ReplyVerb::EntriesCompared(b)) => ReplyVerb::EntriesCompared(a.join(b)),
+        (ReplyVerb::EntriesInspected(a), ReplyVerb::EntriesInspected(b)) => ReplyVerb::EntriesInspected(a.join(b)),
         (ReplyVerb::ResolvedPage(a), ReplyVerb::ResolvedPage(b)) => ReplyVerb::ResolvedPage(a.join(b)),
         (ReplyVerb::Settled(a), ReplyVerb::Settled(b)) => ReplyVerb::Settled(a.join(b)),
         (ReplyVerb::Recounted(mut a), ReplyVerb::Recounted(b)) => {

@@ -60,7 +60,7 @@ pub use damage::{Undecodable, check_entry, keep_both};
 pub(crate) use deletions::{Deletions, Retention};
 pub(crate) use header::Header;
 pub(crate) use merge::{merge, merge_rows, merge_shared};
-pub(crate) use purge::{is_void, purge, purge_due, written_from};
+pub(crate) use purge::{is_void, purge, purge_due, values_before, written_from};
 pub(crate) use view::Row;
 pub(crate) use write::{CellWrite, DELETED, EncodedCells, LIVE, RangeWrite, RowWrite, Write, entries, list_entries};
 

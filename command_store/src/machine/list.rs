@@ -1,9 +1,9 @@
-//! Read-only handlers that list keys for scans and return pages of entries for a rebuild.
+//! Read-only handlers that list keys for scans and return pages of entries for a rebuild or a check.
 
 use super::{CommandStore, ReplyTo, Turn};
 use crate::cfk::Entry;
 use protocol::Hlc;
-use protocol::message::{CompareEntries, FetchEntries, HashEntries, KeysListed, ListKeys};
+use protocol::message::{CompareEntries, FetchEntries, HashEntries, InspectEntries, KeysListed, ListKeys};
 use protocol::{Effect, Hooks, Key, Requester, RowQuery, Scope, TxnId, TxnKind, paranoid};
 use std::collections::BTreeSet;
 
@@ -71,6 +71,18 @@ impl<H: Hooks> CommandStore<H> {
         let latest_below_floor = if is_first { self.latest_execution_below(request.page.floor) } else { Hlc(0) };
         let request = Box::new(request);
         turn.out.push(Effect::QueryRows(RowQuery::Compare { requester, request, latest, latest_below_floor }));
+    }
+
+    pub(super) fn on_inspect_entries(&self, turn: &mut Turn<'_>, reply_to: ReplyTo, request: InspectEntries) {
+        let requester = reply_to.requester();
+        let gc_before = self.watermarks.gc_before_in(&request.fetch.ranges);
+        let latest = self.latest_in_rows(self.watermarks.max_gc_before());
+        turn.out.push(Effect::QueryRows(RowQuery::Inspect {
+            requester,
+            request: Box::new(request),
+            gc_before,
+            latest,
+        }));
     }
 
     /// An upper bound on the execution times in rows with this GC watermark. Those of a rebuild were never applied here.

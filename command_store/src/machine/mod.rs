@@ -396,6 +396,7 @@ impl<H: Hooks> CommandStore<H> {
             Verb::FetchEntries(fetch) => self.on_fetch_entries(turn, reply_to, fetch),
             Verb::HashEntries(request) => Self::on_hash_entries(turn, reply_to, request),
             Verb::CompareEntries(request) => self.on_compare_entries(turn, reply_to, request),
+            Verb::InspectEntries(request) => self.on_inspect_entries(turn, reply_to, request),
             Verb::ReadResolved(read) => self.on_read_resolved(turn, reply_to, read),
             Verb::FetchRows(_) => self.refuse(turn, reply_to, version1::FETCH_ROWS_REFUSAL),
             Verb::Close(close) => self.on_close(turn, reply_to, &close),

@@ -106,6 +106,13 @@ impl<H: Hooks> CommandStore<H> {
             }
             Verb::FetchEntries(fetch) => !fetch.ranges.iter().all(|range| self.serves(*range)),
             Verb::CompareEntries(compare) => !compare.page.fetch.ranges.iter().all(|range| self.serves(*range)),
+            Verb::InspectEntries(inspect) => {
+                // Each replica erases the rows of such a table at its own time.
+                if inspect.fetch.from.as_ref().is_some_and(|from| self.drain.dropped.contains(from.key.table)) {
+                    return Some("the table has been dropped");
+                }
+                epoch < topology.reshaped() || !inspect.fetch.ranges.iter().all(|range| self.serves(*range))
+            }
             verb if verb.is_about_shards() || matches!(verb, Verb::RecoverAwait(_)) => false,
             // A request that waited for a load may have outlasted the store's part in its transaction.
             _ => !keys.is_empty() && epoch < topology.epoch() && self.has_no_key(request.txn_id, &request.scope),

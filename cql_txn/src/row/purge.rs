@@ -55,6 +55,14 @@ pub(crate) fn written_from(value: &Bytes, floor: u64) -> Result<Option<Bytes>, U
     retain(value, row, row.deletions, |cell| hlc_of(cell.version) >= floor, |_| true)
 }
 
+/// Only the values of a purged row that were written below `before`, if it has any.
+pub(crate) fn values_before(value: &Bytes, before: u64) -> Result<Option<Bytes>, Undecodable> {
+    let row = StoredRow::open(value).ok_or(Undecodable)?;
+    // Whether a clustering value as written has outlasted its row depends on when the replica has purged.
+    let is_old = |cell: &Cell<'_>| cell.value.is_some() && !cell.is_key_as_written() && hlc_of(cell.version) < before;
+    retain(value, row, Deletions::default(), is_old, |_| false)
+}
+
 /// `row`, which is stored as `value`, with only `deletions` and the cells for which `is_kept` holds; `None` if nothing
 /// remains. A clustering value as written goes with the rest of its row, unless it `stays_alone`.
 pub(super) fn retain(

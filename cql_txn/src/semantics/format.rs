@@ -140,6 +140,13 @@ impl RowFormat for CqlSemantics {
         (!is_old).then(|| value.clone())
     }
 
+    fn values_before(&self, table: TableId, name: &[u8], value: &Bytes, before: Hlc) -> Option<Bytes> {
+        if !has_rows(table) || name == HEADER {
+            return None;
+        }
+        row::values_before(value, before.0).unwrap_or_else(|Undecodable| Some(value.clone()))
+    }
+
     fn indexer(&self, definition: &[u8]) -> Option<Indexer> {
         let definition = Definition::decode(definition)?;
         Some(Box::new(move |key, name, value, most| crate::index::terms(&definition, key, name, value, most)))

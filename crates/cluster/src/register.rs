@@ -264,6 +264,10 @@ impl<L: RowFormat> RowFormat for WithMetadata<L> {
         if table == METADATA_TABLE { Some(value.clone()) } else { self.0.written_from(table, name, value, floor) }
     }
 
+    fn values_before(&self, table: TableId, name: &[u8], value: &Bytes, before: Hlc) -> Option<Bytes> {
+        if table == METADATA_TABLE { None } else { self.0.values_before(table, name, value, before) }
+    }
+
     fn horizon_may_fall(&self) -> bool {
         self.0.horizon_may_fall()
     }

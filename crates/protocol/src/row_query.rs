@@ -5,7 +5,8 @@ use crate::effect::Ticket;
 use crate::id::NodeId;
 use crate::key::Key;
 use crate::message::{
-    CompareEntries, FetchEntries, HashEntries, KeysListed, ListKeys, ReadRange, ReadResolved, ReplyVerb, ResolvedPage,
+    CompareEntries, FetchEntries, HashEntries, InspectEntries, KeysListed, ListKeys, ReadRange, ReadResolved,
+    ReplyVerb, ResolvedPage,
 };
 use crate::timestamp::{Hlc, Timestamp, TxnId};
 use smallvec::SmallVec;
@@ -92,6 +93,17 @@ pub enum RowQuery {
         latest: Hlc,
         /// See [`crate::message::EntriesCompared::latest_below_floor`].
         latest_below_floor: Hlc,
+    },
+    /// Hash the old values of a page of rows, for a check of the replicas.
+    Inspect {
+        /// The sender of the request.
+        requester: Requester,
+        /// The page.
+        request: Box<InspectEntries>,
+        /// The GC watermark of the ranges.
+        gc_before: Hlc,
+        /// See [`crate::message::EntriesInspected::latest`].
+        latest: Hlc,
     },
     /// Read a page of changes or of entries for the feed.
     Resolved {

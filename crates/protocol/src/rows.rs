@@ -207,6 +207,12 @@ pub trait RowFormat: Send + Sync + 'static {
         Some(value.clone())
     }
 
+    /// The values of an entry whose writes executed below `before`, if it has any. The entry has been purged at that time or
+    /// later. Replicas that have applied the same writes return the same bytes, whatever they had purged earlier.
+    fn values_before(&self, _table: TableId, _name: &[u8], value: &Bytes, _before: Hlc) -> Option<Bytes> {
+        Some(value.clone())
+    }
+
     /// Whether horizons are readings of a clock. A wrong one must not outlast the error and purge later writes, so each
     /// checkpoint replaces the stored horizon, even by a lower one.
     fn horizon_may_fall(&self) -> bool {

@@ -112,6 +112,13 @@ fn verbs() -> Vec<Verb> {
         }),
         Verb::HashEntries(hash_entries()),
         Verb::CompareEntries(CompareEntries { page: hash_entries(), until: Some(entry_position()), hashes: vec![5] }),
+        Verb::InspectEntries(InspectEntries {
+            fetch: hash_entries().fetch,
+            until: entry_position(),
+            before: Hlc(5),
+            horizon: Hlc(6),
+            bytes: 7,
+        }),
     ]
 }
 
@@ -250,6 +257,15 @@ fn reply_verbs() -> Vec<ReplyVerb> {
             bytes: 9,
             share: 4,
             latest_below_floor: Hlc(6),
+        }),
+        ReplyVerb::EntriesInspected(EntriesInspected {
+            page: EntriesHashed::default(),
+            faults: [EntryFault::Undecodable, EntryFault::Unindexed(TableId(4))]
+                .map(|fault| (entry_position(), fault))
+                .into(),
+            bytes: 5,
+            gc_before: Hlc(6),
+            latest: Hlc(7),
         }),
     ]
 }

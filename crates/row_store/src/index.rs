@@ -72,7 +72,7 @@ impl IndexChanges {
     }
 }
 
-fn indexer(format: &dyn RowFormat, index: &StoredIndex) -> Result<Indexer, Error> {
+pub(crate) fn indexer(format: &dyn RowFormat, index: &StoredIndex) -> Result<Indexer, Error> {
     format.indexer(&index.definition).ok_or_else(|| Error::unknown("the definition of an index"))
 }
 

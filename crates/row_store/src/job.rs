@@ -7,7 +7,7 @@ use crate::compare::View;
 use crate::layers::Layers;
 use crate::matching::Matching;
 use crate::reader::DiskReader;
-use crate::{Buffer, Error, RowsConfig, Snapshot, fetch, list, range, resolved};
+use crate::{Buffer, Error, RowsConfig, Snapshot, fetch, inspect, list, range, resolved};
 use protocol::message::{IndexLookup, ReadOk, ReplyVerb};
 use protocol::{Bytes, Key, RowAnswer, RowQuery, TableId, invariant};
 use std::sync::Arc;
@@ -46,7 +46,7 @@ pub(crate) struct Captured {
     pub(crate) misses: Vec<Miss>,
     /// Bytes of cache memory that the fills of one partition may take.
     pub(crate) fill_budget: usize,
-    /// For a range read: the first buffered partitions.
+    /// For a range read or a check: the first buffered partitions.
     pub(crate) buffered: fetch::Buffered,
     /// For a fetch, and for a page of the feed. They are boxed, because every read creates and moves this struct.
     pub(crate) streamed: Option<Box<fetch::Streamed>>,
@@ -91,7 +91,11 @@ impl Job {
     pub fn is_long(&self) -> bool {
         matches!(
             self.query,
-            RowQuery::Range { .. } | RowQuery::Resolved { .. } | RowQuery::Hash { .. } | RowQuery::Compare { .. }
+            RowQuery::Range { .. }
+                | RowQuery::Resolved { .. }
+                | RowQuery::Hash { .. }
+                | RowQuery::Compare { .. }
+                | RowQuery::Inspect { .. }
         )
     }
 
@@ -185,6 +189,12 @@ impl Job {
                 compared.missing.latest = latest;
                 compared.latest_below_floor = latest_below_floor;
                 Ok(RowAnswer::Reply { requester, verb: ReplyVerb::EntriesCompared(compared) })
+            }
+            RowQuery::Inspect { requester, request, gc_before, latest } => {
+                let sealed = sealed.map(|sealed| inspect::buffered(&sealed, &request)).unwrap_or_default();
+                let page = inspect::page(&config, &*snapshot, &[sealed, captured.buffered], &request)?;
+                let page = protocol::message::EntriesInspected { gc_before, latest, ..page };
+                Ok(RowAnswer::Reply { requester, verb: ReplyVerb::EntriesInspected(page) })
             }
             RowQuery::Resolved { requester, read, state, horizon } => {
                 let sealed = sealed.map(|sealed| resolved::BufferedPage::of(&sealed, &read)).unwrap_or_default();

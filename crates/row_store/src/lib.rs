@@ -23,6 +23,7 @@ mod error;
 mod fetch;
 mod flush;
 mod index;
+mod inspect;
 mod job;
 mod key;
 mod large_rows;

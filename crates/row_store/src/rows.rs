@@ -7,7 +7,7 @@ use crate::large_rows::RowSizes;
 use crate::layers::Layers;
 use crate::reader::CacheReader;
 use crate::resolved::BufferedPage;
-use crate::{Buffer, Error, Job, JobResult, PageSource, Snapshot, fetch, list, range, version1};
+use crate::{Buffer, Error, Job, JobResult, PageSource, Snapshot, fetch, inspect, list, range, version1};
 use protocol::message::{EntriesFetched, FetchEntries, ReadOk};
 use protocol::{
     Blob, Bytes, ChangeKey, Entry, EntryList, Hlc, Key, MemoryPartition, RowAnswer, RowFormat, RowQuery, Semantics,
@@ -270,6 +270,7 @@ impl Rows {
             RowQuery::Compare { request, .. } => {
                 captured.streamed = Some(Box::new(fetch::Streamed::of(&self.active, &request.page.fetch)))
             }
+            RowQuery::Inspect { request, .. } => captured.buffered = inspect::buffered(&self.active, request),
             RowQuery::Resolved { read, .. } => captured.resolved = Some(Box::new(BufferedPage::of(&self.active, read))),
         }
         let snapshot = snapshot();

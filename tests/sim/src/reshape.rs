@@ -321,6 +321,10 @@ impl RowFormat for ListsAndSchema {
         self.format(table).purge(table, header, horizon)
     }
 
+    fn values_before(&self, table: TableId, name: &[u8], value: &Bytes, before: Hlc) -> Option<Bytes> {
+        self.format(table).values_before(table, name, value, before)
+    }
+
     fn written_from(&self, table: TableId, name: &[u8], value: &Bytes, floor: Hlc) -> Option<Bytes> {
         self.format(table).written_from(table, name, value, floor)
     }

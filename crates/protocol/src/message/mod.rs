@@ -8,6 +8,7 @@ mod apply;
 mod commit;
 mod compare;
 mod ephemeral;
+mod inspect;
 mod list;
 mod pre_accept;
 mod range;
@@ -26,6 +27,7 @@ pub use apply::{Apply, ApplyOutcome, ApplyReply, InformDurable};
 pub use commit::{Commit, CommitOutcome, CommitReply, Stable, StableKind, StableReply};
 pub use compare::{CompareEntries, EntriesCompared, EntriesHashed, HashEntries};
 pub use ephemeral::{EphemeralReadDeps, GetEphemeralReadDeps, ReadEphemeral};
+pub use inspect::{EntriesInspected, EntryFault, InspectEntries};
 pub use list::{IndexLookup, KeysListed, ListKeys};
 pub use pre_accept::{Backlog, PreAccept, PreAcceptNack, PreAcceptOk};
 pub use range::{GetRangeDeps, RangeDeps, RangePart, RangeRead, ReadRange};
@@ -190,6 +192,7 @@ verb_enum! {
         Split = 30,
         HashEntries = 31,
         CompareEntries = 32,
+        InspectEntries = 33,
     }
 }
 
@@ -223,6 +226,7 @@ verb_enum! {
         SplitRead = 93,
         EntriesHashed = 94,
         EntriesCompared = 95,
+        EntriesInspected = 96,
     }
 }
 
@@ -255,6 +259,7 @@ impl Verb {
                 | Self::FetchEntries(_)
                 | Self::HashEntries(_)
                 | Self::CompareEntries(_)
+                | Self::InspectEntries(_)
                 | Self::ReadResolved(_)
         )
     }
@@ -272,6 +277,7 @@ impl Verb {
             | Self::FetchEntries(_)
             | Self::HashEntries(_)
             | Self::CompareEntries(_)
+            | Self::InspectEntries(_)
             | Self::GetRangeDeps(_)
             | Self::ReadRange(_)
             | Self::ReadResolved(_)
@@ -320,6 +326,7 @@ impl ReplyVerb {
             | Self::RowsFetched(_)
             | Self::EntriesHashed(_)
             | Self::EntriesCompared(_)
+            | Self::EntriesInspected(_)
             | Self::EntriesFetched(_) => false,
         }
     }
