@@ -39,7 +39,7 @@ pub use cql_schema::ddl::{Change, ChangeKind, Ddl, DropStep, TableChange, TypeCh
 pub use cql_schema::{
     BLOB_DDL, Build, ChangedTables, Column, ColumnKind, Commented, DroppedColumn, Electorate, FeedState, Fence,
     HARDENED_OPTIONS, Index, Keyspace, Layout, Pause, Replication, SCHEMA_TABLE, Schema, SchemaLog, Setting, Storage,
-    Table, TransactionalMode, View, ViewKind, schema_key,
+    Table, TransactionalMode, View, ViewKind, ordered_text, schema_key,
 };
 pub use cql_syntax::ast::IndexTarget;
 pub use cql_syntax::{Normalized, TEXT_MAX, ast, batch_member, normalize, parse, parse_with_names};

@@ -22,6 +22,7 @@ mod image;
 mod maintain;
 #[cfg(feature = "mutants")]
 pub(crate) mod mutants;
+mod pairs;
 mod run;
 mod view_row;
 
@@ -31,6 +32,7 @@ pub(crate) use fetch::{read_after, reader};
 pub(crate) use followers::{Followers, KeyFilter};
 pub use guesser::{Guesser, Verdict};
 pub(crate) use image::Image;
+pub use pairs::{Mismatch, Pairs};
 pub(crate) use run::{digest_of, execute};
 pub(crate) use view_row::index_key;
 

@@ -2,7 +2,7 @@
 //!
 //! Nothing runs when a value expires, so the derived row carries expiries that end it with the base row.
 
-use super::followers::{Base, KeyFilter, View};
+use super::followers::{Base, KeyFilter, PrimaryKey, View};
 use crate::plan::{Filter, FilterKind};
 use crate::row::{CellWrite, RowWrite};
 use crate::template::{KEY_MAX, join_partition};
@@ -20,6 +20,21 @@ pub(crate) fn index_key(ty: &Type, value: &[u8]) -> Vec<u8> {
     let mut key = Vec::with_capacity(value.len() + 2);
     ty.put_ordered(&mut key, value, false);
     key
+}
+
+impl PrimaryKey {
+    /// The values of the key of a row. Its `cells` may have clustering values as written.
+    pub(super) fn values(&self, key: &Key, clustering: &[u8], cells: &[CellWrite]) -> Option<Vec<Vec<u8>>> {
+        let count = self.partition.len();
+        let partition =
+            (0..count).map(|position| partition_component(&key.partition, position, count).map(Cow::into_owned));
+        let mut from = Reader(clustering);
+        let clustering = self.clustering.iter().map(|column| {
+            let ordered = column.ty.take_ordered(&mut from, column.descending);
+            cells.iter().find(|cell| cell.column == column.id).map_or(ordered, |cell| cell.value.clone())
+        });
+        partition.chain(clustering).collect()
+    }
 }
 
 /// A row of a base table that exists.
@@ -45,15 +60,7 @@ impl<'b> BaseRow<'b> {
         let expiries = cells.iter().map(|cell| cell.expiry).chain(row.live.then_some(row.live_expiry));
         let last = expiries.max_by_key(|expiry| expiry.unwrap_or(u64::MAX));
         let Some(expiry) = last.filter(|_| !base.is_static(&row.clustering)) else { return Ok(None) };
-        let count = base.key.partition.len();
-        let partition =
-            (0..count).map(|position| partition_component(&key.partition, position, count).map(Cow::into_owned));
-        let mut from = Reader(&row.clustering);
-        let clustering = base.key.clustering.iter().map(|column| {
-            let ordered = column.ty.take_ordered(&mut from, column.descending);
-            as_written.iter().find(|cell| cell.column == column.id).map_or(ordered, |cell| cell.value.clone())
-        });
-        let values = partition.chain(clustering).collect::<Option<_>>().ok_or_else(super::damaged)?;
+        let values = base.key.values(key, &row.clustering, &as_written).ok_or_else(super::damaged)?;
         Ok(Some(Self { base, group: key.routing.group, key: values, cells, expiry }))
     }
 

@@ -313,6 +313,17 @@ impl Schema {
     }
 }
 
+/// The values of `columns` in ordered bytes, such as a clustering key, in the form of [`Table::partition_text`].
+pub fn ordered_text(columns: &[Column], ordered: &[u8]) -> String {
+    let mut from = cql_value::encoding::Reader(ordered);
+    let mut text = String::new();
+    for (position, column) in columns.iter().enumerate() {
+        text += &format!("{}{} = ", if position > 0 { ", " } else { "" }, column.name);
+        column.ty.put_json(&mut text, column.ty.take_ordered(&mut from, column.descending).as_deref());
+    }
+    text
+}
+
 impl Table {
     /// The column called `name`.
     pub fn column(&self, name: &str) -> Option<&Column> {

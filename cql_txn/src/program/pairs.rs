@@ -1,0 +1,151 @@
+//! Compares some rows of a base table with their *counterparts* in a view or unique index, or the other way round.
+//!
+//! A first read finds the keys of the counterparts. A second reads both sides in one transaction, and so sees no write in
+//! part. If a row has another counterpart by then, a writer has just derived that one, and the row is passed over.
+
+use super::fetch::{Fetch, Footprint};
+use super::followers::{Base, View};
+use super::guesser::{image_of, scouted};
+use super::image::Image;
+use super::view_row::{BaseRow, ViewRow};
+use super::{Followers, Program, damaged};
+use crate::Bound;
+use crate::row::{CellWrite, RowWrite, name_of};
+use crate::template::join_partition;
+use cql_schema::{Keyspace, Schema, Table};
+use cql_value::error::Error;
+use protocol::message::EntryPosition;
+use protocol::{Blob, Bytes, Key, TableId};
+use std::borrow::Cow;
+
+/// How a view differs from a row of its base.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Mismatch {
+    /// The view lacks the row.
+    Missing,
+    /// The view has other values. In a unique index, the value belongs to another row.
+    Changed,
+    /// The view has the row although the base does not, or has it under an outdated key.
+    Extra,
+}
+
+/// The comparison of one batch of rows.
+#[derive(Debug)]
+pub struct Pairs {
+    base_id: TableId,
+    base: Base,
+    view: View,
+    rows: Vec<EntryPosition>,
+    footprint: Footprint,
+    has_counterparts: bool,
+}
+
+fn position(key: Key, clustering: &[u8]) -> EntryPosition {
+    EntryPosition { key, name: Bytes::copy_of(&name_of(clustering)), offset: 0 }
+}
+
+/// Leaves out tombstones, and the clustering values as written.
+fn values(row: &RowWrite) -> impl Iterator<Item = &CellWrite> {
+    row.cells.iter().filter(|cell| cell.value.is_some() && cell.expiry != Some(0))
+}
+
+fn exists(row: &RowWrite) -> bool {
+    row.live || values(row).next().is_some()
+}
+
+impl Pairs {
+    /// `rows` are in `view`, which is built, or in its base.
+    pub fn new(schema: &Schema, keyspace: &Keyspace, view: &Table, rows: Vec<EntryPosition>) -> Result<Self, Error> {
+        let unknown = || Error::server("the schema does not link the view to a base table");
+        let table = view.view().and_then(|view| keyspace.tables.get(view.base)).ok_or_else(unknown)?;
+        let followers = Followers::of(schema, [(keyspace, table)].into_iter())?;
+        let base = followers.of_table(table.id).ok_or_else(unknown)?.clone();
+        let view = base.views.iter().find(|other| other.id == view.id).ok_or_else(unknown)?.clone();
+        let mut footprint = Footprint::new();
+        for row in &rows {
+            footprint.entry(row.key.clone()).or_default().insert(Fetch::Row(row.name.clone()));
+        }
+        Ok(Self { base_id: table.id, base, view, rows, footprint, has_counterparts: false })
+    }
+
+    /// The next read.
+    pub fn txn(&self) -> Bound {
+        Program::default().scout(&self.footprint)
+    }
+
+    /// Takes the result of that read. After the last one it returns the mismatches, each with its row in the base.
+    pub fn on_result(&mut self, result: &Blob) -> Result<Option<Vec<(EntryPosition, Mismatch)>>, Error> {
+        let image = image_of(&scouted(self.footprint.clone(), result)?, false)?;
+        let mut mismatches = Vec::new();
+        for row in &self.rows {
+            let Some(counterpart) = self.counterpart(&image, row)? else { continue };
+            let fetch = Fetch::Row(counterpart.name.clone());
+            if !self.has_counterparts {
+                self.footprint.entry(counterpart.key).or_default().insert(fetch);
+            } else if self.footprint.get(&counterpart.key).is_some_and(|fetches| fetches.contains(&fetch)) {
+                mismatches.extend(self.compare(&image, row, counterpart)?);
+            }
+        }
+        let was_last = std::mem::replace(&mut self.has_counterparts, true);
+        Ok(was_last.then_some(mismatches))
+    }
+
+    fn compare(
+        &self,
+        image: &Image,
+        row: &EntryPosition,
+        counterpart: EntryPosition,
+    ) -> Result<Option<(EntryPosition, Mismatch)>, Error> {
+        let is_mutual = self.counterpart(image, &counterpart)?.as_ref() == Some(row);
+        if row.key.table != self.base_id {
+            return Ok((!is_mutual).then_some((counterpart, Mismatch::Extra)));
+        }
+        let stored = image.row(&counterpart.key, &counterpart.name)?;
+        if !exists(&stored) {
+            return Ok(Some((row.clone(), Mismatch::Missing)));
+        }
+        let (_, derived) = self.derive(image, row)?.ok_or_else(damaged)?;
+        let has_values = if self.view.is_unique { is_mutual } else { values(&stored).eq(values(&derived)) };
+        let is_equal = has_values && stored.live && stored.live_expiry == derived.live_expiry;
+        Ok((!is_equal).then(|| (row.clone(), Mismatch::Changed)))
+    }
+
+    /// What the view should have for a row of the base.
+    fn derive(&self, image: &Image, row: &EntryPosition) -> Result<Option<ViewRow>, Error> {
+        match BaseRow::of(&self.base, &row.key, image.row(&row.key, &row.name)?)? {
+            Some(row) => row.in_view(&self.view),
+            None => Ok(None),
+        }
+    }
+
+    /// `None` if the row does not exist, or does not belong in the view.
+    fn counterpart(&self, image: &Image, row: &EntryPosition) -> Result<Option<EntryPosition>, Error> {
+        if row.key.table == self.base_id {
+            return Ok(self.derive(image, row)?.map(|(key, derived)| position(key, &derived.clustering)));
+        }
+        let stored = image.row(&row.key, &row.name)?;
+        if !exists(&stored) {
+            return Ok(None);
+        }
+        self.origin(&row.key, &stored).map(Some).ok_or_else(damaged)
+    }
+
+    /// The row of the base that a row of the view names.
+    fn origin(&self, key: &Key, row: &RowWrite) -> Option<EntryPosition> {
+        let mut primary_key: Vec<Cow<'_, [u8]>> = Vec::new();
+        if self.view.is_unique {
+            primary_key.extend(values(row).filter_map(|cell| cell.value.as_deref()).map(Cow::Borrowed));
+        } else {
+            let own = self.view.key.values(key, &row.clustering, &row.cells)?;
+            for column in self.base.key.columns() {
+                primary_key.push(own[self.view.key.position(column.id)?].clone().into());
+            }
+        }
+        let (partition, clustering) = primary_key.split_at_checked(self.base.key.partition.len())?;
+        let mut ordered = Vec::new();
+        for (column, value) in self.base.key.clustering.iter().zip(clustering) {
+            column.ty.put_ordered(&mut ordered, value, column.descending);
+        }
+        Some(position(Key::new(key.routing.group, self.base_id, &join_partition(partition)), &ordered))
+    }
+}
