@@ -24,6 +24,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("cluster", &["protocol", "coordinator", "cql_txn"]),
     ("backup", &["protocol", "cluster", "command_store", "cql_txn", "feed"]),
     ("feed", &["protocol", "cql_txn"]),
+    ("check", &["protocol", "cql_txn"]),
     ("cql_wire", &[]),
     ("backup_commands", &["protocol", "auth", "cluster", "backup", "cql_txn", "quorum"]),
     ("access", &["cql_txn"]),
@@ -69,6 +70,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "backup",
             "backup_commands",
             "feed",
+            "check",
         ],
     ),
     ("workload", &["protocol", "client", "client_args", "files"]),
@@ -102,6 +104,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "cluster",
             "backup",
             "feed",
+            "check",
             "journal",
             "row_store",
             "cql_txn",
@@ -123,6 +126,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "backup_tool",
             "operator",
             "feed",
+            "check",
             "journal",
             "row_store",
             "cql_txn",
@@ -142,7 +146,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
 ];
 
 /// Deterministic crates: no async code and no dependence on hash order.
-const PURE: [&str; 14] = [
+const PURE: [&str; 15] = [
+    "check",
     "cql_value",
     "cql_syntax",
     "cql_schema",

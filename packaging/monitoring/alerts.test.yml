@@ -13,6 +13,8 @@ tests:
       - { series: 'accordd_problems{instance="good",condition="gc_stalled",level="degraded"}', values: 0x19 1 }
       - { series: 'accordd_problems{instance="bad",condition="move_stalled",level="degraded"}', values: 1x20 }
       - { series: 'accordd_problems{instance="good",condition="move_stalled",level="degraded"}', values: 0x19 1 }
+      - { series: 'accordd_problems{instance="bad",condition="rows_differ",level="degraded"}', values: 0x19 1 }
+      - { series: 'accordd_problems{instance="good",condition="rows_differ",level="degraded"}', values: 1x19 0 }
       - { series: 'accordd_cluster_fenced_nodes{instance="bad"}', values: 1x20 }
       - { series: 'accordd_cluster_fenced_nodes{instance="good"}', values: 0x20 }
       - { series: 'accordd_link_connected{instance="bad",peer="2"}', values: 0x20 }
@@ -62,6 +64,7 @@ tests:
           - { labels: '{alertname="AccorddTransactionsFailing",instance="bad"}', value: 1 }
           - { labels: '{alertname="AccorddHighLatency",instance="bad"}', value: 1 }
           - { labels: '{alertname="AccorddClockSkew",instance="bad"}', value: 1 }
+          - { labels: '{alertname="AccorddRowsDiffer",instance="bad"}', value: 1 }
           - { labels: '{alertname="AccorddCaughtLying",instance="bad"}', value: 1 }
           - { labels: '{alertname="AccorddCertificateExpiring",instance="bad"}', value: 1 }
           - { labels: '{alertname="AccorddBackupBehind",instance="bad"}', value: 1 }

@@ -19,7 +19,7 @@ groups:
         expr: >
           accordd_problems{level="degraded",
           condition!~"node_fenced|gc_stalled|move_stalled|transaction_blocked|journal_nearly_full|caught_lying",
-          condition!~"backup_silent|backup_behind|full_backup_overdue"} > 0
+          condition!~"backup_silent|backup_behind|full_backup_overdue|rows_differ"} > 0
         for: 2m
         labels: { severity: warning }
         annotations:
@@ -78,6 +78,11 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} refuses transactions from a clock that is ahead. Synchronise the clocks."
+      - alert: AccorddRowsDiffer
+        expr: accordd_problems{condition="rows_differ"} > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} knows of rows that differ between replicas or from a view. accordd check names them and the cure."
       - alert: AccorddCaughtLying
         expr: accordd_caught_lying > 0
         labels: { severity: critical }

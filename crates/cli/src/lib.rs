@@ -1,6 +1,7 @@
 //! The sub-commands of the binary, one file each. Each returns the exit code of the process.
 
 mod backup;
+mod check;
 mod check_config;
 mod config;
 mod cql;

@@ -56,6 +56,9 @@ enum Command {
     VerifyProof(crate::verify_proof::Args),
     /// Make nodes fetch what they lack of quorum and hardened tables. Exit code 1: a replica could not be compared.
     Repair(Box<crate::repair::Args>),
+    /// Compare the replicas of transactional tables, and views and indexes with their tables.
+    /// Exit code 1: something differs, 3: not everything could be compared.
+    Check(Box<crate::check::Args>),
     /// Generate the keys of a new cluster or node, or create and renew TLS certificates.
     Keygen(crate::keygen::Args),
     /// Validate a configuration file without starting a node.
@@ -106,6 +109,7 @@ fn run(command: &Command) -> Result<u8, Error> {
         Command::Gateway(args) => crate::gateway::run(args),
         Command::VerifyProof(args) => crate::verify_proof::run(args),
         Command::Repair(args) => crate::repair::run(args),
+        Command::Check(args) => crate::check::run(args),
         Command::ProbeHints(args) => crate::probe_hints::run(args),
         Command::Keygen(args) => crate::keygen::run(args),
         Command::CheckConfig(args) => crate::check_config::run(args),
@@ -132,6 +136,7 @@ mod tests {
             "cql",
             "status",
             "repair",
+            "check",
             "node list",
             "backup create b",
             "feed k",

@@ -6,7 +6,6 @@ use client_args::{Security, SecurityArgs};
 use node::Error;
 use operator::administrator_of;
 use operator::ask;
-use operator::with_tls_defaults;
 use protocol::NodeId;
 use quorum::message::{RepairProgress, Reply, Request};
 use settings::Config;
@@ -53,15 +52,7 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
         }
         return Ok(code);
     }
-    let mut nodes: Vec<_> = args.contacts.iter().map(|address| (address.clone(), args.security.clone())).collect();
-    if let Some(config) = args.config.as_deref().map(Config::read).transpose()? {
-        let security = |id| with_tls_defaults(args.security.clone(), &config, NodeId(id));
-        nodes.extend(config.cluster.nodes.iter().map(|entry| (entry.client_address().to_string(), security(entry.id))));
-    }
-    let mut resolved = Vec::new();
-    for (address, security) in nodes {
-        resolved.push((address, security.resolve().map_err(|error| Error::Config(format!("repair: {error}")))?));
-    }
+    let resolved = operator::contacts("repair", args.config.as_deref(), &args.contacts, &args.security)?;
     let runtime = super::runtime()?;
     let mut code = OK;
     for (address, security) in resolved {

@@ -11,6 +11,7 @@
 //! `Observer` queries these parts for the `accord` virtual tables, `/metrics` and `accordd status`.
 
 mod backups;
+mod checks;
 mod clients;
 pub mod clock;
 pub mod entropy;

@@ -1,10 +1,12 @@
 //! Connects to a node and sends it the operator's requests.
 
 use client::Connection;
-use client_args::SecurityArgs;
+use client_args::{Security, SecurityArgs};
+use node::Error;
 use protocol::NodeId;
 use quorum::message::{Reply, Request};
 use settings::{Config, TlsMode};
+use std::path::Path;
 
 /// Fills in the TLS options that the configuration implies. A node's certificate is also valid as a client's.
 pub fn with_tls_defaults(mut args: SecurityArgs, config: &Config, node: NodeId) -> SecurityArgs {
@@ -24,6 +26,25 @@ pub fn with_tls_defaults(mut args: SecurityArgs, config: &Config, node: NodeId) 
         }
     }
     args
+}
+
+/// The `addresses` and those of the nodes in the file `config`, each with its login and TLS settings. Errors name `command`.
+pub fn contacts(
+    command: &str,
+    config: Option<&Path>,
+    addresses: &[String],
+    security: &SecurityArgs,
+) -> Result<Vec<(String, Security)>, Error> {
+    let mut nodes: Vec<_> = addresses.iter().map(|address| (address.clone(), security.clone())).collect();
+    if let Some(config) = config.map(Config::read).transpose()? {
+        let security = |id| with_tls_defaults(security.clone(), &config, NodeId(id));
+        nodes.extend(config.cluster.nodes.iter().map(|entry| (entry.client_address().to_string(), security(entry.id))));
+    }
+    let mut resolved = Vec::new();
+    for (address, security) in nodes {
+        resolved.push((address, security.resolve().map_err(|error| Error::Config(format!("{command}: {error}")))?));
+    }
+    Ok(resolved)
 }
 
 /// Sends a request to a node. A refusal is an error.

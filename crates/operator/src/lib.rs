@@ -10,7 +10,7 @@ mod takeover;
 
 pub use administrator::Administrator;
 pub use confirm::Confirm;
-pub use connection::{ask, with_tls_defaults};
+pub use connection::{ask, contacts, with_tls_defaults};
 pub use saved_policy::{admin_secret_path, administrator_of, read_saved, save_policy};
 pub use takeover::Takeover;
 

@@ -4,6 +4,7 @@
 
 mod address;
 mod auth;
+mod check_section;
 mod convert;
 mod members;
 mod memory;
@@ -20,6 +21,7 @@ mod validate;
 
 pub use address::Address;
 pub use auth::{AuthSection, UnconfirmedRoles};
+pub use check_section::CheckSection;
 pub use convert::RowMemory;
 pub use memory::parse_memory;
 pub use quorum_section::QuorumSection;
@@ -58,6 +60,7 @@ pub struct Config {
     pub journal: JournalSection,
     pub rows: RowsSection,
     pub feed: FeedSection,
+    pub check: CheckSection,
     pub quorum: QuorumSection,
     pub paths: PathsSection,
     pub backlog: BacklogSection,

@@ -222,6 +222,12 @@ const KEYS: &[Key] = &[
     key("feed", "max_bytes", "Size of a node's changes, before compression, above which all nodes remove the oldest"),
     key("feed", "delay", "Least age of a change in the feed; a write that reaches a replica later takes the slow path"),
     key(
+        "check",
+        "period",
+        "Pause between two scheduled checks of all replicas, views and indexes; with \"0s\" none runs",
+    ),
+    key("check", "rate", "Bytes that each replica reads in a second for a check, at least 64KiB"),
+    key(
         "quorum",
         "memory_max",
         "Like [rows] memory_max, for quorum tables and again for hardened tables, once they are used",

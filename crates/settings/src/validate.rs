@@ -49,6 +49,7 @@ impl Config {
         self.tls.validate()?;
         self.quorum.validate()?;
         self.statistics.validate()?;
+        self.check.validate()?;
         self.check_limits()?;
         self.check_timeouts()?;
         self.check_metrics()

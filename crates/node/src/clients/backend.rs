@@ -29,6 +29,7 @@ pub(crate) struct NodeBackend {
     pub(crate) topology: Rc<TopologyService>,
     pub(crate) pins: Pins,
     pub(crate) feeds: crate::feeds::Feeds,
+    pub(crate) checks: crate::checks::Checks,
     pub(crate) mode_changes: crate::mode_change::Reports,
     pub(crate) log: Arc<NodeLog>,
     pub(crate) admission: Arc<Admission>,

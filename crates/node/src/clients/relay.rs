@@ -4,11 +4,15 @@ use super::backend::NodeBackend;
 use cluster::{Change, Listing, State};
 use cql_server::Caller;
 use quorum::message::{Reply, Request};
+use std::rc::Rc;
 
 /// Calls `answer` once with the reply.
-pub(crate) fn relay(node: &NodeBackend, request: Vec<u8>, caller: Caller, answer: impl FnOnce(Vec<u8>) + 'static) {
+pub(crate) fn relay(node: &Rc<NodeBackend>, request: Vec<u8>, caller: Caller, answer: impl FnOnce(Vec<u8>) + 'static) {
     if request.first() == backup::wire::PREFIX.first() {
         return crate::backups::relay(node.topology.host(), request, caller, answer);
+    }
+    if request.first() == check::wire::PREFIX.first() {
+        return answer(crate::checks::relay(node, &request, &caller));
     }
     let is_about_nodes = request.first() == cluster::PREFIX.first();
     let operation = match node.view.security.audit {

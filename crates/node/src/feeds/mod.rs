@@ -8,15 +8,15 @@ use crate::clients::backend::NodeBackend;
 use coordinator::actor::Output;
 use cql_server::FeedQuery;
 use feed::{Context, Env, Error, History, Position, Read, Reader, Request};
-use protocol::message::Reply;
-use protocol::{Micros, NoHooks, NodeId, NodeSet, TxnId};
+use protocol::message::{self, Message, ReadResolved, Reply, ReplyVerb, Verb};
+use protocol::{Micros, NoHooks, NodeId, NodeSet, Participants, Scope, TxnId};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::task::spawn_blocking;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 
 /// The most requests that a node serves at once. Each holds a few pages in memory.
 const READS_MAX: usize = 64;
@@ -24,7 +24,7 @@ const READS_MAX: usize = 64;
 /// Gets at most one reply from each node for each round.
 type Mailbox = UnboundedSender<(NodeId, Reply)>;
 
-type Sends = Vec<(NodeId, protocol::message::Message)>;
+type Sends = Vec<(NodeId, Message)>;
 
 /// The state that a node's consumers share. It lives on the node's thread.
 #[derive(Default)]
@@ -92,6 +92,27 @@ pub(crate) async fn run<R: Reader>(node: &NodeBackend, mut read: R) -> Result<R:
             read.take(from, reply);
         }
     }
+}
+
+/// Sends one request about shards to `nodes`, and returns the replies that arrive within `wait`.
+pub(crate) async fn ask(node: &NodeBackend, nodes: NodeSet, verb: Verb, wait: Duration) -> BTreeMap<NodeId, ReplyVerb> {
+    let mut answers = BTreeMap::new();
+    let Some(id) = node.topology.clock.txn_id(node.time.now(), ReadResolved::shape()) else { return answers };
+    let txn_id = id.in_epoch(node.view.cluster.load().epoch());
+    let (mailbox, mut replies) = unbounded_channel();
+    node.feeds.rounds.borrow_mut().insert(txn_id, mailbox);
+    let awaited = nodes.iter().filter(|other| node.view.is_live(*other)).count();
+    let request = message::Request { txn_id, scope: Scope::Part(Participants::of_keys(Vec::new())), verb };
+    let sends = vec![(nodes, Message::Request(request))];
+    node.worker.switch.borrow_mut().take_output(Output { sends, ..Output::default() });
+    let deadline = Instant::now() + wait;
+    while answers.len() < awaited
+        && let Ok(Some((from, reply))) = timeout_at(deadline, replies.recv()).await
+    {
+        answers.insert(from, reply.verb);
+    }
+    node.feeds.rounds.borrow_mut().remove(&txn_id);
+    answers
 }
 
 fn advance<R: Reader>(node: &NodeBackend, read: &mut R) -> (Option<Result<R::Output, Error>>, Sends) {

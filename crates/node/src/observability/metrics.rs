@@ -57,6 +57,8 @@ fn add_health(list: &mut List, snapshot: &Snapshot) {
     list.gauge("accordd_gc_watermark_age_microseconds", facts.gc_age.0, "age of this node's lowest GC watermark");
     let help = "time since a move last made progress, or 0 if no data has to move";
     list.gauge("accordd_move_idle_microseconds", facts.move_idle.0, help);
+    let help = "time since a check last compared all replicas, or since the schedule began; 0 without either";
+    list.gauge("accordd_check_age_microseconds", facts.check_age.0, help);
     let help = "missed transactions that this node has yet to apply, counted once per partition";
     list.gauge("accordd_catch_up_remaining", backend.health.catch_up_remaining(), help);
     let is_fatal = backend.health.fatal().is_some() || snapshot.durability.failed.is_some();

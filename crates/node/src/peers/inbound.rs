@@ -134,6 +134,9 @@ impl Inbound for InboundHandler {
                 self.on_node(move |node| node.health.peer_refusals.take(from, &notice, node.time.now().mono));
             } else if row_limit::is_notice(bytes) {
                 self.worker.quorum.row_limit.take(from, !votes, bytes);
+            } else if votes && bytes.starts_with(&check::wire::PREFIX) {
+                let record = bytes.to_vec();
+                self.on_node(move |node| crate::checks::schedule::take(node, &record));
             } else if votes && bytes.starts_with(&CONSOLE_PREFIX) {
                 let message = bytes.to_vec();
                 self.on_node(move |node| {

@@ -368,6 +368,8 @@ impl NodeBase {
             spawn_local(crate::backups::reports::keep(Rc::clone(backend), Files::new(&self.data_dir))),
             spawn_local(crate::mode_change::run_copier(Rc::clone(backend))),
             spawn_local(crate::views::run_builder(Rc::clone(backend))),
+            spawn_local(crate::checks::schedule::keep_record(Rc::clone(backend), Files::new(&self.data_dir))),
+            spawn_local(crate::checks::schedule::run(Rc::clone(backend))),
             spawn_local(start_sync_points(coordinator.clone().recipient())),
             spawn_local(crate::observability::health::watch::run(Rc::clone(backend))),
             spawn_local(super::catch_up::run(coordinator.clone(), Rc::clone(backend))),

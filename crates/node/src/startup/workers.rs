@@ -107,6 +107,7 @@ impl NodeBase {
             topology: Rc::clone(&self.topology),
             pins: Default::default(),
             feeds: Default::default(),
+            checks: Default::default(),
             mode_changes: Default::default(),
             log: Arc::clone(&self.log),
             admission: Arc::clone(&self.admission),

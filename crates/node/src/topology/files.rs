@@ -5,6 +5,7 @@
 //! metadata/schema-VERSION              the same, with the changes to the schema that end at that version
 //! metadata/progress, metadata/restore  format=1 | MessagePack | XXH3-64
 //! metadata/capture                     the same, with the last report of a continuous backup
+//! metadata/checks                      the same, with the results of `accordd check`
 //! ```
 
 use crate::Error;
@@ -22,6 +23,7 @@ use xxhash_rust::xxh3::xxh3_64;
 const REMEDY: &str = "No file was changed. Move the data directory away and run `accordd rebuild`";
 const CAPTURE: &str = "capture";
 const CHANGES: &str = "schema-";
+const CHECKS: &str = "checks";
 const PROGRESS: &str = "progress";
 const RESTORE: &str = "restore";
 const PROGRESS_FORMAT: [u8; 1] = [1];
@@ -95,6 +97,15 @@ impl Files {
 
     pub(crate) fn write_capture_record(&self, record: Option<&CaptureRecord>) -> io::Result<()> {
         self.write(CAPTURE, &cluster::encode(&PROGRESS_FORMAT, &record))
+    }
+
+    /// `None` until a check has run or is scheduled.
+    pub(crate) fn check_record(&self) -> Result<Option<check::Record>, Error> {
+        self.read(CHECKS, |value| cluster::decode(value.strip_prefix(&PROGRESS_FORMAT)?))
+    }
+
+    pub(crate) fn write_check_record(&self, record: &check::Record) -> io::Result<()> {
+        self.write(CHECKS, &cluster::encode(&PROGRESS_FORMAT, record))
     }
 
     fn read<T>(&self, name: &str, decode: impl FnOnce(&[u8]) -> Option<T>) -> Result<Option<T>, Error> {

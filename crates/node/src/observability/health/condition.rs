@@ -80,6 +80,8 @@ conditions! {
     ModeChangeStalled = "mode_change_stalled", Degraded;
     ViewBuildStalled = "view_build_stalled", Degraded;
     ViewBuildFailed = "view_build_failed", Degraded;
+    RowsDiffer = "rows_differ", Degraded;
+    CheckOverdue = "check_overdue", Degraded;
     HardenedMove = "hardened_move", Degraded;
     ClientFrozen = "client_frozen", Degraded;
     RestoreUnfinished = "restore_unfinished", Degraded;

@@ -45,6 +45,7 @@ pub(crate) fn facts(backend: &NodeBackend) -> Facts {
     add_members(&mut facts, backend, &cluster, now);
     add_progress(&mut facts, backend, now);
     add_view_builds(&mut facts, backend, now);
+    crate::checks::schedule::add_facts(backend, &mut facts);
     add_quorum_tables(&mut facts, &backend.quorum);
     facts
 }

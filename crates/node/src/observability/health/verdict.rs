@@ -100,6 +100,12 @@ pub struct Facts {
     pub view_build_idle: Micros,
     /// The kind and name of each one whose build has failed.
     pub failed_views: Vec<String>,
+    /// The tables in which the last check has found a difference.
+    pub differing_tables: Vec<String>,
+    /// See [`check::Record::age`].
+    pub check_age: Micros,
+    /// See [`check::Record::is_overdue`].
+    pub is_check_overdue: bool,
     /// The policy epoch that began an unfinished move of hardened tables.
     pub hardened_move: Option<u64>,
     /// The names of the clients of hardened tables whose revocation has not ended.
@@ -144,6 +150,7 @@ impl Verdict {
         verdict.judge_members(facts);
         verdict.judge_storage(facts);
         verdict.judge_progress(facts);
+        verdict.judge_checks(facts);
         for (condition, detail) in facts.capture.iter().flat_map(|capture| capture.problems(facts.node)) {
             verdict.report(condition, None, detail);
         }
@@ -273,6 +280,22 @@ impl Verdict {
             let detail =
                 format!("the journal of node {own} holds {journal_bytes} of {journal_max_bytes} bytes: {advice}");
             self.report(Condition::JournalNearlyFull, Some(facts.node), detail);
+        }
+    }
+
+    fn judge_checks(&mut self, facts: &Facts) {
+        if let Some((first, others)) = facts.differing_tables.split_first() {
+            let others = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
+            let detail =
+                format!("a check has found rows that differ in {first}{others}: `accordd check` names the cure");
+            self.report(Condition::RowsDiffer, None, detail);
+        }
+        if facts.is_check_overdue {
+            let detail = format!(
+                "no check has compared all replicas for {} s: run `accordd check` to see why, or raise [check] rate",
+                seconds(facts.check_age)
+            );
+            self.report(Condition::CheckOverdue, None, detail);
         }
     }
 
@@ -427,6 +450,8 @@ mod tests {
             Condition::ModeChangeStalled => facts.mode_change = Some((Micros::from_secs(33), "state".to_owned())),
             Condition::ViewBuildStalled => facts.view_build_idle = Micros::from_secs(45),
             Condition::ViewBuildFailed => facts.failed_views = vec!["unique index k.i".to_owned()],
+            Condition::RowsDiffer => facts.differing_tables = vec!["k.t".to_owned()],
+            Condition::CheckOverdue => facts.is_check_overdue = true,
             Condition::HardenedMove => facts.hardened_move = Some(7),
             Condition::ClientFrozen => facts.frozen_clients = vec!["app".to_owned()],
             Condition::RestoreUnfinished => facts.unfinished_restore = Some(BackupId(7)),

@@ -16,7 +16,9 @@ const PERIOD: Duration = Duration::from_secs(1);
 const LOG_PERIOD: Micros = Micros::from_secs(60);
 
 /// No event marks the start of these, so no other part of the node logs them.
-const LOGGED: [Condition; 6] = [
+const LOGGED: [Condition; 8] = [
+    Condition::RowsDiffer,
+    Condition::CheckOverdue,
     Condition::DiskFull,
     Condition::GcStalled,
     Condition::MoveStalled,

@@ -1,0 +1,100 @@
+//! Collects the differences of a check in bounded memory.
+
+use crate::scope::Target;
+use crate::{Difference, Kind, Report};
+use cql_txn::by_timestamp::clustering_of;
+use cql_txn::{Keyspace, Table, ViewKind};
+use protocol::message::EntryPosition;
+use protocol::{Key, NodeSet, TableId};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The most differences that a report lists.
+pub(crate) const LISTED_MAX: usize = 1000;
+
+/// The most bytes of partition keys in a report, and again of clustering keys. Each key also counts its overhead.
+const KEY_BYTES_MAX: usize = 2 << 20;
+const KEY_OVERHEAD: usize = 32;
+
+const GAPS_MAX: usize = 100;
+
+/// How one row differs. See [`Difference`].
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) struct Fault {
+    pub(crate) kind: Kind,
+    pub(crate) nodes: NodeSet,
+    pub(crate) index: Option<String>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Findings {
+    pub(crate) report: Report,
+    /// The tables that differ, and those that were compared only in part.
+    pub(crate) differing: BTreeSet<TableId>,
+    pub(crate) incomplete: BTreeSet<TableId>,
+    /// The position of each difference in the report.
+    listed: BTreeMap<(Key, Fault), usize>,
+    partition_bytes: usize,
+    clustering_bytes: usize,
+}
+
+impl Findings {
+    pub(crate) fn add_gap(&mut self, table: TableId, why: String) {
+        self.incomplete.insert(table);
+        if self.report.gaps.len() < GAPS_MAX {
+            self.report.gaps.insert(why);
+        }
+    }
+
+    pub(crate) fn add(&mut self, (keyspace, table): (&Keyspace, &Table), row: &EntryPosition, fault: Fault) {
+        let report = &mut self.report;
+        let nodes = Vec::from_iter(fault.nodes.iter().map(|node| node.0));
+        self.differing.insert(table.id);
+        report.differing_rows += 1;
+        match &fault.index {
+            Some(index) => drop(report.damaged_indexes.insert(index.clone())),
+            None if fault.kind == Kind::Disputed => report.is_disputed = true,
+            None => report.damaged_nodes.extend(&nodes),
+        }
+        let subject = (row.key.clone(), fault);
+        let has_space = self.listed.len() < LISTED_MAX && self.partition_bytes < KEY_BYTES_MAX;
+        if has_space && !self.listed.contains_key(&subject) {
+            let partition = partition_text(keyspace, table, &row.key);
+            self.partition_bytes += KEY_OVERHEAD + partition.len();
+            self.listed.insert(subject.clone(), report.differences.len());
+            report.differences.push(Difference {
+                table: Target::of(keyspace, table).title,
+                partition,
+                token: row.key.routing.token.0,
+                kind: subject.1.kind,
+                nodes,
+                index: subject.1.index.clone(),
+                rows: 0,
+                clustering: Vec::new(),
+            });
+        }
+        let Some(position) = self.listed.get(&subject) else { return };
+        let difference = &mut report.differences[*position];
+        difference.rows += 1;
+        if self.clustering_bytes < KEY_BYTES_MAX && !table.clustering().is_empty() {
+            let text = match clustering_of(&row.name) {
+                None => "the deletions of the partition".to_owned(),
+                Some([]) => "the static columns".to_owned(),
+                Some(ordered) => cql_txn::ordered_text(table.clustering(), ordered),
+            };
+            self.clustering_bytes += KEY_OVERHEAD + text.len();
+            difference.clustering.push(text);
+        }
+    }
+}
+
+fn partition_text(keyspace: &Keyspace, table: &Table, key: &Key) -> String {
+    // A unique index stores its value in ordered bytes, always ascending.
+    if let Some(view) = table.view()
+        && let ViewKind::Unique(id) = view.kind
+        && let Some(base) = keyspace.tables.get(view.base)
+        && let Some(column) = base.columns.iter().find(|column| column.id == id)
+    {
+        return cql_txn::ordered_text(&[cql_txn::Column { descending: false, ..column.clone() }], &key.partition);
+    }
+    table.partition_text(&key.partition)
+}

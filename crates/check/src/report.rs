@@ -1,0 +1,81 @@
+//! What a check tells its command. `accordd check --json` prints the names of these fields, so they never change.
+
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// How far a check has come.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Progress {
+    /// The number of tables, with views and unique indexes.
+    pub tables: u64,
+    /// Those that it has gone through.
+    pub tables_done: u64,
+    /// The table that it is at, and the share of its tokens that are done, in percent.
+    pub current: Option<(String, u8)>,
+    /// The rows that it has compared.
+    pub rows: u64,
+    /// The rows that either differ or have a write in flight.
+    pub undecided_rows: u64,
+    /// The rows that differ.
+    pub differing_rows: u64,
+    /// Why it cannot go on at present.
+    pub obstacle: Option<String>,
+}
+
+/// How some rows differ.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Kind {
+    /// The nodes, the view or the index lack them.
+    Missing,
+    /// They have them with other values.
+    Changed,
+    /// They have them, and should not.
+    Extra,
+    /// The replicas differ, and no majority of them agrees.
+    Disputed,
+    /// The nodes cannot decode them.
+    Undecodable,
+}
+
+/// The rows of one partition that differ in the same way.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Difference {
+    /// `keyspace.table`.
+    pub table: String,
+    /// The columns and values of the partition key.
+    pub partition: String,
+    /// Its token.
+    pub token: i64,
+    /// How the rows differ.
+    pub kind: Kind,
+    /// The nodes that differ from the majority. It is empty if a view or unique index differs from its base.
+    pub nodes: Vec<u32>,
+    /// The view or index that differs from the table, with its kind.
+    pub index: Option<String>,
+    /// The number of rows.
+    pub rows: u64,
+    /// The clustering columns and values of those rows, as far as the size of a report allows.
+    pub clustering: Vec<String>,
+}
+
+/// The result of a check.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Report {
+    /// The number of tables, with views and unique indexes.
+    pub tables: u64,
+    /// The rows that it has compared.
+    pub rows: u64,
+    /// The rows that differ, including those that `differences` leaves out. A row counts once for each way in which it does.
+    pub differing_rows: u64,
+    /// The first differences.
+    pub differences: Vec<Difference>,
+    /// The nodes that have an undecodable row, or one that differs from a majority.
+    pub damaged_nodes: BTreeSet<u32>,
+    /// Whether some row has no majority.
+    pub is_disputed: bool,
+    /// The views and indexes that differ from their tables.
+    pub damaged_indexes: BTreeSet<String>,
+    /// What the check could not compare, and why.
+    pub gaps: BTreeSet<String>,
+}
