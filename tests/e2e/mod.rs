@@ -6,6 +6,7 @@
 mod bank;
 mod bundles;
 pub(crate) mod catch_up;
+mod check;
 mod cli;
 mod client_examples;
 mod clock;

@@ -135,7 +135,9 @@ impl Harness {
         println!("{name}: measured from the latest crash: {last:.2?}");
         waits.sort_unstable_by_key(|wait| std::cmp::Reverse(wait.since_last_death(&deaths)));
         waits.iter().take(SLOWEST).for_each(|wait| println!("{name}: among the slowest: {wait}"));
-        let mut faults = stop_in_order(&mut processes);
+        // A run that has lost writes has failed anyway, and its replicas may never agree.
+        let mut faults = Vec::from_iter(if lost == 0 { processes.failed_check() } else { None });
+        faults.extend(stop_in_order(&mut processes));
         faults.extend(bank.as_ref().err().cloned());
         let wrong = [
             (!is_serializable, "the history is not strictly serializable"),

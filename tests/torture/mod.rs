@@ -8,6 +8,7 @@
 mod absence;
 mod bank;
 mod barrier;
+mod checks;
 mod cuts;
 mod damage;
 mod disks;

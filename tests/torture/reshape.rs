@@ -92,5 +92,6 @@ async fn grow_shrink_and_replace() {
     let (lost, appends) = lost(&history);
     println!("reshape: {report}{appends} acknowledged appends, {lost} lost; bank: {bank:?}");
     assert!(is_serializable && lost == 0 && appends > 0 && bank.is_ok_and(|count| count > 0));
+    assert_eq!(processes.failed_check(), None);
     assert!(!processes.logs().contains("ERROR"));
 }

@@ -33,6 +33,14 @@ pub(crate) fn node_program() -> PathBuf {
     std::env::var_os(OTHER_PROGRAM).unwrap_or(PROGRAM.into()).into()
 }
 
+/// Runs `accordd check` with extra arguments. Returns its exit code and its report.
+pub(crate) fn check_through(contacts: &[String], more: &[&str]) -> (i32, String) {
+    let contacts = contacts.iter().map(|contact| format!("--contact={contact}"));
+    let ran = Command::new(PROGRAM).arg("check").args(contacts).args(more).output().expect("runs");
+    eprint!("{}", String::from_utf8_lossy(&ran.stderr));
+    (ran.status.code().expect("an exit code"), String::from_utf8_lossy(&ran.stdout).into_owned())
+}
+
 /// The processes of one cluster. Dropping it kills them.
 pub(crate) struct Processes {
     pub(crate) dir: TempDir,
@@ -238,6 +246,17 @@ impl Processes {
         // The long timeout costs nothing for a dead node, whose port refuses connections immediately.
         let mut status = Command::new(PROGRAM);
         status.args(["status", "--timeout", "20", "--config"]).arg(&self.file).args(more).output().expect("runs")
+    }
+
+    /// See [`check_through`].
+    pub(crate) fn check(&self, more: &[&str]) -> (i32, String) {
+        check_through(&self.contacts, more)
+    }
+
+    /// The report of `accordd check`, unless that has compared everything and found no difference.
+    pub(crate) fn failed_check(&self) -> Option<String> {
+        let (code, report) = self.check(&[]);
+        (code != 0).then_some(report)
     }
 
     /// Starts all nodes and waits until the cluster is healthy.

@@ -134,6 +134,7 @@ async fn check(stage: Stage) {
     println!("mixed: {report}mixed: {appends} acknowledged appends, {lost} lost\nmixed: quorum table: {rows:?}");
     assert!(is_serializable && lost == 0, "the list-append history has an anomaly");
     assert!(rows.is_ok(), "the quorum table has an anomaly");
+    assert_eq!(processes.failed_check(), None);
 
     let ended = processes.terminate();
     assert!(ended.iter().all(|ended| ended.success()), "the nodes have stopped with {ended:?}");
