@@ -85,6 +85,17 @@ class Nodes(Cluster):
         shutil.move(self.box.dir / self.name / "data", self.box.dir / "lost")
         self.start()
 
+    def fence(self, node: int) -> None:
+        """Stops a node other than the first, and has it fenced. That uses up the next node id."""
+        self.shut_down(node)
+        # A replacement fences the node sooner than a test could fill the journals.
+        spare = len(self.ids) + 1
+        self.prepare_joiner(spare)
+        replacement = ("replace", str(node), str(spare), "--yes", "--no-wait")
+        self.box.run("node", f"--config={self.config_file(spare)}", *replacement)
+        wait_until(f"node {node} is fenced", lambda: self.metric(1, "accordd_cluster_fenced_nodes"))
+        self.box.run("node", self.config, "cancel", str(spare), "--yes")
+
     def is_ready(self, node: int) -> bool:
         wanted = {"accordd_ready": 1, "accordd_cluster_version": 5, "accordd_link_connected": len(self.ids) - 1}
         return all(self.metric(node, name) == value for name, value in wanted.items())

@@ -52,14 +52,6 @@ class RejoinTest(OperationsTest):
     def states(self, nodes: Nodes) -> list[str]:
         return [node["state"] for node in json.loads(self.box.run("node", nodes.config, "list", "--json"))["nodes"]]
 
-    def fence_node_3(self, nodes: Nodes) -> None:
-        nodes.shut_down(3)
-        # A replacement fences the node sooner than this test could fill the journals.
-        nodes.prepare_joiner(4)
-        self.box.run("node", "--config=cluster/4.toml", "replace", "3", "4", "--yes", "--no-wait")
-        wait_until("node 3 is fenced", lambda: nodes.metric(1, "accordd_cluster_fenced_nodes"))
-        self.box.run("node", nodes.config, "cancel", "4", "--yes")
-
     def test_a_fenced_node_receives_only_what_differs_although_both_sides_are_killed(self) -> None:
         keys = 'fence_after = "3s"\nstream_rate = "256KiB"'
         nodes = Nodes(self.box, "cluster", 3, '[rows]\ncheckpoint_period = "2s"', deadline="2s", cluster_keys=keys)
@@ -71,7 +63,7 @@ class RejoinTest(OperationsTest):
             for row in range(ROWS)
         )
         self.run_script(nodes, 3, SCHEMA + "".join(inserts) + "INSERT INTO k.large (p, v) VALUES (1, 'old');")
-        self.fence_node_3(nodes)
+        nodes.fence(3)
         stored = nodes.metric(1, "accordd_row_stored_bytes")
         self.run_script(nodes, 1, MISSED)
         purged = stored - 12 * ROW_BYTES
@@ -118,7 +110,7 @@ class RejoinTest(OperationsTest):
             )
             inserts = (f"INSERT INTO k.{table} (p, c, v) VALUES (0, {row}, '{value}');\n" for row in range(WIDE_ROWS))
             self.run_script(nodes, 3, "".join(inserts))
-        self.fence_node_3(nodes)
+        nodes.fence(3)
         deletions = f"""
             DELETE FROM k.kept WHERE p = 0;
             DELETE FROM k.stamped USING TIMESTAMP {time.time_ns() // 1000} WHERE p = 0 AND c > 0;

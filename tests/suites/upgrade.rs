@@ -102,6 +102,10 @@ group! { rolling_since_version_4:
     views = "tests.upgrade.test_rolling_v4.RollingUpgrade",
 }
 
+group! { damage_by_version_4:
+    returned_rows = "tests.upgrade.test_check.ReturnedRows",
+}
+
 group! { long_rollback_since_version_3:
     full_rollback = "tests.upgrade.test_rolling_v3.Rollback.test_the_upgraded_nodes_go_back_after_a_rebuild",
 }
@@ -159,6 +163,6 @@ mod exhaustive {
 
     release! { from_0_4, with_build("0.4.0"), "needs Python and the git history":
         fixtures_of_any_version, fixtures_since_version_2, fixtures_since_version_3, fixtures_since_version_4,
-        long_rollback_since_version_3
+        long_rollback_since_version_3, damage_by_version_4
     }
 }
