@@ -3,14 +3,14 @@
 use super::replay::{is_done, is_reloadable};
 use super::{CommandStore, ReplyTo, StoreInput, Tracked, Turn};
 use crate::cfk::EntryStatus;
-use protocol::{Command, CommandDiff, Durability, Effect, Hlc, Hooks, Key, Scope, Status, TxnId, invariant};
+use protocol::{Command, CommandDiff, Durability, Effect, Hlc, Hooks, Key, Scope, Size, Status, TxnId, invariant};
 use std::collections::{BTreeMap, VecDeque};
 
 /// Maximum reloaded commands kept in memory. The oldest is evicted first.
-const RELOADED_MAX: usize = 256;
+const RELOADED_MAX: Size = Size::new("reloaded commands", 256, 1);
 
 /// A reloaded command whose body and outcome are larger is evicted as soon as its requests are served.
-const RELOADED_BYTES_MAX: usize = 64 << 10;
+const RELOADED_BYTES_MAX: Size = Size::new("reloaded command", 64 << 10, 16);
 
 /// Maximum inputs held for one loading command. Further ones are dropped, like lost messages.
 const HELD_MAX: usize = 64;
@@ -200,13 +200,13 @@ impl<H: Hooks> CommandStore<H> {
         }
         if is_reloaded {
             self.loading.reloaded.push_back(id);
-            if bytes > RELOADED_BYTES_MAX {
+            if bytes > RELOADED_BYTES_MAX.get() {
                 self.finish(id);
             }
         } else if self.command(id).is_some_and(is_done) {
             self.finish(id);
         }
-        let is_full = self.loading.reloaded.len() > RELOADED_MAX;
+        let is_full = self.loading.reloaded.len() > RELOADED_MAX.get();
         if is_full && let Some(oldest) = self.loading.reloaded.pop_front() {
             self.evict_if_idle(oldest);
         }

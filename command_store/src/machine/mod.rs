@@ -57,8 +57,8 @@ use load::Loading;
 use protocol::message::{InformDurable, Reply, ReplyVerb, Request, Unavailable, Verb};
 use protocol::{
     Ballot, BatchNumber, Command, Effect, Effects, Hlc, Hooks, Inbox, Key, KeyMap, Machine, Micros, Mutant, NodeClock,
-    NodeId, Now, Participants, Propagate, Requester, RowAnswer, Scope, Semantics, StoreId, Ticket, Topology, TxnId,
-    TxnKind, paranoid,
+    NodeId, Now, Participants, Propagate, Requester, RowAnswer, Scope, Semantics, Size, StoreId, Ticket, Topology,
+    TxnId, TxnKind, paranoid,
 };
 use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
@@ -215,10 +215,10 @@ pub struct CommandStore<H> {
 }
 
 /// Maximum commands read or applied after each input. The rest stay queued.
-const RUN_MAX: usize = 64;
+const RUN_MAX: Size = Size::new("commands of a turn", 64, 1);
 
 /// Maximum keys garbage-collected in one turn.
-const GC_KEYS_MAX: usize = 256;
+const GC_KEYS_MAX: Size = Size::new("collected keys", 256, 1);
 
 impl<H: Hooks> CommandStore<H> {
     /// Creates an empty store.
@@ -449,15 +449,15 @@ impl<H: Hooks> CommandStore<H> {
                 StoreInput::Request { from, ticket, request } => self.on_arrival(&mut turn, from, ticket, request),
                 input => self.take(&mut turn, input),
             }
-            self.run(&mut turn, RUN_MAX);
+            self.run(&mut turn, RUN_MAX.get());
             self.evict_finished();
         }
         self.serve_due(&mut turn);
         self.serve_paused(&mut turn);
         self.split_late_outcomes(&mut turn);
-        self.run(&mut turn, RUN_MAX);
+        self.run(&mut turn, RUN_MAX.get());
         self.evict_finished();
-        self.collect_queued_keys(GC_KEYS_MAX);
+        self.collect_queued_keys(GC_KEYS_MAX.get());
         self.start_progress_checks(&mut turn);
         paranoid!(turn.out.appended() >= self.appended, "the effects of a turn continue the store's batch numbers");
         self.appended = turn.out.appended();

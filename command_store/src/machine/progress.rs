@@ -1,15 +1,15 @@
 //! Starts the progress checks that are due, and ends those that can no longer learn anything.
 
 use super::{CommandStore, Turn};
-use protocol::{Effect, Hooks, Micros, Mutant, Participants, ProgressCheck, Scope, TxnId};
+use protocol::{Effect, Hooks, Micros, Mutant, Participants, ProgressCheck, Scope, Size, TxnId};
 
 /// Maximum progress checks started in one turn.
-const CHECKS_MAX: usize = 64;
+const CHECKS_MAX: Size = Size::new("checks of a turn", 64, 1);
 
 impl<H: Hooks> CommandStore<H> {
     pub(super) fn start_progress_checks(&mut self, turn: &mut Turn<'_>) {
         let now = turn.now.mono;
-        for (txn_id, scope, attempt) in self.progress.fire(now, CHECKS_MAX) {
+        for (txn_id, scope, attempt) in self.progress.fire(now, CHECKS_MAX.get()) {
             if self.is_truncated(txn_id, &scope) || self.has_no_key(txn_id, &scope) {
                 self.unwatch_truncated(txn_id, now);
             } else if !self.defers_to_catch_up(txn_id, now) {

@@ -214,6 +214,6 @@ fn period_larger_than_a_page_is_listed_completely() {
     let mut second = list(first.cut_to_page());
     assert_eq!(second.cut_to_page(), None);
     let expected: Vec<_> = keys.iter().flat_map(|key| ids.iter().map(|id| (key.clone(), *id))).collect();
-    assert!(expected.len() > RecountPage::ENTRIES_MAX);
+    assert!(expected.len() > RecountPage::ENTRIES_MAX.get());
     assert!([first.applied, second.applied].concat() == expected, "the pages have gaps or duplicates");
 }

@@ -7,14 +7,14 @@
 use super::subject::Subject;
 use protocol::message::SliceReport;
 use protocol::{
-    Ballot, Deps, DepsKnown, Durability, Micros, Outcome, Participants, ProgressCheck, Scope, Status, Timestamp, Txn,
-    TxnId, invariant,
+    Ballot, Deps, DepsKnown, Durability, Micros, Outcome, Participants, ProgressCheck, Scope, Size, Status, Timestamp,
+    Txn, TxnId, invariant,
 };
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 /// Maximum bytes of retained outcomes. The oldest are evicted first.
-const BYTES_MAX: usize = 16 << 20;
+const BYTES_MAX: Size = Size::new("retained outcomes", 16 << 20, 200);
 
 /// Bytes of overhead charged for each retained outcome.
 const OVERHEAD_BYTES: usize = 128;
@@ -64,7 +64,7 @@ impl RetainedOutcomes {
             self.order.push_back((now, id));
         }
         while let Some((since, oldest)) = self.order.front().copied()
-            && (self.bytes > BYTES_MAX || since + retention < now)
+            && (self.bytes > BYTES_MAX.get() || since + retention < now)
         {
             self.order.pop_front();
             self.bytes -= self.known.remove(&oldest).map_or(0, |retained| retained.size());

@@ -2,11 +2,11 @@
 //!
 //! This only saves latency. Splitting frees the other members of a bundle whatever its coordinator knew.
 
-use protocol::{Key, Micros, TableId, Token};
+use protocol::{Key, Micros, Size, TableId, Token};
 use rustc_hash::FxHashMap;
 
 /// A generation ends after this many keys or this time. A key is remembered for one to two generations.
-const KEYS_MAX: usize = 4096;
+const KEYS_MAX: Size = Size::new("slow keys", 4096, 1);
 const GENERATION: Micros = Micros::from_secs(60);
 
 /// How long transactions wait at a key.
@@ -42,7 +42,7 @@ impl SlowKeys {
     /// Records that transactions wait at least this long at `key`.
     pub(super) fn mark(&mut self, key: &Key, delay: Delay, now: Micros) {
         let delay = self.delay_at(key).map_or(delay, |known| known.max(delay));
-        if self.newer.len() >= KEYS_MAX || self.is_empty() {
+        if self.newer.len() >= KEYS_MAX.get() || self.is_empty() {
             self.begin_generation(now);
         }
         self.newer.insert((key.routing.token, key.table), delay);
@@ -96,12 +96,12 @@ mod tests {
     #[test]
     fn memory_is_bounded_by_count_and_by_age() {
         let mut slow = SlowKeys::default();
-        for number in 0..3 * KEYS_MAX {
+        for number in 0..3 * KEYS_MAX.get() {
             slow.mark(&key(number), Delay::Slow, Micros(0));
         }
-        assert_eq!(slow.newer.len() + slow.older.len(), 2 * KEYS_MAX);
+        assert_eq!(slow.newer.len() + slow.older.len(), 2 * KEYS_MAX.get());
         slow.expire(GENERATION);
-        assert_eq!(slow.delay_at(&key(3 * KEYS_MAX - 1)), Some(Delay::Slow));
+        assert_eq!(slow.delay_at(&key(3 * KEYS_MAX.get() - 1)), Some(Delay::Slow));
         slow.expire(GENERATION + GENERATION);
         assert!(slow.is_empty());
     }

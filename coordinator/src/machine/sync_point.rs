@@ -9,13 +9,13 @@ use super::{Coordinator, Phase};
 use super::{Env, Transition};
 use protocol::message::{Close, Forget, Missed, Period, Recount, Recounted, ReplyVerb, Settle, Settled, Verb};
 use protocol::{
-    Cardinality, Domain, Effects, Epoch, NodeClock, Now, ReplicaSet, TxnKind, TxnShape, VotingGroup, invariant,
+    Cardinality, Domain, Effects, Epoch, NodeClock, Now, ReplicaSet, Size, TxnKind, TxnShape, VotingGroup, invariant,
 };
 use protocol::{Hlc, Hooks, Key, Micros, Mutant, NodeId, Note, Range, TxnId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum periods compared transaction by transaction in one sync point.
-const RECOUNTED_MAX: usize = 64;
+const RECOUNTED_MAX: Size = Size::new("recounted periods", 64, 2);
 
 /// The current round of a sync point, with the replies so far.
 #[derive(Debug)]
@@ -208,7 +208,7 @@ impl SyncPoint {
             keys.all(|key| heard.values().all(|one| one.at(*key).open == 0))
         };
         // A replica that was down differs in many periods, so list several instead of only the first.
-        let periods: Vec<u64> = obstacles.into_iter().filter(is_over).take(RECOUNTED_MAX).collect();
+        let periods: Vec<u64> = obstacles.into_iter().filter(is_over).take(RECOUNTED_MAX.get()).collect();
         if periods.is_empty() {
             return Transition::End;
         }

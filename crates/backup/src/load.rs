@@ -7,11 +7,11 @@
 use crate::BackupId;
 use crate::part::{self, PartId};
 use crate::wire::{Mark, Request};
-use protocol::{Entry, Hooks, Key, Mutant, NodeId, Topology};
+use protocol::{Entry, Hooks, Key, Mutant, NodeId, Size, Topology};
 use std::collections::BTreeMap;
 
 /// The size of the entries in one request, apart from its last.
-const BATCH_BYTES: usize = 512 << 10;
+const BATCH_BYTES: Size = Size::new("batch of a restore", 512 << 10, 100);
 
 /// The nodes make their progress durable after this many parts.
 const PARTS_PER_MARK: u64 = 8;
@@ -74,7 +74,7 @@ impl Load {
             for node in topology.shard_of(entry.0.routing)?.nodes().iter() {
                 let (bytes, batch) = batches.entry(node).or_default();
                 *bytes += part::weight(&entry);
-                is_full |= *bytes >= BATCH_BYTES;
+                is_full |= *bytes >= BATCH_BYTES.get();
                 batch.push(entry.clone());
             }
             if is_full || entries.peek().is_none() {
@@ -105,7 +105,8 @@ mod tests {
         let topology = Topology::ring(Epoch(1), &[(NodeId(1), Token(0))]).expect("a ring");
         let mut load = Load::new(backup, 0, 1, &[(NodeId(1), None)].into(), &NoHooks);
         let id = PartId { backup, stage: Stage::Transactional, number: 0 };
-        let entry = |group| (Key::new(group, TableId(64), b"k"), (Bytes::default(), vec![0; BATCH_BYTES / 2].into()));
+        let entry =
+            |group| (Key::new(group, TableId(64), b"k"), (Bytes::default(), vec![0; BATCH_BYTES.get() / 2].into()));
         assert_eq!(load.rounds(id, vec![entry(2)], &topology), None, "one node has no second replica");
         let request = |count| vec![(NodeId(1), Request::Load(backup, 0, id.stage, vec![entry(1); count]))];
         let mark = vec![(NodeId(1), Request::Mark(Mark { backup, parts: 1 }))];

@@ -1,11 +1,11 @@
 //! Sends a request or a reply in pieces, because a row can be larger than any message of the client port.
 
 use crate::part;
-use protocol::Bytes;
+use protocol::{Bytes, Size};
 use serde::{Deserialize, Serialize};
 
 /// The size of a piece. A request of up to twice this size is sent whole.
-const PIECE_BYTES: usize = 512 << 10;
+const PIECE_BYTES: Size = Size::new("piece of a request", 512 << 10, 128);
 
 /// The most requests that a node receives in pieces at once.
 const ASSEMBLIES_MAX: usize = 4;
@@ -22,16 +22,16 @@ pub struct Piece {
 
 /// Whether an encoded request should be sent in [`split`] pieces.
 pub fn is_large(request: &[u8]) -> bool {
-    request.len() > 2 * PIECE_BYTES
+    request.len() > 2 * PIECE_BYTES.get()
 }
 
 /// The pieces of an encoded request. Each must be answered before the next is sent.
 pub fn split(request: &[u8]) -> impl Iterator<Item = Piece> {
     let hash = protocol::murmur3(request);
-    request.chunks(PIECE_BYTES).enumerate().map(move |(nth, bytes)| Piece {
+    request.chunks(PIECE_BYTES.get()).enumerate().map(move |(nth, bytes)| Piece {
         hash,
         length: request.len() as u64,
-        offset: (nth * PIECE_BYTES) as u64,
+        offset: (nth * PIECE_BYTES.get()) as u64,
         bytes: Bytes::copy_of(bytes),
     })
 }
@@ -112,7 +112,7 @@ mod tests {
 
     #[test]
     fn a_request_arrives_whole_or_not_at_all() {
-        let requests = [1, 2].map(|byte| vec![byte; 2 * PIECE_BYTES + 1]);
+        let requests = [1, 2].map(|byte| vec![byte; 2 * PIECE_BYTES.get() + 1]);
         let [one, other] = requests.each_ref().map(|request| Vec::from_iter(split(request)));
         let mut assembly = Assembly::default();
         assert_eq!(assembly.add(&one[0]), Ok(None));

@@ -286,7 +286,7 @@ impl Read {
         if scope.0.is_empty() {
             return self.on_changes(Batch { changes: Vec::new(), through: first_time_at(until) }, env, context);
         }
-        let bytes = self.request.events_max.saturating_mul(TRANSACTION_BYTES).min(PAGE_BYTES) as u32;
+        let bytes = self.request.events_max.saturating_mul(TRANSACTION_BYTES).min(PAGE_BYTES.get()) as u32;
         self.waiting = Waiting::Changes(Tail::start(ChangeLog::Rows, scope, times, bytes, env)?);
         Ok(None)
     }

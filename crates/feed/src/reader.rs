@@ -3,7 +3,7 @@
 use crate::{Env, Error, History, Round, Tail};
 use cql_txn::{Schema, schema_key};
 use protocol::message::{FetchEntries, PERIOD, ReadResolved, Reply};
-use protocol::{ChangeLog, Hlc, Hooks, Micros, NodeId, Range, Token, first_time_at};
+use protocol::{ChangeLog, Hlc, Hooks, Micros, NodeId, Range, Size, Token, first_time_at};
 
 /// How long a request waits for something new. It is below the 2 s after which the Java driver gives a request up.
 pub(crate) const WAIT_MAX: Micros = Micros::from_millis(1500);
@@ -12,7 +12,7 @@ pub(crate) const WAIT_MAX: Micros = Micros::from_millis(1500);
 pub(crate) const RETRY_PAUSE: Micros = Micros::from_millis(50);
 
 /// The most bytes of changes that one request asks a node for.
-pub(crate) const PAGE_BYTES: usize = 2 << 20;
+pub(crate) const PAGE_BYTES: Size = Size::new("page of changes", 2 << 20, 200);
 
 /// The state machine of one request.
 pub trait Reader {
@@ -61,7 +61,7 @@ impl Context<'_> {
     /// Starts to read the versions of the schema that the history lacks before `until`.
     pub(crate) fn read_schemas<H: Hooks>(&self, until: Hlc, env: &mut Env<'_, H>) -> Result<Tail, Error> {
         let scope = (vec![self.schema_range()], Vec::new());
-        Tail::start(ChangeLog::Schema, scope, (self.history.through(), until), PAGE_BYTES as u32, env)
+        Tail::start(ChangeLog::Schema, scope, (self.history.through(), until), PAGE_BYTES.get() as u32, env)
     }
 }
 

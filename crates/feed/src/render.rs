@@ -5,11 +5,11 @@ use crate::read::Content;
 use crate::{Answer, Batch, Cursor, Error, Position, Selection};
 use cql_txn::{ChangeJson, CqlSemantics, Schema, Table, members_of};
 use protocol::message::Piece;
-use protocol::{Bytes, ChangeKey, HEADER, RowFormat, TableId, Timestamp};
+use protocol::{Bytes, ChangeKey, HEADER, RowFormat, Size, TableId, Timestamp};
 use std::collections::BTreeMap;
 
 /// A page ends with the event that reaches this size.
-const PAGE_BYTES: usize = 4 << 20;
+const PAGE_BYTES: Size = Size::new("page of events", 4 << 20, 200);
 
 /// One row of a query of the feed.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -216,7 +216,7 @@ impl Writer<'_> {
             if after > from {
                 self.put(Some(after), &out);
             }
-            if self.events.len() >= events_max || self.bytes >= PAGE_BYTES {
+            if self.events.len() >= events_max || self.bytes >= PAGE_BYTES.get() {
                 return Ok(Some(after));
             }
         }

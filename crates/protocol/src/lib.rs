@@ -34,6 +34,7 @@ mod row_query;
 mod rows;
 mod semantics;
 mod shard;
+mod size;
 mod status;
 mod store_report;
 mod stream_pace;
@@ -79,6 +80,7 @@ pub use rows::{
 };
 pub use semantics::{Execution, KeyReader, RangeReader, Semantics, SizeLimits, UnknownFormat};
 pub use shard::{Placement, Replicas, Shard, VotingGroup};
+pub use size::{Size, TinySizes};
 pub use status::{DepsKnown, Durability, Status, StatusPhase};
 pub use store_report::{DroppedTables, StoreReport};
 pub use stream_pace::StreamPace;

@@ -8,7 +8,7 @@ use crate::update::Update;
 use crate::{Buffer, Change, Error, RowsConfig, Scan, Snapshot, Summary, key};
 use protocol::message::{EntriesFetched, EntryPosition, FetchEntries, Piece};
 use protocol::{
-    Bytes, CHANGES_TABLE, ChangeKey, ChangeKind, ChangeLog, Hlc, Key, RoutingKey, RowFormat, Span, TableId,
+    Bytes, CHANGES_TABLE, ChangeKey, ChangeKind, ChangeLog, Hlc, Key, RoutingKey, RowFormat, Size, Span, TableId,
     first_time_at,
 };
 use std::collections::BTreeMap;
@@ -18,7 +18,7 @@ use std::ops::Bound;
 pub(crate) type Changes = BTreeMap<Bytes, Bytes>;
 
 /// A page steps over at most this many bytes of other stores, shards and tables.
-const SKIPPED_BYTES_MAX: usize = 8 << 20;
+const SKIPPED_BYTES_MAX: Size = Size::new("skipped changes", 8 << 20, 200);
 
 /// Which changes a page takes.
 #[derive(Clone, Copy)]
@@ -76,7 +76,7 @@ impl BufferedChanges {
         let mut skipped = 0;
         let bounds: (Bound<&[u8]>, Bound<&[u8]>) = span.bounds();
         for (key, value) in buffer.changes.range::<[u8], _>(bounds) {
-            if taken >= wanted.bytes || skipped >= SKIPPED_BYTES_MAX {
+            if taken >= wanted.bytes || skipped >= SKIPPED_BYTES_MAX.get() {
                 found.next = Some(key.clone());
                 break;
             }
@@ -131,7 +131,7 @@ pub(crate) fn page(
     let mut skipped = 0;
     for entry in all {
         let (key, value) = entry?;
-        if taken >= wanted.bytes || skipped >= SKIPPED_BYTES_MAX {
+        if taken >= wanted.bytes || skipped >= SKIPPED_BYTES_MAX.get() {
             page.next = Some(position(key));
             break;
         }

@@ -1,6 +1,6 @@
 //! Hashes the entries of a replica that was fenced, and finds the entries of another replica that differ from them.
 
-use crate::fetch::{self, PAGE_BYTES, Streamed};
+use crate::fetch::{self, PAGE_BYTES, PIECE_BYTES, Streamed};
 use crate::{Error, RowsConfig, Snapshot, Summary, change_after, changes};
 use protocol::message::{
     CompareEntries, EntriesCompared, EntriesFetched, EntriesHashed, EntryPosition, HashEntries, Piece,
@@ -54,7 +54,7 @@ impl View<'_> {
         let mut read = 0;
         let mut sent = 0;
         let next = self.walk(&request.page, request.until.as_ref(), |at, value| {
-            if sent >= PAGE_BYTES {
+            if sent >= PAGE_BYTES.get() {
                 return ControlFlow::Break(at);
             }
             let size = at.key.partition.len() + at.name.len() + value.len();
@@ -64,7 +64,7 @@ impl View<'_> {
                 return ControlFlow::Continue(());
             }
             sent += size;
-            fetch::push_piece(&mut pieces, &request.page.fetch, (at, &value), PAGE_BYTES)
+            fetch::push_piece(&mut pieces, &request.page.fetch, (at, &value), PIECE_BYTES.get())
         })?;
         let share = match &next {
             Some(next) => share_before(snapshot, &request.page, next)?,

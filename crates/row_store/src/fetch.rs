@@ -8,14 +8,17 @@ use crate::changes::{self, BufferedChanges, Wanted};
 use crate::layers::{Layers, merge_sorted};
 use crate::{Buffer, Error, RowsConfig, Scan, Snapshot, key};
 use protocol::message::{EntriesFetched, EntryPosition, FetchEntries, Piece};
-use protocol::{Bytes, HEADER, Hlc, Key, RoutingKey, RowFormat, Span, TableId, Token, invariant, paranoid};
+use protocol::{Bytes, HEADER, Hlc, Key, RoutingKey, RowFormat, Size, Span, TableId, Token, invariant, paranoid};
 use std::ops::{Bound, ControlFlow};
 
-/// A page ends once this many bytes have been read. A larger value is sent in pieces of this size.
-pub(crate) const PAGE_BYTES: usize = 1 << 20;
+/// A page ends once this many bytes have been read.
+pub(crate) const PAGE_BYTES: Size = Size::new("page of entries", 1 << 20, 200);
+
+/// A larger value is sent in pieces of this size.
+pub(crate) const PIECE_BYTES: Size = Size::new("piece of an entry", 1 << 20, 64);
 
 /// The most partitions of one buffer that a page covers.
-const BUFFERED_MAX: usize = 4096;
+const BUFFERED_MAX: Size = Size::new("buffered partitions", 4096, 1);
 
 /// The first partitions of a buffer that a fetch or a range read asks for.
 #[derive(Default)]
@@ -30,7 +33,7 @@ impl Buffered {
     pub(crate) fn of(buffer: &Buffer, fetch: &FetchEntries) -> Self {
         let from = fetch.from.as_ref().map(|from| (from.key.table, &from.key));
         let is_wanted = |key: &Key| Some((key.table, key)) >= from && fetch.covers(key.routing);
-        Self::first(buffer.iter().filter(|(key, _)| is_wanted(key)), BUFFERED_MAX)
+        Self::first(buffer.iter().filter(|(key, _)| is_wanted(key)), BUFFERED_MAX.get())
     }
 
     /// The first `most` of some unsorted partitions.
@@ -84,7 +87,7 @@ pub(crate) struct Streamed {
 
 pub(crate) fn wanted_changes(fetch: &FetchEntries) -> Option<Wanted<'_>> {
     let from = fetch.from.as_ref().filter(|from| from.change().is_some())?;
-    Some(Wanted { fetch, from, until: None, tables: &[], bytes: PAGE_BYTES })
+    Some(Wanted { fetch, from, until: None, tables: &[], bytes: PAGE_BYTES.get() })
 }
 
 impl Streamed {
@@ -106,10 +109,11 @@ pub(crate) fn streamed_page(
     horizon: Hlc,
 ) -> Result<EntriesFetched, Error> {
     if let Some(wanted) = wanted_changes(fetch) {
-        return changes::page(config, snapshot, buffers.map(|buffer| buffer.changes), wanted, PAGE_BYTES);
+        return changes::page(config, snapshot, buffers.map(|buffer| buffer.changes), wanted, PIECE_BYTES.get());
     }
     let are_buffered = buffers.iter().any(|buffer| buffer.has_changes);
-    let mut page = page(config, snapshot, &buffers.map(|buffer| buffer.entries), fetch, None, (horizon, PAGE_BYTES))?;
+    let mut page =
+        page(config, snapshot, &buffers.map(|buffer| buffer.entries), fetch, None, (horizon, PIECE_BYTES.get()))?;
     if page.next.is_none() && changes::exist(snapshot, are_buffered)? {
         page.next = Some(changes::start());
     }
@@ -129,7 +133,7 @@ pub(crate) fn page(
     let mut pieces = Vec::new();
     let mut bytes = 0;
     let next = walk(config, snapshot, buffers, fetch, (until, horizon), |at, size, value| {
-        if bytes >= PAGE_BYTES {
+        if bytes >= PAGE_BYTES.get() {
             return ControlFlow::Break(at);
         }
         bytes += size;

@@ -4,12 +4,12 @@ use crate::buffer::Deltas;
 use crate::delta::Delta;
 use crate::update::{Replaced, Update};
 use crate::{Buffer, Change, Cursor, Error, Run, Snapshot, Spill, Summary, key, spill};
-use protocol::{Bytes, HEADER, Hlc, Key, RowFormat, paranoid};
+use protocol::{Bytes, HEADER, Hlc, Key, RowFormat, Size, paranoid};
 use std::ops::Bound;
 use std::sync::Arc;
 
 /// The most entries and bytes that are merged ahead of the consumer.
-const BATCH_ENTRIES: usize = 4096;
+const BATCH_ENTRIES: Size = Size::new("batch of a flush", 4096, 1);
 const BATCH_BYTES: usize = 1 << 20;
 
 /// The sealed buffers of all stores, and what the tree covers once they are flushed.
@@ -136,7 +136,7 @@ impl<'a> Flush<'a> {
                     self.spilled.push(spill.store(self.update.indexes.take())?);
                 }
             }
-            if changes.len() >= BATCH_ENTRIES || bytes >= BATCH_BYTES {
+            if changes.len() >= BATCH_ENTRIES.get() || bytes >= BATCH_BYTES {
                 self.after = Some(name);
                 return Ok(changes);
             }

@@ -9,12 +9,12 @@ use crate::matching::Matching;
 use crate::reader::DiskReader;
 use crate::{Buffer, Error, RowsConfig, Snapshot, fetch, inspect, list, range, resolved};
 use protocol::message::{IndexLookup, ReadOk, ReplyVerb};
-use protocol::{Bytes, Key, RowAnswer, RowQuery, TableId, invariant};
+use protocol::{Bytes, Key, RowAnswer, RowQuery, Size, TableId, invariant};
 use std::sync::Arc;
 use std::time::Duration;
 
 /// The most cache memory that one job fills, in bytes. It holds the fills of all its partitions until it ends.
-const FILLS_MAX: usize = 4 << 20;
+const FILLS_MAX: Size = Size::new("fills of a job", 4 << 20, 200);
 
 /// Runs jobs off the store's thread.
 pub trait JobRunner {
@@ -133,7 +133,7 @@ impl Job {
             RowQuery::Read { id, body, at, .. } => {
                 let mut data = captured.data;
                 let mut bytes = captured.bytes;
-                let mut fills_left = FILLS_MAX;
+                let mut fills_left = FILLS_MAX.get();
                 let read = config.semantics.reader(&body, at);
                 for Miss { index, cached, deltas, with_term, next_change } in captured.misses {
                     let (key, found) = &mut data[index];

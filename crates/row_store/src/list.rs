@@ -5,13 +5,13 @@
 use crate::terms::{self, OVERFLOW};
 use crate::{Buffer, Error, RowsConfig, Snapshot, Summary, key};
 use protocol::message::{IndexLookup, KeysListed, ListKeys};
-use protocol::{Key, RowFormat, Span, paranoid};
+use protocol::{Key, RowFormat, Size, Span, paranoid};
 use std::collections::BTreeSet;
 
 /// After this many entries of one partition, a seek is cheaper than stepping to the next partition.
-const STEPS_MAX: usize = 64;
+const STEPS_MAX: Size = Size::new("steps before a seek", 64, 1);
 /// The most entries that one listing tests for their terms. It then lists the partition that it has reached.
-const TESTED_MAX: usize = 50_000;
+const TESTED_MAX: Size = Size::new("tested entries", 50_000, 1);
 /// An index is used for a range with at least this many keys, however small the table.
 const RANGE_KEYS_MIN: u64 = 4096;
 
@@ -113,18 +113,18 @@ fn under(
             let (stored, value) = entry?;
             if !current.is_empty() && stored.starts_with(&current) {
                 steps += 1;
-                if steps == STEPS_MAX {
+                if steps == STEPS_MAX.get() {
                     span.start = key::with_prefix(&current).end.unwrap_or_default();
                     continue 'seek;
                 }
                 continue;
             }
-            if list.is_page_full(keys.len(), bytes) || tested >= TESTED_MAX && !keys.is_empty() {
+            if list.is_page_full(keys.len(), bytes) || tested >= TESTED_MAX.get() && !keys.is_empty() {
                 return Ok(KeysListed { keys, is_all: false });
             }
             let (key, name) = key::decode_partition(list.table, &stored[base.len()..])?;
             tested += usize::from(test.is_some());
-            if test.is_some_and(|test| tested < TESTED_MAX && !test(&key, name, &value)) {
+            if test.is_some_and(|test| tested < TESTED_MAX.get() && !test(&key, name, &value)) {
                 continue;
             }
             current = stored[..stored.len() - name.len()].to_vec();

@@ -48,7 +48,7 @@ pub fn page_of(mut sources: Vec<PageSource>, fetch: &FetchEntries, horizon: Hlc)
 fn first_excess(pieces: &[Piece]) -> Option<usize> {
     let mut bytes = 0;
     pieces.iter().position(|piece| {
-        let is_full = bytes >= PAGE_BYTES;
+        let is_full = bytes >= PAGE_BYTES.get();
         bytes += KEY_OVERHEAD + piece.at.key.partition.len() + piece.at.name.len() + piece.bytes.len();
         is_full
     })

@@ -5,10 +5,10 @@
 
 use crate::update::{Replaced, Update};
 use crate::{Change, Checkpoint, Error, Snapshot, Summary, key};
-use protocol::{Bytes, Hlc, RowFormat};
+use protocol::{Bytes, Hlc, RowFormat, Size};
 
 /// A step ends once its changes take this much memory.
-const STEP_BYTES: usize = 16 << 20;
+const STEP_BYTES: Size = Size::new("step of pruning", 16 << 20, 100);
 
 /// The memory of a change besides its key and value.
 const CHANGE_OVERHEAD: usize = 64;
@@ -40,7 +40,7 @@ impl<'a> Pruner<'a> {
         let mut look_up = snapshot.cursor();
         let mut changes = Vec::new();
         let mut bytes = 0;
-        while bytes + update.indexes.memory() < STEP_BYTES
+        while bytes + update.indexes.memory() < STEP_BYTES.get()
             && let Some((stored, floor)) = self.outdated.pop()
         {
             let (partition, name) = key::decode_entry(stored)?;

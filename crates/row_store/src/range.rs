@@ -4,10 +4,10 @@ use crate::fetch::{Buffered, merged};
 use crate::layers::Layers;
 use crate::{Buffer, Error, RowsConfig, Snapshot, key};
 use protocol::message::{RangePart, RangeRead, ReadRange};
-use protocol::{Bytes, Key, PartitionReader, Range, RangeReader, Span, Timestamp};
+use protocol::{Bytes, Key, PartitionReader, Range, RangeReader, Size, Span, Timestamp};
 
 /// A partition with more entries or bytes is read by seeking, because the body may want few of its rows.
-const NARROW_ENTRIES: usize = 32;
+const NARROW_ENTRIES: Size = Size::new("narrow partition", 32, 1);
 const NARROW_BYTES: usize = 64 << 10;
 
 /// The partitions of `buffer` that `read` may reach.
@@ -177,7 +177,7 @@ impl Pass<'_> {
         self.entries.clear();
         let mut bytes = 0;
         for entry in entries {
-            if self.entries.len() == NARROW_ENTRIES || bytes > NARROW_BYTES {
+            if self.entries.len() == NARROW_ENTRIES.get() || bytes > NARROW_BYTES {
                 return Ok(false);
             }
             let entry = entry?;

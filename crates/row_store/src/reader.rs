@@ -7,15 +7,15 @@ use crate::key::successor;
 use crate::layers::Layers;
 use crate::matching::{Matching, beyond};
 use protocol::message::IndexLookup;
-use protocol::{Bytes, HEADER, PartitionReader, Span, invariant};
+use protocol::{Bytes, HEADER, PartitionReader, Size, Span, invariant};
 
 /// After a scan has stopped, this many more entries or bytes are read for the cache.
-const AHEAD_ENTRIES: usize = 32;
+const AHEAD_ENTRIES: Size = Size::new("read-ahead", 32, 1);
 const AHEAD_BYTES: usize = 16 << 10;
 
 /// A scan for a term steps through this many entries before it turns to the index. The cache thus serves a narrow
 /// partition alone.
-const STEPS_MAX: usize = 64;
+const STEPS_MAX: Size = Size::new("steps of a scan", 64, 1);
 
 /// Scans up to [`STEPS_MAX`] entries. Returns the rest of `span` if `visit` wants more.
 fn scan_first(
@@ -29,10 +29,10 @@ fn scan_first(
     reader.scan(span, backwards, &mut |name, value| {
         steps += 1;
         let wants_more = visit(name, value);
-        if wants_more && steps == STEPS_MAX {
+        if wants_more && steps == STEPS_MAX.get() {
             rest = Some(beyond(span, name, backwards));
         }
-        wants_more && steps < STEPS_MAX
+        wants_more && steps < STEPS_MAX.get()
     });
     rest.filter(|rest| !rest.is_empty())
 }
@@ -168,7 +168,7 @@ impl<'a> DiskReader<'a> {
             if let Some((count, bytes)) = &mut ahead {
                 *count += 1;
                 *bytes += value.len();
-                if *count > AHEAD_ENTRIES || *bytes > AHEAD_BYTES {
+                if *count > AHEAD_ENTRIES.get() || *bytes > AHEAD_BYTES {
                     cut.get_or_insert(name);
                     break;
                 }

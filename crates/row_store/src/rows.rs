@@ -11,7 +11,7 @@ use crate::{Buffer, Error, Job, JobResult, PageSource, Snapshot, fetch, inspect,
 use protocol::message::{EntriesFetched, FetchEntries, ReadOk};
 use protocol::{
     Blob, Bytes, ChangeKey, Entry, EntryList, Hlc, Key, MemoryPartition, RowAnswer, RowFormat, RowQuery, Semantics,
-    Span, Timestamp, Token, UnknownFormat, invariant,
+    Size, Span, Timestamp, Token, UnknownFormat, invariant,
 };
 use rustc_hash::FxHashMap;
 use std::collections::VecDeque;
@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The most changes that are kept for a partition while it is read from the disk. An older read fills no cache.
-const CHANGES_MAX: usize = 4096;
+const CHANGES_MAX: Size = Size::new("changes during a read", 4096, 1);
 
 /// The most bytes of those changes. A row that is too large for the cache may be read from the disk without a pause.
 const CHANGED_BYTES_MAX: usize = 256 << 10;
@@ -106,7 +106,7 @@ impl Loading {
     fn record(&mut self, entries: &[Entry]) {
         self.changes.extend(entries.iter().cloned());
         self.bytes += entries.iter().map(|(_, value)| value.len()).sum::<usize>();
-        while (self.changes.len() > CHANGES_MAX || self.bytes > CHANGED_BYTES_MAX)
+        while (self.changes.len() > CHANGES_MAX.get() || self.bytes > CHANGED_BYTES_MAX)
             && let Some((_, value)) = self.changes.pop_front()
         {
             self.bytes -= value.len();

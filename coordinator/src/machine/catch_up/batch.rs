@@ -4,14 +4,16 @@ use super::CatchUpEnv;
 use super::listing::Missing;
 use crate::machine::inquire::learned;
 use protocol::message::{CheckStatus, CheckStatusReply, Settle, SliceReport, Verb};
-use protocol::{Ballot, Durability, Effect, Hlc, NodeId, NodeSet, Participants, Propagate, Scope, TxnId, paranoid};
+use protocol::{
+    Ballot, Durability, Effect, Hlc, NodeId, NodeSet, Participants, Propagate, Scope, Size, TxnId, paranoid,
+};
 use std::collections::VecDeque;
 
 /// Transactions in the first batch, when their size is still unknown.
 pub(super) const LEN_MIN: usize = 2;
 
 /// Maximum transactions in a batch.
-const LEN_MAX: usize = 2048;
+const LEN_MAX: Size = Size::new("batch of a catch-up", 2048, LEN_MIN);
 
 /// A batch is at most this many times as long as the previous one.
 const GROWTH: usize = 4;
@@ -20,7 +22,7 @@ const GROWTH: usize = 4;
 const BYTES_TARGET: usize = 2 << 20;
 
 /// A batch whose replies exceed this is dropped. That happens where large transactions follow small ones.
-const BYTES_MAX: usize = 48 << 20;
+const BYTES_MAX: Size = Size::new("replies of a catch-up", 48 << 20, 200);
 
 /// The transactions of a dropped batch are fetched in at least this many batches.
 const PARTS: usize = 16;
@@ -100,7 +102,7 @@ impl Batch {
 
     /// Whether the batch holds too much, and a shorter one is possible.
     pub(super) fn is_too_large(&self) -> bool {
-        self.bytes > BYTES_MAX && self.requested.len() > LEN_MIN
+        self.bytes > BYTES_MAX.get() && self.requested.len() > LEN_MIN
     }
 
     /// Drops the replies and puts the transactions back at the front of `queue`. Returns the last one's id, and the length
@@ -116,7 +118,7 @@ impl Batch {
     /// The length limit for the next batch, from the `current` limit and the size of this batch's transactions.
     pub(super) fn next_len(&self, current: usize) -> usize {
         let len = self.requested.len();
-        (BYTES_TARGET * len / self.bytes.max(1)).min(current.max(len * GROWTH)).min(LEN_MAX)
+        (BYTES_TARGET * len / self.bytes.max(1)).min(current.max(len * GROWTH)).min(LEN_MAX.get())
     }
 
     /// Passes the replies to the local stores. The next survey finds any transaction that they could not apply.

@@ -22,7 +22,7 @@ use listing::{Listing, Missing};
 use protocol::message::{Message, Reply, ReplyVerb, Request, Verb};
 use protocol::{
     Ballot, Behind, Cardinality, Domain, Durability, Effect, Effects, Hlc, Learned, Micros, NodeClock, NodeId, NodeSet,
-    Now, Propagate, Range, Scope, TxnId, TxnKind, TxnShape, invariant, paranoid,
+    Now, Propagate, Range, Scope, Size, TxnId, TxnKind, TxnShape, invariant, paranoid,
 };
 use std::collections::VecDeque;
 use survey::{Gap, Survey};
@@ -40,7 +40,7 @@ const BEHIND_MIN: u64 = 1000;
 const LISTED_BATCHES: u64 = 4;
 
 /// A listing takes no further period beyond this many gaps.
-const LISTED_GAPS_MAX: usize = 64;
+const LISTED_GAPS_MAX: Size = Size::new("listed gaps", 64, 1);
 
 /// A fetch counts as stalled, and the limits at the stores expire, after this many RPC timeouts without a reply.
 const STALL_TIMEOUTS: u64 = 4;
@@ -284,7 +284,7 @@ impl CatchUp {
         let mut listed = 0u64;
         while let Some(gap) = self.plan.pop_front() {
             listed = listed.saturating_add(gap.listed);
-            let is_full = listed > self.batch_len as u64 * LISTED_BATCHES || gaps.len() >= LISTED_GAPS_MAX;
+            let is_full = listed > self.batch_len as u64 * LISTED_BATCHES || gaps.len() >= LISTED_GAPS_MAX.get();
             if is_full && gaps.last().is_some_and(|last| last.period != gap.period) {
                 self.plan.push_front(gap);
                 break;

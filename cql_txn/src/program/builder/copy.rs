@@ -10,13 +10,13 @@ use crate::{Outcome, decode_result, result};
 use cql_schema::{Build, Keyspace, QUOTED_DUPLICATES, Schema, Table};
 use cql_value::error::Error;
 use protocol::message::ListKeys;
-use protocol::{Bytes, Key, Range, SizeLimits, Token};
+use protocol::{Bytes, Key, Range, Size, SizeLimits, Token};
 use std::collections::VecDeque;
 
 const LISTED_KEYS: u32 = 4096;
 /// The rows of the first batch and of the largest. Writes to its partitions wait while it executes.
-const FIRST_ROWS: usize = 16;
-const ROWS_MAX: usize = 256;
+const FIRST_ROWS: Size = Size::new("first batch of a build", 16, 1);
+const ROWS_MAX: Size = Size::new("batch of a build", 256, 1);
 /// A batch grows while it reads less than half of this.
 const BATCH_BYTES: usize = 512 << 10;
 
@@ -61,7 +61,7 @@ impl Copy {
             has_listed_all: false,
             pending,
             phase: Phase::Idle,
-            batch_rows: FIRST_ROWS,
+            batch_rows: FIRST_ROWS.get(),
             batch_bytes: 0,
             rows,
         }
@@ -177,7 +177,7 @@ impl Copy {
         if self.batch_bytes > BATCH_BYTES {
             self.batch_rows = self.batch_rows.div_ceil(2);
         } else if 2 * self.batch_bytes < BATCH_BYTES {
-            self.batch_rows = ROWS_MAX.min(2 * self.batch_rows);
+            self.batch_rows = ROWS_MAX.get().min(2 * self.batch_rows);
         }
         Some(self.batch_bytes)
     }

@@ -17,12 +17,12 @@ use coordinator::Transfer;
 use protocol::message::{
     CompareEntries, EntriesCompared, EntriesHashed, EntryPosition, FetchEntries, HashEntries, Message, Request, Verb,
 };
-use protocol::{Hlc, Micros, NodeClock, NodeSet, Now, Scope, TxnId, invariant};
+use protocol::{Hlc, Micros, NodeClock, NodeSet, Now, Scope, Size, TxnId, invariant};
 use std::collections::VecDeque;
 
 /// The most bytes and entries of the replica's own that one request covers.
 const PAGE_BYTES: u64 = 8 << 20;
-const PAGE_HASHES: usize = 32_768;
+const PAGE_HASHES: Size = Size::new("page of hashes", 32_768, 1);
 
 /// The replica hashes its next page while a source compares the one before.
 const PAGES_MAX: usize = 2;
@@ -65,9 +65,9 @@ impl Difference {
         if self.asked.take_if(|(asked, _)| *asked == id).is_none() {
             return;
         }
-        if let Some((first_excess, _)) = page.hashes.get(PAGE_HASHES) {
+        if let Some((first_excess, _)) = page.hashes.get(PAGE_HASHES.get()) {
             page.next = Some(first_excess.clone());
-            page.hashes.truncate(PAGE_HASHES);
+            page.hashes.truncate(PAGE_HASHES.get());
         }
         self.request.fetch.from.clone_from(&page.next);
         self.pages.push_back(page);

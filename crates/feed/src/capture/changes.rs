@@ -183,7 +183,7 @@ impl ChangesRead {
 
     fn start_tail<H: Hooks>(&self, groups: &BTreeSet<u8>, env: &mut Env<'_, H>) -> Result<Tail, Error> {
         let scope = (groups.iter().copied().map(Range::whole).collect(), self.interval.tables.clone());
-        let bytes = PAGE_BYTES * groups.len() / self.interval.groups.len();
+        let bytes = PAGE_BYTES.get() * groups.len() / self.interval.groups.len();
         Tail::start(ChangeLog::Rows, scope, (self.from, self.interval.until), bytes as u32, env)
     }
 

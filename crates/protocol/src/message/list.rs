@@ -3,6 +3,7 @@
 //! The list includes the key of every acknowledged write, because a quorum recorded the
 //! write and a quorum is asked for the list.
 
+use crate::Size;
 use crate::bytes::Bytes;
 use crate::invariant;
 use crate::key::{Key, Range, TableId};
@@ -52,7 +53,7 @@ impl ListKeys {
 
     /// The most keys of one reply.
     pub fn keys_max(&self) -> usize {
-        (self.most as usize).clamp(1, KEYS_MAX)
+        (self.most as usize).clamp(1, KEYS_MAX.get())
     }
 }
 
@@ -66,7 +67,7 @@ pub struct KeysListed {
 }
 
 /// Maximum number of keys in one reply.
-const KEYS_MAX: usize = 16_384;
+const KEYS_MAX: Size = Size::new("page of keys", 16_384, 1);
 
 /// A reply ends once its partition keys exceed this many bytes.
 const BYTES_MAX: usize = 1 << 20;

@@ -4,7 +4,7 @@
 //! key. A node that supports only cluster version 1 ignores the key and repeats the first page.
 
 use super::Recounted;
-use crate::{Key, invariant};
+use crate::{Key, Size, invariant};
 
 /// Counts the contents of one page. A page ends with the key that fills it, so a key's entries are never split.
 #[derive(Clone, Copy, Debug, Default)]
@@ -15,7 +15,7 @@ pub struct RecountPage {
 
 impl RecountPage {
     /// Entries that fill a page. All nodes must use the same value.
-    pub const ENTRIES_MAX: usize = 16_384;
+    pub const ENTRIES_MAX: Size = Size::new("page of a recount", 16_384, 2);
     /// Partition key bytes that fill a page. All nodes must use the same value.
     pub const KEY_BYTES_MAX: usize = 1 << 20;
 
@@ -27,7 +27,7 @@ impl RecountPage {
 
     /// Whether the next key belongs on another page.
     pub fn is_full(&self) -> bool {
-        self.entries >= Self::ENTRIES_MAX || self.key_bytes >= Self::KEY_BYTES_MAX
+        self.entries >= Self::ENTRIES_MAX.get() || self.key_bytes >= Self::KEY_BYTES_MAX
     }
 }
 

@@ -1,13 +1,14 @@
 //! Messages with which the feed reads replicas. They need cluster version 3.
 
 use super::{EntriesFetched, EntryPosition, FetchEntries, Reply};
+use crate::Size;
 use crate::key::TableId;
 use crate::timestamp::{Hlc, TxnShape};
 use crate::txn::{Cardinality, Domain, TxnKind};
 use serde::{Deserialize, Serialize};
 
 /// A joined page is cut after the piece that reaches this many bytes, so that it fits one message.
-const JOINED_BYTES_MAX: usize = 8 << 20;
+const JOINED_BYTES_MAX: Size = Size::new("joined page", 8 << 20, 200);
 
 /// Makes a replica vote above a time, and asks for a page of its changes or of its rows.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -59,7 +60,7 @@ impl ResolvedPage {
         let mut entries = self.entries.join(other.entries);
         let mut bytes = 0;
         let excess = entries.pieces.iter().position(|piece| {
-            let is_full = bytes >= JOINED_BYTES_MAX;
+            let is_full = bytes >= JOINED_BYTES_MAX.get();
             // A header does not count, because a page must advance beyond the one that it repeats.
             if !piece.at.name.is_empty() || piece.at.key.table == crate::CHANGES_TABLE {
                 bytes += piece.at.key.partition.len() + piece.at.name.len() + piece.bytes.len();

@@ -4,7 +4,7 @@ use super::copier::{Target, Task, TaskResult, View};
 use cql_txn::mode_change::{Batch, Converter};
 use cql_txn::{Outcome, decode_result};
 use protocol::message::{EntryPosition, ListKeys};
-use protocol::{Key, Micros, NodeSet, Range, Token};
+use protocol::{Key, Micros, NodeSet, Range, Size, Token};
 use quorum_protocol::hardened::Mutant;
 use quorum_protocol::merkle::Page;
 use quorum_protocol::message::PageRequest;
@@ -19,7 +19,7 @@ const ANNOUNCE_TIME: Micros = Micros::from_millis(100);
 const RETRY_PAUSE: Micros = Micros::from_millis(20);
 
 /// The size of the writes of one transaction.
-const BATCH_BYTES: usize = 256 << 10;
+const BATCH_BYTES: Size = Size::new("batch of a change of mode", 256 << 10, 200);
 
 /// The most partitions that one transaction deletes.
 const WIPED_MAX: u32 = 256;
@@ -91,7 +91,7 @@ impl Attempt {
             version,
             mutant,
             stage: Stage::Claiming,
-            converter: Converter::new(BATCH_BYTES.min(range_bytes)),
+            converter: Converter::new(BATCH_BYTES.get().min(range_bytes)),
             unwritten: None,
             open_rows: VecDeque::new(),
             rows: 0,

@@ -21,7 +21,7 @@ use super::{Done, Effect, Failure, Outcome, PERIOD};
 use cql_txn::by_timestamp::{self, Undecodable, WriteOrigin};
 use cql_txn::{Storage, Table};
 use protocol::message::{EntryPosition, FetchEntries};
-use protocol::{Blob, Bytes, ClusterVersion, Entry, Key, Micros, NodeSet, Token, invariant};
+use protocol::{Blob, Bytes, ClusterVersion, Entry, Key, Micros, NodeSet, Size, Token, invariant};
 use quorum_protocol::Consistency;
 use quorum_protocol::hardened::Mutant;
 use quorum_protocol::message::Write;
@@ -32,13 +32,13 @@ const BATCH_BYTES_MAX: usize = 32 << 20;
 const TOO_LARGE: &str = "the writes of a logged batch may have 32 MiB; split it, or use BEGIN UNLOGGED BATCH";
 
 /// The most batches that a slice replays at once.
-const REPLAYS_MAX: usize = 16;
+const REPLAYS_MAX: Size = Size::new("replayed batches", 16, 1);
 
 /// The most transactions of one batch in flight, so that a large batch does not overload Accord.
-const TRANSACTIONS_MAX: usize = 64;
+const TRANSACTIONS_MAX: Size = Size::new("transactions of a batch", 64, 1);
 
 /// The most partitions of one batch whose plans wait in memory. Making them decodes the plan of the whole batch once.
-const PLANS_MAX: usize = 1024;
+const PLANS_MAX: Size = Size::new("plans of a batch", 1024, 1);
 
 /// The largest batch that is captured, and the largest that fails if its capture does. Accord may never admit a larger one.
 /// A restore notices that a batch was not captured.
@@ -142,7 +142,7 @@ impl Batch {
         if let Some(origin) = self.origin.as_ref().filter(|_| self.terms.is_some())
             && self.converted.last()?.plan.is_none()
         {
-            let first = self.converted.len().saturating_sub(PLANS_MAX);
+            let first = self.converted.len().saturating_sub(PLANS_MAX.get());
             let next = &mut self.converted[first..];
             let plans = by_timestamp::partition_plans(&origin.plan, &Vec::from_iter(next.iter().map(|of| &of.key)));
             for (unsent, plan) in next.iter_mut().zip(plans.unwrap_or_default()) {
@@ -240,7 +240,7 @@ impl Batches {
     }
 
     fn read_due(&mut self, context: &mut Context) {
-        while self.replays < REPLAYS_MAX
+        while self.replays < REPLAYS_MAX.get()
             && let Some(key) = self.due.pop()
         {
             self.replays += 1;
@@ -508,7 +508,7 @@ impl Coordinator {
             return;
         }
         while let Some(batch) = self.batches.active.get_mut(&id)
-            && batch.transactions < TRANSACTIONS_MAX
+            && batch.transactions < TRANSACTIONS_MAX.get()
             && let Some(unsent) = batch.next_converted()
         {
             let part = Part { batch: id, index: Some(unsent.index) };
