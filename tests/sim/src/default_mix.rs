@@ -3,7 +3,7 @@
 //! Each search runs the default seeds in order, with nothing overridden but the bug. To be short, it skips the seeds whose
 //! options cannot reach the bug, and the long ones that change the cluster unless the bug needs that.
 
-use crate::faults::{Fault, Leftover};
+use crate::faults::{Fault, FaultClass, Leftover};
 use crate::features::Feature;
 use crate::hardened;
 use crate::mutants::Search;
@@ -68,6 +68,10 @@ fn may_reach(mutant: Mutant, seed: u64) -> bool {
     let backups = || World::new(seed, options.clone(), None).planned_backups();
     match mutant {
         Mutant::HorizonNeverFalls | Mutant::TimeFollowsJumps => options.storm.keeps_time,
+        Mutant::ForeignSweepTrusted => options.extremes.wide_cells.is_some(),
+        Mutant::IdFromStaleReservation => {
+            options.storm.has(FaultClass::Freeze) || options.storm.has(FaultClass::HungSync)
+        }
         Mutant::BallotBoundByClock => leaves(Leftover::Promise),
         Mutant::InvalidatedIdsAwaited => leaves(Leftover::Invalidation),
         // A larger cluster mostly has its quorums without a joining node.

@@ -56,11 +56,15 @@ pub enum FaultClass {
     ClockLeap,
     /// A clock that was far ahead under an older release has left records behind.
     FutureRecords,
+    /// A node is suspended for seconds.
+    Freeze,
+    /// A node's fsync hangs for seconds, while the node goes on.
+    HungSync,
 }
 
 impl FaultClass {
-    /// All classes. The last three are enabled by separate random streams.
-    pub const ALL: [Self; 22] = [
+    /// All classes. The last five are enabled by separate random streams.
+    pub const ALL: [Self; 24] = [
         Self::Loss,
         Self::Duplication,
         Self::Delay,
@@ -83,8 +87,10 @@ impl FaultClass {
         Self::Rot,
         Self::ClockLeap,
         Self::FutureRecords,
+        Self::Freeze,
+        Self::HungSync,
     ];
-    const DRAWN: usize = Self::ALL.len() - 3;
+    const DRAWN: usize = Self::ALL.len() - 5;
 
     /// Returns the name of the counter of injected faults of this class.
     pub fn counter(self) -> String {
@@ -119,6 +125,8 @@ pub(crate) enum Fault {
     FailSync { tail: Tail, down: u64 },
     /// The node is suspended for this many ticks.
     Pause(u64),
+    /// No fsync of the node returns for this many ticks.
+    HangSync(u64),
     /// For the next `ticks` ticks, each step is delayed by up to `step` ticks.
     Slow { step: u64, ticks: u64 },
     /// The node's wall clock jumps by this many microseconds.
@@ -284,7 +292,7 @@ impl Storm {
                 self.links.extend((0..count).map(|_| link_period(class, rng, nodes, span)));
             }
             FaultClass::Eviction => self.evict_permille = [10, 300, 1000][rng.index(3)],
-            // Message-level faults are rates in `Options`, and the last three classes have methods of their own.
+            // Message-level faults are rates in `Options`, and the last five classes have methods of their own.
             FaultClass::Loss
             | FaultClass::Duplication
             | FaultClass::Delay
@@ -292,7 +300,9 @@ impl Storm {
             | FaultClass::DeadCoordinations
             | FaultClass::Rot
             | FaultClass::ClockLeap
-            | FaultClass::FutureRecords => {}
+            | FaultClass::FutureRecords
+            | FaultClass::Freeze
+            | FaultClass::HungSync => {}
         }
     }
 

@@ -50,6 +50,9 @@ pub const OF_DEFAULT_SEEDS: [Mutant; 16] = [
     Mutant::RestoreResumesAtHighestMark,
 ];
 
+/// The bugs that need tiny pages, the end of a retention, or a long stall.
+pub const OF_EXTREMES: [Mutant; 2] = [Mutant::IdFromStaleReservation, Mutant::ForeignSweepTrusted];
+
 /// The safety checkers. Lost replica state may trigger any of them first.
 const LOST: &[&str] = &["I1", "I2", "I3", "I4", "I5", "I6", "I16", "I19", "T-DSG", "T-CONV", "T-JRN"];
 
@@ -237,6 +240,7 @@ impl Search {
                     | Mutant::FirstMemberWins
                     | Mutant::MemberReadsExpired
             )),
+            has_extremes: Some(OF_EXTREMES.contains(&mutant)),
             quorum_mutant: None,
             mutant: Some(mutant),
             variation: None,

@@ -71,6 +71,8 @@ pub(crate) struct SimNode {
     pub(crate) stall: Stall,
     /// The end of the last stall of the journal, or of the last pause that a slowness has replaced.
     pub(crate) delayed_until: u64,
+    /// No sync completes before this time.
+    pub(crate) hung_until: u64,
     /// If set, the next sync fails. Holds the effect on unsynced records and the ticks until restart.
     pub(crate) next_sync_fails: Option<(Tail, u64)>,
     /// Index of the first record that is not durable despite a completed sync. Only set by a mutant.
@@ -115,6 +117,7 @@ impl SimNode {
             wall_start,
             stall: Stall::default(),
             delayed_until: 0,
+            hung_until: 0,
             next_sync_fails: None,
             not_durable_from: None,
             workers,

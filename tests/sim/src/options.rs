@@ -2,12 +2,14 @@
 
 mod bundles;
 mod capture;
+mod extremes;
 mod language;
 mod machines;
 mod mix;
 mod mixed;
 mod programs;
 
+pub(crate) use extremes::{Extremes, WideCells};
 pub(crate) use language::Language;
 
 use crate::checker::Rng;
@@ -101,6 +103,8 @@ pub struct Overrides {
     pub has_feed: bool,
     /// Whether coordinators form bundles, for which the run gets more clients.
     pub has_bundles: Option<bool>,
+    /// Whether the run may have tiny sizes and retentions, an idle stretch, a long stall and a further keyspace.
+    pub has_extremes: Option<bool>,
     /// The features that a mixed run has besides those that its seed draws.
     pub features: Features,
     /// Runs this numbered variation of the seed's schedule.
@@ -229,6 +233,8 @@ pub struct Options {
     pub(crate) hears_bare_quorum: bool,
     /// Maximum client think time, in ticks.
     pub(crate) pause: u64,
+    #[serde(default)]
+    pub(crate) extremes: Extremes,
     pub(crate) storm: Storm,
 }
 
@@ -238,8 +244,7 @@ fn placeholder_topology() -> Arc<Topology> {
 }
 
 impl Options {
-    /// Generates all parameters for `seed`.
-    pub(crate) fn of_seed(seed: u64, overrides: &Overrides) -> Self {
+    fn without_extremes(seed: u64, overrides: &Overrides) -> Self {
         if overrides.generator == Some(Generator::Programs)
             || overrides.generator.is_none() && overrides.mutant.is_some_and(Mutant::is_of_programs)
         {
@@ -453,6 +458,7 @@ impl Options {
             island: NodeSet::new(),
             hears_bare_quorum: false,
             pause: 60,
+            extremes: Extremes::default(),
             storm: Storm::default(),
         }
     }

@@ -6,7 +6,7 @@ use crate::faults::{Fault, FaultClass, Planned, Tail};
 use crate::layout::Layout;
 use crate::list_append::{self, ListAppend};
 use crate::mixed::{self, Mix};
-use crate::options::{Language, Options, Overrides};
+use crate::options::{Language, Options, Overrides, WideCells};
 use crate::world::stream;
 use cluster::{Cluster, Member, Metadata, Site};
 use cql_txn::{Action, CqlSemantics, Schema};
@@ -28,7 +28,10 @@ pub(crate) const STREAM: u64 = 40;
 pub(crate) const CELLS: TableId = TableId(64);
 pub(crate) const CELLS_COLUMNS: &str = "(k int, c int, v int, PRIMARY KEY (k, c))";
 
-/// The kind of a plan on that table, which joins no bundle. The checkers of the lists take apart only their own.
+/// The table `other.cells` of a run with [`WideCells`].
+pub(crate) const OTHER_CELLS: TableId = TableId(CELLS.0 + 1);
+
+/// The kind of a plan on those tables, which joins no bundle. The checkers of the lists take apart only their own.
 pub(crate) const CELLS_BODY: u8 = 64;
 
 /// The cluster as it is founded.
@@ -110,6 +113,17 @@ impl Founding {
         }
     }
 
+    fn with_cells(self, cells: Option<WideCells>) -> Self {
+        let Some(WideCells { keeps_deletions, gc_grace_seconds, other_factor }) = cells else { return self };
+        let factor = u64::from(other_factor).min(self.cluster.metadata.members.len() as u64);
+        let options = format!("keep_deletions = {keeps_deletions} AND gc_grace_seconds = {gc_grace_seconds}");
+        let schema = altered(&self.schema, &format!("ALTER TABLE lists.cells WITH {options}"));
+        let schema = altered(&schema, &format!("CREATE KEYSPACE other WITH {}", simple(factor)));
+        let schema = altered(&schema, &format!("CREATE TABLE other.cells {CELLS_COLUMNS} WITH {options}"));
+        assert!(schema.tables().all(|(_, table)| table.id <= OTHER_CELLS), "the ids select the tables' format");
+        Self { schema: Arc::new(schema), ..self }
+    }
+
     fn draw(rng: &mut Rng) -> Self {
         let count = [1, 1, 2, 3, 3, 3, 4, 5][rng.index(8)];
         let factor = [1, 2, 3, 3, 3, 5][rng.index(6)].min(count);
@@ -143,7 +157,7 @@ impl Options {
         self.found(if self.has_programs {
             Founding::draw_programs(rng, self.has_moves(), self.mutant)
         } else if self.features.is_empty() {
-            Founding::draw(rng)
+            Founding::draw(rng).with_cells(self.extremes.wide_cells)
         } else if self.features.has(crate::Feature::QuorumTables) {
             Founding::draw_mixed(seed, rng, self.features)
         } else {
@@ -194,7 +208,13 @@ pub(crate) struct ListsAndSchema {
 impl ListsAndSchema {
     pub(crate) fn of(founding: &Founding) -> Self {
         Self {
-            last_of_cql: if founding.mix.is_some() { mixed::LISTS } else { CELLS },
+            last_of_cql: if founding.mix.is_some() {
+                mixed::LISTS
+            } else if founding.schema.keyspaces.contains_key("other") {
+                OTHER_CELLS
+            } else {
+                CELLS
+            },
             has_capture: founding.has_capture,
             has_programs: founding.catalog.is_some(),
             trusts_sweep_marks: false,

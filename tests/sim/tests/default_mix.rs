@@ -54,6 +54,15 @@ fn default_seeds_detect_the_bugs_where_features_meet() {
 mod exhaustive {
     use super::*;
 
+    /// Scripts kill these too.
+    #[test]
+    #[ignore = "needs an optimised build"]
+    fn default_seeds_detect_the_bugs_of_stalls_and_of_many_pages() {
+        for mutant in sim::mutants::OF_EXTREMES {
+            search_transactions(mutant);
+        }
+    }
+
     /// The scripts in `refills` kill these too.
     #[test]
     #[ignore = "needs an optimised build"]

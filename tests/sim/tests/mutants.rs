@@ -6,7 +6,7 @@
 #![cfg(feature = "mutants")]
 
 use crate::scripted::injected_bugs::CAUGHT;
-use sim::mutants::{OF_DEFAULT_SEEDS, Search};
+use sim::mutants::{OF_DEFAULT_SEEDS, OF_EXTREMES, Search};
 use sim::{Case, Mutant, Script, Setting};
 
 const SCHEDULES: [(Mutant, &str); 7] = [
@@ -20,9 +20,7 @@ const SCHEDULES: [(Mutant, &str); 7] = [
 ];
 
 /// The bugs that no random search finds within a test's time.
-const ONLY_SCRIPTED: [Mutant; 27] = [
-    Mutant::ForeignSweepTrusted,
-    Mutant::IdFromStaleReservation,
+const ONLY_SCRIPTED: [Mutant; 25] = [
     Mutant::OutdatedEntryLosesNewWrites,
     Mutant::ComparedBeforeFlush,
     Mutant::RejoinsBeforeApplying,
@@ -69,7 +67,7 @@ fn assert_found_by_random_schedules(mutants: impl IntoIterator<Item = Mutant>) {
 
 /// The bugs that neither a script nor the search of the default seeds covers.
 fn quick_to_find() -> impl Iterator<Item = Mutant> {
-    let others = [&ONLY_SCRIPTED[..], &SLOW_TO_FIND, &OF_DEFAULT_SEEDS].concat();
+    let others = [&ONLY_SCRIPTED[..], &SLOW_TO_FIND, &OF_DEFAULT_SEEDS, &OF_EXTREMES].concat();
     Mutant::ALL.into_iter().filter(move |mutant| !others.contains(mutant) && !mutant.is_of_programs())
 }
 

@@ -39,6 +39,9 @@ pub(super) struct Choice {
     /// Let coordinators form bundles, with more clients. Chosen by the seed by default.
     #[arg(long)]
     pub(super) bundles: Option<bool>,
+    /// Allow tiny sizes and retentions, idle stretches and long stalls. Chosen by the seed by default.
+    #[arg(long)]
+    pub(super) extremes: Option<bool>,
     /// Run this variation of the seed, which omits some of its random decisions.
     #[arg(long, value_name = "N")]
     pub(super) variation: Option<u32>,
@@ -108,6 +111,7 @@ impl Choice {
             has_holds: self.holds,
             has_feed: self.feed,
             has_bundles: self.bundles,
+            has_extremes: self.extremes,
             variation: self.variation,
             ..Overrides::default()
         }
@@ -132,6 +136,7 @@ impl fmt::Display for Choice {
             f.write_str(" --feed")?;
         }
         self.bundles.map_or(Ok(()), |value| write!(f, " --bundles {value}"))?;
+        self.extremes.map_or(Ok(()), |value| write!(f, " --extremes {value}"))?;
         self.variation.map_or(Ok(()), |value| write!(f, " --variation {value}"))
     }
 }

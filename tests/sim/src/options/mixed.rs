@@ -74,7 +74,7 @@ impl Options {
         let mut founding = Founding::draw_mixed(cells.seed, &mut stream(cells.seed, reshape::STREAM), features);
         let mix = founding.mix.as_mut().expect("the run is mixed");
         *mix = Mix { cells: cells.clone(), statements: 0, has_wrong_clocks: false, ..mix.clone() };
-        let overrides = Overrides { quorum_mutant: cells.mutant, ..Overrides::default() };
+        let overrides = Overrides { quorum_mutant: cells.mutant, has_extremes: Some(false), ..Overrides::default() };
         Self::founded_on(founding, cells.seed, &overrides, features)
     }
 

@@ -94,9 +94,15 @@ impl World<'_> {
             }
             ClockEvent::Deliver { from, to, message } => {
                 let time = self.time;
-                let node = self.node(to);
+                let node = &mut self.nodes[to.0 as usize - 1];
                 let system = node.system(time);
                 let Some(keeper) = node.keeper.as_mut().filter(|_| node.is_up) else { return };
+                if let ClockMessage::Reply(sent_at, reading) = *message
+                    && reading.time.is_some()
+                    && !keeper.is_confirmed()
+                {
+                    self.real_time.reply_ages += time - sent_at;
+                }
                 if let Some(reply) = keeper.on_message(system, &node.clock, from, *message) {
                     self.send_clock(to, from, reply);
                 }

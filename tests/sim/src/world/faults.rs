@@ -37,6 +37,11 @@ impl World<'_> {
             Fault::Crash { tail, down } => return self.end_node(node, tail, down, class),
             Fault::FailSync { tail, down } => self.node(node).next_sync_fails = Some((tail, down)),
             Fault::Pause(ticks) => self.node(node).stall = Stall { until: until(ticks), step: None },
+            Fault::HangSync(ticks) => {
+                let state = self.node(node);
+                state.hung_until = until(ticks);
+                state.delayed_until = state.delayed_until.max(state.hung_until);
+            }
             Fault::Slow { step, ticks } => {
                 let state = self.node(node);
                 state.delayed_until = state.delay_end();
@@ -145,13 +150,23 @@ impl World<'_> {
         }
     }
 
-    /// Returns the time until which `event` is deferred because its node is paused.
+    /// Returns the time until which `event` is deferred, because its node is stalled or the clients are idle.
     pub(super) fn held_until(&self, event: &Event) -> Option<u64> {
         // Without Accord the tables have nodes of their own.
         if matches!(event, Event::Tables(_)) && !self.has_live_tables() {
             return None;
         }
-        let stall = self.nodes[Self::actor_of(event)?.0 as usize - 1].stall;
+        let idle = &self.options.extremes.idle;
+        if matches!(event, Event::Client(..) | Event::List | Event::Change)
+            && idle.contains(&(self.fault_time() / TICK))
+        {
+            return Some(self.time + idle.end * TICK - self.fault_time());
+        }
+        let node = &self.nodes[Self::actor_of(event)?.0 as usize - 1];
+        if matches!(event, Event::Synced(..)) && node.hung_until > self.time {
+            return Some(node.hung_until);
+        }
+        let stall = node.stall;
         (stall.step.is_none() && stall.until > self.time).then_some(stall.until)
     }
 

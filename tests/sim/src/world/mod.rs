@@ -331,6 +331,7 @@ impl<'a> World<'a> {
 
     /// Runs to completion and performs the final checks.
     pub(crate) fn finish(mut self, seed: u64) -> (Self, SeedReport) {
+        let _sizes = protocol::TinySizes::draw(self.options.extremes.sizes);
         self.trace.say(0, || format!("{:?}", self.options));
         let mut rest = None;
         if self.options.generator == Generator::Storm {

@@ -216,7 +216,7 @@ impl World<'_> {
     fn healthy_nodes(&self) -> NodeSet {
         let is_well = |node: &&SimNode| {
             let can_persist = self.hosts.get(node.id.0 as usize - 1).is_none_or(|host| !host.cannot_persist);
-            let can_sync = !node.is_stalled && node.next_sync_fails.is_none();
+            let can_sync = !node.is_stalled && node.hung_until <= self.time && node.next_sync_fails.is_none();
             node.is_up && node.stall.until <= self.time && can_persist && can_sync
         };
         let mut sets = vec![NodeSet::from_iter(self.nodes.iter().filter(is_well).map(|node| node.id))];

@@ -2,6 +2,9 @@
 //!
 //! A write's TTL starts at its execution time, and a read judges expiry by its own. Neither may be earlier than the moment
 //! at which the client has sent the request, by more than any system clock has been slow.
+//!
+//! The cluster time has two further errors. A starting node takes it from a reply, which has aged on its way. And until a
+//! majority has confirmed its time, a node continues from its journal, so it is held only to that time.
 
 use super::World;
 use protocol::{Hlc, NodeId, RequestId};
@@ -9,10 +12,12 @@ use std::collections::BTreeMap;
 
 #[derive(Default)]
 pub(super) struct RealTime {
-    /// The true time at which each unanswered request has reached its node, less the error of the node's cluster time.
+    /// When each request that has not been served has reached its node.
     sent_at: BTreeMap<(NodeId, u64), u64>,
     /// The most by which a system clock has been slow, in microseconds.
     lag: u64,
+    /// The sum of the round trips from which starting nodes have taken their time, in microseconds.
+    pub(super) reply_ages: u64,
 }
 
 impl World<'_> {
@@ -27,7 +32,7 @@ impl World<'_> {
     pub(super) fn note_request(&mut self, node: NodeId, request: RequestId) {
         let state = &self.nodes[node.0 as usize - 1];
         let mut sent_at = state.true_time(self.time);
-        if state.keeper.is_some() {
+        if state.keeper.as_ref().is_some_and(|keeper| !keeper.is_confirmed()) {
             sent_at = sent_at.min(state.now(self.time).wall.0);
         }
         self.real_time.sent_at.insert((node, request.0), sent_at);
@@ -38,7 +43,7 @@ impl World<'_> {
         let Some(sent_at) = self.real_time.sent_at.remove(&(node, request.0)) else { return };
         self.note_clock_lag();
         let early = sent_at.saturating_sub(at.0);
-        if early > self.real_time.lag {
+        if early > self.real_time.lag + self.real_time.reply_ages {
             let verdict = format!("{node} serves request {} as of {early} µs before it was sent", request.0);
             self.ghost.violate("T-TTL", verdict);
         }

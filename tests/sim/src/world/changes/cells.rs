@@ -3,7 +3,7 @@
 use super::super::World;
 use super::Purpose;
 use crate::ghost::Decision;
-use crate::reshape::{CELLS, CELLS_BODY};
+use crate::reshape::{CELLS, CELLS_BODY, OTHER_CELLS};
 use crate::rows::{SimRows, files_of};
 use protocol::{Blob, Entry, Key, NodeId, TableId};
 use std::collections::BTreeMap;
@@ -12,8 +12,15 @@ use std::sync::Arc;
 /// So many that a deletion is often the last write to its partition.
 const PARTITIONS: u64 = 16;
 
+/// The partitions of each table in a run with wide cells, and the most rows of one.
+const WIDE_PARTITIONS: u64 = 8;
+const WIDE_ROWS: u64 = 16;
+
 impl World<'_> {
     pub(super) fn write_cell(&mut self, node: NodeId) {
+        if self.options.extremes.wide_cells.is_some() {
+            return self.write_wide_cells(node);
+        }
         let rng = &mut self.changes.rng;
         let partition = rng.below(PARTITIONS);
         let row = rng.below(2);
@@ -21,6 +28,30 @@ impl World<'_> {
             0 => format!("DELETE FROM lists.cells WHERE k = {partition}"),
             1 => format!("DELETE FROM lists.cells WHERE k = {partition} AND c = {row}"),
             _ => format!("INSERT INTO lists.cells (k, c, v) VALUES ({partition}, {row}, {})", rng.below(1000)),
+        };
+        self.run_on_cells(node, &text);
+    }
+
+    fn write_wide_cells(&mut self, node: NodeId) {
+        let now = self.nodes[node.0 as usize - 1].now(self.time).wall.0;
+        let rng = &mut self.changes.rng;
+        let table = if rng.percent(70) { "lists.cells" } else { "other.cells" };
+        let partition = rng.below(WIDE_PARTITIONS);
+        let row = rng.below(WIDE_ROWS);
+        let value = rng.below(1000);
+        let timestamp = now.saturating_sub(1_000_000) + rng.below(2_000_000);
+        let stamped = if rng.percent(30) { format!("USING TIMESTAMP {timestamp}") } else { String::new() };
+        let using = if rng.percent(20) { format!("USING TTL {}", [1, 3, 1000][rng.index(3)]) } else { stamped.clone() };
+        let rows = format!("FROM {table} {stamped} WHERE k = {partition}");
+        let insert = |row| format!("INSERT INTO {table} (k, c, v) VALUES ({partition}, {row}, {value}) {using};");
+        let text = match rng.below(10) {
+            0 => format!("DELETE {rows}"),
+            1 => format!("DELETE {rows} AND c >= {row}"),
+            2 => format!("DELETE {rows} AND c > {} AND c <= {row}", row / 3),
+            3 => format!("DELETE {rows} AND c = {row}"),
+            4 => format!("DELETE v {rows} AND c = {row}"),
+            5 | 6 => insert(row),
+            _ => format!("BEGIN BATCH {} APPLY BATCH", String::from_iter((row / 2..WIDE_ROWS).map(insert))),
         };
         self.run_on_cells(node, &text);
     }
@@ -41,7 +72,8 @@ impl World<'_> {
     }
 
     pub(super) fn divergent_cell(&self) -> Option<String> {
-        self.divergent_partition(CELLS)
+        let other = self.options.extremes.wide_cells.map(|_| OTHER_CELLS);
+        [CELLS].into_iter().chain(other).find_map(|table| self.divergent_partition(table))
     }
 
     /// Describes a partition that is not the merge of all committed writes on a replica, or that another node keeps.

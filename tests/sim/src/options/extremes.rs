@@ -1,0 +1,119 @@
+//! What a small, short and busy run would never meet: the ends of pages and retentions, idle stretches and long stalls.
+//!
+//! They are drawn last and from a random stream of their own. Without them, a seed has the same options otherwise.
+
+use super::{Generator, Options, Overrides};
+use crate::checker::Rng;
+use crate::faults::{Fault, FaultClass, Planned};
+use crate::links::LinkFault;
+use crate::world::stream;
+use serde::{Deserialize, Serialize};
+use std::ops::Range;
+
+/// The percentage of the seeds that have extremes.
+const PERCENT: u32 = 50;
+
+/// An idle stretch or a stall outlasts a reservation of the clock, in ticks.
+const LONG_TICKS: u64 = 2200;
+
+/// The extremes of one run.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Extremes {
+    /// The seed of [`protocol::TinySizes`].
+    pub(crate) sizes: u32,
+    /// The ticks of the fault plan in which no client and no operator starts anything.
+    pub(crate) idle: Range<u64>,
+    pub(crate) wide_cells: Option<WideCells>,
+}
+
+/// The tables `cells` of a run whose partitions have many rows, TTLs and every kind of deletion.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct WideCells {
+    pub(crate) keeps_deletions: bool,
+    pub(crate) gc_grace_seconds: u32,
+    /// The replication factor of a second keyspace, as far as there are nodes.
+    pub(crate) other_factor: u32,
+}
+
+impl Options {
+    /// Generates all parameters for `seed`.
+    pub(crate) fn of_seed(seed: u64, overrides: &Overrides) -> Self {
+        let mut options = Self::without_extremes(seed, &Overrides { has_extremes: Some(false), ..*overrides });
+        let rng = &mut stream(seed, 170);
+        if overrides.has_extremes.unwrap_or(rng.percent(PERCENT)) {
+            options.add_extremes(seed, rng);
+        }
+        options
+    }
+
+    fn add_extremes(&mut self, seed: u64, rng: &mut Rng) {
+        self.extremes.sizes = 1 + rng.below(u32::MAX.into()) as u32;
+        if !matches!(self.generator, Generator::Storm | Generator::Reshape) {
+            return;
+        }
+        // Mixed runs, captures and programs have tables and clients of their own.
+        let is_plain = self.features.is_empty();
+        if is_plain && self.generator == Generator::Reshape {
+            self.extremes.wide_cells = Some(WideCells {
+                keeps_deletions: rng.percent(60),
+                gc_grace_seconds: [0, 1, 4, 864_000, 864_000][rng.index(5)],
+                other_factor: [1, 2, 2, 3, 4, 5][rng.index(6)],
+            });
+            self.found_again(seed);
+        }
+        if is_plain && rng.percent(40) {
+            self.correct_clocks();
+        }
+        let from = 1 + rng.below(self.fault_end / 3);
+        // Agents make idle time as costly as any other.
+        let ticks = LONG_TICKS + rng.below(if self.generator == Generator::Storm { 6000 } else { 1000 });
+        if is_plain && rng.percent(50) {
+            self.add_idle_stretch(from, ticks);
+        }
+        if rng.percent(50) {
+            let until = self.fault_end.min(from + ticks + rng.below(1000));
+            self.add_stall(rng, from..until);
+        }
+    }
+
+    /// Postpones all that is planned after the tick `from`.
+    fn add_idle_stretch(&mut self, from: u64, ticks: u64) {
+        let postpone = |tick: &mut u64| {
+            if *tick > from {
+                *tick += ticks;
+            }
+        };
+        for planned in &mut self.storm.planned {
+            postpone(&mut planned.at);
+        }
+        for period in &mut self.storm.links {
+            postpone(&mut period.from);
+            postpone(&mut period.until);
+            if let LinkFault::Held { release, .. } = &mut period.fault {
+                postpone(release);
+            }
+        }
+        self.fault_end += ticks;
+        self.extremes.idle = from..from + ticks;
+    }
+
+    /// Freezes one of the first nodes, which are members, or hangs its fsync.
+    fn add_stall(&mut self, rng: &mut Rng, span: Range<u64>) {
+        let nodes = self.node_ids();
+        let node = nodes[rng.index(nodes.len().min(3))];
+        let ticks = span.end - span.start;
+        let (class, fault) = if rng.percent(50) {
+            (FaultClass::HungSync, Fault::HangSync(ticks))
+        } else {
+            // Another pause or a slowness would replace this one, so those follow it.
+            for other in self.storm.planned.iter_mut().filter(|other| other.node == node && span.contains(&other.at)) {
+                if matches!(other.fault, Fault::Pause(_) | Fault::Slow { .. }) {
+                    other.at = span.end;
+                }
+            }
+            (FaultClass::Freeze, Fault::Pause(ticks))
+        };
+        self.storm.classes.insert(class);
+        self.storm.planned.push(Planned { at: span.start, node, fault, class });
+    }
+}
