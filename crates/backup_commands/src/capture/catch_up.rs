@@ -55,7 +55,7 @@ impl CatchUp<'_> {
             }
             let bytes: usize = open.changes.iter().map(|(key, write)| key.len() + write.len()).sum();
             let until = position.hlc();
-            if until > span.from && (bytes >= SEGMENT_BYTES || until >= span.until || !is_read) {
+            if until > span.from && (bytes >= SEGMENT_BYTES.get() || until >= span.until || !is_read) {
                 let id = SegmentId { span: Span { from: span.from, until }, groups: Groups::Only(group) };
                 self.capture.store(self.writer, id, &open.take_below(until)).await?;
                 span.from = until;

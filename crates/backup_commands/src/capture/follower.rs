@@ -58,7 +58,7 @@ impl<'a> Follower<'a> {
             }
             let groups = Groups::AllBut(capture.state.borrow().hindered.keys().copied().collect());
             let is_due =
-                self.bytes >= SEGMENT_BYTES || capture.env.now().mono - self.stored_at >= capture.options.period;
+                self.bytes >= SEGMENT_BYTES.get() || capture.env.now().mono - self.stored_at >= capture.options.period;
             self.persist(is_due || groups != self.groups).await?;
             if groups != self.groups {
                 // The changes of a time that was read in part are read again, for the new groups.

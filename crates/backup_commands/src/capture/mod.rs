@@ -30,13 +30,13 @@ use backup::{BackupId, Segment, SegmentId, Span};
 use cluster::identity::Identity;
 use follower::Follower;
 use futures_util::future::join3;
-use protocol::{ClusterVersion, Hlc, Micros};
+use protocol::{ClusterVersion, Hlc, Micros, Size};
 use session::Session;
 use state::{Problems, State, Task};
 use std::cell::{Cell, RefCell};
 
 /// A segment is stored once its changes have this size, before compression.
-const SEGMENT_BYTES: usize = 8 << 20;
+const SEGMENT_BYTES: Size = Size::new("segment of a capture", 8 << 20, 200);
 
 /// The longest pause before a step is repeated, and between two reports to the nodes.
 const RETRY_PAUSE_MAX: Micros = Micros::from_secs(1);

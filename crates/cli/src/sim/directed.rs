@@ -51,6 +51,7 @@ fn choice(layout: LayoutName, variation: Option<u32>) -> Choice {
         shedding: Some(false),
         workers: Some(1),
         bundles: Some(false),
+        extremes: Some(false),
         variation,
         ..Choice::default()
     }

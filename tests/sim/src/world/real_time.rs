@@ -10,10 +10,17 @@ use super::World;
 use protocol::{Hlc, NodeId, RequestId};
 use std::collections::BTreeMap;
 
+/// A client's request. The two kinds are numbered separately.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Timed {
+    Transaction(RequestId),
+    Range(RequestId),
+}
+
 #[derive(Default)]
 pub(super) struct RealTime {
     /// When each request that has not been served has reached its node.
-    sent_at: BTreeMap<(NodeId, u64), u64>,
+    sent_at: BTreeMap<(NodeId, Timed), u64>,
     /// The most by which a system clock has been slow, in microseconds.
     lag: u64,
     /// The sum of the round trips from which starting nodes have taken their time, in microseconds.
@@ -29,22 +36,22 @@ impl World<'_> {
         }
     }
 
-    pub(super) fn note_request(&mut self, node: NodeId, request: RequestId) {
+    pub(super) fn note_request(&mut self, node: NodeId, request: Timed) {
         let state = &self.nodes[node.0 as usize - 1];
         let mut sent_at = state.true_time(self.time);
         if state.keeper.as_ref().is_some_and(|keeper| !keeper.is_confirmed()) {
             sent_at = sent_at.min(state.now(self.time).wall.0);
         }
-        self.real_time.sent_at.insert((node, request.0), sent_at);
+        self.real_time.sent_at.insert((node, request), sent_at);
     }
 
     /// `node` serves `request` as of the time `at`.
-    pub(super) fn check_request_time(&mut self, node: NodeId, request: RequestId, at: Hlc) {
-        let Some(sent_at) = self.real_time.sent_at.remove(&(node, request.0)) else { return };
+    pub(super) fn check_request_time(&mut self, node: NodeId, request: Timed, at: Hlc) {
+        let Some(sent_at) = self.real_time.sent_at.remove(&(node, request)) else { return };
         self.note_clock_lag();
         let early = sent_at.saturating_sub(at.0);
         if early > self.real_time.lag + self.real_time.reply_ages {
-            let verdict = format!("{node} serves request {} as of {early} µs before it was sent", request.0);
+            let verdict = format!("{node} serves {request:?} as of {early} µs before it was sent");
             self.ghost.violate("T-TTL", verdict);
         }
     }

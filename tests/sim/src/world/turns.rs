@@ -1,5 +1,6 @@
 //! Steps the state machines and performs their effects.
 
+use super::real_time::Timed;
 use super::{Event, TICK, World, effects_position, name_of, shown_diff};
 use crate::faults::FaultClass;
 use crate::node::{Held, Record};
@@ -157,7 +158,7 @@ impl World<'_> {
                     self.ghost.on_trace(&outcome, &txn_trace);
                 }
                 if let ClientOutcome::Applied { at, .. } = &outcome {
-                    self.check_request_time(node, request, at.hlc());
+                    self.check_request_time(node, Timed::Transaction(request), at.hlc());
                 }
                 // Simulated load is far below the admission limit, so only a recent pause or stall of the disk
                 // justifies Overloaded.
@@ -211,7 +212,7 @@ impl World<'_> {
             if matches!(request.verb, Verb::ReadRange(_))
                 && let Some(client) = self.node(node).worker_for(request.txn_id).coordinator.request_of(request.txn_id)
             {
-                self.check_request_time(node, client, request.txn_id.hlc());
+                self.check_request_time(node, Timed::Range(client), request.txn_id.hlc());
             }
             if let Verb::GetEphemeralReadDeps(get) = &request.verb {
                 self.claim(node, request.txn_id, &get.txn.body);

@@ -3,6 +3,7 @@
 //! A worker calls its own stores directly unless they have inputs waiting. All else passes through mailboxes, and a
 //! worker's thread may be descheduled while the others go on.
 
+use super::real_time::Timed;
 use super::{Event, TICK, World};
 use crate::node::Held;
 use crate::worker::Switch;
@@ -26,8 +27,10 @@ impl World<'_> {
     }
 
     pub(super) fn give_coordinator(&mut self, node: NodeId, input: CoordinatorInput) {
-        if let CoordinatorInput::Begin { request, .. } | CoordinatorInput::List { request, .. } = &input {
-            self.note_request(node, *request);
+        match &input {
+            CoordinatorInput::Begin { request, .. } => self.note_request(node, Timed::Transaction(*request)),
+            CoordinatorInput::List { request, .. } => self.note_request(node, Timed::Range(*request)),
+            _ => {}
         }
         let count = self.node(node).workers.len();
         let worker = match &input {

@@ -193,10 +193,17 @@ impl<'a> World<'a> {
     fn durable_entries(&self, node: NodeId, group: u8) -> Vec<(Key, Entry)> {
         let stores = self.nodes[node.0 as usize - 1].stores.iter().zip(0..);
         let reopened = stores.map(|(store, id)| SimRows::open(&self.options, StoreId(id), store.rows.files.clone()));
-        let fetch = FetchEntries { ranges: vec![Range::whole(group)], from: None };
-        let page = page_of(&reopened.map(|rows| (rows.rows, rows.files)).collect(), &fetch);
-        assert!(page.next.is_none(), "the rows of a run fit into one page");
-        page.pieces.into_iter().map(|piece| (piece.at.key, (piece.at.name, piece.bytes))).collect()
+        let rows = reopened.map(|rows| (rows.rows, rows.files)).collect();
+        let mut fetch = FetchEntries { ranges: vec![Range::whole(group)], from: None };
+        let mut entries = Vec::new();
+        loop {
+            let page = page_of(&rows, &fetch);
+            entries.extend(page.pieces.into_iter().map(|piece| (piece.at.key, (piece.at.name, piece.bytes))));
+            if page.next.is_none() {
+                return entries;
+            }
+            fetch.from = page.next;
+        }
     }
 
     /// What would survive a power cut. Fails unless each node has exactly the partitions that it replicates.

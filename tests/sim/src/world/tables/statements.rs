@@ -65,7 +65,8 @@ pub(super) struct Statement {
 
 enum Work {
     Partitions(Box<Partitions>),
-    Listing(Box<RoutedList>),
+    /// The current page, the request for the first, and the keys of the earlier pages.
+    Listing(Box<RoutedList>, Box<ListKeys>, Vec<Key>),
 }
 
 struct Partitions {
@@ -128,7 +129,8 @@ impl World<'_> {
     }
 
     pub(super) fn begin_listing_statement(&mut self, id: u64, node: NodeId, list: ListKeys) {
-        self.add_statement(id, node, Consistency::QUORUM, Work::Listing(Box::new(RoutedList::new(list))));
+        let work = Work::Listing(Box::new(RoutedList::new(list.clone())), Box::new(list), Vec::new());
+        self.add_statement(id, node, Consistency::QUORUM, work);
         self.advance_statement(id);
     }
 
@@ -179,12 +181,18 @@ impl World<'_> {
                 }
                 Leg::Quorum(body) => self.begin_quorum_leg(id, node, body),
             },
-            Work::Listing(routed) => match routed.next_leg(routes) {
+            Work::Listing(routed, list, keys) => match routed.next_leg(routes) {
                 ListLeg::Wait => self.hold(id),
                 ListLeg::Accord(part) => self.list_through_accord(node, part, waiter),
                 ListLeg::Quorum(part) => self.submit(node, Submission::List(part, Consistency::QUORUM), waiter),
                 ListLeg::Done(found) => {
-                    self.end_statement(id, Answer::Listed(found.parts.into_iter().map(|part| part.last).collect()));
+                    keys.extend(found.parts.into_iter().map(|part| part.last));
+                    if found.through.is_some() {
+                        **routed = RoutedList::new(ListKeys { after: found.through, ..ListKeys::clone(list) });
+                        return self.advance_statement(id);
+                    }
+                    let keys = std::mem::take(keys);
+                    self.end_statement(id, Answer::Listed(keys));
                 }
             },
         }
@@ -258,7 +266,9 @@ impl World<'_> {
             return self.step_quorum_leg(id, Some((part, outcome)));
         }
         let time = self.time;
-        let Some((Statement { began, work: Work::Listing(routed), .. }, routes)) = self.with_routes(id) else { return };
+        let Some((Statement { began, work: Work::Listing(routed, ..), .. }, routes)) = self.with_routes(id) else {
+            return;
+        };
         match outcome {
             Outcome::Listed(listed) => routed.on_read(listed.into()),
             _ if time < *began + 2 * STATEMENT_TIMEOUT.0 && routed.retries(routes) => {}
@@ -305,7 +315,7 @@ impl World<'_> {
     }
 
     pub(super) fn on_accord_listing(&mut self, id: u64, read: RangeRead) {
-        if let Some((Statement { work: Work::Listing(routed), .. }, _)) = self.with_routes(id) {
+        if let Some((Statement { work: Work::Listing(routed, ..), .. }, _)) = self.with_routes(id) {
             routed.on_read(read);
             self.advance_statement(id);
         }
