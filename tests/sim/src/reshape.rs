@@ -113,8 +113,13 @@ impl Founding {
         }
     }
 
-    fn with_cells(self, cells: Option<WideCells>) -> Self {
-        let Some(WideCells { keeps_deletions, gc_grace_seconds, other_factor }) = cells else { return self };
+    fn with_cells(mut self, cells: Option<WideCells>) -> Self {
+        let Some(WideCells { keeps_deletions, gc_grace_seconds, other_factor, has_absence }) = cells else {
+            return self;
+        };
+        if has_absence {
+            self = Self { journal_max: 40, job_failure_percent: self.job_failure_percent, ..Self::new(3, 3) };
+        }
         let factor = u64::from(other_factor).min(self.cluster.metadata.members.len() as u64);
         let options = format!("keep_deletions = {keeps_deletions} AND gc_grace_seconds = {gc_grace_seconds}");
         let schema = altered(&self.schema, &format!("ALTER TABLE lists.cells WITH {options}"));

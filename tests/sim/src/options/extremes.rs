@@ -4,9 +4,10 @@
 
 use super::{Generator, Options, Overrides};
 use crate::checker::Rng;
-use crate::faults::{Fault, FaultClass, Planned};
+use crate::faults::{Fault, FaultClass, Planned, Tail};
 use crate::links::LinkFault;
 use crate::world::stream;
+use protocol::NodeId;
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 
@@ -33,6 +34,9 @@ pub(crate) struct WideCells {
     pub(crate) gc_grace_seconds: u32,
     /// The replication factor of a second keyspace, as far as there are nodes.
     pub(crate) other_factor: u32,
+    /// Whether one of three replicas stays away until it is fenced and the others have purged what it has missed. Purging
+    /// pauses during a move, so the operator starts none.
+    pub(crate) has_absence: bool,
 }
 
 impl Options {
@@ -54,10 +58,15 @@ impl Options {
         // Mixed runs, captures and programs have tables and clients of their own.
         let is_plain = self.features.is_empty();
         if is_plain && self.generator == Generator::Reshape {
+            let has_absence = rng.percent(40);
+            if has_absence {
+                self.add_absence(rng);
+            }
             self.extremes.wide_cells = Some(WideCells {
                 keeps_deletions: rng.percent(60),
                 gc_grace_seconds: [0, 1, 4, 864_000, 864_000][rng.index(5)],
                 other_factor: [1, 2, 2, 3, 4, 5][rng.index(6)],
+                has_absence,
             });
             self.found_again(seed);
         }
@@ -74,6 +83,17 @@ impl Options {
             let until = self.fault_end.min(from + ticks + rng.below(1000));
             self.add_stall(rng, from..until);
         }
+    }
+
+    fn add_absence(&mut self, rng: &mut Rng) {
+        // Deletions must commit, and the GC watermark and a checkpoint must pass them.
+        self.soften_storm();
+        self.compact_percent = self.compact_percent.max(20);
+        self.fault_end = self.fault_end.max(6000);
+        let at = self.fault_end / 4 + rng.below(self.fault_end / 4);
+        let fault = Fault::Crash { tail: Tail::Torn(0), down: Some(self.fault_end - at + rng.below(4000) - 1000) };
+        let node = NodeId(1 + rng.below(3) as u32);
+        self.storm.planned.push(Planned { at, node, fault, class: FaultClass::PowerCut });
     }
 
     /// Postpones all that is planned after the tick `from`.

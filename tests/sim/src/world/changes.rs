@@ -150,6 +150,7 @@ impl World<'_> {
         self.write_cell(anywhere);
         match choice {
             _ if !self.node(at).is_up => {}
+            0..13 if self.options.extremes.wide_cells.is_some_and(|cells| cells.has_absence) => self.write_cell(at),
             0..4 => self.step_agent(at, add(State::Joining(1 + choice as u16 % 3))),
             4..6 => self.step_agent(at, add(State::Replacing(other))),
             6 => self.step_agent(at, Some(Input::Change(0, Change::Remove(one)))),

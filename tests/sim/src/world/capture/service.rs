@@ -24,6 +24,7 @@ pub(super) const BROKEN: &str = "the connection is broken";
 pub(super) struct Service {
     pub(super) pins: BTreeMap<BackupId, Pin>,
     pub(super) history: feed::History,
+    assembly: backup::pieces::Assembly,
 }
 
 /// A request that has no answer yet.
@@ -84,6 +85,13 @@ impl World<'_> {
             return self.end_call(call, Ok(reply));
         };
         let request = cluster::decode(encoded).expect("the commands send valid requests");
+        if let Request::Piece(piece) = &request {
+            return match self.service(node).assembly.add(piece) {
+                Ok(Some(whole)) => self.reach_node(call, (node, incarnation), whole),
+                Ok(None) => self.reply(call, Ok(Reply::Done)),
+                Err(why) => self.reply(call, Err(why.to_owned())),
+            };
+        }
         if matches!(request, Request::Mark(_)) && !self.node(node).write_rows() {
             // The checkpoint waits for the journal.
             return self.capture_after(1, CaptureEvent::Request(call, (node, incarnation), bytes));
