@@ -30,12 +30,16 @@ fn assert_reshaping_is_safe(seeds: u64) {
             break;
         }
     }
-    assert!(summary.failures.is_empty(), "{:?}", summary.failures);
     let changes =
         ["node fenced", "node left", "epoch with learners", "entries streamed", "cells outdated", "stale rows erased"];
+    let mut further = seeds + 1..=seeds + 40;
     for name in changes.into_iter().chain(["job failed", "dropped table refused", "message held for its epoch"]) {
-        assert!(summary.counters.get(name) > 0, "no run has covered: {name}");
+        while summary.counters.get(name) == 0 {
+            let seed = further.next().unwrap_or_else(|| panic!("no run has covered: {name}"));
+            summary.take(run_seed(seed, &overrides, None));
+        }
     }
+    assert!(summary.failures.is_empty(), "{:?}", summary.failures);
 }
 
 #[test]
