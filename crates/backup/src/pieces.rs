@@ -87,7 +87,7 @@ mod tests {
 
     #[test]
     fn four_requests_arrive_side_by_side() {
-        let requests = [1, 2, 3, 4, 5].map(|byte| vec![byte; PIECE_BYTES + 1]);
+        let requests = [1, 2, 3, 4, 5].map(|byte| vec![byte; PIECE_BYTES.get() + 1]);
         let mut assemblies = Assemblies::default();
         for request in &requests {
             assert_eq!(assemblies.add(&split(request).next().unwrap()), Ok(None));
