@@ -24,7 +24,7 @@ pub(super) const BROKEN: &str = "the connection is broken";
 pub(super) struct Service {
     pub(super) pins: BTreeMap<BackupId, Pin>,
     pub(super) history: feed::History,
-    assembly: backup::pieces::Assembly,
+    assembly: backup::pieces::Assemblies,
 }
 
 /// A request that has no answer yet.
