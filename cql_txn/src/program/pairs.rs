@@ -49,10 +49,6 @@ fn values(row: &RowWrite) -> impl Iterator<Item = &CellWrite> {
     row.cells.iter().filter(|cell| cell.value.is_some() && cell.expiry != Some(0))
 }
 
-fn exists(row: &RowWrite) -> bool {
-    row.live || values(row).next().is_some()
-}
-
 impl Pairs {
     /// `rows` are in `view`, which is built, or in its base.
     pub fn new(schema: &Schema, keyspace: &Keyspace, view: &Table, rows: Vec<EntryPosition>) -> Result<Self, Error> {
@@ -101,13 +97,18 @@ impl Pairs {
             return Ok((!is_mutual).then_some((counterpart, Mismatch::Extra)));
         }
         let stored = image.row(&counterpart.key, &counterpart.name)?;
-        if !exists(&stored) {
+        if !self.exists(&stored) {
             return Ok(Some((row.clone(), Mismatch::Missing)));
         }
         let (_, derived) = self.derive(image, row)?.ok_or_else(damaged)?;
         let has_values = if self.view.is_unique { is_mutual } else { values(&stored).eq(values(&derived)) };
         let is_equal = has_values && stored.live && stored.live_expiry == derived.live_expiry;
         Ok((!is_equal).then(|| (row.clone(), Mismatch::Changed)))
+    }
+
+    /// A row of a unique index without a liveness marker is no entry. A builder may have left its duplicates there.
+    fn exists(&self, row: &RowWrite) -> bool {
+        row.live || !self.view.is_unique && values(row).next().is_some()
     }
 
     /// What the view should have for a row of the base.
@@ -124,7 +125,7 @@ impl Pairs {
             return Ok(self.derive(image, row)?.map(|(key, derived)| position(key, &derived.clustering)));
         }
         let stored = image.row(&row.key, &row.name)?;
-        if !exists(&stored) {
+        if !self.exists(&stored) {
             return Ok(None);
         }
         self.origin(&row.key, &stored).map(Some).ok_or_else(damaged)
