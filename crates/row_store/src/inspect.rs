@@ -4,13 +4,13 @@ use crate::fetch::{self, Buffered};
 use crate::terms::{self, OVERFLOW};
 use crate::{Buffer, Error, RowsConfig, Snapshot, Summary, index, key};
 use protocol::message::{EntriesInspected, EntryFault, EntryPosition, InspectEntries};
-use protocol::{Bytes, Indexer, Key, TableId};
+use protocol::{Bytes, Indexer, Key, Size, TableId};
 use std::ops::ControlFlow;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The most bytes that one request reads, and the most partitions of one buffer.
 const READ_MAX: u64 = 1 << 20;
-const BUFFERED_MAX: usize = 8192;
+const BUFFERED_MAX: Size = Size::new("buffered partitions of a check", 8192, 1);
 
 /// The most bytes for a store in whose tokens the page does not start. In a large table another store fills the page.
 const READ_AHEAD_MAX: u64 = 8 << 10;
@@ -25,7 +25,7 @@ pub(crate) fn buffered(buffer: &Buffer, request: &InspectEntries) -> Buffered {
     let last = (request.until.key.table, &request.until.key);
     let is_wanted =
         |key: &Key| first <= Some((key.table, key)) && (key.table, key) <= last && request.fetch.covers(key.routing);
-    Buffered::first(buffer.iter().filter(|(key, _)| is_wanted(key)), BUFFERED_MAX)
+    Buffered::first(buffer.iter().filter(|(key, _)| is_wanted(key)), BUFFERED_MAX.get())
 }
 
 /// `buffers` are the sealed and the active one. The caller sets the times of the result.

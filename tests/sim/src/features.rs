@@ -32,11 +32,13 @@ pub enum Feature {
     LostDisks,
     /// A continuous backup, and a restore from it.
     Capture,
+    /// `accordd check`. It runs only together with extremes.
+    Checks,
 }
 
 impl Feature {
     /// Every feature.
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 14] = [
         Self::Transactions,
         Self::Bundles,
         Self::QuorumTables,
@@ -50,6 +52,7 @@ impl Feature {
         Self::Moves,
         Self::LostDisks,
         Self::Capture,
+        Self::Checks,
     ];
 
     /// The counter which shows that a run has used the feature, and has not merely turned it on.
@@ -68,6 +71,7 @@ impl Feature {
             Self::Moves => "move begun",
             Self::LostDisks => "disk rebuilt",
             Self::Capture => "capture: cluster restored",
+            Self::Checks => "check: rows",
         }
     }
 }

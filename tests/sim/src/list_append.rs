@@ -178,6 +178,10 @@ impl RowFormat for ListAppend {
         Ok(Bytes::copy_of(one.max(other)))
     }
 
+    fn values_before(&self, table: TableId, name: &[u8], value: &Bytes, before: protocol::Hlc) -> Option<Bytes> {
+        self.written_from(table, name, value, before).is_none().then(|| value.clone())
+    }
+
     /// No element is ever deleted, but this way the checkers notice one that is wrongly taken for outdated.
     fn written_from(&self, _: TableId, name: &[u8], value: &Bytes, floor: protocol::Hlc) -> Option<Bytes> {
         let at = Timestamp::from_bytes(name.first_chunk()?).ok()?;

@@ -24,7 +24,10 @@ fn uncounted(summary: &Summary, names: &[&str]) -> Vec<String> {
 
 /// This generator adds a capture only on request, so those pairs have a test of their own.
 fn unmet_pairs(summary: &Summary, has_capture: bool) -> Vec<String> {
-    let pairs = summary.unmet_pairs().into_iter().filter(|(_, other)| (*other == Feature::Capture) == has_capture);
+    let pairs = summary
+        .unmet_pairs()
+        .into_iter()
+        .filter(|(one, other)| [one, other].contains(&&Feature::Capture) == has_capture);
     pairs.map(|pair| format!("{pair:?}")).collect()
 }
 

@@ -9,6 +9,9 @@ fn programs() -> Overrides {
 /// Runs at least `seeds`, and further ones until each kind of event has occurred.
 fn assert_programs_are_clean(seeds: u64) {
     let mut missing = vec![
+        "check: complete",
+        "check: read of a view",
+        "check: write in flight",
         "disk rebuilt",
         "outcome told",
         "programs: TRUNCATE sent",

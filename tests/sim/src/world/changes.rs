@@ -37,6 +37,8 @@ enum Purpose {
     Tables(u64),
     /// A listing with this ticket of a view's builder.
     Build(u64),
+    /// A read with this ticket of a check.
+    Check(u64),
     /// A request of a backup command, with the version of the schema if it installs one.
     Call(u64, Option<u64>),
 }
@@ -178,6 +180,10 @@ impl World<'_> {
         self.start(node, Purpose::Tables(ticket), txn);
     }
 
+    pub(super) fn start_for_check(&mut self, node: NodeId, ticket: u64, txn: (TxnKind, Vec<Key>, Blob)) {
+        self.start(node, Purpose::Check(ticket), txn);
+    }
+
     pub(super) fn start_for_call(
         &mut self,
         node: NodeId,
@@ -249,6 +255,7 @@ impl World<'_> {
         let input = match (self.changes.purposes[request.0 as u32 as usize], result) {
             (Purpose::Tables(ticket), _) => return self.on_transacted(ticket, outcome),
             (Purpose::Call(call, installed), _) => return self.on_call_transacted(node, call, installed, outcome),
+            (Purpose::Check(ticket), _) => return self.on_check_transacted(node, ticket, result),
             (Purpose::Proposal(job), _) => Input::Proposed(job, result.cloned()),
             (Purpose::Ddl, Some(result)) => match cql_txn::decode_result(result).map(|result| result.outcome) {
                 Ok(Outcome::Schema(_, version)) => Input::AwaitSchema(version, version),

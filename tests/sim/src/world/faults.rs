@@ -144,6 +144,7 @@ impl World<'_> {
             | Event::Reduce(node, ..)
             | Event::Synced(node, ..)
             | Event::Loaded(node, ..) => Some(*node),
+            Event::Check(super::checks::CheckEvent::Resume(node, _)) => Some(*node),
             Event::Tables(event) => event.node(),
             Event::Capture(event) => event.node(),
             _ => None,

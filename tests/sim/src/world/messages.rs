@@ -61,6 +61,7 @@ impl World<'_> {
             Message::Reply(reply) if cluster::Input::is_comparison(&reply) => {
                 self.step_agent(to, Some(cluster::Input::Reply(from, reply)));
             }
+            Message::Reply(reply) if self.take_for_check(from, to, &reply) => {}
             Message::Reply(reply) if protocol::message::ReadResolved::is_answered_by(&reply) => {
                 // A local reply may arrive while the consumer is still sending.
                 self.after(0, Event::Feed(super::feed::FeedEvent::Reply(from, to, Box::new(reply))));

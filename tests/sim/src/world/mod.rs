@@ -5,6 +5,7 @@ mod backup;
 mod bounds;
 mod capture;
 mod changes;
+mod checks;
 mod clients;
 mod clocks;
 mod encodings;
@@ -103,6 +104,7 @@ enum Event {
     Capture(Box<capture::CaptureEvent>),
     Tables(Box<tables::TableEvent>),
     Programs(programs::ProgramEvent),
+    Check(checks::CheckEvent),
     /// Notifies node `to` that its link to `about` broke or reconnected.
     LinkChanged {
         to: NodeId,
@@ -171,6 +173,7 @@ pub(crate) struct World<'a> {
     pub(crate) tables: Option<Box<crate::hardened::Tables>>,
     mixed: tables::Mixed,
     programs: programs::Programs,
+    checks: checks::Checks,
     clocks: clocks::Clocks,
     real_time: real_time::RealTime,
     outcome_queries: outcomes::OutcomeQueries,
@@ -247,6 +250,7 @@ impl<'a> World<'a> {
             tables: None,
             mixed: tables::Mixed::new(seed, &options),
             programs: programs::Programs::new(seed),
+            checks: checks::Checks::new(seed),
             clocks: clocks::Clocks::new(seed),
             real_time: real_time::RealTime::default(),
             backups: backup::Backups::new(seed),
@@ -544,6 +548,7 @@ impl<'a> World<'a> {
             Event::Feed(event) => self.on_feed_event(event),
             Event::Tables(event) => self.on_table_event(*event),
             Event::Programs(event) => self.on_program_event(event),
+            Event::Check(event) => self.on_check_event(event),
             Event::LinkChanged { to, about } => self.on_link_changed(to, about),
         }
     }

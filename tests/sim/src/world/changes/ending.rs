@@ -49,6 +49,7 @@ impl World<'_> {
         }
         self.begin_capture();
         self.begin_programs();
+        self.begin_checks();
         let mut fenced = NodeSet::new();
         while self.is_faulty() && self.ghost.violation.is_none() {
             self.run_until((self.time + POLL_TICKS * TICK).min(self.fault_end()));
@@ -200,6 +201,7 @@ impl World<'_> {
         self.finish_capture();
         self.finish_programs();
         self.await_stable();
+        self.finish_checks();
         self.check_capture();
         self.changes.is_over = true;
         self.options.topology = Arc::clone(&self.newest_cluster().topology);
