@@ -70,6 +70,7 @@ async fn sub_commands_log_in_over_tls_and_print_no_password() {
     check(commands.cql(ADMIN, script), 0, "alice,alice,<table keyspace1.standard1>,MODIFY");
     check(commands.command(&format!("check --config cluster.toml {ADMIN}")), 0, "no difference");
     check(commands.client("check -u alice"), 2, "only a superuser");
+    check(commands.client("check -u admin"), 2, "authentication failed");
     workloads_log_in(&commands);
     shell_switches_roles(&commands);
     status_watches_the_cluster(&commands);

@@ -23,7 +23,7 @@ use std::borrow::Cow;
 pub enum Mismatch {
     /// The view lacks the row.
     Missing,
-    /// The view has other values. In a unique index, the value belongs to another row.
+    /// The view has other values, or its row belongs to another row of the base.
     Changed,
     /// The view has the row although the base does not, or has it under an outdated key.
     Extra,
@@ -101,8 +101,9 @@ impl Pairs {
             return Ok(Some((row.clone(), Mismatch::Missing)));
         }
         let (_, derived) = self.derive(image, row)?.ok_or_else(damaged)?;
-        let has_values = if self.view.is_unique { is_mutual } else { values(&stored).eq(values(&derived)) };
-        let is_equal = has_values && stored.live && stored.live_expiry == derived.live_expiry;
+        // A unique index holds only the key of its row.
+        let has_values = self.view.is_unique || values(&stored).eq(values(&derived));
+        let is_equal = is_mutual && has_values && stored.live && stored.live_expiry == derived.live_expiry;
         Ok((!is_equal).then(|| (row.clone(), Mismatch::Changed)))
     }
 

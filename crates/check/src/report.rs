@@ -78,4 +78,6 @@ pub struct Report {
     pub damaged_indexes: BTreeSet<String>,
     /// What the check could not compare, and why.
     pub gaps: BTreeSet<String>,
+    /// The kinds of table in its scope that no check compares.
+    pub notes: BTreeSet<String>,
 }

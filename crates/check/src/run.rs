@@ -109,8 +109,8 @@ fn replicas_from<'t>(topology: &'t Topology, key: &Key) -> Option<(&'t Replicas,
 impl Check {
     /// Starts to compare the values from below the time `before`, in the keyspaces and tables that `scopes` name, or in all.
     pub fn new(schema: &Schema, scopes: &[String], before: Hlc, limits: Limits) -> Result<Self, String> {
-        let targets = scope::targets(schema, scopes)?;
         let mut findings = Findings::default();
+        let targets = scope::targets(schema, scopes, &mut findings.report.notes)?;
         findings.report.tables = targets.len() as u64;
         let mut built = BTreeSet::new();
         for (keyspace, table) in targets.iter().filter_map(|target| target.find(schema)) {

@@ -2,7 +2,7 @@
 
 use cql_txn::{Build, Keyspace, Schema, Storage, Table};
 use protocol::TableId;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A table, a view or a unique index.
 #[derive(Clone, Debug)]
@@ -27,29 +27,43 @@ impl Target {
     }
 }
 
-/// The tables that `scopes` name, or all without any. A base and its views are always checked together.
-pub(crate) fn targets(schema: &Schema, scopes: &[String]) -> Result<Vec<Target>, String> {
+/// The tables that `scopes` name, or all without any. A base and its views are always checked together. `notes` get the kinds
+/// of table among them that no check can compare.
+pub(crate) fn targets(schema: &Schema, scopes: &[String], notes: &mut BTreeSet<String>) -> Result<Vec<Target>, String> {
     let mut bases = Vec::new();
     if scopes.is_empty() {
-        bases.extend(schema.tables().filter(|(keyspace, table)| is_checkable(keyspace, table)));
+        bases.extend(schema.tables());
     }
     for scope in scopes {
-        bases.extend(bases_in(schema, scope)?);
+        // No name has a quote, but users know case-sensitive names with them.
+        bases.extend(bases_in(schema, &scope.replace('"', ""))?);
     }
     let mut targets = BTreeMap::new();
     for (keyspace, base) in bases.into_iter().filter(|(_, table)| table.view().is_none()) {
-        let views = keyspace.views_of(base).map(|(view, _)| view);
-        // Nothing reads a view whose build has failed.
-        for table in views.chain([base]).filter(|table| !matches!(table.build(), Build::Failed(_))) {
+        for table in keyspace.views_of(base).map(|(view, _)| view).chain([base]) {
+            if let Some(why) = exclusion(keyspace, table) {
+                notes.insert(why.to_owned());
+                continue;
+            }
+            if keyspace.replication.factor == 1 {
+                notes.insert("a table with one replica is compared only with its views and indexes".to_owned());
+            }
             targets.insert(table.id, Target::of(keyspace, table));
         }
     }
     Ok(targets.into_values().collect())
 }
 
-/// A restore loads the replicas one by one and without transactions, so they differ until it ends.
-fn is_checkable(keyspace: &Keyspace, table: &Table) -> bool {
-    table.storage() == Storage::Accord && Keyspace::staged_by(&keyspace.name).is_none()
+/// Why `table` is never checked.
+fn exclusion(keyspace: &Keyspace, table: &Table) -> Option<&'static str> {
+    if table.storage() != Storage::Accord {
+        return Some("quorum and hardened tables are not checked; `accordd repair` compares them");
+    }
+    // A restore loads the replicas one by one and without transactions, so they differ until it ends.
+    if Keyspace::staged_by(&keyspace.name).is_some() {
+        return Some("the tables of an unfinished restore are not checked");
+    }
+    matches!(table.build(), Build::Failed(_)).then_some("a view or unique index whose build has failed is not checked")
 }
 
 fn bases_in<'s>(schema: &'s Schema, scope: &str) -> Result<Vec<(&'s Keyspace, &'s Table)>, String> {
@@ -65,14 +79,13 @@ fn bases_in<'s>(schema: &'s Schema, scope: &str) -> Result<Vec<(&'s Keyspace, &'
             let Some(table) = keyspace.tables.get(name).or_else(indexed) else {
                 return Err(format!("there is no table, view or index {scope:?}; names are case-sensitive"));
             };
-            tables.push(table.view().and_then(|view| keyspace.tables.get(view.base)).unwrap_or(table));
+            let view = table.view().filter(|_| exclusion(keyspace, table).is_none());
+            tables.push(view.and_then(|view| keyspace.tables.get(view.base)).unwrap_or(table));
         }
     }
-    tables.retain(|table| is_checkable(keyspace, table));
-    if tables.is_empty() {
-        return Err(format!(
-            "{scope:?} names no transactional table; `accordd repair` compares quorum and hardened tables"
-        ));
+    if tables.iter().all(|table| exclusion(keyspace, table).is_some()) {
+        let why = tables.first().and_then(|table| exclusion(keyspace, table)).unwrap_or("it has no table");
+        return Err(format!("{scope}: {why}"));
     }
     Ok(tables.into_iter().map(|table| (keyspace, table)).collect())
 }

@@ -158,6 +158,19 @@ fn a_view_whose_keys_change_between_all_reads_has_no_difference() {
 }
 
 #[test]
+fn two_partitions_that_share_one_row_of_a_view_are_a_difference() {
+    let mut cluster = Replicas::new(3, 3);
+    cluster.run("CREATE TABLE z (p decimal PRIMARY KEY, v int)");
+    cluster.build(
+        "CREATE MATERIALIZED VIEW zv AS SELECT * FROM z WHERE p IS NOT NULL AND v IS NOT NULL PRIMARY KEY (v, p)",
+    );
+    cluster.run("INSERT INTO z (p, v) VALUES (1.0, 5)");
+    assert_eq!(found(&cluster.check()), [""; 0]);
+    cluster.run("INSERT INTO z (p, v) VALUES (1.00, 5)");
+    assert_eq!(found(&cluster.check()), ["k.z p = 1.0; : Changed [] materialized view k.zv"]);
+}
+
+#[test]
 fn a_replica_of_a_unique_index_is_named_by_the_value() {
     let mut cluster = Replicas::new(3, 3);
     cluster.build(UNIQUE);
@@ -257,11 +270,18 @@ fn a_scope_takes_a_base_with_its_views_and_a_wrong_one_is_refused() {
     cluster.build(UNIQUE);
     cluster.run("CREATE TABLE other (p int PRIMARY KEY)");
     cluster.run("CREATE TABLE loose (p int PRIMARY KEY) WITH transactional_mode = 'off'");
+    cluster.run("INSERT INTO t (p, c, g) VALUES (1, 1, 0)");
+    cluster.run("INSERT INTO t (p, c, g) VALUES (1, 2, 0)");
+    cluster.build("CREATE UNIQUE INDEX failed ON t (g)");
+    let notes = Vec::from_iter(cluster.check().notes);
+    assert!(matches!(&notes[..], [one, other] if one.contains("failed") && other.contains("quorum")), "{notes:?}");
     let tables = |scope: &str| {
         Check::new(&cluster.schema, &[scope.to_owned()], Hlc(0), cluster.limits).map(|check| check.progress().tables)
     };
-    assert_eq!(["k", "k.t", "k.by_g", "k.one_v", "k.other"].map(tables), [4, 3, 3, 3, 1].map(Ok));
-    for (scope, why) in [("K", "no keyspace"), ("k.", "no table"), ("k.loose", "accordd repair")] {
+    assert_eq!(["k", "k.t", "k.by_g", "k.one_v", "k.\"other\""].map(tables), [4, 3, 3, 3, 1].map(Ok));
+    for (scope, why) in
+        [("K", "no keyspace"), ("k.", "no table"), ("k.loose", "accordd repair"), ("k.failed", "has failed")]
+    {
         assert!(tables(scope).unwrap_err().contains(why), "{scope}");
     }
 }

@@ -32,7 +32,7 @@ pub(crate) struct Args {
     pub config: Option<PathBuf>,
     /// The client address of a node to run the check, which still covers all nodes. Repeat for several.
     #[arg(long = "contact", value_name = "HOST[:PORT]", value_parser = client_args::parse_contact)]
-    #[arg(required_unless_present = "config")]
+    #[arg(default_value = "127.0.0.1:9042")]
     pub contacts: Vec<String>,
     /// What to check; all transactional tables by default. A table is checked with its views and indexes.
     #[arg(value_name = "KEYSPACE[.TABLE]")]
@@ -65,7 +65,8 @@ enum Failure {
 /// # Errors
 /// The configuration, the login or a name is invalid.
 pub(crate) fn run(args: &Args) -> Result<u8, Error> {
-    let nodes = operator::contacts("check", args.config.as_deref(), &args.contacts, &args.security)?;
+    let addresses = if args.config.is_some() { &[] } else { &args.contacts[..] };
+    let nodes = operator::contacts("check", args.config.as_deref(), addresses, &args.security)?;
     let report = super::runtime()?.block_on(run_on_any(&nodes, args))?;
     if args.json {
         say(&format!("{}\n", serde_json::to_string(&report).expect("a report has only text and numbers")));
@@ -116,7 +117,10 @@ async fn run_on_any(nodes: &[(String, Security)], args: &Args) -> Result<Report,
 async fn run_on(address: &str, security: &Security, args: &Args) -> Result<Report, Failure> {
     let options = ConnectOptions { credentials: security.credentials.clone(), ..ConnectOptions::default() };
     let connection = Connection::connect_with_tls(address, &options, security.tls.as_ref()).await;
-    let connection = connection.map_err(|error| Failure::Unreachable(error.to_string()))?;
+    let connection = connection.map_err(|error| match error {
+        client::Error::Auth { .. } => Failure::Refused(error.to_string()),
+        _ => Failure::Unreachable(error.to_string()),
+    })?;
     let timeout_ms = u32::try_from(args.wait.as_millis()).unwrap_or(u32::MAX);
     let mut request = Request::Start { scopes: args.scopes.clone(), rate: args.rate, timeout_ms };
     let mut reported = Instant::now();

@@ -91,6 +91,7 @@ pub(super) fn report(report: &Report) -> String {
     if unlisted > 0 {
         lines.push(format!("and {} in other partitions", count(unlisted, "row")));
     }
+    lines.extend(report.notes.iter().map(|note| format!("note: {note}")));
     lines.extend(report.gaps.iter().map(|gap| format!("incomplete: {gap}")));
     let verdict = match report.differing_rows {
         0 if report.gaps.is_empty() => "no difference".to_owned(),
