@@ -135,6 +135,11 @@ fn every_truncation_of_a_transaction_is_a_syntax_error() {
     );
     parse(&text).unwrap();
     for end in 0..text.len() {
+        // These are whole statements, which write nothing.
+        if ["BEGIN", "BEGIN TRANSACTION"].contains(&text[..end].trim_end()) {
+            assert_eq!(parse(&text[..end]), parse("START TRANSACTION"));
+            continue;
+        }
         let error = parse(&text[..end]).expect_err(&text[..end]);
         assert_eq!(error.class, Class::Syntax, "{}", &text[..end]);
     }

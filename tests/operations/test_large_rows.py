@@ -47,7 +47,7 @@ class LargeRowsTest(OperationsTest):
                 self.assertRegex(self.attempt(2, text), f"a row of {table} .* row_max", text)
             self.assertRegex(self.status(), f"row_max takes no further data in .*{table}")
             for node in (1, 2):
-                others = f"""{insert} (0, {node}, 0x); {insert} (0, 3, 0x) IF NOT EXISTS;
+                others = f"""{insert} (0, 3, 0x); {insert} (0, {node}, 0x) IF NOT EXISTS;
                     BEGIN BATCH {insert} (7, 0, 0x); {insert} (0, 4, 0x); {insert} (0, 5, 0x) APPLY BATCH;
                     UPDATE {table} SET s = 1 WHERE id = 0; DELETE FROM {table} WHERE id = 0 AND c > 4"""
                 self.assertEqual(self.attempt(node, others), "")
