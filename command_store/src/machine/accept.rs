@@ -1,5 +1,6 @@
 //! Handles Accept, which proposes an execution time and deps, and NotAccept, which proposes invalidation.
 
+use super::update::widened;
 use super::{CommandStore, ReplyTo, Turn};
 use protocol::message::{Accept, AcceptKind, AcceptOutcome, AcceptReply, NotAccept, ReplyVerb};
 use protocol::{Ballot, Command, CommandDiff, Deps, DepsKnown, Hooks, Scope, Status};
@@ -32,9 +33,10 @@ impl<H: Hooks> CommandStore<H> {
             deps: Some((known, proposed.clone())),
             ..CommandDiff::default()
         };
-        self.update(turn, id, &scope, diff);
-        // An Accept for a subset of the keys gets deps only for that subset.
         let asked_keys: Vec<_> = proposed.sets().iter().map(|(key, _)| key.clone()).collect();
+        // A recovery may name only the uncommitted keys, but the store accepts the proposal at every key of its deps.
+        let scope = widened(&scope, &asked_keys).unwrap_or(scope);
+        self.update(turn, id, &scope, diff);
         let deps = if id.kind().is_sync_point() {
             Deps::NONE
         } else {

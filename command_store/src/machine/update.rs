@@ -51,8 +51,13 @@ impl<H: Hooks> CommandStore<H> {
     fn change(&mut self, turn: &mut Turn<'_>, id: TxnId, scope: Option<&Scope>, mut diff: CommandDiff, appends: bool) {
         self.drain.record(id, &diff, &self.hooks);
         let command = &mut self.commands.entry(id).or_default().command;
-        if matches!((command.scope(), scope), (None, _) | (Some(Scope::Part(_)), Some(Scope::Full(_)))) {
-            diff.scope = scope.cloned();
+        match (command.scope(), scope) {
+            (None, _) | (Some(Scope::Part(_)), Some(Scope::Full(_))) => diff.scope = scope.cloned(),
+            // Later votes must see the time at each key for which it is recorded, not only at those known first.
+            (Some(known @ Scope::Part(_)), Some(named)) if diff.execute_at.is_some() => {
+                diff.scope = widened(known, named.keys());
+            }
+            _ => {}
         }
         if let Err(why) = command.allows(&diff)
             && !self.hooks.has_mutant()
@@ -262,6 +267,15 @@ impl<H: Hooks> CommandStore<H> {
     pub(super) fn index_in_home_shard(&self, scope: &Scope) -> usize {
         index_in_home_shard(scope, self.config.node, &self.config.topology)
     }
+}
+
+/// A partial `scope` together with `keys`. `None` if it lacks none of them.
+pub(super) fn widened(scope: &Scope, keys: &[Key]) -> Option<Scope> {
+    let Scope::Part(known) = scope else { return None };
+    if keys.iter().all(|key| known.keys().binary_search(key).is_ok()) {
+        return None;
+    }
+    Some(Scope::Part(Participants::of_keys([known.keys(), keys].concat())))
 }
 
 fn index_in_home_shard(scope: &Scope, node: NodeId, topology: &Topology) -> usize {

@@ -265,3 +265,24 @@ fn accepted_invalidation_clears_the_proposed_deps() {
     assert_eq!((command.status(), command.accepted()), (Status::AcceptedInvalidate, ballot(1)));
     assert_eq!((command.deps_known(), command.deps()), (DepsKnown::Unknown, &Deps::NONE));
 }
+
+#[test]
+fn an_accept_with_a_partial_scope_rules_out_earlier_fast_votes_at_all_its_keys() {
+    let part = |number| Scope::Part(Participants::of_keys(vec![key(number)]));
+    for (first_known, named) in [(None, 2), (Some(2), 1), (Some(2), 2)] {
+        for restarts in [false, true] {
+            let mut replica = Replica::new();
+            if let Some(number) = first_known {
+                replica.effects_over(id(X), part(number), invalidate(ballot(1)));
+            }
+            let proposed = Deps::from_sets([1, 2].map(|number| (key(number), DepSet::stable([]))));
+            replica.effects_over(id(X), part(named), accept(ballot(2), time(X + 20), proposed));
+            if restarts {
+                replica.restart();
+            }
+            let vote = replica.vote(id(X + 10));
+            assert!(vote.witnessed_at > time(X + 20), "{first_known:?} {named} {restarts}");
+            assert_eq!(vote.deps, deps(&[id(X)]));
+        }
+    }
+}
