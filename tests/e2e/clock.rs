@@ -250,6 +250,49 @@ async fn a_cluster_whose_journals_are_a_day_ahead_starts_and_moves() {
     move_keyspace(&processes).await;
 }
 
+#[tokio::test]
+async fn a_node_that_starts_without_a_majority_starts_no_ttl_and_warns_its_readers() {
+    let mut processes = Processes::prepare_with("clock-alone", 3, |_| {});
+    processes.start_all().await;
+    let connection = processes.connect(0).await;
+    run(&connection, &format!("CREATE KEYSPACE k WITH {}", replication(1))).await;
+    for (table, ttl) in [("t", 0), ("d", 600)] {
+        let options = format!("transactional_mode = 'full' AND default_time_to_live = {ttl}");
+        run(&connection, &format!("CREATE TABLE k.{table} (id bigint PRIMARY KEY, v int) WITH {options}")).await;
+    }
+    processes.terminate();
+    processes.start(0);
+    processes.wait_until(|| processes.log(0).contains("does not know the time")).await;
+    let connection = processes.connect(0).await;
+    let send = async |text: &str| connection.query(text, &[], &RequestOptions::default()).await;
+    let mut id = 0;
+    while let Err(error) = send(&format!("INSERT INTO k.t (id, v) VALUES ({id}, 600)")).await {
+        id += 1;
+        assert!(id < 100, "the node serves no partition: {error}");
+    }
+    let read = send(&format!("SELECT v FROM k.t WHERE id = {id}")).await.expect("the node is the only replica");
+    assert!(read.warnings[0].contains("values that have expired"), "{:?}", read.warnings);
+    let expiring = [
+        format!("UPDATE k.t USING TTL 600 SET v = 600 WHERE id = {id}"),
+        format!("INSERT INTO k.d (id, v) VALUES ({id}, 1) IF NOT EXISTS"),
+        format!(
+            "BEGIN TRANSACTION LET r = (SELECT v FROM k.t WHERE id = {id}); \
+             UPDATE k.t USING TTL r.v SET v = 1 WHERE id = {id}; COMMIT TRANSACTION"
+        ),
+    ];
+    for text in &expiring {
+        let error = send(text).await.expect_err(text).to_string();
+        assert!(error.contains("cannot start a TTL"), "{error}");
+    }
+
+    processes.start(1);
+    processes.start(2);
+    processes.wait_healthy().await;
+    for text in &expiring {
+        assert_eq!(send(text).await.expect(text).warnings, [""; 0]);
+    }
+}
+
 /// If the cluster followed one journal, its rows would expire a day early.
 #[tokio::test]
 async fn a_node_whose_journal_is_a_day_ahead_starts_and_is_ready_after_a_rebuild() {

@@ -298,6 +298,12 @@ impl Prepared {
         storages.find(|storage| *storage != Storage::Accord).unwrap_or(Storage::Accord)
     }
 
+    /// Whether a value that it writes may get a TTL, from a USING clause or from the table's default.
+    pub fn may_set_ttl(&self) -> bool {
+        self.template.writes.iter().any(crate::template::WriteUse::may_set_ttl)
+            || self.template.logic.plan.statements.iter().any(|statement| statement.ttl.is_some())
+    }
+
     /// Whether it is a write or a batch with IF.
     pub fn is_conditional(&self) -> bool {
         matches!(self.template.returning, ReturningUse::Applied(_))

@@ -279,6 +279,11 @@ pub trait Backend: 'static {
         Security::default()
     }
 
+    /// Whether transactions still run at the time at which this node stopped, because no majority has told it the present.
+    fn is_time_behind(&self) -> bool {
+        false
+    }
+
     /// The time for `now()` and traces, in microseconds since 1970.
     fn now_us(&self) -> u64 {
         let since = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();

@@ -5,6 +5,7 @@ mod feed;
 mod handshake;
 mod interactive;
 mod old_helpers;
+mod old_time;
 mod quorum;
 mod retry;
 mod statistics;
@@ -490,11 +491,16 @@ impl Session {
         kind: TxnKind,
         bytes: usize,
     ) -> Result<Reply, Error> {
+        let is_behind = self.server.backend().is_time_behind();
+        let warning = if is_behind { old_time::check(statement, manner, kind)? } else { None };
         let own = statement.weight();
         let bytes = if own >= HEAVY_STATEMENT_BYTES { bytes + own } else { bytes };
         let weight = Weight { bytes, returns_rows: statement.columns().is_some() };
         let permit = self.admit(weight)?;
         let mut reply = Reply::new((Rc::clone(&self.server), permit), Arc::clone(statement), manner, kind);
+        if let Some(warning) = warning {
+            reply.warn(warning);
+        }
         reply.meter = self.meter;
         if let Some(progress) = &self.progress {
             reply.waited = progress.waited;

@@ -58,6 +58,11 @@ impl Clock {
         offsets.time.is_none() || offsets.calendar.is_some()
     }
 
+    /// See [`ClockStatus::is_behind`]. It is cheap enough for every request.
+    pub(crate) fn is_behind(&self) -> bool {
+        self.steering.is_some_and(Steering::is_behind)
+    }
+
     /// See [`ClockStatus::refusal`]. It is cheap enough for every request.
     pub(crate) fn refusal(&self) -> Option<String> {
         self.steering.filter(|steering| steering.is_refusing())?.status().refusal()

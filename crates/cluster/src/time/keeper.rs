@@ -206,8 +206,10 @@ impl<H: Hooks> Timekeeper<H> {
         if system.mono < self.next_probe_at {
             return None;
         }
-        // The first probes may be lost, because the links are still opening.
-        let interval = if self.state == State::Waiting { self.config.interval.0 / 10 } else { self.config.interval.0 };
+        // The first probes may be lost, because the links are still opening. A node that is alone must have the time
+        // as soon as its peers can serve its clients.
+        let needs_time = matches!(self.state, State::Waiting | State::Alone);
+        let interval = if needs_time { self.config.interval.0 / 10 } else { self.config.interval.0 };
         self.next_probe_at = system.mono + Micros(interval);
         Some(Message::Probe(system.mono.0))
     }
@@ -336,6 +338,7 @@ impl<H: Hooks> Timekeeper<H> {
     fn step_to(&mut self, system: Now, clock: &NodeClock, offset: i64) {
         if !self.is_set() {
             self.state = State::Provisional;
+            self.status.is_behind = false;
         } else if self.offsets.time >= Some(offset) {
             return;
         }
@@ -375,6 +378,7 @@ impl<H: Hooks> Timekeeper<H> {
         let journal_lead = Micros(floor_of(clock)) - self.offsets.now(system).wall;
         self.status = ClockStatus {
             is_waiting: self.state == State::Waiting,
+            is_behind: self.state == State::Alone,
             system_lead,
             is_outvoted: system_lead.is_some_and(|lead| lead.unsigned_abs() > skew.0),
             cluster_lead: cluster_lead.filter(|lead| self.is_set() && lead.unsigned_abs() > skew.0),

@@ -7,6 +7,8 @@ use protocol::Micros;
 pub struct ClockStatus {
     /// The node has not heard the time from its peers since it started.
     pub is_waiting: bool,
+    /// No majority has answered since it started, so its time is behind by the length of its downtime.
+    pub is_behind: bool,
     /// The lead of its system clock over the majority's, if that has been over a second for a while.
     pub system_lead: Option<i64>,
     /// That lead is above `max_clock_skew`.
@@ -41,6 +43,10 @@ impl ClockStatus {
 
     /// What an operator should correct, although the node is ready.
     pub fn warning(&self) -> Option<String> {
+        if self.is_behind {
+            let text = "this node does not know the time, and starts no TTL, until a majority of the nodes is up";
+            return Some(text.to_owned());
+        }
         if let Some(problem) = self.system_problem().filter(|_| !self.is_outvoted) {
             return Some(problem);
         }

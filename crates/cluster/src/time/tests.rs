@@ -262,6 +262,20 @@ fn a_minority_continues_from_its_latest_journal_unless_that_may_be_from_a_fast_c
 }
 
 #[test]
+fn a_node_reports_that_it_is_behind_until_a_majority_is_up() {
+    let mut nodes = Nodes::new(&[(0, -DAY); 5]);
+    for node in &mut nodes.nodes {
+        node.is_up = false;
+    }
+    for (index, is_behind) in [true, true, false].into_iter().enumerate() {
+        nodes.restart(index);
+        nodes.run(2);
+        assert_eq!(nodes.nodes[0].keeper.status().is_behind, is_behind);
+        assert_eq!(nodes.times()[0] < 0, is_behind);
+    }
+}
+
+#[test]
 fn two_clocks_that_disagree_run_on_the_lower_until_a_third_decides() {
     for error in [DAY, -DAY] {
         let mut nodes = Nodes::new(&[(error, 0), (0, 0), (0, 0)]);

@@ -179,6 +179,10 @@ impl Backend for NodeProxy {
         *self.view.cluster_version.borrow()
     }
 
+    fn is_time_behind(&self) -> bool {
+        self.view.time.is_behind()
+    }
+
     fn now_us(&self) -> u64 {
         self.view.time.calendar().wall.0
     }

@@ -30,6 +30,7 @@ pub(super) struct Steering {
     time: AtomicI64,
     calendar: AtomicI64,
     is_refusing: AtomicBool,
+    is_behind: AtomicBool,
 }
 
 impl Default for Steering {
@@ -39,6 +40,7 @@ impl Default for Steering {
             time: AtomicI64::new(NO_OFFSET),
             calendar: AtomicI64::new(NO_OFFSET),
             is_refusing: AtomicBool::new(false),
+            is_behind: AtomicBool::new(false),
         }
     }
 }
@@ -53,6 +55,10 @@ impl Steering {
         self.is_refusing.load(Ordering::Relaxed)
     }
 
+    pub(super) fn is_behind(&self) -> bool {
+        self.is_behind.load(Ordering::Relaxed)
+    }
+
     pub(super) fn status(&self) -> ClockStatus {
         lock(&self.keeper).as_ref().map(|(keeper, _)| keeper.status()).unwrap_or_default()
     }
@@ -61,6 +67,7 @@ impl Steering {
         let Offsets { time, calendar } = keeper.offsets();
         self.time.store(time.unwrap_or(NO_OFFSET), Ordering::Relaxed);
         self.calendar.store(calendar.unwrap_or(NO_OFFSET), Ordering::Relaxed);
+        self.is_behind.store(keeper.status().is_behind, Ordering::Relaxed);
         self.is_refusing.store(keeper.status().journal_lead.is_some(), Ordering::Relaxed);
     }
 }

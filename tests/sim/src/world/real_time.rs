@@ -4,7 +4,8 @@
 //! at which the client has sent the request, by more than any system clock has been slow.
 //!
 //! The cluster time has two further errors. A starting node takes it from a reply, which has aged on its way. And until a
-//! majority has confirmed its time, a node continues from its journal, so it is held only to that time.
+//! majority has answered, a node continues from its journal. It is held to that time only while it reports this, because
+//! its client port then refuses writes with a TTL.
 
 use super::World;
 use protocol::{Hlc, NodeId, RequestId};
@@ -39,7 +40,7 @@ impl World<'_> {
     pub(super) fn note_request(&mut self, node: NodeId, request: Timed) {
         let state = &self.nodes[node.0 as usize - 1];
         let mut sent_at = state.true_time(self.time);
-        if state.keeper.as_ref().is_some_and(|keeper| !keeper.is_confirmed()) {
+        if state.keeper.as_ref().is_some_and(|keeper| keeper.status().is_waiting || keeper.status().is_behind) {
             sent_at = sent_at.min(state.now(self.time).wall.0);
         }
         self.real_time.sent_at.insert((node, request), sent_at);
