@@ -14,6 +14,7 @@
 //! ```
 
 mod builder;
+mod driver;
 mod duplicates;
 mod fetch;
 mod followers;
@@ -27,6 +28,7 @@ mod run;
 mod view_row;
 
 pub use builder::{Awaited, BuildTask, Builder, TaskResult};
+pub use driver::{Aborted, Driver, DriverAction, DriverOptions, TxnAnswer};
 pub use duplicates::{duplicates_in, read_duplicates};
 pub(crate) use fetch::{read_after, reader};
 pub(crate) use followers::{Followers, KeyFilter};

@@ -1,4 +1,4 @@
-//! Runs the transactions that a [`Guesser`] chooses, until its program is done or the client's time is up.
+//! Performs the actions of a program's [`Driver`] for a client.
 
 use crate::backend::{Answer, Reason};
 use crate::error::Error;
@@ -6,7 +6,7 @@ use crate::heavy;
 use crate::holding::Holding;
 use crate::reply::{Reply, dropped};
 use crate::server::Server;
-use cql_txn::program::{Guesser, Program, Verdict};
+use cql_txn::program::{Aborted, Driver, DriverAction, DriverOptions, Program, TxnAnswer};
 use cql_txn::{TxnResult, decode_result};
 use protocol::{Blob, Micros};
 use std::rc::Rc;
@@ -15,10 +15,28 @@ use tokio::sync::oneshot;
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep};
 
-/// How long a refused attempt waits for the schema that may explain the refusal.
-const SCHEMA_WAIT: Duration = Duration::from_millis(50);
-/// How often a paused write looks for a newer schema.
-const PAUSE_POLL: Duration = Duration::from_millis(10);
+impl Answer {
+    /// What a [`Driver`] needs to know of it.
+    pub fn for_driver(&self) -> TxnAnswer<'_> {
+        match self {
+            Self::Applied { result, .. } => TxnAnswer::Applied(result),
+            Self::NotApplied { reason: Reason::Invalidated | Reason::Unavailable { .. }, txn_id: Some(_), .. } => {
+                TxnAnswer::Refused
+            }
+            Self::NotApplied { .. } | Self::Quorum(_) => TxnAnswer::Failed,
+            Self::Unknown { .. } => TxnAnswer::Unknown,
+        }
+    }
+}
+
+impl From<Aborted> for Error {
+    fn from(aborted: Aborted) -> Self {
+        match aborted {
+            Aborted::Invalid(error) => error.into(),
+            Aborted::Paused(_) | Aborted::ScoutLost | Aborted::OutOfTime(_) => safe_to_retry(&aborted.to_string()),
+        }
+    }
+}
 
 /// Runs `program`, which was bound for the schema of this version, and answers its client.
 pub(crate) fn begin(server: Rc<Server>, mut reply: Reply, program: Program, schema_version: u64) {
@@ -46,71 +64,59 @@ pub(crate) async fn run(
     program: Program,
     schema_version: u64,
 ) -> Result<(Blob, TxnResult), Error> {
-    // The last transaction needs time too.
-    let deadline = Instant::now() + server.config().wait_max.saturating_sub(reply.waited) * 3 / 4;
-    let mut guesser = Guesser::new(program, schema_version, server.config().txn_keys_max);
-    let mut scouts = 0;
+    let began = Instant::now();
+    let options = DriverOptions {
+        schema_version,
+        keys_max: server.config().txn_keys_max,
+        timeout: micros(server.config().wait_max.saturating_sub(reply.waited)),
+        seed: server.backend().now_us(),
+    };
+    let mut driver = Driver::new(program, options);
+    let mut last = None;
     loop {
-        guesser.follow(&server.backend().schema())?;
-        if let Some(pause) = guesser.pause() {
-            if Instant::now() >= deadline {
-                return Err(safe_to_retry(pause.reason()));
+        let action;
+        (action, driver) = next_action(server, reply, driver, began).await?;
+        match action {
+            DriverAction::Submit(bound) => {
+                server.check_size(&bound)?;
+                let kind = bound.kind;
+                let txn = reply.txn(bound);
+                let (sender, receiver) = oneshot::channel();
+                // It may hold many rows.
+                drop(last.take());
+                reply.origin().submit(txn, move |answer, txn_trace| drop(sender.send((answer, txn_trace))));
+                let (answer, txn_trace) = receiver.await.map_err(|_| dropped(kind))?;
+                driver.on_answer(answer.for_driver())?;
+                last = Some((answer, txn_trace));
             }
-            sleep(PAUSE_POLL).await;
-            continue;
-        }
-        let bound;
-        (bound, guesser) = next_txn(server, reply, guesser).await?;
-        if let Some(result) = bound.immediate_result {
-            return Ok((result.clone(), decode_result(&result)?));
-        }
-        server.check_size(&bound)?;
-        let kind = bound.kind;
-        let is_scouting = guesser.is_scouting();
-        scouts += u32::from(is_scouting);
-        let (sender, receiver) = oneshot::channel();
-        reply.origin().submit(reply.txn(bound), move |answer, txn_trace| drop(sender.send((answer, txn_trace))));
-        let (answer, txn_trace) = receiver.await.map_err(|_| dropped(kind))?;
-        let verdict = match &answer {
-            Answer::Applied { result, .. } => guesser.on_result(result)?,
-            Answer::Unknown { .. } if is_scouting => {
-                return Err(safe_to_retry("the read of the transaction's keys timed out"));
+            DriverAction::Sleep(time) => sleep(Duration::from_micros(time.0)).await,
+            DriverAction::Return(result) => return Ok((result.clone(), decode_result(&result)?)),
+            DriverAction::Report => {
+                let (answer, txn_trace) = last.expect("a report follows an answer");
+                let encoded = crate::reservation::result_of(&answer).cloned().unwrap_or_default();
+                let result = reply.record(answer, txn_trace);
+                reply.record_guesses(driver.scouts(), driver.guesser().misses());
+                return Ok((encoded, result?));
             }
-            Answer::NotApplied {
-                reason: Reason::Invalidated | Reason::Unavailable { .. }, txn_id: Some(_), ..
-            } => {
-                // Replicas refuse the keys of a view that they know to be dropped.
-                sleep(SCHEMA_WAIT).await;
-                if guesser.follow(&server.backend().schema())? { Verdict::Again(Micros(0)) } else { Verdict::Done }
-            }
-            _ => Verdict::Done,
-        };
-        let Verdict::Again(pause) = verdict else {
-            let encoded = crate::reservation::result_of(&answer).cloned().unwrap_or_default();
-            let result = reply.record(answer, txn_trace);
-            reply.record_guesses(scouts, guesser.misses());
-            return Ok((encoded, result?));
-        };
-        if pause > Micros(0) {
-            sleep(Duration::from_micros(u128::from_be_bytes(server.moment().random) as u64 % pause.0)).await;
-        }
-        if Instant::now() >= deadline {
-            let misses = guesser.misses();
-            return Err(safe_to_retry(&format!(
-                "the time ran out while looking for the transaction's keys (wrong guesses: {misses})"
-            )));
         }
     }
 }
 
-async fn next_txn(
+fn micros(time: Duration) -> Micros {
+    Micros(time.as_micros().try_into().unwrap_or(u64::MAX))
+}
+
+async fn next_action(
     server: &Rc<Server>,
     reply: &Reply,
-    mut guesser: Guesser,
-) -> Result<(cql_txn::Bound, Guesser), Error> {
+    mut driver: Driver,
+    began: Instant,
+) -> Result<(DriverAction, Driver), Error> {
     // Rows that have no memory to wait in are used here, which slows the reads that would bring more.
-    let holding =
-        guesser.is_costly().then(|| Holding::new(server, None)).filter(|holding| holding.add(guesser.held_bytes()));
-    let next = move || guesser.next_txn().map(|bound| (bound, guesser));
+    let holding = driver.is_costly().then(|| Holding::new(server, None));
+    let holding = holding.filter(|holding| holding.add(driver.guesser().held_bytes()));
+    let schema = server.backend().schema();
+    let now = micros(began.elapsed());
+    let next = move || driver.next_action(now, &schema).map(|action| (action, driver));
     Ok(if holding.is_some() { heavy::compute(server, || reply.is_client_gone(), next).await?? } else { next()? })
 }

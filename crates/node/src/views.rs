@@ -4,9 +4,9 @@ use crate::clients::backend::NodeBackend;
 
 use crate::workers::Worker;
 use cql_server::{Answer, NewTxn, Reason};
-use cql_txn::program::{BuildTask, Builder, Guesser, Program, TaskResult, Verdict};
+use cql_txn::program::{Aborted, BuildTask, Builder, Driver, DriverAction, DriverOptions, Program, TaskResult};
 use protocol::message::KeysListed;
-use protocol::{NoHooks, NodeSet, TxnKind, TxnTrace};
+use protocol::{Micros, NoHooks, NodeSet, TxnKind, TxnTrace};
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -15,8 +15,6 @@ use tokio::time::{sleep, timeout};
 /// The pause between two polls of the builder, with and without a view to build.
 const BUSY_POLL: Duration = Duration::from_millis(5);
 const IDLE_POLL: Duration = Duration::from_millis(100);
-/// The batch log tries a write again later, so it need not outlast contention.
-const MISSES_MAX: u32 = 8;
 
 /// Runs until the task is cancelled. Only the lowest node that is up builds, which saves work and decides nothing.
 pub(crate) async fn run_builder(node: Rc<NodeBackend>) {
@@ -67,29 +65,43 @@ impl Worker {
         let schema = self.view.schema.load_full();
         let program =
             if txn.kind == TxnKind::Write { Program::around(&txn.keys, &txn.body, &schema) } else { Ok(None) };
-        let mut guesser = match program {
-            Ok(Some(program)) => Guesser::new(program, schema.version, self.view.config.limits.txn_keys_max),
+        let program = match program {
+            Ok(Some(program)) => program,
             Ok(None) => return self.transact(txn).await,
             Err(error) => return refused(Reason::Internal, error.message),
         };
-        if let Some(pause) = guesser.pause() {
-            return refused(Reason::Invalidated, format!("{}; try again", pause.reason()));
+        match self.drive(program, schema.version, txn.wants_trace).await {
+            Ok(answered) => answered,
+            Err(Aborted::Invalid(error)) => refused(Reason::Refused, error.message),
+            Err(aborted) => refused(Reason::Invalidated, format!("{aborted}; try again")),
         }
-        while guesser.misses() < MISSES_MAX {
-            let answer = match guesser.next_txn() {
-                Ok(bound) => self.transact(NewTxn::of(bound, txn.wants_trace)).await?,
-                Err(error) => return refused(Reason::Refused, error.message),
-            };
-            let (Answer::Applied { result, .. }, _) = &answer else { return Some(answer) };
-            match guesser.on_result(result) {
-                Ok(Verdict::Done) => return Some(answer),
-                Ok(Verdict::Again(_)) => {}
-                Err(error) => return refused(Reason::Refused, error.message),
+    }
+
+    /// Returns `None` if the node stops first.
+    async fn drive(
+        &self,
+        program: Program,
+        schema_version: u64,
+        wants_trace: bool,
+    ) -> Result<Option<(Answer, Option<Box<TxnTrace>>)>, Aborted> {
+        let began = self.time.now().mono;
+        let config = &self.view.config;
+        let timeout = Micros(config.timeouts.client_deadline.as_micros().try_into().unwrap_or(u64::MAX));
+        let options = DriverOptions { schema_version, keys_max: config.limits.txn_keys_max, timeout, seed: began.0 };
+        let mut driver = Driver::new(program, options);
+        let mut last = None;
+        loop {
+            let action = driver.next_action(self.time.now().mono - began, &self.view.schema.load())?;
+            match action {
+                DriverAction::Submit(bound) => {
+                    last = self.transact(NewTxn::of(bound, wants_trace)).await;
+                    let Some((answer, _)) = &last else { return Ok(None) };
+                    driver.on_answer(answer.for_driver())?;
+                }
+                DriverAction::Sleep(time) => sleep(Duration::from_micros(time.0)).await,
+                DriverAction::Report => return Ok(last),
+                DriverAction::Return(_) => unreachable!("the program has the keys of its native body"),
             }
         }
-        refused(
-            Reason::Invalidated,
-            "other transactions keep changing the keys of the row's views; try again".to_owned(),
-        )
     }
 }

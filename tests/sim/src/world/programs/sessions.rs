@@ -1,4 +1,4 @@
-//! Runs each request as the CQL server does, with the real [`Guesser`] and [`Transaction`]. After a failure or an
+//! Runs each request as the CQL server does, with the real [`Driver`] and [`Transaction`]. After a failure or an
 //! unknown outcome its client sends the statement again, to any node.
 
 use super::super::World;
@@ -6,9 +6,9 @@ use super::{ProgramEvent, Waiter};
 use crate::cql::programs::{Attempt, KEYSPACE, Purpose, Request, Told};
 use crate::options::TICK;
 use cql_txn::interactive::{Context, Transaction};
-use cql_txn::program::{Guesser, Program, Verdict};
+use cql_txn::program::{Aborted, Driver, DriverAction, DriverOptions, Program, TxnAnswer};
 use cql_txn::{Bound, Error, Once, Schema, prepare};
-use protocol::{Blob, ClientOutcome, Mutant, NodeId, TxnKind};
+use protocol::{Blob, ClientOutcome, Micros, Mutant, NodeId, NotApplied, TxnKind};
 use std::sync::Arc;
 
 /// Every second miss needs a write of another request, and a run has fewer that meet.
@@ -36,7 +36,10 @@ struct Running {
     incarnation: u32,
     attempt: Attempt,
     /// `None` for a statement whose keys are known.
-    guesser: Option<Guesser>,
+    driver: Option<Driver>,
+    began: u64,
+    /// The result of the last transaction, if that was applied.
+    result: Option<Blob>,
     /// The transaction that is bound and not sent yet.
     next: Option<Bound>,
     /// The interactive transaction with this statement.
@@ -70,8 +73,8 @@ impl Session {
         Ok((transaction, program))
     }
 
-    /// Binds the current statement. Neither a guesser nor a transaction results if it need not run before COMMIT.
-    fn bind(&self, number: u32, schema: &Arc<Schema>, incarnation: u32) -> Result<Running, Error> {
+    /// Binds the current statement. Neither a driver nor a transaction results if it need not run before COMMIT.
+    fn bind(&self, number: u32, schema: &Arc<Schema>, world: &World<'_>) -> Result<Running, Error> {
         let Request { steps, is_interactive, has_id } = &self.request;
         let attempt = match steps.get(..=self.position) {
             Some(steps) => {
@@ -79,7 +82,16 @@ impl Session {
             }
             None => Attempt::new(Purpose::Commit, steps, schema),
         };
-        let mut running = Running { incarnation, attempt, guesser: None, next: None, transaction: None };
+        let incarnation = world.nodes[self.node.0 as usize - 1].incarnation;
+        let mut running = Running {
+            incarnation,
+            attempt,
+            driver: None,
+            began: world.time,
+            result: None,
+            next: None,
+            transaction: None,
+        };
         let mut program = if *is_interactive {
             let (transaction, program) = self.bind_interactive(schema)?;
             running.transaction = Some(transaction);
@@ -99,30 +111,39 @@ impl Session {
                 program.set_once(once);
             }
         }
-        running.guesser = program.map(|program| Guesser::new(program, schema.version, KEYS_MAX));
+        let timeout = Micros(world.options.deadline * TICK);
+        let options =
+            DriverOptions { schema_version: schema.version, keys_max: KEYS_MAX, timeout, seed: number.into() };
+        running.driver = program.map(|program| Driver::new(program, options));
         Ok(running)
     }
 }
 
 impl Running {
-    /// Takes the views of `schema`. Returns whether the next transaction must wait.
-    fn follow(&mut self, schema: &Arc<Schema>) -> Result<bool, Error> {
-        let Some(guesser) = self.guesser.as_mut().filter(|_| self.next.is_none()) else { return Ok(false) };
+    /// `None` if the statement has nothing to run.
+    fn next_action(&mut self, time: u64, schema: &Arc<Schema>) -> Result<Option<DriverAction>, Aborted> {
+        if let Some(bound) = self.next.take() {
+            return Ok(Some(bound.immediate_result.clone().map_or(DriverAction::Submit(bound), DriverAction::Return)));
+        }
+        let Some(driver) = &mut self.driver else { return Ok(None) };
         // The oracle knows one schema for all views of an attempt, and a truncated table would keep those of another.
         let mut bases =
             self.attempt.bound.tables().filter(|(keyspace, table)| keyspace.name == KEYSPACE && table.view().is_none());
         if schema.version > self.attempt.followed.version && !bases.any(|(_, base)| schema.has_dropped(base.id)) {
-            guesser.follow(schema)?;
             self.attempt.followed = Arc::clone(schema);
         }
-        Ok(guesser.pause().is_some())
+        driver.next_action(Micros(time - self.began), &self.attempt.followed).map(Some)
     }
+}
 
-    fn next_txn(&mut self) -> Result<Option<Bound>, Error> {
-        match &mut self.guesser {
-            Some(guesser) if self.next.is_none() => guesser.next_txn().map(Some),
-            _ => Ok(self.next.take()),
+fn answer_of(outcome: &ClientOutcome) -> TxnAnswer<'_> {
+    match outcome {
+        ClientOutcome::Applied { result, .. } => TxnAnswer::Applied(result),
+        ClientOutcome::NotApplied(NotApplied::Overloaded | NotApplied::Shed(_) | NotApplied::Misplaced) => {
+            TxnAnswer::Failed
         }
+        ClientOutcome::NotApplied(_) => TxnAnswer::Refused,
+        ClientOutcome::Unknown | ClientOutcome::Forgotten => TxnAnswer::Unknown,
     }
 }
 
@@ -166,30 +187,29 @@ impl World<'_> {
             Some(running) => running,
             // The client gets the error for a view that is dropped or not built.
             None if !session.request.steps.iter().all(|step| step.statement.can_run(&schema)) => return Ok(false),
-            None => session.bind(number, &schema, incarnation)?,
+            None => session.bind(number, &schema, self)?,
         };
         let running = session.running.insert(running);
-        if running.follow(&schema)? {
-            self.counters.add("programs: write paused", 1);
-            // The server waits for a newer schema until the client's time is up.
-            if self.programs.rng.percent(90) {
-                self.programs_after(30, ProgramEvent::Resume(number));
-            } else {
-                self.send_again(number, session);
+        let mut bound = match running.next_action(self.time, &schema) {
+            Ok(Some(DriverAction::Submit(bound))) => bound,
+            Ok(Some(DriverAction::Sleep(time))) => {
+                let is_paused = running.driver.as_ref().is_some_and(|driver| driver.guesser().pause().is_some());
+                self.counters.add("programs: write paused", is_paused.into());
+                self.programs_after(time.0 / TICK, ProgramEvent::Resume(number));
+                return Ok(true);
             }
-            return Ok(true);
-        }
-        let Some(mut bound) = running.next_txn()? else { return self.end_step(number, session, None) };
-        if let Some(result) = &bound.immediate_result {
-            return self.end_step(number, session, Some(result));
-        }
+            Ok(Some(DriverAction::Report)) => return self.report_answer(number, session),
+            Ok(Some(DriverAction::Return(result))) => return self.end_step(number, session, Some(&result)),
+            Ok(None) => return self.end_step(number, session, None),
+            Err(aborted) => return self.on_aborted(number, session, aborted),
+        };
         if bound.kind == TxnKind::Write && session.delay > 0 {
             running.next = Some(bound);
             self.programs_after(std::mem::take(&mut session.delay), ProgramEvent::Resume(number));
             return Ok(true);
         }
         let mut attempt = running.attempt.clone();
-        if running.guesser.as_ref().is_some_and(Guesser::is_scouting) {
+        if running.driver.as_ref().is_some_and(|driver| driver.guesser().is_scouting()) {
             attempt.purpose = Purpose::Scout;
             // Other reads need an execution time for the replay.
             if self.options.is_ephemeral && bound.ephemeral_candidate {
@@ -202,27 +222,34 @@ impl World<'_> {
 
     fn take_attempt(&mut self, number: u32, session: &mut Session, outcome: ClientOutcome) -> Result<bool, Error> {
         let running = session.running.as_mut().expect("the session has sent an attempt");
-        let pause = match (outcome, &mut running.guesser) {
-            (ClientOutcome::Applied { result, .. }, guesser) => {
-                let verdict = guesser.as_mut().map_or(Ok(Verdict::Done), |guesser| guesser.on_result(&result))?;
-                let Verdict::Again(pause) = verdict else { return self.end_step(number, session, Some(&result)) };
-                if Told::of(&result) == Told::Missed {
-                    self.count_miss(session);
-                }
-                self.programs.rng.below(pause.0 / TICK + 1)
-            }
-            // The server takes the views of a newer schema, and keeps its guess.
-            (ClientOutcome::NotApplied(_), Some(_)) if session.failures == 0 => {
-                session.failures += 1;
-                50
-            }
-            _ => {
-                self.send_again(number, session);
-                return Ok(true);
-            }
-        };
-        self.programs_after(pause, ProgramEvent::Resume(number));
+        let answer = answer_of(&outcome);
+        running.result = if let TxnAnswer::Applied(result) = answer { Some(result.clone()) } else { None };
+        let Some(driver) = &mut running.driver else { return self.report_answer(number, session) };
+        let misses = driver.guesser().misses();
+        if let Err(aborted) = driver.on_answer(answer) {
+            return self.on_aborted(number, session, aborted);
+        }
+        if driver.guesser().misses() > misses {
+            self.count_miss(session);
+        }
+        self.programs_after(0, ProgramEvent::Resume(number));
         Ok(session.misses < MISSES_MAX)
+    }
+
+    fn report_answer(&mut self, number: u32, session: &mut Session) -> Result<bool, Error> {
+        if let Some(result) = session.running.as_mut().and_then(|running| running.result.take()) {
+            return self.end_step(number, session, Some(&result));
+        }
+        self.send_again(number, session);
+        Ok(true)
+    }
+
+    fn on_aborted(&mut self, number: u32, session: &mut Session, aborted: Aborted) -> Result<bool, Error> {
+        if let Aborted::Invalid(error) = aborted {
+            return Err(error);
+        }
+        self.send_again(number, session);
+        Ok(true)
     }
 
     fn count_miss(&mut self, session: &mut Session) {
