@@ -6,7 +6,7 @@
 //!
 //! These rules decide outcomes, so they are part of the plan format. They need cluster version 4.
 
-use crate::{PLAN_ALLOWANCE, result};
+use crate::{BodyKind, PLAN_ALLOWANCE, result};
 use cql_value::error::{At, Error};
 use protocol::message::ReadOk;
 use protocol::{Blob, Bytes, Execution, Key, SizeLimits};
@@ -62,7 +62,7 @@ impl Allowance {
     /// Whether `body` can carry an allowance.
     #[inline]
     pub fn applies_to(body: &Blob) -> bool {
-        matches!(body.kind, crate::BLOB_PLAN | crate::BLOB_ONCE | crate::BLOB_INDEXED | crate::BLOB_PROGRAM)
+        BodyKind::of(body).is_some_and(BodyKind::has_plan_flags)
     }
 
     /// Replaces the allowance of the plan `body`.

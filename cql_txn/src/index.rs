@@ -10,6 +10,7 @@
 //! body   index id u32 | definition | term | plan          kind 6, with the version of the plan
 //! ```
 
+use crate::BodyKind;
 use crate::plan::{Filter, FilterKind};
 use crate::row::{Row, clustering_of, name_of, stored_values};
 use crate::template::IndexUse;
@@ -56,12 +57,12 @@ impl RowTerm {
         put_bytes(&mut bytes, &lookup.definition);
         put_bytes(&mut bytes, &lookup.start);
         bytes.extend_from_slice(&plan.bytes);
-        Blob { kind: crate::BLOB_INDEXED, version: plan.version, bytes: bytes.into() }
+        Blob { kind: BodyKind::Indexed.tag(), version: plan.version, bytes: bytes.into() }
     }
 
     /// Splits a body of [`Self::attach`] into its term and its plan.
     pub(crate) fn open(kind: u8, body: &[u8]) -> Option<(Self, &[u8])> {
-        if kind != crate::BLOB_INDEXED {
+        if kind != BodyKind::Indexed.tag() {
             return None;
         }
         let mut from = Reader(body);

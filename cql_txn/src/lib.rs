@@ -12,6 +12,7 @@
 
 mod allowance;
 mod bind;
+mod body_kind;
 mod caveat;
 mod check;
 mod expr;
@@ -35,11 +36,12 @@ mod version1;
 
 pub use allowance::Allowance;
 pub use bind::{Action, Bound, ColumnSpec, Prepared, TableAccess, prepare, prepare_at, prepare_local};
+pub use body_kind::BodyKind;
 pub use cql_schema::ddl::{Change, ChangeKind, Ddl, DropStep, TableChange, TypeChange, ViewChange, apply_ddl};
 pub use cql_schema::{
-    BLOB_DDL, Build, ChangedTables, Column, ColumnKind, Commented, DroppedColumn, Electorate, FeedState, Fence,
-    HARDENED_OPTIONS, Index, Keyspace, Layout, Pause, Replication, SCHEMA_TABLE, Schema, SchemaLog, Setting, Storage,
-    Table, TransactionalMode, View, ViewKind, ordered_text, schema_key,
+    Build, ChangedTables, Column, ColumnKind, Commented, DroppedColumn, Electorate, FeedState, Fence, HARDENED_OPTIONS,
+    Index, Keyspace, Layout, Pause, Replication, SCHEMA_TABLE, Schema, SchemaLog, Setting, Storage, Table,
+    TransactionalMode, View, ViewKind, ordered_text, schema_key,
 };
 pub use cql_syntax::ast::IndexTarget;
 pub use cql_syntax::{Normalized, TEXT_MAX, ast, batch_member, normalize, parse, parse_with_names};
@@ -49,7 +51,7 @@ pub use cql_value::{Type, UserType, quote_name, quote_text};
 pub use expr::Moment;
 pub use once::{Once, REQUESTS_TABLE};
 pub use projection::Projection;
-pub use result::{Outcome, Partial, TxnResult, decode_result};
+pub use result::{Outcome, Partial, Rejection, TxnResult, decode_result};
 pub use row::json::{ChangeJson, members_of};
 pub use scan::{CELL_BYTES, PAGE_BYTES, Page, Paging, Row, Scan, ScanStep, Scanned};
 pub use semantics::CqlSemantics;
@@ -82,38 +84,10 @@ pub mod mode_change {
     pub use cql_schema::{Frozen, ModeChange};
 }
 
-/// Blob kind of a plan.
-pub const BLOB_PLAN: u8 = 1;
-
 /// Blob kind of a transaction result.
 pub const BLOB_RESULT: u8 = 2;
 
-/// Blob kind of a plan with a request id.
-pub const BLOB_ONCE: u8 = 4;
-
-/// Blob kind of a [`roles::Command`].
-pub const BLOB_ROLES: u8 = 5;
-
-/// Blob kind of a plan that only reads, with the index lookup that narrows its reads. It needs
-/// [`protocol::ClusterVersion::V3`].
-pub const BLOB_INDEXED: u8 = 6;
-
-/// Blob kind of the body of a range read for a vector search. It needs [`protocol::ClusterVersion::V3`].
-pub const BLOB_RANKED: u8 = 7;
-
-/// Blob kind of a transaction on a [`register`], and of its result. It needs [`protocol::ClusterVersion::V3`].
-pub const BLOB_REGISTER: u8 = 8;
-
-/// Blob kind of a [`by_timestamp::late_write`]. It needs [`protocol::ClusterVersion::V3`].
-pub const BLOB_LATE_WRITE: u8 = 9;
-
-/// Blob kind of a [`by_timestamp::Receipt::copy`]. It needs [`protocol::ClusterVersion::V4`].
-pub const BLOB_BATCH_COPY: u8 = 10;
-
-/// Blob kind of a [`program`]. It needs [`protocol::ClusterVersion::V4`].
-pub const BLOB_PROGRAM: u8 = 11;
-/// Blob kind of a [`mode_change::Batch`]. It needs [`protocol::ClusterVersion::V3`].
-pub const BLOB_COPY: u8 = 28;
+const BLOB_PROGRAM: u8 = BodyKind::Program.tag();
 
 /// The first format version of every blob kind.
 pub const BLOB_VERSION: u8 = 1;

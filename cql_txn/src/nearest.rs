@@ -7,6 +7,7 @@
 //! body   length | ranking in MessagePack | kind of the inner body | inner body      kind 7, with the version of the plan
 //! ```
 
+use crate::BodyKind;
 use crate::result::Portion;
 use cql_schema::decode_exactly;
 use cql_value::Similarity;
@@ -49,7 +50,7 @@ impl Ranking {
         put_bytes(&mut bytes, &rmp_serde::to_vec(self).expect("encoding into a vector cannot fail"));
         bytes.push(inner.kind);
         bytes.extend_from_slice(&inner.bytes);
-        Blob { kind: crate::BLOB_RANKED, version: inner.version, bytes: bytes.into() }
+        Blob { kind: BodyKind::Ranked.tag(), version: inner.version, bytes: bytes.into() }
     }
 
     /// Splits the bytes of a body of [`Self::attach`] into the ranking, and the kind and bytes of the inner body.

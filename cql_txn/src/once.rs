@@ -13,6 +13,7 @@
 //! record  request id 16 | statement digest 16 | expiry 8 | result              a write is one record
 //! ```
 
+use crate::BodyKind;
 use crate::plan::layout_of;
 use crate::result;
 use crate::row::{captured, late};
@@ -51,7 +52,7 @@ impl Once {
     /// Adds the request id to `body` and its partition to `keys`. A read is left unchanged, because it is safe to
     /// repeat. Fails for DDL.
     pub(crate) fn guard(&self, kind: TxnKind, keys: &mut Vec<Key>, body: &mut Blob) -> Result<(), Error> {
-        if body.kind != crate::BLOB_PLAN {
+        if body.kind != BodyKind::Plan.tag() {
             let message = "a schema statement cannot have a request id; retry it with IF NOT EXISTS or IF EXISTS";
             return Err(Error::invalid(At::NOWHERE, message));
         }
@@ -71,7 +72,7 @@ impl Once {
         let mut bytes = Vec::with_capacity(HEAD + plan.bytes.len());
         self.put(&mut bytes);
         bytes.extend_from_slice(&plan.bytes);
-        Blob { kind: crate::BLOB_ONCE, version: plan.version, bytes: bytes.into() }
+        Blob { kind: BodyKind::Once.tag(), version: plan.version, bytes: bytes.into() }
     }
 
     pub(crate) fn put(&self, out: &mut Vec<u8>) {
@@ -86,7 +87,7 @@ impl Once {
 
     /// The request id of a plan or of a batch's replay.
     pub(crate) fn of_body(body: &Blob) -> Option<Self> {
-        if (body.kind, body.version) == (crate::BLOB_LATE_WRITE, crate::LATE_WRITE_VERSION_2) {
+        if (body.kind, body.version) == (BodyKind::LateWrite.tag(), crate::LATE_WRITE_VERSION_2) {
             return Self::take(&mut Reader(&body.bytes));
         }
         open(body).map(|(once, _)| once)
@@ -112,7 +113,8 @@ impl Once {
 
 /// Splits a body with a request id into its header and its plan.
 pub(crate) fn open(body: &Blob) -> Option<(Once, &[u8])> {
-    if body.kind != crate::BLOB_ONCE || !matches!(layout_of(body.version), crate::BLOB_VERSION | crate::PLAN_VERSION_2)
+    if body.kind != BodyKind::Once.tag()
+        || !matches!(layout_of(body.version), crate::BLOB_VERSION | crate::PLAN_VERSION_2)
     {
         return None;
     }

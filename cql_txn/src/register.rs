@@ -14,6 +14,7 @@
 //! entries  (name | value)*
 //! ```
 
+use crate::BodyKind;
 use cql_value::encoding::{Reader, put_bytes};
 use protocol::{Blob, Bytes, Entry, Execution, Key, PartitionReader, SOLE_ENTRY, TableId, Timestamp};
 
@@ -81,7 +82,7 @@ pub fn finish(version: i64) -> Blob {
 
 /// Whether a proposal was decided, and the state before it. `None` if the transaction was rejected.
 pub fn decode_result(result: &Blob) -> Option<(bool, State)> {
-    if result.kind != crate::BLOB_REGISTER {
+    if result.kind != BodyKind::Register.tag() {
         return None;
     }
     let mut from = Reader(&result.bytes);
@@ -92,7 +93,7 @@ pub fn decode_result(result: &Blob) -> Option<(bool, State)> {
 }
 
 fn blob(bytes: Vec<u8>) -> Blob {
-    Blob { kind: crate::BLOB_REGISTER, version: crate::BLOB_VERSION, bytes: bytes.into() }
+    Blob { kind: BodyKind::Register.tag(), version: crate::BLOB_VERSION, bytes: bytes.into() }
 }
 
 fn begin(operation: u8, known: Option<i64>) -> Vec<u8> {

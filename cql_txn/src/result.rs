@@ -1,10 +1,12 @@
 //! Encodes and decodes the result that a transaction returns to its client.
 
 mod partial;
+mod rejection;
 pub(crate) mod run;
 
 pub use partial::Partial;
 pub(crate) use partial::Portion;
+pub use rejection::Rejection;
 
 use cql_schema::ddl::Change;
 use cql_value::encoding::{Reader, put_bytes, put_count, put_nullable};
@@ -124,7 +126,7 @@ pub(crate) fn rejected(error: &Error) -> Blob {
     let (class, keyspace, table) = match &error.class {
         Class::Syntax => (0, "", ""),
         Class::Unauthorized => (1, "", ""),
-        Class::Invalid | Class::Missing | Class::FunctionFailure { .. } => (2, "", ""),
+        Class::Invalid | Class::Missing | Class::PlanTooLarge | Class::FunctionFailure { .. } => (2, "", ""),
         Class::Config => (3, "", ""),
         Class::AlreadyExists { keyspace, table } => (4, &**keyspace, &**table),
         Class::Server => (5, "", ""),

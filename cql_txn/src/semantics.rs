@@ -34,7 +34,7 @@ use crate::plan::{Plan, layout_of};
 use crate::program;
 use crate::roles::{self, ROLES_TABLE};
 use crate::row::{captured, late};
-use crate::{register, result};
+use crate::{BodyKind, register, result};
 use collect::Reads;
 use cql_schema::ddl::{self, ChangeKind, apply_body};
 use cql_schema::{SCHEMA_TABLE, Schema};
@@ -61,18 +61,23 @@ impl Semantics for CqlSemantics {
         if let Some(bundle) = Bundle::open(body) {
             return bundle.check_format(self);
         }
-        let is_known_plan = matches!(layout_of(body.version), crate::BLOB_VERSION | crate::PLAN_VERSION_2);
-        match (body.kind, body.version) {
-            (crate::BLOB_PLAN | crate::BLOB_ONCE | crate::BLOB_INDEXED, _) if is_known_plan => Ok(()),
-            (crate::BLOB_PROGRAM, version) if layout_of(version) == crate::BLOB_VERSION => Ok(()),
-            (cql_schema::BLOB_DDL, version) if ddl::is_known(version) => Ok(()),
-            (
-                crate::BLOB_ROLES | crate::BLOB_COPY | crate::BLOB_REGISTER | crate::BLOB_LATE_WRITE,
-                crate::BLOB_VERSION,
-            )
-            | (crate::BLOB_BATCH_COPY, crate::BLOB_VERSION)
-            | (crate::BLOB_LATE_WRITE, crate::LATE_WRITE_VERSION_2) => Ok(()),
-            (kind, version) => Err(UnknownFormat(format!("a transaction of kind {kind}, format version {version}"))),
+        let Blob { kind, version, .. } = *body;
+        let is_known = BodyKind::of(body).is_some_and(|kind| match kind {
+            BodyKind::Plan | BodyKind::Once | BodyKind::Indexed => {
+                matches!(layout_of(version), crate::BLOB_VERSION | crate::PLAN_VERSION_2)
+            }
+            BodyKind::Program => layout_of(version) == crate::BLOB_VERSION,
+            BodyKind::Ddl => ddl::is_known(version),
+            BodyKind::Roles | BodyKind::ModeCopy | BodyKind::Register | BodyKind::BatchCopy => {
+                version == crate::BLOB_VERSION
+            }
+            BodyKind::LateWrite => matches!(version, crate::BLOB_VERSION | crate::LATE_WRITE_VERSION_2),
+            BodyKind::Ranked | BodyKind::Bundle => false,
+        });
+        if is_known {
+            Ok(())
+        } else {
+            Err(UnknownFormat(format!("a transaction of kind {kind}, format version {version}")))
         }
     }
 
@@ -80,26 +85,19 @@ impl Semantics for CqlSemantics {
         if let Some(bundle) = Bundle::open(body) {
             return bundle.reader(self, at)(key, rows);
         }
-        if body.kind == crate::BLOB_PROGRAM {
-            return program::reader(body, at)(key, rows);
-        }
-        if body.kind == crate::BLOB_COPY {
-            return copy::read(key, rows);
-        }
-        if key.table == SCHEMA_TABLE {
-            return rows.get(SOLE_ENTRY).unwrap_or_default().to_vec();
-        }
-        if key.table == ROLES_TABLE {
-            return roles::command::read(body, &rows.get(SOLE_ENTRY).unwrap_or_default());
-        }
-        if key.table == REQUESTS_TABLE {
-            return once::read(body, rows, at);
-        }
-        match reads_of(body) {
-            Some(reads) => reads.collect(key, rows, at),
-            None if body.kind == crate::BLOB_REGISTER => register::read(&body.bytes, rows, at).unwrap_or_default(),
-            None if body.kind == crate::BLOB_LATE_WRITE => late::read(body, rows, at).unwrap_or_default(),
-            None => Vec::new(),
+        match BodyKind::of(body) {
+            Some(BodyKind::Program) => program::reader(body, at)(key, rows),
+            Some(BodyKind::ModeCopy) => copy::read(key, rows),
+            _ if key.table == SCHEMA_TABLE => rows.get(SOLE_ENTRY).unwrap_or_default().to_vec(),
+            _ if key.table == ROLES_TABLE => roles::command::read(body, &rows.get(SOLE_ENTRY).unwrap_or_default()),
+            _ if key.table == REQUESTS_TABLE => once::read(body, rows, at),
+            Some(BodyKind::Plan | BodyKind::Once | BodyKind::Indexed) => {
+                reads_of(body).map_or_else(Vec::new, |reads| reads.collect(key, rows, at))
+            }
+            Some(BodyKind::Register) => register::read(&body.bytes, rows, at).unwrap_or_default(),
+            Some(BodyKind::LateWrite) => late::read(body, rows, at).unwrap_or_default(),
+            Some(BodyKind::Ddl | BodyKind::Roles | BodyKind::BatchCopy | BodyKind::Ranked | BodyKind::Bundle)
+            | None => Vec::new(),
         }
     }
 
@@ -107,7 +105,7 @@ impl Semantics for CqlSemantics {
         if let Some(bundle) = Bundle::open(body) {
             return bundle.reader(self, at);
         }
-        if body.kind == crate::BLOB_PROGRAM {
+        if body.kind == BodyKind::Program.tag() {
             return program::reader(body, at);
         }
         let reads = reads_of(body);
@@ -127,71 +125,38 @@ impl Semantics for CqlSemantics {
         if let Some(bundle) = Bundle::open(body) {
             return bundle.is_blind(self);
         }
-        body.kind == crate::BLOB_PLAN && Plan::count_reads(&body.bytes, body.version) == Some(0)
+        body.kind == BodyKind::Plan.tag() && Plan::count_reads(&body.bytes, body.version) == Some(0)
     }
 
     fn size_limits(&self, body: &Blob) -> SizeLimits {
-        if body.kind == bundle::KIND {
-            return bundle::LIMITS;
-        }
-        if matches!(
-            body.kind,
-            crate::BLOB_COPY
-                | crate::BLOB_REGISTER
-                | crate::BLOB_LATE_WRITE
-                | crate::BLOB_BATCH_COPY
-                | crate::BLOB_PROGRAM
-        ) {
-            return SizeLimits::LARGE;
-        }
-        let is_plan = matches!(body.kind, crate::BLOB_PLAN | crate::BLOB_ONCE | crate::BLOB_INDEXED);
-        if is_plan && body.version & crate::PLAN_LARGE != 0 { SizeLimits::LARGE } else { SizeLimits::STANDARD }
+        let Some(kind) = BodyKind::of(body) else { return SizeLimits::STANDARD };
+        let is_large = match kind {
+            BodyKind::Bundle => return bundle::LIMITS,
+            BodyKind::Plan | BodyKind::Once | BodyKind::Indexed => body.version & crate::PLAN_LARGE != 0,
+            BodyKind::Program | BodyKind::ModeCopy | BodyKind::Register | BodyKind::LateWrite | BodyKind::BatchCopy => {
+                true
+            }
+            BodyKind::Ddl | BodyKind::Roles | BodyKind::Ranked => false,
+        };
+        if is_large { SizeLimits::LARGE } else { SizeLimits::STANDARD }
     }
 
     fn execute(&self, body: &Blob, id: TxnId, at: Timestamp, data: &[(Key, Bytes)]) -> Execution {
         if let Some(bundle) = Bundle::open(body) {
             return bundle.execute(self, id, at, data);
         }
-        if body.kind == cql_schema::BLOB_DDL {
-            return execute_ddl(body, at, data);
-        }
-        if body.kind == crate::BLOB_COPY {
-            return copy::execute(body, data);
-        }
-        if body.kind == crate::BLOB_ROLES {
-            return roles::command::execute(body, at, data).unwrap_or_else(|error| reject(&error));
-        }
-        if body.kind == crate::BLOB_REGISTER {
-            return register::execute(&body.bytes, data).unwrap_or_else(|| reject(&unreadable(body)));
-        }
-        if body.kind == crate::BLOB_LATE_WRITE {
-            return late::execute(body, at, data).unwrap_or_else(|| reject(&unreadable(body)));
-        }
-        if body.kind == crate::BLOB_BATCH_COPY {
-            return late::trail::execute(body, at, data).unwrap_or_else(|| reject(&unreadable(body)));
-        }
-        let limit = Allowance::limit_of(body);
-        // This comes first, because the replica may then have skipped the key of the request id.
-        if limit.is_some() && allowance::lacks_data(data) {
-            return reject(&Allowance::error());
-        }
-        if body.kind == crate::BLOB_PROGRAM {
-            return program::execute(body, at, data).unwrap_or_else(|error| reject(&error));
-        }
-        let run = |plan: &[u8], data: &[(Key, Bytes)]| {
-            let Some(plan) = Plan::decode(plan, body.version) else { return Ok(reject(&unreadable(body))) };
-            match execute::run(&plan, body.version, at, data) {
-                Ok(execution) if limit.is_some_and(|limit| allowance::is_above(&execution, limit)) => {
-                    Err(Allowance::error())
-                }
-                Ok(execution) => Ok(execution),
-                Err(Failure::Rejected(error)) => Ok(reject(&error)),
-                Err(too_large @ Failure::TooLarge) => Err(too_large.into_error(self.size_limits(body))),
-            }
-        };
-        let execution = match once::open(body) {
-            Some(once) => once::execute(once, at, data, run),
-            None => plan_bytes(body).ok_or_else(|| unreadable(body)).and_then(|plan| run(plan, data)),
+        let execution = match BodyKind::of(body) {
+            Some(BodyKind::Ddl) => Ok(execute_ddl(body, at, data)),
+            Some(BodyKind::ModeCopy) => Ok(copy::execute(body, data)),
+            Some(BodyKind::Roles) => roles::command::execute(body, at, data),
+            Some(BodyKind::Register) => register::execute(&body.bytes, data).ok_or_else(|| unreadable(body)),
+            Some(BodyKind::LateWrite) => late::execute(body, at, data).ok_or_else(|| unreadable(body)),
+            Some(BodyKind::BatchCopy) => late::trail::execute(body, at, data).ok_or_else(|| unreadable(body)),
+            // This comes first, because the replica may then have skipped the key of the request id.
+            _ if Allowance::limit_of(body).is_some() && allowance::lacks_data(data) => Err(Allowance::error()),
+            Some(BodyKind::Program) => program::execute(body, at, data),
+            Some(BodyKind::Plan | BodyKind::Once | BodyKind::Indexed) => execute_plan(body, at, data),
+            Some(BodyKind::Ranked | BodyKind::Bundle) | None => Err(unreadable(body)),
         };
         execution.unwrap_or_else(|error| reject(&error))
     }
@@ -221,7 +186,7 @@ impl Semantics for CqlSemantics {
 
     fn evades_capture(&self, body: &Blob, keys: &[Key], is_captured: &dyn Fn(TableId) -> bool) -> bool {
         let evades = |kind, version, table| {
-            matches!(kind, crate::BLOB_PLAN | crate::BLOB_ONCE | crate::BLOB_PROGRAM)
+            BodyKind::of_tag(kind).is_some_and(BodyKind::needs_capture_flag)
                 && version & crate::PLAN_CAPTURED == 0
                 && is_captured(table)
         };
@@ -235,17 +200,22 @@ impl Semantics for CqlSemantics {
         if keys.iter().all(|key| generation(key.table).is_none()) {
             return false;
         }
-        if let Some(bundle) = Bundle::open(body) {
-            return bundle.bodies().any(|member| self.evades_views(member, keys, generation));
-        }
-        match body.kind {
-            crate::BLOB_PROGRAM => program::lacks_generation(body, generation),
-            crate::BLOB_LATE_WRITE => true,
-            _ => plan_bytes(body).and_then(|bytes| Plan::decode(bytes, body.version)).is_some_and(
-                |Plan { tables, steps }| {
+        // A body of an unknown kind writes nothing.
+        let Some(kind) = BodyKind::of(body) else { return false };
+        match kind {
+            BodyKind::Bundle => Bundle::open(body)
+                .is_some_and(|bundle| bundle.bodies().any(|member| self.evades_views(member, keys, generation))),
+            BodyKind::Program => program::lacks_generation(body, generation),
+            BodyKind::LateWrite => true,
+            BodyKind::Plan | BodyKind::Once | BodyKind::Indexed => {
+                decode_plan(body).is_some_and(|Plan { tables, steps }| {
                     steps.writes.iter().any(|write| generation(tables[steps.keys[write.key].table].id).is_some())
-                },
-            ),
+                })
+            }
+            // A table gets views only after its change of mode, and the guard then makes a late copy write nothing.
+            BodyKind::ModeCopy => false,
+            // These write no row of a user's table.
+            BodyKind::Ddl | BodyKind::Roles | BodyKind::Ranked | BodyKind::Register | BodyKind::BatchCopy => false,
         }
     }
 
@@ -256,11 +226,17 @@ impl Semantics for CqlSemantics {
 
 /// The encoded plan of a body, without its request id or term; `None` if the body is of another kind.
 fn plan_bytes(body: &Blob) -> Option<&[u8]> {
-    match body.kind {
-        crate::BLOB_PLAN => Some(&body.bytes),
-        crate::BLOB_INDEXED => RowTerm::open(body.kind, &body.bytes).map(|(_, plan)| plan),
-        _ => once::open(body).map(|(_, plan)| plan),
+    match BodyKind::of(body)? {
+        BodyKind::Plan => Some(&body.bytes),
+        BodyKind::Indexed => RowTerm::open(body.kind, &body.bytes).map(|(_, plan)| plan),
+        BodyKind::Once => once::open(body).map(|(_, plan)| plan),
+        BodyKind::Program | BodyKind::Bundle | BodyKind::Ranked | BodyKind::Ddl | BodyKind::Roles => None,
+        BodyKind::Register | BodyKind::LateWrite | BodyKind::BatchCopy | BodyKind::ModeCopy => None,
     }
+}
+
+fn decode_plan(body: &Blob) -> Option<Plan<'_>> {
+    Plan::decode(plan_bytes(body)?, body.version)
 }
 
 fn reads_of(body: &Blob) -> Option<Reads<'_>> {
@@ -278,6 +254,25 @@ pub(crate) fn unreadable(body: &Blob) -> Error {
 
 pub(crate) fn reject(error: &Error) -> Execution {
     Execution { writes: Vec::new(), result: result::rejected(error) }
+}
+
+fn execute_plan(body: &Blob, at: Timestamp, data: &[(Key, Bytes)]) -> Result<Execution, Error> {
+    let limit = Allowance::limit_of(body);
+    let run = |plan: &[u8], data: &[(Key, Bytes)]| {
+        let Some(plan) = Plan::decode(plan, body.version) else { return Ok(reject(&unreadable(body))) };
+        match execute::run(&plan, body.version, at, data) {
+            Ok(execution) if limit.is_some_and(|limit| allowance::is_above(&execution, limit)) => {
+                Err(Allowance::error())
+            }
+            Ok(execution) => Ok(execution),
+            Err(Failure::Rejected(error)) => Ok(reject(&error)),
+            Err(too_large @ Failure::TooLarge) => Err(too_large.into_error(CqlSemantics.size_limits(body))),
+        }
+    };
+    match once::open(body) {
+        Some(once) => once::execute(once, at, data, run),
+        None => plan_bytes(body).ok_or_else(|| unreadable(body)).and_then(|plan| run(plan, data)),
+    }
 }
 
 fn execute_ddl(body: &Blob, at: Timestamp, data: &[(Key, Bytes)]) -> Execution {

@@ -29,6 +29,7 @@ pub(crate) use source::{Choices, KEY_MAX, KeyPart, Source};
 pub(crate) use version::Versions;
 pub(crate) use write::{AssignmentUse, OperandUse, Times, WriteUse, ttl_of};
 
+use crate::BodyKind;
 use crate::caveat::Caveats;
 use crate::plan::{
     ColumnRef, Columns, Header, Item, Op, Part, PlanKey, PlanTable, PlanWrite, Read, ReadMode, Returning, Slices,
@@ -298,7 +299,7 @@ impl Template {
             writes,
         };
         let bytes = steps.encode(&self.encoded_tables).into();
-        let body = Blob { kind: crate::BLOB_PLAN, version: self.body_version(&steps, version), bytes };
+        let body = Blob { kind: BodyKind::Plan.tag(), version: self.body_version(&steps, version), bytes };
         drop(steps);
         let mut derived = Vec::new();
         for key in &self.derived {

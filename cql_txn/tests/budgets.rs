@@ -80,7 +80,8 @@ fn a_plan_that_repeats_a_bound_value_is_refused_before_it_is_built() {
         let value = vec![b'x'; size];
         prepared.bind_within(&[Value::Bytes(&value)], None, &world.schema(), world.version, 2 << 20)
     };
-    let message = bind(1_900_000).unwrap_err().message;
+    let cql_txn::Error { class, message, .. } = bind(1_900_000).unwrap_err();
+    assert_eq!(class, cql_txn::Class::PlanTooLarge);
     assert!(message.contains("at least 38000") && message.contains("2097152 (txn_max)"), "{message}");
     assert!(bind(2000).unwrap().body.bytes.len() < 2 << 20);
 }

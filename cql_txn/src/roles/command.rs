@@ -1,7 +1,7 @@
 //! Transactions on the roles key. Their rules and messages are part of the body's format version.
 
 use super::{Actor, Catalog};
-use crate::{BLOB_ROLES, BLOB_VERSION, Bound, result};
+use crate::{BLOB_VERSION, BodyKind, Bound, result};
 use cql_schema::ddl::{ChangeKind, apply_body};
 use cql_schema::{SCHEMA_TABLE, Schema, decode_exactly, schema_key, stored_version};
 use cql_syntax::roles::{RoleChange, Secret};
@@ -55,7 +55,7 @@ impl Command {
                 .into_iter()
                 .chain([roles_key(largest_group)])
                 .collect(),
-            body: Blob { kind: BLOB_ROLES, version: BLOB_VERSION, bytes: bytes.into() },
+            body: Blob { kind: BodyKind::Roles.tag(), version: BLOB_VERSION, bytes: bytes.into() },
             ephemeral_candidate: is_read,
             immediate_result: None,
             projection: None,

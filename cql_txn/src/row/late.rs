@@ -17,6 +17,7 @@ pub(crate) mod trail;
 mod winners;
 
 use super::{StoredRow, captured, clustering_of, seconds_of};
+use crate::BodyKind;
 use crate::once::{self, Once, REQUESTS_TABLE};
 use crate::register::{put_entries, put_version, take_entries, take_version};
 use crate::result::{self, Outcome};
@@ -79,7 +80,7 @@ impl Receipt {
         bytes.extend_from_slice(&replay.timestamp.to_be_bytes());
         bytes.push(u8::from(replay.was_transactional));
         put_rest(&mut bytes, table, entries);
-        Blob { kind: crate::BLOB_LATE_WRITE, version: crate::LATE_WRITE_VERSION_2, bytes: bytes.into() }
+        Blob { kind: BodyKind::LateWrite.tag(), version: crate::LATE_WRITE_VERSION_2, bytes: bytes.into() }
     }
 
     fn once(self, statement: [u8; 16]) -> Once {
@@ -106,7 +107,7 @@ pub fn late_write(table: &Table, entries: &[Entry], default_timestamp: Option<i6
     let mut bytes = Vec::new();
     put_version(&mut bytes, default_timestamp);
     put_rest(&mut bytes, table, entries);
-    Blob { kind: crate::BLOB_LATE_WRITE, version: crate::BLOB_VERSION, bytes: bytes.into() }
+    Blob { kind: BodyKind::LateWrite.tag(), version: crate::BLOB_VERSION, bytes: bytes.into() }
 }
 
 fn put_rest(out: &mut Vec<u8>, table: &Table, entries: &[Entry]) {

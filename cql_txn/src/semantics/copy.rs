@@ -10,6 +10,7 @@
 //! in the table's replication group, so that an unavailable shard of the table cannot block the schema.
 
 use super::{reject, unreadable};
+use crate::BodyKind;
 use crate::result;
 use crate::row::{Batch, CellWrite, Header, Row, RowWrite, Write, name_of};
 use cql_value::encoding::{Reader, put_bytes};
@@ -33,7 +34,7 @@ impl Batch {
         }
         let guard = Key::new(group, GUARDS_TABLE, &table.0.to_be_bytes());
         keys.insert(keys.partition_point(|key| *key < guard), guard);
-        (keys, Blob { kind: crate::BLOB_COPY, version: crate::BLOB_VERSION, bytes: bytes.into() })
+        (keys, Blob { kind: BodyKind::ModeCopy.tag(), version: crate::BLOB_VERSION, bytes: bytes.into() })
     }
 }
 

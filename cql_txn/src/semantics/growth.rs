@@ -1,6 +1,7 @@
 //! Finds the rows and the columns to which a statement may add data.
 
-use super::plan_bytes;
+use super::decode_plan;
+use crate::BodyKind;
 use crate::plan::{Assigned, Op, Part, Plan, PlanTable, PlanWrite, Value, WriteKind};
 use crate::row::name_of;
 use protocol::{Blob, Bytes, HEADER, Key, TableId};
@@ -17,15 +18,24 @@ fn only_frees(assigned: &Assigned<'_>) -> bool {
 
 /// Calls `visit` with each write in `body`, its table and its partition key. That is empty if the execution computes it.
 fn visit_writes(body: &Blob, visit: &mut dyn FnMut(&PlanWrite<'_>, &PlanTable<'_>, &[u8])) {
-    if body.kind == crate::BLOB_PROGRAM {
-        for plan in crate::program::plans(body) {
-            visit_writes(&plan, visit);
+    let Some(kind) = BodyKind::of(body) else { return };
+    match kind {
+        BodyKind::Program => {
+            for plan in crate::program::plans(body) {
+                visit_writes(&plan, visit);
+            }
         }
-    } else if let Some(Plan { tables, steps }) = plan_bytes(body).and_then(|bytes| Plan::decode(bytes, body.version)) {
-        for write in &steps.writes {
-            let key = &steps.keys[write.key];
-            visit(write, &tables[key.table], &key.partition);
+        BodyKind::Plan | BodyKind::Once | BodyKind::Indexed => {
+            let Some(Plan { tables, steps }) = decode_plan(body) else { return };
+            for write in &steps.writes {
+                let key = &steps.keys[write.key];
+                visit(write, &tables[key.table], &key.partition);
+            }
         }
+        // These carry statements that were admitted earlier, and must not be refused now.
+        BodyKind::Bundle | BodyKind::LateWrite | BodyKind::ModeCopy => {}
+        // These write no row of a user's table.
+        BodyKind::Ddl | BodyKind::Roles | BodyKind::Ranked | BodyKind::Register | BodyKind::BatchCopy => {}
     }
 }
 

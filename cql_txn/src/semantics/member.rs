@@ -5,6 +5,7 @@
 
 use super::collect::is_whole_key;
 use super::slots::READ;
+use crate::BodyKind;
 use crate::plan::{Fetched, Op, Part, Plan, PlanTable, PlanWrite, Read, ReadMode, Slice, Value, WriteKind, fetched_of};
 use crate::row::{WrittenRow, written_rows};
 use cql_value::encoding::{Reader, put_bytes, put_count, put_nullable};
@@ -17,13 +18,15 @@ pub(super) fn bundling(body: &Blob) -> Bundling {
     if body.version & (crate::PLAN_LARGE | crate::PLAN_METERED) != crate::PLAN_LARGE {
         return Bundling::Never;
     }
-    match body.kind {
-        crate::BLOB_PLAN if Plan::decode(&body.bytes, body.version).is_some_and(|plan| can_share(&plan)) => {
+    let Some(kind) = BodyKind::of(body) else { return Bundling::Never };
+    match kind {
+        BodyKind::Plan if Plan::decode(&body.bytes, body.version).is_some_and(|plan| can_share(&plan)) => {
             Bundling::Shared
         }
-        crate::BLOB_PLAN | crate::BLOB_ONCE => Bundling::Apart,
-        crate::BLOB_PROGRAM => crate::program::bundling(body),
-        _ => Bundling::Never,
+        BodyKind::Plan | BodyKind::Once => Bundling::Apart,
+        BodyKind::Program => crate::program::bundling(body),
+        BodyKind::Indexed | BodyKind::Ranked | BodyKind::Ddl | BodyKind::Roles | BodyKind::Bundle => Bundling::Never,
+        BodyKind::Register | BodyKind::LateWrite | BodyKind::BatchCopy | BodyKind::ModeCopy => Bundling::Never,
     }
 }
 
@@ -57,7 +60,7 @@ fn can_share(plan: &Plan<'_>) -> bool {
 
 /// See [`protocol::Semantics::read_after`]. [`super::slots`] describes `data`.
 pub(super) fn read_after(body: &Blob, key: &Key, data: &[u8], write: &[u8]) -> Option<Vec<u8>> {
-    if body.kind != crate::BLOB_PLAN {
+    if body.kind != BodyKind::Plan.tag() {
         return crate::program::read_after(body, key, data, write);
     }
     if data.is_empty() {

@@ -3,6 +3,7 @@
 
 use super::CqlSemantics;
 use super::slots::Slots;
+use crate::BodyKind;
 use crate::once::REQUESTS_TABLE;
 use crate::plan::{Op, Part, Plan, PlanTable, Test, Value, WriteKind};
 use cql_syntax::ast::Comparison;
@@ -44,7 +45,7 @@ impl Semantics for MutantSemantics {
         if let Some(bundle) = Bundle::open(body) {
             return bundle.execute(self, id, at, data);
         }
-        if body.kind == crate::BLOB_PROGRAM
+        if body.kind == BodyKind::Program.tag()
             && let Some(execution) = crate::program::mutants::execute(self.0, body, at, data)
         {
             return execution;
@@ -101,7 +102,7 @@ impl Semantics for MutantSemantics {
 impl MutantSemantics {
     /// The body with `change` applied to its plan; `None` if the body is not a plan.
     fn mutated(&self, body: &Blob, change: impl FnOnce(&mut Plan<'_>)) -> Option<Blob> {
-        if body.kind != crate::BLOB_PLAN {
+        if body.kind != BodyKind::Plan.tag() {
             return None;
         }
         let mut plan = Plan::decode(&body.bytes, body.version)?;

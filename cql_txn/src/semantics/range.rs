@@ -4,6 +4,7 @@ use super::collect::Reads;
 use super::meter::Meter;
 use super::returned;
 use super::slots::Slots;
+use crate::BodyKind;
 use crate::index::RowTerm;
 use crate::nearest::{Leaders, Ranking};
 use crate::plan::{Plan, Returning};
@@ -30,15 +31,15 @@ pub(super) struct PageReader<'a> {
 impl<'a> PageReader<'a> {
     /// Returns `None` unless `body` is the read of one partition for a page.
     pub(super) fn of(body: &'a Blob, at: Timestamp) -> Option<Self> {
-        let (ranking, kind, bytes) = match body.kind {
-            crate::BLOB_RANKED => {
-                Ranking::open(&body.bytes).map(|(ranking, kind, bytes)| (Some(ranking), kind, bytes))?
-            }
-            kind => (None, kind, &body.bytes[..]),
+        let (ranking, kind, bytes) = if body.kind == BodyKind::Ranked.tag() {
+            Ranking::open(&body.bytes).map(|(ranking, kind, bytes)| (Some(ranking), kind, bytes))?
+        } else {
+            (None, body.kind, &body.bytes[..])
         };
-        let (term, bytes) = match kind {
-            crate::BLOB_PLAN => (None, bytes),
-            _ => RowTerm::open(kind, bytes).map(|(term, bytes)| (Some(term), bytes))?,
+        let (term, bytes) = if kind == BodyKind::Plan.tag() {
+            (None, bytes)
+        } else {
+            RowTerm::open(kind, bytes).map(|(term, bytes)| (Some(term), bytes))?
         };
         let plan = Plan::decode(bytes, body.version)?;
         let ([key], Returning::Rows { items, limit, page: Some(page), .. }) =

@@ -3,6 +3,7 @@
 use super::expand::{self, successor};
 use super::size::PlanSize;
 use super::{FilledPlan, Filling, ItemUse, KeyPart, LimitUse, ReturningUse, Template, Value};
+use crate::BodyKind;
 use crate::index::RowTerm;
 use crate::plan::{Header, PageLimit, Returning, Slice, Slices, Steps};
 use cql_value::error::Error;
@@ -119,7 +120,7 @@ impl Template {
             logic: None,
         };
         let bytes = steps.encode(&self.encoded_tables).into();
-        let mut body = Blob { kind: crate::BLOB_PLAN, version: self.body_version(&steps, wanted.version), bytes };
+        let mut body = Blob { kind: BodyKind::Plan.tag(), version: self.body_version(&steps, wanted.version), bytes };
         drop(steps);
         if let Some(index) = self.row_index.as_ref().filter(|_| wanted.version >= ClusterVersion::V3) {
             body = RowTerm::attach(&index.lookup(&self.filters(values)?), body);

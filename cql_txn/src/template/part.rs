@@ -2,6 +2,7 @@
 
 use super::TableUse;
 use super::stored::add_reads;
+use crate::BodyKind;
 use crate::plan::{
     Columns, Header, List, Op, Plan, PlanKey, PlanTable, PlanWrite, Read, ReadMode, Returning, Slices, Steps, Value,
     WriteKind,
@@ -18,7 +19,7 @@ use std::collections::BTreeMap;
 /// It has the same keys, and neither reads nor writes the others. Returns `None` if `body` is no plan.
 pub fn plan_part(body: &Blob, storage: Storage, is_taken: impl Fn(usize) -> bool) -> Option<Blob> {
     let Plan { tables, mut steps } =
-        Plan::decode(&body.bytes, body.version).filter(|_| body.kind == crate::BLOB_PLAN)?;
+        Plan::decode(&body.bytes, body.version).filter(|_| body.kind == BodyKind::Plan.tag())?;
     let mut uses = Vec::from_iter(tables.iter().map(|table| use_of(table, storage)));
     for write in &steps.writes {
         uses[steps.keys[write.key].table].gc_grace = write.grace.unwrap_or_default();
@@ -47,7 +48,8 @@ pub fn plan_part(body: &Blob, storage: Storage, is_taken: impl Fn(usize) -> bool
 /// For each of `keys`, the plan with which Accord runs the writes of the batch `body` to that partition, which is its only
 /// key. The batch must have passed its constraints. Returns `None` unless `body` only writes, and has all these keys.
 pub fn partition_plans(body: &Blob, keys: &[&Key]) -> Option<Vec<Blob>> {
-    let Plan { tables, steps } = Plan::decode(&body.bytes, body.version).filter(|_| body.kind == crate::BLOB_PLAN)?;
+    let Plan { tables, steps } =
+        Plan::decode(&body.bytes, body.version).filter(|_| body.kind == BodyKind::Plan.tag())?;
     let Steps { header: Some(header), keys: known, reads, returning: Returning::Nothing, writes, logic: None, .. } =
         steps
     else {

@@ -3,7 +3,7 @@
 //! IN repeats a statement's values for each row that it names, so a small request can give a plan of gigabytes.
 
 use crate::plan::{Assigned, Part, Read, Slice, Value};
-use cql_value::error::{At, Error};
+use cql_value::error::{At, Class, Error};
 use std::cell::Cell;
 
 /// The limit for a caller that has none of its own.
@@ -12,11 +12,9 @@ pub(crate) const PLAN_BYTES_MAX: usize = 64 << 20;
 /// The least that a read or write takes in an encoded plan, without its keys and values.
 pub(super) const ENTRY_BYTES: usize = 5;
 
-const ADVICE: &str = "(txn_max): split it";
-
 /// Whether [`crate::Prepared::bind_within`] has failed because of its limit.
 pub fn is_plan_too_large(error: &Error) -> bool {
-    error.message.ends_with(ADVICE)
+    error.class == Class::PlanTooLarge
 }
 
 /// A lower bound of the encoded size of the reads and writes so far.
@@ -37,8 +35,9 @@ impl PlanSize {
         if total <= most {
             return Ok(());
         }
-        let message = format!("the transaction has at least {total} bytes; the limit here is {most} {ADVICE}");
-        Err(Error::invalid(At::NOWHERE, message))
+        let message =
+            format!("the transaction has at least {total} bytes; the limit here is {most} (txn_max): split it");
+        Err(Error::new(Class::PlanTooLarge, At::NOWHERE, message))
     }
 
     pub(super) fn add_read(&self, read: &Read<'_>) -> Result<(), Error> {

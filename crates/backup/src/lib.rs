@@ -31,6 +31,7 @@ pub mod older_commands;
 pub mod origin;
 pub mod part;
 pub mod pieces;
+mod refusal;
 mod restore;
 pub mod salvage;
 pub mod schedule;

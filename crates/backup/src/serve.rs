@@ -26,7 +26,7 @@ pub fn changes_reply(result: Result<Captured, Error>, roles: Option<(Hlc, Bytes)
         }
         Ok(Captured::Hindered { group, why, lost_until }) => Reply::Hindered(Hindrance { group, why, lost_until }),
         Err(Error::TooOld) => Reply::Gap("the cluster no longer retains the next changes".to_owned()),
-        Err(Error::NotCaptured) => Reply::Gap(crate::wire::CAPTURE_STOPPED.to_owned()),
+        Err(Error::NotCaptured) => Reply::Gap(crate::wire::Refusal::CaptureStopped.to_string()),
         Err(error) => return Err(error.to_string()),
     })
 }

@@ -9,22 +9,13 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeSet;
 
+pub use crate::refusal::Refusal;
+
 /// The kind and version of a request.
 pub const PREFIX: [u8; 2] = [0xd2, 1];
 
 /// How long a node stays paused if the command does not resume it.
 pub const PAUSE_MAX: Micros = Micros::from_secs(2);
-
-/// Why a [`Request::Install`] has had no effect, if another may succeed.
-pub const SCHEMA_CHANGED: &str = "the schema has changed meanwhile";
-/// Starts the error for a [`Request::Complete`] that the table cannot take, for example because of one of its views.
-pub const WRITE_REJECTED: &str = "a write of a logged batch is rejected by table";
-
-/// The [`Reply::Gap`] that follows the last change before `accordd backup stop`.
-pub const CAPTURE_STOPPED: &str = "the capture was stopped";
-
-/// Why a node refuses every request of this connection.
-pub const NOT_SUPERUSER: &str = "only a superuser may take or restore a backup";
 
 /// A request to one node.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

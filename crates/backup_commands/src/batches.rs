@@ -9,7 +9,7 @@ use crate::restore::refused;
 use crate::source::{Piece, Source};
 use crate::text::plain;
 use backup::part::PartId;
-use backup::wire::Request;
+use backup::wire::{Refusal, Request};
 use backup::{BackupId, Load, Stage};
 use cql_txn::REQUESTS_TABLE;
 use cql_txn::by_timestamp::Undecodable;
@@ -117,7 +117,7 @@ impl Batches {
         let node = nodes.available().iter().next().ok_or_else(|| incomplete(nodes))?;
         let (_, reply) = nodes.try_each([(node, request)]).await.pop().ok_or_else(|| incomplete(nodes))?;
         let Err(why) = reply else { return Ok(()) };
-        if !why.starts_with(backup::wire::WRITE_REJECTED) {
+        if Refusal::of(&why) != Some(Refusal::WriteRejected) {
             nodes.fail(node, why);
             return Err(incomplete(nodes));
         }

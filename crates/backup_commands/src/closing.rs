@@ -12,7 +12,7 @@ use crate::nodes::Nodes;
 use crate::omissions::Troubled;
 use crate::text::plain;
 use backup::Groups;
-use backup::wire::{CAPTURE_STOPPED, Hindrance, Reply, Request};
+use backup::wire::{Hindrance, Refusal, Reply, Request};
 use protocol::{ClusterVersion, Hlc, Micros, first_time_at};
 use std::collections::VecDeque;
 
@@ -43,7 +43,7 @@ pub(crate) async fn close_below(
             Some(Ok(Reply::Changes(changes))) if changes.next >= Some(first_time_at(point)) => return Ok(()),
             Some(Ok(Reply::Changes(_))) => candidates.push_back(node),
             // No changes continue this backup.
-            Some(Ok(Reply::Gap(why))) if why == CAPTURE_STOPPED => return Ok(()),
+            Some(Ok(Reply::Gap(why))) if Refusal::of(&why) == Some(Refusal::CaptureStopped) => return Ok(()),
             Some(Ok(Reply::Gap(why) | Reply::Hindered(Hindrance { why, .. })) | Err(why)) => cause = why,
             _ => cause = "the reply of a node is malformed".to_owned(),
         }

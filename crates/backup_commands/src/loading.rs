@@ -5,7 +5,7 @@ use crate::nodes::Nodes;
 use crate::source::{Piece, Source};
 use crate::text::{Reporter, date};
 use backup::part::PartId;
-use backup::wire::{Description, Request, SCHEMA_CHANGED};
+use backup::wire::{Description, Refusal, Request};
 use backup::{BackupId, Load, Manifest, Stage};
 use cql_txn::Schema;
 use protocol::{Bytes, Entry, Hlc, Key, Micros, NoHooks, NodeId, Topology};
@@ -75,7 +75,7 @@ pub(crate) async fn install(nodes: &mut Nodes, roles: &Bytes, next: SchemaStep<'
         let node = nodes.available().iter().next().ok_or_else(|| incomplete(nodes))?;
         match nodes.try_each([(node, request)]).await.pop() {
             Some((_, Ok(_))) => return Ok(()),
-            Some((_, Err(why))) if why == SCHEMA_CHANGED => {}
+            Some((_, Err(why))) if Refusal::of(&why) == Some(Refusal::SchemaChanged) => {}
             Some((_, Err(why))) => {
                 nodes.fail(node, why);
                 return Err(incomplete(nodes));

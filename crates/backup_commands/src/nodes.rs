@@ -5,7 +5,7 @@ use crate::effects::{Link, Network, Pending};
 use crate::text::plain;
 use crate::trust::Signer;
 use crate::{Env, race};
-use backup::wire::{Description, NOT_SUPERUSER, PAUSE_MAX, PREFIX, QuorumStep, Reply, Request};
+use backup::wire::{Description, PAUSE_MAX, PREFIX, QuorumStep, Refusal, Reply, Request};
 use backup::{BackupId, Coverage, pieces};
 use cluster::Cluster;
 use cql_txn::Schema;
@@ -124,7 +124,7 @@ async fn connect(target: &Target, address: &str) -> Result<(Connection, Descript
     match ask(&target.env, &connection, &Request::Describe).await {
         Ok(Reply::Described(description)) => Ok((connection, description)),
         Ok(_) => Err(Error::Failed(format!("{address}: the reply is malformed"))),
-        Err(why) if why == NOT_SUPERUSER => Err(Error::Failed(format!("{address}: {why}"))),
+        Err(why) if Refusal::of(&why) == Some(Refusal::NotSuperuser) => Err(Error::Failed(format!("{address}: {why}"))),
         Err(why) => Err(Error::Unavailable(format!("{address}: {why}"))),
     }
 }

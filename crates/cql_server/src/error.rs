@@ -247,7 +247,7 @@ impl From<cql_txn::Error> for Error {
         match error.class {
             Class::Syntax => Self::Syntax(message),
             Class::Unauthorized => Self::Unauthorized(message),
-            Class::Invalid => Self::Invalid(message),
+            Class::Invalid | Class::PlanTooLarge => Self::Invalid(message),
             Class::Missing => Self::Missing(message),
             Class::Config => Self::Config(message),
             Class::AlreadyExists { keyspace, table } => Self::AlreadyExists { message, keyspace, table },

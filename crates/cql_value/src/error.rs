@@ -47,6 +47,8 @@ pub enum Class {
         /// The names of its operands' types.
         arguments: Vec<String>,
     },
+    /// The plan would exceed the size that the caller of the binder has allowed (0x2200).
+    PlanTooLarge,
 }
 
 /// Why a statement was refused.

@@ -41,6 +41,9 @@ pub enum Error {
     /// Too few replicas have answered.
     #[error("the feed cannot advance: {0}; try again")]
     Unavailable(String),
+    /// The node cannot issue a timestamp, so it can start no round for any shard.
+    #[error("the feed cannot advance: the node has no time; try again")]
+    NoTime,
     /// A replica has sent something that this build cannot read.
     #[error("the feed cannot decode {0}")]
     Unreadable(String),

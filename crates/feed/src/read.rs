@@ -120,7 +120,7 @@ impl Reader for Read {
         };
         match outcome {
             // A refusal often means only that the topology has just changed.
-            Err(Error::Unavailable(_)) if env.now.mono + RETRY_PAUSE < self.deadline => {
+            Err(Error::Unavailable(_) | Error::NoTime) if env.now.mono + RETRY_PAUSE < self.deadline => {
                 self.waiting = Waiting::Until(env.now.mono + RETRY_PAUSE);
                 None
             }

@@ -14,9 +14,6 @@ const SLOW: Micros = Micros::from_millis(300);
 /// The time after which a round without enough answers fails.
 const TIMEOUT: Micros = Micros::from_secs(5);
 
-/// Why a round fails that the node itself cannot start.
-pub(crate) const NO_TIME: &str = "the node has no time";
-
 /// A remark such as ` (node 3 is down)`.
 fn listed(state: &str, nodes: &NodeSet) -> String {
     match &Vec::from_iter(nodes.iter().map(|node| node.0.to_string()))[..] {
@@ -80,7 +77,7 @@ impl Round {
         let overlapping = read.fetch.ranges.iter().flat_map(|range| env.topology.shards_in(*range));
         let shards = Vec::from_iter(BTreeMap::from_iter(overlapping).into_values().cloned());
         let id = env.clock.txn_id(env.now, ReadResolved::shape());
-        let id = id.ok_or_else(|| Error::Unavailable(NO_TIME.to_owned()))?;
+        let id = id.ok_or(Error::NoTime)?;
         let mut first = NodeSet::new();
         for shard in &shards {
             let deciders = coverage::deciders(shard);

@@ -242,7 +242,10 @@ fn a_replay_has_the_form_of_the_version_at_which_its_batch_was_logged_and_change
         let mut cluster = Cluster::new(version, None);
         cluster.is_accord_heard = false;
         assert!(!cluster.in_batch("UPDATE t SET v = 1, l = l + [1] WHERE p = 0"));
-        assert_eq!(cluster.bodies.remove(0).0, if version == ClusterVersion::V3 { 9 } else { cql_txn::BLOB_ONCE });
+        assert_eq!(
+            cluster.bodies.remove(0).0,
+            if version == ClusterVersion::V3 { 9 } else { cql_txn::BodyKind::Once.tag() }
+        );
         cluster.alone("UPDATE t SET v = 2, l = l + [2] WHERE p = 0");
         cluster.is_accord_heard = true;
         for node in NODES {
@@ -259,7 +262,7 @@ fn each_of_many_partitions_gets_its_own_statements() {
     let mut cluster = Cluster::new(ClusterVersion::V4, None);
     let updates = Vec::from_iter((0..1100).map(|p| format!("UPDATE t SET l = l + [{p}] WHERE p = {p}")));
     assert!(cluster.in_batch(&updates.join("; ")));
-    assert!(cluster.bodies.iter().all(|(kind, _)| *kind == cql_txn::BLOB_ONCE));
+    assert!(cluster.bodies.iter().all(|(kind, _)| *kind == cql_txn::BodyKind::Once.tag()));
     assert!((0..1100).all(|p| cluster.numbers("l", p) == [p as i32]));
 }
 

@@ -248,7 +248,7 @@ impl ListsAndSchema {
     fn language<'b>(&self, body: &'b Blob) -> (&dyn Semantics, Cow<'b, Blob>) {
         match body.kind {
             list_append::BODY => (&ListAppend, Cow::Borrowed(body)),
-            CELLS_BODY => (&CqlSemantics, Cow::Owned(Blob { kind: cql_txn::BLOB_PLAN, ..body.clone() })),
+            CELLS_BODY => (&CqlSemantics, Cow::Owned(Blob { kind: cql_txn::BodyKind::Plan.tag(), ..body.clone() })),
             // All members of a bundle have one replication group, and so one language.
             _ if Bundle::open(body).is_some_and(|of| of.bodies().all(|member| member.kind == list_append::BODY)) => {
                 (&ListAppend, Cow::Borrowed(body))

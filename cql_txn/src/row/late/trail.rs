@@ -8,6 +8,7 @@
 //! ```
 
 use super::Receipt;
+use crate::BodyKind;
 use crate::once::{self, Once, REQUESTS_TABLE, Record};
 use crate::result::{self, Outcome};
 use cql_value::encoding::Reader;
@@ -47,7 +48,7 @@ impl Receipt {
     /// The keys and the body of a transaction that only adds `batch` to the captured changes of the shard of `beside`.
     pub fn copy(self, beside: &Key, batch: &[u8]) -> (Vec<Key>, Blob) {
         let bytes = Bytes::copy_of(batch);
-        (vec![self.key(beside)], Blob { kind: crate::BLOB_BATCH_COPY, version: crate::BLOB_VERSION, bytes })
+        (vec![self.key(beside)], Blob { kind: BodyKind::BatchCopy.tag(), version: crate::BLOB_VERSION, bytes })
     }
 
     /// The id of the receipt that is stored as this entry, even if it has expired. `None` for any other entry, and if its

@@ -7,7 +7,7 @@ use crate::text::{self, plain};
 use crate::writer::Writer;
 use crate::{Error, Mutant, ownership};
 use backup::ledger::Ledger;
-use backup::wire::{CAPTURE_STOPPED, Changes, Hindrance, Reply, Request};
+use backup::wire::{Changes, Hindrance, Refusal, Reply, Request};
 use backup::{Groups, Manifest, Segment, SegmentId, Span, Stage};
 use protocol::{ClusterVersion, Hlc, Micros, Timestamp, first_time_at};
 
@@ -131,7 +131,7 @@ impl<'a> Follower<'a> {
 
     async fn finish(&self, why: &str, needs_full: bool) -> Result<Ending, Error> {
         match self.times {
-            Some((end, _)) if why == CAPTURE_STOPPED => {
+            Some((end, _)) if Refusal::of(why) == Some(Refusal::CaptureStopped) => {
                 self.capture.state.borrow_mut().is_following = true;
                 if needs_full {
                     self.capture.env.log("the changes lack quorum and hardened tables, so a last full backup follows");

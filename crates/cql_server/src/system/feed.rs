@@ -78,7 +78,9 @@ pub(crate) struct FeedRead {
 impl From<feed::Error> for Error {
     fn from(error: feed::Error) -> Self {
         match error {
-            feed::Error::Unavailable(_) => Self::Unavailable { message: error.to_string(), required: 1, alive: 0 },
+            feed::Error::Unavailable(_) | feed::Error::NoTime => {
+                Self::Unavailable { message: error.to_string(), required: 1, alive: 0 }
+            }
             feed::Error::Unreadable(_) => Self::Server(error.to_string()),
             feed::Error::BadState => Self::Protocol(error.to_string()),
             _ => Self::Invalid(error.to_string()),

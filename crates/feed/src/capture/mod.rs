@@ -97,7 +97,7 @@ impl Reader for CaptureRead {
             Kind::Changes(read) => read.advance(env, context),
         };
         match outcome.transpose()? {
-            Err(Error::Unavailable(_)) | Ok(Captured::Hindered { lost_until: None, .. })
+            Err(Error::Unavailable(_) | Error::NoTime) | Ok(Captured::Hindered { lost_until: None, .. })
                 if env.now.mono < self.began + REFUSAL_WAIT =>
             {
                 let until = env.now.mono + Micros(REFUSAL_WAIT.0 / 2);
@@ -145,7 +145,7 @@ fn hindered<'s>(
 /// The outcome of a request whose read of `group` alone has failed.
 fn blame<'s>(group: u8, schemas: impl IntoIterator<Item = &'s Schema>, error: Error) -> Outcome {
     Ok(Some(match error {
-        Error::Unavailable(why) if why == crate::round::NO_TIME => return Err(Error::Unavailable(why)),
+        Error::NoTime => return Err(Error::NoTime),
         Error::Unavailable(why) => hindered(group, schemas, &why, None),
         Error::Gap(end) => hindered(group, schemas, "a node has lost the only replica of some rows", Some(end)),
         other => hindered(group, schemas, &other.to_string(), None),

@@ -2,7 +2,7 @@
 
 use super::MALFORMED;
 use crate::topology::Host;
-use backup::wire::{QuorumStep, WRITE_REJECTED};
+use backup::wire::{QuorumStep, Refusal};
 use backup::{BackupId, Stage, staging_prefix};
 use cql_server::{Answer, NewTxn, Reason};
 use cql_txn::{Outcome, decode_result};
@@ -38,7 +38,7 @@ pub(super) async fn complete(host: &Host, id: BackupId, write: &[u8]) -> Result<
             && Stage::of(table) == Stage::Transactional
     });
     let (_, table) = staged.ok_or("a batch's write is not to a table that is being restored")?;
-    let rejected = |why: &str| format!("{WRITE_REJECTED} {}: {why}", table.name);
+    let rejected = |why: &str| format!("{} {}: {why}", Refusal::WriteRejected, table.name);
     let (keys, body) = write.transaction(table);
     match host.backend.worker.transact_with_views(NewTxn::write(keys, body)).await {
         Some((Answer::Applied { result, .. }, _)) => match decode_result(&result).map(|result| result.outcome) {

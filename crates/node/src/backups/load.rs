@@ -3,7 +3,7 @@
 use super::{STOPPING, off_thread};
 use crate::topology::Host;
 use backup::serve::{check_load, installed};
-use backup::wire::{Mark, SCHEMA_CHANGED};
+use backup::wire::{Mark, Refusal};
 use backup::{BackupId, Stage};
 use cluster::Proposal;
 use cql_server::{Answer, NewTxn};
@@ -95,7 +95,7 @@ pub(super) async fn install(host: &Host, schema: &[u8], roles: &[u8]) -> Result<
     host.backend.worker.submit(txn, move |answer, _| drop(answered.send(answer)));
     match answer.await {
         Ok(Answer::Applied { result, .. }) if Proposal::is_installed(&result) => {}
-        Ok(Answer::Applied { .. }) => return Err(SCHEMA_CHANGED.to_owned()),
+        Ok(Answer::Applied { .. }) => return Err(Refusal::SchemaChanged.to_string()),
         Ok(Answer::NotApplied { text, .. }) => return Err(text),
         _ => return Err("it is not known whether the schema was installed".to_owned()),
     }

@@ -14,7 +14,7 @@ pub use stopped::StoppedNode;
 
 use crate::topology::Host;
 use backup::serve::without_hindrance;
-use backup::wire::{Description, NOT_SUPERUSER, PREFIX, Reply, Request, page_message};
+use backup::wire::{Description, PREFIX, Refusal, Reply, Request, page_message};
 use backup::{Groups, Stage};
 use cql_server::Caller;
 use protocol::message::FetchEntries;
@@ -35,8 +35,8 @@ pub(crate) fn relay(host: Option<Rc<Host>>, request: Vec<u8>, caller: Caller, an
         let reply = match &host {
             None => Err(STOPPING.to_owned()),
             Some(host) if !caller.is_operator => {
-                host.backend.view.security.audit_operation(&caller, "backup", Some(NOT_SUPERUSER));
-                Err(NOT_SUPERUSER.to_owned())
+                host.backend.view.security.audit_operation(&caller, "backup", Some(Refusal::NotSuperuser.text()));
+                Err(Refusal::NotSuperuser.to_string())
             }
             Some(host) => admit(host, request, &caller).await,
         };

@@ -165,7 +165,7 @@ impl QuorumService {
             quorum: None,
             leaves_quorum: None,
         };
-        if txn.body.kind == cql_txn::BLOB_REGISTER {
+        if txn.body.kind == cql_txn::BodyKind::Register.tag() {
             return worker.submit(txn, move |answer, _| then(verdict_of(answer)));
         }
         spawn_local(async move {

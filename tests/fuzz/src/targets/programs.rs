@@ -4,7 +4,7 @@
 
 use super::InputReader;
 use crate::{Outcome, Replica, Target, measure_memory};
-use cql_txn::{BLOB_PROGRAM, Bound, CqlSemantics, Once, Outcome as Answer, Schema, decode_result};
+use cql_txn::{BodyKind, Bound, CqlSemantics, Once, Outcome as Answer, Schema, decode_result};
 use protocol::{Blob, Bytes, Execution, Semantics};
 use std::sync::LazyLock;
 
@@ -69,7 +69,7 @@ pub(super) static FIXTURE: LazyLock<Fixture> = LazyLock::new(|| {
         let execution = replica.run_program(program, |bound| transactions.push(bound)).expect(text);
         assert_eq!(refusal(&execution), None, "{text}");
     }
-    transactions.retain(|bound| bound.body.kind == BLOB_PROGRAM);
+    transactions.retain(|bound| bound.body.kind == BodyKind::Program.tag());
     Fixture { schema: replica.schema(), replica, transactions }
 });
 

@@ -137,7 +137,7 @@ impl World<'_> {
         };
         match page {
             Ok(page) => self.take_page(page, &issuer),
-            Err(Error::Unavailable(_)) => {}
+            Err(Error::Unavailable(_) | Error::NoTime) => {}
             Err(Error::TooOld) if is_too_old => {
                 *consumer = Consumer { copies: std::mem::take(&mut consumer.copies), ..Consumer::default() };
                 self.counters.add("capture: consumer too old", 1);

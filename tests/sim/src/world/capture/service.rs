@@ -6,7 +6,7 @@ use super::{CLUSTER_ID, CaptureEvent, World};
 use crate::options::TICK;
 use crate::world::Event;
 use crate::world::agents::AgentEvent;
-use backup::wire::{Description, PREFIX, Reply, Request, SCHEMA_CHANGED};
+use backup::wire::{Description, PREFIX, Refusal, Reply, Request};
 use backup::{BackupId, Round, Stage};
 use cluster::{Change, Input, Proposal};
 use cql_txn::{Ddl, Outcome, Schema, decode_result, schema_key};
@@ -212,7 +212,7 @@ impl World<'_> {
         };
         let version = match installed {
             Some(version) if Proposal::is_installed(result) => version,
-            Some(_) => return self.reply(call, Err(SCHEMA_CHANGED.to_owned())),
+            Some(_) => return self.reply(call, Err(Refusal::SchemaChanged.to_string())),
             None => match decode_result(result).map(|result| result.outcome) {
                 Ok(Outcome::Schema(_, version)) => version,
                 other => unreachable!("setting the capture gives {other:?}"),

@@ -63,7 +63,7 @@ impl World<'_> {
         let schema = Arc::clone(&self.host(node).published);
         let prepared = cql_txn::parse(text).and_then(|parsed| cql_txn::prepare(&parsed, &schema, None));
         let bound = prepared.and_then(|prepared| prepared.bind(&[], &schema)).expect(text);
-        assert_eq!(bound.body.kind, cql_txn::BLOB_PLAN, "{text}");
+        assert_eq!(bound.body.kind, cql_txn::BodyKind::Plan.tag(), "{text}");
         self.trace.say(self.time, || format!("** {text} at {node}"));
         // Without clients of the lists, a bundle cannot have both languages.
         let may_bundle = self.founding().has_capture && self.options.txn_count == 0;

@@ -68,7 +68,10 @@ impl World<'_> {
         let ticket = self.wait(node, waiter);
         let (_, keys, body) = &txn;
         // The guard is the only key of a transaction that copies nothing.
-        if body.kind == cql_txn::BLOB_COPY && keys.len() > 1 && std::mem::take(&mut self.mixed.trap.holds_copy) {
+        if body.kind == cql_txn::BodyKind::ModeCopy.tag()
+            && keys.len() > 1
+            && std::mem::take(&mut self.mixed.trap.holds_copy)
+        {
             self.mixed.trap.held = Some((node, ticket, txn));
         } else if self.mixed.trap.refuses {
             self.tables_after(1, TableEvent::Abandon(ticket));

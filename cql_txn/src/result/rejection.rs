@@ -1,0 +1,37 @@
+//! The errors in a transaction's result on which its coordinator or client acts.
+//!
+//! Nodes of all releases must compute the same result, and that has no field for a cause. The start of the message
+//! therefore encodes it. Only this file decodes that.
+
+use cql_value::error::{Class, Error};
+
+/// Why a program has written nothing.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Rejection {
+    /// Another transaction has changed what an interactive one has read.
+    Conflict,
+    /// Another row has the value in a unique index.
+    Duplicate,
+    /// The build of a unique index has found rows with the same value.
+    BuildDuplicates,
+    /// The program needed rows outside its footprint.
+    WrongGuess,
+}
+
+impl Rejection {
+    /// The cause of an error from [`crate::decode_result`], if it is one of these.
+    pub fn of(error: &Error) -> Option<Self> {
+        let all = [Self::Conflict, Self::Duplicate, Self::BuildDuplicates, Self::WrongGuess];
+        all.into_iter().find(|cause| error.class == Class::Invalid && error.message.starts_with(cause.prefix()))
+    }
+
+    /// The start of its message, which is a part of the format of results.
+    pub const fn prefix(self) -> &'static str {
+        match self {
+            Self::Conflict => "transaction conflict:",
+            Self::Duplicate => "duplicate value in unique index",
+            Self::BuildDuplicates => cql_schema::QUOTED_DUPLICATES,
+            Self::WrongGuess => super::WRONG_GUESS,
+        }
+    }
+}
