@@ -24,6 +24,7 @@ mod feed;
 mod outcome;
 mod path;
 mod references;
+mod refusals;
 mod render;
 mod round;
 mod rules;

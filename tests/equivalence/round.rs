@@ -6,6 +6,7 @@ use super::compare::{Job, compare};
 use super::coverage::{Coverage, Fact, Proof};
 use super::draw::draw_case;
 use super::path::{KEYSPACE, Path, Table};
+use super::refusals::check_unsent;
 use super::render::Place;
 use super::rules::{self, Rule};
 use super::shape::{Holds, Shape, draw_shapes};
@@ -56,6 +57,7 @@ pub(super) async fn run_round(seed: u64, settings: &Settings, report: &mut Repor
     }
     let jobs = assign(&cases, &settings.paths, &mut report.coverage);
     let cluster = Cluster::start(&shapes).await;
+    check_unsent(&cluster).await;
     let verdicts = compare(&cluster, start, &jobs).await;
     let mut findings = Vec::<Finding<'_>>::new();
     for (Job { case, path }, verdict) in jobs.into_iter().zip(verdicts) {

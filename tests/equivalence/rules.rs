@@ -4,7 +4,7 @@
 
 use super::path::{Companion, Path, Table};
 use super::shape::Shape;
-use super::statement::{Body, Kind, Mutation, Partitions, Phase, Statement};
+use super::statement::{Kind, Mutation, Statement};
 use super::times::Start;
 use super::views::views_of;
 
@@ -12,8 +12,8 @@ listed! {
     Rule {
         // See `omission`.
         FutureWriteTime, ExpiredValue, ForgottenDeletion,
+        // See `refusals.rs`.
         EmptyViewKey,
-        // See `refusal`.
         Transactions, HardenedConditions, HardenedTimestamps, HardenedEmptyValues,
         SerialTimestamps, SerialPartitions, SerialArithmetic,
         MixedBatchWithViews,
@@ -36,29 +36,11 @@ pub(super) fn takes_shape(path: &Path, shape: &Shape) -> bool {
     !shape.has_counters || path.table.is_transactional() && !writes_quorum_table
 }
 
-/// Why the path may answer Invalid. The statement is sent in any case, and is compared if it succeeds.
-pub(super) fn refusal(path: &Path, statement: &Statement, start: Start) -> Option<Rule> {
-    let table = path.table_in(statement.phase);
-    let is_out_of_range = |mutation: &Mutation| {
-        mutation.timestamp.is_some_and(|(timestamp, _)| !(0..start.hardened_limit()).contains(&timestamp))
-    };
-    let may_have_views = path.table == Table::Unbuilt && statement.phase > Phase::Before;
-    let is_mixed = path.wrap_of(statement).companion() == Some(Companion::Quorum)
-        && matches!(statement.body, Body::Write(_))
-        && !statement.is_conditional();
-    let writes_both = !statement.is_read() && statement.partitions() == Partitions::Both;
-    match table {
-        _ if may_have_views && is_mixed => Some(Rule::MixedBatchWithViews),
-        _ if table.is_transactional() => None,
-        _ if matches!(statement.body, Body::Transaction(..)) => Some(Rule::Transactions),
-        Table::Hardened | Table::Serial if statement.has(Kind::AssignEmpty) => Some(Rule::HardenedEmptyValues),
-        Table::Hardened if statement.is_conditional() => Some(Rule::HardenedConditions),
-        Table::Hardened if statement.mutations().iter().any(is_out_of_range) => Some(Rule::HardenedTimestamps),
-        Table::Serial if statement.has_timestamp() => Some(Rule::SerialTimestamps),
-        Table::Serial if writes_both => Some(Rule::SerialPartitions),
-        Table::Serial if statement.has(Kind::Arithmetic) => Some(Rule::SerialArithmetic),
-        _ => None,
-    }
+/// Whether it assigns an empty value to a column that is in the key of a view.
+pub(super) fn empties_view_key(shape: &Shape, statement: &Statement) -> bool {
+    let is_view_key = |column| views_of(shape).iter().any(|view| view.regular == Some(column));
+    let mut parts = statement.mutations().iter().flat_map(|mutation| &mutation.parts);
+    parts.any(|part| part.kind == Kind::AssignEmpty && is_view_key(part.column))
 }
 
 /// Why the path does not run a statement after the `earlier` writes that it has run.
@@ -70,13 +52,11 @@ pub(super) fn omission(
     start: Start,
 ) -> Option<Rule> {
     let table = path.table_in(statement.phase);
-    let is_view_key = |column| {
-        path.table_in(Phase::Final).has_views() && views_of(shape).iter().any(|view| view.regular == Some(column))
-    };
+    // Such a row would fail the build, which all runs of the shape share.
+    if table == Table::Unbuilt && empties_view_key(shape, statement) {
+        return Some(Rule::EmptyViewKey);
+    }
     for new in statement.mutations() {
-        if new.parts.iter().any(|part| part.kind == Kind::AssignEmpty && is_view_key(part.column)) {
-            return Some(Rule::EmptyViewKey);
-        }
         let mut rivals = earlier.iter().flat_map(|earlier| earlier.mutations()).filter(|old| old.overlaps(new));
         if let Some(rule) = rivals.find_map(|old| conflict(table, old, new, start)) {
             return Some(rule);

@@ -9,6 +9,7 @@ use super::event::{Event, Pace};
 use super::outcome::{Context, Outcome};
 use super::path::{Companion, Path, Wrap};
 use super::references;
+use super::refusals::refusals;
 use super::render::Place;
 use super::rules::{self, Rule};
 use super::statement::{Access, Body, Case, Partitions, Phase, Select, Statement};
@@ -267,10 +268,14 @@ impl<'a> Run<'a> {
 
     fn record(&mut self, exchange: Exchange) {
         let statement = self.statement(exchange.index);
-        if matches!(exchange.outcome, Outcome::Refused(ErrorCode::Invalid, _))
-            && let Some(rule) = rules::refusal(self.path, statement, self.start)
-        {
-            return self.except(exchange.index, rule);
+        for refusal in refusals(self.path, self.case().shape, statement, self.start) {
+            if refusal.explains(&exchange.outcome) {
+                return self.except(exchange.index, refusal.rule);
+            }
+            if refusal.forbids(&exchange.outcome) {
+                self.fault
+                    .get_or_insert(format!("statement {} is accepted against {:?}", exchange.index, refusal.rule));
+            }
         }
         if exchange.is_in_parts {
             self.facts.push(Fact::Rule(Rule::BatchInParts));

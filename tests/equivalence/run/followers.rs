@@ -72,7 +72,8 @@ impl Run<'_> {
             let mut numbers = BTreeSet::from_iter(Domain::int().literals.iter().cloned());
             for row in expected.rows() {
                 let Cell::Value(Some(raw)) = &row[1] else { unreachable!("a key has no null") };
-                numbers.insert(decode_int(raw).expect("an int").to_string());
+                // The view has no row for an empty value, which the comparison then reports.
+                numbers.extend(decode_int(raw).ok().map(|number| number.to_string()));
             }
             text += &format!(" AND v0 IN ({})", Vec::from_iter(numbers).join(", "));
         }
