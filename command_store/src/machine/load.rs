@@ -95,6 +95,7 @@ impl<H: Hooks> CommandStore<H> {
             | StoreInput::InformDurable(_)
             | StoreInput::Topology(_)
             | StoreInput::Dropped(_)
+            | StoreInput::Suspicions(_)
             | StoreInput::PeerChanged(_) => return,
         };
         invariant!(!self.commands.contains_key(&id), "{id} is loaded only while it is not in memory");

@@ -57,8 +57,8 @@ use load::Loading;
 use protocol::message::{InformDurable, Reply, ReplyVerb, Request, Unavailable, Verb};
 use protocol::{
     Ballot, BatchNumber, Command, Effect, Effects, Hlc, Hooks, Inbox, Key, KeyMap, Machine, Micros, Mutant, NodeClock,
-    NodeId, Now, Participants, Propagate, Requester, RowAnswer, Scope, Semantics, Size, StoreId, Ticket, Topology,
-    TxnId, TxnKind, paranoid,
+    NodeId, Now, Participants, Propagate, Requester, RowAnswer, Scope, Semantics, Size, StoreId, Suspicions, Ticket,
+    Topology, TxnId, TxnKind, paranoid,
 };
 use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
@@ -129,6 +129,8 @@ pub enum StoreInput {
     Propagate(Box<Propagate>),
     /// The link to a peer closed or reopened, so the peer may have crashed. This is only a hint and may be omitted.
     PeerChanged(NodeId),
+    /// The failure detector's new advice.
+    Suspicions(Arc<Suspicions>),
     /// A newer topology. The node must have persisted it, and deliver no message of its epoch before it.
     Topology(Arc<Topology>),
     /// The tables that a newer schema has dropped. The node must have persisted that schema.
@@ -195,6 +197,7 @@ pub struct CommandStore<H> {
     waiters: BTreeMap<TxnId, Vec<Waiter>>,
     ephemeral_reads: EphemeralReads,
     progress: ProgressLog,
+    suspicions: Arc<Suspicions>,
     loading: Loading,
     reorder: reorder::ReorderBuffer,
     pauses: pause::Pauses,
@@ -227,6 +230,7 @@ impl<H: Hooks> CommandStore<H> {
         watermarks.adopt(&config.topology);
         Self {
             progress: ProgressLog::new(config.progress),
+            suspicions: Arc::default(),
             watermarks,
             capture: feed::Capture::new(&config.topology),
             view_fence: views::ViewFence::default(),
@@ -338,6 +342,7 @@ impl<H: Hooks> CommandStore<H> {
             StoreInput::Loaded { txn_id, command } => self.on_loaded(turn, txn_id, *command),
             StoreInput::Propagate(propagate) => self.on_propagate(turn, *propagate),
             StoreInput::PeerChanged(peer) => self.on_peer_changed(turn.now.mono, peer),
+            StoreInput::Suspicions(suspicions) => self.on_suspicions(turn.now.mono, suspicions),
             StoreInput::Topology(topology) => self.on_topology(topology),
             StoreInput::Dropped(dropped) => {
                 self.learn_captured(turn.now.mono, &dropped);

@@ -3,7 +3,8 @@
 //! A false alarm costs only a status request, because a progress check first asks whether a coordinator is active.
 
 use super::CommandStore;
-use protocol::{Hooks, Micros, NodeId, TxnId};
+use protocol::{Hooks, Micros, NodeId, Suspicions, TxnId};
+use std::sync::Arc;
 
 impl<H: Hooks> CommandStore<H> {
     /// Brings forward the progress checks of the transactions that `peer` was coordinating or recovering.
@@ -13,6 +14,13 @@ impl<H: Hooks> CommandStore<H> {
         for id in orphans {
             self.expedite(id, now);
         }
+    }
+
+    pub(super) fn on_suspicions(&mut self, now: Micros, suspicions: Arc<Suspicions>) {
+        for peer in suspicions.failed.without(&self.suspicions.failed).iter() {
+            self.on_peer_changed(now, peer);
+        }
+        self.suspicions = suspicions;
     }
 
     fn is_coordinated_by(&self, id: TxnId, peer: NodeId) -> bool {

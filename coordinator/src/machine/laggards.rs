@@ -24,8 +24,16 @@ const SMOOTHING: u64 = 8;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Laggards {
     nodes: NodeSet,
-    /// The moving average of each node's vote latency.
-    averages: Vec<(NodeId, Micros)>,
+    voters: Vec<Voter>,
+}
+
+/// The latency of one replica's votes.
+#[derive(Clone, Debug)]
+struct Voter {
+    node: NodeId,
+    average: Micros,
+    count: u64,
+    total: Micros,
 }
 
 impl Laggards {
@@ -40,11 +48,20 @@ impl Laggards {
         } else {
             self.nodes.remove(from);
         }
-        let took = took.min(LATE_THRESHOLD_MAX.0);
-        match self.averages.iter_mut().find(|(node, _)| *node == from) {
-            Some((_, average)) => average.0 = (average.0 * (SMOOTHING - 1) + took) / SMOOTHING,
-            None => self.averages.push((from, Micros(took))),
+        let capped = took.min(LATE_THRESHOLD_MAX.0);
+        match self.voters.iter_mut().find(|voter| voter.node == from) {
+            Some(voter) => {
+                voter.average.0 = (voter.average.0 * (SMOOTHING - 1) + capped) / SMOOTHING;
+                voter.count += 1;
+                voter.total = voter.total + Micros(took);
+            }
+            None => self.voters.push(Voter { node: from, average: Micros(capped), count: 1, total: Micros(took) }),
         }
+    }
+
+    /// For each replica, the number of its votes and the sum of their latencies.
+    pub(super) fn votes(&self) -> impl Iterator<Item = (NodeId, (u64, Micros))> + '_ {
+        self.voters.iter().map(|voter| (voter.node, (voter.count, voter.total)))
     }
 
     /// The latency above which a vote is late: `least`, or more if most nodes are slow.
@@ -61,12 +78,11 @@ impl Laggards {
     /// If the bounds contradict each other, `least` holds.
     #[inline]
     fn times_median(&self, factor: u64, least: Micros, most: Micros) -> Micros {
-        let is_quick = |(_, average): &(NodeId, Micros)| average.0 * factor <= least.0;
-        let quick_count = self.averages.iter().filter(|one| is_quick(one)).count();
-        if quick_count * 2 >= self.averages.len() {
+        let quick_count = self.voters.iter().filter(|voter| voter.average.0 * factor <= least.0).count();
+        if quick_count * 2 >= self.voters.len() {
             return least;
         }
-        let mut averages: SmallVec<[u64; 8]> = self.averages.iter().map(|(_, average)| average.0).collect();
+        let mut averages: SmallVec<[u64; 8]> = self.voters.iter().map(|voter| voter.average.0).collect();
         averages.sort_unstable();
         let usual = averages[(averages.len() - 1) / 2];
         Micros(usual * factor).clamp(least, most.max(least))

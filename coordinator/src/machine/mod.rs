@@ -63,7 +63,7 @@ use protocol::message::{CheckStatusReply, ListKeys, Message, Reply, ReplyVerb};
 use protocol::{
     Ballot, Blob, Cardinality, ClusterVersion, Domain, Effect, Effects, Hlc, Hooks, Inbox, Key, Machine, Micros,
     Mutant, NodeClock, NodeId, NodeSet, NotApplied, Note, Now, ProgressCheck, Range, RequestId, Route, Scope,
-    Semantics, Status, TimerWheel, TxnId, TxnKind, TxnShape, TxnTrace, invariant, paranoid,
+    Semantics, Status, Suspicions, TimerWheel, TxnId, TxnKind, TxnShape, TxnTrace, invariant, paranoid,
 };
 use smallvec::SmallVec;
 use std::sync::Arc;
@@ -132,6 +132,8 @@ pub enum CoordinatorInput {
     },
     /// A newer topology. The node must deliver no reply that was sent in its epoch before it.
     Topology(Arc<Topology>),
+    /// The failure detector's new advice. Every worker gets it.
+    Suspicions(Arc<Suspicions>),
 }
 
 impl CoordinatorInput {
@@ -542,6 +544,7 @@ impl<H: Hooks> Machine for Coordinator<H> {
                 CoordinatorInput::SyncPointWithout { bound, ranges } => {
                     self.sync_without_self((now, hlc), out, bound, &ranges)
                 }
+                CoordinatorInput::Suspicions(suspicions) => self.laggards.missed(&suspicions.slow_voters),
                 CoordinatorInput::Topology(topology) => self.adopt((now, hlc), out, topology),
             }
         }

@@ -1,7 +1,8 @@
 //! A read-only status snapshot of the coordinator, for monitoring.
 
 use super::{Coordinator, Phase};
-use protocol::{Ballot, TxnId};
+use protocol::{Ballot, Micros, NodeId, TxnId};
+use std::collections::BTreeMap;
 
 /// A snapshot of one node's coordinations.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -16,6 +17,8 @@ pub struct CoordinatorSnapshot {
     pub recovering_count: usize,
     /// The active coordinations in id order, up to the requested limit.
     pub active: Vec<ActiveCoordination>,
+    /// For each replica, the number of its votes since the start, and the sum of their latencies.
+    pub votes: BTreeMap<NodeId, (u64, Micros)>,
 }
 
 impl CoordinatorSnapshot {
@@ -24,7 +27,12 @@ impl CoordinatorSnapshot {
         self.active.extend(other.active);
         self.active.sort_unstable_by_key(|one| one.txn_id);
         self.active.truncate(most);
+        for (node, (count, total)) in other.votes {
+            let sum = self.votes.entry(node).or_default();
+            *sum = (sum.0 + count, sum.1 + total);
+        }
         Self {
+            votes: self.votes,
             count: self.count + other.count,
             live_count: self.live_count + other.live_count,
             waiting_count: self.waiting_count + other.waiting_count,
@@ -73,6 +81,7 @@ impl<H> Coordinator<H> {
             recovering_count: self.coordinations.values().filter(|one| is_taken_over(&one.phase)).count()
                 + self.progress_checks.waiting_count(),
             active,
+            votes: self.laggards.votes().collect(),
         }
     }
 }

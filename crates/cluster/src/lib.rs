@@ -8,6 +8,7 @@
 pub mod admission;
 mod agent;
 mod change;
+pub mod detector;
 mod gate;
 pub mod identity;
 mod install;

@@ -1,0 +1,324 @@
+//! Combines the node's own observations with the opinions of its peers.
+
+use super::history::{Episodes, Peak, median, times};
+use super::local::{Gauge, Local};
+use super::message::{Delays, Opinion, Probe, Trouble};
+use super::peer::{GAP_MAX, Peer};
+use super::{LASTING, TICK};
+use protocol::{ClusterVersion, Micros, NodeId, NodeSet, Suspicions, invariant};
+use std::collections::BTreeMap;
+
+/// The interval between probes, for each [`PEERS_PER_INTERVAL`] peers. That limits a node to 320 regular probes a second.
+const INTERVAL: Micros = Micros::from_millis(50);
+const PEERS_PER_INTERVAL: usize = 16;
+
+/// A peer is suspected when a probe is overdue by [`TIMEOUT_FACTOR`] times the usual gap, and at least by this time.
+const TIMEOUT_MIN: Micros = Micros::from_millis(100);
+const TIMEOUT_FACTOR: u64 = 2;
+
+/// A peer is lost when it has been suspected for this many timeouts.
+const LOST_TIMEOUTS: u64 = 8;
+
+/// An operation is slow if it takes this many times as long as at most peers, and at least the minimum for its kind.
+const SLOW_FACTOR: u64 = 4;
+const SLOW_DISK_MIN: Micros = Micros::from_millis(40);
+const SLOW_WORKER_MIN: Micros = Micros::from_millis(250);
+
+/// A slow sync is hung after this time. The clock's reservation may then run out, so that the node issues no more ids.
+const DISK_HUNG: Micros = Micros::from_secs(1);
+const WORKER_HUNG: Micros = LASTING;
+
+/// An operation of this age is reported even if the peers are no better.
+const HUNG_ANYWAY: Micros = Micros::from_secs(5);
+
+/// Lasting trouble, for the operator.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Finding {
+    /// The node that has the trouble.
+    pub node: NodeId,
+    /// What is wrong.
+    pub trouble: Trouble,
+    /// The nodes that observe it. The two ends of a bad link name each other.
+    pub seen_by: NodeSet,
+}
+
+/// What this node knows about a peer.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct PeerReport {
+    /// The peer.
+    pub node: NodeId,
+    /// Its present trouble, however short.
+    pub trouble: Option<Trouble>,
+    /// Whether it says that it cannot serve.
+    pub cannot_serve: bool,
+    /// The last round trip of the probes.
+    pub round_trip: Option<Micros>,
+    /// The delays in its last probe.
+    pub delays: Delays,
+}
+
+/// The failure detector of one node. Its verdicts change only in [`Self::tick`]. All times are monotonic.
+#[derive(Debug)]
+pub struct Detector {
+    node: NodeId,
+    peers: BTreeMap<NodeId, Peer>,
+    ticked_at: Option<Micros>,
+    probed_at: Micros,
+    /// The end of the last pause of this process.
+    resumed_at: Micros,
+    /// How late the ticks and the workers have been.
+    lateness: Peak,
+    /// The latest that a tick has been since the last probes.
+    unreported_pause: Micros,
+    pauses: Episodes,
+    syncs: Gauge,
+    reads: Gauge,
+    workers: Gauge,
+    opinion: Opinion,
+    lost: NodeSet,
+    suspicions: Suspicions,
+}
+
+impl Detector {
+    /// A detector that suspects no node.
+    pub fn new(node: NodeId) -> Self {
+        Self {
+            node,
+            peers: BTreeMap::new(),
+            ticked_at: None,
+            probed_at: Micros(0),
+            resumed_at: Micros(0),
+            lateness: Peak::default(),
+            unreported_pause: Micros(0),
+            pauses: Episodes::default(),
+            syncs: Gauge::default(),
+            reads: Gauge::default(),
+            workers: Gauge::default(),
+            opinion: Opinion::default(),
+            lost: NodeSet::new(),
+            suspicions: Suspicions::default(),
+        }
+    }
+
+    /// Takes a peer's probe.
+    pub fn on_probe(&mut self, now: Micros, from: NodeId, probe: Probe) {
+        let interval = self.interval();
+        if let Some(peer) = self.peers.get_mut(&from) {
+            peer.on_probe(now, interval, probe);
+        }
+    }
+
+    /// Judges this node and the other `members`, and returns the probes to send. `connected` are the peers with an open
+    /// link. Before cluster version 5 there are no probes, and the only verdict is a finding that this node hangs.
+    pub fn tick(
+        &mut self,
+        now: Micros,
+        version: ClusterVersion,
+        members: &NodeSet,
+        connected: &NodeSet,
+        local: Local,
+    ) -> Vec<(NodeId, Probe)> {
+        self.peers.retain(|node, _| members.contains(*node));
+        if version >= ClusterVersion::V5 {
+            for node in members.iter().filter(|node| *node != self.node) {
+                self.peers.entry(node).or_default().set_connected(now, connected.contains(node));
+            }
+        }
+        self.observe_self(now, local);
+        self.judge_peers(now);
+        let opinion = self.form_opinion(now);
+        // Half a tick early is nearer to the interval than the next tick would be.
+        let is_due = opinion != self.opinion || now + Micros(TICK.0 / 2) >= self.probed_at + self.interval();
+        self.opinion = opinion;
+        self.suspicions = self.form_suspicions();
+        invariant!(!self.suspicions.failed.contains(self.node), "a node does not give up its own transactions");
+        if is_due { self.probe(now, connected) } else { Vec::new() }
+    }
+
+    /// The advice for this node's coordinators and stores.
+    pub fn suspicions(&self) -> &Suspicions {
+        &self.suspicions
+    }
+
+    /// The peers that have been unreachable for so long that a request which needs them should be refused.
+    pub fn lost(&self) -> &NodeSet {
+        &self.lost
+    }
+
+    /// Why clients should use another node: this one has lost all its peers, or it hangs while a majority is well.
+    pub fn cannot_serve(&self) -> Option<Trouble> {
+        self.opinion.trouble.filter(|_| self.opinion.cannot_serve)
+    }
+
+    /// This node's own delays.
+    pub fn delays(&self) -> Delays {
+        let work = self.workers.delay.max(self.unreported_pause);
+        Delays { sync: self.syncs.delay.0, read: self.reads.delay.0, work: work.0 }
+    }
+
+    /// The state of each peer.
+    pub fn peers(&self) -> impl Iterator<Item = PeerReport> + '_ {
+        self.peers.iter().map(|(node, peer)| PeerReport {
+            node: *node,
+            trouble: peer.suspected.map(|(trouble, _)| trouble).or_else(|| peer.opinion()?.trouble),
+            cannot_serve: peer.opinion().is_some_and(|opinion| opinion.cannot_serve),
+            round_trip: peer.round_trip,
+            delays: peer.last.as_ref().map(|(_, probe)| probe.delays).unwrap_or_default(),
+        })
+    }
+
+    /// The lasting trouble that this node or a peer observes: for each node, the one that is nearest to the cause.
+    pub fn findings(&self) -> Vec<Finding> {
+        let now = self.ticked_at.unwrap_or_default();
+        // A peer that pauses is often suspected, and its last probe still has the best explanation.
+        let recent = self.peers.iter().filter(|(_, peer)| peer.suspected.is_none_or(|(_, at)| now < at + LASTING));
+        let opinions = recent.filter_map(|(node, peer)| Some((*node, &peer.last.as_ref()?.1.opinion)));
+        let mut seen: BTreeMap<(NodeId, Trouble), NodeSet> = BTreeMap::new();
+        for (observer, opinion) in opinions.chain([(self.node, &self.opinion)]) {
+            for entry in opinion.lasting.iter().filter(|(node, _)| *node == self.node || self.peers.contains_key(node))
+            {
+                seen.entry(*entry).or_default().insert(observer);
+            }
+        }
+        let mut findings: Vec<Finding> =
+            seen.into_iter().map(|((node, trouble), seen_by)| Finding { node, trouble, seen_by }).collect();
+        findings.dedup_by_key(|finding| finding.node);
+        // A node whose links are all bad blames its peers. They outnumber it.
+        let blamed: NodeSet = findings.iter().filter(|one| one.seen_by.len() > 1).map(|one| one.node).collect();
+        findings.retain(|one| blamed.contains(one.node) || !one.seen_by.without(&blamed).is_empty());
+        findings
+    }
+
+    fn interval(&self) -> Micros {
+        times(INTERVAL, self.peers.len().div_ceil(PEERS_PER_INTERVAL).max(1) as u64)
+    }
+
+    /// The reachable peers and their verdicts.
+    fn witnesses(&self) -> impl Iterator<Item = (NodeId, &Opinion)> {
+        self.peers.iter().filter_map(|(node, peer)| Some((*node, peer.opinion()?)))
+    }
+
+    /// The delay above which this node is slow. `None` without a peer to compare with.
+    fn limit(&self, now: Micros, least: Micros, peak: fn(&Peer) -> &Peak) -> Option<Micros> {
+        let reachable = self.peers.values().filter(|peer| peer.opinion().is_some());
+        median(reachable.map(|peer| peak(peer).get(now))).map(|usual| times(usual, SLOW_FACTOR).max(least))
+    }
+
+    fn observe_self(&mut self, now: Micros, local: Local) {
+        let pause = self.ticked_at.replace(now).map_or(Micros(0), |before| now - before - TICK);
+        for peer in self.peers.values_mut() {
+            peer.excuse(now, pause);
+        }
+        self.unreported_pause = self.unreported_pause.max(pause);
+        self.pauses.expire(now);
+        if pause > TIMEOUT_MIN {
+            self.resumed_at = now;
+            if self.limit(now, TIMEOUT_MIN, |peer| &peer.work).is_some_and(|limit| pause > limit) {
+                self.pauses.record(now, pause);
+            }
+        }
+        let running = now - self.resumed_at;
+        self.syncs.sample(now, local.syncs, running, self.limit(now, SLOW_DISK_MIN, |peer| &peer.syncs));
+        self.reads.sample(now, local.reads, running, self.limit(now, SLOW_DISK_MIN, |peer| &peer.reads));
+        self.workers.sample(now, local.workers, running, self.limit(now, SLOW_WORKER_MIN, |peer| &peer.work));
+        // A late worker also delays the probes that it receives.
+        self.lateness.record(now, pause.max(self.workers.delay).min(GAP_MAX));
+    }
+
+    fn judge_peers(&mut self, now: Micros) {
+        let mut gaps: Vec<Micros> = self.peers.values().map(|peer| peer.gaps.get(now)).collect();
+        gaps.sort_unstable();
+        self.lost = NodeSet::new();
+        for (node, peer) in &mut self.peers {
+            // The median of the other peers. With its own gaps, a peer that keeps pausing would come to look normal.
+            let middle = (gaps.len() - 1) / 2;
+            let others = gaps.get(middle + usize::from(peer.gaps.get(now) <= gaps[middle]));
+            let usual = others.copied().unwrap_or_default().max(self.lateness.get(now));
+            let timeout = times(usual, TIMEOUT_FACTOR).max(TIMEOUT_MIN);
+            peer.judge(now, now - self.resumed_at, timeout);
+            if peer.suspected.is_some_and(|(_, since)| now >= since + times(timeout, LOST_TIMEOUTS).min(LASTING)) {
+                self.lost.insert(*node);
+            }
+        }
+    }
+
+    /// This node's worst trouble, where `is_slow` tells which delays count.
+    fn own_trouble(&self, is_slow: fn(&Gauge) -> bool) -> Option<Trouble> {
+        let hangs = |gauge: &Gauge, least| gauge.oldest >= if is_slow(gauge) { least } else { HUNG_ANYWAY };
+        let troubles = [
+            (hangs(&self.syncs, DISK_HUNG), Trouble::DiskHung),
+            (hangs(&self.workers, WORKER_HUNG), Trouble::WorkerHung),
+            (self.is_isolated(), Trouble::Isolated),
+            (self.pauses.is_recurrent(), Trouble::Pauses),
+            (is_slow(&self.syncs), Trouble::SlowSyncs),
+            (is_slow(&self.reads), Trouble::SlowReads),
+            (is_slow(&self.workers), Trouble::SlowWorkers),
+        ];
+        troubles.into_iter().find_map(|(applies, trouble)| applies.then_some(trouble))
+    }
+
+    /// One of two nodes cannot tell which of them is cut off.
+    fn is_isolated(&self) -> bool {
+        self.peers.len() > 1 && self.lost.len() == self.peers.len()
+    }
+
+    fn form_opinion(&self, now: Micros) -> Opinion {
+        let trouble = self.own_trouble(|gauge| gauge.is_slow);
+        let hangs = match trouble {
+            Some(Trouble::DiskHung) => self.syncs.is_slow,
+            Some(Trouble::WorkerHung) => self.workers.is_slow,
+            _ => false,
+        };
+        let is_hung = |opinion: &Opinion| matches!(opinion.trouble, Some(Trouble::DiskHung | Trouble::WorkerHung));
+        let serving = self.witnesses().filter(|(_, opinion)| !opinion.cannot_serve && !is_hung(opinion)).count();
+        let cannot_serve = self.is_isolated() || (hangs && serving * 2 > self.peers.len() + 1);
+        let own = if cannot_serve { trouble } else { self.own_trouble(Gauge::is_lastingly_slow) };
+        let mut lasting: Vec<(NodeId, Trouble)> = own.map(|trouble| (self.node, trouble)).into_iter().collect();
+        if !self.is_isolated() {
+            lasting.extend(self.peers.iter().filter_map(|(node, peer)| Some((*node, peer.lasting(now)?))));
+        }
+        let suspected = self.peers.iter().filter(|(_, peer)| peer.suspected.is_some());
+        Opinion { trouble, cannot_serve, unreachable: suspected.map(|(node, _)| *node).collect(), lasting }
+    }
+
+    fn form_suspicions(&self) -> Suspicions {
+        let unreachable = self.opinion.unreachable.clone();
+        let opinions = || self.witnesses().chain([(self.node, &self.opinion)]);
+        // A coordinator behind one cut link still finishes its transactions, and a recovery would only preempt it.
+        let has_failed = |node: &NodeId| {
+            let agreeing = opinions().filter(|(_, opinion)| opinion.unreachable.contains(*node)).count();
+            agreeing > 1 && agreeing * 2 > opinions().count()
+        };
+        let unable = self.witnesses().filter(|(_, opinion)| opinion.cannot_serve).map(|(node, _)| node);
+        let failed: NodeSet = unreachable.iter().filter(has_failed).chain(unable).collect();
+        let mut slow_voters = unreachable.union(&failed);
+        let mut slow_readers = NodeSet::new();
+        for (node, opinion) in opinions() {
+            if opinion.trouble.is_some_and(|trouble| trouble != Trouble::SlowReads) {
+                slow_voters.insert(node);
+            }
+            if opinion.trouble.is_some() || !opinion.unreachable.without(&failed).is_empty() {
+                slow_readers.insert(node);
+            }
+        }
+        for (node, _) in self.opinion.lasting.iter().filter(|(_, trouble)| *trouble == Trouble::Unsteady) {
+            slow_voters.insert(*node);
+        }
+        Suspicions { unreachable, failed, slow_readers: slow_readers.union(&slow_voters), slow_voters }
+    }
+
+    fn probe(&mut self, now: Micros, connected: &NodeSet) -> Vec<(NodeId, Probe)> {
+        let delays = self.delays();
+        self.probed_at = now;
+        self.unreported_pause = Micros(0);
+        let probe_for = |peer: &Peer| Probe {
+            sent_at: now.0,
+            echo: peer.last.as_ref().map(|(arrived_at, probe)| (Micros(probe.sent_at) + (now - *arrived_at)).0),
+            overdue: peer.overdue(now).0,
+            delays,
+            opinion: self.opinion.clone(),
+        };
+        let recipients = self.peers.iter().filter(|(node, _)| connected.contains(**node));
+        recipients.map(|(node, peer)| (*node, probe_for(peer))).collect()
+    }
+}
