@@ -3,12 +3,22 @@
 //! When a timer fires, the node's coordinator checks the transaction's status, and recovers or invalidates it if no
 //! other coordinator is active. Each transaction has its own timer and backoff, so a chain of abandoned transactions is
 //! recovered concurrently.
+//!
+//! The transactions of a suspected coordinator also get a few *early checks*. Those leave the regular timer alone, and
+//! each transaction has a fixed number of them, so no sequence of suspicions can keep it from finishing.
 
-use protocol::{Micros, Scope, TimerWheel, TxnId, invariant};
+use protocol::{Micros, NodeId, NodeSet, Scope, TimerWheel, TxnId, invariant};
 use rustc_hash::FxHashMap;
+use std::collections::BTreeSet;
 
 /// See [`ProgressLog::postpone_for`].
 const BYTES_PER_DELAY: usize = 4 << 20;
+
+/// The most early checks of one transaction. The wait doubles after each.
+const EARLY_CHECKS_MAX: u8 = 6;
+
+/// The first of those waits is this fraction of [`ProgressConfig::stagger`].
+const EARLY_SHARE: u64 = 20;
 
 /// The timing of progress checks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -38,6 +48,7 @@ impl Default for ProgressConfig {
 struct Watch {
     due: Micros,
     attempt: u32,
+    early_checks: u8,
     scope: Scope,
 }
 
@@ -47,17 +58,30 @@ pub(crate) struct ProgressLog {
     config: ProgressConfig,
     watches: FxHashMap<TxnId, Watch>,
     due: TimerWheel<TxnId>,
+    /// The early checks, each with the number of those before it. An entry is stale if that number has changed.
+    early: BTreeSet<(Micros, TxnId, u8)>,
+    /// The unreachable and failed peers.
+    suspects: NodeSet,
+    /// The peers that were suspects until lately. Until this time, an unknown dependency from them counts as missed.
+    former_suspects: (NodeSet, Micros),
 }
 
 impl ProgressLog {
     pub(crate) fn new(config: ProgressConfig) -> Self {
-        Self { config, watches: FxHashMap::default(), due: TimerWheel::default() }
+        Self {
+            config,
+            watches: FxHashMap::default(),
+            due: TimerWheel::default(),
+            early: BTreeSet::new(),
+            suspects: NodeSet::new(),
+            former_suspects: Default::default(),
+        }
     }
 
     /// Starts watching `id`. `index` returns this replica's position in the transaction's home shard.
     pub(crate) fn watch(&mut self, id: TxnId, scope: &Scope, now: Micros, index: impl FnOnce() -> usize) {
         let ProgressConfig { delay, stagger, .. } = self.config;
-        self.arm(id, scope, || {
+        self.arm(id, scope, now, || {
             now + scope.stretch(Micros(delay.0 + stagger.0 * index() as u64 + jitter(id, 0, delay)))
         });
     }
@@ -66,11 +90,14 @@ impl ProgressLog {
     pub(crate) fn watch_blocker(&mut self, id: TxnId, scope: &Scope, now: Micros) {
         if !self.watches.contains_key(&id) {
             let delay = self.config.blocked_delay;
-            self.arm(id, scope, || now + delay + Micros(jitter(id, 1, delay)));
+            self.arm(id, scope, now, || now + delay + Micros(jitter(id, 1, delay)));
+            if self.was_suspect(id.node(), now) {
+                self.check_early(id, now, 1);
+            }
         }
     }
 
-    fn arm(&mut self, id: TxnId, scope: &Scope, due: impl FnOnce() -> Micros) {
+    fn arm(&mut self, id: TxnId, scope: &Scope, now: Micros, due: impl FnOnce() -> Micros) {
         match self.watches.get_mut(&id) {
             Some(watch) => {
                 if matches!((&watch.scope, scope), (Scope::Part(_), Scope::Full(_))) {
@@ -79,10 +106,51 @@ impl ProgressLog {
             }
             None => {
                 let due = due();
-                self.watches.insert(id, Watch { due, attempt: 0, scope: scope.clone() });
+                self.watches.insert(id, Watch { due, attempt: 0, early_checks: 0, scope: scope.clone() });
                 self.due.set(due, id);
+                if self.is_suspect(id.node()) {
+                    self.check_early(id, now, 1);
+                }
             }
         }
+    }
+
+    pub(crate) fn set_suspects(&mut self, suspects: NodeSet, now: Micros) {
+        let cleared = self.suspects.without(&suspects);
+        if !cleared.is_empty() {
+            self.former_suspects = (cleared, now + self.config.delay);
+        }
+        self.suspects = suspects;
+    }
+
+    pub(crate) fn is_suspect(&self, node: NodeId) -> bool {
+        self.suspects.contains(node)
+    }
+
+    pub(crate) fn was_suspect(&self, node: NodeId, now: Micros) -> bool {
+        let (nodes, until) = &self.former_suspects;
+        now < *until && nodes.contains(node)
+    }
+
+    /// Schedules an early check of `id` after this many of the shortest `waits`, unless it has had them all.
+    pub(crate) fn check_early(&mut self, id: TxnId, now: Micros, waits: u64) {
+        if let Some(watch) = self.watches.get(&id).filter(|watch| watch.early_checks < EARLY_CHECKS_MAX) {
+            self.early.insert((now + Micros(self.config.stagger.0 / EARLY_SHARE * waits), id, watch.early_checks));
+        }
+    }
+
+    /// Returns an early check that is due, and schedules the one after it.
+    pub(crate) fn fire_early(&mut self, now: Micros) -> Option<(TxnId, Scope)> {
+        while self.early.first()?.0 <= now {
+            let (_, id, earlier) = self.early.pop_first()?;
+            if let Some(watch) = self.watches.get_mut(&id).filter(|watch| watch.early_checks == earlier) {
+                watch.early_checks += 1;
+                let scope = watch.scope.clone();
+                self.check_early(id, now, 2 << earlier);
+                return Some((id, scope));
+            }
+        }
+        None
     }
 
     /// Postpones the next check of `id` according to the size of its body and outcome. Every reply has them, so early
@@ -173,7 +241,9 @@ impl ProgressLog {
     }
 
     pub(crate) fn next_due(&self) -> Option<Micros> {
-        self.due.next_due()
+        let regular = self.due.next_due();
+        let Some((early, ..)) = self.early.first() else { return regular };
+        Some(regular.map_or(*early, |regular| regular.min(*early)))
     }
 
     /// The `most` lowest watched ids, in ascending order.

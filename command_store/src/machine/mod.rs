@@ -197,7 +197,6 @@ pub struct CommandStore<H> {
     waiters: BTreeMap<TxnId, Vec<Waiter>>,
     ephemeral_reads: EphemeralReads,
     progress: ProgressLog,
-    suspicions: Arc<Suspicions>,
     loading: Loading,
     reorder: reorder::ReorderBuffer,
     pauses: pause::Pauses,
@@ -230,7 +229,6 @@ impl<H: Hooks> CommandStore<H> {
         watermarks.adopt(&config.topology);
         Self {
             progress: ProgressLog::new(config.progress),
-            suspicions: Arc::default(),
             watermarks,
             capture: feed::Capture::new(&config.topology),
             view_fence: views::ViewFence::default(),
@@ -342,7 +340,7 @@ impl<H: Hooks> CommandStore<H> {
             StoreInput::Loaded { txn_id, command } => self.on_loaded(turn, txn_id, *command),
             StoreInput::Propagate(propagate) => self.on_propagate(turn, *propagate),
             StoreInput::PeerChanged(peer) => self.on_peer_changed(turn.now.mono, peer),
-            StoreInput::Suspicions(suspicions) => self.on_suspicions(turn.now.mono, suspicions),
+            StoreInput::Suspicions(suspicions) => self.on_suspicions(turn.now.mono, &suspicions),
             StoreInput::Topology(topology) => self.on_topology(topology),
             StoreInput::Dropped(dropped) => {
                 self.learn_captured(turn.now.mono, &dropped);

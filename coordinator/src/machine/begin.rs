@@ -166,8 +166,11 @@ impl<H: Hooks> Coordinator<H> {
             }
             return;
         }
+        // A privileged coordinator waits for its own vote and read.
+        let is_slow = self.laggards.suspicions().slow_readers.contains(self.config.node);
         // With more than three replicas, the recovery of a privileged bundle could have to wait for a blocked conflict.
         let may_be_privileged = !is_ephemeral
+            && !is_slow
             && (!protocol::bundle::can_split(&arrival.body) || groups.iter().all(|group| group.replica_count() == 3));
         let shape = TxnShape {
             domain: Domain::Key,

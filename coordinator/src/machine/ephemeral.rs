@@ -143,7 +143,8 @@ impl Reading {
                 subject.stopwatch.has_conflict = true;
                 subject.stopwatch.ask_for_data(env.now.mono);
                 self.read_at(subject, env, self.reader);
-                Transition::Stay
+                // The reader may have become suspect during the first round.
+                self.on_suspicions(subject, env)
             }
         }
     }
@@ -172,12 +173,19 @@ impl Reading {
 
     /// Sends the read to one more replica, if any is left.
     fn ask_another<H: Hooks>(&mut self, subject: &Subject, env: &mut Env<'_, H>) {
-        if let Some(node) =
-            subject.groups.iter().flat_map(|group| group.readers.iter()).find(|node| !self.readers.contains(*node))
-        {
+        if let Some(node) = subject.groups.iter().find_map(|group| env.next_reader(&group.readers, &self.readers)) {
             env.note(Note::AnotherReader);
             self.read_at(subject, env, node);
         }
+    }
+
+    /// Adds a reader if the second round waits only for suspects.
+    pub(super) fn on_suspicions<H: Hooks>(&mut self, subject: &Subject, env: &mut Env<'_, H>) -> Transition {
+        if let Some(node) = subject.groups.iter().find_map(|group| env.better_reader(&group.readers, &self.readers)) {
+            env.note(Note::AnotherReader);
+            self.read_at(subject, env, node);
+        }
+        Transition::Stay
     }
 
     pub(super) fn on_timer<H: Hooks>(&mut self, subject: &mut Subject, env: &mut Env<'_, H>) -> Transition {

@@ -181,6 +181,19 @@ impl Executing {
         env.send([to].into_iter().collect(), subject.request(verb));
     }
 
+    /// Adds a reader in each group that waits only for suspects.
+    pub(super) fn on_suspicions<H: Hooks>(&mut self, subject: &Subject, env: &mut Env<'_, H>) -> Transition {
+        for group in self.lacking(subject) {
+            let Some(node) = env.better_reader(&group.readers, &self.readers) else { continue };
+            if !self.can_announce {
+                self.ask_whether_stored(subject, env);
+                break;
+            }
+            self.add_reader(subject, env, node);
+        }
+        Transition::Stay
+    }
+
     pub(super) fn on_timer<H: Hooks>(&mut self, subject: &mut Subject, env: &mut Env<'_, H>) -> Transition {
         if self.is_observing && subject.client.is_none() {
             return Transition::End;
@@ -225,16 +238,18 @@ impl Executing {
             if instead_of.is_some_and(|node| !group.readers.contains(node) && has_reader) {
                 continue;
             }
-            match group.readers.iter().find(|node| !self.readers.contains(*node)) {
-                Some(node) => {
-                    env.note(Note::AnotherReader);
-                    self.readers.insert(node);
-                    self.send_full(subject, env, node);
-                }
+            match env.next_reader(&group.readers, &self.readers) {
+                Some(node) => self.add_reader(subject, env, node),
                 None => has_another = false,
             }
         }
         has_another
+    }
+
+    fn add_reader<H: Hooks>(&mut self, subject: &Subject, env: &mut Env<'_, H>, node: NodeId) {
+        env.note(Note::AnotherReader);
+        self.readers.insert(node);
+        self.send_full(subject, env, node);
     }
 
     pub(super) fn run<H: Hooks>(&mut self, subject: &mut Subject, env: &mut Env<'_, H>) -> Transition {

@@ -24,6 +24,14 @@ fn next_poll<H>(subject: &Subject, env: &Env<'_, H>) -> Micros {
     if subject.client.is_some() { subject.deadline.clamp(due, later) } else { later }
 }
 
+/// Whether to wait for `node` after a quorum has replied. A regular check gives a slow coordinator the time to say that
+/// it is still working. It also needs the local stores, which may be the last that have the transaction.
+fn is_awaited<H>(subject: &Subject, env: &Env<'_, H>, node: NodeId) -> bool {
+    let suspicions = env.laggards.suspicions();
+    let is_needed = (node == subject.last_coordinator() || node == env.config.node) && !subject.is_early_check;
+    !suspicions.failed.contains(node) && (is_needed || !suspicions.slow_voters.contains(node))
+}
+
 /// The phase that collects `CheckStatus` replies.
 #[derive(Debug)]
 pub(super) struct Inquiring {
@@ -56,8 +64,9 @@ impl Inquiring {
         let mut phase = Self { attempt: 1, due, ..Self::blank(subject) };
         let own = env.config.node;
         let original = subject.txn_id.node();
-        phase.only =
-            if original == own { phase.asked(subject, env).iter().find(|node| *node != own) } else { Some(original) };
+        let slow = &env.laggards.suspicions().slow_voters;
+        let peers = phase.asked(subject, env).without(slow);
+        phase.only = peers.iter().filter(|node| *node != own).min_by_key(|node| *node != original);
         phase.send(subject, env);
         phase
     }
@@ -119,7 +128,9 @@ impl Inquiring {
         if self.only.is_some() && !self.is_conclusive(subject) {
             return self.ask_the_others(subject, env);
         }
-        let is_done = |node: NodeId| self.heard.contains(node) || self.unreachable.contains(node);
+        let is_done = |node: NodeId| {
+            self.heard.contains(node) || self.unreachable.contains(node) || !is_awaited(subject, env, node)
+        };
         let all_heard = self.tracker.is_reached() && self.asked(subject, env).iter().all(is_done);
         if all_heard || self.is_conclusive(subject) { self.conclude(subject, env) } else { Transition::Stay }
     }
@@ -129,6 +140,14 @@ impl Inquiring {
         self.due = next_poll(subject, env);
         self.send(subject, env);
         Transition::Stay
+    }
+
+    /// Stops waiting for the nodes that have become suspect.
+    pub(super) fn on_suspicions<H: Hooks>(&mut self, subject: &mut Subject, env: &mut Env<'_, H>) -> Transition {
+        if self.only.is_some_and(|only| !env.laggards.suspicions().slow_voters.contains(only)) {
+            return Transition::Stay;
+        }
+        self.conclude_if_all_heard(subject, env)
     }
 
     pub(super) fn on_timer<H: Hooks>(&mut self, subject: &mut Subject, env: &mut Env<'_, H>) -> Transition {
@@ -193,7 +212,7 @@ impl Inquiring {
         if self.is_coordinated && !env.config.eager_recovery {
             return self.wait_for_other(subject, env);
         }
-        if !self.tracker.is_reached() {
+        if !self.tracker.is_reached() || (subject.is_early_check && !self.is_orphan(subject, env)) {
             return self.wait_for_other(subject, env);
         }
         if subject.scope.route().is_some() && subject.txn.is_some() {
@@ -203,6 +222,13 @@ impl Inquiring {
             };
         }
         self.invalidate(subject, env)
+    }
+
+    /// Whether the last coordinator has failed, or has replied after giving up its recovery from a failed one.
+    fn is_orphan<H>(&self, subject: &Subject, env: &Env<'_, H>) -> bool {
+        let failed = &env.laggards.suspicions().failed;
+        let last = subject.last_coordinator();
+        failed.contains(last) || (failed.contains(subject.txn_id.node()) && self.heard.contains(last))
     }
 
     /// Handles a transaction that some replica has truncated and for which no reply has an outcome.

@@ -4,11 +4,15 @@
 //! receives requests, and is waited for again after one timely vote. "Late" means more than twice the median, so a
 //! uniformly slow cluster has no late nodes and is not burdened with extra rounds. The same median tells when a read
 //! is late.
+//!
+//! The failure detector's slow voters are late whatever their last vote was. Votes show trouble before the detector does,
+//! and they are the only evidence before cluster version 5.
 
 use super::config::CoordinatorConfig;
 use protocol::message::{Reply, ReplyVerb};
-use protocol::{Micros, NodeClock, NodeId, NodeSet, Now};
+use protocol::{Micros, NodeClock, NodeId, NodeSet, Now, Suspicions};
 use smallvec::SmallVec;
+use std::sync::Arc;
 
 /// A vote is late if it takes longer than this multiple of the median latency.
 const LATE_FACTOR: u64 = 2;
@@ -24,6 +28,7 @@ const SMOOTHING: u64 = 8;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Laggards {
     nodes: NodeSet,
+    suspicions: Arc<Suspicions>,
     voters: Vec<Voter>,
 }
 
@@ -45,7 +50,7 @@ impl Laggards {
         let took = hlc.read(now).0.saturating_sub(reply.txn_id.hlc().0);
         if Micros(took) > self.late_threshold(least) {
             self.nodes.insert(from);
-        } else {
+        } else if self.nodes.contains(from) && !self.suspicions.slow_voters.contains(from) {
             self.nodes.remove(from);
         }
         let capped = took.min(LATE_THRESHOLD_MAX.0);
@@ -91,6 +96,15 @@ impl Laggards {
     /// Marks nodes that did not reply in time as late.
     pub(super) fn missed(&mut self, silent: &NodeSet) {
         self.nodes = self.nodes.union(silent);
+    }
+
+    pub(super) fn suspect(&mut self, suspicions: Arc<Suspicions>) {
+        self.nodes = self.nodes.without(&self.suspicions.slow_voters).union(&suspicions.slow_voters);
+        self.suspicions = suspicions;
+    }
+
+    pub(super) fn suspicions(&self) -> &Suspicions {
+        &self.suspicions
     }
 
     pub(super) fn nodes(&self) -> &NodeSet {

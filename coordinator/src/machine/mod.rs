@@ -35,6 +35,7 @@ mod split;
 mod stabilise;
 mod stopwatch;
 mod subject;
+mod suspects;
 mod sync_point;
 
 use arrivals::Arrivals;
@@ -65,7 +66,6 @@ use protocol::{
     Mutant, NodeClock, NodeId, NodeSet, NotApplied, Note, Now, ProgressCheck, Range, RequestId, Route, Scope,
     Semantics, Status, Suspicions, TimerWheel, TxnId, TxnKind, TxnShape, TxnTrace, invariant, paranoid,
 };
-use smallvec::SmallVec;
 use std::sync::Arc;
 
 /// An input to the coordinator.
@@ -199,14 +199,6 @@ impl<H> Env<'_, H> {
             return None;
         }
         self.hlc.ballot(self.now, above)
-    }
-
-    /// `nodes` in read preference order: this node, then the others rotated by `id`, with slow nodes last.
-    fn by_preference(&self, nodes: &NodeSet, id: TxnId) -> SmallVec<[NodeId; 4]> {
-        let mut order: SmallVec<[NodeId; 4]> = nodes.iter().collect();
-        order.rotate_left(id.hlc().0 as usize % nodes.len().max(1));
-        order.sort_by_key(|node| (*node != self.config.node, self.laggards.nodes().contains(*node)));
-        order
     }
 
     fn learn_route(&self, subject: &mut Subject, route: &Route)
@@ -544,7 +536,7 @@ impl<H: Hooks> Machine for Coordinator<H> {
                 CoordinatorInput::SyncPointWithout { bound, ranges } => {
                     self.sync_without_self((now, hlc), out, bound, &ranges)
                 }
-                CoordinatorInput::Suspicions(suspicions) => self.laggards.missed(&suspicions.slow_voters),
+                CoordinatorInput::Suspicions(suspicions) => self.on_suspicions((now, hlc), out, suspicions),
                 CoordinatorInput::Topology(topology) => self.adopt((now, hlc), out, topology),
             }
         }

@@ -111,6 +111,16 @@ impl PreAccepting {
         self.decide(subject, env)
     }
 
+    /// Stops waiting for a fast quorum that needs a slow voter.
+    pub(super) fn on_suspicions<H: Hooks>(&mut self, subject: &mut Subject, env: &mut Env<'_, H>) -> Transition {
+        // After the first timer, every silent replica counts as slow already.
+        if self.attempt > 0 || self.own == OwnVote::Awaited {
+            return Transition::Stay;
+        }
+        self.tracker.delay(env.laggards.nodes());
+        self.decide(subject, env)
+    }
+
     pub(super) fn on_timer<H: Hooks>(&mut self, subject: &mut Subject, env: &mut Env<'_, H>) -> Transition {
         if self.own == OwnVote::Awaited {
             self.ask_others(subject, env, false);

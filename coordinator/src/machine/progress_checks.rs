@@ -57,7 +57,8 @@ impl<H: Hooks> Coordinator<H> {
 
     /// Starts a progress check, or queues it if the concurrency limit is reached.
     pub(super) fn start_check(&mut self, turn: (Now, &NodeClock), out: &mut Effects, check: ProgressCheck) {
-        if self.coordinations.contains_key(&check.txn_id) {
+        if let Some(running) = self.coordinations.get_mut(&check.txn_id) {
+            running.subject.is_early_check &= check.is_early;
             return;
         }
         if self.progress_checks.running >= self.checks_max() {
@@ -70,6 +71,7 @@ impl<H: Hooks> Coordinator<H> {
         let groups = super::reshape::groups(&self.config, &self.hooks, check.txn_id.epoch(), check.scope.keys());
         let mut subject = Subject::seeking(check.txn_id, ballot, check.scope, groups);
         subject.txn = check.txn;
+        subject.is_early_check = check.is_early;
         let is_known = subject.txn.is_some() && subject.scope.route().is_some();
         let recovers_at_once = self.config.eager_recovery && check.attempt % 2 == 1 && is_known;
         self.open(turn, out, subject, |subject, env| {

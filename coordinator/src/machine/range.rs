@@ -88,6 +88,14 @@ impl ReadingRange {
         Transition::Stay
     }
 
+    /// Stops waiting for a reader that has become unreachable.
+    pub(super) fn on_suspicions<H: Hooks>(&mut self, subject: &mut Subject, env: &mut Env<'_, H>) -> Transition {
+        if self.readers.count_in(&env.laggards.suspicions().unreachable) > 0 {
+            return self.only_list(subject, env);
+        }
+        Transition::Stay
+    }
+
     pub(super) fn on_timer<H: Hooks>(&mut self, subject: &mut Subject, env: &mut Env<'_, H>) -> Transition {
         if !self.readers.is_empty() {
             return self.only_list(subject, env);
@@ -145,7 +153,12 @@ impl ReadingRange {
                 Range { start: shard.range.start.max(whole.start), end: shard.range.end.min(whole.end), ..whole };
             let readers = shard.nodes().iter().filter(|node| shard.has_reader(*node)).collect();
             let rank = |node: &NodeId| {
-                (!self.round.tracker.has(*node), *node != env.config.node, !assigned.contains_key(node))
+                (
+                    env.prospect(*node),
+                    !self.round.tracker.has(*node),
+                    *node != env.config.node,
+                    !assigned.contains_key(node),
+                )
             };
             let reader = env.by_preference(&readers, subject.txn_id).into_iter().min_by_key(rank)?;
             let ranges = assigned.entry(reader).or_default();

@@ -50,6 +50,8 @@ pub(super) struct Subject {
     pub(super) holds_slots: bool,
     /// Whether this is the retry of an invalidated transaction.
     pub(super) is_retry: bool,
+    /// See [`protocol::ProgressCheck::is_early`].
+    pub(super) is_early_check: bool,
     /// The replicas that have replied at this ballot.
     pub(super) heard: NodeSet,
     /// Nodes that have ceased to vote on a key during the coordination. Their replies are ignored.
@@ -80,6 +82,7 @@ impl Subject {
             restarts: 0,
             holds_slots: false,
             is_retry: false,
+            is_early_check: false,
             heard: NodeSet::new(),
             distrusted: NodeSet::new(),
         }
@@ -167,6 +170,11 @@ impl Subject {
     /// Records that a replica has promised `ballot`.
     pub(super) fn heard_promise(&mut self, ballot: Ballot) {
         self.highest_promise = self.highest_promise.max(ballot);
+    }
+
+    /// The node with the highest known ballot: the original coordinator, or the last one to begin a recovery.
+    pub(super) fn last_coordinator(&self) -> NodeId {
+        if self.highest_promise.is_zero() { self.txn_id.node() } else { self.highest_promise.as_timestamp().node() }
     }
 
     /// The replicas of all known keys.

@@ -101,7 +101,13 @@ impl<H: Hooks> Recovery<H> {
             if txn_id.hlc() < self.limit {
                 self.reject_before = self.reject_before.max(Hlc(txn_id.hlc().0 + 1));
             }
-            self.inbox.push(CoordinatorInput::ProgressCheck(ProgressCheck { txn_id, scope, txn: None, attempt: 0 }));
+            self.inbox.push(CoordinatorInput::ProgressCheck(ProgressCheck {
+                txn_id,
+                scope,
+                txn: None,
+                attempt: 0,
+                is_early: false,
+            }));
         }
     }
 

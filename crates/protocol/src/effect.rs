@@ -119,6 +119,8 @@ pub struct ProgressCheck {
     pub txn: Option<Txn>,
     /// The number of earlier progress checks by this store for the transaction.
     pub attempt: u32,
+    /// Whether only a suspicion has caused the check. It then starts no recovery unless the coordinator has failed.
+    pub is_early: bool,
 }
 
 /// A decision about a transaction, learned from other replicas.

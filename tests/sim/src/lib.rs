@@ -20,6 +20,7 @@ pub mod hardened;
 mod hooks;
 mod island;
 mod judge;
+pub mod latency;
 mod layout;
 mod links;
 mod list_append;

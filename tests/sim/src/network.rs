@@ -24,11 +24,13 @@ pub(crate) struct Network {
     pub(crate) held: Vec<(NodeId, NodeId, Message)>,
     lags: BTreeMap<TxnId, Lag>,
     pub(crate) islands: Islands,
+    /// The ticks that every message between two nodes takes in addition.
+    pub(crate) distance: u64,
 }
 
 impl Network {
     pub(crate) fn new(rng: Rng, options: &Options) -> Self {
-        Self { rng, rule: None, held: Vec::new(), lags: BTreeMap::new(), islands: Islands::new(options) }
+        Self { rng, rule: None, held: Vec::new(), lags: BTreeMap::new(), islands: Islands::new(options), distance: 0 }
     }
 
     /// Decides whether and when `message` is delivered.
@@ -97,7 +99,7 @@ impl Network {
         if is_faulty && self.rng.percent(options.slow_percent) {
             return 1 + self.rng.below(options.slow);
         }
-        1 + self.rng.below(options.base)
+        1 + self.rng.below(options.base) + self.distance
     }
 
     fn is_laggard(&mut self, options: &Options, from: NodeId, to: NodeId, message: &Message) -> bool {

@@ -9,7 +9,7 @@ mod mix;
 mod mixed;
 mod programs;
 
-pub(crate) use extremes::{Extremes, WideCells};
+pub(crate) use extremes::{Detection, Extremes, WideCells};
 pub(crate) use language::Language;
 
 use crate::checker::Rng;

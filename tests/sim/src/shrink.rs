@@ -7,7 +7,8 @@ use crate::options::Options;
 use std::collections::BTreeSet;
 
 /// Parameter simplifications. Each is kept if the case still fails.
-const SIMPLER: [fn(&mut Options); 15] = [
+const SIMPLER: [fn(&mut Options); 16] = [
+    |options| options.extremes.detection = crate::options::Detection::Off,
     |options| options.store_count = 1,
     |options| options.storm.clocks.clear(),
     |options| options.is_evicted = false,

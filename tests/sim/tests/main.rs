@@ -14,6 +14,7 @@ mod default_mix;
 mod feed;
 mod hardened;
 mod hardened_mutants;
+mod latency;
 mod mixed;
 mod mutants;
 mod programs;

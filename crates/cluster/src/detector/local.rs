@@ -55,6 +55,10 @@ impl Gauge {
     pub(super) fn sample(&mut self, now: Micros, counters: Operations, running: Micros, limit: Option<Micros>) {
         let count = counters.count.saturating_sub(self.counters.count);
         let total = counters.total - self.counters.total;
+        if self.oldest >= HOLD_MIN && counters.oldest < self.oldest && self.slow_for() <= self.oldest {
+            // A single hang that has ended is no lasting slowness.
+            self.slow = None;
+        }
         self.counters = counters;
         self.oldest = counters.oldest.min(running);
         // An operation that spans a pause says nothing about the disk.

@@ -16,6 +16,8 @@ mod local;
 mod machine;
 mod message;
 mod peer;
+#[cfg(test)]
+mod tests;
 
 pub use local::{Local, Operations};
 pub use machine::{Detector, Finding, PeerReport};

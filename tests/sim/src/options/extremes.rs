@@ -1,4 +1,5 @@
 //! What a small, short and busy run would never meet: the ends of pages and retentions, idle stretches and long stalls.
+//! These runs also have the failure detector, and the others stand for clusters that are too old for it.
 //!
 //! They are drawn last and from a random stream of their own. Without them, a seed has the same options otherwise.
 
@@ -25,6 +26,23 @@ pub(crate) struct Extremes {
     /// The ticks of the fault plan in which no client and no operator starts anything.
     pub(crate) idle: Range<u64>,
     pub(crate) wide_cells: Option<WideCells>,
+    #[serde(default)]
+    pub(crate) detection: Detection,
+    /// Whether the coordinators and progress logs have the long timers of a real node.
+    #[serde(default)]
+    pub(crate) has_default_timers: bool,
+}
+
+/// What the state machines learn from the failure detector.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub(crate) enum Detection {
+    /// Nothing, as before cluster version 5.
+    #[default]
+    Off,
+    /// Its verdicts.
+    On,
+    /// During the faults, random suspicions often replace its verdicts.
+    Erratic,
 }
 
 /// The tables `cells` of a run whose partitions have many rows, TTLs and every kind of deletion.
@@ -46,6 +64,7 @@ impl Options {
         let rng = &mut stream(seed, 170);
         if overrides.has_extremes.unwrap_or(rng.percent(PERCENT)) {
             options.add_extremes(seed, rng);
+            options.extremes.detection = if stream(seed, 780).percent(50) { Detection::Erratic } else { Detection::On };
         }
         options
     }

@@ -30,21 +30,27 @@ impl Options {
             },
             evict: self.is_evicted,
             period: ticks(self.period),
-            progress: ProgressConfig {
-                delay: ticks(self.progress),
-                blocked_delay: ticks(self.progress / 2),
-                stagger: ticks(self.progress / 3),
-                delay_max: ticks(self.progress * 12),
+            progress: if self.extremes.has_default_timers {
+                ProgressConfig::default()
+            } else {
+                ProgressConfig {
+                    delay: ticks(self.progress),
+                    blocked_delay: ticks(self.progress / 2),
+                    stagger: ticks(self.progress / 3),
+                    delay_max: ticks(self.progress * 12),
+                }
             },
         }
     }
 
     pub(crate) fn coordinator_config(&self, node: NodeId) -> CoordinatorConfig {
         let ticks = |ticks: u64| Micros(ticks * TICK);
+        let default = CoordinatorConfig::new(node, Arc::clone(&self.topology));
+        let timer = |default, drawn| if self.extremes.has_default_timers { default } else { ticks(drawn) };
         CoordinatorConfig {
-            slow_pre_accept: ticks(self.timeout),
-            slow_read: ticks(self.timeout),
-            rpc_timeout: ticks(self.timeout * 3 / 2),
+            slow_pre_accept: timer(default.slow_pre_accept, self.timeout),
+            slow_read: timer(default.slow_read, self.timeout),
+            rpc_timeout: timer(default.rpc_timeout, self.timeout * 3 / 2),
             client_deadline: ticks(self.deadline),
             sync_point_lag: ticks(self.lag),
             period: ticks(self.period),
@@ -71,7 +77,7 @@ impl Options {
             key_in_flight_max: if self.key_in_flight_max == 0 { usize::MAX } else { self.key_in_flight_max },
             active_max: if self.under_way_max == 0 { usize::MAX } else { self.under_way_max },
             key_waiting_max: if self.sheds { 2 } else { usize::MAX },
-            ..CoordinatorConfig::new(node, Arc::clone(&self.topology))
+            ..default
         }
     }
 }

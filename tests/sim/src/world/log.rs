@@ -28,6 +28,7 @@ impl World<'_> {
         if state.synced < state.log.len() && !state.is_syncing {
             state.is_syncing = true;
             let (incarnation, upto) = (state.incarnation, state.log.len());
+            let delay = self.detectors.start_sync(node, time, delay);
             self.after(delay, Event::Synced(node, incarnation, upto));
         }
     }
@@ -39,6 +40,7 @@ impl World<'_> {
         let state = self.node(node);
         state.sync_upto(upto);
         state.is_syncing = false;
+        self.detectors.end_sync(node, self.time);
         self.release(node);
         self.sync_soon(node);
     }

@@ -8,6 +8,7 @@ mod changes;
 mod checks;
 mod clients;
 mod clocks;
+mod detectors;
 mod encodings;
 mod faults;
 mod feed;
@@ -79,6 +80,7 @@ enum Event {
     },
     Agent(NodeId, agents::AgentEvent),
     Clock(clocks::ClockEvent),
+    Detect,
     /// An operator or a client changes the cluster or the schema.
     Change,
     StoreTurn(NodeId, u32, StoreId),
@@ -153,7 +155,7 @@ pub(crate) struct World<'a> {
     link_events: Option<Rng>,
     /// Chooses the delays of row reads and the times of checkpoints. `None` in half of the runs, which read at once and
     /// checkpoint only for compaction.
-    row_io: Option<Rng>,
+    pub(crate) row_io: Option<Rng>,
     pub(crate) workload: Workload,
     pub(crate) ghost: Ghost,
     pub(crate) counters: Counters,
@@ -175,6 +177,7 @@ pub(crate) struct World<'a> {
     programs: programs::Programs,
     checks: checks::Checks,
     clocks: clocks::Clocks,
+    pub(crate) detectors: detectors::Detectors,
     real_time: real_time::RealTime,
     outcome_queries: outcomes::OutcomeQueries,
     /// Unanswered transactions, by operation number.
@@ -252,6 +255,7 @@ impl<'a> World<'a> {
             programs: programs::Programs::new(seed),
             checks: checks::Checks::new(seed),
             clocks: clocks::Clocks::new(seed),
+            detectors: detectors::Detectors::new(seed),
             real_time: real_time::RealTime::default(),
             backups: backup::Backups::new(seed),
             capture: capture::Capture::of_run(seed, &options),
@@ -478,11 +482,13 @@ impl<'a> World<'a> {
             return self.at(until, event);
         }
         // The timekeepers cause syncs themselves, by renewing the reservations.
-        if !matches!(event, Event::Clock(_) | Event::Synced(..)) {
+        if !matches!(event, Event::Clock(_) | Event::Detect | Event::Synced(..)) {
+            self.keep_detecting();
             self.keep_time();
         }
         match event {
             Event::Clock(event) => self.on_clock_event(event),
+            Event::Detect => self.tick_detectors(),
             Event::Deliver { from, to, epoch, message } => {
                 if !self.is_taken_by_rebuild(from, to, epoch, &message)
                     && let Some(message) = self.pass_gate(from, to, epoch, *message)

@@ -27,7 +27,8 @@ impl World<'_> {
             let most = if rng.percent(SLOW_PERCENT) { SLOW_TICKS } else { READ_TICKS };
             rng.below(most)
         };
-        match self.tape.number(|| format!("read rows {node}"), 0, draw) {
+        let ticks = self.tape.number(|| format!("read rows {node}"), 0, draw);
+        match self.detectors.start_read(node, self.time, ticks) {
             0 => self.finish_job(node, store, *job),
             delay => {
                 self.counters.add("row read delayed", 1);

@@ -1,0 +1,167 @@
+//! The rules that the simulator's check of latency does not reach.
+
+use super::message::Opinion;
+use super::*;
+use protocol::{ClusterVersion, NodeId, NodeSet, Suspicions};
+
+/// Three detectors whose probes arrive at once. The nodes are 0, 1 and 2.
+struct Cluster {
+    now: Micros,
+    version: ClusterVersion,
+    detectors: [Detector; 3],
+    locals: [Local; 3],
+    connected: NodeSet,
+    probe_count: usize,
+}
+
+fn nodes(ids: &[u32]) -> NodeSet {
+    ids.iter().copied().map(NodeId).collect()
+}
+
+impl Cluster {
+    fn new(version: ClusterVersion) -> Self {
+        let mut cluster = Self {
+            now: Micros::from_secs(100),
+            version,
+            detectors: [0, 1, 2].map(|id| Detector::new(NodeId(id))),
+            locals: Default::default(),
+            connected: nodes(&[0, 1, 2]),
+            probe_count: 0,
+        };
+        cluster.run(1000, &[]);
+        cluster
+    }
+
+    /// An operation that is in flight stays so.
+    fn run(&mut self, millis: u64, frozen: &[u32]) {
+        for _ in 0..millis * 1000 / TICK.0 {
+            self.now = self.now + TICK;
+            let members = nodes(&[0, 1, 2]);
+            for from in members.without(&nodes(frozen)).iter() {
+                let local = &mut self.locals[from.0 as usize];
+                for operations in [&mut local.syncs, &mut local.workers].into_iter().filter(|one| one.oldest.0 > 0) {
+                    operations.oldest = operations.oldest + TICK;
+                }
+                let detector = &mut self.detectors[from.0 as usize];
+                for (to, probe) in detector.tick(self.now, self.version, &members, &self.connected, *local) {
+                    self.probe_count += 1;
+                    self.detectors[to.0 as usize].on_probe(self.now, from, probe);
+                }
+            }
+        }
+    }
+
+    fn findings(&self) -> Vec<(u32, Trouble)> {
+        self.detectors[0].findings().iter().map(|finding| (finding.node.0, finding.trouble)).collect()
+    }
+
+    fn refusals(&self) -> [Option<Trouble>; 3] {
+        self.detectors.each_ref().map(Detector::cannot_serve)
+    }
+
+    fn is_calm(&self) -> bool {
+        self.detectors.iter().all(|one| *one.suspicions() == Suspicions::default() && one.findings().is_empty())
+    }
+}
+
+#[test]
+fn a_frozen_node_fails_then_is_lost_then_is_reported_and_blames_no_peer_when_it_resumes() {
+    let mut cluster = Cluster::new(ClusterVersion::V5);
+    cluster.run(200, &[2]);
+    assert_eq!(cluster.detectors[0].suspicions().failed, nodes(&[2]));
+    assert!(cluster.detectors[0].lost().is_empty());
+    cluster.run(1000, &[2]);
+    assert_eq!((cluster.detectors[0].lost(), cluster.findings()), (&nodes(&[2]), vec![]));
+    cluster.run(2100, &[2]);
+    assert_eq!(cluster.findings(), [(2, Trouble::Silent)]);
+    cluster.run(25, &[]);
+    assert!(cluster.detectors[2].suspicions().unreachable.is_empty());
+    cluster.run(50, &[]);
+    assert!(cluster.is_calm());
+}
+
+#[test]
+fn a_closed_link_needs_no_timeout() {
+    let mut cluster = Cluster::new(ClusterVersion::V5);
+    cluster.connected = nodes(&[0, 1]);
+    cluster.run(50, &[2]);
+    assert_eq!(cluster.detectors[0].suspicions().failed, nodes(&[2]));
+}
+
+#[test]
+fn pauses_that_all_nodes_share_or_take_in_turns_are_no_trouble() {
+    let mut cluster = Cluster::new(ClusterVersion::V5);
+    for frozen in [&[0, 1, 2][..]; 8].into_iter().chain([&[0][..], &[1], &[2]].repeat(10)) {
+        cluster.run(400, frozen);
+        assert!(cluster.is_calm());
+        cluster.run(100, &[]);
+    }
+}
+
+#[test]
+fn a_hung_node_refuses_only_while_a_majority_is_well() {
+    let mut cluster = Cluster::new(ClusterVersion::V5);
+    cluster.locals[2].workers.oldest = TICK;
+    cluster.run(3100, &[]);
+    assert_eq!(cluster.refusals(), [None, None, Some(Trouble::WorkerHung)]);
+    assert_eq!(cluster.detectors[0].suspicions().failed, nodes(&[2]));
+    cluster.locals[1].syncs.oldest = TICK;
+    cluster.run(5100, &[]);
+    assert_eq!(cluster.refusals(), [None; 3]);
+    assert_eq!(cluster.findings(), [(1, Trouble::DiskHung), (2, Trouble::WorkerHung)]);
+    cluster.locals = Default::default();
+    cluster.run(1000, &[]);
+    assert!(cluster.is_calm());
+}
+
+#[test]
+fn one_slow_read_is_no_finding() {
+    let mut cluster = Cluster::new(ClusterVersion::V5);
+    cluster.locals[1].reads = Operations { count: 1, total: Micros::from_millis(900), oldest: Micros(0) };
+    cluster.run(50, &[]);
+    assert_eq!(*cluster.detectors[0].suspicions(), Suspicions { slow_readers: nodes(&[1]), ..Suspicions::default() });
+    for _ in 0..10 {
+        cluster.run(500, &[]);
+        assert_eq!(cluster.findings(), []);
+    }
+    assert!(cluster.is_calm());
+}
+
+#[test]
+fn before_version_5_a_node_sends_no_probe_and_judges_only_itself() {
+    let mut cluster = Cluster::new(ClusterVersion::V4);
+    cluster.run(5000, &[2]);
+    assert!(cluster.is_calm());
+    cluster.locals[0].syncs.oldest = TICK;
+    cluster.run(5100, &[]);
+    assert_eq!(cluster.findings(), [(0, Trouble::DiskHung)]);
+    assert_eq!((cluster.refusals(), cluster.probe_count), ([None; 3], 0));
+}
+
+#[test]
+fn extreme_numbers_in_a_probe_do_no_lasting_harm() {
+    let mut cluster = Cluster::new(ClusterVersion::V5);
+    let most = u64::MAX;
+    let delays = Delays { sync: most, read: most, work: most };
+    let probe = Probe { sent_at: most, echo: Some(most), overdue: most, delays, opinion: Opinion::default() };
+    for from in [1, 77] {
+        cluster.detectors[0].on_probe(cluster.now, NodeId(from), probe.clone());
+    }
+    cluster.run(200, &[]);
+    assert!(cluster.is_calm());
+}
+
+#[test]
+fn the_probe_has_a_pinned_format() {
+    let opinion = Opinion {
+        trouble: Some(Trouble::Pauses),
+        cannot_serve: false,
+        unreachable: nodes(&[7]),
+        lasting: vec![(NodeId(7), Trouble::Deaf)],
+    };
+    let probe = Probe { sent_at: 1, echo: Some(2), overdue: 3, delays: Delays { sync: 4, read: 5, work: 6 }, opinion };
+    let bytes = b"\xd5\x01\x95\x01\x02\x03\x93\x04\x05\x06\x94\xa6Pauses\xc2\x91\x07\x91\x92\x07\xa4Deaf";
+    assert_eq!(probe.encode(), bytes);
+    assert_eq!(Probe::decode(bytes), Some(probe));
+    assert!((0..bytes.len()).all(|len| Probe::decode(&bytes[..len]).is_none()));
+}
