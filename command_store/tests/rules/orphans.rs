@@ -1,4 +1,4 @@
-//! A link change brings forward the progress checks of that peer's transactions.
+//! A link change or a suspicion brings forward the progress checks of that peer's transactions.
 
 use crate::rules::stage::*;
 use protocol::*;
@@ -20,4 +20,24 @@ fn losing_the_recovering_node_triggers_an_early_check() {
     replica.recovery_reply(id(X), ballot(X + 1));
     assert!(replica.delay_after_link_change(NodeId(2)) > SOON, "node 3 is recovering the transaction");
     assert!(replica.delay_after_link_change(NodeId(3)) <= SOON);
+}
+
+/// The early checks of a transaction of `bytes`, while its coordinator is suspected again and again.
+fn early_check_count(bytes: usize) -> usize {
+    let mut replica = Replica::new();
+    let txn = Txn { body: Blob { bytes: vec![0; bytes].into(), ..txn().body } };
+    let pre_accept = message::PreAccept { txn, coordinator_vote: false, coordinator_deps: None };
+    replica.effects(id(X), message::Verb::PreAccept(pre_accept));
+    let failed = Suspicions { failed: [NodeId(2)].into_iter().collect(), ..Suspicions::default() };
+    let mut count = 0;
+    for suspicions in [failed, Suspicions::default()].into_iter().cycle().take(40) {
+        let effects = replica.turn(command_store::StoreInput::Suspicions(suspicions.into()));
+        count += effects.iter().filter(|one| matches!(one, Effect::ProgressCheck(check) if check.is_early)).count();
+    }
+    count
+}
+
+#[test]
+fn suspicions_cause_few_checks_of_a_transaction_and_none_of_a_large_one() {
+    assert_eq!([100, 16 << 20].map(early_check_count), [6, 0]);
 }
