@@ -1,4 +1,4 @@
-# Three nodes for development, on 127.0.0.1:9042 to 9044. See docs/reference/containers.md.
+# Three nodes for development, on 127.0.0.1:9042 to 9044. See docs/operate/containers.md.
 name: accordd
 
 x-container: &container

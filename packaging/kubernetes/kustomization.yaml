@@ -1,4 +1,4 @@
-# Three nodes with logins and TLS. Create the keys first, as docs/reference/containers.md describes.
+# Three nodes with logins and TLS. Create the keys first, as docs/operate/containers.md describes.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: accordd

@@ -125,7 +125,7 @@ class ImageTest(OperationsTest):
     def render_manifests(self) -> dict[tuple[str, str], Document]:
         """Prepares a copy of the folder with the manual's commands. Returns the objects by kind and name."""
         shutil.copytree(ROOT / "packaging/kubernetes", self.box.dir / "packaging/kubernetes")
-        page = (ROOT / "docs/reference/containers.md").read_text()
+        page = (ROOT / "docs/operate/containers.md").read_text()
         [script] = re.findall(r"(?ms)^(cp -r packaging/kubernetes .*?)^kubectl apply", page)
         self.box.run("-ec", f'accordd() {{ "$0" "$@"; }}\n{script}', self.box.binary, program="bash")
         self.tool("kubectl", "kustomize", "accordd-cluster", "--output=rendered.yaml")
