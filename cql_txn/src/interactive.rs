@@ -7,8 +7,10 @@
 //! The state has texts and values but no plans, so a forged one can do only what its sender could do with statements.
 
 mod dry_run;
+mod index;
 
 pub use dry_run::needs_of_dry_run;
+pub use index::{Excerpt, Indexed};
 
 use crate::plan::Plan;
 use crate::program::{Program, Step, digest_of};
@@ -16,6 +18,7 @@ use crate::{Action, Moment, Prepared, Projection, Value};
 use cql_schema::{Schema, Storage, decode_exactly};
 use cql_value::error::{At, Error};
 use dry_run::Times;
+use index::Index;
 use protocol::{Blob, Bytes, ClusterVersion, TableId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -27,6 +30,8 @@ pub const CONFLICT: &str = "transaction conflict: another transaction has change
 pub const STATE_BYTES_MAX: usize = 4 << 20;
 const STATEMENTS_MAX: usize = 4096;
 const FORMAT: u8 = 1;
+/// The format of a state with an [`Index`], which needs cluster version 5.
+const INDEXED_FORMAT: u8 = 2;
 
 /// The text of a statement, and the keyspace of its unqualified names.
 pub type Text = (String, Option<String>);
@@ -38,6 +43,8 @@ pub struct Transaction {
     /// Each once.
     texts: Vec<Text>,
     statements: Vec<Recorded>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    index: Option<Index>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -130,10 +137,11 @@ impl Recorded {
         }
         let values = self.values(prepared.variables().len()).ok_or_else(damaged)?;
         let moment = self.moment.map(|(micros, random)| Moment { micros, random });
-        let mut bound =
-            prepared.bind_step(&values, moment.as_ref(), context.schema, ClusterVersion::V4, context.bytes_max)?;
+        let version = prepared.version().max(ClusterVersion::V4);
+        let mut bound = prepared.bind_step(&values, moment.as_ref(), context.schema, version, context.bytes_max)?;
         context.bytes_max = context.bytes_max.saturating_sub(bound.body.bytes.len());
-        let mut program = bound.program.take().map_or_else(|| prepared.program(&bound, Vec::new()), |program| *program);
+        let mut program =
+            bound.program.take().map_or_else(|| prepared.program(&bound, Vec::new()).at(version), |program| *program);
         let [Step::Statement(statement)] = &mut program.work.steps[..] else { unreachable!("a statement is one step") };
         statement.digest = self.digest;
         let plan = statement.decode().ok_or_else(damaged)?;
@@ -159,6 +167,7 @@ fn join(parts: impl Iterator<Item = Program>) -> Program {
     for Program { work, .. } in parts {
         all.work.steps.extend(work.steps);
         all.work.followers.extend(&work.followers);
+        all.work.is_selective |= work.is_selective;
         all.work.commits |= work.commits;
         all.work.is_captured |= work.is_captured;
     }
@@ -199,7 +208,7 @@ pub struct Trial {
 impl Transaction {
     /// A transaction without statements. `id` must be random.
     pub fn start(id: [u8; 16]) -> Self {
-        Self { id, texts: Vec::new(), statements: Vec::new() }
+        Self { id, texts: Vec::new(), statements: Vec::new(), index: None }
     }
 
     /// The request id of its COMMIT, so that a client can repeat that.
@@ -209,18 +218,28 @@ impl Transaction {
 
     /// Reads the state that a client has sent.
     pub fn decode(state: &[u8]) -> Result<Self, Error> {
-        let bytes = state.strip_prefix(&[FORMAT]).filter(|_| state.len() <= STATE_BYTES_MAX);
+        let bytes = state.get(1..).filter(|_| state.len() <= STATE_BYTES_MAX);
         let is_sound = |of: &Self| {
             (of.texts.len()..=STATEMENTS_MAX).contains(&of.statements.len())
                 && of.statements.iter().all(|statement| statement.text < of.texts.len())
+                && state[0] == of.format()
+                && of.index.as_ref().is_none_or(|index| index.is_sound(of.statements.len()))
         };
         bytes.and_then(decode_exactly).filter(is_sound).ok_or_else(damaged)
     }
 
+    fn format(&self) -> u8 {
+        if self.index.is_some() { INDEXED_FORMAT } else { FORMAT }
+    }
+
     /// The state for the client. Fails if the last statement has made it too large.
     pub fn encode(&self) -> Result<Vec<u8>, Error> {
-        let mut state = vec![FORMAT];
+        let mut state = vec![self.format()];
         rmp_serde::encode::write(&mut state, self).expect("encoding into a vector cannot fail");
+        if state.len() > STATE_BYTES_MAX && self.index.is_some() {
+            // The index does not count against the limit. The next request builds it again.
+            return Self { index: None, ..self.clone() }.encode();
+        }
         if state.len() > STATE_BYTES_MAX || self.statements.len() > STATEMENTS_MAX {
             return refuse(&format!(
                 "can have {STATEMENTS_MAX} statements, with {STATE_BYTES_MAX} bytes of text and values; split it"
@@ -232,6 +251,12 @@ impl Transaction {
     /// The distinct texts of its statements.
     pub fn texts(&self) -> &[Text] {
         &self.texts
+    }
+
+    /// About the size of its texts and values.
+    pub fn bytes(&self) -> usize {
+        let texts: usize = self.texts.iter().map(|(text, _)| text.len()).sum();
+        texts + self.statements.iter().map(|statement| 8 + statement.values.len()).sum::<usize>()
     }
 
     /// Adds a statement. [`Self::trial`] must follow.

@@ -1,7 +1,7 @@
 //! Programs: transactions that find out during their execution which rows they need. They need cluster version 4.
 //!
 //! Accord needs the keys of a transaction in advance. A program therefore declares a *footprint*, which is a guess of
-//! its partitions and of the rows that it reads in them. Replicas return whole copies of those rows. The execution runs
+//! its partitions and of the rows that it reads in them. Replicas return copies of those rows. The execution runs
 //! the program's steps in order on that *image*, and maintains the views of each table that a step writes. If it needs
 //! anything outside the footprint, it *misses*: it writes nothing and returns the footprint that it needed. All of that
 //! is deterministic, so recovery agrees.
@@ -15,6 +15,8 @@
 
 mod builder;
 mod driver;
+mod cells;
+mod claims;
 mod duplicates;
 mod fetch;
 mod followers;
@@ -40,18 +42,22 @@ pub(crate) use view_row::index_key;
 
 use crate::once::Once;
 use crate::plan::{Derived, Plan, PlanKey};
+use crate::row::image::CellPosition;
 use crate::{Bound, CqlSemantics};
 use cql_schema::Schema;
 use cql_value::encoding::{Reader, put_bytes};
 use cql_value::error::Error;
 use fetch::{Fetch, Footprint};
 use protocol::bundle::Bundling;
-use protocol::{Blob, Key, Semantics, TableId, TxnKind};
+use protocol::{Blob, Bytes, ClusterVersion, Key, Semantics, TableId, TxnKind, invariant, paranoid};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 /// A program with more uses of stored values may take long although it is small, so it joins no bundle.
 const QUICK_USES_MAX: usize = 160;
+
+/// The layout of a body that needs cluster version 5. It only adds variants and trailing fields.
+pub(crate) const LAYOUT_2: u8 = 2;
 
 /// A bound program, without its footprint.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -87,6 +93,10 @@ pub(crate) struct Work {
     pub(crate) returns_last: bool,
     /// See [`crate::PLAN_CAPTURED`].
     pub(crate) is_captured: bool,
+    /// Whether it fetches only the columns that it needs, and writes only changed cells to views. That needs cluster
+    /// version 5.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_selective: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -96,6 +106,8 @@ pub(crate) enum Step {
     Native(Vec<Key>),
     /// Copies these rows of a base table into its followers.
     Fill(Vec<(Key, fetch::Rows)>),
+    /// Copies a [`fetch::Piece`] of the row with this name into its view. It needs cluster version 5.
+    FillPiece(Key, Bytes, CellPosition),
 }
 
 /// A bound statement.
@@ -130,7 +142,14 @@ impl Program {
     pub(crate) fn of(statement: Statement, kind: TxnKind, followers: Followers) -> Self {
         let is_captured = statement.plan.version & crate::PLAN_CAPTURED != 0;
         let steps = vec![Step::Statement(statement)];
-        let work = Work { steps, followers, commits: kind == TxnKind::Write, returns_last: true, is_captured };
+        let work = Work {
+            steps,
+            followers,
+            commits: kind == TxnKind::Write,
+            returns_last: true,
+            is_captured,
+            is_selective: false,
+        };
         Self { work, ..Self::default() }
     }
 
@@ -146,9 +165,15 @@ impl Program {
             followers,
             commits: true,
             returns_last: true,
-            is_captured: false,
+            ..Work::default()
         };
         Ok(Some(Self { work, native: Some(body.clone()), ..Self::default() }))
+    }
+
+    /// The program in the newest format that a cluster at `version` can run.
+    pub fn at(mut self, version: ClusterVersion) -> Self {
+        self.work.is_selective = version >= ClusterVersion::V5;
+        self
     }
 
     /// Read or Write.
@@ -180,6 +205,8 @@ impl Program {
             let key = once.key(*group);
             keys.insert(keys.partition_point(|other| *other < key), key);
         }
+        invariant!(self.work.commits || self.once.is_none(), "only a write has a request id");
+        paranoid!(keys.is_sorted(), "replicas search the keys");
         let fetches = footprint.iter().filter(|(_, fetches)| !fetches.is_empty());
         let head = Head {
             generations: if self.work.commits { self.work.followers.generations().collect() } else { Vec::new() },
@@ -191,7 +218,8 @@ impl Program {
         bytes.push(u8::from(may_share && footprint.values().flatten().all(Fetch::is_small)));
         put_bytes(&mut bytes, &encode(&head));
         rmp_serde::encode::write(&mut bytes, &self.work).expect("bound expressions can be encoded into a vector");
-        let mut version = crate::BLOB_VERSION | crate::PLAN_LARGE;
+        let is_new = self.work.is_selective || footprint.values().flatten().any(Fetch::needs_version_5);
+        let mut version = crate::PLAN_LARGE | if is_new { LAYOUT_2 } else { crate::BLOB_VERSION };
         // A native step decides for itself, and a program that only reads cannot evade the feed.
         if self.work.is_captured || self.native.is_some() || !self.work.commits {
             version |= crate::PLAN_CAPTURED;

@@ -48,6 +48,7 @@ pub(crate) mod json;
 pub(crate) mod late;
 mod merge;
 mod purge;
+mod selection;
 #[cfg(test)]
 mod tests;
 mod view;
@@ -61,6 +62,7 @@ pub(crate) use deletions::{Deletions, Retention};
 pub(crate) use header::Header;
 pub(crate) use merge::{merge, merge_rows, merge_shared};
 pub(crate) use purge::{is_void, purge, purge_due, values_before, written_from};
+pub(crate) use selection::{Depth, Selection, shortened_columns};
 pub(crate) use view::Row;
 pub(crate) use write::{CellWrite, DELETED, EncodedCells, LIVE, RangeWrite, RowWrite, Write, entries, list_entries};
 

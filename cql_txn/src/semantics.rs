@@ -4,7 +4,7 @@
 //! produce the same bytes, so these texts cannot change within a plan version.
 
 pub(crate) mod by_timestamp;
-mod collect;
+pub(crate) mod collect;
 mod copy;
 mod derive;
 mod edits;
@@ -66,7 +66,7 @@ impl Semantics for CqlSemantics {
             BodyKind::Plan | BodyKind::Once | BodyKind::Indexed => {
                 matches!(layout_of(version), crate::BLOB_VERSION | crate::PLAN_VERSION_2)
             }
-            BodyKind::Program => layout_of(version) == crate::BLOB_VERSION,
+            BodyKind::Program => matches!(layout_of(version), crate::BLOB_VERSION | program::LAYOUT_2),
             BodyKind::Ddl => ddl::is_known(version),
             BodyKind::Roles | BodyKind::ModeCopy | BodyKind::Register | BodyKind::BatchCopy => {
                 version == crate::BLOB_VERSION

@@ -249,7 +249,7 @@ impl Template {
             return self.without_writes().fill(values, found, version, bytes_max);
         }
         let (keys, key_indices) = expand::keys(self, values, found)?;
-        if keys.len() > 1 && matches!(self.returning, ReturningUse::Applied(_)) {
+        if keys.len() > 1 && matches!(self.returning, ReturningUse::Applied(_)) && self.derived.is_empty() {
             let at = self.writes.first().map_or(At::NOWHERE, |write| write.at);
             return Err(Error::invalid(at, "a batch with IF must stay within one partition of one table"));
         }

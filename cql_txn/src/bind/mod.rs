@@ -80,7 +80,7 @@ pub fn prepare_at(
     let checks = check::of_writes(&binder.tables)?;
     let written = binder.tables.iter().filter(|used| used.is_written).map(|used| (used.keyspace, used.table));
     let followers = Followers::of(schema, written)?;
-    Ok(binder.finish(result, checks).with_followers(followers))
+    Ok(binder.finish(result, checks).with_followers(followers, version))
 }
 
 /// Prepares a SELECT on a table of `schema` whose rows the caller passes to [`Prepared::select_from`].

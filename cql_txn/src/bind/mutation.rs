@@ -7,11 +7,13 @@ use super::part::Usage;
 use super::{Binder, ColumnSpec};
 use crate::caveat::Caveat;
 use crate::plan::{Op, StatementLogic, TIME_TO_LIVE, WriteKind};
-use crate::template::{AssignmentUse, OperandUse, PartUse, ReadUse, Source, Times, WriteUse};
+use crate::template::{
+    AssignmentUse, ConditionUse, OperandUse, PartUse, ReadUse, ReferenceUse, Source, TestUse, Times, WriteUse,
+};
 use cql_schema::{ColumnKind, Storage};
 use cql_syntax::ast::{
-    Assignment, AssignmentOp, Delete, Insert, Mutation, Name, Operand, Part, RowCondition, RowConditionKind, Term,
-    TermKind, Update, Using,
+    Assignment, AssignmentOp, Delete, Insert, Mutation, Name, Operand, Part, Relation, RowCondition, RowConditionKind,
+    Term, TermKind, Update, Using,
 };
 use cql_value::error::{At, Error};
 use cql_value::{Type, is_number};
@@ -104,9 +106,39 @@ impl Binder<'_> {
         Ok(())
     }
 
+    /// Binds the WHERE clause of an UPDATE or DELETE. Also returns whether it looks up its row in a unique index.
+    fn written_rows(&mut self, table: usize, relations: &[Relation], at: At) -> Result<(Restricted, bool), Error> {
+        let of = self.tables[table].table;
+        let is_regular = |name: &Name| of.column(&name.text).is_some_and(|column| column.kind == ColumnKind::Regular);
+        let is_restricted = |name: &str| relations.iter().any(|relation| relation.column.text == name);
+        let may_be_lookup = of.has_followers()
+            && (relations.iter().any(|relation| is_regular(&relation.column))
+                || !of.partition_key().iter().all(|column| is_restricted(&column.name)));
+        let found = if may_be_lookup { self.unique_row(table, relations)? } else { None };
+        let Some(row) = found else {
+            let restricted = self.restrict(table, relations, at)?;
+            self.check_relations(relations);
+            return Ok((restricted, false));
+        };
+        if self.version < ClusterVersion::V5 {
+            let message = "a write by a unique value requires cluster version 5; finish the upgrade of all nodes first";
+            return Err(Error::invalid(at, message));
+        }
+        if self.is_conditional && self.template.is_batch {
+            return Err(Error::invalid(at, "a batch with IF cannot write by a unique value; use BEGIN TRANSACTION"));
+        }
+        // The execution skips the write unless the first read of its key finds the row.
+        let read = self.found(table, &row);
+        if self.is_conditional {
+            // Without a row nothing is written, even if the statement's own condition holds for null.
+            let column = ReferenceUse { read, column: None, part: PartUse::Whole, at };
+            self.template.conditions.push(ConditionUse { column, test: TestUse::NotNull, at });
+        }
+        Ok((row, true))
+    }
+
     fn update(&mut self, table: usize, update: &Update) -> Result<(), Error> {
-        let restricted = self.restrict(table, &update.relations, update.at)?;
-        self.check_relations(&update.relations);
+        let (restricted, is_lookup) = self.written_rows(table, &update.relations, update.at)?;
         let mut assignments: Vec<AssignmentUse> = Vec::with_capacity(update.assignments.len());
         let mut is_static_only = restricted.is_bare();
         for assignment in &update.assignments {
@@ -122,7 +154,9 @@ impl Binder<'_> {
             assignments.push(assigned);
         }
         self.own_condition(table, &restricted, update.condition.as_ref(), &update.using)?;
-        self.check_static_write(table, &restricted, &assignments, update.condition.as_ref());
+        if !is_lookup {
+            self.check_static_write(table, &restricted, &assignments, update.condition.as_ref());
+        }
         let times = self.times(table, &update.using)?;
         self.check_ttl_of_parts(table, &update.using, &assignments);
         self.keep_key(table, &restricted, &mut assignments, update.at);
@@ -131,8 +165,7 @@ impl Binder<'_> {
     }
 
     fn delete(&mut self, table: usize, delete: &Delete) -> Result<(), Error> {
-        let restricted = self.restrict(table, &delete.relations, delete.at)?;
-        self.check_relations(&delete.relations);
+        let (restricted, is_lookup) = self.written_rows(table, &delete.relations, delete.at)?;
         let mut assignments: Vec<AssignmentUse> = Vec::with_capacity(delete.columns.len());
         for (name, part) in &delete.columns {
             let column = self.assignable(table, name)?;
@@ -156,7 +189,9 @@ impl Binder<'_> {
             }
         }
         self.own_condition(table, &restricted, delete.condition.as_ref(), &delete.using)?;
-        self.check_static_write(table, &restricted, &assignments, delete.condition.as_ref());
+        if !is_lookup {
+            self.check_static_write(table, &restricted, &assignments, delete.condition.as_ref());
+        }
         let times = self.times(table, &delete.using)?;
         let is_static_only = restricted.is_bare() && assignments.iter().all(|a| a.is_static);
         let kind = match (restricted.is_every_row, delete.columns.is_empty()) {
@@ -227,7 +262,7 @@ impl Binder<'_> {
         }
     }
 
-    /// Adds the read that finds the rows of a range deletion.
+    /// Adds the read that finds which of the rows exist.
     fn found(&mut self, table: usize, restricted: &Restricted) -> usize {
         self.add_read(ReadUse::of_rows(restricted.partition, restricted.rows.clone(), self.fetched(table, &[])))
     }

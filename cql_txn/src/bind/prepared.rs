@@ -83,6 +83,8 @@ pub struct Prepared {
     followers: Followers,
     /// Whether it runs as a [`Program`].
     is_program: bool,
+    /// The cluster version for which a read or write was prepared.
+    version: ClusterVersion,
 }
 
 /// An expression that is evaluated at bind time.
@@ -197,6 +199,7 @@ impl Prepared {
             drop_time: None,
             followers: Followers::default(),
             is_program: false,
+            version: ClusterVersion::V1,
         }
     }
 
@@ -478,7 +481,7 @@ impl Prepared {
                     "a key from a reference requires cluster version 4; finish the upgrade of all nodes first";
                 return Err(Error::invalid(At::NOWHERE, message));
             }
-            bound.program = Some(Box::new(self.program(&bound, derived)));
+            bound.program = Some(Box::new(self.program(&bound, derived).at(version)));
         }
         Ok(bound)
     }
@@ -491,10 +494,14 @@ impl Prepared {
     }
 
     /// The batch log runs the part of a batch that Accord serves; see [`Program::around`].
-    pub(super) fn with_followers(self, followers: Followers) -> Self {
+    pub(super) fn with_followers(self, followers: Followers, version: ClusterVersion) -> Self {
         let is_program =
             self.storage() == Storage::Accord && (!followers.is_empty() || !self.template.derived.is_empty());
-        Self { followers, is_program, ..self }
+        Self { followers, is_program, version, ..self }
+    }
+
+    pub(crate) fn version(&self) -> ClusterVersion {
+        self.version
     }
 
     /// Binds one transaction of a page. `values` include the computed ones.

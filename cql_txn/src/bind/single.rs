@@ -62,7 +62,7 @@ impl Binder<'_> {
         };
         let mut keys = self.template.partitions.iter().filter_map(constants);
         let is_one = keys.next().is_none_or(|first| keys.all(|other| other == first));
-        if self.tables.len() != 1 || !is_one {
+        if self.template.is_batch && (self.tables.len() != 1 || !is_one) {
             let at = mutations.iter().find_map(condition_of).map_or_else(Default::default, |condition| condition.at);
             return Err(Error::invalid(at, "a batch with IF must stay within one partition of one table"));
         }

@@ -194,7 +194,7 @@ impl Builder {
                 _ if job.copy.is_none() && !is_enforced(keyspace.group_of(table), awaited) => continue,
                 Stage::Fencing(fence) => ViewChange::Confirm(*id, fence),
                 Stage::Announced => ViewChange::Advance(*id, Build::Copying { through: None, rows: 0 }),
-                Stage::Copying => match job.copy_next(now, schema, keyspace, table) {
+                Stage::Copying => match job.copy_next(now, schema, keyspace, table, self.cluster_version) {
                     Progress::Task(task) => {
                         self.last = (*id, Purpose::Copy);
                         return Some(task);
@@ -246,15 +246,25 @@ impl Builder {
 }
 
 impl Job {
-    fn copy_next(&mut self, now: Micros, schema: &Schema, keyspace: &Keyspace, view: &Table) -> Progress {
+    fn copy_next(
+        &mut self,
+        now: Micros,
+        schema: &Schema,
+        keyspace: &Keyspace,
+        view: &Table,
+        version: ClusterVersion,
+    ) -> Progress {
+        protocol::invariant!(self.stage == Stage::Copying, "no row is copied before all writers know the view");
         let stored = view.build();
         // Another node may have got further.
         self.copy.take_if(|copy| copy.reached() < stored);
         let copy = self.copy.get_or_insert_with(|| Copy::after(&stored));
+        protocol::invariant!(copy.reached() >= stored, "the progress of a build never falls");
         if now >= self.reported_at + REPORT_PERIOD && copy.reached() > stored {
             self.reported_at = now;
             return Progress::Reached(copy.reached());
         }
-        copy.next(schema, keyspace, view).unwrap_or_else(|error| Progress::Reached(Build::Failed(error.message)))
+        copy.next(schema, keyspace, view, version)
+            .unwrap_or_else(|error| Progress::Reached(Build::Failed(error.message)))
     }
 }

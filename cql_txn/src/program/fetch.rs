@@ -4,13 +4,14 @@
 //! data       1 | length | rows, as a write | detail* | [the write of the earlier members of its bundle]
 //! ```
 //!
-//! Each fetch has one detail, which may be null. The data is empty if there are no fetches, and the byte 0 if an entry
-//! cannot be decoded.
+//! Each of the [`Scopes`] has one detail, which may be null. The data is empty if there are no fetches, and the byte 0 if
+//! an entry cannot be decoded.
 
 use super::Head;
 use crate::once::{self, REQUESTS_TABLE};
 use crate::plan::RETAINED_MAX;
-use crate::row::{Header, Row, Write, captured, clustering_of, seconds_of};
+use crate::row::image::CellPosition;
+use crate::row::{Header, Row, Selection, Write, captured, clustering_of, seconds_of};
 use crate::{Allowance, CqlSemantics};
 use cql_value::encoding::{put_bytes, put_nullable};
 use protocol::message::ReadOk;
@@ -22,6 +23,9 @@ pub(super) const READ: u8 = 1;
 const UNREADABLE: u8 = 0;
 /// A fetch of more rows would delay the other members of a bundle.
 const SMALL_ROWS_MAX: u32 = 16;
+/// See [`Fetch::SmallRow`] and [`Fetch::Piece`]. Both sizes are part of the format.
+const SMALL_ROW_BYTES: usize = 4 << 10;
+pub(super) const PIECE_BYTES: usize = 4 << 20;
 
 /// The partitions of a program, each with what the program reads there.
 pub(super) type Footprint = BTreeMap<Key, BTreeSet<Fetch>>;
@@ -36,6 +40,45 @@ pub(crate) enum Fetch {
     Retained,
     /// The detail is what the program's native body reads.
     Native,
+    /// Like [`Self::Row`] if the copy is small. Otherwise it copies nothing, and the detail is null. This variant and the
+    /// following ones need cluster version 5.
+    SmallRow(Bytes),
+    /// The detail is the [`Piece`] of this row that starts here.
+    Piece(Bytes, CellPosition),
+    /// Another fetch, which copies only these cells of its rows.
+    Only(Box<Fetch>, Selection),
+}
+
+/// Some values of a row that is too large for one transaction.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Piece {
+    pub(super) write: Bytes,
+    pub(super) next: Option<CellPosition>,
+}
+
+/// Fetches other than [`Fetch::Only`], each with all the cells that are wanted of its rows.
+#[derive(Clone, Default)]
+pub(super) struct Scopes(pub(super) BTreeMap<Fetch, Selection>);
+
+impl Scopes {
+    pub(super) fn of(fetches: &BTreeSet<Fetch>) -> Self {
+        let mut scopes = Self::default();
+        for fetch in fetches {
+            match fetch {
+                Fetch::Only(scope, selection) => scopes.add(Fetch::clone(scope), selection),
+                scope => scopes.add(scope.clone(), &Selection::WHOLE),
+            }
+        }
+        scopes
+    }
+
+    pub(super) fn add(&mut self, scope: Fetch, selection: &Selection) {
+        self.0.entry(scope).or_default().extend(selection);
+    }
+
+    pub(super) fn into_fetches(self) -> BTreeSet<Fetch> {
+        self.0.into_iter().map(|(scope, selection)| scope.only(selection)).collect()
+    }
 }
 
 /// The first rows in a range of entry names that have a value or a retained tombstone in any column.
@@ -59,11 +102,28 @@ impl Rows {
 }
 
 impl Fetch {
+    pub(super) fn only(self, selection: Selection) -> Self {
+        if selection == Selection::WHOLE { self } else { Self::Only(Box::new(self), selection) }
+    }
+
+    /// The fetch without its selection.
+    pub(super) fn scope(&self) -> &Self {
+        if let Self::Only(scope, _) = self { scope } else { self }
+    }
+
+    pub(super) fn needs_version_5(&self) -> bool {
+        match self {
+            Self::Row(_) | Self::Rows(_) | Self::Retained | Self::Native => false,
+            Self::SmallRow(_) | Self::Piece(..) | Self::Only(..) => true,
+        }
+    }
+
     pub(super) fn is_small(&self) -> bool {
         match self {
-            Self::Row(_) => true,
+            Self::Row(_) | Self::SmallRow(_) => true,
             Self::Rows(rows) => rows.limit <= SMALL_ROWS_MAX,
-            Self::Retained | Self::Native => false,
+            Self::Retained | Self::Native | Self::Piece(..) => false,
+            Self::Only(scope, _) => scope.is_small(),
         }
     }
 }
@@ -105,13 +165,16 @@ fn read(
     let header = Header::open(header.as_deref())?;
     let mut copies = Write::default().encode(crate::PLAN_VERSION_2);
     let mut details = Vec::new();
-    for fetch in fetches {
+    for (fetch, selection) in &Scopes::of(fetches).0 {
         let detail = match fetch {
             _ if copies.len() > bytes_max => None,
             Fetch::Row(name) => {
                 let entry = rows.get(name);
-                Row::of_entry(&header, clustering_of(name)?, entry.as_deref(), now)?
-                    .put_copy(&mut copies, bytes_max)?;
+                Row::of_entry(&header, clustering_of(name)?, entry.as_deref(), now)?.put_copy(
+                    &mut copies,
+                    selection,
+                    bytes_max,
+                )?;
                 None
             }
             Fetch::Rows(wanted) => {
@@ -121,7 +184,7 @@ fn read(
                 let mut visit = |name: &[u8], value: &[u8]| {
                     let row = Row::open(&header, clustering_of(name)?, value, now)?;
                     if row.is_occupied() {
-                        row.put_copy(&mut copies, bytes_max)?;
+                        row.put_copy(&mut copies, selection, bytes_max)?;
                         count += u32::from(name != SOLE_ENTRY);
                         last = (count >= wanted.limit).then(|| name.to_vec());
                     }
@@ -140,6 +203,25 @@ fn read(
                 _ => None,
             },
             Fetch::Native => Some(CqlSemantics.read(head.native.as_ref()?, key, rows, at)),
+            Fetch::SmallRow(name) => {
+                let entry = rows.get(name);
+                let row = Row::of_entry(&header, clustering_of(name)?, entry.as_deref(), now)?;
+                let start = copies.len();
+                row.put_copy(&mut copies, selection, SMALL_ROW_BYTES)?;
+                let is_small = copies.len() - start <= SMALL_ROW_BYTES;
+                if !is_small {
+                    copies.truncate(start);
+                }
+                is_small.then(Vec::new)
+            }
+            Fetch::Piece(name, start) if details.len() <= bytes_max => {
+                let entry = rows.get(name);
+                let row = Row::of_entry(&header, clustering_of(name)?, entry.as_deref(), now)?;
+                let mut write = Write::default().encode(crate::PLAN_VERSION_2);
+                let next = row.put_piece(&mut write, selection, start, PIECE_BYTES)?;
+                Some(super::encode(&Piece { write: write.into(), next }))
+            }
+            Fetch::Piece(..) | Fetch::Only(..) => return None,
         };
         put_nullable(&mut details, detail.as_deref());
     }

@@ -1,17 +1,21 @@
 //! A program's copy of the rows that it has fetched, with its own writes so far.
 //!
 //! The image records what the program uses. A row that was not fetched reads as absent and is recorded as lacking, so one
-//! run finds as much of the right footprint as it can.
+//! run finds as much of the right footprint as it can. The same holds for a column of which it has only the outline.
 
-use super::damaged;
-use super::fetch::{Fetch, Footprint, READ, Rows};
+use super::fetch::{Fetch, Footprint, READ, Rows, Scopes};
+use super::{Work, damaged};
 use crate::row::image::{COPIED, flatten, merge_into, version_of};
-use crate::row::{self, Header, Row, RowWrite, Write, captured, clustering_of, seconds_of};
+use crate::row::{
+    self, Depth, Header, Row, RowWrite, Selection, Write, captured, clustering_of, seconds_of, shortened_columns,
+};
 use crate::semantics::meter::{LOOKUP, Meter};
 use crate::semantics::size::{self, Failure};
 use cql_value::encoding::Reader;
 use cql_value::error::Error;
-use protocol::{Bytes, Entry, HEADER, Key, MemoryPartition, PartitionReader, Span, Timestamp};
+use protocol::{
+    Bytes, Entry, HEADER, Key, MemoryPartition, PartitionReader, Span, TableId, Timestamp, invariant, paranoid,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::Excluded;
 
@@ -23,29 +27,62 @@ struct Partition {
     rows: MemoryPartition,
     /// Whether the transaction has this key.
     is_declared: bool,
-    /// What the replicas have answered, each with its detail.
-    fetched: BTreeMap<Fetch, Option<Bytes>>,
+    /// The scopes that the replicas have answered, each with its cells and its detail.
+    fetched: BTreeMap<Fetch, (Selection, Option<Bytes>)>,
+    /// Whether any row was fetched in part.
+    has_outlines: bool,
+    /// By row, what makes up for the outlines of its [`shortened_columns`].
+    stale_outlines: BTreeMap<Bytes, Selection>,
     /// What belongs in the footprint; `None` if not even the key does.
-    used: Option<BTreeSet<Fetch>>,
+    used: Option<Scopes>,
     /// Whether the run has read anything that was not fetched.
     has_missed: bool,
     /// Those of the lacking fetches whose rows decide about the rest of the footprint.
-    decisive: BTreeSet<Fetch>,
+    decisive: Scopes,
     writes: Vec<Bytes>,
     /// For the feed: the written rows as they were before the transaction, by name.
     before: BTreeMap<Bytes, RowWrite>,
 }
 
 impl Partition {
-    /// Records a read, and returns its detail.
-    fn need(&mut self, fetch: Fetch, is_decisive: bool) -> Option<Bytes> {
-        let detail = self.fetched.get(&fetch).cloned();
-        self.has_missed |= detail.is_none();
-        if detail.is_none() && is_decisive {
-            self.decisive.insert(fetch.clone());
+    /// The detail of `scope`, if these cells of it were fetched.
+    fn answer(&self, scope: &Fetch, selection: &Selection) -> Option<&Option<Bytes>> {
+        self.fetched.get(scope).filter(|(fetched, _)| fetched.covers(selection)).map(|(_, detail)| detail)
+    }
+
+    /// Records a read, and returns its [`Self::answer`].
+    fn need(&mut self, scope: Fetch, selection: &Selection, is_decisive: bool) -> Option<Option<Bytes>> {
+        invariant!(!matches!(scope, Fetch::Only(..)), "a read has one selection");
+        let answer = self.answer(&scope, selection).cloned();
+        self.has_missed |= answer.is_none();
+        if answer.is_none() && is_decisive {
+            self.decisive.add(scope.clone(), selection);
         }
-        self.used.get_or_insert_default().insert(fetch);
-        detail.flatten()
+        self.used.get_or_insert_default().add(scope, selection);
+        answer
+    }
+
+    /// Records that the run must know whether a row exists, and until when. It has read `known` of that row.
+    fn need_outlines(&mut self, name: &[u8], known: &Selection, is_decisive: bool) {
+        if let Some(lacking) = self.stale_outlines.get(name).filter(|lacking| !known.covers(lacking)).cloned() {
+            self.need(Fetch::Row(Bytes::copy_of(name)), &lacking, is_decisive);
+        }
+    }
+
+    /// `entry` for a reader of `selection`, to which the values that were not fetched are null.
+    fn shown(&self, entry: &Bytes, selection: &Selection, is_fetched: bool) -> Bytes {
+        if self.has_outlines && !is_fetched { selection.without_outlines(entry) } else { entry.clone() }
+    }
+
+    /// Merges the entries of a write, and returns the size of the results.
+    fn apply(&mut self, entries: Vec<Entry>) -> Option<usize> {
+        for (name, written) in entries.iter().filter(|(name, _)| self.has_outlines && **name != *HEADER) {
+            let Some(old) = self.rows.0.get(name) else { continue };
+            for column in shortened_columns(old, written)? {
+                self.stale_outlines.entry(name.clone()).or_default().add(column, Depth::TIMES);
+            }
+        }
+        merge_into(&mut self.rows, entries)
     }
 }
 
@@ -57,6 +94,10 @@ pub(crate) struct Image {
     pub(super) is_guess: bool,
     /// Whether any row of a table may decide about the footprint.
     pub(super) scouts_all: bool,
+    /// See [`Work::is_selective`].
+    pub(super) is_selective: bool,
+    /// For each followed table, what a write needs of its rows.
+    deciding: BTreeMap<TableId, Selection>,
     partitions: BTreeMap<Key, Partition>,
     written_bytes: usize,
 }
@@ -68,6 +109,8 @@ impl Image {
             meter: Meter::new(true),
             is_guess: false,
             scouts_all: false,
+            is_selective: false,
+            deciding: BTreeMap::new(),
             partitions: BTreeMap::new(),
             written_bytes: 0,
         }
@@ -76,6 +119,18 @@ impl Image {
     /// All that the replicas return was live when they read it, so a guess needs no clock.
     pub(super) fn for_guess(scouts_all: bool) -> Self {
         Self { is_guess: true, scouts_all, ..Self::new(Timestamp::NONE) }
+    }
+
+    /// Prepares a run of `work`.
+    pub(super) fn begin(&mut self, work: &Work) {
+        self.is_selective = work.is_selective;
+        let tables = work.followers.generations().filter(|_| work.is_selective);
+        self.deciding = tables.filter_map(|(id, _)| Some((id, work.followers.of_table(id)?.deciding()))).collect();
+    }
+
+    /// What a write needs of the rows of this table.
+    pub(super) fn deciding(&self, table: TableId) -> Selection {
+        self.deciding.get(&table).cloned().unwrap_or(Selection::WHOLE)
     }
 
     fn partition(&mut self, key: &Key) -> &mut Partition {
@@ -89,24 +144,43 @@ impl Image {
         partition.is_declared = true;
         let Some(fetches) = fetches else { return Some(()) };
         let mut from = Reader(data.strip_prefix(&[READ])?);
-        partition.rows.0.extend(row::entries(from.bytes()?, COPIED)?);
-        for fetch in fetches {
-            partition.fetched.insert(fetch.clone(), from.nullable()?.map(Bytes::copy_of));
+        let copies = row::entries(from.bytes()?, COPIED)?;
+        if fetches.iter().any(Fetch::needs_version_5) {
+            partition.has_outlines = true;
+            // Several scopes may have different cells of one row. A value wins against its outline, which is empty.
+            merge_into(&mut partition.rows, copies)?;
+        } else {
+            partition.rows.0.extend(copies);
+        }
+        for (scope, selection) in Scopes::of(fetches).0 {
+            let (fetched, detail) = partition.fetched.entry(scope).or_default();
+            fetched.extend(&selection);
+            *detail = from.nullable()?.map(Bytes::copy_of);
         }
         if !from.is_empty() {
-            merge_into(&mut partition.rows, row::entries(from.0, &of_members)?)?;
+            partition.apply(row::entries(from.0, &of_members)?)?;
         }
         Some(())
     }
 
-    /// Adds to the footprint what another branch of the program would need. This run can do without it.
+    /// Adds to the footprint what a write in another branch of the program would need. This run can do without it.
     pub(crate) fn declare(&mut self, key: &Key, fetch: Option<Fetch>) {
+        self.partition(key).used.get_or_insert_default();
+        let Some(scope) = fetch else { return };
+        let selection = self.deciding(key.table);
         let scouts_all = self.scouts_all;
         let partition = self.partition(key);
-        partition
-            .decisive
-            .extend(fetch.iter().filter(|fetch| scouts_all && !partition.fetched.contains_key(fetch)).cloned());
-        partition.used.get_or_insert_default().extend(fetch);
+        if scouts_all && partition.answer(&scope, &selection).is_none() {
+            partition.decisive.add(scope.clone(), &selection);
+        }
+        partition.used.get_or_insert_default().add(scope, &selection);
+    }
+
+    /// Adds to the footprint further cells of a written row that another run may need, unless they are large.
+    pub(super) fn declare_if_small(&mut self, key: &Key, name: &Bytes, selection: &Selection) {
+        if self.deciding.get(&key.table).is_some_and(|deciding| !deciding.covers(selection)) {
+            self.partition(key).used.get_or_insert_default().add(Fetch::SmallRow(name.clone()), selection);
+        }
     }
 
     pub(super) fn is_declared(&self, key: &Key) -> bool {
@@ -115,11 +189,16 @@ impl Image {
 
     /// Records a read, and returns its detail.
     pub(super) fn need(&mut self, key: &Key, fetch: Fetch, is_decisive: bool) -> Option<Bytes> {
-        self.partition(key).need(fetch, is_decisive)
+        self.partition(key).need(fetch, &Selection::WHOLE, is_decisive).flatten()
+    }
+
+    /// Like [`Self::need`], for some cells that do not decide about the footprint.
+    pub(super) fn need_cells(&mut self, key: &Key, scope: Fetch, selection: &Selection) -> Option<Bytes> {
+        self.partition(key).need(scope, selection, false).flatten()
     }
 
     pub(super) fn detail(&self, key: &Key, fetch: &Fetch) -> Option<&Bytes> {
-        self.partitions.get(key)?.fetched.get(fetch)?.as_ref()
+        self.partitions.get(key)?.fetched.get(fetch.scope())?.1.as_ref()
     }
 
     /// See [`Fetch::Retained`].
@@ -128,50 +207,105 @@ impl Image {
     }
 
     /// Serves one read of a plan, which takes at most `limit` rows.
-    pub(crate) fn reader(&mut self, key: &Key, limit: Option<u32>, is_decisive: bool) -> impl PartitionReader {
+    pub(crate) fn reader(
+        &mut self,
+        key: &Key,
+        selection: Selection,
+        limit: Option<u32>,
+        is_decisive: bool,
+    ) -> Reading<'_> {
         let partition = self.partitions.entry(key.clone()).or_default();
         partition.used.get_or_insert_default();
         Reading {
             partition,
             meter: &self.meter,
+            selection: if self.is_selective { selection } else { Selection::WHOLE },
             limit: limit.unwrap_or(u32::MAX),
             is_decisive: is_decisive || self.scouts_all,
         }
     }
 
-    /// Records a read of one row, unless a read of a whole range has it.
-    pub(super) fn need_row(&mut self, key: &Key, name: &Bytes) {
-        let is_decisive = self.scouts_all;
+    /// Records a read of one row, unless another read has those cells. Returns whether they were fetched.
+    pub(super) fn need_row(&mut self, key: &Key, name: &Bytes, selection: &Selection, is_decisive: bool) -> bool {
         let partition = self.partitions.entry(key.clone()).or_default();
+        let small = Fetch::SmallRow(name.clone());
+        if partition.answer(&small, selection).is_some_and(Option::is_some) {
+            return partition.need(small, selection, is_decisive).is_some();
+        }
         // No name starts with this byte, so all fetches of ranges follow.
         let ranges = (Excluded(Fetch::Row(Bytes::copy_of(&[u8::MAX]))), Excluded(Fetch::Retained));
-        let has_row = |fetch: &&Fetch| {
+        let has_row = |(fetch, cells): &(&Fetch, &Selection)| {
             self.meter.spend(LOOKUP)
                 && matches!(fetch, Fetch::Rows(rows) if rows.limit == u32::MAX && rows.span().contains(name))
+                && cells.covers(selection)
         };
-        let range = partition.used.get_or_insert_default().range(ranges).find(has_row).cloned();
-        partition.need(range.unwrap_or_else(|| Fetch::Row(name.clone())), is_decisive);
+        let range = partition.used.get_or_insert_default().0.range(ranges).find(has_row);
+        let scope = range.map_or_else(|| Fetch::Row(name.clone()), |(range, _)| range.clone());
+        partition.need(scope, selection, is_decisive).is_some()
     }
 
-    /// Records a read of all rows in `span`, and returns their names.
-    pub(super) fn need_rows(&mut self, key: &Key, span: &Span) -> Vec<Bytes> {
+    /// Records a read of all rows in `span`. Returns their names, and whether those cells were fetched.
+    pub(super) fn need_rows(&mut self, key: &Key, span: &Span, selection: &Selection) -> (Vec<Bytes>, bool) {
         let mut names = Vec::new();
-        self.reader(key, None, false).scan(span, false, &mut |name, _| {
+        self.reader(key, selection.clone(), None, false).scan(span, false, &mut |name, _| {
             names.push(Bytes::copy_of(name));
             true
         });
-        names
+        (names, self.partition(key).answer(&Fetch::Rows(Rows::all(span.clone())), selection).is_some())
     }
 
-    /// The present state of a row whose read is recorded.
+    /// Records that the run must know how long each column of a written row lives.
+    pub(super) fn need_outlines(&mut self, key: &Key, name: &[u8]) {
+        let known = self.deciding(key.table);
+        let is_decisive = self.scouts_all;
+        self.partition(key).need_outlines(name, &known, is_decisive);
+    }
+
+    /// Whether the row may have elements that outlast those in its outlines.
+    pub(super) fn has_stale_outlines(&self, key: &Key, name: &[u8]) -> bool {
+        self.partitions.get(key).is_some_and(|partition| partition.stale_outlines.contains_key(name))
+    }
+
+    fn entry(&self, key: &Key, name: &[u8]) -> Option<&Bytes> {
+        self.partitions.get(key)?.rows.0.get(name)
+    }
+
+    fn open<'r>(&'r self, key: &Key, name: &'r [u8], entry: Option<&'r [u8]>) -> Option<Row<'r>> {
+        let header = Header::open(self.entry(key, HEADER).map(|header| &**header))?;
+        Row::of_entry(&header, clustering_of(name)?, entry, seconds_of(self.at))
+    }
+
+    /// The present state of a row whose read is recorded, as far as it was fetched.
     pub(super) fn row(&self, key: &Key, name: &[u8]) -> Result<RowWrite, Error> {
-        let entry = |name: &[u8]| self.partitions.get(key)?.rows.0.get(name).map(|value| &**value);
-        self.meter.spend(entry(name).map_or(0, <[u8]>::len));
+        self.cells(key, name, &Selection::WHOLE, true)
+    }
+
+    /// Like [`Self::row`], with outlines of the columns that are not selected.
+    pub(super) fn cells(
+        &self,
+        key: &Key,
+        name: &[u8],
+        selection: &Selection,
+        is_fetched: bool,
+    ) -> Result<RowWrite, Error> {
+        let entry = self.entry(key, name).map(|entry| self.partitions[key].shown(entry, selection, is_fetched));
+        self.meter.spend(entry.as_ref().map_or(0, |entry| entry.len()));
         self.meter.check()?;
-        let copy = || {
-            Row::of_entry(&Header::open(entry(HEADER))?, clustering_of(name)?, entry(name), seconds_of(self.at))?.copy()
-        };
-        copy().ok_or_else(damaged)
+        self.open(key, name, entry.as_deref()).and_then(|row| row.copy(selection)).ok_or_else(damaged)
+    }
+
+    /// Whether a whole copy of the row has more than `bytes`.
+    pub(super) fn exceeds(&self, key: &Key, name: &[u8], bytes: usize) -> Result<bool, Error> {
+        // An entry is larger than its copy, which has no versions.
+        let Some(entry) = self.entry(key, name).filter(|entry| entry.len() > bytes) else { return Ok(false) };
+        let mut copy = Vec::new();
+        let row = self.open(key, name, Some(entry)).ok_or_else(damaged)?;
+        row.put_copy(&mut copy, &Selection::WHOLE, bytes).ok_or_else(damaged)?;
+        Ok(copy.len() > bytes)
+    }
+
+    pub(super) fn has_before(&self, key: &Key, name: &Bytes) -> bool {
+        self.partitions.get(key).is_some_and(|partition| partition.before.contains_key(name))
     }
 
     /// Keeps `row` for the feed, unless an earlier step has written it.
@@ -192,7 +326,7 @@ impl Image {
         let partition = self.partition(key);
         partition.used.get_or_insert_default();
         partition.writes.push(write);
-        let work = merge_into(&mut partition.rows, entries).ok_or_else(damaged)?;
+        let work = partition.apply(entries).ok_or_else(damaged)?;
         self.meter.spend(work);
         Ok(self.meter.check()?)
     }
@@ -206,19 +340,38 @@ impl Image {
         self.partitions.values().any(|partition| partition.has_missed)
     }
 
+    /// Like [`Self::has_missed_read`], for one partition.
+    pub(crate) fn has_missed(&self, key: &Key) -> bool {
+        self.partitions.get(key).is_some_and(|partition| partition.has_missed)
+    }
+
     pub(super) fn has_undeclared_write(&self) -> bool {
         self.partitions.values().any(|partition| !partition.is_declared && !partition.writes.is_empty())
     }
 
     /// Takes the fetches that a guess must make before it can go on.
     pub(super) fn take_decisive(&mut self) -> Footprint {
-        let lacking = self.partitions.iter_mut().filter(|(_, partition)| !partition.decisive.is_empty());
-        lacking.map(|(key, partition)| (key.clone(), std::mem::take(&mut partition.decisive))).collect()
+        let lacking = self.partitions.iter_mut().filter(|(_, partition)| !partition.decisive.0.is_empty());
+        lacking.map(|(key, partition)| (key.clone(), std::mem::take(&mut partition.decisive).into_fetches())).collect()
     }
 
     /// All that the run has used or declared.
-    pub(super) fn into_footprint(self) -> Footprint {
-        self.partitions.into_iter().filter_map(|(key, partition)| Some((key, partition.used?))).collect()
+    pub(super) fn into_footprint(mut self) -> Footprint {
+        self.take_footprint()
+    }
+
+    /// Like [`Self::into_footprint`]. The rows and writes stay, so that another program can be guessed after this one.
+    pub(super) fn take_footprint(&mut self) -> Footprint {
+        self.meter = Meter::new(true);
+        self.written_bytes = 0;
+        let used =
+            self.partitions.iter_mut().filter_map(|(key, of)| Some((key.clone(), of.used.take()?.into_fetches())));
+        let footprint = Footprint::from_iter(used);
+        paranoid!(
+            self.is_selective || !self.is_guess || !footprint.values().flatten().any(Fetch::needs_version_5),
+            "a program of cluster version 4 fetches whole rows"
+        );
+        footprint
     }
 
     /// One write for each written key, in order.
@@ -240,19 +393,23 @@ impl Image {
     }
 }
 
-struct Reading<'i> {
+pub(crate) struct Reading<'i> {
     partition: &'i mut Partition,
     meter: &'i Meter,
+    selection: Selection,
     limit: u32,
     is_decisive: bool,
 }
 
 impl PartitionReader for Reading<'_> {
     fn get(&mut self, name: &[u8]) -> Option<Bytes> {
-        if name != HEADER {
-            self.partition.need(Fetch::Row(Bytes::copy_of(name)), self.is_decisive);
+        if name == HEADER {
+            return self.partition.rows.0.get(name).cloned();
         }
-        self.partition.rows.0.get(name).filter(|value| name == HEADER || self.meter.spend(value.len())).cloned()
+        let answer = self.partition.need(Fetch::Row(Bytes::copy_of(name)), &self.selection, self.is_decisive);
+        self.partition.need_outlines(name, &self.selection, self.is_decisive);
+        let entry = self.partition.rows.0.get(name).filter(|value| self.meter.spend(value.len()))?;
+        Some(self.partition.shown(entry, &self.selection, answer.is_some()))
     }
 
     fn scan(&mut self, span: &Span, backwards: bool, visit: &mut dyn FnMut(&[u8], &Bytes) -> bool) {
@@ -260,22 +417,31 @@ impl PartitionReader for Reading<'_> {
             return;
         }
         let with_limit = |limit| Fetch::Rows(Rows { backwards, limit, ..Rows::all(span.clone()) });
-        let limit = match self.partition.fetched.range(with_limit(self.limit)..=with_limit(u32::MAX)).next_back() {
+        let mut fetched = self.partition.fetched.range(with_limit(self.limit)..=with_limit(u32::MAX));
+        let limit = match fetched.rfind(|(_, (cells, _))| cells.covers(&self.selection)) {
             Some((Fetch::Rows(longest), _)) => longest.limit,
             _ => self.limit,
         };
-        let last = self.partition.need(with_limit(limit), self.is_decisive);
+        let answer = self.partition.need(with_limit(limit), &self.selection, self.is_decisive);
+        let has_cells = answer.is_some();
+        let last = answer.flatten();
+        let mut stale = Vec::new();
         let mut wants_more = true;
         (&self.partition.rows).scan(span, backwards, &mut |name, value| {
             // Stored rows may lie between the last one that was fetched and one that the program has written.
             let is_fetched = last.as_deref().is_none_or(|last| if backwards { last <= name } else { name <= last });
             if is_fetched {
-                wants_more = self.meter.spend(LOOKUP + value.len()) && visit(name, value);
+                stale.extend(self.partition.stale_outlines.get_key_value(name).map(|(name, _)| name.clone()));
+                wants_more = self.meter.spend(LOOKUP + value.len())
+                    && visit(name, &self.partition.shown(value, &self.selection, has_cells));
             }
             is_fetched && wants_more
         });
+        for name in stale {
+            self.partition.need_outlines(&name, &self.selection, self.is_decisive);
+        }
         if wants_more && last.is_some() {
-            self.partition.need(with_limit(limit.saturating_mul(LIMIT_GROWTH)), self.is_decisive);
+            self.partition.need(with_limit(limit.saturating_mul(LIMIT_GROWTH)), &self.selection, self.is_decisive);
         }
     }
 }

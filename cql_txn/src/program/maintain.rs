@@ -1,5 +1,7 @@
 //! Applies the writes of one step to the image, and changes the views and unique indexes to match.
 
+mod selective;
+
 use super::fetch::{Fetch, Rows};
 use super::followers::{Base, Followers, View};
 use super::image::Image;
@@ -40,7 +42,8 @@ impl<'m> Maintenance<'m> {
     pub(super) fn apply(mut self, writes: Vec<(Key, Bytes)>) -> Result<(), Failure> {
         for (key, write) in writes {
             match self.followers.of_table(key.table).filter(|base| base.has_images || !base.views.is_empty()) {
-                Some(base) => self.write_base(base, &key, write)?,
+                Some(base) if self.image.is_selective => self.write_cells(base, &key, write)?,
+                Some(base) => self.write_whole_rows(base, &key, write)?,
                 None => self.write(&key, write)?,
             }
         }
@@ -60,7 +63,7 @@ impl<'m> Maintenance<'m> {
         let mut count = 0;
         for (key, rows) in rows {
             let Some(base) = self.followers.of_table(key.table) else { continue };
-            for name in self.image.need_rows(key, &rows.span()) {
+            for name in self.image.need_rows(key, &rows.span(), &base.filling()).0 {
                 let Some(row) = BaseRow::of(base, key, self.image.row(key, &name)?)? else { continue };
                 count += 1;
                 for view in &base.views {
@@ -84,28 +87,30 @@ impl<'m> Maintenance<'m> {
         self.image.write(key, write, entries)
     }
 
-    /// The names of the rows whose change by `entries` concerns a follower.
-    fn affected(&mut self, base: &Base, key: &Key, entries: &[Entry]) -> Option<BTreeSet<Bytes>> {
-        let mut names = BTreeSet::new();
+    /// The names of the rows whose change by `entries` concerns a follower, each with whether it was fetched.
+    fn affected(&mut self, base: &Base, key: &Key, entries: &[Entry]) -> Option<BTreeMap<Bytes, bool>> {
+        let selection = self.image.deciding(key.table);
+        let mut names = BTreeMap::new();
         for (name, value) in entries {
             if **name == *HEADER {
                 for span in deleted_spans(value)? {
-                    names.extend(self.image.need_rows(key, &span));
+                    let (found, is_fetched) = self.image.need_rows(key, &span, &selection);
+                    names.extend(found.into_iter().map(|name| (name, is_fetched)));
                 }
             } else if base.needs_row(clustering_of(name)?, written_columns(value).as_deref()) {
-                self.image.need_row(key, name);
-                names.insert(name.clone());
+                names.insert(name.clone(), self.image.need_row(key, name, &selection, self.image.scouts_all));
             }
         }
         Some(names)
     }
 
-    fn write_base(&mut self, base: &'m Base, key: &Key, write: Bytes) -> Result<(), Failure> {
+    /// A program of cluster version 4 replaces each row of a view that changes.
+    fn write_whole_rows(&mut self, base: &'m Base, key: &Key, write: Bytes) -> Result<(), Failure> {
         let entries = self.image.entries(key, &write)?;
         let names = self.affected(base, key, &entries).ok_or_else(super::damaged)?;
-        let before = names.iter().map(|name| self.image.row(key, name)).collect::<Result<Vec<_>, _>>()?;
+        let before = names.keys().map(|name| self.image.row(key, name)).collect::<Result<Vec<_>, _>>()?;
         self.image.write(key, write, entries)?;
-        for (name, before) in names.iter().zip(before) {
+        for (name, before) in names.keys().zip(before) {
             if base.has_images {
                 self.image.keep_before(key, name, &before);
             }
@@ -115,22 +120,22 @@ impl<'m> Maintenance<'m> {
             let before = BaseRow::of(base, key, before)?;
             let after = BaseRow::of(base, key, self.image.row(key, name)?)?;
             for view in &base.views {
-                // A row from before the view may be unfit for it, and must still be able to change.
-                let old = before.as_ref().and_then(|row| row.in_view(view).ok().flatten());
-                let new = match after.as_ref().map_or(Ok(None), |row| row.in_view(view)) {
-                    Err(_) if view.only_removes => None,
-                    new => new?,
-                };
-                if old == new {
-                    continue;
-                }
-                if let Some(old) = old {
-                    self.remove(view, old)?;
-                }
-                if let Some(new) = new.filter(|_| !view.only_removes) {
-                    self.add(view, new)?;
-                }
+                let (old, new) = rows_in(view, before.as_ref(), after.as_ref())?;
+                self.replace(view, old, new)?;
             }
+        }
+        Ok(())
+    }
+
+    fn replace(&mut self, view: &'m View, old: Option<ViewRow>, new: Option<ViewRow>) -> Result<(), Failure> {
+        if old == new {
+            return Ok(());
+        }
+        if let Some(old) = old {
+            self.remove(view, old)?;
+        }
+        if let Some(new) = new.filter(|_| !view.only_removes) {
+            self.add(view, new)?;
         }
         Ok(())
     }
@@ -162,6 +167,7 @@ impl<'m> Maintenance<'m> {
     }
 
     fn add(&mut self, view: &'m View, new: ViewRow) -> Result<(), Failure> {
+        protocol::invariant!(new.0.table == view.id && !new.1.delete, "an addition only adds to its own view");
         let cells = new.1.cells.iter().map(|cell| size_of::<u64>() + cell.value.as_ref().map_or(0, Vec::len));
         self.bytes += new.0.partition.len() + new.1.clustering.len() + cells.sum::<usize>();
         self.additions.push((view, new));
@@ -185,6 +191,20 @@ impl<'m> Maintenance<'m> {
             self.write(&key, write.encode(crate::PLAN_VERSION_2).into())?;
         }
         Ok(duplicates)
+    }
+}
+
+/// What `view` has for a row of its base before a write, and after it.
+fn rows_in(
+    view: &View,
+    before: Option<&BaseRow<'_>>,
+    after: Option<&BaseRow<'_>>,
+) -> Result<(Option<ViewRow>, Option<ViewRow>), Error> {
+    // A row from before the view may be unfit for it, and must still be able to change.
+    let old = before.and_then(|row| row.in_view(view).ok().flatten());
+    match after.map_or(Ok(None), |row| row.in_view(view)) {
+        Err(_) if view.only_removes => Ok((old, None)),
+        new => Ok((old, new?)),
     }
 }
 

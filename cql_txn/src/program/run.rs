@@ -11,7 +11,7 @@ use crate::semantics::size::{self, Failure};
 use crate::semantics::{reject, step, unreadable};
 use crate::{CqlSemantics, REQUESTS_TABLE, once, result};
 use cql_value::error::{At, Error};
-use protocol::{Blob, Bytes, Execution, Key, Semantics, SizeLimits, Timestamp, TxnId};
+use protocol::{Blob, Bytes, Execution, Key, Semantics, SizeLimits, Timestamp, TxnId, invariant, paranoid};
 use sha2::{Digest, Sha256};
 
 /// See [`super::Statement::digest`].
@@ -29,7 +29,8 @@ pub(super) struct Run<'r> {
 }
 
 impl<'r> Run<'r> {
-    pub(super) fn new(work: &'r Work, native: Option<&'r Blob>, image: Image) -> Self {
+    pub(super) fn new(work: &'r Work, native: Option<&'r Blob>, mut image: Image) -> Self {
+        image.begin(work);
         Self { work, native, image, is_captured: work.is_captured, warnings: Vec::new() }
     }
 
@@ -56,6 +57,10 @@ impl<'r> Run<'r> {
             Step::Fill(rows) => {
                 let count = Maintenance::new(followers, &mut self.image, is_read_later).fill(rows)?;
                 return column_of([&count.to_be_bytes()[..]].into_iter());
+            }
+            Step::FillPiece(key, name, start) => {
+                let next = Maintenance::new(followers, &mut self.image, is_read_later).fill_piece(key, name, start)?;
+                return column_of([&super::encode(&next)[..]].into_iter());
             }
         };
         let applied = Maintenance::new(followers, &mut self.image, is_read_later).apply(writes);
@@ -103,12 +108,16 @@ fn outcome(head: &Head, work: &Work, at: Timestamp, data: &[(Key, Bytes)]) -> Re
         image.load(key, head.fetches_of(key), data).ok_or_else(damaged)?;
     }
     let mut run = Run::new(work, head.native.as_ref(), image);
+    invariant!(!run.image.is_guess && !run.image.scouts_all, "an execution checks its digests and its keys");
     let result = run.steps()?;
     if run.image.has_missed_read() || work.commits && run.image.has_undeclared_write() {
         let result = result::missed(&super::encode(&run.image.into_footprint()));
         return Ok(Execution { writes: Vec::new(), result });
     }
     let writes = if work.commits { run.image.into_writes(run.is_captured)? } else { Vec::new() };
+    paranoid!(writes.is_sorted_by(|(one, _), (next, _)| one < next), "each key has one write");
+    let mut declared = data.iter().map(|(key, _)| key);
+    paranoid!(writes.iter().all(|(key, _)| declared.any(|other| other == key)), "only declared keys are written");
     Ok(Execution { writes, result })
 }
 
@@ -121,6 +130,7 @@ pub(crate) fn execute(body: &Blob, at: Timestamp, data: &[(Key, Bytes)]) -> Resu
     let mut run = |_: &[u8], data: &[(Key, Bytes)]| match outcome(&head, &work, at, data) {
         Ok(execution) if limit.is_some_and(|limit| allowance::is_above(&execution, limit)) => Err(Allowance::error()),
         Ok(execution) if result::missed_footprint(&execution.result).is_some() => {
+            invariant!(execution.writes.is_empty(), "a miss has no effect");
             missed = Some(execution);
             Err(Error::server("the program has missed"))
         }

@@ -4,7 +4,7 @@
 //! made-up versions that rise in their order.
 
 use super::{
-    Cell, CellWrite, EncodedCells, Header, RangeWrite, Retention, Row, RowWrite, StoredRow, Version, Write,
+    Cell, CellWrite, EncodedCells, Header, RangeWrite, Retention, Row, RowWrite, Selection, StoredRow, Version, Write,
     clustering_of, span_of,
 };
 use protocol::{Bytes, Entry, HEADER, MemoryPartition, Span, Timestamp};
@@ -33,27 +33,58 @@ pub(crate) fn merge_into(partition: &mut MemoryPartition, entries: Vec<Entry>) -
     Some(bytes)
 }
 
+/// The column and the path of a cell. The default precedes all cells.
+pub(crate) type CellPosition = (u16, Option<Bytes>);
+
 impl<'a> Row<'a> {
-    /// The write that stores all that a plan can see of this row; `None` if it is damaged.
-    pub(crate) fn copy(&self) -> Option<RowWrite> {
-        let cells = self.copied_cells().map(|cell| CellWrite::from(&cell)).collect();
-        self.end(RowWrite { cells, ..self.copied_head() })
+    /// The write that stores all that a plan can see of the selected cells; `None` if the row is damaged.
+    pub(crate) fn copy(&self, selection: &Selection) -> Option<RowWrite> {
+        let mut copy = self.copied_head();
+        self.visit_selected(selection, |cell| {
+            copy.cells.push(CellWrite::from(&cell));
+            true
+        });
+        self.end(copy)
     }
 
     /// Appends [`Self::copy`] to a write. It leaves out the cells that follow after `bytes_max`.
-    pub(crate) fn put_copy(&self, out: &mut Vec<u8>, bytes_max: usize) -> Option<()> {
+    pub(crate) fn put_copy(&self, out: &mut Vec<u8>, selection: &Selection, bytes_max: usize) -> Option<()> {
         let mut cells = EncodedCells::of(0);
-        for cell in self.copied_cells() {
+        self.visit_selected(selection, |cell| {
             let value = cell.value.map(|value| &value[..value.len().min(bytes_max)]);
-            if cells.push_stored(&Cell { shown: Some(cell.write_time()), value, ..cell }) > bytes_max {
-                break;
-            }
-        }
+            cells.push_stored(&Cell { shown: Some(cell.write_time()), value, ..cell }) <= bytes_max
+        });
         RowWrite { collections: vec![cells], ..self.copied_head() }.put(out);
         self.end(())
     }
 
-    fn copied_cells(&self) -> impl Iterator<Item = Cell<'a>> {
+    /// Appends to a write the selected values from `start` on: the first, and others up to about `bytes_max`. Returns the
+    /// position of the first that it has left out.
+    pub(crate) fn put_piece(
+        &self,
+        out: &mut Vec<u8>,
+        selection: &Selection,
+        start: &CellPosition,
+        bytes_max: usize,
+    ) -> Option<Option<CellPosition>> {
+        let mut cells = EncodedCells::of(0);
+        let mut bytes = 0;
+        let mut next = None;
+        self.visit_selected(selection, |cell| {
+            let is_due = (cell.column, cell.path) >= (start.0, start.1.as_deref());
+            let Some(value) = cell.value.filter(|_| is_due) else { return true };
+            if bytes > 0 && bytes + value.len() > bytes_max {
+                next = Some((cell.column, cell.path.map(Bytes::copy_of)));
+                return false;
+            }
+            bytes = cells.push_stored(&Cell { shown: Some(cell.write_time()), ..cell });
+            true
+        });
+        RowWrite { collections: vec![cells], ..self.copied_head() }.put(out);
+        self.end(next)
+    }
+
+    pub(super) fn copied_cells(&self) -> impl Iterator<Item = Cell<'a>> {
         let exists = self.exists_without(&[]);
         self.all_cells().filter(move |cell| exists || !cell.is_key_as_written())
     }
@@ -65,6 +96,37 @@ impl<'a> Row<'a> {
             copy.set_liveness(&live);
         }
         copy
+    }
+}
+
+/// What one write does to one row.
+pub(crate) struct RowChange {
+    /// Whether it deletes all that the row had.
+    pub(crate) clears: bool,
+    /// Whether it deletes only the cells up to some write time.
+    pub(crate) deletes_by_time: bool,
+    /// Its values and tombstones in order, with their write times.
+    pub(crate) cells: Vec<CellWrite>,
+}
+
+impl RowChange {
+    /// `entries` are those of the write, in order.
+    pub(crate) fn of(entries: &[Entry], name: &[u8]) -> Option<Self> {
+        let entry = |name: &[u8]| {
+            entries.binary_search_by(|(other, _)| (**other).cmp(name)).ok().map(|index| &*entries[index].1)
+        };
+        let outer = Header::open(entry(HEADER))?.covering(clustering_of(name)?)?;
+        let row = entry(name).map_or(Some(StoredRow::default()), StoredRow::open)?;
+        let clears = outer.plain.is_some() || row.deletions.plain.is_some();
+        let deletes = !outer.is_empty() || !row.deletions.is_empty();
+        let cells = row.cells.map(|cell| CellWrite::from(&cell)).collect();
+        Some(Self { clears, deletes_by_time: deletes && !clears, cells })
+    }
+
+    /// Whether nothing of the column's old value remains.
+    pub(crate) fn overwrites(&self, column: u16) -> bool {
+        self.clears
+            || self.cells.binary_search_by_key(&(column, false), |cell| (cell.column, cell.path.is_some())).is_ok()
     }
 }
 

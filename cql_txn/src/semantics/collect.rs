@@ -300,7 +300,7 @@ fn put_cells<'c>(cells: impl Iterator<Item = Cell<'c>>, out: &mut Vec<u8>) {
 }
 
 /// Whether `prefix` has a value for every clustering column, so that it names one row.
-pub(super) fn is_whole_key(table: &PlanTable<'_>, prefix: &[u8]) -> bool {
+pub(crate) fn is_whole_key(table: &PlanTable<'_>, prefix: &[u8]) -> bool {
     let mut from = Reader(prefix);
     let mut columns = table.columns.iter().skip(table.partition_count).take(table.clustering_count);
     columns.all(|column| column.ty.skip_ordered(&mut from, column.descending).is_some())

@@ -5,12 +5,13 @@ use super::size::{self, Failure};
 use super::slots::Slots;
 use super::{collect, execute, unreadable};
 use crate::expr::{Evaluator, Expr};
-use crate::plan::{Plan, ReadMode};
+use crate::plan::{Derived, Fetched, Plan, Read, ReadMode, fetched_of};
 use crate::program::{Followers, Image, Statement};
+use crate::row::{Depth, Selection};
 use cql_value::encoding::put_nullable;
 use cql_value::error::Error;
 use protocol::{Bytes, Execution, Key};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 struct Step<'s> {
     statement: &'s Statement,
@@ -30,11 +31,30 @@ pub(crate) fn run(statement: &Statement, followers: &Followers, image: &mut Imag
     let data = vec![Vec::new(); plan.steps.reads.len()];
     let mut step = Step { statement, plan, keys, derived: BTreeMap::new(), data };
     step.read(image)?;
+    step.skip_unmatched(image);
     step.aim_writes();
     for write in step.plan.steps.writes.iter().filter(|write| step.failure(write.key).is_none()) {
         followers.declare_rows(&step.plan, write, &step.keys[write.key].0, image);
     }
     step.execute(image)
+}
+
+/// The cells that `read` uses.
+fn selection_of(plan: &Plan<'_>, read: &Read<'_>) -> Selection {
+    let table = &plan.tables[plan.steps.keys[read.key].table];
+    let key_count = table.partition_count + table.clustering_count;
+    let mut selection = Selection::default();
+    // Every copy has the times of the row itself, and its clustering values as written.
+    for (what, column) in read.columns.iter().map(fetched_of).filter(|(_, column)| *column >= key_count) {
+        let depth = match what {
+            Fetched::Cells => Depth::WHOLE,
+            _ if read.mode == ReadMode::Stored => Depth::OWN_VALUE,
+            Fetched::Value => Depth::WHOLE,
+            Fetched::WriteTime | Fetched::TimeToLive => Depth::TIMES,
+        };
+        selection.add(table.columns[column].id, depth);
+    }
+    selection
 }
 
 impl Step<'_> {
@@ -121,8 +141,39 @@ impl Step<'_> {
             return Ok(out);
         }
         let at = image.at;
-        let rows = collect::collect_one(&self.plan, read, key, &mut image.reader(key, read.limit, is_decisive), at);
+        let mut reader = image.reader(key, selection_of(&self.plan, read), read.limit, is_decisive);
+        let rows = collect::collect_one(&self.plan, read, key, &mut reader, at);
         rows.ok_or_else(crate::program::damaged)
+    }
+
+    /// Drops each UPDATE or DELETE by a unique value that no row has. Only such a write takes its key directly from an index.
+    fn skip_unmatched(&mut self, image: &Image) {
+        let keys = &self.statement.derived;
+        let entries = BTreeSet::from_iter(
+            keys.iter().filter(|key| key.indexed.is_some() || !key.index_columns.is_empty()).map(|key| key.key),
+        );
+        let is_lookup =
+            |key: &&Derived| key.inputs.iter().any(|(read, _)| entries.contains(&self.plan.steps.reads[*read].key));
+        let mut lookups = BTreeSet::from_iter(keys.iter().filter(is_lookup).map(|key| key.key));
+        let mut unmatched = BTreeSet::new();
+        // The entry of an index may name a row that has ended with a dropped column, so the row itself is read.
+        for (read, rows) in self.plan.steps.reads.iter().zip(&self.data).filter(|(read, _)| lookups.remove(&read.key)) {
+            let has_row = rows.first().is_some_and(|count| *count > 0);
+            if !has_row && !image.has_missed(&self.keys[read.key].0) {
+                unmatched.insert(read.key);
+            }
+        }
+        unmatched.retain(|key| !matches!(self.failure(*key), Some(NoKey::Failed(_))));
+        if unmatched.is_empty() {
+            return;
+        }
+        let steps = &mut self.plan.steps;
+        let mut writes = steps.writes.iter();
+        for statement in steps.logic.iter_mut().flat_map(|logic| &mut logic.statements) {
+            let own = writes.by_ref().take(statement.writes as usize);
+            statement.writes = own.filter(|write| !unmatched.contains(&write.key)).count() as u32;
+        }
+        steps.writes.retain(|write| !unmatched.contains(&write.key));
     }
 
     /// Gives the writes their rows, and one index to the keys that have turned out equal.
@@ -158,9 +209,11 @@ impl Step<'_> {
         if let Some((_, error)) = of_reads.pop_first() {
             return Err(error.clone().into());
         }
+        // The statements of a batch may assign the same cell.
+        let is_batch = self.plan.steps.header.as_ref().is_some_and(|header| !header.is_transaction);
         let check = |applying: &Plan<'_>| match applying.steps.writes.iter().find_map(|write| self.failure(write.key)) {
             Some(NoKey::Impossible(error) | NoKey::Failed(error)) => Err(error.clone()),
-            None if self.derived.is_empty() => Ok(()),
+            None if self.derived.is_empty() || is_batch => Ok(()),
             None => derive::refuse_overlap(applying),
         };
         let mut slots = Slots::of_reads(&self.plan, &self.data, image.at, image.meter.clone());

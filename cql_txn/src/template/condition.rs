@@ -78,8 +78,8 @@ impl AppliedUse {
             return Ok(Returning::Applied { read: None, columns: Columns::of(&[]) });
         }
         let returned = Read {
-            // A statement with IF has exactly one key.
-            key: 0,
+            // A statement with IF tests one partition. Another key may be that of a unique index.
+            key: self.tested.first().map_or(0, |(read, ..)| reads[filling.first_reads[*read]].key),
             limit: Some(rows.len() as u32),
             slices: rows.into_keys().collect(),
             backwards: false,

@@ -1,16 +1,17 @@
 //! Copies the rows of a base table into one view, a batch at a time: a read finds the keys, and a write fills them.
 
 use super::{BuildTask, TaskResult};
-use crate::program::fetch::{Fetch, Footprint, Rows};
+use crate::program::fetch::{Fetch, Footprint, PIECE_BYTES, Rows};
 use crate::program::guesser::{Scouted, image_of, scouted};
 use crate::program::run::Run;
-use crate::program::{Followers, Program, Step, Work};
-use crate::row::span_of;
+use crate::program::{Followers, Program, Step, Work, damaged, decode};
+use crate::row::image::CellPosition;
+use crate::row::{Selection, span_of};
 use crate::{Outcome, decode_result, result};
 use cql_schema::{Build, Keyspace, QUOTED_DUPLICATES, Schema, Table};
 use cql_value::error::Error;
 use protocol::message::ListKeys;
-use protocol::{Bytes, Key, Range, Size, SizeLimits, Token};
+use protocol::{Bytes, ClusterVersion, Key, Range, SOLE_ENTRY, Size, SizeLimits, Token, invariant};
 use std::collections::VecDeque;
 
 const LISTED_KEYS: u32 = 4096;
@@ -49,6 +50,10 @@ pub(super) struct Copy {
     /// The size of the rows of the last batch.
     batch_bytes: usize,
     rows: u64,
+    /// Whether a row that is too large for one transaction can be copied in pieces.
+    may_split: bool,
+    /// Present while it does so: the name of the row, and where its next piece starts.
+    piece: Option<(Bytes, CellPosition)>,
 }
 
 impl Copy {
@@ -64,6 +69,8 @@ impl Copy {
             batch_rows: FIRST_ROWS.get(),
             batch_bytes: 0,
             rows,
+            may_split: false,
+            piece: None,
         }
     }
 
@@ -75,14 +82,24 @@ impl Copy {
         Build::Copying { through: through.max(self.start), rows: self.rows }
     }
 
-    pub(super) fn next(&mut self, schema: &Schema, keyspace: &Keyspace, view: &Table) -> Result<Progress, Error> {
+    pub(super) fn next(
+        &mut self,
+        schema: &Schema,
+        keyspace: &Keyspace,
+        view: &Table,
+        version: ClusterVersion,
+    ) -> Result<Progress, Error> {
         let base = view.view().and_then(|view| keyspace.tables.get(view.base));
         let base = base.ok_or_else(|| Error::server("its base table does not exist"))?;
+        invariant!(self.batch_rows > 0, "every batch makes progress");
+        invariant!(self.piece.is_none() || self.batch_rows == 1, "only a single row is split");
+        let is_selective = version >= ClusterVersion::V5;
+        self.may_split = is_selective && view.view().is_some_and(|view| !view.is_unique());
+        let mut followers = Followers::of(schema, [(keyspace, base)].into_iter())?;
+        followers.keep_view(view.id);
         let task = match &self.phase {
             Phase::Failed(why) => return Ok(Progress::Reached(Build::Failed(why.clone()))),
             Phase::Scouted(scouted) => {
-                let mut followers = Followers::of(schema, [(keyspace, base)].into_iter())?;
-                followers.keep_view(view.id);
                 let image = image_of(scouted, false)?;
                 let mut batch = Vec::new();
                 for ((key, fetches, _), (_, start)) in scouted.iter().zip(&self.pending) {
@@ -93,7 +110,8 @@ impl Copy {
                 }
                 self.phase = Phase::Filling(batch.iter().map(|(_, rows)| rows.end.clone()).collect());
                 let work = Work {
-                    steps: vec![Step::Fill(batch)],
+                    steps: vec![self.step(batch)],
+                    is_selective,
                     followers,
                     commits: true,
                     returns_last: true,
@@ -106,7 +124,7 @@ impl Copy {
                 if let Err(failure) = run.step(&program.work.steps[0], false) {
                     self.phase = Phase::Idle;
                     self.on_rejected(failure.into_error(SizeLimits::LARGE));
-                    return self.next(schema, keyspace, view);
+                    return self.next(schema, keyspace, view, version);
                 }
                 BuildTask::Transact(program.bind(&run.image.into_footprint(), false))
             }
@@ -126,8 +144,16 @@ impl Copy {
                 let least = if base.clustering().is_empty() { 1 } else { 4 };
                 let count = self.batch_rows.div_ceil(least).min(self.pending.len());
                 let limit = (self.batch_rows / count) as u32;
-                let fetch =
-                    |start: &Bytes| Fetch::Rows(Rows { start: start.clone(), end: None, backwards: false, limit });
+                let followed = followers.of_table(base.id).ok_or_else(damaged)?;
+                let selection = match self.piece {
+                    Some(_) => followed.deciding_for_views(),
+                    None if is_selective => followed.filling(),
+                    None => Selection::WHOLE,
+                };
+                let fetch = |start: &Bytes| {
+                    Fetch::Rows(Rows { start: start.clone(), end: None, backwards: false, limit })
+                        .only(selection.clone())
+                };
                 let footprint =
                     self.pending.iter().take(count).map(|(key, start)| (key.clone(), [fetch(start)].into())).collect();
                 let read = Program::default().scout(&footprint);
@@ -136,6 +162,17 @@ impl Copy {
             }
         };
         Ok(Progress::Task(task))
+    }
+
+    /// The step that copies `batch`, or the next piece of its only row.
+    fn step(&mut self, batch: Vec<(Key, Rows)>) -> Step {
+        let (Some(piece), [(key, rows)]) = (&mut self.piece, &batch[..]) else { return Step::Fill(batch) };
+        // A range ends just after its last row. That of a table without clustering columns has no end.
+        let name = Bytes::copy_of(rows.end.as_ref().map_or(SOLE_ENTRY, |end| &end[..end.len() - 1]));
+        if piece.0 != name {
+            *piece = (name.clone(), CellPosition::default());
+        }
+        Step::FillPiece(key.clone(), name, piece.1.clone())
     }
 
     /// Returns the bytes that the task has copied, or `None` if it has failed.
@@ -168,8 +205,21 @@ impl Copy {
         Some(0)
     }
 
-    fn on_filled(&mut self, ends: Vec<Option<Bytes>>, count: &[u8]) -> Option<usize> {
-        self.rows += u64::from_be_bytes(count.try_into().ok()?);
+    fn on_filled(&mut self, ends: Vec<Option<Bytes>>, value: &[u8]) -> Option<usize> {
+        invariant!(ends.len() <= self.pending.len(), "a batch has the first pending partitions");
+        if let Some((name, start)) = &mut self.piece {
+            self.batch_bytes = PIECE_BYTES;
+            if let Some(next) = decode::<Option<CellPosition>>(value)? {
+                *start = next;
+                // The writers have added the rows that were inserted before this one in the meantime.
+                self.pending[0].1 = name.clone();
+                return Some(self.batch_bytes);
+            }
+            self.piece = None;
+            self.rows += 1;
+        } else {
+            self.rows += u64::from_be_bytes(value.try_into().ok()?);
+        }
         let batch = self.pending.drain(..ends.len()).zip(ends);
         for unfinished in Vec::from_iter(batch.filter_map(|((key, _), end)| Some((key, end?)))).into_iter().rev() {
             self.pending.push_front(unfinished);
@@ -182,9 +232,11 @@ impl Copy {
         Some(self.batch_bytes)
     }
 
-    /// The batch may only have been too large. If one row fails, so does the build.
+    /// The batch may only have been too large. If one row fails even in pieces, so does the build.
     fn on_rejected(&mut self, error: Error) {
-        if self.batch_rows == 1 || error.message.starts_with(QUOTED_DUPLICATES) {
+        if self.batch_rows == 1 && self.may_split && self.piece.is_none() {
+            self.piece = Some(Default::default());
+        } else if self.batch_rows == 1 || error.message.starts_with(QUOTED_DUPLICATES) {
             self.phase = Phase::Failed(error.message);
         }
         self.batch_rows = self.batch_rows.div_ceil(4);

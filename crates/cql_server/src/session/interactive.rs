@@ -13,7 +13,7 @@ use access::User;
 use cql_txn::ast::Control;
 use cql_txn::interactive::{Context, Transaction, Trial, needs_of_dry_run};
 use cql_txn::{Once, Outcome, Schema, TxnResult, Value};
-use protocol::{ClusterVersion, TxnKind};
+use protocol::{Blob, ClusterVersion, TxnKind};
 use std::rc::Rc;
 use std::sync::Arc;
 use tokio::task::spawn_local;
@@ -44,10 +44,13 @@ fn only_rows() -> Error {
 struct Request {
     server: Rc<Server>,
     user: Option<User>,
-    /// The size of the state and the new statement.
-    bytes: usize,
+    statement: Arc<Statement>,
+    schema: Arc<Schema>,
     purpose: Purpose,
 }
+
+/// The result of a request, and its encoding if a program has run.
+type Answer = (Option<Blob>, TxnResult);
 
 #[derive(Clone, Copy)]
 enum Purpose {
@@ -120,10 +123,15 @@ impl Session {
             Purpose::Statement if manner.asked.request_id.is_some() => reply.warn(ID_BELONGS_TO_COMMIT.to_owned()),
             _ => {}
         }
-        let request = Request { server: Rc::clone(&self.server), user: self.user.clone(), bytes, purpose };
-        let statement = Arc::clone(statement);
+        let request = Request {
+            server: Rc::clone(&self.server),
+            user: self.user.clone(),
+            statement: Arc::clone(statement),
+            schema: self.server.backend().schema(),
+            purpose,
+        };
         drop(spawn_local(async move {
-            match request.run(&mut reply, &statement, transaction).await {
+            match request.run(&mut reply, transaction).await {
                 Ok(result) => reply.deliver_result(result),
                 Err(error) => reply.deliver_error(&error),
             }
@@ -154,48 +162,75 @@ impl Session {
 }
 
 impl Request {
-    async fn run(
-        &self,
-        reply: &mut Reply,
-        statement: &Statement,
-        transaction: Transaction,
-    ) -> Result<TxnResult, Error> {
-        let schema = self.server.backend().schema();
-        let statements = self.compile(reply, &transaction, &schema).await?;
-        if let Some(user) = &self.user {
-            statements.iter().flat_map(|statement| statement.needs()).try_for_each(|need| user.rights().check(need))?;
+    async fn run(&self, reply: &mut Reply, mut transaction: Transaction) -> Result<TxnResult, Error> {
+        let is_statement = matches!(self.purpose, Purpose::Statement);
+        let mut answer = None;
+        if is_statement && self.server.backend().cluster_version() >= ClusterVersion::V5 {
+            answer = self.run_excerpt(reply, &mut transaction).await?;
         }
-        let is_own = |other: &&Arc<Statement>| other.is_of(statement.text(), statement.keyspace());
-        if statements.iter().find(is_own).is_some_and(|own| own.result_metadata_id() != statement.result_metadata_id())
-        {
-            return Err(Error::Overloaded("the schema has just changed; send the statement again".into()));
-        }
-        let version = schema.version;
-        let (mut transaction, trial) = self.bind(reply, transaction, statements, schema).await?;
-        let mut result = Outcome::Void.into();
-        if let Some(Trial { mut program, projection }) = trial {
-            if let Purpose::Commit(once) = self.purpose {
-                program.set_once(once);
+        let (mut transaction, (encoded, result)) = match answer {
+            Some(answer) => (transaction, answer),
+            None => self.run_whole(reply, transaction).await?,
+        };
+        if is_statement {
+            if let Some(encoded) = encoded {
+                transaction.record(&encoded);
             }
-            reply.projection = projection;
-            let encoded;
-            (encoded, result) = guessing::run(&self.server, reply, program, version).await?;
-            transaction.record(&encoded);
-        }
-        if let Purpose::Statement = self.purpose {
             reply.carry_state(transaction.encode()?);
         }
         Ok(result)
     }
 
-    async fn compile(
-        &self,
-        reply: &Reply,
-        transaction: &Transaction,
-        schema: &Arc<Schema>,
-    ) -> Result<Vec<Arc<Statement>>, Error> {
+    /// Answers the last statement without compiling those that it cannot see. `None` if it needs them all.
+    async fn run_excerpt(&self, reply: &mut Reply, transaction: &mut Transaction) -> Result<Option<Answer>, Error> {
+        let Some(unindexed) = transaction.unindexed(self.schema.version) else { return Ok(None) };
+        transaction.extend_index(self.bind(reply, unindexed, Transaction::index).await?.1);
+        if matches!(self.statement.plan(), Plan::Language(prepared) if prepared.result_columns().is_none()) {
+            return Ok(Some((None, Outcome::Void.into())));
+        }
+        let excerpt = transaction.excerpt();
+        let (_, (encoded, result)) = self.run_whole(reply, excerpt.transaction).await?;
+        let is_doubtful = excerpt.may_fail_falsely && matches!(result.outcome, Outcome::Rejected(_));
+        Ok((!is_doubtful).then_some((encoded, result)))
+    }
+
+    async fn run_whole(&self, reply: &mut Reply, transaction: Transaction) -> Result<(Transaction, Answer), Error> {
+        let purpose = self.purpose;
+        let rights = self.user.as_ref().map(|user| Arc::clone(user.rights()));
+        let program_of = move |transaction: &Transaction, context: Context<'_>| {
+            let without_rows = |program| Trial { program, projection: None };
+            let dry_run = match purpose {
+                Purpose::Commit(_) => return transaction.commit(context).map(|program| program.map(without_rows)),
+                Purpose::Statement => transaction.trial(context)?,
+                Purpose::Check => transaction.check(context)?.map(without_rows),
+            };
+            if let (Some(rights), Some(dry_run)) = (&rights, &dry_run) {
+                needs_of_dry_run(&dry_run.program, context.schema).iter().try_for_each(|need| rights.check(need))?;
+            }
+            Ok(dry_run)
+        };
+        let (transaction, trial) = self.bind(reply, transaction, program_of).await?;
+        let Some(Trial { mut program, projection }) = trial else {
+            return Ok((transaction, (None, Outcome::Void.into())));
+        };
+        if let Purpose::Commit(once) = self.purpose {
+            program.set_once(once);
+        }
+        reply.projection = projection;
+        let (encoded, result) = guessing::run(&self.server, reply, program, self.schema.version).await?;
+        Ok((transaction, (Some(encoded), result)))
+    }
+
+    async fn compile(&self, reply: &Reply, transaction: &Transaction) -> Result<Vec<Arc<Statement>>, Error> {
+        let schema = &self.schema;
         let version = self.server.backend().cluster_version();
         let texts = transaction.texts();
+        if let [(text, keyspace)] = texts
+            && self.statement.is_of(text, keyspace.as_deref())
+            && self.statement.generation() == (version, schema.version)
+        {
+            return Ok(vec![Arc::clone(&self.statement)]);
+        }
         let cache = self.server.statements();
         if !cache.is_long(texts.iter().map(|(text, _)| text.len()).sum(), schema) {
             return texts
@@ -225,34 +260,34 @@ impl Request {
         heavy::compute(&self.server, || reply.is_client_gone(), compile).await?
     }
 
-    /// Also returns what must run for the request, if anything.
-    async fn bind(
+    /// Compiles the statements of `transaction`, checks their permissions, and passes them to `bind`.
+    async fn bind<T: Send + 'static>(
         &self,
         reply: &Reply,
         transaction: Transaction,
-        statements: Vec<Arc<Statement>>,
-        schema: Arc<Schema>,
-    ) -> Result<(Transaction, Option<Trial>), Error> {
-        let purpose = self.purpose;
-        let is_costly = |statement: &Arc<Statement>| matches!(statement.plan(), Plan::Language(prepared) if prepared.is_costly(self.bytes));
-        let is_inline = self.bytes <= INLINE_STATE_BYTES && !statements.iter().any(is_costly);
-        let rights = self.user.as_ref().map(|user| Arc::clone(user.rights()));
+        bind: impl Fn(&Transaction, Context<'_>) -> Result<T, cql_txn::Error> + Send + 'static,
+    ) -> Result<(Transaction, T), Error> {
+        let statements = self.compile(reply, &transaction).await?;
+        if let Some(user) = &self.user {
+            statements.iter().flat_map(|statement| statement.needs()).try_for_each(|need| user.rights().check(need))?;
+        }
+        let own = statements.iter().find(|other| other.is_of(self.statement.text(), self.statement.keyspace()));
+        if own.is_some_and(|own| own.result_metadata_id() != self.statement.result_metadata_id()) {
+            return Err(Error::Overloaded("the schema has just changed; send the statement again".into()));
+        }
+        let bytes = transaction.bytes();
+        let is_costly = |statement: &Arc<Statement>| matches!(statement.plan(), Plan::Language(prepared) if prepared.is_costly(bytes));
+        let is_inline = bytes <= INLINE_STATE_BYTES && !statements.iter().any(is_costly);
+        let schema = Arc::clone(&self.schema);
         let bind = move |transaction: &Transaction, bytes_max| {
             let prepared = statements.iter().map(|statement| match statement.plan() {
                 Plan::Language(prepared) => Ok(&**prepared),
                 _ => Err(cql_txn::Error::invalid(cql_txn::At::NOWHERE, only_rows().to_string())),
             });
-            let context = Context { prepared: &prepared.collect::<Result<Vec<_>, _>>()?, schema: &schema, bytes_max };
-            let without_rows = |program| Trial { program, projection: None };
-            let dry_run = match purpose {
-                Purpose::Commit(_) => return transaction.commit(context).map(|program| program.map(without_rows)),
-                Purpose::Statement => transaction.trial(context)?,
-                Purpose::Check => transaction.check(context)?.map(without_rows),
-            };
-            if let (Some(rights), Some(dry_run)) = (&rights, &dry_run) {
-                needs_of_dry_run(&dry_run.program, &schema).iter().try_for_each(|need| rights.check(need))?;
-            }
-            Ok(dry_run)
+            bind(
+                transaction,
+                Context { prepared: &prepared.collect::<Result<Vec<_>, _>>()?, schema: &schema, bytes_max },
+            )
         };
         let txn_max = self.server.txn_max();
         if is_inline {

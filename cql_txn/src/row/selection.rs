@@ -1,0 +1,170 @@
+//! Chooses the cells in a copy of a row, so that a program reads only the columns that it needs. It needs cluster
+//! version 5, and its rules are part of the format of programs.
+//!
+//! Any value keeps its row alive, so a copy has at least the *outline* of each column: its cells with their times, but with
+//! empty values, and of a collection only the elements that may outlast all others.
+
+use super::image::COPIED;
+use super::{Cell, Row, StoredRow};
+use protocol::Bytes;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+/// What a copy has of a column besides its outline, as a set of flags.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Depth(u8);
+
+impl Depth {
+    pub(crate) const OUTLINE: Self = Self(0);
+    /// The value of its own cell, but not those of its elements.
+    pub(crate) const OWN_VALUE: Self = Self(1);
+    /// The path and times of every element.
+    pub(crate) const TIMES: Self = Self(2);
+    /// Every cell, with a digest in place of a long value.
+    pub(crate) const DIGESTS: Self = Self(2 | 4);
+    pub(crate) const WHOLE: Self = Self(15);
+
+    fn covers(self, other: Self) -> bool {
+        self.0 & other.0 == other.0
+    }
+
+    fn has_value(self, cell: &Cell<'_>) -> bool {
+        self.covers(if cell.path.is_none() { Self::OWN_VALUE } else { Self::WHOLE }) || cell.is_key_as_written()
+    }
+}
+
+/// The depth of each column. The default has only outlines.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Selection {
+    others: Depth,
+    /// By id, those whose depth differs from that of the others.
+    columns: BTreeMap<u16, Depth>,
+}
+
+impl Selection {
+    pub(crate) const WHOLE: Self = Self::all(Depth::WHOLE);
+
+    pub(crate) const fn all(depth: Depth) -> Self {
+        Self { others: depth, columns: BTreeMap::new() }
+    }
+
+    fn depth(&self, column: u16) -> Depth {
+        self.columns.get(&column).copied().unwrap_or(self.others)
+    }
+
+    pub(crate) fn set(&mut self, column: u16, depth: Depth) {
+        if depth == self.others {
+            self.columns.remove(&column);
+        } else {
+            self.columns.insert(column, depth);
+        }
+    }
+
+    pub(crate) fn add(&mut self, column: u16, depth: Depth) {
+        self.set(column, Depth(self.depth(column).0 | depth.0));
+    }
+
+    pub(crate) fn extend(&mut self, other: &Self) {
+        if self.covers(other) {
+            return;
+        }
+        let mut both = Self::all(Depth(self.others.0 | other.others.0));
+        for column in self.columns.keys().chain(other.columns.keys()) {
+            both.set(*column, Depth(self.depth(*column).0 | other.depth(*column).0));
+        }
+        protocol::paranoid!(both.covers(self) && both.covers(other), "a selection only grows");
+        *self = both;
+    }
+
+    /// Whether it has all that `other` has.
+    pub(crate) fn covers(&self, other: &Self) -> bool {
+        let mut named = self.columns.keys().chain(other.columns.keys());
+        self.others.covers(other.others) && named.all(|column| self.depth(*column).covers(other.depth(*column)))
+    }
+
+    /// An entry of an image without the outlines that a reader of this selection would take for values.
+    pub(crate) fn without_outlines(&self, entry: &Bytes) -> Bytes {
+        let Some(row) = StoredRow::open(entry) else { return entry.clone() };
+        let mut out = Vec::new();
+        StoredRow::put_head(row.deletions, row.live, &mut out);
+        for cell in row.cells {
+            let is_outline = cell.version == COPIED && cell.value.is_some_and(<[u8]>::is_empty);
+            if !is_outline || !self.depth(cell.column).has_value(&cell) {
+                cell.put(&mut out);
+            }
+        }
+        out.into()
+    }
+}
+
+/// Those of the `elements` that live longest, whichever of them a DELETE with USING TIMESTAMP removes.
+fn outline<'a>(elements: impl Iterator<Item = Cell<'a>>) -> Vec<Cell<'a>> {
+    let end = |cell: &Cell<'_>| cell.value.map_or(0, |_| cell.expiry.unwrap_or(u64::MAX));
+    let outlasts = |one: &Cell<'_>, other: &Cell<'_>| one.write_time() >= other.write_time() && end(one) >= end(other);
+    // Comparing neighbours usually leaves one, so that a large collection needs no memory.
+    let mut kept: Vec<Cell<'a>> = Vec::new();
+    for element in elements {
+        match kept.last_mut() {
+            Some(last) if outlasts(last, &element) => {}
+            Some(last) if outlasts(&element, last) => *last = element,
+            _ => kept.push(element),
+        }
+    }
+    kept.sort_by_key(|cell| Reverse((cell.write_time(), end(cell))));
+    kept.dedup_by(|older, newer| outlasts(newer, older));
+    kept.sort_by_key(|cell| cell.path);
+    kept
+}
+
+impl Row<'_> {
+    /// Calls `visit` with each cell of a copy in order, while it returns true.
+    pub(super) fn visit_selected(&self, selection: &Selection, mut visit: impl FnMut(Cell<'_>) -> bool) {
+        let mut cells = self.copied_cells().peekable();
+        while let Some(cell) = cells.next() {
+            let depth = selection.depth(cell.column);
+            let goes_on = if depth.has_value(&cell) {
+                visit(cell)
+            } else if depth.covers(Depth::DIGESTS) {
+                let digest = cell.value.filter(|value| value.len() > Sha256::output_size()).map(Sha256::digest);
+                visit(Cell { value: digest.as_ref().map(|digest| &digest[..]).or(cell.value), ..cell })
+            } else if cell.path.is_none() || depth.covers(Depth::TIMES) {
+                visit(emptied(cell))
+            } else {
+                let rest = std::iter::from_fn(|| cells.next_if(|next| next.column == cell.column));
+                outline(std::iter::once(cell).chain(rest)).into_iter().all(|cell| visit(emptied(cell)))
+            };
+            if !goes_on {
+                return;
+            }
+        }
+    }
+}
+
+fn emptied(cell: Cell<'_>) -> Cell<'_> {
+    Cell { value: cell.value.and(Some(&[])), ..cell }
+}
+
+/// The columns in which the entry of a write removes an element of the entry `old`, or gives it an expiry. If that element
+/// stood for others in an outline, nothing tells any more how long the column lives.
+pub(crate) fn shortened_columns(old: &[u8], written: &[u8]) -> Option<Vec<u16>> {
+    let mut stored = StoredRow::open(old)?.cells.peekable();
+    let mut overwritten = None;
+    let mut columns = Vec::new();
+    for cell in StoredRow::open(written)?.cells {
+        if cell.path.is_none() {
+            overwritten = Some(cell.column);
+        }
+        if overwritten == Some(cell.column) || cell.value.is_some() && cell.expiry.is_none() {
+            continue;
+        }
+        let place = (cell.column, cell.path);
+        while stored.next_if(|other| (other.column, other.path) < place).is_some() {}
+        if stored.peek().is_some_and(|other| (other.column, other.path) == place) {
+            columns.push(cell.column);
+        }
+    }
+    columns.dedup();
+    Some(columns)
+}
