@@ -22,6 +22,7 @@ mod select;
 mod single;
 mod storage;
 mod transaction;
+mod unique;
 mod view;
 
 pub use prepared::{Action, Bound, ColumnSpec, Prepared, TableAccess};

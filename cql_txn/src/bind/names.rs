@@ -135,6 +135,11 @@ impl<'a> Binder<'a> {
 
     /// Resolves the column of a relation. The columns of a tuple must be consecutive clustering columns.
     pub(super) fn restricted_column(&mut self, table: usize, relation: &Relation) -> Result<usize, Error> {
+        if matches!(relation.test, RelationTest::IsNull | RelationTest::NotNull) {
+            let message = "WHERE takes IS NULL and IS NOT NULL only to define a view or unique index, or to repeat \
+                           the filter of a built unique index beside '=' on all its columns";
+            return Err(Error::invalid(relation.column.at, message));
+        }
         let first = self.column(table, &relation.column)?;
         let RelationTest::Tuple(names, _) = &relation.test else { return Ok(first) };
         for (expected, name) in (first..).zip(names) {

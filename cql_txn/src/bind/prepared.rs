@@ -331,6 +331,7 @@ impl Prepared {
     pub fn check_version(&self, version: ClusterVersion) -> Result<(), Error> {
         if let Action::Ddl(ddl) = &self.action {
             ddl.check_v4(version)?;
+            ddl.check_v5(version)?;
         }
         self.template.versions.check(version)
     }

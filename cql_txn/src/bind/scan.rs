@@ -3,7 +3,7 @@
 use super::names::{Given, GivenValues, Restricted};
 use super::{Binder, ColumnSpec};
 use crate::template::{FilterUse, PartitionUse, TokenUse};
-use cql_schema::{Build, Storage, ViewKind};
+use cql_schema::{Build, Storage};
 use cql_syntax::ast::{Comparison, Relation, RelationTest, Select, TermKind, TokenBound, TokenTest};
 use cql_value::Type;
 use cql_value::error::Error;
@@ -24,20 +24,12 @@ pub(super) struct Split {
 impl Binder<'_> {
     /// Sorts the relations of a SELECT into key restrictions, token bounds and filters.
     pub(super) fn split(&mut self, table: usize, select: &Select, is_let: bool) -> Result<Split, Error> {
-        self.check_relations(&select.relations);
-        let partition = self.tables[table].table.partition_key();
-        let is_given = |relation: &&Relation, name: &str| {
-            let gives = matches!(
-                relation.test,
-                RelationTest::Compare(Comparison::Eq, _) | RelationTest::In(_) | RelationTest::InList(_)
-            );
-            gives && relation.column.text == name
-        };
-        let given = |name: &str| select.relations.iter().any(|relation| is_given(&relation, name));
-        let names_partitions = partition.iter().all(|column| given(&column.name));
-        if let Some(split) = self.by_unique_index(table, select, names_partitions, is_let)? {
+        if let Some(split) = self.by_unique_index(table, select, is_let)? {
             return Ok(split);
         }
+        self.check_relations(&select.relations);
+        let partition = self.tables[table].table.partition_key();
+        let names_partitions = self.names_partitions(table, &select.relations);
         let is_scan = !self.in_transaction && (self.is_local || !names_partitions);
         let columns = select
             .relations
@@ -96,6 +88,18 @@ impl Binder<'_> {
         Ok(split)
     }
 
+    /// Whether each column of the partition key has `=` or IN.
+    pub(super) fn names_partitions(&self, table: usize, relations: &[Relation]) -> bool {
+        let gives = |relation: &&Relation| {
+            matches!(
+                relation.test,
+                RelationTest::Compare(Comparison::Eq, _) | RelationTest::In(_) | RelationTest::InList(_)
+            )
+        };
+        let mut key = self.tables[table].table.partition_key().iter();
+        key.all(|column| relations.iter().filter(gives).any(|relation| relation.column.text == column.name))
+    }
+
     /// For each relation, whether it selects rows by the primary key or the token alone.
     fn keyed(&self, table: usize, select: &Select, columns: &[usize], is_scan: bool) -> Vec<bool> {
         let given: Vec<_> =
@@ -123,10 +127,13 @@ impl Binder<'_> {
         let has_analyzer = indexes.iter().any(|index| !index.analyzer().is_exact());
         let unique = self.tables[table]
             .keyspace
-            .views_of(used)
-            .find(|(_, view)| Some(view.kind) == column.map(ViewKind::Unique));
-        let reason = match unique.map(|(index, _)| index.build()) {
+            .unique_indexes_of(used)
+            .find(|(.., index)| column.is_some_and(|id| index.has_column(id)));
+        let reason = match unique.map(|(index, ..)| index.build()) {
             _ if !indexes.is_empty() => ", because no index of that column serves it",
+            Some(Build::Done) if unique.is_some_and(|(index, ..)| index.is_view_of_v5()) => {
+                ", because its unique index serves only = on all its columns, with the index's own WHERE clause"
+            }
             Some(Build::Done) => ", because its unique index serves only =",
             Some(_) => ", because its unique index is not built (see accord.view_builds)",
             None => "",

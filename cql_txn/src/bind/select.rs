@@ -75,7 +75,7 @@ impl Binder<'_> {
         match &select.selection {
             Selection::Columns(selectors) => Cow::Borrowed(selectors),
             Selection::All => {
-                let columns = self.tables[table].table.columns.iter();
+                let columns = self.tables[table].table.visible_columns();
                 columns.map(|column| Selector { term: column_term(&column.name, At::NOWHERE), alias: None }).collect()
             }
         }
@@ -239,13 +239,13 @@ impl Binder<'_> {
             return Err(Error::invalid(select.at, message));
         }
         let must_be_one = is_let && !restricted.is_one_row;
-        if must_be_one && select.limit.is_none() {
+        if must_be_one && select.limit.is_none() && !restricted.lacks_only_tie_breaker(self.tables[table].table) {
             let message = "LET must read one row: restrict every primary key column with '=' or add LIMIT 1";
             return Err(Error::invalid(select.at, message));
         }
         let mut limit = match &select.limit {
             Some(term) => Some(self.limit("[limit]", term, must_be_one)?),
-            None => None,
+            None => must_be_one.then(LimitUse::one),
         };
         let mut per_partition = match &select.clauses.per_partition {
             Some(term) => Some(self.limit("[per_partition_limit]", term, false)?),

@@ -6,7 +6,7 @@
 use super::{Item, Plan};
 use crate::expr::Expr;
 use cql_syntax::ast::Comparison;
-use cql_value::Type;
+use cql_value::{Analyzer, Type};
 use serde::{Deserialize, Serialize};
 
 /// The longest chain of keys that each depend on the row before. A guess takes one round of reads for each.
@@ -29,6 +29,9 @@ pub(crate) struct Derived {
     pub(crate) bounds: Vec<(Comparison, Expr)>,
     /// For a read of a unique index, the type of the value whose ordered bytes are the partition key.
     pub(crate) indexed: Option<Type>,
+    /// Replaces `indexed` from cluster version 5. `partition` then has a value for each of these columns.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) index_columns: Vec<(Type, Analyzer)>,
 }
 
 impl Derived {
@@ -40,8 +43,9 @@ impl Derived {
             table.is_some_and(|table| item.column.is_none_or(|column| column < table.columns.len()))
         };
         let Some(table) = table_of(self.key) else { return false };
+        let width = if self.index_columns.is_empty() { table.partition_count } else { self.index_columns.len() };
         (1..=DEPTH_MAX).contains(&self.depth)
-            && self.partition.len() == table.partition_count
+            && self.partition.len() == width
             && self.prefix.len() + usize::from(!self.bounds.is_empty()) <= table.clustering_count
             && self.inputs.iter().all(is_valid)
     }

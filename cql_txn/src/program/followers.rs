@@ -1,13 +1,14 @@
 //! What a program knows of the views, unique indexes and row images of the tables that it writes.
 
+use super::ColumnFilter;
 use super::fetch::{Fetch, Rows};
 use super::image::Image;
 use crate::plan::{Plan, PlanWrite, Returning, Value, WriteKind};
 use crate::row::{name_of, span_of};
-use cql_schema::{Build, Column, Keyspace, Pause, Schema, Table, ViewKind};
+use cql_schema::{Build, Column, ColumnKind, Keyspace, Pause, Schema, Table, ViewKind};
 use cql_syntax::ast::Comparison;
-use cql_value::Type;
 use cql_value::error::Error;
+use cql_value::{Analyzer, Type};
 use protocol::{Bytes, Key, TableId};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::{BTreeMap, BTreeSet};
@@ -65,13 +66,35 @@ pub(super) struct View {
     pub(super) is_unique: bool,
     /// See [`Build::Announced`] and [`Build::Failed`].
     pub(super) only_removes: bool,
-    /// In columns of the base. A unique index has only its column.
+    /// In columns of the base. A unique index has only its columns.
     pub(super) key: PrimaryKey,
-    /// The one of them that is not in the primary key of the base, if any.
+    /// The first regular column of the base in which the key or a filter needs a value, if any.
     pub(super) regular: Option<u16>,
     /// The ids of the other columns that it copies. `None` is all, even those that the program's schema lacks.
     pub(super) columns: Option<Vec<u16>>,
     pub(super) filters: Vec<KeyFilter>,
+    #[serde(default, skip_serializing_if = "Extension::is_unused")]
+    pub(super) extension: Extension,
+}
+
+/// What only the views of cluster version 5 have.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Extension {
+    /// The regular columns of the base in the key, after [`View::regular`].
+    further_regular: Vec<u16>,
+    pub(super) filters: Vec<ColumnFilter>,
+    /// One for each column of a unique index, unless all are exact.
+    analyzers: Vec<Analyzer>,
+    /// See [`Table::follows_drops`].
+    pub(super) has_witnesses: bool,
+    /// See [`Column::is_tie_breaker`]. [`View::key`] lacks that column.
+    pub(super) has_tie_breaker: bool,
+}
+
+impl Extension {
+    fn is_unused(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 /// A [`crate::plan::Filter`] on the primary key of a base table.
@@ -88,7 +111,10 @@ pub(crate) struct KeyFilter {
 impl PrimaryKey {
     fn of(partition: &[Column], clustering: &[Column]) -> Self {
         let of = |column: &Column| KeyColumn { id: column.id, ty: column.ty.clone(), descending: column.descending };
-        Self { partition: partition.iter().map(of).collect(), clustering: clustering.iter().map(of).collect() }
+        Self {
+            partition: partition.iter().map(of).collect(),
+            clustering: clustering.iter().filter(|column| !column.is_tie_breaker()).map(of).collect(),
+        }
     }
 
     pub(super) fn columns(&self) -> impl Iterator<Item = &KeyColumn> {
@@ -101,11 +127,75 @@ impl PrimaryKey {
 }
 
 impl View {
+    fn of(
+        schema: &Schema,
+        keyspace: &Keyspace,
+        base: &Table,
+        table: &Table,
+        view: cql_schema::View<'_>,
+    ) -> Result<Self, Error> {
+        let mut extension = Extension { has_tie_breaker: table.has_tie_breaker(), ..Extension::default() };
+        let (key, columns) = match view.kind {
+            ViewKind::Unique(index) => {
+                if index.columns().any(|(_, analyzer)| !analyzer.is_exact()) {
+                    extension.analyzers.extend(index.columns().map(|(_, analyzer)| analyzer));
+                }
+                let columns = Vec::from_iter(index.columns_in(base).map(|(column, _)| column.clone()));
+                (PrimaryKey::of(&columns, &[]), Some(Vec::new()))
+            }
+            ViewKind::Materialized { has_all_columns, .. } => {
+                let others = table.columns.iter().filter(|column| column.kind == ColumnKind::Regular);
+                let others = (!has_all_columns).then(|| others.map(|column| column.id).collect());
+                (PrimaryKey::of(table.partition_key(), table.clustering()), others)
+            }
+        };
+        let (filters, column_filters) = crate::bind::view_filters(schema, keyspace, base, view)?;
+        let is_regular =
+            |id: &u16| base.columns.iter().any(|column| column.id == *id && column.kind == ColumnKind::Regular);
+        let in_key = Vec::from_iter(key.columns().map(|column| column.id).filter(is_regular));
+        let tested =
+            column_filters.iter().filter(|filter| !filter.wants_null()).map(|filter| filter.id).find(is_regular);
+        let regular = in_key.first().copied().or(tested);
+        extension.further_regular.extend(in_key.iter().skip(1));
+        extension.filters = column_filters;
+        extension.has_witnesses = table.follows_drops() && regular.is_none() && columns.is_some();
+        Ok(Self {
+            id: table.id,
+            name: format!("{}.{}", keyspace.name, view.name),
+            is_unique: view.is_unique(),
+            only_removes: matches!(table.build(), Build::Announced | Build::Failed(_)),
+            key,
+            regular,
+            columns,
+            filters,
+            extension,
+        })
+    }
+
+    /// The columns whose cells decide whether a row is in the view, and under which key. One may occur twice.
+    pub(super) fn deciding_columns(&self) -> impl Iterator<Item = u16> {
+        let filtered = self.extension.filters.iter().map(|filter| filter.id);
+        self.regular.into_iter().chain(self.extension.further_regular.iter().copied()).chain(filtered)
+    }
+
+    /// Whether a row needs a value in one of those. If not, any of its columns can keep it in the view.
+    pub(super) fn needs_value(&self) -> bool {
+        self.regular.is_some()
+    }
+
+    /// The columns of a unique index, each with the form in which its text is compared.
+    pub(super) fn indexed(&self) -> impl Iterator<Item = (&KeyColumn, Analyzer)> {
+        self.key
+            .partition
+            .iter()
+            .zip(self.extension.analyzers.iter().copied().chain(std::iter::repeat(Analyzer::default())))
+    }
+
     /// Whether a write of these columns may change the view. `None` is a deletion of the row.
     fn is_affected(&self, written: Option<&[u16]>) -> bool {
-        // Without a regular column in its key, a row is in the view while any of its columns has a value.
-        let (Some(written), Some(regular), Some(copied)) = (written, self.regular, &self.columns) else { return true };
-        written.iter().any(|column| *column == regular || copied.contains(column))
+        let (Some(written), Some(copied)) = (written, &self.columns) else { return true };
+        !self.needs_value()
+            || self.deciding_columns().chain(copied.iter().copied()).any(|column| written.contains(&column))
     }
 }
 
@@ -114,39 +204,9 @@ impl Base {
         let base_key = PrimaryKey::of(base.partition_key(), base.clustering());
         let mut views = Vec::new();
         for (table, view) in keyspace.views_of(base) {
-            let only_removes = match table.build() {
-                Build::Failed(_) if !view.is_unique() => continue,
-                Build::Announced | Build::Failed(_) => true,
-                Build::Copying { .. } | Build::Done => false,
-            };
-            let (key, columns, filters) = match view.kind {
-                ViewKind::Unique(id) => {
-                    let column = Vec::from_iter(base.columns.iter().filter(|column| column.id == id).cloned());
-                    (PrimaryKey::of(&column, &[]), Some(Vec::new()), Vec::new())
-                }
-                ViewKind::Materialized { filter, has_all_columns } => {
-                    let key = PrimaryKey::of(table.partition_key(), table.clustering());
-                    let others = table.columns.iter().skip(key.columns().count()).map(|column| column.id);
-                    (
-                        key,
-                        (!has_all_columns).then(|| others.collect()),
-                        crate::bind::view_filters(schema, keyspace, base, filter)?,
-                    )
-                }
-            };
-            let regular = key.columns().map(|column| column.id).find(|id| base_key.position(*id).is_none());
-            let name = format!("{}.{}", keyspace.name, view.name);
-
-            views.push(View {
-                id: table.id,
-                name,
-                is_unique: view.is_unique(),
-                only_removes,
-                key,
-                regular,
-                columns,
-                filters,
-            });
+            if view.is_unique() || !matches!(table.build(), Build::Failed(_)) {
+                views.push(View::of(schema, keyspace, base, table, view)?);
+            }
         }
         let dropped = base.dropped_ids();
         Ok(Self {
@@ -161,6 +221,11 @@ impl Base {
 
     fn affects_views(&self, written: Option<&[u16]>) -> bool {
         self.views.iter().any(|view| view.is_affected(written))
+    }
+
+    /// Whether `view` is a unique index that may have entries of rows which ended when a column was dropped.
+    pub(super) fn may_have_orphans(&self, view: &View) -> bool {
+        view.is_unique && !view.needs_value() && !self.dropped.is_empty()
     }
 
     pub(super) fn is_static(&self, clustering: &[u8]) -> bool {
@@ -235,6 +300,12 @@ impl Followers {
 
     pub(super) fn of_table(&self, table: TableId) -> Option<&Base> {
         self.0.get(&table)?.as_ref()
+    }
+
+    /// The table that has `view`.
+    pub(super) fn base_of(&self, view: &View) -> Option<(TableId, &Base)> {
+        let mut bases = self.0.iter().filter_map(|(id, base)| Some((*id, base.as_ref()?)));
+        bases.find(|(_, base)| base.views.iter().any(|own| own.id == view.id))
     }
 
     pub(super) fn generations(&self) -> impl Iterator<Item = (TableId, u32)> {

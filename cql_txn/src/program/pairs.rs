@@ -11,12 +11,10 @@ use super::view_row::{BaseRow, ViewRow};
 use super::{Followers, Program, damaged};
 use crate::Bound;
 use crate::row::{CellWrite, RowWrite, name_of};
-use crate::template::join_partition;
 use cql_schema::{Keyspace, Schema, Table};
 use cql_value::error::Error;
 use protocol::message::EntryPosition;
 use protocol::{Blob, Bytes, Key, TableId};
-use std::borrow::Cow;
 
 /// How a view differs from a row of its base.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -93,8 +91,11 @@ impl Pairs {
         counterpart: EntryPosition,
     ) -> Result<Option<(EntryPosition, Mismatch)>, Error> {
         let is_mutual = self.counterpart(image, &counterpart)?.as_ref() == Some(row);
+        // Such an entry may outlive its row. It refuses no write then.
+        let may_be_orphan = self.base.may_have_orphans(&self.view);
         if row.key.table != self.base_id {
-            return Ok((!is_mutual).then_some((counterpart, Mismatch::Extra)));
+            let is_orphan = may_be_orphan && !self.base_row(image, &counterpart)?.is_some_and(|row| row.exists());
+            return Ok((!is_mutual && !is_orphan).then_some((counterpart, Mismatch::Extra)));
         }
         let stored = image.row(&counterpart.key, &counterpart.name)?;
         if !self.exists(&stored) {
@@ -103,7 +104,9 @@ impl Pairs {
         let (_, derived) = self.derive(image, row)?.ok_or_else(damaged)?;
         // A unique index holds only the key of its row.
         let has_values = self.view.is_unique || values(&stored).eq(values(&derived));
-        let is_equal = is_mutual && has_values && stored.live && stored.live_expiry == derived.live_expiry;
+        let end = |row: &RowWrite| row.live.then_some(row.live_expiry.unwrap_or(u64::MAX));
+        let ends_alike = end(&stored) == end(&derived) || may_be_orphan && end(&stored) > end(&derived);
+        let is_equal = is_mutual && has_values && ends_alike;
         Ok((!is_equal).then(|| (row.clone(), Mismatch::Changed)))
     }
 
@@ -112,9 +115,13 @@ impl Pairs {
         row.live || !self.view.is_unique && values(row).next().is_some()
     }
 
+    fn base_row(&self, image: &Image, row: &EntryPosition) -> Result<Option<BaseRow<'_>>, Error> {
+        BaseRow::of(&self.base, &row.key, image.row(&row.key, &row.name)?, true)
+    }
+
     /// What the view should have for a row of the base.
     fn derive(&self, image: &Image, row: &EntryPosition) -> Result<Option<ViewRow>, Error> {
-        match BaseRow::of(&self.base, &row.key, image.row(&row.key, &row.name)?)? {
+        match self.base_row(image, row)? {
             Some(row) => row.in_view(&self.view),
             None => Ok(None),
         }
@@ -134,20 +141,17 @@ impl Pairs {
 
     /// The row of the base that a row of the view names.
     fn origin(&self, key: &Key, row: &RowWrite) -> Option<EntryPosition> {
-        let mut primary_key: Vec<Cow<'_, [u8]>> = Vec::new();
+        let own;
+        let mut primary_key: Vec<&[u8]> = Vec::new();
         if self.view.is_unique {
-            primary_key.extend(values(row).filter_map(|cell| cell.value.as_deref()).map(Cow::Borrowed));
+            primary_key.extend(values(row).filter_map(|cell| cell.value.as_deref()));
         } else {
-            let own = self.view.key.values(key, &row.clustering, &row.cells)?;
+            own = self.view.key.values(key, &row.clustering, &row.cells)?;
             for column in self.base.key.columns() {
-                primary_key.push(own[self.view.key.position(column.id)?].clone().into());
+                primary_key.push(&own[self.view.key.position(column.id)?]);
             }
         }
-        let (partition, clustering) = primary_key.split_at_checked(self.base.key.partition.len())?;
-        let mut ordered = Vec::new();
-        for (column, value) in self.base.key.clustering.iter().zip(clustering) {
-            column.ty.put_ordered(&mut ordered, value, column.descending);
-        }
-        Some(position(Key::new(key.routing.group, self.base_id, &join_partition(partition)), &ordered))
+        let (key, name) = self.base.key.locate(key.routing.group, self.base_id, &primary_key)?;
+        Some(EntryPosition { key, name, offset: 0 })
     }
 }

@@ -2,24 +2,30 @@
 //!
 //! Nothing runs when a value expires, so the derived row carries expiries that end it with the base row.
 
+use super::IndexKey;
 use super::followers::{Base, KeyFilter, PrimaryKey, View};
 use crate::plan::{Filter, FilterKind};
-use crate::row::{CellWrite, RowWrite};
+use crate::row::{CellWrite, RowWrite, name_of};
 use crate::template::{KEY_MAX, join_partition};
 use cql_value::encoding::Reader;
 use cql_value::error::{At, Error};
 use cql_value::{Type, partition_component};
-use protocol::Key;
+use protocol::{Bytes, Key, TableId};
 use std::borrow::Cow;
 
 /// A row of a view, and its partition.
 pub(super) type ViewRow = (Key, RowWrite);
 
-/// The partition key under which a unique index has `value`. Equal values have equal keys, as 1.0 and 1.00 do.
-pub(crate) fn index_key(ty: &Type, value: &[u8]) -> Vec<u8> {
-    let mut key = Vec::with_capacity(value.len() + 2);
-    ty.put_ordered(&mut key, value, false);
-    key
+/// Stands for no expiry where expiries are compared.
+const NEVER: u64 = u64::MAX;
+
+/// When the last of `cells` expires; `None` if there is none.
+fn end_of<'c>(cells: impl IntoIterator<Item = &'c CellWrite>) -> Option<u64> {
+    cells.into_iter().map(|cell| cell.expiry.unwrap_or(NEVER)).max()
+}
+
+fn expiry_of(end: u64) -> Option<u64> {
+    (end != NEVER).then_some(end)
 }
 
 impl PrimaryKey {
@@ -35,33 +41,59 @@ impl PrimaryKey {
         });
         partition.chain(clustering).collect()
     }
+
+    /// The partition and the entry name of the row whose key has these values.
+    pub(super) fn locate(&self, group: u8, table: TableId, values: &[&[u8]]) -> Option<(Key, Bytes)> {
+        let (partition, clustering) = values.split_at_checked(self.partition.len())?;
+        let mut ordered = Vec::new();
+        for (column, value) in self.clustering.iter().zip(clustering) {
+            column.ty.put_ordered(&mut ordered, value, column.descending);
+        }
+        Some((Key::new(group, table, &join_partition(partition)), Bytes::copy_of(&name_of(&ordered))))
+    }
 }
 
-/// A row of a base table that exists.
+/// A row of a base table that exists, or that would exist if no column had been dropped.
 pub(super) struct BaseRow<'b> {
     base: &'b Base,
     group: u8,
+    /// Whether the program has the rules of cluster version 5.
+    is_v5: bool,
     /// The values of its primary key.
     key: Vec<Vec<u8>>,
     /// Its other values.
     cells: Vec<CellWrite>,
-    /// When the last part of it expires.
-    expiry: Option<u64>,
+    /// Those in dropped columns.
+    dropped: Vec<CellWrite>,
+    /// When its liveness marker ends, if it has one.
+    marker: Option<u64>,
 }
 
 impl<'b> BaseRow<'b> {
-    /// Returns `None` for the static row and for a row that does not exist.
-    pub(super) fn of(base: &'b Base, key: &Key, row: RowWrite) -> Result<Option<Self>, Error> {
-        let values = row
-            .cells
-            .into_iter()
-            .filter(|cell| cell.value.is_some() && base.dropped.binary_search(&cell.column).is_err());
-        let (as_written, cells): (Vec<_>, Vec<_>) = values.partition(|cell| base.key.position(cell.column).is_some());
-        let expiries = cells.iter().map(|cell| cell.expiry).chain(row.live.then_some(row.live_expiry));
-        let last = expiries.max_by_key(|expiry| expiry.unwrap_or(u64::MAX));
-        let Some(expiry) = last.filter(|_| !base.is_static(&row.clustering)) else { return Ok(None) };
+    /// Returns `None` for the static row and for a row without a liveness marker or any value.
+    pub(super) fn of(base: &'b Base, key: &Key, row: RowWrite, is_v5: bool) -> Result<Option<Self>, Error> {
+        let mut cells = Vec::from_iter(row.cells.into_iter().filter(|cell| cell.value.is_some()));
+        let as_written = Vec::from_iter(cells.extract_if(.., |cell| base.key.position(cell.column).is_some()));
+        let marker = row.live.then_some(row.live_expiry.unwrap_or(NEVER));
+        if marker.is_none() && cells.is_empty() || base.is_static(&row.clustering) {
+            return Ok(None);
+        }
+        let dropped = cells.extract_if(.., |cell| base.dropped.binary_search(&cell.column).is_ok()).collect();
         let values = base.key.values(key, &row.clustering, &as_written).ok_or_else(super::damaged)?;
-        Ok(Some(Self { base, group: key.routing.group, key: values, cells, expiry }))
+        Ok(Some(Self { base, group: key.routing.group, is_v5, key: values, cells, dropped, marker }))
+    }
+
+    pub(super) fn exists(&self) -> bool {
+        self.marker.is_some() || !self.cells.is_empty()
+    }
+
+    /// Whether a writer that knows of a later DROP may have taken the row for absent, and freed its entry in `view`.
+    pub(super) fn may_have_lost_entry(&self, view: &View) -> bool {
+        self.is_v5 && view.is_unique && !view.needs_value() && self.marker.is_none()
+    }
+
+    fn cells_of(&self, column: u16) -> impl Iterator<Item = &CellWrite> {
+        self.cells.iter().filter(move |cell| cell.column == column)
     }
 
     fn passes(&self, filter: &KeyFilter) -> bool {
@@ -74,12 +106,52 @@ impl<'b> BaseRow<'b> {
                 .passes(|index| (types[index], Some(Cow::Borrowed(&self.key[index][..]))))
     }
 
-    /// Its row in `view`, if it has one. Fails if a value cannot be part of a key.
-    pub(super) fn in_view(&self, view: &View) -> Result<Option<ViewRow>, Error> {
-        let regular = self.cells.iter().find(|cell| Some(cell.column) == view.regular);
-        if regular.is_none() && view.regular.is_some() || !view.filters.iter().all(|filter| self.passes(filter)) {
-            return Ok(None);
+    /// Until when it has all the values that `view` needs; `None` if it lacks one now.
+    fn end_in(&self, view: &View, counts_dropped: bool) -> Option<u64> {
+        let dropped = if counts_dropped { &self.dropped[..] } else { &[] };
+        let mut end = end_of(self.cells.iter().chain(dropped)).max(self.marker)?;
+        for column in view.key.columns().filter(|column| self.base.key.position(column.id).is_none()) {
+            end = end.min(end_of(self.cells_of(column.id))?);
         }
+        for filter in view.extension.filters.iter().filter(|filter| !filter.wants_null()) {
+            match self.base.key.position(filter.id) {
+                Some(position) if filter.admits(&self.key[position]) => {}
+                Some(_) => return None,
+                None => end = end.min(end_of(self.cells_of(filter.id).filter(|cell| filter.admits_cell(cell)))?),
+            }
+        }
+        view.filters.iter().all(|filter| self.passes(filter)).then_some(end)
+    }
+
+    /// Its row in `view`, if it has one. Fails if a value cannot be part of a key, or if an expiry would add the row.
+    pub(super) fn in_view(&self, view: &View) -> Result<Option<ViewRow>, Error> {
+        self.derive(view, view.extension.has_witnesses)
+    }
+
+    /// The row that earlier writes may have left in `view`. A row from before the view may be unfit for it, and must
+    /// still be able to change.
+    pub(super) fn left_in(&self, view: &View) -> Option<ViewRow> {
+        self.derive(view, view.extension.has_witnesses || self.is_v5 && view.is_unique).ok().flatten()
+    }
+
+    fn derive(&self, view: &View, counts_dropped: bool) -> Result<Option<ViewRow>, Error> {
+        let Some(end) = self.end_in(view, counts_dropped) else { return Ok(None) };
+        let must_be_null = view.extension.filters.iter().filter(|filter| filter.wants_null());
+        match end_of(must_be_null.flat_map(|filter| self.cells_of(filter.id))) {
+            None => self.row_until(view, expiry_of(end)).map(Some),
+            Some(excluded_until) if excluded_until >= end => Ok(None),
+            Some(_) => {
+                let message = format!(
+                    "a value cannot expire before the rest of its row, because {} tests its column with IS NULL, and \
+                     nothing would add the row then; write that column without a TTL, or the whole row with one TTL",
+                    view.name
+                );
+                Err(Error::invalid(At::NOWHERE, message))
+            }
+        }
+    }
+
+    fn row_until(&self, view: &View, expiry: Option<u64>) -> Result<ViewRow, Error> {
         let unfit = || {
             let message = format!(
                 "a value cannot be in the key of {}: the key would have more than {KEY_MAX} bytes, or an empty number or time",
@@ -91,16 +163,15 @@ impl<'b> BaseRow<'b> {
         for column in view.key.columns() {
             let value = match self.base.key.position(column.id) {
                 Some(position) => &self.key[position],
-                None => regular.and_then(|cell| cell.value.as_ref()).ok_or_else(super::damaged)?,
+                None => {
+                    self.cells_of(column.id).next().and_then(|cell| cell.value.as_ref()).ok_or_else(super::damaged)?
+                }
             };
             values.push(column.ty.canonical(value).ok().filter(|value| value.len() <= KEY_MAX).ok_or_else(unfit)?);
         }
         let (partition, clustering) = values.split_at(view.key.partition.len());
-        let mut partition = join_partition(partition);
-        let expiry = regular.map_or(self.expiry, |cell| cell.expiry);
         let mut row = RowWrite { live: true, live_expiry: expiry, ..RowWrite::default() };
-        if let Some(column) = view.key.partition.first().filter(|_| view.is_unique) {
-            partition = index_key(&column.ty, &partition);
+        let partition = if view.is_unique {
             let cell = |(column, value): (u16, &Vec<u8>)| CellWrite {
                 column,
                 value: Some(value.clone()),
@@ -108,13 +179,19 @@ impl<'b> BaseRow<'b> {
                 ..CellWrite::default()
             };
             row.cells.extend((1..).zip(&self.key).map(cell));
+            let mut key = IndexKey::default();
+            for ((column, analyzer), value) in view.indexed().zip(partition) {
+                key.push(&column.ty, analyzer, value);
+            }
+            if self.is_v5 { key.shortened() } else { key.ordered }
         } else {
             self.copy_into(&mut row, view, clustering);
-        }
+            join_partition(partition)
+        };
         if partition.len() > KEY_MAX {
             return Err(unfit());
         }
-        Ok(Some((Key::new(self.group, view.id, &partition), row)))
+        Ok((Key::new(self.group, view.id, &partition), row))
     }
 
     fn copy_into(&self, row: &mut RowWrite, view: &View, clustering: &[Cow<'_, [u8]>]) {
@@ -125,15 +202,37 @@ impl<'b> BaseRow<'b> {
                 row.cells.push(CellWrite::key_as_written(column.id, Some(value.to_vec())));
             }
         }
+        if view.extension.has_tie_breaker {
+            Type::Blob.put_ordered(&mut ordered, &join_partition(&self.key[..self.base.key.partition.len()]), false);
+        }
         row.clustering = ordered.into();
         let is_copied = |cell: &&CellWrite| {
-            Some(cell.column) != view.regular
+            view.key.position(cell.column).is_none()
                 && view.columns.as_ref().is_none_or(|columns| columns.contains(&cell.column))
         };
         for cell in self.cells.iter().filter(is_copied) {
             // A value that outlived the key would keep the row in the view.
             let expiry = cell.expiry.into_iter().chain(row.live_expiry).min();
             row.cells.push(CellWrite { expiry, ..cell.clone() });
+        }
+        if view.extension.has_witnesses {
+            // Only the marker is certain to survive a DROP. Readers that do not know of one yet still count its column.
+            row.live = self.marker.is_some();
+            row.live_expiry = self.marker.and_then(expiry_of);
+            let is_same_column = |one: &CellWrite, other: &CellWrite| one.column == other.column;
+            for cells in self.cells.chunk_by(is_same_column).chain(self.dropped.chunk_by(is_same_column)) {
+                let end = end_of(cells);
+                if end > self.marker && !is_copied(&&cells[0]) {
+                    let expiry = end.and_then(expiry_of);
+                    row.cells.push(CellWrite {
+                        column: cells[0].column,
+                        path: None,
+                        value: Some(Vec::new()),
+                        shown: Some(0),
+                        expiry,
+                    });
+                }
+            }
         }
         row.cells.sort_by_key(|cell| cell.column);
     }

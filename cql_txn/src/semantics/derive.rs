@@ -4,9 +4,10 @@ use super::logic;
 use super::slots::Slots;
 use crate::expr::{Evaluator, Expr};
 use crate::plan::{Derived, Op, Plan, PlanColumn, PlanTable, PlanWrite, Read, Slice, Slices, Value};
+use crate::program::IndexKey;
 use crate::template::{Choices, KEY_MAX, KeyPart, RowsUse, Source, join_partition};
-use cql_value::Type;
 use cql_value::error::{At, Error};
+use cql_value::{Analyzer, Type};
 use std::collections::BTreeMap;
 
 /// Why a statement has no key.
@@ -59,11 +60,10 @@ impl<'c> Computation<'c> {
         NoKey::Impossible(Error::invalid(At::NOWHERE, message))
     }
 
-    fn value(&mut self, expr: &'c Expr, column: &PlanColumn<'_>) -> Result<Vec<u8>, NoKey> {
+    fn value(&mut self, expr: &'c Expr, column: &PlanColumn<'_>, ty: &Type) -> Result<Vec<u8>, NoKey> {
         let failed = |why| NoKey::Failed(Error::invalid(At::NOWHERE, why));
         let value = self.evaluator.value(expr, &self.inputs).map_err(failed)?;
         let value = value.ok_or_else(|| self.impossible(column, "is null"))?;
-        let ty = self.derived.indexed.as_ref().unwrap_or(&column.ty);
         let value = ty.canonical(&value).ok().filter(|value| value.len() <= KEY_MAX);
         let value = value.ok_or_else(|| self.impossible(column, "is too long or has an empty part"))?;
         self.evaluator.charge(value.len()).map_err(failed)?;
@@ -71,11 +71,24 @@ impl<'c> Computation<'c> {
     }
 
     fn partition(&mut self) -> Result<Vec<u8>, NoKey> {
-        let values =
-            self.derived.partition.iter().zip(&self.table.columns).map(|(expr, column)| self.value(expr, column));
+        let Derived { partition, indexed, index_columns, .. } = self.derived;
+        let columns = &self.table.columns;
+        if !index_columns.is_empty() {
+            let mut key = IndexKey::default();
+            for (expr, (ty, analyzer)) in partition.iter().zip(index_columns) {
+                key.push(ty, *analyzer, &self.value(expr, &columns[0], ty)?);
+            }
+            return Ok(key.shortened());
+        }
+        let values = partition
+            .iter()
+            .zip(columns)
+            .map(|(expr, column)| self.value(expr, column, indexed.as_ref().unwrap_or(&column.ty)));
         let mut partition = join_partition(&values.collect::<Result<Vec<_>, _>>()?);
-        if let Some(ty) = &self.derived.indexed {
-            partition = crate::program::index_key(ty, &partition);
+        if let Some(ty) = indexed {
+            let mut key = IndexKey::default();
+            key.push(ty, Analyzer::default(), &partition);
+            partition = key.ordered;
         }
         if partition.is_empty() || partition.len() > KEY_MAX {
             return Err(self.impossible(&self.table.columns[0], "is empty or too long"));
@@ -85,7 +98,7 @@ impl<'c> Computation<'c> {
 
     fn part(&mut self, expr: &'c Expr, position: usize) -> Result<KeyPart, NoKey> {
         let column = &self.table.columns[self.table.partition_count + position];
-        let choices = Choices::One(Source::Bytes(self.value(expr, column)?));
+        let choices = Choices::One(Source::Bytes(self.value(expr, column, &column.ty)?));
         let PlanColumn { ty, descending, .. } = column.clone();
         Ok(KeyPart { choices, ty, descending, tuple: Vec::new(), name: String::new(), at: At::NOWHERE })
     }

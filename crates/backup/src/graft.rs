@@ -6,7 +6,7 @@
 use crate::restore::{check_factors, simple_replication, staged_by};
 use crate::{BackupId, TableName, staging_prefix};
 use cluster::Metadata;
-use cql_txn::{Keyspace, Schema, Table, ViewKind, is_system_keyspace, quote_name};
+use cql_txn::{Keyspace, Schema, Table, is_system_keyspace, quote_name};
 use protocol::{ClusterVersion, Entry, Key, TableId};
 use std::collections::BTreeMap;
 
@@ -183,7 +183,7 @@ impl Graft {
         let Some(base) = source.tables.get(&fitted.name) else { return Ok(fitted) };
         for (old, _) in base.columns.iter().zip(&fitted.columns).filter(|(old, new)| old.ty != new.ty) {
             let is_key = base.partition_key().contains(old) || base.clustering().contains(old);
-            if source.views_of(base).any(|(_, view)| is_key || view.kind == ViewKind::Unique(old.id)) {
+            if source.views_of(base).any(|(_, view)| is_key || view.compares(old).unwrap_or(true)) {
                 return Err(old.ty.cql_name().into_owned());
             }
         }

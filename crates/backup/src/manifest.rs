@@ -14,7 +14,10 @@ const FORMAT: u32 = 1;
 const SALVAGE_FORMAT: u32 = 2;
 
 /// The format of a manifest with a field that needs cluster version 4.
-const LATEST_FORMAT: u32 = 3;
+const V4_FORMAT: u32 = 3;
+
+/// The format of a manifest whose schema has a view that the nodes of 0.4.0 would maintain wrongly.
+const LATEST_FORMAT: u32 = 4;
 
 /// A random number that tells the files and snapshots of different backups apart.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
@@ -201,10 +204,13 @@ impl Manifest {
     pub fn encode(&self) -> Vec<u8> {
         let has_batches = self.sections.contains_key(&Stage::Batches) || !self.unread_batch_logs.is_empty();
         // An earlier build would restore a view as a table that nothing maintains.
-        let has_followers = cql_txn::Schema::decode(&self.schema)
-            .is_ok_and(|schema| schema.tables().any(|(_, table)| table.is_followed()));
-        let format = if has_batches || has_followers || !self.omitted.is_empty() || self.encrypted_for.is_some() {
+        let schema = cql_txn::Schema::decode(&self.schema);
+        let tables = || schema.iter().flat_map(cql_txn::Schema::tables).map(|(_, table)| table);
+        let has_followers = tables().any(cql_txn::Table::is_followed);
+        let format = if tables().any(cql_txn::Table::is_view_of_v5) {
             LATEST_FORMAT
+        } else if has_batches || has_followers || !self.omitted.is_empty() || self.encrypted_for.is_some() {
+            V4_FORMAT
         } else if self.salvage.is_some() {
             SALVAGE_FORMAT
         } else {
@@ -290,8 +296,8 @@ mod tests {
     fn format_1_is_pinned() {
         assert_eq!(String::from_utf8_lossy(&sample().encode()), String::from_utf8_lossy(PINNED));
         assert_eq!(Manifest::open(PINNED), Ok(sample()));
-        let later = String::from_utf8_lossy(PINNED).replace("\"format\": 1", "\"format\": 4");
-        assert!(Manifest::open::<Manifest>(later.as_bytes()).unwrap_err().contains("format 4"));
+        let later = String::from_utf8_lossy(PINNED).replace("\"format\": 1", "\"format\": 5");
+        assert!(Manifest::open::<Manifest>(later.as_bytes()).unwrap_err().contains("format 5"));
     }
 
     #[test]

@@ -80,10 +80,16 @@ pub fn check_load(
 
 /// Fails if a cluster of this version would not maintain the views, unique indexes or row images of `schema`.
 pub fn check_followers(schema: &Schema, version: protocol::ClusterVersion) -> Result<(), String> {
-    match schema.first_follower() {
-        Some(follower) if version < protocol::ClusterVersion::V4 => Err(format!(
-            "{} requires cluster version 4; finish the upgrade of all nodes first",
-            follower.escape_debug()
+    let of_v5 = schema.views().find(|(_, table, _)| table.is_view_of_v5());
+    let (follower, needed) = match of_v5 {
+        Some((keyspace, _, view)) => (Some(view.title(&keyspace.name)), protocol::ClusterVersion::V5),
+        None => (schema.first_follower(), protocol::ClusterVersion::V4),
+    };
+    match follower {
+        Some(follower) if version < needed => Err(format!(
+            "{} requires cluster version {}; finish the upgrade of all nodes first",
+            follower.escape_debug(),
+            needed as u8
         )),
         _ => Ok(()),
     }

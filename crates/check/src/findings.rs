@@ -3,7 +3,7 @@
 use crate::scope::Target;
 use crate::{Difference, Kind, Report};
 use cql_txn::by_timestamp::clustering_of;
-use cql_txn::{Keyspace, Table, ViewKind};
+use cql_txn::{Keyspace, Table};
 use protocol::message::EntryPosition;
 use protocol::{Key, NodeSet, TableId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -58,7 +58,7 @@ impl Findings {
         let subject = (row.key.clone(), fault);
         let has_space = self.listed.len() < LISTED_MAX && self.partition_bytes < KEY_BYTES_MAX;
         if has_space && !self.listed.contains_key(&subject) {
-            let partition = partition_text(keyspace, table, &row.key);
+            let partition = keyspace.partition_text(table, &row.key.partition);
             self.partition_bytes += KEY_OVERHEAD + partition.len();
             self.listed.insert(subject.clone(), report.differences.len());
             report.differences.push(Difference {
@@ -85,16 +85,4 @@ impl Findings {
             difference.clustering.push(text);
         }
     }
-}
-
-fn partition_text(keyspace: &Keyspace, table: &Table, key: &Key) -> String {
-    // A unique index stores its value in ordered bytes, always ascending.
-    if let Some(view) = table.view()
-        && let ViewKind::Unique(id) = view.kind
-        && let Some(base) = keyspace.tables.get(view.base)
-        && let Some(column) = base.columns.iter().find(|column| column.id == id)
-    {
-        return cql_txn::ordered_text(&[cql_txn::Column { descending: false, ..column.clone() }], &key.partition);
-    }
-    table.partition_text(&key.partition)
 }

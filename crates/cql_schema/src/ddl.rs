@@ -46,7 +46,7 @@ pub(crate) const DDL_V3: u8 = 3;
 /// Like [`DDL_V3`], with comments and with the indexes of a new table. Only statements that need it use it.
 pub(crate) const DDL_V4: u8 = 4;
 
-/// Like [`DDL_V4`], with further steps that nodes take. Only statements that need it use it.
+/// Like [`DDL_V4`], with further steps that nodes take and further kinds of view. Only statements that need it use it.
 pub(crate) const DDL_V5: u8 = 5;
 
 /// Flag in the version of a body that may write itself in place of the whole schema. It needs cluster version 3.
@@ -324,6 +324,11 @@ impl Ddl {
         self.check_v4(cluster)?;
         self.check_v5(cluster)?;
         self.validate(schema, cluster)?;
+        if cluster >= ClusterVersion::V5
+            && let Some(extended) = self.at_v5(schema)
+        {
+            return extended.encode_valid(schema, cluster);
+        }
         if cluster >= ClusterVersion::V3
             && let Some(online) = self.with_online_mode()
         {

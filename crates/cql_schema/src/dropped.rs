@@ -21,6 +21,9 @@ pub struct DroppedColumn<'t> {
 impl Table {
     /// The ids of the table's dropped columns, in ascending order.
     pub fn dropped_ids(&self) -> Vec<u16> {
+        if let Some(of_base) = self.options.get(crate::view::DROPPED) {
+            return of_base.split_whitespace().filter_map(|id| id.parse().ok()).collect();
+        }
         let mut current: Vec<u16> = self.columns.iter().map(|column| column.id).collect();
         current.sort_unstable();
         (0..self.next_column).filter(|id| current.binary_search(id).is_err()).collect()

@@ -25,6 +25,7 @@ mod staging;
 #[cfg(test)]
 mod testing;
 mod types;
+mod unique;
 mod version1;
 mod view;
 mod warnings;
@@ -41,6 +42,7 @@ pub use mode_change::{Frozen, ModeChange};
 pub use options::Setting;
 pub use redaction::QUOTED_DUPLICATES;
 pub use replication::{Electorate, Layout, Replication};
+pub use unique::UniqueIndex;
 pub use view::{Build, View, ViewKind};
 
 use cql_value::error::Error;
@@ -317,7 +319,7 @@ impl Schema {
 pub fn ordered_text(columns: &[Column], ordered: &[u8]) -> String {
     let mut from = cql_value::encoding::Reader(ordered);
     let mut text = String::new();
-    for (position, column) in columns.iter().enumerate() {
+    for (position, column) in columns.iter().filter(|column| !column.is_tie_breaker()).enumerate() {
         text += &format!("{}{} = ", if position > 0 { ", " } else { "" }, column.name);
         column.ty.put_json(&mut text, column.ty.take_ordered(&mut from, column.descending).as_deref());
     }
@@ -327,7 +329,7 @@ pub fn ordered_text(columns: &[Column], ordered: &[u8]) -> String {
 impl Table {
     /// The column called `name`.
     pub fn column(&self, name: &str) -> Option<&Column> {
-        self.columns.iter().find(|column| column.name == name)
+        self.columns.iter().find(|column| column.name == name && !column.is_tie_breaker())
     }
 
     /// Columns of the partition key, in order.

@@ -80,7 +80,7 @@ impl Table {
             advanced.set_mode_change(Some(change));
         }
         advanced.copy_view_state(other);
-        advanced == *other
+        advanced == *other && self.is_failed_index() == other.is_failed_index()
     }
 
     /// Whether `storage` holds rows of this table. Two do while it changes its mode.

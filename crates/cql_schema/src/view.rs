@@ -8,7 +8,10 @@
 //! whose coordinator knows only a lower one.
 
 use crate::fence::{READERS, REBUILT, WRITERS};
-use crate::{Column, Keyspace, Schema, Table};
+use crate::{Column, ColumnKind, Keyspace, Schema, Table, UniqueIndex};
+use cql_syntax::ast::Relation;
+use cql_syntax::parser::parse_view_where;
+use cql_value::error::Error;
 use protocol::{TableId, Token};
 use serde::{Deserialize, Serialize};
 
@@ -16,8 +19,16 @@ pub(crate) const BASE: &str = "view:base";
 pub(crate) const WHERE: &str = "view:where";
 /// Present for `SELECT *`.
 pub(crate) const ALL_COLUMNS: &str = "view:all";
-/// The id of the indexed column.
+/// The id of the first indexed column.
 pub(crate) const UNIQUE: &str = "view:unique";
+/// All indexed columns, if [`UNIQUE`] does not describe them. See [`UniqueIndex`].
+pub(crate) const UNIQUE_COLUMNS: &str = "view:columns";
+/// Present if a node before cluster version 5 could not maintain the view.
+pub(crate) const VERSION_5: &str = "view:v5";
+/// The ids of the base's dropped columns, separated by spaces. See [`Table::follows_drops`].
+pub(crate) const DROPPED: &str = "view:dropped";
+/// The id of a view's [tie-breaker](Column::is_tie_breaker).
+pub(crate) const TIE_BREAKER: u16 = u16::MAX - 1;
 const BUILD: &str = "view:build";
 /// The names of a base's views, separated by spaces. See [`Table::is_followed`].
 const NAMES: &str = "views:names";
@@ -46,14 +57,29 @@ pub enum ViewKind<'t> {
         /// Whether it gets the columns that are added to the base.
         has_all_columns: bool,
     },
-    /// The row that has each value of the base's column with this id.
-    Unique(u16),
+    /// The row that has each combination of values.
+    Unique(UniqueIndex<'t>),
 }
 
 impl View<'_> {
     /// Whether it is a unique index.
     pub fn is_unique(&self) -> bool {
         matches!(self.kind, ViewKind::Unique(_))
+    }
+
+    /// The restrictions of its WHERE clause.
+    pub fn relations(&self) -> Result<Vec<Relation>, Error> {
+        let (ViewKind::Materialized { filter, .. } | ViewKind::Unique(UniqueIndex { filter, .. })) = self.kind;
+        parse_view_where(filter)
+    }
+
+    /// Whether it compares the values of this column of its base, so that the column's type must not change.
+    pub fn compares(&self, column: &Column) -> Result<bool, Error> {
+        let relations = self.relations()?;
+        let mut compared =
+            relations.iter().filter(|relation| relation.null_test().is_none()).flat_map(Relation::columns);
+        Ok(matches!(self.kind, ViewKind::Unique(index) if index.has_column(column.id))
+            || compared.any(|name| name.text == column.name))
     }
 
     /// What it is and its name, for messages.
@@ -101,12 +127,56 @@ pub(crate) fn index_table_name(index: &str) -> String {
     format!("{index}{INDEX_SUFFIX}")
 }
 
+impl Column {
+    /// Whether this is the hidden last clustering column of a view. It separates the rows of base partitions whose keys
+    /// are equal as clustering values, such as 1.0 and 1.00.
+    pub fn is_tie_breaker(&self) -> bool {
+        self.id == TIE_BREAKER && self.kind == ColumnKind::Clustering
+    }
+}
+
 impl Table {
+    /// The columns that clients see, in the order of `SELECT *`.
+    pub fn visible_columns(&self) -> impl Iterator<Item = &Column> {
+        self.columns.iter().filter(|column| !column.is_tie_breaker())
+    }
+
+    /// See [`Column::is_tie_breaker`].
+    pub fn has_tie_breaker(&self) -> bool {
+        self.clustering().last().is_some_and(Column::is_tie_breaker)
+    }
+
+    /// Whether it holds a view or unique index that needs cluster version 5.
+    pub fn is_view_of_v5(&self) -> bool {
+        self.options.contains_key(VERSION_5)
+    }
+
+    /// Whether the reads of this view ignore exactly the columns that its base has dropped. Its rows may then have an
+    /// empty *witness* cell for a column that it does not select, and so end with a DROP when the base's rows do.
+    pub fn follows_drops(&self) -> bool {
+        self.options.contains_key(DROPPED)
+    }
+
+    pub(crate) fn copy_drops(&mut self, base: &Self) {
+        let ids = Vec::from_iter(base.dropped_ids().iter().map(u16::to_string));
+        self.options.insert(DROPPED.to_owned(), ids.join(" "));
+        self.next_column = self.next_column.max(base.next_column);
+    }
+
+    /// Whether the primary key of this view has one of the regular columns among `base_columns`.
+    pub(crate) fn has_regular_key(&self, base_columns: &[Column]) -> bool {
+        let mut key = self.partition_key().iter().chain(self.clustering());
+        key.any(|own| base_columns.iter().any(|column| column.id == own.id && column.kind == ColumnKind::Regular))
+    }
+
     /// Present if this table holds a materialized view or a unique index.
     pub fn view(&self) -> Option<View<'_>> {
         let base = self.options.get(BASE)?;
         let kind = match self.options.get(UNIQUE) {
-            Some(column) => ViewKind::Unique(column.parse().ok()?),
+            Some(column) => ViewKind::Unique(UniqueIndex {
+                columns: self.options.get(UNIQUE_COLUMNS).unwrap_or(column),
+                filter: self.options.get(WHERE).map_or("", String::as_str),
+            }),
             None => ViewKind::Materialized {
                 filter: self.options.get(WHERE)?,
                 has_all_columns: self.options.contains_key(ALL_COLUMNS),
@@ -118,6 +188,11 @@ impl Table {
     /// Whether it holds a unique index, so that clients see no such table.
     pub fn is_hidden(&self) -> bool {
         self.options.contains_key(UNIQUE)
+    }
+
+    /// Whether it holds a unique index whose build has failed. Drivers do not see that index.
+    pub fn is_failed_index(&self) -> bool {
+        self.is_hidden() && matches!(self.build(), Build::Failed(_))
     }
 
     /// The state of a view's build. It is done for any other table.
@@ -190,10 +265,14 @@ impl Keyspace {
         base.view_names().filter_map(|name| self.tables.get(name)).filter_map(|table| Some((table, table.view()?)))
     }
 
-    /// The name of each unique index of `base`, and the indexed column.
-    pub fn unique_indexes_of<'k>(&'k self, base: &'k Table) -> impl Iterator<Item = (&'k str, &'k Column)> {
-        self.views_of(base).filter_map(|(_, view)| {
-            Some((view.name, base.columns.iter().find(|column| view.kind == ViewKind::Unique(column.id))?))
+    /// The table, name and definition of each unique index of `base`.
+    pub fn unique_indexes_of<'k>(
+        &'k self,
+        base: &'k Table,
+    ) -> impl Iterator<Item = (&'k Table, &'k str, UniqueIndex<'k>)> {
+        self.views_of(base).filter_map(|(table, view)| match view.kind {
+            ViewKind::Unique(index) => Some((table, view.name, index)),
+            ViewKind::Materialized { .. } => None,
         })
     }
 

@@ -1,8 +1,10 @@
-//! Warnings about options that are stored, but do not do what they do in Cassandra.
+//! Warnings about options and restrictions that are stored, but do not do what a client may expect.
 
 use crate::ddl::{Ddl, TableChange, ViewChange};
 use crate::feed::{CDC, asks_for_feed, asks_for_images};
-use crate::{Schema, Setting, Storage, TransactionalMode, options};
+use crate::{ColumnKind, Schema, Setting, Storage, Table, TransactionalMode, options};
+use cql_syntax::ast::RelationTest;
+use cql_value::quote_name;
 use protocol::ClusterVersion;
 use std::collections::BTreeMap;
 
@@ -22,7 +24,9 @@ impl Ddl {
             }
             Self::CreateTable { table, .. } => of_options(&table.options),
             Self::AlterTable { change: TableChange::With { options, .. }, .. } => of_options(options),
-            Self::View { change: ViewChange::Create { view, .. }, .. } => contradictions(&view.options),
+            Self::View { change: ViewChange::Create { view, .. }, .. } => {
+                [contradictions(&view.options), ignored_restrictions(view)].concat()
+            }
             Self::View { change: ViewChange::Alter { options, .. }, .. } => contradictions(options),
             _ => Vec::new(),
         }
@@ -51,6 +55,26 @@ impl Ddl {
         };
         asks_for_feed(options).then(|| format!("cdc = true is stored but has no effect: {why}"))
     }
+}
+
+fn ignored_restrictions(table: &Table) -> Vec<String> {
+    let Some(view) = table.view().filter(|view| !view.is_unique()) else { return Vec::new() };
+    let relations = view.relations().unwrap_or_default();
+    let mut warnings = Vec::new();
+    for relation in &relations {
+        let name = &relation.column.text;
+        let is_key = table.column(name).is_some_and(|column| column.kind != ColumnKind::Regular);
+        let is_filtered =
+            relations.iter().any(|other| other.column.text == *name && other.test != RelationTest::NotNull);
+        if !is_key && !is_filtered {
+            let name = quote_name(name);
+            warnings.push(format!(
+                "{name} IS NOT NULL has no effect outside the view's key, as in Cassandra; \
+                 to leave out the rows without a value, write {name} != NULL"
+            ));
+        }
+    }
+    warnings
 }
 
 fn contradictions(given: &BTreeMap<String, String>) -> Vec<String> {

@@ -24,6 +24,15 @@ pub(crate) fn line(response: &Response, earlier: usize, took: Duration) -> Strin
     format!("{what}  {path}{:.3} ms{ran}\n", took.as_secs_f64() * 1000.0)
 }
 
+/// The protocol reports a change of a view as one of a table, so only the statement tells them apart.
+pub(crate) fn name_view(answer: &mut Answer, statement: &str) {
+    if let Answer::SchemaChange(change) = answer
+        && statement.split_whitespace().nth(1).is_some_and(|word| word.eq_ignore_ascii_case("materialized"))
+    {
+        "VIEW".clone_into(&mut change.target);
+    }
+}
+
 fn what(answer: &Answer, earlier: usize) -> String {
     match answer {
         Answer::Rows(rows) if earlier + rows.len() == 1 => "(1 row)".to_owned(),

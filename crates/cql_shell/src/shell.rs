@@ -156,13 +156,14 @@ impl Shell {
         let start = Instant::now();
         let (mut pages, mut state) = (Vec::new(), None::<Vec<u8>>);
         loop {
-            let response = match self.fetch(&statement.text, state.as_deref()).await {
+            let mut response = match self.fetch(&statement.text, state.as_deref()).await {
                 Ok(response) => response,
                 Err(error) if !self.transaction.is_closed() => {
                     return self.fail(&failure::describe_unapplied(statement, source, &error));
                 }
                 Err(error) => return self.fail(&failure::describe(statement, source, &error)),
             };
+            footer::name_view(&mut response.answer, &statement.text);
             let changed = matches!(response.answer, Answer::SchemaChange(_) | Answer::SetKeyspace(_));
             self.are_names_stale |= changed || is_role_definition(&statement.text);
             let next = response.rows().and_then(Rows::paging_state).map(<[u8]>::to_vec);

@@ -58,7 +58,7 @@ pub enum StatementKind {
     /// `DROP INDEX`
     DropIndex(DropTable),
     /// `CREATE UNIQUE INDEX`
-    CreateUniqueIndex(CreateIndex),
+    CreateUniqueIndex(CreateUniqueIndex),
     /// `CREATE`, `ALTER` or `DROP MATERIALIZED VIEW`
     View(ViewStatement),
     /// The start or the end of an interactive transaction.
@@ -191,8 +191,10 @@ pub enum RelationTest {
     Entry(Term, Comparison, Term),
     /// `column LIKE term`
     Like(Term),
-    /// `column IS NOT NULL`, in the definition of a view.
+    /// `column IS NOT NULL`, which only views and unique indexes can serve.
     NotNull,
+    /// `column IS NULL`, likewise.
+    IsNull,
     /// A comparison, IN or NOT IN of `(columns)` with tuples; the column of the relation is the first of them.
     Tuple(Vec<Name>, Box<Self>),
 }

@@ -83,8 +83,8 @@ impl Printer<'_, '_> {
                 self.table(&drop.table)
             }
             StatementKind::AlterType(alter) => self.alter_type(alter),
-            StatementKind::CreateIndex(create) => self.create_index("CREATE", create),
-            StatementKind::CreateUniqueIndex(create) => self.create_index("CREATE UNIQUE", create),
+            StatementKind::CreateIndex(create) => self.create_index(create),
+            StatementKind::CreateUniqueIndex(create) => self.create_unique_index(create),
             StatementKind::View(statement) => self.view(statement),
             StatementKind::Control(Control::Start) => self.text("START TRANSACTION"),
             StatementKind::Control(Control::Commit) => self.text("COMMIT"),
@@ -339,6 +339,7 @@ impl Printer<'_, '_> {
             RelationTest::InList(term) => ("IN", term),
             RelationTest::NotInList(term) => ("NOT IN", term),
             RelationTest::NotNull => return self.text(" IS NOT NULL"),
+            RelationTest::IsNull => return self.text(" IS NULL"),
             RelationTest::Like(term) => ("LIKE", term),
             RelationTest::Contains { is_key, is_negated, term } => {
                 self.text(if *is_negated { " NOT" } else { "" })?;

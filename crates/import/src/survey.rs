@@ -216,7 +216,7 @@ async fn catalog(side: &Side) -> Result<Catalog, Error> {
     let has_builds = |keyspace: &Keyspace| {
         !keyspace.views.is_empty() || keyspace.tables.values().flat_map(|table| table.indexes.values()).any(is_unique)
     };
-    if catalog.is_accordd && catalog.keyspaces.values().any(has_builds) {
+    if catalog.takes_views || catalog.is_accordd && catalog.keyspaces.values().any(has_builds) {
         catalog.builds = builds_in(&entries(side, SELECT_BUILDS).await?);
     }
     for (name, keyspace) in catalog.keyspaces.iter_mut().filter(|(name, _)| !is_system(name)) {

@@ -83,6 +83,15 @@ pub enum TableChange {
         /// What happens to them.
         step: DropStep,
     },
+    /// Like [`Self::DropRecorded`], but a materialized view refuses only the columns that it needs. Since version 5.
+    DropBesideViews {
+        /// Whether missing columns are skipped instead of causing an error.
+        if_exists: bool,
+        /// The column names.
+        names: Vec<String>,
+        /// The time to record.
+        micros: i64,
+    },
 }
 
 /// The maximum number of user types in a keyspace.
@@ -98,7 +107,7 @@ impl Schema {
     ) -> Result<Change, Error> {
         if let TableChange::TimedDrop { if_exists: may_lack, names, step: DropStep::Close } = change {
             // A column that cannot be dropped must go on taking writes.
-            let change = TableChange::DropRecorded { if_exists: *may_lack, names: names.clone(), micros: 0 };
+            let change = TableChange::DropBesideViews { if_exists: *may_lack, names: names.clone(), micros: 0 };
             apply_ddl(
                 self,
                 &Ddl::AlterTable { keyspace: keyspace.to_owned(), name: name.to_owned(), if_exists, change },
@@ -176,7 +185,8 @@ impl Table {
             TableChange::DropIfExists(names) => names
                 .iter()
                 .try_for_each(|name| if self.column(name).is_some() { self.drop_column(name) } else { Ok(()) }),
-            TableChange::DropRecorded { if_exists, names, micros } => {
+            TableChange::DropRecorded { if_exists, names, micros }
+            | TableChange::DropBesideViews { if_exists, names, micros } => {
                 for name in names {
                     match self.column(name).cloned() {
                         Some(column) => self.record_dropped(&column, *micros),

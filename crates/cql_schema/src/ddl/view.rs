@@ -91,7 +91,7 @@ impl Ddl {
 }
 
 impl Keyspace {
-    /// The view of the same base with the name of `new`, or the unique index on the same column.
+    /// The view of the same base with the name of `new`, or the unique index with the same definition.
     fn twin_of(&self, new: &Table) -> Option<&Table> {
         let wanted = new.view()?;
         let mut views = self.views_of(self.tables.get(wanted.base)?);
@@ -222,6 +222,9 @@ impl Schema {
         }
         table.set_view_names(Some(names));
         table.raise_generation();
+        if view.follows_drops() {
+            view.copy_drops(table);
+        }
         self.keyspaces.insert(keyspace.to_owned(), of);
         view.set_build(&Build::Announced);
         let created = self.create_table(keyspace, false, &view)?;

@@ -1,10 +1,9 @@
 //! What the statements on a table mean for its views and unique indexes. The error texts are part of the DDL format.
 
-use super::{Ddl, invalid};
-use crate::view::WHERE;
-use crate::{Build, ColumnKind, Commented, Fence, Schema, Table, ViewKind};
-use cql_syntax::ast::RelationTest;
-use cql_syntax::parser::parse_view_where;
+use super::{Ddl, TableChange, invalid};
+use crate::view::{TIE_BREAKER, WHERE};
+use crate::{Build, Column, ColumnKind, Commented, Fence, Schema, Table, View, ViewKind};
+use cql_syntax::ast::{Relation, RelationTest};
 use cql_syntax::print::Where;
 use cql_value::error::Error;
 use protocol::TableId;
@@ -48,6 +47,10 @@ impl Schema {
                 after.begin_fence(Fence::Writers(after.generation()));
             }
         }
+        let is_v5 = matches!(
+            ddl,
+            Ddl::AlterTable { change: TableChange::DropBesideViews { .. } | TableChange::TimedDrop { .. }, .. }
+        );
         for (table, view) in old.keyspaces[keyspace].views_of(before) {
             let blocked =
                 |what: &str| Err(invalid(format!("{what} cannot be dropped; drop {} first", view.title(keyspace))));
@@ -58,16 +61,31 @@ impl Schema {
                 tables.remove(&table.name);
                 continue;
             };
-            let mut dropped =
-                before.columns.iter().filter(|column| after.columns.iter().all(|kept| kept.id != column.id));
-            // Any column can keep the row of a materialized view alive.
-            if let Some(column) = dropped.find(|column| !view.is_unique() || view.kind == ViewKind::Unique(column.id)) {
-                return blocked(&format!("column {}", column.name));
+            for column in before.columns.iter().filter(|column| after.columns.iter().all(|kept| kept.id != column.id)) {
+                if !is_v5 && !view.is_unique() || uses(table, view, column)? {
+                    return blocked(&format!("column {}", column.name));
+                }
+                if column.kind == ColumnKind::Regular && !survives_drops(table, before) {
+                    return Err(invalid(format!(
+                        "column {} cannot be dropped, because {} was created before cluster version 5, and would keep \
+                         the rows that have no other value; drop the view and create it again",
+                        column.name,
+                        view.title(keyspace)
+                    )));
+                }
+            }
+            if table.has_tie_breaker() && after.next_column > TIE_BREAKER {
+                return Err(invalid("the table has used all column numbers".to_owned()));
             }
             let mut table = table.clone();
-            if let ViewKind::Materialized { filter, has_all_columns } = view.kind {
+            if let ViewKind::Materialized { has_all_columns, .. } = view.kind {
                 follow_columns(&mut table, before, after, has_all_columns);
-                table.options.insert(WHERE.to_owned(), renamed(filter, before, after)?);
+            }
+            if let Some(filter) = table.options.get_mut(WHERE) {
+                *filter = renamed(view.relations()?, before, after);
+            }
+            if table.follows_drops() && after.columns.len() < before.columns.len() {
+                table.copy_drops(after);
             }
             if after.id != before.id {
                 table.id = TableId(self.next_table);
@@ -90,17 +108,7 @@ impl Schema {
                 continue;
             };
             for (column, _) in before.columns.iter().zip(&after.columns).filter(|(was, now)| was.ty != now.ty) {
-                let is_compared = match view.kind {
-                    ViewKind::Unique(id) => id == column.id,
-                    ViewKind::Materialized { filter, .. } => {
-                        parse_view_where(filter)?.iter().any(|relation| match &relation.test {
-                            RelationTest::NotNull => false,
-                            RelationTest::Tuple(names, _) => names.iter().any(|name| name.text == column.name),
-                            _ => relation.column.text == column.name,
-                        })
-                    }
-                };
-                if is_compared {
+                if view.compares(column)? {
                     return Err(invalid(format!(
                         "the type of column {} cannot change; drop {} first",
                         column.name,
@@ -113,22 +121,36 @@ impl Schema {
     }
 }
 
+/// Whether the definition of the view in `table` has this column of its base.
+fn uses(table: &Table, view: View<'_>, column: &Column) -> Result<bool, Error> {
+    let holds = match view.kind {
+        ViewKind::Unique(index) => index.has_column(column.id),
+        ViewKind::Materialized { .. } => table.columns.iter().any(|own| own.id == column.id),
+    };
+    Ok(holds || view.relations()?.iter().flat_map(Relation::columns).any(|name| name.text == column.name))
+}
+
+/// Whether `view` stays right when a DROP ends the rows of `base` that have no other value. The writers of a unique index
+/// check that the row of an entry still exists.
+fn survives_drops(view: &Table, base: &Table) -> bool {
+    view.is_hidden() || view.follows_drops() || view.has_regular_key(&base.columns)
+}
+
 fn follow_columns(view: &mut Table, before: &Table, after: &Table, has_all_columns: bool) {
     for column in &after.columns {
         if let Some(own) = view.columns.iter_mut().find(|own| own.id == column.id) {
             own.name.clone_from(&column.name);
         } else if has_all_columns && column.id >= before.next_column && column.kind == ColumnKind::Regular {
             view.columns.push(column.clone());
-            view.next_column = after.next_column;
+            view.next_column = view.next_column.max(after.next_column);
         }
     }
     let keys = view.partition_key().len() + view.clustering().len();
     view.columns[keys..].sort_by(|one, other| one.name.cmp(&other.name));
 }
 
-/// The WHERE clause `filter` with the names that the columns of `before` have in `after`.
-fn renamed(filter: &str, before: &Table, after: &Table) -> Result<String, Error> {
-    let mut relations = parse_view_where(filter)?;
+/// The text of a WHERE clause, with the names that the columns of `before` have in `after`.
+fn renamed(mut relations: Vec<Relation>, before: &Table, after: &Table) -> String {
     for relation in &mut relations {
         let tuple = if let RelationTest::Tuple(names, _) = &mut relation.test { &mut names[..] } else { &mut [] };
         for name in tuple.iter_mut().chain([&mut relation.column]) {
@@ -138,5 +160,5 @@ fn renamed(filter: &str, before: &Table, after: &Table) -> Result<String, Error>
             }
         }
     }
-    Ok(Where(&relations).to_string())
+    Where(&relations).to_string()
 }

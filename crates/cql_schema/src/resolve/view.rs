@@ -1,18 +1,22 @@
-//! Resolves the statements on materialized views, by Cassandra's rules, and CREATE UNIQUE INDEX.
+//! Resolves the statements on materialized views, and CREATE UNIQUE INDEX.
 
 use super::{TABLE_NAME_MAX, check_columns, check_name, clustering_order, keyspace_of, table_options};
 use crate::ddl::{Ddl, ViewChange};
-use crate::view::{ALL_COLUMNS, BASE, UNIQUE, WHERE, index_table_name};
+use crate::view::{ALL_COLUMNS, BASE, UNIQUE, UNIQUE_COLUMNS, VERSION_5, WHERE, index_table_name};
 use crate::{Build, Column, ColumnKind, Index, Schema, Setting, Storage, Table, TransactionalMode, feed, options};
-use cql_syntax::ast::{CreateIndex, CreateView, Name, PrimaryKey, Relation, RelationTest, TableOption, ViewStatement};
+use cql_syntax::ast::{
+    CreateUniqueIndex, CreateView, Name, PrimaryKey, Relation, RelationTest, TableOption, ViewStatement,
+};
 use cql_syntax::print::Where;
 use cql_value::error::{At, Class, Error};
-use cql_value::{Type, quote_name};
+use cql_value::{Analyzer, Type, quote_name};
 use protocol::TableId;
 use std::collections::BTreeMap;
 
 /// The longest WHERE clause. Every write to the base carries its values.
 const WHERE_MAX: usize = 16 << 10;
+/// The most columns of a unique index.
+const INDEXED_MAX: usize = 32;
 
 pub(super) fn resolve(statement: &ViewStatement, schema: &Schema, current: Option<&str>) -> Result<Ddl, Error> {
     let (view, change) = match statement {
@@ -116,10 +120,11 @@ fn definition(create: &CreateView, base: &Table) -> Result<Table, Error> {
     let name = &create.view.table.name;
     let key = create.view.primary_key.as_ref().ok_or_else(|| Error::invalid(name.at, "a view needs a PRIMARY KEY"))?;
     let mut columns = key_columns(base, key, name.at)?;
-    check_where(base, &columns, &create.relations, name.at)?;
-    if (1..key.clustering.len()).contains(&create.view.clustering_order.len()) {
-        return Err(Error::invalid(name.at, "CLUSTERING ORDER BY of a view must list all its clustering columns"));
+    let mut needs_v5 = columns.len() > base.partition_key().len() + base.clustering().len() + 1;
+    for relation in &create.relations {
+        needs_v5 |= check_relation(base, relation, relation.test == RelationTest::NotNull)?;
     }
+    check_key_restricted(&columns, &create.relations, name.at)?;
     clustering_order(&create.view.clustering_order, key, &mut columns)?;
     let all = Vec::from_iter(base.columns.iter().map(|column| Name { text: column.name.clone(), at: name.at }));
     let selected = create.columns.as_ref().unwrap_or(&all).iter().map(|name| column_of(base, name));
@@ -131,11 +136,13 @@ fn definition(create: &CreateView, base: &Table) -> Result<Table, Error> {
     }
     check_columns(&columns, name)?;
     let mut options = view_options(&create.view.options, name.at)?;
-    let filter = Where(&create.relations).to_string();
-    if filter.len() > WHERE_MAX {
-        return Err(Error::invalid(name.at, format!("the WHERE clause of a view can have {WHERE_MAX} bytes")));
+    options.insert(
+        WHERE.to_owned(),
+        where_text(&create.relations, &columns[..key.partition.len() + key.clustering.len()], name.at)?,
+    );
+    if needs_v5 {
+        options.insert(VERSION_5.to_owned(), String::new());
     }
-    options.insert(WHERE.to_owned(), filter);
     if create.columns.is_none() {
         options.insert(ALL_COLUMNS.to_owned(), "true".to_owned());
     }
@@ -159,32 +166,50 @@ fn key_columns(base: &Table, key: &PrimaryKey, at: At) -> Result<Vec<Column>, Er
         let message = format!("the primary key of a view needs that of its base table; add column {}", missing.name);
         return Err(Error::invalid(at, message));
     }
-    if columns.len() > base_key.len() + 1 {
-        return Err(Error::invalid(at, "the primary key of a view can have only one column that is not in its base's"));
-    }
     Ok(columns)
 }
 
-fn check_where(base: &Table, key: &[Column], relations: &[Relation], at: At) -> Result<(), Error> {
-    let mut restricted = Vec::new();
-    for Relation { column, test } in relations {
-        let names = if let RelationTest::Tuple(names, _) = test { names } else { std::slice::from_ref(column) };
-        for name in names {
-            let column = base.column(&name.text).ok_or_else(|| unknown_column(base, name))?;
-            if column.ty.is_open() {
-                return Err(Error::invalid(
-                    name.at,
-                    format!("a view cannot test column {}, as it is not frozen", name.text),
-                ));
-            }
-            if matches!(column.kind, ColumnKind::Regular | ColumnKind::Static) && *test != RelationTest::NotNull {
-                let message =
-                    format!("a view can test column {} only with IS NOT NULL, as it is no key of the base", name.text);
-                return Err(Error::invalid(name.at, message));
-            }
-            restricted.push(&name.text);
+/// Checks the columns of a restriction, and returns whether a view needs cluster version 5 for it.
+fn check_relation(base: &Table, relation: &Relation, is_ignored: bool) -> Result<bool, Error> {
+    let mut needs_v5 = false;
+    for name in relation.columns() {
+        let column = base.column(&name.text).ok_or_else(|| unknown_column(base, name))?;
+        let refuse = |why: &str| Err(Error::invalid(name.at, format!("column {} {why}", name.text)));
+        // The other tests could become true when an element expires.
+        let suits_elements = matches!(relation.test, RelationTest::Contains { is_negated: false, .. })
+            || relation.null_test().is_some() && !is_ignored;
+        if column.ty.is_open() && !suits_elements {
+            return refuse("is not frozen, so WHERE can test it only with CONTAINS, IS NULL or != NULL");
+        }
+        match column.kind {
+            _ if is_ignored => {}
+            ColumnKind::Static => return refuse("is static, so it cannot filter a view or unique index"),
+            ColumnKind::Regular => needs_v5 = true,
+            _ if relation.test == RelationTest::IsNull => return refuse("is in the primary key, and is never null"),
+            _ => needs_v5 |= relation.null_test().is_some() || matches!(relation.test, RelationTest::Contains { .. }),
         }
     }
+    Ok(needs_v5)
+}
+
+/// The stored WHERE clause of a view or unique index with this `key`.
+fn where_text(relations: &[Relation], key: &[Column], at: At) -> Result<String, Error> {
+    for Relation { column, test } in relations {
+        if *test == RelationTest::IsNull && key.iter().any(|own| own.name == column.text) {
+            let message =
+                format!("no row can pass {} IS NULL, because a key needs a value in that column", column.text);
+            return Err(Error::invalid(column.at, message));
+        }
+    }
+    let text = Where(relations).to_string();
+    if text.len() > WHERE_MAX {
+        return Err(Error::invalid(at, format!("the WHERE clause of a view or index can have {WHERE_MAX} bytes")));
+    }
+    Ok(text)
+}
+
+fn check_key_restricted(key: &[Column], relations: &[Relation], at: At) -> Result<(), Error> {
+    let restricted = Vec::from_iter(relations.iter().flat_map(Relation::columns).map(|name| &name.text));
     match key.iter().find(|column| !restricted.contains(&&column.name)) {
         Some(Column { name, .. }) => {
             Err(Error::invalid(at, format!("key column {name} needs a restriction; add {name} IS NOT NULL to WHERE")))
@@ -193,27 +218,78 @@ fn check_where(base: &Table, key: &[Column], relations: &[Relation], at: At) -> 
     }
 }
 
-pub(super) fn unique_index(create: &CreateIndex, schema: &Schema, current: Option<&str>) -> Result<Ddl, Error> {
+/// The analyzer that the OPTIONS of a unique index ask for.
+fn analyzer_of(create: &CreateUniqueIndex) -> Result<Analyzer, Error> {
+    let at = create.table.name.at;
+    for (name, value) in &create.options {
+        if !Analyzer::is_option(name) || !matches!(&*value.to_ascii_lowercase(), "true" | "false") {
+            let message =
+                "a unique index takes only the options case_sensitive, normalize and ascii, each 'true' or 'false'";
+            return Err(Error::invalid(at, message));
+        }
+    }
+    if create.columns.len() > 1 && !create.options.is_empty() {
+        let message = "a unique index on several columns takes no OPTIONS; write lower(column) to ignore case";
+        return Err(Error::invalid(at, message));
+    }
+    Ok(Analyzer::of(&create.options.iter().cloned().collect()))
+}
+
+/// The options that store a [`crate::UniqueIndex`].
+fn index_definition(create: &CreateUniqueIndex, base: &Table) -> Result<BTreeMap<String, String>, Error> {
+    let at = create.table.name.at;
+    if !(1..=INDEXED_MAX).contains(&create.columns.len()) {
+        return Err(Error::invalid(at, format!("a unique index can have {INDEXED_MAX} columns")));
+    }
+    let of_options = analyzer_of(create)?;
+    let mut indexed = Vec::new();
+    let mut texts = Vec::new();
+    for (name, is_lower) in &create.columns {
+        let column = column_of(base, name)?;
+        let refuse = |why: &str| Err(Error::invalid(name.at, format!("a unique index on {} {why}", column.name)));
+        if column.ty.is_open() || column.ty.has_duration() {
+            return refuse(&format!("is not possible, because type {} cannot be part of a key", column.ty.cql_name()));
+        }
+        if indexed.contains(column) {
+            return refuse("cannot name that column twice");
+        }
+        let flags = of_options.0 | if *is_lower { crate::unique::lower_case().0 } else { 0 };
+        if flags != 0 && !matches!(column.ty, Type::Text | Type::Ascii) {
+            return refuse("takes neither lower() nor OPTIONS, because that column has no text");
+        }
+        texts.push(if flags == 0 { column.id.to_string() } else { format!("{}:{flags}", column.id) });
+        indexed.push(column.clone());
+    }
+    let mut options = BTreeMap::from([(UNIQUE.to_owned(), indexed[0].id.to_string())]);
+    if texts.join(" ") != options[UNIQUE] {
+        options.insert(UNIQUE_COLUMNS.to_owned(), texts.join(" "));
+    }
+    for relation in &create.relations {
+        check_relation(base, relation, false)?;
+    }
+    if !create.relations.is_empty() {
+        options.insert(WHERE.to_owned(), where_text(&create.relations, &indexed, at)?);
+    }
+    if options.len() > 1 {
+        options.insert(VERSION_5.to_owned(), String::new());
+    }
+    Ok(options)
+}
+
+pub(super) fn unique_index(create: &CreateUniqueIndex, schema: &Schema, current: Option<&str>) -> Result<Ddl, Error> {
     let keyspace = keyspace_of(&create.table, current)?;
     if let Some(name) = &create.name {
         check_name(name, "unique index", TABLE_NAME_MAX, Class::Config)?;
     }
     let base = base_of(schema, &keyspace, &create.table.name, "a unique index")?;
-    let column = column_of(base, &create.column)?;
-    let refuse = |why: &str| Err(Error::invalid(create.column.at, format!("a unique index on {} {why}", column.name)));
-    if create.class.is_some() || !create.options.is_empty() || create.target.is_some() {
-        return refuse("compares whole values exactly, and takes no USING, OPTIONS or function");
-    }
-    if column.ty.is_open() || column.ty.has_duration() {
-        return refuse(&format!("is not possible, because type {} cannot be part of a key", column.ty.cql_name()));
-    }
+    let options = index_definition(create, base)?;
     let of = |id: u16, ty, kind| Column { id, name: format!("k{id:03}"), ty, kind, descending: false };
     let mut columns = vec![of(0, Type::Blob, ColumnKind::PartitionKey)];
     for (id, key) in (1..).zip(base.partition_key().iter().chain(base.clustering())) {
         columns.push(of(id, key.ty.clone(), ColumnKind::Regular));
     }
-    let name =
-        create.name.as_ref().map_or_else(|| Index::default_name(&base.name, &column.name), |name| name.text.clone());
-    let view = table_of(index_table_name(&name), base, columns, [(UNIQUE.to_owned(), column.id.to_string())].into());
+    let indexed = Vec::from_iter(create.columns.iter().map(|(name, _)| &*name.text)).join("_");
+    let name = create.name.as_ref().map_or_else(|| Index::default_name(&base.name, &indexed), |name| name.text.clone());
+    let view = table_of(index_table_name(&name), base, columns, options);
     Ok(creation(keyspace, base, view, create.if_not_exists, create.name.is_none()))
 }

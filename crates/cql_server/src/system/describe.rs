@@ -236,7 +236,7 @@ fn user_table(of: &Keyspace, table: &Table) -> Option<Vec<Vec<Cell>>> {
     }
     let mut rows = vec![element(keyspace, "table", &table.name, statement)];
     rows.extend(table.indexes.iter().map(|index| index_row(keyspace, table, index)));
-    rows.extend(of.unique_indexes_of(table).filter_map(|(name, _)| unique_index_row(of, name)));
+    rows.extend(of.unique_indexes_of(table).filter_map(|(_, name, _)| unique_index_row(of, name)));
     rows.extend(of.views_of(table).filter_map(|(view, _)| view_row(of, view)));
     Some(rows)
 }
@@ -251,11 +251,12 @@ fn view_row(keyspace: &Keyspace, table: &Table) -> Option<Vec<Cell>> {
     let view = table.view()?;
     let ViewKind::Materialized { filter, has_all_columns } = view.kind else { return None };
     // `*` would be refused if the base has gained a static column.
-    let selected = if has_all_columns && table.columns.len() == keyspace.tables.get(view.base)?.columns.len() {
-        "*".to_owned()
-    } else {
-        Vec::from_iter(table.columns.iter().map(|column| quote_name(&column.name))).join(", ")
-    };
+    let selected =
+        if has_all_columns && table.visible_columns().count() == keyspace.tables.get(view.base)?.columns.len() {
+            "*".to_owned()
+        } else {
+            Vec::from_iter(table.visible_columns().map(|column| quote_name(&column.name))).join(", ")
+        };
     let mut definition = user_definition(&keyspace.name, table);
     let of_base = ["default_time_to_live", "fast_path", "transactional_mode"];
     definition.options.retain(|option| !of_base.iter().any(|name| option.starts_with(name)));
@@ -277,14 +278,18 @@ fn unique_index_row(keyspace: &Keyspace, name: &str) -> Option<Vec<Cell>> {
     let table = keyspace.unique_index(name)?;
     let base = keyspace.tables.get(table.view()?.base)?;
     let remark = if table.build() == Build::Done { "" } else { " /* not enforced; see accord.view_builds */" };
-    let (_, column) = keyspace.unique_indexes_of(base).find(|(other, _)| *other == name)?;
-    let [index, of, base, column] = [name, &keyspace.name, &base.name, &column.name].map(quote_name);
-    Some(element(
-        &keyspace.name,
-        "index",
-        name,
-        format!("CREATE UNIQUE INDEX {index} ON {of}.{base} ({column}){remark};"),
-    ))
+    let ViewKind::Unique(definition) = table.view()?.kind else { return None };
+    let target = definition.target_text(base);
+    let [index, of, base] = [name, &keyspace.name, &base.name].map(quote_name);
+    let mut statement = format!("CREATE UNIQUE INDEX {index} ON {of}.{base} ({target})");
+    if !definition.filter.is_empty() {
+        let _ = write!(statement, " WHERE {}", definition.filter);
+    }
+    let options = Vec::from_iter(definition.options().iter().map(|(name, value)| format!("'{name}': '{value}'")));
+    if !options.is_empty() {
+        let _ = write!(statement, " WITH OPTIONS = {{{}}}", options.join(", "));
+    }
+    Some(element(&keyspace.name, "index", name, format!("{statement}{remark};")))
 }
 
 fn index_row(keyspace: &str, table: &Table, index: &Index) -> Vec<Cell> {
@@ -383,7 +388,7 @@ fn user_definition<'a>(keyspace: &'a str, table: &'a Table) -> TableDefinition<'
         _ => format!("transactional_mode = '{}'", table.mode().name()),
     });
     options.extend(table.options.get(cql_txn::HARDENED_OPTIONS).map(|variant| format!("hardened_options = {variant}")));
-    TableDefinition { keyspace, name: &table.name, columns: table.columns.iter().map(column).collect(), options }
+    TableDefinition { keyspace, name: &table.name, columns: table.visible_columns().map(column).collect(), options }
 }
 
 fn system_definition(table: &'static SystemTable) -> TableDefinition<'static> {

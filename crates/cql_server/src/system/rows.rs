@@ -5,7 +5,7 @@ use crate::backend::{Backend, NodeInfo};
 use crate::wire_type::{
     Cell, bigint, boolean, double, inet, int, text, text_list, text_map, text_set, uuid, uuid_from_digest,
 };
-use cql_txn::{Build, Keyspace, Schema, Setting, Table, ViewKind, quote_name};
+use cql_txn::{Build, Keyspace, Schema, Setting, Table, ViewKind};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -285,10 +285,21 @@ pub(super) fn indexes(view: &View<'_>) -> Vec<Vec<Cell>> {
             let kind = if index.class.is_some() { "CUSTOM" } else { "COMPOSITES" };
             rows.push(vec![text(&keyspace.name), text(&table.name), text(&index.name), text(kind), text_map(&options)]);
         }
-        // Drivers fail on a kind that Cassandra does not have.
-        for (name, column) in keyspace.unique_indexes_of(table) {
-            let options = text_map(&[("target", &quote_name(&column.name)), ("unique", "true")]);
-            rows.push(vec![text(&keyspace.name), text(&table.name), text(name), text("COMPOSITES"), options]);
+        for (_, name, index) in keyspace.unique_indexes_of(table).filter(|(index, ..)| !index.is_failed_index()) {
+            let target = index.target_text(table);
+            let mut options: Vec<(&str, &str)> = index.options();
+            options.extend([("target", &*target), ("unique", "true")]);
+            if !index.filter.is_empty() {
+                options.push(("where", index.filter));
+            }
+            // Drivers fail on a kind that Cassandra does not have.
+            rows.push(vec![
+                text(&keyspace.name),
+                text(&table.name),
+                text(name),
+                text("COMPOSITES"),
+                text_map(&options),
+            ]);
         }
     }
     rows
@@ -325,7 +336,7 @@ pub(super) fn columns(view: &View<'_>) -> Vec<Vec<Cell>> {
     let mut rows: Vec<_> = tables::ordinary().flat_map(system_columns).collect();
     for (keyspace, table) in view.user_tables() {
         let mut positions = KeyPositions::default();
-        for column in &table.columns {
+        for column in table.visible_columns() {
             let kind = kind_of(column.kind);
             let of = (keyspace.name.as_str(), table.name.as_str());
             rows.push(column_row(

@@ -37,7 +37,7 @@ impl Parser<'_> {
             return self.create_view().map(StatementKind::View);
         }
         if self.accept_word("unique")? {
-            return self.create_index().map(StatementKind::CreateUniqueIndex);
+            return self.create_unique_index().map(StatementKind::CreateUniqueIndex);
         }
         if self.is_word("index") || self.is_word("custom") {
             return self.create_index().map(StatementKind::CreateIndex);

@@ -1,7 +1,7 @@
 //! Parses CREATE INDEX.
 
 use super::Parser;
-use crate::ast::{CreateIndex, IndexTarget};
+use crate::ast::{CreateIndex, CreateUniqueIndex, IndexTarget, Name};
 use crate::lexer::{Kind, Symbol};
 use cql_value::error::Error;
 
@@ -28,13 +28,52 @@ impl Parser<'_> {
         if is_custom && class.is_none() {
             return Err(Error::config(self.token.at, "a CUSTOM index needs USING 'StorageAttachedIndex'"));
         }
-        let mut options = Vec::new();
-        if self.accept_word("with")? {
-            self.expect_word("options")?;
-            self.expect(Symbol::Eq)?;
-            options = self.option_map()?;
-        }
+        let options = self.index_options()?;
         Ok(CreateIndex { name, if_not_exists, table, column, target, class, options })
+    }
+
+    /// Parses the rest of a statement that starts with CREATE UNIQUE.
+    pub(super) fn create_unique_index(&mut self) -> Result<CreateUniqueIndex, Error> {
+        self.expect_word("index")?;
+        let if_not_exists = self.if_not_exists()?;
+        let name = if self.is_word("on") { None } else { Some(self.name("an index")?) };
+        self.expect_word("on")?;
+        let table = self.table_name()?;
+        self.expect(Symbol::Open)?;
+        let columns = self.list(Self::unique_column)?;
+        self.expect(Symbol::Close)?;
+        if self.is_word("using") {
+            return Err(self.refused("unique indexes with USING"));
+        }
+        let relations = if self.accept_word("where")? { self.relations()? } else { Vec::new() };
+        let options = self.index_options()?;
+        if let Some(marker) = self.markers.first() {
+            return Err(Error::invalid(marker.at, "the definition of an index cannot contain bind markers"));
+        }
+        Ok(CreateUniqueIndex { name, if_not_exists, table, columns, relations, options })
+    }
+
+    /// Parses `column` or `lower(column)`.
+    fn unique_column(&mut self) -> Result<(Name, bool), Error> {
+        if self.second().0 != Kind::Symbol(Symbol::Open) {
+            return Ok((self.name("a column")?, false));
+        }
+        if !self.accept_word("lower")? {
+            return Err(self.refused("in a unique index, functions other than lower()"));
+        }
+        self.expect(Symbol::Open)?;
+        let column = self.name("a column")?;
+        self.expect(Symbol::Close)?;
+        Ok((column, true))
+    }
+
+    fn index_options(&mut self) -> Result<Vec<(String, String)>, Error> {
+        if !self.accept_word("with")? {
+            return Ok(Vec::new());
+        }
+        self.expect_word("options")?;
+        self.expect(Symbol::Eq)?;
+        self.option_map()
     }
 
     /// Consumes `KEYS(`, `VALUES(`, `ENTRIES(` or `FULL(`, if one is next.

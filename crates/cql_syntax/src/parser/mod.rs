@@ -83,7 +83,6 @@ struct Parser<'a> {
     token: Token,
     markers: Vec<Marker>,
     in_transaction: bool,
-    in_view: bool,
     /// What a name in a term may stand for.
     names: Names,
     /// The number of statements in the blocks of a transaction so far.
@@ -106,7 +105,6 @@ impl<'a> Parser<'a> {
             token,
             markers: Vec::new(),
             in_transaction: false,
-            in_view: false,
             names: Names::None,
             steps: 0,
             value_count: 0,

@@ -60,13 +60,10 @@ impl Parser<'_> {
         if self.accept_word("like")? {
             return Ok(vec![RelationTest::Like(self.term()?)]);
         }
-        if self.in_view && self.accept_word("is")? {
-            self.expect_word("not")?;
+        if self.accept_word("is")? {
+            let test = if self.accept_word("not")? { RelationTest::NotNull } else { RelationTest::IsNull };
             self.expect_word("null")?;
-            return Ok(vec![RelationTest::NotNull]);
-        }
-        if self.is_word("is") {
-            return Err(self.refused("IS NULL and IS NOT NULL in WHERE, which belong to materialized views,"));
+            return Ok(vec![test]);
         }
         let is_negated = self.second().1.eq_ignore_ascii_case("contains") && self.accept_word("not")?;
         if self.accept_word("contains")? {

@@ -5,10 +5,12 @@ use crate::ast::{CreateTable, CreateView, DropTable, Name, Relation, ViewStateme
 use crate::lexer::Symbol;
 use cql_value::error::Error;
 
-/// Parses the stored WHERE clause of a view.
+/// Parses the stored WHERE clause of a view or unique index, which may be empty.
 pub fn parse_view_where(text: &str) -> Result<Vec<Relation>, Error> {
+    if text.is_empty() {
+        return Ok(Vec::new());
+    }
     let mut parser = Parser::new(text)?;
-    parser.in_view = true;
     let relations = parser.relations()?;
     parser.expect_end().map(|()| relations)
 }
@@ -16,7 +18,6 @@ pub fn parse_view_where(text: &str) -> Result<Vec<Relation>, Error> {
 impl Parser<'_> {
     pub(super) fn create_view(&mut self) -> Result<ViewStatement, Error> {
         self.expect_word("view")?;
-        self.in_view = true;
         let if_not_exists = self.if_not_exists()?;
         let table = self.table_name()?;
         self.expect_word("as")?;

@@ -120,9 +120,8 @@ impl Printer<'_, '_> {
         }
     }
 
-    pub(super) fn create_index(&mut self, verb: &str, create: &CreateIndex) -> fmt::Result {
-        self.text(verb)?;
-        self.text(if create.if_not_exists { " INDEX IF NOT EXISTS " } else { " INDEX " })?;
+    pub(super) fn create_index(&mut self, create: &CreateIndex) -> fmt::Result {
+        self.text(if create.if_not_exists { "CREATE INDEX IF NOT EXISTS " } else { "CREATE INDEX " })?;
         if let Some(name) = &create.name {
             self.name(name)?;
             self.text(" ")?;

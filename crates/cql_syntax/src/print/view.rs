@@ -1,7 +1,7 @@
-//! Prints the statements on materialized views.
+//! Prints the statements on materialized views and unique indexes.
 
 use super::Printer;
-use crate::ast::{CreateView, DropTable, Relation, ViewStatement};
+use crate::ast::{CreateUniqueIndex, CreateView, DropTable, OptionValue, Relation, ViewStatement};
 use std::fmt;
 
 /// The text after WHERE in the definition of a view.
@@ -23,6 +23,25 @@ impl Printer<'_, '_> {
             }
             ViewStatement::Drop(view) => self.existing_view("DROP", view),
         }
+    }
+
+    pub(super) fn create_unique_index(&mut self, create: &CreateUniqueIndex) -> fmt::Result {
+        write!(self.f, "CREATE UNIQUE INDEX {}", if create.if_not_exists { "IF NOT EXISTS " } else { "" })?;
+        if let Some(name) = &create.name {
+            self.name(name)?;
+            self.text(" ")?;
+        }
+        self.text("ON ")?;
+        self.table(&create.table)?;
+        self.bracketed(" (", &create.columns, ")", |printer, (name, is_lower)| match is_lower {
+            true => write!(printer.f, "lower({})", super::quote_name(&name.text)),
+            false => printer.name(name),
+        })?;
+        self.relations(&create.relations)?;
+        if create.options.is_empty() {
+            return Ok(());
+        }
+        write!(self.f, " WITH OPTIONS = {}", OptionValue::Map(create.options.clone()))
     }
 
     fn existing_view(&mut self, verb: &str, view: &DropTable) -> fmt::Result {

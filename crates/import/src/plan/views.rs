@@ -2,9 +2,12 @@
 
 use super::definition::{applied, parse, plain_table, printed};
 use super::{Plan, Step, Wishes, covers};
-use crate::catalog::{Build, Catalog, View, is_unique, quoted};
+use crate::catalog::{Build, Catalog, View, is_unique, map_literal, quoted};
 use cql_txn::ast::{CreateTable, CreateView, StatementKind, ViewStatement};
 use cql_txn::{Schema, Storage};
+use std::collections::BTreeMap;
+
+const FAILED: &str = "it is left out, because its build has failed at the source";
 
 /// `schema` has the tables of `keyspace` that the target will have.
 pub(super) fn plan(
@@ -24,8 +27,15 @@ pub(super) fn plan(
     }
     for (base, table) in content.tables.iter().filter(|(name, _)| wishes.takes_table(keyspace, name)) {
         for (name, options) in table.indexes.iter().filter(|(_, options)| is_unique(options)) {
-            let column = options.get("target").map_or("", String::as_str);
-            planner.add(format!("unique index {keyspace}.{name}"), base, |planner| planner.index(name, base, column));
+            planner.add(format!("unique index {keyspace}.{name}"), base, |planner| planner.index(name, base, options));
+        }
+    }
+    // Since 0.5.0, the schema tables do not list these.
+    for (what, build) in &source.builds {
+        if let (Some(name), Build::Failed(_)) = (what.strip_prefix(&format!("unique index {keyspace}.")), build)
+            && content.tables.values().all(|table| !table.indexes.contains_key(name))
+        {
+            planner.plan.note(what, FAILED);
         }
     }
 }
@@ -46,7 +56,7 @@ fn statement(create: &CreateView) -> StatementKind {
 impl Planner<'_> {
     fn add(&mut self, what: String, base: &str, define: impl FnOnce(&mut Self) -> Result<StatementKind, String>) {
         if matches!(self.source.builds.get(&what), Some(Build::Failed(_))) {
-            return self.plan.note(&what, "it is left out, because its build has failed at the source");
+            return self.plan.note(&what, FAILED);
         }
         let defined = self.check_base(base).and_then(|()| define(self));
         match defined.and_then(|kind| Ok((applied(&self.schema, &kind)?, kind))) {
@@ -128,24 +138,29 @@ impl Planner<'_> {
         Ok(statement(&create))
     }
 
-    /// `column` is in quotes if it needs them.
-    fn index(&self, name: &str, base: &str, column: &str) -> Result<StatementKind, String> {
+    /// `wanted` are its options in `system_schema.indexes`.
+    fn index(&self, name: &str, base: &str, wanted: &BTreeMap<String, String>) -> Result<StatementKind, String> {
         for (table_name, table) in self.target.keyspaces.get(self.keyspace).into_iter().flat_map(|known| &known.tables)
         {
             for (known, options) in &table.indexes {
-                let is_twin =
-                    table_name == base && is_unique(options) && options.get("target").is_some_and(|of| of == column);
+                let is_twin = table_name == base && options == wanted;
                 // IF NOT EXISTS would create nothing in either case.
                 if is_twin != (known == name) {
                     return Err(format!("index {known} of the target has its name or its column; drop that first"));
                 }
             }
         }
-        parse(&format!(
-            "CREATE UNIQUE INDEX IF NOT EXISTS {} ON {}.{} ({column})",
-            quoted(name),
-            quoted(self.keyspace),
-            quoted(base)
-        ))
+        let mut options = wanted.clone();
+        options.remove("unique");
+        let columns = options.remove("target").unwrap_or_default();
+        let [name, keyspace, base] = [name, self.keyspace, base].map(quoted);
+        let mut text = format!("CREATE UNIQUE INDEX IF NOT EXISTS {name} ON {keyspace}.{base} ({columns})");
+        if let Some(filter) = options.remove("where") {
+            text += &format!(" WHERE {filter}");
+        }
+        if !options.is_empty() {
+            text += &format!(" WITH OPTIONS = {}", map_literal(&options));
+        }
+        parse(&text)
     }
 }

@@ -188,13 +188,12 @@ pub(super) async fn tables(observer: &Observer) -> Vec<TableSizes> {
 }
 
 fn partition(table: &Table, size: &PartitionSize) -> Partition {
-    let key = size.partition.as_ref().map(|partition| key_text(table, partition));
+    let key = size.partition.as_ref().map(|partition| abridged(table.partition_text(partition)));
     Partition { key, token: size.token.0, entries: size.entries, bytes: size.bytes }
 }
 
-/// The columns and values of a partition key, cut off if they are long.
-pub(super) fn key_text(table: &Table, partition: &[u8]) -> String {
-    let mut text = table.partition_text(partition);
+/// The text of a partition key, cut off if it is long.
+pub(super) fn abridged(mut text: String) -> String {
     if let Some((end, _)) = text.char_indices().nth(KEY_TEXT_MAX) {
         text.replace_range(end.., "…");
     }

@@ -3,8 +3,8 @@
 use super::{AT, a_name, a_table, relations};
 use crate::ast::{
     AlterTable, AlterType, Alteration, ColumnDefinition, CreateIndex, CreateKeyspace, CreateTable, CreateType,
-    CreateView, DropKeyspace, DropTable, IndexTarget, Name, OptionValue, PrimaryKey, Relation, RelationTest,
-    StatementKind, TableOption, TypeAlteration, TypeName, ViewStatement,
+    CreateUniqueIndex, CreateView, DropKeyspace, DropTable, IndexTarget, Name, OptionValue, PrimaryKey, Relation,
+    RelationTest, StatementKind, TableOption, TypeAlteration, TypeName, ViewStatement,
 };
 use proptest::prelude::*;
 
@@ -114,6 +114,15 @@ fn an_index() -> impl Strategy<Value = CreateIndex> {
     )
 }
 
+fn a_unique_index() -> impl Strategy<Value = CreateUniqueIndex> {
+    let columns = prop::collection::vec((a_name(), any::<bool>()), 1..3);
+    (an_index(), columns, relations(), names(0)).prop_map(|(index, columns, mut relations, nulls)| {
+        relations.extend(nulls.into_iter().map(|column| Relation { column, test: RelationTest::IsNull }));
+        let CreateIndex { name, if_not_exists, table, options, .. } = index;
+        CreateUniqueIndex { name, if_not_exists, table, columns, relations, options }
+    })
+}
+
 pub(super) fn a_schema_statement() -> impl Strategy<Value = StatementKind> {
     let fields = prop::collection::vec((a_name(), a_type()), 1..3);
     let dropped = || (a_table(), any::<bool>()).prop_map(|(table, if_exists)| DropTable { table, if_exists });
@@ -129,7 +138,7 @@ pub(super) fn a_schema_statement() -> impl Strategy<Value = StatementKind> {
         dropped().prop_map(StatementKind::DropType),
         dropped().prop_map(StatementKind::DropIndex),
         an_index().prop_map(StatementKind::CreateIndex).boxed(),
-        an_index().prop_map(StatementKind::CreateUniqueIndex).boxed(),
+        a_unique_index().prop_map(StatementKind::CreateUniqueIndex).boxed(),
         a_new_view().prop_map(|create| StatementKind::View(ViewStatement::Create(Box::new(create)))).boxed(),
         (dropped(), options(1)).prop_map(|(view, options)| StatementKind::View(ViewStatement::Alter(view, options))),
         dropped().prop_map(|view| StatementKind::View(ViewStatement::Drop(view))),

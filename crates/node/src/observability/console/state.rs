@@ -4,7 +4,7 @@ use super::history::History;
 use crate::clients::backend::NodeBackend;
 use crate::observability::health::verdict::{Problem, Verdict};
 use crate::observability::observer::{Observer, Snapshot};
-use crate::observability::sizes::key_text;
+use crate::observability::sizes::abridged;
 use command_store::HotKey;
 use command_store::actor::GetHotKeys;
 use cql_txn::{REQUESTS_TABLE, Schema};
@@ -80,7 +80,9 @@ fn problem(Problem { condition, node, detail }: &Problem) -> Value {
 /// `None` for the schema, the roles and dropped tables.
 fn hot_key(schema: &Schema, HotKey { key, transactions, unfinished }: &HotKey) -> Option<Value> {
     let (table, partition) = match schema.tables().find(|(_, table)| table.id == key.table) {
-        Some((keyspace, table)) => (format!("{}.{}", keyspace.name, table.name), key_text(table, &key.partition)),
+        Some((keyspace, table)) => {
+            (format!("{}.{}", keyspace.name, table.name), abridged(keyspace.partition_text(table, &key.partition)))
+        }
         None if key.table == REQUESTS_TABLE => ("request ids".to_owned(), String::new()),
         None => return None,
     };
