@@ -29,5 +29,6 @@ mod timestamps;
 mod unknown_formats;
 mod version_4;
 mod versions;
+mod view_kinds;
 mod views;
 mod world;

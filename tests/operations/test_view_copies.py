@@ -1,5 +1,6 @@
 """Tests on processes that restores and the import carry materialized views and unique indexes."""
 
+import csv
 import json
 import shutil
 
@@ -67,6 +68,43 @@ class ViewCopyTest(CaptureTest):
         new = Nodes(self.box, "new", 2).start()
         self.assertNotIn(REBUILT, self.outputs(*new.backup("restore", "b", "--table=k.t")))
         self.assert_followed(new, rows)
+
+    def test_filters_and_several_columns_survive_describe_a_restore_and_an_import(self) -> None:
+        old = Nodes(self.box, "old", 1).start()
+        old.cql(f"""CREATE KEYSPACE k {replication(1)};
+            CREATE TABLE k.t (p decimal, c int, x int, "E" text, n text, PRIMARY KEY (p, c)) WITH keep_deletions = true;
+            INSERT INTO k.t (p, c, "E", n) VALUES (1.0, 1, 'Ann', 'René');
+            UPDATE k.t SET "E" = 'ann' WHERE p = 1.00 AND c = 1; UPDATE k.t SET x = 1 WHERE p = 2 AND c = 1;
+            CREATE UNIQUE INDEX one_e ON k.t (c, lower("E")) WHERE n != 'it''s';
+            CREATE UNIQUE INDEX one_n ON k.t (n) WITH OPTIONS = {{'ascii': 'true', 'case_sensitive': 'false'}};
+            CREATE MATERIALIZED VIEW k.v AS SELECT c, p FROM k.t WHERE c IS NOT NULL AND p > 0 PRIMARY KEY (c, p);
+            CREATE MATERIALIZED VIEW k.w AS SELECT c FROM k.t WHERE c > 0 AND p > 0 AND n > '' AND "E" IS NOT NULL
+                PRIMARY KEY (n, "E", c, p)""")
+        self.await_builds(old)
+        old.cql("ALTER TABLE k.t DROP x USING TIMESTAMP 9000000000000000")
+        self.box.run(*old.backup("create", "b", "--pace=100"))
+        self.assertEqual(json.loads(self.box.read("b/manifest.json"))["format"], 4, "0.4.0 must refuse it")
+        self.box.run(*old.backup("restore", "b", "--keyspace=k", "--as=restored"))
+        new = Nodes(self.box, "new", 1).start()
+        copy = ("import", f"--from={old.contact(1)}", *new.contacts(), "--splits=2", "--only=k")
+        self.box.run(*copy)
+        self.assertIn("objects and grants to create: 0", self.box.run(*copy))
+
+        def described(nodes: Nodes) -> str:
+            return "\n".join(row[-1] for row in csv.reader(f"{it}\n" for it in nodes.cql("DESCRIBE TABLE k.t")))
+
+        for nodes, keyspace in ((old, "k"), (old, "restored"), (new, "k")):
+            self.assertEqual(nodes.cql(f"SELECT * FROM {keyspace}.v"), ["1,1.0", "1,1.00"])
+            self.assertEqual(nodes.cql(f"SELECT * FROM {keyspace}.w"), ["René,Ann,1,1.0"])
+            for lookup in ("n = 'RENE'", "c = 1 AND \"E\" = 'ANN' AND n != 'it''s'"):
+                self.assertEqual(nodes.cql(f"SELECT p FROM {keyspace}.t WHERE {lookup}"), ["1.0"])
+        self.box.run("check", *old.contacts())
+        script = described(old)
+        self.assertEqual(described(new), script)
+        new.cql(f"DROP KEYSPACE k; CREATE KEYSPACE k {replication(1)}; {script}")
+        self.await_builds(new)
+        indexes = "SELECT * FROM system_schema.indexes WHERE keyspace_name = 'k'"
+        self.assertEqual((described(new), new.cql(indexes)), (script, old.cql(indexes)))
 
     def test_an_index_or_option_without_effect_is_pointed_out(self) -> None:
         nodes = self.fill(Nodes(self.box, "old", 1).start())

@@ -9,11 +9,13 @@ from cassandra.auth import PlainTextAuthProvider
 from cassandra.cluster import Cluster, Session
 from cassandra.query import SimpleStatement
 
-from .support import HOST, TIMEOUT_S, Nodes, OperationsTest, replication, wait_until
+from .support import HOST, TIMEOUT_S, Nodes, OperationsTest, get, replication, wait_until
 
 TABLE = f"CREATE KEYSPACE k {replication(1)}; CREATE TABLE k.t (p int PRIMARY KEY, v text)"
 VIEW = "CREATE MATERIALIZED VIEW k.by_v AS SELECT * FROM k.t WHERE v IS NOT NULL AND p IS NOT NULL PRIMARY KEY (v, p)"
 INDEX = "CREATE UNIQUE INDEX one_v ON k.t (v)"
+ERROR_CODE = "accord.error_code"
+STATE = "accord.transaction"
 
 
 class ViewMetadataTest(OperationsTest):
@@ -59,6 +61,51 @@ class ViewMetadataTest(OperationsTest):
         for size in (1, 2, 100):
             rows = session.execute(SimpleStatement("SELECT v, token(v) FROM k.by_v", fetch_size=size))
             self.assertCountEqual([row.v for row in rows], values)
+
+    def test_clients_and_the_console_see_views_and_values_as_they_were_written(self) -> None:
+        nodes = Nodes(self.box, "cluster", 1).start()
+        nodes.cql(f"""CREATE KEYSPACE k {replication(1)}; CREATE TABLE k.t (p decimal PRIMARY KEY, v text, n int);
+            UPDATE k.t SET v = 'Ann' WHERE p = 1.0; UPDATE k.t SET v = 'Ann', n = 7 WHERE p = 1.00;
+            CREATE UNIQUE INDEX pair ON k.t (n, lower(v)) WHERE n > 0""")
+        created = self.box.attempt("cql", *nodes.contacts(), "-e", VIEW.replace("WHERE", "WHERE n IS NOT NULL AND"))
+        self.assertIn("created view k.by_v", created.stdout)
+        self.assertIn("write n != NULL", created.stdout + created.stderr)
+        session = self.connect(nodes)
+        with suppress(InvalidRequest):
+            session.execute(INDEX)
+        self.await_states(nodes, "done", "failed", "done")
+        self.assertEqual(nodes.cql("SELECT index_name FROM system_schema.indexes"), ["pair"])
+        keyspace = session.cluster.metadata.keyspaces["k"]
+        wait_until("the driver has no failed index", lambda: list(keyspace.indexes) == ["pair"])
+        options = {"target": "n, lower(v)", "unique": "true", "where": "n > 0"}
+        self.assertEqual(dict(keyspace.indexes["pair"].index_options), options)
+        self.assertEqual(list(keyspace.views["by_v"].columns), ["v", "p", "n"])
+        tied = SimpleStatement("SELECT * FROM k.by_v WHERE v = 'Ann' AND p = 1", fetch_size=1)
+        self.assertEqual([str(row.p) for row in session.execute(tied)], ["1.0", "1.00"])
+
+        def code_of(text: str, payload: dict[str, bytes]) -> object:
+            future = session.execute_async(text, custom_payload=payload)
+            self.assertRaises(InvalidRequest, future.result)
+            return (future.custom_payload or {}).get(ERROR_CODE)
+
+        asked = {ERROR_CODE: b""}
+        rival = "INSERT INTO k.t (p, v, n) VALUES (2, 'ANN', 7)"
+        state = {STATE: b""}
+        for text in ("START TRANSACTION", "SELECT * FROM k.t WHERE p = 3", "DELETE FROM k.t WHERE p = 4"):
+            state = session.execute(text, custom_payload=state).response_future.custom_payload
+        for payload in (asked, asked | state, {"accord.trace": b""}):
+            self.assertEqual(code_of(rival, payload), b"duplicate")
+        session.execute("INSERT INTO k.t (p) VALUES (3)")
+        for payload in (state, {STATE: b"lost"}):
+            self.assertEqual(code_of("COMMIT", asked | payload), b"conflict")
+        self.assertEqual([code_of(rival, {}), code_of("SELECT * FROM k.none", asked)], [None, None])
+
+        def shows_value() -> bool:
+            for _ in range(20):
+                code_of(rival, {})
+            return r'n = 7, v = \"ann\"' in get(nodes.metrics_port(1), "/console/cluster/overview")[1]
+
+        wait_until("the console names the hot value", shows_value)
 
     def test_only_a_reader_of_the_base_sees_its_values(self) -> None:
         nodes = Nodes.with_logins(self.box, "cluster", 1, "secret", '[rows]\ncheckpoint_period = "200ms"').start()

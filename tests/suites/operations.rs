@@ -42,6 +42,7 @@ python_tests! { backup = "tests.operations.test_backup.BackupTest":
 
 python_tests! { view_copies = "tests.operations.test_view_copies.ViewCopyTest":
     every_form_of_restore_brings_them_with_their_table,
+    filters_and_several_columns_survive_describe_a_restore_and_an_import,
     an_index_or_option_without_effect_is_pointed_out,
     a_build_since_the_full_backup_is_repeated,
     a_salvage_without_some_ranges_builds_them_from_what_is_left,

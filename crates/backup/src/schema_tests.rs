@@ -223,3 +223,13 @@ fn below_version_4_a_table_is_restored_only_once_it_has_lost_its_followers() {
     let published = publish(&graft, &stage(&graft, &run(&Schema::new(1), KEYSPACE)));
     assert!(!published.table("k", "u").unwrap().is_followed());
 }
+
+#[test]
+fn a_filtered_index_is_restored_only_at_version_5_and_with_the_types_that_it_compares() {
+    let table = with_table("p int PRIMARY KEY, u int, v frozen<point>");
+    let backup = run(&table, "CREATE UNIQUE INDEX i ON t (u) WHERE v = {x: 1}");
+    assert!(serve::check_followers(&backup, ClusterVersion::V4).unwrap_err().contains("cluster version 5"));
+    assert_eq!(serve::check_followers(&backup, ClusterVersion::V5), Ok(()));
+    let changed = run(&backup, "DROP INDEX i; ALTER TYPE point ADD z int");
+    assert!(table_as(1, &backup, "u").staged(&changed).unwrap_err().contains("has no type"));
+}

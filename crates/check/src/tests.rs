@@ -161,9 +161,9 @@ fn a_view_whose_keys_change_between_all_reads_has_no_difference() {
 fn two_partitions_that_share_one_row_of_a_view_are_a_difference() {
     let mut cluster = Replicas::new(3, 3);
     cluster.run("CREATE TABLE z (p decimal PRIMARY KEY, v int)");
-    cluster.build(
-        "CREATE MATERIALIZED VIEW zv AS SELECT * FROM z WHERE p IS NOT NULL AND v IS NOT NULL PRIMARY KEY (v, p)",
-    );
+    let query = "SELECT * FROM z WHERE p IS NOT NULL AND v IS NOT NULL PRIMARY KEY (v, p)";
+    cluster.run_at(&format!("CREATE MATERIALIZED VIEW zv AS {query}"), protocol::ClusterVersion::V4);
+    cluster.build(&format!("CREATE MATERIALIZED VIEW with_tie_breaker AS {query}"));
     cluster.run("INSERT INTO z (p, v) VALUES (1.0, 5)");
     assert_eq!(found(&cluster.check()), [""; 0]);
     cluster.run("INSERT INTO z (p, v) VALUES (1.00, 5)");

@@ -83,7 +83,7 @@ impl Replicas {
         self.run_at(text, ClusterVersion::LATEST);
     }
 
-    fn run_at(&mut self, text: &str, version: ClusterVersion) {
+    pub(super) fn run_at(&mut self, text: &str, version: ClusterVersion) {
         let prepared = cql_txn::prepare_at(&cql_txn::parse(text).unwrap(), &self.schema, Some("k"), version).unwrap();
         let bound = prepared.bind_at(&[], None, &self.schema, version).unwrap();
         let mut guesser = bound.program.clone().map(|program| Guesser::new(*program, self.schema.version, 10_000));
