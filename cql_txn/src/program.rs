@@ -17,6 +17,7 @@ mod builder;
 mod driver;
 mod cells;
 mod claims;
+mod column_filter;
 mod duplicates;
 mod fetch;
 mod followers;
@@ -27,6 +28,7 @@ mod maintain;
 pub(crate) mod mutants;
 mod pairs;
 mod run;
+mod unique;
 mod view_row;
 
 pub use builder::{Awaited, BuildTask, Builder, TaskResult};
@@ -38,7 +40,8 @@ pub use guesser::{Guesser, Verdict};
 pub(crate) use image::Image;
 pub use pairs::{Mismatch, Pairs};
 pub(crate) use run::{digest_of, execute};
-pub(crate) use view_row::index_key;
+pub(crate) use unique::IndexKey;
+pub(crate) use column_filter::{ColumnFilter, ColumnTest};
 
 use crate::once::Once;
 use crate::plan::{Derived, Plan, PlanKey};

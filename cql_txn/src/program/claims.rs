@@ -45,7 +45,7 @@ fn claim(base: &Base, index: &View, plan: &Plan<'_>, write: &PlanWrite<'_>) -> O
         }
     }
     // A value that is unfit for the index fails the write, which then claims nothing.
-    let row = BaseRow::of(base, &Key::new(0, table.id, &key.partition), row).ok()??;
+    let row = BaseRow::of(base, &Key::new(0, table.id, &key.partition), row, true).ok()??;
     Some(row.in_view(index).ok()??.0.partition)
 }
 

@@ -5,19 +5,18 @@ mod selective;
 use super::fetch::{Fetch, Rows};
 use super::followers::{Base, Followers, View};
 use super::image::Image;
+use super::{Statement, unique};
 use super::view_row::{BaseRow, ViewRow};
 use crate::row::image::{deleted_spans, written_columns};
 use crate::row::{RowWrite, Write, clustering_of};
 use crate::semantics::size::{self, Failure};
 use cql_schema::QUOTED_DUPLICATES;
-use cql_value::encoding::Reader;
 use cql_value::error::{At, Error};
 use protocol::{Bytes, Entry, HEADER, Key, SOLE_ENTRY};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How many duplicates a failed build names, and how many characters of each.
+/// How many duplicates a failed build names.
 const LISTED_MAX: usize = 5;
-const SHOWN_MAX: usize = 100;
 
 /// The changes of one step to the views.
 pub(super) struct Maintenance<'m> {
@@ -39,7 +38,7 @@ impl<'m> Maintenance<'m> {
     }
 
     /// Applies the writes of a statement.
-    pub(super) fn apply(mut self, writes: Vec<(Key, Bytes)>) -> Result<(), Failure> {
+    pub(super) fn apply(mut self, writes: Vec<(Key, Bytes)>, statement: Option<&Statement>) -> Result<(), Failure> {
         for (key, write) in writes {
             match self.followers.of_table(key.table).filter(|base| base.has_images || !base.views.is_empty()) {
                 Some(base) if self.image.is_selective => self.write_cells(base, &key, write)?,
@@ -47,15 +46,14 @@ impl<'m> Maintenance<'m> {
                 None => self.write(&key, write)?,
             }
         }
-        match self.finish()?.first() {
-            // The message leaves out the value, because the client may lack the permission to read it.
-            Some((view, _)) => {
-                let message =
-                    format!("duplicate value in unique index {}: another row has it; nothing was written", view.name);
-                Err(Error::invalid(At::NOWHERE, message).into())
-            }
-            None => Ok(()),
+        if self.image.is_selective {
+            self.remove_orphans()?;
         }
+        let followers = self.followers;
+        let statement = statement.filter(|_| self.image.is_selective);
+        let Some((index, key)) = self.finish()?.into_iter().next() else { return Ok(()) };
+        let base = followers.base_of(index).map(|(id, _)| id);
+        Err(unique::duplicate(index, &key, base.zip(statement)).into())
     }
 
     /// Adds the stored `rows` to the views. Fails with some of the values that a unique index has twice.
@@ -64,8 +62,8 @@ impl<'m> Maintenance<'m> {
         for (key, rows) in rows {
             let Some(base) = self.followers.of_table(key.table) else { continue };
             for name in self.image.need_rows(key, &rows.span(), &base.filling()).0 {
-                let Some(row) = BaseRow::of(base, key, self.image.row(key, &name)?)? else { continue };
-                count += 1;
+                let Some(row) = BaseRow::of(base, key, self.image.row(key, &name)?, self.image.is_selective)? else { continue };
+                count += u64::from(row.exists());
                 for view in &base.views {
                     // If the key has changed since the guess, the writer has added the row. So no build waits for a hot row.
                     if let Some(new) = row.in_view(view)?.filter(|(key, _)| self.image.is_declared(key)) {
@@ -74,7 +72,7 @@ impl<'m> Maintenance<'m> {
                 }
             }
         }
-        let duplicates = BTreeSet::from_iter(self.finish()?.iter().filter_map(|(view, key)| shown(view, key)));
+        let duplicates = BTreeSet::from_iter(self.finish()?.iter().map(|(view, key)| unique::shown(view, key)));
         if duplicates.is_empty() {
             return Ok(count);
         }
@@ -117,8 +115,8 @@ impl<'m> Maintenance<'m> {
             if base.views.is_empty() {
                 continue;
             }
-            let before = BaseRow::of(base, key, before)?;
-            let after = BaseRow::of(base, key, self.image.row(key, name)?)?;
+            let before = BaseRow::of(base, key, before, false)?;
+            let after = BaseRow::of(base, key, self.image.row(key, name)?, false)?;
             for view in &base.views {
                 let (old, new) = rows_in(view, before.as_ref(), after.as_ref())?;
                 self.replace(view, old, new)?;
@@ -200,21 +198,9 @@ fn rows_in(
     before: Option<&BaseRow<'_>>,
     after: Option<&BaseRow<'_>>,
 ) -> Result<(Option<ViewRow>, Option<ViewRow>), Error> {
-    // A row from before the view may be unfit for it, and must still be able to change.
-    let old = before.and_then(|row| row.in_view(view).ok().flatten());
+    let old = before.and_then(|row| row.left_in(view));
     match after.map_or(Ok(None), |row| row.in_view(view)) {
         Err(_) if view.only_removes => Ok((old, None)),
         new => Ok((old, new?)),
     }
-}
-
-/// The value that has this key in a unique index, in JSON.
-fn shown(index: &View, key: &Key) -> Option<String> {
-    let ty = &index.key.partition.first()?.ty;
-    let mut text = String::new();
-    ty.put_json(&mut text, ty.take_ordered(&mut Reader(&key.partition), false).as_deref());
-    if let Some((end, _)) = text.char_indices().nth(SHOWN_MAX) {
-        text.replace_range(end.., "…");
-    }
-    Some(text)
 }

@@ -10,7 +10,7 @@ use super::image::Image;
 use super::view_row::{BaseRow, ViewRow};
 use super::{Followers, Program, damaged};
 use crate::Bound;
-use crate::row::{CellWrite, RowWrite, name_of};
+use crate::row::{CellWrite, Depth, RowWrite, Selection, name_of};
 use cql_schema::{Keyspace, Schema, Table};
 use cql_value::error::Error;
 use protocol::message::EntryPosition;
@@ -55,11 +55,23 @@ impl Pairs {
         let followers = Followers::of(schema, [(keyspace, table)].into_iter())?;
         let base = followers.of_table(table.id).ok_or_else(unknown)?.clone();
         let view = base.views.iter().find(|other| other.id == view.id).ok_or_else(unknown)?.clone();
-        let mut footprint = Footprint::new();
-        for row in &rows {
-            footprint.entry(row.key.clone()).or_default().insert(Fetch::Row(row.name.clone()));
+        let mut pairs = Self { base_id: table.id, base, view, rows, footprint: Footprint::new(), has_counterparts: false };
+        for row in &pairs.rows {
+            let fetch = pairs.fetch_of(row);
+            pairs.footprint.entry(row.key.clone()).or_default().insert(fetch);
         }
-        Ok(Self { base_id: table.id, base, view, rows, footprint, has_counterparts: false })
+        Ok(pairs)
+    }
+
+    /// A whole row may be too large for a read, so long values are compared by their digests.
+    fn fetch_of(&self, row: &EntryPosition) -> Fetch {
+        let mut selection = self.base.deciding_for_views();
+        if !self.view.is_unique {
+            selection.extend(&Selection::all(Depth::DIGESTS));
+        } else if row.key.table != self.base_id {
+            selection = Selection::WHOLE;
+        }
+        Fetch::Row(row.name.clone()).only(selection)
     }
 
     /// The next read.
@@ -73,7 +85,7 @@ impl Pairs {
         let mut mismatches = Vec::new();
         for row in &self.rows {
             let Some(counterpart) = self.counterpart(&image, row)? else { continue };
-            let fetch = Fetch::Row(counterpart.name.clone());
+            let fetch = self.fetch_of(&counterpart);
             if !self.has_counterparts {
                 self.footprint.entry(counterpart.key).or_default().insert(fetch);
             } else if self.footprint.get(&counterpart.key).is_some_and(|fetches| fetches.contains(&fetch)) {

@@ -63,7 +63,8 @@ impl<'r> Run<'r> {
                 return column_of([&super::encode(&next)[..]].into_iter());
             }
         };
-        let applied = Maintenance::new(followers, &mut self.image, is_read_later).apply(writes);
+        let statement = if let Step::Statement(statement) = step { Some(statement) } else { None };
+        let applied = Maintenance::new(followers, &mut self.image, is_read_later).apply(writes, statement);
         if !self.image.is_guess && digest.is_some_and(|digest| digest != digest_of(&result)) {
             return Err(Error::invalid(At::NOWHERE, CONFLICT).into());
         }

@@ -14,7 +14,7 @@ use crate::row::image::{COPIED, CellPosition, RowChange};
 use crate::row::{self, CellWrite, Depth, RowWrite, Selection};
 use crate::semantics::size::Failure;
 use cql_value::error::{At, Error};
-use protocol::{Bytes, Key, SizeLimits};
+use protocol::{Bytes, Key, SOLE_ENTRY, SizeLimits};
 
 /// The outcome of a row's DELETE must hold its image, and its keys.
 const IMAGE_BYTES_MAX: usize = SizeLimits::LARGE.outcome - (256 << 10);
@@ -91,10 +91,13 @@ impl<'m> Maintenance<'m> {
         if !base.views.iter().all(View::needs_value) {
             self.image.need_outlines(row.key, &row.name);
         }
-        let before = BaseRow::of(base, row.key, row.before.clone())?;
-        let after = BaseRow::of(base, row.key, self.image.cells(row.key, &row.name, &row.selection, row.is_fetched)?)?;
+        let before = BaseRow::of(base, row.key, row.before.clone(), true)?;
+        let after = BaseRow::of(base, row.key, self.image.cells(row.key, &row.name, &row.selection, row.is_fetched)?, true)?;
         for view in &base.views {
             match super::rows_in(view, before.as_ref(), after.as_ref())? {
+                (old, new) if before.as_ref().is_some_and(|row| row.may_have_lost_entry(view)) && old == new => {
+                    self.replace(view, None, new)?;
+                }
                 (old, new) if view.is_unique => self.replace(view, old, new)?,
                 (Some(old), Some(new)) if self.can_patch(base, view, row, &old, &new) => {
                     self.patch(base, view, row, old, new)?;
@@ -110,6 +113,30 @@ impl<'m> Maintenance<'m> {
                 }
             }
         }
+        Ok(())
+    }
+
+    /// Frees the claimed unique values whose rows have ended with a dropped column.
+    pub(super) fn remove_orphans(&mut self) -> Result<(), Failure> {
+        let followers = self.followers;
+        let additions = std::mem::take(&mut self.additions);
+        for (index, claim) in additions.iter().filter(|(view, _)| view.is_unique && !view.needs_value()) {
+            let (table, base) = followers.base_of(index).ok_or_else(damaged)?;
+            if !base.may_have_orphans(index) || !self.is_taken(claim)? {
+                continue;
+            }
+            let entry = self.image.row(&claim.0, SOLE_ENTRY)?;
+            let values = Vec::from_iter(entry.cells.iter().filter_map(|cell| cell.value.as_deref()));
+            let (key, name) = base.key.locate(claim.0.routing.group, table, &values).ok_or_else(damaged)?;
+            let selection = self.image.deciding(table);
+            let is_fetched = self.image.need_row(&key, &name, &selection, false);
+            self.image.need_outlines(&key, &name);
+            let owner = BaseRow::of(base, &key, self.image.cells(&key, &name, &selection, is_fetched)?, true)?;
+            if !owner.is_some_and(|row| row.exists()) {
+                self.remove(index, (claim.0.clone(), entry))?;
+            }
+        }
+        self.additions = additions;
         Ok(())
     }
 
@@ -186,7 +213,7 @@ impl<'m> Maintenance<'m> {
         let deciding = base.deciding_for_views();
         self.image.need_row(key, name, &deciding, false);
         let piece = self.image.need_cells(key, Fetch::Piece(name.clone(), start.clone()), &base.filling());
-        let Some(row) = BaseRow::of(base, key, self.image.cells(key, name, &deciding, true)?)? else { return Ok(None) };
+        let Some(row) = BaseRow::of(base, key, self.image.cells(key, name, &deciding, true)?, true)? else { return Ok(None) };
         // If the key has changed since the guess, the writer has added the whole row.
         let Some((target, outline)) = row.in_view(view)?.filter(|(key, _)| self.image.is_declared(key)) else {
             return Ok(None);
