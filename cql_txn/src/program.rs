@@ -33,6 +33,7 @@ mod view_row;
 
 pub use builder::{Awaited, BuildTask, Builder, TaskResult};
 pub use driver::{Aborted, Driver, DriverAction, DriverOptions, TxnAnswer};
+pub(crate) use column_filter::{ColumnFilter, ColumnTest};
 pub use duplicates::{duplicates_in, read_duplicates};
 pub(crate) use fetch::{read_after, reader};
 pub(crate) use followers::{Followers, KeyFilter};
@@ -41,7 +42,6 @@ pub(crate) use image::Image;
 pub use pairs::{Mismatch, Pairs};
 pub(crate) use run::{digest_of, execute};
 pub(crate) use unique::IndexKey;
-pub(crate) use column_filter::{ColumnFilter, ColumnTest};
 
 use crate::once::Once;
 use crate::plan::{Derived, Plan, PlanKey};

@@ -1,7 +1,7 @@
 //! The views and unique indexes of cluster version 5: several columns, filters, dropped columns and decimal keys.
 
 use crate::world::World;
-use cql_txn::program::{Pairs, duplicates_in, read_duplicates};
+use cql_txn::program::{Guesser, Pairs, duplicates_in, read_duplicates};
 use cql_txn::{Action, Outcome};
 use protocol::ClusterVersion::{V4, V5};
 use protocol::message::EntryPosition;
@@ -242,6 +242,39 @@ fn the_new_kinds_wait_for_cluster_version_5() {
         world.version = V5;
         world.build(create);
     }
+}
+
+/// `UPDATE=1` rewrites the file; review the diff.
+#[test]
+fn their_formats_are_pinned() {
+    let mut world = with(&["CREATE TABLE d (p decimal, c int, e text, n int, x int, y int, PRIMARY KEY (p, c))"]);
+    let mut lines = String::new();
+    for text in [
+        "CREATE MATERIALIZED VIEW v AS SELECT e FROM d WHERE p > 0 AND c > 0 AND x IS NULL PRIMARY KEY (c, p)",
+        "CREATE UNIQUE INDEX i ON d (n, lower(e)) WHERE n > 0",
+        "ALTER TABLE d DROP y USING TIMESTAMP 5",
+        "UPDATE d USING TIMESTAMP 5 SET e = 'A', n = 3 WHERE p = 1.0 AND c = 2",
+        "SELECT c FROM d WHERE n = 3 AND e = 'a' AND n > 0",
+    ] {
+        let mut bound = world.prepare(text).unwrap().bind(&[], &world.schema()).unwrap();
+        world.writes.clear();
+        if let Some(program) = bound.program.take() {
+            let mut guesser = Guesser::new(*program, 0, 100);
+            let scout = guesser.next_txn().unwrap();
+            guesser.on_result(&world.run_body(&scout.keys, &scout.body)).unwrap();
+            bound = guesser.next_txn().unwrap();
+        }
+        lines += &format!("# {text}\nbody {} {}\n", bound.body.version, hex::encode(&*bound.body.bytes));
+        world.build(text);
+        for (key, write) in world.writes.iter().filter(|(key, _)| key.table != cql_txn::SCHEMA_TABLE) {
+            lines += &format!("write {} {}\n", hex::encode(&*key.partition), hex::encode(&**write));
+        }
+    }
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/view_kinds.txt");
+    if std::env::var_os("UPDATE").is_some() {
+        std::fs::write(path, &lines).unwrap();
+    }
+    assert_eq!(lines, std::fs::read_to_string(path).unwrap());
 }
 
 /// Takes the columns p, c, e, a, b and s of a row.

@@ -5,8 +5,8 @@ mod selective;
 use super::fetch::{Fetch, Rows};
 use super::followers::{Base, Followers, View};
 use super::image::Image;
-use super::{Statement, unique};
 use super::view_row::{BaseRow, ViewRow};
+use super::{Statement, unique};
 use crate::row::image::{deleted_spans, written_columns};
 use crate::row::{RowWrite, Write, clustering_of};
 use crate::semantics::size::{self, Failure};
@@ -62,7 +62,9 @@ impl<'m> Maintenance<'m> {
         for (key, rows) in rows {
             let Some(base) = self.followers.of_table(key.table) else { continue };
             for name in self.image.need_rows(key, &rows.span(), &base.filling()).0 {
-                let Some(row) = BaseRow::of(base, key, self.image.row(key, &name)?, self.image.is_selective)? else { continue };
+                let Some(row) = BaseRow::of(base, key, self.image.row(key, &name)?, self.image.is_selective)? else {
+                    continue;
+                };
                 count += u64::from(row.exists());
                 for view in &base.views {
                     // If the key has changed since the guess, the writer has added the row. So no build waits for a hot row.

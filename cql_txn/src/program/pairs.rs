@@ -55,7 +55,8 @@ impl Pairs {
         let followers = Followers::of(schema, [(keyspace, table)].into_iter())?;
         let base = followers.of_table(table.id).ok_or_else(unknown)?.clone();
         let view = base.views.iter().find(|other| other.id == view.id).ok_or_else(unknown)?.clone();
-        let mut pairs = Self { base_id: table.id, base, view, rows, footprint: Footprint::new(), has_counterparts: false };
+        let mut pairs =
+            Self { base_id: table.id, base, view, rows, footprint: Footprint::new(), has_counterparts: false };
         for row in &pairs.rows {
             let fetch = pairs.fetch_of(row);
             pairs.footprint.entry(row.key.clone()).or_default().insert(fetch);

@@ -110,7 +110,7 @@ fn sent_values(index: &View, key: &Key, base: TableId, statement: &Statement) ->
 /// The error for a second row with this `key`. `cause` is the base table and the statement, from cluster version 5.
 pub(super) fn duplicate(index: &View, key: &Key, cause: Option<(TableId, &Statement)>) -> Error {
     let mut message =
-        format!("duplicate value in unique index {}: another row has it; nothing was written", index.name);
+        format!("{} {}: another row has it; nothing was written", crate::Rejection::Duplicate.prefix(), index.name);
     let sent = cause.and_then(|(base, statement)| sent_values(index, key, base, statement)).unwrap_or_default();
     if !sent.is_empty() {
         message += &format!(" ({})", sent.join(", "));

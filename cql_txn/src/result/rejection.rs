@@ -21,8 +21,13 @@ pub enum Rejection {
 impl Rejection {
     /// The cause of an error from [`crate::decode_result`], if it is one of these.
     pub fn of(error: &Error) -> Option<Self> {
+        if error.class == Class::Invalid { Self::of_invalid(&error.message) } else { None }
+    }
+
+    /// Like [`Self::of`], for the message of an error of the class Invalid.
+    pub fn of_invalid(message: &str) -> Option<Self> {
         let all = [Self::Conflict, Self::Duplicate, Self::BuildDuplicates, Self::WrongGuess];
-        all.into_iter().find(|cause| error.class == Class::Invalid && error.message.starts_with(cause.prefix()))
+        all.into_iter().find(|cause| message.starts_with(cause.prefix()))
     }
 
     /// The start of its message, which is a part of the format of results.

@@ -177,8 +177,17 @@ impl Error {
     /// Whether an interactive transaction has failed because another one changed what it had read. It wrote nothing, and
     /// may run again from its start.
     pub fn is_conflict(&self) -> bool {
-        self.server()
-            .is_some_and(|error| error.code == ErrorCode::Invalid && error.message.starts_with("transaction conflict:"))
+        self.rejection() == Some(cql_txn::Rejection::Conflict)
+    }
+
+    /// Whether a write has failed because another row has its value in a unique index. Nothing was written.
+    pub fn is_duplicate(&self) -> bool {
+        self.rejection() == Some(cql_txn::Rejection::Duplicate)
+    }
+
+    fn rejection(&self) -> Option<cql_txn::Rejection> {
+        let error = self.server().filter(|error| error.code == ErrorCode::Invalid)?;
+        cql_txn::Rejection::of_invalid(&error.message)
     }
 
     /// Whether the failed request may have been applied.

@@ -5,6 +5,7 @@
 use crate::backend::Reason;
 use crate::error::Error;
 use crate::wire::Reader;
+use cql_txn::Rejection;
 use protocol::{TxnId, TxnTrace};
 
 /// A request with this key, with any value, gets the transaction's trace in the response payload.
@@ -13,6 +14,10 @@ const TRACE_KEY: &str = "accord.trace";
 const REQUEST_ID_KEY: &str = "accord.request_id";
 /// A request with this key or a trace gets the branches that its transaction has taken, under the same key.
 const BRANCHES_KEY: &str = "accord.branches";
+/// A request with this key or a trace gets the [code of its error](error_code), under the same key.
+const ERROR_CODE_KEY: &str = "accord.error_code";
+pub(crate) const CONFLICT: (&str, &[u8]) = (ERROR_CODE_KEY, b"conflict");
+const DUPLICATE: (&str, &[u8]) = (ERROR_CODE_KEY, b"duplicate");
 /// The state of an interactive transaction, in both directions. START TRANSACTION takes any other value.
 pub(crate) const TRANSACTION_KEY: &str = "accord.transaction";
 /// A ROLLBACK with this key, with any value, fails with a conflict if COMMIT would.
@@ -41,6 +46,8 @@ pub(crate) struct RequestOptions {
     pub(crate) trace: bool,
     /// Whether to return the branches, even without a trace.
     pub(crate) branches: bool,
+    /// See [`ERROR_CODE_KEY`].
+    pub(crate) error_code: bool,
     /// See [`CHECK_READS_KEY`].
     pub(crate) checks_reads: bool,
     /// See [`NO_SPECULATION_KEY`].
@@ -61,6 +68,7 @@ pub(crate) fn read<'a>(reader: &mut Reader<'a>) -> Result<(RequestOptions, Optio
         let value = reader.bytes("custom payload value")?;
         asked.trace |= key == TRACE_KEY;
         asked.branches |= key == BRANCHES_KEY;
+        asked.error_code |= key == ERROR_CODE_KEY;
         asked.checks_reads |= key == CHECK_READS_KEY;
         asked.never_speculates |= key == NO_SPECULATION_KEY;
         if key == TRANSACTION_KEY {
@@ -71,6 +79,19 @@ pub(crate) fn read<'a>(reader: &mut Reader<'a>) -> Result<(RequestOptions, Optio
         }
     }
     Ok((asked, transaction))
+}
+
+/// The entry that tells the cause of `error`, if it has a code and the client has asked for that.
+pub(crate) fn error_code(asked: RequestOptions, error: &Error) -> Option<(&'static str, &'static [u8])> {
+    let Error::Invalid(message) = error else { return None };
+    if !asked.error_code && !asked.trace {
+        return None;
+    }
+    match Rejection::of_invalid(message)? {
+        Rejection::Conflict => Some(CONFLICT),
+        Rejection::Duplicate => Some(DUPLICATE),
+        Rejection::BuildDuplicates | Rejection::WrongGuess => None,
+    }
 }
 
 fn request_id(value: Option<&[u8]>) -> Result<[u8; 16], Error> {

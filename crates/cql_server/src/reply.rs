@@ -360,6 +360,9 @@ impl Reply {
 
     fn send_error(&self, error: &Error) {
         let mut entries = self.trace.entries();
+        if let Some(code) = crate::payload::error_code(self.asked, error) {
+            entries.push(code);
+        }
         if self.marks_errors {
             entries.push((crate::payload::TRANSACTION_KEY, LOST_STATE));
         }

@@ -162,7 +162,7 @@ impl Session {
             }
             attempted => attempted,
         };
-        self.conclude(header.stream, body.len(), attempted, |session| session.error_prefix(header, body))
+        self.conclude(header.stream, body.len(), attempted, |session, error| session.error_prefix(header, body, error))
     }
 
     /// Returns the node's schema and records whether it is current. The flag is read first, because a refresh that
@@ -189,7 +189,7 @@ impl Session {
         stream: i16,
         bytes: usize,
         attempted: Result<Step, Error>,
-        error_prefix: impl FnOnce(&Self) -> Prefix<'static>,
+        error_prefix: impl FnOnce(&Self, &Error) -> Prefix<'static>,
     ) -> Step {
         match attempted {
             Ok(step) => step,
@@ -198,7 +198,7 @@ impl Session {
                     self.metadata.record_unprepared();
                 }
                 self.server.security().audit_request(&self.outbox, None, Some(&error));
-                heavy::refuse(&self.server, &self.outbox, stream, bytes, error_prefix(self), error);
+                heavy::refuse(&self.server, &self.outbox, stream, bytes, error_prefix(self, &error), error);
                 // An error during the handshake closes the connection. Later errors leave the framing intact.
                 let must_close = !self.is_open() || self.is_replaced && self.outbox.in_flight() == 0;
                 if must_close { Step::Close } else { Step::Continue }

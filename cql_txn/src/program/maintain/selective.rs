@@ -92,7 +92,8 @@ impl<'m> Maintenance<'m> {
             self.image.need_outlines(row.key, &row.name);
         }
         let before = BaseRow::of(base, row.key, row.before.clone(), true)?;
-        let after = BaseRow::of(base, row.key, self.image.cells(row.key, &row.name, &row.selection, row.is_fetched)?, true)?;
+        let after =
+            BaseRow::of(base, row.key, self.image.cells(row.key, &row.name, &row.selection, row.is_fetched)?, true)?;
         for view in &base.views {
             match super::rows_in(view, before.as_ref(), after.as_ref())? {
                 (old, new) if before.as_ref().is_some_and(|row| row.may_have_lost_entry(view)) && old == new => {
@@ -213,7 +214,9 @@ impl<'m> Maintenance<'m> {
         let deciding = base.deciding_for_views();
         self.image.need_row(key, name, &deciding, false);
         let piece = self.image.need_cells(key, Fetch::Piece(name.clone(), start.clone()), &base.filling());
-        let Some(row) = BaseRow::of(base, key, self.image.cells(key, name, &deciding, true)?, true)? else { return Ok(None) };
+        let Some(row) = BaseRow::of(base, key, self.image.cells(key, name, &deciding, true)?, true)? else {
+            return Ok(None);
+        };
         // If the key has changed since the guess, the writer has added the whole row.
         let Some((target, outline)) = row.in_view(view)?.filter(|(key, _)| self.image.is_declared(key)) else {
             return Ok(None);

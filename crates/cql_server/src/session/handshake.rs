@@ -107,7 +107,7 @@ impl Session {
             (self.stage, self.user) = (Stage::Open, Some(user));
             Step::Opened
         });
-        self.conclude(stream, 0, opened, |_| Prefix::NONE)
+        self.conclude(stream, 0, opened, |_, _| Prefix::NONE)
     }
 
     /// The error for a request that arrives before the handshake is done.

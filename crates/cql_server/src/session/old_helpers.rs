@@ -6,7 +6,7 @@
 use super::Session;
 use crate::envelope::{Header, Prefix, flag};
 use crate::error::Error;
-use crate::payload::{self, RequestOptions, TRANSACTION_KEY};
+use crate::payload::{self, CONFLICT, RequestOptions, TRANSACTION_KEY};
 use crate::reply::Reply;
 use crate::wire::Reader;
 
@@ -56,12 +56,19 @@ impl Session {
     }
 
     /// The prefix of the error for a request that is refused before it has a [`Reply`].
-    pub(super) fn error_prefix(&self, header: &Header, body: &[u8]) -> Prefix<'static> {
+    pub(super) fn error_prefix(&self, header: &Header, body: &[u8], error: &Error) -> Prefix<'static> {
         if header.flags & flag::PAYLOAD != 0
             && let Ok((asked, Some(_))) = payload::read(&mut Reader::new(body))
-            && self.may_mix_responses(asked)
         {
-            return Prefix { payload: &[(TRANSACTION_KEY, LOST_STATE)], ..Prefix::NONE };
+            const LOST: (&str, &[u8]) = (TRANSACTION_KEY, LOST_STATE);
+            let is_conflict = payload::error_code(asked, error) == Some(CONFLICT);
+            let payload: &[_] = match (self.may_mix_responses(asked), is_conflict) {
+                (true, true) => &[CONFLICT, LOST],
+                (true, false) => &[LOST],
+                (false, true) => &[CONFLICT],
+                (false, false) => &[],
+            };
+            return Prefix { payload, ..Prefix::NONE };
         }
         Prefix::NONE
     }
