@@ -242,6 +242,11 @@ fn the_new_kinds_wait_for_cluster_version_5() {
         world.version = V5;
         world.build(create);
     }
+    for text in ["ALTER TABLE t RENAME p TO q", "TRUNCATE t", "CREATE UNIQUE INDEX ON t (a)"] {
+        world.ok(text);
+        let (_, write) = world.writes.last().unwrap();
+        assert_eq!(cql_txn::SchemaLog::open(write).unwrap().version_of_changes(), None, "0.4.0 must not replay {text}");
+    }
 }
 
 /// `UPDATE=1` rewrites the file; review the diff.

@@ -299,11 +299,12 @@ fn the_feed_has_each_row_before_and_after() {
 #[test]
 fn the_format_of_a_program_is_pinned() {
     let mut world = with(&[VIEW, INDEX]);
+    world.version = ClusterVersion::V4;
     world.ok("ALTER TABLE t WITH cdc = true AND cdc_row_images = true");
     world.ok("INSERT INTO t (p, c, g, v) VALUES (1, 2, 3, 4) USING TIMESTAMP 5");
     let text = "BEGIN TRANSACTION LET r = (SELECT * FROM t WHERE v = 4); UPDATE t SET g = 6 WHERE p = r.p AND c = r.c; \
                 DELETE FROM t WHERE p = 1 AND c > r.g; COMMIT TRANSACTION";
-    let bound = world.prepare(text).unwrap().bind(&[], &world.schema()).unwrap();
+    let bound = world.prepare(text).unwrap().bind_at(&[], None, &world.schema(), world.version).unwrap();
     let mut guesser = Guesser::new(*bound.program.unwrap(), 0, 100);
     let mut lines = String::new();
     world.writes.clear();

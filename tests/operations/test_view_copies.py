@@ -1,6 +1,5 @@
 """Tests on processes that restores and the import carry materialized views and unique indexes."""
 
-import csv
 import json
 import shutil
 
@@ -91,7 +90,7 @@ class ViewCopyTest(CaptureTest):
         self.assertIn("objects and grants to create: 0", self.box.run(*copy))
 
         def described(nodes: Nodes) -> str:
-            return "\n".join(row[-1] for row in csv.reader(f"{it}\n" for it in nodes.cql("DESCRIBE TABLE k.t")))
+            return self.box.run("cql", *nodes.contacts(), "--no-footer", "-e", "DESCRIBE TABLE k.t")
 
         for nodes, keyspace in ((old, "k"), (old, "restored"), (new, "k")):
             self.assertEqual(nodes.cql(f"SELECT * FROM {keyspace}.v"), ["1,1.0", "1,1.00"])

@@ -89,7 +89,7 @@ class ViewMetadataTest(OperationsTest):
             return (future.custom_payload or {}).get(ERROR_CODE)
 
         asked = {ERROR_CODE: b""}
-        rival = "INSERT INTO k.t (p, v, n) VALUES (2, 'ANN', 7)"
+        rival = "INSERT INTO k.t (p, v, n) VALUES (2, 'ANN', 7) IF NOT EXISTS"
         state = {STATE: b""}
         for text in ("START TRANSACTION", "SELECT * FROM k.t WHERE p = 3", "DELETE FROM k.t WHERE p = 4"):
             state = session.execute(text, custom_payload=state).response_future.custom_payload
@@ -99,11 +99,13 @@ class ViewMetadataTest(OperationsTest):
         for payload in (state, {STATE: b"lost"}):
             self.assertEqual(code_of("COMMIT", asked | payload), b"conflict")
         self.assertEqual([code_of(rival, {}), code_of("SELECT * FROM k.none", asked)], [None, None])
+        self.assertRaisesRegex(InvalidRequest, 'n = 7, v = "ANN"', session.execute, rival, trace=True)
+        self.assertNotIn("ANN", str(session.execute("SELECT activity FROM system_traces.events").all()))
 
         def shows_value() -> bool:
             for _ in range(20):
                 code_of(rival, {})
-            return r'n = 7, v = \"ann\"' in get(nodes.metrics_port(1), "/console/cluster/overview")[1]
+            return r"n = 7, v = \"ann\"" in get(nodes.metrics_port(1), "/console/cluster/overview")[1]
 
         wait_until("the console names the hot value", shows_value)
 

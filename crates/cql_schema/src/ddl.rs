@@ -379,7 +379,10 @@ impl Ddl {
         let bytes = rmp_serde::to_vec(ddl).expect("encoding a DDL statement into a vector cannot fail");
         // A change to a type changes all its uses, so it can grow the schema far more than the log.
         // Version 5 writes a snapshot too: the backup commands of 0.4.0 can read that, and it keeps nothing of the old log.
-        let is_logged = cluster >= ClusterVersion::V3 && version < DDL_V5 && !matches!(self, Self::AlterType { .. });
+        let is_logged = cluster >= ClusterVersion::V3
+            && version < DDL_V5
+            && !matches!(self, Self::AlterType { .. })
+            && !self.meets_view_of_v5(schema);
         let version = if is_logged { version | DDL_LOGGED } else { version };
         Ok(Blob { kind: crate::BLOB_DDL, version, bytes: bytes.into() })
     }

@@ -5,6 +5,7 @@
 use crate::error::Error;
 use crate::wire::truncate;
 use cql_txn::Moment;
+use cql_txn::Rejection;
 use cql_txn::roles::Actor;
 use protocol::message::{TraceEvent, TraceSession};
 use protocol::{TxnId, TxnTrace};
@@ -131,7 +132,14 @@ pub(crate) struct TraceDetails {
 impl TraceDetails {
     /// The [`Self::summary`] of a response that is a result, or this error.
     pub(crate) fn summary_of(error: Option<&Error>) -> String {
-        error.map_or_else(|| "answered".to_owned(), |error| format!("refused: {error}"))
+        match error {
+            None => "answered".to_owned(),
+            // Other roles may read a trace, and the message ends with bound values.
+            Some(Error::Invalid(message)) if Rejection::of_invalid(message) == Some(Rejection::Duplicate) => {
+                format!("refused: {}", message.split(':').next().unwrap_or_default())
+            }
+            Some(error) => format!("refused: {error}"),
+        }
     }
 }
 

@@ -26,6 +26,18 @@ impl Ddl {
         }
     }
 
+    /// Whether its table has a view of version 5, beside which a backup command of 0.4.0 would replay it wrongly.
+    pub(super) fn meets_view_of_v5(&self, schema: &Schema) -> bool {
+        let (Self::AlterTable { keyspace, name, .. }
+        | Self::Truncate { keyspace, name }
+        | Self::View { keyspace, base: Some(name), .. }) = self
+        else {
+            return false;
+        };
+        let Some(base) = schema.table(keyspace, name) else { return false };
+        schema.keyspaces[keyspace].views_of(base).any(|(view, _)| view.is_view_of_v5())
+    }
+
     /// The form that the statement takes at cluster version 5, if that differs.
     pub(super) fn at_v5(&self, schema: &Schema) -> Option<Self> {
         let mut ddl = self.dropping_at(0).unwrap_or_else(|| self.clone());
