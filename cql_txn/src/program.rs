@@ -14,10 +14,10 @@
 //! ```
 
 mod builder;
-mod driver;
 mod cells;
 mod claims;
 mod column_filter;
+mod driver;
 mod duplicates;
 mod fetch;
 mod followers;
@@ -32,8 +32,8 @@ mod unique;
 mod view_row;
 
 pub use builder::{Awaited, BuildTask, Builder, TaskResult};
-pub use driver::{Aborted, Driver, DriverAction, DriverOptions, TxnAnswer};
 pub(crate) use column_filter::{ColumnFilter, ColumnTest};
+pub use driver::{Aborted, Driver, DriverAction, DriverOptions, TxnAnswer};
 pub use duplicates::{duplicates_in, read_duplicates};
 pub(crate) use fetch::{read_after, reader};
 pub(crate) use followers::{Followers, KeyFilter};

@@ -157,6 +157,7 @@ impl Cluster {
                     self.run_all(&table.definition(&name, shape)).await;
                     if table.has_views() {
                         views::build(self, &name, shape).await;
+                        views::drop_unused_column(self, &name, shape).await;
                     }
                 });
             }

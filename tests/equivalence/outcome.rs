@@ -79,7 +79,7 @@ fn cells(columns: &[Column], row: Row<'_>, context: Context) -> Vec<Cell> {
         };
         match name.as_str() {
             // Only some paths write it, and a failed IF NOT EXISTS returns it.
-            super::views::UNIQUE => Cell::Value(None),
+            super::views::UNIQUE | super::views::TENANT | super::views::LOGIN => Cell::Value(None),
             "id" => Cell::Partition(numbers(kind, raw)[0].map(|id| id - context.id)),
             _ if name.starts_with("writetime(") => times(&write_time),
             _ if name.starts_with("ttl(") => times(&life),

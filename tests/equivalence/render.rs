@@ -2,7 +2,7 @@
 
 use super::path::{Companion, Wrap};
 use super::statement::{Access, Body, Case, Guard, Kind, Mutation, Partitions, Select, Statement};
-use super::views::UNIQUE;
+use super::views::{LOGIN, TENANT, UNIQUE};
 
 /// Where a case runs.
 pub(super) struct Place<'a> {
@@ -55,8 +55,8 @@ impl Place<'_> {
             names.extend(case.shape.clustering.iter().take(mutation.rows.len()).map(|column| column.name.as_str()));
             names.extend(mutation.parts.iter().map(|part| case.shape.columns[part.column].name.as_str()));
             let key = self.key_values(self.id_of(mutation.partitions));
-            let unique = self.unique_value(mutation).map(|value| value.to_string());
-            names.extend(unique.as_ref().map(|_| UNIQUE));
+            let unique = self.unique_value(mutation).map(|value| format!("{value}, 7, 'Änn{value}'"));
+            names.extend(unique.iter().flat_map(|_| [UNIQUE, TENANT, LOGIN]));
             let mut values = vec![key.as_str()];
             values.extend(mutation.rows.iter().map(String::as_str));
             values.extend(parts);

@@ -203,6 +203,7 @@ impl Shape {
         }
         if !self.has_counters {
             columns.push(format!("{} bigint", super::views::UNIQUE));
+            columns.push(format!("{} int, {} text", super::views::TENANT, super::views::LOGIN));
             columns.push(format!("spare blob{}", static_if(!self.clustering.is_empty())));
         }
         let mut options = options.to_owned();

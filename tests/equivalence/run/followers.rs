@@ -7,7 +7,7 @@ use crate::equivalence::outcome::{Cell, Context, Outcome};
 use crate::equivalence::statement::{Partitions, Phase, Statement};
 use crate::equivalence::times::now;
 use crate::equivalence::types::Domain;
-use crate::equivalence::views::{UNIQUE, View, views_of};
+use crate::equivalence::views::{LOGIN, TENANT, UNIQUE, View, by_login, has_login_index, views_of};
 use client::decode_int;
 use std::collections::BTreeSet;
 
@@ -55,14 +55,16 @@ impl Run<'_> {
             let name = &self.case().shape.columns[*column].name;
             selectors += &match view.regular {
                 _ if self.is_in_transaction() => format!(", {name}"),
-                // In the view, a value expires no later than the key.
-                Some(_) => format!(", {name}, writetime({name})"),
-                None => format!(", {name}, writetime({name}), ttl({name})"),
+                None if view.filter.is_empty() => format!(", {name}, writetime({name}), ttl({name})"),
+                // In the view, a value expires no later than those that the key and the filter need.
+                _ => format!(", {name}, writetime({name})"),
             };
         }
         let table = &self.place.table;
         let partitions = self.place.restriction(Partitions::Both, &[]);
-        let mut expected = self.query(cluster, &format!("SELECT {selectors} FROM {table} WHERE {partitions}")).await?;
+        let filter = if view.filter.is_empty() { String::new() } else { format!("{} ALLOW FILTERING", view.filter) };
+        let mut expected =
+            self.query(cluster, &format!("SELECT {selectors} FROM {table} WHERE {partitions}{filter}")).await?;
         if let Outcome::Rows(_, rows) = &mut expected {
             rows.retain(|row| !row[..view.key.len()].contains(&Cell::Value(None)));
         }
@@ -93,19 +95,26 @@ impl Run<'_> {
         let filter = format!("{UNIQUE} >= {value} AND {UNIQUE} <= {value} ALLOW FILTERING");
         let expected =
             self.query(cluster, &format!("SELECT {key} FROM {table} WHERE {partitions} AND {filter}")).await?;
-        let text = format!("SELECT {key} FROM {table} WHERE {UNIQUE} = {value}");
-        let found = self.query(cluster, &text).await?;
-        self.expect_rows(&text, &expected, &found, Proof::UniqueLookup);
-
         let mut rival = self.place.key_values(-self.place.id);
         rival.extend(shape.clustering.iter().map(|column| format!(", {}", column.domain.literals[0])));
-        let text = format!("INSERT INTO {table} ({key}, {UNIQUE}) VALUES ({rival}, {value})");
-        let is_taken = match self.query(cluster, &text).await {
-            Err(error) if !error.contains("duplicate value in unique index") => return Err(error),
-            inserted => inserted.is_err(),
-        };
-        if is_taken != expected.has_rows() {
-            self.fault.get_or_insert(format!("{text} is wrongly {}", if is_taken { "refused" } else { "accepted" }));
+        let mut indexes = vec![(format!("{UNIQUE} = {value}"), UNIQUE.to_owned(), value.to_string())];
+        if has_login_index(shape) {
+            indexes.push((by_login(value), format!("{TENANT}, {LOGIN}"), format!("7, 'äNn{value}'")));
+        }
+        for (lookup, columns, values) in indexes {
+            let text = format!("SELECT {key} FROM {table} WHERE {lookup}");
+            let found = self.query(cluster, &text).await?;
+            self.expect_rows(&text, &expected, &found, Proof::UniqueLookup);
+
+            let text = format!("INSERT INTO {table} ({key}, {columns}) VALUES ({rival}, {values})");
+            let is_taken = match self.query(cluster, &text).await {
+                Err(error) if !error.contains("duplicate value in unique index") => return Err(error),
+                inserted => inserted.is_err(),
+            };
+            if is_taken != expected.has_rows() {
+                self.fault
+                    .get_or_insert(format!("{text} is wrongly {}", if is_taken { "refused" } else { "accepted" }));
+            }
         }
         Ok(())
     }
