@@ -176,8 +176,10 @@ impl Semantics for CqlSemantics {
         member::read_after(body, key, data, write)
     }
 
-    fn compose(&self, first: &[u8], second: &[u8]) -> Option<Vec<u8>> {
-        captured::compose(first, second)
+    fn compose(&self, body: &Blob, first: &[u8], second: &[u8]) -> Option<Vec<u8>> {
+        // An older body must be deferred where its release would defer it.
+        let is_new = body.kind == BodyKind::Program.tag() && layout_of(body.version) == program::LAYOUT_2;
+        captured::compose(first, second, is_new)
     }
 
     fn of_member(&self, table: TableId, write: Bytes, index: usize) -> Bytes {

@@ -88,10 +88,10 @@ pub(crate) fn of_member(write: Bytes, index: usize) -> Bytes {
 }
 
 /// Like [`super::compose`], for writes that may be captured.
-pub(crate) fn compose(first: &[u8], second: &[u8]) -> Option<Vec<u8>> {
+pub(crate) fn compose(first: &[u8], second: &[u8], merges_rows: bool) -> Option<Vec<u8>> {
     let (mut parts, first) = open(first)?;
     let (later, second) = open(second)?;
-    let composed = super::compose(first, second)?;
+    let composed = super::compose(first, second, merges_rows)?;
     parts.extend(later);
     Some(if parts.is_empty() { composed } else { encode(&parts, &composed) })
 }
@@ -106,9 +106,9 @@ mod tests {
         let first = wrap(&write(5));
         let second = of_member(wrap(&write(6)), 7);
         assert_eq!(*second, [&[3, 1, 7, 10][..], &write(6)].concat());
-        let both = compose(&first, &second).unwrap();
+        let both = compose(&first, &second, false).unwrap();
         assert_eq!(both, [&[3, 2, 0, 10][..], &write(5), &[7, 10], &write(6), &write(6)].concat());
-        assert_eq!(effective(&compose(&first, &write(8)).unwrap()), Some(&write(8)[..]));
-        assert_eq!(compose(&write(5), &write(6)).unwrap(), write(6));
+        assert_eq!(effective(&compose(&first, &write(8), false).unwrap()), Some(&write(8)[..]));
+        assert_eq!(compose(&write(5), &write(6), false).unwrap(), write(6));
     }
 }

@@ -1,9 +1,14 @@
 //! Takes encoded writes apart by row, and composes two that execute at one time.
 
+use super::image::flatten;
 use super::write::{DELETED, LIVE, LIVE_SHOWN, RETAINED};
 use super::{Cell, EXPIRES, Retention};
 use cql_value::encoding::{Reader, put_bytes, put_count};
+use protocol::{Bytes, Timestamp};
 use smallvec::SmallVec;
+
+/// The start of a write without range tombstones.
+const ROWS_ONLY: [u8; 2] = [2, 0];
 
 /// The changes of an encoded write to one row.
 pub(crate) struct WrittenRow<'a> {
@@ -52,6 +57,26 @@ impl<'a> WrittenRow<'a> {
         self.cells.iter().find(|cell| cell.column == column)?.value
     }
 
+    /// Whether it has a tombstone that takes effect by comparing write times.
+    fn retains(&self) -> bool {
+        self.head[0] & RETAINED != 0 || self.cells.iter().any(|cell| cell.value.is_none() && cell.expiry.is_some())
+    }
+
+    /// Appends the effect of this and then `later`, which may delete the row or change elements.
+    fn put_merged(&self, later: &Self, out: &mut Vec<u8>) -> Option<()> {
+        if self.retains() || later.retains() {
+            return None;
+        }
+        let writes = [self, later].map(|row| {
+            let mut write = ROWS_ONLY.to_vec();
+            row.put(&mut write);
+            Bytes::from(write)
+        });
+        // Only retained tombstones would depend on the time.
+        out.extend_from_slice(flatten(&writes, Timestamp::NONE)?.strip_prefix(&ROWS_ONLY)?);
+        Some(())
+    }
+
     fn then(mut self, later: Self) -> Option<Self> {
         if !self.only_assigns() || !later.only_assigns() {
             return None;
@@ -70,8 +95,8 @@ pub(crate) fn written_rows(write: &[u8]) -> Option<SmallVec<[WrittenRow<'_>; 2]>
     std::iter::from_fn(|| (!from.is_empty()).then(|| WrittenRow::take(&mut from))).collect()
 }
 
-/// See [`protocol::Semantics::compose`].
-pub(crate) fn compose(first: &[u8], second: &[u8]) -> Option<Vec<u8>> {
+/// See [`protocol::Semantics::compose`]. Without `merges_rows`, both may only assign columns in a row that they share.
+pub(crate) fn compose(first: &[u8], second: &[u8], merges_rows: bool) -> Option<Vec<u8>> {
     let mut earlier = written_rows(first)?.into_iter().peekable();
     let later = written_rows(second)?;
     let mut out = Vec::with_capacity(first.len() + second.len());
@@ -81,6 +106,9 @@ pub(crate) fn compose(first: &[u8], second: &[u8]) -> Option<Vec<u8>> {
             before.put(&mut out);
         }
         match earlier.next_if(|other| other.clustering == row.clustering) {
+            Some(same) if merges_rows && !(same.only_assigns() && row.only_assigns()) => {
+                same.put_merged(&row, &mut out)?
+            }
             Some(same) => same.then(row)?.put(&mut out),
             None => row.put(&mut out),
         }

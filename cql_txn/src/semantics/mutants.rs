@@ -74,11 +74,11 @@ impl Semantics for MutantSemantics {
         }
     }
 
-    fn compose(&self, first: &[u8], second: &[u8]) -> Option<Vec<u8>> {
+    fn compose(&self, body: &Blob, first: &[u8], second: &[u8]) -> Option<Vec<u8>> {
         if self.0 == Mutant::FirstMemberWins {
-            CqlSemantics.compose(second, first)
+            CqlSemantics.compose(body, second, first)
         } else {
-            CqlSemantics.compose(first, second)
+            CqlSemantics.compose(body, first, second)
         }
     }
 

@@ -161,8 +161,8 @@ impl<L: Semantics> Semantics for WithMetadata<L> {
         self.0.read_after(body, key, data, write)
     }
 
-    fn compose(&self, first: &[u8], second: &[u8]) -> Option<Vec<u8>> {
-        self.0.compose(first, second)
+    fn compose(&self, body: &Blob, first: &[u8], second: &[u8]) -> Option<Vec<u8>> {
+        self.0.compose(body, first, second)
     }
 
     fn of_member(&self, table: TableId, write: Bytes, index: usize) -> Bytes {

@@ -306,7 +306,7 @@ impl<'a> Bundle<'a> {
                 inputs.extend(read.map(|read| (key.clone(), read)));
             }
             let execution = (inputs.len() == own.len()).then(|| language.execute(body, id, at, &inputs));
-            match execution.and_then(|execution| add_writes(language, (member, execution), data, &mut written)) {
+            match execution.and_then(|execution| add_writes(language, (member, body, execution), data, &mut written)) {
                 Some(result) => {
                     out.push(1);
                     put_blob(&mut out, &result);
@@ -322,7 +322,7 @@ impl<'a> Bundle<'a> {
 /// Adds all of a member's writes to `written` and returns its result, or adds none.
 fn add_writes(
     language: &dyn Semantics,
-    (member, execution): (usize, Execution),
+    (member, body, execution): (usize, &Blob, Execution),
     data: &[(Key, Bytes)],
     written: &mut [Option<Bytes>],
 ) -> Option<Blob> {
@@ -335,7 +335,7 @@ fn add_writes(
         let index = data.binary_search_by(|(known, _)| known.cmp(&key)).ok()?;
         let write = language.of_member(key.table, write, member);
         composed.push(match &written[index] {
-            Some(earlier) => (index, language.compose(earlier, &write)?.into()),
+            Some(earlier) => (index, language.compose(body, earlier, &write)?.into()),
             None => (index, write),
         });
     }

@@ -131,8 +131,8 @@ pub trait Semantics: Send + Sync + 'static {
         None
     }
 
-    /// One write with the effect of `first` and then `second`; `None` if they need two execution times.
-    fn compose(&self, _first: &[u8], _second: &[u8]) -> Option<Vec<u8>> {
+    /// One write with the effect of `first` and then `second`, which `body` has made; `None` if they need two execution times.
+    fn compose(&self, _body: &Blob, _first: &[u8], _second: &[u8]) -> Option<Vec<u8>> {
         None
     }
 

@@ -115,7 +115,7 @@ impl Semantics for ListAppend {
     }
 
     /// A bundle appends at most two numbers to a list, so that some members are deferred.
-    fn compose(&self, first: &[u8], second: &[u8]) -> Option<Vec<u8>> {
+    fn compose(&self, _body: &Blob, first: &[u8], second: &[u8]) -> Option<Vec<u8>> {
         (first.len() < 8).then(|| [first, second].concat())
     }
 
