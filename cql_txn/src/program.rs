@@ -15,8 +15,10 @@
 
 mod builder;
 mod cells;
+mod claimant;
 mod claims;
 mod column_filter;
+pub mod contention;
 mod driver;
 mod duplicates;
 mod fetch;
@@ -32,6 +34,7 @@ mod unique;
 mod view_row;
 
 pub use builder::{Awaited, BuildTask, Builder, TaskResult};
+pub use claimant::Interactive;
 pub(crate) use column_filter::{ColumnFilter, ColumnTest};
 pub use driver::{Aborted, Driver, DriverAction, DriverOptions, TxnAnswer};
 pub use duplicates::{duplicates_in, read_duplicates};

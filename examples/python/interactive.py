@@ -79,8 +79,9 @@ def without_speculation(statement: Any) -> Any:
 class Transaction:
     """One attempt. After a failed statement it cannot commit."""
 
-    def __init__(self, session: Session) -> None:
+    def __init__(self, session: Session, attempt: int = 1) -> None:
         self.session = session
+        self.attempt = attempt
         self.state = b""
         self.failure: Exception | None = None
         self.lock = threading.Lock()
@@ -106,7 +107,8 @@ class Transaction:
             return result
 
     def _payload(self) -> dict[str, bytes]:
-        return {STATE: self.state, "accord.no_speculation": b"1"}
+        # The nodes let a transaction go first that has lost several times.
+        return {STATE: self.state, "accord.attempt": str(self.attempt).encode(), "accord.no_speculation": b"1"}
 
     def _end(self) -> Exception | None:
         with self.lock:
@@ -150,7 +152,7 @@ def transact(session: Session, body: Callable[[Transaction], T], attempts: int =
     attempt = 1
     while True:
         try:
-            txn = Transaction(session)
+            txn = Transaction(session, attempt)
             try:
                 result = body(txn)
             except Exception:

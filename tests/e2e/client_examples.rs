@@ -14,6 +14,8 @@ use crate::e2e::cluster::{TempDir, WAIT_TIMEOUT};
 use client::{RequestOptions, Session, SessionOptions, int};
 use node::LocalCluster;
 use settings::Config;
+use std::time::Duration;
+use tokio::time::timeout;
 
 async fn balance(session: &Session, id: i32) -> Option<i64> {
     let select = "SELECT balance FROM demo.wallets WHERE id = ?";
@@ -37,6 +39,21 @@ async fn an_error_from_inconsistent_reads_is_not_returned(session: &Session) {
     assert_eq!(audit.await.expect_err("the closure fails").to_string(), "the total is 200");
 }
 
+/// Each attempt gives a rival's write the time to get between its read and its COMMIT.
+async fn a_transaction_that_keeps_losing_gets_its_turn(session: &Session) {
+    let attempts = session.transaction(|txn| async move {
+        txn.query("SELECT balance FROM demo.wallets WHERE id = 4", &[]).await?;
+        let rival = format!("UPDATE demo.wallets SET balance = {} WHERE id = 4", txn.attempt());
+        let options = RequestOptions::default();
+        if let Ok(written) = timeout(Duration::from_millis(100), session.query(&rival, &[], &options)).await {
+            written?;
+        }
+        txn.query("UPDATE demo.wallets SET balance = 0 WHERE id = 4", &[]).await?;
+        Ok::<_, client::Error>(txn.attempt())
+    });
+    assert!(attempts.await.expect("it commits") <= 10);
+}
+
 #[tokio::test]
 async fn the_examples_transfer_once_page_and_follow_the_feed() {
     node::abort_on_panic_of_a_node();
@@ -55,6 +72,7 @@ async fn the_examples_transfer_once_page_and_follow_the_feed() {
     bookings.sort();
     assert_eq!(bookings, ["seat 1", "seat 2", "the flight is full"]);
     an_error_from_inconsistent_reads_is_not_returned(&session).await;
+    a_transaction_that_keeps_losing_gets_its_turn(&session).await;
 
     assert_eq!(paging::run(&session).await.expect("paging"), Vec::from_iter(0..10));
 

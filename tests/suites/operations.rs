@@ -3,6 +3,7 @@
 use super::{run, unittest};
 
 python_suites! { unittest, "needs tests/drivers/install python":
+    contention = "tests.operations.test_contention",
     import = "tests.operations.test_import",
     interactive = "tests.operations.test_interactive",
     view_bundles = "tests.operations.test_view_bundles",

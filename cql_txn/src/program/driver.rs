@@ -1,5 +1,7 @@
 //! Runs one program to its end. The client port, the node's own writes and the simulator only perform its actions.
 
+use super::claimant::{Claimant, Interactive};
+use super::contention::{Owner, SharedClaims};
 use super::{Guesser, Program, Verdict};
 use crate::Bound;
 use cql_schema::{Pause, Schema};
@@ -23,15 +25,19 @@ pub struct DriverOptions {
     pub timeout: Micros,
     /// Spreads the pauses of programs that miss together.
     pub seed: u64,
+    /// Present for a statement or the COMMIT of an interactive transaction.
+    pub transaction: Option<Interactive>,
 }
 
 /// What the caller of [`Driver::next_action`] must do.
 #[derive(Debug)]
 pub enum DriverAction {
-    /// Run this transaction, and call [`Driver::on_answer`].
+    /// Run this transaction for the [`Driver::owner`], and call [`Driver::on_answer`].
     Submit(Bound),
-    /// Ask again after this time.
+    /// Ask again after this time, which may be zero.
     Sleep(Micros),
+    /// Ask again once the claims wake this owner, or after this time.
+    Wait(Owner, Micros),
     /// Give the client the answer of the last transaction.
     Report,
     /// Give the client this result, which has needed no transaction.
@@ -60,6 +66,8 @@ pub enum Aborted {
     Paused(Pause),
     /// A scouting read had no answer.
     ScoutLost,
+    /// It has waited for a claim until the deadline.
+    Crowded,
     /// The deadline has passed, after this many misses.
     OutOfTime(u32),
 }
@@ -76,6 +84,7 @@ impl fmt::Display for Aborted {
             Self::Invalid(error) => f.write_str(&error.message),
             Self::Paused(pause) => f.write_str(pause.reason()),
             Self::ScoutLost => f.write_str("the read of the transaction's keys timed out"),
+            Self::Crowded => f.write_str("the time ran out while waiting for other transactions on the same rows"),
             Self::OutOfTime(misses) => {
                 write!(f, "the time ran out while looking for the transaction's keys (wrong guesses: {misses})")
             }
@@ -86,6 +95,7 @@ impl fmt::Display for Aborted {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Stage {
     Guessing,
+    AwaitingClaim,
     InFlight,
     /// The next guess follows after a random time up to this one.
     BackingOff(Micros),
@@ -98,8 +108,9 @@ enum Stage {
 
 /// The state machine. Its times count from its creation.
 #[derive(Debug)]
-pub struct Driver {
+pub struct Driver<C: SharedClaims> {
     guesser: Guesser,
+    claimant: Option<Claimant<C>>,
     stage: Stage,
     /// No transaction but the first starts after it.
     deadline: Micros,
@@ -108,10 +119,11 @@ pub struct Driver {
     attempts: u32,
 }
 
-impl Driver {
-    /// A driver that has not run any transaction.
-    pub fn new(program: Program, options: DriverOptions) -> Self {
+impl<C: SharedClaims> Driver<C> {
+    /// A driver that has not run any transaction. Without `claims`, only random pauses help against contention.
+    pub fn new(program: Program, options: DriverOptions, claims: Option<C>) -> Self {
         Self {
+            claimant: claims.map(|claims| Claimant::new(claims, options.transaction, program.kind())),
             guesser: Guesser::new(program, options.schema_version, options.keys_max),
             stage: Stage::Guessing,
             // The last transaction needs time too.
@@ -125,6 +137,16 @@ impl Driver {
     /// The state of its guess.
     pub fn guesser(&self) -> &Guesser {
         &self.guesser
+    }
+
+    /// See [`super::contention::Claims::enter`].
+    pub fn owner(&self) -> Option<Owner> {
+        self.claimant.as_ref()?.owner()
+    }
+
+    /// The claims for which it may wait.
+    pub fn claims(&self) -> Option<&C> {
+        self.claimant.as_ref().map(Claimant::claims)
     }
 
     /// How many reads have looked for the program's keys.
@@ -142,6 +164,7 @@ impl Driver {
         // An error leaves the driver ended.
         let (stage, action) = match std::mem::replace(&mut self.stage, Stage::Ended) {
             Stage::Guessing => self.guess(now, schema)?,
+            Stage::AwaitingClaim => self.await_claim(now)?,
             Stage::BackingOff(most) => (Stage::Guessing, DriverAction::Sleep(self.random_below(most))),
             // Replicas refuse the keys of a view that they know to be dropped.
             Stage::Refused => (Stage::AwaitingSchema, DriverAction::Sleep(SCHEMA_WAIT)),
@@ -165,8 +188,38 @@ impl Driver {
             }
             None => {}
         }
+        if let Some(claimant) = &mut self.claimant
+            && claimant.before_guess(now, &self.guesser)?
+        {
+            return self.await_claim(now);
+        }
         let bound = self.guesser.next_txn()?;
+        if let Some(claimant) = &mut self.claimant {
+            if let Some(footprints) = self.guesser.take_shares() {
+                claimant.share(footprints);
+            }
+            if claimant.before_submit(&bound, &self.guesser)? {
+                return self.await_claim(now);
+            }
+        }
         Ok(self.submit(bound))
+    }
+
+    fn await_claim(&mut self, now: Micros) -> Result<(Stage, DriverAction), Aborted> {
+        let claimant = self.claimant.as_mut().expect("only a claimant waits");
+        // A trial is of use even without a claim.
+        let deadline = if claimant.is_trial() { Micros(self.deadline.0 / 3 * 2) } else { self.deadline };
+        match claimant.take_admission(now) {
+            Some(admission) => self.guesser.restart(admission, !claimant.is_trial()),
+            None if now < deadline => {
+                let owner = claimant.owner().expect("it has asked");
+                return Ok((Stage::AwaitingClaim, DriverAction::Wait(owner, deadline - now)));
+            }
+            None if claimant.is_trial() => self.claimant = None,
+            None => return Err(Aborted::Crowded),
+        }
+        // The caller may want the guess on another thread.
+        Ok((Stage::Guessing, DriverAction::Sleep(Micros(0))))
     }
 
     fn submit(&mut self, bound: Bound) -> (Stage, DriverAction) {
@@ -195,15 +248,30 @@ impl Driver {
                     invariant!(!was_scout, "the rows of a scout never reach the client");
                     Stage::Answered
                 }
-                Verdict::Again(Micros(0)) => Stage::Guessing,
-                Verdict::Again(pause) => Stage::BackingOff(pause),
+                Verdict::Again(_) if was_scout => Stage::Guessing,
+                Verdict::Again(pause) => self.on_miss(pause),
             },
+            // The partitions of another member may be to blame.
+            _ if self.guesser.dismiss_convoy() => {
+                invariant!(was_scout, "a leader's attempt follows the guess of its convoy");
+                Stage::Guessing
+            }
             TxnAnswer::Refused => Stage::Refused,
             TxnAnswer::Unknown if was_scout => return Err(Aborted::ScoutLost),
             TxnAnswer::Unknown | TxnAnswer::Failed => Stage::Answered,
         };
         invariant!(self.guesser.misses() <= self.attempts, "only an attempt can miss");
         Ok(())
+    }
+
+    fn on_miss(&mut self, pause: Micros) -> Stage {
+        match &mut self.claimant {
+            // A first guess without any rows is wrong for every INSERT over an existing row.
+            Some(claimant) if claimant.has_joined() || self.scouts + self.attempts > 1 => claimant.on_loss(),
+            None if pause > Micros(0) => return Stage::BackingOff(pause),
+            _ => {}
+        }
+        Stage::Guessing
     }
 
     fn random_below(&mut self, most: Micros) -> Micros {

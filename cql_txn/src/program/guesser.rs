@@ -3,6 +3,7 @@
 //! It has one transaction in flight at a time, and only the last can have an effect.
 
 use super::Program;
+use super::contention::{Admission, KeySet};
 use super::fetch::{Fetch, Footprint};
 use super::image::Image;
 use super::run::Run;
@@ -13,6 +14,7 @@ use cql_value::Type;
 use cql_value::error::{At, Error};
 use protocol::{Blob, Key, Micros};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// The most rounds of scouting before an attempt, and the most data that they keep.
 const ROUNDS_MAX: u32 = 64;
@@ -25,6 +27,8 @@ const PAUSE_MIN: Micros = Micros::from_millis(1);
 const PAUSE_MAX: Micros = Micros::from_millis(128);
 /// A guess on this many bytes may take milliseconds.
 const COSTLY_BYTES: usize = 128 << 10;
+/// A larger program runs in no convoy.
+const MEMBER_BYTES_MAX: usize = 8 << 10;
 
 const ADVICE: &str = "each changed row is read whole and changes up to two partitions of each view or unique index, so \
                       write or delete fewer rows at a time";
@@ -55,6 +59,12 @@ pub struct Guesser {
     /// What the missed attempts have needed.
     needed: Footprint,
     misses: u32,
+    /// The footprint of the next attempt, if it needs no guess.
+    given: Option<Footprint>,
+    /// The programs for which it is guessing, starting with its own. Empty unless it leads a convoy.
+    convoy: Vec<Arc<Program>>,
+    /// See [`Self::take_shares`].
+    shares: Option<Vec<Footprint>>,
 }
 
 /// The data of one key, and the fetches that it answers.
@@ -130,6 +140,9 @@ impl Guesser {
             rounds: 0,
             needed,
             misses: 0,
+            given: None,
+            convoy: Vec::new(),
+            shares: None,
         }
     }
 
@@ -151,6 +164,8 @@ impl Guesser {
         if has_changed {
             // It may have keys of a dropped view.
             self.needed.clear();
+            self.given = None;
+            self.dismiss_convoy();
         }
         Ok(has_changed)
     }
@@ -167,7 +182,8 @@ impl Guesser {
 
     /// Whether [`Self::next_txn`] may take more than a few milliseconds.
     pub fn is_costly(&self) -> bool {
-        let bytes = self.program.bytes() + self.held_bytes();
+        let members: usize = self.convoy.iter().map(|member| member.bytes()).sum();
+        let bytes = self.program.bytes() + members + self.held_bytes();
         bytes > if self.program.is_metered() { COSTLY_BYTES / 8 } else { COSTLY_BYTES }
     }
 
@@ -181,25 +197,115 @@ impl Guesser {
         self.misses
     }
 
+    /// Whether other transactions can change its footprint.
+    pub(super) fn may_miss(&self) -> bool {
+        self.is_scouting() || !self.program.work.followers.is_empty()
+    }
+
+    /// The partitions that it reads whatever their rows are.
+    pub(super) fn first_keys(&self) -> Result<KeySet, Error> {
+        Ok(KeySet::of(self.program.guess(image_of(&[], true)?).take_decisive().keys()))
+    }
+
+    /// The partitions that its missed attempts have read, or should have.
+    pub(super) fn missed_keys(&self) -> KeySet {
+        KeySet::of(self.needed.iter().filter(|(_, fetches)| !fetches.is_empty()).map(|(key, _)| key))
+    }
+
+    /// Its program, if another guesser may guess for it.
+    pub(super) fn for_convoy(&self) -> Option<Arc<Program>> {
+        let program = &self.program;
+        let is_small = program.native.is_none() && !program.is_metered() && program.bytes() <= MEMBER_BYTES_MAX;
+        is_small.then(|| Arc::new(program.clone()))
+    }
+
+    /// Drops the rows that it has seen before its wait for a claim.
+    pub(super) fn restart(&mut self, admission: Admission, scouts_all: bool) {
+        self.scouted.clear();
+        self.rounds = 0;
+        self.given = None;
+        self.scouts_all |= scouts_all;
+        match admission {
+            Admission::Alone => {}
+            Admission::Lead(programs) => self.convoy = programs,
+            Admission::Follow(footprint) => self.given = Some(footprint),
+        }
+    }
+
+    /// Once a leader has finished guessing: the footprints of the other members, or none if it has failed.
+    pub(super) fn take_shares(&mut self) -> Option<Vec<Footprint>> {
+        self.shares.take()
+    }
+
+    /// Goes on alone. Returns whether it was guessing for a convoy.
+    pub(super) fn dismiss_convoy(&mut self) -> bool {
+        if self.convoy.is_empty() {
+            return false;
+        }
+        self.convoy.clear();
+        self.shares = Some(Vec::new());
+        self.restart(Admission::Alone, true);
+        true
+    }
+
+    /// Guesses each member of the convoy after the writes of those before it. Returns what must be scouted first.
+    fn guess_convoy(&mut self) -> Result<Option<Footprint>, Error> {
+        let mut image = image_of(&self.scouted, true)?;
+        let mut lacking = Footprint::new();
+        let mut footprints = Vec::new();
+        for member in &self.convoy {
+            let mut run = Run::new(&member.work, None, image);
+            for step in &member.work.steps {
+                drop(run.step(step, true));
+            }
+            image = run.image;
+            join(&mut lacking, image.take_decisive());
+            footprints.push(image.take_footprint());
+        }
+        if lacking.is_empty() {
+            self.convoy.clear();
+            self.given = Some(footprints.remove(0));
+            self.shares = Some(footprints);
+        } else if self.may_scout() && lacking.len() <= self.keys_max {
+            return Ok(Some(lacking));
+        } else {
+            self.dismiss_convoy();
+        }
+        Ok(None)
+    }
+
+    fn may_scout(&self) -> bool {
+        self.rounds < ROUNDS_MAX && self.held_bytes() < SCOUTED_BYTES_MAX
+    }
+
+    fn scout(&mut self, lacking: Footprint) -> Bound {
+        self.rounds += 1;
+        self.program.scout(self.scouting.insert(lacking))
+    }
+
     /// The next transaction. It has an [immediate result](Bound::immediate_result) if it needs no key.
     pub fn next_txn(&mut self) -> Result<Bound, Error> {
         if let Some(pause) = self.pause() {
             return Err(Error::invalid(At::NOWHERE, pause.reason()));
         }
         self.scouting = None;
-        // A miss has seen newer rows than any scout, but only the first wrong key of each chain. So the two take turns.
-        let mut footprint = if self.misses % 2 == 1 && !self.needed.is_empty() {
-            self.needed.clone()
+        if !self.convoy.is_empty()
+            && let Some(lacking) = self.guess_convoy()?
+        {
+            return Ok(self.scout(lacking));
+        }
+        let mut footprint = if let Some(given) = self.given.take() {
+            given
         } else {
             let mut image = self.program.guess(image_of(&self.scouted, self.scouts_all || self.misses > 0)?);
             let lacking = image.take_decisive();
-            if !lacking.is_empty() && self.rounds < ROUNDS_MAX && self.held_bytes() < SCOUTED_BYTES_MAX {
-                self.rounds += 1;
+            if !lacking.is_empty() && self.may_scout() {
                 self.check_keys(&lacking)?;
-                return Ok(self.program.scout(self.scouting.insert(lacking)));
+                return Ok(self.scout(lacking));
             }
             let mut footprint = image.into_footprint();
-            if footprint.len() + self.needed.len() < self.keys_max {
+            if footprint.len() + self.needed.keys().filter(|key| !footprint.contains_key(*key)).count() < self.keys_max
+            {
                 join(&mut footprint, self.needed.clone());
             }
             footprint
@@ -237,8 +343,12 @@ impl Guesser {
     /// Takes the result of the last transaction. After an error the program has had no effect.
     pub fn on_result(&mut self, result: &Blob) -> Result<Verdict, Error> {
         if let Some(footprint) = self.scouting.take() {
-            let data = scouted(footprint, result).map_err(|error| self.with_advice(error))?;
-            self.scouted.extend(data);
+            match scouted(footprint, result) {
+                Ok(data) => self.scouted.extend(data),
+                // The rows of all members together may exceed a limit.
+                Err(_) if self.dismiss_convoy() => {}
+                Err(error) => return Err(self.with_advice(error)),
+            }
             return Ok(Verdict::Again(Micros(0)));
         }
         let Some(footprint) = result::missed_footprint(result) else { return Ok(Verdict::Done) };
@@ -249,6 +359,8 @@ impl Guesser {
         }
         join(&mut self.needed, footprint);
         self.misses += 1;
+        // A miss has seen newer rows than any scout, but only the first wrong key of each chain. So the two take turns.
+        self.given = (self.misses % 2 == 1).then(|| self.needed.clone());
         // Of the programs that change one row's key at once, only one succeeds. Pauses thin out the others.
         let pause = if self.misses % 2 == 1 { Micros(0) } else { Micros(PAUSE_MIN.0 << (self.misses / 2).min(16)) };
         Ok(Verdict::Again(pause.min(PAUSE_MAX)))

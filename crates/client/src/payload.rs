@@ -13,6 +13,8 @@ pub const TXN_ID_KEY: &str = "accord.txn_id";
 pub const BRANCHES_KEY: &str = "accord.branches";
 /// The state of an interactive transaction, in both directions. [`crate::Session::transaction`] carries it.
 pub const TRANSACTION_KEY: &str = "accord.transaction";
+/// The number of a transaction's attempt, in decimal. The nodes let one go first that has lost several times.
+pub(crate) const ATTEMPT_KEY: &str = "accord.attempt";
 /// Makes ROLLBACK report a conflict if the transaction's reads are no longer valid. The value is ignored.
 pub(crate) const CHECK_READS_KEY: &str = "accord.check_reads";
 

@@ -9,7 +9,7 @@ use tokio::time::sleep;
 
 use crate::column::Column;
 use crate::error::{Class, Error};
-use crate::payload::{CHECK_READS_KEY, Payload, TRANSACTION_KEY};
+use crate::payload::{ATTEMPT_KEY, CHECK_READS_KEY, Payload, TRANSACTION_KEY};
 use crate::request::RequestOptions;
 use crate::response::{Answer, Response};
 use crate::retry::{COMMIT_RETRY_TIME, CommitRetries, backoff, definite_if_function_failed, is_transient};
@@ -134,7 +134,8 @@ impl Transaction {
         }
         // This stays if the caller drops the future.
         progress.failure = Some(Error::misuse("one of its statements was cancelled, so it cannot commit"));
-        let options = carrying(progress.state.clone(), Payload::branches());
+        let payload = Payload::branches().with(ATTEMPT_KEY, self.attempt.to_string().into_bytes());
+        let options = carrying(progress.state.clone(), payload);
         let outcome = match prepared {
             Some(statement) => self.session.execute(statement, values, &options).await,
             None => self.session.query(text, values, &options).await,

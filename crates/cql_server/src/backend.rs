@@ -5,6 +5,7 @@
 
 use crate::error::Error;
 use crate::security::Security;
+use cql_txn::program::contention::Owner;
 use cql_txn::{Bound, Schema};
 use protocol::message::{ListKeys, RangeRead, TraceSession};
 use protocol::{Blob, ClusterVersion, Key, NodeId, TableId, TxnId, TxnKind, TxnTrace, Waits};
@@ -28,13 +29,24 @@ pub struct NewTxn {
     pub quorum: Option<QuorumOptions>,
     /// For DDL: the id and replication group of the quorum table that it makes transactional.
     pub leaves_quorum: Option<(TableId, u8)>,
+    /// The claims of this owner do not hold it back.
+    pub owner: Option<Owner>,
 }
 
 impl NewTxn {
     /// A write that the node itself starts.
     pub fn write(keys: Vec<Key>, body: Blob) -> Self {
         let kind = TxnKind::Write;
-        Self { kind, ephemeral_candidate: false, keys, body, wants_trace: false, quorum: None, leaves_quorum: None }
+        Self {
+            kind,
+            ephemeral_candidate: false,
+            keys,
+            body,
+            wants_trace: false,
+            quorum: None,
+            leaves_quorum: None,
+            owner: None,
+        }
     }
 }
 
@@ -78,7 +90,7 @@ impl NewTxn {
     /// The transaction that runs `bound` through Accord.
     pub fn of(bound: Bound, wants_trace: bool) -> Self {
         let Bound { kind, ephemeral_candidate, keys, body, .. } = bound;
-        Self { kind, ephemeral_candidate, keys, body, wants_trace, quorum: None, leaves_quorum: None }
+        Self { kind, ephemeral_candidate, keys, body, wants_trace, quorum: None, leaves_quorum: None, owner: None }
     }
 }
 
@@ -309,6 +321,11 @@ pub trait Backend: 'static {
     /// Whether much data of earlier transactions still waits for the disk or for a peer.
     fn is_congested(&self) -> bool {
         false
+    }
+
+    /// The node's claims, if its cluster has them.
+    fn claims(&self) -> Option<crate::NodeClaims> {
+        None
     }
 
     /// Coordinates `txn` and calls `answer` once.

@@ -1,12 +1,13 @@
 //! Performs the actions of a program's [`Driver`] for a client.
 
-use crate::backend::{Answer, Reason};
+use crate::backend::{Answer, NewTxn, Reason};
+use crate::claims::NodeClaims;
 use crate::error::Error;
 use crate::heavy;
 use crate::holding::Holding;
 use crate::reply::{Reply, dropped};
 use crate::server::Server;
-use cql_txn::program::{Aborted, Driver, DriverAction, DriverOptions, Program, TxnAnswer};
+use cql_txn::program::{Aborted, Driver, DriverAction, DriverOptions, Interactive, Program, TxnAnswer};
 use cql_txn::{TxnResult, decode_result};
 use protocol::{Blob, Micros};
 use std::rc::Rc;
@@ -33,7 +34,9 @@ impl From<Aborted> for Error {
     fn from(aborted: Aborted) -> Self {
         match aborted {
             Aborted::Invalid(error) => error.into(),
-            Aborted::Paused(_) | Aborted::ScoutLost | Aborted::OutOfTime(_) => safe_to_retry(&aborted.to_string()),
+            Aborted::Paused(_) | Aborted::ScoutLost | Aborted::Crowded | Aborted::OutOfTime(_) => {
+                safe_to_retry(&aborted.to_string())
+            }
         }
     }
 }
@@ -41,7 +44,7 @@ impl From<Aborted> for Error {
 /// Runs `program`, which was bound for the schema of this version, and answers its client.
 pub(crate) fn begin(server: Rc<Server>, mut reply: Reply, program: Program, schema_version: u64) {
     drop(spawn_local(async move {
-        match run(&server, &mut reply, program, schema_version).await {
+        match run(&server, &mut reply, program, schema_version, None).await {
             Ok((_, result)) => reply.deliver_result(result),
             Err(error) => reply.deliver_error(&error),
         }
@@ -63,6 +66,7 @@ pub(crate) async fn run(
     reply: &mut Reply,
     program: Program,
     schema_version: u64,
+    transaction: Option<Interactive>,
 ) -> Result<(Blob, TxnResult), Error> {
     let began = Instant::now();
     let options = DriverOptions {
@@ -70,8 +74,9 @@ pub(crate) async fn run(
         keys_max: server.config().txn_keys_max,
         timeout: micros(server.config().wait_max.saturating_sub(reply.waited)),
         seed: server.backend().now_us(),
+        transaction,
     };
-    let mut driver = Driver::new(program, options);
+    let mut driver = Driver::new(program, options, server.backend().claims());
     let mut last = None;
     loop {
         let action;
@@ -80,7 +85,7 @@ pub(crate) async fn run(
             DriverAction::Submit(bound) => {
                 server.check_size(&bound)?;
                 let kind = bound.kind;
-                let txn = reply.txn(bound);
+                let txn = NewTxn { owner: driver.owner(), ..reply.txn(bound) };
                 let (sender, receiver) = oneshot::channel();
                 // It may hold many rows.
                 drop(last.take());
@@ -89,6 +94,8 @@ pub(crate) async fn run(
                 driver.on_answer(answer.for_driver())?;
                 last = Some((answer, txn_trace));
             }
+            DriverAction::Wait(owner, most) => driver.claims().expect("it waits for them").wait(owner, most).await,
+            DriverAction::Sleep(Micros(0)) => {}
             DriverAction::Sleep(time) => sleep(Duration::from_micros(time.0)).await,
             DriverAction::Return(result) => return Ok((result.clone(), decode_result(&result)?)),
             DriverAction::Report => {
@@ -109,9 +116,9 @@ fn micros(time: Duration) -> Micros {
 async fn next_action(
     server: &Rc<Server>,
     reply: &Reply,
-    mut driver: Driver,
+    mut driver: Driver<NodeClaims>,
     began: Instant,
-) -> Result<(DriverAction, Driver), Error> {
+) -> Result<(DriverAction, Driver<NodeClaims>), Error> {
     // Rows that have no memory to wait in are used here, which slows the reads that would bring more.
     let holding = driver.is_costly().then(|| Holding::new(server, None));
     let holding = holding.filter(|holding| holding.add(driver.guesser().held_bytes()));

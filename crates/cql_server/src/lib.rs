@@ -13,6 +13,7 @@ mod admission;
 mod backend;
 mod batch;
 mod cache;
+mod claims;
 mod client_metadata;
 mod clients;
 mod closed_columns;
@@ -66,6 +67,7 @@ pub use backend::{
     Answer, Answered, Backend, Field, Form, Listed, NewTxn, NodeInfo, QuorumOptions, Reason, SizeTable, TxnOutcome,
     VirtualRow, VirtualTable,
 };
+pub use claims::{ClaimsHost, NodeClaims};
 pub use clients::ClientInfo;
 pub use config::PortConfig;
 pub use error::{Error, Shortfall, WriteType};

@@ -24,6 +24,8 @@ pub(crate) const TRANSACTION_KEY: &str = "accord.transaction";
 const CHECK_READS_KEY: &str = "accord.check_reads";
 /// With this key, a client of the Python driver says that speculative execution is off for the request.
 const NO_SPECULATION_KEY: &str = "accord.no_speculation";
+/// The number of the attempt of an interactive transaction, in decimal and from 1.
+const ATTEMPT_KEY: &str = "accord.attempt";
 /// For a program: the reads that have looked for its keys, and the attempts that had the wrong ones.
 const KEY_READS_KEY: &str = "accord.key_reads";
 const WRONG_GUESSES_KEY: &str = "accord.wrong_guesses";
@@ -52,6 +54,8 @@ pub(crate) struct RequestOptions {
     pub(crate) checks_reads: bool,
     /// See [`NO_SPECULATION_KEY`].
     pub(crate) never_speculates: bool,
+    /// The attempts before this one; see [`ATTEMPT_KEY`].
+    pub(crate) losses: u8,
     /// Whether to record a session in `system_traces`. The envelope's tracing flag sets this.
     pub(crate) session: bool,
     /// All requests with this id execute their transaction at most once in total.
@@ -74,6 +78,9 @@ pub(crate) fn read<'a>(reader: &mut Reader<'a>) -> Result<(RequestOptions, Optio
         if key == TRANSACTION_KEY {
             transaction = Some(value.unwrap_or_default());
         }
+        if key == ATTEMPT_KEY {
+            asked.losses = losses(value.unwrap_or_default());
+        }
         if key == REQUEST_ID_KEY {
             asked.request_id = Some(request_id(value)?);
         }
@@ -92,6 +99,12 @@ pub(crate) fn error_code(asked: RequestOptions, error: &Error) -> Option<(&'stat
         Rejection::Duplicate => Some(DUPLICATE),
         Rejection::BuildDuplicates | Rejection::WrongGuess => None,
     }
+}
+
+/// The value is only advice, and earlier releases accepted any, so a malformed one counts as the first attempt.
+fn losses(attempt: &[u8]) -> u8 {
+    let attempt: u64 = std::str::from_utf8(attempt).ok().and_then(|text| text.parse().ok()).unwrap_or(1);
+    attempt.saturating_sub(1).try_into().unwrap_or(u8::MAX)
 }
 
 fn request_id(value: Option<&[u8]>) -> Result<[u8; 16], Error> {

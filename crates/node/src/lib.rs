@@ -12,6 +12,7 @@
 
 mod backups;
 mod checks;
+mod claims;
 mod clients;
 pub mod clock;
 pub mod entropy;

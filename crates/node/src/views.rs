@@ -87,8 +87,14 @@ impl Worker {
         let began = self.time.now().mono;
         let config = &self.view.config;
         let timeout = Micros(config.timeouts.client_deadline.as_micros().try_into().unwrap_or(u64::MAX));
-        let options = DriverOptions { schema_version, keys_max: config.limits.txn_keys_max, timeout, seed: began.0 };
-        let mut driver = Driver::new(program, options);
+        let options = DriverOptions {
+            schema_version,
+            keys_max: config.limits.txn_keys_max,
+            timeout,
+            seed: began.0,
+            transaction: None,
+        };
+        let mut driver = Driver::new(program, options, self.claims.handle());
         let mut last = None;
         loop {
             let action = driver.next_action(self.time.now().mono - began, &self.view.schema.load())?;
@@ -98,6 +104,8 @@ impl Worker {
                     let Some((answer, _)) = &last else { return Ok(None) };
                     driver.on_answer(answer.for_driver())?;
                 }
+                DriverAction::Wait(owner, most) => driver.claims().expect("it waits for them").wait(owner, most).await,
+                DriverAction::Sleep(Micros(0)) => {}
                 DriverAction::Sleep(time) => sleep(Duration::from_micros(time.0)).await,
                 DriverAction::Report => return Ok(last),
                 DriverAction::Return(_) => unreachable!("the program has the keys of its native body"),

@@ -11,6 +11,7 @@ import (
 	"reflect"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -38,6 +39,7 @@ type Txn struct {
 	ctx     context.Context
 	session *gocql.Session
 	options []func(*gocql.Query)
+	attempt int
 	mutex   sync.Mutex
 	state   []byte
 	failure error
@@ -47,7 +49,7 @@ type Txn struct {
 // The options are applied to each query, for example to set a policy for speculative execution.
 func Run(ctx context.Context, session *gocql.Session, body func(*Txn) error, options ...func(*gocql.Query)) error {
 	for attempt := 1; ; attempt++ {
-		txn := &Txn{ctx: ctx, session: session, options: options}
+		txn := &Txn{ctx: ctx, session: session, options: options, attempt: attempt}
 		bodyErr := txn.Exec("START TRANSACTION")
 		if bodyErr == nil {
 			bodyErr = body(txn)
@@ -99,8 +101,10 @@ func (t *Txn) query(statement string, values ...any) *gocql.Query {
 	for _, option := range t.options {
 		option(query)
 	}
+	// The nodes let a transaction go first that has lost several times.
+	payload := map[string][]byte{stateKey: t.state, "accord.attempt": []byte(strconv.Itoa(t.attempt))}
 	// The columns of a statement with IF depend on its outcome, so only the response can name them.
-	return query.NoSkipMetadata().CustomPayload(map[string][]byte{stateKey: t.state})
+	return query.NoSkipMetadata().CustomPayload(payload)
 }
 
 // finish returns nil if the result of the body stands.

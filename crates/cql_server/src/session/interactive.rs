@@ -12,6 +12,8 @@ use crate::{guessing, heavy};
 use access::User;
 use cql_txn::ast::Control;
 use cql_txn::interactive::{Context, Transaction, Trial, needs_of_dry_run};
+use cql_txn::program::Interactive;
+use cql_txn::program::contention::SharedClaims;
 use cql_txn::{Once, Outcome, Schema, TxnResult, Value};
 use protocol::{Blob, ClusterVersion, TxnKind};
 use std::rc::Rc;
@@ -40,6 +42,12 @@ fn only_rows() -> Error {
     Error::Invalid("an interactive transaction can only read and write the rows of transactional tables".into())
 }
 
+fn end_claims(server: &Server, id: [u8; 16]) {
+    if let Some(claims) = server.backend().claims() {
+        claims.finish_transaction(id);
+    }
+}
+
 /// One request of a transaction.
 struct Request {
     server: Rc<Server>,
@@ -47,6 +55,7 @@ struct Request {
     statement: Arc<Statement>,
     schema: Arc<Schema>,
     purpose: Purpose,
+    interactive: Interactive,
 }
 
 /// The result of a request, and its encoding if a program has run.
@@ -85,6 +94,9 @@ impl Session {
             Plan::Control(Control::Start) => return self.start_transaction(statement, state, manner),
             Plan::Control(Control::Commit) if state == COMMITTED_STATE => return self.confirm(statement, manner),
             Plan::Control(Control::Rollback) if !manner.asked.checks_reads && state != COMMITTED_STATE => {
+                if let Ok(transaction) = Transaction::decode(state) {
+                    end_claims(&self.server, transaction.id());
+                }
                 return self.confirm(statement, manner);
             }
             _ => refuse_marker(state)?,
@@ -129,9 +141,16 @@ impl Session {
             statement: Arc::clone(statement),
             schema: self.server.backend().schema(),
             purpose,
+            interactive: Interactive { id: transaction.id(), losses: manner.asked.losses.into() },
         };
         drop(spawn_local(async move {
-            match request.run(&mut reply, transaction).await {
+            let result = request.run(&mut reply, transaction).await;
+            // After an error most clients drop the state without a word.
+            let has_succeeded = result.as_ref().is_ok_and(|result| !matches!(result.outcome, Outcome::Rejected(_)));
+            if !has_succeeded || !matches!(purpose, Purpose::Statement) {
+                end_claims(&request.server, request.interactive.id);
+            }
+            match result {
                 Ok(result) => reply.deliver_result(result),
                 Err(error) => reply.deliver_error(&error),
             }
@@ -217,7 +236,8 @@ impl Request {
             program.set_once(once);
         }
         reply.projection = projection;
-        let (encoded, result) = guessing::run(&self.server, reply, program, self.schema.version).await?;
+        let interactive = (!matches!(self.purpose, Purpose::Check)).then_some(self.interactive);
+        let (encoded, result) = guessing::run(&self.server, reply, program, self.schema.version, interactive).await?;
         Ok((transaction, (Some(encoded), result)))
     }
 

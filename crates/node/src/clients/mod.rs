@@ -64,8 +64,7 @@ pub(crate) fn serve(
     listener: Option<TcpListener>,
     serving: mpsc::Sender<()>,
 ) {
-    let proxy =
-        Rc::new(NodeProxy::new(Arc::clone(&parts.view), Arc::clone(&parts.workers), Arc::clone(&parts.log), index));
+    let proxy = Rc::new(NodeProxy::new(parts, index));
     let port = ClientPort::in_group(Arc::clone(&parts.port), index, Rc::clone(&proxy) as _);
     let port = listener.into_iter().fold(port, ClientPort::with_listener);
     let port = port.with_tls(parts.view.tls.as_ref().and_then(|tls| tls.clients.clone()));

@@ -2,9 +2,10 @@
 
 use super::answers::reason;
 use super::view::ClusterView;
+use crate::claims::ClaimService;
 use crate::clients::backend::NodeBackend;
 use crate::storage::log::NodeLog;
-use crate::workers::{Batcher, ToWorker, Worker, Workers};
+use crate::workers::{Batcher, Parts, ToWorker, Worker, Workers};
 use cql_server::{
     Answer, Answered, Backend, Caller, Error, Listed, NewTxn, NodeInfo, PortHandle, QuorumOptions, Reason, Security,
     TxnOutcome, VirtualRow, VirtualTable,
@@ -43,6 +44,7 @@ pub(crate) enum ToPort {
 pub(super) struct NodeProxy {
     view: Arc<ClusterView>,
     workers: Arc<Workers>,
+    claims: Arc<ClaimService>,
     log: Arc<NodeLog>,
     index: usize,
     to_workers: Rc<Batcher<ToWorker>>,
@@ -56,12 +58,13 @@ pub(super) struct NodeProxy {
 type Relayed = Box<dyn FnOnce(Vec<u8>)>;
 
 impl NodeProxy {
-    pub(super) fn new(view: Arc<ClusterView>, workers: Arc<Workers>, log: Arc<NodeLog>, index: usize) -> Self {
-        let to_workers = Batcher::start(workers.handles.iter().map(|worker| worker.to_worker.clone()));
+    pub(super) fn new(parts: &Parts, index: usize) -> Self {
+        let to_workers = Batcher::start(parts.workers.handles.iter().map(|worker| worker.to_worker.clone()));
         Self {
-            view,
-            workers,
-            log,
+            view: Arc::clone(&parts.view),
+            workers: Arc::clone(&parts.workers),
+            claims: Arc::clone(&parts.claims),
+            log: Arc::clone(&parts.log),
             index,
             to_workers,
             last: Cell::new(0),
@@ -207,8 +210,21 @@ impl Backend for NodeProxy {
             || self.view.links.all().values().any(|link| link.queued_bytes() > 2 * CONGESTED_BYTES)
     }
 
+    fn claims(&self) -> Option<cql_server::NodeClaims> {
+        self.claims.handle()
+    }
+
     fn submit(&self, txn: NewTxn, answer: Answered) {
         let number = self.next_number();
+        if self.claims.may_hold(&txn) {
+            let tracked = self.claims.submit((self.index, number), txn);
+            let answer = move |outcome, txn_trace| {
+                drop(tracked);
+                answer(outcome, txn_trace);
+            };
+            self.waiting.borrow_mut().insert(number, Box::new(answer));
+            return;
+        }
         let home = match txn.keys.first() {
             _ if txn.leaves_quorum.is_some() => 0,
             Some(key) if txn.quorum.is_some() => quorum::Slices::new(self.workers.handles.len()).of_key(key),

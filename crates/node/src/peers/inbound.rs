@@ -132,6 +132,8 @@ impl Inbound for InboundHandler {
             } else if votes && bytes.starts_with(&REFUSAL_PREFIX) {
                 let notice = bytes.to_vec();
                 self.on_node(move |node| node.health.peer_refusals.take(from, &notice, node.time.now().mono));
+            } else if votes && bytes.starts_with(&cql_txn::program::contention::PREFIX) {
+                self.worker.claims.take(from, bytes);
             } else if row_limit::is_notice(bytes) {
                 self.worker.quorum.row_limit.take(from, !votes, bytes);
             } else if votes && bytes.starts_with(&check::wire::PREFIX) {

@@ -164,6 +164,7 @@ impl QuorumService {
             wants_trace: false,
             quorum: None,
             leaves_quorum: None,
+            owner: None,
         };
         if txn.body.kind == cql_txn::BodyKind::Register.tag() {
             return worker.submit(txn, move |answer, _| then(verdict_of(answer)));

@@ -367,6 +367,7 @@ impl NodeBase {
             spawn_local(crate::feeds::keep_retention(Rc::clone(backend), Arc::clone(&self.rows))),
             spawn_local(crate::backups::reports::keep(Rc::clone(backend), Files::new(&self.data_dir))),
             spawn_local(crate::mode_change::run_copier(Rc::clone(backend))),
+            spawn_local(Arc::clone(&backend.worker.claims).run_timers()),
             spawn_local(crate::views::run_builder(Rc::clone(backend))),
             spawn_local(crate::checks::schedule::keep_record(Rc::clone(backend), Files::new(&self.data_dir))),
             spawn_local(crate::checks::schedule::run(Rc::clone(backend))),

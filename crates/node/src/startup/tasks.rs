@@ -242,6 +242,7 @@ fn no_op_schema_txn(backend: &NodeBackend) -> Option<NewTxn> {
     Some(NewTxn {
         quorum: None,
         leaves_quorum: None,
+        owner: None,
         // A write would be rejected while the disk is full.
         kind: TxnKind::Read,
         ephemeral_candidate: false,

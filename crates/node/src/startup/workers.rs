@@ -5,6 +5,7 @@ use super::ports::Port;
 use super::security;
 use crate::Error;
 use crate::Fatal;
+use crate::claims::ClaimService;
 use crate::clients::backend::NodeBackend;
 use crate::clients::{self, ClusterView, Names};
 use crate::peers::links::Links;
@@ -55,9 +56,11 @@ impl NodeBase {
         };
         let (workers, mailboxes) =
             Workers::new(self.clocks.len(), self.layout.slices(), Arc::clone(&self.cluster.topology));
+        let view = Arc::new(view);
         let parts = Parts {
+            claims: ClaimService::new(Arc::clone(&view), Arc::clone(&workers), Arc::clone(&self.admission)),
             workers,
-            view: Arc::new(view),
+            view,
             clocks: self.clocks.clone(),
             time: self.time,
             layout: self.layout.clone(),

@@ -1,6 +1,7 @@
 //! Starts the actors and tasks of one worker.
 
 use super::{Batcher, ToWorker, Worker, Workers};
+use crate::claims::ClaimService;
 use crate::clients::{ClusterView, ToPort};
 use crate::clock::Clock;
 use crate::memory::RecentBlocks;
@@ -47,6 +48,7 @@ pub(crate) struct Mailboxes {
 pub(crate) struct Parts {
     pub(crate) workers: Arc<Workers>,
     pub(crate) view: Arc<ClusterView>,
+    pub(crate) claims: Arc<ClaimService>,
     pub(crate) clocks: Vec<Arc<NodeClock>>,
     pub(crate) time: Clock,
     pub(crate) layout: Layout,
@@ -109,6 +111,7 @@ impl Parts {
             view: Arc::clone(view),
             switch,
             quorum,
+            claims: Arc::clone(&self.claims),
             routes: Default::default(),
             request_queue,
             to_ports: Batcher::start(workers.handles.iter().map(|worker| worker.to_port.clone())),

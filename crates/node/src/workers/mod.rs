@@ -12,7 +12,7 @@ mod worker;
 pub(crate) use actors::{Mailboxes, Parts};
 pub(crate) use batcher::Batcher;
 pub(crate) use threads::Threads;
-pub(crate) use worker::{ToWorker, Worker};
+pub(crate) use worker::{Requester, ToWorker, Worker};
 
 use crate::clients::ToPort;
 use crate::lock::lock;

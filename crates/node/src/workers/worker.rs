@@ -1,6 +1,7 @@
 //! Executes client requests on one worker.
 
 use super::{Batcher, WorkerHandle, Workers};
+use crate::claims::ClaimService;
 use crate::clients::answers::{reason, to_answer, txn_outcome};
 use crate::clients::backend::NodeBackend;
 use crate::clients::{ClusterView, ToPort};
@@ -55,6 +56,7 @@ pub(crate) struct Worker {
     pub(super) index: usize,
     pub(crate) workers: Arc<Workers>,
     pub(crate) view: Arc<ClusterView>,
+    pub(crate) claims: Arc<ClaimService>,
     pub(crate) switch: SharedSwitch,
     pub(crate) quorum: Rc<QuorumService>,
     pub(crate) routes: RefCell<Routes>,

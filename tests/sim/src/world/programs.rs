@@ -3,6 +3,8 @@
 //! T-FINISH: once the faults are over, every request gets a result and every build and fence ends.
 
 mod builders;
+mod claims;
+mod crowds;
 #[cfg(all(test, feature = "mutants"))]
 mod scripts;
 mod sessions;
@@ -29,6 +31,7 @@ pub(super) enum ProgramEvent {
     Burst,
     Operator,
     PollBuilders,
+    Claims(NodeId, claims::ClaimEvent),
     /// The session with this number starts its next transaction.
     Resume(u32),
     /// This operation has an answer, or will get none because its coordination was killed.
@@ -48,6 +51,9 @@ pub(super) struct Programs {
     sessions: BTreeMap<u32, sessions::Session>,
     session_count: u32,
     builders: builders::Builders,
+    claims: claims::ClaimHosts,
+    /// Whether T-TURN applies to new requests.
+    checks_turns: bool,
     /// Both are by operation number.
     attempts: BTreeMap<u32, Attempt>,
     waiters: BTreeMap<u32, Waiter>,
@@ -62,6 +68,8 @@ impl Programs {
             sessions: BTreeMap::new(),
             session_count: 0,
             builders,
+            claims: claims::ClaimHosts::default(),
+            checks_turns: false,
             attempts: BTreeMap::new(),
             waiters: BTreeMap::new(),
         }
@@ -100,6 +108,7 @@ impl World<'_> {
             ProgramEvent::Burst => self.send_burst(),
             ProgramEvent::Operator => self.change_views(),
             ProgramEvent::PollBuilders => self.poll_builders(),
+            ProgramEvent::Claims(node, event) => self.on_claim_event(node, event),
             ProgramEvent::Resume(session) => self.resume_session(session),
             ProgramEvent::TaskLost(ticket) => self.on_build_transacted(ticket, ClientOutcome::Unknown),
             ProgramEvent::Answered(number) => {
@@ -119,6 +128,9 @@ impl World<'_> {
         let node = self.draw_coordinator();
         if self.programs.sessions.len() >= SESSIONS_MAX || !self.node(node).is_up {
             return;
+        }
+        if self.programs.rng.percent(crowds::FAULTY_PERCENT) {
+            return self.send_crowd();
         }
         if self.options.has_bundles && self.programs.rng.percent(10) {
             for _ in 0..4 {
@@ -200,6 +212,7 @@ impl World<'_> {
         if self.options.has_moves() {
             self.await_stable();
         }
+        self.check_turns();
         self.await_programs(|world| {
             let tables = || world.newest_schema().tables().filter(|(keyspace, _)| keyspace.name == KEYSPACE);
             let divergent = || tables().find_map(|(_, table)| world.divergent_partition(table.id));

@@ -36,6 +36,27 @@ impl Catalog {
         Request::of([Draw { rng, catalog: self }.insert(&self.tables[0], "", 0)], false)
     }
 
+    /// Requests that change the keys in one row, follow them, or read and write it interactively.
+    pub(crate) fn draw_crowd(&self, rng: &mut Rng, count: usize) -> Vec<Request> {
+        let mut draw = Draw { rng, catalog: self };
+        let table = draw.base();
+        let row = draw.row(table, 0);
+        let read = format!("SELECT * FROM {} WHERE {row}", table.name);
+        let request = |_| {
+            let write = format!("UPDATE {} SET g = {}, n = {} WHERE {row}", table.name, draw.term(0), draw.term(0));
+            let follow = format!("BEGIN TRANSACTION LET r0 = ({read}); SELECT * FROM owners WHERE p = r0.n;");
+            let texts = match draw.rng.below(10) {
+                0..3 => vec![write],
+                3..5 => vec![format!("{follow} {write}; COMMIT TRANSACTION")],
+                5 => vec![format!("{follow} COMMIT TRANSACTION")],
+                6 => vec![read.clone(), write],
+                _ => vec![draw.write(table, Using::Either, 0)],
+            };
+            Request::of(texts, draw.rng.percent(40))
+        };
+        (0..count).map(request).collect()
+    }
+
     /// A request that reads only the views which are built in `schema`.
     pub(crate) fn draw_request(&self, rng: &mut Rng, schema: &Schema) -> Request {
         let mut draw = Draw { rng, catalog: self };

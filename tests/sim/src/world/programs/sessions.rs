@@ -2,17 +2,23 @@
 //! unknown outcome its client sends the statement again, to any node.
 
 use super::super::World;
-use super::{ProgramEvent, Waiter};
+use super::ProgramEvent;
+use super::claims::Handle;
 use crate::cql::programs::{Attempt, KEYSPACE, Purpose, Request, Told};
 use crate::options::TICK;
 use cql_txn::interactive::{Context, Transaction};
-use cql_txn::program::{Aborted, Driver, DriverAction, DriverOptions, Program, TxnAnswer};
+use cql_txn::program::contention::SharedClaims;
+use cql_txn::program::{Aborted, Driver, DriverAction, DriverOptions, Interactive, Program, TxnAnswer};
 use cql_txn::{Bound, Error, Once, Schema, prepare};
 use protocol::{Blob, ClientOutcome, Micros, Mutant, NodeId, NotApplied, TxnKind};
 use std::sync::Arc;
 
 /// Every second miss needs a write of another request, and a run has fewer that meet.
 const MISSES_MAX: u32 = 64;
+/// A request without faults has fewer wrong guesses, and fewer conflicts. Two of them lead to a claim.
+const LOSSES_MAX: u32 = 12;
+/// How often the client of an interactive transaction starts again during faults.
+const RERUNS_MAX: u32 = 3;
 const KEYS_MAX: usize = 1024;
 /// Seconds, which no jump of the clocks reaches.
 const RETENTION: u32 = 1 << 24;
@@ -26,6 +32,11 @@ pub(super) struct Session {
     state: Vec<u8>,
     /// The ticks between binding its first write and sending it, during which the schema may change.
     pub(super) delay: u64,
+    /// Gives the request id, and the id of the interactive transaction.
+    id: u32,
+    /// Whether T-TURN applies to it.
+    must_progress: bool,
+    conflicts: u32,
     misses: u32,
     failures: u32,
     running: Option<Running>,
@@ -36,7 +47,7 @@ struct Running {
     incarnation: u32,
     attempt: Attempt,
     /// `None` for a statement whose keys are known.
-    driver: Option<Driver>,
+    driver: Option<Driver<Handle>>,
     began: u64,
     /// The result of the last transaction, if that was applied.
     result: Option<Blob>,
@@ -48,6 +59,10 @@ struct Running {
 
 fn request_id(session: u32) -> [u8; 16] {
     u128::from(session).to_be_bytes()
+}
+
+fn first_state(id: u32) -> Vec<u8> {
+    Transaction::start(request_id(id)).encode().expect("an empty transaction is small")
 }
 
 impl Session {
@@ -74,7 +89,8 @@ impl Session {
     }
 
     /// Binds the current statement. Neither a driver nor a transaction results if it need not run before COMMIT.
-    fn bind(&self, number: u32, schema: &Arc<Schema>, world: &World<'_>) -> Result<Running, Error> {
+    fn bind(&self, schema: &Arc<Schema>, world: &mut World<'_>) -> Result<Running, Error> {
+        let number = self.id;
         let Request { steps, is_interactive, has_id } = &self.request;
         let attempt = match steps.get(..=self.position) {
             Some(steps) => {
@@ -111,10 +127,16 @@ impl Session {
                 program.set_once(once);
             }
         }
+        let transaction = is_interactive.then(|| Interactive { id: request_id(number), losses: self.conflicts });
         let timeout = Micros(world.options.deadline * TICK);
-        let options =
-            DriverOptions { schema_version: schema.version, keys_max: KEYS_MAX, timeout, seed: number.into() };
-        running.driver = program.map(|program| Driver::new(program, options));
+        let options = DriverOptions {
+            schema_version: schema.version,
+            keys_max: KEYS_MAX,
+            timeout,
+            seed: number.into(),
+            transaction,
+        };
+        running.driver = program.map(|program| Driver::new(program, options, world.claims_of(self.node)));
         Ok(running)
     }
 }
@@ -151,8 +173,19 @@ impl World<'_> {
     pub(super) fn open_session(&mut self, node: NodeId, request: Request, delay: u64) {
         let number = self.programs.session_count;
         self.programs.session_count += 1;
-        let state = Transaction::start(request_id(number)).encode().expect("an empty transaction is small");
-        let session = Session { request, node, position: 0, state, delay, misses: 0, failures: 0, running: None };
+        let session = Session {
+            request,
+            node,
+            position: 0,
+            state: first_state(number),
+            delay,
+            id: number,
+            must_progress: self.programs.checks_turns,
+            conflicts: 0,
+            misses: 0,
+            failures: 0,
+            running: None,
+        };
         self.programs.sessions.insert(number, session);
         self.resume_session(number);
     }
@@ -160,11 +193,14 @@ impl World<'_> {
     /// Lets `step` work on a session, which stays open if that returns true.
     fn step_session(&mut self, number: u32, step: impl FnOnce(&mut Self, &mut Session) -> Result<bool, Error>) {
         let Some(mut session) = self.programs.sessions.remove(&number) else { return };
+        let node = session.node;
+        self.perform_claims(node);
         match step(self, &mut session) {
             Ok(true) => drop(self.programs.sessions.insert(number, session)),
-            Ok(false) => {}
+            Ok(false) => drop(session),
             Err(error) => self.ghost.violate("T-REPLAY", format!("`{}` is refused: {error}", session.text())),
         }
+        self.perform_claims(node);
     }
 
     pub(super) fn resume_session(&mut self, number: u32) {
@@ -182,12 +218,16 @@ impl World<'_> {
             self.send_again(number, session);
             return Ok(true);
         }
+        if let Some(ticks) = self.frozen_ticks(node) {
+            self.programs_after(ticks, ProgramEvent::Resume(number));
+            return Ok(true);
+        }
         let schema = Arc::clone(&self.host(node).published);
         let running = match session.running.take() {
             Some(running) => running,
             // The client gets the error for a view that is dropped or not built.
             None if !session.request.steps.iter().all(|step| step.statement.can_run(&schema)) => return Ok(false),
-            None => session.bind(number, &schema, self)?,
+            None => session.bind(&schema, self)?,
         };
         let running = session.running.insert(running);
         let mut bound = match running.next_action(self.time, &schema) {
@@ -196,6 +236,10 @@ impl World<'_> {
                 let is_paused = running.driver.as_ref().is_some_and(|driver| driver.guesser().pause().is_some());
                 self.counters.add("programs: write paused", is_paused.into());
                 self.programs_after(time.0 / TICK, ProgramEvent::Resume(number));
+                return Ok(true);
+            }
+            Ok(Some(DriverAction::Wait(owner, most))) => {
+                self.await_claim(node, number, owner, most);
                 return Ok(true);
             }
             Ok(Some(DriverAction::Report)) => return self.report_answer(number, session),
@@ -216,12 +260,13 @@ impl World<'_> {
                 bound.kind = TxnKind::EphemeralRead;
             }
         }
-        self.start_attempt(node, bound, attempt, Waiter::Session(number));
+        self.submit_attempt(node, number, running.driver.as_ref().and_then(Driver::owner), bound, attempt);
         Ok(true)
     }
 
     fn take_attempt(&mut self, number: u32, session: &mut Session, outcome: ClientOutcome) -> Result<bool, Error> {
         let running = session.running.as_mut().expect("the session has sent an attempt");
+        self.end_tracked_write(session.node, number);
         let answer = answer_of(&outcome);
         running.result = if let TxnAnswer::Applied(result) = answer { Some(result.clone()) } else { None };
         let Some(driver) = &mut running.driver else { return self.report_answer(number, session) };
@@ -256,6 +301,7 @@ impl World<'_> {
         self.counters.add("programs: miss", 1);
         self.counters.add("programs: miss with a request id", session.request.has_id.into());
         session.misses += 1;
+        self.check_turn(session);
         if session.misses == MISSES_MAX {
             self.ghost.violate("T-FINISH", format!("`{}` has missed {MISSES_MAX} times", session.text()));
         }
@@ -264,7 +310,41 @@ impl World<'_> {
         }
     }
 
+    fn check_turn(&mut self, session: &Session) {
+        let Session { misses, conflicts, .. } = *session;
+        if session.must_progress && misses.max(conflicts) >= LOSSES_MAX {
+            let verdict = format!("`{}` has {misses} wrong guesses and {conflicts} conflicts", session.text());
+            self.ghost.violate("T-TURN", verdict);
+        }
+    }
+
+    /// Ends a request. Returns true if it is an interactive transaction whose client starts again after a conflict.
+    fn end_request(&mut self, number: u32, session: &mut Session, result: Option<&Blob>) -> bool {
+        if !session.request.is_interactive {
+            return false;
+        }
+        if let Some(claims) = self.claims_of(session.node) {
+            claims.finish_transaction(request_id(session.id));
+        }
+        if result.map(Told::of) != Some(Told::Conflict) || !session.must_progress && session.conflicts >= RERUNS_MAX {
+            return false;
+        }
+        session.conflicts += 1;
+        self.check_turn(session);
+        session.id = self.programs.session_count;
+        self.programs.session_count += 1;
+        session.state = first_state(session.id);
+        session.position = 0;
+        session.misses = 0;
+        for step in &mut session.request.steps {
+            step.seen = None;
+        }
+        self.programs_after(1, ProgramEvent::Resume(number));
+        true
+    }
+
     fn send_again(&mut self, number: u32, session: &mut Session) {
+        self.counters.add("programs: request sent again", 1);
         session.running = None;
         session.node = self.draw_coordinator();
         session.failures += 1;
@@ -274,18 +354,19 @@ impl World<'_> {
 
     fn end_step(&mut self, number: u32, session: &mut Session, result: Option<&Blob>) -> Result<bool, Error> {
         let running = session.running.take().expect("the statement is bound");
+        drop(running.driver);
         let Some(mut transaction) = running.transaction.filter(|_| running.attempt.purpose == Purpose::Trial) else {
             let is_response_lost =
                 running.attempt.request_id.is_some() && self.is_faulty() && self.programs.rng.percent(15);
             if is_response_lost {
                 self.send_again(number, session);
             }
-            return Ok(is_response_lost);
+            return Ok(is_response_lost || self.end_request(number, session, result));
         };
         if let Some(result) = result {
             let told = Told::of(result);
             if !told.is_success() {
-                return Ok(false);
+                return Ok(self.end_request(number, session, Some(result)));
             }
             transaction.record(result);
             session.request.steps[session.position].seen = Some(told);

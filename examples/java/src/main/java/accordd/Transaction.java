@@ -16,6 +16,7 @@ import com.datastax.oss.driver.api.core.servererrors.QueryValidationException;
 import com.datastax.oss.driver.api.core.servererrors.ReadTimeoutException;
 import com.datastax.oss.driver.api.core.servererrors.UnavailableException;
 import java.nio.ByteBuffer;
+import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.HashMap;
 import java.util.Map;
@@ -40,6 +41,7 @@ public final class Transaction {
   private static final Duration COMMIT_RETRY_TIME = Duration.ofSeconds(30);
 
   private final CqlSession session;
+  private final int number;
   private ByteBuffer state = ByteBuffer.allocate(0);
   private RuntimeException failure;
 
@@ -52,15 +54,16 @@ public final class Transaction {
     }
   }
 
-  private Transaction(CqlSession session) {
+  private Transaction(CqlSession session, int number) {
     this.session = session;
+    this.number = number;
   }
 
   /** Runs the body and commits, unless it throws. Retries conflicts and transient failures. */
   public static <T> T run(CqlSession session, Function<Transaction, T> body) {
     for (int attempt = 1; ; attempt++) {
       try {
-        return new Transaction(session).attempt(body);
+        return new Transaction(session, attempt).attempt(body);
       } catch (RuntimeException error) {
         if (attempt == ATTEMPTS || !mayRunAgain(error) || !backOff(attempt)) {
           throw error;
@@ -113,6 +116,8 @@ public final class Transaction {
   private ResultSet send(Statement<?> statement) {
     var payload = new HashMap<>(statement.getCustomPayload());
     payload.put(STATE, state);
+    // The nodes let a transaction go first that has lost several times.
+    payload.put("accord.attempt", StandardCharsets.UTF_8.encode(Integer.toString(number)));
     ResultSet result = session.execute(statement.setCustomPayload(payload));
     // For an ignored error the driver makes up a result, which looks like that of a COMMIT.
     if (result.getExecutionInfo().getResponseSizeInBytes() < 0) {

@@ -1,0 +1,85 @@
+"""Programs and interactive transactions make progress on contended rows, through three real nodes."""
+
+from contextlib import ExitStack
+from statistics import mean
+
+from cassandra import InvalidRequest
+
+from examples.python.interactive import Transaction
+
+from .contention import BATCH_ROWS, INTERACTIVE, Contenders, Tally
+from .support import Nodes, OperationsTest
+
+CLIENTS = 64
+REQUESTS = 6
+# Two losses lead to a claim. A busy machine may let some claims lapse.
+LOSSES_MAX = 10
+COUNT = "SELECT n FROM counters WHERE p = 0"
+
+
+class ContentionTest(OperationsTest):
+    def test_progress(self) -> None:
+        self.nodes = Nodes(self.box, "cluster", 3).start()
+        self.clients = Contenders(self.enterContext(ExitStack()), self.nodes)
+        for case in (
+            self.all_updates_of_a_view_key_or_unique_value_succeed,
+            self.a_counter_numbers_rows_and_partitions_without_gaps,
+            self.every_interactive_increment_gets_its_turn,
+            self.a_batch_succeeds_while_the_view_keys_of_its_rows_change,
+            self.reads_and_interactive_transactions_succeed_beside_plain_increments,
+            self.a_write_outlasts_the_claim_of_an_absent_client,
+        ):
+            with self.subTest(case.__name__):
+                case()
+        self.box.run("check", *self.nodes.contacts())
+
+    def rows(self, text: str) -> list[tuple[int, ...]]:
+        return sorted(map(tuple, self.clients.session.execute(text)))
+
+    def succeed(self, name: str, clients: int, requests: int = REQUESTS) -> Tally:
+        tally = self.clients.run(name, clients, lambda done: done < requests)
+        self.assertEqual(tally.failures, [], name)
+        self.assertLessEqual(max(tally.losses), LOSSES_MAX, name)
+        return tally
+
+    def all_updates_of_a_view_key_or_unique_value_succeed(self) -> None:
+        for name in ("view-key", "unique-value"):
+            self.assertLessEqual(mean(self.succeed(name, CLIENTS).losses), 2, name)
+        self.assertEqual(self.rows("SELECT p, g FROM by_g"), self.rows("SELECT p, g FROM viewed"))
+        [(value,)] = self.rows("SELECT g FROM indexed")
+        self.assertEqual(self.rows(f"SELECT p FROM indexed WHERE g = {value}"), [(0,)])
+
+    def a_counter_numbers_rows_and_partitions_without_gaps(self) -> None:
+        for name, numbers in (
+            ("numbered-row", "SELECT c FROM lines_by_g"),
+            ("numbered-image", "SELECT c FROM imaged"),
+            ("numbered-partition", "SELECT p FROM orders"),
+        ):
+            self.assertLessEqual(mean(self.succeed(name, CLIENTS).losses), 2, name)
+            self.assertEqual(self.rows(numbers), [(number,) for number in range(CLIENTS * REQUESTS)])
+
+    def every_interactive_increment_gets_its_turn(self) -> None:
+        self.succeed(INTERACTIVE, CLIENTS, 2)
+        self.assertEqual(self.rows(COUNT), [(2 * CLIENTS,)])
+
+    def a_batch_succeeds_while_the_view_keys_of_its_rows_change(self) -> None:
+        self.succeed("any-view-key", 4, BATCH_ROWS // 4)
+        with self.clients.beside("any-view-key", 4) as others:
+            self.succeed("batch", 1)
+        self.assertEqual(others().failures, [])
+        self.assertEqual(self.rows("SELECT p, g, v FROM by_g"), self.rows("SELECT p, g, v FROM viewed"))
+
+    def reads_and_interactive_transactions_succeed_beside_plain_increments(self) -> None:
+        [(before,)] = self.rows(COUNT)
+        with self.clients.beside("increment", 4) as others:
+            self.succeed("following-read", 1)
+            self.succeed(INTERACTIVE, 1)
+        self.assertEqual(others().failures, [])
+        self.assertEqual(self.rows(COUNT), [(before + REQUESTS + len(others().losses),)])
+
+    def a_write_outlasts_the_claim_of_an_absent_client(self) -> None:
+        absent = Transaction(self.clients.session, attempt=30)
+        absent.execute(COUNT)
+        self.succeed("increment", 3, 1)
+        absent.execute("UPDATE counters SET n = 0 WHERE p = 0")
+        self.assertRaisesRegex(InvalidRequest, "transaction conflict:", absent.commit)
