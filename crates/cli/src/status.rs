@@ -8,6 +8,7 @@ mod caught;
 mod problems;
 mod query;
 mod risk;
+mod safe_to_stop;
 mod screen;
 
 use super::say;
@@ -20,6 +21,7 @@ use operator::with_tls_defaults;
 use protocol::{Epoch, NodeId, Token, Topology};
 use query::{Link, Member, NodeStatus, Peer, Target, query};
 use risk::{Risk, risk};
+use safe_to_stop::StopCheck;
 use serde::Serialize;
 use settings::Config;
 use std::path::{Path, PathBuf};
@@ -47,6 +49,9 @@ pub(crate) struct Args {
     /// Repeat at this interval until interrupted.
     #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=3600))]
     pub watch: Option<u64>,
+    /// Answer only whether all partitions keep a quorum without this node. Exit with 0 if so, and with 1 if not.
+    #[arg(long, value_name = "NODE", conflicts_with = "watch")]
+    pub safe_to_stop: Option<u32>,
     #[command(flatten)]
     pub security: SecurityArgs,
 }
@@ -103,6 +108,9 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
             return Err(Error::Config(format!("status: node {id} refused access: {reason}")));
         }
         let report = Report::of(cluster.clone(), &topology, nodes);
+        if let Some(id) = args.safe_to_stop {
+            return check_stop(id, &report, &topology, args.json);
+        }
         let text = match args.json {
             true => serde_json::to_string_pretty(&report).map(|text| text + "\n"),
             false => Ok(screen::screen(&report)),
@@ -116,6 +124,18 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
         say(&if args.json { text } else { format!("\x1b[2J\x1b[H{text}") });
         runtime.block_on(async { tokio::time::sleep(Duration::from_secs(period)).await });
     }
+}
+
+/// Prints whether node `id` is safe to stop, and returns the exit code.
+fn check_stop(id: u32, report: &Report, topology: &Topology, is_json: bool) -> Result<u8, Error> {
+    if report.level == Level::Unreachable {
+        return Err(Error::Config(format!("status: no node answers: {}", report.problems.join("; "))));
+    }
+    let Some(check) = StopCheck::of(id, report, topology) else {
+        return Err(Error::Config(format!("status: node {id} is not a member; `accordd node list` shows the ids")));
+    };
+    say(&if is_json { format!("{:#}\n", serde_json::json!(check)) } else { check.screen() });
+    Ok(u8::from(!check.safe_to_stop))
 }
 
 fn ring_of(members: &[Member]) -> Option<Topology> {
@@ -253,12 +273,7 @@ impl Report {
         for node in &self.nodes {
             let id = node.id;
             if !node.ready {
-                let state = match (node.up, node.refused) {
-                    (true, _) => "not ready",
-                    (false, true) => "refusing access",
-                    (false, false) => "down",
-                };
-                problems.push(format!("node {id} is {state}: {}", node.reason.as_deref().unwrap_or("no reason given")));
+                problems.push(node.describe_unready());
             }
             for peer in node.peers.iter().filter(|peer| !peer.connected && self.is_up(peer.id)) {
                 let why = peer.failure.as_deref().unwrap_or("no reason known");

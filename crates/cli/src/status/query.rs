@@ -125,6 +125,16 @@ impl NodeStatus {
         self.up && !is_fenced && !self.has(Condition::NotAdmitted)
     }
 
+    /// The state of a node that is not ready, and the reason.
+    pub(super) fn describe_unready(&self) -> String {
+        let state = match (self.up, self.refused) {
+            (true, _) => "not ready",
+            (false, true) => "refusing access",
+            (false, false) => "down",
+        };
+        format!("node {} is {state}: {}", self.id, self.reason.as_deref().unwrap_or("no reason given"))
+    }
+
     /// Whether the node reports `condition`.
     pub(super) fn has(&self, condition: Condition) -> bool {
         self.problems.iter().any(|problem| problem.is(condition))
