@@ -7,7 +7,9 @@ use crate::reader::{OnRead, Reader, ReaderThread, RecordReader};
 use crate::record::RecordId;
 use crate::space::SpaceLeft;
 use crate::writer::{Gauges, OnDurable, WriterRequest, WriterThread};
-use crate::{Batch, BytePosition, Capacity, Disk, Error, HlcReservation, Options, Purged, Replay, VerifiedLog};
+use crate::{
+    Batch, BytePosition, Capacity, Disk, Error, HlcReservation, Options, Purged, Replay, Timings, VerifiedLog,
+};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{self, Sender};
@@ -223,6 +225,11 @@ impl Journal {
     ) -> Result<(), Error> {
         let requests = self.requests.as_ref().ok_or(Error::Closed("journal"))?;
         requests.send(WriterRequest::Purge(position, Box::new(done))).map_err(|_| Error::Closed("journal"))
+    }
+
+    /// The times of the syncs. The operation in flight may also be a write or an allocation, which can hang as well.
+    pub fn sync_timings(&self) -> Timings {
+        self.gauges.syncs.timings()
     }
 
     /// Current statistics.

@@ -4,7 +4,7 @@ use crate::index_queue::IndexQueue;
 use crate::log::Log;
 use crate::poison::Poison;
 use crate::reader::{ReaderRequest, notify_reader};
-use crate::{Batch, BytePosition, Error, Options, Purged, SyncMode};
+use crate::{Batch, BytePosition, Error, Options, Purged, Stopwatch, SyncMode};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TryRecvError};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -55,6 +55,8 @@ pub(crate) struct Gauges {
     pub(crate) pending_bytes: AtomicUsize,
     pub(crate) batch_count: AtomicU64,
     pub(crate) sync_count: AtomicU64,
+    /// Runs whenever the writer works, and records only its syncs.
+    pub(crate) syncs: Stopwatch,
     pub(crate) index_bytes: Arc<AtomicUsize>,
     pub(crate) left_in_segment: AtomicU64,
     /// The disk has no space for another segment.
@@ -133,11 +135,16 @@ impl WriterThread {
             let step = match self.next_group() {
                 Ok(first) => {
                     self.gather();
+                    self.gauges.syncs.start();
                     self.take_queued(first)
                 }
-                Err(RecvTimeoutError::Timeout) => self.on_timeout(),
+                Err(RecvTimeoutError::Timeout) => {
+                    self.gauges.syncs.start();
+                    self.on_timeout()
+                }
                 Err(RecvTimeoutError::Disconnected) => break,
             };
+            self.gauges.syncs.stop(0);
             self.report_failure(step);
         }
         let end = self.end();
@@ -322,7 +329,10 @@ impl WriterThread {
 
     fn sync(&mut self) -> Result<Durable, Error> {
         self.sync_due = None;
+        self.gauges.syncs.start();
         let synced = self.log.sync()?;
+        self.gauges.syncs.stop(1);
+        self.gauges.syncs.start();
         assert_eq!(synced, self.log.appended(), "one sync covers the whole group");
         self.gauges.sync_count.fetch_add(1, Ordering::Relaxed);
         Ok(Durable::Synced(synced))

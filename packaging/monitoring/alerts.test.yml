@@ -15,6 +15,13 @@ tests:
       - { series: 'accordd_problems{instance="good",condition="move_stalled",level="degraded"}', values: 0x19 1 }
       - { series: 'accordd_problems{instance="bad",condition="rows_differ",level="degraded"}', values: 0x19 1 }
       - { series: 'accordd_problems{instance="good",condition="rows_differ",level="degraded"}', values: 1x19 0 }
+      - { series: 'accordd_sick_node{instance="bad",node="2",reason="slow_syncs"}', values: 1x20 }
+      - { series: 'accordd_sick_node{instance="good",node="2",reason="slow_syncs"}', values: 1x20 }
+      - { series: 'accordd_sick_node{instance="good",node="1",reason="pauses"}', values: _x20 1 }
+      - { series: 'accordd_disk_free_bytes{instance="bad"}', values: 9x20 }
+      - { series: 'accordd_disk_free_bytes{instance="good"}', values: 11x20 }
+      - { series: 'accordd_disk_size_bytes{instance="bad"}', values: 100x20 }
+      - { series: 'accordd_disk_size_bytes{instance="good"}', values: 100x20 }
       - { series: 'accordd_cluster_fenced_nodes{instance="bad"}', values: 1x20 }
       - { series: 'accordd_cluster_fenced_nodes{instance="good"}', values: 0x20 }
       - { series: 'accordd_link_connected{instance="bad",peer="2"}', values: 0x20 }
@@ -55,6 +62,8 @@ tests:
           - { labels: '{alertname="AccorddNodeDown",instance="bad"}', value: 1 }
           - { labels: '{alertname="AccorddNodeNotReady",instance="bad"}', value: 1 }
           - { labels: '{alertname="AccorddDegraded",instance="bad"}', value: 1 }
+          - { labels: '{alertname="AccorddNodeSick"}', value: 1 }
+          - { labels: '{alertname="AccorddDiskNearlyFull",instance="bad"}', value: 1 }
           - { labels: '{alertname="AccorddGarbageCollectionStalled",instance="bad"}', value: 1 }
           - { labels: '{alertname="AccorddMoveStalled",instance="bad"}', value: 1 }
           - { labels: '{alertname="AccorddNodeFenced",instance="bad"}', value: 1 }

@@ -19,11 +19,24 @@ groups:
         expr: >
           accordd_problems{level="degraded",
           condition!~"node_fenced|gc_stalled|move_stalled|transaction_blocked|journal_nearly_full|caught_lying",
-          condition!~"backup_silent|backup_behind|full_backup_overdue|rows_differ"} > 0
+          condition!~"backup_silent|backup_behind|full_backup_overdue|rows_differ|node_hung|node_slow|link_failing"} > 0
         for: 2m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} reports {{ $labels.condition }}. Run accordd status for the details."
+      # All nodes report a sick one, so the alert is for that node and not for each reporter.
+      - alert: AccorddNodeSick
+        expr: max without (instance) (accordd_sick_node) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "Node {{ $labels.node }} is sick: {{ $labels.reason }}. Run accordd status for the details."
+      - alert: AccorddDiskNearlyFull
+        expr: accordd_disk_free_bytes / accordd_disk_size_bytes < 0.1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} has {{ $value | humanizePercentage }} free. When it is full, the node refuses writes."
       - alert: AccorddGarbageCollectionStalled
         expr: accordd_problems{condition="gc_stalled"} > 0
         for: 5m

@@ -53,7 +53,7 @@ class Retries(unittest.TestCase):
         """Returns a session that uses only node 1, whose peers are paused until its first timeout."""
         self.nodes = self.enterContext(three_nodes(self.binary, settings=settings))
         self.nodes.cql(SCHEMA)
-        self.policy = ObservedPolicy(lambda: self.signal_peers(signal.SIGCONT))
+        self.policy = ObservedPolicy(self.resume_peers)
         profile = ExecutionProfile(
             load_balancing_policy=WhiteListRoundRobinPolicy(HOSTS[:1]),
             retry_policy=self.policy,
@@ -71,6 +71,11 @@ class Retries(unittest.TestCase):
         session = cluster.connect()
         self.signal_peers(signal.SIGSTOP)
         return session
+
+    def resume_peers(self) -> None:
+        self.signal_peers(signal.SIGCONT)
+        # Node 1 refuses requests until it hears from them.
+        self.nodes.wait_ready(1)
 
     def signal_peers(self, number: int) -> None:
         for node in (2, 3):

@@ -15,7 +15,8 @@ from tempfile import TemporaryDirectory
 
 from cassandra import ConsistencyLevel
 from cassandra.cluster import EXEC_PROFILE_DEFAULT, Cluster, ExecutionProfile, Session
-from cassandra.policies import WhiteListRoundRobinPolicy
+from cassandra.policies import RetryPolicy, WhiteListRoundRobinPolicy
+from cassandra.protocol import IsBootstrappingErrorMessage
 from nodes import HOSTS, TIMEOUT_S, three_nodes, wait_until
 
 SCHEMA = """
@@ -30,6 +31,13 @@ LEASE_TTL = 600
 CLOCK_TOLERANCE_S = 0.5
 
 
+class Insistent(RetryPolicy):  # type: ignore[misc]
+    """Repeats what a node with a hung journal refuses, so that it arrives at the moment when the node serves again."""
+
+    def on_request_error(self, query: object, consistency: int, error: object, retry_num: int) -> tuple[int, None]:
+        return self.RETRY if isinstance(error, IsBootstrappingErrorMessage) else self.RETHROW, None
+
+
 class Stalls(unittest.TestCase):
     binary = ""
 
@@ -38,6 +46,7 @@ class Stalls(unittest.TestCase):
         profile = ExecutionProfile(
             load_balancing_policy=WhiteListRoundRobinPolicy(hosts),
             consistency_level=ConsistencyLevel.QUORUM,
+            retry_policy=Insistent(),
             request_timeout=TIMEOUT_S,
         )
         cluster = Cluster(

@@ -194,7 +194,7 @@ fn status_reports_healthy(processes: &Processes) {
     let screen = processes.status(&[]);
     let text = String::from_utf8_lossy(&screen.stdout).into_owned();
     assert!(screen.status.success() && text.contains("3 up, 0 down; all well"), "{text}");
-    assert!(text.lines().count() < 16 && text.lines().all(|line| line.len() <= 132), "{text}");
+    assert!(text.lines().count() < 21 && text.lines().all(|line| line.len() <= 132), "{text}");
 }
 
 /// Polls `/health/ready` until it returns 503 with `reason`.

@@ -83,8 +83,10 @@ async fn an_unknown_outcome_becomes_definite_after_its_coordinator_died() {
                 loop {
                     match connection.query(&increment(nth % COUNTERS), &[], &long_timeout()).await {
                         Ok(_) => drop(known.fetch_add(1, SeqCst)),
+                        // The node has noticed that its peers are frozen, and starts no further transaction.
+                        Err(error) if error.to_string().contains("nothing was sent") => return None,
                         Err(error) if error.class() == Class::DefiniteNo => {}
-                        Err(error) => return id_in(&error.server().expect("an answer of the server").message),
+                        Err(error) => return Some(id_in(&error.server().expect("an answer of the server").message)),
                     }
                 }
             })
@@ -98,8 +100,9 @@ async fn an_unknown_outcome_becomes_definite_after_its_coordinator_died() {
     processes.signal(2, "STOP");
     let mut unknown = Vec::new();
     for client in clients {
-        unknown.push(client.await.expect("no panic"));
+        unknown.extend(client.await.expect("no panic"));
     }
+    assert!(!unknown.is_empty(), "some transactions were in flight");
     drop(connection);
     processes.kill(0);
     processes.signal(1, "CONT");

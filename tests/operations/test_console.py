@@ -106,6 +106,7 @@ class PageTest(OperationsTest):
         (self.box.dir / "writes.cql").write_text(f"INSERT INTO k.t (a, b) VALUES ('{MARKUP}', 7);\n" * 100_000)
         # The load is on another node than the console.
         writer = self.box.spawn("writes.log", "cql", f"--contact={nodes.contact(2)}", *nodes.login, "--file=writes.cql")
+        expect(page.locator("#vitals")).to_contain_text(re.compile(r"%.*iB.*iB.*1: [\d.]+ .?s, 2: "))
         expect(page.locator("#hot code").first).to_have_text(f'a = "{MARKUP}", b = 7')
         expect(page.locator("#throughput .legend")).to_have_text(re.compile("applied [1-9]"))
         expect(page.locator("#latency .legend")).to_have_text(re.compile(r"median \d"))

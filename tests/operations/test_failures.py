@@ -16,9 +16,13 @@ from .support import TIMEOUT_S, Nodes, OperationsTest, replication
 KEYS = range(12)
 HOUR_S = 3600
 
-# The rows that need a file system of their own, and the test that follows them.
+# The rows that need a file system, a slow disk or relays of their own, and the test that follows them.
 DISK_TEST = ("tests/e2e/disk.rs", "node_with_a_full_disk_refuses_writes_and_resumes_automatically")
+SICK_NODE_TESTS = "tests/operations/test_sick_node.py"
 FOLLOWED_ELSEWHERE = {
+    "A disk hangs": (SICK_NODE_TESTS, "test_a_hung_disk_is_refused_and_a_slow_one_only_named"),
+    "A disk is slow": (SICK_NODE_TESTS, "test_a_hung_disk_is_refused_and_a_slow_one_only_named"),
+    "A node cannot send or receive": (SICK_NODE_TESTS, "test_a_node_that_cannot_send_or_receive_is_refused"),
     "A disk is full": DISK_TEST,
     "Two of three disks are full": DISK_TEST,
 }
@@ -53,7 +57,7 @@ class TableTest(unittest.TestCase):
             self.assertTrue(patterns, failure)
             self.assertTrue(f'"{failure}"' in Path(__file__).read_text(), f"no test follows the row {failure!r}")
         for file, name in FOLLOWED_ELSEWHERE.values():
-            self.assertTrue(f"fn {name}(" in (ROOT / file).read_text(), f"{file} has no test {name}")
+            self.assertTrue(re.search(rf"(fn|def) {name}\(", (ROOT / file).read_text()), f"{file} has no test {name}")
 
 
 class FailureTest(OperationsTest):

@@ -39,4 +39,4 @@ class MonitoringTest(OperationsTest):
         self.promtool("check", "metrics", text=text)
         files = "".join((MONITORING / name).read_text() for name in ("alerts.yml", "dashboard.json"))
         missing = set(re.findall(r"accordd_\w+", files)) - set(re.findall(r"(?m)^\w+", text))
-        self.assertEqual(missing, {"accordd_caught_lying"}, "only a node that has evidence has that metric")
+        self.assertLessEqual(missing, {"accordd_caught_lying", "accordd_sick_node"}, "these appear with their cause")

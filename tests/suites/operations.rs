@@ -167,6 +167,13 @@ python_tests! { feed = "tests.operations.test_feed.FeedTest":
     the_loss_of_an_only_replica_is_an_error_for_the_consumers_of_its_tables_alone,
 }
 
+python_tests! { sick_node = "tests.operations.test_sick_node.SickNodeTest":
+    a_hung_disk_is_refused_and_a_slow_one_only_named,
+    a_node_that_cannot_send_or_receive_is_refused,
+    nodes_serve_while_every_sync_outlasts_a_clock_reservation,
+    a_failed_index_does_not_block_a_restart,
+}
+
 python_tests! { health = "tests.operations.test_health.HealthTest":
     writes_are_stopped_until_the_founders_are_admitted,
     a_first_start_with_logins_names_the_missing_node,

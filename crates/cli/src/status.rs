@@ -10,6 +10,7 @@ mod query;
 mod risk;
 mod safe_to_stop;
 mod screen;
+mod vitals;
 
 use super::say;
 use capture::Capture;

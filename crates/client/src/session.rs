@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 
 use crate::bind::Binds;
 use crate::connection::{ConnectOptions, Connection, checked};
-use crate::error::{Class, Error, ErrorCode};
+use crate::error::{Class, Detail, Error, ErrorCode};
 use crate::hardened::{Hardened, HardenedStatement, Route};
 use crate::request::{Page, RequestOptions};
 use crate::response::{Prepared, Response};
@@ -42,7 +42,8 @@ impl SessionOptions {
 ///
 /// The first node to respond sets the expected cluster name, and nodes that report another name receive no requests. A
 /// prepared statement with a bound partition key goes to a replica of that key. Other requests go round robin over the
-/// live connections. An unsent request fails over to the next node; a sent request is never retried.
+/// live connections. An unsent request fails over to the next node; a sent request is repeated only if its node
+/// refuses it as stopping, hung or cut off, and only once.
 #[derive(Clone, Debug)]
 pub struct Session {
     inner: Arc<Inner>,
@@ -147,9 +148,16 @@ impl Session {
             return Box::pin(statement.execute(Binds::Values(values), options, page)).await;
         }
         let mut tries = self.inner.slots.len();
+        let mut second = None;
         loop {
-            let connection = self.connection()?;
+            let connection = second.clone().filter(Connection::is_live).map_or_else(|| self.connection(), Ok)?;
             let outcome = connection.query_page(text, Binds::Values(values), options, page).await;
+            if second.is_none()
+                && let Some(other) = self.second_choice(&outcome, &connection)
+            {
+                second = Some(other);
+                continue;
+            }
             tries -= 1;
             if tries == 0 || !may_fail_over(&outcome, &connection) {
                 return outcome;
@@ -206,17 +214,39 @@ impl Session {
         }
         let owner = self.owner(statement, values);
         let mut tries = self.inner.slots.len();
+        let mut second = None;
         loop {
-            let connection = self.connection_at(owner)?;
+            let connection =
+                second.clone().filter(Connection::is_live).map_or_else(|| self.connection_at(owner), Ok)?;
             let outcome = execute_on(&connection, statement, values, options, page).await;
             if let (Some(owner), Err(Error::Timeout { .. })) = (owner, &outcome) {
                 self.inner.slots[owner].record_timeout();
+            }
+            if second.is_none()
+                && let Some(other) = self.second_choice(&outcome, &connection)
+            {
+                second = Some(other);
+                continue;
             }
             tries -= 1;
             if tries == 0 || !may_fail_over(&outcome, &connection) {
                 return outcome;
             }
         }
+    }
+
+    /// A connection to the next node, if `outcome` says that the node of `first` cannot serve and has applied nothing.
+    fn second_choice(&self, outcome: &Result<Response, Error>, first: &Connection) -> Option<Connection> {
+        let error = outcome.as_ref().err()?.server()?;
+        // An Unavailable that needs one replica stands for a timeout, or for a partition that no node can reach.
+        let lacks_quorum = matches!(error.detail, Detail::Unavailable { required: 2.., .. });
+        if error.code != ErrorCode::IsBootstrapping && !lacks_quorum {
+            return None;
+        }
+        let mut others = self.connections();
+        let place = others.iter().position(|other| other.address() == first.address());
+        others.rotate_left(place.unwrap_or(0));
+        others.into_iter().find(|other| other.address() != first.address())
     }
 
     /// Returns the next live connection in round-robin order.

@@ -357,6 +357,28 @@ async fn session_sends_no_requests_to_a_node_of_another_cluster() {
 }
 
 #[tokio::test]
+async fn a_session_tries_one_further_node_only_if_the_first_cannot_serve() {
+    let hung: fn(&Ask) -> Reply = |_| Reply::error(0x1002, "hung");
+    let cut_off: fn(&Ask) -> Reply =
+        |_| Reply::new(Body::Error(0x1000, "cut off".into(), vec![0, 4, 0, 0, 0, 2, 0, 0, 0, 1]));
+    let unknown: fn(&Ask) -> Reply = |_| Reply::error(0, "it may have been applied");
+    for (handlers, expected) in [([hung, echo], 4), ([cut_off, echo], 4), ([unknown, echo], 2), ([hung, hung], 0)] {
+        let servers = [FakeServer::start(handlers[0]).await, FakeServer::start(handlers[1]).await];
+        let contacts = servers.iter().map(|server| server.address.clone()).collect();
+        let session = Session::connect(SessionOptions::new(contacts)).await.expect("connected");
+        let statement = session.prepare("SELECT ?").await.expect("prepared");
+        let mut served = 0;
+        for _ in &servers {
+            served += usize::from(session.query("SELECT ?", &[bigint(1)], &long_timeout()).await.is_ok());
+        }
+        for _ in &servers {
+            served += usize::from(session.execute(&statement, &[bigint(1)], &long_timeout()).await.is_ok());
+        }
+        assert_eq!(served, expected);
+    }
+}
+
+#[tokio::test]
 async fn connect_fails_when_no_node_listens() {
     let unused = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
     let error = Session::connect(SessionOptions::new(vec![unused.to_string()])).await.expect_err("no node listens");

@@ -118,7 +118,7 @@ pub enum Reason {
         /// Replicas believed alive.
         alive: u32,
     },
-    /// The node is stopping.
+    /// The node is stopping or hangs, so the client should use another.
     Stopping,
     /// The transaction exceeds a limit on keys or size.
     Refused,

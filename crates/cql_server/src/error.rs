@@ -32,7 +32,7 @@ pub enum Error {
     /// Not applied: the node refuses new work.
     #[error("{0}")]
     Overloaded(String),
-    /// Not applied: the node is stopping. It has the code Is_bootstrapping, on which the Java driver tries the next
+    /// Not applied: the node is stopping or hangs. It has the code Is_bootstrapping, on which the Java driver tries the next
     /// node. It hands Overloaded to the application, unless the statement is marked idempotent.
     #[error("{0}")]
     Stopping(String),

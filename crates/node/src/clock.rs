@@ -87,7 +87,7 @@ impl Clock {
     }
 }
 
-fn micros(time: std::time::Duration) -> Micros {
+pub(crate) fn micros(time: std::time::Duration) -> Micros {
     Micros(u64::try_from(time.as_micros()).unwrap_or(u64::MAX))
 }
 

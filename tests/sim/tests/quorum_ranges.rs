@@ -241,6 +241,18 @@ fn a_scan_lists_its_keys_if_a_replica_is_silent() {
 }
 
 #[test]
+fn a_suspected_replica_is_asked_only_if_the_level_needs_it() {
+    for suspect in 0..4 {
+        let mut cluster = filled(50, None);
+        cluster.deaf = NodeSet::from_iter([NodeId(suspect)]);
+        cluster.give(NodeId(0), Input::Suspects(cluster.deaf.clone()));
+        assert_eq!(cluster.scan(SUM, 100, Consistency::QUORUM), [[50]]);
+        assert_eq!(cluster.single_reads, 0);
+        assert_eq!(cluster.scan(SUM, 100, Consistency::ALL), [[50]]);
+    }
+}
+
+#[test]
 fn a_reader_that_ignores_its_witnesses_returns_old_values() {
     let sum = |mutant| {
         let mut cluster = filled(30, mutant);

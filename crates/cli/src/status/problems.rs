@@ -64,7 +64,17 @@ fn is_shown(problem: &Problem, reporter: &NodeStatus, nodes: &[NodeStatus]) -> b
     let subject = nodes.iter().find(|node| Some(node.id) == problem.node);
     if problem.is(Condition::NodeDown) {
         let is_unlinked = reporter.peers.iter().any(|peer| Some(peer.id) == problem.node && !peer.connected);
-        return subject.is_some_and(|node| !node.up || is_unlinked);
+        // A node that is cut off from a working majority blames all its peers.
+        let is_outvoted = reporter.has(Condition::NoQuorum) && subject.is_some_and(|node| node.ready);
+        return is_outvoted || subject.is_some_and(|node| !node.up || is_unlinked);
+    }
+    if problem.is(Condition::LinkFailing) {
+        let repeats = |other: &Problem| other.is(Condition::NodeDown) && other.detail == problem.detail;
+        return subject.is_some_and(|node| !node.up && !node.refused)
+            || nodes.iter().flat_map(|node| &node.problems).any(repeats);
+    }
+    if problem.is(Condition::NodeHung) {
+        return subject.is_some_and(|node| node.has(Condition::CannotServe));
     }
     if problem.is(Condition::NodeRefusing) {
         return subject.is_some_and(NodeStatus::refuses_writes);

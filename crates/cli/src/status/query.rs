@@ -2,6 +2,7 @@
 
 use super::capture::Capture;
 use super::problems::{self, Problem};
+use super::vitals::Vitals;
 use client::{ConnectOptions, Connection, ErrorCode, RequestOptions, Row, Rows};
 use client_args::Security;
 use cql_server::WAITS_FOR_NODES;
@@ -122,7 +123,13 @@ impl NodeStatus {
     /// Whether the node counts towards quorums. A fenced node does not, until it has streamed its rows again.
     pub(super) fn votes(&self) -> bool {
         let is_fenced = ["fenced", "rejoining"].iter().any(|state| self.reason == Some(not_normal(state)));
-        self.up && !is_fenced && !self.has(Condition::NotAdmitted)
+        self.up && !is_fenced && !self.is_hung() && !self.has(Condition::NotAdmitted)
+    }
+
+    /// Whether the node says that its own disk or one of its workers hangs.
+    pub(super) fn is_hung(&self) -> bool {
+        let is_own_hang = |problem: &Problem| problem.is(Condition::NodeHung) && problem.node == Some(self.id);
+        self.has(Condition::CannotServe) || self.problems.iter().any(is_own_hang)
     }
 
     /// The state of a node that is not ready, and the reason.
@@ -192,6 +199,8 @@ pub(super) struct Metrics {
     pub(super) row_bytes: i64,
     pub(super) row_max_bytes: i64,
     pub(super) commands: i64,
+    #[serde(flatten)]
+    pub(super) vitals: Vitals,
     /// The parties that this node has caught lying, as `node 4` or `client 2`, with its number of records.
     pub(super) caught_lying: BTreeMap<String, i64>,
 }
@@ -330,7 +339,8 @@ fn counted_problems(id: u32, samples: &[Sample]) -> Vec<Problem> {
     let problem = |condition: &Condition| Problem {
         condition: condition.name().to_owned(),
         level: Level::Degraded.name().to_owned(),
-        node: Some(id),
+        // The count does not say which node hangs.
+        node: (*condition != Condition::NodeHung).then_some(id),
         detail: format!("node {id} reports {}; the details need GRANT SELECT ON accord.health", condition.name()),
     };
     conditions.map(problem).collect()
@@ -342,7 +352,7 @@ fn critical_nodes(samples: &[Sample]) -> Vec<u32> {
 }
 
 /// The value of one label of a sample.
-fn label<'l>(labels: &'l str, name: &str) -> Option<&'l str> {
+pub(super) fn label<'l>(labels: &'l str, name: &str) -> Option<&'l str> {
     labels.split(',').find_map(|pair| pair.strip_prefix(name)?.strip_prefix("=\"")?.strip_suffix('"'))
 }
 
@@ -455,6 +465,7 @@ fn metrics_of(samples: &[Sample]) -> Metrics {
         row_bytes: of("accordd_row_bytes"),
         row_max_bytes: of("accordd_row_max_bytes"),
         commands: of("accordd_commands"),
+        vitals: Vitals::of(samples),
         ..Metrics::default()
     };
     for (_, labels, count) in samples.iter().filter(|(name, ..)| name == "accordd_last_minute_transactions") {

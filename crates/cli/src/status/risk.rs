@@ -80,7 +80,7 @@ fn counts(all: usize, states: [(usize, &str); 3]) -> String {
 
 /// Whether the verdict of `node` takes the failure of all `unable` nodes into account. A released node's never does.
 pub(super) fn has_noticed(node: &NodeStatus, unable: &NodeSet) -> bool {
-    let conditions = [Condition::NodeDown, Condition::NodeFenced, Condition::NodeRefusing];
+    let conditions = [Condition::NodeDown, Condition::NodeHung, Condition::NodeFenced, Condition::NodeRefusing];
     let failures = node.problems.iter().filter(|problem| conditions.iter().any(|condition| problem.is(*condition)));
     let noticed: NodeSet = failures.filter_map(|problem| problem.node.map(NodeId)).collect();
     !unable.is_empty() && unable.without(&noticed).is_empty()

@@ -54,10 +54,11 @@ fn objections(subject: &NodeStatus, nodes: &[NodeStatus], topology: &Topology) -
     } else if is_known {
         return reasons;
     }
-    reasons.extend(others().filter(|node| !is_fit(node)).map(NodeStatus::describe_unready));
+    reasons.extend(others().filter(|node| !node.ready).map(NodeStatus::describe_unready));
     for problem in others().filter(|node| node.ready).flat_map(|node| &node.problems) {
-        let is_named = problem.node.is_some_and(|node| unfit.contains(NodeId(node)));
-        let costs_a_vote = problem.is(Condition::NodeDown) || problem.is(Condition::NodeRevoked);
+        let is_named = problem.node.is_some_and(|id| others().any(|node| node.id == id && !node.ready));
+        let costs_a_vote =
+            [Condition::NodeDown, Condition::NodeHung, Condition::NodeRevoked].iter().any(|kind| problem.is(*kind));
         if costs_a_vote && !is_named && !reasons.contains(&problem.detail) {
             reasons.push(problem.detail.clone());
         }
@@ -69,7 +70,7 @@ fn objections(subject: &NodeStatus, nodes: &[NodeStatus], topology: &Topology) -
 fn is_fit(node: &NodeStatus) -> bool {
     let mut obstacles = node.problems.iter().filter(|problem| problem.level == Level::NotReady.name());
     let only_moves = node.has(Condition::NotNormal) && obstacles.all(|problem| problem.is(Condition::NotNormal));
-    node.ready || only_moves && node.votes()
+    (node.ready || only_moves) && node.votes()
 }
 
 #[cfg(test)]

@@ -54,7 +54,31 @@ pub(super) fn screen(report: &Report) -> String {
     for node in nodes {
         let _ = writeln!(text, "{}", holdings(node));
     }
+    let headings = ["node", "cpu%", "memory", "free disk", "sync", "read", "votes from each node"];
+    let _ = writeln!(text, "\n{}", machine_row(headings.map(str::to_owned)));
+    for node in nodes {
+        let _ = writeln!(text, "{}", machine(node));
+    }
     text
+}
+
+fn machine(node: &NodeStatus) -> String {
+    let vitals = node.figures.as_ref().map(|figures| figures.vitals.clone()).unwrap_or_default();
+    let absent = || "-".to_owned();
+    let votes = Vec::from_iter(vitals.vote_us.iter().map(|(replica, us)| format!("{replica}: {}", time(Some(*us)))));
+    machine_row([
+        node.id.to_string(),
+        vitals.cpu_us_per_second.map_or_else(absent, |us| format!("{:.1}", us as f64 / 1e4)),
+        vitals.memory_bytes.map_or_else(absent, size),
+        vitals.disk_free_bytes.map_or_else(absent, size),
+        time(vitals.sync_us),
+        time(vitals.read_us),
+        if votes.is_empty() { absent() } else { votes.join(", ") },
+    ])
+}
+
+fn machine_row([node, cpu, memory, disk, sync, read, votes]: [String; 7]) -> String {
+    format!("{node:>4}  {cpu:>7} {memory:>9} {disk:>10} {sync:>9} {read:>9}  {votes}")
 }
 
 fn work(node: &NodeStatus, clock_us: Option<i64>) -> String {

@@ -15,6 +15,7 @@ use crate::storage::log::NodeLog;
 use crate::topology::TopologyService;
 use crate::workers::Worker;
 use cql_server::{VirtualRow, VirtualTable};
+use journal::Timings;
 use std::cell::OnceCell;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -50,6 +51,13 @@ impl NodeBackend {
     /// Returns the reason if the node is not ready for clients.
     pub(crate) fn not_ready(&self) -> Option<String> {
         Verdict::of(&health::facts(self)).not_ready()
+    }
+
+    /// The times of the syncs and of the row reads, for all kinds of table.
+    pub(crate) fn disk_timings(&self) -> (Timings, Timings) {
+        let (syncs, reads) = self.quorum.disk_timings();
+        let transactional_reads = self.observer.get().map(|observer| observer.rows.read_timings());
+        (syncs + self.log.sync_timings(), reads + transactional_reads.unwrap_or_default())
     }
 
     /// Calls `answer` once with all rows of `table`.

@@ -4,6 +4,7 @@ use super::answers::reason;
 use super::view::ClusterView;
 use crate::claims::ClaimService;
 use crate::clients::backend::NodeBackend;
+use crate::observability::counters::End;
 use crate::storage::log::NodeLog;
 use crate::workers::{Batcher, Parts, ToWorker, Worker, Workers};
 use cql_server::{
@@ -215,6 +216,14 @@ impl Backend for NodeProxy {
     }
 
     fn submit(&self, txn: NewTxn, answer: Answered) {
+        // The transaction's worker may be the one that hangs.
+        if let Some((reason, text)) = self.view.detection.refusal() {
+            let now = self.view.time.now().mono;
+            self.workers.handles[self.index].counters().ends.count(End::REFUSED, now, now);
+            // The caller expects the answer only after this call has returned.
+            spawn_local(async move { answer(Answer::NotApplied { reason, text, txn_id: None }, None) });
+            return;
+        }
         let number = self.next_number();
         if self.claims.may_hold(&txn) {
             let tracked = self.claims.submit((self.index, number), txn);
@@ -244,6 +253,9 @@ impl Backend for NodeProxy {
 
     fn read_feed(&self, query: cql_server::FeedQuery, answer: Box<dyn FnOnce(Result<feed::Page, Error>)>) {
         let serve = move |node: &Rc<NodeBackend>, tell: Box<dyn FnOnce(_)>| {
+            if let Some((_, text)) = node.view.detection.refusal() {
+                return tell(Err(Error::Stopping(text)));
+            }
             let node = Rc::clone(node);
             spawn_local(async move { tell(crate::feeds::serve(&node, query).await) });
         };

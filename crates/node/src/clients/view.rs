@@ -2,6 +2,7 @@
 
 use super::Names;
 use crate::clock::Clock;
+use crate::peers::detection::Detection;
 use crate::peers::links::Links;
 use crate::schema::staleness::Staleness;
 use arc_swap::ArcSwap;
@@ -26,6 +27,7 @@ pub(crate) struct ClusterView {
     pub(crate) config: Arc<Config>,
     pub(crate) cluster: Arc<ArcSwap<cluster::Cluster>>,
     pub(crate) links: Links,
+    pub(crate) detection: Detection,
     pub(crate) time: Clock,
     pub(crate) cluster_version: watch::Receiver<ClusterVersion>,
     pub(crate) schema: Arc<ArcSwap<Schema>>,
@@ -52,6 +54,11 @@ impl ClusterView {
         node == self.node || self.links.is_connected(node)
     }
 
+    /// Whether a request may count on `node`.
+    pub(crate) fn reaches(&self, node: NodeId) -> bool {
+        self.is_live(node) && !self.detection.is_cut_off(node)
+    }
+
     /// Whether statements can be bound now: the schema is up to date, or cannot be refreshed anyway.
     pub(crate) fn knows_schema(&self) -> bool {
         self.staleness.is_fresh() || !self.may_find_out()
@@ -60,12 +67,13 @@ impl ClusterView {
     /// Whether a schema refresh can succeed. Just after startup this is assumed, because peers may be about to connect.
     pub(crate) fn may_find_out(&self) -> bool {
         let is_known = || self.has_quorum() && !self.is_unadmitted.load(Ordering::Relaxed);
-        // A node whose journal is ahead of the cluster time runs no transaction, and tells its clients that instead.
-        self.time.refusal().is_none() && (self.began.elapsed() < PEER_WAIT || is_known())
+        // A node that hangs, or whose journal is ahead of the cluster time, runs no transaction and tells its clients so.
+        let runs_transactions = self.time.refusal().is_none() && self.detection.refusal().is_none();
+        runs_transactions && (self.began.elapsed() < PEER_WAIT || is_known())
     }
 
     fn has_quorum(&self) -> bool {
-        self.has_metadata_quorum(|node| self.is_live(node))
+        self.has_metadata_quorum(|node| self.reaches(node))
     }
 
     /// Whether the nodes for which `is_up` holds can read and write the schema.

@@ -121,8 +121,9 @@ fn advance<R: Reader>(node: &NodeBackend, read: &mut R) -> (Option<Result<R::Out
     let schema = node.schema.current();
     let statuses = node.topology.statuses();
     let mut nodes = Vec::from_iter(statuses.keys().copied());
+    let slow = view.detection.detector().suspicions().slow_readers.clone();
     // This node's own stores cost no transfer. The others follow it on the ring of ids, which spreads the reads.
-    nodes.sort_by_key(|other| (statuses[other].is_behind, other.0.wrapping_sub(view.node.0)));
+    nodes.sort_by_key(|other| (statuses[other].is_behind, slow.contains(*other), other.0.wrapping_sub(view.node.0)));
     let mut env = Env {
         now: node.time.now(),
         clock: &node.topology.clock,

@@ -6,9 +6,7 @@ use super::counters::ENDS;
 use super::exposition::{Kind, List};
 use super::health::verdict::{Condition, Facts, Level, Verdict};
 use super::observer::Snapshot;
-use nix::time::{ClockId, clock_gettime};
 use row_store::RowsUsage;
-use std::time::Duration;
 
 /// Upper bounds of the latency buckets exported to Prometheus, in microseconds.
 const LATENCY_LE_US: [u64; 14] =
@@ -19,6 +17,8 @@ pub(super) fn samples(snapshot: &Snapshot) -> List {
     let mut list = List::new();
     add_health(&mut list, snapshot);
     add_process(&mut list);
+    super::vitals::add_disk_space(&mut list, &snapshot.backend.quorum.data_dir);
+    super::vitals::add_samples(&mut list, snapshot);
     add_transactions(&mut list, snapshot);
     add_coordination(&mut list, snapshot);
     add_replica(&mut list, snapshot);
@@ -95,6 +95,11 @@ pub(super) fn add_verdict(list: &mut List, facts: &Facts) {
         let level = condition.level().name();
         list.add(Kind::Gauge, "accordd_problems", &[("condition", &condition.name()), ("level", &level)], count, help);
     }
+    for finding in &facts.findings {
+        let reason = super::health::sickness::reason(finding.trouble);
+        let help = "1 for each node with lasting trouble of its disk, process or links";
+        list.add(Kind::Gauge, "accordd_sick_node", &[("node", &finding.node.0), ("reason", &reason)], 1, help);
+    }
     for node in facts.tolerance.critical.iter() {
         let help = "1 for each node whose failure would stop writes to some partitions";
         list.add(Kind::Gauge, "accordd_critical_node", &[("node", &node.0)], 1, help);
@@ -103,9 +108,8 @@ pub(super) fn add_verdict(list: &mut List, facts: &Facts) {
 
 /// Adds the process's CPU time and memory, if the operating system reports them.
 pub(super) fn add_process(list: &mut List) {
-    if let Ok(worked) = clock_gettime(ClockId::CLOCK_PROCESS_CPUTIME_ID) {
-        let worked = Duration::from(worked).as_micros();
-        list.add(Kind::Counter, "accordd_cpu_microseconds_total", &[], worked, "CPU time used by all threads");
+    if let Some(worked) = super::vitals::cpu_time() {
+        list.counter("accordd_cpu_microseconds_total", worked.0, "CPU time used by all threads");
     }
     if let Some(bytes) = crate::memory::host::resident() {
         list.gauge("accordd_memory_bytes", bytes, "resident memory of the process");

@@ -13,3 +13,4 @@ pub(super) mod observer;
 pub(super) mod quorum;
 pub(super) mod sizes;
 pub(super) mod tables;
+pub(super) mod vitals;

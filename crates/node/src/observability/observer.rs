@@ -11,7 +11,6 @@ use crate::storage::durability::Durability;
 use crate::workers::Workers;
 use command_store::actor::{ActorSnapshot, GetSnapshot as StoreSnapshot};
 use coordinator::CoordinatorSnapshot;
-use coordinator::actor::GetSnapshot;
 use cql_server::{VirtualRow, VirtualTable};
 use protocol::{Micros, Now, TableId, TxnId};
 use row_store::TableSize;
@@ -57,13 +56,9 @@ impl Observer {
         for store in &self.workers.stores {
             stores.push(store.send(StoreSnapshot { most }).await.ok()?);
         }
-        let mut coordinators = Vec::new();
-        for worker in &self.workers.handles {
-            coordinators.push(worker.coordinator.send(GetSnapshot { most }).await.ok()?);
-        }
         Some(Snapshot {
             stores,
-            coordinator: coordinators.into_iter().reduce(|one, other| one.join(other, most))?,
+            coordinator: self.workers.coordinators(most).await?,
             now: self.time.now(),
             backend: self.backend.upgrade()?,
             counters: self.workers.counters(),

@@ -25,6 +25,7 @@ pub(crate) fn samples(service: &QuorumService, trouble: Option<&String>) -> List
     let mut list = List::new();
     add_verdict(&mut list, &hardened_only_facts(service, trouble));
     add_process(&mut list);
+    super::vitals::add_disk_space(&mut list, &service.data_dir);
     add_samples(&mut list, service);
     list
 }

@@ -346,14 +346,9 @@ impl Admission {
         self.shortage().map(|why| (Reason::Overloaded, why))
     }
 
-    /// Returns the reason if clients should use another node: this one is not admitted or is low on disk space.
-    pub(crate) fn objection(&self) -> Option<String> {
-        self.not_joined().or_else(|| self.shortage())
-    }
-
     /// Why the node has not joined yet. It must not join here: that could raise the cluster version after the client's
     /// statement was bound.
-    fn not_joined(&self) -> Option<String> {
+    pub(crate) fn not_joined(&self) -> Option<String> {
         let machine = lock(&self.machine);
         if machine.has_joined() {
             return None;
@@ -367,7 +362,7 @@ impl Admission {
         ))
     }
 
-    fn shortage(&self) -> Option<String> {
+    pub(crate) fn shortage(&self) -> Option<String> {
         let shortage = self.log.shortage().map(|why| why.to_string());
         shortage.as_deref().or(self.buffers.shortage()).map(|why| format!("this node takes no writes: {why}"))
     }

@@ -124,6 +124,8 @@ impl Inbound for InboundHandler {
                     // The peer repeats a probe whose reply is lost.
                     self.worker.view.links.with(from, |link| link.try_send(&reply).is_ok());
                 }
+            } else if bytes.first() == cluster::detector::PREFIX.first() {
+                self.worker.view.detection.on_probe(self.worker.time.now().mono, from, bytes);
             } else if bytes.first() == cluster::PREFIX.first() {
                 match &self.node {
                     Some(node) => serve(node, from, bytes),

@@ -19,8 +19,8 @@ use coordinator::actor::{Output, Statuses};
 use cql_server::PortGroup;
 use protocol::message::{CheckStatusReply, Message, ReadOk, Reply, ReplyVerb, Request, Unavailable, Verb};
 use protocol::{
-    Ballot, ClusterVersion, Epoch, Inbox, NodeClock, NodeId, NodeSet, ProgressCheck, SizeLimits, StoreId, Tell,
-    Topology, TxnId, codec,
+    Ballot, ClusterVersion, Epoch, Inbox, NodeClock, NodeId, NodeSet, ProgressCheck, SizeLimits, StoreId, Suspicions,
+    Tell, Topology, TxnId, codec,
 };
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -161,6 +161,17 @@ impl Switch {
     /// Notifies the stores that the link to `peer` went down or came up.
     pub(crate) fn peer_changed(&mut self, peer: NodeId) {
         self.batch(|switch| switch.to_stores.push_to_all(|| StoreInput::PeerChanged(peer)));
+    }
+
+    /// Passes the failure detector's advice to all coordinators and stores.
+    pub(crate) fn suspect(&mut self, suspicions: &Arc<Suspicions>) {
+        // The coordinators come first, so that they have it for the progress checks that the stores then request.
+        self.batch(|switch| {
+            for outgoing in &mut switch.to_workers {
+                outgoing.inputs.push(CoordinatorInput::Suspicions(Arc::clone(suspicions)));
+            }
+        });
+        self.batch(|switch| switch.to_stores.push_to_all(|| StoreInput::Suspicions(Arc::clone(suspicions))));
     }
 
     /// Routes a store's requests for progress checks.

@@ -44,6 +44,8 @@ pub(super) struct QuorumActor {
     pub(super) machine: Node,
     pub(super) first: Option<FirstWorker>,
     live: NodeSet,
+    /// See [`QuorumService::cut_off`].
+    pub(super) cut_off: NodeSet,
     /// The connected peers whose builds do not support cluster version 3.
     older: NodeSet,
     /// The schema that Accord stores, and the version that the machine has.
@@ -84,6 +86,7 @@ impl QuorumActor {
             machine,
             first,
             live: NodeSet::new(),
+            cut_off: NodeSet::new(),
             older: NodeSet::new(),
             schema: schema.map(|schema| (schema, None)),
             oldest_epoch: Epoch::default(),
@@ -168,8 +171,8 @@ impl QuorumActor {
     fn view_changes(&mut self) -> Vec<Input> {
         let mut changes = Vec::new();
         let links = self.service.links.all();
-        let live: NodeSet =
-            links.iter().filter(|(_, link)| link.reaches_quorum_tables()).map(|(node, _)| *node).collect();
+        let connected = links.iter().filter(|(_, link)| link.reaches_quorum_tables()).map(|(node, _)| *node);
+        let live: NodeSet = connected.filter(|node| !self.cut_off.contains(*node)).collect();
         if live != self.live || !self.limits_reads {
             self.limits_reads = links.iter().all(|(node, link)| !live.contains(*node) || link.has_version_4());
             let bytes =

@@ -47,6 +47,7 @@ use conditions::ConditionHost;
 use cql_server::Caller;
 use cql_txn::Schema;
 use inbox::Inboxes;
+use journal::Timings;
 use protocol::{Micros, NodeId};
 use quorum::statement::StatementClock;
 use quorum::{Counts, Culprit, Evidence, Input, Interceptor, NodeKeys, Outcome, Submission};
@@ -166,6 +167,8 @@ pub(crate) struct QuorumService {
     pub(crate) row_limit: Arc<RowLimit>,
     pub(crate) id: NodeId,
     pub(crate) clock: Clock,
+    pub(crate) data_dir: PathBuf,
+    stores: std::sync::Weak<store::Stores>,
     links: Links,
     /// The worker's slice.
     slice: usize,
@@ -223,6 +226,28 @@ impl QuorumService {
         self.push(Input::Abandoned(abandoned(&cluster.metadata)));
         self.push(Input::DataCentres(data_centres(&cluster.metadata)));
         self.push(Input::Topology(Arc::clone(&cluster.topology), cluster.move_stage()));
+    }
+
+    /// See [`Input::Suspects`].
+    pub(crate) fn suspect(&self, nodes: protocol::NodeSet) {
+        self.push(Input::Suspects(nodes));
+    }
+
+    /// Treats `peers` as disconnected until the next call.
+    pub(crate) fn cut_off(&self, peers: &protocol::NodeSet) {
+        for slice in 0..self.inboxes.slices.count() {
+            let peers = peers.clone();
+            drop(self.inboxes.visit(slice, |actor| actor.cut_off = peers));
+        }
+    }
+
+    /// The times of the syncs and of the row reads of both stores.
+    pub(crate) fn disk_timings(&self) -> (Timings, Timings) {
+        let Some(stores) = self.stores.upgrade() else { return Default::default() };
+        let open = stores.opened.iter().filter_map(|store| store.get()?.upgrade());
+        open.fold(Default::default(), |(syncs, reads), store| {
+            (syncs + store.log.sync_timings(), reads + store.files.read_timings())
+        })
     }
 
     /// Call it once a quorum has confirmed that the node's schema is current.

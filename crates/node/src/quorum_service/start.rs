@@ -119,6 +119,8 @@ impl QuorumWorker {
             row_limit: Arc::clone(&stores.setup.row_limit),
             id: stores.setup.id,
             clock: stores.setup.clock,
+            data_dir: stores.setup.data_dir.clone(),
+            stores: Arc::downgrade(&stores),
             links,
             slice: self.slice,
             inboxes,

@@ -15,7 +15,7 @@ use quorum::hardened::{Policy, PolicyFormat};
 use row_store::disk::{RowOptions, RowStore, Tables, Verify};
 use row_store::{Rows, RowsConfig};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 use tokio::sync::watch;
 use tracing::warn;
 
@@ -54,6 +54,8 @@ pub(super) struct Stores {
     pub(super) setup: QuorumSetup,
     slices: Slices,
     dirs: [Mutex<Directory>; 2],
+    /// The stores without their locks, which a worker holds while it waits for the disk.
+    pub(super) opened: [OnceLock<Weak<Store>>; 2],
     /// That of the row files. It changes once the new one is in the queue of every slice.
     pub(super) policy: SharedPolicy,
     /// That of each slice's buffer and cache. It changes with the slice's state machine.
@@ -75,6 +77,7 @@ impl Stores {
         let shared = || Arc::new(ArcSwapOption::new(policy.cloned()));
         Self {
             dirs: DIRS.map(directory),
+            opened: Default::default(),
             setup,
             slices,
             snapshots: Arc::default(),
@@ -129,7 +132,8 @@ impl Stores {
             directory.is_incomplete = true;
         }
         completeness::mark_used(&dir).map_err(text)?;
-        directory.store = Some(Arc::new(store));
+        let store = directory.store.insert(Arc::new(store));
+        self.opened[index].get_or_init(|| Arc::downgrade(store));
         Ok(())
     }
 

@@ -6,6 +6,8 @@ pub(super) mod failpoint;
 pub(super) mod hardened_only;
 pub(super) mod local;
 pub(super) mod ports;
+mod probing;
+mod reservations;
 mod security;
 pub(super) mod setup;
 pub(super) mod start;

@@ -2,9 +2,8 @@
 
 use super::base::NodeBase;
 use super::ports::Port;
-use super::tasks::{
-    Reservations, build_indexes, drop_tables, keep_schema_current, start_sync_points, tick, watch_journal,
-};
+use super::reservations::Reservations;
+use super::tasks::{build_indexes, drop_tables, keep_schema_current, start_sync_points, tick, watch_journal};
 use crate::Boxed;
 use crate::Error;
 use crate::NodeSetup;
@@ -344,7 +343,7 @@ impl NodeBase {
     }
 
     fn tasks(&self, backend: &Rc<NodeBackend>, durable_rx: watch::Receiver<Durability>) -> Vec<JoinHandle<()>> {
-        let reservations = Reservations::new(Arc::clone(&self.log), Arc::clone(&self.clocks[0]), self.time);
+        let reservations = Rc::new(Reservations::new(Arc::clone(&self.log), Arc::clone(&self.clocks[0]), self.time));
         let coordinator = &backend.worker.handle().coordinator;
         let admission = Arc::clone(&self.admission);
         let fatal = Rc::clone(&self.fatal);
@@ -354,8 +353,9 @@ impl NodeBase {
             spawn_local(Arc::clone(row_limit).announce(backend.view.links.clone())),
             spawn_local(Arc::clone(row_limit).allow_pieces(self.admission.cluster_version())),
             spawn_local(async move { admission.run().await.unwrap_or_else(|why| fatal(why)) }),
-            spawn_local(watch_journal(durable_rx, reservations.clone(), Rc::clone(&self.fatal))),
+            spawn_local(watch_journal(durable_rx, Rc::clone(&reservations), Rc::clone(&self.fatal))),
             spawn_local(tick(reservations, Rc::clone(backend), Rc::clone(&self.fatal))),
+            spawn_local(super::probing::run(Rc::clone(backend))),
             spawn_local(crate::clock::keep_time(Rc::clone(backend))),
             spawn_local(crate::memory::guard::run(
                 Arc::clone(&backend.worker.port),
@@ -373,6 +373,7 @@ impl NodeBase {
             spawn_local(crate::checks::schedule::run(Rc::clone(backend))),
             spawn_local(start_sync_points(coordinator.clone().recipient())),
             spawn_local(crate::observability::health::watch::run(Rc::clone(backend))),
+            spawn_local(crate::observability::vitals::keep_samples(Rc::clone(backend))),
             spawn_local(super::catch_up::run(coordinator.clone(), Rc::clone(backend))),
         ]
     }

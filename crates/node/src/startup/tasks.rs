@@ -1,23 +1,22 @@
 //! A node's background tasks: durability notifications, clock reservations, sync points, row cleanup and schema
 //! refresh.
 
+use super::reservations::Reservations;
 use super::start::Fatal;
 use crate::clients::PEER_WAIT;
 use crate::clients::backend::NodeBackend;
-use crate::clock::Clock;
-use crate::peers::admission::{Admission, Alarm};
+use crate::peers::admission::Alarm;
 use crate::schema::board::RefreshCallback;
 use crate::storage::durability::Durability;
-use crate::storage::log::{NodeLog, StoreLog};
+use crate::storage::log::StoreLog;
 use actix::{Addr, Recipient};
-use command_store::actor::{CommandStoreActor, DropTables, Position};
+use command_store::actor::{CommandStoreActor, DropTables};
 use coordinator::CoordinatorInput;
 use coordinator::actor::Output;
 use cql_server::{Answer, NewTxn};
 use cql_txn::{Action, Outcome, TxnResult, decode_result};
-use protocol::{Hlc, Inbox, NodeClock, Tell, TxnKind};
+use protocol::{Inbox, Tell, TxnKind};
 use row_store::disk::RowStore;
-use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -44,46 +43,10 @@ const REFRESH_TIMEOUT: Duration = Duration::from_secs(10);
 /// Minimum interval between schema refreshes. Clients can trigger them by using unknown names.
 const REFRESH_INTERVAL_MIN: Duration = Duration::from_millis(20);
 
-/// Persists clock reservations ahead of time, so that a restarted node never reissues an id.
-#[derive(Clone)]
-pub(crate) struct Reservations {
-    log: Arc<NodeLog>,
-    clock: Arc<NodeClock>,
-    time: Clock,
-    /// The reservation that is waiting for fsync, with its journal position.
-    pending: Rc<Cell<Option<(Position, Hlc)>>>,
-}
-
-impl Reservations {
-    pub(crate) fn new(log: Arc<NodeLog>, clock: Arc<NodeClock>, time: Clock) -> Self {
-        Self { log, clock, time, pending: Rc::default() }
-    }
-
-    fn renew(&self, admission: &Admission) -> Result<(), String> {
-        if self.pending.get().is_none()
-            && let Some(upto) = self.clock.reservation_due(self.time.now())
-        {
-            if self.time.steers() {
-                admission.mark_steered()?;
-            }
-            let position = self.log.reserve(upto.0)?;
-            self.pending.set(Some((position, upto)));
-        }
-        Ok(())
-    }
-
-    fn on_durable(&self, upto: Position) {
-        if let Some((_, reserved)) = self.pending.get().filter(|(position, _)| *position <= upto) {
-            self.clock.reserved(reserved);
-            self.pending.set(None);
-        }
-    }
-}
-
 /// Tells the clock of its durable reservations, until the journal closes or fails.
 pub(crate) async fn watch_journal(
     mut durability: watch::Receiver<Durability>,
-    reservations: Reservations,
+    reservations: Rc<Reservations>,
     fatal: Fatal,
 ) {
     while durability.changed().await.is_ok() {
@@ -96,7 +59,7 @@ pub(crate) async fn watch_journal(
 }
 
 /// Periodically renews the clock reservation, and checks node admission, disk space and schema agreement.
-pub(crate) async fn tick(reservations: Reservations, backend: Rc<NodeBackend>, fatal: Fatal) {
+pub(crate) async fn tick(reservations: Rc<Reservations>, backend: Rc<NodeBackend>, fatal: Fatal) {
     let mut ticks = interval(TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut alarm = Alarm::default();

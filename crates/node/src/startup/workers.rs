@@ -8,6 +8,7 @@ use crate::Fatal;
 use crate::claims::ClaimService;
 use crate::clients::backend::NodeBackend;
 use crate::clients::{self, ClusterView, Names};
+use crate::peers::detection::Detection;
 use crate::peers::links::Links;
 use crate::quorum_service::{QuorumService, QuorumWorker};
 use crate::storage::durability::Durability;
@@ -41,6 +42,7 @@ impl NodeBase {
             config: Arc::clone(&self.config),
             cluster: Arc::clone(&self.topology.current),
             links: links.clone(),
+            detection: Detection::new(self.id),
             time: self.time,
             schema: self.schema.shared(),
             hardened: quorum.hardened_schema(),

@@ -5,7 +5,7 @@ use crate::startup::failpoint;
 use cluster::JournalSpace;
 use cluster::admission::NodeMetadata;
 use command_store::actor::{Loaded, Log, Position};
-use journal::{Batch, BytePosition, Capacity, Error, Journal, Kind, Stats, Stored};
+use journal::{Batch, BytePosition, Capacity, Error, Journal, Kind, Stats, Stored, Timings};
 use protocol::{ClusterVersion, Command, CommandDiff, Status, StoreId, TxnId, codec};
 use std::path::Path;
 use std::sync::{Arc, Mutex};
@@ -132,6 +132,11 @@ impl NodeLog {
     /// The journal's statistics, or `None` once it is closed.
     pub(crate) fn stats(&self) -> Option<Stats> {
         lock(&self.journal).as_ref().map(Journal::stats)
+    }
+
+    /// See [`Journal::sync_timings`].
+    pub(crate) fn sync_timings(&self) -> Timings {
+        lock(&self.journal).as_ref().map(Journal::sync_timings).unwrap_or_default()
     }
 
     fn with<T>(&self, action: impl FnOnce(&mut Journal) -> Result<T, Error>) -> Result<T, Error> {

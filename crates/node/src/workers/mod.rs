@@ -24,7 +24,8 @@ use capacity::Capacity;
 use cluster::Gate;
 use command_store::actor::{CommandStoreActor, QueuedBatches};
 use command_store::{Slices, StoreInput};
-use coordinator::actor::{CoordinatorActor, CountCoordinations};
+use coordinator::CoordinatorSnapshot;
+use coordinator::actor::{CoordinatorActor, CountCoordinations, GetSnapshot};
 use protocol::message::Message;
 use protocol::{Inbox, Key, NodeId, StoreId, Tell, Topology};
 use std::sync::atomic::AtomicBool;
@@ -128,6 +129,15 @@ impl Workers {
         for request in coordinators {
             let _ = request.await;
         }
+    }
+
+    /// The joint snapshot of all coordinators, with at most `most` coordinations. `None` during shutdown.
+    pub(crate) async fn coordinators(&self, most: usize) -> Option<CoordinatorSnapshot> {
+        let mut snapshots = Vec::new();
+        for worker in &self.handles {
+            snapshots.push(worker.coordinator.send(GetSnapshot { most }).await.ok()?);
+        }
+        snapshots.into_iter().reduce(|one, other| one.join(other, most))
     }
 
     /// The sum of the workers' counters.

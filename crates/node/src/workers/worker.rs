@@ -17,7 +17,7 @@ use command_store::actor::StoreReplies;
 use coordinator::actor::{RequestQueue, Submission, Submitted};
 use cql_server::{Answer, Caller, Form, Listed, NewTxn, QuorumOptions, Reason, TxnOutcome};
 use protocol::message::{ListKeys, RangeRead};
-use protocol::{NotApplied, Tell, TxnId, TxnKind, TxnTrace};
+use protocol::{NodeSet, NotApplied, Tell, TxnId, TxnKind, TxnTrace};
 use quorum::message::Request;
 use quorum::mode_change::Routes;
 use std::cell::RefCell;
@@ -145,6 +145,9 @@ impl Worker {
         options: QuorumOptions,
         answer: Box<dyn FnOnce(Result<RangeRead, cql_server::Error>)>,
     ) {
+        if let Some((_, text)) = self.view.detection.refusal() {
+            return answer(Err(cql_server::Error::Stopping(text)));
+        }
         if !self.needs_routing(std::iter::once(list.table)) {
             return self.quorum.list(list, body, options, answer);
         }
@@ -171,7 +174,7 @@ impl Worker {
         if self.is_stopping() {
             return Some((Reason::Stopping, "this node is stopping; use another node".to_owned()));
         }
-        if let Some(refusal) = self.admission.refuses_client(kind) {
+        if let Some(refusal) = self.view.detection.refusal().or_else(|| self.admission.refuses_client(kind)) {
             return Some(refusal);
         }
         if self.log.pending_bytes() > self.pending_max() {
@@ -181,25 +184,35 @@ impl Worker {
         None
     }
 
-    /// Whether the node accepts writes and is connected to all replicas.
+    /// Whether the node accepts writes and reaches all replicas.
     fn is_well(&self) -> bool {
         let voters = self.view.cluster.load().topology.voters();
-        self.node_refusal(TxnKind::Write).is_none() && voters.iter().all(|node| self.view.is_live(node))
+        self.node_refusal(TxnKind::Write).is_none() && voters.iter().all(|node| self.view.reaches(node))
     }
 
     /// Returns the reason if `txn` has too few connected replicas.
     fn refusal(&self, txn: &NewTxn) -> Option<(Reason, String)> {
         let topology = &self.view.cluster.load().topology;
         let shards = topology.voting_groups(topology.epoch(), &txn.keys);
-        let short = shards.iter().find_map(|shard| {
-            let alive = shard.nodes.iter().filter(|node| self.view.is_live(*node)).count();
-            (alive < shard.slow_quorum()).then(|| (shard.slow_quorum() as u32, alive as u32))
-        });
-        short.map(|(required, alive)| {
+        shards.iter().find_map(|shard| self.shortfall(&shard.nodes, shard.slow_quorum()))
+    }
+
+    /// Returns the reason if this node reaches fewer than `required` of `replicas`.
+    fn shortfall(&self, replicas: &NodeSet, required: usize) -> Option<(Reason, String)> {
+        let alive = replicas.iter().filter(|node| self.view.reaches(*node)).count();
+        (alive < required).then(|| {
             let text =
                 format!("{required} replicas are needed and {alive} are connected to this node; nothing was sent");
-            (Reason::Unavailable { required, alive }, text)
+            (Reason::Unavailable { required: required as u32, alive: alive as u32 }, text)
         })
+    }
+
+    /// Returns the reason if `list` would wait for replicas that are cut off. The switch answers for disconnected ones.
+    fn range_refusal(&self, list: &ListKeys) -> Option<(Reason, String)> {
+        let topology = &self.view.cluster.load().topology;
+        let replicas = topology.shards_in(list.range).map(|(_, shard)| shard.nodes());
+        let mut affected = replicas.filter(|nodes| nodes.iter().any(|node| self.view.detection.is_cut_off(node)));
+        affected.find_map(|nodes| self.shortfall(nodes, protocol::quorum::slow_quorum(nodes.len())))
     }
 
     /// Coordinates `txn` and calls `answer` once.
@@ -239,7 +252,7 @@ impl Worker {
 
     /// Looks up the outcome of a transaction coordinated by any node and calls `answer` once.
     pub(crate) fn lookup_outcome(&self, txn_id: TxnId, answer: Box<dyn FnOnce(TxnOutcome)>) {
-        if self.is_stopping() {
+        if self.is_stopping() || self.view.detection.refusal().is_some() {
             return answer(TxnOutcome::Unknown);
         }
         if self.request_queue.ask(txn_id, Box::new(move |_, outcome, _| answer(txn_outcome(outcome)))) {
@@ -251,6 +264,9 @@ impl Worker {
     pub(crate) fn list_keys(&self, list: ListKeys, body: Option<protocol::Blob>, answer: Box<dyn FnOnce(Listed)>) {
         if self.is_stopping() {
             return answer(Err((Reason::Stopping, "this node is stopping; use another node".to_owned())));
+        }
+        if let Some(refusal) = self.view.detection.refusal().or_else(|| self.range_refusal(&list)) {
+            return answer(Err(refusal));
         }
         let listed = Box::new(move |listed: Result<RangeRead, NotApplied>| {
             answer(listed.map_err(|why| (reason(&why), why.to_string())));

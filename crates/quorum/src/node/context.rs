@@ -44,6 +44,8 @@ pub(super) struct Context {
     pub(super) has_new_view: bool,
     pub(super) now: Now,
     pub(super) live: NodeSet,
+    /// See [`super::Input::Suspects`].
+    pub(super) suspects: NodeSet,
     /// See [`super::Input::Older`].
     pub(super) older: NodeSet,
     /// See [`super::Input::Abandoned`].
@@ -92,6 +94,7 @@ impl Context {
             has_new_view: false,
             now: Now::default(),
             live: NodeSet::new(),
+            suspects: NodeSet::new(),
             older: NodeSet::new(),
             abandoned: NodeSet::new(),
             epochs: BTreeMap::new(),

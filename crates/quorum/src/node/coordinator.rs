@@ -151,8 +151,9 @@ impl Coordinator {
         self.avoided_until.insert(node, context.now.mono + AVOIDANCE);
     }
 
+    /// Whether `node` is asked last. A replica that refuses or lies may look healthy to the failure detector.
     pub(super) fn is_avoided(&self, context: &Context, node: NodeId) -> bool {
-        self.avoided_until.get(&node).is_some_and(|until| context.now.mono < *until)
+        context.suspects.contains(node) || self.avoided_until.get(&node).is_some_and(|until| context.now.mono < *until)
     }
 
     pub(super) fn submit(&mut self, context: &mut Context, ticket: u64, submission: Submission) {

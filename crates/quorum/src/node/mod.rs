@@ -260,6 +260,7 @@ impl Node {
                 context.live = live;
                 policy::announce(context, connected);
             }
+            Input::Suspects(suspects) => context.suspects = suspects,
             Input::Older(older) => context.older = older,
             Input::Abandoned(abandoned) => context.abandoned = abandoned,
             Input::Tick => self.tick(),

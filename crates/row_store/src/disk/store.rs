@@ -6,7 +6,7 @@ use super::readers::{self, JobBatch};
 use super::tree::{Tree, Version};
 use super::writer::{Writer, WriterRequest};
 use crate::{Checkpoint, Error, Job, JobResult, JobRunner, Snapshot, TableSize, WantedIndex};
-use journal::{Disk, Marker};
+use journal::{Disk, Marker, Stopwatch, Timings};
 use protocol::{RowFormat, TableId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -105,6 +105,8 @@ pub(crate) struct Shared {
     /// See [`RowStore::erased_steps`].
     pub(crate) erased_steps: AtomicU64,
     compactor: SyncSender<()>,
+    /// One for each reader thread.
+    reads: Vec<Stopwatch>,
 }
 
 impl Shared {
@@ -163,6 +165,7 @@ impl RowStore {
             scrubbed_bytes: AtomicU64::new(0),
             erased_steps: AtomicU64::new(0),
             compactor,
+            reads: (0..options.read_threads).map(|_| Stopwatch::default()).collect(),
         });
         shared.migrate()?;
         let (requests, inbox) = mpsc::channel();
@@ -171,9 +174,9 @@ impl RowStore {
         store.spawn("rows-writer", move |shared| Writer::new(shared).run(&inbox))?;
         store.spawn("rows-compactor", move |shared| Compactor::new(shared).run(&wake))?;
 
-        for _ in 0..store.shared.options.read_threads {
+        for index in 0..store.shared.options.read_threads {
             let queue = queue.clone();
-            store.spawn("rows-reader", move |shared| readers::run(&shared, &queue))?;
+            store.spawn("rows-reader", move |shared| readers::run(&shared, &queue, &shared.reads[index]))?;
         }
         Ok(store)
     }
@@ -241,6 +244,11 @@ impl RowStore {
             // The thread ends only when this handle is dropped.
             let _ = requests.send(request);
         }
+    }
+
+    /// The times of the partition reads that have missed the cache.
+    pub fn read_timings(&self) -> Timings {
+        readers::timings(&self.shared.reads)
     }
 
     /// Whether the disk has enough free space for `size` bytes of changes.

@@ -3,7 +3,7 @@
 /** @import { Content, Member, Overview, Point, Reports, State, Wait } from "./types.js" */
 /** @typedef {{name: string, colour: string, of: (point: Point) => number?}} Series */
 
-import { clock, element, grouped, number, show, size, sum, table } from "./dom.js";
+import { clock, duration, element, grouped, number, show, size, sum, table } from "./dom.js";
 
 const CHAINS_MAX = 5;
 const LINKS_MAX = 6;
@@ -12,6 +12,11 @@ const HOT_KEYS_MAX = 8;
 const POINT_DISTANCE_MAX_MS = 2500;
 const COLOURS = ["#2f74d0", "#e08a1e", "#8e5bc9", "#1fa187", "#cf5fa0", "#7f8b2b", "#3aa9d6", "#9c6b4e"];
 const FAILED_COLOUR = "#d8453b";
+const SICKNESSES = new Map([
+  ["node_hung", "hung"],
+  ["node_slow", "slow"],
+  ["link_failing", "failing link"],
+]);
 const PATHS = ["fast", "medium", "slow", "ephemeral", "recovery"];
 
 /** @type {(tag: string, attributes: Record<string, string | number>, ...children: Content[]) => SVGElement} */
@@ -122,7 +127,8 @@ function stateOf(member, report, { problems }) {
   if (own.some((problem) => problem.condition === "node_refusing")) return element("span", "warn", "takes no writes");
   if (own.some((problem) => problem.condition === "node_revoked")) return element("span", "warn", "revoked");
   if (report?.not_ready) return element("span", "warn", "not ready");
-  return element("span", "", member.state);
+  const sickness = own.map((problem) => SICKNESSES.get(problem.condition)).find(Boolean);
+  return sickness ? element("span", "warn", sickness) : element("span", "", member.state);
 }
 
 /** @type {(overview: Overview) => void} */
@@ -161,6 +167,25 @@ function drawCluster(overview) {
     "ring",
     shape("svg", { viewBox: "-70 -70 140 140", role: "img", "aria-label": "token ring" }, ...arcs, ...labels),
   );
+}
+
+/** @type {(reports: Reports<State>) => void} */
+function drawVitals(reports) {
+  /** @type {(value: number | null | undefined, format: (value: number) => string) => string} */
+  const figure = (value, format) => (typeof value === "number" ? format(value) : "–");
+  const rows = reports.map(({ id, report: { vitals } }) => {
+    const votes = Object.entries(vitals?.vote_us ?? {}).map(([node, us]) => `${node}: ${figure(us, duration)}`);
+    return [
+      swatch(colourOf(id), String(id)),
+      figure(vitals?.cpu_us_per_second, (us) => `${number(us / 1e4)} %`),
+      figure(vitals?.memory_bytes, size),
+      figure(vitals?.disk_free_bytes, size),
+      figure(vitals?.sync_us, duration),
+      figure(vitals?.read_us, duration),
+      votes.join(", ") || "–",
+    ];
+  });
+  show("vitals", table(["node", "CPU", "memory", "free disk", "sync", "read", "votes from each node"], rows, ""));
 }
 
 /** Follows a blocked transaction to one that is not itself blocked at the same replica.
@@ -264,6 +289,7 @@ function drawCaught(reports) {
 export function drawOverview(reports, overview) {
   drawCharts(combinedHistory(reports));
   drawCluster(overview);
+  drawVitals(reports);
   drawHot(reports);
   drawWork(reports, overview);
   drawBlocked(reports);

@@ -5,6 +5,7 @@ use crate::clients::backend::NodeBackend;
 use crate::observability::health::verdict::{Problem, Verdict};
 use crate::observability::observer::{Observer, Snapshot};
 use crate::observability::sizes::abridged;
+use crate::observability::vitals::Vitals;
 use command_store::HotKey;
 use command_store::actor::GetHotKeys;
 use cql_txn::{REQUESTS_TABLE, Schema};
@@ -38,6 +39,7 @@ pub(super) async fn collect(observer: &Observer, history: &RefCell<History>) -> 
         Some(json!({ "culprit": last.culprit.to_string(), "what": last.what, "at_ms": last.at / 1000, "records": records.len() }))
     });
     let mut state = heading(&snapshot);
+    state["vitals"] = json!(Vitals::of(&snapshot));
     state["history"] = json!(history.borrow().points);
     state["hot"] = hot.iter().filter_map(|key| hot_key(&schema, key)).take(HOT_KEYS_MAX).collect();
     state["blocked"] = snapshot.sum(|store| store.machine.blocked_count).into();

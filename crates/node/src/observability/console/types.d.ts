@@ -48,8 +48,19 @@ export interface Wait {
   by_node: number;
 }
 
+export interface Vitals {
+  sync_us: number | null;
+  read_us: number | null;
+  vote_us: Record<string, number>;
+  cpu_us_per_second: number | null;
+  memory_bytes: number | null;
+  disk_free_bytes: number | null;
+}
+
 export interface State extends Heading {
   history: Point[];
+  /** A node before 0.5.0 sends none. */
+  vitals?: Vitals;
   hot: { table: string; partition: string; rate: number; unfinished: number }[];
   blocked: number;
   waits: Wait[];

@@ -55,6 +55,7 @@ macro_rules! conditions {
 conditions! {
     Fatal = "fatal", NotReady;
     Stopping = "stopping", NotReady;
+    CannotServe = "cannot_serve", NotReady;
     NotAdmitted = "not_admitted", NotReady;
     ClockRefused = "clock_refused", NotReady;
     WritesRefused = "writes_refused", NotReady;
@@ -65,6 +66,9 @@ conditions! {
     Refilling = "refilling", NotReady;
     PartitionsUnavailable = "partitions_unavailable", Degraded;
     NodeDown = "node_down", Degraded;
+    NodeHung = "node_hung", Degraded;
+    NodeSlow = "node_slow", Degraded;
+    LinkFailing = "link_failing", Degraded;
     NodeFenced = "node_fenced", Degraded;
     NodeRefusing = "node_refusing", Degraded;
     NodeRevoked = "node_revoked", Degraded;

@@ -22,6 +22,8 @@ pub(crate) fn facts(backend: &NodeBackend) -> Facts {
         fence_after: config.fence_after,
         fatal: health.fatal(),
         is_stopping: backend.is_stopping(),
+        hang: view.detection.refusal().map(|(_, why)| why),
+        not_admitted: admission.not_joined(),
         refuses_logins: view.security.access.as_ref().is_some_and(|access| !access.roles.is_usable()),
         has_stale_roles: view.security.access.as_ref().is_some_and(|access| !access.roles.is_fresh()),
         clock_objection: backend.time.objection(),
@@ -37,10 +39,10 @@ pub(crate) fn facts(backend: &NodeBackend) -> Facts {
         mode_change: backend.mode_changes.idle(now.mono),
         ..Facts::default()
     };
-    match admission.objection() {
-        Some(why) if why.starts_with(TAKES_NO_WRITES) => facts.shortage = Some(why),
-        objection => facts.not_admitted = objection,
+    if facts.not_admitted.is_none() {
+        facts.shortage = admission.shortage();
     }
+    facts.findings = view.detection.detector().findings();
     let cluster = view.cluster.load_full();
     add_members(&mut facts, backend, &cluster, now);
     add_progress(&mut facts, backend, now);
@@ -61,7 +63,10 @@ pub(crate) fn hardened_only_facts(service: &QuorumService, trouble: Option<&Stri
 
 fn add_members(facts: &mut Facts, backend: &NodeBackend, cluster: &Cluster, now: Now) {
     let NodeBackend { view, admission, .. } = backend;
-    let responds = |node: NodeId| view.is_live(node) && admission.is_responsive(node);
+    // Frames alone do not show that a peer receives, but they are all that there is before cluster version 5.
+    let lost = view.detection.detector().lost().clone();
+    let lost: NodeSet = facts.findings.iter().map(|finding| finding.node).filter(|node| lost.contains(*node)).collect();
+    let responds = |node: NodeId| view.reaches(node) && admission.is_responsive(node) && !lost.contains(node);
     // The two directions of a link open one after the other, so a peer of a starting node may not have sent anything.
     let is_starting = view.began.elapsed() < PEER_WAIT;
     let is_down = |node: &NodeId| if is_starting { !view.is_live(*node) } else { !responds(*node) };
@@ -80,13 +85,21 @@ fn add_members(facts: &mut Facts, backend: &NodeBackend, cluster: &Cluster, now:
     facts.lacks_quorum = !view.has_metadata_quorum(responds);
     facts.lacks_write_quorum = !view.has_metadata_quorum(|node| responds(node) && !facts.refusing.contains(node));
 
-    let mut unable = facts.down.union(&facts.refusing);
+    let mut unable = facts.down.union(&facts.refusing).union(&facts.hung());
     if facts.shortage.is_some() {
         unable.insert(view.node);
     }
     let schema = backend.schema.current();
     let groups = distinct(schema.keyspaces.values().map(|keyspace| keyspace.replication.group()));
     facts.tolerance.add(&cluster.topology, &groups, protocol::quorum::slow_quorum, |node| !unable.contains(node));
+    // Without a quorum for the metadata, no node is ready.
+    if view.has_metadata_quorum(|node| !unable.contains(node)) {
+        for (member, _) in cluster.metadata.nodes() {
+            if !view.has_metadata_quorum(|node| node != member && !unable.contains(node)) {
+                facts.tolerance.critical.insert(member);
+            }
+        }
+    }
 }
 
 fn add_progress(facts: &mut Facts, backend: &NodeBackend, now: Now) {
@@ -127,7 +140,10 @@ fn add_quorum_tables(facts: &mut Facts, service: &QuorumService) {
     facts.frozen_clients = policy.frozen_clients().map(str::to_owned).collect();
     let groups =
         distinct(policy.definitions().tables().filter_map(|(_, table)| Some(policy.rules(table.id)?.replicas)));
-    let counts = |node| policy.is_member(node, now.wall) && service.reaches(node);
+    // A member that serves only hardened tables is down for Accord, but has no finding.
+    let silent = facts.findings.iter().map(|finding| finding.node).filter(|node| facts.down.contains(*node));
+    let unable = facts.hung().union(&silent.collect());
+    let counts = |node| policy.is_member(node, now.wall) && service.reaches(node) && !unable.contains(node);
     facts.tolerance.add(policy.topology(), &groups, quorum_size, counts);
 }
 

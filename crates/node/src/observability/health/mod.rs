@@ -5,6 +5,7 @@ mod condition;
 mod gather;
 mod progress;
 mod refusals;
+pub(super) mod sickness;
 mod tolerance;
 pub mod verdict;
 mod view_builds;
@@ -27,6 +28,7 @@ pub(crate) struct Health {
     fatal: RefCell<Option<String>>,
     move_progress: RefCell<MoveProgress>,
     view_builds: RefCell<view_builds::ViewBuilds>,
+    pub(super) samples: RefCell<super::vitals::Samples>,
     pub(crate) peer_refusals: PeerRefusals,
     pub(crate) capture: RefCell<Option<capture::CaptureRecord>>,
 }

@@ -8,7 +8,9 @@ pub use super::capture::{CaptureFacts, backup_ages};
 pub use super::condition::{Condition, Level};
 pub use super::tolerance::Tolerance;
 
+use crate::peers::detection::is_hang;
 use backup::BackupId;
+use cluster::detector::Finding;
 use protocol::{Micros, NodeId, NodeSet};
 
 /// A transaction that has waited longer for a dependency is a problem.
@@ -38,6 +40,8 @@ pub struct Facts {
     pub fatal: Option<String>,
     /// Whether the node is shutting down.
     pub is_stopping: bool,
+    /// Why it refuses all requests, if its disk or a worker hangs.
+    pub hang: Option<String>,
     /// Why the node may not vote yet.
     pub not_admitted: Option<String>,
     /// Why clients should not rely on its time.
@@ -66,6 +70,8 @@ pub struct Facts {
     pub tolerance: Tolerance,
     /// The peers that are not connected or do not respond.
     pub down: NodeSet,
+    /// The lasting trouble of any member, as this node or its peers observe it.
+    pub findings: Vec<Finding>,
     /// The peers that are fenced, or have yet to stream their rows after that.
     pub fenced: NodeSet,
     /// How far each of those has compared its rows. It completes "node 3 ...".
@@ -116,6 +122,15 @@ pub struct Facts {
     pub capture: Option<CaptureFacts>,
     /// The number of nodes and clients against which this node has evidence.
     pub caught_lying: usize,
+}
+
+impl Facts {
+    /// The members that cast no votes although their links work, perhaps with this node.
+    pub(super) fn hung(&self) -> NodeSet {
+        // Only a node itself can know that.
+        let own_reports = self.findings.iter().filter(|finding| finding.seen_by.contains(finding.node));
+        own_reports.filter(|finding| is_hang(finding.trouble)).map(|finding| finding.node).collect()
+    }
 }
 
 /// One thing that is wrong.
@@ -180,6 +195,9 @@ impl Verdict {
         if facts.is_stopping {
             self.report(Condition::Stopping, own, "the node is stopping");
         }
+        if let Some(why) = &facts.hang {
+            self.report(Condition::CannotServe, own, why);
+        }
         if let Some(why) = &facts.not_admitted {
             self.report(Condition::NotAdmitted, own, why);
         }
@@ -215,6 +233,7 @@ impl Verdict {
             let detail = format!("node {own} sees too few replicas that take writes to some partitions");
             self.report(Condition::PartitionsUnavailable, None, detail);
         }
+        self.problems.extend(facts.findings.iter().filter_map(|finding| super::sickness::problem(finding, facts)));
         for node in facts.down.iter() {
             self.report(Condition::NodeDown, Some(node), format!("node {} does not answer node {own}", node.0));
         }
@@ -260,7 +279,8 @@ impl Verdict {
         // A node that has just started has an old watermark until its first sync point.
         let is_gc_stalled = facts.gc_age.min(facts.uptime) > stall_after(facts);
         if is_gc_stalled {
-            let awaited = facts.down.union(&facts.behind).union(&facts.refusing).without(&facts.fenced);
+            let awaited = facts.down.union(&facts.behind).union(&facts.refusing).union(&facts.hung());
+            let awaited = awaited.without(&facts.fenced);
             let cause = match awaited.is_empty() {
                 true if !facts.fenced.is_empty() => format!(
                     "it has waited for {}, and should resume shortly after the fencing; if not, query accord.transactions",
@@ -384,7 +404,7 @@ fn seconds(time: Micros) -> u64 {
 }
 
 /// Formats a set as `node 2` or `node 2, node 3`.
-fn names(nodes: &NodeSet) -> String {
+pub(super) fn names(nodes: &NodeSet) -> String {
     Vec::from_iter(nodes.iter().map(|node| format!("node {}", node.0))).join(", ")
 }
 
@@ -392,6 +412,7 @@ fn names(nodes: &NodeSet) -> String {
 mod tests {
     use super::*;
     use backup::wire::CaptureReport;
+    use cluster::detector::Trouble;
 
     const SECOND: Micros = Micros::from_secs(1);
 
@@ -421,10 +442,15 @@ mod tests {
         let why = Some("why".to_owned());
         let hour = Micros::from_secs(3600);
         let capture = CaptureFacts { report: Some(CaptureReport::default()), ..CaptureFacts::default() };
+        let found = |trouble| vec![Finding { node: NodeId(3), trouble, seen_by: third() }];
         let mut facts = healthy();
         match condition {
             Condition::Fatal => facts.fatal = why,
             Condition::Stopping => facts.is_stopping = true,
+            Condition::CannotServe => facts.hang = why,
+            Condition::NodeHung => facts.findings = found(Trouble::DiskHung),
+            Condition::NodeSlow => facts.findings = found(Trouble::Pauses),
+            Condition::LinkFailing => facts.findings = found(Trouble::Unsteady),
             Condition::NotAdmitted => facts.not_admitted = why,
             Condition::WritesRefused => facts.quorum_shortage = why,
             Condition::NoQuorum => facts.lacks_write_quorum = true,

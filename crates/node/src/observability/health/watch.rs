@@ -16,7 +16,11 @@ const PERIOD: Duration = Duration::from_secs(1);
 const LOG_PERIOD: Micros = Micros::from_secs(60);
 
 /// No event marks the start of these, so no other part of the node logs them.
-const LOGGED: [Condition; 8] = [
+const LOGGED: [Condition; 12] = [
+    Condition::CannotServe,
+    Condition::NodeHung,
+    Condition::NodeSlow,
+    Condition::LinkFailing,
     Condition::RowsDiffer,
     Condition::CheckOverdue,
     Condition::DiskFull,

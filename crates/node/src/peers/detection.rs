@@ -1,0 +1,89 @@
+//! The node's failure detector, and those of its verdicts that requests consult on any thread.
+
+use crate::lock::lock;
+use arc_swap::ArcSwap;
+use cluster::detector::{Detector, Probe, Trouble};
+use cql_server::Reason;
+use protocol::{Micros, NodeId, NodeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
+use tracing::debug;
+
+pub(crate) struct Detection {
+    detector: Mutex<Detector>,
+    /// Lets a request to a healthy node pass without the lock.
+    is_hung: AtomicBool,
+    /// See [`cut_off`].
+    cut_off: ArcSwap<NodeSet>,
+}
+
+impl Detection {
+    pub(crate) fn new(node: NodeId) -> Self {
+        Self { detector: Mutex::new(Detector::new(node)), is_hung: AtomicBool::new(false), cut_off: ArcSwap::default() }
+    }
+
+    pub(crate) fn detector(&self) -> MutexGuard<'_, Detector> {
+        lock(&self.detector)
+    }
+
+    pub(crate) fn on_probe(&self, now: Micros, from: NodeId, bytes: &[u8]) {
+        match Probe::decode(bytes) {
+            Some(probe) => self.detector().on_probe(now, from, probe),
+            None => debug!(peer = from.0, "dropped a malformed probe"),
+        }
+    }
+
+    /// Publishes the verdicts of the last tick. Returns the peers that are cut off, if they have changed.
+    pub(crate) fn publish(&self, members: &NodeSet, connected: &NodeSet) -> Option<NodeSet> {
+        let detector = self.detector();
+        self.is_hung.store(detector.cannot_serve().is_some_and(is_hang), Ordering::Relaxed);
+        let peers = cut_off(detector.lost(), members, connected);
+        if peers == **self.cut_off.load() {
+            return None;
+        }
+        self.cut_off.store(Arc::new(peers.clone()));
+        Some(peers)
+    }
+
+    pub(crate) fn is_cut_off(&self, peer: NodeId) -> bool {
+        self.cut_off.load().contains(peer)
+    }
+
+    /// The answer to every request while this node hangs and a majority does not. It is cheap enough for each of them.
+    pub(crate) fn refusal(&self) -> Option<(Reason, String)> {
+        if !self.is_hung.load(Ordering::Relaxed) {
+            return None;
+        }
+        let trouble = self.detector().cannot_serve()?;
+        // On the error of a stopping node, drivers try the next node even for a statement that is not idempotent.
+        Some((Reason::Stopping, format!("this node {trouble}; use another node")))
+    }
+}
+
+/// Whether a node with this trouble casts no votes, although its links work.
+pub(crate) const fn is_hang(trouble: Trouble) -> bool {
+    matches!(trouble, Trouble::DiskHung | Trouble::WorkerHung)
+}
+
+/// The peers that requests treat as down, although their links are open.
+///
+/// A single lost peer, or a minority, is probably lost to the other nodes too. A request that needs it would fare no better
+/// there, so it may as well wait for the peer's return.
+fn cut_off(lost: &NodeSet, members: &NodeSet, connected: &NodeSet) -> NodeSet {
+    if lost.len() < 2 || 2 * lost.len() < members.len() {
+        return NodeSet::new();
+    }
+    lost.iter().filter(|peer| connected.contains(*peer)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_node_without_a_majority_stops_waiting_for_its_lost_peers() {
+        let nodes = |count: u32| NodeSet::from_iter((1..=count).map(NodeId));
+        let of = |(lost, members)| cut_off(&nodes(lost), &nodes(members), &nodes(members)).len();
+        assert_eq!([(1, 2), (1, 3), (2, 3), (2, 4), (2, 5), (3, 5)].map(of), [0, 0, 2, 2, 0, 3]);
+    }
+}

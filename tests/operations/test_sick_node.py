@@ -1,0 +1,195 @@
+"""One node has a bad disk or bad links. Drivers must get past it, and every signal must name it. Needs `cc`."""
+
+import json
+import re
+import select
+import socket
+from contextlib import suppress
+from functools import partial
+from socketserver import BaseRequestHandler, ThreadingTCPServer
+from threading import Event
+from typing import Any
+
+from cassandra import ConsistencyLevel, DriverException, Unavailable
+from cassandra.cluster import EXEC_PROFILE_DEFAULT, Cluster, ExecutionProfile, NoHostAvailable
+from cassandra.policies import FallthroughRetryPolicy, RoundRobinPolicy
+from cassandra.protocol import IsBootstrappingErrorMessage, OverloadedErrorMessage
+from cassandra.query import SimpleStatement
+
+from ..containers.network import serve
+from ..slow_disk import HUNG_S, SlowDisk
+from .support import HOST, TIMEOUT_S, Nodes, OperationsTest, get, replication, wait_until
+from .test_failures import documented
+
+SCHEMA = f"""CREATE KEYSPACE k {replication(3)};
+    CREATE TABLE k.t (p int PRIMARY KEY, n int); INSERT INTO k.t (p, n) VALUES (0, 0);
+    CREATE TABLE k.q (p int PRIMARY KEY, n int) WITH transactional_mode = 'off';
+    CONSISTENCY ALL; INSERT INTO k.q (p, n) VALUES (0, 0)"""
+INCREMENT = "BEGIN TRANSACTION UPDATE k.t SET n += 1 WHERE p = 0; COMMIT TRANSACTION"
+COUNTER = "SELECT n FROM k.t WHERE p = 0"
+QUORUM_READ = "SELECT n FROM k.q WHERE p = 0"
+STATEMENTS = [
+    INCREMENT,
+    COUNTER,
+    "SELECT n FROM k.t",
+    "UPDATE k.q SET n = 0 WHERE p = 0",
+    "UPDATE k.q SET n = 0 WHERE p = 0 IF EXISTS",
+    QUORUM_READ,
+    "SELECT n FROM k.q",
+]
+
+
+class SickNodeTest(OperationsTest):
+    """Node 1 is the sick one."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.nodes = Nodes(self.box, "cluster", 3)
+        self.disks = {node: SlowDisk(self.box.dir / f"disk-{node}") for node in self.nodes.ids}
+
+    def start(self) -> None:
+        for node, disk in self.disks.items():
+            self.nodes.serve(node, env=disk.env)
+        self.nodes.start().cql(SCHEMA)
+        profile = ExecutionProfile(
+            RoundRobinPolicy(), consistency_level=ConsistencyLevel.QUORUM, request_timeout=TIMEOUT_S
+        )
+        driver = Cluster(
+            [(HOST, self.nodes.client_port(2))],
+            protocol_version=5,
+            execution_profiles={EXEC_PROFILE_DEFAULT: profile},
+            connect_timeout=TIMEOUT_S,
+            control_connection_timeout=TIMEOUT_S,
+        )
+        self.addCleanup(driver.shutdown)
+        self.session = driver.connect(wait_for_all_pools=True)
+        hosts = driver.metadata.all_hosts()
+        self.sick_host = next(host for host in hosts if host.endpoint.port == self.nodes.client_port(1))
+
+    def relay(self, source: int, target: int, is_open: Event) -> None:
+        """Leads the link from `source` to `target` through a relay, which holds its data unless `is_open` is set."""
+        port = self.nodes.address(target).peer_port
+
+        class Relay(BaseRequestHandler):
+            def handle(self) -> None:
+                with suppress(OSError), socket.create_connection((HOST, port)) as onward:
+                    other = {self.request: onward, onward: self.request}
+                    for end in other:
+                        end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                    while data := (end := select.select(list(other), [], [])[0][0]).recv(1 << 16):
+                        is_open.wait()
+                        other[end].sendall(data)
+
+        server = ThreadingTCPServer((HOST, 0), Relay)
+        server.daemon_threads = True
+        serve(self.box.stack, server)
+        file = self.box.dir / self.nodes.config_file(source)
+        file.write_text(file.read_text().replace(f'"{HOST}:{port}"', f'"{HOST}:{server.server_address[1]}"'))
+        is_open.set()
+
+    def through_sick_node(self, text: str, level: int = ConsistencyLevel.QUORUM) -> Any:
+        statement = SimpleStatement(text, retry_policy=FallthroughRetryPolicy(), consistency_level=level)
+        return self.session.execute(statement, host=self.sick_host)
+
+    def status(self, *options: str) -> str:
+        return self.box.attempt("status", *self.nodes.contacts([3]), "--timeout=20", *options).stdout
+
+    def await_safe_to_stop(self, *safe: int) -> None:
+        def code(node: int) -> int:
+            return self.box.attempt("status", self.nodes.config, "--timeout=20", f"--safe-to-stop={node}").returncode
+
+        wait_until(f"nodes {safe} are safe to stop", lambda: all(code(node) == 0 for node in safe))
+        for node in set(self.nodes.ids) - set(safe):
+            self.assertEqual(code(node), 1)
+
+    def await_named(self, failure: str, condition: str, reason: str) -> None:
+        """Waits until the other nodes name node 1, and `status` says what the manual's row `failure` quotes."""
+
+        def names_it(node: int) -> bool:
+            problems = json.loads(self.nodes.get(node, "/console/state"))["problems"]
+            metric = re.search(f'accordd_sick_node{{node="1",reason="({reason})"}} 1', self.nodes.get(node, "/metrics"))
+            return bool(metric) and (condition, 1) in [(problem["condition"], problem["node"]) for problem in problems]
+
+        for node in (2, 3):
+            wait_until(f"node {node} reports {reason}", partial(names_it, node))
+        pattern = "|".join(words.replace(r"\d+", "1", 1) for words in documented()[failure])
+        wait_until(f"status says {pattern}", lambda: re.search(pattern, self.status()))
+
+    def assert_sends_drivers_away(self, error: type[Exception], why: str) -> None:
+        wait_until("node 1 is not ready", lambda: why in get(self.nodes.metrics_port(1), "/health/ready")[1])
+        before = self.session.execute(COUNTER).one().n
+        for text in STATEMENTS:
+            with self.assertRaises(error, msg=text):
+                self.through_sick_node(text)
+            results = [self.session.execute(text) for _ in self.nodes.ids]
+            self.assertIn(self.sick_host, [result.response_future.attempted_hosts[0] for result in results])
+        self.assertEqual(self.session.execute(COUNTER).one().n, before + len(self.nodes.ids))
+        self.assertIn("losing node 2 or 3 stops writes", self.status())
+        self.await_safe_to_stop(1)
+
+    def assert_recovers(self) -> None:
+        self.await_safe_to_stop(1, 2, 3)
+        for text in STATEMENTS:
+            self.through_sick_node(text)
+
+    def test_a_hung_disk_is_refused_and_a_slow_one_only_named(self) -> None:
+        self.start()
+        self.disks[1].delay(sync_s=HUNG_S)
+        self.await_named("A disk hangs", "node_hung", "disk_hung")
+        self.assert_sends_drivers_away(IsBootstrappingErrorMessage, "does not finish a sync")
+        self.assertRegex(self.status("--safe-to-stop=2"), "(?s)^node 2 is not safe to stop.*node 1 is not ready.*disk")
+
+        self.disks[1].delay(sync_s=0.3)
+        self.await_named("A disk is slow", "node_slow", "slow_syncs")
+        self.assert_recovers()
+
+        def figures_show_it() -> bool:
+            self.session.execute(INCREMENT)
+            sick, healthy, _ = (node["figures"] for node in json.loads(self.status("--json"))["nodes"])
+            self.assertTrue(all(sick[name] > 0 for name in ("cpu_us_per_second", "memory_bytes", "disk_free_bytes")))
+            return bool(sick["sync_us"] >= 300_000 and healthy["vote_us"].get("1", 0) > 200_000)
+
+        wait_until("the times of syncs and votes show it", figures_show_it)
+
+    def test_a_node_that_cannot_send_or_receive_is_refused(self) -> None:
+        sending, receiving = Event(), Event()
+        for peer in (2, 3):
+            self.relay(1, peer, sending)
+            self.relay(peer, 1, receiving)
+        self.start()
+        for direction, reason in ((sending, "silent"), (receiving, "not_receiving")):
+            direction.clear()
+            self.await_named("A node cannot send or receive", "node_down", reason)
+            self.assert_sends_drivers_away(Unavailable, "too few nodes")
+            self.assertEqual(self.through_sick_node(QUORUM_READ, ConsistencyLevel.ONE).one().n, 0)
+            direction.set()
+            self.assert_recovers()
+
+    def test_nodes_serve_while_every_sync_outlasts_a_clock_reservation(self) -> None:
+        self.start()
+        for disk in self.disks.values():
+            disk.delay(sync_s=2.2)
+        wait_until("the old reservations have run out", lambda: self.disks[1].delayed_calls() > 2)
+
+        def serves() -> bool:
+            with suppress(DriverException, NoHostAvailable, OverloadedErrorMessage):
+                self.through_sick_node("UPDATE k.t SET n = 7 WHERE p = 1")
+                return bool(self.through_sick_node(COUNTER))
+            return False
+
+        wait_until("a write and a read succeed", serves)
+        self.assertEqual(self.nodes.per_node("accordd_ready"), [1, 1, 1])
+
+    def test_a_failed_index_does_not_block_a_restart(self) -> None:
+        nodes = self.nodes.start()
+        nodes.cql(f"{SCHEMA}; UPDATE k.t SET n = 0 WHERE p = 1")
+        self.box.attempt("cql", *nodes.contacts(), "--timeout=60", "-e", "CREATE UNIQUE INDEX ON k.t (n)")
+        wait_until("status reports the index", lambda: "could not be built" in self.status())
+        self.await_safe_to_stop(1, 2, 3)
+        self.assert_fails(2, "node 9 is not a member", "status", nodes.config, "--timeout=20", "--safe-to-stop=9")
+        nodes.shut_down(1)
+        answer = json.loads(self.status("--safe-to-stop=2", "--json"))
+        self.assertEqual((answer["node"], answer["safe_to_stop"]), (2, False))
+        self.assertRegex(answer["reasons"][1], "^node 1 is down")
+        nodes.kill(2, 3)
+        self.assert_fails(2, "no node answers", "status", nodes.config, "--safe-to-stop=1")
