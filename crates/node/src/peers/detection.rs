@@ -37,7 +37,7 @@ impl Detection {
     pub(crate) fn publish(&self, members: &NodeSet, connected: &NodeSet) -> Option<NodeSet> {
         let detector = self.detector();
         self.is_hung.store(detector.cannot_serve().is_some_and(is_hang), Ordering::Relaxed);
-        let peers = cut_off(detector.lost(), members, connected);
+        let peers = cut_off(detector.lost(), members, connected, !self.cut_off.load().is_empty());
         if peers == **self.cut_off.load() {
             return None;
         }
@@ -67,13 +67,14 @@ pub(crate) const fn is_hang(trouble: Trouble) -> bool {
 
 /// The peers that requests treat as down, although their links are open.
 ///
-/// A single lost peer, or a minority, is probably lost to the other nodes too. A request that needs it would fare no better
-/// there, so it may as well wait for the peer's return.
-fn cut_off(lost: &NodeSet, members: &NodeSet, connected: &NodeSet) -> NodeSet {
-    if lost.len() < 2 || 2 * lost.len() < members.len() {
+/// A minority, or one stalled peer beside dead ones, is probably lost to the other nodes too. A request would fare no
+/// better there, so it may as well wait. The links of a node that `was_cut_off` time out one by one, which changes nothing.
+fn cut_off(lost: &NodeSet, members: &NodeSet, connected: &NodeSet, was_cut_off: bool) -> NodeSet {
+    let silent: NodeSet = lost.iter().filter(|peer| connected.contains(*peer)).collect();
+    if (silent.len() < 2 && !was_cut_off) || 2 * lost.len() < members.len() {
         return NodeSet::new();
     }
-    lost.iter().filter(|peer| connected.contains(*peer)).collect()
+    silent
 }
 
 #[cfg(test)]
@@ -83,7 +84,9 @@ mod tests {
     #[test]
     fn only_a_node_without_a_majority_stops_waiting_for_its_lost_peers() {
         let nodes = |count: u32| NodeSet::from_iter((1..=count).map(NodeId));
-        let of = |(lost, members)| cut_off(&nodes(lost), &nodes(members), &nodes(members)).len();
+        let of = |(lost, members)| cut_off(&nodes(lost), &nodes(members), &nodes(members), false).len();
         assert_eq!([(1, 2), (1, 3), (2, 3), (2, 4), (2, 5), (3, 5)].map(of), [0, 0, 2, 2, 0, 3]);
+        let with_one_link = |was_cut_off| cut_off(&nodes(2), &nodes(3), &nodes(1), was_cut_off).len();
+        assert_eq!([false, true].map(with_one_link), [0, 1]);
     }
 }
