@@ -11,6 +11,8 @@ use protocol::{Micros, TxnKind};
 const LOSSES_BY_CHANCE: u32 = 2;
 /// A program with a longer step cannot afford a second loss.
 const SLOW_STEP: Micros = Micros::from_millis(100);
+/// A write with more keys may need the permits that the client port has for large transactions.
+const FEW_KEYS: usize = 64;
 /// The claim of an interactive transaction lasts twice as long after every two further conflicts, up to this many times.
 const DOUBLINGS_MAX: u32 = 3;
 
@@ -113,7 +115,10 @@ impl<C: SharedClaims> Claimant<C> {
             return Ok(false);
         }
         let keys = KeySet::of(&bound.keys);
-        if !guesser.may_miss() || !self.wants(&keys) {
+        // If it were held back, it would keep permits for which the owner of the claim may wait, and then miss.
+        let is_large = bound.kind == TxnKind::Write && bound.keys.len() > FEW_KEYS;
+        let must_queue = is_large && self.claims.with(|claims| claims.is_claimed(&keys));
+        if !(guesser.may_miss() && (must_queue || self.wants(&keys))) {
             return Ok(false);
         }
         let keys = if guesser.is_scouting() { keys } else { guesser.first_keys()? };

@@ -325,6 +325,10 @@ impl Claims {
         }
     }
 
+    pub(super) fn is_claimed(&self, keys: &KeySet) -> bool {
+        self.live().any(|claim| claim.keys.meets(keys))
+    }
+
     pub(super) fn contention(&self, keys: &KeySet) -> Contention {
         let known = keys.iter().filter_map(|key| self.recent.get(&key)).filter(|recent| self.now < recent.until);
         let levels = known.map(|recent| if self.now < recent.hot_until { Contention::Hot } else { Contention::Recent });

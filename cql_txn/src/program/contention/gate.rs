@@ -37,7 +37,7 @@ impl Claims {
         if owner.is_some_and(|owner| self.gather(owner, id, &keys)) {
             return Some(id);
         }
-        let is_claimed = self.live().any(|claim| claim.keys.meets(&keys));
+        let is_claimed = self.is_claimed(&keys);
         if self.writes.len() >= WRITES_MAX || !is_claimed && self.contention(&keys) == Contention::None {
             return None;
         }
