@@ -34,11 +34,13 @@ pub enum Feature {
     Capture,
     /// `accordd check`. It runs only together with extremes.
     Checks,
+    /// Keys from references, views, unique indexes, row images and interactive transactions.
+    Programs,
 }
 
 impl Feature {
     /// Every feature.
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 15] = [
         Self::Transactions,
         Self::Bundles,
         Self::QuorumTables,
@@ -53,6 +55,7 @@ impl Feature {
         Self::LostDisks,
         Self::Capture,
         Self::Checks,
+        Self::Programs,
     ];
 
     /// The counter which shows that a run has used the feature, and has not merely turned it on.
@@ -72,6 +75,7 @@ impl Feature {
             Self::LostDisks => "disk rebuilt",
             Self::Capture => "capture: cluster restored",
             Self::Checks => "check: rows",
+            Self::Programs => "programs: view compared",
         }
     }
 }

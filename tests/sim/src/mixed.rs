@@ -9,11 +9,6 @@ use cluster::Cluster;
 use protocol::{NodeSet, TableId};
 use std::collections::BTreeMap;
 
-/// The tables of the keyspace `q`, which get these ids because a run creates them first. `q.t` is for the clients of
-/// [`hardened`], `q.events` is a quorum table that may change its mode, and `q.lists` is transactional.
-pub(crate) const EVENTS: TableId = TableId(66);
-pub(crate) const LISTS: TableId = TableId(67);
-
 /// The data centres of the nodes in a run with two.
 const TWO_SITES: [&str; 7] = ["east", "west", "east", "west", "east", "west", "east"];
 
@@ -91,6 +86,11 @@ impl Mix {
                 cells.misbehaviours = vec![Misbehaviour::OF_CLIENT[rng.index(Misbehaviour::OF_CLIENT.len())]];
             }
         }
+        if features.has(Feature::Programs) {
+            // That makes up for the cost of the programs.
+            cells.operations /= 2;
+            mix.statements = mix.statements * 2 / 3;
+        }
         mix
     }
 }
@@ -110,6 +110,13 @@ pub(crate) fn data_centres(cluster: &Cluster) -> Vec<NodeSet> {
 }
 
 impl Founding {
+    /// The ids of `q.events`, a quorum table that may change its mode, and of the transactional `q.lists`. A run creates them
+    /// right after `q.t`, which is for the clients of [`hardened`].
+    pub(crate) fn mixed_tables(&self) -> [TableId; 2] {
+        let last = self.schema.tables().map(|(_, table)| table.id.0).max().expect("the first schema has a table");
+        [2, 3].map(|nth| TableId(last + nth))
+    }
+
     pub(crate) fn draw_mixed(seed: u64, rng: &mut Rng, features: Features) -> Self {
         let has_two_sites = rng.percent(25);
         let count = if has_two_sites { [4, 4, 6][rng.index(3)] } else { [3, 3, 4, 4, 5][rng.index(5)] };

@@ -240,6 +240,7 @@ impl Search {
                     | Mutant::FirstMemberWins
                     | Mutant::MemberReadsExpired
             )),
+            has_programs: None,
             has_extremes: Some(OF_EXTREMES.contains(&mutant)),
             quorum_mutant: None,
             mutant: Some(mutant),

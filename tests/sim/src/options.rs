@@ -105,6 +105,8 @@ pub struct Overrides {
     pub has_bundles: Option<bool>,
     /// Whether the run may have tiny sizes and retentions, an idle stretch, a long stall and a further keyspace.
     pub has_extremes: Option<bool>,
+    /// Whether a mixed run has programs.
+    pub has_programs: Option<bool>,
     /// The features that a mixed run has besides those that its seed draws.
     pub features: Features,
     /// Runs this numbered variation of the seed's schedule.
@@ -159,7 +161,7 @@ pub struct Options {
     /// Whether messages and deltas pass through their encodings, and outcomes refer to their bodies.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_encodings: bool,
-    /// Whether the run is one of [`Generator::Programs`].
+    /// Whether the run is one of [`Generator::Programs`], or is mixed and has programs.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_programs: bool,
     pub(crate) is_batched: bool,
@@ -285,7 +287,7 @@ impl Options {
 
     /// Whether the writes to `key` go into the feed.
     pub(crate) fn captures(&self, key: &protocol::Key) -> bool {
-        self.has_feed && crate::rows::is_captured(key, (self.group(), self.mix().is_some()))
+        self.has_feed && crate::rows::is_captured(key, (self.group(), self.mixed_tables()))
     }
 
     /// Whether recovery can starve active transactions, in which case liveness is not checked. Eager recovery, which

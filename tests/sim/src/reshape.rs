@@ -5,7 +5,7 @@ use crate::cql::programs::Catalog;
 use crate::faults::{Fault, FaultClass, Planned, Tail};
 use crate::layout::Layout;
 use crate::list_append::{self, ListAppend};
-use crate::mixed::{self, Mix};
+use crate::mixed::Mix;
 use crate::options::{Language, Options, Overrides, WideCells};
 use crate::world::stream;
 use cluster::{Cluster, Member, Metadata, Site};
@@ -159,12 +159,12 @@ impl Options {
     /// Restores the founding of `seed`, which a case file does not store and a run changes.
     pub(crate) fn found_again(&mut self, seed: u64) {
         let rng = &mut stream(seed, STREAM);
-        self.found(if self.has_programs {
-            Founding::draw_programs(rng, self.has_moves(), self.mutant)
+        self.found(if self.features.has(crate::Feature::QuorumTables) {
+            Founding::draw_mixed(seed, rng, self.features).with_programs_of(seed, self.features, self.mutant)
+        } else if self.has_programs {
+            Founding::draw_programs(rng, self)
         } else if self.features.is_empty() {
             Founding::draw(rng).with_cells(self.extremes.wide_cells)
-        } else if self.features.has(crate::Feature::QuorumTables) {
-            Founding::draw_mixed(seed, rng, self.features)
         } else {
             Founding::draw_capture(rng)
         });
@@ -214,7 +214,7 @@ impl ListsAndSchema {
     pub(crate) fn of(founding: &Founding) -> Self {
         Self {
             last_of_cql: if founding.mix.is_some() {
-                mixed::LISTS
+                founding.mixed_tables()[1]
             } else if founding.schema.keyspaces.contains_key("other") {
                 OTHER_CELLS
             } else {

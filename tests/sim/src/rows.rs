@@ -2,7 +2,9 @@
 
 use crate::options::{Language, Options};
 use crate::reshape::ListsAndSchema;
-use protocol::{BatchNumber, Bytes, Entry, Hlc, Key, MemoryPartition, Mutant, RowFormat, RowQuery, StoreId, Timestamp};
+use protocol::{
+    BatchNumber, Bytes, Entry, Hlc, Key, MemoryPartition, Mutant, RowFormat, RowQuery, StoreId, TableId, Timestamp,
+};
 use row_store::{Buffer, Checkpoint, MemoryFiles, Rows, RowsConfig, Snapshot, Started, Summary, Sweeper};
 use std::sync::Arc;
 
@@ -37,14 +39,14 @@ pub(crate) struct SimRows {
     /// The horizon of the files when the store started.
     horizon: Hlc,
     /// Which writes are kept for the feed; see [`is_captured`].
-    captured: Option<(u8, bool)>,
+    captured: Option<(u8, Option<[TableId; 2]>)>,
 }
 
 /// Whether `key` is of the workload, whose keys have this `group`, or of a table that a mixed run adds.
-pub(crate) fn is_captured(key: &Key, (group, is_mixed): (u8, bool)) -> bool {
+pub(crate) fn is_captured(key: &Key, (group, of_mix): (u8, Option<[TableId; 2]>)) -> bool {
     let is_of_workload =
         key.routing.group == group && ![cql_txn::SCHEMA_TABLE, cluster::METADATA_TABLE].contains(&key.table);
-    is_of_workload || is_mixed && [crate::mixed::EVENTS, crate::mixed::LISTS].contains(&key.table)
+    is_of_workload || of_mix.is_some_and(|tables| tables.contains(&key.table))
 }
 
 /// Whether the write is the receipt or the copy of a logged batch, which replicas keep with the changes.
@@ -87,7 +89,7 @@ impl SimRows {
             indexes,
             builds_without_rows,
             horizon,
-            captured: options.has_feed.then(|| (options.group(), options.mix().is_some())),
+            captured: options.has_feed.then(|| (options.group(), options.mixed_tables())),
         }
     }
 

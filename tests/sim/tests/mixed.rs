@@ -72,7 +72,19 @@ fn a_change_of_mode_keeps_every_write_under_faults() {
     ];
     // A copier's unknown outcome is rare. Starting with a seed that has one only shortens the search.
     let seeds = [70].into_iter().chain(1..=100);
-    assert_met(&mixed(&[Feature::ModeChange]), seeds, |summary| uncounted(summary, &expected));
+    let overrides = Overrides { has_programs: Some(false), ..mixed(&[Feature::ModeChange]) };
+    assert_met(&overrides, seeds, |summary| uncounted(summary, &expected));
+}
+
+#[test]
+fn views_follow_replayed_batches_and_changes_of_mode_under_faults() {
+    let expected = [
+        "programs: rows of q.events_by_v compared",
+        "programs: rows of q.lists_by_v compared",
+        "programs: write of the batch log",
+    ];
+    let overrides = mixed(&[Feature::Programs, Feature::BatchLog, Feature::ModeChange]);
+    assert_met(&overrides, 1..=40, |summary| uncounted(summary, &expected));
 }
 
 #[test]

@@ -18,11 +18,13 @@ fn assert_programs_are_clean(seeds: u64) {
         "programs: build during a move",
         "programs: build failed",
         "programs: build task failed",
+        "programs: column dropped",
         "programs: commit replayed",
         "programs: conflict",
         "programs: duplicate refused",
         "programs: image compared",
         "programs: index built",
+        "programs: many keys",
         "programs: members share a key of a view",
         "programs: miss with a request id",
         "programs: null key refused",
@@ -42,7 +44,7 @@ fn assert_programs_are_clean(seeds: u64) {
         assert_eq!(summary.failures, []);
         missing.retain(|name| summary.counters.get(name) == 0);
     }
-    let unfinished = summary.counters.get("programs: replay ended by a write that read an unwatched view");
+    let unfinished = summary.counters.get("programs: replay ended by an excused write");
     assert!(unfinished * 20 <= summary.seeds, "{unfinished} runs were replayed only in part");
 }
 

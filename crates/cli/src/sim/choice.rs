@@ -42,6 +42,9 @@ pub(super) struct Choice {
     /// Allow tiny sizes and retentions, idle stretches and long stalls. Chosen by the seed by default.
     #[arg(long)]
     pub(super) extremes: Option<bool>,
+    /// Give mixed runs programs, views and unique indexes. Chosen by the seed by default.
+    #[arg(long)]
+    pub(super) programs: Option<bool>,
     /// Run this variation of the seed, which omits some of its random decisions.
     #[arg(long, value_name = "N")]
     pub(super) variation: Option<u32>,
@@ -112,6 +115,7 @@ impl Choice {
             has_feed: self.feed,
             has_bundles: self.bundles,
             has_extremes: self.extremes,
+            has_programs: self.programs,
             variation: self.variation,
             ..Overrides::default()
         }
@@ -137,6 +141,7 @@ impl fmt::Display for Choice {
         }
         self.bundles.map_or(Ok(()), |value| write!(f, " --bundles {value}"))?;
         self.extremes.map_or(Ok(()), |value| write!(f, " --extremes {value}"))?;
+        self.programs.map_or(Ok(()), |value| write!(f, " --programs {value}"))?;
         self.variation.map_or(Ok(()), |value| write!(f, " --variation {value}"))
     }
 }

@@ -52,7 +52,7 @@ pub(super) fn read_file(path: &Path) -> Result<Vec<(u64, Choice)>, Error> {
 fn invalid_flag(word: &str) -> String {
     format!(
         "`{word}`: write generator=NAME, layout=NAME, work=NAME, privileged=BOOL, shedding=BOOL, workers=N, \
-         counters=BOOL, holds=BOOL, bundles=BOOL, extremes=BOOL or variation=N, where BOOL is true or false"
+         counters=BOOL, holds=BOOL, bundles=BOOL, extremes=BOOL, programs=BOOL or variation=N, where BOOL is true or false"
     )
 }
 
@@ -75,6 +75,7 @@ fn parse_line(line: &str) -> Result<(u64, Choice), String> {
             Some(("holds", value)) => choice.holds = Some(value.parse().map_err(|_| invalid_flag(word))?),
             Some(("bundles", value)) => choice.bundles = Some(value.parse().map_err(|_| invalid_flag(word))?),
             Some(("extremes", value)) => choice.extremes = Some(value.parse().map_err(|_| invalid_flag(word))?),
+            Some(("programs", value)) => choice.programs = Some(value.parse().map_err(|_| invalid_flag(word))?),
             Some(("variation", value)) => choice.variation = Some(value.parse().map_err(|_| invalid_flag(word))?),
             _ => return Err(invalid_flag(word)),
         }

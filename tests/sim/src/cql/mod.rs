@@ -2,6 +2,8 @@
 //! interpreter.
 
 mod draw;
+mod edges;
+mod followers;
 pub(crate) mod indexes;
 pub(crate) mod oracle;
 pub(crate) mod programs;
@@ -102,7 +104,7 @@ impl Stage {
     }
 }
 
-fn apply(partitions: &mut BTreeMap<Key, MemoryPartition>, at: Timestamp, writes: &[(Key, Bytes)]) {
+pub(crate) fn apply(partitions: &mut BTreeMap<Key, MemoryPartition>, at: Timestamp, writes: &[(Key, Bytes)]) {
     for (key, write) in writes {
         partitions.entry(key.clone()).or_default().apply(&CqlSemantics, key.table, at, write).expect("a known format");
     }

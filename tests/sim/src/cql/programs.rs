@@ -1,42 +1,32 @@
 //! The workload of programs: keys from references, views, unique indexes, row images and interactive transactions.
-//!
-//! `items` has the primary key `(p, c)`, and `owners` only `p`. Both have `g`, which is in the key of views, `n`, which
-//! transactions follow to another row, the unique `u`, and three collections. All values are small numbers.
 
+mod catalog;
+mod domain;
 mod draw;
+mod excuses;
 mod fences;
 mod images;
 mod model;
 pub(crate) mod oracle;
-mod stored;
+pub(crate) mod stored;
+
+pub(crate) use catalog::Catalog;
 
 use super::oracle::Formatted;
 use super::reference::Answer;
-use super::table::{Column, Role, Table, View};
-use super::value::Type;
-use crate::checker::Rng;
-use cql_txn::{Build, CqlSemantics, Ddl, Outcome, Schema, ViewChange, apply_ddl, ast, decode_result, parse, prepare};
-use protocol::{Blob, Key, Mutant, Semantics, Timestamp, TxnId};
+use cql_txn::{Build, Error, Outcome, Rejection, Schema, ast, decode_result, parse};
+use protocol::{Blob, Key};
 use std::fmt;
 use std::rc::Rc;
 use std::sync::Arc;
 
 /// The operator of a run changes the replication of this keyspace.
 pub(crate) const KEYSPACE: &str = "lists";
-const BASES: [&str; 2] = ["items", "owners"];
+pub(crate) const BASES: [&str; 2] = ["items", "owners"];
 const UNIQUE: &str = "u";
 
-/// The values of key columns, `g` and `n` are below the first number, and those of `u` below the second.
-const KEYS: u64 = 4;
-const UNIQUE_VALUES: u64 = 8;
-
-/// The tables of a run, and the views that it may create.
-#[derive(Debug)]
-pub(crate) struct Catalog {
-    /// The bases come first.
-    tables: Vec<Table>,
-    mutant: Option<Mutant>,
-}
+/// The column that the operator may drop. It is the last of `items`, and no view selects it.
+const DROPPED: &str = "x";
 
 /// A statement without bind markers.
 pub(crate) struct Statement {
@@ -106,21 +96,20 @@ impl Told {
         let answer = match result.outcome {
             Outcome::Void => Answer::Void,
             Outcome::Rows(rows) => Answer::Rows(rows),
-            Outcome::Rejected(error) => return Self::of_error(error.message),
+            Outcome::Rejected(error) => return Self::of_error(error),
             other => return Self::Unexpected(format!("{other:?}")),
         };
         Self::Answer(answer, result.branches.unwrap_or_default())
     }
 
-    fn of_error(message: String) -> Self {
-        let known = [
-            ("transaction conflict:", Self::Conflict),
-            ("duplicate value in unique index", Self::Duplicate),
-            ("the rows that give the keys", Self::Missed),
-            ("key column", Self::Answer(Answer::Refused, Vec::new())),
-        ];
-        let found = known.into_iter().find(|(start, _)| message.starts_with(start));
-        found.map_or(Self::Unexpected(message), |(_, told)| told)
+    fn of_error(error: Error) -> Self {
+        match Rejection::of(&error) {
+            Some(Rejection::Conflict) => Self::Conflict,
+            Some(Rejection::Duplicate) => Self::Duplicate,
+            Some(Rejection::WrongGuess) => Self::Missed,
+            None if error.message.starts_with("key column") => Self::Answer(Answer::Refused, Vec::new()),
+            Some(Rejection::BuildDuplicates) | None => Self::Unexpected(error.message),
+        }
     }
 
     pub(crate) fn is_success(&self) -> bool {
@@ -145,19 +134,21 @@ impl Statement {
 
     /// The names in the schema of the views and unique indexes that it reads.
     fn views(&self) -> impl Iterator<Item = String> {
-        self.text.split(" FROM ").skip(1).filter_map(|from| {
-            let (table, rest) = from.split_once(' ')?;
-            if rest.starts_with("WHERE u ") {
-                Some(index_of(table))
-            } else {
-                (!BASES.contains(&table)).then(|| table.to_owned())
+        self.text.match_indices(" WHERE ").filter_map(|(start, _)| {
+            let (before, clause) = self.text.split_at(start);
+            let table = before.rsplit(' ').find(|word| BASES.iter().any(|base| word.starts_with(base)))?;
+            if !BASES.contains(&table) {
+                return Some(table.to_owned());
             }
+            (!clause.starts_with(" WHERE p ")).then(|| index_of(table))
         })
     }
 
-    /// Whether `schema` lets clients read all its views.
+    /// Whether `schema` has all its columns, and lets clients read all its views.
     pub(crate) fn can_run(&self, schema: &Schema) -> bool {
-        self.views().all(|name| schema.table(KEYSPACE, &name).is_some_and(|view| view.build() == Build::Done))
+        let is_built = |name: String| schema.table(KEYSPACE, &name).is_some_and(|view| view.build() == Build::Done);
+        let names_dropped = || self.text.split([' ', ',', '(']).any(|word| word == DROPPED);
+        self.views().all(is_built) && !(lacks_column(schema) && names_dropped())
     }
 
     /// Whether it may assign values in `base`.
@@ -218,125 +209,7 @@ fn index_of(base: &str) -> String {
     format!("{base}_u.unique")
 }
 
-/// `schema` after a statement. Only binding it makes `cdc` take effect.
-fn altered(schema: &Schema, text: &str) -> Schema {
-    let bound = parse(text).and_then(|parsed| prepare(&parsed, schema, None)?.bind(&[], schema)).expect(text);
-    let stored = [(bound.keys[0].clone(), schema.encode().into())];
-    let execution = CqlSemantics.execute(&bound.body, TxnId::NONE, Timestamp::NONE, &stored);
-    let (_, write) = execution.writes.first().expect(text);
-    Arc::unwrap_or_clone(crate::reshape::persisted_schema(schema, write))
-}
-
-fn base_table(rng: &mut Rng, name: &str) -> Table {
-    let column = |name: &str, ty, role| Column { name: name.to_owned(), ty, role, descending: false };
-    let mut columns = vec![column("p", Type::BigInt, Role::Partition)];
-    if name == BASES[0] {
-        columns.push(Column { descending: rng.percent(30), ..column("c", Type::BigInt, Role::Clustering) });
-        columns.extend(rng.percent(40).then(|| column("s", Type::BigInt, Role::Static)));
-    }
-    let list = Type::List(Box::new(Type::BigInt));
-    let map = Type::Map(Box::new((Type::BigInt, Type::BigInt)));
-    let set = Type::Set(Box::new(Type::BigInt));
-    let regular =
-        [("g", Type::BigInt), ("l", list), ("m", map), ("n", Type::BigInt), ("t", set), (UNIQUE, Type::BigInt)];
-    columns.extend(regular.map(|(name, ty)| column(name, ty, Role::Regular)));
-    Table { name: name.to_owned(), columns, has_counters: false, view: None }
-}
-
-impl Catalog {
-    pub(crate) fn draw(rng: &mut Rng, mutant: Option<Mutant>) -> Self {
-        let mut tables = Vec::from(BASES.map(|name| base_table(rng, name)));
-        // The last one has no regular column in its key, so columns that it lacks keep its rows alive.
-        let views = [
-            (0, "items_by_g", "g p c", "l m n t u", None),
-            (1, "owners_by_g", "g p", "l m n t u", None),
-            (0, "items_sorted", "p g c", "n", None),
-            (0, "items_by_c", "c p", "n t", rng.percent(50).then_some(1)),
-        ];
-        for (base, name, key, others, least_key) in views {
-            let roles = std::iter::once(Role::Partition).chain(std::iter::repeat(Role::Clustering));
-            let mut columns = Vec::new();
-            for (name, role) in key.split(' ').zip(roles).chain(others.split(' ').map(|name| (name, Role::Regular))) {
-                let column =
-                    tables[base].columns.iter().find(|column| column.name == name).expect("a column of the base");
-                columns.push(Column {
-                    role,
-                    descending: role == Role::Clustering && rng.percent(25),
-                    ..column.clone()
-                });
-            }
-            tables.push(Table {
-                name: name.to_owned(),
-                columns,
-                has_counters: false,
-                view: Some(View { base, least_key }),
-            });
-        }
-        Self { tables, mutant }
-    }
-
-    pub(crate) fn semantics(&self) -> Arc<dyn Semantics> {
-        super::semantics(self.mutant)
-    }
-
-    /// `schema` with the bases. `has_next` tells for each view, index and option of row images whether it starts with that.
-    pub(crate) fn found(&self, schema: &Schema, mut has_next: impl FnMut() -> bool) -> Schema {
-        let mut schema = schema.clone();
-        for table in &self.tables {
-            if table.view.is_none() {
-                let images = if has_next() { " AND cdc = true AND cdc_row_images = true" } else { "" };
-                schema = altered(&schema, &(table.ddl_in(KEYSPACE) + images));
-            }
-            if has_next() {
-                schema = altered(&schema, &self.creation(&table.name));
-                let name = if table.view.is_some() { table.name.clone() } else { index_of(&table.name) };
-                let change =
-                    ViewChange::Advance(schema.table(KEYSPACE, &name).expect("it was created").id, Build::Done);
-                let built = Ddl::View { keyspace: KEYSPACE.to_owned(), base: None, name, change };
-                schema = apply_ddl(&schema, &built).expect("a build can end").0;
-            }
-        }
-        schema
-    }
-
-    fn table(&self, name: &str) -> Option<&Table> {
-        self.tables.iter().find(|table| table.name == name)
-    }
-
-    /// The statement that creates the view of this name, or the unique index of this base.
-    pub(crate) fn creation(&self, name: &str) -> String {
-        let Some(Table { columns, view: Some(view), .. }) = self.table(name) else {
-            return format!("CREATE UNIQUE INDEX IF NOT EXISTS {name}_u ON {KEYSPACE}.{name} ({UNIQUE})");
-        };
-        let base = &self.tables[view.base];
-        let names = Vec::from_iter(columns.iter().map(|column| &*column.name));
-        let key = &names[..columns.partition_point(|column| column.role <= Role::Clustering)];
-        let mut filters = Vec::from_iter(key.iter().map(|name| format!("{name} IS NOT NULL")));
-        if let Some(least) = view.least_key {
-            filters[0] = format!("{} >= {least}", key[0]);
-        }
-        let order = |column: &Column| format!("{} {}", column.name, if column.descending { "DESC" } else { "ASC" });
-        format!(
-            "CREATE MATERIALIZED VIEW IF NOT EXISTS {KEYSPACE}.{name} AS SELECT {} FROM {KEYSPACE}.{} WHERE {} \
-             PRIMARY KEY ({}) WITH CLUSTERING ORDER BY ({})",
-            if names.len() == base.columns.len() { "*".to_owned() } else { names.join(", ") },
-            base.name,
-            filters.join(" AND "),
-            key.join(", "),
-            Vec::from_iter(columns[1..key.len()].iter().map(order)).join(", ")
-        )
-    }
-
-    /// An operator's next statement.
-    pub(crate) fn draw_ddl(&self, rng: &mut Rng) -> String {
-        let Table { name, view, .. } = &self.tables[rng.index(self.tables.len())];
-        let base = BASES[rng.index(BASES.len())];
-        match rng.below(20) {
-            0 => format!("TRUNCATE {KEYSPACE}.{base}"),
-            1 => format!("ALTER TABLE {KEYSPACE}.{base} WITH cdc = true AND cdc_row_images = {}", rng.percent(60)),
-            2..6 if view.is_some() => format!("DROP MATERIALIZED VIEW IF EXISTS {KEYSPACE}.{name}"),
-            2..6 => format!("DROP INDEX IF EXISTS {KEYSPACE}.{name}_u"),
-            _ => self.creation(name),
-        }
-    }
+/// Whether `schema` does not have [`DROPPED`].
+fn lacks_column(schema: &Schema) -> bool {
+    schema.table(KEYSPACE, BASES[0]).is_none_or(|items| items.column(DROPPED).is_none())
 }

@@ -1,5 +1,6 @@
 //! Random table definitions and values.
 
+use super::followers::{UniqueIndex, View};
 use super::value::{Type, Value};
 use crate::checker::Rng;
 
@@ -34,15 +35,7 @@ pub(crate) struct Table {
     /// Whether the columns outside the key are counters. Their values are those of `bigint`.
     pub(crate) has_counters: bool,
     pub(crate) view: Option<View>,
-}
-
-/// What makes a table a materialized view. Its columns have the names of those of its base.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct View {
-    /// The index of the base among the tables.
-    pub(crate) base: usize,
-    /// Its WHERE clause leaves out the partitions with a lower key.
-    pub(crate) least_key: Option<i64>,
+    pub(crate) unique: Option<UniqueIndex>,
 }
 
 impl Table {
@@ -76,7 +69,7 @@ impl Table {
         for nth in 1..1 + rng.index(4) {
             add(format!("v{nth}"), value_type(rng), Role::Regular, false);
         }
-        Self { name, columns, has_counters: false, view: None }
+        Self { name, columns, has_counters: false, view: None, unique: None }
     }
 
     /// Generates a table of counters.
@@ -164,6 +157,7 @@ pub(crate) fn draw_value(rng: &mut Rng, ty: &Type) -> Value {
         }),
         Type::Text => Value::Text(["", "a", "b", "ab", "it's", "é"][rng.index(6)].to_owned()),
         Type::Boolean => Value::Boolean(rng.percent(50)),
+        Type::Edges(_) => unreachable!("only programs have these types"),
         Type::List(of) => Value::List((0..rng.index(4)).map(|_| draw_value(rng, of)).collect()),
         Type::Set(of) => Value::Set((0..rng.index(4)).map(|_| draw_value(rng, of)).collect()),
         Type::Map(of) => {

@@ -1,5 +1,6 @@
 //! The reference interpreter's values. They share no types, ordering or encoding with `cql_txn`.
 
+use super::edges::{Edge, Edges};
 use cql_txn::ast::{Term, TermKind};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,6 +14,7 @@ pub(crate) enum Type {
     List(Box<Self>),
     Set(Box<Self>),
     Map(Box<(Self, Self)>),
+    Edges(&'static Edges),
 }
 
 /// A value that is not null, ordered as CQL orders values of one type.
@@ -25,6 +27,7 @@ pub(crate) enum Value {
     List(Vec<Self>),
     Set(BTreeSet<Self>),
     Map(BTreeMap<Self, Self>),
+    Edge(Edge),
 }
 
 /// A bound value, or the value of a term.
@@ -69,6 +72,7 @@ impl Type {
             Self::BigInt => "bigint".to_owned(),
             Self::Int => "int".to_owned(),
             Self::Text => "text".to_owned(),
+            Self::Edges(edges) => edges.0.to_owned(),
             Self::Boolean => "boolean".to_owned(),
             Self::List(of) => format!("list<{}>", of.name()),
             Self::Set(of) => format!("set<{}>", of.name()),
@@ -84,6 +88,7 @@ impl Value {
             Self::Integer(number) => number.to_be_bytes().to_vec(),
             Self::Int(number) => number.to_be_bytes().to_vec(),
             Self::Text(text) => text.as_bytes().to_vec(),
+            Self::Edge(edge) => edge.encoded(),
             Self::Boolean(truth) => vec![u8::from(*truth)],
             Self::List(items) => sequence(items.len(), items.iter()),
             Self::Set(items) => sequence(items.len(), items.iter()),
@@ -97,6 +102,7 @@ impl Value {
             Self::Integer(number) => number.to_string(),
             Self::Int(number) => number.to_string(),
             Self::Text(text) => format!("'{}'", text.replace('\'', "''")),
+            Self::Edge(edge) => edge.literal().to_owned(),
             Self::Boolean(truth) => truth.to_string(),
             Self::List(items) => format!("[{}]", items.iter().map(Self::literal).collect::<Vec<_>>().join(", ")),
             Self::Set(items) => format!("{{{}}}", items.iter().map(Self::literal).collect::<Vec<_>>().join(", ")),
@@ -104,6 +110,15 @@ impl Value {
                 let entry = |(key, value): (&Self, &Self)| format!("{}: {}", key.literal(), value.literal());
                 format!("{{{}}}", entries.iter().map(entry).collect::<Vec<_>>().join(", "))
             }
+        }
+    }
+
+    /// What is equal for the values that a unique index takes for the same.
+    pub(crate) fn indexed(&self, ignores_case: bool) -> Self {
+        match self {
+            Self::Text(text) if ignores_case => Self::Text(text.to_lowercase()),
+            Self::Edge(edge) => Self::Int(edge.rank),
+            other => other.clone(),
         }
     }
 
@@ -144,6 +159,7 @@ pub(crate) fn given(term: &Term, ty: &Type, binds: &[Given]) -> Given {
         |terms: &[Term], of: &Type| terms.iter().filter_map(|term| value_of(term, of, binds)).collect::<Vec<_>>();
     Given::Value(match (&term.kind, ty) {
         (TermKind::Marker(index), _) => return binds.get(*index).cloned().unwrap_or(Given::NotSet),
+        (_, Type::Edges(edges)) => return edges.value_of(term).map_or(Given::Null, Given::Value),
         (TermKind::Integer(digits), Type::Int) => Value::Int(digits.parse().unwrap_or_default()),
         (TermKind::Integer(digits), _) => Value::Integer(digits.parse().unwrap_or_default()),
         (TermKind::Text(text), _) => Value::Text(text.clone()),

@@ -74,6 +74,10 @@ impl Options {
         if !matches!(self.generator, Generator::Storm | Generator::Reshape) {
             return;
         }
+        if self.has_programs && self.mix().is_none() {
+            // Its catalog is now a varied one.
+            self.found_again(seed);
+        }
         // Mixed runs, captures and programs have tables and clients of their own.
         let is_plain = self.features.is_empty();
         if is_plain && self.generator == Generator::Reshape {

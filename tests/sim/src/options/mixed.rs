@@ -7,7 +7,7 @@ use crate::hardened;
 use crate::mixed::Mix;
 use crate::reshape::{self, Founding};
 use crate::world::stream;
-use protocol::{Mutant, NodeId};
+use protocol::{Mutant, NodeId, TableId};
 
 /// Percentages of the default seeds. A mixed run has twenty times the events of an average one.
 const MIXED_PERCENT: u32 = 2;
@@ -20,7 +20,7 @@ fn percent_of(feature: Feature) -> u32 {
         Feature::Bundles | Feature::Checks => 80,
         Feature::Conditions | Feature::BatchLog | Feature::Backups | Feature::SerialTables => 65,
         Feature::ModeChange | Feature::Feed => 50,
-        Feature::Moves | Feature::LostDisks => 40,
+        Feature::Moves | Feature::LostDisks | Feature::Programs => 40,
         Feature::HardenedTables => 30,
         Feature::Capture => 10,
     }
@@ -48,6 +48,7 @@ impl Overrides {
             let is_drawn = rng.percent(percent_of(*feature)) || self.features.has(*feature);
             match feature {
                 Feature::Bundles => self.has_bundles.unwrap_or(is_drawn),
+                Feature::Programs => self.has_programs.unwrap_or(is_drawn),
                 Feature::Feed => self.has_feed || is_drawn,
                 // It replaces the consumer of the feed, and has a generator of its own.
                 Feature::Capture if self.generator.is_some() => self.features.has(*feature),
@@ -61,7 +62,12 @@ impl Overrides {
 impl Options {
     pub(super) fn mixed(seed: u64, overrides: &Overrides, features: Features) -> Self {
         let founding = Founding::draw_mixed(seed, &mut stream(seed, reshape::STREAM), features);
-        let options = Self::founded_on(founding, seed, overrides, features);
+        let founding = founding.with_programs_of(seed, features, overrides.mutant);
+        let mut options = Self::founded_on(founding, seed, overrides, features);
+        if features.has(Feature::Programs) {
+            // They need the latest cluster version.
+            options = Self { has_programs: true, has_old_bundles: false, txn_count: options.txn_count / 2, ..options };
+        }
         if features.has(Feature::Capture) { options.fitted_to_capture() } else { options }
     }
 
@@ -144,6 +150,12 @@ impl Options {
         for class in [FaultClass::ClockOffset, FaultClass::ClockDrift, FaultClass::ClockJump, FaultClass::ClockLeap] {
             storm.classes.remove(&class);
         }
+    }
+
+    /// See [`Founding::mixed_tables`]; `None` unless the run is mixed.
+    pub(crate) fn mixed_tables(&self) -> Option<[TableId; 2]> {
+        let Language::Reshape(founding) = &self.language else { return None };
+        founding.mix.as_ref().map(|_| founding.mixed_tables())
     }
 
     /// `None` unless the run is mixed.

@@ -18,7 +18,8 @@ const MOVES_PERCENT: u32 = 7;
 const SLOWNESS: u64 = 3;
 
 impl Founding {
-    pub(crate) fn draw_programs(rng: &mut Rng, has_moves: bool, mutant: Option<Mutant>) -> Self {
+    pub(crate) fn draw_programs(rng: &mut Rng, options: &Options) -> Self {
+        let has_moves = options.has_moves();
         let (layout, count, factor) = match rng.below(10) {
             choice if has_moves => (Layout::Five, 3 + choice as u32 % 2, 3),
             0 => (Layout::Five, 5, [3, 5][rng.index(2)]),
@@ -28,9 +29,19 @@ impl Founding {
         };
         let journal_max = if has_moves { [150, u64::MAX][rng.index(2)] } else { u64::MAX };
         let founding = Self { layout, journal_max, slowness: SLOWNESS, ..Self::new(count, factor) };
-        let catalog = Catalog::draw(rng, mutant);
+        let draw = if options.extremes.sizes == 0 { Catalog::draw } else { Catalog::draw_varied };
+        let catalog = draw(rng, options.mutant);
         let percent = [0, 30, 60][rng.index(3)];
         founding.with_catalog(catalog, || rng.percent(percent))
+    }
+
+    /// Adds the tables of programs to a mixed run that has them.
+    pub(crate) fn with_programs_of(self, seed: u64, features: Features, mutant: Option<Mutant>) -> Self {
+        if !features.has(Feature::Programs) {
+            return self;
+        }
+        let rng = &mut stream(seed, 159);
+        self.with_catalog(Catalog::draw_varied(rng, mutant), || rng.percent(50))
     }
 
     /// See [`Catalog::found`].
@@ -59,7 +70,7 @@ impl Options {
         if rng.percent(MOVES_PERCENT) || overrides.features.has(Feature::Moves) {
             options.features = options.features.with(Feature::Moves);
         }
-        options.found(Founding::draw_programs(&mut stream(seed, reshape::STREAM), options.has_moves(), options.mutant));
+        options.found(Founding::draw_programs(&mut stream(seed, reshape::STREAM), &options));
         options.make_storm(rng, 2600);
         // The cluster's faults may end early, but clients must outlast a build.
         options.fault_end = options.fault_end.max(2000);

@@ -9,6 +9,9 @@ mod crowds;
 mod scripts;
 mod sessions;
 
+pub(super) use claims::Handle;
+pub(super) use sessions::answer_of;
+
 use super::{Event, World, stream};
 use crate::checker::Rng;
 use crate::cql::programs::{Attempt, Catalog, KEYSPACE, oracle};
@@ -38,6 +41,13 @@ pub(super) enum ProgramEvent {
     Answered(u32),
     /// The same timeout for the task of a builder with this ticket.
     TaskLost(u64),
+}
+
+impl ProgramEvent {
+    /// Whether it is part of the plan of the faults, which stands still during a hold.
+    pub(super) fn is_planned(&self) -> bool {
+        matches!(self, Self::Burst | Self::Operator)
+    }
 }
 
 enum Waiter {
@@ -90,10 +100,11 @@ impl World<'_> {
     }
 
     pub(super) fn begin_programs(&mut self) {
-        if !self.options.has_programs {
+        if !self.options.has_programs || self.ghost.violation.is_some() {
             return;
         }
         self.counters.add("programs: seeds", 1);
+        self.counters.add("programs: many keys", self.catalog().has_many_keys().into());
         let first_rows = self.catalog().draw_first_rows(&mut self.programs.rng);
         self.open_session(NodeId(1), first_rows, 0);
         for event in [ProgramEvent::Burst, ProgramEvent::Operator, ProgramEvent::PollBuilders] {
@@ -156,7 +167,8 @@ impl World<'_> {
             self.counters.add("programs: TRUNCATE sent", text.starts_with("TRUNCATE").into());
             self.run_ddl(node, &text);
         }
-        if self.programs.rng.percent(5) {
+        // A mixed run plans its own losses.
+        if self.programs.rng.percent(5) && self.options.mix().is_none() {
             self.lose_some_disk();
         }
     }
@@ -225,6 +237,7 @@ impl World<'_> {
         if !self.options.has_programs || self.ghost.violation.is_some() {
             return;
         }
+        self.check_views_of_tables();
         let case = oracle::Case {
             catalog: &self.catalog(),
             first_schema: &Arc::clone(&self.founding().schema),

@@ -15,6 +15,7 @@ mod rows;
 mod scripts;
 mod statements;
 mod transactions;
+mod views;
 
 pub(crate) use statements::ints;
 
@@ -39,6 +40,8 @@ pub(super) enum TableEvent {
     Resume(u64),
     /// The transaction with this ticket has had no answer, because its coordination was killed.
     Abandon(u64),
+    /// The program that waits with this ticket has slept.
+    Wake(u64),
     /// A client starts a statement.
     Client,
     /// A client changes the mode of `q.events`, unless that has begun.
@@ -174,6 +177,7 @@ impl World<'_> {
             TableEvent::Poll => self.poll_nodes(),
             TableEvent::Resume(id) => self.advance_statement(id),
             TableEvent::Abandon(ticket) => self.on_transacted(ticket, &protocol::ClientOutcome::Unknown),
+            TableEvent::Wake(ticket) => self.wake_driven(ticket),
             TableEvent::Client => self.begin_any_statement(),
             TableEvent::Alter => self.alter_mode(),
             TableEvent::LoseDisk if self.is_faulty() => self.lose_some_disk(),

@@ -1,9 +1,13 @@
 //! Random requests on the tables of a [`Catalog`].
 
-use super::{BASES, Catalog, KEYS, Request, UNIQUE_VALUES};
+use super::{BASES, Catalog, DROPPED, Request, UNIQUE};
 use crate::checker::Rng;
 use crate::cql::table::Table;
+use crate::cql::value::Type;
 use cql_txn::Schema;
+
+/// The values of the columns that are in no key are below this number.
+const NUMBERS: usize = 4;
 
 struct Draw<'d> {
     rng: &'d mut Rng,
@@ -23,10 +27,21 @@ impl Catalog {
     pub(crate) fn draw_first_rows(&self, rng: &mut Rng) -> Request {
         let mut draw = Draw { rng, catalog: self };
         let mut text = "BEGIN BATCH ".to_owned();
-        for nth in 0..KEYS {
+        let mut taken = std::collections::BTreeSet::new();
+        for nth in 0..self.keys.values.len().min(self.domain(UNIQUE).values.len()) {
             let [p, g, n] = [(); 3].map(|()| draw.key());
-            text += &format!("INSERT INTO owners (p, g, n, u) VALUES ({nth}, {g}, {n}, {nth}); ");
-            text += &format!("INSERT INTO items (p, c, g, n, u) VALUES ({p}, {nth}, {n}, {g}, {nth}); ");
+            let key = self.keys.literal(nth);
+            let unique = self.domain(UNIQUE).literal(nth);
+            // An index may take two texts or decimals for one.
+            if !taken.insert(("c", self.keys.values[nth].indexed(true)))
+                || !taken.insert((UNIQUE, self.domain(UNIQUE).values[nth].indexed(true)))
+            {
+                continue;
+            }
+            let (names, values) =
+                if self.is_varied { ("u, h", format!("{unique}, {}", draw.any("h"))) } else { ("u", unique) };
+            text += &format!("INSERT INTO owners (p, g, n, {names}) VALUES ({key}, {g}, {n}, {values}); ");
+            text += &format!("INSERT INTO items (p, c, g, n, {names}) VALUES ({p}, {key}, {n}, {g}, {values}); ");
         }
         Request::of([text + "APPLY BATCH"], true)
     }
@@ -63,6 +78,7 @@ impl Catalog {
         let choice = draw.rng.below(20);
         loop {
             let texts = match choice {
+                0 if self.is_varied => vec![draw.wide_write()],
                 0..8 => vec![draw.plain_write(Using::Either)],
                 8 => vec![draw.batch()],
                 9 => vec![draw.conditional_write()],
@@ -80,10 +96,23 @@ impl Catalog {
 }
 
 impl<'d> Draw<'d> {
-    /// Low keys are more frequent, so that requests meet.
-    fn key(&mut self) -> u64 {
-        let bound = if self.rng.percent(50) { 2 } else { KEYS };
-        self.rng.below(bound)
+    /// Low numbers are more frequent, so that requests meet.
+    fn below(&mut self, count: usize) -> usize {
+        let bound = if self.rng.percent(50) { 2 } else { count };
+        self.rng.index(bound)
+    }
+
+    fn number(&mut self) -> usize {
+        self.below(NUMBERS)
+    }
+
+    fn key(&mut self) -> String {
+        let keys = &self.catalog.keys;
+        keys.literal(self.below(keys.values.len()))
+    }
+
+    fn any(&mut self, column: &str) -> String {
+        self.catalog.domain(column).any(self.rng).literal()
     }
 
     fn base(&mut self) -> &'d Table {
@@ -98,12 +127,12 @@ impl<'d> Draw<'d> {
     /// A key, which mostly depends on one of the first `lets` references if there are any.
     fn term(&mut self, lets: u64) -> String {
         if lets == 0 || self.rng.percent(25) {
-            return self.key().to_string();
+            return self.key();
         }
         let nth = if self.rng.percent(70) { lets - 1 } else { self.rng.below(lets) };
         match self.rng.below(5) {
             0 => format!("r{nth}.p"),
-            1 => format!("(r{nth}.n + 1) % {KEYS}"),
+            1 if self.catalog.keys.ty == Type::BigInt => format!("(r{nth}.n + 1) % {}", self.catalog.keys.values.len()),
             _ => format!("r{nth}.n"),
         }
     }
@@ -111,6 +140,16 @@ impl<'d> Draw<'d> {
     fn row(&mut self, table: &Table, lets: u64) -> String {
         let partition = format!("p = {}", self.term(lets));
         if table.has_clustering() { format!("{partition} AND c = {}", self.term(lets)) } else { partition }
+    }
+
+    /// The relations that find a row by the unique index.
+    fn lookup(&mut self, table: &Table, lets: u64) -> String {
+        let catalog = self.catalog;
+        let index = catalog.index(&table.name);
+        let term = |column: &&str| {
+            if catalog.domain(column).ty == catalog.keys.ty { self.term(lets) } else { self.any(column) }
+        };
+        index.lookup(&Vec::from_iter(index.columns.iter().map(term)))
     }
 
     /// A range of rows, or a whole partition.
@@ -127,14 +166,17 @@ impl<'d> Draw<'d> {
         let mut all = vec![
             ("g", percent, self.term(lets)),
             ("n", percent, self.term(lets)),
-            ("u", 30, self.rng.below(UNIQUE_VALUES).to_string()),
-            ("l", 10, format!("[{}]", self.key())),
-            ("m", 10, format!("{{{}: {}}}", self.key(), self.key())),
-            ("t", 15, format!("{{{}, {KEYS}}}", self.key())),
+            ("u", 30, self.any(UNIQUE)),
+            ("l", 10, format!("[{}]", self.number())),
+            ("m", 10, format!("{{{}: {}}}", self.number(), self.number())),
+            ("t", 15, format!("{{{}, {NUMBERS}}}", self.number())),
         ];
+        if self.catalog.is_varied {
+            all.extend([("h", percent, self.any("h")), ("f", 15, self.number().to_string())]);
+        }
         // The reference does not know whether an assigned collection that has expired still beats an older timestamp.
         all.retain(|(name, ..)| match *name {
-            "t" => !using.contains("TTL"),
+            "t" | "f" => !using.contains("TTL"),
             "l" | "m" => !using.contains("TIMESTAMP"),
             _ => true,
         });
@@ -146,7 +188,7 @@ impl<'d> Draw<'d> {
             }
         }
         if table.column("s").is_some() && self.rng.percent(15) {
-            values.push(("s", self.key().to_string()));
+            values.push(("s", self.number().to_string()));
         }
         values
     }
@@ -183,6 +225,9 @@ impl<'d> Draw<'d> {
             String::new()
         };
         let from = format!("FROM {}{using} WHERE", table.name);
+        if self.catalog.is_varied && self.rng.percent(25) {
+            return self.varied_write(table, &using, lets);
+        }
         match choice {
             0..7 => self.insert(table, &using, lets),
             7..15 => self.update(table, &using, lets),
@@ -190,6 +235,30 @@ impl<'d> Draw<'d> {
             17 => format!("DELETE {from} {}", self.row(table, lets)),
             _ => format!("DELETE {from} {}", self.rows(table, lets)),
         }
+    }
+
+    fn varied_write(&mut self, table: &Table, using: &str, lets: u64) -> String {
+        let name = &table.name;
+        match self.rng.below(8) {
+            // Often this column alone keeps the row alive.
+            0..4 if table.column(DROPPED).is_some() => {
+                let value = if self.rng.percent(15) { "null" } else { "1" };
+                format!("UPDATE {name}{using} SET {DROPPED} = {value} WHERE {}", self.row(table, lets))
+            }
+            4 => format!("DELETE f FROM {name} WHERE {}", self.row(table, lets)),
+            5 => format!("DELETE FROM {name} WHERE {}", self.lookup(table, 0)),
+            _ => {
+                let column = ["g", "n", UNIQUE][self.rng.index(3)];
+                format!("UPDATE {name}{using} SET {column} = {} WHERE {}", self.any(column), self.lookup(table, 0))
+            }
+        }
+    }
+
+    /// Writes most rows of `owners`, whose keys in the view other clients keep changing.
+    fn wide_write(&mut self) -> String {
+        let keys = &self.catalog.keys;
+        let listed = Vec::from_iter((self.rng.index(2)..keys.values.len()).map(|nth| keys.literal(nth)));
+        format!("UPDATE owners SET n = {} WHERE p IN ({})", self.key(), listed.join(", "))
     }
 
     fn plain_write(&mut self, using: Using) -> String {
@@ -213,8 +282,9 @@ impl<'d> Draw<'d> {
 
     /// Two rows exchange their unique values.
     fn exchange(&mut self) -> String {
-        let one = self.key();
-        let other = (one + 1) % KEYS;
+        let keys = &self.catalog.keys;
+        let first = self.below(keys.values.len());
+        let [one, other] = [first, first + 1].map(|nth| keys.literal(nth));
         format!(
             "BEGIN TRANSACTION LET r0 = (SELECT * FROM owners WHERE p = {one}); LET r1 = (SELECT * FROM owners WHERE p = {other}); \
              UPDATE owners SET u = r1.u WHERE p = {one}; UPDATE owners SET u = r0.u WHERE p = {other}; COMMIT TRANSACTION"
@@ -227,7 +297,7 @@ impl<'d> Draw<'d> {
         let restriction = match self.rng.below(8) {
             0..2 => self.row(table, lets),
             2..4 => self.rows(table, lets) + limit,
-            4 => format!("u = {}", self.term(lets)),
+            4 => self.lookup(table, lets),
             _ => {
                 table = self.view();
                 format!("{} = {}{limit}", table.columns[0].name, self.term(lets))

@@ -11,7 +11,7 @@ use protocol::TableId;
 use std::collections::BTreeMap;
 
 impl Attempt {
-    fn has_key_in(&self, table: TableId) -> bool {
+    pub(super) fn has_key_in(&self, table: TableId) -> bool {
         self.keys.iter().any(|key| key.table == table)
     }
 }

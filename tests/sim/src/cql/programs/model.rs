@@ -1,6 +1,6 @@
 //! What the reference interpreter expects of one attempt, with unique indexes and interactive transactions.
 
-use super::{Attempt, BASES, Catalog, KEYSPACE, Purpose, Told, UNIQUE, index_of};
+use super::{Attempt, BASES, Catalog, DROPPED, KEYSPACE, Purpose, Told, index_of, lacks_column};
 use crate::cql::reference::{Answer, Reference};
 use crate::cql::table::Table;
 use cql_txn::{Build, Schema};
@@ -12,6 +12,8 @@ use std::sync::Arc;
 #[derive(Default)]
 pub(super) struct Tables {
     pub(super) all: Vec<Table>,
+    /// The same without [`DROPPED`].
+    narrowed: Vec<Table>,
     ids: Vec<TableId>,
 }
 
@@ -34,11 +36,18 @@ impl Tables {
                 if let Some(view) = &mut table.view {
                     view.base = tables.base(schema, BASES[view.base]);
                 }
-                tables.all.push(table);
+                tables.all.push(table.clone());
+                table.columns.retain(|column| column.name != DROPPED);
+                tables.narrowed.push(table);
                 tables.ids.push(new.id);
             }
         }
         tables
+    }
+
+    /// All tables, with the columns that `schema` has.
+    pub(super) fn as_of(&self, schema: &Schema) -> &[Table] {
+        if lacks_column(schema) { &self.narrowed } else { &self.all }
     }
 
     /// The index of the base that has this name in `schema`.
@@ -55,7 +64,14 @@ impl Tables {
 
     /// Runs the steps of `attempt`. The caller undoes them unless they commit. An index that is being built may or may
     /// not have the entry of a duplicate, so there the reference follows what the client was `told`.
-    pub(super) fn run(&self, reference: &mut Reference<'_>, attempt: &Attempt, told: &Told, time: i64) -> Expected {
+    pub(super) fn run<'t>(
+        &'t self,
+        reference: &mut Reference<'t>,
+        attempt: &Attempt,
+        told: &Told,
+        time: i64,
+    ) -> Expected {
+        reference.redefine(self.as_of(&attempt.bound));
         reference.hide(self.absent_from(&attempt.bound));
         let void = Told::Answer(Answer::Void, Vec::new());
         let mut last = void.clone();
@@ -73,9 +89,12 @@ impl Tables {
                     Some(Build::Copying { .. }) => *told == Told::Duplicate,
                     _ => false,
                 };
+                let table = self.base(&attempt.bound, base);
+                // A deletion can make a row pass a filter.
+                let has_filter = self.all[table].unique.as_ref().is_some_and(|index| index.filter.is_some());
                 is_checked
-                    && statement.writes(base)
-                    && reference.duplicate(self.base(&attempt.bound, base), UNIQUE, time).is_some()
+                    && (statement.writes(base) || has_filter && statement.deletes(base))
+                    && reference.at(self.as_of(&attempt.followed), time).duplicate(table).is_some()
             };
             if last.is_success() && step.seen.as_ref().is_some_and(|seen| *seen != last) {
                 last = Told::Conflict;

@@ -5,12 +5,15 @@
 //! build fails for a duplicate that the reference lacks.
 //!
 //! A view is *watched* from the end of its build until the first write whose coordinator knows that it is dropped.
+//! Outside that time, the results of its users may differ only with an [`Excuse`].
 
+use super::excuses::{self, Excuse};
 use super::model::{Expected, Tables};
 use super::stored::{Probe, Rows};
-use super::{Attempt, BASES, Catalog, KEYSPACE, Purpose, Told, UNIQUE, fences, images, index_of};
+use super::{Attempt, BASES, Catalog, KEYSPACE, Purpose, Told, fences, images, index_of, lacks_column};
 use crate::checker::{History, Observed, Op, Read, check_serializable};
 use crate::cql::reference::Reference;
+use crate::cql::table::Table;
 use crate::ghost::Ghost;
 use crate::report::Counters;
 use crate::reshape::persisted_schema;
@@ -34,7 +37,7 @@ pub(crate) struct Case<'c> {
 }
 
 pub(super) struct Committed<'c> {
-    at: Timestamp,
+    pub(super) at: Timestamp,
     /// How many transactions had committed before it, in real time.
     pub(super) position: usize,
     pub(super) outcome: &'c Outcome,
@@ -52,20 +55,27 @@ pub(super) struct Member<'c> {
 }
 
 /// A base, view or unique index.
-struct Watched {
+struct Watched<'w> {
     checker: &'static str,
     /// The index of the base in the reference.
     base: usize,
     /// See [`Reference::hide`].
     hidden: BTreeSet<usize>,
+    /// The definitions that its probes know.
+    tables: &'w [Table],
     probes: Vec<Probe>,
 }
 
 struct Replay<'r> {
+    catalog: &'r Catalog,
+    committed: &'r [Committed<'r>],
     tables: &'r Tables,
     reference: Reference<'r>,
     rows: Rows,
-    watched: BTreeMap<TableId, Watched>,
+    watched: BTreeMap<TableId, Watched<'r>>,
+    /// The schema that drops a column, and whether some transaction has known it so far.
+    narrowing: Option<&'r Schema>,
+    is_narrowed: bool,
     /// Every view and unique index of the run, with the id of its base.
     views: BTreeMap<TableId, TableId>,
     /// Those that a writer has left out, because it knew that they are dropped.
@@ -81,6 +91,10 @@ fn micros(at: Timestamp) -> i64 {
     i64::try_from(at.hlc().0).unwrap_or(i64::MAX)
 }
 
+pub(super) fn second_of(at: Timestamp) -> i64 {
+    micros(at) / SECOND
+}
+
 /// Returns the first violation, with its checker.
 pub(crate) fn judge(case: &Case<'_>, ghost: &Ghost, counters: &mut Counters) -> Verdict<()> {
     let mut committed = in_order(case, ghost);
@@ -92,10 +106,16 @@ pub(crate) fn judge(case: &Case<'_>, ghost: &Ghost, counters: &mut Counters) -> 
     let schemas = || std::iter::once(case.first_schema).chain(committed.iter().filter_map(|txn| txn.schema.as_ref()));
     let tables = Tables::of(case.catalog, schemas());
     let mut replay = Replay {
+        catalog: case.catalog,
+        committed: &committed,
         tables: &tables,
-        reference: Reference::new(&tables.all),
+        reference: Reference::new(tables.as_of(case.first_schema)),
         rows: Rows::new(),
         watched: BTreeMap::new(),
+        narrowing: schemas()
+            .find(|schema| lacks_column(schema) && !lacks_column(case.first_schema))
+            .map(|schema| &**schema),
+        is_narrowed: false,
         views: BTreeMap::new(),
         abandoned: BTreeSet::new(),
         may_fail: BTreeSet::new(),
@@ -107,12 +127,12 @@ pub(crate) fn judge(case: &Case<'_>, ghost: &Ghost, counters: &mut Counters) -> 
     }
     let mut last = Timestamp::NONE;
     for txn in &committed {
-        if micros(txn.at) / SECOND > micros(last) / SECOND {
+        if second_of(txn.at) > second_of(last) {
             replay.compare(txn.at, |watched| watched.checker != "T-UNIQUE", || "a second has begun".to_owned())?;
         }
         last = txn.at;
         if !replay.run(txn)? {
-            replay.counters.add("programs: replay ended by a write that read an unwatched view", 1);
+            replay.counters.add("programs: replay ended by an excused write", 1);
             return Ok(());
         }
     }
@@ -227,36 +247,57 @@ impl Replay<'_> {
         if table.build() != Build::Done || self.watched.contains_key(&table.id) || self.abandoned.contains(&table.id) {
             return false;
         }
+        let narrowing = self.narrowing.filter(|later| self.is_narrowed && later.version > schema.version);
+        let has_table = |later: &&Schema| later.table(KEYSPACE, &table.name).is_some_and(|same| same.id == table.id);
+        let schema = narrowing.filter(has_table).unwrap_or(schema);
         let (checker, base) = match table.view() {
             Some(view) => (if view.is_unique() { "T-UNIQUE" } else { "T-VIEW" }, view.base),
             None => ("T-REPLAY", &*table.name),
         };
         let base = self.tables.base(schema, base);
         let hidden = self.tables.absent_from(schema);
-        self.watched.insert(table.id, Watched { checker, base, hidden, probes: Probe::all(schema, table) });
+        let probes = Probe::all(self.catalog, schema, table);
+        self.watched.insert(table.id, Watched { checker, base, hidden, tables: self.tables.as_of(schema), probes });
         true
+    }
+
+    /// From the first transaction that knows of the drop of a column, the views must equal the base without it.
+    fn follow_columns(&mut self, txn: &Committed<'_>) -> Verdict<()> {
+        let Some(narrowing) = self.narrowing.filter(|_| !self.is_narrowed) else { return Ok(()) };
+        let mut known = txn.members.iter().map(|member| &member.attempt.followed).chain(&txn.schema);
+        if !known.any(|schema| lacks_column(schema)) {
+            return Ok(());
+        }
+        self.is_narrowed = true;
+        for table in narrowing.keyspaces[KEYSPACE].tables.values() {
+            if self.watched.remove(&table.id).is_some() {
+                self.watch(narrowing, table);
+            }
+        }
+        self.counters.add("programs: column dropped", 1);
+        self.compare(txn.at, |_| true, || "the drop of a column".to_owned())
     }
 
     /// Compares the chosen tables with the reference, and looks for duplicates under all indexes.
     fn compare(
         &mut self,
         at: Timestamp,
-        is_chosen: impl Fn(&Watched) -> bool,
+        is_chosen: impl Fn(&Watched<'_>) -> bool,
         event: impl Fn() -> String,
     ) -> Verdict<()> {
-        let mut snapshot = self.reference.at(micros(at));
+        let mut snapshots = [None, None];
         for watched in self.watched.values() {
+            let snapshot = &mut snapshots[usize::from(std::ptr::eq(watched.tables, &*self.tables.all))];
+            let snapshot = snapshot.get_or_insert_with(|| self.reference.at(watched.tables, micros(at)));
             let fail = |what| Err((watched.checker, format!("{what}, at {at} after {}", event())));
             if watched.checker == "T-UNIQUE"
-                && let Some(value) = self.reference.duplicate(watched.base, UNIQUE, micros(at))
+                && let Some(entry) = snapshot.duplicate(watched.base)
             {
-                return fail(format!("two rows of {} have {}", self.tables.all[watched.base].name, value.literal()));
+                return fail(format!("two rows of {} have {entry:?}", self.tables.all[watched.base].name));
             }
             if is_chosen(watched) {
                 snapshot.hide(watched.hidden.clone());
-                if let Some(what) =
-                    watched.probes.iter().find_map(|probe| probe.difference(&self.rows, &mut snapshot, at))
-                {
+                if let Some(what) = watched.probes.iter().find_map(|probe| probe.difference(&self.rows, snapshot, at)) {
                     return fail(what);
                 }
                 self.counters.add("programs: view compared", (watched.checker == "T-VIEW").into());
@@ -267,8 +308,9 @@ impl Replay<'_> {
 
     /// Returns false if the reference cannot follow the transaction.
     fn run(&mut self, txn: &Committed<'_>) -> Verdict<bool> {
+        self.follow_columns(txn)?;
         if let Some(schema) = &txn.schema {
-            for (_, view) in schema.tables().filter(|(_, table)| table.view().is_some()) {
+            for view in schema.keyspaces[KEYSPACE].tables.values().filter(|table| table.view().is_some()) {
                 if self.watch(schema, view) {
                     self.counters
                         .add(if view.is_hidden() { "programs: index built" } else { "programs: view built" }, 1);
@@ -297,7 +339,7 @@ impl Replay<'_> {
         crate::cql::apply(&mut self.rows, txn.at, &txn.outcome.writes);
         if !written.is_empty() {
             // The lookups in an index cost more than all other probes, and its users show a wrong entry too.
-            let is_chosen = |watched: &Watched| written.contains(&watched.base) && watched.checker != "T-UNIQUE";
+            let is_chosen = |watched: &Watched<'_>| written.contains(&watched.base) && watched.checker != "T-UNIQUE";
             let text = |member: &Member<'_>| format!("op {}, {}", member.number, member.attempt.text());
             self.compare(txn.at, is_chosen, || Vec::from_iter(txn.members.iter().map(text)).join("; "))?;
         }
@@ -324,7 +366,9 @@ impl Replay<'_> {
         let commits = attempt.is_write && told.is_success();
         let mut after = self.reference.clone();
         let expected = self.tables.run(&mut after, attempt, told, time);
-        if commits && self.reads_unwatched_view(attempt) {
+        // Its result need not show what it has read, but its writes may depend on that.
+        if commits && let Some(excuse) = self.excuse(txn, member, false) {
+            self.counters.add(&format!("programs: excused by {excuse:?}"), 1);
             return Ok(false);
         }
         match expected {
@@ -332,11 +376,11 @@ impl Replay<'_> {
             Expected::Anything if !matches!(told, Told::Unexpected(_)) => {}
             Expected::Anything => return wrong(&Told::Conflict),
             Expected::Told(expected) => {
-                let is_of_index = [told, &expected].contains(&&Told::Duplicate) && self.checks_unwatched_index(attempt);
-                if !is_of_index && !self.reads_unwatched_view(attempt) {
+                let excuse = self.excuse(txn, member, [told, &expected].contains(&&Told::Duplicate));
+                let Some(excuse) = excuse.filter(|_| !matches!(told, Told::Unexpected(_))) else {
                     return wrong(&expected);
-                }
-                self.counters.add("programs: unwatched view differed", 1);
+                };
+                self.counters.add(&format!("programs: excused by {excuse:?}"), 1);
                 return Ok(!commits);
             }
         }
@@ -362,7 +406,7 @@ impl Replay<'_> {
 
     fn check_failures<'s>(&mut self, schemas: impl Iterator<Item = &'s Arc<Schema>>) -> Verdict<()> {
         let mut active = BTreeSet::new();
-        for (_, view) in schemas.flat_map(|schema| schema.tables()) {
+        for view in schemas.flat_map(|schema| schema.keyspaces[KEYSPACE].tables.values()) {
             let build = view.build();
             if build.is_active() {
                 active.insert(view.id);
@@ -382,25 +426,30 @@ impl Replay<'_> {
     }
 
     fn note_duplicates(&mut self, schema: &Schema, time: i64) {
+        let snapshot = self.reference.at(self.tables.as_of(schema), time);
         for base in BASES {
-            if self.reference.duplicate(self.tables.base(schema, base), UNIQUE, time).is_some() {
+            if snapshot.duplicate(self.tables.base(schema, base)).is_some() {
                 self.may_fail.extend(schema.table(KEYSPACE, &index_of(base)).map(|index| index.id));
             }
         }
     }
 
-    /// The execution times of transactions without a common key need not follow real time. So a reader may have a time
-    /// before the end of the build, or after a write that has begun later and leaves the view out. See [`fences`].
-    fn reads_unwatched_view(&self, attempt: &Attempt) -> bool {
+    /// Why a view that `member` reads may differ from the reference. If `is_of_index`, the unique indexes of the tables that
+    /// it writes count too.
+    fn excuse(&self, txn: &Committed<'_>, member: &Member<'_>, is_of_index: bool) -> Option<Excuse> {
+        let attempt = member.attempt;
         let names = attempt.steps.iter().flat_map(|step| step.statement.views());
-        names.filter_map(|name| attempt.bound.table(KEYSPACE, &name)).any(|view| !self.watched.contains_key(&view.id))
-    }
-
-    /// The same for the unique indexes of the tables that `attempt` writes.
-    fn checks_unwatched_index(&self, attempt: &Attempt) -> bool {
-        let written = BASES.iter().filter(|base| attempt.steps.iter().any(|step| step.statement.writes(base)));
-        written.filter_map(|base| attempt.followed.table(KEYSPACE, &index_of(base))).any(|index| {
-            self.abandoned.contains(&index.id) || index.build() == Build::Done && !self.watched.contains_key(&index.id)
+        let read = names.filter_map(|name| attempt.bound.table(KEYSPACE, &name));
+        let written = BASES.iter().filter(|base| is_of_index && attempt.may_change(base));
+        let checked = written.filter_map(|base| attempt.followed.table(KEYSPACE, &index_of(base)));
+        read.chain(checked).find_map(|view| {
+            if self.is_narrowed && !lacks_column(&attempt.bound) && self.catalog.needs_no_value(view.view()?) {
+                return Some(Excuse::ColumnDropped);
+            }
+            if self.watched.contains_key(&view.id) {
+                return None;
+            }
+            excuses::of_unwatched(self.committed, (txn, member), view, self.views[&view.id])
         })
     }
 
@@ -420,10 +469,11 @@ impl Replay<'_> {
         };
         for table in BASES.iter().filter_map(|name| schema.table(KEYSPACE, name)).filter(is_due) {
             let base = self.tables.base(schema, &table.name);
-            let rows = |reference: &Reference<'_>| reference.at(micros(txn.at)).named_rows(base);
+            let rows =
+                |reference: &Reference<'_>| reference.at(self.tables.as_of(schema), micros(txn.at)).named_rows(base);
             let count = images::objects(table, txn.at, &txn.outcome.writes, member.index)
                 .ok_or_else(|| "the feed cannot decode the write".to_owned())
-                .and_then(|objects| images::check(&objects, &rows(&self.reference), &rows(after)))
+                .and_then(|objects| images::check(table, &objects, &rows(&self.reference), &rows(after)))
                 .map_err(|what| ("T-IMAGE", format!("{what}, for op {}, {}", member.number, member.attempt.text())))?;
             self.counters.add("programs: image compared", count);
         }

@@ -1,13 +1,14 @@
 //! Compares the rows that the committed writes make with those of the reference, by running SELECTs on both.
 
-use super::{KEYS, KEYSPACE, Statement, Told, UNIQUE, UNIQUE_VALUES};
+use super::{Catalog, KEYSPACE, Statement, Told};
 use crate::cql::reference::Reference;
+use crate::cql::value::Value;
 use cql_txn::program::{Guesser, Verdict};
 use cql_txn::{Bound, CqlSemantics, Schema, Table, prepare};
 use protocol::{Blob, Key, MemoryPartition, Semantics, Timestamp, TxnId};
 use std::collections::BTreeMap;
 
-pub(super) type Rows = BTreeMap<Key, MemoryPartition>;
+pub(crate) type Rows = BTreeMap<Key, MemoryPartition>;
 
 /// A SELECT that is bound to one table id.
 pub(super) struct Probe {
@@ -15,7 +16,7 @@ pub(super) struct Probe {
     bound: Bound,
 }
 
-fn execute(bound: &Bound, rows: &Rows, at: Timestamp) -> Blob {
+pub(crate) fn execute(bound: &Bound, rows: &Rows, at: Timestamp) -> Blob {
     let empty = MemoryPartition::default();
     let read = |key: &Key| CqlSemantics.read(&bound.body, key, &mut rows.get(key).unwrap_or(&empty), at);
     let data = Vec::from_iter(bound.keys.iter().map(|key| (key.clone(), read(key).into())));
@@ -24,19 +25,29 @@ fn execute(bound: &Bound, rows: &Rows, at: Timestamp) -> Blob {
 
 impl Probe {
     /// The SELECTs that together read all of a base, view or unique index.
-    pub(super) fn all(schema: &Schema, table: &Table) -> Vec<Self> {
+    pub(super) fn all(catalog: &Catalog, schema: &Schema, table: &Table) -> Vec<Self> {
         let probe = |text: String| {
             let statement = Statement::new(text);
             let bound =
                 prepare(&statement.parsed, schema, Some(KEYSPACE)).and_then(|prepared| prepared.bind(&[], schema));
             Self { bound: bound.expect(&statement.text), statement }
         };
-        if let Some(index) = table.view().filter(|view| view.is_unique()) {
-            return (0..UNIQUE_VALUES)
-                .map(|value| probe(format!("SELECT * FROM {} WHERE {UNIQUE} = {value}", index.base)))
+        if let Some(view) = table.view().filter(|view| view.is_unique()) {
+            let index = catalog.index(view.base);
+            let mut entries: Vec<Vec<String>> = vec![Vec::new()];
+            for column in index.columns {
+                for start in std::mem::take(&mut entries) {
+                    entries.extend(
+                        catalog.domain(column).values.iter().map(|value| [&start[..], &[value.literal()]].concat()),
+                    );
+                }
+            }
+            return entries
+                .iter()
+                .map(|terms| probe(format!("SELECT * FROM {} WHERE {}", view.base, index.lookup(terms))))
                 .collect();
         }
-        let keys = Vec::from_iter((0..KEYS).map(|key| key.to_string())).join(", ");
+        let keys = Vec::from_iter(catalog.keys.values.iter().map(Value::literal)).join(", ");
         vec![probe(format!("SELECT * FROM {} WHERE {} IN ({keys})", table.name, table.columns[0].name))]
     }
 

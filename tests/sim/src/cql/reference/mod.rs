@@ -15,11 +15,11 @@ mod write;
 pub(crate) use rows::PartitionId;
 pub(crate) use views::NamedRows;
 
-use super::table::{Role, Table};
+use super::table::Table;
 use super::value::{Given, Type, Value, value_of};
 use cql_txn::ast::{
-    ColumnSelector, Function, Mutation, Part, Relation, RelationTest, RowCondition, Select, Selection, Statement,
-    StatementKind, TableName, Using,
+    ColumnSelector, Function, Mutation, Part, RowCondition, Select, Selection, Statement, StatementKind, TableName,
+    Using,
 };
 use rows::{Found, Partitions};
 use std::collections::BTreeSet;
@@ -206,18 +206,16 @@ impl<'r> Run<'r> {
             Mutation::Delete(of) => (&of.table, of.relations.clone()),
         };
         let table = self.table(name)?;
+        if let Some(mut rows) = self.look_up(table, &relations)? {
+            return Ok((table, select::Where::of_found(rows.pop())));
+        }
         Ok((table, self.restrict(&self.tables[table], &relations)?))
     }
 
     fn rows_of(&self, select: &Select, is_limited: bool) -> Result<(usize, Vec<Found>), Stop> {
         let table = self.table(&select.table)?;
-        if let [Relation { column, test: RelationTest::Compare(_, term) }] = &select.relations[..] {
-            let column = self.column(table, &column.text)?;
-            let indexed = &self.tables[table].columns[column];
-            if indexed.role == Role::Regular {
-                let value = self.evaluated(term, &indexed.ty)?;
-                return Ok((table, value.map_or_else(Vec::new, |value| self.rows_with(table, column, &value))));
-            }
+        if let Some(rows) = self.look_up(table, &select.relations)? {
+            return Ok((table, rows));
         }
         let of = match self.restrict(&self.tables[table], &select.relations) {
             Err(Stop::NullKey) => return Ok((table, Vec::new())),

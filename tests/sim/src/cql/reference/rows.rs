@@ -53,7 +53,7 @@ impl Partition {
 /// A row that a read has found.
 #[derive(Clone, Debug)]
 pub(super) struct Found {
-    partition: Vec<Value>,
+    pub(super) partition: Vec<Value>,
     /// `None` if it stands for the static values of a partition without rows.
     pub(super) clustering: Option<Vec<Value>>,
     cells: Cells,

@@ -54,6 +54,13 @@ impl Where {
         Self { partitions: vec![key], tests: Vec::new() }
     }
 
+    /// The row that a unique index has found, or no partition.
+    pub(super) fn of_found(row: Option<Found>) -> Self {
+        let Some(row) = row else { return Self { partitions: Vec::new(), tests: Vec::new() } };
+        let tests = row.clustering.into_iter().flatten().map(|value| Test::In(vec![value])).enumerate().collect();
+        Self { partitions: vec![row.partition], tests }
+    }
+
     /// Whether a clustering column has two lower or two upper bounds.
     pub(super) fn repeats_bound(&self) -> bool {
         let mut seen = std::collections::BTreeSet::new();
@@ -128,7 +135,7 @@ impl Run<'_> {
 
     pub(super) fn found_in(&self, place: &PartitionId, of: &Where, backwards: bool, limit: usize) -> Vec<Found> {
         let table = &self.tables[place.0];
-        let derived = table.view.as_ref().and_then(|view| self.view_partition(place, view));
+        let derived = table.view.as_ref().map(|view| self.view_partition(place, view));
         let Some(partition) = derived.as_ref().or(self.before.get(place)) else { return Vec::new() };
         let accepted = partition.rows.iter().filter(|(clustering, _)| of.accepts(clustering));
         let mut rows: Vec<Found> =

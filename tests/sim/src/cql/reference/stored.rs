@@ -18,7 +18,7 @@ pub(super) struct CellId {
 impl CellId {
     /// The clustering key; `None` for a static column.
     pub(super) fn clustering(&self, tables: &[Table]) -> Option<&[Value]> {
-        (tables[self.partition.0].columns[self.column].role != Role::Static).then_some(&self.row)
+        tables[self.partition.0].columns.get(self.column).is_none_or(|of| of.role != Role::Static).then_some(&self.row)
     }
 }
 
@@ -120,7 +120,8 @@ impl Stored {
             state.entry(id.clone()).or_default().rows.entry(row.clone()).or_default().is_inserted = true;
         }
         for (id, stored) in &self.columns {
-            let column = &tables[id.partition.0].columns[id.column];
+            // A table may have lost its last column.
+            let Some(column) = tables[id.partition.0].columns.get(id.column) else { continue };
             if let Some(cell) = stored.at(now).cell(&column.ty) {
                 state.entry(id.partition.clone()).or_default().cells(column.role, &id.row).insert(id.column, cell);
             }

@@ -109,8 +109,10 @@ impl<'r> Run<'r> {
         if let Some(reference) = term.as_reference() {
             return self.value(&reference);
         }
-        if let TermKind::Tuple(bracketed) = &term.kind {
-            return self.evaluated(&bracketed[0], ty);
+        if let TermKind::Tuple(bracketed) = &term.kind
+            && let [inner] = &bracketed[..]
+        {
+            return self.evaluated(inner, ty);
         }
         let TermKind::Arithmetic(left, operator, right) = &term.kind else { return Ok(value_of(term, ty, self.binds)) };
         let (Some(Value::Integer(left)), Some(Value::Integer(right))) =

@@ -1,34 +1,77 @@
 //! Views and unique indexes in the reference. It stores neither, and computes each read of one from the base's rows.
 
-use super::rows::{Cell, Cells, Found, Partition, PartitionId, Row};
+use super::rows::{Cells, Found, Partition, PartitionId, Partitions, Row};
 use super::stored::Stored;
-use super::{Reference, Run};
-use crate::cql::table::{Role, View};
+use super::{Reference, Run, Stop};
+use crate::cql::followers::{Filter, View};
+use crate::cql::table::{Role, Table};
 use crate::cql::value::Value;
+use cql_txn::ast::{Relation, RelationTest};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Rows by their primary key, each with its other values by name. A static row has only the partition key.
 pub(crate) type NamedRows = BTreeMap<Vec<Value>, BTreeMap<String, Value>>;
 
-impl Reference<'_> {
+/// A row of a base table, without the static columns.
+struct BaseRow<'r> {
+    table: &'r Table,
+    place: &'r PartitionId,
+    partition: &'r Partition,
+    clustering: &'r [Value],
+    row: &'r Row,
+}
+
+impl BaseRow<'_> {
+    fn value(&self, name: &str) -> Option<&Value> {
+        let column = self.table.column(name)?;
+        let of_key = self.place.1.iter().chain(self.clustering).nth(column);
+        of_key.or(self.row.cells.get(&column).map(|cell| &cell.value))
+    }
+
+    fn passes(&self, filter: Option<&Filter>) -> bool {
+        filter.is_none_or(|filter| filter.accepts(self.value(filter.column)))
+    }
+
+    /// Its entry in the table's unique index.
+    fn entry(&self) -> Option<Vec<Value>> {
+        let index = self.table.unique.as_ref().filter(|index| self.passes(index.filter.as_ref()))?;
+        index.entry(index.columns.iter().map(|name| self.value(name).cloned()))
+    }
+}
+
+fn base_rows<'r>(tables: &'r [Table], partitions: &'r Partitions, table: usize) -> impl Iterator<Item = BaseRow<'r>> {
+    partitions.range((table, Vec::new())..(table + 1, Vec::new())).flat_map(move |(place, partition)| {
+        let table = &tables[table];
+        partition.rows.iter().map(move |(clustering, row)| BaseRow { table, place, partition, clustering, row })
+    })
+}
+
+impl<'m> Reference<'m> {
+    /// Changes to definitions in which a table has lost its last column, or still has it. The values stay.
+    pub(crate) fn redefine(&mut self, tables: &'m [Table]) {
+        if !std::ptr::eq(self.tables, tables) {
+            self.tables = tables;
+            self.partitions = self.stored.visible(tables, i64::MAX);
+        }
+    }
+
     /// Makes names stand for none of these tables. After TRUNCATE, two tables have one name.
     pub(crate) fn hide(&mut self, tables: BTreeSet<usize>) {
         self.hidden = tables;
     }
 
-    /// A copy for reading, with the values that exist at `time`.
-    pub(crate) fn at(&self, time: i64) -> Self {
-        let partitions = self.stored.visible(self.tables, time);
-        Self { tables: self.tables, hidden: self.hidden.clone(), stored: Stored::default(), partitions }
+    /// A copy for reading, with the values that exist at `time` in the columns of `tables`.
+    pub(crate) fn at(&self, tables: &'m [Table], time: i64) -> Self {
+        let partitions = self.stored.visible(tables, time);
+        Self { tables, hidden: self.hidden.clone(), stored: Stored::default(), partitions }
     }
 
-    /// A value that two rows of `table` have in the regular `column` at `time`.
-    pub(crate) fn duplicate(&self, table: usize, column: &str, time: i64) -> Option<Value> {
-        let column = self.tables[table].column(column)?;
-        let cells = self.stored.columns.iter().filter(|(id, _)| id.partition.0 == table && id.column == column);
-        let live = cells.flat_map(|(_, cell)| cell.elements.values()).filter(|element| !element.is_expired(time));
+    /// An entry of the unique index that two rows of `table` would have, in a copy from [`Self::at`].
+    pub(crate) fn duplicate(&self, table: usize) -> Option<Vec<Value>> {
         let mut seen = BTreeSet::new();
-        live.filter_map(|element| element.value.as_ref()).find(|value| !seen.insert(*value)).cloned()
+        base_rows(self.tables, &self.partitions, table)
+            .filter_map(|row| row.entry())
+            .find(|entry| !seen.insert(entry.clone()))
     }
 
     pub(crate) fn named_rows(&self, table: usize) -> NamedRows {
@@ -50,35 +93,36 @@ impl Reference<'_> {
 }
 
 impl Run<'_> {
-    /// The rows of `table` whose `column` has `value`. The table has one partition key column.
-    pub(super) fn rows_with(&self, table: usize, column: usize, value: &Value) -> Vec<Found> {
-        let mut found = Vec::new();
-        for (place, partition) in self.before.iter().filter(|(place, _)| place.0 == table) {
-            for (clustering, row) in &partition.rows {
-                let of_key = place.1.iter().chain(clustering).nth(column);
-                if of_key.or(row.cells.get(&column).map(|cell| &cell.value)) == Some(value) {
-                    found.push(Found::of_row(place, partition, clustering, row));
-                }
-            }
+    /// The rows that a WHERE clause finds in the unique index of `table`; `None` if it does not use that.
+    pub(super) fn look_up(&self, table: usize, relations: &[Relation]) -> Result<Option<Vec<Found>>, Stop> {
+        let unique = self.tables[table].unique.as_ref();
+        let Some(index) = unique.filter(|index| relations[0].column.text == index.columns[0]) else { return Ok(None) };
+        let mut values = Vec::new();
+        for Relation { column, test } in &relations[..index.columns.len()] {
+            let RelationTest::Compare(_, term) = test else { return Err(Stop::Unsupported("this lookup")) };
+            values.push(self.evaluated(term, &self.tables[table].columns[self.column(table, &column.text)?].ty)?);
         }
-        found
+        let wanted = index.entry(values);
+        let rows = base_rows(self.tables, self.before, table).filter(|row| wanted.is_some() && row.entry() == wanted);
+        Ok(Some(rows.map(|of| Found::of_row(of.place, of.partition, of.clustering, of.row)).collect()))
     }
 
-    /// The partition `place` of a view; `None` if its WHERE clause excludes that.
-    pub(super) fn view_partition(&self, place: &PartitionId, view: &View) -> Option<Partition> {
+    /// The partition `place` of a view, which has one partition key column.
+    pub(super) fn view_partition(&self, place: &PartitionId, view: &View) -> Partition {
         let table = &self.tables[place.0];
-        let base = &self.tables[view.base];
-        let key = place.1.first().filter(|key| view.least_key.is_none_or(|least| **key >= Value::Integer(least)))?;
-        let of_base = |column: usize| base.column(&table.columns[column].name);
+        let name = |column: usize| &*table.columns[column].name;
         let mut partition = Partition::default();
-        for row in self.rows_with(view.base, of_base(0)?, key) {
-            let value = |column| row.value(base, of_base(column)?);
-            let cell = |column| Some((column, Cell { value: value(column)?, time: row.time(of_base(column)?)? }));
+        for base in base_rows(self.tables, self.before, view.base) {
+            if base.value(name(0)) != place.1.first() || !base.passes(view.filter.as_ref()) {
+                continue;
+            }
+            let value = |column| base.value(name(column)).cloned();
+            let cell = |column| Some((column, base.row.cells.get(&base.table.column(name(column))?)?.clone()));
             if let Some(clustering) = table.of_role(Role::Clustering).map(value).collect() {
                 let cells = table.of_role(Role::Regular).filter_map(cell).collect();
                 partition.rows.insert(clustering, Row { is_inserted: true, cells });
             }
         }
-        Some(partition)
+        partition
     }
 }

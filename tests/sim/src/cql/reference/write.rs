@@ -106,7 +106,13 @@ impl Run<'_> {
                 }
                 (Role::Partition | Role::Clustering, _) => {
                     let Given::Value(value) = self.operand(operand, &column.ty)? else { return Err(Stop::NullKey) };
-                    let term = Term { kind: TermKind::Integer(value.literal()), at: name.at };
+                    // An edge value is found by the printed term, and an integer is printed as it is written.
+                    let kind = if let Value::Text(text) = value {
+                        TermKind::Text(text)
+                    } else {
+                        TermKind::Integer(value.literal())
+                    };
+                    let term = Term { kind, at: name.at };
                     relations.push(Relation { column: name.clone(), test: RelationTest::In(vec![term]) });
                 }
                 _ => assigned.push((number, self.operand(operand, &column.ty)?)),

@@ -30,7 +30,8 @@ impl World<'_> {
         let epoch = self.node(node).topology.epoch();
         let has_caught_up = self.node(node).workers[0].coordinator.catch_up_status() == CatchUpStatus::CaughtUp;
         // Sync points would cause half of the events of such a run, which waits for none.
-        let pause_min = if self.options.has_programs && !self.options.has_moves() { 4 } else { 1 };
+        let pause_min =
+            if self.options.has_programs && self.options.mix().is_none() && !self.options.has_moves() { 4 } else { 1 };
         let state = &mut self.host(node).maintenance;
         if is_faulty || state.epoch != epoch {
             state.epoch = epoch;

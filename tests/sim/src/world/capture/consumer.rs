@@ -6,6 +6,7 @@
 use super::history::History;
 use super::reads::Machine;
 use super::{CLUSTER_ID, World};
+use crate::cql::programs::BASES;
 use crate::hooks::SimHooks;
 use crate::options::TICK;
 use cql_txn::ChangeJson;
@@ -26,6 +27,11 @@ impl Mirror {
     fn apply(&mut self, changes: &Value) {
         for change in changes.as_array().expect("an array of changes") {
             let table = change["table"].as_str().expect("a name");
+            // T-IMAGE checks the objects of these tables. Their views must not appear at all.
+            if let Some(base) = BASES.iter().find(|base| table.starts_with(**base)) {
+                assert_eq!(table, *base, "the feed has {change}");
+                continue;
+            }
             let int = |member: &str, column: &str| change[member][column].as_i64().expect("an int");
             let row = || (table.to_owned(), int("key", "k"), int("key", "c"));
             match change["op"].as_str().expect("a name") {

@@ -22,7 +22,7 @@ pub(in crate::world) enum ClaimEvent {
 }
 
 #[derive(Clone)]
-pub(super) struct Handle(Rc<RefCell<Claims>>);
+pub(in crate::world) struct Handle(Rc<RefCell<Claims>>);
 
 impl SharedClaims for Handle {
     fn with<T>(&self, action: impl FnOnce(&mut Claims) -> T) -> T {

@@ -158,7 +158,7 @@ impl Running {
     }
 }
 
-fn answer_of(outcome: &ClientOutcome) -> TxnAnswer<'_> {
+pub(in crate::world) fn answer_of(outcome: &ClientOutcome) -> TxnAnswer<'_> {
     match outcome {
         ClientOutcome::Applied { result, .. } => TxnAnswer::Applied(result),
         ClientOutcome::NotApplied(NotApplied::Overloaded | NotApplied::Shed(_) | NotApplied::Misplaced) => {

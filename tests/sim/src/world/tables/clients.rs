@@ -4,9 +4,9 @@ use super::episodes::Episode;
 use super::registers::{Operation, Registers, Seen};
 use super::rows::{Found, Rows, TTL};
 use super::statements::{Answer, Row, SERIAL, Server, ints};
+use super::views::OF_EVENTS;
 use super::{TableEvent, World};
 use crate::features::Feature;
-use crate::mixed::EVENTS;
 use cql_txn::Schema;
 use protocol::message::ListKeys;
 use protocol::{Key, NodeId, NodeSet, Range, Timestamp};
@@ -139,6 +139,7 @@ impl World<'_> {
             self.tables_after(pause, TableEvent::Client);
         }
         let Some(node) = self.any_coordinator() else { return };
+        self.create_view(node, &OF_EVENTS, 50);
         let has = |feature| self.options.features.has(feature);
         let has_conditions = has(Feature::Conditions);
         let has_batches = has(Feature::BatchLog);
@@ -266,7 +267,7 @@ impl World<'_> {
         self.begin_listing_statement(
             id,
             node,
-            ListKeys { range, table: EVENTS, after: None, most: u32::MAX, index: None },
+            ListKeys { range, table: self.events_table().id, after: None, most: u32::MAX, index: None },
         );
     }
 

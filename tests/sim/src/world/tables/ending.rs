@@ -25,6 +25,11 @@ impl World<'_> {
             let is_due = world.options.features.has(Feature::ModeChange) && !world.has_changed_mode();
             is_due.then(|| format!("the change of mode does not end: {:?}", world.events_table().mode_change()))
         });
+        if self.options.has_programs
+            && let Some(node) = self.any_coordinator()
+        {
+            self.create_view(node, &super::views::OF_EVENTS, 100);
+        }
         self.finish_table_clients();
         self.await_tables(|world| {
             let mut held = world.tables().batches_held();

@@ -6,6 +6,7 @@
 use super::World;
 use super::clients::Action;
 use super::statements::{Answer, ints};
+use super::views::OF_LISTS;
 use protocol::NodeId;
 use quorum::Consistency;
 
@@ -34,6 +35,9 @@ impl World<'_> {
 
     fn advance_episode(&mut self, index: usize, node: NodeId) {
         let number = self.mixed.clients.next_number() as i32;
+        self.create_view(node, &OF_LISTS, 3);
+        // A table with a view cannot share a batch with a quorum table.
+        let has_view = self.process(node).is_some_and(|process| process.schema.table("q", &OF_LISTS.name()).is_some());
         let rng = &mut self.mixed.rng;
         let episode = &mut self.mixed.clients.episodes[index];
         if episode.writes_left == 0 {
@@ -42,7 +46,7 @@ impl World<'_> {
         episode.writes_left -= 1;
         let [value, list] = &mut episode.expected;
         let update = |assignment: &str| format!("UPDATE q.lists SET {assignment} WHERE p = {index}");
-        let mut is_batched = rng.percent(50);
+        let mut is_batched = rng.percent(50) && !has_view;
         let write = match rng.below(20) {
             0..7 => {
                 list.push(number);
@@ -95,7 +99,12 @@ impl World<'_> {
     }
 
     pub(super) fn on_episode_written(&mut self, index: usize, answer: &Answer) {
-        match self.any_coordinator().filter(|_| matches!(answer, Answer::Rows(..))) {
+        let coordinator = self.any_coordinator();
+        if let Some(node) = coordinator.filter(|_| *answer == Answer::Unknown) {
+            // If the write was in a batch, its replay will meet the view.
+            self.create_view(node, &OF_LISTS, 50);
+        }
+        match coordinator.filter(|_| matches!(answer, Answer::Rows(..))) {
             Some(node) => self.advance_episode(index, node),
             None => self.mixed.clients.episodes[index].is_void = true,
         }

@@ -3,7 +3,7 @@
 use super::{TableEvent, World};
 use crate::features::Feature;
 use crate::hardened::{COLUMNS, Surroundings, Tables};
-use crate::mixed::{EVENTS, LISTS, Mix, in_two_sites};
+use crate::mixed::{Mix, in_two_sites};
 use crate::options::TICK;
 use crate::reshape::simple;
 use protocol::{Micros, NodeId, NodeSet};
@@ -68,7 +68,11 @@ impl World<'_> {
             }
         }
         let id_of = |name| self.hosts[0].published.table("q", name).map(|table| table.id);
-        assert_eq!([id_of("events"), id_of("lists")], [Some(EVENTS), Some(LISTS)], "the ids select the format");
+        assert_eq!(
+            [id_of("events"), id_of("lists")],
+            self.founding().mixed_tables().map(Some),
+            "the ids select the format"
+        );
     }
 
     fn start_tables(&mut self) {

@@ -122,8 +122,9 @@ impl World<'_> {
         };
         let txn = (partitions.txn_kind(), bound.keys, bound.body);
         self.add_statement(id, node, level, Work::Partitions(Box::new(partitions)));
-        match prepared.storage() {
-            Storage::Accord => self.transact(node, txn, Waiter::Statement(id, None)),
+        match (prepared.storage(), bound.program) {
+            (_, Some(program)) => self.drive(node, *program, Waiter::Statement(id, None)),
+            (Storage::Accord, None) => self.transact(node, txn, Waiter::Statement(id, None)),
             _ => self.advance_statement(id),
         }
     }

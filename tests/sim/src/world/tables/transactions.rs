@@ -1,9 +1,11 @@
 //! Starts the submissions and the transactions of a node's statements, conditions, batch log and copier, and passes
 //! each outcome back.
 
+use super::views::Driven;
 use super::{TableEvent, World};
+use cql_txn::program::Program;
 use protocol::message::{KeysListed, ListKeys, RangeRead};
-use protocol::{Blob, ClientOutcome, Key, NodeId, NotApplied, TxnKind};
+use protocol::{Blob, ClientOutcome, ClusterVersion, Key, NodeId, NotApplied, TxnKind};
 use quorum::conditions::{self, Verdict};
 use quorum::mode_change::TaskResult;
 use quorum::statement::Part;
@@ -20,6 +22,7 @@ pub(super) enum Waiter {
     Conditions(u64),
     /// Its batch log, likewise.
     BatchLog(u64),
+    Program(Box<Driven>),
 }
 
 /// What a script does to transactions before they reach Accord.
@@ -34,7 +37,7 @@ pub(super) struct Trap {
 }
 
 impl World<'_> {
-    fn wait(&mut self, node: NodeId, waiter: Waiter) -> u64 {
+    pub(super) fn wait(&mut self, node: NodeId, waiter: Waiter) -> u64 {
         let ticket = self.mixed.ticket();
         let incarnation = self.node(node).incarnation;
         self.mixed.waiters.insert(ticket, (node, incarnation, waiter));
@@ -42,7 +45,7 @@ impl World<'_> {
     }
 
     /// `None` if the ticket has had its answer, or its process has ended.
-    fn take_waiter(&mut self, ticket: u64) -> Option<(NodeId, Waiter)> {
+    pub(super) fn take_waiter(&mut self, ticket: u64) -> Option<(NodeId, Waiter)> {
         let (node, incarnation, waiter) = self.mixed.waiters.remove(&ticket)?;
         (self.is_alive(node, incarnation) && self.has_live_tables()).then_some((node, waiter))
     }
@@ -60,13 +63,22 @@ impl World<'_> {
             (Waiter::Conditions(own), outcome) => self.give_conditions(node, conditions::Input::Outcome(own, outcome)),
             (Waiter::Copier, Outcome::Page(page)) => self.on_task_result(node, TaskResult::Page(page)),
             (Waiter::Copier, other) => self.on_task_result(node, TaskResult::Failed(format!("{other:?}"))),
+            (Waiter::Program(_), _) => unreachable!("a program runs only transactions"),
             (Waiter::BatchLog(_), _) => unreachable!("the batch log is part of the node"),
         }
     }
 
     pub(super) fn transact(&mut self, node: NodeId, txn: Txn, waiter: Waiter) {
+        let (kind, keys, body) = &txn;
+        if self.options.has_programs
+            && *kind == TxnKind::Write
+            && let Some(process) = self.process(node)
+            && let Some(program) = Program::around(keys, body, &process.schema).expect("the views are valid")
+        {
+            self.counters.add("programs: write of the batch log", matches!(waiter, Waiter::BatchLog(_)).into());
+            return self.drive(node, program.at(ClusterVersion::LATEST), waiter);
+        }
         let ticket = self.wait(node, waiter);
-        let (_, keys, body) = &txn;
         // The guard is the only key of a transaction that copies nothing.
         if body.kind == cql_txn::BodyKind::ModeCopy.tag()
             && keys.len() > 1
@@ -96,6 +108,7 @@ impl World<'_> {
         let result = if let ClientOutcome::Applied { result, .. } = outcome { Some(result.clone()) } else { None };
         match waiter {
             Waiter::Statement(id, _) => self.on_accord_outcome(id, outcome),
+            Waiter::Program(driven) => self.on_driven_answered(node, driven, outcome),
             Waiter::Conditions(own) => {
                 let verdict = match outcome {
                     ClientOutcome::NotApplied(NotApplied::Invalidated) => Verdict::Invalidated,
