@@ -6,7 +6,7 @@ use auth::{AdminPublic, ClusterId, PublicKeys};
 use protocol::{Bytes, ClusterVersion, Micros, NodeId, NodeSet};
 use quorum_protocol::codec::encoded;
 use quorum_protocol::hardened::{Attestation, Member, Mutant, Policy, faults_tolerated, quorum_size};
-use quorum_protocol::message::{MALFORMED, Reply, Request};
+use quorum_protocol::message::{RefusedFor, Reply, Request};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -106,7 +106,9 @@ impl Survey {
     pub fn on_reply(&mut self, node: NodeId, reply: Result<&[u8], String>) -> Option<Vec<u8>> {
         let is_older = matches!(self.claims.get(&node), Some(Claim::Older));
         let claim = match reply.map(quorum_protocol::decode) {
-            Ok(Some(Reply::Refused(why))) if why == MALFORMED && !is_older => Ok(Claim::Older),
+            Ok(Some(Reply::Refused(why))) if RefusedFor::of(&why) == Some(RefusedFor::Malformed) && !is_older => {
+                Ok(Claim::Older)
+            }
             Ok(Some(Reply::Attested { attestation, signature, policy })) => {
                 self.take_policy(policy).map(|_| Claim::Signed(attestation, signature))
             }

@@ -18,7 +18,9 @@ use protocol::{Bytes, Entry, Key, Micros, NodeId, NodeSet, Now, invariant};
 use quorum_protocol::codec::encoded;
 use quorum_protocol::hardened::screen::{Judge, Merger, agreed, answer_of};
 use quorum_protocol::hardened::{CUSTODIAN, Crypto, Mutant, Policy, Refusal, Rules, faults_tolerated};
-use quorum_protocol::message::{ANSWER_TOO_LARGE, Auth, Digest, Read, Reply, Request, Response, Status, Write};
+use quorum_protocol::message::{
+    ANSWER_TOO_LARGE, Auth, Digest, Read, RefusedFor, Reply, Request, Response, Status, Write,
+};
 use quorum_protocol::query::{Answer, Query};
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
@@ -344,7 +346,7 @@ impl Verifier {
         let responses = match reply.map(quorum_protocol::decode) {
             Ok(Some(Reply::Responses(responses))) if responses.len() <= op.replicas.len() => responses,
             Ok(Some(Reply::Refused(why))) | Err(why) => {
-                if let Some(proxy) = op.proxy.filter(|_| why == ANSWER_TOO_LARGE) {
+                if let Some(proxy) = op.proxy.filter(|_| RefusedFor::of(&why) == Some(RefusedFor::AnswerTooLarge)) {
                     op.oversized.insert(proxy);
                 }
                 op.unverified_reason = Some(why.chars().take(300).collect());

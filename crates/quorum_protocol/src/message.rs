@@ -16,9 +16,29 @@ pub const MALFORMED: &str = "the request is malformed";
 pub const ROW_TOO_LARGE: &str = "a row is too large to pass between nodes: the limit is 256 MiB, or 40 MiB before cluster \
                                  version 4; delete the row, or overwrite its largest columns";
 
-/// Why a hardened table's read fails if the answers exceed 6 MiB. A client recognizes the text in [`Reply::Refused`].
+/// Why a hardened table's read fails if the answers exceed 6 MiB.
 pub const ANSWER_TOO_LARGE: &str =
     "a hardened row is too large to be read: an answer may have 6 MiB; delete the row, or write all of it again";
+
+/// The causes of a [`Reply::Refused`] on which a client acts. Their texts are a part of the wire format.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum RefusedFor {
+    /// See [`MALFORMED`].
+    Malformed,
+    /// See [`ANSWER_TOO_LARGE`].
+    AnswerTooLarge,
+}
+
+impl RefusedFor {
+    /// Decodes what a node has sent; `None` for any other cause.
+    pub fn of(text: &str) -> Option<Self> {
+        match text {
+            MALFORMED => Some(Self::Malformed),
+            ANSWER_TOO_LARGE => Some(Self::AnswerTooLarge),
+            _ => None,
+        }
+    }
+}
 
 /// The most bytes of an answer from a hardened table.
 const DATA_MAX: usize = 6 << 20;
