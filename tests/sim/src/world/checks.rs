@@ -190,7 +190,13 @@ impl World<'_> {
 
     /// Runs a last check, once no data has to move.
     pub(super) fn finish_checks(&mut self) {
-        if !self.checks.is_enabled || self.ghost.violation.is_some() {
+        if self.checks.is_enabled {
+            self.run_last_check();
+        }
+    }
+
+    pub(super) fn run_last_check(&mut self) {
+        if self.ghost.violation.is_some() {
             return;
         }
         let member = self.newest_cluster().participants().iter().next().expect("the cluster has a member");

@@ -104,12 +104,40 @@ impl World<'_> {
             return;
         }
         self.counters.add("programs: seeds", 1);
-        self.counters.add("programs: many keys", self.catalog().has_many_keys().into());
-        let first_rows = self.catalog().draw_first_rows(&mut self.programs.rng);
+        let catalog = self.catalog();
+        self.trace.say(self.time, || format!("** the catalog is {}", catalog.text()));
+        self.counters.add("programs: many keys", catalog.has_many_keys().into());
+        // A slow build should last about as long with more or larger rows.
+        if catalog.has_many_keys() || self.options.mix().is_some() {
+            self.programs.builders.rate *= 50;
+        } else if catalog.is_varied {
+            self.programs.builders.rate *= 8;
+        }
+        let first_rows = catalog.draw_first_rows(&mut self.programs.rng);
         self.open_session(NodeId(1), first_rows, 0);
         for event in [ProgramEvent::Burst, ProgramEvent::Operator, ProgramEvent::PollBuilders] {
             self.programs_after(50, event);
         }
+    }
+
+    /// Runs builders in a cluster without clients, for the views that a restore builds again.
+    pub(super) fn begin_builders(&mut self) {
+        self.programs.builders.rate = u64::MAX;
+        self.poll_builders();
+    }
+
+    /// Waits for those builds, and has `accordd check` compare all views with their bases.
+    pub(super) fn check_restored_views(&mut self) {
+        self.options.fault_end = 0;
+        self.await_programs(Self::unfinished_programs);
+        let members = self.founding().cluster.metadata.members.len();
+        self.await_programs(|world| {
+            let mut nodes = world.nodes.iter().zip(&world.hosts).take(members);
+            let (node, _) =
+                nodes.find(|(node, host)| !node.is_up || host.published.version < world.newest_schema().version)?;
+            Some(("T-META", format!("{} does not serve the restored tables", node.id)))
+        });
+        self.run_last_check();
     }
 
     pub(super) fn on_program_event(&mut self, event: ProgramEvent) {

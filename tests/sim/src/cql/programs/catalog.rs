@@ -32,7 +32,7 @@ pub(crate) struct Catalog {
     uniques: Domain,
     /// Of `h`.
     sort_keys: Domain,
-    pub(super) is_varied: bool,
+    pub(crate) is_varied: bool,
     mutant: Option<Mutant>,
 }
 
@@ -230,6 +230,12 @@ impl Catalog {
             key.join(", "),
             Vec::from_iter(columns[1..key.len()].iter().map(order)).join(", ")
         )
+    }
+
+    /// The statements that create its bases, and all views and indexes.
+    pub(crate) fn text(&self) -> String {
+        let bases = self.tables[..BASES.len()].iter().map(|table| table.ddl_in(KEYSPACE));
+        Vec::from_iter(bases.chain(self.tables.iter().map(|table| self.creation(&table.name)))).join("; ")
     }
 
     /// An operator's next statement.

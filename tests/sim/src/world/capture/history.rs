@@ -1,6 +1,6 @@
 //! Every write that a replica has applied, from which the schema and the rows of any moment follow.
 
-use cql_txn::{CqlSemantics, SCHEMA_TABLE, Schema};
+use cql_txn::{Build, CqlSemantics, SCHEMA_TABLE, Schema};
 use protocol::{Bytes, Entry, Hlc, Key, MemoryPartition, RowFormat, TableId, Timestamp};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -76,6 +76,18 @@ impl History {
             schema = Schema::newest(Some(&schema), write).expect(KNOWN).unwrap_or(schema);
         }
         schema
+    }
+
+    /// Whether some version of the schema has `view` without all its rows.
+    pub(super) fn has_had_build(&self, view: TableId) -> bool {
+        let mut schema = Schema::clone(&self.first_schema);
+        for (_, _, write) in self.writes_to(SCHEMA_TABLE, Timestamp::MAX) {
+            schema = Schema::newest(Some(&schema), write).expect(KNOWN).unwrap_or(schema);
+            if schema.tables().any(|(_, table)| table.id == view && table.build() != Build::Done) {
+                return true;
+            }
+        }
+        false
     }
 
     pub(super) fn rows_before(&self, table: TableId, until: Timestamp) -> TableRows {

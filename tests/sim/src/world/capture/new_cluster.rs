@@ -65,6 +65,7 @@ impl<'a> World<'a> {
         let mut options = Options::calm_capture(founding, self.options.mutant);
         let offset = self.highest_time().0.saturating_sub(WALL_START).cast_signed();
         options.storm.clocks = vec![ClockError { offset, drift: 0 }; 3];
+        let has_programs = self.options.has_programs;
         let capture = self.capture();
         let mut world = World::new(capture.rng.next_u64(), options, None);
         for unused in &mut world.nodes[count as usize..] {
@@ -72,6 +73,9 @@ impl<'a> World<'a> {
         }
         world.capture().plan = Plan { keeps_capturing: false, has_consumer: false, ..capture.plan.clone() };
         world.begin_capture();
+        if has_programs {
+            world.begin_builders();
+        }
         let replication_factor = Some(1 + capture.rng.below(count.into()) as u8);
         let options = restore::Options { until, replication_factor, ..Default::default() };
         let order = Order::new(options, capture.promises.reported);
@@ -151,6 +155,13 @@ impl<'a> World<'a> {
             Ok(tables) => self.capture().restored.push(RestoredState { orders: vec![new.order.clone()], tables }),
             Err(verdict) => self.ghost.violate("T-CAPTURE", verdict),
         }
+        if self.options.has_programs {
+            new.world.check_restored_views();
+            self.counters.add("programs: restored view read", new.world.counters.get("check: read of a view"));
+            if let Some(found) = new.world.ghost.violation.take() {
+                self.ghost.violate(found.checker, format!("in a new cluster, {}", found.verdict));
+            }
+        }
         let cursor = Cursor::before(self.capture().promises.reported).encode(&self.issuer(NodeId(1)));
         for node in new.world.options.node_ids() {
             let has_tables = new.world.host(node).published.keyspaces.contains_key("lists");
@@ -212,7 +223,10 @@ impl<'a> World<'a> {
         let mut tables = Tables::new();
         for (keyspace, table) in self.newest_schema().tables() {
             let group = keyspace.replication.group();
-            let nodes = cluster.metadata.nodes().map(|(node, _)| node);
+            // The rows of a view that was built again are not from the backup, and may be only in the journals.
+            let mut loaded = self.capture.iter().flat_map(|capture| &capture.history.loaded);
+            let is_restored = table.view().is_none() || loaded.any(|(key, _)| key.table == table.id);
+            let nodes = cluster.metadata.nodes().map(|(node, _)| node).filter(|_| is_restored);
             let found =
                 Vec::from_iter(nodes.map(|node| (node, live_rows(table.id, self.durable_entries(node, group)))));
             let rows: TableRows = found.iter().flat_map(|(_, own)| own.clone()).collect();

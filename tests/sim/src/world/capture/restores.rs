@@ -30,13 +30,14 @@ impl Order {
         Self { moments: options.until.map_or(Span::since(reported), only), options }
     }
 
-    fn expected(&self, history: &History, moment: Hlc) -> Tables {
+    /// The restore may leave out the rows of a view that has had a build, to build it again. `found` tells whether it has.
+    fn expected(&self, history: &History, moment: Hlc, found: &Tables) -> Tables {
         let until = first_time_at(moment);
         let mut tables = Tables::new();
         for (keyspace, table) in history.schema_before(until).tables() {
             let name = (keyspace.name.clone(), table.name.clone());
-            if Keyspace::staged_by(&keyspace.name).is_some() || !self.options.choice.has(&Subject::Table(name.clone()))
-            {
+            let base = (keyspace.name.clone(), table.view().map_or(&*table.name, |view| view.base).to_owned());
+            if Keyspace::staged_by(&keyspace.name).is_some() || !self.options.choice.has(&Subject::Table(base)) {
                 continue;
             }
             let name = match &self.options.new_name {
@@ -45,7 +46,10 @@ impl Order {
                 Some(NewName::Keyspace(keyspace)) => (keyspace.clone(), name.1),
             };
             let is_transactional = backup::Stage::of(table) == backup::Stage::Transactional;
-            let rows = if is_transactional { history.rows_before(table.id, until) } else { TableRows::new() };
+            let is_empty_view = table.view().is_some() && found.get(&name).is_some_and(|(_, rows)| rows.is_empty());
+            let is_rebuilt = is_empty_view && history.has_had_build(table.id);
+            let rows =
+                if is_transactional && !is_rebuilt { history.rows_before(table.id, until) } else { TableRows::new() };
             tables.insert(name, (columns_of(table), rows));
         }
         tables
@@ -66,13 +70,13 @@ impl RestoredState {
             if [order.moments.from]
                 .into_iter()
                 .chain(later)
-                .any(|moment| order.expected(history, moment) == self.tables)
+                .any(|moment| order.expected(history, moment, &self.tables) == self.tables)
             {
                 return Ok(());
             }
         }
         let order = self.orders.last().expect("a restore has an order");
-        let expected = order.expected(history, order.moments.from);
+        let expected = order.expected(history, order.moments.from, &self.tables);
         let differs = |name: &&backup::TableName| expected.get(*name) != self.tables.get(*name);
         let name = expected.keys().chain(self.tables.keys()).find(differs).expect("the states differ");
         Err(format!(
