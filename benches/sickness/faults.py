@@ -145,26 +145,29 @@ class Fault:
 
 
 def link(one: str, other: str) -> str:
-    trouble = "(has no link to|does not answer)"
+    trouble = "(has no link to|does not answer|has a link that repeatedly stalls.* as seen by)"
     return f"node {one} {trouble} node {other}|node {other} {trouble} node {one}"
 
 
 DOWN = "node 1 (is down|does not answer)"
-SLOW = r"^node 1\b.*(slow|late|paus|stall)"
-SYNCS = r"^(?=.*node 1\b).*(sync|disk)"
-READS = r"^(?=.*node 1\b).*(reads|disk)"
+# A node that is not ready speaks of itself as "this node".
+VICTIM = "node 1 (is not ready: this node )?"
+CUT_OFF = f"{VICTIM}(does not answer|cannot exchange messages)"
+DEAF = f"{CUT_OFF}|{VICTIM}sends messages but does not receive"
+SYNCS = f"{VICTIM}(syncs its disk much more slowly|has a disk that does not finish a sync)"
+READS = f"{VICTIM}reads its disk much more slowly"
 FAULTS = {
     "freeze": Fault("A node freezes", freeze, DOWN),
-    "deaf": Fault("A node cannot receive", deaf, link("1", "[23]")),
-    "mute": Fault("A node cannot send", mute, link("1", "[23]")),
+    "deaf": Fault("A node cannot receive", deaf, DEAF),
+    "mute": Fault("A node cannot send", mute, CUT_OFF),
     "cut": Fault("The link 1-2 is cut", cut, link("1", "2")),
     "cut-2-3": Fault("The link 2-3 is cut", partial(cut, rank=1), link("2", "3")),
     "flap": Fault("The link 1-2 flaps", flap, link("1", "2")),
     "hung-sync": Fault("fsync hangs", partial(slow_disk, sync_s=HUNG_S), SYNCS, is_of_disk=True),
     "slow-sync": Fault("fsync takes 200 ms", partial(slow_disk, sync_s=0.2), SYNCS, is_of_disk=True),
     "slow-read": Fault("Disk reads take 100 ms", partial(slow_disk, read_s=0.1), READS, is_of_disk=True),
-    "stutter": Fault("A node is stopped 80 % of the time", stutter, SLOW),
-    "loss": Fault("A node loses 5 % of its packets", loss, SLOW),
+    "stutter": Fault("A node is stopped 80 % of the time", stutter, f"{VICTIM}pauses repeatedly"),
+    "loss": Fault("A node loses 5 % of its packets", loss, f"{VICTIM}has a link that .*loses packets"),
     "kill": Fault("A node is killed", kill, DOWN),
     "restart": Fault("Rolling restart", rolling_restart, None),
 }
