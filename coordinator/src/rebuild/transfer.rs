@@ -14,6 +14,10 @@ const TIMEOUT: Micros = Micros::from_millis(500);
 /// The replies to this many requests for a page are accepted, so that a replica may be slower than the timeout.
 const ASKED_MAX: usize = 64;
 
+/// A request within a large value gets the timeout once more for each this many bytes of it. The source reads the whole
+/// value for each request, so repeated ones would pile up there.
+const BYTES_PER_TIMEOUT: u64 = 1 << 20;
+
 /// Data that another replica has sent.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Copied {
@@ -50,6 +54,12 @@ pub struct Transfer {
     source: Option<NodeId>,
     /// The first pieces of the value at `from`, with its length and hash.
     partial: Option<((u64, i64), Vec<u8>)>,
+    /// The length of the value at `from`, if it has changed between two pieces. It is then requested in one piece,
+    /// because it may never stop changing.
+    changing: Option<u64>,
+    /// The requests that a replica gets before the next one is asked. Each change of the source that starts the current
+    /// partition again doubles them, or a partition that takes longer than the time between two timeouts would never end.
+    tries: usize,
     /// The header of the partition at `from`, if an earlier page has had it.
     header: Option<(Key, Bytes)>,
     partitions: PartitionCursor,
@@ -73,6 +83,8 @@ impl Transfer {
             source: None,
             from: None,
             partial: None,
+            changing: None,
+            tries: 1,
             header: None,
             partitions: PartitionCursor::default(),
             latest: bound,
@@ -161,6 +173,7 @@ impl Transfer {
         self.asked.clear();
         let is_other = self.source.replace(sender).is_some_and(|source| source != sender);
         self.timeouts = 0;
+        self.changing = None;
         if is_other
             && let Some(from) = &mut self.from
             && (!from.name.is_empty() || from.offset > 0)
@@ -168,10 +181,12 @@ impl Transfer {
             // The previous replica may have purged a tombstone that this one still needs, so the partition starts again.
             *from = EntryPosition::start_of(from.key.clone());
             self.partial = None;
+            self.tries = ASKED_MAX.min(2 * self.tries);
             return;
         }
         self.latest = self.latest.max(page.latest);
         self.is_done = page.next.is_none();
+        let partition = self.from.take().map(|from| from.key);
         self.from = page.next;
         let mut partial = self.partial.take();
         for Piece { at, bytes, whole } in page.pieces {
@@ -184,7 +199,8 @@ impl Transfer {
                 _ => Vec::new(),
             };
             if value.len() as u64 != at.offset {
-                // The value has changed since its first piece was sent.
+                // A replica that could not send it in one piece is asked for the pieces again.
+                self.changing = (at.offset != EntryPosition::UNCUT).then_some(whole.0);
                 self.is_done = false;
                 self.from = Some(EntryPosition { offset: 0, ..at });
                 return;
@@ -195,6 +211,9 @@ impl Transfer {
             } else {
                 out.push(Copied::Entry(at.key, (at.name, value.into())));
             }
+        }
+        if self.position().0 != partition.as_ref() {
+            self.tries = 1;
         }
     }
 
@@ -223,9 +242,16 @@ impl Transfer {
         hlc.txn_id(now, shape)
     }
 
+    fn requested(&self) -> Option<EntryPosition> {
+        let from = self.from.clone()?;
+        Some(if self.changing.is_some() { EntryPosition { offset: EntryPosition::UNCUT, ..from } } else { from })
+    }
+
     /// Requests the next page from a replica of the newest release. Uses the same replica until a request times out.
     pub fn ask(&mut self, now: Now, hlc: &NodeClock, peers: &BTreeMap<NodeId, ClusterVersion>, out: &mut Effects) {
-        if self.is_done || (!self.asked.is_empty() && now.mono < self.asked_at + self.timeout) {
+        let length = self.changing.or(self.partial.as_ref().map(|((length, _), _)| *length)).unwrap_or(0);
+        let timeout = Micros(self.timeout.0.saturating_mul(1 + length / BYTES_PER_TIMEOUT));
+        if self.is_done || (!self.asked.is_empty() && now.mono - self.asked_at < timeout) {
             return;
         }
         let Some(newest) = self.others.iter().filter_map(|other| peers.get(other)).max() else { return };
@@ -242,14 +268,14 @@ impl Transfer {
         let verb = match newest {
             ClusterVersion::V1 => self.partitions.request(ranges),
             ClusterVersion::V2 | ClusterVersion::V3 | ClusterVersion::V4 | ClusterVersion::V5 => {
-                Verb::FetchEntries(FetchEntries { ranges, from: self.from.clone() })
+                Verb::FetchEntries(FetchEntries { ranges, from: self.requested() })
             }
         };
         let message =
             Message::Request(Request { txn_id: id, scope: Scope::Part(Participants::of_keys(Vec::new())), verb });
         let first = sources.iter().position(|source| Some(*source) == self.source).unwrap_or(0);
         out.push(Effect::Send {
-            to: [sources[(first + self.timeouts) % sources.len()]].into_iter().collect(),
+            to: [sources[(first + self.timeouts / self.tries) % sources.len()]].into_iter().collect(),
             message,
         });
     }
@@ -280,23 +306,58 @@ mod tests {
         }
     }
 
-    #[test]
-    fn a_value_that_changes_between_its_pieces_is_fetched_again() {
+    /// Transfers an entry that has the next of `values` at each request. Returns the requested offsets.
+    fn offsets_for(values: &[&[u8; 9]], sends_uncut: bool) -> Vec<u64> {
         let start = EntryPosition::start_of(Key::new(3, TableId(2), b"k"));
         let (mut transfer, mut copied) = (Transfer::new(Vec::new(), vec![NodeId(2)], Hlc(1)), Vec::new());
         let mut offsets = Vec::new();
-        for value in [b"old value", b"new value", b"new value", b"new value", b"new value"] {
+        for value in values {
             assert_eq!((transfer.result(), copied.len()), (None, 0));
-            let piece = Piece::of(transfer.from.clone().unwrap_or(start.clone()), &Bytes::copy_of(value), 4);
-            offsets.push(piece.at.offset);
-            transfer.take_entries(
-                NodeId(2),
-                EntriesFetched { next: piece.rest(), pieces: vec![piece], ..Default::default() },
-                &mut copied,
-            );
+            let at = transfer.requested().unwrap_or(start.clone());
+            offsets.push(at.offset);
+            let piece = match at.offset {
+                EntryPosition::UNCUT if !sends_uncut => Piece { at, bytes: Bytes::default(), whole: Some((9, 0)) },
+                _ => Piece::of(at, &Bytes::copy_of(*value), 4),
+            };
+            let page = EntriesFetched { next: piece.rest(), pieces: vec![piece], ..Default::default() };
+            transfer.take_entries(NodeId(2), page, &mut copied);
         }
-        assert_eq!(offsets, [0, 4, 0, 4, 8]);
         assert_eq!(copied, [Copied::Entry(start.key, (start.name, Bytes::copy_of(b"new value")))]);
         assert!(transfer.result().is_some());
+        offsets
+    }
+
+    #[test]
+    fn a_value_that_changes_between_its_pieces_is_fetched_in_one() {
+        assert_eq!(offsets_for(&[b"1st value", b"2nd value", b"new value"], true), [0, 4, EntryPosition::UNCUT]);
+    }
+
+    #[test]
+    fn a_replica_of_an_earlier_release_sends_the_pieces_again() {
+        let mut values = [b"new value"; 6];
+        values[0] = b"old value";
+        assert_eq!(offsets_for(&values, false), [0, 4, EntryPosition::UNCUT, 0, 4, 8]);
+    }
+
+    #[test]
+    fn a_partition_of_many_pages_ends_although_every_fifth_request_is_lost() {
+        let sources = [NodeId(2), NodeId(3)];
+        let peers = BTreeMap::from(sources.map(|node| (node, ClusterVersion::LATEST)));
+        let clock = NodeClock::new(NodeId(1), protocol::Epoch(1), Hlc(1));
+        clock.reserved(Hlc(u64::MAX / 4));
+        let start = EntryPosition::start_of(Key::new(3, TableId(64), b"k"));
+        let mut transfer = Transfer::new(Vec::new(), sources.to_vec(), Hlc(1));
+        for request in 1..=40 {
+            let mut effects = Effects::default();
+            transfer.ask(super::super::without_wall(Micros(request * TIMEOUT.0)), &clock, &peers, &mut effects);
+            let Some(Effect::Send { to, .. }) = effects.drain().next() else { break };
+            if request % 5 > 0 {
+                let row = transfer.next().and_then(|at| at.name.first().copied()).unwrap_or(0) + 1;
+                let next = (row < 20).then(|| EntryPosition { name: Bytes::copy_of(&[row]), ..start.clone() });
+                let page = EntriesFetched { next, ..Default::default() };
+                transfer.take_entries(to.iter().next().unwrap(), page, &mut Vec::new());
+            }
+        }
+        assert!(transfer.result().is_some(), "{transfer:?}");
     }
 }

@@ -5,7 +5,7 @@ use super::difference::Difference;
 use super::interface::{Config, Effect, Job, Outbox, Outdated, Progress};
 use crate::{Cluster, Rejoin};
 use coordinator::{Copied, Transfer};
-use protocol::message::{EntriesCompared, EntriesFetched, Message, Reply, ReplyVerb, Verb};
+use protocol::message::{EntriesCompared, EntriesFetched, EntryPosition, Message, Reply, ReplyVerb, Verb};
 use protocol::{
     ClusterVersion, Effects, Hlc, Hooks, Micros, Mutant, NodeClock, NodeId, Now, Shard, StreamPace, invariant,
 };
@@ -43,8 +43,11 @@ pub(super) struct Stream {
     /// Whether the rows must be flushed before the next page.
     is_flush_due: bool,
     wait: Option<Wait>,
-    /// The bytes received for this move, and how many of them are not flushed.
+    /// The bytes received for this move. The other nodes take them for its progress, so a repeated page does not count.
     bytes: u64,
+    /// The furthest that the move has come: its complete shards, and the position in the next ones.
+    furthest: (usize, Option<EntryPosition>),
+    /// The received bytes that are not flushed.
     unflushed: u64,
     pace: StreamPace,
 }
@@ -64,6 +67,7 @@ impl Stream {
             is_flush_due: false,
             wait: None,
             bytes: 0,
+            furthest: (0, None),
             unflushed: 0,
             pace: StreamPace::default(),
         }
@@ -252,7 +256,11 @@ impl Stream {
             self.transfer = None;
             self.share = None;
         }
-        self.bytes += bytes;
+        let reached = (self.progress.done.len(), self.transfer.as_ref().and_then(Transfer::next).cloned());
+        if reached > self.furthest {
+            self.furthest = reached;
+            self.bytes += bytes;
+        }
         self.unflushed += bytes;
         self.pace.charge(now.mono, bytes, config.stream_rate);
         let entries = copied.into_iter().filter_map(|copied| match copied {
@@ -267,7 +275,8 @@ impl Stream {
         self.wait = match self.wait {
             Some(Wait::Ingest(job)) if job == done && has_succeeded => None,
             Some(Wait::Ingest(job)) if job == done => {
-                *self = Self { bytes: self.bytes, pace: self.pace, ..Self::new(self.saved.clone()) };
+                let furthest = std::mem::take(&mut self.furthest);
+                *self = Self { bytes: self.bytes, furthest, pace: self.pace, ..Self::new(self.saved.clone()) };
                 None
             }
             Some(Wait::Flush(job)) if job == done && has_succeeded => {
@@ -293,4 +302,46 @@ fn size_of_page(page: &EntriesFetched) -> u64 {
         .iter()
         .map(|piece| (piece.at.key.partition.len() + piece.at.name.len() + piece.bytes.len()) as u64)
         .sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use protocol::message::Piece;
+    use protocol::{Ballot, Bytes, Epoch, Key, NoHooks, TableId};
+
+    /// `move_stalled` is reported once the bytes of all nodes stand still.
+    #[test]
+    fn a_row_that_starts_again_is_no_progress() {
+        let second = Micros::from_secs(1);
+        let config = Config {
+            node: NodeId(1),
+            heartbeat: second,
+            fence_after: second,
+            stream_rate: 1,
+            stream_flush: 1,
+            sync_point: (second, second),
+        };
+        let now = Now { mono: second, wall: second };
+        let clock = NodeClock::new(NodeId(1), Epoch(1), Hlc(1));
+        clock.reserved(Hlc(u64::MAX / 4));
+        let start = EntryPosition::start_of(Key::new(3, TableId(64), b"k"));
+        let mut stream = Stream::new(Progress::default());
+        stream.transfer = Some(Transfer::new(Vec::new(), vec![NodeId(2)], Hlc(1)));
+        let bytes = [1, 2, 3, 4, 5, 5].map(|version| {
+            let transfer = stream.transfer.as_mut().unwrap();
+            let mut effects = Effects::default();
+            transfer.ask(now, &clock, &[(NodeId(2), ClusterVersion::LATEST)].into(), &mut effects);
+            let Some(protocol::Effect::Send { message: Message::Request(request), .. }) = effects.drain().next() else {
+                panic!("no request");
+            };
+            let piece = Piece::of(transfer.next().unwrap_or(&start).clone(), &Bytes::copy_of(&[version; 30]), 9);
+            let page = EntriesFetched { next: piece.rest(), pieces: vec![piece], ..EntriesFetched::default() };
+            let reply = Reply { txn_id: request.txn_id, ballot: Ballot::ZERO, verb: ReplyVerb::EntriesFetched(page) };
+            stream.wait = None;
+            stream.on_reply(now, &config, (NodeId(2), reply), &NoHooks, &mut Outbox::default());
+            stream.bytes
+        });
+        assert_eq!(bytes, [10, 10, 10, 10, 10, 20]);
+    }
 }

@@ -284,7 +284,12 @@ impl Switch {
             return self.deliver(to, message);
         }
         self.encode(&message);
-        self.send_encoded(to);
+        // A page may have a whole row, which can be larger than a frame.
+        let is_page = matches!(
+            message,
+            Message::Reply(Reply { verb: ReplyVerb::EntriesFetched(_) | ReplyVerb::EntriesCompared(_), .. })
+        );
+        self.send_encoded(to, if is_page { Link::send_or_hold } else { Link::send });
     }
 
     fn send(&mut self, to: &NodeSet, mut message: Message) {
@@ -303,7 +308,7 @@ impl Switch {
                 {
                     self.deliver(peer, unavailable(coordination));
                 } else {
-                    self.send_encoded(peer);
+                    self.send_encoded(peer, Link::send);
                 }
             }
         }
@@ -330,9 +335,9 @@ impl Switch {
     }
 
     /// Queues the encoded message. If the link is full, the message is counted and dropped like a lost packet.
-    fn send_encoded(&self, to: NodeId) {
+    fn send_encoded(&self, to: NodeId, send: impl Fn(&Link, &[u8]) -> Result<(), SendError>) {
         if let Err(error) =
-            self.context.links.with(to, |link| link.send(&self.buffer)).unwrap_or(Err(SendError::Closed))
+            self.context.links.with(to, |link| send(link, &self.buffer)).unwrap_or(Err(SendError::Closed))
         {
             self.context.workers.handles[self.context.index].counters().count_unsent(to, error);
         }

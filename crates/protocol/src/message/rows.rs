@@ -34,6 +34,9 @@ pub struct EntryPosition {
 }
 
 impl EntryPosition {
+    /// The offset that asks for an entry in one piece. A replica that cannot send it so answers with an empty piece.
+    pub const UNCUT: u64 = u64::MAX;
+
     /// The position before all entries of a partition.
     pub fn start_of(key: Key) -> Self {
         Self { key, name: Bytes::default(), offset: 0 }
@@ -70,10 +73,14 @@ pub struct Piece {
 }
 
 impl Piece {
-    /// Up to `most` bytes of `value`, starting at `at`.
+    /// The longest value that a peer link carries in one message.
+    const UNCUT_MAX: usize = 256 << 20;
+
+    /// Up to `most` bytes of `value`, starting at `at`, or all of it for [`EntryPosition::UNCUT`].
     pub fn of(at: EntryPosition, value: &Bytes, most: usize) -> Self {
-        if at.offset == 0 && value.len() <= most {
-            return Self { at, bytes: value.clone(), whole: None };
+        let is_uncut = at.offset == EntryPosition::UNCUT && value.len() <= Self::UNCUT_MAX;
+        if is_uncut || (at.offset == 0 && value.len() <= most) {
+            return Self { at: EntryPosition { offset: 0, ..at }, bytes: value.clone(), whole: None };
         }
         let rest = usize::try_from(at.offset).ok().and_then(|offset| value.get(offset..)).unwrap_or_default();
         let whole = Some((value.len() as u64, murmur3(value)));

@@ -208,10 +208,10 @@ impl Repair {
         }
         if !work.is_empty() {
             // Peers take turns, so that one which stalls does not hold up the others.
-            let Comparison { peer, name, first, fill } = work.swap_remove(self.turn % work.len());
+            let Comparison { peer, name, from, fill } = work.swap_remove(self.turn % work.len());
             self.turn += 1;
-            context.merges.on_started(first.table, peer, context.now.mono);
-            self.start(context, (peer, name), Interval { from: EntryPosition::start_of(first), to: None }, Some(fill));
+            context.merges.on_started(from.key.table, peer, context.now.mono);
+            self.start(context, (peer, name), Interval { from, to: None }, Some(fill));
         }
         while !self.is_running()
             && let Some((peer, name, first)) = self.queue.pop_front()
@@ -493,8 +493,8 @@ impl Repair {
         if session.useless > USELESS_MAX && Storage::is_hardened(from.key.table) {
             return self.note_failure(context, &session, "the node sends short pages without new entries");
         }
-        if session.fill.is_some() {
-            context.merges.on_advanced(session.peer, &from);
+        if let Some(fill) = session.fill {
+            context.merges.on_advanced(session.peer, &from, fill);
         }
         session.interval.from = from;
         session.writes.clear();

@@ -26,6 +26,9 @@ pub(super) struct Sources {
     retry_at: BTreeMap<NodeId, Micros>,
     /// The furthest that any attempt with a peer has come.
     reached: BTreeMap<NodeId, EntryPosition>,
+    /// Where the next attempt with a peer starts. The entries before were merged while that peer was complete. Without
+    /// it, a table that takes longer than the time between two failures would never end.
+    resume_at: BTreeMap<NodeId, EntryPosition>,
     /// Why the last attempt with a peer failed.
     failures: BTreeMap<NodeId, &'static str>,
 }
@@ -62,7 +65,7 @@ pub(super) struct Target {
 pub(super) struct Comparison {
     pub(super) peer: NodeId,
     pub(super) name: String,
-    pub(super) first: Key,
+    pub(super) from: EntryPosition,
     pub(super) fill: Fill,
 }
 
@@ -102,8 +105,12 @@ impl Merges {
     }
 
     /// Records that a comparison has merged the entries before `next`.
-    pub(super) fn on_advanced(&mut self, peer: NodeId, next: &EntryPosition) {
-        let reached = &mut self.tables.entry(next.key.table).or_default().reached;
+    pub(super) fn on_advanced(&mut self, peer: NodeId, next: &EntryPosition, fill: Fill) {
+        let is_resumable = !fill.is_partial && self.is_current(next.key.table, fill);
+        let Sources { reached, resume_at, .. } = self.tables.entry(next.key.table).or_default();
+        if is_resumable {
+            resume_at.insert(peer, next.clone());
+        }
         if reached.get(&peer) < Some(next) {
             reached.insert(peer, next.clone());
             self.pages += 1;
@@ -118,6 +125,7 @@ impl Merges {
     pub(super) fn on_merged(&mut self, table: TableId, peer: NodeId, fill: Fill) {
         if self.is_current(table, fill) {
             let sources = self.tables.entry(table).or_default();
+            sources.resume_at.remove(&peer);
             let merged = if fill.is_partial { &mut sources.exhausted } else { &mut sources.complete };
             self.pages += u64::from(merged.insert(peer));
         }
@@ -177,10 +185,12 @@ impl Context {
                 && retry_at(peer).is_none_or(|at| at <= now);
             if is_ready && self.refills.may_merge(table.id, now) {
                 let round = self.merges.rounds[kind_of(table.id)];
+                let first = Key::with_token(table.group, Token(i64::MIN), table.id, &[]);
+                let resumed = self.merges.of(table.id).and_then(|sources| sources.resume_at.get(&peer).cloned());
                 work.push(Comparison {
                     peer,
                     name: table.name.clone(),
-                    first: Key::with_token(table.group, Token(i64::MIN), table.id, &[]),
+                    from: resumed.unwrap_or_else(|| EntryPosition::start_of(first)),
                     fill: Fill { round, takes_incomplete, is_partial: false },
                 });
             }

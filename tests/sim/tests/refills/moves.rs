@@ -28,6 +28,32 @@ fn the_only_replica_that_stays_has_missed_a_write() {
 }
 
 #[test]
+fn a_merge_ends_although_its_link_never_lasts_for_the_whole_table() {
+    let mut script = Script::new(&[0], None);
+    assert!((0..20).all(|partition| script.write(0, partition)));
+    script.slow = nodes(&[0]);
+    script.begin_move(&[0, 1]);
+    script.retire(&[]);
+    for _ in 0..12 {
+        script.wait();
+        // A page has two rows, and takes one or two requests.
+        for _ in 0..4 {
+            for (receiver, sender) in [(0, 1), (1, 0)] {
+                let held = script.take_held();
+                script.slow = nodes(&[sender]);
+                for (_, input) in held {
+                    script.give(receiver, input);
+                }
+            }
+        }
+        script.give(1, Input::Live(nodes(&[2, 3])));
+        script.pass_tenths(20, &[]);
+        script.give(1, Input::Live(nodes(&[0, 2, 3])));
+    }
+    assert!(script.has_merged(1) && (0..20).all(|partition| script.stores(1, partition)));
+}
+
+#[test]
 fn the_replica_that_stays_misses_a_write_after_its_merge() {
     assert_only_the_mutant_fails(Mutant::WriteIgnoresMove, |mutant| {
         let mut script = Script::new(&[0, 1, 2], mutant);
