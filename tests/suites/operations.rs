@@ -185,6 +185,11 @@ python_tests! { health = "tests.operations.test_health.HealthTest":
     a_node_that_serves_only_hardened_tables_has_a_verdict_too,
 }
 
+python_tests! { waits = "tests.operations.test_waits.WaitsTest":
+    a_blocked_keyspace_delays_no_change_of_another,
+    a_large_row_that_keeps_changing_is_moved_and_rebuilt,
+}
+
 python_tests! { large_rows = "tests.operations.test_large_rows.LargeRowsTest":
     a_full_row_takes_only_deletions_and_survives_a_restart,
 }

@@ -3,7 +3,7 @@
 use super::{Address, CommandStoreActor, Log, Runner};
 use crate::StoreInput;
 use actix::{Context, Handler, Message, MessageResult};
-use protocol::{Bytes, Hlc, Key, RowAnswer, RowQuery, TableId, Tell, Timestamp, TxnKind};
+use protocol::{Bytes, GroupSet, Hlc, Key, RowAnswer, RowQuery, TableId, Tell, Timestamp, TxnKind};
 use row_store::{Buffer, Error, Job, JobResult, JobRunner, Rows, Started};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -164,6 +164,8 @@ impl<L: Log> Handler<Release> for CommandStoreActor<L> {
 /// Asks whether the rows of dropped tables may be removed, and discards their read counters.
 #[derive(Clone)]
 pub struct DropTables {
+    /// The replication groups that keep their dropped tables for now.
+    pub skipped: GroupSet,
     /// Only transactions with a lower id may still read the tables.
     pub since: Hlc,
     /// Whether a table has been dropped.
@@ -178,9 +180,9 @@ impl Message for DropTables {
 impl<L: Log> Handler<DropTables> for CommandStoreActor<L> {
     type Result = bool;
 
-    fn handle(&mut self, DropTables { since, is_gone }: DropTables, _: &mut Context<Self>) -> bool {
+    fn handle(&mut self, DropTables { skipped, since, is_gone }: DropTables, _: &mut Context<Self>) -> bool {
         let runner = &mut *self.0.borrow_mut();
         runner.rows.reads.retain(|table, _| !is_gone(*table));
-        runner.machine.min_gc_before() >= since
+        runner.machine.gc_before_outside(skipped).unwrap_or_default() >= since
     }
 }

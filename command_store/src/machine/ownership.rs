@@ -8,7 +8,8 @@ use super::replay::{is_done, is_reloadable};
 use super::{CommandStore, StoreConfig};
 use protocol::message::{Request, Verb};
 use protocol::{
-    CommandDiff, DroppedTables, Hlc, Hooks, Key, Mutant, Range, Scope, Shard, Status, StoreReport, Topology, TxnId,
+    CommandDiff, DroppedTables, Enforced, GroupSet, Hlc, Hooks, Key, Mutant, Range, Scope, Shard, Status, StoreReport,
+    Topology, TxnId,
 };
 use smallvec::SmallVec;
 use std::collections::BTreeSet;
@@ -144,8 +145,14 @@ impl<H: Hooks> CommandStore<H> {
         self.own_shards().map(|shard| self.watermarks.gc_before(&shard.range)).min().unwrap_or_default()
     }
 
+    /// The lowest GC watermark of this node's shards outside the `skipped` groups. `None` if it has none.
+    pub(crate) fn gc_before_outside(&self, skipped: GroupSet) -> Option<Hlc> {
+        let shards = self.own_shards().filter(|shard| !skipped.contains(shard.range.group));
+        shards.map(|shard| self.watermarks.gc_before(&shard.range)).min()
+    }
+
     /// The lowest GC watermark of the shards that are not blocked.
-    pub(super) fn live_gc_before(&self) -> Option<Hlc> {
+    fn live_gc_before(&self) -> Option<Hlc> {
         let live = self.own_shards().filter(|shard| !self.config.topology.is_blocked(shard));
         live.map(|shard| self.watermarks.gc_before(&shard.range)).min()
     }
@@ -160,14 +167,18 @@ impl<H: Hooks> CommandStore<H> {
     pub fn report(&self) -> StoreReport {
         let Drain { highest, highest_before, unsupported, dropped, dropped_keys, .. } = &self.drain;
         let undecided = unsupported.iter().rev().find(|id| self.may_commit(**id));
-        let is_drained = !dropped_keys.iter().any(|key| self.has_unfinished(key));
+        let unfinished = dropped_keys.iter().filter(|key| self.has_unfinished(key));
+        let drops = Enforced { version: dropped.version, except: unfinished.map(|key| key.routing.group).collect() };
+        let views = self.views_enforced();
+        let generations = views.unwrap_or_default();
         StoreReport {
             epoch: self.config.topology.epoch(),
             highest: undecided.map_or(Hlc(0), |id| id.hlc()).max(*highest_before),
             gc_before: self.live_gc_before(),
-            schema_drained: if is_drained { dropped.version } else { 0 },
+            schema_drained: drops.everywhere().unwrap_or(0),
             supported: Some(*highest),
-            views_enforced: self.views_enforced(),
+            views_enforced: views.and_then(Enforced::everywhere),
+            by_group: (!drops.except.union(generations.except).is_empty()).then_some((drops, generations)),
         }
     }
 
@@ -210,7 +221,7 @@ impl<H: Hooks> CommandStore<H> {
             self.begin_drain();
             self.ephemeral_reads.clear();
             self.drop_lost_keys();
-            self.linger_in_blocked_shards();
+            self.linger_in_blocked_groups();
         }
         self.recount(recounted);
         for index in 0..topology.shards().len() {
@@ -254,14 +265,13 @@ impl<H: Hooks> CommandStore<H> {
         }
     }
 
-    /// The GC watermark of a blocked shard stands still, so compaction must know its transactions one by one.
-    fn linger_in_blocked_shards(&mut self) {
-        let topology = &self.config.topology;
-        if topology.map().fenced.is_empty() {
+    /// The GC watermarks of a blocked group may stand still, so compaction must know its transactions one by one.
+    fn linger_in_blocked_groups(&mut self) {
+        let blocked = self.config.topology.blocked_groups();
+        if blocked.is_empty() {
             return;
         }
-        let is_blocked = |key: &Key| topology.shard_of(key.routing).is_some_and(|shard| topology.is_blocked(shard));
-        for (key, cfk) in self.keys.iter().filter(|(key, _)| is_blocked(key)) {
+        for (key, cfk) in self.keys.iter().filter(|(key, _)| blocked.contains(key.routing.group)) {
             for entry in cfk.entries() {
                 self.lingering.entry(entry.id).or_default().insert(key.clone());
             }

@@ -13,7 +13,8 @@ impl<H: Hooks> CommandStore<H> {
     pub fn survivors(&self, ids: impl Iterator<Item = TxnId>) -> Vec<TxnId> {
         // `lingering` is incomplete while keys are queued for garbage collection.
         let is_cleared = self.gc_queue.is_empty();
-        let gc_before = if is_cleared { self.live_gc_before().unwrap_or(Hlc(u64::MAX)) } else { Hlc(0) };
+        let blocked = self.config.topology.blocked_groups();
+        let gc_before = if is_cleared { self.gc_before_outside(blocked).unwrap_or(Hlc(u64::MAX)) } else { Hlc(0) };
         let survives = |id: &TxnId| {
             !id.kind().is_sync_point()
                 && (id.hlc() >= gc_before || self.lingering.contains_key(id) || self.commands.contains_key(id))

@@ -6,7 +6,7 @@
 
 use super::CommandStore;
 use protocol::message::PreAccept;
-use protocol::{DroppedTables, Hlc, Hooks, Key, Micros, TableId, TxnId, TxnKind};
+use protocol::{DroppedTables, Enforced, Hlc, Hooks, Key, Micros, TableId, TxnId, TxnKind};
 
 /// How long writes may still lack a new generation. Coordinators learn of the schema meanwhile, so that clients see no
 /// refusals.
@@ -31,8 +31,8 @@ impl Generations {
 #[derive(Default)]
 pub(super) struct ViewFence {
     enforced: Generations,
-    /// No write that lacks those generations and has the store's support has a higher id.
-    evaded_through: Hlc,
+    /// The keys at which a write that may lack those generations was unfinished, each with a bound on its id (inclusive).
+    evaded: Vec<(Key, Hlc)>,
     /// Newer generations, and when they take effect.
     pending: Option<(Micros, Generations)>,
     /// Those of the newest schema, if they have arrived while others were pending.
@@ -54,26 +54,48 @@ impl<H: Hooks> CommandStore<H> {
         for known in fence.pending.iter_mut().map(|(_, pending)| pending).chain([&mut fence.enforced]) {
             known.tables.retain(|(table, _)| newest.of(*table).is_some());
         }
+        fence.evaded.retain(|(key, _)| newest.of(key.table).is_some());
         fence.newest = Some(newest);
         self.enforce_views(now);
     }
 
     pub(super) fn enforce_views(&mut self, now: Micros) {
-        let fence = &mut self.view_fence;
-        if let Some((_, due)) = fence.pending.take_if(|(due, _)| *due <= now) {
-            fence.enforced = due;
-            fence.evaded_through = self.drain.highest;
+        if let Some((_, due)) = self.view_fence.pending.take_if(|(due, _)| *due <= now) {
+            self.enforce_generations(due);
         }
+        let fence = &mut self.view_fence;
         let Some(newest) = fence.newest.take_if(|_| fence.pending.is_none()) else { return };
-        if fence.enforced.version.is_none() {
+        if fence.enforced.tables == newest.tables {
+            fence.enforced = newest;
+        } else if fence.enforced.version.is_none() {
             // A store that has just started may have enforced these before.
-            fence.enforced = newest;
-            fence.evaded_through = self.drain.highest;
-        } else if fence.enforced.tables == newest.tables {
-            fence.enforced = newest;
+            self.enforce_generations(newest);
         } else {
             fence.pending = Some((now + GRACE, newest));
         }
+    }
+
+    /// Only the tables whose generation changes are awaited, so that a blocked write to another one delays no build.
+    fn enforce_generations(&mut self, new: Generations) {
+        let mut evaded = std::mem::take(&mut self.view_fence.evaded);
+        let old = &self.view_fence.enforced;
+        let has_changed = |key: &Key| new.of(key.table).is_some_and(|generation| old.of(key.table) != Some(generation));
+        evaded.retain(|(key, through)| !has_changed(key) && self.has_unfinished_write(key, *through));
+        let through = self.drain.highest;
+        let keys = self.keys.keys().filter(|key| has_changed(key) && self.has_unfinished_write(key, through));
+        evaded.extend(keys.map(|key| (key.clone(), through)));
+        self.view_fence.evaded = evaded;
+        self.view_fence.enforced = new;
+    }
+
+    fn has_unfinished_write(&self, key: &Key, through: Hlc) -> bool {
+        let Some(cfk) = self.keys.get(key) else { return false };
+        cfk.entries().iter().rev().take(cfk.active_len()).any(|entry| {
+            entry.id.kind() == TxnKind::Write
+                && entry.id.hlc() <= through
+                && !entry.status.is_done()
+                && !self.watermarks.is_below_gc(entry.id, key)
+        })
     }
 
     /// Whether the coordinator has bound this write before it knew a view of one of its tables.
@@ -84,15 +106,11 @@ impl<H: Hooks> CommandStore<H> {
             && self.semantics.evades_views(&pre_accept.txn.body, keys, &|table| enforced.of(table))
     }
 
-    /// See [`protocol::StoreReport::views_enforced`].
-    pub(super) fn views_enforced(&self) -> Option<u64> {
-        let fence = &self.view_fence;
-        let topology = &self.config.topology;
-        let open = topology.shards().iter().enumerate().filter(|(_, shard)| shard.has_voter(self.config.node));
-        let mut open = open.filter_map(|(index, _)| self.ledger.first_open(index));
-        fence
-            .enforced
-            .version
-            .filter(|_| !fence.enforced.tables.is_empty() && open.all(|first| first > fence.evaded_through))
+    /// See [`protocol::StoreReport::generations`]. `None` while no table has a generation.
+    pub(super) fn views_enforced(&self) -> Option<Enforced> {
+        let ViewFence { enforced, evaded, .. } = &self.view_fence;
+        let version = enforced.version.filter(|_| !enforced.tables.is_empty())?;
+        let unfinished = evaded.iter().filter(|(key, through)| self.has_unfinished_write(key, *through));
+        Some(Enforced { version, except: unfinished.map(|(key, _)| key.routing.group).collect() })
     }
 }

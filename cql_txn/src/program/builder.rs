@@ -93,6 +93,8 @@ struct Job {
 pub struct Builder {
     /// Bytes per second.
     rate: u64,
+    /// Selects its jobs.
+    takes: fn(Stage) -> bool,
     jobs: BTreeMap<TableId, Job>,
     /// The version of the schema that has those jobs.
     listed_version: u64,
@@ -100,6 +102,8 @@ pub struct Builder {
     seen_version: u64,
     /// The job of the last task, and its purpose.
     last: (TableId, Purpose),
+    /// When it was last polled, and so when the task in flight began.
+    polled_at: Micros,
     cluster_version: ClusterVersion,
     resume_at: Micros,
 }
@@ -121,6 +125,8 @@ impl Builder {
     pub fn new(rate: u64) -> Self {
         Self {
             rate: rate.max(1),
+            takes: |_| true,
+            polled_at: Micros(0),
             jobs: BTreeMap::new(),
             listed_version: 0,
             seen_version: 0,
@@ -128,6 +134,15 @@ impl Builder {
             cluster_version: ClusterVersion::V4,
             resume_at: Micros(0),
         }
+    }
+
+    /// Two builders that share the work of one. Writes wait for a fence, so the second confirms those, even while a task
+    /// of the first waits for a blocked shard.
+    pub fn pair(rate: u64) -> [Self; 2] {
+        [
+            Self { takes: |stage| !matches!(stage, Stage::Fencing(_)), ..Self::new(rate) },
+            Self { takes: |stage| matches!(stage, Stage::Fencing(_)), ..Self::new(rate) },
+        ]
     }
 
     /// Takes the active version. A cluster with views has at least version 4.
@@ -147,7 +162,7 @@ impl Builder {
         let mut known = std::mem::take(&mut self.jobs);
         // A restore installs its tables before it has loaded their rows.
         for (keyspace, table) in schema.tables().filter(|(keyspace, _)| Keyspace::staged_by(&keyspace.name).is_none()) {
-            let Some(stage) = stage_of(table) else { continue };
+            let Some(stage) = stage_of(table).filter(|stage| (self.takes)(*stage)) else { continue };
             let is_same = |job: &Job| job.stage == stage && job.keyspace == keyspace.name && job.name == table.name;
             let job = known.remove(&table.id).filter(is_same).unwrap_or_else(|| Job {
                 keyspace: keyspace.name.clone(),
@@ -173,6 +188,7 @@ impl Builder {
         is_enforced: &dyn Fn(u8, Awaited) -> bool,
     ) -> Option<BuildTask> {
         self.list_jobs(now, schema);
+        self.polled_at = now;
         if schema.version < self.seen_version {
             return None;
         }
@@ -224,8 +240,11 @@ impl Builder {
     /// Takes the result of the task in flight.
     pub fn on_result(&mut self, now: Micros, result: TaskResult) {
         let (id, purpose) = self.last;
+        // A copy whose tasks time out leaves the other jobs half of the time.
+        let yields = purpose == Purpose::Copy && self.jobs.len() > 1;
+        let pause = if yields { RETRY_PAUSE.max(now - self.polled_at) } else { RETRY_PAUSE };
         let Some(job) = self.jobs.get_mut(&id) else { return };
-        job.due = now + RETRY_PAUSE;
+        job.due = now + pause;
         if purpose == Purpose::Duplicates {
             if matches!(result, TaskResult::Executed(_)) {
                 job.has_stored_duplicates = true;

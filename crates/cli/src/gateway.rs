@@ -199,7 +199,7 @@ impl Backend for Gateway {
         });
     }
 
-    fn when_schema_agreed(&self, _: u64, agreed: Box<dyn FnOnce()>) {
+    fn when_schema_agreed(&self, _: u64, _: Option<String>, agreed: Box<dyn FnOnce()>) {
         agreed();
     }
 

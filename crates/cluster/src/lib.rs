@@ -24,7 +24,7 @@ mod strategy;
 pub mod time;
 mod tokens;
 
-pub use agent::{Agent, Config, Effect, Input, Job, Local, Outdated, Progress, Stored};
+pub use agent::{Agent, AwaitedDrops, Config, Effect, Input, Job, Local, Outdated, Progress, Stored};
 pub use change::Change;
 pub use gate::Gate;
 pub use listing::{Listing, NodeRow, Request};

@@ -59,17 +59,32 @@ pub struct Rejoin {
 }
 
 impl Status {
-    /// Whether the node refuses the transactions that a builder wants fenced, also after a restart.
-    pub fn enforces(&self, awaited: Awaited) -> bool {
-        match awaited {
-            Awaited::Generations(version) => self.schema >= version && self.stores.views_enforced >= Some(version),
-            Awaited::Drops(version) => self.schema >= version && self.stores.schema_drained >= version,
+    /// Whether the node refuses the transactions of `group` that a builder wants fenced, also after a restart.
+    pub fn enforces(&self, group: u8, awaited: Awaited) -> bool {
+        let (version, enforced) = match awaited {
+            Awaited::Generations(version) => (version, self.stores.generations()),
+            Awaited::Drops(version) => (version, self.stores.drops()),
+        };
+        self.schema >= version && enforced.covers(version, group)
+    }
+
+    /// The status as it is sent at cluster version 5.
+    pub(crate) fn at_version_5(mut self) -> Self {
+        if self.stores.by_group.is_some() {
+            // The fields are encoded by their position.
+            self.stores.views_enforced.get_or_insert(0);
         }
+        self
+    }
+
+    /// The status without the fields that need cluster version 5.
+    pub(crate) fn at_version_4(self) -> Self {
+        Self { stores: StoreReport { by_group: None, ..self.stores }, ..self }
     }
 
     /// The status without the fields that need cluster version 3.
     pub(crate) fn at_version_2(self) -> Self {
-        Self { stores: StoreReport { supported: None, ..self.stores }, work: None, ..self }
+        Self { stores: StoreReport { supported: None, by_group: None, ..self.stores }, work: None, ..self }
     }
 
     /// Completes "node 3 ..." while it compares its rows.
@@ -118,12 +133,16 @@ impl Message {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use protocol::Hlc;
+    use protocol::{Enforced, Hlc};
 
     #[test]
     fn the_status_is_pinned_at_each_cluster_version() {
         let stores = StoreReport { supported: Some(Hlc(5)), ..StoreReport::default() };
         let newer = Status { stores, work: Some(6), ..Status::default() };
+        let drops = Enforced { version: 7, except: [2, 64].into_iter().collect() };
+        let held_up =
+            Status { stores: StoreReport { by_group: Some((drops, Enforced::default())), ..stores }, ..newer };
+        assert_eq!(held_up.at_version_4(), newer);
         let pins = [
             (newer.at_version_2(), r"\x99\x00\x00\x94\x00\x00\xc0\x00\xc2\xc2\xc2\xa3Low\x00\x93\x00\x00\x00"),
             (newer, r"\x9a\x00\x00\x95\x00\x00\xc0\x00\x05\xc2\xc2\xc2\xa3Low\x00\x93\x00\x00\x00\x06"),
@@ -134,6 +153,13 @@ mod tests {
             (
                 Status { stores: StoreReport { views_enforced: Some(9), ..stores }, ..newer },
                 r"\x9a\x00\x00\x96\x00\x00\xc0\x00\x05\t\xc2\xc2\xc2\xa3Low\x00\x93\x00\x00\x00\x06",
+            ),
+            (
+                held_up.at_version_5(),
+                concat!(
+                    r"\x9a\x00\x00\x97\x00\x00\xc0\x00\x05\x00\x92\x92\x07\x94\x04\x01\x00\x00\x92\x00\x94\x00\x00\x00\x00",
+                    r"\xc2\xc2\xc2\xa3Low\x00\x93\x00\x00\x00\x06"
+                ),
             ),
         ];
         for (status, pinned) in pins {

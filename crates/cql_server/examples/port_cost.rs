@@ -73,8 +73,8 @@ impl Backend for Frozen {
         self.node.list_keys(list, body, answer);
     }
 
-    fn when_schema_agreed(&self, version: u64, agreed: Box<dyn FnOnce()>) {
-        self.node.when_schema_agreed(version, agreed);
+    fn when_schema_agreed(&self, version: u64, keyspace: Option<String>, agreed: Box<dyn FnOnce()>) {
+        self.node.when_schema_agreed(version, keyspace, agreed);
     }
 
     fn nodes(&self) -> Vec<NodeInfo> {

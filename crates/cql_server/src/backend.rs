@@ -385,8 +385,9 @@ pub trait Backend: 'static {
         renewed(true);
     }
 
-    /// Calls `agreed` once all live nodes have schema `version` or later. The caller enforces the timeout.
-    fn when_schema_agreed(&self, version: u64, agreed: Box<dyn FnOnce()>);
+    /// Calls `agreed` once all live nodes have schema `version` or later, and no node can serve a table that it has
+    /// dropped from `keyspace`. The caller enforces the timeout.
+    fn when_schema_agreed(&self, version: u64, keyspace: Option<String>, agreed: Box<dyn FnOnce()>);
 
     /// Calls `answer` with whether every node has reported schema `version`. Agreement leaves out those that are silent.
     fn is_schema_everywhere(&self, _version: u64, answer: Box<dyn FnOnce(bool)>) {

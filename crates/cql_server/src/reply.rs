@@ -291,6 +291,7 @@ impl Reply {
 
     /// Responds once all live nodes have the new schema, or with a warning after the agreement timeout.
     fn await_agreement(self, change: SchemaChange, version: u64) {
+        let keyspace = change.keyspace.clone();
         let server = Rc::clone(&self.server);
         let waiting = Rc::new(RefCell::new(Some(PendingAgreement { reply: self, change, timer: None })));
         let agreed = Rc::clone(&waiting);
@@ -300,7 +301,7 @@ impl Reply {
                 waiting.finish(None);
             }
         };
-        server.backend().when_schema_agreed(version, Box::new(finish));
+        server.backend().when_schema_agreed(version, Some(keyspace), Box::new(finish));
         if waiting.borrow().is_none() {
             return;
         }

@@ -18,14 +18,18 @@ const IDLE_POLL: Duration = Duration::from_millis(100);
 
 /// Runs until the task is cancelled. Only the lowest node that is up builds, which saves work and decides nothing.
 pub(crate) async fn run_builder(node: Rc<NodeBackend>) {
+    let [builds, fences] = Builder::pair(node.view.config.cluster.stream_rate);
+    tokio::join!(drive(&node, builds), drive(&node, fences));
+}
+
+async fn drive(node: &NodeBackend, mut builder: Builder) {
     let now = || node.time.now().mono;
-    let mut builder = Builder::new(node.view.config.cluster.stream_rate);
     loop {
         builder.set_cluster_version(*node.view.cluster_version.borrow());
         let statuses = node.topology.statuses();
         let able = || statuses.iter().filter(|(_, status)| status.is_able);
         let is_enforced = |group, awaited| {
-            let enforcing = able().filter(|(_, status)| status.enforces(awaited));
+            let enforcing = able().filter(|(_, status)| status.enforces(group, awaited));
             let nodes: NodeSet = enforcing.map(|(id, _)| *id).collect();
             feed::coverage::suffices_in(&node.view.cluster.load().topology, group, &nodes, &NoHooks)
         };

@@ -14,6 +14,7 @@ mod deps;
 mod effect;
 pub mod excerpt;
 mod few;
+mod group_set;
 pub mod handshake;
 mod hlc;
 mod hooks;
@@ -64,6 +65,7 @@ pub use deps::{Dep, DepSet, Deps};
 pub use effect::{
     BatchNumber, Behind, Effect, Effects, Learned, Note, ProgressCheck, Propagate, RecoveryBranch, Ticket,
 };
+pub use group_set::GroupSet;
 pub use hlc::{NodeClock, RESERVATION};
 pub use hooks::{Hooks, Mutant, NoHooks};
 pub use id::{NodeId, RequestId, StoreId};
@@ -83,7 +85,7 @@ pub use semantics::{Execution, KeyReader, RangeReader, Semantics, SizeLimits, Un
 pub use shard::{Placement, Replicas, Shard, VotingGroup};
 pub use size::{Size, TinySizes};
 pub use status::{DepsKnown, Durability, Status, StatusPhase};
-pub use store_report::{DroppedTables, StoreReport};
+pub use store_report::{DroppedTables, Enforced, StoreReport};
 pub use stream_pace::StreamPace;
 pub use suspicions::Suspicions;
 pub use tell::Tell;

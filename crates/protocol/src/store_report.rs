@@ -1,5 +1,6 @@
 //! What a command store learns about the schema, and what it reports for changes of the topology and the schema.
 
+use crate::group_set::GroupSet;
 use crate::key::TableId;
 use crate::timestamp::{Epoch, Hlc};
 use serde::{Deserialize, Serialize};
@@ -27,6 +28,31 @@ impl DroppedTables {
     }
 }
 
+/// Where a store has finished the transactions that a version of the schema refuses.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Enforced {
+    /// The version of the schema.
+    pub version: u64,
+    /// The replication groups in which such a transaction is unfinished.
+    pub except: GroupSet,
+}
+
+impl Enforced {
+    /// Whether `version` is enforced in `group`.
+    pub fn covers(self, version: u64, group: u8) -> bool {
+        self.version >= version && !self.except.contains(group)
+    }
+
+    /// The version, if it is enforced in all groups.
+    pub fn everywhere(self) -> Option<u64> {
+        self.except.is_empty().then_some(self.version)
+    }
+
+    fn join(self, other: Self) -> Self {
+        Self { version: self.version.min(other.version), except: self.except.union(other.except) }
+    }
+}
+
 /// How far a store, or all stores of a node, have finished earlier transactions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct StoreReport {
@@ -45,9 +71,23 @@ pub struct StoreReport {
     /// has supported. It is sent only while a table has a generation, which needs cluster version 4.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub views_enforced: Option<u64>,
+    /// [`Self::drops`] and [`Self::generations`], while either excepts a group. It is sent from cluster version 5 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub by_group: Option<(Enforced, Enforced)>,
 }
 
 impl StoreReport {
+    /// `schema_drained` for each replication group.
+    pub fn drops(&self) -> Enforced {
+        self.by_group.map_or(Enforced { version: self.schema_drained, ..Enforced::default() }, |(drops, _)| drops)
+    }
+
+    /// `views_enforced` for each replication group.
+    pub fn generations(&self) -> Enforced {
+        let everywhere = Enforced { version: self.views_enforced.unwrap_or(0), ..Enforced::default() };
+        self.by_group.map_or(everywhere, |(_, generations)| generations)
+    }
+
     /// Combines the reports of two stores.
     pub fn join(self, other: Self) -> Self {
         Self {
@@ -57,6 +97,8 @@ impl StoreReport {
             schema_drained: self.schema_drained.min(other.schema_drained),
             supported: self.supported.max(other.supported),
             views_enforced: self.views_enforced.min(other.views_enforced),
+            by_group: (self.by_group.is_some() || other.by_group.is_some())
+                .then(|| (self.drops().join(other.drops()), self.generations().join(other.generations()))),
         }
     }
 }

@@ -1,5 +1,6 @@
 //! The topology of one epoch: the token ring and the shards.
 
+use crate::group_set::GroupSet;
 use crate::id::NodeId;
 use crate::key::{Key, Range, RoutingKey, Token};
 use crate::node_set::NodeSet;
@@ -40,6 +41,8 @@ pub struct ShardMap {
 }
 
 /// Shards that have the same voters in each placement. One sync point covers them all.
+///
+/// The shards of a [blocked group](Topology::blocked_groups) share no set with those of another group.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ReplicaSet {
     /// The voters of all placements.
@@ -62,6 +65,7 @@ impl ReplicaSet {
 pub struct Topology {
     map: ShardMap,
     replica_sets: Vec<ReplicaSet>,
+    blocked_groups: GroupSet,
     /// For each replication group, the nodes that vote on and serve every token in every epoch.
     everywhere: Vec<NodeSet>,
     /// Whether any placement is learning, which spares transactions the lookup of their learners.
@@ -85,7 +89,9 @@ impl Topology {
                 return Err(BadTopology(format!("the shard {range:?} has invalid replicas: {placements:?}")));
             }
         }
-        let replica_sets = replica_sets(&map.shards);
+        let blocked = map.shards.iter().filter(|shard| map.fenced.iter().any(|node| shard.has_voter(node)));
+        let blocked_groups = blocked.map(|shard| shard.range.group).collect();
+        let replica_sets = replica_sets(&map.shards, blocked_groups);
         invariant!(
             replica_sets.iter().map(|set| set.ranges.len()).sum::<usize>() == map.shards.len(),
             "each shard is in one replica set, or no sync point would collect its garbage"
@@ -98,7 +104,7 @@ impl Topology {
             "a node for which the shard lookup is skipped serves every shard of the group"
         );
         let has_learners = map.shards.iter().flat_map(|shard| &shard.placements).any(|of| of.is_learning);
-        Ok(Self { replica_sets, everywhere, has_learners, map })
+        Ok(Self { replica_sets, blocked_groups, everywhere, has_learners, map })
     }
 
     /// The ring of `nodes`: in every group g the replicas of a token are the g nodes walking clockwise from it.
@@ -202,6 +208,12 @@ impl Topology {
         self.map.fenced.iter().any(|node| shard.has_voter(node))
     }
 
+    /// The replication groups with a blocked shard. A transaction that spans their shards can hold back any of those.
+    #[inline]
+    pub fn blocked_groups(&self) -> GroupSet {
+        self.blocked_groups
+    }
+
     fn is_everywhere(&self, node: NodeId, key: &Key) -> bool {
         self.everywhere.get(usize::from(key.routing.group)).is_some_and(|nodes| nodes.contains(node))
     }
@@ -288,12 +300,13 @@ fn add_groups(groups: &mut VotingGroups, shard: &Shard, epoch: Epoch, key: Optio
 }
 
 /// The sets are in the order of their first shards.
-fn replica_sets(shards: &[Shard]) -> Vec<ReplicaSet> {
+fn replica_sets(shards: &[Shard], blocked: GroupSet) -> Vec<ReplicaSet> {
     let mut sets = Vec::<ReplicaSet>::new();
     let mut indexes = BTreeMap::new();
     for shard in shards {
         let generations: Vec<_> = shard.placements.iter().map(|of| (shard.generation(of.since), of.voters())).collect();
-        let at = *indexes.entry(generations.clone()).or_insert_with(|| {
+        let apart = blocked.contains(shard.range.group).then_some(shard.range.group);
+        let at = *indexes.entry((apart, generations.clone())).or_insert_with(|| {
             let nodes = generations.iter().flat_map(|(_, voters)| voters.iter()).collect();
             sets.push(ReplicaSet { nodes, generations, ranges: Vec::new() });
             sets.len() - 1

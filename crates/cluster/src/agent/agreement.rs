@@ -2,14 +2,14 @@
 //!
 //! Every node that is up must have the schema. After a DROP or TRUNCATE, so must enough replicas of each shard of the
 //! table that no quorum can form without one of them, and their transactions on the table must have finished. The drop
-//! is then *enforced*. Later statements wait for that too, because their success also tells a client that the table is
-//! gone: it may have repeated the DROP with IF EXISTS, or created a table of the same name.
+//! is then *enforced*. Later statements on its keyspace wait for that too, because their success also tells a client that
+//! the table is gone: it may have created a table of the same name.
 
-use super::interface::{Effect, Outbox};
+use super::interface::{AwaitedDrops, Effect, Outbox};
 use crate::{Cluster, Status};
 use cql_txn::Schema;
-use protocol::{DroppedTables, Micros, NodeId, Replicas, Shard, TableId, quorum};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use protocol::{DroppedTables, Micros, NodeId, Range, Replicas, Shard, TableId, quorum};
+use std::collections::{BTreeMap, VecDeque};
 
 /// The client has been answered by then.
 const WAIT_MAX: Micros = Micros::from_secs(120);
@@ -20,6 +20,7 @@ const KEPT_MAX: usize = 4096;
 struct Waiter {
     ticket: u64,
     version: u64,
+    drops: AwaitedDrops,
     until: Micros,
 }
 
@@ -28,8 +29,8 @@ struct PendingDrop {
     /// The versions above `after` and up to `version` have made them.
     after: u64,
     version: u64,
-    /// The replication groups of the tables, if this node knows them.
-    groups: Option<BTreeSet<u8>>,
+    /// The names and replication groups of the tables' keyspaces, if this node knows them.
+    keyspaces: Option<Vec<(String, u8)>>,
 }
 
 pub(super) struct Agreement {
@@ -45,14 +46,14 @@ impl Agreement {
         let dropped = schema.dropped_tables();
         let mut drops = VecDeque::new();
         if dropped.assigned.clone().any(|id| dropped.contains(TableId(id))) {
-            drops.push_back(PendingDrop { after: 0, version: schema.version, groups: None });
+            drops.push_back(PendingDrop { after: 0, version: schema.version, keyspaces: None });
         }
         Self { waiters: VecDeque::new(), drops, dropped }
     }
 
-    pub(super) fn wait(&mut self, ticket: u64, version: u64, now: Micros) {
+    pub(super) fn wait(&mut self, ticket: u64, version: u64, drops: AwaitedDrops, now: Micros) {
         self.waiters.drain(..self.waiters.len().saturating_sub(KEPT_MAX));
-        self.waiters.push_back(Waiter { ticket, version, until: now + WAIT_MAX });
+        self.waiters.push_back(Waiter { ticket, version, drops, until: now + WAIT_MAX });
     }
 
     /// Those of the newest schema.
@@ -70,11 +71,16 @@ impl Agreement {
         let is_full = self.drops.len() >= KEPT_MAX;
         if let Some(last) = self.drops.back_mut().filter(|_| is_full) {
             last.version = new.version;
-            last.groups = None;
+            last.keyspaces = None;
             return;
         }
-        let groups = (!has_unseen).then_some(groups);
-        self.drops.push_back(PendingDrop { after: old.version, version: new.version, groups });
+        let concerned = old.keyspaces.values().filter(|keyspace| {
+            groups.contains(&keyspace.replication.group())
+                && keyspace.tables.values().any(|table| self.dropped.contains(table.id))
+        });
+        let concerned = concerned.map(|keyspace| (keyspace.name.clone(), keyspace.replication.group()));
+        let keyspaces = (!has_unseen).then(|| concerned.collect());
+        self.drops.push_back(PendingDrop { after: old.version, version: new.version, keyspaces });
     }
 
     /// `up` has the statuses of the nodes that are up. `published` is the version that this node's clients use.
@@ -91,16 +97,13 @@ impl Agreement {
                 && up.values().all(|status| status.schema >= version && status.epoch >= cluster.epoch())
         };
         // This also runs while no statement waits, so that a later outage does not delay statements for an old drop.
-        while self.drops.front().is_some_and(|drop| is_known(drop.version) && drop.is_enforced(cluster, up)) {
-            self.drops.pop_front();
-        }
-        let enforced_through = self.drops.front().map_or(u64::MAX, |drop| drop.after);
-        let is_agreed = |version: u64| match awaits_drops {
-            true => is_known(version) && version <= enforced_through,
-            false => published >= version,
+        self.drops.retain_mut(|drop| !is_known(drop.version) || drop.remains(cluster, up));
+        let is_agreed = |waiter: &Waiter| match awaits_drops {
+            true => is_known(waiter.version) && !self.drops.iter().any(|drop| drop.delays(waiter)),
+            false => published >= waiter.version,
         };
         self.waiters.retain(|waiter| {
-            if is_agreed(waiter.version) {
+            if is_agreed(waiter) {
                 out.push(Effect::Agreed(waiter.ticket));
                 return false;
             }
@@ -110,15 +113,27 @@ impl Agreement {
 }
 
 impl PendingDrop {
-    fn is_enforced(&self, cluster: &Cluster, up: &BTreeMap<NodeId, Status>) -> bool {
-        let has_drained =
-            |node: &NodeId| up.get(node).is_some_and(|status| status.stores.schema_drained >= self.version);
-        let is_barred = |set: &Replicas| {
-            set.voters().iter().filter(|node| !has_drained(node)).count() < quorum::slow_quorum(set.nodes.len())
-        };
-        let is_concerned =
-            |shard: &&Shard| self.groups.as_ref().is_none_or(|groups| groups.contains(&shard.range.group));
-        let shards = cluster.topology.shards().iter().filter(is_concerned);
-        shards.flat_map(|shard| &shard.placements).all(|placement| is_barred(&placement.current))
+    fn delays(&self, waiter: &Waiter) -> bool {
+        let has =
+            |awaited: &String| self.keyspaces.as_ref().is_none_or(|all| all.iter().any(|(name, _)| name == awaited));
+        self.after < waiter.version && waiter.drops.0.iter().any(has)
     }
+
+    /// Removes the keyspaces in which the drops are enforced, and returns whether any other is left.
+    fn remains(&mut self, cluster: &Cluster, up: &BTreeMap<NodeId, Status>) -> bool {
+        let is_open = |shard: &Shard| !is_enforced(self.version, shard, up);
+        let Some(keyspaces) = &mut self.keyspaces else { return cluster.topology.shards().iter().any(is_open) };
+        keyspaces
+            .retain(|(_, group)| cluster.topology.shards_in(Range::whole(*group)).any(|(_, shard)| is_open(shard)));
+        !keyspaces.is_empty()
+    }
+}
+
+fn is_enforced(version: u64, shard: &Shard, up: &BTreeMap<NodeId, Status>) -> bool {
+    let has_drained =
+        |node: &NodeId| up.get(node).is_some_and(|status| status.stores.drops().covers(version, shard.range.group));
+    let is_barred = |set: &Replicas| {
+        set.voters().iter().filter(|node| !has_drained(node)).count() < quorum::slow_quorum(set.nodes.len())
+    };
+    shard.placements.iter().all(|placement| is_barred(&placement.current))
 }

@@ -36,7 +36,7 @@ pub struct Local {
     /// Whether every node can compare entries, which needs cluster version 4. Once an `Erase` that began with it has
     /// succeeded, it must also hold after a restart.
     pub compares_rows: bool,
-    /// Whether every node can read the identity in the metadata, which needs cluster version 5.
+    /// Whether every node can read the identity in the metadata and reports by group, which need cluster version 5.
     pub allows_identity: bool,
     /// The journal's number of syncs, if records are waiting for the next one.
     pub awaited_sync: Option<u64>,
@@ -87,6 +87,21 @@ pub struct Stored {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Job(pub(super) u64);
 
+/// The keyspaces whose dropped tables no transaction may use any more when a change of the schema is acknowledged.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct AwaitedDrops(pub Vec<String>);
+
+impl AwaitedDrops {
+    /// For a change that says nothing about dropped tables.
+    pub const NONE: Self = Self(Vec::new());
+
+    /// The keyspaces in which two schemas differ.
+    pub fn between(old: &Schema, new: &Schema) -> Self {
+        let names = old.keyspaces.keys().chain(new.keyspaces.keys());
+        Self(names.filter(|name| old.keyspaces.get(*name) != new.keyspaces.get(*name)).cloned().collect())
+    }
+}
+
 /// An input to an agent.
 #[derive(Clone, Debug)]
 pub enum Input {
@@ -111,7 +126,7 @@ pub enum Input {
     /// An operator's request, with a ticket for the answer.
     Change(u64, Change),
     /// Asks for `Effect::Agreed` with this ticket once the nodes have this version of the schema.
-    AwaitSchema(u64, u64),
+    AwaitSchema(u64, u64, AwaitedDrops),
 }
 
 /// An action for the host. It must perform them in order.
@@ -142,7 +157,7 @@ pub enum Effect {
     Erase(Job, Vec<Range>),
     /// Answer an operator's request.
     Answer(u64, Result<(), String>),
-    /// The nodes that are up have the schema, and no transaction can use a table that it has dropped.
+    /// The nodes that are up have the schema, and no transaction can use a table whose drop was awaited.
     Agreed(u64),
     /// The cluster cannot take its next step, for this reason.
     Stuck(String),

@@ -14,7 +14,7 @@ mod stream;
 mod transition;
 mod watch;
 
-pub use interface::{Config, Effect, Input, Job, Local, Outdated, Progress, Stored};
+pub use interface::{AwaitedDrops, Config, Effect, Input, Job, Local, Outdated, Progress, Stored};
 
 use crate::{Cluster, Message, Register, Status};
 use agreement::Agreement;
@@ -218,7 +218,11 @@ impl<H: Hooks> Agent<H> {
         let awaits_drops = !self.hooks.mutant(Mutant::DropNotAwaited);
         self.agreement.answer(now.mono, (&self.cluster, self.published), &up, awaits_drops, &mut self.out);
         let status = self.status(now);
-        let status = if self.local.allows_learners { status } else { status.at_version_2() };
+        let status = match self.local {
+            Local { allows_learners: false, .. } => status.at_version_2(),
+            Local { allows_identity: false, .. } => status.at_version_4(),
+            _ => status.at_version_5(),
+        };
         let last = self.announced;
         // What changes all the time waits for the next heartbeat.
         let StoreReport { gc_before, supported, .. } = last.stores;
@@ -271,7 +275,7 @@ impl<H: Hooks> Agent<H> {
             Input::Done(job, has_succeeded) => self.on_done(now, job, has_succeeded),
             Input::Proposed(job, result) => self.on_proposed(now, job, result.as_ref()),
             Input::Change(ticket, change) => self.on_change(now, ticket, change),
-            Input::AwaitSchema(ticket, version) => self.agreement.wait(ticket, version, now.mono),
+            Input::AwaitSchema(ticket, version, drops) => self.agreement.wait(ticket, version, drops, now.mono),
         }
     }
 

@@ -10,7 +10,7 @@
 
 use super::Agent;
 use crate::{Cluster, Status, layout};
-use protocol::{Hlc, Hooks, NodeId, Now};
+use protocol::{GroupSet, Hlc, Hooks, NodeId, Now};
 use std::collections::BTreeMap;
 
 /// The limit of a horizon that the node's own GC watermarks bound.
@@ -18,9 +18,9 @@ const UNLIMITED: Hlc = Hlc(u64::MAX);
 
 impl<H: Hooks> Agent<H> {
     /// The GC watermark from which no transaction reads a table that this `version` of the schema has dropped. `None`
-    /// until all participants have reported, which they do from cluster version 3 on.
-    pub fn drop_bound(&self, now: Now, version: u64) -> Option<Hlc> {
-        drop_bound(&self.cluster, &self.statuses(now), version)
+    /// until all participants have reported, which they do from cluster version 3 on. It leaves out the `skipped` groups.
+    pub fn drop_bound(&self, now: Now, version: u64, skipped: GroupSet) -> Option<Hlc> {
+        drop_bound(&self.cluster, &self.statuses(now), version, skipped)
     }
 
     /// The highest horizon at which this node may purge rows.
@@ -30,11 +30,12 @@ impl<H: Hooks> Agent<H> {
     }
 }
 
-fn drop_bound(cluster: &Cluster, statuses: &BTreeMap<NodeId, Status>, version: u64) -> Option<Hlc> {
+fn drop_bound(cluster: &Cluster, statuses: &BTreeMap<NodeId, Status>, version: u64, skipped: GroupSet) -> Option<Hlc> {
     let mut highest = Hlc(0);
     for node in cluster.participants().iter() {
         let stores = statuses.get(&node)?.stores;
-        if stores.schema_drained < version || stores.epoch < cluster.epoch() {
+        let drops = stores.drops();
+        if drops.version < version || drops.except.union(skipped) != skipped || stores.epoch < cluster.epoch() {
             return None;
         }
         highest = highest.max(stores.supported?);
@@ -60,7 +61,7 @@ fn purge_limit(cluster: &Cluster, statuses: &BTreeMap<NodeId, Status>) -> Hlc {
 mod tests {
     use super::*;
     use crate::{Member, Metadata};
-    use protocol::{Epoch, StoreReport, Topology};
+    use protocol::{Enforced, Epoch, StoreReport, Topology};
 
     /// Node `n` has drained version 7 of the schema, has supported the id `100 * n`, and has the GC watermark `10 * n`.
     fn reporting(count: u32) -> (Cluster, BTreeMap<NodeId, Status>) {
@@ -83,14 +84,23 @@ mod tests {
     #[test]
     fn dropped_rows_outlast_the_highest_id_that_any_participant_has_supported() {
         let (mut cluster, mut statuses) = reporting(3);
-        assert_eq!(drop_bound(&cluster, &statuses, 7), Some(Hlc(301)));
-        assert_eq!(drop_bound(&cluster, &statuses, 8), None);
+        assert_eq!(drop_bound(&cluster, &statuses, 7, GroupSet::default()), Some(Hlc(301)));
+        assert_eq!(drop_bound(&cluster, &statuses, 8, GroupSet::default()), None);
         statuses.entry(NodeId(3)).and_modify(|status| status.stores.schema_drained = 6);
-        assert_eq!(drop_bound(&cluster, &statuses, 7), None, "node 3 may still vote on the table");
+        assert_eq!(drop_bound(&cluster, &statuses, 7, GroupSet::default()), None, "node 3 may still vote on the table");
         statuses.remove(&NodeId(3));
-        assert_eq!(drop_bound(&cluster, &statuses, 7), None);
+        assert_eq!(drop_bound(&cluster, &statuses, 7, GroupSet::default()), None);
         cluster.metadata.map.fenced.insert(NodeId(3));
-        assert_eq!(drop_bound(&cluster, &statuses, 7), Some(Hlc(201)));
+        assert_eq!(drop_bound(&cluster, &statuses, 7, GroupSet::default()), Some(Hlc(201)));
+    }
+
+    #[test]
+    fn an_unfinished_transaction_keeps_only_the_dropped_rows_of_its_group() {
+        let (cluster, mut statuses) = reporting(3);
+        let drops = Enforced { version: 7, except: GroupSet::from_iter([2]) };
+        statuses.entry(NodeId(1)).and_modify(|status| status.stores.by_group = Some((drops, Enforced::default())));
+        let bound_without = |group| drop_bound(&cluster, &statuses, 7, GroupSet::from_iter([group]));
+        assert_eq!([1, 2].map(bound_without), [None, Some(Hlc(301))]);
     }
 
     #[test]

@@ -138,7 +138,7 @@ impl TimedDrop {
     async fn announce(&self, reply: &mut Reply, step: DropStep) -> Result<u64, Error> {
         let Outcome::Schema(_, version) = self.take(reply, step).await?.outcome else { return Err(internal()) };
         let (sender, receiver) = oneshot::channel();
-        self.server.backend().when_schema_agreed(version, Box::new(move || _ = sender.send(())));
+        self.server.backend().when_schema_agreed(version, None, Box::new(move || _ = sender.send(())));
         match timeout(self.server.config().schema_agreement_timeout, receiver).await {
             Ok(Ok(())) => Ok(version),
             _ => Err(safe_to_retry("not all nodes have confirmed that the column takes no further values")),

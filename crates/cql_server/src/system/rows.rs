@@ -441,7 +441,7 @@ pub(super) mod tests {
 
         fn list_keys(&self, _: ListKeys, _: Option<protocol::Blob>, _: Box<dyn FnOnce(Listed)>) {}
 
-        fn when_schema_agreed(&self, _: u64, agreed: Box<dyn FnOnce()>) {
+        fn when_schema_agreed(&self, _: u64, _: Option<String>, agreed: Box<dyn FnOnce()>) {
             agreed();
         }
 

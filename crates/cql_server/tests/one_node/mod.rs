@@ -198,7 +198,7 @@ impl Backend for OneNode {
         renewed(true);
     }
 
-    fn when_schema_agreed(&self, _version: u64, agreed: Box<dyn FnOnce()>) {
+    fn when_schema_agreed(&self, _version: u64, _: Option<String>, agreed: Box<dyn FnOnce()>) {
         if self.agrees.get() {
             agreed();
         }

@@ -35,7 +35,7 @@ pub(super) async fn capture(host: &Host, is_on: bool) -> Result<(), String> {
     };
     info!(is_on, "a continuous backup has set the capture of all transactional tables");
     let (agreed, agreement) = oneshot::channel();
-    backend.topology.when_agreed(version, move || agreed.send(()).unwrap_or(()));
+    backend.topology.when_agreed(version, cluster::AwaitedDrops::NONE, move || agreed.send(()).unwrap_or(()));
     agreement.await.map_err(|_| STOPPING.to_owned())
 }
 

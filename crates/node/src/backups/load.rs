@@ -88,6 +88,7 @@ pub(super) async fn install(host: &Host, schema: &[u8], roles: &[u8]) -> Result<
     }
     backup::serve::check_followers(&schema, *host.backend.view.cluster_version.borrow())?;
     let schema = installed(schema, &host.backend.schema.current());
+    let drops = cluster::AwaitedDrops::between(&host.backend.schema.current(), &schema);
     let Proposal { keys, body } = Proposal::install(&schema, roles.as_ref());
     let txn = NewTxn::write(keys, body);
     let (answered, answer) = oneshot::channel();
@@ -100,6 +101,6 @@ pub(super) async fn install(host: &Host, schema: &[u8], roles: &[u8]) -> Result<
         _ => return Err("it is not known whether the schema was installed".to_owned()),
     }
     info!(version = schema.version, with_roles = roles.is_some(), "a restore has replaced the schema");
-    host.backend.topology.when_agreed(schema.version, move || agreed.send(()).unwrap_or(()));
+    host.backend.topology.when_agreed(schema.version, drops, move || agreed.send(()).unwrap_or(()));
     agreement.await.map_err(|_| STOPPING.to_owned())
 }

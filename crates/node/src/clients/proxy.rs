@@ -296,13 +296,13 @@ impl Backend for NodeProxy {
         self.ask(|node, tell| node.schema.request_refresh(Box::new(tell)), renewed);
     }
 
-    fn when_schema_agreed(&self, version: u64, agreed: Box<dyn FnOnce()>) {
+    fn when_schema_agreed(&self, version: u64, keyspace: Option<String>, agreed: Box<dyn FnOnce()>) {
         let wait = move |node: &Rc<NodeBackend>, tell: Box<dyn FnOnce(())>| {
             let active = *node.view.cluster_version.borrow();
             match active {
                 ClusterVersion::V1 => node.schema.agreement_v1.when_agreed(version, Box::new(|| tell(()))),
                 ClusterVersion::V2 | ClusterVersion::V3 | ClusterVersion::V4 | ClusterVersion::V5 => {
-                    node.topology.when_agreed(version, || tell(()))
+                    node.topology.when_agreed(version, cluster::AwaitedDrops(Vec::from_iter(keyspace)), || tell(()))
                 }
             }
         };

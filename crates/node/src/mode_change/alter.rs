@@ -53,7 +53,8 @@ async fn goes_on(node: &NodeBackend, table: TableId, result: &Blob) -> bool {
             None => {
                 // The client port waits only for the version that has begun the change.
                 let (agreed, agreement) = oneshot::channel();
-                node.topology.when_agreed(schema.version, move || agreed.send(()).unwrap_or(()));
+                node.topology
+                    .when_agreed(schema.version, cluster::AwaitedDrops::NONE, move || agreed.send(()).unwrap_or(()));
                 return timeout_at(deadline, agreement).await.is_err();
             }
         }

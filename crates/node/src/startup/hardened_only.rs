@@ -213,7 +213,7 @@ impl Backend for PortBackend {
         quorum::decode(reply).as_ref().is_some_and(quorum::message::Reply::was_served)
     }
 
-    fn when_schema_agreed(&self, _: u64, agreed: Box<dyn FnOnce()>) {
+    fn when_schema_agreed(&self, _: u64, _: Option<String>, agreed: Box<dyn FnOnce()>) {
         agreed();
     }
 

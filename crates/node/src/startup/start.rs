@@ -3,7 +3,7 @@
 use super::base::NodeBase;
 use super::ports::Port;
 use super::reservations::Reservations;
-use super::tasks::{build_indexes, drop_tables, keep_schema_current, start_sync_points, tick, watch_journal};
+use super::tasks::{build_indexes, keep_schema_current, start_sync_points, tick, watch_journal};
 use crate::Boxed;
 use crate::Error;
 use crate::NodeSetup;
@@ -20,6 +20,7 @@ use crate::peers::links::Dialler;
 use crate::quorum_service::{QuorumService, QuorumSetup};
 use crate::storage::checkpoint::Checkpointer;
 use crate::storage::compaction::{Compactor, ready_max};
+use crate::storage::dropped::drop_tables;
 use crate::storage::durability::Durability;
 use crate::storage::rebuild;
 use crate::storage::row_limit::TRANSACTIONAL_TREE;
@@ -305,8 +306,9 @@ impl NodeBase {
         let limit = self.config.journal.max_bytes;
         Box::new(move || {
             let topology = &current.load().topology;
+            let blocked = topology.blocked_groups();
             log.stats().is_some_and(|stats| stats.live_bytes >= limit / 2)
-                && topology.shards().iter().any(|shard| shard.has_voter(node) && topology.is_blocked(shard))
+                && topology.shards().iter().any(|shard| shard.has_voter(node) && blocked.contains(shard.range.group))
         })
     }
 

@@ -8,9 +8,7 @@ use crate::clients::backend::NodeBackend;
 use crate::peers::admission::Alarm;
 use crate::schema::board::RefreshCallback;
 use crate::storage::durability::Durability;
-use crate::storage::log::StoreLog;
-use actix::{Addr, Recipient};
-use command_store::actor::{CommandStoreActor, DropTables};
+use actix::Recipient;
 use coordinator::CoordinatorInput;
 use coordinator::actor::Output;
 use cql_server::{Answer, NewTxn};
@@ -31,7 +29,7 @@ const TICK: Duration = Duration::from_millis(50);
 /// Interval between sync points.
 const SYNC_POINT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Interval between checks for rows of dropped tables.
+/// Interval between checks for new indexes.
 const SWEEP_PAUSE: Duration = Duration::from_millis(500);
 
 /// Interval between attempts at the first schema refresh.
@@ -86,30 +84,6 @@ pub(crate) async fn start_sync_points(coordinator: Recipient<Tell<Inbox<Coordina
     loop {
         ticks.tick().await;
         coordinator.do_send(Tell(vec![CoordinatorInput::SyncPoint]));
-    }
-}
-
-/// Removes the rows of dropped or truncated tables once no transaction can read them.
-pub(crate) async fn drop_tables(
-    backend: Rc<NodeBackend>,
-    stores: Vec<Addr<CommandStoreActor<StoreLog>>>,
-    rows: Arc<RowStore>,
-) {
-    let mut swept = None;
-    loop {
-        let schema = backend.schema.current();
-        if swept != Some(schema.version) {
-            swept = Some(schema.version);
-            let since = backend.topology.drop_bound(&backend.view, schema.version).await;
-            let is_gone = Arc::new(move |table| schema.has_dropped(table));
-            for store in &stores {
-                while !matches!(store.send(DropTables { since, is_gone: is_gone.clone() }).await, Ok(true)) {
-                    sleep(SWEEP_PAUSE).await;
-                }
-            }
-            rows.drop_tables(is_gone);
-        }
-        sleep(SWEEP_PAUSE).await;
     }
 }
 

@@ -3,6 +3,7 @@
 pub(super) mod buffers;
 pub(super) mod checkpoint;
 pub(super) mod compaction;
+pub(super) mod dropped;
 pub(super) mod durability;
 mod import;
 pub(super) mod layout;

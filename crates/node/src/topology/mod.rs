@@ -15,8 +15,8 @@ pub(crate) use rows::RowMover;
 use crate::clients::ClusterView;
 use crate::clock::Clock;
 use arc_swap::ArcSwap;
-use cluster::{Agent, Cluster, Input, Listing, Request, Status, Stored};
-use protocol::{ClusterVersion, Hlc, NoHooks, NodeClock, NodeId};
+use cluster::{Agent, AwaitedDrops, Cluster, Input, Listing, Request, Status, Stored};
+use protocol::{ClusterVersion, GroupSet, Hlc, NoHooks, NodeClock, NodeId};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
@@ -122,9 +122,9 @@ impl TopologyService {
         }
     }
 
-    /// Calls `agreed` once the nodes that are up have this version of the schema, and none can serve what it dropped.
-    pub(crate) fn when_agreed(&self, version: u64, agreed: impl FnOnce() + 'static) {
-        self.give(Input::AwaitSchema(self.wait(Box::new(|_| agreed())), version));
+    /// Calls `agreed` once the nodes that are up have this version of the schema, and none can serve the `drops`.
+    pub(crate) fn when_agreed(&self, version: u64, drops: AwaitedDrops, agreed: impl FnOnce() + 'static) {
+        self.give(Input::AwaitSchema(self.wait(Box::new(|_| agreed())), version, drops));
     }
 
     /// Makes a change that this node has decided on.
@@ -134,14 +134,15 @@ impl TopologyService {
         result.await.unwrap_or_else(|_| Err("the node is stopping".to_owned()))
     }
 
-    /// Waits for the GC watermark from which nothing reads a table that this `version` of the schema has dropped.
-    pub(crate) async fn drop_bound(&self, view: &ClusterView, version: u64) -> Hlc {
+    /// Waits for the GC watermark from which nothing reads a table that this `version` of the schema has dropped,
+    /// outside the `skipped` groups.
+    pub(crate) async fn drop_bound(&self, view: &ClusterView, version: u64, skipped: GroupSet) -> Hlc {
         if *view.cluster_version.borrow() < ClusterVersion::V3 {
             // Earlier releases do not report the ids that they have supported.
             return Hlc((self.time.now().wall + view.config.max_clock_skew()).0);
         }
         loop {
-            let bound = self.agent.borrow().drop_bound(self.time.now(), version);
+            let bound = self.agent.borrow().drop_bound(self.time.now(), version, skipped);
             if let Some(bound) = bound {
                 // No watermark covers an ephemeral read that has passed its first round, but its client's deadline
                 // does.

@@ -26,6 +26,9 @@ use std::sync::Arc;
 /// Request id flag for the transactions of this module. The low 32 bits hold the index of their purpose.
 const CHANGES: u64 = 1 << 34;
 
+/// Ticket flag for a DDL statement on the keyspace `side`. The low bits hold the version of the schema.
+const OF_SIDE: u64 = 1 << 39;
+
 #[derive(Clone, Copy)]
 enum Purpose {
     Proposal(Job),
@@ -50,14 +53,14 @@ pub(super) struct Changes {
     /// A node that has caught up compares itself with its peers in one of this many rounds of sync points.
     pub(super) survey_rounds: u64,
     /// When each node learns that cluster version 4 is active, and from then on keeps its rows if it is fenced.
-    upgraded_at: Vec<u64>,
+    pub(super) upgraded_at: Vec<u64>,
     /// When the operator rebuilds the node that has lost its disk.
     rebuild_at: u64,
     purposes: Vec<Purpose>,
     /// The CQL statements that clients have sent while faults were injected.
     pub(super) statement_count: u64,
     epochs: BTreeMap<Epoch, Arc<Cluster>>,
-    /// The newest schema that a client was told of, if its node still had that version then.
+    /// The newest schema that a statement on `side` was answered with, if its node still had that version then.
     acknowledged: Option<Arc<Schema>>,
     /// Set once the cluster is stable for good. The agents stop, so that the event queue can empty.
     pub(super) is_over: bool,
@@ -258,7 +261,10 @@ impl World<'_> {
             (Purpose::Check(ticket), _) => return self.on_check_transacted(node, ticket, result),
             (Purpose::Proposal(job), _) => Input::Proposed(job, result.cloned()),
             (Purpose::Ddl, Some(result)) => match cql_txn::decode_result(result).map(|result| result.outcome) {
-                Ok(Outcome::Schema(_, version)) => Input::AwaitSchema(version, version),
+                Ok(Outcome::Schema(change, version)) => {
+                    let ticket = if change.keyspace == "side" { OF_SIDE | version } else { version };
+                    Input::AwaitSchema(ticket, version, cluster::AwaitedDrops(vec![change.keyspace]))
+                }
                 _ => return,
             },
             (Purpose::Probe(table, true), Some(_)) => {
@@ -272,12 +278,16 @@ impl World<'_> {
         self.after(0, Event::Agent(node, super::agents::AgentEvent::Input(Box::new(input))));
     }
 
-    /// The DDL statement that made `version` is acknowledged. Every node then tries the table that it knows.
-    pub(super) fn on_agreed(&mut self, node: NodeId, version: u64) {
-        let (schema, old) = (Arc::clone(self.host(node).agent.schema()), &self.changes.acknowledged);
-        if schema.version == version && old.as_ref().is_none_or(|old| old.version < version) {
+    /// A DDL statement is acknowledged. Every node then tries the table that it knows.
+    pub(super) fn on_agreed(&mut self, node: NodeId, ticket: u64) {
+        let schema = Arc::clone(self.host(node).agent.schema());
+        let version = ticket & !OF_SIDE;
+        let is_newer = self.changes.acknowledged.as_ref().is_none_or(|old| old.version < version);
+        if schema.version == version && is_newer {
             self.counters.add("schema agreed", 1);
-            self.changes.acknowledged = Some(schema);
+            if ticket & OF_SIDE != 0 {
+                self.changes.acknowledged = Some(schema);
+            }
             self.options.node_ids().into_iter().for_each(|node| self.probe(node));
         }
     }

@@ -218,7 +218,12 @@ impl World<'_> {
                 other => unreachable!("setting the capture gives {other:?}"),
             },
         };
-        self.after(0, Event::Agent(node, AgentEvent::Input(Box::new(Input::AwaitSchema(CALL | call, version)))));
+        let drops = match installed {
+            Some(_) => cluster::AwaitedDrops(self.host(node).published.keyspaces.keys().cloned().collect()),
+            None => cluster::AwaitedDrops::NONE,
+        };
+        let input = Input::AwaitSchema(CALL | call, version, drops);
+        self.after(0, Event::Agent(node, AgentEvent::Input(Box::new(input))));
     }
 
     pub(in crate::world) fn on_call_agreed(&mut self, waiter: u64) {

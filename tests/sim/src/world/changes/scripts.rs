@@ -1,8 +1,10 @@
 //! Scripted faults during changes of the cluster. Each script passes, and fails with the bugs that it is about.
 
+mod blocked;
 mod cancelling;
 mod drops;
 mod fencing;
+mod large_rows;
 mod rejoin;
 
 use super::super::World;

@@ -69,7 +69,8 @@ impl World<'_> {
             return None;
         }
         let is_enforced = |group, awaited| {
-            let nodes: NodeSet = able().filter(|(_, status)| status.enforces(awaited)).map(|(id, _)| *id).collect();
+            let nodes: NodeSet =
+                able().filter(|(_, status)| status.enforces(group, awaited)).map(|(id, _)| *id).collect();
             let skipping = match awaited {
                 Awaited::Generations(_) => Mutant::BuildSkipsFence,
                 Awaited::Drops(_) => Mutant::DropSkipsFence,

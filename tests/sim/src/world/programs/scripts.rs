@@ -215,6 +215,54 @@ fn a_write_leaves_out_a_dropped_view_only_after_its_last_reader() {
 }
 
 #[test]
+fn blocked_writes_to_another_keyspace_delay_neither_the_build_nor_the_drop_of_a_view() {
+    check(false, "view built", &[], |scene| {
+        let change_schema = |scene: &mut Scene, text: &str| {
+            let before = scene.world.hosts[0].published.version;
+            scene.world.run_ddl(NodeId(1), text);
+            scene.until(|world| world.hosts.iter().all(|host| host.published.version > before));
+        };
+        scene.world.changes.upgraded_at.fill(0);
+        change_schema(scene, &format!("CREATE KEYSPACE side WITH {}", crate::reshape::simple(2)));
+        change_schema(scene, "CREATE TABLE side.probe (k int PRIMARY KEY)");
+        scene.world.stall_syncs(NodeId(3), true);
+        for key in 0..12 {
+            scene.world.run_on_cells(NodeId(1), &format!("INSERT INTO side.probe (k) VALUES ({key})"));
+        }
+        scene.create(VIEW);
+        scene.await_build(VIEW, &Build::Done);
+        change_schema(scene, "TRUNCATE side.probe");
+        change_schema(scene, &format!("DROP MATERIALIZED VIEW lists.{VIEW}"));
+        scene.until(|world| world.hosts[0].published.tables().all(|(_, table)| table.fence().is_none()));
+        let is_blocked = scene.world.nodes[0].stores.iter().any(|store| store.machine.report().schema_drained == 0);
+        assert!(is_blocked, "a write to the truncated table is still unfinished");
+        scene.run("UPDATE owners SET g = 2 WHERE p = 0");
+        scene.world.stall_syncs(NodeId(3), false);
+    });
+}
+
+#[test]
+fn a_copy_that_times_out_holds_up_no_fence_and_yields_to_other_jobs() {
+    use cql_txn::program::{BuildTask, Builder, TaskResult};
+    let mut scene = Scene::new(false, None);
+    scene.create(VIEW);
+    scene.await_build(VIEW, &Build::Done);
+    scene.create("owners");
+    scene.await_build(INDEX, &Build::Copying { through: None, rows: 0 });
+    let schema =
+        crate::reshape::altered(&scene.world.hosts[0].published, &format!("DROP MATERIALIZED VIEW lists.{VIEW}"));
+    let at = protocol::Micros::from_secs;
+    let tasks = Builder::pair(u64::MAX).map(|mut builder| builder.poll(at(0), &schema, &|_, _| true));
+    assert!(matches!(tasks, [Some(BuildTask::List(_)), Some(BuildTask::Transact(_))]), "{tasks:?}");
+
+    let lacks_drops = |_, awaited| matches!(awaited, cql_txn::program::Awaited::Generations(_));
+    let mut builder = Builder::new(u64::MAX);
+    assert!(builder.poll(at(0), &schema, &lacks_drops).is_some());
+    builder.on_result(at(10), TaskResult::Failed);
+    assert_eq!([19, 20].map(|time| builder.poll(at(time), &schema, &lacks_drops).is_some()), [false, true]);
+}
+
+#[test]
 fn a_write_from_before_row_images_is_refused_once_they_are_confirmed() {
     let mutants = [(Mutant::StaleWriterAdmitted, "T-IMAGE"), (Mutant::BuildSkipsFence, "T-IMAGE")];
     check(false, "stale writer refused", &mutants, |scene| {

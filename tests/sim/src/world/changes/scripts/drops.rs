@@ -55,6 +55,20 @@ fn a_statement_after_a_drop_waits_until_the_drop_is_enforced() {
 }
 
 #[test]
+fn a_drop_that_waits_delays_no_statement_on_another_keyspace() -> Outcome {
+    let mut scene = Scene::with_single_copies(None)?;
+    scene.world.begin_outage(NodeId(3), Outage::Dead);
+    assert!(!scene.is_acknowledged("DROP TABLE side.probe")?);
+    for text in ["CREATE TABLE lists.more (k int PRIMARY KEY)", "DROP TABLE lists.more"] {
+        let before = scene.world.counters.get("schema agreed");
+        scene.world.run_ddl(NodeId(1), text);
+        scene.until_world(text, |world| world.counters.get("schema agreed") > before)?;
+    }
+    scene.world.end_outage(NodeId(3));
+    scene.finish()
+}
+
+#[test]
 fn an_enforced_drop_delays_no_statement_in_a_later_outage() {
     let script = |mutant| -> Outcome {
         let mut scene = Scene::with_single_copies(mutant)?;
