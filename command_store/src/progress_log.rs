@@ -4,7 +4,7 @@
 //! other coordinator is active. Each transaction has its own timer and backoff, so a chain of abandoned transactions is
 //! recovered concurrently.
 //!
-//! The transactions of a suspected coordinator also get a few *early checks*. Those leave the regular timer alone, and
+//! The transactions of a suspected coordinator also get *early checks*. Those leave the regular timer alone, and
 //! each transaction has a fixed number of them, so no sequence of suspicions can keep it from finishing.
 
 use protocol::{Micros, NodeId, NodeSet, Scope, TimerWheel, TxnId, invariant};
@@ -14,8 +14,9 @@ use std::collections::BTreeSet;
 /// See [`ProgressLog::postpone_for`].
 const BYTES_PER_DELAY: usize = 4 << 20;
 
-/// The most early checks of one transaction. The wait doubles after each.
-const EARLY_CHECKS_MAX: u8 = 6;
+/// The most early checks of one transaction. The wait doubles after each of the first few.
+const EARLY_CHECKS_MAX: u8 = 16;
+const EARLY_DOUBLINGS: u8 = 3;
 
 /// The first of those waits is this fraction of [`ProgressConfig::stagger`].
 const EARLY_SHARE: u64 = 20;
@@ -146,7 +147,7 @@ impl ProgressLog {
             if let Some(watch) = self.watches.get_mut(&id).filter(|watch| watch.early_checks == earlier) {
                 watch.early_checks += 1;
                 let scope = watch.scope.clone();
-                self.check_early(id, now, 2 << earlier);
+                self.check_early(id, now, 2 << earlier.min(EARLY_DOUBLINGS));
                 return Some((id, scope));
             }
         }

@@ -6,7 +6,7 @@ use protocol::{Command, Hooks, Learned, Participants, Propagate, Scope};
 
 impl<H: Hooks> CommandStore<H> {
     pub(super) fn on_check_status(&mut self, turn: &mut Turn<'_>, reply_to: ReplyTo, scope: &Scope) {
-        if reply_to.from < self.config.node {
+        if reply_to.from < self.config.node && !self.progress.is_suspect(reply_to.from) {
             // When several nodes check a transaction, the lowest node id proceeds. The coordinator uses the same rule.
             self.progress.leave_to_other(reply_to.txn_id, turn.now.mono);
         }

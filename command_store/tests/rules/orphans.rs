@@ -39,5 +39,5 @@ fn early_check_count(bytes: usize) -> usize {
 
 #[test]
 fn suspicions_cause_few_checks_of_a_transaction_and_none_of_a_large_one() {
-    assert_eq!([100, 16 << 20].map(early_check_count), [6, 0]);
+    assert_eq!([100, 16 << 20].map(early_check_count), [16, 0]);
 }

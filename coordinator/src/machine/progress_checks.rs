@@ -69,6 +69,11 @@ impl<H: Hooks> Coordinator<H> {
         }
         let Some(ballot) = turn.1.ballot(turn.0, Ballot::ZERO) else { return };
         let groups = super::reshape::groups(&self.config, &self.hooks, check.txn_id.epoch(), check.scope.keys());
+        let unreachable = &self.laggards.suspicions().unreachable;
+        if check.is_early && groups.iter().any(|group| unreachable.count_in(&group.nodes) > group.max_failures()) {
+            // A node that receives nothing suspects all others, and would flood them with checks.
+            return;
+        }
         let mut subject = Subject::seeking(check.txn_id, ballot, check.scope, groups);
         subject.txn = check.txn;
         subject.is_early_check = check.is_early;

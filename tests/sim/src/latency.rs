@@ -39,6 +39,8 @@ pub enum Sickness {
     Pausing,
     /// It receives nothing.
     Deaf,
+    /// Like `Deaf`, while all messages take 20 ms longer. Recoveries then overlap.
+    DeafAndDistant,
     /// Nothing that it sends arrives.
     Mute,
     /// Its link to the next node is cut.
@@ -226,6 +228,10 @@ impl Run {
             Sickness::Killed => self.world.cut_power(sick, 0),
             Sickness::Frozen => self.world.node(sick).stall.until = end,
             Sickness::Deaf => self.break_links(peers.map(|peer| (peer, sick)), LinkFault::Cut, FAULT_TICKS),
+            Sickness::DeafAndDistant => {
+                self.world.network.distance = 20;
+                self.inject(Sickness::Deaf, 0);
+            }
             Sickness::Mute => self.break_links(peers.map(|peer| (sick, peer)), LinkFault::Cut, FAULT_TICKS),
             Sickness::CutLink => self.break_links([(sick, next), (next, sick)], LinkFault::Cut, FAULT_TICKS),
             Sickness::HungDisk => self.hang_disks(&[sick], end),

@@ -61,6 +61,14 @@ fn a_node_that_cannot_send_or_receive_refuses_its_clients() {
 }
 
 #[test]
+fn overlapping_recoveries_do_not_fall_back_to_the_regular_timers() {
+    for (layout, seed) in RUNS {
+        let stall = longest_stall(&measure(DeafAndDistant, layout, true, seed));
+        assert!(stall <= 1000, "with seed {seed}, a request took {stall} ms");
+    }
+}
+
+#[test]
 fn a_bad_link_slows_hot_keys_little_and_fails_no_request() {
     let median = |run: &Measurement| percentile(run, 50, |request| request.is_hot);
     let healthy = median(&measure(Healthy, Layout::Three, true, 1));

@@ -66,6 +66,8 @@ pub struct Detector {
     probed_at: Micros,
     /// The end of the last pause of this process.
     resumed_at: Micros,
+    /// The end of the last one that was too long for the timeout to cover.
+    outage_ended_at: Micros,
     /// How late the ticks and the workers have been.
     lateness: Peak,
     /// The latest that a tick has been since the last probes.
@@ -88,6 +90,7 @@ impl Detector {
             ticked_at: None,
             probed_at: Micros(0),
             resumed_at: Micros(0),
+            outage_ended_at: Micros(0),
             lateness: Peak::default(),
             unreported_pause: Micros(0),
             pauses: Episodes::default(),
@@ -211,6 +214,9 @@ impl Detector {
         }
         self.unreported_pause = self.unreported_pause.max(pause);
         self.pauses.expire(now);
+        if pause > GAP_MAX {
+            self.outage_ended_at = now;
+        }
         if pause > TIMEOUT_MIN {
             self.resumed_at = now;
             if self.limit(now, TIMEOUT_MIN, |peer| &peer.work).is_some_and(|limit| pause > limit) {
@@ -235,7 +241,7 @@ impl Detector {
             let others = gaps.get(middle + usize::from(peer.gaps.get(now) <= gaps[middle]));
             let usual = others.copied().unwrap_or_default().max(self.lateness.get(now));
             let timeout = times(usual, TIMEOUT_FACTOR).max(TIMEOUT_MIN);
-            peer.judge(now, now - self.resumed_at, timeout);
+            peer.judge(now, now - self.outage_ended_at, timeout);
             if peer.suspected.is_some_and(|(_, since)| now >= since + times(timeout, LOST_TIMEOUTS).min(LASTING)) {
                 self.lost.insert(*node);
             }

@@ -59,7 +59,7 @@ impl Peer {
         now - self.expected_at
     }
 
-    /// Suspects the peer if a probe is overdue by more than `timeout`. This node has been `running` since its last pause.
+    /// Suspects the peer if a probe is overdue by more than `timeout`. This node has been `running` since its last outage.
     pub(super) fn judge(&mut self, now: Micros, running: Micros, timeout: Micros) {
         let inbound = self.overdue(now);
         let outbound = self.last.as_ref().map_or(Micros(0), |(_, probe)| Micros(probe.overdue).min(running));

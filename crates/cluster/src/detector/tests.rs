@@ -11,6 +11,7 @@ struct Cluster {
     detectors: [Detector; 3],
     locals: [Local; 3],
     connected: NodeSet,
+    deaf: NodeSet,
     probe_count: usize,
 }
 
@@ -26,6 +27,7 @@ impl Cluster {
             detectors: [0, 1, 2].map(|id| Detector::new(NodeId(id))),
             locals: Default::default(),
             connected: nodes(&[0, 1, 2]),
+            deaf: NodeSet::new(),
             probe_count: 0,
         };
         cluster.run(1000, &[]);
@@ -45,7 +47,9 @@ impl Cluster {
                 let detector = &mut self.detectors[from.0 as usize];
                 for (to, probe) in detector.tick(self.now, self.version, &members, &self.connected, *local) {
                     self.probe_count += 1;
-                    self.detectors[to.0 as usize].on_probe(self.now, from, probe);
+                    if !self.deaf.contains(to) {
+                        self.detectors[to.0 as usize].on_probe(self.now, from, probe);
+                    }
                 }
             }
         }
@@ -78,6 +82,18 @@ fn a_frozen_node_fails_then_is_lost_then_is_reported_and_blames_no_peer_when_it_
     assert!(cluster.detectors[2].suspicions().unreachable.is_empty());
     cluster.run(50, &[]);
     assert!(cluster.is_calm());
+}
+
+#[test]
+fn a_deaf_node_stays_failed_while_its_observer_pauses() {
+    let mut cluster = Cluster::new(ClusterVersion::V5);
+    cluster.deaf = nodes(&[2]);
+    cluster.run(300, &[]);
+    for _ in 0..5 {
+        assert_eq!(cluster.detectors[0].suspicions().failed, nodes(&[2]));
+        cluster.run(300, &[0, 1]);
+        cluster.run(25, &[]);
+    }
 }
 
 #[test]
