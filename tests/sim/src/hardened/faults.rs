@@ -76,6 +76,11 @@ impl Tables {
             _ => self.isolated = None,
         }
         self.say(|world| format!("!! {} % of the messages are lost; cut off: {:?}", world.loss, world.isolated));
+        if self.options.seed % 5 == 4 {
+            // These runs have no failure detector, so its advice is random.
+            let suspects = self.nodes().filter(|_| self.rng.percent(30)).collect();
+            self.step(node, Input::Suspects(suspects));
+        }
         let pause = self.rng.below(600 * MILLISECOND);
         self.schedule(pause, Event::Fault);
     }

@@ -186,6 +186,9 @@ impl World<'_> {
         for store in 0..self.options.store_count {
             self.give_store(node, StoreId(store), StoreInput::Suspicions(Arc::clone(advice)));
         }
+        if self.has_live_tables() {
+            self.with_tables(|tables| tables.give(node, quorum::Input::Suspects(advice.slow_readers.clone())));
+        }
     }
 
     fn send_probe(&mut self, from: NodeId, to: NodeId, probe: Probe) {
