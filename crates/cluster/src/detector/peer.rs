@@ -1,7 +1,7 @@
 //! Judges the link to one peer, in both directions.
 
 use super::LASTING;
-use super::history::{Episodes, Peak};
+use super::history::{Episodes, Peak, times};
 use super::message::{Opinion, Probe, Trouble};
 use protocol::Micros;
 
@@ -76,7 +76,11 @@ impl Peer {
             let trouble = if is_heard { Trouble::Deaf } else { Trouble::Silent };
             self.suspected = Some((trouble, self.suspected.map_or(now, |(_, since)| since)));
         } else if let Some((_, since)) = self.suspected.take() {
-            self.episodes.record(now, now - since + timeout);
+            let length = now - since + timeout;
+            // If the peer says that it was busy for most of that time, the link is not to blame.
+            if times(self.work.get(now), 2) < length {
+                self.episodes.record(now, length);
+            }
         }
     }
 

@@ -97,6 +97,19 @@ fn a_deaf_node_stays_failed_while_its_observer_pauses() {
 }
 
 #[test]
+fn the_pauses_of_a_peer_are_not_blamed_on_its_link() {
+    let mut cluster = Cluster::new(ClusterVersion::V5);
+    for _ in 0..8 {
+        cluster.run(400, &[2]);
+        cluster.run(200, &[]);
+    }
+    assert_eq!(cluster.findings(), [(2, Trouble::Pauses)]);
+    let all = nodes(&[0, 1, 2]);
+    let probes = cluster.detectors[0].tick(cluster.now + TICK + TICK, cluster.version, &all, &all, Local::default());
+    assert_eq!(probes[0].1.opinion.lasting, []);
+}
+
+#[test]
 fn a_closed_link_needs_no_timeout() {
     let mut cluster = Cluster::new(ClusterVersion::V5);
     cluster.connected = nodes(&[0, 1]);
