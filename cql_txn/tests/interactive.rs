@@ -2,44 +2,75 @@
 
 use crate::world::{World, shown};
 use cql_txn::interactive::{CONFLICT, Context, Transaction};
-use cql_txn::{Error, Outcome, Type, decode_result};
+use cql_txn::{Error, Outcome, decode_result};
+use protocol::{Blob, ClusterVersion};
 
-/// The state that a client holds.
-struct Client(Vec<u8>);
+/// The state that a client holds, and what a node does with it.
+pub(crate) struct Client {
+    pub(crate) state: Vec<u8>,
+    /// How many texts its requests have compiled.
+    compiled: usize,
+}
 
 impl Client {
-    fn start() -> Self {
-        Self(Transaction::start([1; 16]).encode().unwrap())
+    pub(crate) fn start() -> Self {
+        Self { state: Transaction::start([1; 16]).encode().unwrap(), compiled: 0 }
     }
 
-    /// Returns the values of the result, which must be of type int.
-    fn send(&mut self, world: &mut World, text: &str) -> Result<String, Error> {
-        let mut transaction = Transaction::decode(&self.0)?;
-        if text != "COMMIT" {
-            transaction.push(text, None, &[], None);
-        }
+    fn bind<T>(
+        &mut self,
+        world: &World,
+        transaction: &Transaction,
+        bind: fn(&Transaction, Context<'_>) -> Result<T, Error>,
+    ) -> Result<T, Error> {
         let prepared = Vec::from_iter(transaction.texts().iter().map(|(text, _)| world.prepare(text).unwrap()));
-        let context = Context { prepared: &Vec::from_iter(&prepared), schema: &world.schema(), bytes_max: 1 << 20 };
-        let program = if text == "COMMIT" {
-            transaction.commit(context)?
-        } else {
-            transaction.trial(context)?.map(|trial| trial.program)
-        };
-        let mut values = Vec::new();
-        if let Some(program) = program {
-            let result = world.run_program(program)?;
-            transaction.record(&result);
-            match decode_result(&result)?.outcome {
-                Outcome::Rejected(error) => return Err(error),
-                Outcome::Rows(rows) => {
-                    values.extend(rows.iter().flatten().map(|value| shown(&Type::Int, value.as_deref())))
-                }
-                _ => {}
+        self.compiled += prepared.len();
+        bind(transaction, Context { prepared: &Vec::from_iter(&prepared), schema: &world.schema(), bytes_max: 1 << 20 })
+    }
+
+    fn try_whole(&mut self, world: &mut World, transaction: &Transaction) -> Result<Option<Blob>, Error> {
+        let trial = self.bind(world, transaction, Transaction::trial)?;
+        trial.map(|trial| accepted(world.run_program(trial.program)?)).transpose()
+    }
+
+    fn try_last(&mut self, world: &mut World, transaction: &mut Transaction) -> Result<Option<Blob>, Error> {
+        if let Some(new) = transaction.unindexed(world.schema().version).filter(|_| world.version >= ClusterVersion::V5)
+        {
+            transaction.extend_index(self.bind(world, &new, Transaction::index)?);
+            let excerpt = transaction.excerpt();
+            let result = self.try_whole(world, &excerpt.transaction);
+            if result.is_ok() || !excerpt.may_fail_falsely {
+                return result;
             }
         }
-        self.0 = transaction.encode()?;
+        self.try_whole(world, transaction)
+    }
+
+    /// Returns the values of the result.
+    pub(crate) fn send(&mut self, world: &mut World, text: &str) -> Result<String, Error> {
+        let mut transaction = Transaction::decode(&self.state)?;
+        let mut values = Vec::new();
+        if text == "COMMIT" {
+            if let Some(program) = self.bind(world, &transaction, Transaction::commit)? {
+                accepted(world.run_program(program)?)?;
+            }
+            return Ok(String::new());
+        }
+        transaction.push(text, None, &[], None);
+        if let Some(result) = self.try_last(world, &mut transaction)? {
+            transaction.record(&result);
+            let prepared = world.prepare(text)?;
+            let Outcome::Rows(rows) = decode_result(&result)?.outcome else { panic!("{text} has no rows") };
+            let cells = rows.iter().flat_map(|row| row.iter().zip(prepared.result_columns().unwrap()));
+            values.extend(cells.map(|(value, column)| shown(&column.ty, value.as_deref())));
+        }
+        self.state = transaction.encode()?;
         Ok(values.join(" "))
     }
+}
+
+fn accepted(result: Blob) -> Result<Blob, Error> {
+    if let Outcome::Rejected(error) = decode_result(&result)?.outcome { Err(error) } else { Ok(result) }
 }
 
 fn world() -> World {
@@ -117,9 +148,57 @@ fn a_refused_statement_leaves_the_transaction_as_it_was() {
     ] {
         assert!(client.send(&mut world, text).unwrap_err().message.contains(why), "{text}");
     }
-    for length in 0..client.0.len() {
-        assert!(Transaction::decode(&client.0[..length]).is_err());
+    for length in 0..client.state.len() {
+        assert!(Transaction::decode(&client.state[..length]).is_err());
     }
     client.send(&mut world, "COMMIT").unwrap();
     assert_eq!(world.rows_of("SELECT v FROM t WHERE p = 1 AND c = 1"), [["7"]]);
+}
+
+#[test]
+fn a_statement_costs_no_more_after_others_that_it_cannot_see() {
+    for (count, pattern) in [
+        (400, "INSERT INTO t (p, c, v) VALUES (#, 0, #) IF NOT EXISTS"),
+        (100, "INSERT INTO t (p, c, v) VALUES (0, #, #) IF NOT EXISTS"),
+        (100, "UPDATE t SET v = # WHERE p = 1 AND c = # - 1000 IF EXISTS"),
+        (1600, "INSERT INTO t (p, c, v) VALUES (0, #, null)"),
+    ] {
+        let mut world = world();
+        world.build("CREATE UNIQUE INDEX ON t (v)");
+        let mut client = Client::start();
+        for number in 0..count {
+            client.compiled = 0;
+            world.read_bytes = 0;
+            let result = client.send(&mut world, &pattern.replace('#', &(1000 + number).to_string())).unwrap();
+            assert_eq!(result, if pattern.contains("IF") { "true" } else { "" });
+            let cost = (client.compiled, world.read_bytes);
+            assert!(number < 5 || cost.0 == 2 && cost.1 < 200, "{pattern}: statement {number} costs {cost:?}");
+        }
+        client.send(&mut world, "COMMIT").unwrap();
+    }
+}
+
+#[test]
+fn a_long_transaction_sees_the_values_that_it_has_taken_and_freed() {
+    let mut world = world();
+    let mut client = Client::start();
+    let insert = |p, v| format!("INSERT INTO t (p, c, v) VALUES ({p}, 0, {v}) IF NOT EXISTS");
+    for p in 200..210 {
+        client.send(&mut world, &insert(p, p)).unwrap();
+    }
+    // The rows that the state lists for each statement are now incomplete.
+    world.build("CREATE UNIQUE INDEX ON t (v)");
+    for (p, value, owner) in [(300, 203, "p = 203"), (301, 7, "p = 1 AND c = 7")] {
+        assert!(client.send(&mut world, &insert(p, value)).unwrap_err().message.contains("duplicate value"));
+        client.send(&mut world, &format!("DELETE FROM t WHERE {owner}")).unwrap();
+        assert_eq!(client.send(&mut world, &insert(p, value)).unwrap(), "true");
+        assert_eq!(client.send(&mut world, &format!("SELECT p FROM t WHERE v = {value}")).unwrap(), p.to_string());
+    }
+    // A damaged index may give any result, but no panic.
+    for position in client.state.len() - 60..client.state.len() {
+        let mut forged = Client { state: client.state.clone(), compiled: 0 };
+        forged.state[position] ^= 0x81;
+        drop(forged.send(&mut world, "SELECT v FROM t WHERE p = 301"));
+    }
+    client.send(&mut world, "COMMIT").unwrap();
 }

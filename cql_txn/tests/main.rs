@@ -3,7 +3,9 @@
 mod branches;
 mod budgets;
 mod bundles;
+mod by_unique_value;
 mod caveats;
+mod cells;
 mod checks;
 mod counters;
 mod damage;

@@ -70,6 +70,7 @@ class InteractiveTest(OperationsTest):
             self.a_repeated_commit_of_reads_gets_the_first_result,
             self.only_commit_takes_a_request_id,
             self.statements_outside_return_the_state,
+            self.a_long_transaction_sees_the_unique_values_that_it_has_taken_and_freed,
             self.rows_that_depend_on_the_time_of_commit_are_refused,
             self.nothing_before_commit_tells_of_rows_that_the_role_may_not_read,
             self.the_released_helper_works_and_is_warned_once,
@@ -102,6 +103,23 @@ class InteractiveTest(OperationsTest):
     def statements_outside_return_the_state(self) -> None:
         after(self.admin, ADD, "USE k", "DESCRIBE TABLES", "SELECT * FROM system_views.settings").commit()
         self.assertEqual(self.value(), 1)
+
+    def a_long_transaction_sees_the_unique_values_that_it_has_taken_and_freed(self) -> None:
+        insert = "INSERT INTO names (p, name) VALUES ({}, '{}') IF NOT EXISTS".format
+        txn = after(self.admin, *(insert(p, p) for p in range(10, 20)))
+        self.assertEqual(txn.state[0], 2, "the state has an index")
+        self.assertRaisesRegex(InvalidRequest, "duplicate value", txn.execute, insert(20, 12))
+        txn.execute("DELETE FROM names WHERE name = '12'")
+        txn.execute("DELETE FROM names WHERE p = 13")
+        for p, name in ((20, 12), (21, 13)):
+            self.assertTrue(txn.execute(insert(p, name)).was_applied)
+        txn.commit()
+        txn = after(self.admin, *[ADD] * 5, "DELETE FROM names WHERE p = 14")
+        self.assertTrue(txn.execute(insert(22, 14)).was_applied)
+        txn.commit()
+        rename = self.admin.prepare("UPDATE names SET name = ? WHERE name = ? IF EXISTS")
+        self.assertEqual([self.admin.execute(rename, ["new", "14"]).was_applied for _ in range(2)], [True, False])
+        self.assertEqual(self.admin.execute("SELECT p FROM names WHERE name = 'new'").one().p, 22)
 
     def rows_that_depend_on_the_time_of_commit_are_refused(self) -> None:
         time = "LET a = (SELECT writetime(v) AS x FROM t WHERE p = 1)"

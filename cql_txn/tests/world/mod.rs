@@ -24,14 +24,25 @@ pub(crate) struct World {
     pub(crate) version: ClusterVersion,
     /// The scouting reads and the misses of the last program.
     pub(crate) guesses: (u32, u32),
+    /// The size of all data that programs have read.
+    pub(crate) read_bytes: usize,
+    /// If present, it gets the body, the data and the outcome of each program.
+    pub(crate) transcript: Option<Vec<(&'static str, Bytes)>>,
     clock: u64,
 }
 
 impl World {
     /// An empty keyspace `bank`, as the first release creates it, with the table of SimpleBank.
     pub(crate) fn new() -> Self {
-        let mut world =
-            Self { rows: BTreeMap::new(), writes: Vec::new(), version: ClusterVersion::V1, guesses: (0, 0), clock: 0 };
+        let mut world = Self {
+            rows: BTreeMap::new(),
+            writes: Vec::new(),
+            version: ClusterVersion::V1,
+            guesses: (0, 0),
+            read_bytes: 0,
+            transcript: None,
+            clock: 0,
+        };
         world.ok("CREATE KEYSPACE bank WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 3}");
         world.version = ClusterVersion::LATEST;
         world.ok(ACCOUNTS);
@@ -123,6 +134,14 @@ impl World {
             CqlSemantics.read(body, key, &mut self.rows.get(key).unwrap_or(&MemoryPartition::default()), at)
         };
         let data: Vec<(Key, Bytes)> = keys.iter().map(|key| (key.clone(), read(key).into())).collect();
+        let is_program = body.kind == cql_txn::BodyKind::Program.tag();
+        if is_program {
+            let bytes: usize = data.iter().map(|(_, data)| data.len()).sum();
+            self.read_bytes += bytes;
+            if bytes > CqlSemantics.size_limits(body).read {
+                return CqlSemantics.refuse("the transaction reads too much").result;
+            }
+        }
         let execution = CqlSemantics.execute(body, id, at, &data);
         assert_eq!(execution, CqlSemantics.execute(body, id, at, &data));
         assert!(execution.writes.is_sorted_by(|(left, _), (right, _)| left < right));
@@ -133,6 +152,12 @@ impl World {
             let once = rows.clone();
             rows.apply(&CqlSemantics, key.table, at, write).expect("a known format");
             assert_eq!(*rows, once, "applied twice");
+        }
+        if let Some(transcript) = self.transcript.as_mut().filter(|_| is_program) {
+            transcript.push(("body", [&[body.version], &*body.bytes].concat().into()));
+            transcript.extend(data.into_iter().map(|(_, data)| ("data", data)));
+            transcript.push(("result", execution.result.bytes.clone()));
+            transcript.extend(execution.writes.iter().map(|(_, write)| ("write", write.clone())));
         }
         self.writes.extend(execution.writes);
         execution.result
