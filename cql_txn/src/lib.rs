@@ -87,8 +87,6 @@ pub mod mode_change {
 /// Blob kind of a transaction result.
 pub const BLOB_RESULT: u8 = 2;
 
-const BLOB_PROGRAM: u8 = BodyKind::Program.tag();
-
 /// The first format version of every blob kind.
 pub const BLOB_VERSION: u8 = 1;
 

@@ -49,7 +49,7 @@ pub(crate) use unique::IndexKey;
 use crate::once::Once;
 use crate::plan::{Derived, Plan, PlanKey};
 use crate::row::image::CellPosition;
-use crate::{Bound, CqlSemantics};
+use crate::{BodyKind, Bound, CqlSemantics};
 use cql_schema::Schema;
 use cql_value::encoding::{Reader, put_bytes};
 use cql_value::error::Error;
@@ -233,7 +233,7 @@ impl Program {
         if self.is_metered() {
             version |= crate::PLAN_METERED;
         }
-        Bound::of(self.kind(), keys, Blob { kind: crate::BLOB_PROGRAM, version, bytes: bytes.into() })
+        Bound::of(self.kind(), keys, Blob { kind: BodyKind::Program.tag(), version, bytes: bytes.into() })
     }
 }
 

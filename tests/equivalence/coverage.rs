@@ -35,6 +35,7 @@ pub(super) enum Proof {
     /// A view had rows, and they were those of its base.
     ViewEqualsBase,
     UniqueLookup,
+    WriteByUniqueValue,
     ReadThroughReferences,
     WriteThroughReferences,
     ReadAfterUncommittedWrite,

@@ -232,7 +232,7 @@ pub(super) static PATHS: &[Path] = &[
         name: "views",
         table: Table::Viewed,
         wraps: PROGRAM_WRAPS,
-        proofs: &[Proof::ViewEqualsBase, Proof::LoggedBatch, Proof::WriteThroughReferences],
+        proofs: &[Proof::ViewEqualsBase, Proof::LoggedBatch, Proof::WriteThroughReferences, Proof::WriteByUniqueValue],
         ..PROGRAM
     },
     Path {
@@ -247,7 +247,12 @@ pub(super) static PATHS: &[Path] = &[
         table: Table::Viewed,
         wraps: &[Wrap::Alone, Wrap::References, Wrap::Logged(Companion::Transactional)],
         is_interactive: true,
-        proofs: &[Proof::ViewEqualsBase, Proof::UniqueLookup, Proof::ReadAfterUncommittedWrite],
+        proofs: &[
+            Proof::ViewEqualsBase,
+            Proof::UniqueLookup,
+            Proof::ReadAfterUncommittedWrite,
+            Proof::WriteByUniqueValue,
+        ],
         ..PROGRAM
     },
     Path {

@@ -1,5 +1,6 @@
 //! Runs one case along one path.
 
+mod by_unique_value;
 mod followers;
 mod interactive;
 
@@ -39,6 +40,7 @@ pub(super) struct Exchange {
     /// Whether its transaction has executed at the time of its id.
     is_in_order: bool,
     is_in_parts: bool,
+    is_by_unique_value: bool,
     answered_at: Instant,
 }
 
@@ -182,6 +184,15 @@ impl<'a> Run<'a> {
             Some((select, access)) => self.place.read(select, access, !is_interactive),
             None => self.place.write(statement, index, wrap),
         };
+        let mut is_by_unique_value = false;
+        // A concurrent write could remove the value.
+        if !is_concurrent
+            && !index.is_multiple_of(3)
+            && let Some(rewritten) = Box::pin(self.by_unique_value(cluster, statement, wrap, &text)).await
+        {
+            text = rewritten;
+            is_by_unique_value = true;
+        }
         let mut preparation = String::new();
         if wrap == Wrap::References {
             (preparation, text) = references::rewrite(&self.place, index, &text);
@@ -233,6 +244,7 @@ impl<'a> Run<'a> {
             id: payload.text(TXN_ID_KEY).map(|id| split_id(id.parse().expect("an id"))),
             is_in_order: matches!(payload.text(PATH_KEY), None | Some("fast" | "medium")),
             is_in_parts,
+            is_by_unique_value,
             answered_at: Instant::now(),
         })
     }
@@ -288,6 +300,9 @@ impl<'a> Run<'a> {
         } else {
             self.facts.push(Fact::Success);
             self.facts.extend(statement.kinds(self.case().shape).into_iter().map(Fact::Ran));
+            if exchange.is_by_unique_value {
+                self.prove(Proof::WriteByUniqueValue);
+            }
             match &statement.body {
                 Body::Read(select) => self.prove_read(select, statement.phase, &exchange),
                 _ => self.prove_wrap(exchange.wrap),

@@ -3,6 +3,7 @@
 import subprocess
 import uuid
 from contextlib import suppress
+from copy import copy
 from typing import Any
 from unittest.mock import patch
 
@@ -108,7 +109,7 @@ class InteractiveTest(OperationsTest):
         insert = "INSERT INTO names (p, name) VALUES ({}, '{}') IF NOT EXISTS".format
         txn = after(self.admin, *(insert(p, p) for p in range(10, 20)))
         self.assertEqual(txn.state[0], 2, "the state has an index")
-        self.assertRaisesRegex(InvalidRequest, "duplicate value", txn.execute, insert(20, 12))
+        self.assertRaisesRegex(InvalidRequest, "duplicate value", copy(txn).execute, insert(20, 12))
         txn.execute("DELETE FROM names WHERE name = '12'")
         txn.execute("DELETE FROM names WHERE p = 13")
         for p, name in ((20, 12), (21, 13)):

@@ -6,6 +6,7 @@ python_suites! { unittest, "needs tests/drivers/install python":
     contention = "tests.operations.test_contention",
     import = "tests.operations.test_import",
     interactive = "tests.operations.test_interactive",
+    large_view_rows = "tests.operations.test_large_view_rows",
     view_bundles = "tests.operations.test_view_bundles",
     manual = "tests.operations.test_manual",
     monitoring = "tests.operations.test_monitoring",

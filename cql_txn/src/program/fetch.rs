@@ -12,7 +12,7 @@ use crate::once::{self, REQUESTS_TABLE};
 use crate::plan::RETAINED_MAX;
 use crate::row::image::CellPosition;
 use crate::row::{Header, Row, Selection, Write, captured, clustering_of, seconds_of};
-use crate::{Allowance, CqlSemantics};
+use crate::{Allowance, BodyKind, CqlSemantics};
 use cql_value::encoding::{put_bytes, put_nullable};
 use protocol::message::ReadOk;
 use protocol::{Blob, Bytes, HEADER, Key, KeyReader, PartitionReader, SOLE_ENTRY, Semantics, Span, Timestamp};
@@ -234,7 +234,7 @@ fn read(
 
 /// See [`Semantics::read_after`]. The execution applies the write to its image, so any write will do.
 pub(crate) fn read_after(body: &Blob, key: &Key, data: &[u8], write: &[u8]) -> Option<Vec<u8>> {
-    if body.kind != crate::BLOB_PROGRAM || key.table == REQUESTS_TABLE {
+    if body.kind != BodyKind::Program.tag() || key.table == REQUESTS_TABLE {
         return None;
     }
     let write = if data.first() == Some(&READ) { captured::effective(write)? } else { &[] };

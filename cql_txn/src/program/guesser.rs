@@ -30,7 +30,7 @@ const COSTLY_BYTES: usize = 128 << 10;
 /// A larger program runs in no convoy.
 const MEMBER_BYTES_MAX: usize = 8 << 10;
 
-const ADVICE: &str = "each changed row is read whole and changes up to two partitions of each view or unique index, so \
+const ADVICE: &str = "each changed row is read, and changes up to two partitions of each view or unique index, so \
                       write or delete fewer rows at a time";
 
 /// What follows the result of a transaction.

@@ -7,8 +7,8 @@ use crate::program::run::Run;
 use crate::program::{Followers, Program, Step, Work, damaged, decode};
 use crate::row::image::CellPosition;
 use crate::row::{Selection, span_of};
-use crate::{Outcome, decode_result, result};
-use cql_schema::{Build, Keyspace, QUOTED_DUPLICATES, Schema, Table};
+use crate::{Outcome, Rejection, decode_result, result};
+use cql_schema::{Build, Keyspace, Schema, Table};
 use cql_value::error::Error;
 use protocol::message::ListKeys;
 use protocol::{Bytes, ClusterVersion, Key, Range, SOLE_ENTRY, Size, SizeLimits, Token, invariant};
@@ -236,7 +236,7 @@ impl Copy {
     fn on_rejected(&mut self, error: Error) {
         if self.batch_rows == 1 && self.may_split && self.piece.is_none() {
             self.piece = Some(Default::default());
-        } else if self.batch_rows == 1 || error.message.starts_with(QUOTED_DUPLICATES) {
+        } else if self.batch_rows == 1 || Rejection::of(&error) == Some(Rejection::BuildDuplicates) {
             self.phase = Phase::Failed(error.message);
         }
         self.batch_rows = self.batch_rows.div_ceil(4);
