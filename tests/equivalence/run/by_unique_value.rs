@@ -29,7 +29,8 @@ impl Run<'_> {
         }
         let row = format!("WHERE {}", self.place.restriction(mutation.partitions, &mutation.rows));
         // An outcome hides the column under its own name. In an interactive transaction, an earlier write may fail this read.
-        let found = self.query(cluster, &format!("SELECT {UNIQUE} AS found FROM {} {row}", self.place.table)).await.ok()?;
+        let found =
+            self.query(cluster, &format!("SELECT {UNIQUE} AS found FROM {} {row}", self.place.table)).await.ok()?;
         let Cell::Value(Some(value)) = found.rows().first()?.first()? else { return None };
         let value = i64::from_be_bytes(value[..].try_into().expect("a bigint"));
         let (before, after) = text.rsplit_once(&row).expect("it has the key");
