@@ -46,7 +46,7 @@ pub(crate) enum Fetch {
     /// The detail is the [`Piece`] of this row that starts here.
     Piece(Bytes, CellPosition),
     /// Another fetch, which copies only these cells of its rows.
-    Only(Box<Fetch>, Selection),
+    Only(Box<Self>, Selection),
 }
 
 /// Some values of a row that is too large for one transaction.

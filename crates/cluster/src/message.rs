@@ -109,6 +109,7 @@ impl Status {
 
 /// A message between agents. It is handled whatever the sender's epoch.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(clippy::large_enum_variant, reason = "nearly every message is a status")]
 pub enum Message {
     /// The sender's state.
     Status(Status),
