@@ -39,10 +39,12 @@ pub struct Local {
 /// The recent duration of one kind of operation.
 #[derive(Debug, Default)]
 pub(super) struct Gauge {
+    /// Whether a cache serves some operations, so that a fast one does not show that the disk has recovered.
+    has_cache: bool,
     counters: Operations,
     /// The time of each recent tick in which operations ended, their number, and their total duration.
     samples: VecDeque<(Micros, u64, Micros)>,
-    /// The first and the last slow observation, if no fast one has followed.
+    /// The first and the last slow observation of the present trouble.
     slow: Option<(Micros, Micros)>,
     /// The age of the oldest operation in flight, without pauses of the process.
     pub(super) oldest: Micros,
@@ -51,6 +53,10 @@ pub(super) struct Gauge {
 }
 
 impl Gauge {
+    pub(super) fn with_cache() -> Self {
+        Self { has_cache: true, ..Self::default() }
+    }
+
     /// Takes the counters of a process that has been `running` since its last pause. A delay above `limit` is slow.
     pub(super) fn sample(&mut self, now: Micros, counters: Operations, running: Micros, limit: Option<Micros>) {
         let count = counters.count.saturating_sub(self.counters.count);
@@ -77,9 +83,10 @@ impl Gauge {
         self.is_slow = exceeds(self.delay);
         if self.is_slow && (has_sample || exceeds(self.oldest)) {
             self.slow = Some((self.slow.map_or(now, |(first, _)| first), now));
-        } else if has_sample || self.slow.is_some_and(|(_, last)| now > last + hold + HOLD_MIN) {
+        } else if (has_sample && !self.has_cache) || self.slow.is_some_and(|(_, last)| now > last + hold + HOLD_MIN) {
             self.slow = None;
         }
+        self.is_slow |= self.has_cache && self.slow.is_some_and(|(_, last)| now <= last + hold);
     }
 
     fn mean(&self) -> Micros {

@@ -95,7 +95,7 @@ impl Detector {
             unreported_pause: Micros(0),
             pauses: Episodes::default(),
             syncs: Gauge::default(),
-            reads: Gauge::default(),
+            reads: Gauge::with_cache(),
             workers: Gauge::default(),
             opinion: Opinion::default(),
             lost: NodeSet::new(),

@@ -157,6 +157,22 @@ fn one_slow_read_is_no_finding() {
 }
 
 #[test]
+fn cached_reads_do_not_hide_a_slow_disk() {
+    let mut cluster = Cluster::new(ClusterVersion::V5);
+    for millis in [100, 0].repeat(3) {
+        let reads = &mut cluster.locals[1].reads;
+        reads.count += 1;
+        reads.total = reads.total + Micros::from_millis(millis);
+        cluster.run(100, &[]);
+        assert_eq!(cluster.detectors[0].suspicions().slow_readers, nodes(&[1]));
+        cluster.run(800, &[]);
+    }
+    assert_eq!(cluster.findings(), [(1, Trouble::SlowReads)]);
+    cluster.run(12_000, &[]);
+    assert!(cluster.is_calm());
+}
+
+#[test]
 fn before_version_5_a_node_sends_no_probe_and_judges_only_itself() {
     let mut cluster = Cluster::new(ClusterVersion::V4);
     cluster.run(5000, &[2]);
