@@ -205,6 +205,9 @@ pub(crate) struct ListsAndSchema {
     has_capture: bool,
     /// Likewise. Only CQL then forms bundles.
     has_programs: bool,
+    /// Whether a write to a captured table needs its flag. For the plain consumer of a mixed run, the stores capture every
+    /// table whatever the schema says, so no coordinator could set it.
+    needs_capture_flag: bool,
     cql: Arc<dyn Semantics>,
     /// An injected bug.
     trusts_sweep_marks: bool,
@@ -222,6 +225,7 @@ impl ListsAndSchema {
             },
             has_capture: founding.has_capture,
             has_programs: founding.catalog.is_some(),
+            needs_capture_flag: founding.has_capture || founding.catalog.is_some() && founding.mix.is_none(),
             trusts_sweep_marks: false,
             cql: match &founding.catalog {
                 Some(catalog) => catalog.semantics(),
@@ -290,7 +294,7 @@ impl Semantics for ListsAndSchema {
 
     fn evades_capture(&self, body: &Blob, keys: &[Key], is_captured: &dyn Fn(TableId) -> bool) -> bool {
         let (language, body) = self.language(body);
-        (self.has_capture || self.has_programs) && language.evades_capture(&body, keys, is_captured)
+        self.needs_capture_flag && language.evades_capture(&body, keys, is_captured)
     }
 
     fn evades_views(&self, body: &Blob, keys: &[Key], generation: &dyn Fn(TableId) -> Option<u32>) -> bool {

@@ -47,6 +47,8 @@ pub(crate) struct Step {
     pub(crate) statement: Rc<Statement>,
     /// What an interactive client has been told.
     pub(crate) seen: Option<Told>,
+    /// Whether the schema then lacked the column that the operator may drop.
+    pub(crate) lacked_column: bool,
 }
 
 /// A result, as far as the reference predicts it.
@@ -161,6 +163,11 @@ impl Statement {
         targets.any(|(_, target)| target.starts_with(base))
     }
 
+    /// Whether its result has all columns of `items`.
+    fn returns_all_columns(&self) -> bool {
+        self.text.split("; ").any(|part| part.starts_with("SELECT * FROM items "))
+    }
+
     fn may_write(&self) -> bool {
         ["INSERT ", "UPDATE ", "DELETE "].iter().any(|verb| self.text.contains(verb))
     }
@@ -169,8 +176,11 @@ impl Statement {
 impl Request {
     /// Several statements make an interactive transaction.
     pub(crate) fn of(texts: impl IntoIterator<Item = String>, has_id: bool) -> Self {
-        let steps =
-            Vec::from_iter(texts.into_iter().map(|text| Step { statement: Rc::new(Statement::new(text)), seen: None }));
+        let steps = Vec::from_iter(texts.into_iter().map(|text| Step {
+            statement: Rc::new(Statement::new(text)),
+            seen: None,
+            lacked_column: false,
+        }));
         let is_interactive = steps.len() > 1;
         Self { steps, is_interactive, has_id: has_id || is_interactive }
     }
@@ -210,6 +220,6 @@ fn index_of(base: &str) -> String {
 }
 
 /// Whether `schema` does not have [`DROPPED`].
-fn lacks_column(schema: &Schema) -> bool {
+pub(crate) fn lacks_column(schema: &Schema) -> bool {
     schema.table(KEYSPACE, BASES[0]).is_none_or(|items| items.column(DROPPED).is_none())
 }

@@ -68,6 +68,8 @@ fn count(operations: &mut Operations, start: u64, end: u64) {
 
 pub(crate) struct Detectors {
     rng: Rng,
+    /// Whether the run has link notifications. The replay of a tape takes those from the tape, so only the seed tells.
+    sees_links: bool,
     hosts: BTreeMap<NodeId, Host>,
     is_ticking: bool,
     active_at: u64,
@@ -80,6 +82,7 @@ impl Detectors {
     pub(super) fn new(seed: u64) -> Self {
         Self {
             rng: stream(seed, 781),
+            sees_links: seed.is_multiple_of(2),
             hosts: BTreeMap::new(),
             is_ticking: false,
             active_at: 0,
@@ -132,7 +135,7 @@ impl World<'_> {
         // Like the ticks of the timekeepers, these are no sign of a livelock.
         self.clocks.events += 1;
         // Without link notifications, a dead peer is merely silent.
-        let connected = self.nodes.iter().filter(|node| node.is_up || self.link_events.is_none());
+        let connected = self.nodes.iter().filter(|node| node.is_up || !self.detectors.sees_links);
         let connected: NodeSet = connected.map(|node| node.id).collect();
         for node in self.options.node_ids() {
             self.tick_detector(node, &connected);

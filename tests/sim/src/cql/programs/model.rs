@@ -96,7 +96,9 @@ impl Tables {
                     && (statement.writes(base) || has_filter && statement.deletes(base))
                     && reference.at(self.as_of(&attempt.followed), time).duplicate(table).is_some()
             };
-            if last.is_success() && step.seen.as_ref().is_some_and(|seen| *seen != last) {
+            // A result without rows differs too if it has other columns.
+            let is_reshaped = statement.returns_all_columns() && step.lacked_column != lacks_column(&attempt.bound);
+            if last.is_success() && step.seen.as_ref().is_some_and(|seen| *seen != last || is_reshaped) {
                 last = Told::Conflict;
             } else if last.is_success() && BASES.iter().any(refuses) {
                 last = Told::Duplicate;

@@ -4,7 +4,7 @@
 use super::super::World;
 use super::ProgramEvent;
 use super::claims::Handle;
-use crate::cql::programs::{Attempt, KEYSPACE, Purpose, Request, Told};
+use crate::cql::programs::{Attempt, KEYSPACE, Purpose, Request, Told, lacks_column};
 use crate::options::TICK;
 use cql_txn::interactive::{Context, Transaction};
 use cql_txn::program::contention::SharedClaims;
@@ -369,7 +369,9 @@ impl World<'_> {
                 return Ok(self.end_request(number, session, Some(result)));
             }
             transaction.record(result);
-            session.request.steps[session.position].seen = Some(told);
+            let step = &mut session.request.steps[session.position];
+            step.seen = Some(told);
+            step.lacked_column = lacks_column(&running.attempt.bound);
         }
         session.state = transaction.encode()?;
         session.position += 1;
