@@ -32,7 +32,7 @@ enum Command {
     Workload(Box<workload::Args>),
     /// Test the protocol in a deterministic simulation with injected faults.
     Sim(crate::sim::Args),
-    /// Show the state of the cluster. Exit code 0: healthy, 1: degraded, 2: no node is reachable.
+    /// Show the state of the cluster. Exit code 0: healthy, 1: degraded, 2: no node is reachable, or an option is wrong.
     Status(crate::status::Args),
     /// Ask one node whether it is ready for clients, as a container's health check. Exit code 1: it is not.
     Health(crate::health::Args),

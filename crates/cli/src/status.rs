@@ -50,7 +50,8 @@ pub(crate) struct Args {
     /// Repeat at this interval until interrupted.
     #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=3600))]
     pub watch: Option<u64>,
-    /// Answer only whether all partitions keep a quorum without this node. Exit with 0 if so, and with 1 if not.
+    /// Answer only whether all partitions keep a quorum without this node. Exit code 0: yes, 1: no, 2: it is no member,
+    /// or no node is reachable.
     #[arg(long, value_name = "NODE", conflicts_with = "watch")]
     pub safe_to_stop: Option<u32>,
     #[command(flatten)]

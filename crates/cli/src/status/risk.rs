@@ -43,8 +43,10 @@ pub(super) fn risk(topology: &Topology, nodes: &[NodeStatus]) -> Risk {
     let before = counts(nodes.len(), [(down, "down"), (idle, "not voting"), (refusing.len(), "out of space")]);
     let has_majority = 2 * able.len() > nodes.len() && nodes.iter().any(|node| node.ready);
     let writes = if has_majority { stopped_writes(topology, factors, &able) } else { "writes".to_owned() };
+    let may_need_several = down > 1 && (has_majority || 2 * (nodes.len() - down + 1) <= nodes.len());
     let text = match (is_stopped, &next[..]) {
         (true, _) if !refusing.is_empty() => format!("{before}{writes} are stopped until a node takes them again"),
+        (true, _) if may_need_several => format!("{before}{writes} are stopped until enough nodes come back"),
         (true, _) if down > 0 => format!("{before}{writes} are stopped until a node comes back"),
         (true, _) if idle > 0 => format!("{before}{writes} are stopped until enough nodes vote"),
         (true, _) => "writes to some partitions are stopped".to_owned(),
@@ -188,6 +190,7 @@ mod tests {
         let one_down = of(3, &[3, 2]);
         assert_eq!(one_down.text, "1 of 3 nodes down: losing node 2 or 3 stops writes");
         assert_eq!(one_down.next, [2, 3]);
+        assert_eq!(of(3, &[]).text, "3 of 3 nodes down: writes are stopped until enough nodes come back");
         let stopped = of(3, &[2]);
         assert!(stopped.is_stopped && stopped.text.contains("writes are stopped"), "{}", stopped.text);
     }

@@ -54,9 +54,9 @@ fn objections(subject: &NodeStatus, nodes: &[NodeStatus], topology: &Topology) -
     } else if is_known {
         return reasons;
     }
-    reasons.extend(others().filter(|node| !node.ready).map(NodeStatus::describe_unready));
+    reasons.extend(nodes.iter().filter(|node| !node.ready).map(NodeStatus::describe_unready));
     for problem in others().filter(|node| node.ready).flat_map(|node| &node.problems) {
-        let is_named = problem.node.is_some_and(|id| others().any(|node| node.id == id && !node.ready));
+        let is_named = problem.node.is_some_and(|id| nodes.iter().any(|node| node.id == id && !node.ready));
         let costs_a_vote =
             [Condition::NodeDown, Condition::NodeHung, Condition::NodeRevoked].iter().any(|kind| problem.is(*kind));
         if costs_a_vote && !is_named && !reasons.contains(&problem.detail) {
