@@ -14,7 +14,7 @@ pub(super) use sessions::answer_of;
 
 use super::{Event, World, stream};
 use crate::checker::Rng;
-use crate::cql::programs::{Attempt, Catalog, KEYSPACE, oracle};
+use crate::cql::programs::{Attempt, BASES, Catalog, KEYSPACE, oracle};
 use crate::options::TICK;
 use cql_txn::Bound;
 use protocol::{ClientOutcome, NodeId, TxnKind};
@@ -254,11 +254,23 @@ impl World<'_> {
         }
         self.check_turns();
         self.await_programs(|world| {
-            let tables = || world.newest_schema().tables().filter(|(keyspace, _)| keyspace.name == KEYSPACE);
-            let divergent = || tables().find_map(|(_, table)| world.divergent_partition(table.id));
+            // A restore may add a table to the keyspace, whose rows are no transaction's writes.
+            let is_own = |table: &&cql_txn::Table| BASES.iter().any(|base| table.name.starts_with(base));
+            let tables = || world.newest_schema().keyspaces[KEYSPACE].tables.values().filter(is_own);
+            let divergent = || tables().find_map(|table| world.divergent_partition(table.id));
             world.unfinished_programs().or_else(|| Some(("T-CONV", divergent()?)))
         });
         self.programs.builders.stop();
+    }
+
+    /// A statement of the operator that was still in flight may have begun a build after [`Self::finish_programs`].
+    pub(super) fn finish_late_builds(&mut self) {
+        while self.options.has_programs && self.ghost.violation.is_none() && self.unfinished_programs().is_some() {
+            self.programs.builders.resume();
+            self.poll_builders();
+            self.finish_programs();
+            self.await_stable();
+        }
     }
 
     pub(super) fn judge_programs(&mut self) {

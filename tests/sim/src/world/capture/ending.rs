@@ -123,7 +123,7 @@ impl World<'_> {
         if self.ghost.violation.is_some() {
             return;
         }
-        let stopped_at = self.capture().history.last_schema_change();
+        let stopped_at = self.capture().history.stopped_at();
         let offered = self.audit().inventory.whole();
         // After a gap, a full backup whose point follows the stop has those changes.
         let Some(last) = offered.within(Span::since(stopped_at)).spans().first().map(|span| span.from) else {

@@ -57,8 +57,11 @@ impl History {
         self.moments().next_back().unwrap_or_default()
     }
 
-    pub(super) fn last_schema_change(&self) -> Hlc {
-        self.writes.keys().rfind(|(_, key)| key.table == SCHEMA_TABLE).map_or(Hlc(0), |(at, _)| at.hlc())
+    /// When the schema has last stopped capturing all tables. The builder of a view may change it later.
+    pub(super) fn stopped_at(&self) -> Hlc {
+        let changes = self.writes.keys().filter(|(_, key)| key.table == SCHEMA_TABLE);
+        let stop = changes.map(|(at, _)| *at).rfind(|at| self.schema_before(*at).feed.captures_all);
+        stop.map_or(Hlc(0), |at| at.hlc())
     }
 
     pub(super) fn has_write_to(&self, key: &Key) -> bool {

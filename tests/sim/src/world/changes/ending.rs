@@ -201,6 +201,7 @@ impl World<'_> {
         self.finish_capture();
         self.finish_programs();
         self.await_stable();
+        self.finish_late_builds();
         self.finish_checks();
         self.check_capture();
         self.changes.is_over = true;

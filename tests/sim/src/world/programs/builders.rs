@@ -35,6 +35,10 @@ impl Builders {
         Self { processes: BTreeMap::new(), rate, rival, last_ticket: 0, is_stopped: false }
     }
 
+    pub(super) fn resume(&mut self) {
+        self.is_stopped = false;
+    }
+
     pub(super) fn stop(&mut self) {
         self.is_stopped = true;
     }
