@@ -70,6 +70,7 @@ impl Tables {
         attempt: &Attempt,
         told: &Told,
         time: i64,
+        abandoned: &BTreeSet<TableId>,
     ) -> Expected {
         reference.redefine(self.as_of(&attempt.bound));
         reference.hide(self.absent_from(&attempt.bound));
@@ -84,7 +85,12 @@ impl Tables {
             let replayed = reference.run(&statement.parsed, &[], time).expect(&statement.text);
             last = Told::Answer(replayed.answer, replayed.branches);
             let refuses = |base: &&str| {
-                let is_checked = match attempt.followed.table(KEYSPACE, &index_of(base)).map(cql_txn::Table::build) {
+                // Other rows may have duplicates once writers leave a dropped index out. Replicas then still take a stale
+                // coordinator's write if it needs no entry of that index.
+                let is_relevant =
+                    |index: &&cql_txn::Table| !abandoned.contains(&index.id) || attempt.has_key_in(index.id);
+                let unique = attempt.followed.table(KEYSPACE, &index_of(base)).filter(is_relevant);
+                let is_checked = match unique.map(cql_txn::Table::build) {
                     Some(Build::Done) => true,
                     Some(Build::Copying { .. }) => *told == Told::Duplicate,
                     _ => false,

@@ -365,7 +365,7 @@ impl Replay<'_> {
         }
         let commits = attempt.is_write && told.is_success();
         let mut after = self.reference.clone();
-        let expected = self.tables.run(&mut after, attempt, told, time);
+        let expected = self.tables.run(&mut after, attempt, told, time, &self.abandoned);
         // Its result need not show what it has read, but its writes may depend on that.
         if commits && let Some(excuse) = self.excuse(txn, member, false) {
             self.counters.add(&format!("programs: excused by {excuse:?}"), 1);
