@@ -93,6 +93,20 @@ fn an_index_of_several_columns_with_a_filter_serves_writes() {
         world.ok(&format!("UPDATE t SET v = {value} WHERE c = 1 AND email = 'A' AND v > 0"));
         assert_eq!(rows(&mut world), "a 0 b 2");
     }
+    let error = world.error("DELETE FROM t WHERE c = 2 AND email = 'b'").message;
+    assert!(error.contains("unique index pair needs exactly WHERE c = ? AND email = ? AND "), "{error}");
+}
+
+#[test]
+fn an_index_that_ignores_case_takes_both_small_sigmas_for_one_letter() {
+    let mut world = world();
+    world.build("CREATE UNIQUE INDEX pair ON t (c, lower(email))");
+    world.ok("INSERT INTO t (p, c, email) VALUES (3, 3, 'ΟΔΟΣ')");
+    for email in ["οδοσ", "οδος"] {
+        let error = world.error(&format!("INSERT INTO t (p, c, email) VALUES (4, 3, '{email}')")).message;
+        assert!(error.contains("duplicate value"), "{error}");
+        assert_eq!(world.rows_of(&format!("SELECT p FROM t WHERE c = 3 AND email = '{email}'")), [["3"]]);
+    }
 }
 
 #[test]

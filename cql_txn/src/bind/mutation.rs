@@ -116,7 +116,10 @@ impl Binder<'_> {
                 || !of.partition_key().iter().all(|column| is_restricted(&column.name)));
         let found = if may_be_lookup { self.unique_row(table, relations)? } else { None };
         let Some(row) = found else {
-            let restricted = self.restrict(table, relations, at)?;
+            let restricted = match self.restrict(table, relations, at) {
+                Err(error) if may_be_lookup => return Err(self.with_index_advice(table, relations, error)),
+                restricted => restricted?,
+            };
             self.check_relations(relations);
             return Ok((restricted, false));
         };

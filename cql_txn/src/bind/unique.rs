@@ -129,6 +129,32 @@ impl<'a> Binder<'a> {
         lookup.map(|lookup| self.indexed_row(table, &lookup)).transpose()
     }
 
+    /// Adds to the `error` of a write what each unique index on one of its restricted columns needs.
+    pub(super) fn with_index_advice(&self, table: usize, relations: &[Relation], mut error: Error) -> Error {
+        let UsedTable { keyspace, table: base, .. } = self.tables[table];
+        for (index, name, definition) in keyspace.unique_indexes_of(base) {
+            let mut needed: Vec<String> = Vec::new();
+            let mut is_meant = false;
+            for (column, _) in definition.columns_in(base) {
+                is_meant |= relations.iter().any(|relation| relation.column.text == column.name);
+                needed.push(format!("{} = ?", cql_value::quote_name(&column.name)));
+            }
+            if !is_meant {
+                continue;
+            }
+            if !definition.filter.is_empty() {
+                needed.push(definition.filter.trim().trim_start_matches("WHERE ").to_owned());
+            }
+            let advice = if index.build() == Build::Done {
+                format!("; unique index {name} needs exactly WHERE {}, and further tests in IF", needed.join(" AND "))
+            } else {
+                format!("; unique index {name} is not built (see accord.view_builds)")
+            };
+            error.message.push_str(&advice);
+        }
+        error
+    }
+
     /// Adds a read of the index, and the key of the row that its entry names.
     fn indexed_row(&mut self, table: usize, lookup: &Lookup<'a, '_>) -> Result<Restricted, Error> {
         let at = lookup.values.first().map(|(_, term, _)| term.at).unwrap_or_default();

@@ -9,6 +9,7 @@ use cql_value::error::{At, Error};
 use cql_value::{Analyzer, Type, partition_component};
 use protocol::{Key, TableId};
 use sha2::{Digest, Sha256};
+use std::borrow::Cow;
 
 /// How many characters of a value a message quotes.
 const SHOWN_MAX: usize = 100;
@@ -23,7 +24,7 @@ pub(crate) struct IndexKey<'t> {
 
 impl<'t> IndexKey<'t> {
     pub(crate) fn push(&mut self, ty: &'t Type, analyzer: Analyzer, value: &[u8]) {
-        ty.put_ordered(&mut self.ordered, &analyzer.apply(value), false);
+        ty.put_ordered(&mut self.ordered, &compared(analyzer, value), false);
         self.types.push(ty);
     }
 
@@ -39,6 +40,18 @@ impl<'t> IndexKey<'t> {
         }
         hash
     }
+}
+
+/// `value` as a unique index compares it. The lower case of Σ depends on its place in a word, so an index that ignores
+/// case takes both forms for one letter.
+fn compared(analyzer: Analyzer, value: &[u8]) -> Cow<'_, [u8]> {
+    let text = analyzer.apply(value);
+    let ignores_case = analyzer.apply(b"A").starts_with(b"a");
+    if !ignores_case {
+        return text;
+    }
+    let folded = String::from_utf8_lossy(&text).replace('ς', "σ");
+    Cow::Owned(folded.into_bytes())
 }
 
 /// `None` if the key is a hash.
@@ -99,7 +112,8 @@ fn sent_values(index: &View, key: &Key, base: TableId, statement: &Statement) ->
         let Some(position) = columns.iter().position(|own| own.id == column.id) else { continue };
         let writes = plan.steps.writes.iter().filter(|write| plan.steps.keys[write.key].table == table);
         let mut constants = writes.filter_map(|write| constant_of(&plan, write, position));
-        if let Some(constant) = constants.find(|constant| column.ty.compare(&analyzer.apply(constant), &value).is_eq())
+        if let Some(constant) =
+            constants.find(|constant| column.ty.compare(&compared(analyzer, constant), &value).is_eq())
         {
             sent.push(format!("{} = {}", columns[position].name, abridged_json(&column.ty, &constant)));
         }
