@@ -143,7 +143,7 @@ impl<'a> Binder<'a> {
                 continue;
             }
             if !definition.filter.is_empty() {
-                needed.push(definition.filter.trim().trim_start_matches("WHERE ").to_owned());
+                needed.push(definition.filter.to_owned());
             }
             let advice = if index.build() == Build::Done {
                 format!("; unique index {name} needs exactly WHERE {}, and further tests in IF", needed.join(" AND "))
