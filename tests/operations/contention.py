@@ -1,6 +1,7 @@
 """Clients that contend for the same rows through all nodes, for a test and a benchmark."""
 
 import itertools
+import socket
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -75,6 +76,8 @@ class Contenders:
             port=nodes.client_port(1),
             connect_timeout=TIMEOUT_S,
             control_connection_timeout=TIMEOUT_S,
+            # Otherwise a request may wait 40 ms for the acknowledgement of one that waits for its turn.
+            sockopts=[(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)],
             execution_profiles={EXEC_PROFILE_DEFAULT: profile},
         )
         self.session = stack.enter_context(cluster).connect("k", wait_for_all_pools=True)

@@ -112,18 +112,33 @@ impl Crowd {
     }
 }
 
+fn assert_few_wrong_guesses(nodes: u32, has_views: bool, texts: Texts) {
+    let mut crowd = Crowd::new(nodes, has_views, &[(64, texts)]);
+    crowd.run(4);
+    let successes: u64 = crowd.clients.iter().map(|client| client.successes).sum();
+    let [misses, convoys] = ["miss", "convoy"].map(|event| crowd.count(event));
+    crowd.judge();
+    assert!(misses <= 2 * successes && convoys > 0, "{misses} misses for {successes}, in {convoys} convoys");
+}
+
 #[test]
-fn the_writers_of_one_row_run_in_convoys_with_few_wrong_guesses() {
-    let cases: [(u32, bool, Texts); 4] =
-        [(3, true, changes_keys), (3, true, numbers_row), (3, false, numbers_partition), (5, true, changes_keys)];
-    for (nodes, has_views, texts) in cases {
-        let mut crowd = Crowd::new(nodes, has_views, &[(64, texts)]);
-        crowd.run(4);
-        let successes: u64 = crowd.clients.iter().map(|client| client.successes).sum();
-        let [misses, convoys] = ["miss", "convoy"].map(|event| crowd.count(event));
-        crowd.judge();
-        assert!(misses <= 2 * successes && convoys > 0, "{:?}: {misses} misses for {successes}", texts(0));
-    }
+fn changes_of_one_key_run_in_convoys() {
+    assert_few_wrong_guesses(3, true, changes_keys);
+}
+
+#[test]
+fn changes_of_one_key_run_in_convoys_across_shards() {
+    assert_few_wrong_guesses(5, true, changes_keys);
+}
+
+#[test]
+fn rows_are_numbered_in_convoys() {
+    assert_few_wrong_guesses(3, true, numbers_row);
+}
+
+#[test]
+fn partitions_are_numbered_in_convoys() {
+    assert_few_wrong_guesses(3, false, numbers_partition);
 }
 
 #[test]
