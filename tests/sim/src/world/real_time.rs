@@ -38,6 +38,8 @@ impl World<'_> {
     }
 
     pub(super) fn note_request(&mut self, node: NodeId, request: Timed) {
+        // A slow clock that drifts forward lags less by the time of the answer.
+        self.note_clock_lag();
         let state = &self.nodes[node.0 as usize - 1];
         let mut sent_at = state.true_time(self.time);
         if state.keeper.as_ref().is_some_and(|keeper| keeper.status().is_waiting || keeper.status().is_behind) {
