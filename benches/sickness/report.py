@@ -32,7 +32,7 @@ def trial_row(name: str, database: str, trial: Trial) -> str:
     cells = [f"{getattr(trial.sick, it):{form}} ({getattr(trial.healthy, it):{form}})" for it, form in formats.items()]
     diagnosis = "not named" if database == "accordd" and FAULTS[name].diagnosis else ""
     if trial.diagnosis:
-        diagnosis = "after {:.0f} s: {}".format(*trial.diagnosis)
+        diagnosis = f"after {trial.diagnosis[0]:.0f} s"
     return markdown.row(FAULTS[name].title, database, *cells, diagnosis)
 
 
