@@ -23,6 +23,7 @@ mod once;
 mod paging;
 mod references;
 mod replayed;
+mod rival_builders;
 mod roles;
 mod search;
 mod simple_bank;

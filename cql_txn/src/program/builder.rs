@@ -276,9 +276,9 @@ impl Job {
         protocol::invariant!(self.stage == Stage::Copying, "no row is copied before all writers know the view");
         let stored = view.build();
         // Another node may have got further.
-        self.copy.take_if(|copy| copy.reached() < stored);
+        self.copy.take_if(|copy| copy.is_behind(&stored));
         let copy = self.copy.get_or_insert_with(|| Copy::after(&stored));
-        protocol::invariant!(copy.reached() >= stored, "the progress of a build never falls");
+        protocol::invariant!(!copy.is_behind(&stored), "the progress of a build never falls");
         if now >= self.reported_at + REPORT_PERIOD && copy.reached() > stored {
             self.reported_at = now;
             return Progress::Reached(copy.reached());

@@ -76,10 +76,20 @@ impl Copy {
 
     /// The progress from which another node can go on.
     pub(super) fn reached(&self) -> Build {
+        Build::Copying { through: self.through(), rows: self.rows }
+    }
+
+    /// Whether another node has copied further partitions. More rows do not count: two nodes in one wide partition would
+    /// send each other back to its start for ever.
+    pub(super) fn is_behind(&self, stored: &Build) -> bool {
+        matches!(stored, Build::Copying { through, .. } if *through > self.through())
+    }
+
+    fn through(&self) -> Option<Token> {
         // Several partitions may have one token.
         let next = self.pending.front().map(|(key, _)| key).or(self.listed_through.as_ref());
         let through = next.and_then(|key| key.routing.token.0.checked_sub(1)).map(Token);
-        Build::Copying { through: through.max(self.start), rows: self.rows }
+        through.max(self.start)
     }
 
     pub(super) fn next(

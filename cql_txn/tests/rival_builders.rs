@@ -1,0 +1,34 @@
+//! Two nodes build one view, because each takes the other for down.
+
+use crate::world::World;
+use cql_txn::Build;
+use cql_txn::program::{BuildTask, Builder, TaskResult};
+use protocol::Micros;
+use protocol::message::KeysListed;
+
+#[test]
+fn two_builders_get_through_a_partition_that_takes_several_reports() {
+    let mut world = World::new();
+    world.ok("CREATE TABLE wide (p int, c int, g int, PRIMARY KEY (p, c))");
+    for c in 0..100 {
+        world.ok(&format!("INSERT INTO wide (p, c, g) VALUES (1, {c}, 7)"));
+    }
+    world.ok("CREATE MATERIALIZED VIEW by_g AS SELECT * FROM wide \
+              WHERE g IS NOT NULL AND p IS NOT NULL AND c IS NOT NULL PRIMARY KEY (g, p, c)");
+    let mut builders = [u64::MAX; 2].map(Builder::new);
+    for step in 0..100 {
+        // A report is due at every step, and after each it is the other's turn.
+        let now = Micros::from_secs(5 * step);
+        let schema = world.schema();
+        let builder = &mut builders[usize::from(schema.version.is_multiple_of(2))];
+        builder.set_cluster_version(world.version);
+        let result = match builder.poll(now, &schema, &|_, _| true) {
+            Some(BuildTask::List(list)) => TaskResult::Listed(KeysListed::of(world.rows.keys(), &list)),
+            Some(BuildTask::Transact(bound)) => TaskResult::Executed(world.run_body(&bound.keys, &bound.body)),
+            None => break,
+        };
+        builder.on_result(now, result);
+    }
+    assert_eq!(world.schema().table("bank", "by_g").unwrap().build(), Build::Done);
+    assert_eq!(world.rows_of("SELECT c FROM by_g WHERE g = 7").len(), 100);
+}
