@@ -4,6 +4,7 @@ mod aside;
 mod feed;
 mod handshake;
 mod interactive;
+mod language;
 mod old_helpers;
 mod old_time;
 mod quorum;
@@ -16,7 +17,6 @@ mod view_build;
 pub(crate) use old_helpers::LOST_STATE;
 pub(crate) use retry::Progress;
 
-use crate::backend::NewTxn;
 use crate::batch::Batch;
 use crate::client_metadata::ClientMetadata;
 use crate::clients::Client;
@@ -25,24 +25,22 @@ use crate::error::Error;
 use crate::heavy;
 use crate::load::Weight;
 use crate::local_reply::LocalReply;
-use crate::members::fit_replication;
 use crate::outbox::{Outbox, Subscriptions};
 use crate::payload::RequestOptions;
-use crate::reply::{Reply, ReplyOptions, not_applied};
+use crate::reply::{Reply, ReplyOptions};
 use crate::request::{Parameters, Request};
 use crate::response::{Metadata, put_prepared, put_set_keyspace, put_void};
-use crate::scan;
 use crate::security::{login, role_statement};
 use crate::server::{Server, size_of_values};
 use crate::statement::{Plan, Statement, Target};
 use crate::statistics::Meter;
 use crate::system::is_system_keyspace;
 use access::{Lapse, User};
-use cql_txn::roles::{Command, RoleStatement};
-use cql_txn::{Ddl, Once, Paging, ScanStep, Schema, Storage, Value};
+use cql_txn::roles::RoleStatement;
+use cql_txn::{Once, Schema, Storage, Value};
 use cql_wire::compression::Compression;
 use handshake::{Stage, put_supported};
-use protocol::{ClusterVersion, TxnKind};
+use protocol::TxnKind;
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -98,19 +96,10 @@ const INLINE_PLAN_BYTES: usize = 512 << 10;
 /// A statement of this estimated size counts with each request, which may be the last to hold it.
 const HEAVY_STATEMENT_BYTES: usize = 16 << 10;
 
-/// What each partition of a request takes in memory besides its part of the body.
-const KEY_BYTES: usize = 128;
-
 const EVENT_TYPES: &[&str] = &["TOPOLOGY_CHANGE", "STATUS_CHANGE", "SCHEMA_CHANGE"];
 
 /// A client cannot choose the time of a statement, because replicas purge expired values by the cluster's time.
 const NOW_IS_IGNORED: &str = "now_in_seconds is ignored: TTLs start and expire by the time of the cluster";
-
-/// A USING TIMESTAMP that is older by this many microseconds belongs to a copy or a replay, and not to a slow clock.
-const LATE_AFTER: i64 = 10_000_000;
-
-const LATE_WRITE: &str = "this write has an old USING TIMESTAMP and may bring deleted data back, because the table \
-                          does not retain a DELETE without that clause; set keep_deletions = true on the table";
 
 impl Session {
     pub(crate) fn new(server: Rc<Server>, outbox: Rc<Outbox>, address: SocketAddr, is_tls: bool) -> Self {
@@ -356,116 +345,7 @@ impl Session {
             Plan::Language(prepared) if !self.is_schema_current && prepared.storage() != Storage::Hardened => {
                 Err(self.stale_schema())
             }
-            Plan::Language(prepared) => {
-                let mut binding = self.ready_binding();
-                let is_inline = binding.is_none() && statement.ddl().is_none();
-                if is_inline && prepared.is_costly(statement.text().len() + size_of_values(values)) {
-                    return Err(self.bind_aside(statement));
-                }
-                self.queue_if_long(statement, values)?;
-                let version = || self.server.backend().cluster_version();
-                let nodes = || self.server.backend().nodes();
-                let allows_missing = self.server.config().allows_missing_replicas;
-                let fitted = fit_replication(prepared, schema, allows_missing, version, nodes)?;
-                let prepared = fitted.as_ref().map_or(&**prepared, |fitted| &fitted.prepared);
-                let quorum = self.quorum_options(prepared, parameters, manner.asked)?;
-                let begin = |kind, bytes| {
-                    let mut reply = self.reply(statement, manner, kind, bytes)?;
-                    if let Some(warning) = fitted.as_ref().and_then(|fitted| fitted.warning.clone()) {
-                        reply.warn(warning);
-                    }
-                    prepared.warn_of_differences(values, |warning| reply.warn(warning.to_owned()));
-                    if parameters.sets_now {
-                        reply.warn(NOW_IS_IGNORED.to_owned());
-                    }
-                    Ok::<_, Error>(self.outside_accord(reply, prepared, quorum))
-                };
-                let moment = prepared.needs_moment().then(|| self.server.moment());
-                let version = self.server.backend().cluster_version();
-                let bytes_max = self.server.config().result_max_bytes;
-                let paging = Paging { page: parameters.page, text: statement.text(), bytes_max };
-                let scan = match &mut binding {
-                    Some(binding) => binding.scan.take(),
-                    None => prepared.scan(values, moment.as_ref(), schema, paging, version)?,
-                };
-                let scan = match scan {
-                    Some(scan) if !scan.is_attempting() => {
-                        let reply = begin(TxnKind::Read, size_of_values(values) + scan.memory())?;
-                        scan::begin(Rc::clone(&self.server), Arc::clone(statement), reply, scan);
-                        return Ok(());
-                    }
-                    None if parameters.page.state.is_some() => return Err(no_page()),
-                    scan => scan,
-                };
-                let wants_trace = manner.asked.trace || manner.asked.session;
-                // Skip the early refusal for a traced request, which needs the coordinator's details, and on a stopping
-                // node, which gives another reason.
-                let takes_long_way = wants_trace || self.server.is_stopping() || quorum.is_some();
-                if !takes_long_way && let Some((reason, text)) = self.server.backend().refuses_all() {
-                    return Err(not_applied(reason, text));
-                }
-                let txn_max = self.server.txn_max();
-                if let Some(mut scan) = scan.map(|scan| scan.within(txn_max))
-                    && let ScanStep::Attempt(bound) = scan.step(prepared, schema)?
-                {
-                    self.server.check_size(&bound)?;
-                    let reply = begin(bound.kind, bound.body.bytes.len() + KEY_BYTES * bound.keys.len())?;
-                    scan::attempt(&self.server, Arc::clone(statement), reply, scan, bound);
-                    return Ok(());
-                }
-                let inline_max = txn_max.min(INLINE_PLAN_BYTES);
-                let mut bound = match binding.and_then(|binding| binding.bound) {
-                    Some(bound) => bound,
-                    None => match prepared.bind_within(values, moment.as_ref(), schema, version, inline_max) {
-                        Err(error) if is_inline && cql_txn::is_plan_too_large(&error) => {
-                            return Err(self.bind_aside(statement));
-                        }
-                        bound => bound?,
-                    },
-                };
-                if let Some(request_id) = manner.asked.request_id {
-                    bound = bound.once(&self.once(request_id, statement, values))?;
-                }
-                self.server.check_size(&bound)?;
-                let ddl = crate::version1::with_side_effects(statement.ddl(), version);
-                // Also without logins: grants that survived a DROP would apply to the next table of that name.
-                if ddl.is_some_and(Ddl::changes_grants) {
-                    bound = Command::Ddl(self.outbox.actor().cloned(), bound.body).bind(schema.largest_group);
-                }
-                let timed_drop = self.timed_drop(prepared, schema);
-                let follower_change = ddl.map_or(Ok(None), |ddl| self.follower_change(ddl, schema))?;
-                let mut reply = begin(bound.kind, bound.body.bytes.len() + KEY_BYTES * bound.keys.len())?;
-                reply.projection = bound.projection.take();
-                for warning in statement.ddl().map(Ddl::warnings).unwrap_or_default() {
-                    reply.warn(warning);
-                }
-                if let Some(warning) = statement.ddl().and_then(|ddl| ddl.feed_warning(schema, version)) {
-                    reply.warn(warning);
-                }
-                if version >= ClusterVersion::V3 && bound.oldest_unguarded.is_some_and(|at| self.is_late(at)) {
-                    reply.warn(LATE_WRITE.to_owned());
-                }
-                if let Some(result) = &bound.immediate_result {
-                    reply.deliver_admitted(result);
-                    return Ok(());
-                }
-                if let Some(program) = bound.program {
-                    crate::guessing::begin(Rc::clone(&self.server), reply, *program, prepared.schema_version());
-                    return Ok(());
-                }
-                let leaves_quorum = ddl.and_then(|ddl| ddl.leaves_quorum(schema));
-                let txn = NewTxn { leaves_quorum, ..reply.txn(bound) };
-                if let Some(follower_change) = follower_change {
-                    follower_change.submit(reply, txn);
-                    return Ok(());
-                }
-                if let Some(timed_drop) = timed_drop {
-                    timed_drop.submit(reply, txn);
-                    return Ok(());
-                }
-                reply.origin().submit(txn, move |answer, txn_trace| reply.deliver(answer, txn_trace));
-                Ok(())
-            }
+            Plan::Language(prepared) => self.run_language(statement, prepared, schema, values, parameters, manner),
         }
     }
 
@@ -477,10 +357,6 @@ impl Session {
     fn once(&self, request_id: [u8; 16], statement: &Statement, values: &[Value<'_>]) -> Once {
         let retention = self.server.config().outcome_retention.as_secs().try_into().unwrap_or(u32::MAX);
         Once { request_id, statement: statement.id_with(values, self.outbox.actor()), retention }
-    }
-
-    fn is_late(&self, timestamp: i64) -> bool {
-        timestamp.saturating_add(LATE_AFTER) < self.server.backend().now_us().cast_signed()
     }
 
     /// Admits a request that holds `bytes`, and creates its pending response.

@@ -1,0 +1,208 @@
+//! Starts a statement on user tables, or DDL: as a scan, a program or one transaction.
+
+use super::aside::Binding;
+use super::{INLINE_PLAN_BYTES, NOW_IS_IGNORED, Session, no_page};
+use crate::backend::{NewTxn, QuorumOptions};
+use crate::error::Error;
+use crate::members::fit_replication;
+use crate::reply::{Reply, ReplyOptions, not_applied};
+use crate::request::Parameters;
+use crate::scan;
+use crate::server::size_of_values;
+use crate::statement::Statement;
+use cql_txn::roles::Command;
+use cql_txn::{Bound, Ddl, Moment, Paging, Prepared, ScanStep, Schema, Value};
+use protocol::{ClusterVersion, TxnKind};
+use std::rc::Rc;
+use std::sync::Arc;
+
+/// What each partition of a request takes in memory besides its part of the body.
+const KEY_BYTES: usize = 128;
+
+/// A USING TIMESTAMP that is older by this many microseconds belongs to a copy or a replay, and not to a slow clock.
+const LATE_AFTER: i64 = 10_000_000;
+
+const LATE_WRITE: &str = "this write has an old USING TIMESTAMP and may bring deleted data back, because the table \
+                          does not retain a DELETE without that clause; set keep_deletions = true on the table";
+
+/// One execution of a statement, before it is admitted.
+struct Execution<'a, 'request> {
+    statement: &'a Arc<Statement>,
+    prepared: &'a Prepared,
+    schema: &'a Schema,
+    values: &'a [Value<'a>],
+    parameters: &'a Parameters<'request>,
+    manner: ReplyOptions,
+    /// Present if the statement does not go through Accord.
+    quorum: Option<QuorumOptions>,
+    /// What the cluster lacks for the replication that the statement sets.
+    replication_warning: Option<&'a str>,
+    moment: Option<Moment>,
+    version: ClusterVersion,
+    /// Whether the binding may still be left to another thread.
+    may_bind_aside: bool,
+}
+
+fn memory_of(bound: &Bound) -> usize {
+    bound.body.bytes.len() + KEY_BYTES * bound.keys.len()
+}
+
+impl Session {
+    pub(super) fn run_language(
+        &mut self,
+        statement: &Arc<Statement>,
+        prepared: &Prepared,
+        schema: &Schema,
+        values: &[Value<'_>],
+        parameters: &Parameters<'_>,
+        manner: ReplyOptions,
+    ) -> Result<(), Error> {
+        let binding = self.ready_binding();
+        let may_bind_aside = binding.is_none() && statement.ddl().is_none();
+        if may_bind_aside && prepared.is_costly(statement.text().len() + size_of_values(values)) {
+            return Err(self.bind_aside(statement));
+        }
+        self.queue_if_long(statement, values)?;
+        let version = || self.server.backend().cluster_version();
+        let nodes = || self.server.backend().nodes();
+        let allows_missing = self.server.config().allows_missing_replicas;
+        let fitted = fit_replication(prepared, schema, allows_missing, version, nodes)?;
+        let prepared = fitted.as_ref().map_or(prepared, |fitted| &fitted.prepared);
+        let execution = Execution {
+            statement,
+            prepared,
+            schema,
+            values,
+            parameters,
+            manner,
+            quorum: self.quorum_options(prepared, parameters, manner.asked)?,
+            replication_warning: fitted.as_ref().and_then(|fitted| fitted.warning.as_deref()),
+            moment: prepared.needs_moment().then(|| self.server.moment()),
+            version: self.server.backend().cluster_version(),
+            may_bind_aside,
+        };
+        self.scan_or_submit(&execution, binding)
+    }
+
+    fn scan_or_submit(&self, execution: &Execution<'_, '_>, mut binding: Option<Box<Binding>>) -> Result<(), Error> {
+        let &Execution { statement, prepared, schema, values, parameters, version, .. } = execution;
+        let bytes_max = self.server.config().result_max_bytes;
+        let paging = Paging { page: parameters.page, text: statement.text(), bytes_max };
+        let scan = match &mut binding {
+            Some(binding) => binding.scan.take(),
+            None => prepared.scan(values, execution.moment.as_ref(), schema, paging, version)?,
+        };
+        let scan = match scan {
+            Some(scan) if !scan.is_attempting() => {
+                let reply = self.admit_execution(execution, TxnKind::Read, size_of_values(values) + scan.memory())?;
+                scan::begin(Rc::clone(&self.server), Arc::clone(statement), reply, scan);
+                return Ok(());
+            }
+            None if parameters.page.state.is_some() => return Err(no_page()),
+            scan => scan,
+        };
+        self.refuse_early(execution)?;
+        if let Some(mut scan) = scan.map(|scan| scan.within(self.server.txn_max()))
+            && let ScanStep::Attempt(bound) = scan.step(prepared, schema)?
+        {
+            self.server.check_size(&bound)?;
+            let reply = self.admit_execution(execution, bound.kind, memory_of(&bound))?;
+            scan::attempt(&self.server, Arc::clone(statement), reply, scan, bound);
+            return Ok(());
+        }
+        let bound = match binding.and_then(|binding| binding.bound) {
+            Some(bound) => bound,
+            None => self.bind_inline(execution)?,
+        };
+        self.submit_bound(execution, bound)
+    }
+
+    /// Fails if the node refuses every transaction, which saves binding this one.
+    fn refuse_early(&self, execution: &Execution<'_, '_>) -> Result<(), Error> {
+        let wants_trace = execution.manner.asked.trace || execution.manner.asked.session;
+        // Skip the early refusal for a traced request, which needs the coordinator's details, and on a stopping
+        // node, which gives another reason.
+        let takes_long_way = wants_trace || self.server.is_stopping() || execution.quorum.is_some();
+        if !takes_long_way && let Some((reason, text)) = self.server.backend().refuses_all() {
+            return Err(not_applied(reason, text));
+        }
+        Ok(())
+    }
+
+    #[inline]
+    fn bind_inline(&self, execution: &Execution<'_, '_>) -> Result<Bound, Error> {
+        let &Execution { statement, prepared, schema, values, version, may_bind_aside, .. } = execution;
+        let inline_max = self.server.txn_max().min(INLINE_PLAN_BYTES);
+        match prepared.bind_within(values, execution.moment.as_ref(), schema, version, inline_max) {
+            Err(error) if may_bind_aside && cql_txn::is_plan_too_large(&error) => Err(self.bind_aside(statement)),
+            bound => Ok(bound?),
+        }
+    }
+
+    #[inline]
+    fn submit_bound(&self, execution: &Execution<'_, '_>, mut bound: Bound) -> Result<(), Error> {
+        let &Execution { statement, prepared, schema, values, manner, version, .. } = execution;
+        if let Some(request_id) = manner.asked.request_id {
+            bound = bound.once(&self.once(request_id, statement, values))?;
+        }
+        self.server.check_size(&bound)?;
+        let ddl = crate::version1::with_side_effects(statement.ddl(), version);
+        // Also without logins: grants that survived a DROP would apply to the next table of that name.
+        if ddl.is_some_and(Ddl::changes_grants) {
+            bound = Command::Ddl(self.outbox.actor().cloned(), bound.body).bind(schema.largest_group);
+        }
+        let timed_drop = self.timed_drop(prepared, schema);
+        let follower_change = ddl.map_or(Ok(None), |ddl| self.follower_change(ddl, schema))?;
+        let mut reply = self.admit_execution(execution, bound.kind, memory_of(&bound))?;
+        reply.projection = bound.projection.take();
+        self.warn_of_effects(execution, &bound, &mut reply);
+        if let Some(result) = &bound.immediate_result {
+            reply.deliver_admitted(result);
+            return Ok(());
+        }
+        if let Some(program) = bound.program {
+            crate::guessing::begin(Rc::clone(&self.server), reply, *program, prepared.schema_version());
+            return Ok(());
+        }
+        let leaves_quorum = ddl.and_then(|ddl| ddl.leaves_quorum(schema));
+        let txn = NewTxn { leaves_quorum, ..reply.txn(bound) };
+        if let Some(follower_change) = follower_change {
+            follower_change.submit(reply, txn);
+        } else if let Some(timed_drop) = timed_drop {
+            timed_drop.submit(reply, txn);
+        } else {
+            reply.origin().submit(txn, move |answer, txn_trace| reply.deliver(answer, txn_trace));
+        }
+        Ok(())
+    }
+
+    /// Admits a request that holds `bytes`, and creates its response with the warnings that its text and values earn.
+    fn admit_execution(&self, execution: &Execution<'_, '_>, kind: TxnKind, bytes: usize) -> Result<Reply, Error> {
+        let mut reply = self.reply(execution.statement, execution.manner, kind, bytes)?;
+        if let Some(warning) = execution.replication_warning {
+            reply.warn(warning.to_owned());
+        }
+        execution.prepared.warn_of_differences(execution.values, |warning| reply.warn(warning.to_owned()));
+        if execution.parameters.sets_now {
+            reply.warn(NOW_IS_IGNORED.to_owned());
+        }
+        Ok(self.outside_accord(reply, execution.prepared, execution.quorum))
+    }
+
+    fn warn_of_effects(&self, execution: &Execution<'_, '_>, bound: &Bound, reply: &mut Reply) {
+        let &Execution { statement, schema, version, .. } = execution;
+        for warning in statement.ddl().map(Ddl::warnings).unwrap_or_default() {
+            reply.warn(warning);
+        }
+        if let Some(warning) = statement.ddl().and_then(|ddl| ddl.feed_warning(schema, version)) {
+            reply.warn(warning);
+        }
+        if version >= ClusterVersion::V3 && bound.oldest_unguarded.is_some_and(|at| self.is_late(at)) {
+            reply.warn(LATE_WRITE.to_owned());
+        }
+    }
+
+    fn is_late(&self, timestamp: i64) -> bool {
+        timestamp.saturating_add(LATE_AFTER) < self.server.backend().now_us().cast_signed()
+    }
+}
