@@ -164,6 +164,40 @@ const PURE: [&str; 15] = [
     "sim",
 ];
 
+/// The modules of `crates/node`. Each may use only those before it.
+const NODE_MODULES: &[&str] = &[
+    "error",
+    "lock",
+    "entropy",
+    "failpoint",
+    "logging",
+    "memory",
+    "clock",
+    "keys",
+    "links",
+    "setup",
+    "counters",
+    "schema",
+    "storage",
+    "peers",
+    "health",
+    "quorum_service",
+    "workers",
+    "clients",
+    "topology",
+    "views",
+    "mode_change",
+    "feeds",
+    "checks",
+    "backups",
+    "observability",
+    "inbound",
+    "startup",
+];
+
+/// What every module of `crates/node` may take from its root. The other exports would hide their modules.
+const NODE_ROOT_ITEMS: &[&str] = &["Boxed", "Error", "Fatal", "LANGUAGE", "stop_process"];
+
 /// Maximum length of a source file, excluding its test module.
 const LINES_MAX: usize = 600;
 
@@ -274,6 +308,46 @@ fn crates_have_only_allowed_dependencies() {
         }
     }
     assert_none(&found, "dependencies missing from ALLOWED_DEPENDENCIES");
+}
+
+/// The first name of each path that follows `prefix` in `text`, also in a group of imports.
+fn names_after<'a>(text: &'a str, prefix: &str) -> Vec<&'a str> {
+    let mut names = Vec::new();
+    for rest in text.split(prefix).skip(1) {
+        let paths = match rest.strip_prefix('{').and_then(|group| group.split_once("};")) {
+            Some((group, _)) => group.split(',').collect(),
+            None => vec![rest],
+        };
+        for path in paths {
+            names.extend(path.split(|c: char| !c.is_alphanumeric() && c != '_').find(|name| !name.is_empty()));
+        }
+    }
+    names
+}
+
+#[test]
+fn the_modules_of_the_node_use_only_earlier_ones() {
+    let dir = crate_dir("node").join("src");
+    let mut found = Vec::new();
+    for path in files(&dir, ".rs") {
+        let name = path.strip_prefix(&dir).expect("it is below").to_string_lossy().into_owned();
+        let modules = Vec::from_iter(name.trim_end_matches(".rs").split('/').filter(|part| *part != "mod"));
+        if ["lib", "startup"].contains(&modules[0]) {
+            continue;
+        }
+        let rank = NODE_MODULES.iter().position(|module| *module == modules[0]);
+        let allowed = &NODE_MODULES[..=rank.unwrap_or_else(|| panic!("NODE_MODULES lacks the module of {name}"))];
+        let text = read(&path);
+        let text: String = code(&text).map(|(_, line)| line).take_while(|line| *line != "mod tests {").collect();
+        for prefix in ["crate::".to_owned(), "super::".repeat(modules.len())] {
+            for used in names_after(&text, &prefix) {
+                if !allowed.contains(&used) && !NODE_ROOT_ITEMS.contains(&used) {
+                    found.push(format!("{name}: {used}"));
+                }
+            }
+        }
+    }
+    assert_none(&found, "these files use a later module of NODE_MODULES; pass a handle or a callback from `startup`");
 }
 
 #[test]

@@ -2,7 +2,11 @@
 
 pub(crate) mod schedule;
 
-use crate::clients::backend::NodeBackend;
+use crate::feeds::Feeds;
+use crate::peers::ClusterView;
+use crate::schema::board::SchemaBoard;
+use crate::topology::TopologyService;
+use crate::workers::Worker;
 use check::wire::{PREFIX, Reply, Request};
 use check::{Check, Limits, Record, Report, Task};
 use cql_server::{Answer, Caller, NewTxn};
@@ -11,6 +15,7 @@ use protocol::{ClusterVersion, Hlc, Micros};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep};
@@ -31,35 +36,41 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 type Session = Rc<RefCell<(Reply, Instant)>>;
 
 /// The state of a node's checks. It lives on the node's thread.
-#[derive(Default)]
 pub(crate) struct Checks {
+    pub(crate) view: Arc<ClusterView>,
+    pub(crate) worker: Rc<Worker>,
+    pub(crate) schema: Rc<SchemaBoard>,
+    pub(crate) topology: Rc<TopologyService>,
+    pub(crate) feeds: Rc<Feeds>,
+    /// Returns the reason if the node is not ready for clients.
+    pub(crate) not_ready: Box<dyn Fn() -> Option<String>>,
     /// By the number of the command's connection.
-    sessions: RefCell<BTreeMap<u64, Session>>,
+    pub(crate) sessions: RefCell<BTreeMap<u64, Session>>,
     pub(crate) record: RefCell<Record>,
 }
 
 /// Answers a request that starts with the prefix's kind.
-pub(crate) fn relay(node: &Rc<NodeBackend>, request: &[u8], caller: &Caller) -> Vec<u8> {
-    node.checks.sessions.borrow_mut().retain(|_, session| session.borrow().1.elapsed() < SILENCE_MAX);
+pub(crate) fn relay(checks: &Rc<Checks>, request: &[u8], caller: &Caller) -> Vec<u8> {
+    checks.sessions.borrow_mut().retain(|_, session| session.borrow().1.elapsed() < SILENCE_MAX);
     let reply = match request.strip_prefix(&PREFIX).and_then(cluster::decode) {
         None => Reply::Refused("the request is malformed, or from another version of accordd".to_owned()),
-        Some(Request::Poll) if caller.is_operator => poll(node, caller),
+        Some(Request::Poll) if caller.is_operator => poll(checks, caller),
         Some(Request::Start { scopes, rate, timeout_ms }) if caller.is_operator => {
             let limits =
-                Limits::new(rate.unwrap_or(node.view.config.check.rate), Micros::from_millis(timeout_ms.into()));
-            start(node, &scopes, limits, caller)
+                Limits::new(rate.unwrap_or(checks.view.config.check.rate), Micros::from_millis(timeout_ms.into()));
+            start(checks, &scopes, limits, caller)
         }
         Some(_) => {
             let why = "only a superuser may check the replicas";
-            node.view.security.audit_operation(caller, "check", Some(why));
+            checks.view.security.audit_operation(caller, "check", Some(why));
             Reply::Refused(why.to_owned())
         }
     };
     cluster::encode(&PREFIX, &reply)
 }
 
-fn poll(node: &NodeBackend, caller: &Caller) -> Reply {
-    let mut sessions = node.checks.sessions.borrow_mut();
+fn poll(checks: &Checks, caller: &Caller) -> Reply {
+    let mut sessions = checks.sessions.borrow_mut();
     let Some(session) = sessions.get(&caller.connection) else {
         return Reply::Unavailable("the node has cancelled the check, because the command was silent".to_owned());
     };
@@ -72,68 +83,69 @@ fn poll(node: &NodeBackend, caller: &Caller) -> Reply {
 }
 
 /// Why the node cannot run a check now.
-fn objection(node: &NodeBackend) -> Option<String> {
-    if *node.view.cluster_version.borrow() < ClusterVersion::V5 {
+fn objection(checks: &Checks) -> Option<String> {
+    if *checks.view.cluster_version.borrow() < ClusterVersion::V5 {
         return Some("a check needs cluster version 5; start or upgrade all nodes first".to_owned());
     }
     // With an old schema or time, the check would leave tables or values out.
-    node.not_ready()
+    (checks.not_ready)()
 }
 
-fn start(node: &Rc<NodeBackend>, scopes: &[String], limits: Limits, caller: &Caller) -> Reply {
-    if let Some(why) = objection(node) {
+fn start(checks: &Rc<Checks>, scopes: &[String], limits: Limits, caller: &Caller) -> Reply {
+    if let Some(why) = objection(checks) {
         return Reply::Unavailable(why);
     }
-    let mut sessions = node.checks.sessions.borrow_mut();
+    let mut sessions = checks.sessions.borrow_mut();
     if sessions.len() >= RUNNING_MAX || sessions.contains_key(&caller.connection) {
         return Reply::Unavailable(format!("the node runs at most {RUNNING_MAX} checks at once, one per connection"));
     }
-    let check = match Check::new(&node.schema.current(), scopes, clock(node), limits) {
+    let check = match Check::new(&checks.schema.current(), scopes, clock(checks), limits) {
         Ok(check) => check,
         Err(why) => return Reply::Refused(why),
     };
-    node.view.security.audit_operation(caller, format!("check {}", scopes.join(" ")).trim_end(), None);
+    checks.view.security.audit_operation(caller, format!("check {}", scopes.join(" ")).trim_end(), None);
     let reply = Reply::Running(check.progress());
     let session = Rc::new(RefCell::new((reply.clone(), Instant::now())));
     sessions.insert(caller.connection, Rc::clone(&session));
-    let node = Rc::clone(node);
+    let checks = Rc::clone(checks);
     spawn_local(async move {
         let is_wanted = |check: &Check| {
             let (state, polled) = &mut *session.borrow_mut();
             *state = Reply::Running(check.progress());
             polled.elapsed() < SILENCE_MAX
         };
-        let report = run(&node, check, is_wanted).await;
+        let report = run(&checks, check, is_wanted).await;
         session.borrow_mut().0 = report.map_or(Reply::Unavailable("the node is stopping".to_owned()), Reply::Done);
     });
     reply
 }
 
-fn clock(node: &NodeBackend) -> Hlc {
-    node.topology.clock.read(node.time.now())
+fn clock(checks: &Checks) -> Hlc {
+    checks.topology.clock.read(checks.view.time.now())
 }
 
 /// Returns `None` if the node stops, or the check is no longer wanted.
-async fn run(node: &NodeBackend, mut check: Check, is_wanted: impl Fn(&Check) -> bool) -> Option<Report> {
-    let now = || node.time.now().mono;
-    while is_wanted(&check) && !node.is_stopping() {
-        let task = check.next(now(), &node.schema.current(), &node.view.cluster.load().topology);
+async fn run(checks: &Checks, mut check: Check, is_wanted: impl Fn(&Check) -> bool) -> Option<Report> {
+    let now = || checks.view.time.now().mono;
+    while is_wanted(&check) && !checks.worker.is_stopping() {
+        let task = check.next(now(), &checks.schema.current(), &checks.view.cluster.load().topology);
         match task {
             Task::Ask(nodes, request) => {
-                let replies = crate::feeds::ask(node, nodes, Verb::InspectEntries(*request), REPLY_TIMEOUT).await;
-                check.on_replies(now(), &node.schema.current(), replies);
+                let replies =
+                    crate::feeds::ask(&checks.feeds, nodes, Verb::InspectEntries(*request), REPLY_TIMEOUT).await;
+                check.on_replies(now(), &checks.schema.current(), replies);
             }
             Task::Transact(bound) => {
-                let result = match node.worker.transact(NewTxn::of(*bound, false)).await {
+                let result = match checks.worker.transact(NewTxn::of(*bound, false)).await {
                     Some((Answer::Applied { result, .. }, _)) => Some(result),
                     _ => None,
                 };
-                check.on_result(now(), &node.schema.current(), result.as_ref());
+                check.on_result(now(), &checks.schema.current(), result.as_ref());
             }
             Task::Wait(until) => sleep(SLEEP_MAX.min(Duration::from_micros((until - now()).0))).await,
-            Task::Done => return Some(check.finish(clock(node), &mut node.checks.record.borrow_mut())),
+            Task::Done => return Some(check.finish(clock(checks), &mut checks.record.borrow_mut())),
         }
-        check.record_differences(&mut node.checks.record.borrow_mut());
+        check.record_differences(&mut checks.record.borrow_mut());
     }
     None
 }

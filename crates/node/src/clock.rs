@@ -6,7 +6,6 @@ use cluster::time::{ClockStatus, Offsets};
 use protocol::{Hlc, Micros, Now};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 use steering::Steering;
-pub(crate) use steering::keep_time;
 
 /// The clocks of a process or of a node. Only those of a voting node are steered; the others read the system clock.
 #[derive(Clone, Copy, Debug)]
@@ -78,7 +77,7 @@ impl Clock {
         self.status().warning()
     }
 
-    fn status(&self) -> ClockStatus {
+    pub(crate) fn status(&self) -> ClockStatus {
         self.steering.map(Steering::status).unwrap_or_default()
     }
 

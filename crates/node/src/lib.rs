@@ -9,16 +9,23 @@
 //! ```
 //!
 //! `Observer` queries these parts for the `accord` virtual tables, `/metrics` and `accordd status`.
+//!
+//! The modules have an order, which `tests/tidy.rs` holds. Each service has only the handles that it uses, and only
+//! `startup` knows how they are connected.
 
 mod backups;
 mod checks;
-mod claims;
 mod clients;
 pub mod clock;
+mod counters;
 pub mod entropy;
 mod error;
+mod failpoint;
 mod feeds;
+mod health;
+mod inbound;
 pub mod keys;
+mod links;
 mod lock;
 pub mod logging;
 pub mod memory;
@@ -27,26 +34,26 @@ mod observability;
 mod peers;
 mod quorum_service;
 mod schema;
+mod setup;
 mod startup;
 mod storage;
 mod topology;
-mod version1;
 mod views;
 mod workers;
 
 pub use backups::StoppedNode;
+pub use counters::ProtocolCounts;
 pub use error::Error;
-pub use observability::counters::ProtocolCounts;
-pub use observability::health::verdict;
+pub use health::verdict;
 pub use quorum_service::probe_hints;
+pub use setup::NodeSetup;
+pub use setup::read_key;
 pub use startup::hardened_only::{HardenedOnly, arm_fallback, disarm_fallback, fall_back, fallback_reason};
 pub use startup::local::LocalCluster;
-pub use startup::setup::NodeSetup;
-pub use startup::setup::read_key;
-pub use startup::start::{Fatal, Node};
+pub use startup::rebuild::{RebuildReport, rebuild};
+pub use startup::start::Node;
 pub use startup::thread::{NodeReport, NodeThread};
 pub use startup::tls_reload::{expiry_warnings, keep_tls_current};
-pub use storage::rebuild::{RebuildReport, rebuild};
 pub use topology::removed_nodes;
 
 use std::backtrace::Backtrace;
@@ -55,6 +62,9 @@ use tracing::error;
 /// The future of a public entry point. The body of an `async fn` is compiled again in every crate that awaits it, with
 /// that crate's optimisation level. Boxed, it is compiled once, here.
 pub type Boxed<'a, T> = std::pin::Pin<Box<dyn Future<Output = T> + 'a>>;
+
+/// Callback that receives the reason why the node must stop.
+pub type Fatal = std::rc::Rc<dyn Fn(String)>;
 
 /// What transactions do, and how their rows are stored.
 pub const LANGUAGE: cluster::WithMetadata<cql_txn::CqlSemantics> = cluster::WithMetadata(cql_txn::CqlSemantics);

@@ -1,7 +1,6 @@
 //! A node's part in keeping logged batches whole through a backup and a restore; see [`quorum::backups`].
 
-use super::MALFORMED;
-use crate::topology::Host;
+use super::{Backups, MALFORMED};
 use backup::wire::{QuorumStep, Refusal};
 use backup::{BackupId, Stage, staging_prefix};
 use cql_server::{Answer, NewTxn, Reason};
@@ -9,17 +8,17 @@ use cql_txn::{Outcome, decode_result};
 use protocol::ClusterVersion;
 use quorum::backups::MissingWrite;
 
-fn check_version(host: &Host) -> Result<(), String> {
-    if *host.backend.view.cluster_version.borrow() < ClusterVersion::V4 {
+fn check_version(backups: &Backups) -> Result<(), String> {
+    if *backups.view.cluster_version.borrow() < ClusterVersion::V4 {
         return Err("logged batches in a backup need cluster version 4; finish the upgrade of all nodes".to_owned());
     }
     Ok(())
 }
 
-pub(super) async fn step(host: &Host, id: BackupId, step: QuorumStep) -> Result<(), String> {
-    check_version(host)?;
-    host.backend.quorum.step_snapshot(id, step).await?;
-    let current = host.backend.view.cluster.load().epoch();
+pub(super) async fn step(backups: &Backups, id: BackupId, step: QuorumStep) -> Result<(), String> {
+    check_version(backups)?;
+    backups.quorum.step_snapshot(id, step).await?;
+    let current = backups.view.cluster.load().epoch();
     match step {
         // The node may have erased a range that the command expects of it.
         QuorumStep::Pin(epoch) if current > epoch => Err("the cluster's metadata has changed".to_owned()),
@@ -28,10 +27,10 @@ pub(super) async fn step(host: &Host, id: BackupId, step: QuorumStep) -> Result<
 }
 
 /// Runs an encoded [`MissingWrite`], if its table is being restored.
-pub(super) async fn complete(host: &Host, id: BackupId, write: &[u8]) -> Result<(), String> {
-    check_version(host)?;
+pub(super) async fn complete(backups: &Backups, id: BackupId, write: &[u8]) -> Result<(), String> {
+    check_version(backups)?;
     let write: MissingWrite = cluster::decode(write).ok_or(MALFORMED)?;
-    let schema = host.backend.schema.current();
+    let schema = backups.schema.current();
     let staged = schema.tables().find(|(keyspace, table)| {
         (table.id, keyspace.replication.group()) == (write.key.table, write.key.routing.group)
             && keyspace.name.starts_with(&staging_prefix(id))
@@ -40,7 +39,7 @@ pub(super) async fn complete(host: &Host, id: BackupId, write: &[u8]) -> Result<
     let (_, table) = staged.ok_or("a batch's write is not to a table that is being restored")?;
     let rejected = |why: &str| format!("{} {}: {why}", Refusal::WriteRejected, table.name);
     let (keys, body) = write.transaction(table);
-    match host.backend.worker.transact_with_views(NewTxn::write(keys, body)).await {
+    match backups.worker.transact_with_views(NewTxn::write(keys, body)).await {
         Some((Answer::Applied { result, .. }, _)) => match decode_result(&result).map(|result| result.outcome) {
             Ok(Outcome::Void) => Ok(()),
             Ok(Outcome::Rejected(error)) | Err(error) => Err(rejected(&error.message)),

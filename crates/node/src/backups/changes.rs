@@ -1,7 +1,6 @@
 //! A node's part in a continuous backup: it turns the capture on and off, and reads the feed of all tables.
 
-use super::STOPPING;
-use crate::topology::Host;
+use super::{Backups, STOPPING};
 use backup::Groups;
 use backup::serve::{changes_reply, read_changes};
 use backup::wire::Reply;
@@ -11,20 +10,19 @@ use protocol::{ClusterVersion, Timestamp};
 use tokio::sync::oneshot;
 use tracing::info;
 
-fn check_version(host: &Host) -> Result<(), String> {
-    if *host.backend.view.cluster_version.borrow() < ClusterVersion::V3 {
+fn check_version(backups: &Backups) -> Result<(), String> {
+    if *backups.view.cluster_version.borrow() < ClusterVersion::V3 {
         return Err("a continuous backup needs cluster version 3; finish the upgrade of all nodes first".to_owned());
     }
     Ok(())
 }
 
 /// Returns once the nodes that are up have the setting.
-pub(super) async fn capture(host: &Host, is_on: bool) -> Result<(), String> {
-    check_version(host)?;
-    let backend = &host.backend;
-    let txn = NewTxn::write(vec![schema_key(backend.schema.current().largest_group)], Ddl::capture_all(is_on));
+pub(super) async fn capture(backups: &Backups, is_on: bool) -> Result<(), String> {
+    check_version(backups)?;
+    let txn = NewTxn::write(vec![schema_key(backups.schema.current().largest_group)], Ddl::capture_all(is_on));
     let (answered, answer) = oneshot::channel();
-    backend.worker.submit(txn, move |answer, _| drop(answered.send(answer)));
+    backups.worker.submit(txn, move |answer, _| drop(answered.send(answer)));
     let outcome = match answer.await {
         Ok(Answer::Applied { result, .. }) => decode_result(&result).ok().map(|result| result.outcome),
         Ok(Answer::NotApplied { text, .. }) => return Err(text),
@@ -35,21 +33,20 @@ pub(super) async fn capture(host: &Host, is_on: bool) -> Result<(), String> {
     };
     info!(is_on, "a continuous backup has set the capture of all transactional tables");
     let (agreed, agreement) = oneshot::channel();
-    backend.topology.when_agreed(version, cluster::AwaitedDrops::NONE, move || agreed.send(()).unwrap_or(()));
+    backups.topology.when_agreed(version, cluster::AwaitedDrops::NONE, move || agreed.send(()).unwrap_or(()));
     agreement.await.map_err(|_| STOPPING.to_owned())
 }
 
 pub(super) async fn read(
-    host: &Host,
+    backups: &Backups,
     groups: &Groups,
     from: Option<Timestamp>,
     known_roles: u64,
 ) -> Result<Reply, String> {
-    check_version(host)?;
-    let backend = &host.backend;
-    let result = crate::feeds::run(backend, read_changes(groups, from, backend.time.now().mono)).await;
-    let catalog = backend.view.security.access.as_ref().map(|access| access.roles.catalog());
-    let seen_at = backend.topology.clock.read(backend.time.now());
+    check_version(backups)?;
+    let result = crate::feeds::run(&backups.feeds, read_changes(groups, from, backups.view.time.now().mono)).await;
+    let catalog = backups.view.security.access.as_ref().map(|access| access.roles.catalog());
+    let seen_at = backups.topology.clock.read(backups.view.time.now());
     let roles = catalog.filter(|of| of.version() > known_roles).map(|catalog| (seen_at, catalog.encode().into()));
     changes_reply(result, roles)
 }

@@ -1,7 +1,6 @@
 //! A node's part in a restore: it takes entries, remembers how far it has come, and installs schemas.
 
-use super::{STOPPING, off_thread};
-use crate::topology::Host;
+use super::{Backups, STOPPING, off_thread};
 use backup::serve::{check_load, installed};
 use backup::wire::{Mark, Refusal};
 use backup::{BackupId, Stage};
@@ -17,23 +16,23 @@ use tracing::info;
 /// The end of the year 9999. A later point would leave too little room for arithmetic on timestamps.
 const POINT_MAX: Hlc = Hlc(253_402_300_799_999_999);
 
-pub(super) async fn mark(host: &Host, mark: Mark) -> Result<(), String> {
-    host.rows.checkpointer.flush_all().await.ok_or(STOPPING)?;
-    let _turn = host.backend.pins.marking.lock().await;
-    let files = host.files.clone();
+pub(super) async fn mark(backups: &Backups, mark: Mark) -> Result<(), String> {
+    backups.rows.checkpointer.flush_all().await.ok_or(STOPPING)?;
+    let _turn = backups.pins.marking.lock().await;
+    let files = backups.files.clone();
     off_thread(move || files.write_restore_mark(&mark).map_err(|error| format!("cannot store the progress: {error}")))
         .await
 }
 
 /// The cluster time never steps back, so only the restore that has marked this node may raise it.
-pub(super) async fn advance(host: &Host, id: BackupId, point: Hlc) -> Result<(), String> {
-    let files = host.files.clone();
+pub(super) async fn advance(backups: &Backups, id: BackupId, point: Hlc) -> Result<(), String> {
+    let files = backups.files.clone();
     let mark = off_thread(move || files.restore_mark().map_err(|error| error.to_string())).await?;
-    let clock = &host.backend.topology.clock;
+    let clock = &backups.topology.clock;
     if mark.is_none_or(|mark| mark.backup != id) {
         return Err(format!("the node is not restoring backup {id}"));
     }
-    if *host.backend.view.cluster_version.borrow() < ClusterVersion::V3 || clock.is_held() {
+    if *backups.view.cluster_version.borrow() < ClusterVersion::V3 || clock.is_held() {
         return Err("the node does not keep the cluster time yet".to_owned());
     }
     if point > POINT_MAX {
@@ -46,54 +45,53 @@ pub(super) async fn advance(host: &Host, id: BackupId, point: Hlc) -> Result<(),
 
 /// The entries bypass consensus, so they are accepted only for tables that no client uses yet, or with signatures.
 pub(super) async fn load(
-    host: &Host,
+    backups: &Backups,
     (id, placement): (BackupId, i64),
     stage: Stage,
     entries: Vec<(Key, Entry)>,
 ) -> Result<(), String> {
-    let backend = &host.backend;
     if stage == Stage::Hardened {
-        let policy = backend.quorum.policy().await?.ok_or("the node has no policy")?;
-        let now = backend.time.calendar().wall;
+        let policy = backups.quorum.policy().await?.ok_or("the node has no policy")?;
+        let now = backups.view.time.calendar().wall;
         let verified = off_thread(move || {
             let mut auditor = Auditor::new(policy);
             let is_valid =
                 |(key, (name, value)): &(Key, Entry)| auditor.valid(now, key, name, value).as_ref() == Some(value);
             if entries.iter().all(is_valid) { Ok(entries) } else { Err("a write has no valid signature".to_owned()) }
         });
-        return backend.quorum.load(verified.await?).await;
+        return backups.quorum.load(verified.await?).await;
     }
-    let cluster = backend.view.cluster.load_full();
-    let schema = backend.schema.current();
-    let node = backend.view.node;
+    let cluster = backups.view.cluster.load_full();
+    let schema = backups.schema.current();
+    let node = backups.view.node;
     let checked =
         off_thread(move || check_load(&cluster, &schema, node, (id, placement), stage, &entries).map(|()| entries));
     match stage {
-        Stage::Transactional => host.rows.ingest(checked.await?).await.ok_or_else(|| STOPPING.to_owned()),
-        _ => backend.quorum.load(checked.await?).await,
+        Stage::Transactional => backups.rows.ingest(checked.await?).await.ok_or_else(|| STOPPING.to_owned()),
+        _ => backups.quorum.load(checked.await?).await,
     }
 }
 
 /// Returns once the nodes that are up have the schema.
-pub(super) async fn install(host: &Host, schema: &[u8], roles: &[u8]) -> Result<(), String> {
+pub(super) async fn install(backups: &Backups, schema: &[u8], roles: &[u8]) -> Result<(), String> {
     let schema = Schema::decode(schema).map_err(|error| error.to_string())?;
     let roles = (!roles.is_empty()).then(|| Catalog::decode(roles)).transpose().map_err(|error| error.to_string())?;
-    if schema.largest_group != host.backend.view.cluster.load().metadata.group {
+    if schema.largest_group != backups.view.cluster.load().metadata.group {
         return Err("the schema is for another cluster".to_owned());
     }
     if roles.as_ref().is_some_and(Catalog::needs_version_4)
-        && *host.backend.view.cluster_version.borrow() < ClusterVersion::V4
+        && *backups.view.cluster_version.borrow() < ClusterVersion::V4
     {
         return Err("the backup's roles need cluster version 4; upgrade all nodes, or pass --skip-roles".to_owned());
     }
-    backup::serve::check_followers(&schema, *host.backend.view.cluster_version.borrow())?;
-    let schema = installed(schema, &host.backend.schema.current());
-    let drops = cluster::AwaitedDrops::between(&host.backend.schema.current(), &schema);
+    backup::serve::check_followers(&schema, *backups.view.cluster_version.borrow())?;
+    let schema = installed(schema, &backups.schema.current());
+    let drops = cluster::AwaitedDrops::between(&backups.schema.current(), &schema);
     let Proposal { keys, body } = Proposal::install(&schema, roles.as_ref());
     let txn = NewTxn::write(keys, body);
     let (answered, answer) = oneshot::channel();
     let (agreed, agreement) = oneshot::channel();
-    host.backend.worker.submit(txn, move |answer, _| drop(answered.send(answer)));
+    backups.worker.submit(txn, move |answer, _| drop(answered.send(answer)));
     match answer.await {
         Ok(Answer::Applied { result, .. }) if Proposal::is_installed(&result) => {}
         Ok(Answer::Applied { .. }) => return Err(Refusal::SchemaChanged.to_string()),
@@ -101,6 +99,6 @@ pub(super) async fn install(host: &Host, schema: &[u8], roles: &[u8]) -> Result<
         _ => return Err("it is not known whether the schema was installed".to_owned()),
     }
     info!(version = schema.version, with_roles = roles.is_some(), "a restore has replaced the schema");
-    host.backend.topology.when_agreed(schema.version, drops, move || agreed.send(()).unwrap_or(()));
+    backups.topology.when_agreed(schema.version, drops, move || agreed.send(()).unwrap_or(()));
     agreement.await.map_err(|_| STOPPING.to_owned())
 }

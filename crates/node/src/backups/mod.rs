@@ -12,7 +12,14 @@ mod stopped;
 pub(crate) use pins::Pins;
 pub use stopped::StoppedNode;
 
-use crate::topology::Host;
+use crate::feeds::Feeds;
+use crate::health::Health;
+use crate::peers::ClusterView;
+use crate::peers::admission::Admission;
+use crate::quorum_service::QuorumService;
+use crate::schema::board::SchemaBoard;
+use crate::topology::{Files, RowMover, TopologyService};
+use crate::workers::Worker;
 use backup::serve::without_hindrance;
 use backup::wire::{Description, PREFIX, Refusal, Reply, Request, page_message};
 use backup::{Groups, Stage};
@@ -21,6 +28,7 @@ use protocol::message::FetchEntries;
 use protocol::{Bytes, ClusterVersion, Hlc};
 use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::sync::Arc;
 use tokio::task::{spawn_blocking, spawn_local};
 
 /// The most requests that a node serves at once. Each holds a page or a batch in memory.
@@ -29,33 +37,54 @@ const REQUESTS_MAX: usize = 16;
 const STOPPING: &str = "the node is stopping";
 const MALFORMED: &str = "the request is malformed, or from another version of accordd";
 
+/// The service of backups and restores.
+pub(crate) struct Backups {
+    pub(crate) view: Arc<ClusterView>,
+    pub(crate) worker: Rc<Worker>,
+    pub(crate) schema: Rc<SchemaBoard>,
+    pub(crate) topology: Rc<TopologyService>,
+    pub(crate) quorum: Rc<QuorumService>,
+    pub(crate) feeds: Rc<Feeds>,
+    pub(crate) admission: Arc<Admission>,
+    pub(crate) health: Rc<Health>,
+    pub(crate) rows: RowMover,
+    pub(crate) files: Files,
+    pub(crate) pins: Pins,
+}
+
 /// Serves a request that starts with the prefix's kind, and calls `answer` once.
-pub(crate) fn relay(host: Option<Rc<Host>>, request: Vec<u8>, caller: Caller, answer: impl FnOnce(Vec<u8>) + 'static) {
+pub(crate) fn relay(
+    backups: Option<Rc<Backups>>,
+    request: Vec<u8>,
+    caller: Caller,
+    answer: impl FnOnce(Vec<u8>) + 'static,
+) {
     spawn_local(async move {
-        let reply = match &host {
+        let reply = match &backups {
             None => Err(STOPPING.to_owned()),
-            Some(host) if !caller.is_operator => {
-                host.backend.view.security.audit_operation(&caller, "backup", Some(Refusal::NotSuperuser.text()));
+            Some(backups) if !caller.is_operator => {
+                backups.view.security.audit_operation(&caller, "backup", Some(Refusal::NotSuperuser.text()));
                 Err(Refusal::NotSuperuser.to_string())
             }
-            Some(host) => admit(host, request, &caller).await,
+            Some(backups) => admit(backups, request, &caller).await,
         };
         let encoded = off_thread(move || Ok(cluster::encode(&[], &reply))).await.unwrap_or_default();
-        match host.filter(|host| large_replies::is_too_large(&encoded, host.backend.view.config.client_port.output_max))
+        match backups
+            .filter(|backups| large_replies::is_too_large(&encoded, backups.view.config.client_port.output_max))
         {
-            Some(host) => answer(cluster::encode(&[], &first_piece(&host, caller.connection, encoded).await)),
+            Some(backups) => answer(cluster::encode(&[], &first_piece(&backups, caller.connection, encoded).await)),
             None => answer(encoded),
         }
     });
 }
 
 /// Begins to send an encoded answer in pieces.
-async fn first_piece(host: &Host, connection: u64, encoded: Vec<u8>) -> Result<Reply, String> {
-    if *host.backend.view.cluster_version.borrow() < ClusterVersion::V4 {
+async fn first_piece(backups: &Backups, connection: u64, encoded: Vec<u8>) -> Result<Reply, String> {
+    if *backups.view.cluster_version.borrow() < ClusterVersion::V4 {
         return Err("a row exceeds 64 MiB or [client_port] output_max, which needs cluster version 4".to_owned());
     }
     let pieces = off_thread(move || Ok(backup::pieces::split(&encoded).collect())).await?;
-    host.backend.pins.large_replies.begin(connection, pieces)
+    backups.pins.large_replies.begin(connection, pieces)
 }
 
 /// Runs work that would hold up the node's thread.
@@ -63,30 +92,29 @@ async fn off_thread<T: Send + 'static>(work: impl FnOnce() -> Result<T, String> 
     spawn_blocking(work).await.unwrap_or_else(|_| Err(STOPPING.to_owned()))
 }
 
-async fn admit(host: &Rc<Host>, request: Vec<u8>, caller: &Caller) -> Result<Reply, String> {
-    let serving = Rc::clone(&host.backend.pins.serving);
+async fn admit(backups: &Rc<Backups>, request: Vec<u8>, caller: &Caller) -> Result<Reply, String> {
+    let serving = Rc::clone(&backups.pins.serving);
     if Rc::strong_count(&serving) > REQUESTS_MAX + 1 {
         return Err(format!("the node serves at most {REQUESTS_MAX} backup requests at once"));
     }
-    if *host.backend.view.cluster_version.borrow() < ClusterVersion::V2 {
+    if *backups.view.cluster_version.borrow() < ClusterVersion::V2 {
         return Err("backups need cluster version 2; start or upgrade all nodes first".to_owned());
     }
     let mut request = decode(request).await?;
     if let Request::Piece(piece) = &request {
-        let whole = host.backend.pins.assembly.borrow_mut().add(piece)?;
+        let whole = backups.pins.assembly.borrow_mut().add(piece)?;
         let Some(whole) = whole else { return Ok(Reply::Done) };
         request = decode(whole).await?;
     }
     if request == Request::NextPiece {
-        return host.backend.pins.large_replies.next(caller.connection);
+        return backups.pins.large_replies.next(caller.connection);
     }
     let operation = operation_of(&request);
     let driver_name = caller.driver_name();
-    let supported =
-        host.backend.pins.commands.borrow_mut().observe(caller.connection, driver_name.as_deref(), &request);
-    let reply = serve(host, request).await.and_then(|reply| backup::older_commands::if_readable(reply, supported));
+    let supported = backups.pins.commands.borrow_mut().observe(caller.connection, driver_name.as_deref(), &request);
+    let reply = serve(backups, request).await.and_then(|reply| backup::older_commands::if_readable(reply, supported));
     if let Some(operation) = operation {
-        host.backend.view.security.audit_operation(caller, &operation, reply.as_ref().err().map(String::as_str));
+        backups.view.security.audit_operation(caller, &operation, reply.as_ref().err().map(String::as_str));
     }
     reply
 }
@@ -113,77 +141,76 @@ async fn decode(request: Vec<u8>) -> Result<Request, String> {
         .await
 }
 
-async fn serve(host: &Rc<Host>, request: Request) -> Result<Reply, String> {
-    let pins = &host.backend.pins;
+async fn serve(backups: &Rc<Backups>, request: Request) -> Result<Reply, String> {
+    let pins = &backups.pins;
     let done = |()| Reply::Done;
     match request {
-        Request::Describe => describe(host).await.map(Reply::Described),
-        Request::Pin(id) => pins.pin(host, id, BTreeSet::new()).await.map(done),
-        Request::PinWithout(id, omitted) => pins.pin(host, id, omitted).await.map(done),
-        Request::Probe(id, point) => pins.probe(host, id, point).await.map(Reply::Probed),
-        Request::Version => Ok(Reply::Version(*host.backend.view.cluster_version.borrow() as u8)),
+        Request::Describe => describe(backups).await.map(Reply::Described),
+        Request::Pin(id) => pins.pin(backups, id, BTreeSet::new()).await.map(done),
+        Request::PinWithout(id, omitted) => pins.pin(backups, id, omitted).await.map(done),
+        Request::Probe(id, point) => pins.probe(backups, id, point).await.map(Reply::Probed),
+        Request::Version => Ok(Reply::Version(*backups.view.cluster_version.borrow() as u8)),
         Request::AllowsMissingReplicas => {
-            Ok(Reply::AllowsMissingReplicas(host.backend.view.config.allows_missing_replicas()))
+            Ok(Reply::AllowsMissingReplicas(backups.view.config.allows_missing_replicas()))
         }
-        Request::Pause(id) => pins.pause(host, id).await.map(Reply::Probed),
-        Request::Resume(id, point) => pins.resume(host, id, point).await.map(Reply::Probed),
-        Request::Freeze(id, writes) => pins.freeze(host, id, writes).await.map(done),
+        Request::Pause(id) => pins.pause(backups, id).await.map(Reply::Probed),
+        Request::Resume(id, point) => pins.resume(backups, id, point).await.map(Reply::Probed),
+        Request::Freeze(id, writes) => pins.freeze(backups, id, writes).await.map(done),
         Request::Renew(id) => pins.frozen(id).map(|_| Reply::Done),
-        Request::Release(id) => pins.release(host, id).await.map(done),
+        Request::Release(id) => pins.release(backups, id).await.map(done),
         Request::Page(id, stage, fetch) => {
             let pager = match stage {
                 Stage::Transactional => pins.pager(id, fetch)?,
-                _ => live_pager(host, stage, fetch).await?,
+                _ => live_pager(backups, stage, fetch).await?,
             };
             off_thread(move || pager().map(Reply::Page).map_err(|error| error.to_string())).await
         }
-        Request::Quorum(id, step) => batches::step(host, id, step).await.map(done),
+        Request::Quorum(id, step) => batches::step(backups, id, step).await.map(done),
         Request::QuorumPage(id, stage, fetch) => {
-            let pager = host.backend.quorum.pinned_pager(id, stage, fetch).await?;
+            let pager = backups.quorum.pinned_pager(id, stage, fetch).await?;
             off_thread(move || pager().map(Reply::Page).map_err(|error| error.to_string())).await
         }
-        Request::Complete(id, write) => batches::complete(host, id, &write).await.map(done),
-        Request::SignedPage(_, fetch, nonce) => signed_page(host, fetch, nonce).await,
-        Request::Mark(mark) => load::mark(host, mark).await.map(done),
-        Request::Advance(id, point) => load::advance(host, id, point).await.map(done),
+        Request::Complete(id, write) => batches::complete(backups, id, &write).await.map(done),
+        Request::SignedPage(_, fetch, nonce) => signed_page(backups, fetch, nonce).await,
+        Request::Mark(mark) => load::mark(backups, mark).await.map(done),
+        Request::Advance(id, point) => load::advance(backups, id, point).await.map(done),
         Request::Load(id, placement, stage, entries) => {
-            load::load(host, (id, placement), stage, entries).await.map(done)
+            load::load(backups, (id, placement), stage, entries).await.map(done)
         }
-        Request::Install { schema, roles } => load::install(host, &schema, &roles).await.map(done),
-        Request::Capture(is_on) => changes::capture(host, is_on).await.map(done),
-        Request::Changes { from, roles } => without_hindrance(changes::read(host, &Groups::ALL, from, roles).await?),
-        Request::ChangesOf { groups, from, roles } => changes::read(host, &groups, from, roles).await,
+        Request::Install { schema, roles } => load::install(backups, &schema, &roles).await.map(done),
+        Request::Capture(is_on) => changes::capture(backups, is_on).await.map(done),
+        Request::Changes { from, roles } => without_hindrance(changes::read(backups, &Groups::ALL, from, roles).await?),
+        Request::ChangesOf { groups, from, roles } => changes::read(backups, &groups, from, roles).await,
         Request::Report(report) => {
-            reports::take(&host.backend, None, report);
+            reports::take(backups, None, report);
             Ok(Reply::Done)
         }
         Request::ReportOf(id, location, report) => {
-            reports::take(&host.backend, Some((id, location)), report);
+            reports::take(backups, Some((id, location)), report);
             Ok(Reply::Done)
         }
-        Request::Retire(id) => Ok(Reply::Flag(reports::retire(&host.backend, id))),
-        Request::HasLogins => Ok(Reply::Flag(host.backend.view.security.access.is_some())),
-        Request::Identity => identity(host).await,
+        Request::Retire(id) => Ok(Reply::Flag(reports::retire(backups, id))),
+        Request::HasLogins => Ok(Reply::Flag(backups.view.security.access.is_some())),
+        Request::Identity => identity(backups).await,
         Request::Piece(_) | Request::NextPiece => Err(MALFORMED.to_owned()),
     }
 }
 
 /// A cluster that has had no epoch at version 5 gets its identity now.
-async fn identity(host: &Host) -> Result<Reply, String> {
-    let backend = &host.backend;
-    let known = || backend.view.cluster.load().metadata.identity;
-    if known().is_none() && *backend.view.cluster_version.borrow() >= ClusterVersion::V5 {
-        backend.topology.change(cluster::Change::Identify(Hlc(backend.time.now().wall.0))).await?;
+async fn identity(backups: &Backups) -> Result<Reply, String> {
+    let known = || backups.view.cluster.load().metadata.identity;
+    if known().is_none() && *backups.view.cluster_version.borrow() >= ClusterVersion::V5 {
+        backups.topology.change(cluster::Change::Identify(Hlc(backups.view.time.now().wall.0))).await?;
     }
     known().map(Reply::Identity).ok_or_else(|| "the node does not know the cluster's identity yet".to_owned())
 }
 
-async fn signed_page(host: &Host, fetch: FetchEntries, nonce: Bytes) -> Result<Reply, String> {
-    let view = &host.backend.view;
+async fn signed_page(backups: &Backups, fetch: FetchEntries, nonce: Bytes) -> Result<Reply, String> {
+    let view = &backups.view;
     let secrets = view.secrets.clone().ok_or("the node has no keys")?;
     let cluster = view.config.cluster_id();
     let node = view.node;
-    let pager = live_pager(host, Stage::Hardened, fetch.clone()).await?;
+    let pager = live_pager(backups, Stage::Hardened, fetch.clone()).await?;
     off_thread(move || {
         let page = pager().map_err(|error| error.to_string())?;
         let signature = secrets.sign(&page_message(&cluster.0, node, (&fetch, &nonce), &page));
@@ -192,25 +219,28 @@ async fn signed_page(host: &Host, fetch: FetchEntries, nonce: Bytes) -> Result<R
     .await
 }
 
-async fn describe(host: &Host) -> Result<Description, String> {
-    let backend = &host.backend;
-    let files = host.files.clone();
+async fn describe(backups: &Backups) -> Result<Description, String> {
+    let files = backups.files.clone();
     Ok(Description {
         mark: off_thread(move || files.restore_mark().map_err(|error| error.to_string())).await?,
-        node: backend.view.node,
-        cluster_id: backend.view.config.cluster_id().to_string(),
-        cluster_name: backend.view.config.cluster.name.clone(),
-        metadata: backend.view.cluster.load().metadata.encode_without_identity().into(),
-        schema: backend.schema.current().encode().into(),
-        now: Hlc(backend.time.now().wall.0),
+        node: backups.view.node,
+        cluster_id: backups.view.config.cluster_id().to_string(),
+        cluster_name: backups.view.config.cluster.name.clone(),
+        metadata: backups.view.cluster.load().metadata.encode_without_identity().into(),
+        schema: backups.schema.current().encode().into(),
+        now: Hlc(backups.view.time.now().wall.0),
     })
 }
 
 /// Fails if the node has handed over a range since the backup began, because it then erases the rows.
-async fn live_pager(host: &Host, stage: Stage, fetch: FetchEntries) -> Result<crate::quorum_service::Pager, String> {
-    let view = &host.backend.view;
+async fn live_pager(
+    backups: &Backups,
+    stage: Stage,
+    fetch: FetchEntries,
+) -> Result<crate::quorum_service::Pager, String> {
+    let view = &backups.view;
     let ranges = fetch.ranges.clone();
-    let pager = host.backend.quorum.pager(stage, fetch).await?;
+    let pager = backups.quorum.pager(stage, fetch).await?;
     let topology = &view.cluster.load().topology;
     let mut shards = ranges.iter().flat_map(|range| topology.shards_in(*range));
     if stage == Stage::Quorum && !shards.all(|(_, shard)| shard.nodes().contains(view.node)) {

@@ -1,9 +1,8 @@
 //! The snapshots of the backups in progress: pinned row files, and the writes that those lack.
 
-use super::{STOPPING, off_thread};
+use super::{Backups, STOPPING, off_thread};
 use crate::LANGUAGE;
 use crate::quorum_service::Pager;
-use crate::topology::Host;
 use backup::BackupId;
 use backup::wire::{PAUSE_MAX, Probe};
 use command_store::PauseStep;
@@ -67,8 +66,8 @@ impl Pins {
     }
 
     /// The recording starts before the checkpoint, so each write is in the files or in the recording, or in both.
-    pub(super) async fn pin(&self, host: &Rc<Host>, id: BackupId, omitted: BTreeSet<u8>) -> Result<(), String> {
-        if !host.backend.admission.is_admitted() {
+    pub(super) async fn pin(&self, backups: &Rc<Backups>, id: BackupId, omitted: BTreeSet<u8>) -> Result<(), String> {
+        if !backups.admission.is_admitted() {
             return Err("the other nodes have not admitted this node".to_owned());
         }
         if self.count() >= PINS_MAX || self.pins.borrow().contains_key(&id) {
@@ -79,55 +78,55 @@ impl Pins {
             ));
         }
         self.pins.borrow_mut().insert(id, Pin { files: None, writes: None, used_at: Instant::now() });
-        spawn_local(expire(Rc::downgrade(host), id));
-        let is_awaited = backup::serve::awaited_keys(omitted, host.backend.view.cluster.load().metadata.group);
-        for store in &host.rows.stores {
+        spawn_local(expire(Rc::downgrade(backups), id));
+        let is_awaited = backup::serve::awaited_keys(omitted, backups.view.cluster.load().metadata.group);
+        for store in &backups.rows.stores {
             store.send(StartRecording(id.0, Box::new(is_awaited.clone()))).await.map_err(|_| STOPPING)?;
         }
-        host.rows.checkpointer.flush_all().await.ok_or(STOPPING)?;
-        let pinned = self.with(id, |pin| pin.files.replace(host.rows.rows.snapshot()).is_none().then_some(()));
+        backups.rows.checkpointer.flush_all().await.ok_or(STOPPING)?;
+        let pinned = self.with(id, |pin| pin.files.replace(backups.rows.rows.snapshot()).is_none().then_some(()));
         if pinned.is_err() {
             // It was released while the recordings started.
-            self.release(host, id).await?;
+            self.release(backups, id).await?;
         }
         pinned.inspect(|()| info!("pinned the row files for backup {id}"))
     }
 
-    pub(super) async fn probe(&self, host: &Host, id: BackupId, point: Option<Hlc>) -> Result<Probe, String> {
+    pub(super) async fn probe(&self, backups: &Backups, id: BackupId, point: Option<Hlc>) -> Result<Probe, String> {
         self.with(id, |pin| pin.files.as_ref().map(drop))?;
         let mut probe = Probe::default();
         // The stores work at the same time, because they may be paused.
-        for answer in Vec::from_iter(host.rows.stores.iter().map(|store| store.send(ProbeRecording(id.0, point)))) {
+        for answer in Vec::from_iter(backups.rows.stores.iter().map(|store| store.send(ProbeRecording(id.0, point)))) {
             let (writes, cut) = answer.await.map_err(|_| STOPPING)?.ok_or(ABANDONED)?;
             probe.epoch = if probe.writes.is_empty() || probe.epoch == cut.epoch { cut.epoch } else { Epoch(0) };
             probe.highest = probe.highest.max(cut.highest);
             probe.unfinished += cut.unfinished;
             probe.writes.push(writes);
         }
-        step_stores(host, id, PauseStep::Check).await.map(|()| probe)
+        step_stores(backups, id, PauseStep::Check).await.map(|()| probe)
     }
 
-    pub(super) async fn pause(&self, host: &Host, id: BackupId) -> Result<Probe, String> {
+    pub(super) async fn pause(&self, backups: &Backups, id: BackupId) -> Result<Probe, String> {
         self.with(id, |pin| (pin.files.is_some() && pin.writes.is_none()).then_some(()))?;
-        step_stores(host, id, PauseStep::Begin(PAUSE_MAX)).await?;
-        let probed = self.probe(host, id, None).await;
+        step_stores(backups, id, PauseStep::Begin(PAUSE_MAX)).await?;
+        let probed = self.probe(backups, id, None).await;
         if probed.is_err() {
             // A release may have overtaken the pause.
-            self.release(host, id).await?;
+            self.release(backups, id).await?;
         }
         probed
     }
 
-    pub(super) async fn resume(&self, host: &Host, id: BackupId, point: Hlc) -> Result<Probe, String> {
-        step_stores(host, id, PauseStep::Resume(point)).await?;
-        self.probe(host, id, Some(point)).await
+    pub(super) async fn resume(&self, backups: &Backups, id: BackupId, point: Hlc) -> Result<Probe, String> {
+        step_stores(backups, id, PauseStep::Resume(point)).await?;
+        self.probe(backups, id, Some(point)).await
     }
 
-    pub(super) async fn freeze(&self, host: &Host, id: BackupId, counts: Vec<u64>) -> Result<(), String> {
-        self.with(id, |pin| (pin.files.is_some() && counts.len() == host.rows.stores.len()).then_some(()))?;
-        step_stores(host, id, PauseStep::End).await?;
+    pub(super) async fn freeze(&self, backups: &Backups, id: BackupId, counts: Vec<u64>) -> Result<(), String> {
+        self.with(id, |pin| (pin.files.is_some() && counts.len() == backups.rows.stores.len()).then_some(()))?;
+        step_stores(backups, id, PauseStep::End).await?;
         let mut recorded = Vec::new();
-        for (store, count) in host.rows.stores.iter().zip(counts) {
+        for (store, count) in backups.rows.stores.iter().zip(counts) {
             let writes = store.send(TakeRecording(id.0)).await.map_err(|_| STOPPING)?.ok_or(ABANDONED)?;
             recorded.push((writes, usize::try_from(count).unwrap_or(usize::MAX)));
         }
@@ -154,10 +153,10 @@ impl Pins {
         Ok(Box::new(writes.pager(fetch, Hlc(0), files)))
     }
 
-    pub(super) async fn release(&self, host: &Host, id: BackupId) -> Result<(), String> {
+    pub(super) async fn release(&self, backups: &Backups, id: BackupId) -> Result<(), String> {
         let files = self.pins.borrow_mut().remove(&id).and_then(|pin| pin.files);
-        step_stores(host, id, PauseStep::End).await?;
-        for store in &host.rows.stores {
+        step_stores(backups, id, PauseStep::End).await?;
+        for store in &backups.rows.stores {
             store.send(TakeRecording(id.0)).await.map_err(|_| STOPPING)?;
         }
         // The last handle of a replaced file deletes it.
@@ -166,27 +165,27 @@ impl Pins {
 }
 
 /// Has every store take the step, also if one of them fails.
-async fn step_stores(host: &Host, id: BackupId, step: PauseStep) -> Result<(), String> {
+async fn step_stores(backups: &Backups, id: BackupId, step: PauseStep) -> Result<(), String> {
     let mut result = Ok(());
-    for answer in Vec::from_iter(host.rows.stores.iter().map(|store| store.send(Pause(id.0, step)))) {
+    for answer in Vec::from_iter(backups.rows.stores.iter().map(|store| store.send(Pause(id.0, step)))) {
         result = result.and(answer.await.unwrap_or(Err(STOPPING)));
     }
     result.map_err(str::to_owned)
 }
 
 /// Releases a snapshot once its lease has ended.
-async fn expire(host: Weak<Host>, id: BackupId) {
+async fn expire(backups: Weak<Backups>, id: BackupId) {
     loop {
         sleep(LEASE_CHECK_PERIOD).await;
-        let Some(host) = host.upgrade() else { return };
+        let Some(backups) = backups.upgrade() else { return };
         let lease = |pin: &Pin| if pin.writes.is_some() { FROZEN_LEASE } else { RECORDING_LEASE };
-        let is_over = host.backend.pins.pins.borrow().get(&id).map(|pin| pin.used_at.elapsed() > lease(pin));
+        let is_over = backups.pins.pins.borrow().get(&id).map(|pin| pin.used_at.elapsed() > lease(pin));
         match is_over {
             None => return,
             Some(false) => {}
             Some(true) => {
                 warn!("backup {id} was not continued, so its snapshot is released");
-                return drop(host.backend.pins.release(&host, id).await);
+                return drop(backups.pins.release(&backups, id).await);
             }
         }
     }

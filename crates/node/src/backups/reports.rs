@@ -1,9 +1,7 @@
 //! Keeps the last report of a continuous backup for the node's health, also through a restart.
 
-use super::off_thread;
-use crate::clients::backend::NodeBackend;
-use crate::observability::health::capture::{CaptureFacts, CaptureRecord};
-use crate::topology::Files;
+use super::{Backups, off_thread};
+use crate::health::capture::{CaptureFacts, CaptureRecord};
 use backup::BackupId;
 use backup::wire::CaptureReport;
 use protocol::{ClusterVersion, Hlc};
@@ -16,20 +14,20 @@ use tracing::{debug, warn};
 const PERIOD: Duration = Duration::from_secs(1);
 
 /// Below cluster version 4 no command can report, so its silence means nothing.
-fn expects_reports(node: &NodeBackend) -> bool {
-    node.schema.current().feed.captures_all && *node.view.cluster_version.borrow() >= ClusterVersion::V4
+fn expects_reports(backups: &Backups) -> bool {
+    backups.schema.current().feed.captures_all && *backups.view.cluster_version.borrow() >= ClusterVersion::V4
 }
 
-fn now(node: &NodeBackend) -> Hlc {
-    Hlc(node.time.now().wall.0)
+fn now(backups: &Backups) -> Hlc {
+    Hlc(backups.view.time.now().wall.0)
 }
 
-pub(super) fn take(node: &NodeBackend, location: Option<(BackupId, String)>, report: CaptureReport) {
-    if expects_reports(node) {
-        let now = now(node);
-        let mut record = node.health.capture.borrow_mut();
+pub(super) fn take(backups: &Backups, location: Option<(BackupId, String)>, report: CaptureReport) {
+    if expects_reports(backups) {
+        let now = now(backups);
+        let mut record = backups.health.capture.borrow_mut();
         let record = record.get_or_insert_with(|| CaptureRecord::new(now));
-        match location.filter(|_| *node.view.cluster_version.borrow() >= ClusterVersion::V5) {
+        match location.filter(|_| *backups.view.cluster_version.borrow() >= ClusterVersion::V5) {
             Some((id, name)) => record.hear_of(id, &name, report, now),
             None => record.hear(report, now),
         }
@@ -37,32 +35,33 @@ pub(super) fn take(node: &NodeBackend, location: Option<(BackupId, String)>, rep
 }
 
 /// Returns whether the node has expected reports about this location.
-pub(super) fn retire(node: &NodeBackend, id: BackupId) -> bool {
-    node.health.capture.borrow_mut().as_mut().is_some_and(|record| record.retire(id))
+pub(super) fn retire(backups: &Backups, id: BackupId) -> bool {
+    backups.health.capture.borrow_mut().as_mut().is_some_and(|record| record.retire(id))
 }
 
 /// `None` while the capture is off.
-pub(crate) fn facts(node: &NodeBackend) -> Option<CaptureFacts> {
-    let record = node.health.capture.borrow();
-    expects_reports(node).then(|| record.as_ref().map(|record| record.facts(now(node))).unwrap_or_default())
+pub(crate) fn facts(backups: &Backups) -> Option<CaptureFacts> {
+    let record = backups.health.capture.borrow();
+    expects_reports(backups).then(|| record.as_ref().map(|record| record.facts(now(backups))).unwrap_or_default())
 }
 
 /// Runs until the task is cancelled.
-pub(crate) async fn keep(node: Rc<NodeBackend>, files: Files) {
+pub(crate) async fn keep(backups: Rc<Backups>) {
+    let files = &backups.files;
     let mut stored = files.capture_record().unwrap_or_else(|_| {
         warn!("cannot read metadata/capture, so the age of the continuous backup is unknown until its next report");
         None
     });
-    node.health.capture.replace(stored.clone());
+    backups.health.capture.replace(stored.clone());
     loop {
         sleep(PERIOD).await;
         // Until then, the node's schema and its time may be outdated.
-        if !node.health.has_schema() {
+        if !backups.health.has_schema() {
             continue;
         }
-        let known = node.health.capture.take();
-        let record = expects_reports(&node).then(|| known.unwrap_or_else(|| CaptureRecord::new(now(&node))));
-        node.health.capture.replace(record.clone());
+        let known = backups.health.capture.take();
+        let record = expects_reports(&backups).then(|| known.unwrap_or_else(|| CaptureRecord::new(now(&backups))));
+        backups.health.capture.replace(record.clone());
         if record == stored {
             continue;
         }

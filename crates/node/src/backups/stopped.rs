@@ -294,7 +294,7 @@ fn node_metadata(log: &VerifiedLog, dir: &Path) -> Result<NodeMetadata, String> 
         let record = record.map_err(text)?;
         record.kind.check_version(record.version, dir).map_err(text)?;
         if record.kind == Kind::NODE_META {
-            crate::peers::metadata::replay(&mut metadata, &record)?;
+            crate::storage::metadata::replay(&mut metadata, &record)?;
         }
     }
     if log.replay().first().0 > metadata.begins_at {
@@ -312,7 +312,7 @@ fn buffer<F: RowFormat + Semantics>(format: F) -> Rows {
 /// The caller reports a missing key of the administrator, or that no node has a valid policy.
 fn verified_policy(config: &Config, signed: &[u8]) -> Option<Policy> {
     let admin =
-        crate::read_key(&config.paths_of(NodeId(0)).admin_public_file, auth::keygen::parse_admin_public).ok()?;
+        crate::setup::read_key(&config.paths_of(NodeId(0)).admin_public_file, auth::keygen::parse_admin_public).ok()?;
     Policy::open(signed, &admin, Some(config.cluster_id())).ok()
 }
 

@@ -1,8 +1,7 @@
 //! Runs the scheduled checks, and keeps the [`Record`] of all checks on the disk and on the peers.
 
-use super::{clock, objection};
-use crate::clients::backend::NodeBackend;
-use crate::observability::health::verdict::Facts;
+use super::{Checks, clock, objection};
+use crate::health::verdict::Facts;
 use crate::topology::Files;
 use check::wire::PREFIX;
 use check::{Check, Limits, Record, Report};
@@ -19,41 +18,41 @@ const POLL: Duration = Duration::from_secs(1);
 const TIMEOUT: Micros = Micros::from_secs(600);
 
 /// `None` without a schedule.
-fn period(node: &NodeBackend) -> Option<Micros> {
-    let period = node.view.config.check.period;
+fn period(checks: &Checks) -> Option<Micros> {
+    let period = checks.view.config.check.period;
     (!period.is_zero()).then(|| Micros(u64::try_from(period.as_micros()).unwrap_or(u64::MAX)))
 }
 
-pub(crate) fn add_facts(node: &NodeBackend, facts: &mut Facts) {
-    let record = node.checks.record.borrow();
-    let now = clock(node);
-    facts.differing_tables = record.differing(&node.schema.current());
+pub(crate) fn add_facts(checks: &Checks, facts: &mut Facts) {
+    let record = checks.record.borrow();
+    let now = clock(checks);
+    facts.differing_tables = record.differing(&checks.schema.current());
     facts.check_age = record.age(now);
-    facts.is_check_overdue = period(node).is_some_and(|period| record.is_overdue(now, period));
+    facts.is_check_overdue = period(checks).is_some_and(|period| record.is_overdue(now, period));
 }
 
 /// Takes a peer's record.
-pub(crate) fn take(node: &NodeBackend, message: &[u8]) {
+pub(crate) fn take(checks: &Checks, message: &[u8]) {
     if let Some(record) = message.strip_prefix(&PREFIX).and_then(cluster::decode) {
-        node.checks.record.borrow_mut().merge(record, &node.schema.current());
+        checks.record.borrow_mut().merge(record, &checks.schema.current());
     }
 }
 
 /// Runs until the task is cancelled.
-pub(crate) async fn keep_record(node: Rc<NodeBackend>, files: Files) {
+pub(crate) async fn keep_record(checks: Rc<Checks>, files: Files) {
     let mut stored = files.check_record().map(Option::unwrap_or_default).unwrap_or_else(|_| {
         warn!("cannot read metadata/checks, so the node takes the results of earlier checks from its peers");
         Record::default()
     });
-    node.checks.record.borrow_mut().merge(stored.clone(), &node.schema.current());
+    checks.record.borrow_mut().merge(stored.clone(), &checks.schema.current());
     loop {
         sleep(POLL).await;
-        let record = node.checks.record.borrow().clone();
-        if record == Record::default() || *node.view.cluster_version.borrow() < ClusterVersion::V5 {
+        let record = checks.record.borrow().clone();
+        if record == Record::default() || *checks.view.cluster_version.borrow() < ClusterVersion::V5 {
             continue;
         }
         let message = cluster::encode(&PREFIX, &record);
-        for link in node.view.links.all().values() {
+        for link in checks.view.links.all().values() {
             // The next message makes up for a lost one.
             let _ = link.try_send(&message);
         }
@@ -68,20 +67,20 @@ pub(crate) async fn keep_record(node: Rc<NodeBackend>, files: Files) {
 }
 
 /// Runs until the task is cancelled. Only the lowest node that is up checks, which saves work and decides nothing.
-pub(crate) async fn run(node: Rc<NodeBackend>) {
-    let Some(period) = period(&node) else { return };
+pub(crate) async fn run(checks: Rc<Checks>) {
+    let Some(period) = period(&checks) else { return };
     loop {
         sleep(POLL).await;
-        let lowest = node.topology.statuses().into_iter().find(|(_, status)| status.is_able).map(|(id, _)| id);
-        let is_lowest = lowest == Some(node.view.node);
-        if objection(&node).is_some() || !node.checks.record.borrow_mut().start_if_due(clock(&node), period, is_lowest)
-        {
+        let lowest = checks.topology.statuses().into_iter().find(|(_, status)| status.is_able).map(|(id, _)| id);
+        let is_lowest = lowest == Some(checks.view.node);
+        if objection(&checks).is_some() || !checks.record.borrow_mut().start_if_due(clock(&checks), period, is_lowest) {
             continue;
         }
-        let limits = Limits::new(node.view.config.check.rate, TIMEOUT);
-        let check = Check::new(&node.schema.current(), &[], clock(&node), limits).expect("only a scope can be wrong");
+        let limits = Limits::new(checks.view.config.check.rate, TIMEOUT);
+        let check =
+            Check::new(&checks.schema.current(), &[], clock(&checks), limits).expect("only a scope can be wrong");
         // The log gets no key, because a key is a value of a row.
-        match super::run(&node, check, |_| true).await {
+        match super::run(&checks, check, |_| true).await {
             Some(Report { rows, differing_rows: 0, gaps, .. }) if gaps.is_empty() => {
                 info!(rows, "the scheduled check has found no difference");
             }

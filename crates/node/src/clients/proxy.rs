@@ -1,12 +1,10 @@
 //! The proxy through which one worker's part of the client port reaches all workers.
 
-use super::answers::reason;
-use super::view::ClusterView;
-use crate::claims::ClaimService;
-use crate::clients::backend::NodeBackend;
-use crate::observability::counters::End;
+use crate::counters::End;
+use crate::peers::ClusterView;
 use crate::storage::log::NodeLog;
-use crate::workers::{Batcher, Parts, ToWorker, Worker, Workers};
+use crate::workers::answers::reason;
+use crate::workers::{Batcher, ClaimService, Parts, Services, ToPort, ToWorker, Worker, Workers};
 use cql_server::{
     Answer, Answered, Backend, Caller, Error, Listed, NewTxn, NodeInfo, PortHandle, QuorumOptions, Reason, Security,
     TxnOutcome, VirtualRow, VirtualTable,
@@ -14,7 +12,7 @@ use cql_server::{
 use cql_txn::Schema;
 use protocol::NodeClock;
 use protocol::message::{ListKeys, RangeRead, TraceSession};
-use protocol::{Blob, ClusterVersion, NodeId, TxnId, TxnTrace};
+use protocol::{Blob, ClusterVersion, NodeId, TxnId};
 use rustc_hash::FxHashMap;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -24,22 +22,6 @@ use tokio::task::spawn_local;
 
 /// Large transactions wait while this many bytes are queued for the journal, or twice as many for one peer.
 const CONGESTED_BYTES: usize = 4 << 20;
-
-/// A message from the node to the client port.
-pub(crate) enum ToPort {
-    /// The answer to the request with this number.
-    Answer(u64, Answer, Option<Box<TxnTrace>>),
-    /// The reply to the relayed request with this number.
-    Relayed(u64, Vec<u8>),
-    /// The request with this number was dropped without an answer.
-    Nothing(u64),
-    /// The link to a node, or its address, has changed.
-    Linked(NodeId),
-    /// This metadata was replaced.
-    Ring(Arc<cluster::Cluster>),
-    /// Any less frequent notification.
-    Run(fn(&PortHandle)),
-}
 
 /// Forwards requests to the workers and keeps their callbacks, which must stay on this thread.
 pub(super) struct NodeProxy {
@@ -127,7 +109,7 @@ impl NodeProxy {
     /// Runs `ask` on the first worker and passes its result to `answer` on this thread.
     fn ask<T: Send + 'static>(
         &self,
-        ask: impl FnOnce(&Rc<NodeBackend>, Box<dyn FnOnce(T)>) + Send + 'static,
+        ask: impl FnOnce(&Rc<dyn Services>, Box<dyn FnOnce(T)>) + Send + 'static,
         answer: Box<dyn FnOnce(T)>,
     ) {
         let tell = forward_to(answer);
@@ -138,7 +120,7 @@ impl NodeProxy {
     fn ask_worker<T: Send + 'static>(
         &self,
         index: usize,
-        ask: impl FnOnce(&Worker, Box<dyn FnOnce(T)>) + Send + 'static,
+        ask: impl FnOnce(&Rc<Worker>, Box<dyn FnOnce(T)>) + Send + 'static,
         answer: Box<dyn FnOnce(T)>,
     ) {
         let tell = forward_to(answer);
@@ -252,14 +234,7 @@ impl Backend for NodeProxy {
     }
 
     fn read_feed(&self, query: cql_server::FeedQuery, answer: Box<dyn FnOnce(Result<feed::Page, Error>)>) {
-        let serve = move |node: &Rc<NodeBackend>, tell: Box<dyn FnOnce(_)>| {
-            if let Some((_, text)) = node.view.detection.refusal() {
-                return tell(Err(Error::Stopping(text)));
-            }
-            let node = Rc::clone(node);
-            spawn_local(async move { tell(crate::feeds::serve(&node, query).await) });
-        };
-        self.ask(serve, answer);
+        self.ask(move |node, tell| node.read_feed(query, tell), answer);
     }
 
     fn list_keys(&self, list: ListKeys, body: Option<Blob>, answer: Box<dyn FnOnce(Listed)>) {
@@ -273,7 +248,7 @@ impl Backend for NodeProxy {
         options: QuorumOptions,
         answer: Box<dyn FnOnce(Result<RangeRead, Error>)>,
     ) {
-        self.ask(move |node, tell| node.worker.list_quorum_keys(list, body, options, tell), answer);
+        self.ask_worker(0, move |worker, tell| worker.list_quorum_keys(list, body, options, tell), answer);
     }
 
     fn relay(&self, request: Vec<u8>, caller: Caller, answer: Relayed) {
@@ -293,29 +268,18 @@ impl Backend for NodeProxy {
     }
 
     fn refresh_schema(&self, renewed: Box<dyn FnOnce(bool)>) {
-        self.ask(|node, tell| node.schema.request_refresh(Box::new(tell)), renewed);
+        self.ask(|node, tell| node.schema().request_refresh(Box::new(tell)), renewed);
     }
 
     fn when_schema_agreed(&self, version: u64, keyspace: Option<String>, agreed: Box<dyn FnOnce()>) {
-        let wait = move |node: &Rc<NodeBackend>, tell: Box<dyn FnOnce(())>| {
-            let active = *node.view.cluster_version.borrow();
-            match active {
-                ClusterVersion::V1 => node.schema.agreement_v1.when_agreed(version, Box::new(|| tell(()))),
-                ClusterVersion::V2 | ClusterVersion::V3 | ClusterVersion::V4 | ClusterVersion::V5 => {
-                    node.topology.when_agreed(version, cluster::AwaitedDrops(Vec::from_iter(keyspace)), || tell(()))
-                }
-            }
+        let wait = move |node: &Rc<dyn Services>, tell: Box<dyn FnOnce(())>| {
+            node.when_schema_agreed(version, keyspace, Box::new(|| tell(())));
         };
         self.ask(wait, Box::new(|()| agreed()));
     }
 
     fn is_schema_everywhere(&self, version: u64, answer: Box<dyn FnOnce(bool)>) {
-        let check = move |node: &Rc<NodeBackend>, tell: Box<dyn FnOnce(bool)>| {
-            let statuses = node.topology.statuses();
-            let has_it = |member: &NodeInfo| statuses.get(&member.id).is_some_and(|status| status.schema >= version);
-            tell(node.view.nodes().iter().all(has_it));
-        };
-        self.ask(check, answer);
+        self.ask(move |node, tell| tell(node.is_schema_everywhere(version)), answer);
     }
 
     fn can_fence(&self, group: u8) -> bool {
@@ -336,7 +300,7 @@ impl Backend for NodeProxy {
     }
 
     fn snapshot(&self, table: VirtualTable, answer: Box<dyn FnOnce(Vec<VirtualRow>)>) {
-        self.ask(move |node, tell| node.snapshot(table, tell), answer);
+        self.ask(move |node, tell| node.read_virtual_table(table, tell), answer);
     }
 
     fn broadcast_trace(&self, session: &TraceSession) {

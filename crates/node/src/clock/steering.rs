@@ -1,23 +1,15 @@
 //! Runs a node's [`Timekeeper`], and publishes its offsets to all threads.
 
 use super::Clock;
-use crate::clients::backend::NodeBackend;
 use crate::lock::lock;
 use cluster::time::{ClockStatus, Config, Message, Offsets, Timekeeper};
 use protocol::{Micros, NoHooks, NodeClock, NodeId, Now};
-use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
-use tokio::time::sleep;
-use tracing::{debug, info, warn};
+use tracing::debug;
 
 /// The interval between the probes to each peer.
 const PROBE_INTERVAL: Micros = Micros::from_millis(500);
-
-/// The interval between ticks, and the shorter one while clients wait for the time.
-const TICK: Duration = Duration::from_millis(50);
-const STARTING_TICK: Duration = Duration::from_millis(5);
 
 /// Stands for an offset of `None`.
 const NO_OFFSET: i64 = i64::MIN;
@@ -73,7 +65,7 @@ impl Steering {
 }
 
 impl Clock {
-    /// Holds the node's replayed logical `clock`. If this clock is steered, [`keep_time`] releases it.
+    /// Holds the node's replayed logical `clock`. If this clock is steered, the timekeeper's ticks release it.
     pub(crate) fn steer(&self, clock: &Arc<NodeClock>, max_clock_skew: Micros, is_steered: bool) {
         let config = Config { node: clock.node(), max_clock_skew, interval: PROBE_INTERVAL };
         let keeper = Timekeeper::new(config, NoHooks, self.system(), clock, is_steered);
@@ -99,42 +91,15 @@ impl Clock {
     }
 
     /// Steps the timekeeper, and returns the message that it sends.
-    fn step(&self, step: impl FnOnce(&mut Timekeeper<NoHooks>, Now, &NodeClock) -> Option<Message>) -> Option<Vec<u8>> {
+    pub(crate) fn step(
+        &self,
+        step: impl FnOnce(&mut Timekeeper<NoHooks>, Now, &NodeClock) -> Option<Message>,
+    ) -> Option<Vec<u8>> {
         let steering = self.steering?;
         let mut keeper = lock(&steering.keeper);
         let (keeper, clock) = keeper.as_mut()?;
         let message = step(keeper, self.system(), clock);
         steering.publish(keeper);
         message.map(|message| message.encode())
-    }
-}
-
-/// Ticks the node's timekeeper, sends its probes, and logs its problems.
-pub(crate) async fn keep_time(backend: Rc<NodeBackend>) {
-    let NodeBackend { time, view, admission, .. } = &*backend;
-    let mut had_problem = false;
-    loop {
-        if admission.is_admitted() {
-            let version = *view.cluster_version.borrow();
-            let voters = view.cluster.load().topology.nodes().iter().map(|(node, _)| *node).collect();
-            if let Some(probe) = time.step(|keeper, system, clock| keeper.tick(system, clock, version, &voters)) {
-                for link in view.links.all().values().filter(|link| link.connected_to().is_some()) {
-                    // A lost probe is repeated.
-                    let _ = link.try_send(&probe);
-                }
-            }
-        }
-        if time.status().is_waiting {
-            sleep(STARTING_TICK).await;
-            continue;
-        }
-        let problem = time.objection().or_else(|| time.warning());
-        match &problem {
-            Some(problem) if !had_problem => warn!("{problem}"),
-            None if had_problem => info!("the clocks agree again"),
-            _ => {}
-        }
-        had_problem = problem.is_some();
-        sleep(TICK).await;
     }
 }

@@ -4,7 +4,10 @@ mod trim;
 
 pub(crate) use trim::keep_retention;
 
-use crate::clients::backend::NodeBackend;
+use crate::peers::ClusterView;
+use crate::schema::board::SchemaBoard;
+use crate::topology::TopologyService;
+use crate::workers::Worker;
 use coordinator::actor::Output;
 use cql_server::FeedQuery;
 use feed::{Context, Env, Error, History, Position, Read, Reader, Request};
@@ -13,6 +16,7 @@ use protocol::{Micros, NoHooks, NodeId, NodeSet, Participants, Scope, TxnId};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::task::spawn_blocking;
@@ -26,9 +30,18 @@ type Mailbox = UnboundedSender<(NodeId, Reply)>;
 
 type Sends = Vec<(NodeId, Message)>;
 
+/// The service of the feed.
+pub(crate) struct Feeds {
+    pub(crate) view: Arc<ClusterView>,
+    pub(crate) worker: Rc<Worker>,
+    pub(crate) schema: Rc<SchemaBoard>,
+    pub(crate) topology: Rc<TopologyService>,
+    pub(crate) state: FeedState,
+}
+
 /// The state that a node's consumers share. It lives on the node's thread.
 #[derive(Default)]
-pub(crate) struct Feeds {
+pub(crate) struct FeedState {
     history: RefCell<History>,
     /// By the ids of the rounds of the requests in progress.
     rounds: RefCell<BTreeMap<TxnId, Mailbox>>,
@@ -42,7 +55,7 @@ pub(crate) struct Feeds {
 
 impl Feeds {
     pub(crate) fn take(&self, from: NodeId, reply: Reply) {
-        if let Some(mailbox) = self.rounds.borrow().get(&reply.txn_id) {
+        if let Some(mailbox) = self.state.rounds.borrow().get(&reply.txn_id) {
             // The request may just have ended.
             let _ = mailbox.send((from, reply));
         }
@@ -50,43 +63,43 @@ impl Feeds {
 }
 
 /// Serves one page of a CQL query.
-pub(crate) async fn serve(node: &NodeBackend, query: FeedQuery) -> Result<feed::Page, cql_server::Error> {
-    let serving = Rc::clone(&node.feeds.serving);
+pub(crate) async fn serve(feeds: &Feeds, query: FeedQuery) -> Result<feed::Page, cql_server::Error> {
+    let serving = Rc::clone(&feeds.state.serving);
     if Rc::strong_count(&serving) > READS_MAX + 1 {
         let why = format!("the node serves at most {READS_MAX} queries of the feed at once; try again or use another");
         return Err(cql_server::Error::Overloaded(why));
     }
-    let id = node.view.cluster.load().metadata.id_for_cursors(node.view.config.cluster_id().0);
-    let cluster = feed::issuer(&id, &node.schema.current(), &NoHooks);
+    let id = feeds.view.cluster.load().metadata.id_for_cursors(feeds.view.config.cluster_id().0);
+    let cluster = feed::issuer(&id, &feeds.schema.current(), &NoHooks);
     let FeedQuery { selection, after, position, events_max } = query;
     // A paging state does not name its cluster, so the cursor is checked on every page.
     let start = Position::parse(&after, &cluster)?;
     let request = Request { selection, position: position.unwrap_or(start), events_max };
-    let answer = run(node, Read::new(request, node.time.now().mono)).await?;
+    let answer = run(feeds, Read::new(request, feeds.view.time.now().mono)).await?;
     let rendered = spawn_blocking(move || answer.render(&cluster)).await;
     let page =
         rendered.map_err(|_| cql_server::Error::Stopping("this node is stopping; query another node".into()))??;
-    node.feeds.events.set(node.feeds.events.get() + page.events.len() as u64);
+    feeds.state.events.set(feeds.state.events.get() + page.events.len() as u64);
     Ok(page)
 }
 
 /// Runs a request to its end, which takes at most a few seconds.
-pub(crate) async fn run<R: Reader>(node: &NodeBackend, mut read: R) -> Result<R::Output, Error> {
+pub(crate) async fn run<R: Reader>(feeds: &Feeds, mut read: R) -> Result<R::Output, Error> {
     let (mailbox, mut replies) = unbounded_channel();
     loop {
-        let (result, sends) = advance(node, &mut read);
+        let (result, sends) = advance(feeds, &mut read);
         if let Some(result) = result {
             drop(replies);
-            node.feeds.rounds.borrow_mut().retain(|_, mailbox| !mailbox.is_closed());
+            feeds.state.rounds.borrow_mut().retain(|_, mailbox| !mailbox.is_closed());
             return result;
         }
         if !sends.is_empty() {
             let rounds = sends.iter().filter_map(|(_, message)| message.subject());
-            node.feeds.rounds.borrow_mut().extend(rounds.map(|id| (id, mailbox.clone())));
+            feeds.state.rounds.borrow_mut().extend(rounds.map(|id| (id, mailbox.clone())));
             let sends = sends.into_iter().map(|(to, message)| (NodeSet::from_iter([to]), message)).collect();
-            node.worker.switch.borrow_mut().take_output(Output { sends, ..Output::default() });
+            feeds.worker.switch.borrow_mut().take_output(Output { sends, ..Output::default() });
         }
-        let now = node.time.now().mono;
+        let now = feeds.view.time.now().mono;
         let wait = Duration::from_micros(read.due(now).0.saturating_sub(now.0));
         if let Ok(Some((from, reply))) = timeout(wait, replies.recv()).await {
             read.take(from, reply);
@@ -95,38 +108,38 @@ pub(crate) async fn run<R: Reader>(node: &NodeBackend, mut read: R) -> Result<R:
 }
 
 /// Sends one request about shards to `nodes`, and returns the replies that arrive within `wait`.
-pub(crate) async fn ask(node: &NodeBackend, nodes: NodeSet, verb: Verb, wait: Duration) -> BTreeMap<NodeId, ReplyVerb> {
+pub(crate) async fn ask(feeds: &Feeds, nodes: NodeSet, verb: Verb, wait: Duration) -> BTreeMap<NodeId, ReplyVerb> {
     let mut answers = BTreeMap::new();
-    let Some(id) = node.topology.clock.txn_id(node.time.now(), ReadResolved::shape()) else { return answers };
-    let txn_id = id.in_epoch(node.view.cluster.load().epoch());
+    let Some(id) = feeds.topology.clock.txn_id(feeds.view.time.now(), ReadResolved::shape()) else { return answers };
+    let txn_id = id.in_epoch(feeds.view.cluster.load().epoch());
     let (mailbox, mut replies) = unbounded_channel();
-    node.feeds.rounds.borrow_mut().insert(txn_id, mailbox);
-    let awaited = nodes.iter().filter(|other| node.view.is_live(*other)).count();
+    feeds.state.rounds.borrow_mut().insert(txn_id, mailbox);
+    let awaited = nodes.iter().filter(|other| feeds.view.is_live(*other)).count();
     let request = message::Request { txn_id, scope: Scope::Part(Participants::of_keys(Vec::new())), verb };
     let sends = vec![(nodes, Message::Request(request))];
-    node.worker.switch.borrow_mut().take_output(Output { sends, ..Output::default() });
+    feeds.worker.switch.borrow_mut().take_output(Output { sends, ..Output::default() });
     let deadline = Instant::now() + wait;
     while answers.len() < awaited
         && let Ok(Some((from, reply))) = timeout_at(deadline, replies.recv()).await
     {
         answers.insert(from, reply.verb);
     }
-    node.feeds.rounds.borrow_mut().remove(&txn_id);
+    feeds.state.rounds.borrow_mut().remove(&txn_id);
     answers
 }
 
-fn advance<R: Reader>(node: &NodeBackend, read: &mut R) -> (Option<Result<R::Output, Error>>, Sends) {
-    let view = &node.view;
+fn advance<R: Reader>(feeds: &Feeds, read: &mut R) -> (Option<Result<R::Output, Error>>, Sends) {
+    let view = &feeds.view;
     let cluster = view.cluster.load_full();
-    let schema = node.schema.current();
-    let statuses = node.topology.statuses();
+    let schema = feeds.schema.current();
+    let statuses = feeds.topology.statuses();
     let mut nodes = Vec::from_iter(statuses.keys().copied());
     let slow = view.detection.detector().suspicions().slow_readers.clone();
     // This node's own stores cost no transfer. The others follow it on the ring of ids, which spreads the reads.
     nodes.sort_by_key(|other| (statuses[other].is_behind, slow.contains(*other), other.0.wrapping_sub(view.node.0)));
     let mut env = Env {
-        now: node.time.now(),
-        clock: &node.topology.clock,
+        now: feeds.view.time.now(),
+        clock: &feeds.topology.clock,
         topology: &cluster.topology,
         nodes: &nodes,
         hooks: &NoHooks,
@@ -134,7 +147,7 @@ fn advance<R: Reader>(node: &NodeBackend, read: &mut R) -> (Option<Result<R::Out
     };
     let mut context = Context {
         schema: &schema,
-        history: &mut node.feeds.history.borrow_mut(),
+        history: &mut feeds.state.history.borrow_mut(),
         floor: cluster.metadata.feed_floor.unwrap_or_default(),
         delay: micros(view.config.feed.delay),
     };

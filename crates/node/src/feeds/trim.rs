@@ -1,7 +1,6 @@
 //! Raises the feed's floor when this node exceeds a limit, and removes the changes below it.
 
-use super::micros;
-use crate::clients::backend::NodeBackend;
+use super::{Feeds, micros};
 use cluster::Change;
 use feed::retention::Limits;
 use protocol::{CHANGES_TABLE, Hlc};
@@ -18,16 +17,16 @@ use tracing::{debug, warn};
 const CHECK_PERIOD: Duration = Duration::from_secs(1);
 
 /// Runs until the task is cancelled.
-pub(crate) async fn keep_retention(node: Rc<NodeBackend>, rows: Arc<RowStore>) {
-    let config = &node.view.config.feed;
+pub(crate) async fn keep_retention(feeds: Rc<Feeds>, rows: Arc<RowStore>) {
+    let config = &feeds.view.config.feed;
     let limits = Limits { time: micros(config.retention), bytes: config.max_bytes };
     // The floor of the last removal, and the size that it has left.
     let mut trimmed = (Hlc(0), 0);
     loop {
         sleep(CHECK_PERIOD).await;
         let stored = rows.table_size(CHANGES_TABLE).bytes;
-        node.feeds.stored_bytes.set(stored);
-        let floor = node.view.cluster.load().metadata.feed_floor.unwrap_or_default();
+        feeds.state.stored_bytes.set(stored);
+        let floor = feeds.view.cluster.load().metadata.feed_floor.unwrap_or_default();
         // A stream or a catch-up may bring changes from below the floor.
         if floor > Hlc(0) && (floor > trimmed.0 || (stored > limits.bytes && stored != trimmed.1)) {
             let (done, finished) = oneshot::channel();
@@ -48,12 +47,12 @@ pub(crate) async fn keep_retention(node: Rc<NodeBackend>, rows: Arc<RowStore>) {
         });
         let Ok(Some((oldest, after_excess))) = times.await else { continue };
         // A clock that has jumped ahead must not remove changes early.
-        let now = Hlc(node.time.now().wall.0.min(node.time.calendar().wall.0));
+        let now = Hlc(feeds.view.time.now().wall.0.min(feeds.view.time.calendar().wall.0));
         let Some(wanted) = limits.floor(now, oldest, after_excess) else { continue };
         if excess > 0 {
             warn!("the feed has reached [feed] max_bytes, so changes are removed before the end of their retention");
         }
-        if let Err(why) = node.topology.change(Change::TrimFeed(wanted)).await {
+        if let Err(why) = feeds.topology.change(Change::TrimFeed(wanted)).await {
             debug!("the feed's floor was not raised: {why}");
         }
     }

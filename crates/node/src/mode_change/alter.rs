@@ -1,6 +1,6 @@
 //! Runs the ALTER that makes a quorum table transactional.
 
-use crate::clients::backend::NodeBackend;
+use super::ModeChanges;
 use cql_server::{Answer, NewTxn};
 use cql_txn::mode_change::{begins_change, with_warning};
 use cql_txn::{Outcome, TxnResult, decode_result};
@@ -19,20 +19,20 @@ const GOES_ON: &str = "the table is changing its mode in the background, and tak
 
 /// Runs `txn`, which alters the `table` with this id and group. Returns `None` if the node stops first.
 pub(crate) async fn alter_mode(
-    node: &NodeBackend,
+    service: &ModeChanges,
     table: (TableId, u8),
     txn: NewTxn,
 ) -> Option<(Answer, Option<Box<TxnTrace>>)> {
     let is_online = begins_change(&txn.body);
     // Nodes of cluster version 2 cannot copy rows, so the table must be and stay empty.
-    if !is_online && let Err(error) = node.quorum.fence_if_empty(table).await {
-        node.worker.handle().capacity.release();
+    if !is_online && let Err(error) = service.quorum.fence_if_empty(table).await {
+        service.worker.handle().capacity.release();
         return Some((Answer::Quorum(Err(error)), None));
     }
-    let (mut answer, txn_trace) = node.worker.transact(txn).await?;
+    let (mut answer, txn_trace) = service.worker.transact(txn).await?;
     if is_online
         && let Answer::Applied { result, .. } = &mut answer
-        && goes_on(node, table.0, result).await
+        && goes_on(service, table.0, result).await
     {
         *result = with_warning(result, GOES_ON.to_owned());
     }
@@ -40,11 +40,11 @@ pub(crate) async fn alter_mode(
 }
 
 /// Whether the change outlasts the statement. One of a single range does not, so that a script can go on with transactions.
-async fn goes_on(node: &NodeBackend, table: TableId, result: &Blob) -> bool {
+async fn goes_on(service: &ModeChanges, table: TableId, result: &Blob) -> bool {
     let Ok(TxnResult { outcome: Outcome::Schema(_, version), .. }) = decode_result(result) else { return false };
     let deadline = Instant::now() + WAIT_MAX;
     while Instant::now() < deadline {
-        let schema = node.schema.current();
+        let schema = service.schema.current();
         let change = schema.mode_changes().find(|(_, of, _)| of.id == table).map(|(.., change)| change);
         match change {
             _ if schema.version < version => {}
@@ -53,7 +53,8 @@ async fn goes_on(node: &NodeBackend, table: TableId, result: &Blob) -> bool {
             None => {
                 // The client port waits only for the version that has begun the change.
                 let (agreed, agreement) = oneshot::channel();
-                node.topology
+                service
+                    .topology
                     .when_agreed(schema.version, cluster::AwaitedDrops::NONE, move || agreed.send(()).unwrap_or(()));
                 return timeout_at(deadline, agreement).await.is_err();
             }

@@ -1,6 +1,6 @@
 //! Performs the tasks of the node's [`Copier`], and reports the progress.
 
-use crate::clients::backend::NodeBackend;
+use super::ModeChanges;
 use cql_server::{Answer, NewTxn};
 use cql_txn::Schema;
 use cql_txn::mode_change::ModeChange;
@@ -102,27 +102,27 @@ impl Reports {
     }
 }
 
-fn view_of(node: &NodeBackend) -> View {
-    let statuses = node.topology.statuses();
+fn view_of(service: &ModeChanges) -> View {
+    let statuses = service.topology.statuses();
     let able = statuses.iter().filter(|(_, status)| status.is_able);
     View {
-        schema: node.schema.current(),
-        topology: Arc::clone(&node.view.cluster.load().topology),
+        schema: service.schema.current(),
+        topology: Arc::clone(&service.view.cluster.load().topology),
         persisted: able.map(|(id, status)| (*id, status.schema)).collect(),
     }
 }
 
 /// Runs until the task is cancelled.
-pub(crate) async fn run_copier(node: Rc<NodeBackend>) {
-    let now = || node.time.now().mono;
-    let mut copier = Copier::new(node.view.node, node.view.config.cluster.stream_rate, now());
+pub(crate) async fn run_copier(service: Rc<ModeChanges>) {
+    let now = || service.view.time.now().mono;
+    let mut copier = Copier::new(service.view.node, service.view.config.cluster.stream_rate, now());
     loop {
-        let view = view_of(&node);
-        let task = if node.is_stopping() { None } else { copier.poll(now(), &view) };
-        node.mode_changes.update(now(), &copier, &view);
+        let view = view_of(&service);
+        let task = if service.worker.is_stopping() { None } else { copier.poll(now(), &view) };
+        service.reports.update(now(), &copier, &view);
         match task {
             Some(task) => {
-                let result = perform(&node, task).await;
+                let result = perform(&service, task).await;
                 copier.on_result(now(), result);
             }
             None => sleep(if copier.is_busy() { BUSY_POLL } else { IDLE_POLL }).await,
@@ -130,15 +130,15 @@ pub(crate) async fn run_copier(node: Rc<NodeBackend>) {
     }
 }
 
-async fn perform(node: &NodeBackend, task: Task) -> TaskResult {
+async fn perform(service: &ModeChanges, task: Task) -> TaskResult {
     match task {
-        Task::Pages(replicas, request) => match node.quorum.pages(replicas, request).await {
+        Task::Pages(replicas, request) => match service.quorum.pages(replicas, request).await {
             Ok(page) => TaskResult::Page(page),
             Err(error) => TaskResult::Failed(error.to_string()),
         },
         Task::List(list) => {
             let (sender, receiver) = oneshot::channel();
-            node.worker.list_keys(list, None, Box::new(move |listed| drop(sender.send(listed))));
+            service.worker.list_keys(list, None, Box::new(move |listed| drop(sender.send(listed))));
             match receiver.await {
                 Ok(Ok(read)) => {
                     let keys = read.parts.into_iter().map(|part| part.last).collect();
@@ -150,7 +150,7 @@ async fn perform(node: &NodeBackend, task: Task) -> TaskResult {
         }
         Task::Transact(keys, body) => {
             let txn = NewTxn::write(keys, body);
-            match node.worker.transact(txn).await {
+            match service.worker.transact(txn).await {
                 Some((Answer::Applied { result, .. }, _)) => TaskResult::Executed(result),
                 Some((Answer::NotApplied { text, .. }, _)) => TaskResult::Failed(text),
                 _ => TaskResult::Unknown,

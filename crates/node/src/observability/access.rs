@@ -29,11 +29,11 @@ fn reads<'a>(snapshot: &'a Snapshot, schema: &'a Schema) -> impl Iterator<Item =
 }
 
 fn caches(snapshot: &Snapshot) -> Vec<CacheStats> {
-    snapshot.backend.view.security.access.iter().flat_map(|access| access.cache_stats()).collect()
+    snapshot.sources.view.security.access.iter().flat_map(|access| access.cache_stats()).collect()
 }
 
 pub(super) fn table_read_rows(snapshot: &Snapshot) -> Vec<VirtualRow> {
-    let schema = snapshot.backend.schema.current();
+    let schema = snapshot.sources.schema.current();
     let rows = reads(snapshot, &schema).map(|(keyspace, table, count)| {
         vec![("keyspace_name", text(keyspace)), ("table_name", text(table)), ("reads", big(count))]
     });
@@ -48,7 +48,7 @@ pub(super) fn cache_rows(snapshot: &Snapshot) -> Vec<VirtualRow> {
 }
 
 pub(super) fn add_samples(list: &mut List, snapshot: &Snapshot) {
-    for (keyspace, table, count) in reads(snapshot, &snapshot.backend.schema.current()) {
+    for (keyspace, table, count) in reads(snapshot, &snapshot.sources.schema.current()) {
         let help = "partition reads from this node's storage";
         list.add(
             Kind::Counter,
@@ -71,7 +71,7 @@ pub(super) fn add_samples(list: &mut List, snapshot: &Snapshot) {
             );
         }
     }
-    let security = &snapshot.backend.view.security;
+    let security = &snapshot.sources.view.security;
     for (outcome, count) in security.access.iter().flat_map(|access| access.authenticator.counts()) {
         list.add(Kind::Counter, "accordd_logins_total", &[("outcome", &outcome)], count, "logins by outcome");
     }

@@ -113,8 +113,8 @@ impl Routes {
         match (request.uri().path(), &self.observed) {
             ("/metrics", ..) => typed(EXPOSITION, self.samples().await.encode()),
             ("/metrics/prometheus", ..) => typed(EXPOSITION, self.samples().await.conventional().encode()),
-            ("/health/live", Observed::Node(observer, _)) => health(observer.fatal()),
-            ("/health/ready", Observed::Node(observer, _)) => health(observer.not_ready()),
+            ("/health/live", Observed::Node(observer, _)) => health(observer.sources.health.fatal()),
+            ("/health/ready", Observed::Node(observer, _)) => health(observer.sources.not_ready()),
             ("/health/live", Observed::HardenedOnly(..)) => health(None),
             ("/health/ready", Observed::HardenedOnly(service, trouble)) => {
                 health(super::quorum::not_ready(service, trouble.as_ref()))

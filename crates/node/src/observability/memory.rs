@@ -11,7 +11,7 @@ pub(super) fn rows(snapshot: &Snapshot) -> Vec<VirtualRow> {
     let mut parts = parts(snapshot);
     if let Some(resident) = crate::memory::host::resident() {
         let counted: u64 = parts.iter().map(|(_, bytes, _)| bytes).sum();
-        let limit = snapshot.backend.view.config.node.memory_max;
+        let limit = snapshot.sources.view.config.node.memory_max;
         parts.push(("other", resident.saturating_sub(counted), None));
         parts.push(("total", resident, limit.map(|bytes| (bytes, "[node] memory_max"))));
     }
@@ -27,18 +27,18 @@ pub(super) fn rows(snapshot: &Snapshot) -> Vec<VirtualRow> {
 }
 
 fn parts(snapshot: &Snapshot) -> Vec<Part> {
-    let backend = &snapshot.backend;
-    let config = &backend.view.config;
+    let sources = &snapshot.sources;
+    let config = &sources.view.config;
     let port = &config.client_port;
-    let held = backend.worker.port.memory();
-    let journal = backend.log.stats();
-    let queued: usize = backend.view.links.all().values().map(|link| link.queued_bytes()).sum();
+    let held = sources.worker.port.memory();
+    let journal = sources.log.stats();
+    let queued: usize = sources.view.links.all().values().map(|link| link.queued_bytes()).sum();
     vec![
         ("journal index", journal.map_or(0, |stats| stats.index_bytes as u64), None),
         ("journal queue", journal.map_or(0, |stats| stats.pending_bytes as u64), None),
         ("partial requests", held.input_bytes as u64, Some((port.input_max, "[client_port] input_max"))),
         ("peer queues", queued as u64, None),
-        ("quorum rows", backend.quorum.status().row_bytes, Some((config.quorum_memory_max(), "[quorum] memory_max"))),
+        ("quorum rows", sources.quorum.status().row_bytes, Some((config.quorum_memory_max(), "[quorum] memory_max"))),
         (
             "reads",
             held.read_bytes as u64,

@@ -2,10 +2,10 @@
 //!
 //! All values are integers, and the unit is part of the metric name.
 
-use super::counters::ENDS;
 use super::exposition::{Kind, List};
-use super::health::verdict::{Condition, Facts, Level, Verdict};
 use super::observer::Snapshot;
+use crate::counters::ENDS;
+use crate::health::verdict::{Condition, Facts, Level, Verdict};
 use row_store::RowsUsage;
 
 /// Upper bounds of the latency buckets exported to Prometheus, in microseconds.
@@ -17,7 +17,7 @@ pub(super) fn samples(snapshot: &Snapshot) -> List {
     let mut list = List::new();
     add_health(&mut list, snapshot);
     add_process(&mut list);
-    super::vitals::add_disk_space(&mut list, &snapshot.backend.quorum.data_dir);
+    super::vitals::add_disk_space(&mut list, &snapshot.sources.quorum.data_dir);
     super::vitals::add_samples(&mut list, snapshot);
     add_transactions(&mut list, snapshot);
     add_coordination(&mut list, snapshot);
@@ -27,8 +27,8 @@ pub(super) fn samples(snapshot: &Snapshot) -> List {
     super::access::add_samples(&mut list, snapshot);
     add_journal(&mut list, snapshot);
     add_links(&mut list, snapshot);
-    super::quorum::add_samples(&mut list, &snapshot.backend.quorum);
-    let statistics = snapshot.backend.worker.port.statistics();
+    super::quorum::add_samples(&mut list, &snapshot.sources.quorum);
+    let statistics = snapshot.sources.worker.port.statistics();
     list.counter(
         "accordd_slow_statements_total",
         statistics.slow_count(),
@@ -39,18 +39,18 @@ pub(super) fn samples(snapshot: &Snapshot) -> List {
         statistics.evicted_count(),
         "Entries evicted from the statement statistics",
     );
-    let changing = snapshot.backend.schema.current().mode_changes().count() as u64;
+    let changing = snapshot.sources.schema.current().mode_changes().count() as u64;
     list.gauge("accordd_mode_changes", changing, "Tables that are changing from 'off' to 'full'");
-    let building = snapshot.backend.schema.current().views().filter(|(_, table, _)| table.build().is_active()).count();
+    let building = snapshot.sources.schema.current().views().filter(|(_, table, _)| table.build().is_active()).count();
     list.gauge("accordd_view_builds", building as u64, "Materialized views and unique indexes that are being built");
     add_cluster(&mut list, snapshot);
     list
 }
 
 fn add_health(list: &mut List, snapshot: &Snapshot) {
-    let version = *snapshot.backend.view.cluster_version.borrow();
+    let version = *snapshot.sources.view.cluster_version.borrow();
     list.gauge("accordd_cluster_version", version as u64, "Cluster version that this node uses");
-    let backend = &snapshot.backend;
+    let sources = &snapshot.sources;
     let facts = snapshot.facts();
     add_verdict(list, &facts);
     add_capture(list, &facts);
@@ -60,11 +60,11 @@ fn add_health(list: &mut List, snapshot: &Snapshot) {
     let help = "time since a check last compared all replicas, or since the schedule began; 0 without either";
     list.gauge("accordd_check_age_microseconds", facts.check_age.0, help);
     let help = "missed transactions that this node has yet to apply, counted once per partition";
-    list.gauge("accordd_catch_up_remaining", backend.health.catch_up_remaining(), help);
-    let is_fatal = backend.health.fatal().is_some() || snapshot.durability.failed.is_some();
+    list.gauge("accordd_catch_up_remaining", sources.health.catch_up_remaining(), help);
+    let is_fatal = sources.health.fatal().is_some() || snapshot.durability.failed.is_some();
     list.gauge("accordd_fatal", u64::from(is_fatal), "1 if the node has had a fatal error");
     list.gauge("accordd_uptime_seconds", snapshot.now.mono.0 / 1_000_000, "time since the node started");
-    list.gauge("accordd_schema_version", backend.schema.current().version, "schema version in use on this node");
+    list.gauge("accordd_schema_version", sources.schema.current().version, "schema version in use on this node");
 }
 
 /// The ages are 0 while the capture is off. They count from its start while there is nothing to measure, so that an alert
@@ -96,7 +96,7 @@ pub(super) fn add_verdict(list: &mut List, facts: &Facts) {
         list.add(Kind::Gauge, "accordd_problems", &[("condition", &condition.name()), ("level", &level)], count, help);
     }
     for finding in &facts.findings {
-        let reason = super::health::sickness::reason(finding.trouble);
+        let reason = crate::health::sickness::reason(finding.trouble);
         let help = "1 for each node with lasting trouble of its disk, process or links";
         list.add(Kind::Gauge, "accordd_sick_node", &[("node", &finding.node.0), ("reason", &reason)], 1, help);
     }
@@ -208,7 +208,7 @@ fn add_rows(list: &mut List, snapshot: &Snapshot) {
     );
     list.gauge(
         "accordd_row_max_bytes",
-        snapshot.backend.view.config.rows.memory_max,
+        snapshot.sources.view.config.rows.memory_max,
         "limit on the memory of the write buffers and the caches",
     );
     let dirty = snapshot.sum(|store| store.rows.buffered_partitions);
@@ -235,7 +235,7 @@ fn add_rows(list: &mut List, snapshot: &Snapshot) {
 }
 
 fn add_tls(list: &mut List, snapshot: &Snapshot) {
-    let Some(tls) = &snapshot.backend.view.tls else { return };
+    let Some(tls) = &snapshot.sources.view.tls else { return };
     type Of = fn(tls::PortStats) -> u64;
     let figures: [(Kind, &str, Of, &str); 3] = [
         (Kind::Gauge, "accordd_tls_connections", |port| port.encrypted, "open inbound connections with TLS"),
@@ -259,8 +259,8 @@ fn add_tls(list: &mut List, snapshot: &Snapshot) {
 }
 
 fn add_journal(list: &mut List, snapshot: &Snapshot) {
-    let log = &snapshot.backend.log;
-    let config = &snapshot.backend.view.config.journal;
+    let log = &snapshot.sources.log;
+    let config = &snapshot.sources.view.config.journal;
     if let Some(stats) = log.stats() {
         list.gauge("accordd_journal_live_bytes", stats.live_bytes, "total size of the journal segments");
         list.gauge("accordd_journal_segments", stats.segment_count as u64, "number of journal segments");
@@ -313,7 +313,7 @@ fn add_links(list: &mut List, snapshot: &Snapshot) {
             "connections to the peer that were lost",
         ),
     ];
-    let links = snapshot.backend.view.links.all();
+    let links = snapshot.sources.view.links.all();
     for (kind, name, of, help) in figures {
         for (peer, link) in links.iter() {
             list.add(kind, name, &[("peer", &peer.0)], of(link), help);
@@ -328,7 +328,7 @@ fn add_links(list: &mut List, snapshot: &Snapshot) {
 }
 
 fn add_cluster(list: &mut List, snapshot: &Snapshot) {
-    let (view, statuses) = (&snapshot.backend.view, snapshot.backend.topology.statuses());
+    let (view, statuses) = (&snapshot.sources.view, snapshot.sources.topology.statuses());
     let (cluster, (received, total, bytes)) =
         (view.cluster.load(), statuses.get(&view.node).map(|own| own.streaming).unwrap_or_default());
     list.gauge("accordd_cluster_epoch", cluster.epoch().0, "Epoch of the cluster's metadata");
@@ -345,10 +345,10 @@ fn add_cluster(list: &mut List, snapshot: &Snapshot) {
     list.gauge("accordd_streaming_shards", (total - received).into(), "Shards that this node has yet to receive");
     list.gauge(
         "accordd_backup_snapshots",
-        snapshot.backend.pins.count() as u64,
+        snapshot.sources.backups.pins.count() as u64,
         "Backups for which this node keeps row files",
     );
-    let feeds = &snapshot.backend.feeds;
+    let feeds = &snapshot.sources.feeds.state;
     list.gauge("accordd_feed_stored_bytes", feeds.stored_bytes.get(), "Size of the feed's changes in the row files");
     list.counter("accordd_feed_events_total", feeds.events.get(), "Events of the feed that this node has sent");
     list.gauge("accordd_streamed_bytes", bytes, "Rows that this node has received for the move in progress");
@@ -357,7 +357,7 @@ fn add_cluster(list: &mut List, snapshot: &Snapshot) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::observability::latency::Histogram;
+    use crate::counters::latency::Histogram;
 
     #[test]
     fn the_process_reports_its_time_and_memory() {

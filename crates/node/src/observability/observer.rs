@@ -1,12 +1,12 @@
 //! Collects read-only status snapshots from the node's components.
 
-use super::counters::Counters;
 use super::exposition::List;
-use super::health::verdict::Facts;
 use super::sizes::Surveys;
-use super::{health, metrics, sizes, tables};
-use crate::clients::backend::NodeBackend;
+use super::sources::Sources;
+use super::{facts, metrics, sizes, tables};
 use crate::clock::Clock;
+use crate::counters::Counters;
+use crate::health::verdict::Facts;
 use crate::storage::durability::Durability;
 use crate::workers::Workers;
 use command_store::actor::{ActorSnapshot, GetSnapshot as StoreSnapshot};
@@ -16,7 +16,7 @@ use protocol::{Micros, Now, TableId, TxnId};
 use row_store::TableSize;
 use row_store::disk::{RowStore, StoreStats};
 use std::collections::BTreeMap;
-use std::rc::{Rc, Weak};
+use std::rc::Rc;
 use std::sync::Arc;
 use tokio::sync::watch;
 use transport::ListenerCounters;
@@ -26,8 +26,7 @@ pub(crate) const LIST_MAX: usize = 1000;
 
 /// Handles to the components that report status.
 pub(crate) struct Observer {
-    /// Weak, because the backend owns the observer.
-    pub(crate) backend: Weak<NodeBackend>,
+    pub(crate) sources: Rc<Sources>,
     pub(crate) time: Clock,
     pub(crate) workers: Arc<Workers>,
     pub(crate) rows: Arc<RowStore>,
@@ -39,7 +38,7 @@ pub(crate) struct Observer {
 /// A snapshot of the node's status. Components are queried one after another, so it is not atomic.
 pub(crate) struct Snapshot {
     pub(crate) now: Now,
-    pub(crate) backend: Rc<NodeBackend>,
+    pub(crate) sources: Rc<Sources>,
     pub(crate) counters: Counters,
     pub(crate) stores: Vec<ActorSnapshot>,
     pub(crate) coordinator: CoordinatorSnapshot,
@@ -60,7 +59,7 @@ impl Observer {
             stores,
             coordinator: self.workers.coordinators(most).await?,
             now: self.time.now(),
-            backend: self.backend.upgrade()?,
+            sources: Rc::clone(&self.sources),
             counters: self.workers.counters(),
             row_files: self.rows.stats(),
             table_sizes: self.rows.table_sizes(),
@@ -82,20 +81,6 @@ impl Observer {
     pub(super) async fn samples(&self) -> List {
         self.snapshot(0).await.map_or_else(List::new, |snapshot| metrics::samples(&snapshot))
     }
-
-    /// Returns the reason why the node is not ready, including shutdown, or `None` if it is ready.
-    pub(crate) fn not_ready(&self) -> Option<String> {
-        match self.backend.upgrade() {
-            Some(backend) => backend.not_ready(),
-            None => Some("the node is stopping".to_owned()),
-        }
-    }
-
-    /// Returns the node's fatal error, if any.
-    pub(crate) fn fatal(&self) -> Option<String> {
-        let backend = self.backend.upgrade()?;
-        backend.health.fatal()
-    }
 }
 
 impl Snapshot {
@@ -107,7 +92,7 @@ impl Snapshot {
     /// Everything that the verdict on health depends on.
     pub(crate) fn facts(&self) -> Facts {
         let oldest_blocked = Micros(self.oldest_blocked().map_or(0, |id| self.age_us(id)));
-        Facts { oldest_blocked, ..health::facts(&self.backend) }
+        Facts { oldest_blocked, ..facts::facts(&self.sources) }
     }
 
     /// Sums a value over all stores.

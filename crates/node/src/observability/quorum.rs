@@ -1,10 +1,10 @@
 //! Metrics and the virtual table of quorum and hardened tables.
 
 use super::exposition::{Kind, List};
-use super::health::hardened_only_facts;
-use super::health::verdict::Verdict;
+use super::facts::hardened_only_facts;
 use super::metrics::{add_process, add_verdict};
 use super::tables::{big, text};
+use crate::health::verdict::Verdict;
 use crate::quorum_service::QuorumService;
 use cql_server::VirtualRow;
 use quorum::Culprit;

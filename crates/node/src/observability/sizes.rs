@@ -149,14 +149,14 @@ async fn read_store<T: Send + 'static>(observer: &Observer, storage: Storage, re
     if storage == Storage::Accord {
         return Some(read(&observer.rows));
     }
-    observer.backend.upgrade()?.quorum.read_files(storage == Storage::Hardened, read).await
+    observer.sources.quorum.read_files(storage == Storage::Hardened, read).await
 }
 
-/// The users' tables, sorted by name. There are none during shutdown.
+/// The users' tables, sorted by name.
 pub(super) async fn tables(observer: &Observer) -> Vec<TableSizes> {
     observer.surveys.refresh().await;
-    let Some(backend) = observer.backend.upgrade() else { return Vec::new() };
-    let schema = backend.schema.current().with_hardened(&backend.view.hardened.load());
+    let sources = &observer.sources;
+    let schema = sources.schema.current().with_hardened(&sources.view.hardened.load());
     let mut all = Vec::new();
     for (index, (storage, kind)) in KINDS.into_iter().enumerate() {
         let stored = read_store(observer, storage, |store| (store.table_sizes(), store.stats())).await;

@@ -1,8 +1,8 @@
 //! Builds virtual table rows from a status snapshot.
 
-use super::health::verdict::{Facts, Problem, Verdict};
 use super::metrics;
 use super::observer::{LIST_MAX, Snapshot};
+use crate::health::verdict::{Facts, Problem, Verdict};
 use crate::mode_change::Report;
 use cql_server::{Field, VirtualRow, VirtualTable};
 use protocol::{NodeId, TxnId, TxnKind};
@@ -22,15 +22,15 @@ pub(crate) fn rows(snapshot: &Snapshot, table: VirtualTable) -> Vec<VirtualRow> 
         VirtualTable::Memory => super::memory::rows(snapshot),
         VirtualTable::AuthCaches => super::access::cache_rows(snapshot),
         VirtualTable::TableReads => super::access::table_read_rows(snapshot),
-        VirtualTable::Evidence => super::quorum::evidence_rows(&snapshot.backend.quorum),
+        VirtualTable::Evidence => super::quorum::evidence_rows(&snapshot.sources.quorum),
         VirtualTable::Health => health_rows(&snapshot.facts()),
         VirtualTable::ModeChanges => {
-            let reports = snapshot.backend.mode_changes.of(&snapshot.backend.schema.current());
+            let reports = snapshot.sources.mode_changes.reports.of(&snapshot.sources.schema.current());
             reports.into_iter().map(mode_change).collect()
         }
         VirtualTable::Peers => peers(snapshot),
         VirtualTable::Settings => {
-            let view = &snapshot.backend.view;
+            let view = &snapshot.sources.view;
             let mut rows = settings(&view.config);
             if let Some(identity) = view.cluster.load().metadata.identity {
                 let value = Field::Text(identity.since.0.to_string());
@@ -84,14 +84,14 @@ fn mode_change(Report { keyspace, table, change, waits_for }: Report) -> Virtual
 }
 
 fn nodes(snapshot: &Snapshot) -> Vec<VirtualRow> {
-    let backend = &snapshot.backend;
-    let cluster = backend.view.cluster.load();
+    let sources = &snapshot.sources;
+    let cluster = sources.view.cluster.load();
     let tokens = cluster.topology.nodes();
     let row_of = |entry: settings::NodeEntry| {
         let node = NodeId(entry.id);
-        let is_local = node == backend.view.node;
-        let is_up = backend.view.is_live(node);
-        let trouble = if is_local { backend.not_ready() } else { failure_of(snapshot, node) };
+        let is_local = node == sources.view.node;
+        let is_up = sources.view.is_live(node);
+        let trouble = if is_local { sources.not_ready() } else { failure_of(snapshot, node) };
         let state = match (is_up, is_local, &trouble) {
             (false, ..) => "down",
             (true, true, Some(_)) => "not ready",
@@ -106,12 +106,12 @@ fn nodes(snapshot: &Snapshot) -> Vec<VirtualRow> {
             ("is_up", Some(Field::Boolean(is_up))),
             ("peer_address", Some(text(&entry.peer_addr))),
             ("reason", trouble.map(Field::Text)),
-            ("schema_version", is_local.then(|| big(backend.schema.current().version))),
+            ("schema_version", is_local.then(|| big(sources.schema.current().version))),
             ("state", Some(text(state))),
             ("token", tokens.iter().find(|(of, _)| *of == node).map(|(_, token)| Field::Bigint(token.0))),
         ])
     };
-    backend.view.config.members(&cluster.metadata).map(row_of).collect()
+    sources.view.config.members(&cluster.metadata).map(row_of).collect()
 }
 
 /// One row for each problem.
@@ -128,7 +128,7 @@ pub(super) fn health_rows(facts: &Facts) -> Vec<VirtualRow> {
 }
 
 fn failure_of(snapshot: &Snapshot, node: NodeId) -> Option<String> {
-    snapshot.backend.view.links.with(node, transport::Link::failure).flatten()
+    snapshot.sources.view.links.with(node, transport::Link::failure).flatten()
 }
 
 fn table_sizes(snapshot: &Snapshot) -> Vec<VirtualRow> {
@@ -214,8 +214,8 @@ fn blocked_by(snapshot: &Snapshot) -> Vec<VirtualRow> {
 }
 
 fn journal(snapshot: &Snapshot) -> VirtualRow {
-    let config = &snapshot.backend.view.config.journal;
-    let log = &snapshot.backend.log;
+    let config = &snapshot.sources.view.config.journal;
+    let log = &snapshot.sources.log;
     let stats = log.stats();
     let sync = match config.sync {
         settings::Sync::Group => "group",
@@ -247,7 +247,7 @@ fn caches(snapshot: &Snapshot) -> Vec<VirtualRow> {
             ("max_bytes", max.map(big)),
         ])
     };
-    let index = snapshot.backend.log.stats().map(|stats| stats.index_bytes as u64);
+    let index = snapshot.sources.log.stats().map(|stats| stats.index_bytes as u64);
     vec![
         cache("commands", snapshot.sum(|store| store.machine.command_count), None, None),
         cache("conflicts", snapshot.sum(|store| store.machine.key_count), None, None),
@@ -256,13 +256,13 @@ fn caches(snapshot: &Snapshot) -> Vec<VirtualRow> {
             "rows",
             snapshot.sum(|store| store.rows.partitions()),
             Some(snapshot.sum(|store| store.rows.memory())),
-            Some(snapshot.backend.view.config.rows.memory_max),
+            Some(snapshot.sources.view.config.rows.memory_max),
         ),
     ]
 }
 
 fn peers(snapshot: &Snapshot) -> Vec<VirtualRow> {
-    let queue_max = snapshot.backend.view.config.peer_port.queue_max;
+    let queue_max = snapshot.sources.view.config.peer_port.queue_max;
     let row_of = |(node, link): (&NodeId, &std::sync::Arc<transport::Link>)| {
         let sent = link.counters();
         let received = snapshot.inbound.peer(node.0);
@@ -288,7 +288,7 @@ fn peers(snapshot: &Snapshot) -> Vec<VirtualRow> {
             ("sent_messages", Some(big(sent.messages.get()))),
         ])
     };
-    snapshot.backend.view.links.all().iter().map(row_of).collect()
+    snapshot.sources.view.links.all().iter().map(row_of).collect()
 }
 
 /// Lists the effective configuration by section, masking secrets and key file paths.

@@ -2,7 +2,7 @@
 
 use super::exposition::{Kind, List};
 use super::observer::Snapshot;
-use crate::clients::backend::NodeBackend;
+use super::sources::Sources;
 use crate::clock::micros;
 use coordinator::CoordinatorSnapshot;
 use journal::{Disk, RealDisk};
@@ -33,12 +33,12 @@ struct Sample {
 }
 
 impl Sample {
-    fn of(backend: &NodeBackend, coordinator: &CoordinatorSnapshot) -> Self {
-        let (syncs, reads) = backend.disk_timings();
-        let cluster = backend.view.cluster.load();
+    fn of(sources: &Sources, coordinator: &CoordinatorSnapshot) -> Self {
+        let (syncs, reads) = sources.disk_timings();
+        let cluster = sources.view.cluster.load();
         let votes_of = |node| coordinator.votes.get(&node).copied().unwrap_or_default();
         Self {
-            at: backend.time.now().mono,
+            at: sources.time.now().mono,
             cpu: cpu_time().unwrap_or_default(),
             syncs: (syncs.count, micros(syncs.total)),
             reads: (reads.count, micros(reads.total)),
@@ -89,16 +89,16 @@ impl Vitals {
     pub(super) fn of(snapshot: &Snapshot) -> Self {
         Self {
             memory_bytes: crate::memory::host::resident(),
-            disk_free_bytes: RealDisk.free(&snapshot.backend.quorum.data_dir).ok(),
-            ..snapshot.backend.health.samples.borrow().means(&Sample::of(&snapshot.backend, &snapshot.coordinator))
+            disk_free_bytes: RealDisk.free(&snapshot.sources.quorum.data_dir).ok(),
+            ..snapshot.sources.samples.borrow().means(&Sample::of(&snapshot.sources, &snapshot.coordinator))
         }
     }
 }
 
 /// Takes the samples, until the task is cancelled.
-pub(crate) async fn keep_samples(backend: Rc<NodeBackend>) {
-    while let Some(coordinator) = backend.worker.workers.coordinators(0).await {
-        backend.health.samples.borrow_mut().push(Sample::of(&backend, &coordinator));
+pub(crate) async fn keep_samples(sources: Rc<Sources>) {
+    while let Some(coordinator) = sources.worker.workers.coordinators(0).await {
+        sources.samples.borrow_mut().push(Sample::of(&sources, &coordinator));
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
 }
@@ -120,7 +120,7 @@ pub(super) fn add_disk_space(list: &mut List, data_dir: &Path) {
 }
 
 pub(super) fn add_samples(list: &mut List, snapshot: &Snapshot) {
-    let now = Sample::of(&snapshot.backend, &snapshot.coordinator);
+    let now = Sample::of(&snapshot.sources, &snapshot.coordinator);
     list.counter("accordd_disk_syncs_total", now.syncs.0, "syncs of the journals of all kinds of table");
     list.counter("accordd_disk_sync_microseconds_total", now.syncs.1.0, "time of those syncs");
     list.counter(
@@ -135,7 +135,7 @@ pub(super) fn add_samples(list: &mut List, snapshot: &Snapshot) {
         let help = "time from the start of a transaction to each of those votes";
         list.add(Kind::Counter, "accordd_vote_microseconds_total", &[("peer", &node.0)], total.0, help);
     }
-    let recent = snapshot.backend.health.samples.borrow().means(&now);
+    let recent = snapshot.sources.samples.borrow().means(&now);
     let gauges = [
         ("sync", recent.sync_us, "mean time of a sync in the last 10 s, or the age of a longer one in flight"),
         ("read", recent.read_us, "mean time of a read from row files in the last 10 s"),

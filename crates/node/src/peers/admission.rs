@@ -1,11 +1,11 @@
 //! Admission of peers and client transactions. Performs the effects of the [`NodeAdmission`] state machine, and refuses
 //! writes for which the journal or the write buffer has no space.
 
-use super::links::Links;
 use crate::Error;
-use crate::NodeSetup;
 use crate::clock::Clock;
+use crate::links::Links;
 use crate::lock::lock;
+use crate::setup::NodeSetup;
 use crate::storage::buffers::{Buffers, Fill};
 use crate::storage::durability::{Durability, wait_for};
 use crate::storage::log::NodeLog;
@@ -235,14 +235,14 @@ impl Admission {
     }
 
     /// Records that messages from `node` arrived. `latest` is the newest of their transactions that `node` coordinates.
-    pub(super) fn on_messages(&self, node: NodeId, latest: Option<Hlc>) {
+    pub(crate) fn on_messages(&self, node: NodeId, latest: Option<Hlc>) {
         self.has_new_messages.store(true, Ordering::Relaxed);
         if let Some(latest) = latest {
             lock(&self.machine).on_txn(node, latest);
         }
     }
 
-    pub(super) fn on_frame(&self, from: Party, status: FrameStatus) {
+    pub(crate) fn on_frame(&self, from: Party, status: FrameStatus) {
         let has_new_versions =
             lock(&self.machine).on_frame(NodeId(from.node), from.incarnation, status, self.time.now().mono);
         if has_new_versions && let Err(error) = self.give(Input::Poll) {
@@ -250,13 +250,13 @@ impl Admission {
         }
     }
 
-    pub(super) fn on_closed(&self, from: Party) {
+    pub(crate) fn on_closed(&self, from: Party) {
         lock(&self.machine).on_closed(NodeId(from.node), from.incarnation);
     }
 
     /// Records whether the process that `node` runs now serves only hardened tables. If so, `supported` is the
     /// cluster version of its build.
-    pub(super) fn set_hardened_only(&self, node: NodeId, supported: Option<u8>) {
+    pub(crate) fn set_hardened_only(&self, node: NodeId, supported: Option<u8>) {
         lock(&self.machine).set_hardened_only(node, supported);
         let mut nodes = lock(&self.hardened_only);
         if supported.is_some() {

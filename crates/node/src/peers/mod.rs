@@ -1,9 +1,9 @@
-//! Message routing between nodes, and the checks that admit a node to its cluster.
+//! What this node knows of its peers, and the checks that admit a node to its cluster.
 
 pub(super) mod admission;
 pub(super) mod detection;
-pub(super) mod inbound;
-pub(super) mod links;
-pub(super) mod metadata;
-mod store_inboxes;
-pub(super) mod switch;
+mod names;
+mod view;
+
+pub(crate) use names::{Names, follow_names, resolve_names};
+pub(crate) use view::{ClusterView, PEER_WAIT};

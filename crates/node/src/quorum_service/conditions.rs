@@ -13,6 +13,14 @@ use tokio::task::{spawn_blocking, spawn_local};
 
 type Answered = Box<dyn FnOnce(Result<Blob, conditions::Error>)>;
 
+/// What quorum tables need of Accord.
+pub(crate) trait Transactor {
+    fn cluster_version(&self) -> protocol::ClusterVersion;
+
+    /// Calls `answer` once with the outcome of `txn`, unless the node stops first.
+    fn coordinate(self: Rc<Self>, txn: NewTxn, answer: Box<dyn FnOnce(Answer)>);
+}
+
 /// The state machine, and the clients that wait for it.
 pub(super) struct ConditionHost {
     machine: Conditions,
@@ -166,13 +174,6 @@ impl QuorumService {
             leaves_quorum: None,
             owner: None,
         };
-        if txn.body.kind == cql_txn::BodyKind::Register.tag() {
-            return worker.submit(txn, move |answer, _| then(verdict_of(answer)));
-        }
-        spawn_local(async move {
-            if let Some((answer, _)) = worker.transact_with_views(txn).await {
-                then(verdict_of(answer));
-            }
-        });
+        worker.coordinate(txn, Box::new(move |answer| then(verdict_of(answer))));
     }
 }

@@ -29,6 +29,7 @@ mod store;
 mod transfer;
 mod upkeep;
 
+pub(crate) use conditions::Transactor;
 pub(crate) use gather::Pager;
 pub(crate) use policy_file::exists as has_policy;
 pub(crate) use replay::replay;
@@ -37,11 +38,10 @@ pub use side_store::probe_hints;
 pub(crate) use start::QuorumWorker;
 
 use crate::Error;
-use crate::NodeSetup;
 use crate::clock::Clock;
-use crate::peers::links::Links;
+use crate::links::Links;
+use crate::setup::NodeSetup;
 use crate::storage::row_limit::RowLimit;
-use crate::workers::Worker;
 use arc_swap::ArcSwap;
 use conditions::ConditionHost;
 use cql_server::Caller;
@@ -84,7 +84,7 @@ impl QuorumSetup {
             config: Arc::clone(&setup.config),
             id: setup.id,
             data_dir: setup.data_dir.clone(),
-            owner: super::storage::recover::owner(setup),
+            owner: crate::storage::recover::owner(setup),
             clock: setup.clock,
             keys: setup.admin.zip(setup.endpoint.ring().secrets().cloned()).map(keys),
             interceptor: setup.interceptor.take().map(Mutex::new),
@@ -183,7 +183,7 @@ pub(crate) struct QuorumService {
     /// Held while another thread runs a long step of a statement.
     computing: tokio::sync::Mutex<()>,
     /// Coordinates the transactions. A node that serves only hardened tables has none.
-    worker: OnceCell<Weak<Worker>>,
+    worker: OnceCell<Weak<dyn Transactor>>,
     conditions: RefCell<ConditionHost>,
     hardened: Arc<ArcSwap<Schema>>,
     on_new_policy: OnceCell<Box<dyn Fn()>>,
@@ -213,7 +213,7 @@ impl QuorumService {
     }
 
     /// Sets the worker on this thread.
-    pub(crate) fn set_worker(&self, worker: &Rc<Worker>) {
+    pub(crate) fn set_worker(&self, worker: &Rc<dyn Transactor>) {
         self.worker.get_or_init(|| Rc::downgrade(worker));
     }
 
@@ -265,7 +265,7 @@ impl QuorumService {
 
     /// Whether the formats of cluster version 4 may be stored.
     fn has_version_4(&self) -> bool {
-        let active = self.worker.get().and_then(Weak::upgrade).map(|worker| *worker.view.cluster_version.borrow());
+        let active = self.worker.get().and_then(Weak::upgrade).map(|worker| worker.cluster_version());
         active.or(self.version.get()) >= Some(protocol::ClusterVersion::V4)
     }
 

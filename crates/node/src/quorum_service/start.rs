@@ -7,7 +7,7 @@ use super::inbox::Inboxes;
 use super::roots::SharedRoots;
 use super::store::{DIRS, Stores};
 use super::{QuorumService, QuorumSetup, micros, policy_file};
-use crate::peers::links::Links;
+use crate::links::Links;
 use crate::{Error, Fatal};
 use actix::dev::channel::{AddressReceiver, channel};
 use actix::{Addr, Context};

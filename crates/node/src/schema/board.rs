@@ -3,8 +3,7 @@
 //! A DDL statement is a transaction on the schema key. The agent in `topology` decides when the nodes agree on a version.
 
 use super::staleness::Staleness;
-use crate::clients::Clients;
-use crate::version1::SchemaAgreement;
+use crate::schema::version1::SchemaAgreement;
 use arc_swap::ArcSwap;
 use cql_txn::{Schema, schema_key};
 use protocol::message::Message;
@@ -21,7 +20,7 @@ pub(crate) type RefreshCallback = Box<dyn FnOnce(bool)>;
 pub(crate) struct SchemaBoard {
     pub(crate) agreement_v1: SchemaAgreement,
     current: Arc<ArcSwap<Schema>>,
-    clients: OnceCell<Clients>,
+    on_change: OnceCell<Box<dyn Fn()>>,
     waiters: VersionWaiters,
     /// Callbacks waiting for the next schema refresh.
     refresh_callbacks: RefCell<Vec<RefreshCallback>>,
@@ -36,7 +35,7 @@ impl SchemaBoard {
         Self {
             agreement_v1: SchemaAgreement::new(node, schema_key(schema.largest_group)),
             current: Arc::new(ArcSwap::new(schema)),
-            clients: OnceCell::new(),
+            on_change: OnceCell::new(),
             waiters: VersionWaiters::default(),
             refresh_callbacks: RefCell::default(),
             wake: Notify::new(),
@@ -83,9 +82,9 @@ impl SchemaBoard {
         self.current.load_full()
     }
 
-    /// Starts to notify `clients` of schema changes.
-    pub(crate) fn open(&self, clients: Clients) {
-        let _ = self.clients.set(clients);
+    /// Sets what to call after each change of the schema.
+    pub(crate) fn watch(&self, changed: impl Fn() + 'static) {
+        self.on_change.get_or_init(|| Box::new(changed));
     }
 
     /// Makes clients use `schema`, if it is newer.
@@ -101,8 +100,8 @@ impl SchemaBoard {
         }
         self.current.store(schema);
         self.published.notify_waiters();
-        if let Some(clients) = self.clients.get() {
-            clients.schema_changed();
+        if let Some(changed) = self.on_change.get() {
+            changed();
         }
     }
 

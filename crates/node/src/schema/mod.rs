@@ -2,3 +2,4 @@
 
 pub(super) mod board;
 pub(super) mod staleness;
+pub(super) mod version1;

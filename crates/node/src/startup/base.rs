@@ -2,20 +2,20 @@
 
 use super::ports::{Peers, Port};
 use super::security;
-use super::setup::NodeSetup;
-use super::start::Fatal;
 use crate::Error;
-use crate::clients::Clients;
+use crate::Fatal;
 use crate::clock::Clock;
-use crate::observability::health::Health;
+use crate::health::Health;
 use crate::peers::admission::Admission;
 use crate::schema::board::SchemaBoard;
+use crate::setup::NodeSetup;
 use crate::storage::buffers::Buffers;
 use crate::storage::durability::Durability;
 use crate::storage::layout::Layout;
 use crate::storage::log::NodeLog;
 use crate::storage::recover::{Recovered, recover};
 use crate::topology::{Files, TopologyService, discover};
+use crate::workers::Clients;
 use cluster::admission::LEAD_MAX;
 use cluster::{Cluster, Register, Stored};
 use command_store::CommandStore;

@@ -1,11 +1,13 @@
 //! Ticks the coordinator's catch-up, and publishes its progress to the log and to the node's health state.
 
-use crate::clients::backend::NodeBackend;
+use crate::health::Health;
+use crate::storage::log::NodeLog;
 use actix::Addr;
 use coordinator::actor::{CoordinatorActor, GetCatchUpStatus};
 use coordinator::{CatchUpStatus, CoordinatorInput};
 use protocol::Tell;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 use tracing::{info, warn};
@@ -20,7 +22,7 @@ const POLLS_PER_TICK_MAX: u32 = 20;
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Runs until the coordinator stops.
-pub(crate) async fn run(coordinator: Addr<CoordinatorActor>, backend: Rc<NodeBackend>) {
+pub(crate) async fn run(coordinator: Addr<CoordinatorActor>, log: Arc<NodeLog>, health: Rc<Health>) {
     info!("checking for missed transactions; /health/ready returns 503 until this node has caught up");
     let mut polls = 1;
     let mut progress = None;
@@ -28,13 +30,13 @@ pub(crate) async fn run(coordinator: Addr<CoordinatorActor>, backend: Rc<NodeBac
     loop {
         // On a full disk, fetched outcomes would use up the journal's reserve. Reaching `max_bytes` does not pause
         // catch-up, because the journal cannot shrink until the node has caught up.
-        if !matches!(backend.log.shortage(), Some(journal::Error::DiskFull { .. })) {
+        if !matches!(log.shortage(), Some(journal::Error::DiskFull { .. })) {
             coordinator.do_send(Tell(vec![CoordinatorInput::CatchUp]));
         }
         for _ in 0..polls {
             sleep(POLL_INTERVAL).await;
             let Ok(status) = coordinator.send(GetCatchUpStatus).await else { return };
-            backend.health.set_catch_up(status);
+            health.set_catch_up(status);
             if (previous, status) == (CatchUpStatus::Unknown, CatchUpStatus::CaughtUp) {
                 info!("caught up with the other replicas: no missed transactions to fetch");
             }

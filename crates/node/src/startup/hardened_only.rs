@@ -7,9 +7,9 @@
 use super::ports::{Peers, Port};
 use crate::Boxed;
 use crate::Error;
+use crate::links::Links;
 use crate::observability::http::{MetricsPort, Observed};
 use crate::observability::quorum::{evidence_rows, health_rows, not_ready, samples};
-use crate::peers::links::Links;
 use crate::quorum_service::{QuorumService, QuorumSetup, has_policy};
 use crate::storage::row_limit;
 use crate::workers::Threads;

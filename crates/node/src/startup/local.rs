@@ -177,7 +177,7 @@ impl LocalCluster {
         Ok(NodeSetup {
             config: Arc::clone(&self.config),
             id,
-            endpoint: super::ports::endpoint(&self.config, self.ring(id)?, tls.as_deref())?,
+            endpoint: crate::setup::endpoint(&self.config, self.ring(id)?, tls.as_deref())?,
             records: self.keys.nodes.iter().filter_map(record).collect(),
             tls,
             data_dir: self.dir.join(format!("node-{}", id.0)),

@@ -1,17 +1,20 @@
 //! Starts and stops a node, as a process or as a thread of a local cluster.
 
-pub(super) mod base;
+mod base;
 mod catch_up;
-pub(super) mod failpoint;
 pub(super) mod hardened_only;
+mod import;
 pub(super) mod local;
-pub(super) mod ports;
+mod ports;
 mod probing;
+pub(super) mod rebuild;
+mod relay;
 mod reservations;
 mod security;
-pub(super) mod setup;
+mod services;
 pub(super) mod start;
-pub(super) mod tasks;
+mod tasks;
 pub(super) mod thread;
+mod timekeeping;
 pub(super) mod tls_reload;
 mod workers;

@@ -1,16 +1,14 @@
 //! Resolves and checks the addresses that a node listens on.
 
 use crate::Error;
-use crate::peers::links::Dialler;
-use auth::KeyRing;
+use crate::links::Dialler;
 use protocol::NodeId;
 use settings::Config;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use tokio::net::TcpSocket;
-
-use transport::{Endpoint, Listener};
+use transport::Listener;
 
 /// A listening port without which a node cannot start.
 #[derive(Clone, Copy, Debug)]
@@ -63,18 +61,6 @@ pub(crate) struct Peers {
     pub(crate) listener: Listener,
     pub(crate) address: SocketAddr,
     pub(crate) dialler: Rc<Dialler>,
-}
-
-/// Creates the node's end of all peer connections.
-pub(crate) fn endpoint(config: &Config, ring: KeyRing, tls: Option<&tls::NodeTls>) -> Result<Arc<Endpoint>, Error> {
-    let entropy = |bytes: &mut [u8]| {
-        if let Err(error) = crate::entropy::fill(bytes) {
-            // A predictable nonce would allow handshakes to be replayed.
-            crate::stop_process(&error.to_string());
-        }
-    };
-    Endpoint::new(ring, crate::entropy::number()?, config.transport_settings(tls), entropy)
-        .map_err(|error| Error::Failed(error.to_string()))
 }
 
 impl Peers {

@@ -1,6 +1,6 @@
 //! The task that feeds the failure detector, sends its probes, and passes its verdicts to the actors.
 
-use crate::clients::backend::NodeBackend;
+use super::services::NodeServices;
 use crate::workers::{ToWorker, Workers};
 use cluster::detector::{Local, Operations, TICK};
 use journal::{Stopwatch, Timings};
@@ -15,12 +15,12 @@ use tracing::debug;
 const TICKS_PER_PING: usize = 4;
 
 /// Runs until the task is cancelled.
-pub(super) async fn run(backend: Rc<NodeBackend>) {
-    let NodeBackend { view, worker, quorum, .. } = &*backend;
+pub(super) async fn run(services: Rc<NodeServices>) {
+    let NodeServices { view, worker, quorum, .. } = &*services;
     let pings = Vec::from_iter(worker.workers.handles.iter().skip(1).map(|_| Arc::new(Stopwatch::default())));
     let mut suspicions = Arc::new(Suspicions::default());
     for phase in (0..TICKS_PER_PING).cycle() {
-        tick(&backend, pings.iter().fold(Timings::default(), |sum, ping| sum + ping.timings()));
+        tick(&services, pings.iter().fold(Timings::default(), |sum, ping| sum + ping.timings()));
         let latest = view.detection.detector().suspicions().clone();
         if latest != *suspicions {
             debug!(suspicions = ?latest, "the suspicions have changed");
@@ -35,22 +35,22 @@ pub(super) async fn run(backend: Rc<NodeBackend>) {
     }
 }
 
-fn tick(backend: &NodeBackend, pings: Timings) {
-    let NodeBackend { view, admission, .. } = backend;
+fn tick(services: &NodeServices, pings: Timings) {
+    let NodeServices { view, admission, .. } = services;
     let cluster = view.cluster.load();
     let members = cluster.metadata.nodes().map(|(node, _)| node);
     let members: NodeSet = members.filter(|node| !admission.is_hardened_only(*node)).collect();
     let connected: NodeSet = members.iter().filter(|node| view.links.is_connected(*node)).collect();
-    let (syncs, reads) = backend.disk_timings();
+    let (syncs, reads) = services.observer.sources.disk_timings();
     let local = Local { syncs: operations(syncs), reads: operations(reads), workers: operations(pings) };
     let version = *view.cluster_version.borrow();
-    let probes = view.detection.detector().tick(backend.time.now().mono, version, &members, &connected, local);
+    let probes = view.detection.detector().tick(services.view.time.now().mono, version, &members, &connected, local);
     for (peer, probe) in probes {
         // A queue that refuses new work still takes it. The next probe makes up for a lost one.
         view.links.with(peer, |link| link.send(&probe.encode()).is_ok());
     }
     if let Some(peers) = view.detection.publish(&members, &connected) {
-        backend.quorum.cut_off(&peers);
+        services.quorum.cut_off(&peers);
     }
 }
 

@@ -1,7 +1,7 @@
 //! Sets up a node's logins and audit log from `[auth]`.
 
 use crate::Error;
-use crate::NodeSetup;
+use crate::setup::NodeSetup;
 use access::{Access, AuditLog, Settings, password};
 use cql_server::Security;
 use cql_txn::roles::{Catalog, Secret};
@@ -50,7 +50,7 @@ fn admin_password(auth: &AuthSection) -> Result<Secret, Error> {
     })?;
     let password = client_args::read_password_file(path).map_err(|error| problem(error.to_string()))?;
     password::check_new(&password).map_err(|error| problem(format!("{}: {error}", path.display())))?;
-    if super::setup::is_shared(path) {
+    if crate::setup::is_shared(path) {
         warn!("{}: other users can read this password: chmod 600 it", path.display());
     }
     Ok(Secret(password))

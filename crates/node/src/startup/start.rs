@@ -2,30 +2,28 @@
 
 use super::base::NodeBase;
 use super::ports::Port;
+use super::rebuild;
 use super::reservations::Reservations;
+use super::services::NodeServices;
 use super::tasks::{build_indexes, keep_schema_current, start_sync_points, tick, watch_journal};
 use crate::Boxed;
 use crate::Error;
-use crate::NodeSetup;
-use crate::clients::backend::NodeBackend;
-use crate::clients::{Clients, follow_names, resolve_names};
-use crate::observability::console::Console;
-use crate::observability::counters::ProtocolCounts;
-use crate::observability::health::Health;
+use crate::Fatal;
+use crate::counters::ProtocolCounts;
+use crate::health::Health;
+use crate::inbound::InboundHandler;
+use crate::links::Dialler;
 use crate::observability::http::{MetricsPort, Observed};
-use crate::observability::observer::Observer;
-use crate::observability::sizes::{self, Surveys};
-use crate::peers::inbound::InboundHandler;
-use crate::peers::links::Dialler;
+use crate::observability::sizes;
+use crate::peers::{follow_names, resolve_names};
 use crate::quorum_service::{QuorumService, QuorumSetup};
+use crate::setup::NodeSetup;
 use crate::storage::checkpoint::Checkpointer;
 use crate::storage::compaction::{Compactor, ready_max};
-use crate::storage::dropped::drop_tables;
 use crate::storage::durability::Durability;
-use crate::storage::rebuild;
 use crate::storage::row_limit::TRANSACTIONAL_TREE;
-use crate::topology::{Files, Host, RowMover};
-use crate::workers::Threads;
+use crate::topology::{Files, Host, RowMover, drop_tables};
+use crate::workers::{Clients, Threads, Worker};
 use actix::Addr;
 use coordinator::actor::{CoordinatorActor, CountCoordinations};
 use journal::DirLock;
@@ -40,10 +38,6 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::info;
-use transport::ListenerCounters;
-
-/// Callback that receives the reason why the node must stop.
-pub type Fatal = Rc<dyn Fn(String)>;
 
 /// How long shutdown waits for the links to write their queues.
 const LINK_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -57,7 +51,7 @@ const DRAIN_PAUSE: Duration = Duration::from_millis(10);
 /// A running node; lives on the thread that started it.
 pub struct Node {
     id: NodeId,
-    backend: Rc<NodeBackend>,
+    services: Rc<NodeServices>,
     clients: Clients,
     /// Closed by the parts of the client port once they have answered every client. Closing it ends them.
     serving: mpsc::Receiver<()>,
@@ -100,37 +94,45 @@ impl Node {
         let listener = base.client_port(&parts.view).await?;
         let workers = Arc::clone(&parts.workers);
         let (served, serving) = mpsc::channel(1);
-        let (backend, start_others) =
+        let (worker, serve) =
             base.start_first_worker(parts, mailboxes, unclaimed.stores, (quorum, quorum_workers), listener, served);
         let rows = Arc::clone(&base.rows);
         let buffers = Arc::clone(&base.buffers);
         let log = Arc::clone(&base.log);
         let checkpointer =
             Rc::new(Checkpointer::new(rows, workers.stores.clone(), buffers, log, unclaimed.durable_rx.clone()));
-        let host = base.host(&backend, &peers.dialler, &checkpointer);
+        let mover = RowMover {
+            stores: workers.stores.clone(),
+            rows: Arc::clone(&base.rows),
+            buffers: Arc::clone(&base.buffers),
+            checkpointer: Rc::clone(&checkpointer),
+        };
+        let services = base.services(&worker, mover.clone(), peers.listener.counters(), unclaimed.durable_rx.clone());
+        let host = base.host(&worker, &peers.dialler, mover);
         // The host has told the stores of dropped tables, which must precede any request.
-        start_others(&threads);
-        let clients = base.clients.get_or_init(|| Clients(Rc::clone(&backend.worker.to_ports))).clone();
-        base.schema.open(clients.clone());
+        serve(&threads, Rc::<NodeServices>::clone(&services));
+        let clients = base.clients.get_or_init(|| Clients(Rc::clone(&worker.to_ports))).clone();
         let told = clients.clone();
-        backend.quorum.on_new_policy(move || told.schema_changed());
-        let observing = base.start_observer(&backend, peers.listener.counters(), unclaimed.durable_rx.clone());
-        let mut tasks = base.tasks(&backend, unclaimed.durable_rx.clone());
-        tasks.extend(observing);
+        base.schema.watch(move || told.schema_changed());
+        let told = clients.clone();
+        services.quorum.on_new_policy(move || told.schema_changed());
+        let mut tasks = base.tasks(&services, unclaimed.durable_rx.clone());
+        let told = clients.clone();
         let removed = Rc::clone(&host.removed);
         tasks.extend([
-            spawn_local(follow_names(Arc::clone(&backend.view), clients.clone())),
+            spawn_local(follow_names(Arc::clone(&services.view), move |node| told.peer_changed(node))),
             spawn_local(Rc::clone(&host).watch_removal()),
             spawn_local(host.run()),
         ]);
-        let metrics_address = base.serve_metrics(&backend, &mut tasks).await;
+        let metrics_address = base.serve_metrics(&services, &mut tasks).await;
+        let admission = Arc::clone(&base.admission);
         let compactor = Compactor {
             dir: base.data_dir.join("journal"),
             is_blocked: base.is_blocked(),
             log: Arc::clone(&base.log),
             stores: workers.stores.clone(),
             layout: base.layout.clone(),
-            admission: Arc::clone(&base.admission),
+            record_start: Box::new(move |start| admission.record_journal_start(start)),
             checkpointer: Rc::clone(&checkpointer),
             durable_rx: unclaimed.durable_rx,
             ready_max: ready_max(base.config.journal.max_bytes, base.config.journal.segment_size),
@@ -138,11 +140,11 @@ impl Node {
         tasks.push(spawn_local(compactor.run()));
         let checkpointing =
             spawn_local(Rc::clone(&checkpointer).run(base.config.rows.checkpoint_period, Rc::clone(&base.fatal)));
-        let handler = InboundHandler::new(&backend);
+        let handler = InboundHandler::new(worker, Rc::<NodeServices>::clone(&services));
         tasks.push(spawn_local(async move { peers.listener.run(handler).await }));
         let node = Self {
             id: base.id,
-            backend,
+            services,
             clients,
             serving,
             peer_address: peers.address,
@@ -164,7 +166,7 @@ impl Node {
     /// The address of the client port.
     pub fn client_address(&self) -> SocketAddr {
         let unset = || SocketAddr::from(([0, 0, 0, 0], 0));
-        self.backend.view.client_address.get().copied().unwrap_or_else(unset)
+        self.services.view.client_address.get().copied().unwrap_or_else(unset)
     }
 
     /// The address of the peer port.
@@ -179,13 +181,13 @@ impl Node {
 
     /// How many peers this node can send to now.
     pub fn connected_count(&self) -> usize {
-        self.backend.view.links.all().keys().filter(|peer| self.backend.view.is_live(**peer)).count()
+        self.services.view.links.all().keys().filter(|peer| self.services.view.is_live(**peer)).count()
     }
 
     /// Whether the node is ready for clients, and uses the latest cluster version.
     pub fn is_ready(&self) -> bool {
-        let version = *self.backend.view.cluster_version.borrow();
-        self.backend.not_ready().is_none() && version == protocol::ClusterVersion::LATEST
+        let version = *self.services.view.cluster_version.borrow();
+        self.services.observer.sources.not_ready().is_none() && version == protocol::ClusterVersion::LATEST
     }
 
     /// Resolves once the node has been removed from the cluster.
@@ -195,14 +197,14 @@ impl Node {
 
     /// The node's transaction counters.
     pub fn figures(&self) -> ProtocolCounts {
-        self.backend.worker.workers.counters().figures()
+        self.services.worker.workers.counters().figures()
     }
 
     /// Drains requests for at most `[timeouts] drain` and shuts down. Returns true if every client was answered. Fails
     /// if the final disk writes fail; the next start then replays the journal.
     pub async fn stop(mut self) -> Result<bool, Error> {
-        let deadline = Instant::now() + self.backend.view.config.timeouts.drain;
-        let workers = &self.backend.worker.workers;
+        let deadline = Instant::now() + self.services.view.config.timeouts.drain;
+        let workers = &self.services.worker.workers;
         workers.is_stopping.store(true, Ordering::Relaxed);
         self.clients.stop();
         let is_drained = timeout_at(deadline, self.serving.recv()).await.is_ok();
@@ -227,9 +229,9 @@ impl Node {
             // A cancellation error is expected here.
             let _ = task.await;
         }
-        self.backend.admission.write_watermarks().map_err(Error::Failed)?;
+        self.services.admission.write_watermarks().map_err(Error::Failed)?;
         self.is_closing.set(true);
-        self.backend.quorum.close().await?;
+        self.services.quorum.close().await?;
         self.checkpointer.finish().await?;
         drop((self.threads, self.lock));
         info!(node = self.id.0, "node {} has stopped", self.id.0);
@@ -270,15 +272,19 @@ async fn idle(coordinator: &Addr<CoordinatorActor>, deadline: Instant) {
 
 impl NodeBase {
     /// Connects the agent of the cluster's metadata to the rest of the node.
-    fn host(&self, backend: &Rc<NodeBackend>, dialler: &Rc<Dialler>, checkpointer: &Rc<Checkpointer>) -> Rc<Host> {
-        let rows = Arc::clone(&self.rows);
-        let buffers = Arc::clone(&self.buffers);
-        let checkpointer = Rc::clone(checkpointer);
+    fn host(&self, worker: &Rc<Worker>, dialler: &Rc<Dialler>, rows: RowMover) -> Rc<Host> {
         let host = Rc::new(Host {
-            backend: Rc::clone(backend),
+            view: Arc::clone(&worker.view),
+            worker: Rc::clone(worker),
+            schema: Rc::clone(&self.schema),
+            topology: Rc::clone(&self.topology),
+            quorum: Rc::clone(&worker.quorum),
+            admission: Arc::clone(&self.admission),
+            log: Arc::clone(&self.log),
+            health: Rc::clone(&self.health),
             dialler: Rc::clone(dialler),
             clients: Rc::clone(&self.clients),
-            rows: RowMover { stores: backend.worker.workers.stores.clone(), rows, buffers, checkpointer },
+            rows,
             files: Files::new(&self.data_dir),
             fatal: Rc::clone(&self.fatal),
             report_due: tokio::sync::Notify::new(),
@@ -286,8 +292,8 @@ impl NodeBase {
             erasing: RefCell::default(),
         });
         self.topology.connect(&host);
-        let clients = Clients(Rc::clone(&backend.worker.to_ports));
-        let switch = Rc::clone(&backend.worker.switch);
+        let clients = Clients(Rc::clone(&worker.to_ports));
+        let switch = Rc::clone(&worker.switch);
         let topology = Rc::clone(&self.topology);
         let links = dialler.links.clone();
         dialler.watch(move |peer| {
@@ -312,71 +318,56 @@ impl NodeBase {
         })
     }
 
-    /// Creates the observer that serves metrics and virtual tables, and the console. Returns their tasks.
-    fn start_observer(
-        &self,
-        backend: &Rc<NodeBackend>,
-        inbound: Arc<ListenerCounters>,
-        durable_rx: watch::Receiver<Durability>,
-    ) -> [JoinHandle<()>; 2] {
-        let observer = Observer {
-            backend: Rc::downgrade(backend),
-            time: self.time,
-            workers: Arc::clone(&backend.worker.workers),
-            rows: Arc::clone(&self.rows),
-            inbound,
-            durable_rx,
-            surveys: Surveys::new(),
-        };
-        let observer = backend.observer.get_or_init(|| Rc::new(observer));
-        // Other nodes' consoles ask this one, even if it has no port.
-        let console = backend.console.get_or_init(|| Rc::new(Console::new(Rc::clone(observer))));
-        [spawn_local(sizes::run(Rc::clone(observer))), spawn_local(Rc::clone(console).keep_history())]
-    }
-
     /// Opens the metrics port if it is enabled.
-    async fn serve_metrics(&self, backend: &NodeBackend, tasks: &mut Vec<JoinHandle<()>>) -> Option<SocketAddr> {
+    async fn serve_metrics(&self, services: &NodeServices, tasks: &mut Vec<JoinHandle<()>>) -> Option<SocketAddr> {
         let listen = self.config.metrics_listen(self.id)?;
-        let observed = Observed::Node(Rc::clone(backend.observer.get()?), Rc::clone(backend.console.get()?));
+        let observed = Observed::Node(Rc::clone(&services.observer), Rc::clone(&services.console));
         let (port, address) = MetricsPort::bind(listen, observed).await?;
         tasks.push(spawn_local(port.run()));
         info!(%address, "serving metrics and health checks");
         Some(address)
     }
 
-    fn tasks(&self, backend: &Rc<NodeBackend>, durable_rx: watch::Receiver<Durability>) -> Vec<JoinHandle<()>> {
+    fn tasks(&self, services: &Rc<NodeServices>, durable_rx: watch::Receiver<Durability>) -> Vec<JoinHandle<()>> {
         let reservations = Rc::new(Reservations::new(Arc::clone(&self.log), Arc::clone(&self.clocks[0]), self.time));
-        let coordinator = &backend.worker.handle().coordinator;
+        let coordinator = &services.worker.handle().coordinator;
         let admission = Arc::clone(&self.admission);
         let fatal = Rc::clone(&self.fatal);
-        let row_limit = &backend.quorum.row_limit;
+        let row_limit = &services.quorum.row_limit;
         self.rows.report_to(row_limit.rows.of_tree(TRANSACTIONAL_TREE));
         vec![
-            spawn_local(Arc::clone(row_limit).announce(backend.view.links.clone())),
+            spawn_local(Arc::clone(row_limit).announce(services.view.links.clone())),
             spawn_local(Arc::clone(row_limit).allow_pieces(self.admission.cluster_version())),
             spawn_local(async move { admission.run().await.unwrap_or_else(|why| fatal(why)) }),
             spawn_local(watch_journal(durable_rx, Rc::clone(&reservations), Rc::clone(&self.fatal))),
-            spawn_local(tick(reservations, Rc::clone(backend), Rc::clone(&self.fatal))),
-            spawn_local(super::probing::run(Rc::clone(backend))),
-            spawn_local(crate::clock::keep_time(Rc::clone(backend))),
+            spawn_local(tick(reservations, Rc::clone(services), Rc::clone(&self.fatal))),
+            spawn_local(super::probing::run(Rc::clone(services))),
+            spawn_local(super::timekeeping::keep_time(Arc::clone(&services.view), Arc::clone(&self.admission))),
             spawn_local(crate::memory::guard::run(
-                Arc::clone(&backend.worker.port),
-                backend.view.config.node.memory_max,
+                Arc::clone(&services.worker.port),
+                services.view.config.node.memory_max,
             )),
-            spawn_local(keep_schema_current(Rc::clone(backend))),
-            spawn_local(build_indexes(Rc::clone(backend), Arc::clone(&self.rows))),
-            spawn_local(drop_tables(Rc::clone(backend), backend.worker.workers.stores.clone(), Arc::clone(&self.rows))),
-            spawn_local(crate::feeds::keep_retention(Rc::clone(backend), Arc::clone(&self.rows))),
-            spawn_local(crate::backups::reports::keep(Rc::clone(backend), Files::new(&self.data_dir))),
-            spawn_local(crate::mode_change::run_copier(Rc::clone(backend))),
-            spawn_local(Arc::clone(&backend.worker.claims).run_timers()),
-            spawn_local(crate::views::run_builder(Rc::clone(backend))),
-            spawn_local(crate::checks::schedule::keep_record(Rc::clone(backend), Files::new(&self.data_dir))),
-            spawn_local(crate::checks::schedule::run(Rc::clone(backend))),
+            spawn_local(keep_schema_current(Rc::clone(services))),
+            spawn_local(build_indexes(Rc::clone(services), Arc::clone(&self.rows))),
+            spawn_local(drop_tables(
+                Arc::clone(&services.view),
+                Rc::clone(&self.topology),
+                services.worker.workers.stores.clone(),
+                Arc::clone(&self.rows),
+            )),
+            spawn_local(crate::feeds::keep_retention(Rc::clone(&services.feeds), Arc::clone(&self.rows))),
+            spawn_local(crate::backups::reports::keep(Rc::clone(&services.backups))),
+            spawn_local(crate::mode_change::run_copier(Rc::clone(&services.mode_changes))),
+            spawn_local(Arc::clone(&services.worker.claims).run_timers()),
+            spawn_local(crate::views::run_builder(self.views(&services.worker))),
+            spawn_local(crate::checks::schedule::keep_record(Rc::clone(&services.checks), Files::new(&self.data_dir))),
+            spawn_local(crate::checks::schedule::run(Rc::clone(&services.checks))),
             spawn_local(start_sync_points(coordinator.clone().recipient())),
-            spawn_local(crate::observability::health::watch::run(Rc::clone(backend))),
-            spawn_local(crate::observability::vitals::keep_samples(Rc::clone(backend))),
-            spawn_local(super::catch_up::run(coordinator.clone(), Rc::clone(backend))),
+            spawn_local(crate::observability::watch::run(Rc::clone(&services.observer.sources))),
+            spawn_local(crate::observability::vitals::keep_samples(Rc::clone(&services.observer.sources))),
+            spawn_local(super::catch_up::run(coordinator.clone(), Arc::clone(&self.log), Rc::clone(&self.health))),
+            spawn_local(sizes::run(Rc::clone(&services.observer))),
+            spawn_local(Rc::clone(&services.console).keep_history()),
         ]
     }
 }

@@ -2,9 +2,9 @@
 //! refresh.
 
 use super::reservations::Reservations;
-use super::start::Fatal;
-use crate::clients::PEER_WAIT;
-use crate::clients::backend::NodeBackend;
+use super::services::NodeServices;
+use crate::Fatal;
+use crate::peers::PEER_WAIT;
 use crate::peers::admission::Alarm;
 use crate::schema::board::RefreshCallback;
 use crate::storage::durability::Durability;
@@ -42,7 +42,7 @@ const REFRESH_TIMEOUT: Duration = Duration::from_secs(10);
 const REFRESH_INTERVAL_MIN: Duration = Duration::from_millis(20);
 
 /// Tells the clock of its durable reservations, until the journal closes or fails.
-pub(crate) async fn watch_journal(
+pub(super) async fn watch_journal(
     mut durability: watch::Receiver<Durability>,
     reservations: Rc<Reservations>,
     fatal: Fatal,
@@ -57,28 +57,28 @@ pub(crate) async fn watch_journal(
 }
 
 /// Periodically renews the clock reservation, and checks node admission, disk space and schema agreement.
-pub(crate) async fn tick(reservations: Rc<Reservations>, backend: Rc<NodeBackend>, fatal: Fatal) {
+pub(super) async fn tick(reservations: Rc<Reservations>, services: Rc<NodeServices>, fatal: Fatal) {
     let mut ticks = interval(TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut alarm = Alarm::default();
     loop {
         ticks.tick().await;
-        if let Err(why) = reservations.renew(&backend.admission) {
+        if let Err(why) = reservations.renew(&services.admission) {
             return fatal(why);
         }
-        if let Some(why) = backend.admission.fatal_refusal().or_else(|| backend.admission.data_dir_moved()) {
+        if let Some(why) = services.admission.fatal_refusal().or_else(|| services.admission.data_dir_moved()) {
             return fatal(why);
         }
-        alarm.poll(&backend.admission, backend.time.now().mono);
-        let sends = backend.schema.poll(|node| backend.view.is_live(node));
+        alarm.poll(&services.admission, services.view.time.now().mono);
+        let sends = services.schema.poll(|node| services.view.is_live(node));
         if !sends.is_empty() {
-            backend.worker.switch.borrow_mut().take_output(Output { sends, ..Output::default() });
+            services.worker.switch.borrow_mut().take_output(Output { sends, ..Output::default() });
         }
     }
 }
 
 /// Periodically starts sync points, which advance the GC watermark.
-pub(crate) async fn start_sync_points(coordinator: Recipient<Tell<Inbox<CoordinatorInput>>>) {
+pub(super) async fn start_sync_points(coordinator: Recipient<Tell<Inbox<CoordinatorInput>>>) {
     let mut ticks = interval(SYNC_POINT_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -88,10 +88,10 @@ pub(crate) async fn start_sync_points(coordinator: Recipient<Tell<Inbox<Coordina
 }
 
 /// Has the row store build the indexes of the current schema.
-pub(crate) async fn build_indexes(backend: Rc<NodeBackend>, rows: Arc<RowStore>) {
+pub(super) async fn build_indexes(services: Rc<NodeServices>, rows: Arc<RowStore>) {
     let mut known = None;
     loop {
-        let schema = backend.schema.current();
+        let schema = services.schema.current();
         if known.replace(schema.version) != Some(schema.version) {
             rows.want_indexes(schema.index_definitions(cql_txn::Storage::Accord));
         }
@@ -100,22 +100,22 @@ pub(crate) async fn build_indexes(backend: Rc<NodeBackend>, rows: Arc<RowStore>)
 }
 
 /// Refreshes the schema at startup and on request, so that it is at least as new as any that a client has seen.
-pub(crate) async fn keep_schema_current(backend: Rc<NodeBackend>) {
+pub(super) async fn keep_schema_current(services: Rc<NodeServices>) {
     // `since` is when the oldest waiting request arrived. Startup counts as a request.
     let mut since = Some(Instant::now());
     let mut refresh_callbacks: Vec<RefreshCallback> = Vec::new();
     loop {
-        let staleness = backend.view.staleness.raised();
-        let is_known = backend.admission.is_admitted();
-        backend.view.is_unadmitted.store(!is_known, Ordering::Relaxed);
-        let is_refreshed = is_known && timeout(REFRESH_TIMEOUT, refresh_schema(&backend)).await == Ok(true);
+        let staleness = services.view.staleness.raised();
+        let is_known = services.admission.is_admitted();
+        services.view.is_unadmitted.store(!is_known, Ordering::Relaxed);
+        let is_refreshed = is_known && timeout(REFRESH_TIMEOUT, refresh_schema(&services)).await == Ok(true);
         if is_refreshed {
-            backend.health.set_has_schema();
-            backend.quorum.on_schema_confirmed(*backend.view.cluster_version.borrow());
-            backend.view.staleness.resolve(staleness);
+            services.health.set_has_schema();
+            services.quorum.on_schema_confirmed(*services.view.cluster_version.borrow());
+            services.view.staleness.resolve(staleness);
         }
-        let has_time = since.is_some_and(|since| since.elapsed() < PEER_WAIT) && !backend.is_stopping();
-        let retries = !is_refreshed && has_time && backend.view.may_find_out();
+        let has_time = since.is_some_and(|since| since.elapsed() < PEER_WAIT) && !services.worker.is_stopping();
+        let retries = !is_refreshed && has_time && services.view.may_find_out();
         if !retries {
             since = None;
             // Answer even after a failure. Each requester decides how to handle a possibly stale schema.
@@ -125,15 +125,15 @@ pub(crate) async fn keep_schema_current(backend: Rc<NodeBackend>) {
         }
         if retries {
             sleep(TICK).await;
-        } else if backend.health.has_schema() {
-            backend.schema.refresh_requested().await;
+        } else if services.health.has_schema() {
+            services.schema.refresh_requested().await;
             sleep(REFRESH_INTERVAL_MIN).await;
         } else {
             // Until the first refresh succeeds, retry even without a request.
-            let _ = timeout(REFRESH_RETRY_INTERVAL, backend.schema.refresh_requested()).await;
+            let _ = timeout(REFRESH_RETRY_INTERVAL, services.schema.refresh_requested()).await;
             sleep(REFRESH_INTERVAL_MIN).await;
         }
-        refresh_callbacks.append(&mut backend.schema.take_refresh_callbacks());
+        refresh_callbacks.append(&mut services.schema.take_refresh_callbacks());
         if since.is_none() && !refresh_callbacks.is_empty() {
             since = Some(Instant::now());
         }
@@ -144,10 +144,10 @@ pub(crate) async fn keep_schema_current(backend: Rc<NodeBackend>) {
 /// current.
 ///
 /// Without it, a node that was down during a CREATE TABLE could reject statements on that table.
-async fn refresh_schema(backend: &NodeBackend) -> bool {
-    let Some(txn) = no_op_schema_txn(backend) else { return true };
+async fn refresh_schema(services: &NodeServices) -> bool {
+    let Some(txn) = no_op_schema_txn(services) else { return true };
     let (sender, receiver) = oneshot::channel();
-    backend.worker.submit(txn, move |answer, _| drop(sender.send(answer)));
+    services.worker.submit(txn, move |answer, _| drop(sender.send(answer)));
     let result = match receiver.await {
         Ok(Answer::Applied { result, .. }) => decode_result(&result),
         answer => {
@@ -156,7 +156,7 @@ async fn refresh_schema(backend: &NodeBackend) -> bool {
         }
     };
     let Ok(TxnResult { outcome: Outcome::Schema(_, version), .. }) = result else { return true };
-    if backend.schema.current().version >= version {
+    if services.schema.current().version >= version {
         return true;
     }
     let (sender, receiver) = oneshot::channel();
@@ -164,13 +164,13 @@ async fn refresh_schema(backend: &NodeBackend) -> bool {
         // The refresh may have timed out.
         let _ = sender.send(());
     };
-    backend.schema.when_known(version, Box::new(known));
+    services.schema.when_known(version, Box::new(known));
     receiver.await.is_ok()
 }
 
 /// Builds a schema transaction that changes nothing.
-fn no_op_schema_txn(backend: &NodeBackend) -> Option<NewTxn> {
-    let schema = backend.schema.current();
+fn no_op_schema_txn(services: &NodeServices) -> Option<NewTxn> {
+    let schema = services.schema.current();
     let parsed = cql_txn::parse("DROP TABLE IF EXISTS nobody.nothing").ok()?;
     let prepared = cql_txn::prepare(&parsed, &schema, None).ok()?;
     debug_assert!(matches!(prepared.action(), Action::Ddl(_)));

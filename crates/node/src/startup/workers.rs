@@ -5,14 +5,13 @@ use super::ports::Port;
 use super::security;
 use crate::Error;
 use crate::Fatal;
-use crate::claims::ClaimService;
-use crate::clients::backend::NodeBackend;
-use crate::clients::{self, ClusterView, Names};
+use crate::clients;
+use crate::links::Links;
 use crate::peers::detection::Detection;
-use crate::peers::links::Links;
+use crate::peers::{ClusterView, Names};
 use crate::quorum_service::{QuorumService, QuorumWorker};
 use crate::storage::durability::Durability;
-use crate::workers::{Mailboxes, Parts, Threads, ToWorker, Workers};
+use crate::workers::{ClaimService, Mailboxes, Parts, Services, Threads, ToWorker, Worker, Workers};
 use cluster::{Input, Register};
 use command_store::CommandStore;
 use command_store::actor::Watcher;
@@ -20,7 +19,6 @@ use cql_server::PortGroup;
 use cql_txn::roles::roles_key;
 use protocol::{Key, NoHooks, StoreId};
 use row_store::Rows;
-use std::cell::OnceCell;
 use std::rc::Rc;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
@@ -88,7 +86,7 @@ impl NodeBase {
         Ok(listener)
     }
 
-    /// Starts the worker of this thread. Returns it with a function that starts the others.
+    /// Starts the worker of this thread. Returns it with a function that starts the others, and has all serve requests.
     pub(super) fn start_first_worker(
         &self,
         parts: Parts,
@@ -97,42 +95,25 @@ impl NodeBase {
         (quorum, quorum_workers): (Rc<QuorumService>, Vec<QuorumWorker>),
         listener: TcpListener,
         served: mpsc::Sender<()>,
-    ) -> (Rc<NodeBackend>, impl FnOnce(&Threads) + use<>) {
+    ) -> (Rc<Worker>, impl FnOnce(&Threads, Rc<dyn Services>) + use<>) {
         let mut shares = Vec::from_iter(mailboxes.iter().map(|_| Stores::new()));
         for (store, id) in stores.into_iter().zip(0..) {
             shares[parts.workers.worker_of(StoreId(id))].push(store);
         }
         let (worker, inbox, told) =
-            parts.start(mailboxes.remove(0), shares.remove(0), Rc::clone(&quorum), || self.watched(), &self.fatal);
-        let backend = Rc::new(NodeBackend {
-            worker: Rc::clone(&worker),
-            view: Arc::clone(&parts.view),
-            schema: Rc::clone(&self.schema),
-            quorum,
-            topology: Rc::clone(&self.topology),
-            pins: Default::default(),
-            feeds: Default::default(),
-            checks: Default::default(),
-            mode_changes: Default::default(),
-            log: Arc::clone(&self.log),
-            admission: Arc::clone(&self.admission),
-            time: self.time,
-            health: Rc::clone(&self.health),
-            observer: OnceCell::new(),
-            console: OnceCell::new(),
-            fatal: Rc::clone(&self.fatal),
-        });
-        spawn_local(worker.serve(inbox, Some(Rc::clone(&backend))));
-        clients::serve(&parts, 0, told, Some(listener), served.clone());
+            parts.start(mailboxes.remove(0), shares.remove(0), quorum, || self.watched(), &self.fatal);
+        let first = Rc::clone(&worker);
         let parts = Arc::new(parts);
-        let start_others = move |threads: &Threads| {
+        let serve = move |threads: &Threads, services: Rc<dyn Services>| {
+            spawn_local(first.serve(inbox, Some(services)));
+            clients::serve(&parts, 0, told, Some(listener), served.clone());
             for ((mailboxes, stores), quorum) in mailboxes.into_iter().zip(shares).zip(quorum_workers) {
                 let parts = Arc::clone(&parts);
                 let served = served.clone();
                 threads.run(mailboxes.index, move || start_worker(&parts, mailboxes, stores, quorum, served));
             }
         };
-        (backend, start_others)
+        (worker, serve)
     }
 
     fn watched(&self) -> Vec<(Key, Watcher)> {
@@ -154,7 +135,7 @@ impl NodeBase {
 fn start_worker(parts: &Parts, mailboxes: Mailboxes, stores: Stores, quorum: QuorumWorker, served: mpsc::Sender<()>) {
     let index = mailboxes.index;
     let workers = Arc::clone(&parts.workers);
-    let fatal: Fatal = Rc::new(move |why| workers.handles[0].send(ToWorker::Node(Box::new(|node| (node.fatal)(why)))));
+    let fatal: Fatal = Rc::new(move |why| workers.handles[0].send(ToWorker::Node(Box::new(|node| node.fail(why)))));
     let (worker, inbox, told) = parts.start(mailboxes, stores, quorum.start(), Vec::new, &fatal);
     spawn_local(worker.serve(inbox, None));
     clients::serve(parts, index, told, None, served);

@@ -3,7 +3,7 @@
 use super::buffers::Buffers;
 use super::durability::{Durability, wait_for};
 use super::log::{NodeLog, StoreLog};
-use crate::startup::start::Fatal;
+use crate::Fatal;
 use crate::{Boxed, Error};
 use actix::Addr;
 use command_store::actor::{CommandStoreActor, EvictErased, Position, Release, Seal};

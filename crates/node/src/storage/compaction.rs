@@ -6,10 +6,9 @@ use super::durability::{Durability, wait_for};
 use super::layout::Layout;
 use super::log::{NodeLog, StoreLog};
 use crate::Error;
-use crate::peers::admission::Admission;
 use actix::Addr;
 use command_store::StoreInput;
-use command_store::actor::{CommandStoreActor, RewritesLeft, Survivors};
+use command_store::actor::{CommandStoreActor, Position, RewritesLeft, Survivors};
 use journal::{BytePosition, Capacity, Oldest, RealDisk, RecordId};
 use protocol::StoreId;
 use protocol::{Inbox, Tell, Timestamp, TxnId};
@@ -53,7 +52,8 @@ pub(crate) struct Compactor {
     pub(crate) log: Arc<NodeLog>,
     pub(crate) stores: Vec<Addr<CommandStoreActor<StoreLog>>>,
     pub(crate) layout: Layout,
-    pub(crate) admission: Arc<Admission>,
+    /// Journals where the journal starts, before the segments below are deleted.
+    pub(crate) record_start: Box<dyn Fn(BytePosition) -> Result<Position, String>>,
     pub(crate) checkpointer: Rc<Checkpointer>,
     pub(crate) durable_rx: watch::Receiver<Durability>,
     /// See [`ready_max`].
@@ -160,7 +160,7 @@ impl Compactor {
     }
 
     async fn purge_below(&self, end: BytePosition) -> Result<(), Error> {
-        let noted = self.admission.record_journal_start(end).map_err(Error::Failed)?;
+        let noted = (self.record_start)(end).map_err(Error::Failed)?;
         wait_for(&mut self.durable_rx.clone(), noted).await.map_err(Error::Failed)?;
         self.log.purge_below(end).await?;
         debug!(%end, "deleted compacted journal segments");

@@ -1,6 +1,6 @@
 //! Passes durability notifications from the journal's writer thread to the node's thread.
 
-use crate::startup::failpoint;
+use crate::failpoint;
 use command_store::actor::Position;
 use journal::{BytePosition, Durable, OnDurable};
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! Adapts the journal to the command stores' `Log` trait. Each processing step of a store appends one batch.
 
+use crate::failpoint;
 use crate::lock::lock;
-use crate::startup::failpoint;
 use cluster::JournalSpace;
 use cluster::admission::NodeMetadata;
 use command_store::actor::{Loaded, Log, Position};
@@ -65,7 +65,7 @@ impl NodeLog {
     pub(crate) fn append_metadata(&self, metadata: &NodeMetadata) -> Result<Position, String> {
         let appended = self.with(|journal| {
             let mut batch = journal.batch();
-            crate::peers::metadata::append(metadata, &mut batch)?;
+            crate::storage::metadata::append(metadata, &mut batch)?;
             journal.append(&mut batch)
         });
         appended.map(position).map_err(|error| error.to_string())

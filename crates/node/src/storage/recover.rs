@@ -6,7 +6,7 @@ use super::replayer::Replayer;
 use super::row_check::{JournalRange, RowState, check_rows};
 use crate::Error;
 use crate::LANGUAGE;
-use crate::NodeSetup;
+use crate::setup::NodeSetup;
 use cluster::admission::NodeMetadata;
 use command_store::CommandStore;
 use command_store::actor::Position;
@@ -78,7 +78,7 @@ impl ReplayedState {
         }
         if self.has_new_metadata {
             let mut batch = journal.batch();
-            crate::peers::metadata::append(&metadata, &mut batch).map_err(failed)?;
+            crate::storage::metadata::append(&metadata, &mut batch).map_err(failed)?;
             let end = journal.append(&mut batch).map_err(failed)?;
             // The first records must precede the row directory, or a crash here would look like a lost journal.
             if replay.end() == BytePosition::ZERO {
@@ -171,7 +171,7 @@ pub(crate) fn recover(
 ///
 /// A start on an empty directory creates its files before the peers refuse it. They hold neither, because a node
 /// records its admission before its first vote.
-pub(super) fn has_data(setup: &NodeSetup) -> bool {
+pub(crate) fn has_data(setup: &NodeSetup) -> bool {
     let dir = &setup.data_dir;
     let options = setup.config.journal_options(owner(setup), 0);
     let Ok(log) = VerifiedLog::read(&dir.join("journal"), &options, Arc::new(RealDisk)) else { return true };
@@ -187,7 +187,7 @@ pub(super) fn has_data(setup: &NodeSetup) -> bool {
         match record {
             Ok(record) if record.kind == Kind::HLC_RESERVATION => {}
             Ok(record) if record.kind == Kind::NODE_META => {
-                if crate::peers::metadata::replay(&mut metadata, &record).is_err() {
+                if crate::storage::metadata::replay(&mut metadata, &record).is_err() {
                     return true;
                 }
             }
@@ -234,6 +234,6 @@ pub(crate) fn owner(setup: &NodeSetup) -> [u8; 32] {
     owner
 }
 
-pub(super) fn failed(error: impl std::error::Error) -> Error {
+pub(crate) fn failed(error: impl std::error::Error) -> Error {
     Error::Failed(error.to_string())
 }

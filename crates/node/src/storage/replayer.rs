@@ -5,9 +5,9 @@ use super::recover::{failed, founders};
 use super::row_check::RowState;
 use crate::Error;
 use crate::LANGUAGE;
-use crate::NodeSetup;
 use crate::clock::Clock;
-use crate::startup::failpoint;
+use crate::failpoint;
+use crate::setup::NodeSetup;
 use cluster::admission::NodeMetadata;
 use command_store::{CommandStore, Replay, Slices, StoreConfig};
 use journal::{BytePosition, Kind, Replayed, VerifiedLog};
@@ -118,7 +118,7 @@ impl Replayer {
             ))
         };
         if record.kind == Kind::NODE_META {
-            crate::peers::metadata::replay(&mut self.metadata, record).map_err(Error::Failed)?;
+            crate::storage::metadata::replay(&mut self.metadata, record).map_err(Error::Failed)?;
             return self.check_shape();
         }
         if record.kind == Kind::HLC_RESERVATION {

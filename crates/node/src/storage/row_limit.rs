@@ -9,8 +9,8 @@
 //! flag       1 if the stored row alone is too large, else 0
 //! ```
 
+use crate::links::Links;
 use crate::lock::lock;
-use crate::peers::links::Links;
 use arc_swap::ArcSwap;
 use cql_server::{NewTxn, Reason};
 use cql_txn::{Growth, Schema, Storage};

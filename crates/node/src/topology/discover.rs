@@ -2,8 +2,8 @@
 
 use super::Files;
 use crate::Error;
-use crate::NodeSetup;
-use crate::peers::links::identity_of;
+use crate::links::identity_of;
+use crate::setup::NodeSetup;
 use auth::AdminPublic;
 use cluster::{Cluster, State};
 use protocol::{NodeId, NodeSet};

@@ -9,7 +9,7 @@
 //! ```
 
 use crate::Error;
-use crate::observability::health::capture::CaptureRecord;
+use crate::health::capture::CaptureRecord;
 use backup::wire::Mark;
 use cluster::{Cluster, Progress, Register};
 use cql_txn::{Schema, SchemaLog};

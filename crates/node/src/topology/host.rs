@@ -1,11 +1,16 @@
 //! Performs the agent's effects, and tells it the state of the node.
 
 use super::discover::was_removed;
-use super::{Files, RowMover};
+use super::{Files, RowMover, TopologyService};
 use crate::Fatal;
-use crate::clients::Clients;
-use crate::clients::backend::NodeBackend;
-use crate::peers::links::{Dialler, identity_of};
+use crate::health::Health;
+use crate::links::{Dialler, identity_of};
+use crate::peers::ClusterView;
+use crate::peers::admission::Admission;
+use crate::quorum_service::QuorumService;
+use crate::schema::board::SchemaBoard;
+use crate::storage::log::NodeLog;
+use crate::workers::{Clients, Worker};
 use cluster::{Change, Cluster, Effect, Input, Job, JournalSpace, JournalUsage, Local, Member, Proposal, State};
 use coordinator::actor::{Output, Submission, Submitted};
 use protocol::{ClientOutcome, ClusterVersion, Epoch, NodeId, StoreReport, Tell, TxnKind};
@@ -30,7 +35,14 @@ const WAIT_LOG_PERIOD: Duration = Duration::from_secs(5);
 
 /// The parts of the node that the agent acts on.
 pub(crate) struct Host {
-    pub(crate) backend: Rc<NodeBackend>,
+    pub(crate) view: Arc<ClusterView>,
+    pub(crate) worker: Rc<Worker>,
+    pub(crate) schema: Rc<SchemaBoard>,
+    pub(crate) topology: Rc<TopologyService>,
+    pub(crate) quorum: Rc<QuorumService>,
+    pub(crate) admission: Arc<Admission>,
+    pub(crate) log: Arc<NodeLog>,
+    pub(crate) health: Rc<Health>,
     pub(crate) dialler: Rc<Dialler>,
     pub(crate) clients: Rc<OnceCell<Clients>>,
     pub(crate) rows: RowMover,
@@ -51,20 +63,20 @@ impl Host {
         let mut reported_work = 0;
         let mut asked_at = Instant::now();
         while let Some(stores) = self.rows.report().await {
-            self.backend.topology.give(Input::Local(self.local(stores)));
-            let work = self.rows.rows.erased_steps() + self.backend.quorum.merged_pages();
+            self.topology.give(Input::Local(self.local(stores)));
+            let work = self.rows.rows.erased_steps() + self.quorum.merged_pages();
             if std::mem::replace(&mut reported_work, work) != work {
-                self.backend.topology.give(Input::Worked(work));
+                self.topology.give(Input::Worked(work));
             }
-            self.rows.checkpointer.purge_limit.set(self.backend.topology.purge_limit());
-            let members = self.backend.quorum.policy_members();
+            self.rows.checkpointer.purge_limit.set(self.topology.purge_limit());
+            let members = self.quorum.policy_members();
             if hardened.as_ref() != Some(&members) {
-                self.dialler.follow(&self.backend.view.cluster.load(), &members);
+                self.dialler.follow(&self.view.cluster.load(), &members);
                 hardened = Some(members);
             }
             if asked_at.elapsed() >= WAIT_LOG_PERIOD {
                 asked_at = Instant::now();
-                let before = std::mem::replace(&mut awaited, self.backend.topology.waits_for());
+                let before = std::mem::replace(&mut awaited, self.topology.waits_for());
                 if awaited != before
                     && let Some(awaited) = &awaited
                 {
@@ -77,7 +89,7 @@ impl Host {
 
     /// Stops the node if it was removed while it was cut off. It would go on to serve quorum tables at ONE.
     pub(crate) async fn watch_removal(self: Rc<Self>) {
-        let view = &self.backend.view;
+        let view = &self.view;
         let Dialler { endpoint, admin, .. } = &*self.dialler;
         loop {
             tokio::time::sleep(REMOVAL_PERIOD).await;
@@ -89,7 +101,7 @@ impl Host {
     }
 
     fn leave(&self) {
-        if self.backend.quorum.policy_members().contains(self.backend.view.node) {
+        if self.quorum.policy_members().contains(self.view.node) {
             // Any member can change the metadata, so that must not take hardened tables out of service.
             (self.fatal)("this node was removed from the cluster".to_owned());
         } else {
@@ -98,7 +110,7 @@ impl Host {
     }
 
     fn local(&self, stores: StoreReport) -> Local {
-        let NodeBackend { view, admission, log, health, quorum, schema, topology, time, .. } = &*self.backend;
+        let Self { view, admission, log, health, quorum, schema, topology, .. } = self;
         let stats = log.stats();
         let usage = JournalUsage {
             space: log.space(),
@@ -106,7 +118,7 @@ impl Host {
             max_bytes: view.config.journal.max_bytes,
             gc_before: stores.gc_before,
         };
-        let pressure = usage.pressure(&view.config.agent_config(view.node), time.now().wall);
+        let pressure = usage.pressure(&view.config.agent_config(view.node), view.time.now().wall);
         let version = *view.cluster_version.borrow();
         let knows_all_tables = || {
             // The schema must be on disk: a new replica that restarts with an older one would lift a range's fence.
@@ -126,7 +138,7 @@ impl Host {
             compares_rows: version >= ClusterVersion::V4,
             allows_identity: version >= ClusterVersion::V5,
             awaited_sync: stats.filter(|stats| stats.pending_bytes > 0).map(|stats| stats.sync_count),
-            is_able: admission.is_admitted() && usage.space != JournalSpace::Exhausted && !self.backend.is_stopping(),
+            is_able: admission.is_admitted() && usage.space != JournalSpace::Exhausted && !self.worker.is_stopping(),
             is_behind: health.catch_up_remaining() > 0,
             pressure,
             others_streamed,
@@ -144,11 +156,11 @@ impl Host {
         if let Change::TrimFeed(_) = change {
             return Err("only the nodes raise the floor of the feed".to_owned());
         }
-        let view = &self.backend.view;
+        let view = &self.view;
         if let Change::Remove(node)
         | Change::Withdraw(node)
         | Change::Add(_, Member { state: State::Replacing(node), .. }) = change
-            && self.backend.quorum.policy_members().contains(*node)
+            && self.quorum.policy_members().contains(*node)
         {
             return Err(format!(
                 "node {} stores hardened tables; move those first with `accordd hardened move`",
@@ -172,7 +184,7 @@ impl Host {
 
     pub(super) fn perform(self: &Rc<Self>, effect: Effect) {
         let host = Rc::clone(self);
-        let service = &self.backend.topology;
+        let service = &self.topology;
         match effect {
             Effect::Send(to, message) => {
                 let bytes = message.encode();
@@ -181,22 +193,19 @@ impl Host {
                     self.dialler.links.with(node, |link| link.send(&bytes));
                 }
             }
-            Effect::Request(to, message) => self
-                .backend
-                .worker
-                .switch
-                .borrow_mut()
-                .take_output(Output { sends: vec![(to, message)], ..Output::default() }),
+            Effect::Request(to, message) => {
+                self.worker.switch.borrow_mut().take_output(Output { sends: vec![(to, message)], ..Output::default() })
+            }
             Effect::Persist(job, register, value) => {
                 self.write(job, move |files| files.write_register(register, &value))
             }
             Effect::SaveProgress(job, progress) => self.write(job, move |files| files.write_progress(&progress)),
             Effect::Adopt(cluster) => self.adopt(&cluster),
             Effect::Drop(dropped) => {
-                self.backend.worker.switch.borrow_mut().refuse_tables(&dropped);
+                self.worker.switch.borrow_mut().refuse_tables(&dropped);
                 self.report_due.notify_one();
             }
-            Effect::Publish(schema) => self.backend.schema.publish(schema),
+            Effect::Publish(schema) => self.schema.publish(schema),
             Effect::Propose(job, proposal) => self.propose(job, proposal),
             Effect::Ingest(job, outdated, entries) => drop(self.start(job, async move {
                 host.rows.outdate(outdated).await?;
@@ -214,7 +223,7 @@ impl Host {
     }
 
     fn start(&self, job: Job, work: impl Future<Output = Option<()>> + 'static) -> JoinHandle<()> {
-        let service = Rc::clone(&self.backend.topology);
+        let service = Rc::clone(&self.topology);
         spawn_local(async move {
             let has_succeeded = work.await.is_some();
             service.give(Input::Done(job, has_succeeded));
@@ -223,7 +232,7 @@ impl Host {
 
     fn write(&self, job: Job, write: impl FnOnce(&Files) -> io::Result<()> + Send + 'static) {
         // A data directory that was removed must not come back in part.
-        if self.backend.admission.data_dir_moved().is_some() {
+        if self.admission.data_dir_moved().is_some() {
             return;
         }
         let files = self.files.clone();
@@ -235,7 +244,7 @@ impl Host {
 
     /// Bypasses the admission of clients' writes, because the next epoch may be what frees the journal.
     fn propose(&self, job: Job, Proposal { keys, body }: Proposal) {
-        let service = Rc::downgrade(&self.backend.topology);
+        let service = Rc::downgrade(&self.topology);
         let completion = Box::new(move |_, outcome, _| {
             let result = if let ClientOutcome::Applied { result, .. } = outcome { Some(result) } else { None };
             spawn_local(async move {
@@ -245,17 +254,16 @@ impl Host {
             });
         });
         if self
-            .backend
             .worker
             .request_queue
             .submit(Submission { kind: TxnKind::Write, keys, body, is_traced: false }, completion)
         {
-            self.backend.worker.handle().coordinator.do_send(Tell(Submitted));
+            self.worker.handle().coordinator.do_send(Tell(Submitted));
         }
     }
 
     fn adopt(&self, cluster: &Arc<Cluster>) {
-        let NodeBackend { view, admission, quorum, topology, .. } = &*self.backend;
+        let Self { view, admission, quorum, topology, .. } = self;
         if let Some(erasing) = self.erasing.take() {
             erasing.abort();
             self.rows.rows.stop_erasing();
@@ -265,7 +273,7 @@ impl Host {
             return (self.fatal)(why);
         }
         self.dialler.follow(cluster, &quorum.policy_members());
-        self.backend.worker.switch.borrow_mut().adopt(Arc::clone(&cluster.topology));
+        self.worker.switch.borrow_mut().adopt(Arc::clone(&cluster.topology));
         quorum.adopt(cluster);
         self.report_due.notify_one();
         log_changes(&old, cluster);

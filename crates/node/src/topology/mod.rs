@@ -2,18 +2,20 @@
 //! `docs/reference/moves.md`.
 
 mod discover;
+mod dropped;
 mod files;
 mod host;
 mod rows;
 
 pub use discover::removed_nodes;
 pub(crate) use discover::{discover, newest, wait_for_cluster};
+pub(crate) use dropped::drop_tables;
 pub(crate) use files::Files;
 pub(crate) use host::Host;
 pub(crate) use rows::RowMover;
 
-use crate::clients::ClusterView;
 use crate::clock::Clock;
+use crate::peers::ClusterView;
 use arc_swap::ArcSwap;
 use cluster::{Agent, AwaitedDrops, Cluster, Input, Listing, Request, Status, Stored};
 use protocol::{ClusterVersion, GroupSet, Hlc, NoHooks, NodeClock, NodeId};
@@ -48,7 +50,7 @@ pub(crate) struct TopologyService {
 }
 
 fn is_version_1(host: &Host) -> bool {
-    *host.backend.view.cluster_version.borrow() < ClusterVersion::V2
+    *host.view.cluster_version.borrow() < ClusterVersion::V2
 }
 
 impl TopologyService {
@@ -65,8 +67,13 @@ impl TopologyService {
         self.step();
     }
 
+    /// False while the node starts or stops.
+    pub(crate) fn is_running(&self) -> bool {
+        self.host().is_some()
+    }
+
     /// `None` while the node starts or stops.
-    pub(crate) fn host(&self) -> Option<Rc<Host>> {
+    fn host(&self) -> Option<Rc<Host>> {
         self.host.get().and_then(Weak::upgrade)
     }
 
@@ -194,7 +201,7 @@ impl TopologyService {
         if let Some(host) = self.host().filter(|host| is_version_1(host)) {
             for row in &mut listing.nodes {
                 let node = NodeId(row.id);
-                row.up = host.backend.view.is_live(node) && host.backend.admission.is_responsive(node);
+                row.up = host.view.is_live(node) && host.admission.is_responsive(node);
             }
         }
         listing

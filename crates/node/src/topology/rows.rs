@@ -17,6 +17,7 @@ use std::time::Duration;
 const FULL_PAUSE: Duration = Duration::from_millis(20);
 
 /// Each method returns `None` if it has failed, or if the node is stopping.
+#[derive(Clone)]
 pub(crate) struct RowMover {
     pub(crate) stores: Vec<Addr<CommandStoreActor<StoreLog>>>,
     pub(crate) rows: Arc<RowStore>,

@@ -1,20 +1,19 @@
 //! Starts the actors and tasks of one worker.
 
-use super::{Batcher, ToWorker, Worker, Workers};
-use crate::claims::ClaimService;
-use crate::clients::{ClusterView, ToPort};
+use super::switch::{SharedSwitch, Switch, SwitchContext, route_and_run};
+use super::{Batcher, ClaimService, ToPort, ToWorker, Worker, Workers};
 use crate::clock::Clock;
+use crate::failpoint;
 use crate::memory::RecentBlocks;
+use crate::peers::ClusterView;
 use crate::peers::admission::Admission;
-use crate::peers::switch::{SharedSwitch, Switch, SwitchContext, route_and_run};
-use crate::quorum_service::QuorumService;
-use crate::startup::failpoint;
+use crate::quorum_service::{QuorumService, Transactor};
+use crate::schema::version1::SchemaApplies;
 use crate::storage::buffers::{Buffers, Fill};
 use crate::storage::durability::Durability;
 use crate::storage::layout::Layout;
 use crate::storage::log::{NodeLog, StoreLog};
 use crate::storage::row_limit::TRANSACTIONAL_TREE;
-use crate::version1::SchemaApplies;
 use crate::{Fatal, LANGUAGE};
 use actix::dev::channel::AddressReceiver;
 use actix::{Addr, Context};
@@ -122,7 +121,7 @@ impl Parts {
             _recent_blocks: RecentBlocks::keep(),
         };
         let worker = Rc::new(worker);
-        worker.quorum.set_worker(&worker);
+        worker.quorum.set_worker(&(Rc::clone(&worker) as Rc<dyn Transactor>));
         (worker, mailboxes.worker, mailboxes.port)
     }
 

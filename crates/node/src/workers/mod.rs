@@ -4,19 +4,29 @@
 //! schema, the roles and the metadata.
 
 mod actors;
+pub(crate) mod answers;
 mod batcher;
 mod capacity;
+mod claims;
+mod ports;
+mod programs;
+mod routing;
+mod services;
+mod store_inboxes;
+pub(crate) mod switch;
 mod threads;
 mod worker;
 
 pub(crate) use actors::{Mailboxes, Parts};
 pub(crate) use batcher::Batcher;
+pub(crate) use claims::ClaimService;
+pub(crate) use ports::{Clients, ToPort};
+pub(crate) use services::Services;
 pub(crate) use threads::Threads;
 pub(crate) use worker::{Requester, ToWorker, Worker};
 
-use crate::clients::ToPort;
+use crate::counters::Counters;
 use crate::lock::lock;
-use crate::observability::counters::Counters;
 use crate::storage::log::StoreLog;
 use actix::Addr;
 use actix::dev::channel::channel;

@@ -1,16 +1,13 @@
 //! Executes client requests on one worker.
 
-use super::{Batcher, WorkerHandle, Workers};
-use crate::claims::ClaimService;
-use crate::clients::answers::{reason, to_answer, txn_outcome};
-use crate::clients::backend::NodeBackend;
-use crate::clients::{ClusterView, ToPort};
+use super::answers::{reason, to_answer, txn_outcome};
+use super::switch::SharedSwitch;
+use super::{Batcher, ClaimService, Services, ToPort, WorkerHandle, Workers};
 use crate::clock::Clock;
+use crate::counters::End;
 use crate::memory::RecentBlocks;
-use crate::mode_change::alter_mode;
-use crate::observability::counters::End;
+use crate::peers::ClusterView;
 use crate::peers::admission::Admission;
-use crate::peers::switch::SharedSwitch;
 use crate::quorum_service::QuorumService;
 use crate::storage::log::NodeLog;
 use command_store::actor::StoreReplies;
@@ -48,7 +45,7 @@ pub(crate) enum ToWorker {
     /// Any less frequent request.
     Run(Task<Worker>),
     /// Any less frequent request to the first worker.
-    Node(Task<NodeBackend>),
+    Node(Task<dyn Services>),
 }
 
 /// The parts of a node that one thread uses for transactions.
@@ -82,7 +79,7 @@ impl Worker {
     pub(crate) async fn serve(
         self: Rc<Self>,
         mut inbox: UnboundedReceiver<Vec<ToWorker>>,
-        node: Option<Rc<NodeBackend>>,
+        node: Option<Rc<dyn Services>>,
     ) {
         while let Some(batch) = inbox.recv().await {
             // These checks take locks that all workers share, so one result serves a whole batch.
@@ -102,8 +99,7 @@ impl Worker {
                         self.run_on_quorum_tables(txn, options, self.pending(requester));
                     }
                     (ToWorker::Submit(requester, txn @ NewTxn { leaves_quorum: Some(table), .. }), Some(node)) => {
-                        let node = Rc::clone(node);
-                        self.pending(requester).send_later(async move { alter_mode(&node, table, txn).await });
+                        self.pending(requester).send_later(node.alter_mode(table, txn));
                     }
                     (ToWorker::Submit(requester, txn), _) => {
                         let pending = self.pending(requester);
@@ -114,7 +110,7 @@ impl Worker {
                         self.quorum.relay(request, &caller, self.relayed(requester));
                     }
                     (ToWorker::Relay(requester, request, caller), Some(node)) => {
-                        crate::clients::relay(node, request, caller, self.relayed(requester));
+                        node.relay(request, caller, Box::new(self.relayed(requester)));
                     }
                     (ToWorker::Replies(replies), _) => self.switch.borrow_mut().take_replies(replies),
                     (ToWorker::Run(task), _) => task(&self),

@@ -2,11 +2,10 @@
 //!
 //! Nothing is resent: the viewer's next poll makes up for a lost message.
 
-use super::Console;
 use super::message::{Body, Message};
 use super::report::Page;
-use super::state;
-use crate::clients::backend::NodeBackend;
+use super::{Console, state};
+use crate::observability::sources::Sources;
 use protocol::{ClusterVersion, NodeId};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -35,10 +34,10 @@ fn failure(why: &str) -> Value {
 impl Console {
     /// The report of each member, or why there is none. `None` during shutdown.
     pub(super) async fn gather(&self, page: Page) -> Option<Value> {
-        let backend = self.observer.backend.upgrade()?;
+        let sources = &self.observer.sources;
         let deadline = Instant::now() + REPLY_TIMEOUT;
-        let asked = self.ask_peers(&backend, page);
-        let mut nodes = BTreeMap::from([(backend.view.node, json!({ "report": *self.report(page).await? }))]);
+        let asked = self.ask_peers(sources, page);
+        let mut nodes = BTreeMap::from([(sources.view.node, json!({ "report": *self.report(page).await? }))]);
         for (node, reply) in asked {
             let answer = match reply {
                 Ok(reply) => timeout_at(deadline, reply).await.ok().and_then(Result::ok),
@@ -48,7 +47,7 @@ impl Console {
         }
         let mut whole = state::heading(&self.observer.snapshot(0).await?);
         if page == Page::Overview {
-            state::add_ring(&mut whole, &backend);
+            state::add_ring(&mut whole, sources);
         }
         // A peer chooses neither its id nor any other field.
         let entry = |(node, mut answer): (NodeId, Value)| json!({ "id": node.0, "report": answer["report"].take(), "error": answer["error"].take() });
@@ -58,16 +57,16 @@ impl Console {
 
     fn ask_peers(
         &self,
-        backend: &NodeBackend,
+        sources: &Sources,
         page: Page,
     ) -> Vec<(NodeId, Result<oneshot::Receiver<Value>, &'static str>)> {
-        let view = &backend.view;
+        let view = &sources.view;
         let round = &mut *self.pages[page as usize].round.borrow_mut();
         *round = Round { number: round.number + 1, waiting: BTreeMap::new() };
         let body = Body::Request { has_login: view.security.access.is_some() };
         let request = Message { page, number: round.number, body }.encode();
         let mut ask = |node| {
-            if backend.admission.is_hardened_only(node) {
+            if sources.admission.is_hardened_only(node) {
                 return Err("it serves only hardened tables");
             }
             if !view.is_live(node) {
@@ -115,13 +114,13 @@ impl Console {
     }
 
     async fn reply(&self, to: NodeId, page: Page, number: u64, has_login: bool) {
-        let Some(backend) = self.observer.backend.upgrade() else { return };
-        let answer = if backend.view.security.access.is_some() && !has_login {
+        let sources = &self.observer.sources;
+        let answer = if sources.view.security.access.is_some() && !has_login {
             failure("it has logins on, and this console asks for none")
         } else {
             self.report(page).await.map_or_else(|| failure("it is stopping"), |report| json!({ "report": *report }))
         };
         let reply = Message { page, number, body: Body::Reply(answer.to_string().as_bytes()) }.encode();
-        backend.view.links.with(to, |link| link.try_send(&reply).is_ok());
+        sources.view.links.with(to, |link| link.try_send(&reply).is_ok());
     }
 }

@@ -1,7 +1,7 @@
 //! The last five minutes of the node's client transactions, one point per second.
 
-use crate::observability::counters::{ENDS, Ends};
-use crate::observability::latency::Histogram;
+use crate::counters::latency::Histogram;
+use crate::counters::{ENDS, Ends};
 use protocol::{Micros, Now};
 use serde::Serialize;
 use std::collections::{BTreeMap, VecDeque};
@@ -48,7 +48,7 @@ impl History {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::observability::counters::End;
+    use crate::counters::End;
     use protocol::{Blob, ClientOutcome, Path, Timestamp};
 
     #[test]

@@ -96,10 +96,10 @@ impl Console {
     pub(super) async fn answer<B>(&self, request: &Request<B>, client: IpAddr) -> Response {
         let stopping = || plain(StatusCode::SERVICE_UNAVAILABLE, "the node is stopping");
         let json = |text: Option<String>| text.map_or_else(stopping, |text| typed("application/json", text));
-        let Some(backend) = self.observer.backend.upgrade() else { return stopping() };
+        let sources = &self.observer.sources;
         let path = request.uri().path();
         let page = path.strip_prefix("/console/cluster/").and_then(Page::named);
-        if let Some(refusal) = login::refusal(&backend.view.security, request.headers(), client, page).await {
+        if let Some(refusal) = login::refusal(&sources.view.security, request.headers(), client, page).await {
             return refusal;
         }
         let mut response = if let Some((_, kind, content)) = FILES.into_iter().find(|(known, ..)| *known == path) {
@@ -110,7 +110,7 @@ impl Console {
         } else if path == "/console/state" {
             json(self.report(Page::Overview).await.map(|report| {
                 let mut state = Value::clone(&report);
-                state::add_ring(&mut state, &backend);
+                state::add_ring(&mut state, sources);
                 state.to_string()
             }))
         } else {
@@ -126,13 +126,13 @@ impl Console {
         let observer = &*self.observer;
         let collect = async {
             let report = match page {
-                Page::Overview => state::collect(observer, &self.history).await,
+                Page::Overview => state::collect(observer, &self.history).await?,
                 Page::Statements => report::statements(observer),
                 Page::Slow => report::slow_statements(observer),
                 Page::Clients => report::clients(observer),
-                Page::Tables => Some(report::tables(observer).await),
+                Page::Tables => report::tables(observer).await,
             };
-            report.map(Rc::new)
+            Some(Rc::new(report))
         };
         self.pages[page as usize].own.get(collect).await
     }

@@ -35,29 +35,29 @@ impl Page {
     }
 }
 
-/// Each list starts with what matters most, because its end may be left out. `None` during shutdown.
-pub(super) fn statements(observer: &Observer) -> Option<Value> {
-    let backend = observer.backend.upgrade()?;
-    let statistics = backend.worker.port.statistics();
+/// Each list starts with what matters most, because its end may be left out.
+pub(super) fn statements(observer: &Observer) -> Value {
+    let sources = &observer.sources;
+    let statistics = sources.worker.port.statistics();
     let mut report = list(statistics.statements(|_| true).iter().map(statement));
     report["enabled"] = statistics.config().is_enabled.into();
     report["evicted"] = statistics.evicted_count().into();
-    Some(report)
+    report
 }
 
-pub(super) fn slow_statements(observer: &Observer) -> Option<Value> {
-    let backend = observer.backend.upgrade()?;
-    let statistics = backend.worker.port.statistics();
+pub(super) fn slow_statements(observer: &Observer) -> Value {
+    let sources = &observer.sources;
+    let statistics = sources.worker.port.statistics();
     let mut report = list(statistics.slow_statements().iter().map(slow));
     report["enabled"] = (statistics.config().is_enabled && !statistics.config().slow_threshold.is_zero()).into();
     report["threshold_us"] = json!(statistics.config().slow_threshold.as_secs_f64() * 1e6);
-    Some(report)
+    report
 }
 
-pub(super) fn clients(observer: &Observer) -> Option<Value> {
-    let mut clients = observer.backend.upgrade()?.worker.port.clients();
+pub(super) fn clients(observer: &Observer) -> Value {
+    let mut clients = observer.sources.worker.port.clients();
     clients.sort_by_key(|client| Reverse(client.requests));
-    Some(list(clients.iter().map(client)))
+    list(clients.iter().map(client))
 }
 
 pub(super) async fn tables(observer: &Observer) -> Value {

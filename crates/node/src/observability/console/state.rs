@@ -1,10 +1,10 @@
 //! Collects what the console's overview shows of this node. `types.d.ts` declares the same fields.
 
 use super::history::History;
-use crate::clients::backend::NodeBackend;
-use crate::observability::health::verdict::{Problem, Verdict};
+use crate::health::verdict::{Problem, Verdict};
 use crate::observability::observer::{Observer, Snapshot};
 use crate::observability::sizes::abridged;
+use crate::observability::sources::Sources;
 use crate::observability::vitals::Vitals;
 use command_store::HotKey;
 use command_store::actor::GetHotKeys;
@@ -29,11 +29,11 @@ pub(super) async fn collect(observer: &Observer, history: &RefCell<History>) -> 
     }
     hot.sort_by_key(|key| Reverse(key.transactions));
     let snapshot = observer.snapshot(WAITS_MAX).await?;
-    let backend = &snapshot.backend;
-    let schema = backend.schema.current();
-    let quorum = backend.quorum.status();
+    let sources = &snapshot.sources;
+    let schema = sources.schema.current();
+    let quorum = sources.quorum.status();
     // The records against each party are in the order of their times.
-    let evidence = backend.quorum.evidence();
+    let evidence = sources.quorum.evidence();
     let caught = evidence.chunk_by(|one, next| one.culprit == next.culprit).filter_map(|records| {
         let last = records.last()?;
         Some(json!({ "culprit": last.culprit.to_string(), "what": last.what, "at_ms": last.at / 1000, "records": records.len() }))
@@ -44,9 +44,9 @@ pub(super) async fn collect(observer: &Observer, history: &RefCell<History>) -> 
     state["hot"] = hot.iter().filter_map(|key| hot_key(&schema, key)).take(HOT_KEYS_MAX).collect();
     state["blocked"] = snapshot.sum(|store| store.machine.blocked_count).into();
     state["waits"] = waits(&snapshot).into();
-    state["catch_up_remaining"] = backend.health.catch_up_remaining().into();
-    state["backups"] = backend.pins.count().into();
-    state["capture"] = crate::backups::reports::facts(backend).map(|capture| capture.ages()).into();
+    state["catch_up_remaining"] = sources.health.catch_up_remaining().into();
+    state["backups"] = sources.backups.pins.count().into();
+    state["capture"] = crate::backups::reports::facts(&sources.backups).map(|capture| capture.ages()).into();
     state["repair"] = json!(quorum.repair);
     state["hint_bytes"] = quorum.hint_bytes.into();
     state["caught"] = caught.collect();
@@ -55,7 +55,7 @@ pub(super) async fn collect(observer: &Observer, history: &RefCell<History>) -> 
 
 /// The node's names and its health, which every page shows.
 pub(super) fn heading(snapshot: &Snapshot) -> Value {
-    let view = &snapshot.backend.view;
+    let view = &snapshot.sources.view;
     let verdict = Verdict::of(&snapshot.facts());
     json!({
         "cluster_name": view.config.cluster.name,
@@ -68,10 +68,10 @@ pub(super) fn heading(snapshot: &Snapshot) -> Value {
 }
 
 /// Adds the members and their tokens, which no node needs to ask its peers for.
-pub(super) fn add_ring(state: &mut Value, backend: &NodeBackend) {
-    let cluster = backend.view.cluster.load();
+pub(super) fn add_ring(state: &mut Value, sources: &Sources) {
+    let cluster = sources.view.cluster.load();
     let share = |token: protocol::Token| token.0 as f64 / u64::MAX as f64 + 0.5;
-    state["listing"] = json!(backend.topology.listing());
+    state["listing"] = json!(sources.topology.listing());
     state["ring"] = cluster.metadata.map.ring.iter().map(|(node, token)| json!([node.0, share(*token)])).collect();
 }
 

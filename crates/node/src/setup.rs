@@ -2,7 +2,7 @@
 
 use crate::Error;
 use crate::clock::Clock;
-use crate::peers::links::Dialler;
+use crate::links::Dialler;
 use auth::{AdminPublic, KeyRing, keygen};
 use protocol::Bytes;
 use protocol::NodeId;
@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 use tracing::warn;
+use transport::Endpoint;
 
 /// Everything a node needs to start.
 #[derive(Debug)]
@@ -24,7 +25,7 @@ pub struct NodeSetup {
     /// The id of this node.
     pub id: NodeId,
     /// The node's keys, and those of the other nodes of the configuration.
-    pub endpoint: Arc<transport::Endpoint>,
+    pub endpoint: Arc<Endpoint>,
     /// The identity record of each node of the configuration. Empty if MACs are off.
     pub records: BTreeMap<NodeId, Bytes>,
     /// The node's certificates, if TLS is on.
@@ -57,13 +58,25 @@ impl NodeSetup {
             ring.secrets().map(|_| read_key(&paths.admin_public_file, keygen::parse_admin_public)).transpose()?;
         let data_dir = paths.data_dir;
         let clock = Clock::start();
-        let endpoint = super::ports::endpoint(&config, ring, tls.as_deref())?;
+        let endpoint = endpoint(&config, ring, tls.as_deref())?;
         Ok(Self { config, id, endpoint, records, tls, data_dir, clock, admin, interceptor: None, probe: None })
     }
 
     pub(crate) fn dialler(&self) -> Dialler {
         Dialler::new(Arc::clone(&self.endpoint), Arc::clone(&self.config), self.admin)
     }
+}
+
+/// Creates the node's end of all peer connections.
+pub(crate) fn endpoint(config: &Config, ring: KeyRing, tls: Option<&tls::NodeTls>) -> Result<Arc<Endpoint>, Error> {
+    let entropy = |bytes: &mut [u8]| {
+        if let Err(error) = crate::entropy::fill(bytes) {
+            // A predictable nonce would allow handshakes to be replayed.
+            crate::stop_process(&error.to_string());
+        }
+    };
+    Endpoint::new(ring, crate::entropy::number()?, config.transport_settings(tls), entropy)
+        .map_err(|error| Error::Failed(error.to_string()))
 }
 
 fn fit_memory(config: &mut Config, id: NodeId) {
@@ -143,7 +156,7 @@ fn read_secret(path: &Path) -> Result<String, Error> {
 }
 
 /// Whether other users can access a secret. Kubernetes can give one to a pod's user only as root's file with mode 0440.
-pub(super) fn is_shared(path: &Path) -> bool {
+pub(crate) fn is_shared(path: &Path) -> bool {
     let Ok(metadata) = path.metadata() else { return false };
     let is_granted_by_root = metadata.uid() == 0 && metadata.mode() & 0o777 == 0o440;
     metadata.mode() & 0o077 != 0 && !is_granted_by_root

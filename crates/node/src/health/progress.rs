@@ -8,7 +8,7 @@ type Streamed = ((u32, u32, u64), Option<u64>);
 
 /// The last progress of the move in progress. A new epoch is progress, and so are rows that any node gains or erases.
 #[derive(Debug, Default)]
-pub(super) struct MoveProgress {
+pub(crate) struct MoveProgress {
     /// The epoch and the time of that progress. `None` while no data has to move.
     last: Option<(Epoch, Micros)>,
     /// What each member has received in that epoch.
@@ -17,12 +17,12 @@ pub(super) struct MoveProgress {
 
 impl MoveProgress {
     /// Records that no data has to move.
-    pub(super) fn end(&mut self) {
+    pub(crate) fn end(&mut self) {
         *self = Self::default();
     }
 
     /// Records the state of a move, with the figures of the members that are up.
-    pub(super) fn observe(&mut self, epoch: Epoch, members: impl Iterator<Item = (NodeId, Streamed)>, now: Micros) {
+    pub(crate) fn observe(&mut self, epoch: Epoch, members: impl Iterator<Item = (NodeId, Streamed)>, now: Micros) {
         if self.last.is_none_or(|(known, _)| known != epoch) {
             self.last = Some((epoch, now));
             self.streamed.clear();
@@ -36,7 +36,7 @@ impl MoveProgress {
     }
 
     /// The time since the last progress, or zero if no data has to move.
-    pub(super) fn idle(&self, now: Micros) -> Micros {
+    pub(crate) fn idle(&self, now: Micros) -> Micros {
         self.last.map_or(Micros(0), |(_, at)| now - at)
     }
 }

@@ -2,8 +2,8 @@
 
 use super::Names;
 use crate::clock::Clock;
+use crate::links::Links;
 use crate::peers::detection::Detection;
-use crate::peers::links::Links;
 use crate::schema::staleness::Staleness;
 use arc_swap::ArcSwap;
 use cql_server::{NodeInfo, Security};
@@ -84,11 +84,11 @@ impl ClusterView {
     }
 
     /// All nodes, as reported to drivers.
-    pub(super) fn nodes(&self) -> Vec<NodeInfo> {
+    pub(crate) fn nodes(&self) -> Vec<NodeInfo> {
         self.nodes_in(&self.cluster.load().metadata)
     }
 
-    pub(super) fn nodes_in(&self, metadata: &cluster::Metadata) -> Vec<NodeInfo> {
+    pub(crate) fn nodes_in(&self, metadata: &cluster::Metadata) -> Vec<NodeInfo> {
         let renamed = self.config.renamed_site(self.node, metadata);
         let info = |entry: NodeEntry| {
             self.info(&entry, metadata, renamed.as_ref().unwrap_or(&metadata.members[&NodeId(entry.id)].site))
@@ -121,7 +121,7 @@ impl ClusterView {
     }
 
     /// Sends a request's trace to all peers, so that a driver can read it from any node.
-    pub(super) fn broadcast_trace(&self, session: &TraceSession) {
+    pub(crate) fn broadcast_trace(&self, session: &TraceSession) {
         let mut bytes = Vec::new();
         codec::encode(&Message::InformTraced(session.clone()), &mut bytes);
         for link in self.links.all().values() {

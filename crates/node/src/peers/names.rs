@@ -1,6 +1,6 @@
 //! Resolves the nodes that are configured by host name, because the native protocol gives drivers IP addresses.
 
-use super::{Clients, ClusterView};
+use super::ClusterView;
 use protocol::NodeId;
 use settings::Address;
 use std::collections::BTreeMap;
@@ -74,7 +74,7 @@ pub(crate) async fn resolve_names(view: &Arc<ClusterView>) {
 }
 
 /// Follows the name of each member that has one.
-pub(crate) async fn follow_names(view: Arc<ClusterView>, clients: Clients) {
+pub(crate) async fn follow_names(view: Arc<ClusterView>, changed: impl Fn(NodeId) + Clone + 'static) {
     let mut followed = Vec::new();
     let mut tasks = JoinSet::new();
     loop {
@@ -82,15 +82,15 @@ pub(crate) async fn follow_names(view: Arc<ClusterView>, clients: Clients) {
             followed = view.named();
             tasks.shutdown().await;
             for named in &followed {
-                tasks.spawn_local(follow_name(Arc::clone(&view), named.clone(), clients.clone()));
+                tasks.spawn_local(follow_name(Arc::clone(&view), named.clone(), changed.clone()));
             }
         }
         sleep(PAUSE).await;
     }
 }
 
-/// Resolves a node's name periodically and notifies clients when its address changes.
-async fn follow_name(view: Arc<ClusterView>, named: (NodeId, Address), clients: Clients) {
+/// Resolves a node's name periodically and calls `changed` when its address changes.
+async fn follow_name(view: Arc<ClusterView>, named: (NodeId, Address), changed: impl Fn(NodeId)) {
     let (node, address) = &named;
     let mut is_missed = false;
     loop {
@@ -98,7 +98,7 @@ async fn follow_name(view: Arc<ClusterView>, named: (NodeId, Address), clients: 
         match &found {
             Ok(true) => {
                 info!(node = node.0, %address, "resolved the client address of node {node}");
-                clients.peer_changed(*node);
+                changed(*node);
             }
             Err(error) if !is_missed => {
                 warn!(node = node.0, %address, "cannot resolve the client address of node {node}: {error}");

@@ -126,7 +126,7 @@ pub struct Facts {
 
 impl Facts {
     /// The members that cast no votes although their links work, perhaps with this node.
-    pub(super) fn hung(&self) -> NodeSet {
+    pub(crate) fn hung(&self) -> NodeSet {
         // Only a node itself can know that.
         let own_reports = self.findings.iter().filter(|finding| finding.seen_by.contains(finding.node));
         own_reports.filter(|finding| is_hang(finding.trouble)).map(|finding| finding.node).collect()
@@ -404,7 +404,7 @@ fn seconds(time: Micros) -> u64 {
 }
 
 /// Formats a set as `node 2` or `node 2, node 3`.
-pub(super) fn names(nodes: &NodeSet) -> String {
+pub(crate) fn names(nodes: &NodeSet) -> String {
     Vec::from_iter(nodes.iter().map(|node| format!("node {}", node.0))).join(", ")
 }
 

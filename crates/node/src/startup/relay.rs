@@ -1,18 +1,19 @@
 //! Passes the requests outside CQL to the service that they are for, and audits those of operators.
 
-use super::backend::NodeBackend;
+use super::services::NodeServices;
 use cluster::{Change, Listing, State};
 use cql_server::Caller;
 use quorum::message::{Reply, Request};
 use std::rc::Rc;
 
 /// Calls `answer` once with the reply.
-pub(crate) fn relay(node: &Rc<NodeBackend>, request: Vec<u8>, caller: Caller, answer: impl FnOnce(Vec<u8>) + 'static) {
+pub(super) fn relay(node: &NodeServices, request: Vec<u8>, caller: Caller, answer: impl FnOnce(Vec<u8>) + 'static) {
     if request.first() == backup::wire::PREFIX.first() {
-        return crate::backups::relay(node.topology.host(), request, caller, answer);
+        let backups = node.topology.is_running().then(|| Rc::clone(&node.backups));
+        return crate::backups::relay(backups, request, caller, answer);
     }
     if request.first() == check::wire::PREFIX.first() {
-        return answer(crate::checks::relay(node, &request, &caller));
+        return answer(crate::checks::relay(&node.checks, &request, &caller));
     }
     let is_about_nodes = request.first() == cluster::PREFIX.first();
     let operation = match node.view.security.audit {

@@ -1,7 +1,11 @@
 //! The counters of a worker, and their sum over a node.
 
-use super::health::WriteOutcomes;
-use super::latency::{Histogram, Minute};
+pub(crate) mod latency;
+mod writes;
+
+pub(crate) use writes::WriteOutcomes;
+
+use latency::{Histogram, Minute};
 use protocol::codec::DecodeError;
 use protocol::{ClientOutcome, Micros, NodeId, NotApplied, Note, Path, TxnKind};
 use std::cell::{Cell, RefCell};

@@ -152,7 +152,7 @@ impl CaptureFacts {
     }
 
     /// The problems that `node` reports.
-    pub(super) fn problems(&self, node: NodeId) -> Vec<(Condition, String)> {
+    pub(crate) fn problems(&self, node: NodeId) -> Vec<(Condition, String)> {
         let (place, ending) = match &self.location {
             Some((id, name)) => (format!(" to {name}"), format!("retire it with `accordd backup retire {id}`")),
             None => (String::new(), "end the capture with `accordd backup stop`".to_owned()),

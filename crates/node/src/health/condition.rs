@@ -102,7 +102,7 @@ mod tests {
 
     #[test]
     fn the_manual_lists_every_condition_with_its_level() {
-        let manual = include_str!("../../../../../docs/operate/monitoring.md");
+        let manual = include_str!("../../../../docs/operate/monitoring.md");
         for condition in Condition::ALL {
             let row = format!("| `{}` | {} |", condition.name(), condition.level().name().replace('_', " "));
             assert!(manual.contains(&row), "docs/operate/monitoring.md lacks {row}");

@@ -5,17 +5,17 @@ use protocol::{Micros, TableId};
 
 /// The builds in the last schema that was observed.
 #[derive(Debug, Default)]
-pub(super) struct ViewBuilds {
+pub(crate) struct ViewBuilds {
     version: u64,
     active: Vec<(TableId, Build)>,
     /// When `active` last changed.
     progressed_at: Micros,
     /// The title of each view whose build has failed.
-    pub(super) failed: Vec<String>,
+    pub(crate) failed: Vec<String>,
 }
 
 impl ViewBuilds {
-    pub(super) fn observe(&mut self, schema: &Schema, now: Micros) {
+    pub(crate) fn observe(&mut self, schema: &Schema, now: Micros) {
         if self.version == schema.version {
             return;
         }
@@ -37,7 +37,7 @@ impl ViewBuilds {
     }
 
     /// The time since any build made progress, or zero if none is active.
-    pub(super) fn idle(&self, now: Micros) -> Micros {
+    pub(crate) fn idle(&self, now: Micros) -> Micros {
         if self.active.is_empty() { Micros(0) } else { now - self.progressed_at }
     }
 }

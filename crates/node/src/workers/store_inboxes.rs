@@ -1,7 +1,7 @@
 //! Delivers a switch's batches to the stores: by a call if the store is on the same thread, otherwise by its mailbox.
 
+use super::Workers;
 use crate::storage::log::StoreLog;
-use crate::workers::Workers;
 use command_store::StoreInput;
 use command_store::actor::DirectStore;
 use protocol::{Inbox, StoreId};

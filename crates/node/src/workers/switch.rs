@@ -4,13 +4,13 @@
 //! It preserves batching: each call sends at most one batch to each store and coordinator. Messages to the local node
 //! are passed without encoding.
 
-use super::admission::Admission;
-use super::links::Links;
 use super::store_inboxes::{StoreInboxes, take_batch};
+use super::{Services, ToWorker, Workers};
+use crate::links::Links;
 use crate::lock::lock;
+use crate::peers::admission::Admission;
+use crate::schema::version1::SchemaApplies;
 use crate::storage::log::StoreLog;
-use crate::version1::SchemaApplies;
-use crate::workers::{ToWorker, Workers};
 use cluster::admission::ReplicaState;
 use command_store::actor::{DirectStore, StoreReplies, StoreReply};
 use command_store::{FanIn, StoreInput};
@@ -119,7 +119,7 @@ impl Switch {
     }
 
     /// Routes the messages of one frame of about `bytes`. Returns false if they wait for the sender's `epoch`.
-    pub(super) fn take_frame(&mut self, from: NodeId, epoch: Epoch, bytes: usize, messages: Vec<Message>) -> bool {
+    pub(crate) fn take_frame(&mut self, from: NodeId, epoch: Epoch, bytes: usize, messages: Vec<Message>) -> bool {
         self.batch(|switch| {
             let passed = if epoch <= switch.topology.epoch() {
                 Some((from, messages))
@@ -225,10 +225,10 @@ impl Switch {
             Message::Request(request) => self.spread(from, request),
             Message::Reply(reply) if cluster::Input::is_comparison(&reply) => {
                 let input = cluster::Input::Reply(from, reply);
-                self.context.workers.handles[0].send(ToWorker::Node(Box::new(|node| node.topology.give(input))));
+                self.context.workers.handles[0].send(ToWorker::Node(Box::new(|node| node.tell_agent(input))));
             }
             Message::Reply(reply) if protocol::message::ReadResolved::is_answered_by(&reply) => {
-                let take = move |node: &Rc<crate::clients::backend::NodeBackend>| node.feeds.take(from, reply);
+                let take = move |node: &Rc<dyn Services>| node.take_feed_reply(from, reply);
                 self.context.workers.handles[0].send(ToWorker::Node(Box::new(take)));
             }
             Message::Reply(reply) => {

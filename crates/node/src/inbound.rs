@@ -1,11 +1,10 @@
 //! Decodes the peers' verified frames, and passes their messages to a worker's switch or to the node's services.
 
-use super::switch::route_and_run;
-use crate::clients::backend::NodeBackend;
+use crate::health::REFUSAL_PREFIX;
 use crate::observability::console::CONSOLE_PREFIX;
-use crate::observability::health::REFUSAL_PREFIX;
 use crate::storage::row_limit;
-use crate::workers::{ToWorker, Worker};
+use crate::workers::switch::route_and_run;
+use crate::workers::{Services, ToWorker, Worker};
 use auth::{Party, Verified};
 use cluster::Input;
 use protocol::message::{Message, Reply, ReplyVerb, Request, Verb};
@@ -18,23 +17,19 @@ use transport::{Batch, Candidate, FrameStatus, Inbound, Incoming, Refusal};
 pub(crate) struct InboundHandler {
     worker: Rc<Worker>,
     /// Set on the first worker, which also accepts the connections.
-    node: Option<Rc<NodeBackend>>,
+    node: Option<Rc<dyn Services>>,
 }
 
-/// Gives `bytes` to the service of the metadata.
-fn serve(node: &NodeBackend, from: NodeId, bytes: &[u8]) {
-    if !node.admission.is_hardened_only(from) {
-        node.topology.takes(from, bytes);
-    }
-}
+/// The kinds of message that go to [`Services::take_message`], beside those about the metadata.
+const SERVICE_PREFIXES: &[&[u8]] = &[&REFUSAL_PREFIX, &check::wire::PREFIX, &CONSOLE_PREFIX];
 
 impl InboundHandler {
-    pub(crate) fn new(node: &Rc<NodeBackend>) -> Self {
-        Self { worker: Rc::clone(&node.worker), node: Some(Rc::clone(node)) }
+    pub(crate) fn new(worker: Rc<Worker>, node: Rc<dyn Services>) -> Self {
+        Self { worker, node: Some(node) }
     }
 
     /// Runs `task` on the first worker.
-    fn on_node(&self, task: impl FnOnce(&Rc<NodeBackend>) + Send + 'static) {
+    fn on_node(&self, task: impl FnOnce(&Rc<dyn Services>) + Send + 'static) {
         match &self.node {
             Some(node) => task(node),
             None => self.worker.workers.handles[0].send(ToWorker::Node(Box::new(task))),
@@ -74,7 +69,7 @@ impl Inbound for InboundHandler {
         admission.set_hardened_only(peer, versions.is_hardened_only.then_some(versions.supported));
         // The peer is reachable, and may have changed the schema while it was disconnected.
         self.worker.view.links.with(peer, |link| link.follow(incarnation));
-        self.on_node(|node| node.schema.mark_stale());
+        self.on_node(|node| node.schema().mark_stale());
         Ok(())
     }
 
@@ -128,31 +123,21 @@ impl Inbound for InboundHandler {
                 self.worker.view.detection.on_probe(self.worker.time.now().mono, from, bytes);
             } else if bytes.first() == cluster::PREFIX.first() {
                 match &self.node {
-                    Some(node) => serve(node, from, bytes),
+                    Some(node) => node.take_message(from, bytes),
                     None => others.push(bytes.to_vec()),
                 }
-            } else if votes && bytes.starts_with(&REFUSAL_PREFIX) {
-                let notice = bytes.to_vec();
-                self.on_node(move |node| node.health.peer_refusals.take(from, &notice, node.time.now().mono));
             } else if votes && bytes.starts_with(&cql_txn::program::contention::PREFIX) {
                 self.worker.claims.take(from, bytes);
             } else if row_limit::is_notice(bytes) {
                 self.worker.quorum.row_limit.take(from, !votes, bytes);
-            } else if votes && bytes.starts_with(&check::wire::PREFIX) {
-                let record = bytes.to_vec();
-                self.on_node(move |node| crate::checks::schedule::take(node, &record));
-            } else if votes && bytes.starts_with(&CONSOLE_PREFIX) {
+            } else if votes && SERVICE_PREFIXES.iter().any(|prefix| bytes.starts_with(prefix)) {
                 let message = bytes.to_vec();
-                self.on_node(move |node| {
-                    if let Some(console) = node.console.get() {
-                        console.take(from, &message);
-                    }
-                });
+                self.on_node(move |node| node.take_message(from, &message));
             } else if votes {
                 size += bytes.len();
                 match codec::decode(bytes) {
                     Ok(Message::Reply(page @ Reply { verb: ReplyVerb::EntriesFetched(_), .. })) => {
-                        self.on_node(move |node| node.topology.give(Input::Reply(from, page)));
+                        self.on_node(move |node| node.tell_agent(Input::Reply(from, page)));
                     }
                     Ok(message) => messages.push(message),
                     Err(error) => self.worker.handle().counters().count_bad_message(from, &error),
@@ -162,7 +147,7 @@ impl Inbound for InboundHandler {
         if !others.is_empty() {
             self.on_node(move |node| {
                 for bytes in &others {
-                    serve(node, from, bytes);
+                    node.take_message(from, bytes);
                 }
             });
         }
@@ -171,7 +156,7 @@ impl Inbound for InboundHandler {
             let has_passed =
                 route_and_run(&self.worker.switch, |switch| switch.take_frame(from, epoch, size, messages));
             if !has_passed {
-                self.on_node(move |node| node.topology.give(Input::Ahead(from)));
+                self.on_node(move |node| node.tell_agent(Input::Ahead(from)));
             }
         }
     }

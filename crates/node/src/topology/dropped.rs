@@ -2,8 +2,9 @@
 //!
 //! The GC watermark of a blocked replication group stands still. Its tables stay, and delay those of no other group.
 
-use super::log::StoreLog;
-use crate::clients::backend::NodeBackend;
+use super::TopologyService;
+use crate::peers::ClusterView;
+use crate::storage::log::StoreLog;
 use actix::Addr;
 use command_store::actor::{CommandStoreActor, DropTables};
 use protocol::{GroupSet, TableId};
@@ -40,12 +41,17 @@ impl SeenTables {
 }
 
 /// Runs until the task is cancelled.
-pub(crate) async fn drop_tables(backend: Rc<NodeBackend>, stores: Vec<Store>, rows: Arc<RowStore>) {
-    let blocked_groups = || backend.view.cluster.load().topology.blocked_groups();
+pub(crate) async fn drop_tables(
+    view: Arc<ClusterView>,
+    topology: Rc<TopologyService>,
+    stores: Vec<Store>,
+    rows: Arc<RowStore>,
+) {
+    let blocked_groups = || view.cluster.load().topology.blocked_groups();
     let mut seen = SeenTables::default();
     let mut removed = None;
     'removal: loop {
-        let schema = backend.schema.current();
+        let schema = view.schema.load_full();
         let version = schema.version;
         let blocked = blocked_groups();
         seen.learn(&schema);
@@ -59,9 +65,10 @@ pub(crate) async fn drop_tables(backend: Rc<NodeBackend>, stores: Vec<Store>, ro
             let is_covered = blocked.is_empty() || groups.get(&table).is_some_and(|group| !blocked.contains(*group));
             is_covered && schema.has_dropped(table)
         });
-        let mut unread = std::pin::pin!(await_last_read(&backend, &stores, version, blocked, Arc::clone(&is_gone)));
+        let mut unread =
+            std::pin::pin!(await_last_read(&view, &topology, &stores, version, blocked, Arc::clone(&is_gone)));
         while timeout(POLL_PERIOD, &mut unread).await.is_err() {
-            seen.learn(&backend.schema.current());
+            seen.learn(&view.schema.load_full());
             if blocked_groups() != blocked {
                 continue 'removal;
             }
@@ -77,8 +84,15 @@ pub(crate) async fn drop_tables(backend: Rc<NodeBackend>, stores: Vec<Store>, ro
 }
 
 /// Returns once no transaction outside the `skipped` groups reads a table that `version` of the schema has dropped.
-async fn await_last_read(backend: &NodeBackend, stores: &[Store], version: u64, skipped: GroupSet, is_gone: IsGone) {
-    let since = backend.topology.drop_bound(&backend.view, version, skipped).await;
+async fn await_last_read(
+    view: &ClusterView,
+    topology: &TopologyService,
+    stores: &[Store],
+    version: u64,
+    skipped: GroupSet,
+    is_gone: IsGone,
+) {
+    let since = topology.drop_bound(view, version, skipped).await;
     for store in stores {
         while !matches!(store.send(DropTables { since, skipped, is_gone: Arc::clone(&is_gone) }).await, Ok(true)) {
             sleep(POLL_PERIOD).await;

@@ -3,7 +3,7 @@
 //!
 //! Only the batch log also passes such writes to Accord. The client port bounds how many statements wait here.
 
-use crate::workers::Worker;
+use super::Worker;
 use cql_server::{Answer, Error, Form, NewTxn, QuorumOptions, Reason};
 use cql_txn::{Outcome, TxnResult, decode_result};
 use protocol::message::{ListKeys, RangeRead};

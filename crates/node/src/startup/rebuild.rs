@@ -1,19 +1,18 @@
 //! Restores a node's lost data directory from the other replicas, by performing the I/O for [`NodeRebuild`].
 
-use super::durability::wait_for;
+use super::base::store_cluster;
+use super::base::{NodeBase, Unclaimed};
 use super::import::Import;
-use super::log::StoreLog;
-use super::recover::{failed, has_data};
+use super::ports::{Peers, Port};
 use crate::Boxed;
 use crate::Error;
 use crate::LANGUAGE;
-use crate::observability::health::Health;
+use crate::health::Health;
+use crate::links::{Dialler, Links};
 use crate::peers::admission::Admission;
-use crate::peers::links::Dialler;
-use crate::peers::links::Links;
-use crate::startup::base::store_cluster;
-use crate::startup::base::{NodeBase, Unclaimed};
-use crate::startup::ports::{Peers, Port};
+use crate::storage::durability::wait_for;
+use crate::storage::log::StoreLog;
+use crate::storage::recover::{failed, has_data};
 use crate::topology::{newest, wait_for_cluster};
 use crate::{NodeSetup, stop_process};
 use auth::Verified;

@@ -1,42 +1,42 @@
 //! Collects the facts of a verdict. It waits for no actor, so a node whose stores are busy still answers its probes.
 
-use super::refusals::WriteOutcomes;
-use super::verdict::{Facts, TAKES_NO_WRITES};
-use crate::clients::PEER_WAIT;
-use crate::clients::backend::NodeBackend;
+use super::sources::Sources;
+use crate::counters::WriteOutcomes;
+use crate::health::verdict::{Facts, TAKES_NO_WRITES};
+use crate::peers::PEER_WAIT;
 use crate::quorum_service::QuorumService;
 use cluster::Cluster;
 use protocol::{Hlc, Micros, NodeId, NodeSet, Now};
 use quorum::hardened::quorum_size;
 
 /// All facts but [`Facts::oldest_blocked`], which only the stores know and which does not affect readiness.
-pub(crate) fn facts(backend: &NodeBackend) -> Facts {
-    let NodeBackend { view, health, admission, .. } = backend;
-    let now = backend.time.now();
+pub(crate) fn facts(sources: &Sources) -> Facts {
+    let Sources { view, health, admission, .. } = sources;
+    let now = sources.time.now();
     let config = view.config.agent_config(view.node);
-    let writes = backend.worker.workers.handles.iter().map(|worker| worker.counters().writes.get());
+    let writes = sources.worker.workers.handles.iter().map(|worker| worker.counters().writes.get());
     let mut facts = Facts {
         node: view.node,
         uptime: now.mono,
         gc_lag: config.sync_point.0,
         fence_after: config.fence_after,
         fatal: health.fatal(),
-        is_stopping: backend.is_stopping(),
+        is_stopping: sources.worker.is_stopping(),
         hang: view.detection.refusal().map(|(_, why)| why),
         not_admitted: admission.not_joined(),
         refuses_logins: view.security.access.as_ref().is_some_and(|access| !access.roles.is_usable()),
         has_stale_roles: view.security.access.as_ref().is_some_and(|access| !access.roles.is_fresh()),
-        clock_objection: backend.time.objection(),
-        clock_warning: backend.time.warning(),
+        clock_objection: sources.time.objection(),
+        clock_warning: sources.time.warning(),
         lag: health.lag_reason(),
         writes_failed: writes.fold(WriteOutcomes::default(), WriteOutcomes::join).failing_at().map(|at| now.mono - at),
-        is_disk_full: backend.observer.get().is_some_and(|observer| !observer.rows.has_space(0)),
-        full_tables: backend.quorum.row_limit.full_tables(&backend.schema.current()),
-        journal_bytes: backend.log.stats().map_or(0, |stats| stats.live_bytes),
+        is_disk_full: !sources.rows.has_space(0),
+        full_tables: sources.quorum.row_limit.full_tables(&sources.schema.current()),
+        journal_bytes: sources.log.stats().map_or(0, |stats| stats.live_bytes),
         journal_max_bytes: view.config.journal.max_bytes,
-        unfinished_restore: backup::unfinished_restore(&backend.schema.current()),
-        capture: crate::backups::reports::facts(backend),
-        mode_change: backend.mode_changes.idle(now.mono),
+        unfinished_restore: backup::unfinished_restore(&sources.schema.current()),
+        capture: crate::backups::reports::facts(&sources.backups),
+        mode_change: sources.mode_changes.reports.idle(now.mono),
         ..Facts::default()
     };
     if facts.not_admitted.is_none() {
@@ -44,11 +44,11 @@ pub(crate) fn facts(backend: &NodeBackend) -> Facts {
     }
     facts.findings = view.detection.detector().findings();
     let cluster = view.cluster.load_full();
-    add_members(&mut facts, backend, &cluster, now);
-    add_progress(&mut facts, backend, now);
-    add_view_builds(&mut facts, backend, now);
-    crate::checks::schedule::add_facts(backend, &mut facts);
-    add_quorum_tables(&mut facts, &backend.quorum);
+    add_members(&mut facts, sources, &cluster, now);
+    add_progress(&mut facts, sources, now);
+    add_view_builds(&mut facts, sources, now);
+    crate::checks::schedule::add_facts(&sources.checks, &mut facts);
+    add_quorum_tables(&mut facts, &sources.quorum);
     facts
 }
 
@@ -61,8 +61,8 @@ pub(crate) fn hardened_only_facts(service: &QuorumService, trouble: Option<&Stri
     facts
 }
 
-fn add_members(facts: &mut Facts, backend: &NodeBackend, cluster: &Cluster, now: Now) {
-    let NodeBackend { view, admission, .. } = backend;
+fn add_members(facts: &mut Facts, sources: &Sources, cluster: &Cluster, now: Now) {
+    let Sources { view, admission, .. } = sources;
     // Frames alone do not show that a peer receives, but they are all that there is before cluster version 5.
     let lost = view.detection.detector().lost().clone();
     let lost: NodeSet = facts.findings.iter().map(|finding| finding.node).filter(|node| lost.contains(*node)).collect();
@@ -76,10 +76,10 @@ fn add_members(facts: &mut Facts, backend: &NodeBackend, cluster: &Cluster, now:
     let fenced = shards.fold(cluster.metadata.map.fenced.clone(), |all, of| all.union(&of.latest().current.fenced));
     facts.fenced = peers.iter().filter(|node| fenced.contains(*node)).collect();
     if !facts.fenced.is_empty() {
-        let statuses = backend.topology.statuses().into_iter();
+        let statuses = sources.topology.statuses().into_iter();
         facts.rejoins = statuses.filter_map(|(node, status)| Some((node, status.rejoin_progress()?))).collect();
     }
-    let refusing = backend.health.peer_refusals.refusing(now.mono);
+    let refusing = sources.health.peer_refusals.refusing(now.mono);
     facts.refusing = peers.without(&facts.down).iter().filter(|node| refusing.contains(*node)).collect();
     facts.abnormal_state = Some(cluster.state_of(view.node)).filter(|state| *state != "normal");
     facts.lacks_quorum = !view.has_metadata_quorum(responds);
@@ -89,7 +89,7 @@ fn add_members(facts: &mut Facts, backend: &NodeBackend, cluster: &Cluster, now:
     if facts.shortage.is_some() {
         unable.insert(view.node);
     }
-    let schema = backend.schema.current();
+    let schema = sources.schema.current();
     let groups = distinct(schema.keyspaces.values().map(|keyspace| keyspace.replication.group()));
     facts.tolerance.add(&cluster.topology, &groups, protocol::quorum::slow_quorum, |node| !unable.contains(node));
     // Without a quorum for the metadata, no node is ready.
@@ -102,8 +102,8 @@ fn add_members(facts: &mut Facts, backend: &NodeBackend, cluster: &Cluster, now:
     }
 }
 
-fn add_progress(facts: &mut Facts, backend: &NodeBackend, now: Now) {
-    let statuses = backend.topology.statuses();
+fn add_progress(facts: &mut Facts, sources: &Sources, now: Now) {
+    let statuses = sources.topology.statuses();
     facts.behind = statuses.iter().filter(|(_, status)| status.is_behind).map(|(node, _)| *node).collect();
     facts.gc_age = match statuses.get(&facts.node).and_then(|own| own.stores.gc_before) {
         None => Micros(0),
@@ -111,18 +111,18 @@ fn add_progress(facts: &mut Facts, backend: &NodeBackend, now: Now) {
         Some(Hlc(0)) => now.mono,
         Some(watermark) => now.wall - Micros(watermark.0),
     };
-    facts.move_idle = backend.health.move_progress.borrow().idle(now.mono);
+    facts.move_idle = sources.health.move_progress.borrow().idle(now.mono);
     if facts.move_idle > Micros(0) {
         // The agent sees every node, but only this node knows what its own quorum tables lack.
-        let awaited = backend.topology.waits_for().unwrap_or_else(|| "the next step".to_owned());
-        let own = backend.quorum.move_wait().map(|why| format!("; on node {}, {why}", facts.node.0));
+        let awaited = sources.topology.waits_for().unwrap_or_else(|| "the next step".to_owned());
+        let own = sources.quorum.move_wait().map(|why| format!("; on node {}, {why}", facts.node.0));
         facts.move_waits_for = format!("it waits for {awaited}{}", own.unwrap_or_default());
     }
 }
 
-fn add_view_builds(facts: &mut Facts, backend: &NodeBackend, now: Now) {
-    let mut builds = backend.health.view_builds.borrow_mut();
-    builds.observe(&backend.schema.current(), now.mono);
+fn add_view_builds(facts: &mut Facts, sources: &Sources, now: Now) {
+    let mut builds = sources.health.view_builds.borrow_mut();
+    builds.observe(&sources.schema.current(), now.mono);
     facts.view_build_idle = builds.idle(now.mono);
     facts.failed_views.clone_from(&builds.failed);
 }

@@ -1,8 +1,8 @@
 //! The task that follows a move's progress, tells the peers of a shortage, and logs the problems that nothing else logs.
 
-use super::refusals::notice;
-use super::verdict::{Condition, Verdict};
-use crate::clients::backend::NodeBackend;
+use super::sources::Sources;
+use crate::health::notice;
+use crate::health::verdict::{Condition, Verdict};
 use cluster::MovePhase;
 use protocol::{ClusterVersion, Epoch, Micros};
 use std::rc::Rc;
@@ -41,29 +41,29 @@ struct Watch {
 }
 
 /// Runs until the task is cancelled.
-pub(crate) async fn run(backend: Rc<NodeBackend>) {
+pub(crate) async fn run(sources: Rc<Sources>) {
     let mut watch = Watch::default();
     loop {
-        let now = backend.time.now().mono;
-        watch.follow_move(&backend, now);
-        let facts = super::facts(&backend);
-        watch.tell_peers(&backend, facts.shortage.is_some());
+        let now = sources.time.now().mono;
+        watch.follow_move(&sources, now);
+        let facts = super::facts::facts(&sources);
+        watch.tell_peers(&sources, facts.shortage.is_some());
         watch.log(&Verdict::of(&facts), now);
         sleep(PERIOD).await;
     }
 }
 
 impl Watch {
-    fn follow_move(&mut self, backend: &NodeBackend, now: Micros) {
-        let cluster = backend.view.cluster.load();
-        let schema = backend.schema.current();
+    fn follow_move(&mut self, sources: &Sources, now: Micros) {
+        let cluster = sources.view.cluster.load();
+        let schema = sources.schema.current();
         let versions = (cluster.epoch(), schema.version);
         if self.has_work.is_none_or(|(known, _)| known != versions) {
             self.has_work = Some((versions, cluster.phase() != MovePhase::Stable || cluster.has_work(&schema)));
         }
-        let mut progress = backend.health.move_progress.borrow_mut();
+        let mut progress = sources.health.move_progress.borrow_mut();
         if self.has_work == Some((versions, true)) {
-            let statuses = backend.topology.statuses();
+            let statuses = sources.topology.statuses();
             let members = statuses.into_iter().map(|(node, status)| (node, (status.streaming, status.work)));
             progress.observe(cluster.epoch(), members, now);
         } else {
@@ -71,10 +71,10 @@ impl Watch {
         }
     }
 
-    fn tell_peers(&mut self, backend: &NodeBackend, is_refusing: bool) {
+    fn tell_peers(&mut self, sources: &Sources, is_refusing: bool) {
         let was_refusing = std::mem::replace(&mut self.was_refusing, is_refusing);
-        if (is_refusing || was_refusing) && *backend.view.cluster_version.borrow() >= ClusterVersion::V3 {
-            for link in backend.view.links.all().values() {
+        if (is_refusing || was_refusing) && *sources.view.cluster_version.borrow() >= ClusterVersion::V3 {
+            for link in sources.view.links.all().values() {
                 // The next notice makes up for a lost one, and a notice that is not withdrawn expires.
                 let _ = link.try_send(&notice(is_refusing));
             }

@@ -21,7 +21,7 @@ pub(crate) const fn reason(trouble: Trouble) -> &'static str {
 }
 
 /// `None` if another problem already says as much.
-pub(super) fn problem(Finding { node, trouble, seen_by }: &Finding, facts: &Facts) -> Option<Problem> {
+pub(crate) fn problem(Finding { node, trouble, seen_by }: &Finding, facts: &Facts) -> Option<Problem> {
     let observers = names(seen_by);
     let (condition, what) = match trouble {
         Trouble::Silent if facts.down.contains(*node) => return None,

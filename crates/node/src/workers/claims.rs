@@ -1,9 +1,9 @@
 //! Performs the effects of the node's [`Claims`], on whichever thread has caused them.
 
-use crate::clients::ClusterView;
+use super::{Requester, ToWorker, Workers};
 use crate::lock::lock;
+use crate::peers::ClusterView;
 use crate::peers::admission::Admission;
-use crate::workers::{Requester, ToWorker, Workers};
 use cql_server::{ClaimsHost, NewTxn, NodeClaims};
 use cql_txn::program::contention::{ClaimEffect, ClaimMessage, Claims, Owner, Summary, WriteId};
 use protocol::{ClusterVersion, Micros, NodeId, TxnKind};

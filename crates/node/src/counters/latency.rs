@@ -31,7 +31,7 @@ impl Histogram {
         self.0.borrow_mut().reset();
     }
 
-    pub(super) fn add(&self, other: &Self) {
+    pub(crate) fn add(&self, other: &Self) {
         self.0.borrow_mut().add(&*other.0.borrow()).expect("all histograms have the same bounds");
     }
 
@@ -105,7 +105,7 @@ impl<const N: usize> Minute<N> {
     }
 
     /// Adds the events of another worker. Of two intervals in one slot, the later one stays.
-    pub(super) fn add(&self, other: &Self) {
+    pub(crate) fn add(&self, other: &Self) {
         for (slot, other) in self.slots.iter().zip(&other.slots).filter(|(_, other)| other.nth.get() != u64::MAX) {
             if slot.nth.get() == u64::MAX || slot.nth.get() <= other.nth.get() {
                 slot.turn_to(other.nth.get());

@@ -1,9 +1,9 @@
 //! Writes the rows that a rebuild copies to the row store, through a bounded buffer.
 
-use super::checkpoint::flush;
-use super::recover::failed;
 use crate::Error;
 use crate::LANGUAGE;
+use crate::storage::checkpoint::flush;
+use crate::storage::recover::failed;
 use coordinator::Copied;
 use protocol::{Hlc, Key};
 use row_store::disk::RowStore;

@@ -2,17 +2,14 @@
 
 pub(crate) mod capture;
 mod condition;
-mod gather;
 mod progress;
 mod refusals;
-pub(super) mod sickness;
+pub(crate) mod sickness;
 mod tolerance;
 pub mod verdict;
 mod view_builds;
-pub(crate) mod watch;
 
-pub(crate) use gather::{facts, hardened_only_facts};
-pub(crate) use refusals::{REFUSAL_PREFIX, WriteOutcomes};
+pub(crate) use refusals::{REFUSAL_PREFIX, notice};
 
 use coordinator::CatchUpStatus;
 use progress::MoveProgress;
@@ -26,9 +23,8 @@ pub(crate) struct Health {
     has_schema: Cell<bool>,
     catch_up: Cell<CatchUpStatus>,
     fatal: RefCell<Option<String>>,
-    move_progress: RefCell<MoveProgress>,
-    view_builds: RefCell<view_builds::ViewBuilds>,
-    pub(super) samples: RefCell<super::vitals::Samples>,
+    pub(crate) move_progress: RefCell<MoveProgress>,
+    pub(crate) view_builds: RefCell<view_builds::ViewBuilds>,
     pub(crate) peer_refusals: PeerRefusals,
     pub(crate) capture: RefCell<Option<capture::CaptureRecord>>,
 }
