@@ -36,6 +36,8 @@ enum Command {
     Status(crate::status::Args),
     /// Ask one node whether it is ready for clients, as a container's health check. Exit code 1: it is not.
     Health(crate::health::Args),
+    /// Run the controller of the Helm chart, which adds new pods to the cluster and replaces outdated ones.
+    Kubernetes(crate::kubernetes::Args),
     /// Add, remove, replace and list the nodes of a running cluster. Exit code 1: the change was refused.
     Node(Box<crate::members::Args>),
     /// Take, verify and restore backups. Exit code 1: the backup is damaged or incomplete, or was refused.
@@ -100,6 +102,7 @@ fn run(command: &Command) -> Result<u8, Error> {
         Command::Sim(args) => crate::sim::run(args),
         Command::Status(args) => crate::status::run(args),
         Command::Health(args) => crate::health::run(args),
+        Command::Kubernetes(args) => crate::kubernetes::run(args),
         Command::Node(args) => crate::members::run(args),
         Command::Backup(args) => crate::backup::run(args),
         Command::Feed(args) => crate::feed::run(args),
