@@ -121,6 +121,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         "cli",
         &[
             "protocol",
+            "access",
             "auth",
             "cluster",
             "backup_tool",

@@ -1,12 +1,14 @@
 //! `accordd dev`: a persistent cluster in one process, for application development and CI.
 
+mod first_start;
+mod login;
 mod network;
 
 use super::keygen::files::{NewFile, write_all};
 use super::{OK, say};
 use node::Error;
 use node::logging::{self, LogFormat};
-use node::{NodeSetup, NodeThread, abort_on_panic};
+use node::{NodeReport, NodeSetup, NodeThread, abort_on_panic};
 use protocol::{NodeId, NodeSet};
 use settings::{Config, METRICS_PORT_STEP, read_text};
 use std::fs;
@@ -39,6 +41,12 @@ pub(crate) struct Args {
     /// or as at the last start]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=i64::from(u16::MAX - PEER_PORT_STEP - NODES_MAX)))]
     pub port: Option<u16>,
+    /// Run this CQL script, or the .cql files of this directory in the order of their names, at the first start. The
+    /// ports open after the last one. Repeat for several.
+    #[arg(long, value_name = "PATH", env = "ACCORDD_INIT")]
+    pub init: Vec<PathBuf>,
+    #[command(flatten)]
+    pub login: login::Args,
     #[command(flatten)]
     pub network: network::Args,
     /// Format of the log on standard error.
@@ -49,10 +57,11 @@ pub(crate) struct Args {
 /// Serves until SIGTERM or SIGINT.
 ///
 /// # Errors
-/// [`Error::Config`] if the directory holds something else, [`Error::Failed`] if it or a port is in use.
+/// [`Error::Config`] if the directory holds something else, [`Error::Failed`] if it or a port is in use, or if a script fails.
 pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     logging::start_as(args.log_format, "warn");
     abort_on_panic();
+    let password = args.login.password()?;
     let file = args.dir.join(CONFIG_FILE);
     fs::create_dir_all(&args.dir).map_err(failed(&args.dir))?;
     let lock = fs::File::open(&args.dir).map_err(failed(&args.dir))?;
@@ -66,9 +75,13 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
         create(args, &file)?;
     }
     let mut config = open(args, &file)?;
+    if let Some(password) = &password {
+        config = login::turn_on(config, &file, password)?;
+    }
     config.cluster.allow_missing_replicas.get_or_insert(true);
     let configs = without_removed(args.network.node_configs(&config)?, &args.dir)?;
-    super::runtime()?.block_on(serve(configs, &args.dir)).map(|()| OK)
+    let scripts = if first_start::is_due(&config) { first_start::scripts(&args.init)? } else { Vec::new() };
+    super::runtime()?.block_on(serve(configs, &args.dir, &scripts)).map(|()| OK)
 }
 
 fn failed(path: &Path) -> impl Fn(std::io::Error) -> Error {
@@ -144,21 +157,35 @@ fn without_removed(mut configs: Vec<(NodeId, Config)>, dir: &Path) -> Result<Vec
     Ok(configs)
 }
 
-async fn serve(configs: Vec<(NodeId, Config)>, dir: &Path) -> Result<(), Error> {
+async fn serve(configs: Vec<(NodeId, Config)>, dir: &Path, scripts: &[PathBuf]) -> Result<(), Error> {
     let listen = |kind| signal(kind).map_err(|error| Error::Failed(format!("cannot listen for signals: {error}")));
     let (mut terminate, mut interrupt) = (listen(SignalKind::terminate())?, listen(SignalKind::interrupt())?);
-    logging::expect_link_failures(true);
-    let mut nodes = Vec::new();
-    for (id, config) in configs {
-        let setup = NodeSetup::from_files(Arc::new(config), id)?;
-        nodes.push(NodeThread::start(setup).await.map_err(with_port_advice)?);
+    if !scripts.is_empty() {
+        let interrupted =
+            || Error::Failed("the scripts were interrupted; the next start runs them all again".to_owned());
+        tokio::select! {
+            outcome = first_start::run(&configs[0].1, dir, scripts) => outcome?,
+            _ = terminate.recv() => return Err(interrupted()),
+            _ = interrupt.recv() => return Err(interrupted()),
+        }
     }
+    let nodes = start_nodes(configs).await?;
     tokio::select! {
         () = announce(&nodes, dir) => {}
         _ = terminate.recv() => {}
         _ = interrupt.recv() => {}
     }
     NodeThread::stop_all(nodes).map(drop)
+}
+
+async fn start_nodes(configs: Vec<(NodeId, Config)>) -> Result<Vec<NodeThread>, Error> {
+    logging::expect_link_failures(true);
+    let mut nodes = Vec::new();
+    for (id, config) in configs {
+        let setup = NodeSetup::from_files(Arc::new(config), id)?;
+        nodes.push(NodeThread::start(setup).await.map_err(with_port_advice)?);
+    }
+    Ok(nodes)
 }
 
 fn with_port_advice(error: Error) -> Error {
@@ -168,8 +195,8 @@ fn with_port_advice(error: Error) -> Error {
     }
 }
 
-/// Prints the addresses once every node is ready. Returns only if all have been removed by then.
-async fn announce(nodes: &[NodeThread], dir: &Path) {
+/// Returns the reports of the nodes that still run.
+async fn wait_until_ready(nodes: &[NodeThread]) -> Vec<NodeReport> {
     let mut reports = Vec::new();
     loop {
         // A node whose removal was in progress may stop meanwhile.
@@ -177,11 +204,16 @@ async fn announce(nodes: &[NodeThread], dir: &Path) {
             reports.extend(node.report().await);
         }
         if reports.iter().all(|report| report.is_ready && report.connected_count + 1 >= reports.len()) {
-            break;
+            return reports;
         }
         reports.clear();
         sleep(POLL_PERIOD).await;
     }
+}
+
+/// Prints the addresses once every node is ready. Returns only if all have been removed by then.
+async fn announce(nodes: &[NodeThread], dir: &Path) {
+    let reports = wait_until_ready(nodes).await;
     let Some(first) = reports.first() else { return };
     logging::expect_link_failures(false);
     let clients = Vec::from_iter(reports.iter().map(|report| report.client_address.to_string())).join(", ");

@@ -5,14 +5,15 @@
 use node::Error;
 use protocol::NodeId;
 use settings::{Address, Config, MetricsSection};
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
+use tokio::net::TcpSocket;
 
 /// The options of `dev` for clients on other hosts.
 #[derive(Debug, Clone, clap::Args)]
 #[group(id = "network")]
 pub(crate) struct Args {
-    /// Serve clients and the console on this IP address, such as 0.0.0.0. Logins are off unless the configuration
-    /// turns them on [default: 127.0.0.1]
+    /// Serve clients and the console on this IP address, such as 0.0.0.0, or :: for IPv4 and IPv6. Logins are off
+    /// without a password [default: 127.0.0.1]
     #[arg(long, value_name = "IP", env = "ACCORDD_LISTEN")]
     pub listen: Option<IpAddr>,
     /// The address that drivers are told for the first node; the others have the following ports [default: that of
@@ -28,7 +29,7 @@ impl Args {
         let mut configs = Vec::new();
         for entry in &stored.cluster.nodes {
             let mut config = shared.clone();
-            if let Some(listen) = self.listen {
+            if let Some(listen) = self.listen.map(supported) {
                 config.client_port.listen = Some(SocketAddr::new(listen, entry.client_address().port()));
                 if config.metrics.address == MetricsSection::default().address {
                     config.metrics.address = listen.to_string();
@@ -49,7 +50,7 @@ impl Args {
                 entry.client_addr = Some(first.with_port(port));
             }
             config.check().map_err(|error| Error::Config(format!("--advertise {first}: {error}")))?;
-        } else if let Some(ip) = self.listen.and_then(reachable_ip) {
+        } else if let Some(ip) = self.listen.map(supported).and_then(reachable_ip) {
             for entry in &mut config.cluster.nodes {
                 entry.client_addr = Some(SocketAddr::new(ip, entry.client_address().port()).into());
             }
@@ -58,12 +59,17 @@ impl Args {
     }
 }
 
+/// The image listens on `::`, and must also start on a kernel without IPv6.
+fn supported(listen: IpAddr) -> IpAddr {
+    if listen == Ipv6Addr::UNSPECIFIED && TcpSocket::new_v6().is_err() { Ipv4Addr::UNSPECIFIED.into() } else { listen }
+}
+
 /// Where other hosts reach a port that is bound to `listen`. Container runtimes enter the host's name in `/etc/hosts`.
 fn reachable_ip(listen: IpAddr) -> Option<IpAddr> {
     if !listen.is_unspecified() {
         return Some(listen);
     }
     let name = std::fs::read_to_string("/proc/sys/kernel/hostname").ok()?;
-    let mut found = (name.trim(), 0).to_socket_addrs().ok()?.map(|address| address.ip());
-    found.find(|ip| !ip.is_loopback() && (ip.is_ipv4() || listen.is_ipv6()))
+    let found = (name.trim(), 0).to_socket_addrs().ok()?.map(|address| address.ip());
+    found.filter(|ip| !ip.is_loopback() && (ip.is_ipv4() || listen.is_ipv6())).min_by_key(IpAddr::is_ipv6)
 }
