@@ -57,7 +57,6 @@ use fetch::{Fetch, Footprint};
 use protocol::bundle::Bundling;
 use protocol::{Blob, Bytes, ClusterVersion, Key, Semantics, TableId, TxnKind, invariant, paranoid};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
 
 /// A program with more uses of stored values may take long although it is small, so it joins no bundle.
 const QUICK_USES_MAX: usize = 160;
@@ -77,14 +76,14 @@ pub struct Program {
 }
 
 /// What a replica needs to vote and to read.
-#[derive(Default, Serialize, Deserialize)]
-struct Head {
+#[derive(Serialize, Deserialize)]
+struct Head<Fetches = (Key, Vec<Fetch>)> {
     /// The tables that the program may write, each with the generation that it knows.
     generations: Vec<(TableId, u32)>,
     once: Option<Once>,
     native: Option<Blob>,
     /// The keys with rows to fetch, sorted.
-    fetches: Vec<(Key, BTreeSet<Fetch>)>,
+    fetches: Vec<Fetches>,
 }
 
 /// What only the execution needs.
@@ -103,6 +102,9 @@ pub(crate) struct Work {
     /// version 5.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_selective: bool,
+    /// Whether it does without the large values that it deletes; see `maintain/abridged.rs`. It is selective then.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_abridged: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -155,6 +157,7 @@ impl Program {
             returns_last: true,
             is_captured,
             is_selective: false,
+            is_abridged: false,
         };
         Self { work, ..Self::default() }
     }
@@ -218,7 +221,7 @@ impl Program {
             generations: if self.work.commits { self.work.followers.generations().collect() } else { Vec::new() },
             once: self.once,
             native: self.native.clone(),
-            fetches: fetches.map(|(key, fetches)| (key.clone(), fetches.clone())).collect(),
+            fetches: Vec::from_iter(fetches),
         };
         let mut bytes = Vec::with_capacity(self.bytes() + 256);
         bytes.push(u8::from(may_share && footprint.values().flatten().all(Fetch::is_small)));
@@ -238,7 +241,9 @@ impl Program {
 }
 
 fn encode(value: &impl Serialize) -> Vec<u8> {
-    rmp_serde::to_vec(value).expect("encoding into a vector cannot fail")
+    let mut bytes = Vec::with_capacity(128);
+    rmp_serde::encode::write(&mut bytes, value).expect("encoding into a vector cannot fail");
+    bytes
 }
 
 fn decode<'b, T: Deserialize<'b>>(bytes: &'b [u8]) -> Option<T> {
@@ -255,6 +260,13 @@ fn open(body: &Blob) -> Option<(Head, &[u8])> {
     Some((decode(from.bytes()?)?, from.0))
 }
 
+/// Decodes only [`Head::generations`], because every replica needs that for its vote.
+fn generations(body: &Blob) -> Option<Vec<(TableId, u32)>> {
+    let head = Reader(body.bytes.get(1..)?).bytes()?;
+    // The first byte has the number of fields.
+    decode(head.get(1..)?)
+}
+
 /// See [`Semantics::bundling`].
 pub(crate) fn bundling(body: &Blob) -> Bundling {
     if body.bytes.first() == Some(&1) { Bundling::Shared } else { Bundling::Apart }
@@ -262,7 +274,7 @@ pub(crate) fn bundling(body: &Blob) -> Bundling {
 
 /// See [`Semantics::evades_views`].
 pub(crate) fn lacks_generation(body: &Blob, needed: &dyn Fn(TableId) -> Option<u32>) -> bool {
-    open(body).is_some_and(|(head, _)| head.generations.iter().any(|(table, known)| needed(*table) > Some(*known)))
+    generations(body).is_some_and(|all| all.iter().any(|(table, known)| needed(*table) > Some(*known)))
 }
 
 /// The plans in a body.

@@ -7,6 +7,7 @@ pub(crate) mod run;
 pub use partial::Partial;
 pub(crate) use partial::Portion;
 pub use rejection::Rejection;
+pub(crate) use rejection::refusal_of_size;
 
 use cql_schema::ddl::Change;
 use cql_value::encoding::{Reader, put_bytes, put_count, put_nullable};

@@ -17,15 +17,6 @@ const BY_C: &str = "CREATE MATERIALIZED VIEW by_c AS SELECT c, p, v, m FROM t \
 const INDEX: &str = "CREATE UNIQUE INDEX ON t (v)";
 const ROW: &str = "WHERE p = 1 AND c = 1";
 
-fn with(statements: &[&str]) -> World {
-    let mut world = World::new();
-    world.ok(TABLE);
-    for text in statements {
-        world.build(text);
-    }
-    world
-}
-
 fn write_blob(world: &mut World, text: &str, bytes: usize) {
     assert_eq!(world.run(text, &[Value::Bytes(&vec![0; bytes])]).unwrap().outcome, Outcome::Void, "{text}");
 }
@@ -73,7 +64,7 @@ fn assert_agrees(world: &mut World, view: &str, after: &str) {
 #[test]
 fn a_row_that_no_transaction_can_read_whole_can_be_changed_and_deleted() {
     for key in ["null", "7"] {
-        let mut world = with(&[BY_G, BY_C, INDEX, &format!("UPDATE t SET g = {key}, v = 1 {ROW}")]);
+        let mut world = World::with(TABLE, &[BY_G, BY_C, INDEX, &format!("UPDATE t SET g = {key}, v = 1 {ROW}")]);
         grow(&mut world);
         let grown = world.rows.clone();
         for (text, rows) in [
@@ -120,20 +111,62 @@ fn such_a_row_is_copied_in_pieces_beside_writes_and_can_be_checked() {
 }
 
 #[test]
-fn a_row_with_images_grows_only_while_it_can_be_deleted() {
-    let mut world = with(&["ALTER TABLE t WITH cdc = true AND cdc_row_images = true"]);
-    write_blob(&mut world, &format!("UPDATE t SET a = ? {ROW}"), 11 * MIB);
-    let text = format!("UPDATE t SET b = ? {ROW}");
-    let outcome = world.run(&text, &[Value::Bytes(&vec![0; 9 * MIB - 1000])]).unwrap().outcome;
-    assert!(matches!(outcome, Outcome::Rejected(error) if error.message.contains("cdc_row_images")));
-    write_blob(&mut world, &text, 8 * MIB);
-    let (read, written) = cost(&mut world, "DELETE FROM t WHERE p = 1 AND c > 0");
-    assert_eq!((read / MIB, written / MIB), (19, 19));
+fn a_row_with_large_values_in_filters_or_keys_can_be_deleted() {
+    let filtered = |filter: &str| BY_G.replace("PRIMARY", &format!("AND {filter} PRIMARY"));
+    for (ddl, view) in [
+        (filtered("a != NULL AND b != NULL"), "by_g"),
+        (filtered("a < 0x01 AND b < 0x01"), "by_g"),
+        (filtered("a > 0x01 AND b > 0x01"), "by_g"),
+        ("CREATE UNIQUE INDEX u ON t (g) WHERE a > 0x00 AND b > 0x00".to_owned(), "u.unique"),
+        // The entry belongs to the other row.
+        ("CREATE UNIQUE INDEX u ON t (g) WHERE a = 0x AND b = 0x".to_owned(), "u.unique"),
+        ("CREATE UNIQUE INDEX u ON t (a, b, v)".to_owned(), "u.unique"),
+    ] {
+        let mut world = World::with(TABLE, &[&ddl, "UPDATE t SET g = 7, a = 0x, b = 0x WHERE p = 2 AND c = 1"]);
+        world.ok(&format!("UPDATE t SET g = 7, a = 0x00, b = 0x0000 {ROW}"));
+        grow(&mut world);
+        let grown = world.rows.clone();
+        for (text, rows) in [
+            (format!("DELETE FROM t {ROW}"), 0),
+            (format!("DELETE FROM t {ROW} IF EXISTS"), 0),
+            (format!("DELETE FROM t USING TIMESTAMP 999999 {ROW}"), 0),
+            ("DELETE FROM t WHERE p = 1".to_owned(), 0),
+            (format!("DELETE a, b FROM t {ROW}"), 1),
+            (format!("DELETE a FROM t {ROW}"), 1),
+            (format!("UPDATE t SET a = 0x02, b = 0x02 {ROW}"), 1),
+        ] {
+            world.rows.clone_from(&grown);
+            world.ok(&text);
+            assert_eq!(world.rows_of("SELECT c FROM t WHERE p = 1").len(), rows, "{text}");
+            assert_agrees(&mut world, view, &format!("{ddl}; {text}"));
+        }
+    }
+}
+
+#[test]
+fn a_new_key_for_a_row_that_is_too_large_is_refused_with_advice() {
+    let mut world = World::with(TABLE, &[BY_G, &format!("UPDATE t SET g = 7 {ROW}")]);
+    grow(&mut world);
+    assert!(world.error(&format!("UPDATE t SET g = 8 {ROW}")).message.contains("delete its largest columns first"));
+    world.ok(&format!("UPDATE t SET g = 8, a = null {ROW}"));
+    assert_eq!(world.rows_of("SELECT g FROM by_g WHERE g IN (7, 8)"), [["8"]]);
+}
+
+#[test]
+fn a_write_of_all_known_columns_moves_a_newer_column_too() {
+    let mut world = World::with("CREATE TABLE t (p int, c int, g int, PRIMARY KEY (p, c))", &[BY_G]);
+    let insert = world.prepare("INSERT INTO t (p, c, g) VALUES (1, 1, 8)").unwrap();
+    let bound = insert.bind_at(&[], None, &world.schema(), world.version).unwrap();
+    world.ok("ALTER TABLE t ADD v int");
+    world.ok(&format!("UPDATE t SET v = 5 {ROW}"));
+    world.run_bound(&bound).unwrap();
+    assert_eq!(world.guesses, (0, 1));
+    assert_eq!(world.rows_of("SELECT v FROM by_g WHERE g = 8"), [["5"]]);
 }
 
 #[test]
 fn a_view_gets_only_the_changed_cells_while_its_key_stays() {
-    let mut world = with(&[BY_G, BY_C, &format!("UPDATE t USING TTL 100 SET g = 7 {ROW}")]);
+    let mut world = World::with(TABLE, &[BY_G, BY_C, &format!("UPDATE t USING TTL 100 SET g = 7 {ROW}")]);
     let elements = Vec::from_iter((0..10_000).map(|element| element.to_string())).join(", ");
     world.ok(&format!("UPDATE t USING TTL 100 SET s = s + {{{elements}}} {ROW}"));
     write_blob(&mut world, &format!("UPDATE t USING TTL 100 SET a = ? {ROW}"), MIB);
@@ -157,7 +190,7 @@ fn a_view_gets_only_the_changed_cells_while_its_key_stays() {
 
 #[test]
 fn an_interactive_transaction_reads_only_what_it_selects() {
-    let mut world = with(&[]);
+    let mut world = World::with(TABLE, &[]);
     for c in 0..220 {
         write_blob(&mut world, &format!("UPDATE t SET a = ? WHERE p = 1 AND c = {c}"), 100_000);
     }
@@ -177,7 +210,7 @@ fn an_interactive_transaction_reads_only_what_it_selects() {
 
 #[test]
 fn a_row_lives_on_in_the_elements_that_were_not_fetched() {
-    let mut world = with(&[BY_C, &format!("UPDATE t SET s = s + {{1, 2, 3}} {ROW}")]);
+    let mut world = World::with(TABLE, &[BY_C, &format!("UPDATE t SET s = s + {{1, 2, 3}} {ROW}")]);
     for (element, rows) in [(1, "1"), (2, "1"), (3, "")] {
         let mut client = Client::start();
         client.send(&mut world, &format!("UPDATE t SET s = s - {{{element}}} {ROW}")).unwrap();
@@ -190,7 +223,7 @@ fn a_row_lives_on_in_the_elements_that_were_not_fetched() {
 /// A journal may hold such bodies for a later build to recover. `UPDATE=1` rewrites the file; review the diff.
 #[test]
 fn the_formats_of_cluster_version_5_are_pinned() {
-    let mut world = with(&[INDEX, &format!("UPDATE t SET g = 7, v = 1, s = s + {{1, 2, 3}} {ROW}")]);
+    let mut world = World::with(TABLE, &[INDEX, &format!("UPDATE t SET g = 7, v = 1, s = s + {{1, 2, 3}} {ROW}")]);
     grow(&mut world);
     world.transcript = Some(Vec::new());
     world.build(BY_G);
@@ -253,7 +286,7 @@ impl Draws {
 fn random_writes_give_the_same_rows_as_with_whole_copies() {
     for (seed, views) in (0..).zip([&[BY_G][..], &[BY_G, BY_C]]) {
         let mut draws = Draws(seed << 32);
-        let mut worlds = [with(views), with(views)];
+        let mut worlds = [World::with(TABLE, views), World::with(TABLE, views)];
         worlds[0].version = ClusterVersion::V4;
         for second in 10..600 {
             // The two worlds run different numbers of transactions, so their clocks agree only in the second.

@@ -9,15 +9,6 @@ use std::collections::BTreeSet;
 
 const TABLE: &str = "CREATE TABLE t (p int, c int, a int, b int, e text, s set<int>, x int, PRIMARY KEY (p, c))";
 
-fn with(statements: &[&str]) -> World {
-    let mut world = World::new();
-    world.ok(TABLE);
-    for text in statements {
-        world.build(text);
-    }
-    world
-}
-
 /// `filter` is empty or starts with AND.
 fn view(name: &str, key: &str, filter: &str) -> String {
     let not_null = key.replace(',', " IS NOT NULL AND");
@@ -55,12 +46,15 @@ fn check(world: &mut World) {
 
 #[test]
 fn an_address_is_unique_among_the_undeleted_rows_of_a_tenant_whatever_its_case() {
-    let mut world = with(&[
-        "INSERT INTO t (p, c, e) VALUES (1, 1, 'Änn')",
-        "CREATE UNIQUE INDEX ON t (p, lower(e)) WHERE x IS NULL AND e != ''",
-        "INSERT INTO t (p, c, e) VALUES (2, 1, 'Änn')",
-        "UPDATE t SET e = '' WHERE p = 1 AND c IN (8, 9)",
-    ]);
+    let mut world = World::with(
+        TABLE,
+        &[
+            "INSERT INTO t (p, c, e) VALUES (1, 1, 'Änn')",
+            "CREATE UNIQUE INDEX ON t (p, lower(e)) WHERE x IS NULL AND e != ''",
+            "INSERT INTO t (p, c, e) VALUES (2, 1, 'Änn')",
+            "UPDATE t SET e = '' WHERE p = 1 AND c IN (8, 9)",
+        ],
+    );
     let rival = "INSERT INTO t (p, c, e) VALUES (1, 2, 'äNN')";
     refuses(&mut world, rival, "duplicate value in unique index bank.t_p_e_idx");
     world.ok("UPDATE t SET x = 1 WHERE p = 1 AND c = 1");
@@ -79,19 +73,24 @@ fn an_address_is_unique_among_the_undeleted_rows_of_a_tenant_whatever_its_case()
 
 #[test]
 fn an_index_that_ignores_case_does_not_change_a_read_by_the_primary_key() {
-    let mut world = with(&[
-        "CREATE TABLE u (name text PRIMARY KEY)",
-        "CREATE UNIQUE INDEX ON u (name) WITH OPTIONS = {'case_sensitive': 'false', 'ascii': 'true'}",
-        "INSERT INTO u (name) VALUES ('René')",
-    ]);
+    let mut world = World::with(
+        TABLE,
+        &[
+            "CREATE TABLE u (name text PRIMARY KEY)",
+            "CREATE UNIQUE INDEX ON u (name) WITH OPTIONS = {'case_sensitive': 'false', 'ascii': 'true'}",
+            "INSERT INTO u (name) VALUES ('René')",
+        ],
+    );
     refuses(&mut world, "INSERT INTO u (name) VALUES ('rene')", "duplicate value");
     assert!(world.rows_of("SELECT * FROM u WHERE name = 'rene'").is_empty());
 }
 
 #[test]
 fn a_failed_build_lists_the_combinations() {
-    let mut world =
-        with(&["UPDATE t SET a = 7, e = 'Z' WHERE p = 1 AND c IN (1, 2)", "CREATE UNIQUE INDEX i ON t (a, lower(e))"]);
+    let mut world = World::with(
+        TABLE,
+        &["UPDATE t SET a = 7, e = 'Z' WHERE p = 1 AND c IN (1, 2)", "CREATE UNIQUE INDEX i ON t (a, lower(e))"],
+    );
     let schema = world.schema();
     let keyspace = &schema.keyspaces["bank"];
     let read = read_duplicates(&schema, keyspace, keyspace.unique_index("i").unwrap()).unwrap();
@@ -100,8 +99,10 @@ fn a_failed_build_lists_the_combinations() {
 
 #[test]
 fn a_duplicate_names_only_the_values_that_its_client_has_sent() {
-    let mut world =
-        with(&["CREATE UNIQUE INDEX i ON t (c, a, lower(e))", "INSERT INTO t (p, c, a, e) VALUES (1, 3, 7, 'ann')"]);
+    let mut world = World::with(
+        TABLE,
+        &["CREATE UNIQUE INDEX i ON t (c, a, lower(e))", "INSERT INTO t (p, c, a, e) VALUES (1, 3, 7, 'ann')"],
+    );
     world.ok("INSERT INTO t (p, c, a) VALUES (2, 3, 7)");
     let batch = "BEGIN BATCH INSERT INTO t (p, c, a, e) VALUES (4, 4, 4, 'bob'); \
                  INSERT INTO t (p, c, a, e) VALUES (5, 3, 7, 'Ann'); APPLY BATCH";
@@ -120,7 +121,7 @@ fn a_duplicate_names_only_the_values_that_its_client_has_sent() {
 
 #[test]
 fn a_row_that_ends_with_a_dropped_column_frees_its_unique_value() {
-    let mut world = with(&[]);
+    let mut world = World::with(TABLE, &[]);
     world.version = V4;
     world.build("CREATE UNIQUE INDEX ON t (c)");
     world.ok("UPDATE t SET x = 1 WHERE p = 1 AND c = 1");
@@ -141,8 +142,10 @@ fn a_row_that_ends_with_a_dropped_column_frees_its_unique_value() {
 
 #[test]
 fn only_a_column_that_no_view_uses_can_be_dropped() {
-    let mut world =
-        with(&[&view("v", "a, p, c", "AND s CONTAINS 1"), "CREATE UNIQUE INDEX ON t (c) WHERE b > 0 AND p > 0"]);
+    let mut world = World::with(
+        TABLE,
+        &[&view("v", "a, p, c", "AND s CONTAINS 1"), "CREATE UNIQUE INDEX ON t (c) WHERE b > 0 AND p > 0"],
+    );
     for column in ["a", "b", "e", "s"] {
         refuses(&mut world, &format!("ALTER TABLE t DROP {column}"), "cannot be dropped; drop");
     }
@@ -159,7 +162,8 @@ fn only_a_column_that_no_view_uses_can_be_dropped() {
 
 #[test]
 fn is_not_null_outside_the_key_warns_and_names_the_real_filter() {
-    let mut world = with(&["INSERT INTO t (p, c) VALUES (1, 1)", "INSERT INTO t (p, c, x) VALUES (2, 1, 0)"]);
+    let mut world =
+        World::with(TABLE, &["INSERT INTO t (p, c) VALUES (1, 1)", "INSERT INTO t (p, c, x) VALUES (2, 1, 0)"]);
     for (name, filter, warnings, rows) in [("v", "AND x IS NOT NULL", &[true][..], 2), ("w", "AND x != NULL", &[], 1)] {
         let create = view(name, "c, p", filter);
         let Action::Ddl(ddl) = world.prepare(&create).unwrap().action().clone() else { panic!("no DDL") };
@@ -172,13 +176,13 @@ fn is_not_null_outside_the_key_warns_and_names_the_real_filter() {
 #[test]
 fn a_clustering_order_may_name_only_the_first_columns() {
     let create = view("v", "a, p, c", "") + " WITH CLUSTERING ORDER BY (p DESC)";
-    let mut world = with(&[&create, "UPDATE t SET a = 0 WHERE p IN (1, 2) AND c IN (1, 2)"]);
+    let mut world = World::with(TABLE, &[&create, "UPDATE t SET a = 0 WHERE p IN (1, 2) AND c IN (1, 2)"]);
     assert_eq!(world.rows_of("SELECT p, c FROM v WHERE a = 0"), [["2", "1"], ["2", "2"], ["1", "1"], ["1", "2"]]);
 }
 
 #[test]
 fn no_expiry_may_add_a_row() {
-    let mut world = with(&["CREATE UNIQUE INDEX ON t (a) WHERE x IS NULL"]);
+    let mut world = World::with(TABLE, &["CREATE UNIQUE INDEX ON t (a) WHERE x IS NULL"]);
     world.ok("INSERT INTO t (p, c, a, x) VALUES (1, 1, 1, 1) USING TTL 5");
     for write in ["USING TTL 4 SET x = 2", "SET a = 1"] {
         refuses(&mut world, &format!("UPDATE t {write} WHERE p = 1 AND c = 1"), "cannot expire before");
@@ -188,13 +192,16 @@ fn no_expiry_may_add_a_row() {
 #[test]
 fn partitions_whose_keys_differ_in_scale_have_their_own_rows_in_a_view() {
     for (ty, [one, other]) in [("decimal", ["1.0", "1.00"]), ("frozen<list<decimal>>", ["[1.0]", "[1.00]"])] {
-        let mut world = with(&[
-            &format!("CREATE TABLE d (p {ty} PRIMARY KEY, g int)"),
-            &format!("INSERT INTO d (p, g) VALUES ({one}, 0)"),
-            "CREATE MATERIALIZED VIEW v AS SELECT * FROM d WHERE g IS NOT NULL AND p IS NOT NULL PRIMARY KEY (g, p)",
-            "ALTER TABLE d ADD n int",
-            &format!("INSERT INTO d (p, g, n) VALUES ({other}, 0, 2)"),
-        ]);
+        let mut world = World::with(
+            TABLE,
+            &[
+                &format!("CREATE TABLE d (p {ty} PRIMARY KEY, g int)"),
+                &format!("INSERT INTO d (p, g) VALUES ({one}, 0)"),
+                "CREATE MATERIALIZED VIEW v AS SELECT * FROM d WHERE g IS NOT NULL AND p IS NOT NULL PRIMARY KEY (g, p)",
+                "ALTER TABLE d ADD n int",
+                &format!("INSERT INTO d (p, g, n) VALUES ({other}, 0, 2)"),
+            ],
+        );
         let rows = [one, other].map(|p| world.rows_of(&format!("SELECT g, p, n FROM d WHERE p = {p}"))).concat();
         let select = format!("SELECT * FROM v WHERE g = 0 AND p = {one}");
         assert_eq!(world.rows_of(&select), rows);
@@ -210,7 +217,7 @@ fn partitions_whose_keys_differ_in_scale_have_their_own_rows_in_a_view() {
 
 #[test]
 fn a_definition_that_cannot_be_kept_is_refused() {
-    let mut world = with(&["ALTER TABLE t ADD st int static", "CREATE UNIQUE INDEX ON t (lower(e))"]);
+    let mut world = World::with(TABLE, &["ALTER TABLE t ADD st int static", "CREATE UNIQUE INDEX ON t (lower(e))"]);
     for (rest, why) in [
         ("(a, a)", "twice"),
         ("(a, s)", "cannot be part of a key"),
@@ -233,7 +240,7 @@ fn a_definition_that_cannot_be_kept_is_refused() {
 
 #[test]
 fn the_new_kinds_wait_for_cluster_version_5() {
-    let mut world = with(&[]);
+    let mut world = World::with(TABLE, &[]);
     let indexes = ["(a, b)", "(lower(e))", "(a) WHERE p > 0"].map(|rest| format!("CREATE UNIQUE INDEX ON t {rest}"));
     let views = [view("u", "a, b, p, c", ""), view("v", "a, p, c", "AND a > 0"), view("w", "c, p", "AND c != NULL")];
     for create in indexes.iter().chain(&views) {
@@ -252,7 +259,8 @@ fn the_new_kinds_wait_for_cluster_version_5() {
 /// `UPDATE=1` rewrites the file; review the diff.
 #[test]
 fn their_formats_are_pinned() {
-    let mut world = with(&["CREATE TABLE d (p decimal, c int, e text, n int, x int, y int, PRIMARY KEY (p, c))"]);
+    let mut world =
+        World::with(TABLE, &["CREATE TABLE d (p decimal, c int, e text, n int, x int, y int, PRIMARY KEY (p, c))"]);
     let mut lines = String::new();
     for text in [
         "CREATE MATERIALIZED VIEW v AS SELECT e FROM d WHERE p > 0 AND c > 0 AND x IS NULL PRIMARY KEY (c, p)",
@@ -307,8 +315,10 @@ fn every_kind_equals_its_base_through_writes_expiries_and_drops() {
         (state >> 33) % bound
     };
     for (key, filter, is_in_view) in VIEWS {
-        let mut world =
-            with(&[&view("v", key, filter), &format!("CREATE UNIQUE INDEX ON t ({}) WHERE p > 0 {filter}", &key[..1])]);
+        let mut world = World::with(
+            TABLE,
+            &[&view("v", key, filter), &format!("CREATE UNIQUE INDEX ON t ({}) WHERE p > 0 {filter}", &key[..1])],
+        );
         let mut compared = 0;
         for step in 0..400 {
             let [p, c, n] = [draw(3), draw(2), draw(3)];

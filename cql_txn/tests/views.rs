@@ -13,12 +13,7 @@ const INDEX: &str = "CREATE UNIQUE INDEX one_v ON t (v)";
 const ALL: &str = "SELECT g, p, c, v FROM by_g WHERE g IN (0, 1, 2)";
 
 fn with(ddl: &[&str]) -> World {
-    let mut world = World::new();
-    world.ok("CREATE TABLE t (p int, c int, g int, v int, other int, PRIMARY KEY (p, c))");
-    for text in ddl {
-        world.build(text);
-    }
-    world
+    World::with("CREATE TABLE t (p int, c int, g int, v int, other int, PRIMARY KEY (p, c))", ddl)
 }
 
 #[test]

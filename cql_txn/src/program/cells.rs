@@ -9,17 +9,30 @@ const EXPIRED: u64 = 1;
 
 impl Base {
     /// What every write needs of a row: enough to find its keys in the views, and all of it for a row image.
-    pub(super) fn deciding(&self) -> Selection {
-        if self.has_images {
-            return Selection::WHOLE;
+    pub(super) fn deciding(&self, is_abridged: bool) -> Selection {
+        if is_abridged {
+            self.compared_columns(Depth::KEY)
+        } else if self.has_images {
+            Selection::WHOLE
+        } else {
+            self.deciding_for_views()
         }
-        self.deciding_for_views()
     }
 
     pub(super) fn deciding_for_views(&self) -> Selection {
+        self.compared_columns(Depth::WHOLE)
+    }
+
+    /// The deciding columns of all views at this depth, except for those whose outline decides.
+    fn compared_columns(&self, depth: Depth) -> Selection {
         let mut selection = Selection::default();
-        for column in self.views.iter().flat_map(View::deciding_columns) {
-            selection.add(column, Depth::WHOLE);
+        for view in &self.views {
+            for column in view.deciding_columns().filter(|column| view.key.position(*column).is_some()) {
+                selection.set(column, depth);
+            }
+            for filter in view.extension.filters.iter().filter(|filter| filter.needs_cells()) {
+                selection.set(filter.id, depth);
+            }
         }
         selection
     }
@@ -102,7 +115,7 @@ impl<'p> Patch<'p> {
     }
 
     /// Repeats in the view a write of these `cells` to the base.
-    pub(super) fn copy(&mut self, cells: &[CellWrite]) {
+    pub(super) fn copy(&mut self, cells: impl Iterator<Item = CellWrite>) {
         // A value that outlived the key would keep the row in the view.
         let end = self.new.live_expiry.filter(|_| self.view.needs_value());
         for cell in cells {
@@ -110,9 +123,9 @@ impl<'p> Patch<'p> {
                 continue;
             }
             if cell.value.is_some() {
-                self.put(CellWrite { expiry: cell.expiry.into_iter().chain(end).min(), ..cell.clone() });
+                self.put(CellWrite { expiry: cell.expiry.into_iter().chain(end).min(), ..cell });
             } else {
-                self.remove(cell);
+                self.remove(&cell);
             }
         }
     }

@@ -33,6 +33,11 @@ impl ColumnFilter {
         self.test == ColumnTest::IsNull
     }
 
+    /// Whether the outline of the column is too little. That of a collection can lose the element that stands for all.
+    pub(super) fn needs_cells(&self) -> bool {
+        self.ty.is_open() || !matches!(self.test, ColumnTest::IsNull | ColumnTest::NotNull)
+    }
+
     pub(super) fn admits(&self, value: &[u8]) -> bool {
         let kind = match self.test {
             ColumnTest::IsNull => return false,

@@ -15,7 +15,9 @@ use crate::row::{Header, Row, Selection, Write, captured, clustering_of, seconds
 use crate::{Allowance, BodyKind, CqlSemantics};
 use cql_value::encoding::{put_bytes, put_nullable};
 use protocol::message::ReadOk;
-use protocol::{Blob, Bytes, HEADER, Key, KeyReader, PartitionReader, SOLE_ENTRY, Semantics, Span, Timestamp};
+use protocol::{
+    Blob, Bytes, HEADER, Key, KeyReader, PartitionReader, SOLE_ENTRY, Semantics, SizeLimits, Span, Timestamp,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,6 +28,8 @@ const SMALL_ROWS_MAX: u32 = 16;
 /// See [`Fetch::SmallRow`] and [`Fetch::Piece`]. Both sizes are part of the format.
 const SMALL_ROW_BYTES: usize = 4 << 10;
 pub(super) const PIECE_BYTES: usize = 4 << 20;
+/// See [`Fetch::RowImage`]. The outcome of a row's DELETE must hold its image, and its keys.
+pub(super) const IMAGE_BYTES_MAX: usize = SizeLimits::LARGE.outcome - (256 << 10);
 
 /// The partitions of a program, each with what the program reads there.
 pub(super) type Footprint = BTreeMap<Key, BTreeSet<Fetch>>;
@@ -43,6 +47,8 @@ pub(crate) enum Fetch {
     /// Like [`Self::Row`] if the copy is small. Otherwise it copies nothing, and the detail is null. This variant and the
     /// following ones need cluster version 5.
     SmallRow(Bytes),
+    /// Like [`Self::SmallRow`], for a copy of up to [`IMAGE_BYTES_MAX`].
+    RowImage(Bytes),
     /// The detail is the [`Piece`] of this row that starts here.
     Piece(Bytes, CellPosition),
     /// Another fetch, which copies only these cells of its rows.
@@ -61,24 +67,33 @@ pub(super) struct Piece {
 pub(super) struct Scopes(pub(super) BTreeMap<Fetch, Selection>);
 
 impl Scopes {
-    pub(super) fn of(fetches: &BTreeSet<Fetch>) -> Self {
-        let mut scopes = Self::default();
-        for fetch in fetches {
-            match fetch {
-                Fetch::Only(scope, selection) => scopes.add(Fetch::clone(scope), selection),
-                scope => scopes.add(scope.clone(), &Selection::WHOLE),
-            }
-        }
-        scopes
-    }
-
     pub(super) fn add(&mut self, scope: Fetch, selection: &Selection) {
         self.0.entry(scope).or_default().extend(selection);
     }
 
     pub(super) fn into_fetches(self) -> BTreeSet<Fetch> {
-        self.0.into_iter().map(|(scope, selection)| scope.only(selection)).collect()
+        // Collecting would first sort them in a vector.
+        let mut fetches = BTreeSet::new();
+        fetches.extend(self.0.into_iter().map(|(scope, selection)| scope.only(selection)));
+        fetches
     }
+}
+
+/// The [`Scopes`] of `fetches`, in order.
+pub(super) fn scopes_of<'f>(fetches: impl IntoIterator<Item = &'f Fetch>) -> Vec<(&'f Fetch, Selection)> {
+    let mut scopes: Vec<(&Fetch, Selection)> = Vec::new();
+    for fetch in fetches {
+        let selection = if let Fetch::Only(_, selection) = fetch { selection.clone() } else { Selection::WHOLE };
+        scopes.push((fetch.scope(), selection));
+    }
+    scopes.sort_by_key(|(scope, _)| *scope);
+    scopes.dedup_by(|(scope, selection), (kept, all)| {
+        if scope == kept {
+            all.extend(selection);
+        }
+        scope == kept
+    });
+    scopes
 }
 
 /// The first rows in a range of entry names that have a value or a retained tombstone in any column.
@@ -114,7 +129,7 @@ impl Fetch {
     pub(super) fn needs_version_5(&self) -> bool {
         match self {
             Self::Row(_) | Self::Rows(_) | Self::Retained | Self::Native => false,
-            Self::SmallRow(_) | Self::Piece(..) | Self::Only(..) => true,
+            Self::SmallRow(_) | Self::RowImage(_) | Self::Piece(..) | Self::Only(..) => true,
         }
     }
 
@@ -122,21 +137,21 @@ impl Fetch {
         match self {
             Self::Row(_) | Self::SmallRow(_) => true,
             Self::Rows(rows) => rows.limit <= SMALL_ROWS_MAX,
-            Self::Retained | Self::Native | Self::Piece(..) => false,
+            Self::Retained | Self::Native | Self::RowImage(_) | Self::Piece(..) => false,
             Self::Only(scope, _) => scope.is_small(),
         }
     }
 }
 
 impl Head {
-    pub(super) fn fetches_of(&self, key: &Key) -> Option<&BTreeSet<Fetch>> {
-        self.fetches.binary_search_by(|(other, _)| other.cmp(key)).ok().map(|index| &self.fetches[index].1)
+    pub(super) fn fetches_of(&self, key: &Key) -> Option<&[Fetch]> {
+        self.fetches.binary_search_by(|(other, _)| other.cmp(key)).ok().map(|index| &self.fetches[index].1[..])
     }
 }
 
 /// See [`Semantics::reader`].
 pub(crate) fn reader(body: &Blob, at: Timestamp) -> KeyReader<'_> {
-    let head = super::open(body).map(|(head, _)| head).unwrap_or_default();
+    let Some((head, _)) = super::open(body) else { return Box::new(|_, _| Vec::new()) };
     let share = Allowance::limit_of(body).map(|bytes| bytes / head.fetches.len().max(1));
     Box::new(move |key, rows| {
         if let Some(once) = head.once.filter(|_| key.table == REQUESTS_TABLE) {
@@ -155,7 +170,7 @@ pub(crate) fn reader(body: &Blob, at: Timestamp) -> KeyReader<'_> {
 fn read(
     head: &Head,
     key: &Key,
-    fetches: &BTreeSet<Fetch>,
+    fetches: &[Fetch],
     rows: &mut dyn PartitionReader,
     at: Timestamp,
     bytes_max: usize,
@@ -165,16 +180,19 @@ fn read(
     let header = Header::open(header.as_deref())?;
     let mut copies = Write::default().encode(crate::PLAN_VERSION_2);
     let mut details = Vec::new();
-    for (fetch, selection) in &Scopes::of(fetches).0 {
-        let detail = match fetch {
+    let omits_absent = fetches.iter().any(Fetch::needs_version_5);
+    let put_row = |name: &[u8], entry: Option<Bytes>, selection: &Selection, most: usize, copies: &mut Vec<u8>| {
+        let row = Row::of_entry(&header, clustering_of(name)?, entry.as_deref(), now)?;
+        if omits_absent && !row.is_occupied() && row.tombstone().is_none() {
+            return row.end(());
+        }
+        row.put_copy(copies, selection, most)
+    };
+    for (fetch, selection) in &scopes_of(fetches) {
+        let detail = match *fetch {
             _ if copies.len() > bytes_max => None,
             Fetch::Row(name) => {
-                let entry = rows.get(name);
-                Row::of_entry(&header, clustering_of(name)?, entry.as_deref(), now)?.put_copy(
-                    &mut copies,
-                    selection,
-                    bytes_max,
-                )?;
+                put_row(name, rows.get(name), selection, bytes_max, &mut copies)?;
                 None
             }
             Fetch::Rows(wanted) => {
@@ -203,12 +221,11 @@ fn read(
                 _ => None,
             },
             Fetch::Native => Some(CqlSemantics.read(head.native.as_ref()?, key, rows, at)),
-            Fetch::SmallRow(name) => {
-                let entry = rows.get(name);
-                let row = Row::of_entry(&header, clustering_of(name)?, entry.as_deref(), now)?;
+            Fetch::SmallRow(name) | Fetch::RowImage(name) => {
+                let most = if fetch.is_small() { SMALL_ROW_BYTES } else { IMAGE_BYTES_MAX };
                 let start = copies.len();
-                row.put_copy(&mut copies, selection, SMALL_ROW_BYTES)?;
-                let is_small = copies.len() - start <= SMALL_ROW_BYTES;
+                put_row(name, rows.get(name), selection, most, &mut copies)?;
+                let is_small = copies.len() - start <= most;
                 if !is_small {
                     copies.truncate(start);
                 }

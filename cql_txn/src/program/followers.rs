@@ -42,6 +42,9 @@ pub(super) struct Base {
     /// A program is not sent while it has one.
     #[serde(skip)]
     pause: Option<Pause>,
+    /// The ids of its regular columns. Only a guess knows them, because a column may be added before the execution.
+    #[serde(skip)]
+    pub(super) regular: Option<Vec<u16>>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -209,6 +212,7 @@ impl Base {
             }
         }
         let dropped = base.dropped_ids();
+        let regular = base.columns.iter().filter(|column| column.kind == ColumnKind::Regular);
         Ok(Self {
             generation: base.generation(),
             key: base_key,
@@ -216,6 +220,7 @@ impl Base {
             has_images: base.has_row_images(),
             views,
             pause: keyspace.pause_of(base),
+            regular: Some(regular.map(|column| column.id).collect()),
         })
     }
 
@@ -292,6 +297,12 @@ impl Followers {
     /// Whether no table is followed.
     pub(crate) fn is_empty(&self) -> bool {
         self.0.values().all(Option::is_none)
+    }
+
+    /// Whether a deletion may read large values. The only new column in the key of a built view has none.
+    pub(super) fn may_abridge(&self) -> bool {
+        let has_large = |view: &View| view.only_removes || !view.filters.is_empty() || !view.extension.is_unused();
+        self.0.values().flatten().any(|base| base.has_images || base.views.iter().any(has_large))
     }
 
     pub(super) fn pause(&self) -> Option<Pause> {

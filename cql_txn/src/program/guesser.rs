@@ -33,6 +33,9 @@ const MEMBER_BYTES_MAX: usize = 8 << 10;
 const ADVICE: &str = "each changed row is read, and changes up to two partitions of each view or unique index, so \
                       write or delete fewer rows at a time";
 
+const COPY_ADVICE: &str = "a row that gets a new key in a view is copied whole, so delete its largest columns first, or \
+                           leave them out of the view";
+
 /// What follows the result of a transaction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verdict {
@@ -216,7 +219,7 @@ impl Guesser {
     pub(super) fn for_convoy(&self) -> Option<Arc<Program>> {
         let program = &self.program;
         let is_small = program.native.is_none() && !program.is_metered() && program.bytes() <= MEMBER_BYTES_MAX;
-        is_small.then(|| Arc::new(program.clone()))
+        (is_small && !program.work.is_abridged).then(|| Arc::new(program.clone()))
     }
 
     /// Drops the rows that it has seen before its wait for a claim.
@@ -340,6 +343,18 @@ impl Guesser {
         Error { message: format!("{}; {ADVICE}", error.message), ..error }
     }
 
+    /// Starts again as an abridged program. Returns false if that cannot make it smaller.
+    fn abridge(&mut self) -> bool {
+        let work = &mut self.program.work;
+        if work.is_abridged || !work.is_selective || !work.followers.may_abridge() {
+            return false;
+        }
+        work.is_abridged = true;
+        self.needed.clear();
+        self.restart(Admission::Alone, true);
+        true
+    }
+
     /// Takes the result of the last transaction. After an error the program has had no effect.
     pub fn on_result(&mut self, result: &Blob) -> Result<Verdict, Error> {
         if let Some(footprint) = self.scouting.take() {
@@ -347,9 +362,18 @@ impl Guesser {
                 Ok(data) => self.scouted.extend(data),
                 // The rows of all members together may exceed a limit.
                 Err(_) if self.dismiss_convoy() => {}
+                Err(_) if result::refusal_of_size(result).is_some() && self.abridge() => {}
                 Err(error) => return Err(self.with_advice(error)),
             }
             return Ok(Verdict::Again(Micros(0)));
+        }
+        if let Some(error) = result::refusal_of_size(result) {
+            if self.abridge() {
+                return Ok(Verdict::Again(Micros(0)));
+            }
+            if self.program.native.is_none() && self.program.work.followers.views().any(|(_, is_unique)| !is_unique) {
+                return Err(Error { message: format!("{}; {COPY_ADVICE}", error.message), ..error });
+            }
         }
         let Some(footprint) = result::missed_footprint(result) else { return Ok(Verdict::Done) };
         let footprint: Footprint = super::decode(footprint).ok_or_else(super::damaged)?;

@@ -3,7 +3,7 @@
 //! The image records what the program uses. A row that was not fetched reads as absent and is recorded as lacking, so one
 //! run finds as much of the right footprint as it can. The same holds for a column of which it has only the outline.
 
-use super::fetch::{Fetch, Footprint, READ, Rows, Scopes};
+use super::fetch::{Fetch, Footprint, READ, Rows, Scopes, scopes_of};
 use super::{Work, damaged};
 use crate::row::image::{COPIED, flatten, merge_into, version_of};
 use crate::row::{
@@ -16,7 +16,7 @@ use cql_value::error::Error;
 use protocol::{
     Bytes, Entry, HEADER, Key, MemoryPartition, PartitionReader, Span, TableId, Timestamp, invariant, paranoid,
 };
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Bound::Excluded;
 
 /// A fetch whose limit was too low asks for this many times as many rows.
@@ -96,8 +96,10 @@ pub(crate) struct Image {
     pub(super) scouts_all: bool,
     /// See [`Work::is_selective`].
     pub(super) is_selective: bool,
-    /// For each followed table, what a write needs of its rows.
-    deciding: BTreeMap<TableId, Selection>,
+    /// See [`Work::is_abridged`].
+    pub(super) is_abridged: bool,
+    /// For each followed table, what a write needs of its rows. Sorted.
+    deciding: Vec<(TableId, Selection)>,
     partitions: BTreeMap<Key, Partition>,
     written_bytes: usize,
 }
@@ -110,7 +112,8 @@ impl Image {
             is_guess: false,
             scouts_all: false,
             is_selective: false,
-            deciding: BTreeMap::new(),
+            is_abridged: false,
+            deciding: Vec::new(),
             partitions: BTreeMap::new(),
             written_bytes: 0,
         }
@@ -124,13 +127,16 @@ impl Image {
     /// Prepares a run of `work`.
     pub(super) fn begin(&mut self, work: &Work) {
         self.is_selective = work.is_selective;
+        self.is_abridged = work.is_abridged;
         let tables = work.followers.generations().filter(|_| work.is_selective);
-        self.deciding = tables.filter_map(|(id, _)| Some((id, work.followers.of_table(id)?.deciding()))).collect();
+        self.deciding =
+            tables.filter_map(|(id, _)| Some((id, work.followers.of_table(id)?.deciding(work.is_abridged)))).collect();
     }
 
     /// What a write needs of the rows of this table.
     pub(super) fn deciding(&self, table: TableId) -> Selection {
-        self.deciding.get(&table).cloned().unwrap_or(Selection::WHOLE)
+        let found = self.deciding.binary_search_by_key(&table, |(other, _)| *other);
+        found.map_or(Selection::WHOLE, |index| self.deciding[index].1.clone())
     }
 
     fn partition(&mut self, key: &Key) -> &mut Partition {
@@ -138,22 +144,27 @@ impl Image {
     }
 
     /// Adds a key of the transaction, and the `data` that its replicas have returned for `fetches`.
-    pub(super) fn load(&mut self, key: &Key, fetches: Option<&BTreeSet<Fetch>>, data: &[u8]) -> Option<()> {
+    pub(super) fn load<'f>(
+        &mut self,
+        key: &Key,
+        fetches: Option<impl IntoIterator<Item = &'f Fetch> + Copy>,
+        data: &[u8],
+    ) -> Option<()> {
         let of_members = version_of(self.at, 1);
         let partition = self.partition(key);
         partition.is_declared = true;
         let Some(fetches) = fetches else { return Some(()) };
         let mut from = Reader(data.strip_prefix(&[READ])?);
         let copies = row::entries(from.bytes()?, COPIED)?;
-        if fetches.iter().any(Fetch::needs_version_5) {
+        if fetches.into_iter().any(Fetch::needs_version_5) {
             partition.has_outlines = true;
             // Several scopes may have different cells of one row. A value wins against its outline, which is empty.
             merge_into(&mut partition.rows, copies)?;
         } else {
             partition.rows.0.extend(copies);
         }
-        for (scope, selection) in Scopes::of(fetches).0 {
-            let (fetched, detail) = partition.fetched.entry(scope).or_default();
+        for (scope, selection) in scopes_of(fetches) {
+            let (fetched, detail) = partition.fetched.entry(scope.clone()).or_default();
             fetched.extend(&selection);
             *detail = from.nullable()?.map(Bytes::copy_of);
         }
@@ -165,8 +176,10 @@ impl Image {
 
     /// Adds to the footprint what a write in another branch of the program would need. This run can do without it.
     pub(crate) fn declare(&mut self, key: &Key, fetch: Option<Fetch>) {
-        self.partition(key).used.get_or_insert_default();
-        let Some(scope) = fetch else { return };
+        let Some(scope) = fetch else {
+            self.partition(key).used.get_or_insert_default();
+            return;
+        };
         let selection = self.deciding(key.table);
         let scouts_all = self.scouts_all;
         let partition = self.partition(key);
@@ -178,7 +191,7 @@ impl Image {
 
     /// Adds to the footprint further cells of a written row that another run may need, unless they are large.
     pub(super) fn declare_if_small(&mut self, key: &Key, name: &Bytes, selection: &Selection) {
-        if self.deciding.get(&key.table).is_some_and(|deciding| !deciding.covers(selection)) {
+        if !self.deciding(key.table).covers(selection) {
             self.partition(key).used.get_or_insert_default().add(Fetch::SmallRow(name.clone()), selection);
         }
     }
@@ -195,6 +208,11 @@ impl Image {
     /// Like [`Self::need`], for some cells that do not decide about the footprint.
     pub(super) fn need_cells(&mut self, key: &Key, scope: Fetch, selection: &Selection) -> Option<Bytes> {
         self.partition(key).need(scope, selection, false).flatten()
+    }
+
+    /// Records a [`Fetch::RowImage`]. Returns false if the row is too large for that.
+    pub(super) fn need_row_image(&mut self, key: &Key, name: &Bytes) -> bool {
+        self.partition(key).need(Fetch::RowImage(name.clone()), &Selection::WHOLE, false) != Some(None)
     }
 
     pub(super) fn detail(&self, key: &Key, fetch: &Fetch) -> Option<&Bytes> {
@@ -266,13 +284,9 @@ impl Image {
         self.partitions.get(key).is_some_and(|partition| partition.stale_outlines.contains_key(name))
     }
 
-    fn entry(&self, key: &Key, name: &[u8]) -> Option<&Bytes> {
-        self.partitions.get(key)?.rows.0.get(name)
-    }
-
-    fn open<'r>(&'r self, key: &Key, name: &'r [u8], entry: Option<&'r [u8]>) -> Option<Row<'r>> {
-        let header = Header::open(self.entry(key, HEADER).map(|header| &**header))?;
-        Row::of_entry(&header, clustering_of(name)?, entry, seconds_of(self.at))
+    /// The size of what it has of a row.
+    pub(super) fn bytes_of(&self, key: &Key, name: &[u8]) -> usize {
+        self.partitions.get(key).and_then(|partition| partition.rows.0.get(name)).map_or(0, |entry| entry.len())
     }
 
     /// The present state of a row whose read is recorded, as far as it was fetched.
@@ -288,20 +302,17 @@ impl Image {
         selection: &Selection,
         is_fetched: bool,
     ) -> Result<RowWrite, Error> {
-        let entry = self.entry(key, name).map(|entry| self.partitions[key].shown(entry, selection, is_fetched));
+        let partition = self.partitions.get(key);
+        let entry =
+            partition.and_then(|partition| Some(partition.shown(partition.rows.0.get(name)?, selection, is_fetched)));
         self.meter.spend(entry.as_ref().map_or(0, |entry| entry.len()));
         self.meter.check()?;
-        self.open(key, name, entry.as_deref()).and_then(|row| row.copy(selection)).ok_or_else(damaged)
-    }
-
-    /// Whether a whole copy of the row has more than `bytes`.
-    pub(super) fn exceeds(&self, key: &Key, name: &[u8], bytes: usize) -> Result<bool, Error> {
-        // An entry is larger than its copy, which has no versions.
-        let Some(entry) = self.entry(key, name).filter(|entry| entry.len() > bytes) else { return Ok(false) };
-        let mut copy = Vec::new();
-        let row = self.open(key, name, Some(entry)).ok_or_else(damaged)?;
-        row.put_copy(&mut copy, &Selection::WHOLE, bytes).ok_or_else(damaged)?;
-        Ok(copy.len() > bytes)
+        let copy = || {
+            let header = partition.and_then(|partition| partition.rows.0.get(HEADER));
+            let header = Header::open(header.map(|header| &**header))?;
+            Row::of_entry(&header, clustering_of(name)?, entry.as_deref(), seconds_of(self.at))?.copy(selection)
+        };
+        copy().ok_or_else(damaged)
     }
 
     pub(super) fn has_before(&self, key: &Key, name: &Bytes) -> bool {
@@ -366,7 +377,8 @@ impl Image {
         self.written_bytes = 0;
         let used =
             self.partitions.iter_mut().filter_map(|(key, of)| Some((key.clone(), of.used.take()?.into_fetches())));
-        let footprint = Footprint::from_iter(used);
+        let mut footprint = Footprint::new();
+        footprint.extend(used);
         paranoid!(
             self.is_selective || !self.is_guess || !footprint.values().flatten().any(Fetch::needs_version_5),
             "a program of cluster version 4 fetches whole rows"
@@ -375,19 +387,19 @@ impl Image {
     }
 
     /// One write for each written key, in order.
-    pub(super) fn into_writes(self, is_captured: bool) -> Result<Vec<(Key, Bytes)>, Error> {
+    pub(super) fn into_writes(mut self, is_captured: bool) -> Result<Vec<(Key, Bytes)>, Error> {
         let mut all = Vec::new();
         for (key, Partition { writes, before, .. }) in
-            self.partitions.into_iter().filter(|(_, of)| !of.writes.is_empty())
+            self.partitions.iter_mut().filter(|(_, of)| !of.writes.is_empty())
         {
-            let mut write = flatten(&writes, self.at).ok_or_else(damaged)?;
+            let mut write = flatten(writes, self.at).ok_or_else(damaged)?;
             if is_captured && !before.is_empty() {
-                let before = Write { rows: before.into_values().collect(), ..Write::default() };
+                let before = Write { rows: std::mem::take(before).into_values().collect(), ..Write::default() };
                 write = captured::wrap_with_rows(&before.encode(crate::PLAN_VERSION_2), &write);
             } else if is_captured && key.table != crate::REQUESTS_TABLE {
                 write = captured::wrap(&write);
             }
-            all.push((key, write));
+            all.push((key.clone(), write));
         }
         Ok(all)
     }

@@ -1,5 +1,6 @@
 //! Applies the writes of one step to the image, and changes the views and unique indexes to match.
 
+mod abridged;
 mod selective;
 
 use super::fetch::{Fetch, Rows};
@@ -24,6 +25,8 @@ pub(super) struct Maintenance<'m> {
     image: &'m mut Image,
     /// Whether a later step may read what this one writes.
     is_read_later: bool,
+    /// Whether nothing uses the rows of the views, because the step is the last of a guess.
+    needs_only_keys: bool,
     /// By partition and clustering key.
     changes: BTreeMap<Key, BTreeMap<Bytes, RowWrite>>,
     /// These wait for all removals, so that two rows can exchange their unique values.
@@ -34,11 +37,20 @@ pub(super) struct Maintenance<'m> {
 
 impl<'m> Maintenance<'m> {
     pub(super) fn new(followers: &'m Followers, image: &'m mut Image, is_read_later: bool) -> Self {
-        Self { followers, image, is_read_later, changes: BTreeMap::new(), additions: Vec::new(), bytes: 0 }
+        Self {
+            followers,
+            image,
+            is_read_later,
+            needs_only_keys: false,
+            changes: BTreeMap::new(),
+            additions: Vec::new(),
+            bytes: 0,
+        }
     }
 
     /// Applies the writes of a statement.
     pub(super) fn apply(mut self, writes: Vec<(Key, Bytes)>, statement: Option<&Statement>) -> Result<(), Failure> {
+        self.needs_only_keys = self.image.is_guess && self.image.is_selective && !self.is_read_later;
         for (key, write) in writes {
             match self.followers.of_table(key.table).filter(|base| base.has_images || !base.views.is_empty()) {
                 Some(base) if self.image.is_selective => self.write_cells(base, &key, write)?,
@@ -153,6 +165,10 @@ impl<'m> Maintenance<'m> {
     }
 
     fn remove(&mut self, view: &View, old: ViewRow) -> Result<(), Failure> {
+        if self.needs_only_keys && !view.is_unique {
+            self.image.declare(&old.0, None);
+            return Ok(());
+        }
         // During a build two rows may have the value, and the entry may be that of the other.
         if view.is_unique && self.is_taken(&old)? {
             return Ok(());
@@ -168,6 +184,10 @@ impl<'m> Maintenance<'m> {
 
     fn add(&mut self, view: &'m View, new: ViewRow) -> Result<(), Failure> {
         protocol::invariant!(new.0.table == view.id && !new.1.delete, "an addition only adds to its own view");
+        if self.needs_only_keys && !view.is_unique {
+            self.image.declare(&new.0, None);
+            return Ok(());
+        }
         let cells = new.1.cells.iter().map(|cell| size_of::<u64>() + cell.value.as_ref().map_or(0, Vec::len));
         self.bytes += new.0.partition.len() + new.1.clustering.len() + cells.sum::<usize>();
         self.additions.push((view, new));
@@ -182,9 +202,16 @@ impl<'m> Maintenance<'m> {
                 duplicates.push((view, new.0));
                 continue;
             }
+            if self.needs_only_keys {
+                continue;
+            }
             let (key, row) = new;
             let change = self.changes.entry(key).or_default().entry(row.clustering.clone()).or_default();
             *change = RowWrite { delete: change.delete, ..row };
+        }
+        // An entry of a unique index is read before it is changed, so the footprint has its key.
+        if self.needs_only_keys {
+            return Ok(duplicates);
         }
         for (key, rows) in std::mem::take(&mut self.changes) {
             let write = Write { rows: rows.into_values().collect(), ..Write::default() };

@@ -62,7 +62,7 @@ pub(super) struct BaseRow<'b> {
     /// The values of its primary key.
     key: Vec<Vec<u8>>,
     /// Its other values.
-    cells: Vec<CellWrite>,
+    pub(super) cells: Vec<CellWrite>,
     /// Those in dropped columns.
     dropped: Vec<CellWrite>,
     /// When its liveness marker ends, if it has one.
@@ -72,13 +72,23 @@ pub(super) struct BaseRow<'b> {
 impl<'b> BaseRow<'b> {
     /// Returns `None` for the static row and for a row without a liveness marker or any value.
     pub(super) fn of(base: &'b Base, key: &Key, row: RowWrite, is_v5: bool) -> Result<Option<Self>, Error> {
-        let mut cells = Vec::from_iter(row.cells.into_iter().filter(|cell| cell.value.is_some()));
-        let as_written = Vec::from_iter(cells.extract_if(.., |cell| base.key.position(cell.column).is_some()));
+        let mut cells = row.cells.into_vec();
+        let mut as_written = Vec::new();
+        cells.retain(|cell| {
+            let is_of_key = base.key.position(cell.column).is_some();
+            if is_of_key && cell.value.is_some() {
+                as_written.push(cell.clone());
+            }
+            !is_of_key && cell.value.is_some()
+        });
         let marker = row.live.then_some(row.live_expiry.unwrap_or(NEVER));
         if marker.is_none() && cells.is_empty() || base.is_static(&row.clustering) {
             return Ok(None);
         }
-        let dropped = cells.extract_if(.., |cell| base.dropped.binary_search(&cell.column).is_ok()).collect();
+        let mut dropped = Vec::new();
+        if !base.dropped.is_empty() {
+            dropped.extend(cells.extract_if(.., |cell| base.dropped.binary_search(&cell.column).is_ok()));
+        }
         let values = base.key.values(key, &row.clustering, &as_written).ok_or_else(super::damaged)?;
         Ok(Some(Self { base, group: key.routing.group, is_v5, key: values, cells, dropped, marker }))
     }
@@ -132,6 +142,11 @@ impl<'b> BaseRow<'b> {
     /// still be able to change.
     pub(super) fn left_in(&self, view: &View) -> Option<ViewRow> {
         self.derive(view, view.extension.has_witnesses || self.is_v5 && view.is_unique).ok().flatten()
+    }
+
+    /// The row that it has in `view` if it passes the filters.
+    pub(super) fn unfiltered_in(&self, view: &View) -> Option<ViewRow> {
+        self.row_until(view, None).ok()
     }
 
     fn derive(&self, view: &View, counts_dropped: bool) -> Result<Option<ViewRow>, Error> {
@@ -210,6 +225,7 @@ impl<'b> BaseRow<'b> {
             view.key.position(cell.column).is_none()
                 && view.columns.as_ref().is_none_or(|columns| columns.contains(&cell.column))
         };
+        row.cells.reserve(view.columns.as_ref().map_or(self.cells.len(), Vec::len));
         for cell in self.cells.iter().filter(is_copied) {
             // A value that outlived the key would keep the row in the view.
             let expiry = cell.expiry.into_iter().chain(row.live_expiry).min();

@@ -3,7 +3,22 @@
 //! Nodes of all releases must compute the same result, and that has no field for a cause. The start of the message
 //! therefore encodes it. Only this file decodes that.
 
+use super::{Outcome, REJECTED, decode_result};
 use cql_value::error::{Class, Error};
+use protocol::Blob;
+
+/// How a coordinator refuses reads or an outcome above [`protocol::SizeLimits::LARGE`], and how an execution does.
+const TOO_LARGE: [&str; 3] =
+    ["the transaction reads more than", "its result and writes come to", "the result and writes come to"];
+
+/// The error in `result`, if its transaction was too large. That leaves its request id unused.
+pub(crate) fn refusal_of_size(result: &Blob) -> Option<Error> {
+    if !result.bytes.starts_with(&[0, REJECTED]) {
+        return None;
+    }
+    let Outcome::Rejected(error) = decode_result(result).ok()?.outcome else { return None };
+    TOO_LARGE.iter().any(|prefix| error.message.starts_with(prefix)).then_some(error)
+}
 
 /// Why a program has written nothing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

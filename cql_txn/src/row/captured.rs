@@ -7,6 +7,8 @@
 //!
 //! The members of a bundle share one execution time, and their writes to a partition are composed. The feed needs each
 //! one as it was, so the wrapper lists them. The last write is the composed one, and is omitted if it is the only part.
+//!
+//! From cluster version 5 on, a row as it was has a tombstone if it was too large, so that its values are left out.
 
 use cql_value::encoding::{Reader, put_bytes, put_count};
 use protocol::Bytes;

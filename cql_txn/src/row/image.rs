@@ -12,6 +12,9 @@ use protocol::{Bytes, Entry, HEADER, MemoryPartition, Span, Timestamp};
 /// The version of the copied cells.
 pub(crate) const COPIED: &Version = &[0; _];
 
+/// A copy of a row has room for this many cells at first. Each stored cell takes more bytes than its version.
+const RESERVED_CELLS_MAX: usize = 8;
+
 /// The version of the write with this number, from 1. It has the write time of `at`.
 pub(crate) fn version_of(at: Timestamp, number: usize) -> Version {
     let mut version = at.to_bytes();
@@ -40,6 +43,10 @@ impl<'a> Row<'a> {
     /// The write that stores all that a plan can see of the selected cells; `None` if the row is damaged.
     pub(crate) fn copy(&self, selection: &Selection) -> Option<RowWrite> {
         let mut copy = self.copied_head();
+        if self.stored.cells.0.is_empty() {
+            return self.end(copy);
+        }
+        copy.cells.reserve((self.stored.cells.0.len() / size_of::<Version>()).min(RESERVED_CELLS_MAX));
         self.visit_selected(selection, |cell| {
             copy.cells.push(CellWrite::from(&cell));
             true
@@ -105,28 +112,44 @@ pub(crate) struct RowChange {
     pub(crate) clears: bool,
     /// Whether it deletes only the cells up to some write time.
     pub(crate) deletes_by_time: bool,
-    /// Its values and tombstones in order, with their write times.
-    pub(crate) cells: Vec<CellWrite>,
+    /// Whether it does more to the cells than delete them.
+    pub(crate) adds_values: bool,
+    /// The columns whose own cell it writes, in order.
+    pub(crate) overwritten: Vec<u16>,
+    entry: Option<Bytes>,
 }
 
 impl RowChange {
     /// `entries` are those of the write, in order.
     pub(crate) fn of(entries: &[Entry], name: &[u8]) -> Option<Self> {
         let entry = |name: &[u8]| {
-            entries.binary_search_by(|(other, _)| (**other).cmp(name)).ok().map(|index| &*entries[index].1)
+            entries.binary_search_by(|(other, _)| (**other).cmp(name)).ok().map(|index| &entries[index].1)
         };
-        let outer = Header::open(entry(HEADER))?.covering(clustering_of(name)?)?;
-        let row = entry(name).map_or(Some(StoredRow::default()), StoredRow::open)?;
+        let outer = Header::open(entry(HEADER).map(|header| &**header))?.covering(clustering_of(name)?)?;
+        let entry = entry(name);
+        let row = entry.map(|entry| &**entry).map_or(Some(StoredRow::default()), StoredRow::open)?;
         let clears = outer.plain.is_some() || row.deletions.plain.is_some();
         let deletes = !outer.is_empty() || !row.deletions.is_empty();
-        let cells = row.cells.map(|cell| CellWrite::from(&cell)).collect();
-        Some(Self { clears, deletes_by_time: deletes && !clears, cells })
+        let mut adds_values = false;
+        let mut overwritten = Vec::with_capacity(RESERVED_CELLS_MAX);
+        for cell in row.cells {
+            adds_values |= cell.value.is_some() && !cell.is_key_as_written();
+            if cell.path.is_none() {
+                overwritten.push(cell.column);
+            }
+        }
+        Some(Self { clears, deletes_by_time: deletes && !clears, adds_values, overwritten, entry: entry.cloned() })
+    }
+
+    /// Its values and tombstones in order, with their write times.
+    pub(crate) fn cells(&self) -> impl Iterator<Item = CellWrite> {
+        let row = self.entry.as_deref().and_then(StoredRow::open).unwrap_or_default();
+        row.cells.map(|cell| CellWrite::from(&cell))
     }
 
     /// Whether nothing of the column's old value remains.
     pub(crate) fn overwrites(&self, column: u16) -> bool {
-        self.clears
-            || self.cells.binary_search_by_key(&(column, false), |cell| (cell.column, cell.path.is_some())).is_ok()
+        self.clears || self.overwritten.binary_search(&column).is_ok()
     }
 }
 

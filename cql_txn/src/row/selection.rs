@@ -6,11 +6,11 @@
 
 use super::image::COPIED;
 use super::{Cell, Row, StoredRow};
+use crate::template::KEY_MAX;
 use protocol::Bytes;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 
 /// What a copy has of a column besides its outline, as a set of flags.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
@@ -24,7 +24,14 @@ impl Depth {
     pub(crate) const TIMES: Self = Self(2);
     /// Every cell, with a digest in place of a long value.
     pub(crate) const DIGESTS: Self = Self(2 | 4);
+    /// As much of its own value as tells whether that fits a key.
+    pub(crate) const KEY: Self = Self(8);
     pub(crate) const WHOLE: Self = Self(15);
+
+    /// A word in which each packed column has this depth.
+    fn repeated(self) -> u64 {
+        u64::from(self.0 & Self::WHOLE.0) * 0x1111_1111_1111_1111
+    }
 
     fn covers(self, other: Self) -> bool {
         self.0 & other.0 == other.0
@@ -35,30 +42,56 @@ impl Depth {
     }
 }
 
+/// The depths of the columns with lower ids share one word, so that most selections need no allocation.
+const PACKED_COLUMNS: u16 = 16;
+const DEPTH_BITS: u16 = 4;
+
 /// The depth of each column. The default has only outlines.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Selection {
     others: Depth,
-    /// By id, those whose depth differs from that of the others.
-    columns: BTreeMap<u16, Depth>,
+    /// For each packed column, the flags in which its depth differs from that of the others.
+    differences: u64,
+    /// By id, the further columns whose depth differs.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    further: Vec<(u16, Depth)>,
 }
 
 impl Selection {
     pub(crate) const WHOLE: Self = Self::all(Depth::WHOLE);
 
     pub(crate) const fn all(depth: Depth) -> Self {
-        Self { others: depth, columns: BTreeMap::new() }
+        Self { others: depth, differences: 0, further: Vec::new() }
     }
 
-    fn depth(&self, column: u16) -> Depth {
-        self.columns.get(&column).copied().unwrap_or(self.others)
+    /// The depths of the packed columns.
+    fn packed(&self) -> u64 {
+        self.differences ^ self.others.repeated()
+    }
+
+    fn find(&self, column: u16) -> Result<usize, usize> {
+        self.further.binary_search_by_key(&column, |(other, _)| *other)
+    }
+
+    pub(crate) fn depth(&self, column: u16) -> Depth {
+        if column < PACKED_COLUMNS {
+            return Depth((self.packed() >> (DEPTH_BITS * column)) as u8 & Depth::WHOLE.0);
+        }
+        self.find(column).map_or(self.others, |index| self.further[index].1)
     }
 
     pub(crate) fn set(&mut self, column: u16, depth: Depth) {
-        if depth == self.others {
-            self.columns.remove(&column);
-        } else {
-            self.columns.insert(column, depth);
+        if column < PACKED_COLUMNS {
+            self.differences ^= u64::from(self.depth(column).0 ^ depth.0) << (DEPTH_BITS * column);
+            return;
+        }
+        match self.find(column) {
+            Ok(index) if depth == self.others => {
+                self.further.remove(index);
+            }
+            Ok(index) => self.further[index].1 = depth,
+            Err(_) if depth == self.others => {}
+            Err(index) => self.further.insert(index, (column, depth)),
         }
     }
 
@@ -67,11 +100,9 @@ impl Selection {
     }
 
     pub(crate) fn extend(&mut self, other: &Self) {
-        if self.covers(other) {
-            return;
-        }
         let mut both = Self::all(Depth(self.others.0 | other.others.0));
-        for column in self.columns.keys().chain(other.columns.keys()) {
+        both.differences = (self.packed() | other.packed()) ^ both.others.repeated();
+        for (column, _) in self.further.iter().chain(&other.further) {
             both.set(*column, Depth(self.depth(*column).0 | other.depth(*column).0));
         }
         protocol::paranoid!(both.covers(self) && both.covers(other), "a selection only grows");
@@ -80,8 +111,11 @@ impl Selection {
 
     /// Whether it has all that `other` has.
     pub(crate) fn covers(&self, other: &Self) -> bool {
-        let mut named = self.columns.keys().chain(other.columns.keys());
-        self.others.covers(other.others) && named.all(|column| self.depth(*column).covers(other.depth(*column)))
+        let is_covered = |(column, _): &(u16, Depth)| self.depth(*column).covers(other.depth(*column));
+        self.others.covers(other.others)
+            && other.packed() & !self.packed() == 0
+            && self.further.iter().all(is_covered)
+            && other.further.iter().all(is_covered)
     }
 
     /// An entry of an image without the outlines that a reader of this selection would take for values.
@@ -126,6 +160,8 @@ impl Row<'_> {
             let depth = selection.depth(cell.column);
             let goes_on = if depth.has_value(&cell) {
                 visit(cell)
+            } else if depth.covers(Depth::KEY) && cell.path.is_none() {
+                visit(Cell { value: cell.value.map(|value| &value[..value.len().min(KEY_MAX + 1)]), ..cell })
             } else if depth.covers(Depth::DIGESTS) {
                 let digest = cell.value.filter(|value| value.len() > Sha256::output_size()).map(Sha256::digest);
                 visit(Cell { value: digest.as_ref().map(|digest| &digest[..]).or(cell.value), ..cell })
@@ -167,4 +203,36 @@ pub(crate) fn shortened_columns(old: &[u8], written: &[u8]) -> Option<Vec<u16>> 
     }
     columns.dedup();
     Some(columns)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn packed_and_further_columns_follow_the_same_rules() {
+        let depths = [Depth::OUTLINE, Depth::OWN_VALUE, Depth::TIMES, Depth::WHOLE];
+        let columns = [0, 15, 16, u16::MAX];
+        let mut selections = Vec::new();
+        for (others, depth) in depths.into_iter().flat_map(|others| depths.map(|depth| (others, depth))) {
+            for column in columns {
+                let mut selection = Selection::all(others);
+                selection.set(column, Depth::DIGESTS);
+                selection.set(column, depth);
+                assert_eq!([selection.depth(column), selection.depth(column ^ 1)], [depth, others]);
+                assert_eq!(selection == Selection::all(others), depth == others);
+                selections.push(selection);
+            }
+        }
+        for one in &selections {
+            for other in &selections {
+                let mut both = one.clone();
+                both.extend(other);
+                assert_eq!(one.covers(other), both == *one);
+                for column in columns {
+                    assert_eq!(both.depth(column).0, one.depth(column).0 | other.depth(column).0);
+                }
+            }
+        }
+    }
 }

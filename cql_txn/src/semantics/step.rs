@@ -149,6 +149,9 @@ impl Step<'_> {
     /// Drops each UPDATE or DELETE by a unique value that no row has. Only such a write takes its key directly from an index.
     fn skip_unmatched(&mut self, image: &Image) {
         let keys = &self.statement.derived;
+        if keys.is_empty() {
+            return;
+        }
         let entries = BTreeSet::from_iter(
             keys.iter().filter(|key| key.indexed.is_some() || !key.index_columns.is_empty()).map(|key| key.key),
         );

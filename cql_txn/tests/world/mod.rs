@@ -49,6 +49,16 @@ impl World {
         world
     }
 
+    /// A world with one more table, after `statements` and the builds that they start.
+    pub(crate) fn with(table: &str, statements: &[&str]) -> Self {
+        let mut world = Self::new();
+        world.ok(table);
+        for text in statements {
+            world.build(text);
+        }
+        world
+    }
+
     /// Advances the clock.
     pub(crate) fn wait(&mut self, seconds: u64) {
         self.clock += seconds * 1_000_000;
@@ -139,7 +149,7 @@ impl World {
             let bytes: usize = data.iter().map(|(_, data)| data.len()).sum();
             self.read_bytes += bytes;
             if bytes > CqlSemantics.size_limits(body).read {
-                return CqlSemantics.refuse("the transaction reads too much").result;
+                return CqlSemantics.refuse("the transaction reads more than it may").result;
             }
         }
         let execution = CqlSemantics.execute(body, id, at, &data);

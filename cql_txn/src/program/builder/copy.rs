@@ -122,6 +122,7 @@ impl Copy {
                 let work = Work {
                     steps: vec![self.step(batch)],
                     is_selective,
+                    is_abridged: false,
                     followers,
                     commits: true,
                     returns_last: true,

@@ -13,36 +13,46 @@ use crate::program::{damaged, decode};
 use crate::row::image::{COPIED, CellPosition, RowChange};
 use crate::row::{self, CellWrite, Depth, RowWrite, Selection};
 use crate::semantics::size::Failure;
-use cql_value::error::{At, Error};
-use protocol::{Bytes, Key, SOLE_ENTRY, SizeLimits};
+use protocol::{Bytes, Key, SOLE_ENTRY};
 
-/// The outcome of a row's DELETE must hold its image, and its keys.
-const IMAGE_BYTES_MAX: usize = SizeLimits::LARGE.outcome - (256 << 10);
+/// A row of up to this size is derived with its values at once, in case a view needs them all.
+const EAGER_BYTES: usize = 1 << 10;
 
 /// A row of a base table that a step writes.
-struct Written<'w> {
-    key: &'w Key,
-    name: Bytes,
-    change: RowChange,
+pub(super) struct Written<'w> {
+    pub(super) key: &'w Key,
+    pub(super) name: Bytes,
+    pub(super) change: RowChange,
     /// Whether the columns that decide about its keys were fetched. If not, the run only looks for its footprint.
     is_fetched: bool,
     /// What `before` has of the row.
     selection: Selection,
-    before: RowWrite,
+    before: Option<BaseRow<'w>>,
 }
 
 impl Written<'_> {
+    /// Its values before the write, at least as outlines.
+    pub(super) fn old_values(&self) -> &[CellWrite] {
+        match &self.before {
+            Some(row) => &row.cells,
+            None => &[],
+        }
+    }
+
     /// The old values that `view` copies and that the write may leave, as outlines.
     fn kept(&self, base: &Base, view: &View) -> impl Iterator<Item = &CellWrite> {
-        let values = self.before.cells.iter().filter(|cell| cell.value.is_some());
-        values.filter(move |cell| base.is_copied(view, cell.column) && !self.change.overwrites(cell.column))
+        self.old_values().iter().filter(move |cell| self.leaves(base, view, cell.column))
+    }
+
+    fn leaves(&self, base: &Base, view: &View, column: u16) -> bool {
+        !self.change.overwrites(column) && base.is_copied(view, column)
     }
 
     /// What must be fetched to write its whole row in `view`.
     fn unwritten(&self, base: &Base, view: &View) -> Selection {
         let mut selection = base.copied(view, Depth::WHOLE);
-        for cell in self.change.cells.iter().filter(|cell| cell.path.is_none()) {
-            selection.set(cell.column, Depth::OUTLINE);
+        for column in &self.change.overwritten {
+            selection.set(*column, Depth::OUTLINE);
         }
         selection
     }
@@ -52,66 +62,62 @@ impl<'m> Maintenance<'m> {
     pub(super) fn write_cells(&mut self, base: &'m Base, key: &Key, write: Bytes) -> Result<(), Failure> {
         let entries = self.image.entries(key, &write)?;
         let mut rows = Vec::new();
+        let mut without_values = Vec::new();
         for (name, is_fetched) in self.affected(base, key, &entries).ok_or_else(damaged)? {
-            if base.has_images && !self.image.has_before(key, &name) {
-                let before = self.image.row(key, &name)?;
-                self.image.keep_before(key, &name, &before);
-            }
             let change = RowChange::of(&entries, &name).ok_or_else(damaged)?;
+            if base.has_images && !self.keep_image(key, &name, &change)? {
+                without_values.push(name.clone());
+            }
+            // Such a guess is repeated once it has the row.
+            if base.views.is_empty() || !is_fetched && self.image.scouts_all && self.needs_only_keys {
+                continue;
+            }
             let mut selection = base.deciding_for_views();
             if change.deletes_by_time {
                 selection.extend(&Selection::all(Depth::TIMES));
             }
-            let before = self.image.cells(key, &name, &selection, is_fetched)?;
+            let before = BaseRow::of(base, key, self.image.cells(key, &name, &selection, is_fetched)?, true)?;
             rows.push(Written { key, name, change, is_fetched, selection, before });
         }
         self.image.write(key, write, entries)?;
+        for name in &without_values {
+            self.image.need_outlines(key, name);
+        }
         for row in &rows {
-            if base.has_images && row.change.cells.iter().any(|cell| cell.value.is_some()) {
-                self.check_image(row)?;
-            }
-            if !base.views.is_empty() {
-                self.follow_row(base, row)?;
-            }
+            self.follow_row(base, row)?;
         }
         Ok(())
-    }
-
-    /// Refuses a row that no later write could change or delete.
-    fn check_image(&self, row: &Written<'_>) -> Result<(), Error> {
-        if !self.image.exceeds(row.key, &row.name, IMAGE_BYTES_MAX)? {
-            return Ok(());
-        }
-        let message =
-            format!("a row of a table with cdc_row_images can have {IMAGE_BYTES_MAX} bytes; nothing was written");
-        Err(Error::invalid(At::NOWHERE, message))
     }
 
     fn follow_row(&mut self, base: &'m Base, row: &Written<'_>) -> Result<(), Failure> {
         if !base.views.iter().all(View::needs_value) {
             self.image.need_outlines(row.key, &row.name);
         }
-        let before = BaseRow::of(base, row.key, row.before.clone(), true)?;
+        let Some(unread) = self.unread_columns(base, row)? else { return Ok(()) };
+        let before = row.before.as_ref();
+        let has_values = !self.needs_only_keys
+            && base.views.iter().any(|view| !view.is_unique)
+            && (before.is_none() || row.is_fetched && self.image.bytes_of(row.key, &row.name) <= EAGER_BYTES);
+        let selection = if has_values { Selection::WHOLE } else { row.selection.clone() };
         let after =
-            BaseRow::of(base, row.key, self.image.cells(row.key, &row.name, &row.selection, row.is_fetched)?, true)?;
+            BaseRow::of(base, row.key, self.image.cells(row.key, &row.name, &selection, row.is_fetched)?, true)?;
         for view in &base.views {
-            match super::rows_in(view, before.as_ref(), after.as_ref())? {
-                (old, new) if before.as_ref().is_some_and(|row| row.may_have_lost_entry(view)) && old == new => {
+            if view.extension.filters.iter().any(|filter| unread.contains(&filter.id)) {
+                // The row may not have passed the filter. Removing it all the same removes no other row.
+                let old = before.and_then(|row| row.unfiltered_in(view));
+                let (_, new) = super::rows_in(view, None, after.as_ref())?;
+                self.move_row(base, view, row, [old, new], has_values)?;
+                continue;
+            }
+            match super::rows_in(view, before, after.as_ref())? {
+                (old, new) if before.is_some_and(|row| row.may_have_lost_entry(view)) && old == new => {
                     self.replace(view, None, new)?;
                 }
                 (old, new) if view.is_unique => self.replace(view, old, new)?,
                 (Some(old), Some(new)) if self.can_patch(base, view, row, &old, &new) => {
                     self.patch(base, view, row, old, new)?;
                 }
-                (old, new) => {
-                    if let Some(old) = old {
-                        self.remove(view, old)?;
-                    }
-                    if let Some(new) = new.filter(|_| !view.only_removes) {
-                        let whole = self.whole_row(base, view, row, new)?;
-                        self.add(view, whole)?;
-                    }
-                }
+                (old, new) => self.move_row(base, view, row, [old, new], has_values)?,
             }
         }
         Ok(())
@@ -171,10 +177,10 @@ impl<'m> Maintenance<'m> {
             }
             patch.remove_lost(old.1.cells.iter());
         }
-        patch.copy(&row.change.cells);
+        patch.copy(row.change.cells());
         if view.deciding_columns().any(|column| row.change.overwrites(column)) {
             // By the time of the execution, the stored key may differ from the one that is written.
-            self.image.declare_if_small(row.key, &row.name, &row.unwritten(base, view));
+            self.declare_unwritten(base, view, row);
         }
         if patch.is_empty() {
             Ok(())
@@ -185,21 +191,44 @@ impl<'m> Maintenance<'m> {
         }
     }
 
-    /// Gives values to `outline`, which is the new row in `view`.
-    fn whole_row(&mut self, base: &Base, view: &View, row: &Written<'_>, outline: ViewRow) -> Result<ViewRow, Error> {
-        let mut patch = Patch::between(base, view, &RowWrite::default(), &outline.1);
-        let unwritten = row.unwritten(base, view);
+    /// Declares the cells that the execution needs if it finds the row under another key than this run has.
+    fn declare_unwritten(&mut self, base: &Base, view: &View, row: &Written<'_>) {
+        if base.regular.as_ref().is_none_or(|all| all.iter().any(|column| row.leaves(base, view, *column))) {
+            self.image.declare_if_small(row.key, &row.name, &row.unwritten(base, view));
+        }
+    }
+
+    /// Removes `old` from `view`, and adds the whole of `new`. That has only outlines, unless it `has_values`.
+    fn move_row(
+        &mut self,
+        base: &Base,
+        view: &'m View,
+        row: &Written<'_>,
+        [old, new]: [Option<ViewRow>; 2],
+        has_values: bool,
+    ) -> Result<(), Failure> {
+        if let Some(old) = old {
+            self.remove(view, old)?;
+        }
+        let Some(new) = new.filter(|_| !view.only_removes) else { return Ok(()) };
+        if view.is_unique {
+            return self.add(view, new);
+        }
         let is_fetched = if row.kept(base, view).next().is_some() || self.image.has_stale_outlines(row.key, &row.name) {
-            self.image.need_row(row.key, &row.name, &unwritten, false)
+            self.image.need_row(row.key, &row.name, &row.unwritten(base, view), false)
         } else {
             // A guess may not have seen the row. If that is large and keeps its key, it must not be read.
-            self.image.declare_if_small(row.key, &row.name, &unwritten);
+            self.declare_unwritten(base, view, row);
             true
         };
-        let mut stored = self.image.cells(row.key, &row.name, &base.copied(view, Depth::WHOLE), is_fetched)?;
-        stored.cells.retain(|cell| cell.value.is_some());
-        patch.copy(&stored.cells);
-        Ok((outline.0, patch.finish()))
+        if self.needs_only_keys || has_values && is_fetched {
+            return self.add(view, new);
+        }
+        let (key, outline) = new;
+        let stored = self.image.cells(row.key, &row.name, &base.copied(view, Depth::WHOLE), is_fetched)?;
+        let mut patch = Patch::between(base, view, &RowWrite::default(), &outline);
+        patch.copy(stored.cells.into_iter().filter(|cell| cell.value.is_some()));
+        self.add(view, (key, patch.finish()))
     }
 
     /// Like [`Self::fill`], for the cells of one row from `start` on. Returns where the next piece starts, if there is one.
@@ -226,7 +255,7 @@ impl<'m> Maintenance<'m> {
         if let Some(piece) = piece {
             let piece: Piece = decode(&piece).ok_or_else(damaged)?;
             let entries = row::entries(&piece.write, COPIED).ok_or_else(damaged)?;
-            patch.copy(&RowChange::of(&entries, name).ok_or_else(damaged)?.cells);
+            patch.copy(RowChange::of(&entries, name).ok_or_else(damaged)?.cells());
             next = piece.next;
         }
         self.add(view, (target, patch.finish()))?;

@@ -22,7 +22,8 @@ impl ChangeJson<'_> {
         for (name, value) in &before {
             let old = Row::open(&Header::open(None)?, clustering_of(name)?, value, seconds_of(at))?;
             let new = Row::open(&header, old.clustering, after.0.get(name)?, seconds_of(at))?;
-            let images = [self.image(&old)?, self.image(&new)?];
+            let has_values = old.stored.deletions.plain.is_none();
+            let images = [self.image(&old, has_values)?, self.image(&new, has_values)?];
             let existing = match images {
                 [_, Some(_)] => new,
                 [Some(_), None] => old,
@@ -33,13 +34,19 @@ impl ChangeJson<'_> {
             for (member, image) in [",\"before\":", ",\"after\":"].into_iter().zip(images) {
                 out.extend([member, image.as_deref().unwrap_or("null")]);
             }
+            if !has_values {
+                out.push_str(",\"values_omitted\":true");
+            }
             out.push('}');
         }
         Some(())
     }
 
     /// An object with the row's values. The inner `None` means that the row does not exist.
-    fn image(&self, row: &Row<'_>) -> Option<Option<String>> {
+    fn image(&self, row: &Row<'_>, has_values: bool) -> Option<Option<String>> {
+        if !has_values {
+            return row.end(row.exists_without(&self.table.dropped_ids()).then(|| "{}".to_owned()));
+        }
         let mut columns =
             cells::by_column(self.table, row.stored, |cell| cell.value.is_some() && row.is_visible(cell))?;
         columns.retain_mut(cells::ColumnCells::make_whole);
