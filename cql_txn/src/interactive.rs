@@ -9,7 +9,7 @@
 mod dry_run;
 mod index;
 
-pub use dry_run::needs_of_dry_run;
+pub use dry_run::{needs_of_dry_run, needs_of_turn};
 pub use index::{Excerpt, Indexed};
 
 use crate::plan::Plan;

@@ -92,10 +92,25 @@ pub fn needs_of_dry_run(program: &Program, schema: &Schema) -> Vec<Need> {
         let of_rows = plan.steps.reads.iter().filter(|read| read.mode != ReadMode::Retained);
         read.extend(of_rows.map(|read| plan.tables[plan.steps.keys[read.key].table].id));
     }
+    needs_on(Permission::Select, &read, schema)
+}
+
+/// The permissions for holding back the writes to what `program` reads: MODIFY on all its tables. A client may report any
+/// number of conflicts, and may cause real ones, so those cannot entitle it.
+pub fn needs_of_turn(program: &Program, schema: &Schema) -> Vec<Need> {
+    let mut tables = BTreeSet::new();
+    for plan in program.work.statements().filter_map(Statement::decode) {
+        tables.extend(plan.tables.iter().map(|table| table.id));
+    }
+    needs_on(Permission::Modify, &tables, schema)
+}
+
+/// A view or index has the permissions of its base.
+fn needs_on(permission: Permission, tables: &BTreeSet<protocol::TableId>, schema: &Schema) -> Vec<Need> {
     let mut needs = Vec::new();
-    for (keyspace, table) in schema.tables().filter(|(_, table)| read.contains(&table.id)) {
+    for (keyspace, table) in schema.tables().filter(|(_, table)| tables.contains(&table.id)) {
         let base = table.view().map_or(&*table.name, |view| view.base);
-        needs.push(Need::new(Permission::Select, &Resource::Table(keyspace.name.clone(), base.to_owned())));
+        needs.push(Need::new(permission, &Resource::Table(keyspace.name.clone(), base.to_owned())));
     }
     needs
 }

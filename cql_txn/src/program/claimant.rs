@@ -11,10 +11,10 @@ use protocol::{Micros, TxnKind};
 const LOSSES_BY_CHANCE: u32 = 2;
 /// A program with a longer step cannot afford a second loss.
 const SLOW_STEP: Micros = Micros::from_millis(100);
-/// A write with more keys may need the permits that the client port has for large transactions.
+/// A write with more keys is too costly to be tried after a claim, whose owner probably makes it miss.
 const FEW_KEYS: usize = 64;
 /// The claim of an interactive transaction lasts twice as long after every two further conflicts, up to this many times.
-const DOUBLINGS_MAX: u32 = 3;
+const DOUBLINGS_MAX: u32 = 12;
 
 /// The interactive transaction to which a program belongs.
 #[derive(Clone, Copy, Debug)]
@@ -23,6 +23,9 @@ pub struct Interactive {
     pub id: [u8; 16],
     /// How many earlier attempts have failed, according to the client.
     pub losses: u32,
+    /// Whether a read may leave a claim behind, which holds back writes while the client is away. If not, the read claims
+    /// only after its own wrong guesses, and until its answer.
+    pub may_hold: bool,
 }
 
 /// One request's side of the claims. Dropping it releases what it has.
@@ -31,6 +34,10 @@ pub(super) struct Claimant<C: SharedClaims> {
     claims: C,
     transaction: Option<Interactive>,
     is_trial: bool,
+    /// Whether it may ask before its first loss.
+    asks_early: bool,
+    /// The longest turn of an interactive transaction.
+    turn_max: Micros,
     owner: Option<Owner>,
     has_joined: bool,
     /// What it has asked for.
@@ -44,9 +51,14 @@ pub(super) struct Claimant<C: SharedClaims> {
 }
 
 impl<C: SharedClaims> Claimant<C> {
-    pub(super) fn new(claims: C, transaction: Option<Interactive>, kind: TxnKind) -> Self {
+    pub(super) fn new(claims: C, transaction: Option<Interactive>, kind: TxnKind, timeout: Micros) -> Self {
+        let asks_early = kind == TxnKind::Write || transaction.is_none_or(|transaction| transaction.may_hold);
+        let transaction = transaction.filter(|_| asks_early);
         Self {
             claims,
+            asks_early,
+            // A program that waits for the whole turn keeps half of its time for guesses.
+            turn_max: WAIT_MAX.max(Micros(timeout.0 / 8 * 3)),
             transaction,
             is_trial: transaction.is_some() && kind == TxnKind::Read,
             owner: transaction.map(|transaction| Owner::of_transaction(transaction.id)),
@@ -107,7 +119,7 @@ impl<C: SharedClaims> Claimant<C> {
             let keys = KeySet::of(&bound.keys);
             return Ok(!self.keys.covers(&keys) && self.wants(&keys) && self.ask(&keys, guesser));
         }
-        if !self.has_joined && !is_known() {
+        if !(self.has_joined || self.asks_early && is_known()) {
             return Ok(false);
         }
         if let Some(owner) = self.owner {
@@ -115,7 +127,6 @@ impl<C: SharedClaims> Claimant<C> {
             return Ok(false);
         }
         let keys = KeySet::of(&bound.keys);
-        // If it were held back, it would keep permits for which the owner of the claim may wait, and then miss.
         let is_large = bound.kind == TxnKind::Write && bound.keys.len() > FEW_KEYS;
         let must_queue = is_large && self.claims.with(|claims| claims.is_claimed(&keys));
         if !(guesser.may_miss() && (must_queue || self.wants(&keys))) {
@@ -142,7 +153,7 @@ impl<C: SharedClaims> Claimant<C> {
         let ask = Ask {
             keys: self.keys.clone(),
             losses: self.losses,
-            hold: for_client.max(for_step).min(WAIT_MAX),
+            hold: for_client.min(self.turn_max).max(for_step.min(WAIT_MAX)),
             is_trial: self.is_trial,
             // A guess cannot tell whether a COMMIT will conflict.
             program: if self.transaction.is_none() { guesser.for_convoy() } else { None },

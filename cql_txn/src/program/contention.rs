@@ -40,8 +40,14 @@ const LEASE: Micros = Micros::from_millis(150);
 const CONSENT_WAIT: Micros = Micros::from_millis(100);
 /// A granted claim lapses if its request shows no progress for at least this long.
 pub(super) const HOLD_MIN: Micros = Micros::from_millis(200);
-/// No write or claim waits longer for other claims.
+/// No write or claim waits longer for another claim, unless that has a longer [`Claim::hold`].
 pub(super) const WAIT_MAX: Micros = Micros::from_secs(3);
+/// A claim with a longer hold needs most of the time that writes wait. If it has itself waited for [`LATE`], it lets the
+/// writes behind it go first, because they would start in the middle of its turn.
+const LONG_HOLD: Micros = Micros::from_millis(1600);
+const LATE: Micros = Micros::from_millis(500);
+/// More than a peer's Lamport clock advances during one claim.
+const CLOCK_LEAP: u64 = 1 << 24;
 /// How long a lapsed claim keeps its own node from making the next. A node that cannot finish transactions would
 /// otherwise delay the others once for each of its requests.
 const LAPSED_WAIT: Micros = Micros::from_secs(1);
@@ -58,6 +64,9 @@ const RECENT_MAX: usize = 1 << 16;
 pub struct Owner(NonZeroU64);
 
 impl Owner {
+    /// Marks a write that has [waited early](Claims::enter_early).
+    pub const PASSED: Self = Self(NonZeroU64::MAX);
+
     /// The owner for the transaction with this random id.
     pub(super) fn of_transaction(id: [u8; 16]) -> Self {
         let id = u128::from_be_bytes(id);
@@ -87,9 +96,16 @@ struct Claim {
     round: u64,
     position: Position,
     keys: KeySet,
+    /// See [`Ask`].
+    hold: Micros,
 }
 
 impl Claim {
+    /// How long others wait for it.
+    fn wait_max(&self) -> Micros {
+        WAIT_MAX.max(self.hold)
+    }
+
     fn blocks(&self, owner: Option<Owner>, position: Position, keys: &KeySet) -> bool {
         Some(self.owner) != owner && self.position < position && self.keys.meets(keys)
     }
@@ -119,7 +135,6 @@ struct Own {
     phase: Phase,
     /// See [`Ask`].
     losses: u32,
-    hold: Micros,
     /// When it lapses, or ends if it has lapsed.
     until: Option<Micros>,
     announced_at: Micros,
@@ -315,13 +330,13 @@ impl Claims {
     /// An owner for a one-shot statement.
     pub(super) fn new_owner(&mut self) -> Owner {
         let number = u64::from(self.node.0).reverse_bits() ^ (self.next_time() << 1);
-        Owner(NonZeroU64::new(number).unwrap_or(NonZeroU64::MAX))
+        Owner(NonZeroU64::new(number).unwrap_or(NonZeroU64::MIN))
     }
 
     /// Restarts the timeout of a granted claim, because its program has made a step.
     pub(super) fn prolong(&mut self, owner: Owner) {
         if let Some(own) = self.own.get_mut(&owner).filter(|own| matches!(own.phase, Phase::Granted)) {
-            own.until = Some(self.now + own.hold);
+            own.until = Some(self.now + own.claim.hold);
         }
     }
 
@@ -389,10 +404,9 @@ impl Claims {
     /// Makes a claim, or extends the one that `owner` has on this node.
     fn open(&mut self, owner: Owner, ask: &Ask, position: Position) {
         let mut own = Own {
-            claim: Claim { owner, round: self.next_time(), position, keys: ask.keys.clone() },
+            claim: Claim { owner, round: self.next_time(), position, keys: ask.keys.clone(), hold: ask.hold },
             phase: Phase::Waiting { since: self.now, first_since: None, consents: NodeSet::new() },
             losses: ask.losses,
-            hold: ask.hold,
             until: None,
             announced_at: self.now,
             convoy: None,
@@ -415,6 +429,10 @@ impl Claims {
         match own.phase {
             Phase::Lapsed => return,
             Phase::Waiting { .. } => self.admit(owner, Admission::Alone),
+            // A one-shot statement would reach its deadline behind several slow transactions.
+            Phase::Granted if owner.is_transaction() && own.claim.hold > HOLD_MIN => {
+                self.requests.sort_by_key(|request| request.owner.is_transaction());
+            }
             Phase::Granted => {}
         }
         self.send(self.peers.clone(), Verb::End(owner));
@@ -440,9 +458,25 @@ impl Claims {
         !self.live_own().any(|own| own.precedes(claim)) && !self.writes.iter().any(|writes| writes.precede(claim))
     }
 
+    /// Puts a waiting claim behind the writes and claims of all nodes. It may be granted from the next tick on.
+    fn move_to_end(&mut self, owner: Owner) {
+        self.clock = self.clock.wrapping_add(CLOCK_LEAP);
+        let position = self.last_position();
+        let own = self.own.get_mut(&owner).expect("a node moves only its own claims");
+        own.claim.position = position;
+        own.claim.round = position.time;
+        own.phase = Phase::Waiting { since: self.now, first_since: None, consents: NodeSet::new() };
+        self.announce(owner);
+    }
+
     fn try_to_grant(&mut self, owner: Owner) {
-        let Own { claim, phase: Phase::Waiting { .. }, .. } = &self.own[&owner] else { return };
-        let is_first = !self.live().any(|other| other.precedes(claim));
+        let Own { claim, phase: Phase::Waiting { since, first_since, .. }, .. } = &self.own[&owner] else { return };
+        let wait_max = self.live().filter(|other| other.precedes(claim)).map(Claim::wait_max).max();
+        let is_first = wait_max.is_none();
+        let is_long = owner.is_transaction() && claim.hold > LONG_HOLD && claim.position.seniority == Reverse(0);
+        if is_long && is_first && first_since.is_none() && self.now >= *since + LATE {
+            return self.move_to_end(owner);
+        }
         let mut awaited = self.peers.clone();
         if self.may_consent(claim) {
             self.silent.remove(self.node);
@@ -455,19 +489,21 @@ impl Claims {
         let awaited = awaited.without(consents);
         // A program that starts too early keeps its claim for the next guess. A transaction loses it, so one that has
         // lost often is more patient.
-        let timeout = if owner.is_transaction() && own.hold > HOLD_MIN && !awaited.is_empty() {
-            Micros(own.hold.0 / 2)
+        let timeout = if owner.is_transaction() && own.claim.hold > HOLD_MIN && !awaited.is_empty() {
+            Micros(own.claim.hold.min(LONG_HOLD).0 / 2)
         } else if awaited.without(&self.silent).is_empty() {
             Micros(0)
         } else {
             CONSENT_WAIT
         };
-        if self.now < first_since.map_or(*since + WAIT_MAX, |first| first + timeout) {
+        // A long turn is of no use beside another. Its request gives up by itself.
+        let is_blocked = is_long && !is_first;
+        if is_blocked || self.now < first_since.map_or(*since + wait_max.unwrap_or(WAIT_MAX), |first| first + timeout) {
             return;
         }
         self.silent = self.silent.union(&awaited);
         own.phase = Phase::Granted;
-        own.until.get_or_insert(self.now + own.hold);
+        own.until.get_or_insert(self.now + own.claim.hold);
         own.claim.position.seniority = Reverse(own.losses.saturating_add(1));
         self.announce(owner);
         self.admit_with_convoy(owner);

@@ -123,7 +123,7 @@ impl<C: SharedClaims> Driver<C> {
     /// A driver that has not run any transaction. Without `claims`, only random pauses help against contention.
     pub fn new(program: Program, options: DriverOptions, claims: Option<C>) -> Self {
         Self {
-            claimant: claims.map(|claims| Claimant::new(claims, options.transaction, program.kind())),
+            claimant: claims.map(|claims| Claimant::new(claims, options.transaction, program.kind(), options.timeout)),
             guesser: Guesser::new(program, options.schema_version, options.keys_max),
             stage: Stage::Guessing,
             // The last transaction needs time too.

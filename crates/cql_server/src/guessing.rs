@@ -109,7 +109,7 @@ pub(crate) async fn run(
     }
 }
 
-fn micros(time: Duration) -> Micros {
+pub(crate) fn micros(time: Duration) -> Micros {
     Micros(time.as_micros().try_into().unwrap_or(u64::MAX))
 }
 

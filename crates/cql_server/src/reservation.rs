@@ -4,6 +4,8 @@
 //! that needs more has no effect, and runs again when a larger allowance has been reserved.
 
 use crate::backend::{Answer, Form, NewTxn, QuorumOptions, Reason};
+use crate::claims::Passed;
+use crate::guessing::micros;
 use crate::heavy::{self, until};
 use crate::outbox::Outbox;
 use crate::server::Server;
@@ -125,12 +127,13 @@ struct Waiting {
     allowance: Option<Allowance>,
     answered: crate::Answered,
     deadline: Instant,
+    passed: Option<Passed>,
 }
 
 impl Waiting {
     fn new(origin: Origin, txn: NewTxn, allowance: Option<Allowance>, answered: crate::Answered) -> Self {
         let deadline = Instant::now() + origin.server.config().wait_max.saturating_sub(origin.waited);
-        Self { origin, txn, allowance, answered, deadline }
+        Self { origin, txn, allowance, answered, deadline, passed: None }
     }
 
     fn spawn(self) {
@@ -139,6 +142,10 @@ impl Waiting {
 
     async fn run(mut self) {
         let server = Rc::clone(&self.origin.server);
+        if let Some(claims) = server.backend().claims().filter(|_| self.passed.is_none()) {
+            let most = self.deadline.saturating_duration_since(Instant::now());
+            self.passed = claims.pass(&mut self.txn, micros(most)).await;
+        }
         let mut reserved = None;
         if let Some(allowance) = self.allowance {
             allowance.grant(&mut self.txn.body);

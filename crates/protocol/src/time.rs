@@ -3,7 +3,7 @@
 use std::ops::{Add, Sub};
 
 /// An instant or a duration in microseconds.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, serde::Serialize, serde::Deserialize)]
 pub struct Micros(pub u64);
 
 impl Micros {

@@ -80,6 +80,12 @@ impl Claims {
     pub fn is_waiting(&self, owner: Owner) -> bool {
         let waits = |request: &Request| matches!(request.state, State::Queued | State::Claiming | State::Enlisted);
         self.requests.iter().any(|request| request.owner == owner && waits(request))
+            || self.writes.iter().any(|writes| writes.holds(owner))
+    }
+
+    /// Whether the next write of `owner` starts together with others.
+    pub fn is_in_convoy(&self, owner: Option<Owner>) -> bool {
+        owner.is_some_and(|owner| self.leader_of(owner).is_some())
     }
 
     fn request(&mut self, owner: Owner) -> Option<&mut Request> {
@@ -253,7 +259,7 @@ impl Claims {
         let convoy = self.convoy(leader).expect("a leader has a convoy");
         if convoy.gather_until.is_none() {
             // It is late, but must not wait for the claim that waits for it.
-            self.hold(vec![id], Some(leader), keys.clone());
+            self.hold(vec![id], Some(leader), keys.clone(), None);
             return true;
         }
         let earlier = convoy.gathered.insert(member, (id, keys.clone()));
@@ -272,7 +278,7 @@ impl Claims {
         }
         let keys = Vec::from_iter(convoy.gathered.values().flat_map(|(_, keys)| keys.iter()));
         let ids = convoy.all.iter().filter_map(|member| convoy.gathered.remove(member)).map(|(id, _)| id).collect();
-        self.hold(ids, Some(leader), keys.into());
+        self.hold(ids, Some(leader), keys.into(), None);
     }
 
     fn quit_convoy(&mut self, member: Owner, has_missed: bool) {

@@ -11,6 +11,8 @@ struct Nodes {
     now: Micros,
     frozen: Option<usize>,
     started: Vec<WriteId>,
+    /// That of the next claims.
+    hold: Micros,
 }
 
 impl Nodes {
@@ -20,7 +22,7 @@ impl Nodes {
             claims.set_peers((1..=3).filter(|peer| *peer != id).map(NodeId).collect());
             claims
         };
-        Self { all: (1..=3).map(node).collect(), now: Micros(0), frozen: None, started: Vec::new() }
+        Self { all: (1..=3).map(node).collect(), now: Micros(0), frozen: None, started: Vec::new(), hold: HOLD_MIN }
     }
 
     fn deliver(&mut self) {
@@ -55,7 +57,7 @@ impl Nodes {
 
     fn join(&mut self, node: usize, owner: Owner, names: &str, losses: u32) {
         let keys = KeySet::of(&keys(names));
-        let ask = Ask { keys, losses, hold: HOLD_MIN, is_trial: owner.is_transaction(), program: None };
+        let ask = Ask { keys, losses, hold: self.hold, is_trial: owner.is_transaction(), program: None };
         assert!(self.all[node].join(owner, ask));
         self.deliver();
     }
@@ -154,14 +156,55 @@ fn of_two_transactions_that_read_crosswise_the_one_with_more_losses_goes_on() {
 }
 
 #[test]
+fn writes_wait_for_one_long_turn_and_start_before_the_next() {
+    let mut nodes = Nodes { hold: Micros::from_secs(5), ..Nodes::new() };
+    let [first, second] = [1u128, 2].map(|id| Owner::of_transaction(id.to_be_bytes()));
+    nodes.join(0, first, "a", 12);
+    nodes.leave(0, first);
+    nodes.join(1, second, "a", 12);
+    nodes.until(|nodes| nodes.now >= Micros::from_secs(1));
+    assert_eq!(nodes.write(2, "a"), Micros::from_secs(4));
+    assert!(nodes.all[1].is_waiting(second));
+    nodes.until(|nodes| !nodes.all[1].is_waiting(second));
+    nodes.leave(1, second);
+    assert_eq!(nodes.write(2, "a"), nodes.hold);
+}
+
+#[test]
+fn a_statement_waits_for_only_one_of_the_slow_transactions_on_its_node() {
+    let mut nodes = Nodes { hold: LONG_HOLD, ..Nodes::new() };
+    let owners = [1u128, 2, 3].map(|id| Owner::of_transaction(id.to_be_bytes()));
+    for owner in owners {
+        nodes.join(0, owner, "a", 8);
+    }
+    nodes.leave(0, owners[0]);
+    let statement = nodes.claim(0, "a");
+    assert_eq!(nodes.until(|nodes| !nodes.all[0].is_waiting(statement)), LONG_HOLD);
+}
+
+#[test]
+fn a_write_that_waits_early_keeps_its_place_and_is_not_held_again() {
+    let mut nodes = Nodes::new();
+    let first = nodes.claim(0, "a");
+    let (write, waiter) = nodes.all[1].enter_early(&keys("a"), None).unwrap();
+    let second = nodes.claim(1, "a");
+    assert!(nodes.all[1].is_waiting(waiter));
+    nodes.leave(0, first);
+    assert!(!nodes.all[1].is_waiting(waiter) && nodes.all[1].is_waiting(second));
+    assert_eq!(nodes.all[1].enter(&keys("a"), Some(Owner::PASSED)), None);
+    nodes.all[1].on_answered(write);
+    nodes.leave(1, second);
+}
+
+#[test]
 fn the_messages_are_pinned() {
     let owner = Owner::of_transaction(3u128.to_be_bytes());
     let position = Position { seniority: Reverse(1), time: 2, node: NodeId(3) };
-    let claim = Claim { owner, round: 4, position, keys: vec![6, 5].into() };
+    let claim = Claim { owner, round: 4, position, keys: vec![6, 5].into(), hold: Micros(9) };
     for (verb, bytes) in [
         (
             Verb::Announce { claim, wants_consent: true },
-            &b"\xa8Announce\x92\x94\x07\x04\x93\x01\x02\x03\x92\x05\x06\xc3"[..],
+            &b"\xa8Announce\x92\x95\x07\x04\x93\x01\x02\x03\x92\x05\x06\x09\xc3"[..],
         ),
         (Verb::Consent { owner, round: 4 }, b"\xa7Consent\x92\x07\x04"),
         (Verb::End(owner), b"\xa3End\x07"),

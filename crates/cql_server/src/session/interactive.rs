@@ -11,7 +11,7 @@ use crate::statement::{Dialect, Plan, Statement, Target};
 use crate::{guessing, heavy};
 use access::User;
 use cql_txn::ast::Control;
-use cql_txn::interactive::{Context, Transaction, Trial, needs_of_dry_run};
+use cql_txn::interactive::{Context, Transaction, Trial, needs_of_dry_run, needs_of_turn};
 use cql_txn::program::Interactive;
 use cql_txn::program::contention::SharedClaims;
 use cql_txn::{Once, Outcome, Schema, TxnResult, Value};
@@ -141,7 +141,7 @@ impl Session {
             statement: Arc::clone(statement),
             schema: self.server.backend().schema(),
             purpose,
-            interactive: Interactive { id: transaction.id(), losses: manner.asked.losses.into() },
+            interactive: Interactive { id: transaction.id(), losses: manner.asked.losses.into(), may_hold: false },
         };
         drop(spawn_local(async move {
             let result = request.run(&mut reply, transaction).await;
@@ -236,7 +236,10 @@ impl Request {
             program.set_once(once);
         }
         reply.projection = projection;
-        let interactive = (!matches!(self.purpose, Purpose::Check)).then_some(self.interactive);
+        let may_write =
+            |user: &User| needs_of_turn(&program, &self.schema).iter().all(|need| user.rights().check(need).is_ok());
+        let may_hold = matches!(self.purpose, Purpose::Statement) && self.user.as_ref().is_none_or(may_write);
+        let interactive = Some(Interactive { may_hold, ..self.interactive });
         let (encoded, result) = guessing::run(&self.server, reply, program, self.schema.version, interactive).await?;
         Ok((transaction, (Some(encoded), result)))
     }

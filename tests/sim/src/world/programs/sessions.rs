@@ -127,7 +127,8 @@ impl Session {
                 program.set_once(once);
             }
         }
-        let transaction = is_interactive.then(|| Interactive { id: request_id(number), losses: self.conflicts });
+        let transaction =
+            is_interactive.then(|| Interactive { id: request_id(number), losses: self.conflicts, may_hold: true });
         let timeout = Micros(world.options.deadline * TICK);
         let options = DriverOptions {
             schema_version: schema.version,
