@@ -362,3 +362,13 @@ fn every_kind_equals_its_base_through_writes_expiries_and_drops() {
         assert!(compared > 20, "{key} {filter}");
     }
 }
+
+#[test]
+fn a_select_that_misses_an_index_without_case_is_told_how_to_use_it() {
+    let mut world = World::with(TABLE, &["CREATE UNIQUE INDEX u ON t (a, lower(e)) WHERE x IS NULL"]);
+    refuses(&mut world, "SELECT p FROM t WHERE a = 1 AND lower(e) = 'ann'", "write `column = value`");
+    let advice = "serves only WHERE a = ? AND e = ? AND x IS NULL; ALLOW FILTERING compares e exactly";
+    for restrictions in ["e = 'ann'", "a = 1 AND e = 'ann'"] {
+        refuses(&mut world, &format!("SELECT p FROM t WHERE {restrictions}"), advice);
+    }
+}

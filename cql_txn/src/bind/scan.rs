@@ -129,6 +129,19 @@ impl Binder<'_> {
             .keyspace
             .unique_indexes_of(used)
             .find(|(.., index)| column.is_some_and(|id| index.has_column(id)));
+        if let Some((table, index, definition)) = unique.filter(|_| indexes.is_empty())
+            && table.build() == Build::Done
+            && let Some((loose, _)) = definition.columns_in(used).find(|(_, analyzer)| !analyzer.is_exact())
+        {
+            let message = format!(
+                "the restriction on {name} requires filtering, because unique index {index} serves only WHERE {}; \
+                 ALLOW FILTERING compares {} exactly, so it misses values that the index takes for equal, such as \
+                 those in another case",
+                super::unique::lookup_clause(used, definition),
+                loose.name
+            );
+            return Error::invalid(relation.column.at, message);
+        }
         let reason = match unique.map(|(index, ..)| index.build()) {
             _ if !indexes.is_empty() => ", because no index of that column serves it",
             Some(Build::Done) if unique.is_some_and(|(index, ..)| index.is_view_of_v5()) => {

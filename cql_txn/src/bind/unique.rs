@@ -33,6 +33,18 @@ fn is_same(one: &Relation, other: &Relation) -> bool {
         && (one.null_test().is_some() || Where(from_ref(one)).to_string() == Where(from_ref(other)).to_string())
 }
 
+/// The restrictions that a lookup in a unique index of `base` needs.
+pub(super) fn lookup_clause<'a>(base: &'a Table, definition: UniqueIndex<'a>) -> String {
+    let mut needed = Vec::new();
+    for (column, _) in definition.columns_in(base) {
+        needed.push(format!("{} = ?", cql_value::quote_name(&column.name)));
+    }
+    if !definition.filter.is_empty() {
+        needed.push(definition.filter.to_owned());
+    }
+    needed.join(" AND ")
+}
+
 impl<'a, 'r> Lookup<'a, 'r> {
     /// `None` if a row that the index lacks could satisfy the `relations`.
     fn of(base: &'a Table, index: &'a Table, definition: UniqueIndex<'a>, relations: &'r [Relation]) -> Option<Self> {
@@ -133,20 +145,15 @@ impl<'a> Binder<'a> {
     pub(super) fn with_index_advice(&self, table: usize, relations: &[Relation], mut error: Error) -> Error {
         let UsedTable { keyspace, table: base, .. } = self.tables[table];
         for (index, name, definition) in keyspace.unique_indexes_of(base) {
-            let mut needed: Vec<String> = Vec::new();
-            let mut is_meant = false;
-            for (column, _) in definition.columns_in(base) {
-                is_meant |= relations.iter().any(|relation| relation.column.text == column.name);
-                needed.push(format!("{} = ?", cql_value::quote_name(&column.name)));
-            }
-            if !is_meant {
+            let is_restricted = |name: &str| relations.iter().any(|relation| relation.column.text == name);
+            if !definition.columns_in(base).any(|(column, _)| is_restricted(&column.name)) {
                 continue;
             }
-            if !definition.filter.is_empty() {
-                needed.push(definition.filter.to_owned());
-            }
             let advice = if index.build() == Build::Done {
-                format!("; unique index {name} needs exactly WHERE {}, and further tests in IF", needed.join(" AND "))
+                format!(
+                    "; unique index {name} needs exactly WHERE {}, and further tests in IF",
+                    lookup_clause(base, definition)
+                )
             } else {
                 format!("; unique index {name} is not built (see accord.view_builds)")
             };

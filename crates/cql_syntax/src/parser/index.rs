@@ -1,7 +1,7 @@
 //! Parses CREATE INDEX.
 
 use super::Parser;
-use crate::ast::{CreateIndex, CreateUniqueIndex, IndexTarget, Name};
+use crate::ast::{CreateIndex, CreateUniqueIndex, IndexTarget, Name, TableName};
 use crate::lexer::{Kind, Symbol};
 use cql_value::error::Error;
 
@@ -9,12 +9,7 @@ impl Parser<'_> {
     /// Parses the rest of a statement that starts with CREATE, from CUSTOM or INDEX on.
     pub(super) fn create_index(&mut self) -> Result<CreateIndex, Error> {
         let is_custom = self.accept_word("custom")?;
-        self.expect_word("index")?;
-        let if_not_exists = self.if_not_exists()?;
-        let name = if self.is_word("on") { None } else { Some(self.name("an index")?) };
-        self.expect_word("on")?;
-        let table = self.table_name()?;
-        self.expect(Symbol::Open)?;
+        let (if_not_exists, name, table) = self.index_head()?;
         let target = self.index_target()?;
         let column = self.name("a column")?;
         if target.is_some() {
@@ -34,12 +29,7 @@ impl Parser<'_> {
 
     /// Parses the rest of a statement that starts with CREATE UNIQUE.
     pub(super) fn create_unique_index(&mut self) -> Result<CreateUniqueIndex, Error> {
-        self.expect_word("index")?;
-        let if_not_exists = self.if_not_exists()?;
-        let name = if self.is_word("on") { None } else { Some(self.name("an index")?) };
-        self.expect_word("on")?;
-        let table = self.table_name()?;
-        self.expect(Symbol::Open)?;
+        let (if_not_exists, name, table) = self.index_head()?;
         let columns = self.list(Self::unique_column)?;
         self.expect(Symbol::Close)?;
         if self.is_word("using") {
@@ -51,6 +41,17 @@ impl Parser<'_> {
             return Err(Error::invalid(marker.at, "the definition of an index cannot contain bind markers"));
         }
         Ok(CreateUniqueIndex { name, if_not_exists, table, columns, relations, options })
+    }
+
+    /// Parses `INDEX [IF NOT EXISTS] [name] ON table (`.
+    fn index_head(&mut self) -> Result<(bool, Option<Name>, TableName), Error> {
+        self.expect_word("index")?;
+        let if_not_exists = self.if_not_exists()?;
+        let name = if self.is_word("on") { None } else { Some(self.name("an index")?) };
+        self.expect_word("on")?;
+        let table = self.table_name()?;
+        self.expect(Symbol::Open)?;
+        Ok((if_not_exists, name, table))
     }
 
     /// Parses `column` or `lower(column)`.

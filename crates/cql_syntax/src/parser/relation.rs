@@ -26,6 +26,11 @@ impl Parser<'_> {
         if self.is_word("expr") && self.at_call() {
             return Err(self.refused("custom index expressions"));
         }
+        if self.is_word("lower") && self.at_call() {
+            let message = "WHERE cannot apply lower() to a column; write `column = value`, which ignores case if an index \
+                           on lower(column) serves the statement";
+            return Err(Error::syntax(self.token.at, message));
+        }
         if !self.accept(Symbol::Open)? {
             let column = self.name("a column")?;
             let tests = self.column_tests()?;
