@@ -10,6 +10,8 @@ pub(crate) enum Command {
     Server,
     Help,
     HelpRoles,
+    HelpCopy,
+    Copy,
     /// Reconnects as another user. Prompts if there is no password.
     Login {
         user: String,
@@ -58,12 +60,14 @@ pub(crate) fn parse(text: &str) -> Result<Command, String> {
     match (capitals.as_slice(), words.len()) {
         (["HELP" | "EXIT" | "QUIT" | "EXPAND" | "CONSISTENCY" | "SOURCE" | "TRACING" | "DESC" | "DESCRIBE", ..], _) => {
         }
+        (["COPY", ..], _) => return Ok(Command::Copy),
         (["LOGIN", ..], _) => return login(text).ok_or_else(|| "expected LOGIN user ['password']".to_owned()),
         _ => return Ok(Command::Server),
     }
     match capitals.as_slice() {
         ["HELP", "ROLES" | "USERS" | "PERMISSIONS" | "GRANT" | "REVOKE" | "LIST", ..]
         | ["HELP", _, "ROLE" | "USER"] => Ok(Command::HelpRoles),
+        ["HELP", "COPY", ..] => Ok(Command::HelpCopy),
         ["HELP", ..] => Ok(Command::Help),
         ["EXIT" | "QUIT"] => Ok(Command::Exit),
         ["EXPAND"] => Ok(Command::Expand(None)),
@@ -106,7 +110,7 @@ fn login(text: &str) -> Option<Command> {
 }
 
 /// Returns the value of a leading string or quoted name, and the text after it.
-fn unquote(text: &str) -> Option<(String, &str)> {
+pub(crate) fn unquote(text: &str) -> Option<(String, &str)> {
     if let Some(rest) = text.strip_prefix("$$") {
         return rest.split_once("$$").map(|(value, rest)| (value.to_owned(), rest));
     }

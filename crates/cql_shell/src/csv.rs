@@ -30,15 +30,15 @@ fn text_field(text: &str, escape_formulas: bool) -> String {
     if escape_formulas && is_formula(text) { field(Some(&format!("'{text}"))) } else { field(Some(text)) }
 }
 
-fn is_formula(text: &str) -> bool {
+pub(crate) fn is_formula(text: &str) -> bool {
     text.trim_start().starts_with(['=', '+', '-', '@'])
 }
 
-fn line(fields: impl Iterator<Item = String>) -> String {
+pub(crate) fn line(fields: impl Iterator<Item = String>) -> String {
     fields.collect::<Vec<_>>().join(",") + "\n"
 }
 
-fn field(text: Option<&str>) -> String {
+pub(crate) fn field(text: Option<&str>) -> String {
     match text {
         None => String::new(),
         Some(text) if text.is_empty() || text.contains([',', '"', '\n', '\r']) => {

@@ -1,8 +1,8 @@
-//! Decodes a script as UTF-8, or as UTF-16 if it starts with that byte-order mark.
+//! Decodes a script or a CSV file. A byte-order mark overrides the given encoding, which is UTF-8 by default.
 
 use std::io::{self, ErrorKind, Read};
 
-use encoding_rs::{Decoder, DecoderResult, UTF_8};
+use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8};
 
 const CHUNK_BYTES: usize = 64 << 10;
 
@@ -12,11 +12,23 @@ pub(crate) struct TextReader {
     decoder: Decoder,
     bytes_read: usize,
     chars_checked: usize,
+    remedy: &'static str,
 }
 
 impl TextReader {
     pub(crate) fn new(reader: impl Read + Send + 'static) -> Self {
-        Self { reader: Box::new(reader), decoder: UTF_8.new_decoder(), bytes_read: 0, chars_checked: 0 }
+        Self::with_encoding(reader, None, "save the script as UTF-8")
+    }
+
+    /// `remedy` ends the message about malformed input.
+    pub(crate) fn with_encoding(
+        reader: impl Read + Send + 'static,
+        encoding: Option<&'static Encoding>,
+        remedy: &'static str,
+    ) -> Self {
+        let decoder = encoding.unwrap_or(UTF_8).new_decoder();
+        let chars_checked = if encoding.is_some() { 2 } else { 0 };
+        Self { reader: Box::new(reader), decoder, bytes_read: 0, chars_checked, remedy }
     }
 
     /// Returns the next chunk of text. An empty chunk or an error ends the input; do not call again after that.
@@ -41,13 +53,13 @@ impl TextReader {
         self.bytes_read += count;
         if result != DecoderResult::InputEmpty {
             let (encoding, offset) = (self.decoder.encoding().name(), self.bytes_read);
-            return Err(io::Error::other(format!("invalid {encoding} near byte {offset}; save the script as UTF-8")));
+            return Err(io::Error::other(format!("invalid {encoding} near byte {offset}; {}", self.remedy)));
         }
         // UTF-32, and UTF-16 without a byte-order mark, decode with a NUL among the first two characters.
         for c in text.chars().take(2 - self.chars_checked) {
             self.chars_checked += 1;
             if c == '\0' {
-                return Err(io::Error::other("unsupported text encoding; save the script as UTF-8"));
+                return Err(io::Error::other(format!("unsupported text encoding; {}", self.remedy)));
             }
         }
         Ok(text)

@@ -2,13 +2,14 @@
 //!
 //! `encoding` decodes scripts and `splitter` divides text into statements. `shell` runs each one locally (`command`) or
 //! on the server (`link`), in the open `transaction` if there is one.
-//! `table`, `json` and `csv` format the rows.
+//! `table`, `json` and `csv` format the rows. `copy` exports and loads tables.
 
 mod args;
 mod block;
 mod calendar;
 mod caret;
 mod command;
+mod copy;
 mod csv;
 mod editor;
 mod encoding;

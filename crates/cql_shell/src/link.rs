@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use client::{
     Answer, Binds, ClientKey, ConnectOptions, Connection, Credentials, Error, Hardened, HardenedOptions,
-    HardenedStatement, Page, Payload, Proof, RequestOptions, Response, TlsOptions, Version,
+    HardenedStatement, Page, Payload, Proof, RequestOptions, Response, Session, SessionOptions, TlsOptions, Version,
 };
 use client_args::Security;
 
@@ -167,7 +167,22 @@ impl Link {
         Ok(response)
     }
 
-    async fn live(&mut self) -> Result<Connection, Error> {
+    pub(crate) fn hardened(&self) -> Option<&Hardened> {
+        self.hardened.as_ref()
+    }
+
+    /// Connects to all contact points with the same login and key, for requests in parallel.
+    pub(crate) async fn session(&self) -> Result<Session, Error> {
+        // One worker of a node serves each connection.
+        let options =
+            SessionOptions { contacts: self.contacts.clone(), connections_per_node: 4, connect: self.options.clone() };
+        match self.hardened.clone() {
+            Some(hardened) => Session::connect_with_key(options, self.tls.as_ref(), hardened).await,
+            None => Session::connect_with_tls(options, self.tls.as_ref()).await,
+        }
+    }
+
+    pub(crate) async fn live(&mut self) -> Result<Connection, Error> {
         if let Some(connection) = self.connection.as_ref().filter(|connection| connection.is_live()) {
             return Ok(connection.clone());
         }

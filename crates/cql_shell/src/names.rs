@@ -5,7 +5,7 @@ pub(crate) const NAMES_MAX: usize = 10_000;
 /// Maximum number of completion candidates.
 const CANDIDATES_MAX: usize = 200;
 
-const KEYWORDS: [&str; 90] = [
+const KEYWORDS: [&str; 91] = [
     "ALL",
     "ALTER",
     "AND",
@@ -20,6 +20,7 @@ const KEYWORDS: [&str; 90] = [
     "COMMIT",
     "CONSISTENCY",
     "CONTAINS",
+    "COPY",
     "CREATE",
     "DELETE",
     "DESC",

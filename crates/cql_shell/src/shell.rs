@@ -14,7 +14,7 @@ use crate::link::Link;
 use crate::script::{self, Source};
 use crate::splitter::Statement;
 use crate::transaction::Transaction;
-use crate::{csv, failure, footer, json, schema, table};
+use crate::{copy, csv, failure, footer, json, schema, table};
 
 /// Maximum nesting depth of SOURCE.
 const DEPTH_MAX: usize = 8;
@@ -41,6 +41,7 @@ pub(crate) struct Shell {
     is_expanded: bool,
     is_tracing: bool,
     keep_going: bool,
+    is_stdin_free: bool,
     consistency: Consistency,
     depth: usize,
     /// Whether any statement failed so far.
@@ -60,6 +61,7 @@ impl Shell {
             is_expanded: false,
             is_tracing: false,
             keep_going: args.keep_going,
+            is_stdin_free: args.execute.is_some() || args.file.is_some(),
             consistency: Consistency::default(),
             depth: 0,
             has_failed: false,
@@ -77,6 +79,8 @@ impl Shell {
             Command::Server => self.execute(statement, source).await,
             Command::Help => self.print(HELP),
             Command::HelpRoles => self.print(HELP_ROLES),
+            Command::HelpCopy => self.print(copy::HELP),
+            Command::Copy => self.copy(&statement.text).await,
             Command::Login { user, password } => match self.log_in(user, password).await {
                 Ok(()) => Outcome::Done,
                 Err(error) => self.fail(&format!("error: {}\n", clean(&error.to_string()))),
@@ -106,6 +110,9 @@ impl Shell {
     /// Reports a statement interrupted by Ctrl-C and resets the SOURCE depth.
     pub(crate) fn abandon(&mut self, statement: &Statement) -> Outcome {
         self.depth = 0;
+        if command::parse(&statement.text) == Ok(Command::Copy) {
+            return self.fail("Interrupted. The copy is incomplete, and can be repeated.\n");
+        }
         // A transaction writes only in COMMIT, which closes it first.
         if failure::only_reads(&statement.text) || !self.transaction.is_closed() {
             return self.fail("Interrupted.\n");
@@ -218,6 +225,20 @@ impl Shell {
         if self.link.has_verified { format!("{text}{}, verified\n", line.trim_end()) } else { text + &line }
     }
 
+    async fn copy(&mut self, text: &str) -> Outcome {
+        let context = copy::Context {
+            link: &mut self.link,
+            transaction: &mut self.transaction,
+            consistency: self.consistency,
+            escape_formulas: self.escape_formulas,
+            is_stdin_free: self.is_stdin_free,
+        };
+        match Box::pin(copy::run(text, context)).await {
+            Ok(()) => Outcome::Done,
+            Err(reason) => self.fail(&format!("error: {}\n", clean(&reason))),
+        }
+    }
+
     async fn source(&mut self, file: &str) -> Outcome {
         if self.depth == DEPTH_MAX {
             return self.fail(&format!("error: SOURCE can be nested at most {DEPTH_MAX} files deep\n"));
@@ -284,6 +305,7 @@ End a statement with ;, BEGIN TRANSACTION with COMMIT TRANSACTION and a batch wi
   CONSISTENCY [level]               show or set the consistency level
   EXPAND [ON|OFF]                   print each column on its own line
   TRACING [ON|OFF]                  print the id, phases and dependencies of each transaction
+  COPY table TO|FROM 'file';        export or load CSV; HELP COPY shows the options
   SOURCE 'file'                     run the statements in a file
   EXIT, QUIT                        exit (also Ctrl-D); Ctrl-C discards the current input
 ";

@@ -40,7 +40,7 @@ pub use quote::{quote_name, quote_text};
 pub use scalar::{ScalarText, from_text};
 pub use similarity::{Similarity, is_finite_vector};
 pub use text::{put_json_object, put_string};
-pub use vector::DIMENSION_MAX;
+pub use vector::{DIMENSION_MAX, items as vector_items};
 
 use crate::encoding::Reader;
 use serde::{Deserialize, Serialize};

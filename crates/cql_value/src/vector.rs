@@ -19,7 +19,7 @@ fn width(ty: &Type) -> Option<usize> {
 }
 
 /// The elements of a vector; `None` if it does not have exactly `dimension` of them.
-pub(super) fn items<'v>(of: &Type, dimension: u16, bytes: &'v [u8]) -> Option<Vec<&'v [u8]>> {
+pub fn items<'v>(of: &Type, dimension: u16, bytes: &'v [u8]) -> Option<Vec<&'v [u8]>> {
     let (mut from, width) = (Reader(bytes), width(of));
     let item = |_| {
         let length = width.or_else(|| vint::take(&mut from)?.try_into().ok())?;

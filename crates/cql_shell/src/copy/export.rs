@@ -1,0 +1,157 @@
+//! COPY TO: pages through a table, and writes its rows.
+
+use std::fs::{self, File, Permissions};
+use std::io::{self, Write};
+use std::os::unix::fs::PermissionsExt;
+use std::path::PathBuf;
+
+use client::{Error, Page, RequestOptions, Response};
+use cql_schema::ColumnKind;
+use cql_value::Type;
+use encoding_rs::UTF_8;
+use tempfile::NamedTempFile;
+
+use super::dialect::{Dialect, Escaping};
+use super::input::expand_home;
+use super::options::Options;
+use super::progress::{Progress, say};
+use super::retry::Retries;
+use super::statement::CopyStatement;
+use super::target::{Column, Target, names};
+use super::{Context, format};
+
+pub(super) async fn run(
+    mut context: Context<'_>,
+    statement: &CopyStatement,
+    target: &Target,
+    options: &Options,
+) -> Result<(), String> {
+    let listed: Vec<&Column> = statement.columns.iter().map(|name| target.column(name)).collect::<Result<_, _>>()?;
+    let columns = if listed.is_empty() { target.columns.iter().collect() } else { listed };
+    // An open transaction decides itself which moment its statements see.
+    let takes_snapshot = target.has_snapshots && context.transaction.is_closed();
+    let query = query(target, &columns, options) + if takes_snapshot { " USING SNAPSHOT" } else { "" };
+    let unwritable = |error: io::Error| format!("{}: {error}", statement.file.as_deref().unwrap_or("stdout"));
+    let mut output = Output::open(statement.file.as_deref()).map_err(unwritable)?;
+    let mut text = String::from(if options.writes_bom { "\u{feff}" } else { "" });
+    if options.header == Some(true) {
+        put_line(&mut text, columns.iter().map(|column| (&Type::Text, Some(column.name.as_bytes()))), options)?;
+    }
+    let mut progress = Progress::new("exported", options.report_interval);
+    let mut state = None::<Vec<u8>>;
+    loop {
+        let response = fetch(&mut context, &query, state.as_deref(), options).await;
+        let response = response.map_err(|error| format!("the export failed after {} rows: {error}", progress.rows))?;
+        let rows = response.rows().ok_or("the node answered without rows")?;
+        for row in rows.iter() {
+            put_line(&mut text, columns.iter().enumerate().map(|(at, column)| (&column.ty, row.bytes(at))), options)?;
+        }
+        let (bytes, encoding, is_lossy) = options.encoding.unwrap_or(UTF_8).encode(&text);
+        if is_lossy {
+            return Err(format!("the table has characters that {} lacks; leave ENCODING out", encoding.name()));
+        }
+        output.write(&bytes).map_err(unwritable)?;
+        text.clear();
+        progress.add(rows.len());
+        state = rows.paging_state().map(<[u8]>::to_vec);
+        if state.is_none() {
+            break;
+        }
+    }
+    output.finish().map_err(unwritable)?;
+    let caveat = if target.has_snapshots { "" } else { "; the table is not transactional, so this is no snapshot" };
+    say(&(progress.summary() + caveat));
+    Ok(())
+}
+
+fn query(target: &Target, columns: &[&Column], options: &Options) -> String {
+    let mut query = format!("SELECT {} FROM {}", names(columns.iter().copied()), target.name);
+    let key = names(target.columns.iter().filter(|column| column.kind == ColumnKind::PartitionKey));
+    let mut keyword = "WHERE";
+    for (operator, bound) in [(">", options.begin_token), ("<=", options.end_token)] {
+        if let Some(token) = bound {
+            query += &format!(" {keyword} token({key}) {operator} {token}");
+            keyword = "AND";
+        }
+    }
+    query
+}
+
+async fn fetch(
+    context: &mut Context<'_>,
+    query: &str,
+    state: Option<&[u8]>,
+    options: &Options,
+) -> Result<Response, Error> {
+    let request =
+        RequestOptions { consistency: context.consistency, timeout: options.timeout, ..RequestOptions::default() };
+    let page = Page { size: Some(options.page_rows), state };
+    let mut retries = Retries::new(options.attempts_max);
+    loop {
+        match context.transaction.run(context.link, query, request.clone(), page).await {
+            Ok(response) => return Ok(response),
+            Err(error) => retries.pause_after(error).await?,
+        }
+    }
+}
+
+fn put_line<'a>(
+    out: &mut String,
+    cells: impl Iterator<Item = (&'a Type, Option<&'a [u8]>)>,
+    options: &Options,
+) -> Result<(), String> {
+    let escape = options.escape.unwrap_or(b'\\');
+    let escaping = if escape == options.quote { Escaping::Doubled } else { Escaping::Everywhere(escape) };
+    let dialect =
+        Dialect { delimiter: options.delimiter.unwrap_or(b','), quote: options.quote, escaping, trims: false };
+    for (position, (ty, value)) in cells.enumerate() {
+        if position > 0 {
+            out.push(char::from(dialect.delimiter));
+        }
+        match value {
+            Some(value) => dialect.write(out, &format::field(ty, value, options)?, &options.null),
+            None => out.push_str(&options.null),
+        }
+    }
+    out.push('\n');
+    Ok(())
+}
+
+enum Output {
+    /// Standard output, a pipe, a device or the target of a link.
+    Stream(Box<dyn Write>),
+    /// The file gets its name only when it is complete, so a failed export keeps an earlier one.
+    Staged(NamedTempFile, PathBuf),
+}
+
+impl Output {
+    fn open(name: Option<&str>) -> io::Result<Self> {
+        let Some(path) = name.map(expand_home) else { return Ok(Self::Stream(Box::new(io::stdout()))) };
+        let permissions = match fs::symlink_metadata(&path) {
+            Ok(existing) if existing.is_file() => existing.permissions(),
+            Ok(_) => return Ok(Self::Stream(Box::new(File::create(path)?))),
+            Err(_) => Permissions::from_mode(0o666),
+        };
+        let staged =
+            tempfile::Builder::new().prefix(".copy-").permissions(permissions).tempfile_in(path.with_file_name("."))?;
+        Ok(Self::Staged(staged, path))
+    }
+
+    fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        match self {
+            Self::Stream(stream) => stream.write_all(bytes),
+            Self::Staged(file, _) => file.write_all(bytes),
+        }
+    }
+
+    fn finish(self) -> io::Result<()> {
+        match self {
+            Self::Stream(mut stream) => stream.flush(),
+            Self::Staged(file, path) => {
+                file.as_file().sync_all()?;
+                file.persist(path)?;
+                Ok(())
+            }
+        }
+    }
+}

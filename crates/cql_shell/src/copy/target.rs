@@ -1,0 +1,125 @@
+//! The table that a COPY reads or writes.
+
+use std::sync::Arc;
+
+use client::{ColumnType, Error, RequestOptions, Rows};
+use cql_schema::ColumnKind;
+use cql_value::{Type, UserType, quote_name, quote_text};
+
+use super::statement::CopyStatement;
+use crate::link::Link;
+
+#[derive(Clone)]
+pub(super) struct Column {
+    pub(super) name: String,
+    pub(super) ty: Type,
+    pub(super) kind: ColumnKind,
+}
+
+impl Column {
+    pub(super) fn is_key(&self) -> bool {
+        matches!(self.kind, ColumnKind::PartitionKey | ColumnKind::Clustering)
+    }
+
+    /// Whether all rows of a partition share its value.
+    pub(super) fn is_of_partition(&self) -> bool {
+        matches!(self.kind, ColumnKind::PartitionKey | ColumnKind::Static)
+    }
+}
+
+/// The names as CQL, separated by commas.
+pub(super) fn names<'a>(columns: impl IntoIterator<Item = &'a Column>) -> String {
+    columns.into_iter().map(|column| quote_name(&column.name)).collect::<Vec<_>>().join(", ")
+}
+
+pub(super) struct Target {
+    /// `keyspace.table` as CQL.
+    pub(super) name: String,
+    /// In cqlsh's order: the primary key, and then the others by name.
+    pub(super) columns: Vec<Column>,
+    /// Whether it is a transactional table or a view.
+    pub(super) has_snapshots: bool,
+}
+
+impl Target {
+    pub(super) async fn find(link: &mut Link, statement: &CopyStatement) -> Result<Self, String> {
+        let keyspace = statement.keyspace.as_deref().or(link.keyspace()).map(str::to_owned);
+        let keyspace = keyspace.ok_or("no keyspace is selected; write COPY keyspace.table, or run USE")?;
+        let mut target = Self::describe(link, &keyspace, &statement.table).await.map_err(|error| error.to_string())?;
+        target.columns.sort_by_key(|column| match column.is_key() {
+            true => (column.kind, String::new()),
+            false => (ColumnKind::Regular, column.name.clone()),
+        });
+        Ok(target)
+    }
+
+    async fn describe(link: &mut Link, keyspace: &str, table: &str) -> Result<Self, Error> {
+        let name = format!("{}.{}", quote_name(keyspace), quote_name(table));
+        let select = format!("SELECT * FROM {name}");
+        // A node's description of a hardened table is not signed.
+        if let Some(hardened) = link.hardened()
+            && hardened.prepare(&select, None).await?.is_some()
+            && let Some(signed) = hardened.policy().definitions().table(keyspace, table)
+        {
+            let columns = signed.columns.iter();
+            let columns =
+                columns.map(|column| Column { name: column.name.clone(), ty: column.ty.clone(), kind: column.kind });
+            return Ok(Self { name, columns: columns.collect(), has_snapshots: false });
+        }
+        let prepared = link.live().await?.prepare(&select).await?;
+        let filter = format!("WHERE keyspace_name = {} AND table_name = {}", quote_text(keyspace), quote_text(table));
+        let kinds = pairs(link, &format!("SELECT column_name, kind FROM system_schema.columns {filter}")).await?;
+        let mut columns = Vec::new();
+        for column in prepared.columns.iter() {
+            let kind = match kinds.iter().find(|(name, _)| *name == column.name).map(|(_, kind)| kind.as_str()) {
+                Some("partition_key") => ColumnKind::PartitionKey,
+                Some("clustering") => ColumnKind::Clustering,
+                Some("static") => ColumnKind::Static,
+                _ => ColumnKind::Regular,
+            };
+            let ty =
+                value_type(&column.kind).ok_or(Error::Unexpected { wanted: "a CQL type", got: "a custom type" })?;
+            columns.push(Column { name: column.name.clone(), ty, kind });
+        }
+        let modes = format!("SELECT table_name, transactional_mode FROM system_schema.tables {filter}");
+        let has_snapshots = match pairs(link, &modes).await?.first() {
+            Some((_, mode)) => mode == "full" || columns.iter().any(|column| column.ty == Type::Counter),
+            // It is a view, or a virtual table, whose columns are listed elsewhere.
+            None => !kinds.is_empty(),
+        };
+        Ok(Self { name, columns, has_snapshots })
+    }
+
+    pub(super) fn column(&self, name: &str) -> Result<&Column, String> {
+        self.columns
+            .iter()
+            .find(|column| column.name == name)
+            .ok_or_else(|| format!("{} has no column {}; it has {}", self.name, quote_name(name), names(&self.columns)))
+    }
+}
+
+/// Runs a query for two columns of text.
+async fn pairs(link: &mut Link, query: &str) -> Result<Vec<(String, String)>, Error> {
+    let response = link.query(query, &RequestOptions::default()).await?;
+    let mut found = Vec::new();
+    for row in response.rows().into_iter().flat_map(Rows::iter) {
+        found.push((row.text(0)?.unwrap_or_default().to_owned(), row.text(1)?.unwrap_or_default().to_owned()));
+    }
+    Ok(found)
+}
+
+fn value_type(kind: &ColumnType) -> Option<Type> {
+    Some(match kind {
+        ColumnType::List(of) => Type::List(Box::new(value_type(of)?)),
+        ColumnType::Set(of) => Type::Set(Box::new(value_type(of)?)),
+        ColumnType::Map(key, value) => Type::Map(Box::new((value_type(key)?, value_type(value)?))),
+        ColumnType::Tuple(of) => Type::Tuple(of.iter().map(value_type).collect::<Option<_>>()?),
+        ColumnType::Udt(keyspace, name, fields) => {
+            let fields = fields.iter().map(|(name, kind)| Some((name.clone(), value_type(kind)?)));
+            let fields = fields.collect::<Option<_>>()?;
+            Type::User(Arc::new(UserType { keyspace: keyspace.clone(), name: name.clone(), fields }))
+        }
+        ColumnType::Custom(class) => Type::from_class_name(class)?,
+        scalar => Type::named(&scalar.to_string())?,
+    })
+}

@@ -1,0 +1,161 @@
+//! Converts the text of a field to a value. Text that could mean two values is refused, with the option that decides.
+
+use std::borrow::Cow;
+
+use base64::Engine;
+use client::Value;
+use cql_value::{ScalarText, Type, from_text};
+use jiff::fmt::strtime;
+use jiff::tz::Offset;
+
+use super::format::{ZERO_BYTES, needs_apostrophe};
+use super::nested;
+use super::options::{MILLISECONDS, Options};
+
+/// Converts a whole field, which is without its quotes and escapes.
+pub(super) fn field(ty: &Type, text: &str, is_quoted: bool, options: &Options) -> Result<Value, String> {
+    let ty = ty.unfrozen();
+    if !is_quoted && text == options.null {
+        return Ok(None);
+    }
+    if matches!(ty, Type::Text | Type::Ascii) {
+        let unescaped = text.strip_prefix('\'').filter(|rest| options.escapes_formulas && needs_apostrophe(rest));
+        return scalar(ty, unescaped.unwrap_or(text), options).map(Some);
+    }
+    let text = text.trim();
+    if text.is_empty() {
+        return Ok((is_quoted && *ty == Type::Blob).then(Vec::new));
+    }
+    let value = if cql_value::is_number(ty) {
+        without_separators(text, options).and_then(|digits| scalar(ty, &digits, options))
+    } else if nested::is_nested(ty) {
+        nested::parse(ty, text, options)
+    } else {
+        scalar(ty, text, options)
+    };
+    match value {
+        // Some programs put every field in quotes, also the marker for null.
+        Err(_) if text == options.null => Ok(None),
+        value => value.map(Some),
+    }
+}
+
+pub(super) fn scalar(ty: &Type, text: &str, options: &Options) -> Result<Vec<u8>, String> {
+    let value = match ty {
+        Type::Text => Ok(text.as_bytes().to_vec()),
+        _ if text == ZERO_BYTES && ty.may_be_empty() => Ok(Vec::new()),
+        Type::Ascii | Type::Inet => literal(ty, ScalarText::Text(text), ""),
+        Type::Boolean => boolean(text, options),
+        Type::Blob => blob(text, options),
+        Type::Uuid | Type::TimeUuid | Type::SignedTimeUuid => literal(ty, ScalarText::Uuid(text), ""),
+        Type::Duration => literal(ty, ScalarText::Duration(text), "; write it as 1h30m or PT1H30M"),
+        Type::Time if text.contains(':') => literal(ty, ScalarText::Text(text), TIME_FORM),
+        Type::Time => Err(TIME_FORM),
+        Type::Date | Type::Timestamp => moment(ty, text, options),
+        _ => number(ty, text),
+    };
+    value.map_err(|remedy| format!("'{text:.60}' is not a valid {}{remedy}", ty.cql_name()))
+}
+
+const TIME_FORM: &str = "; write it as 13:30:00";
+
+/// A serialized value, or the end of the error message.
+type Parsed = Result<Vec<u8>, &'static str>;
+
+fn literal(ty: &Type, text: ScalarText<'_>, remedy: &'static str) -> Parsed {
+    from_text(ty, text).map_err(|_| remedy)
+}
+
+fn boolean(text: &str, options: &Options) -> Parsed {
+    let given = options.booleans.iter().map(|(yes, no)| (yes.as_str(), no.as_str()));
+    let mut pairs = given.chain([("true", "false"), ("1", "0"), ("yes", "no"), ("t", "f"), ("y", "n")]);
+    let pair = pairs.find(|(yes, no)| text.eq_ignore_ascii_case(yes) || text.eq_ignore_ascii_case(no));
+    let (yes, _) = pair.ok_or("; name the words for true and false, as in BOOLSTYLE = 'on,off'")?;
+    Ok(vec![u8::from(text.eq_ignore_ascii_case(yes))])
+}
+
+/// cqlsh writes `0x` and hexadecimal digits, and dsbulk writes Base64.
+fn blob(text: &str, options: &Options) -> Parsed {
+    let marked = text.strip_prefix("0x").or_else(|| text.strip_prefix("0X"));
+    let is_hex = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let bytes = match (options.is_base64, marked) {
+        (Some(false), _) | (None, Some(_)) => hex::decode(marked.unwrap_or(text)).ok(),
+        (None, None) if is_hex(text) => None,
+        _ => base64::engine::general_purpose::STANDARD.decode(text).ok(),
+    };
+    bytes.ok_or("; write it as 0xcafe, or set BLOBFORMAT = 'hex' or 'base64'")
+}
+
+fn number(ty: &Type, text: &str) -> Parsed {
+    let has_digit = |text: &str| text.bytes().any(|byte| byte.is_ascii_digit());
+    let digits = match text.split_once('.') {
+        _ if matches!(ty, Type::Float | Type::Double | Type::Decimal) => text,
+        // Spreadsheets write 12 as 12.0 or 12.00, but 12.000 may be twelve thousand.
+        Some((whole, "0" | "00")) => whole,
+        _ => text,
+    };
+    let Ok(bytes) = from_text(ty, ScalarText::Integer(digits)) else {
+        return Err(match text.trim_start_matches(['-', '+']) {
+            _ if !has_digit(text) => "; if it marks a missing value, set NULL to it",
+            rest if rest.bytes().all(|byte| byte.is_ascii_digit()) => ": it is out of range",
+            rest if rest.contains(char::is_alphabetic) => "",
+            _ => "; if it has separators, set DECIMALSEP and THOUSANDSSEP",
+        });
+    };
+    let is_infinite = match ty {
+        Type::Float => digits.parse().is_ok_and(f32::is_infinite),
+        Type::Double => digits.parse().is_ok_and(f64::is_infinite),
+        _ => false,
+    };
+    if is_infinite && has_digit(text) { Err(": it is out of range") } else { Ok(bytes) }
+}
+
+/// Rewrites a number with DECIMALSEP and THOUSANDSSEP as in CQL.
+fn without_separators<'a>(text: &'a str, options: &Options) -> Result<Cow<'a, str>, String> {
+    if options.decimal_separator == '.' && options.thousands_separator.is_none() {
+        return Ok(Cow::Borrowed(text));
+    }
+    let (whole, fraction) = text.split_at(text.find(options.decimal_separator).unwrap_or(text.len()));
+    // Spreadsheets group digits with several kinds of no-break space.
+    let is_separator =
+        |c: char| options.thousands_separator.is_some_and(|given| c == given || given == ' ' && c.is_whitespace());
+    let digits = whole.replace(is_separator, "");
+    if digits.contains('.') || whole.rsplit_once(is_separator).is_some_and(|(_, group)| group.len() != 3) {
+        return Err(format!("the separators of '{text:.60}' do not match DECIMALSEP and THOUSANDSSEP"));
+    }
+    Ok(Cow::Owned(digits + &fraction.replace(options.decimal_separator, ".")))
+}
+
+/// A date or a timestamp.
+fn moment(ty: &Type, text: &str, options: &Options) -> Parsed {
+    const FORM: &str = "; write it as 2024-12-31, or give its form, as in DATETIMEFORMAT = '%d/%m/%Y %H:%M'";
+    let format = options.datetime_format.as_deref();
+    if let Some(iso) = format.and_then(|format| to_iso(ty, text, format)) {
+        return literal(ty, ScalarText::Text(&iso), FORM);
+    }
+    let unsigned = text.trim_start_matches(['-', '+']);
+    match unsigned.find(|c: char| !c.is_ascii_digit()) {
+        // Thirteen digits are the milliseconds of the years 2001 to 2286, and implausible as anything else.
+        None if *ty == Type::Timestamp && (unsigned.len() == 13 || format == Some(MILLISECONDS)) => {
+            literal(ty, ScalarText::Integer(text), "")
+        }
+        None => Err(": the number may be a spreadsheet's serial number; format the cells as 2024-12-31, or set \
+                     DATETIMEFORMAT to '%Y%m%d', '%s' or 'milliseconds'"),
+        Some(4..) => literal(ty, ScalarText::Text(text), FORM),
+        // Any part of 04-03-24 could be the year.
+        Some(_) => Err(FORM),
+    }
+}
+
+/// Rewrites a time in the user's format. It may lack the format's time of day, and is in UTC unless it has an offset.
+fn to_iso(ty: &Type, text: &str, format: &str) -> Option<String> {
+    let day_format = format.find("%H").or_else(|| format.find("%I")).map_or(format, |at| format[..at].trim_end());
+    let parsed = strtime::parse(format, text).or_else(|_| strtime::parse(day_format, text)).ok()?;
+    let civil =
+        parsed.to_timestamp().map(|instant| Offset::UTC.to_datetime(instant)).or_else(|_| parsed.to_datetime()).ok()?;
+    // %Y also takes the two digits of 31/12/24.
+    if civil.year() < 100 && !text.contains(&format!("{:04}", civil.year())) {
+        return None;
+    }
+    Some(if *ty == Type::Date { parsed.to_date().unwrap_or(civil.date()).to_string() } else { civil.to_string() })
+}
