@@ -24,11 +24,20 @@ impl Ring {
         Self(owners)
     }
 
-    /// Returns the slot of the partition's primary replica; `None` if the ring is empty.
-    pub(crate) fn owner(&self, partition: &[u8]) -> Option<usize> {
+    /// Returns the slot of the partition's `nth` replica under SimpleStrategy, counting from zero.
+    pub(crate) fn replica(&self, partition: &[u8], nth: usize) -> Option<usize> {
         let token = murmur3(partition);
-        let index = self.0.partition_point(|(end, _)| *end < token);
-        self.0.get(index).or(self.0.first()).map(|(_, slot)| *slot)
+        let (before, from) = self.0.split_at(self.0.partition_point(|(end, _)| *end < token));
+        let mut passed = Vec::new();
+        for (_, slot) in from.iter().chain(before) {
+            if !passed.contains(slot) {
+                if passed.len() == nth {
+                    return Some(*slot);
+                }
+                passed.push(*slot);
+            }
+        }
+        None
     }
 }
 
@@ -70,11 +79,18 @@ mod tests {
     fn first_token_at_or_after_a_key_owns_it() {
         let token = murmur3(&7i64.to_be_bytes());
         let owner =
-            |tokens: [i64; 2]| Ring::new([(0, vec![tokens[0]]), (1, vec![tokens[1]])]).owner(&7i64.to_be_bytes());
+            |tokens: [i64; 2]| Ring::new([(0, vec![tokens[0]]), (1, vec![tokens[1]])]).replica(&7i64.to_be_bytes(), 0);
         assert_eq!(owner([token, token + 1]), Some(0));
         assert_eq!(owner([token - 1, token + 1]), Some(1));
         assert_eq!(owner([token - 1, token - 2]), Some(1), "the ring must wrap around");
-        assert_eq!(Ring::default().owner(b"key"), None);
+        assert_eq!(Ring::default().replica(b"key", 0), None);
+    }
+
+    #[test]
+    fn further_replicas_are_the_next_different_nodes() {
+        let token = murmur3(b"key");
+        let ring = Ring::new([(0, vec![token - 1]), (1, vec![token, token + 1]), (2, vec![token + 2])]);
+        assert_eq!([0, 1, 2, 3].map(|nth| ring.replica(b"key", nth)), [Some(1), Some(2), Some(0), None]);
     }
 
     #[test]

@@ -47,6 +47,8 @@ impl SessionOptions {
 #[derive(Clone, Debug)]
 pub struct Session {
     inner: Arc<Inner>,
+    /// How many of a key's replicas take turns as its coordinator.
+    coordinators: usize,
 }
 
 #[derive(Debug)]
@@ -128,7 +130,14 @@ impl Session {
         let ring = Ring::new(tokens.into_iter().enumerate().filter(|_| is_complete));
         let (next, statements) = (AtomicUsize::new(0), Mutex::default());
         let inner = Inner { slots, contact_count, ring, next, statements, hardened };
-        Ok(Self { inner: Arc::new(inner) })
+        Ok(Self { inner: Arc::new(inner), coordinators: 1 })
+    }
+
+    /// Sends the requests for a key to its first `replicas` nodes on the ring in turns, instead of always to the first.
+    /// Transactions on one key then conflict more often, because they meet in no coordinator's queue.
+    #[must_use]
+    pub fn with_any_replica(self, replicas: usize) -> Self {
+        Self { coordinators: replicas.max(1), ..self }
     }
 
     /// Runs a statement, with values for its `?` markers.
@@ -257,13 +266,14 @@ impl Session {
         self.connection_at(None)
     }
 
-    /// Returns the slot of the key's primary replica. `None` if there is only one node, the key is not bound, or the
+    /// Returns the slot of a replica of the key. `None` if there is only one node, the key is not bound, or the
     /// replica timed out recently.
     fn owner(&self, statement: &Statement, values: &[Value]) -> Option<usize> {
         if self.inner.contact_count < 2 {
             return None;
         }
-        let owner = self.inner.ring.owner(&partition(&statement.current().partition_key, values)?);
+        let nth = self.inner.next.load(Ordering::Relaxed) % self.coordinators;
+        let owner = self.inner.ring.replica(&partition(&statement.current().partition_key, values)?, nth);
         owner.filter(|owner| !self.inner.slots[*owner].is_suspect())
     }
 

@@ -26,6 +26,9 @@ pub struct ClusterArgs {
     /// Replication factor: `init` creates the keyspace with it, and `run` records it in the report.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..))]
     pub rf: u8,
+    /// Send each request to any of its key's --rf replicas, as the Java driver does, and not always to the first.
+    #[arg(long)]
+    pub any_replica: bool,
     /// Version of the native protocol.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u8).range(4..=5))]
     pub protocol: u8,
@@ -67,9 +70,10 @@ impl ClusterArgs {
             let hardened = Hardened::connect(&options.contacts, key, settings).await.map_err(Error::Connect)?;
             return Session::connect_with_key(options, tls.as_ref(), hardened).await.map_err(Error::Connect);
         }
-        Session::connect_with_tls(options, tls.as_ref()).await.map_err(|error| match error {
+        let session = Session::connect_with_tls(options, tls.as_ref()).await.map_err(|error| match error {
             client::Error::Auth { .. } => Error::Login(error),
             _ => Error::Connect(error),
-        })
+        })?;
+        Ok(if self.any_replica { session.with_any_replica(self.rf.into()) } else { session })
     }
 }
