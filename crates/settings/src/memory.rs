@@ -18,12 +18,15 @@ pub fn parse_memory(text: &str) -> Result<u64, String> {
 }
 
 impl Config {
-    /// Fixes the memory of `node`, and lowers each bound that has its default to its share of that memory. `available`
+    /// Fixes the memory of `node`, and sets each bound that has its default to its share of that memory. `available`
     /// is the memory of the host, if it is known.
     pub fn fit_memory(&mut self, node: NodeId, available: Option<u64>) {
         let own_part = available.map(|bytes| (bytes / self.nodes_on_host(node) as u64 / MIB * MIB).max(MEMORY_MIN));
         self.node.memory_max = self.node.memory_max.or(own_part);
-        let Some(limit) = self.node.memory_max.filter(|limit| *limit < DEFAULTS_NEED) else { return };
+        let Some(limit) = self.node.memory_max else { return };
+        if limit >= DEFAULTS_NEED {
+            return self.grow_caches(limit);
+        }
         let fit = |setting: &mut u64, default: u64, least: u64| {
             if *setting == default {
                 let share = default / MIB * limit / DEFAULTS_NEED * MIB;
@@ -40,6 +43,17 @@ impl Config {
         let one_client = self.limits.result_max.saturating_mul(2).saturating_add(port.output_pause);
         fit(&mut port.output_max, defaults.client_port.output_max, one_client);
         fit(&mut port.output_total_max, defaults.client_port.output_total_max, port.output_max);
+    }
+
+    /// Longer queues would only add delay, so only the caches grow. An operator who has sized one of them has counted on
+    /// the default of the other.
+    fn grow_caches(&mut self, limit: u64) {
+        let defaults = Self::default();
+        if self.rows.memory_max == defaults.rows.memory_max && self.quorum.memory_max == defaults.quorum.memory_max {
+            for cache in [&mut self.rows.memory_max, &mut self.quorum.memory_max] {
+                *cache = limit / (DEFAULTS_NEED / *cache) / MIB * MIB;
+            }
+        }
     }
 
     /// `[node] memory_max` in bytes, or the memory for which the defaults are chosen if the node's is unknown.
@@ -98,10 +112,16 @@ mod tests {
     }
 
     #[test]
-    fn a_large_or_unknown_memory_keeps_the_defaults() {
-        for available in [None, Some(u64::MAX)] {
-            assert_eq!(fitted("", available).memory_shares(), Config::default().memory_shares());
-        }
+    fn an_unknown_memory_keeps_the_defaults() {
+        assert_eq!(fitted("", None).memory_shares(), Config::default().memory_shares());
+    }
+
+    #[test]
+    fn a_large_memory_grows_the_caches_unless_one_is_configured() {
+        let caches = |config: Config| [config.rows.memory_max / GIB, config.quorum.memory_max / GIB];
+        assert_eq!(caches(fitted("", Some(3 * 64 * GIB))), [16, 8]);
+        assert_eq!(caches(fitted("[rows]\nmemory_max = \"48GiB\"", Some(3 * 64 * GIB))), [48, 1]);
+        assert_eq!(fitted("", Some(u64::MAX)).client_port, Config::default().client_port);
     }
 
     #[test]
