@@ -9,8 +9,8 @@
 //! shares among many.
 //!
 //! `-- slices` times 400 equal batches and compares the median with the fastest, which reveals a shared CPU core.
-//! `-- once transfer 8 [BATCH]` runs one case, with BATCH transactions arriving together. `-- prepare` with the same
-//! arguments stops before the measurement. `benches/guard.py` takes the difference of their instructions.
+//! `-- once transfer 8 [BATCH [NODES]]` runs one case, with BATCH transactions arriving together. `-- prepare` with the
+//! same arguments stops before the measurement. `benches/guard.py` takes the difference of their instructions.
 
 mod machines;
 
@@ -55,6 +55,16 @@ unsafe impl GlobalAlloc for Counting {
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
 
+/// Disjoint sets of three nodes, as a new cluster of that size has them.
+fn copysets(node_count: usize) -> Arc<Topology> {
+    let first_nodes = Vec::from_iter((1..).step_by(3).map(NodeId).zip(Topology::even_tokens(node_count / 3)));
+    let shards = Range::arcs(3, &first_nodes).map(|(range, index)| {
+        let NodeId(first) = first_nodes[index].0;
+        Shard::new(range, Replicas::of((first..first + 3).map(NodeId).collect()))
+    });
+    Arc::new(Topology::of_shards(Epoch(1), shards.collect()).expect("the shards are disjoint"))
+}
+
 /// Nodes connected by in-memory queues. Each delivery advances time by one microsecond.
 struct Cluster {
     nodes: Vec<Node>,
@@ -76,7 +86,8 @@ struct Cluster {
 
 impl Cluster {
     fn new(node_count: usize) -> Self {
-        let topology = ring(node_count);
+        let topology =
+            if node_count > 3 && node_count.is_multiple_of(3) { copysets(node_count) } else { ring(node_count) };
         let node = |id| Node::new(CoordinatorConfig::new(NodeId(id), Arc::clone(&topology)), Micros(0));
         let nodes = (1..=node_count as u32).map(node).collect();
         Self {
@@ -335,12 +346,13 @@ fn main() {
     if arguments.get(1).is_some_and(|mode| mode == "slices") {
         return time_slices(&schema);
     }
-    if let [_, mode, name, depth, batch @ ..] = &arguments[..]
+    if let [_, mode, name, depth, more @ ..] = &arguments[..]
         && (mode == "once" || mode == "prepare")
     {
         let depth = depth.parse().expect("entries per key");
-        let batch = batch.first().map_or(1, |batch| batch.parse().expect("transactions that arrive together"));
-        let case = Case { is_payment: name == "payment", node_count: 3, depth, count: 1000, batch };
+        let batch = more.first().map_or(1, |batch| batch.parse().expect("transactions that arrive together"));
+        let node_count = more.get(1).map_or(3, |count| count.parse().expect("the number of nodes"));
+        let case = Case { is_payment: name == "payment", node_count, depth, count: 1000, batch };
         let (mut cluster, txns) = prepared_cluster(&schema, case);
         if mode == "once" {
             time(&mut cluster, &txns, case);

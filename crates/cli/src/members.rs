@@ -63,8 +63,8 @@ pub(crate) enum Action {
     Add {
         #[arg(value_name = "ID", required = true)]
         ids: Vec<u32>,
-        /// The number of tokens that each starts with.
-        #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=i64::from(cluster::TOKENS_MAX)))]
+        /// The number of tokens that each starts with. With the default, six or more nodes form copysets instead.
+        #[arg(long, value_name = "N", default_value_t = cluster::TOKENS_DEFAULT, value_parser = clap::value_parser!(u16).range(1..=i64::from(cluster::TOKENS_MAX)))]
         tokens: u16,
         #[command(flatten)]
         wait: Wait,

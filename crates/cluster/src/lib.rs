@@ -8,6 +8,7 @@
 pub mod admission;
 mod agent;
 mod change;
+mod copysets;
 pub mod detector;
 mod gate;
 pub mod identity;
@@ -26,10 +27,11 @@ mod tokens;
 
 pub use agent::{Agent, AwaitedDrops, Config, Effect, Input, Job, Local, Outdated, Progress, Stored};
 pub use change::Change;
+pub use copysets::Copysets;
 pub use gate::Gate;
 pub use listing::{Listing, NodeRow, Request};
 pub use message::{Message, PREFIX, Pressure, Rejoin, Status};
-pub use metadata::{Cluster, MEMBERS_MAX, Member, Metadata, Move, Site, State, TOKENS_MAX};
+pub use metadata::{Cluster, MEMBERS_MAX, Member, Metadata, Move, Site, State, TOKENS_DEFAULT, TOKENS_MAX};
 pub use pressure::{JournalSpace, JournalUsage};
 pub use rebuild::{Doubt, Loss, NodeRebuild};
 pub use register::{METADATA_TABLE, Proposal, Register, WithMetadata};

@@ -14,6 +14,9 @@ pub const MEMBERS_MAX: usize = 64;
 /// The most tokens that a node starts with.
 pub const TOKENS_MAX: u16 = 32;
 
+/// The tokens that a joining node starts with, unless the operator chooses a number or the cluster forms copysets.
+pub const TOKENS_DEFAULT: u16 = 4;
+
 /// The most bytes of encoded metadata.
 pub(crate) const BYTES_MAX: usize = 3 << 20;
 

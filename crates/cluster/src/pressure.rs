@@ -62,6 +62,7 @@ mod tests {
             fence_after: Micros(20),
             stream_rate: 1,
             stream_flush: 1,
+            copysets: None,
             sync_point: (Micros(10), Micros(1)),
         };
         let usage = JournalUsage { space, live_bytes, max_bytes: 1000, gc_before: gc_before.map(Hlc) };

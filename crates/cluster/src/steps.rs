@@ -19,7 +19,7 @@ pub(crate) use fencing::{Obstacle, Urgency};
 
 use crate::layout::{self, merge, overlay};
 use crate::tokens::Balancer;
-use crate::{Cluster, Metadata, Move, State, Status};
+use crate::{Cluster, Copysets, Metadata, Move, State, Status, TOKENS_DEFAULT, copysets, identity};
 use cql_txn::Schema;
 use protocol::{Epoch, Hlc, Hooks, Micros, Mutant, NodeId, NodeSet, Placement, Range, Replicas, Shard, Token, quorum};
 use protocol::{invariant, paranoid};
@@ -121,6 +121,8 @@ pub(crate) struct Planner<'a, H> {
     pub(crate) allows_learners: bool,
     /// See [`crate::Local::compares_rows`].
     pub(crate) compares_rows: bool,
+    /// `None` if they are turned off, or some node does not know them.
+    pub(crate) copysets: Option<Copysets>,
     /// See [`Cluster::is_move_reverted`].
     pub(crate) is_move_reverted: bool,
     /// The GC watermark for new shards.
@@ -130,6 +132,10 @@ pub(crate) struct Planner<'a, H> {
 
 pub(crate) fn by_range(metadata: &Metadata) -> Vec<(Range, Shard)> {
     metadata.map.shards.iter().map(|shard| (shard.range, shard.clone())).collect()
+}
+
+fn owners(ring: &[(NodeId, Token)]) -> NodeSet {
+    ring.iter().map(|(node, _)| *node).collect()
 }
 
 /// The epoch that follows `metadata`.
@@ -154,7 +160,9 @@ impl<H: Hooks> Planner<'_, H> {
     pub(crate) fn next(&self, may_begin: bool) -> Option<Metadata> {
         // Fencing comes before the steps of a move, because those wait for every participant.
         let fencing = || self.fence().or_else(|| self.bypass()).or_else(|| self.abandon()).or_else(|| self.unfence());
-        if let Some(next) = self.place().or_else(fencing).or_else(|| self.revert()) {
+        if let Some(next) =
+            self.found_with_copysets().or_else(|| self.place()).or_else(fencing).or_else(|| self.revert())
+        {
             return Some(next);
         }
         let next = match self.cluster.phase() {
@@ -186,7 +194,18 @@ impl<H: Hooks> Planner<'_, H> {
         self.status(node).is_some_and(|status| status.is_able && status.is_clean)
     }
 
-    /// Creates the shards of new keyspaces. It precedes all other steps, which could drop a closed shard.
+    /// Replaces the tokens of a new cluster before it has any data. The founders cannot start with these tokens, because
+    /// every release must derive the same first epoch from a configuration.
+    fn found_with_copysets(&self) -> Option<Metadata> {
+        if self.cluster.epoch() != Epoch(1) || !identity::is_unused(self.schema) {
+            return None;
+        }
+        let mut next = self.metadata().clone();
+        next.map.ring = self.copysets?.ring(&next.members, self.schema, &owners(&next.map.ring), &[])?;
+        Some(next)
+    }
+
+    /// Creates the shards of new keyspaces. It precedes the steps that could drop a closed shard.
     fn place(&self) -> Option<Metadata> {
         if self.cluster.has_placed(self.schema) {
             return None;
@@ -362,7 +381,12 @@ impl<H: Hooks> Planner<'_, H> {
         if ring.is_empty() {
             return metadata.map.ring.clone();
         }
-        if joining.is_empty() && ring.len() == metadata.map.ring.len() {
+        let is_same_size = joining.is_empty() && ring.len() == metadata.map.ring.len();
+        let nodes = owners(&ring).union(&joining.iter().map(|(_, node)| *node).collect());
+        if let Some(ring) = self.ring_of_copysets(&nodes, is_same_size) {
+            return ring;
+        }
+        if is_same_size {
             return ring;
         }
         // The joining nodes get their tokens in turns, so that the first does not take all the widest ranges.
@@ -374,6 +398,23 @@ impl<H: Hooks> Planner<'_, H> {
         balancer.even_out();
         paranoid!(balancer.ring.is_sorted_by(|one, next| one.1 < next.1), "a ring has distinct tokens in order");
         balancer.ring
+    }
+
+    /// A ring of copysets for `nodes`, if the operator has asked for one, or for a change that leaves the tokens open.
+    fn ring_of_copysets(&self, nodes: &NodeSet, is_same_size: bool) -> Option<Vec<(NodeId, Token)>> {
+        let settings = self.copysets?;
+        let metadata = self.metadata();
+        let has_chosen_count = |state: State| matches!(state, State::Joining(count) if count != TOKENS_DEFAULT);
+        let is_wanted = if is_same_size {
+            settings.is_requested && !copysets::has_copysets(&metadata.map.ring)
+        } else {
+            settings.is_requested || !metadata.nodes().any(|(_, member)| has_chosen_count(member.state))
+        };
+        // Replacing a dead node is urgent, and must not wait for a move of all data.
+        if !is_wanted || is_same_size && !metadata.map.fenced.is_empty() {
+            return None;
+        }
+        settings.ring(&metadata.members, self.schema, nodes, &metadata.map.ring)
     }
 
     /// Closes unused shards, updates electorates, and starts to move the shards that have the wrong replicas.

@@ -1,6 +1,6 @@
 //! The replicas of a token under SimpleStrategy and NetworkTopologyStrategy, as drivers compute them.
 
-use crate::{Member, Site, State};
+use crate::{Member, Site, State, copysets};
 use cql_txn::Replication;
 use protocol::{NodeId, NodeSet, Token, paranoid};
 use std::collections::{BTreeMap, BTreeSet};
@@ -70,6 +70,7 @@ impl<'r> Placer<'r> {
 
     /// The replicas of the range that ends at the token with index `first`.
     pub(crate) fn replicas(&self, first: usize) -> NodeSet {
+        let first = copysets::start_of_walk(self.ring, first);
         let mut nodes = NodeSet::new();
         for walk in &self.walks {
             let wanted = nodes.len() + walk.replicas;

@@ -55,6 +55,24 @@ fn shares(strategy: &Strategy, members: &BTreeMap<NodeId, Member>, ring: &Ring) 
     shares
 }
 
+/// For each node, how far its share is above the mean of its peers, as a fraction of the mean.
+pub(crate) fn deviations(strategy: &Strategy, members: &BTreeMap<NodeId, Member>, ring: &Ring) -> Vec<(NodeId, f64)> {
+    let mut peers: BTreeMap<Option<&str>, Vec<(NodeId, f64)>> = BTreeMap::new();
+    for (node, share) in shares(strategy, members, ring) {
+        let data_centre = members.get(&node).map(|member| &*member.site.data_centre);
+        let is_local = matches!(strategy, Strategy::PerDataCentre(_));
+        peers.entry(data_centre.filter(|_| is_local)).or_default().push((node, share));
+    }
+    let mut deviations = Vec::new();
+    for shares in peers.values() {
+        let mean = shares.iter().map(|(_, share)| share).sum::<f64>() / shares.len() as f64;
+        if mean > 0.0 {
+            deviations.extend(shares.iter().map(|(node, share)| (*node, share / mean - 1.0)));
+        }
+    }
+    deviations
+}
+
 /// The part of the data that each node replicates, as the mean over the keyspaces' strategies.
 pub fn ownership(metadata: &Metadata, schema: &Schema) -> BTreeMap<NodeId, f64> {
     let strategies = strategies(&metadata.members, schema);
@@ -66,7 +84,7 @@ pub fn ownership(metadata: &Metadata, schema: &Schema) -> BTreeMap<NodeId, f64> 
 }
 
 /// The distinct strategies of the keyspaces, or the usual one if there is no keyspace yet.
-fn strategies(members: &BTreeMap<NodeId, Member>, schema: &Schema) -> BTreeSet<Strategy> {
+pub(crate) fn strategies(members: &BTreeMap<NodeId, Member>, schema: &Schema) -> BTreeSet<Strategy> {
     let used: BTreeSet<_> = schema.keyspaces.values().map(|of| Strategy::of(&of.replication, members)).collect();
     if used.is_empty() { [usual(members)].into() } else { used }
 }
@@ -93,24 +111,8 @@ impl<'m> Balancer<'m> {
         Self { members, strategies, ring }
     }
 
-    /// For each strategy and node, how far the node's share is above the mean of its peers, as a fraction of the mean.
     fn deviations(&self, ring: &Ring) -> Vec<(NodeId, f64)> {
-        let mut deviations = Vec::new();
-        for strategy in &self.strategies {
-            let mut peers: BTreeMap<Option<&str>, Vec<(NodeId, f64)>> = BTreeMap::new();
-            for (node, share) in shares(strategy, self.members, ring) {
-                let data_centre = self.members.get(&node).map(|member| &*member.site.data_centre);
-                let is_local = matches!(strategy, Strategy::PerDataCentre(_));
-                peers.entry(data_centre.filter(|_| is_local)).or_default().push((node, share));
-            }
-            for shares in peers.values() {
-                let mean = shares.iter().map(|(_, share)| share).sum::<f64>() / shares.len() as f64;
-                if mean > 0.0 {
-                    deviations.extend(shares.iter().map(|(node, share)| (*node, share / mean - 1.0)));
-                }
-            }
-        }
-        deviations
+        self.strategies.iter().flat_map(|strategy| deviations(strategy, self.members, ring)).collect()
     }
 
     fn cost(&self, ring: &Ring) -> f64 {

@@ -231,6 +231,9 @@ impl Config {
 
     /// The settings of the node's part in the cluster's metadata.
     pub fn agent_config(&self, node: NodeId) -> cluster::Config {
+        let has_tokens = self.cluster.num_tokens > 1 || self.cluster.nodes.iter().any(|entry| entry.token.is_some());
+        let copysets =
+            cluster::Copysets { workers: self.workers(node), is_requested: self.cluster.copysets == Some(true) };
         cluster::Config {
             node,
             heartbeat: Micros::from_millis(500),
@@ -238,6 +241,7 @@ impl Config {
             stream_rate: self.cluster.stream_rate,
             stream_flush: 64 << 20,
             sync_point: (self.sync_point_lag(), protocol::message::PERIOD),
+            copysets: self.cluster.copysets.unwrap_or(!has_tokens).then_some(copysets),
         }
     }
 

@@ -73,6 +73,12 @@ const KEYS: &[Key] = &[
         "Accept keyspaces with more replicas than nodes, or with unknown data centres, and warn; by default only `accordd dev` does",
     ),
     key("cluster", "num_tokens", "Tokens of each founding node, 1 to 32; fixed at first start"),
+    optional(
+        "cluster",
+        "copysets",
+        "true",
+        "Place six or more nodes in disjoint sets of three; true also moves an existing cluster; by default only when nodes found, join or leave, and no tokens are configured",
+    ),
     key(
         "cluster",
         "seeds",

@@ -44,6 +44,8 @@ pub struct ClusterSection {
     /// Unset means false, except in `accordd dev`.
     pub allow_missing_replicas: Option<bool>,
     pub num_tokens: u16,
+    /// Unset means only when the nodes change, and not with configured tokens.
+    pub copysets: Option<bool>,
     pub seeds: Vec<Address>,
     #[serde(with = "duration")]
     pub fence_after: Duration,
@@ -79,6 +81,7 @@ impl Default for ClusterSection {
             null_inequality: NullInequality::Accordd,
             allow_missing_replicas: None,
             num_tokens: 1,
+            copysets: None,
             seeds: Vec::new(),
             fence_after: Duration::from_secs(20),
             stream_rate: 32 << 20,

@@ -1,6 +1,6 @@
 //! The settings, inputs and effects of an [`super::Agent`].
 
-use crate::{Change, Cluster, Message, Pressure, Proposal, Register};
+use crate::{Change, Cluster, Copysets, Message, Pressure, Proposal, Register};
 use cql_txn::Schema;
 use protocol::message::Reply;
 use protocol::{Blob, Bytes, DroppedTables, Entry, Epoch, Hlc, Key, Micros, NodeId, NodeSet, Range, StoreReport};
@@ -22,6 +22,8 @@ pub struct Config {
     pub stream_flush: u64,
     /// How far sync points trail the clock, and the length of their periods.
     pub sync_point: (Micros, Micros),
+    /// `None` if this node proposes no copysets.
+    pub copysets: Option<Copysets>,
 }
 
 /// What the host knows about this node.
@@ -36,7 +38,7 @@ pub struct Local {
     /// Whether every node can compare entries, which needs cluster version 4. Once an `Erase` that began with it has
     /// succeeded, it must also hold after a restart.
     pub compares_rows: bool,
-    /// Whether every node can read the identity in the metadata and reports by group, which need cluster version 5.
+    /// Whether every node knows copysets, the identity in the metadata and reports by group, which need cluster version 5.
     pub allows_identity: bool,
     /// The journal's number of syncs, if records are waiting for the next one.
     pub awaited_sync: Option<u64>,

@@ -169,6 +169,7 @@ impl<H: Hooks> Agent<H> {
             matching: self.comparison.matching(),
             allows_learners: self.local.allows_learners,
             compares_rows: self.local.compares_rows,
+            copysets: self.config.copysets.filter(|_| self.local.allows_identity),
             is_move_reverted: self.watch.is_move_reverted,
             floor,
             hooks: &self.hooks,

@@ -320,6 +320,7 @@ mod tests {
             fence_after: second,
             stream_rate: 1,
             stream_flush: 1,
+            copysets: None,
             sync_point: (second, second),
         };
         let now = Now { mono: second, wall: second };

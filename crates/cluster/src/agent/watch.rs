@@ -250,6 +250,7 @@ mod tests {
                 fence_after: Micros::from_secs(20),
                 stream_rate: 1,
                 stream_flush: 1,
+                copysets: None,
                 sync_point: (Micros::from_secs(12), Micros::from_secs(1)),
             };
             let stored = Stored {

@@ -90,6 +90,8 @@ impl World<'_> {
             stream_rate: 100_000,
             stream_flush: 1000,
             sync_point: (ticks(self.options.lag), ticks(self.options.period)),
+            // Copysets exist for bundles. The other runs cover the tokens of clusters without them.
+            copysets: self.options.has_bundles.then_some(cluster::Copysets { workers: 1, is_requested: true }),
         };
         let (gate, published) = (Gate::new(stored.cluster.epoch()), Arc::clone(&stored.schema));
         Host {
