@@ -160,7 +160,9 @@ impl<H: Hooks> Coordinator<H> {
         let groups = super::reshape::groups(&self.config, &self.hooks, self.config.topology.epoch(), &arrival.keys);
         // While the members were queued, a keyspace may have been dropped or their replicas may have come to differ.
         let is_outdated = |member: &Arrival| member.company.is_some_and(|of| of.epoch != self.config.topology.epoch());
-        if members.first().is_some_and(|first| is_outdated(first) || !is_placed || is_ephemeral && groups.len() > 1) {
+        let needs_two_readers = || groups.iter().any(|group| group.keys.len() < arrival.keys.len());
+        if members.first().is_some_and(|first| is_outdated(first) || !is_placed || is_ephemeral && needs_two_readers())
+        {
             for member in members {
                 self.begin(turn, out, member, Vec::new());
             }

@@ -29,7 +29,7 @@ const SEARCHED_MAX: usize = 32;
 /// Which transactions may be in a bundle with one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Company {
-    /// A hash of its kind, its replicas and its first slow key. With equal replicas, no member's fate depends on
+    /// A hash of its kind, its voters and its first slow key. With equal voters, no member's fate depends on
     /// another's nodes.
     pub(super) class: u64,
     /// The epoch in which it has those replicas. It is part of the hash.
@@ -97,14 +97,22 @@ impl<H: Hooks> Coordinator<H> {
         for (index, key) in arrival.keys.iter().enumerate() {
             let shard = self.config.topology.shard_of(key.routing)?;
             if shard.is_closed
-                || shard.is_moving()
+                || (shard.is_moving() && self.config.version < ClusterVersion::V5)
                 || arrival.keys[..index].iter().any(|other| bundle::collide(other, key))
             {
                 return None;
             }
-            let nodes: SmallVec<[u32; 8]> = shard.nodes().iter().map(|node| node.0).collect();
-            has_sole_replica |= nodes.len() == 1;
-            replicas.push(FxBuildHasher.hash_one((&nodes[..], key.routing.group)));
+            // No round waits for a learner, so shards with different learners still have one fate.
+            let mut hash = u64::from(key.routing.group);
+            for set in shard.latest().deciding_sets() {
+                let nodes: SmallVec<[u32; 8]> = set.nodes.iter().map(|node| node.0).collect();
+                has_sole_replica |= nodes.len() == 1;
+                hash = FxBuildHasher.hash_one((&nodes[..], hash));
+                if self.hooks.mutant(Mutant::BundleIgnoresNewReplicas) {
+                    break;
+                }
+            }
+            replicas.push(hash);
         }
         replicas.sort_unstable();
         replicas.dedup();

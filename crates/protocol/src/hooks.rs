@@ -139,6 +139,8 @@ pub enum Mutant {
     InvalidatedIdsAwaited,
     /// A new replica votes before it has received the rows, also on the metadata.
     JoinerVotesAtOnce,
+    /// Transactions share a bundle although their shards need the votes of different new replicas.
+    BundleIgnoresNewReplicas,
     /// A fenced node erases its rows as soon as it returns.
     FencedNodeErasesAtOnce,
     /// A fenced node drops none of its stale rows, and merges the streamed ones into them.
@@ -227,7 +229,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// Every mutant.
-    pub const ALL: [Self; 109] = [
+    pub const ALL: [Self; 110] = [
         Self::ApplyBeforeDependencies,
         Self::FastQuorumMinusOne,
         Self::RecoveryIgnoresFastRejects,
@@ -295,6 +297,7 @@ impl Mutant {
         Self::ReadBeforeStreamed,
         Self::InvalidatedIdsAwaited,
         Self::JoinerVotesAtOnce,
+        Self::BundleIgnoresNewReplicas,
         Self::FencedNodeErasesAtOnce,
         Self::StaleRowsKept,
         Self::ForeignSweepTrusted,

@@ -139,6 +139,7 @@ impl Search {
             | Mutant::FencedReplicaCounts
             | Mutant::ReadBeforeStreamed => (Reshape, None, 300, LOST),
             Mutant::JoinerVotesAtOnce | Mutant::OnlySilenceFences => (Reshape, None, 300, &["T-MOVE"]),
+            Mutant::BundleIgnoresNewReplicas => (Reshape, None, 10_000, &["T-LIVE", "T-MOVE"]),
             Mutant::FencedNodeErasesAtOnce => (Reshape, None, 100, &["T-KEEP"]),
             Mutant::FencedBeforeOthersApply => (Reshape, None, 10_000, LOST),
             Mutant::StaleRowsKept => (Reshape, None, 300, &["T-CONV"]),
@@ -228,6 +229,7 @@ impl Search {
                     | Mutant::RejoinsBeforeApplying
                     | Mutant::SnapshotReadsStaleRows
                     | Mutant::BundledReadIgnoresDeps
+                    | Mutant::BundleIgnoresNewReplicas
                     | Mutant::BundleWaitsWhole
                     | Mutant::SplitIgnoresLinks
                     | Mutant::SplitSkipsWait

@@ -20,12 +20,13 @@ const SCHEDULES: [(Mutant, &str); 7] = [
 ];
 
 /// The bugs that no random search finds within a test's time.
-const ONLY_SCRIPTED: [Mutant; 25] = [
+const ONLY_SCRIPTED: [Mutant; 26] = [
     Mutant::OutdatedEntryLosesNewWrites,
     Mutant::ComparedBeforeFlush,
     Mutant::RejoinsBeforeApplying,
     Mutant::SnapshotReadsStaleRows,
     Mutant::BundleTakesFastQuorum,
+    Mutant::BundleIgnoresNewReplicas,
     Mutant::OutcomeNeverSplit,
     Mutant::BundleRecoveryWaits,
     Mutant::HolesReplayed,

@@ -6,6 +6,7 @@ mod drops;
 mod fencing;
 mod large_rows;
 mod rejoin;
+mod scaling;
 
 use super::super::World;
 use super::ending::Outage;
@@ -30,7 +31,11 @@ struct Scene {
 
 impl Scene {
     fn new(founding: Founding, mutant: Option<Mutant>) -> Self {
-        let calm = Setting { mutant, ..Setting::default() }.options();
+        Self::with_setting(founding, Setting { mutant, ..Setting::default() })
+    }
+
+    fn with_setting(founding: Founding, setting: Setting) -> Self {
+        let calm = setting.options();
         let mut options = Options { generator: Generator::Reshape, compact_percent: 100, ..calm };
         options.found(founding);
         let mut scene = Self { world: World::new(7, options, None) };

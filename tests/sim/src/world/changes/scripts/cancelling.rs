@@ -20,7 +20,7 @@ type Step = fn(&Cluster) -> bool;
 
 impl Scene {
     /// Runs until node 1 has seen a move begin, and then `step`.
-    fn until_step(&mut self, step: Step) {
+    pub(super) fn until_step(&mut self, step: Step) {
         for step in [Cluster::is_learning, step] {
             assert!(self.world.run_for_at_most(WAIT_TICKS * TICK, |world| step(world.hosts[0].agent.cluster())));
         }
