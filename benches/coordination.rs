@@ -186,7 +186,7 @@ impl Cluster {
                 Effect::Append { txn_id, diff } => {
                     self.diff.clear();
                     let body = self.nodes[at].stores[store].0.journalled_body(txn_id, &diff);
-                    encode_diff_for(ClusterVersion::LATEST, &diff, body, &mut self.diff);
+                    encode_diff_for(ClusterVersion::LATEST, txn_id, &diff, body, &mut self.diff);
                     self.journal_bytes += self.diff.len() as u64 + 33;
                 }
                 Effect::Reply { to, ticket, reply, .. } => {

@@ -57,6 +57,14 @@ pub trait Log: Unpin + 'static {
     /// The delta is too large for the journal. This is fatal for the store.
     fn push(&mut self, store: StoreId, txn_id: TxnId, diff: &CommandDiff, body: &[u8]) -> Result<(), String>;
 
+    /// Like [`Log::push`], for a delta whose body or outcome other stores of the node journal too.
+    ///
+    /// # Errors
+    /// Those of [`Log::push`] and [`Log::commit`].
+    fn push_shared(&mut self, store: StoreId, txn_id: TxnId, diff: &CommandDiff, body: &[u8]) -> Result<(), String> {
+        self.push(store, txn_id, diff, body)
+    }
+
     /// Appends the pushed deltas as one batch and returns the position after it. Does not wait for the disk.
     /// Unless it `is_urgent`, the batch may wait a moment to share the sync of a later one.
     ///
@@ -242,7 +250,12 @@ impl<L: Log> Runner<L> {
     fn perform(&mut self, effect: Effect) {
         match effect {
             Effect::Append { txn_id, diff } => {
-                let pushed = self.log.push(self.store, txn_id, &diff, self.machine.journalled_body(txn_id, &diff));
+                let body = self.machine.journalled_body(txn_id, &diff);
+                let pushed = if self.machine.is_shared(txn_id, &diff) {
+                    self.log.push_shared(self.store, txn_id, &diff, body)
+                } else {
+                    self.log.push(self.store, txn_id, &diff, body)
+                };
                 self.check(pushed);
             }
             Effect::Reply { to, ticket, reply, after } => {

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 const PENDING_MAX: usize = 65_536;
 
 /// The ticket of a request whose replies need no merging.
-const SINGLE: Ticket = Ticket(0);
+pub(crate) const SINGLE: Ticket = Ticket(0);
 
 #[derive(Debug)]
 struct PartialReply {
@@ -204,6 +204,7 @@ fn merge_votes(a: PreAcceptOk, b: PreAcceptOk) -> PreAcceptOk {
         soft_reject: a.soft_reject.or(b.soft_reject),
         deps: a.deps.union(&b.deps),
         deps_applied: a.deps_applied && b.deps_applied,
+        early_read: a.early_read.zip(b.early_read).map(|(a, b)| a.join(b)),
     }
 }
 
@@ -394,7 +395,14 @@ mod tests {
 
     fn vote(hlc: u64, rejected: bool, deps_applied: bool, deps: Deps) -> PreAcceptOk {
         let soft_reject = rejected.then(Backlog::default);
-        PreAcceptOk { witnessed_at: id(hlc).as_timestamp(), rejected, soft_reject, deps, deps_applied }
+        PreAcceptOk {
+            witnessed_at: id(hlc).as_timestamp(),
+            rejected,
+            soft_reject,
+            deps,
+            deps_applied,
+            early_read: None,
+        }
     }
 
     #[test]

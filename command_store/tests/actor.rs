@@ -149,11 +149,7 @@ fn pre_accept(hlc: u64) -> StoreInput {
     let shape = TxnShape { kind: TxnKind::Write, ..TxnShape::default() };
     let txn_id = TxnId::new(Epoch(1), Hlc(WALL + hlc), NodeId(1), shape);
     let key = Key::new(1, TableId(70), b"k");
-    let verb = Verb::PreAccept(PreAccept {
-        txn: Txn { body: Blob::default() },
-        coordinator_vote: false,
-        coordinator_deps: None,
-    });
+    let verb = Verb::PreAccept(PreAccept { txn: Txn { body: Blob::default() }, ..PreAccept::default() });
     let scope = Scope::Full(Route::of_keys(vec![key.clone()], &key));
     StoreInput::Request { from: NodeId(1), ticket: Ticket(7), request: Request { txn_id, scope, verb } }
 }

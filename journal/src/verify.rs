@@ -8,7 +8,7 @@ use crate::scan::{Item, Scan};
 use crate::segment::{self, BadHeader, Mark, SEGMENT_HEADER_SIZE, SegmentHeader};
 use crate::shutdown_marker::ShutdownMarker;
 use crate::spare::check_newest;
-use crate::{BytePosition, Error, Index, Options, Replay, SyncMode, Warning};
+use crate::{BytePosition, Error, Index, Options, RecordReader, Replay, SyncMode, Warning};
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -39,6 +39,16 @@ impl VerifiedLog {
     /// The stores that have indexed records, in ascending order.
     pub fn stores(&self) -> impl Iterator<Item = u16> {
         self.contents.stores.iter().copied()
+    }
+
+    /// Where the records of each (store, id) are.
+    pub fn index(&self) -> &Index {
+        &self.contents.index
+    }
+
+    /// A reader for the records in [`Self::index`].
+    pub fn record_reader(&self) -> RecordReader {
+        RecordReader::new(&self.dir, self.disk.clone())
     }
 
     /// All records before the torn tail, if any. They are only known to be durable once the log is opened for writing.

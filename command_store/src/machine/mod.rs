@@ -9,6 +9,7 @@ mod catch_up;
 mod check_status;
 mod commit;
 mod cut;
+mod early_read;
 mod ephemeral;
 mod execute;
 mod feed;
@@ -196,6 +197,7 @@ pub struct CommandStore<H> {
     /// RecoverAwait requests, by the transaction they wait for.
     waiters: BTreeMap<TxnId, Vec<Waiter>>,
     ephemeral_reads: EphemeralReads,
+    early_reads: early_read::EarlyReads,
     progress: ProgressLog,
     loading: Loading,
     reorder: reorder::ReorderBuffer,
@@ -248,6 +250,7 @@ impl<H: Hooks> CommandStore<H> {
             late_outcomes: VecDeque::new(),
             waiters: BTreeMap::new(),
             ephemeral_reads: EphemeralReads::default(),
+            early_reads: early_read::EarlyReads::default(),
             loading: Loading::default(),
             reorder: reorder::ReorderBuffer::default(),
             pauses: pause::Pauses::default(),
@@ -330,6 +333,9 @@ impl<H: Hooks> CommandStore<H> {
             }
             StoreInput::Rows(RowAnswer::Data { id, data }) if id.serial == split::READ_SERIAL => {
                 self.on_split_data(turn, id.txn_id, data);
+            }
+            StoreInput::Rows(RowAnswer::Data { id, data }) if id.serial == early_read::READ_SERIAL => {
+                self.on_early_data(turn, id.txn_id, data);
             }
             StoreInput::Rows(RowAnswer::Data { id, data }) => self.on_data(turn, id.txn_id, data),
             StoreInput::Rows(RowAnswer::Reply { requester: Requester { node, ticket, txn_id }, verb }) => {

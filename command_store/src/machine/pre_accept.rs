@@ -101,15 +101,18 @@ impl<H: Hooks> CommandStore<H> {
             ..CommandDiff::default()
         };
         self.update(turn, id, scope, diff);
-        let reply = self.vote_reply(turn, &own, vote, deps, backlog);
-        if matches!(&reply, ReplyVerb::PreAcceptOk(ok) if ok.soft_reject.is_some()) {
+        let mut reply = self.vote_reply(turn, &own, vote, deps, backlog);
+        if !pre_accept.readers.is_empty() {
+            reply.early_read = Some(self.read_early(turn, reply_to, &own, &pre_accept.readers, &reply));
+        }
+        if reply.soft_reject.is_some() {
             for key in &own {
                 if let Some(cfk) = self.keys.get_mut(key) {
                     cfk.mark_soft_rejected(id);
                 }
             }
         }
-        self.answer(turn, reply_to, reply, false);
+        self.answer(turn, reply_to, ReplyVerb::PreAcceptOk(reply), false);
     }
 
     /// Repeats the stored vote, including its `rejected` flag, with freshly computed deps.
@@ -122,7 +125,7 @@ impl<H: Hooks> CommandStore<H> {
             rejected: command.rejected() && !self.hooks.mutant(Mutant::RejectedLostOnReack),
         };
         let reply = self.vote_reply(turn, &own, vote, deps, backlog);
-        self.answer(turn, reply_to, reply, true);
+        self.answer(turn, reply_to, ReplyVerb::PreAcceptOk(reply), true);
     }
 
     /// Records a body that arrived after a message of a later round. The status must not change, or an accepted
@@ -194,18 +197,19 @@ impl<H: Hooks> CommandStore<H> {
         vote: Vote,
         deps: Deps,
         backlog: Option<Backlog>,
-    ) -> ReplyVerb {
+    ) -> PreAcceptOk {
         let soft_reject =
             backlog.filter(|backlog| self.config.backlog.is_exceeded(backlog) || self.lacks_memory_for(own));
         if soft_reject.is_some() {
             turn.out.push(Effect::Note(Note::SoftReject));
         }
-        ReplyVerb::PreAcceptOk(PreAcceptOk {
+        PreAcceptOk {
             witnessed_at: vote.witnessed_at,
             rejected: vote.rejected,
             soft_reject,
             deps: if vote.rejected { Deps::NONE } else { deps },
             deps_applied: backlog.is_none(),
-        })
+            early_read: None,
+        }
     }
 }

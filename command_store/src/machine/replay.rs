@@ -37,6 +37,10 @@ impl<H: Hooks> Replay<H> {
             store.watermarks.fold(diff);
             return Ok(());
         }
+        if diff.is_dangling() {
+            store.commands.remove(&id);
+            return Ok(());
+        }
         if let Some(txn) = &diff.txn {
             store.semantics.check_format(&txn.body)?;
         }

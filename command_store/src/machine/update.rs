@@ -22,6 +22,19 @@ impl<H: Hooks> CommandStore<H> {
         diff.outcome.as_ref().and_then(|_| self.known(id).txn()).map_or(&[], |txn| &txn.body.bytes)
     }
 
+    /// Whether `diff`, a delta of the last turn, has a body or an outcome that other stores of the node journal too.
+    pub fn is_shared(&self, id: TxnId, diff: &CommandDiff) -> bool {
+        let config = &self.config;
+        if config.slices.count() == 1 || (diff.txn.is_none() && diff.outcome.is_none()) {
+            return false;
+        }
+        let is_of_another = |key: &Key| {
+            config.slices.store_of(key.routing) != config.store && config.topology.votes(config.node, id.epoch(), key)
+        };
+        let scope = diff.scope.as_ref().or_else(|| self.known(id).scope());
+        scope.is_some_and(|scope| scope.keys().iter().any(is_of_another))
+    }
+
     /// A copy of the command, for use across an update.
     pub(super) fn record(&self, id: TxnId) -> Command {
         self.known(id).clone()

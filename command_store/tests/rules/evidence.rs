@@ -113,7 +113,8 @@ fn later_conflict_with_unknown_deps_is_no_evidence() {
 fn later_conflict_is_reported_if_its_coordinator_omitted_the_dep() {
     let fast_path = FastPathKind::PrivilegedWithDeps;
     let with_deps = shaped(LATER, TxnShape { kind: TxnKind::Write, fast_path, ..TxnShape::default() });
-    let request = |deps| PreAccept { txn: txn(), coordinator_vote: true, coordinator_deps: Some(deps) };
+    let request =
+        |deps| PreAccept { txn: txn(), coordinator_vote: true, coordinator_deps: Some(deps), ..Default::default() };
     let ok = |deps| with_conflict(with_deps, vec![Verb::PreAccept(request(deps))]).recovery_reply(id(X), ballot(1));
     assert_eq!(ok(deps(&[])).coordinator_rejects, deps(&[with_deps]));
     assert!(says_nothing(&ok(deps(&[id(X)]))));

@@ -68,7 +68,7 @@ fn the_progress_check_of_a_large_transaction_comes_later() {
     let [small, large] = [0, 16 << 20].map(|bytes| {
         let mut replica = Replica::new();
         let txn = Txn { body: Blob { bytes: vec![0; bytes].into(), ..Blob::default() } };
-        replica.ask(id(9000), Verb::PreAccept(PreAccept { txn, coordinator_vote: false, coordinator_deps: None }));
+        replica.ask(id(9000), Verb::PreAccept(PreAccept { txn, ..Default::default() }));
         replica.store.next_wakeup().unwrap()
     });
     assert!((large - small).0.abs_diff(4_000_000) < 100_000, "{small:?} and {large:?}");

@@ -26,7 +26,7 @@ fn losing_the_recovering_node_triggers_an_early_check() {
 fn early_check_count(bytes: usize) -> usize {
     let mut replica = Replica::new();
     let txn = Txn { body: Blob { bytes: vec![0; bytes].into(), ..txn().body } };
-    let pre_accept = message::PreAccept { txn, coordinator_vote: false, coordinator_deps: None };
+    let pre_accept = message::PreAccept { txn, ..Default::default() };
     replica.effects(id(X), message::Verb::PreAccept(pre_accept));
     let failed = Suspicions { failed: [NodeId(2)].into_iter().collect(), ..Suspicions::default() };
     let mut count = 0;

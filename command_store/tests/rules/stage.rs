@@ -59,7 +59,7 @@ pub(crate) fn deps(ids: &[TxnId]) -> Deps {
 }
 
 pub(crate) fn pre_accept() -> Verb {
-    Verb::PreAccept(PreAccept { txn: txn(), coordinator_vote: false, coordinator_deps: None })
+    Verb::PreAccept(PreAccept { txn: txn(), ..Default::default() })
 }
 
 pub(crate) fn accept(ballot: Ballot, execute_at: Timestamp, deps: Deps) -> Verb {

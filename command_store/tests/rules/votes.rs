@@ -115,7 +115,14 @@ fn later_conflict_causes_a_later_vote() {
 #[test]
 fn later_vote_does_not_store_the_coordinator_vote_or_deps() {
     let shape = TxnShape { kind: TxnKind::Write, fast_path: FastPathKind::PrivilegedWithDeps, ..TxnShape::default() };
-    let verb = || Verb::PreAccept(PreAccept { txn: txn(), coordinator_vote: true, coordinator_deps: Some(deps(&[])) });
+    let verb = || {
+        Verb::PreAccept(PreAccept {
+            txn: txn(),
+            coordinator_vote: true,
+            coordinator_deps: Some(deps(&[])),
+            ..Default::default()
+        })
+    };
     let mut replica = Replica::new();
     replica.ask(shaped(X, shape), verb());
     replica.vote(id(X + 20));

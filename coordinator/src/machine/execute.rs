@@ -2,15 +2,16 @@
 //! coordinator then runs the transaction.
 //!
 //! The client is not answered earlier, because every conflicting predecessor must first be decided at the replicas that
-//! serve the read.
+//! serve the read. A valid [early read](super::early_read) shows that they were, and takes the place of Stable.
 
 use super::compute::Computing;
+use super::early_read::EarlyReads;
 use super::persist::Persisting;
 use super::slow_keys::Delay;
 use super::split::Executed;
 use super::subject::Subject;
 use super::{Env, Phase, Transition};
-use protocol::message::{CommitOutcome, ReplyVerb, Stable, StableKind, StableReply, Verb};
+use protocol::message::{CommitOutcome, EarlyRead, ReplyVerb, Stable, StableKind, StableReply, Verb};
 use protocol::{
     Blob, Bytes, Deps, Execution, Hooks, Key, Micros, NodeId, NodeSet, Note, Outcome, Path, Semantics, SizeLimits,
     Timestamp, TxnId, VotingGroup, invariant,
@@ -40,6 +41,8 @@ pub(super) struct Executing {
     /// Whether the decision may be sent to other nodes. A privileged fast-path decision must first be in the local
     /// journal.
     pub(super) can_announce: bool,
+    early_reads: Option<Box<EarlyReads>>,
+    has_sent_stable: bool,
     attempt: u32,
     pub(super) due: Micros,
 }
@@ -54,7 +57,49 @@ impl Executing {
         Transition::Enter(Phase::Execute(Self { is_observing: true, ..Self::begin(subject, env, decision) }))
     }
 
+    /// Continues a fast-path decision with the valid `data` of its early reads. Only the groups that have no such data
+    /// and expect none get Stable.
+    pub(super) fn start_with<H: Hooks>(
+        subject: &mut Subject,
+        env: &mut Env<'_, H>,
+        decision: Decision,
+        reads: Box<EarlyReads>,
+        data: Vec<(Key, Bytes)>,
+    ) -> Transition {
+        let mut phase = Self::new(subject, env, decision);
+        invariant!(phase.can_announce, "a privileged coordinator reads all its keys locally");
+        if data.iter().map(|(key, _)| key).eq(subject.scope.keys()) {
+            return phase.conclude(subject, env, &data);
+        }
+        phase.data = data.into_iter().collect();
+        let mut asked = NodeSet::new();
+        for group in phase.lacking(subject) {
+            if let Some(node) = group.readers.iter().find(|node| reads.readers.contains(*node)) {
+                phase.readers.insert(node);
+            } else if let Some(node) = env.by_preference(&group.readers, subject.txn_id).first() {
+                phase.readers.insert(*node);
+                asked.insert(*node);
+            }
+        }
+        phase.early_reads = Some(reads);
+        phase.send_stable(subject, env, asked);
+        Transition::Enter(Phase::Execute(phase))
+    }
+
     fn begin<H: Hooks>(subject: &mut Subject, env: &mut Env<'_, H>, decision: Decision) -> Self {
+        let mut phase = Self::new(subject, env, decision);
+        let first = |group: &VotingGroup| env.by_preference(&group.readers, subject.txn_id).first().copied();
+        phase.readers = match phase.can_announce {
+            true => subject.groups.iter().filter_map(first).collect(),
+            false => [env.config.node].into_iter().collect(),
+        };
+        let is_thrifty = env.config.thrifty_stable || !phase.can_announce;
+        let to = if is_thrifty { phase.readers.clone() } else { subject.replicas() };
+        phase.send_stable(subject, env, to);
+        phase
+    }
+
+    fn new<H>(subject: &mut Subject, env: &Env<'_, H>, decision: Decision) -> Self {
         invariant!(
             decision.kind != StableKind::Fast
                 || (subject.ballot.is_zero() && decision.execute_at == subject.txn_id.as_timestamp()),
@@ -69,20 +114,26 @@ impl Executing {
             txn_trace.follows(&decision.deps);
         }
         subject.stopwatch.ask_for_data(env.now.mono);
-        let first = |group: &VotingGroup| env.by_preference(&group.readers, subject.txn_id).first().copied();
         let due = env.now.mono + subject.scope.stretch(env.laggards.read_threshold(env.config));
         let can_announce = decision.kind != StableKind::Fast || !subject.txn_id.shape().fast_path.is_privileged();
-        let readers = match can_announce {
-            true => subject.groups.iter().filter_map(first).collect(),
-            false => [env.config.node].into_iter().collect(),
-        };
-        let data = BTreeMap::new();
-        let phase =
-            Self { decision, readers, data, executed: None, is_observing: false, can_announce, attempt: 0, due };
-        let to = if env.config.thrifty_stable || !can_announce { phase.readers.clone() } else { subject.replicas() };
-        let verb = Verb::Stable(phase.stable(phase.decision.kind, subject, !subject.ballot.is_zero()));
+        Self {
+            decision,
+            readers: NodeSet::new(),
+            data: BTreeMap::new(),
+            executed: None,
+            is_observing: false,
+            can_announce,
+            early_reads: None,
+            has_sent_stable: false,
+            attempt: 0,
+            due,
+        }
+    }
+
+    fn send_stable<H>(&mut self, subject: &Subject, env: &mut Env<'_, H>, to: NodeSet) {
+        self.has_sent_stable |= !to.is_empty();
+        let verb = Verb::Stable(self.stable(self.decision.kind, subject, !subject.ballot.is_zero()));
         env.send(to, subject.request(verb));
-        phase
     }
 
     /// Executes a blind write without a read round. Every voter must already have applied all its deps.
@@ -123,6 +174,7 @@ impl Executing {
             ReplyVerb::ReadOk(read) if read.data.iter().map(|(key, _)| key).eq(subject.scope.keys()) => {
                 return self.conclude(subject, env, &read.data);
             }
+            ReplyVerb::EarlyRead(read) => return self.on_early_read(subject, env, from, read),
             ReplyVerb::SplitRead(read) if self.can_announce => return self.on_split_read(subject, env, read),
             ReplyVerb::ReadOk(read) => {
                 self.data.extend(read.data);
@@ -166,6 +218,26 @@ impl Executing {
         Transition::Stay
     }
 
+    /// Takes an early read that has been slower than the votes.
+    fn on_early_read<H: Hooks>(
+        &mut self,
+        subject: &mut Subject,
+        env: &mut Env<'_, H>,
+        from: NodeId,
+        read: EarlyRead,
+    ) -> Transition {
+        let Some(reads) = &mut self.early_reads else { return Transition::Stay };
+        if !reads.is_valid(&read, env.hooks) {
+            if reads.readers.remove(from) && self.readers.contains(from) {
+                self.send_stable(subject, env, [from].into_iter().collect());
+            }
+            return Transition::Stay;
+        }
+        self.data.extend(read.data);
+        let is_complete = subject.scope.keys().iter().all(|key| self.data.contains_key(key));
+        if is_complete { self.run(subject, env) } else { Transition::Stay }
+    }
+
     /// Asks the local replica to confirm that it stored the decision, without waiting for the read.
     fn ask_whether_stored<H: Hooks>(&self, subject: &Subject, env: &mut Env<'_, H>) {
         let stable = Stable { readers: NodeSet::new(), ..self.stable(self.decision.kind, subject, true) };
@@ -174,7 +246,8 @@ impl Executing {
 
     /// Sends Stable with the body and deps. On the fast path the local replica still gets the fast form, which it
     /// rejects if it has promised a recovery ballot.
-    fn send_full<H: Hooks>(&self, subject: &Subject, env: &mut Env<'_, H>, to: NodeId) {
+    fn send_full<H: Hooks>(&mut self, subject: &Subject, env: &mut Env<'_, H>, to: NodeId) {
+        self.has_sent_stable = true;
         let is_own_fast = self.decision.kind == StableKind::Fast && to == env.config.node;
         let kind = if is_own_fast { StableKind::Fast } else { StableKind::Full };
         let verb = Verb::Stable(self.stable(kind, subject, true));
@@ -258,6 +331,11 @@ impl Executing {
     }
 
     fn conclude<H: Hooks>(&self, subject: &mut Subject, env: &mut Env<'_, H>, data: &[(Key, Bytes)]) -> Transition {
+        if !self.has_sent_stable {
+            for _ in 0..subject.client_count() {
+                env.note(Note::EarlyRead);
+            }
+        }
         env.slow_keys.executed(subject.scope.keys(), self.attempt > 0);
         self.decision.conclude(subject, env, data, !self.is_observing)
     }

@@ -8,6 +8,7 @@ mod bundles;
 mod catch_up;
 mod compute;
 mod config;
+mod early_read;
 mod ephemeral;
 mod evidence;
 mod execute;

@@ -4,7 +4,8 @@ use super::subject::{Round, Subject};
 use super::{Env, Phase, Transition};
 use protocol::message::{Apply, ApplyOutcome, ApplyReply, InformDurable, Message, Verb};
 use protocol::{
-    Deps, Durability, Effect, Effects, Hooks, Micros, NodeId, NodeSet, Outcome, Path, Timestamp, TxnId, invariant,
+    ClusterVersion, Deps, Durability, Effect, Effects, Hooks, Micros, Mutant, NodeId, NodeSet, Outcome, Path,
+    Timestamp, TxnId, invariant,
 };
 use smallvec::{SmallVec, smallvec};
 use std::sync::Arc;
@@ -37,7 +38,12 @@ impl Persisting {
         let round = Round::idle(subject.groups.clone(), env);
         let mut phase = Self { execute_at, deps, outcome, is_announced: false, round };
         let apply = phase.apply(subject, is_recovery);
-        phase.round = phase.round.begin(subject, env, apply);
+        if !is_recovery && has_disjoint_groups(subject, env) {
+            phase.send_to_each_group(subject, env);
+            phase.round = phase.round.begun(subject, env, apply);
+        } else {
+            phase.round = phase.round.begin(subject, env, apply);
+        }
         let learners = subject.learners(env);
         if !learners.is_empty() {
             // A learner that misses this message fetches the outcome after the next sync point.
@@ -46,11 +52,26 @@ impl Persisting {
         Transition::Enter(Phase::Persist(phase))
     }
 
+    /// Sends each group only the deps at its keys. A replica that needs more says so, and then gets them all.
+    fn send_to_each_group<H: Hooks>(&self, subject: &Subject, env: &mut Env<'_, H>) {
+        for group in subject.groups.iter() {
+            let mut deps = self.deps.slice(|key| group.keys.binary_search(key).is_ok());
+            if env.hooks.mutant(Mutant::ApplyOmitsDeps) {
+                deps = deps.without(&self.deps);
+            }
+            env.send(group.nodes.clone(), subject.request(self.apply_after(deps, subject, false)));
+        }
+    }
+
     fn apply(&self, subject: &Subject, with_txn: bool) -> Verb {
+        self.apply_after(self.deps.clone(), subject, with_txn)
+    }
+
+    fn apply_after(&self, deps: Deps, subject: &Subject, with_txn: bool) -> Verb {
         Verb::Apply(Apply {
             ballot: subject.ballot,
             execute_at: self.execute_at,
-            deps: self.deps.clone(),
+            deps,
             outcome: self.outcome.clone(),
             txn: if with_txn { subject.txn.clone() } else { None },
         })
@@ -85,6 +106,15 @@ impl Persisting {
         // Once the outcome is durable, a replica that missed it fetches it through its progress log.
         if !self.is_announced && self.round.repeat(subject, env) { Transition::Stay } else { Transition::End }
     }
+}
+
+/// Whether the transaction has several groups, and each replica needs only the keys of one. A voter of one key may be a
+/// learner of another.
+fn has_disjoint_groups<H>(subject: &Subject, env: &Env<'_, H>) -> bool {
+    subject.groups.len() > 1
+        && env.config.version >= ClusterVersion::V5
+        && subject.groups.iter().map(|group| group.nodes.len()).sum::<usize>() == subject.replicas().len()
+        && env.config.topology.learners(subject.txn_id.epoch(), subject.scope.keys()).is_empty()
 }
 
 /// Maximum transaction ids in one `InformDurable` message.

@@ -2,6 +2,7 @@
 //!
 //! A privileged coordinator votes first and includes its vote in the request; see [`super::privileged`].
 
+use super::early_read::EarlyReads;
 use super::invalidate::NotAccepting;
 use super::privileged::OwnVote;
 use super::propose::{After, Proposal, Proposing};
@@ -22,6 +23,7 @@ pub(super) struct PreAccepting {
     tracker: FastPathTracker,
     own: OwnVote,
     oks: SmallVec<[(NodeId, PreAcceptOk); 3]>,
+    early_reads: Option<Box<EarlyReads>>,
     attempt: u32,
     pub(super) due: Micros,
 }
@@ -37,7 +39,8 @@ impl PreAccepting {
         tracker.delay(env.laggards.nodes());
         let own = OwnVote::first(kind, env.hooks.mutant(Mutant::PrivilegedTellsFirst));
         let due = env.now.mono + env.laggards.late_threshold(env.config.slow_pre_accept);
-        let phase = Self { tracker, own, oks: SmallVec::new(), attempt: 0, due };
+        let early_reads = EarlyReads::plan(subject, env);
+        let phase = Self { tracker, own, oks: SmallVec::new(), early_reads, attempt: 0, due };
         phase.send(subject, env);
         phase
     }
@@ -50,7 +53,8 @@ impl PreAccepting {
             self.own == OwnVote::Given && subject.txn_id.shape().fast_path == FastPathKind::PrivilegedWithDeps;
         let own_vote = if tells_deps { self.oks.iter().find(|(node, _)| *node == own) } else { None };
         let coordinator_deps = own_vote.map(|(_, ok)| ok.deps.clone());
-        let verb = Verb::PreAccept(PreAccept { txn, coordinator_vote, coordinator_deps });
+        let readers = self.early_reads.as_ref().map(|reads| reads.readers.clone()).unwrap_or_default();
+        let verb = Verb::PreAccept(PreAccept { txn, coordinator_vote, coordinator_deps, readers });
         let is_asked = |node: &NodeId| self.own != OwnVote::Awaited || *node == own;
         env.send(self.tracker.silent().iter().filter(is_asked).collect(), subject.request(verb));
     }
@@ -92,6 +96,12 @@ impl PreAccepting {
                     self.tracker = self.tracker.clone().sparing(1);
                     self.tracker.delay_silent();
                 }
+            }
+            ReplyVerb::EarlyRead(read) => {
+                if let Some(reads) = &mut self.early_reads {
+                    reads.keep(from, read);
+                }
+                return Transition::Stay;
             }
             ReplyVerb::PreAcceptNack(nack) => {
                 subject.heard_promise(nack.promised);
@@ -144,7 +154,7 @@ impl PreAccepting {
         Transition::Stay
     }
 
-    fn decide<H: Hooks>(&self, subject: &mut Subject, env: &mut Env<'_, H>) -> Transition {
+    fn decide<H: Hooks>(&mut self, subject: &mut Subject, env: &mut Env<'_, H>) -> Transition {
         let reached = self.tracker.reached();
         if reached == Reached::Waiting {
             return Transition::Stay;
@@ -203,7 +213,7 @@ impl PreAccepting {
         is_enough.then(|| Shed { backlog, nodes: asking().map(|(node, _)| node).collect(), is_of_worker: false })
     }
 
-    fn go_fast<H: Hooks>(&self, subject: &mut Subject, env: &mut Env<'_, H>) -> Transition {
+    fn go_fast<H: Hooks>(&mut self, subject: &mut Subject, env: &mut Env<'_, H>) -> Transition {
         invariant!(
             matches!(self.own, OwnVote::Plain | OwnVote::Given) || env.hooks.has_mutant(),
             "a privileged fast quorum includes the coordinator's own vote"
@@ -212,6 +222,10 @@ impl PreAccepting {
         let execute_at = subject.txn_id.as_timestamp();
         let deps = self.voters_deps(subject, false);
         let decision = Decision { kind: StableKind::Fast, execute_at, deps, path: Path::Fast };
+        if let Some(mut reads) = self.early_reads.take() {
+            let data = reads.decide(&mut self.oks, env.hooks);
+            return Executing::start_with(subject, env, decision, reads, data);
+        }
         if self.needs_no_read(subject, env, &decision.deps) {
             return Executing::run_blind(subject, env, &decision);
         }
@@ -219,9 +233,13 @@ impl PreAccepting {
     }
 
     /// Whether the transaction is a blind write whose deps every voter has applied. A voter reports only on its own
-    /// deps, so all voters must have reported the same set.
+    /// deps, so all voters of a key must have reported the same set.
     fn needs_no_read<H: Hooks>(&self, subject: &Subject, env: &Env<'_, H>, deps: &Deps) -> bool {
-        let is_ready = || self.oks.iter().all(|(_, ok)| ok.deps_applied && ok.deps == *deps);
+        let agrees = |own: &Deps| {
+            let mut deps_at = deps.cursor();
+            own.sets().iter().all(|(key, set)| deps_at(key) == Some(set))
+        };
+        let is_ready = || self.oks.iter().all(|(_, ok)| ok.deps_applied && agrees(&ok.deps));
         env.config.thrifty_stable
             && !subject.txn_id.shape().fast_path.is_privileged()
             && (is_ready() || env.hooks.mutant(Mutant::BlindWriteSkipsWait))

@@ -253,8 +253,13 @@ impl Round {
     }
 
     /// Sends `verb` to every node of the round's groups.
-    pub(super) fn begin<H: Hooks>(mut self, subject: &Subject, env: &mut Env<'_, H>, verb: Verb) -> Self {
+    pub(super) fn begin<H: Hooks>(self, subject: &Subject, env: &mut Env<'_, H>, verb: Verb) -> Self {
         env.send(self.tracker.nodes(), self.message(subject, verb.clone()));
+        self.begun(subject, env, verb)
+    }
+
+    /// Like [`Self::begin`], if the caller has sent the first requests. `verb` is for the repeats.
+    pub(super) fn begun<H>(mut self, subject: &Subject, env: &Env<'_, H>, verb: Verb) -> Self {
         self.verb = Some(verb);
         self.due = self.due.max(env.now.mono + subject.timeout(env, 1));
         self

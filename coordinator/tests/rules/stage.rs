@@ -390,14 +390,28 @@ impl Stage {
     }
 
     pub(crate) fn vote_at(&mut self, from: u32, witnessed_at: Timestamp, deps: Deps) -> Done {
-        let ok = PreAcceptOk { witnessed_at, rejected: false, soft_reject: None, deps, deps_applied: false };
+        let ok = PreAcceptOk {
+            witnessed_at,
+            rejected: false,
+            soft_reject: None,
+            deps,
+            deps_applied: false,
+            early_read: None,
+        };
         self.reply(from, ReplyVerb::PreAcceptOk(ok))
     }
 
     /// Delivers a fast-path vote from a replica that has applied all of `deps`.
     pub(crate) fn vote_ready(&mut self, from: u32, deps: Deps) -> Done {
         let witnessed_at = self.at_id();
-        let ok = PreAcceptOk { witnessed_at, rejected: false, soft_reject: None, deps, deps_applied: true };
+        let ok = PreAcceptOk {
+            witnessed_at,
+            rejected: false,
+            soft_reject: None,
+            deps,
+            deps_applied: true,
+            early_read: None,
+        };
         self.reply(from, ReplyVerb::PreAcceptOk(ok))
     }
 
@@ -405,13 +419,27 @@ impl Stage {
     pub(crate) fn vote_soft_reject(&mut self, from: u32, count: u64) -> Done {
         let soft_reject = Some(Backlog { count, max_age: 3_000_000, sum_age: count * 20_000 });
         let witnessed_at = self.at_id();
-        let ok = PreAcceptOk { witnessed_at, rejected: false, soft_reject, deps: Deps::NONE, deps_applied: false };
+        let ok = PreAcceptOk {
+            witnessed_at,
+            rejected: false,
+            soft_reject,
+            deps: Deps::NONE,
+            deps_applied: false,
+            early_read: None,
+        };
         self.reply(from, ReplyVerb::PreAcceptOk(ok))
     }
 
     pub(crate) fn refuse_to_start(&mut self, from: u32) -> Done {
         let witnessed_at = self.later(1);
-        let ok = PreAcceptOk { witnessed_at, rejected: true, soft_reject: None, deps: Deps::NONE, deps_applied: false };
+        let ok = PreAcceptOk {
+            witnessed_at,
+            rejected: true,
+            soft_reject: None,
+            deps: Deps::NONE,
+            deps_applied: false,
+            early_read: None,
+        };
         self.reply(from, ReplyVerb::PreAcceptOk(ok))
     }
 

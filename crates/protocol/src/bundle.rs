@@ -55,7 +55,7 @@ pub const DEFERRING: &[u8] = &[0; MEMBERS_MAX];
 /// A member's id is that of its bundle, with this added to the epoch for each position from 1.
 const MEMBER_EPOCHS: u64 = 1_000_000_000_000;
 
-const KEY_BYTES: usize = 12;
+pub(crate) const KEY_BYTES: usize = 12;
 
 /// LZ4 cannot compress by more than this factor.
 const EXPANSION_MAX: usize = 255;
@@ -99,7 +99,7 @@ pub fn collide(one: &Key, other: &Key) -> bool {
     (one.routing.token, one.table) == (other.routing.token, other.table) && one != other
 }
 
-fn name_of(key: &Key) -> [u8; KEY_BYTES] {
+pub(crate) fn name_of(key: &Key) -> [u8; KEY_BYTES] {
     let mut name = [0; KEY_BYTES];
     name[..8].copy_from_slice(&key.routing.token.0.to_be_bytes());
     name[8..].copy_from_slice(&key.table.0.to_be_bytes());

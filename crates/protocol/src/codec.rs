@@ -1,5 +1,5 @@
 //! Encoding of messages and journal deltas: a kind byte, a version byte, then the body. Version 1 is MessagePack without
-//! field names, and versions 2 and 3 are defined in `compact`.
+//! field names, and versions 2 to 4 are defined in `compact`.
 //!
 //! Trailing bytes are an error. `crates/protocol/tests/golden` pins the bytes of every kind.
 
@@ -11,6 +11,7 @@ use crate::message::{
     TraceSession, Verb,
 };
 use crate::route::{Participants, Route, Scope};
+use crate::shared_record::Sharing;
 use crate::timestamp::{Ballot, TxnId};
 use crate::{ClusterVersion, excerpt, paranoid};
 use rmp_serde::decode::ReadRefReader;
@@ -24,6 +25,10 @@ use std::fmt;
 const MESSAGE_PACK: u8 = 1;
 const COMPACT: u8 = 2;
 const PACKED: u8 = 3;
+const TERSE: u8 = 4;
+
+/// A delta that has a [`Sharing`] begins with one more byte: this plus its number.
+const SHARING: u8 = 0x80;
 
 /// Maximum MessagePack nesting depth; deeper than any valid message.
 const DEPTH_MAX: usize = 32;
@@ -72,6 +77,15 @@ impl From<rmp_serde::decode::Error> for DecodeError {
     }
 }
 
+/// The version byte of the newest compact form that `version` allows.
+fn compact_form(version: ClusterVersion) -> u8 {
+    match version {
+        ClusterVersion::V1 | ClusterVersion::V2 | ClusterVersion::V3 => COMPACT,
+        ClusterVersion::V4 => PACKED,
+        ClusterVersion::V5 => TERSE,
+    }
+}
+
 /// Appends the bytes of `message` to `out`, in the newest form that all nodes of a cluster at `version` can read.
 pub fn encode_for(version: ClusterVersion, message: &Message, out: &mut Vec<u8>) {
     if version < ClusterVersion::V3
@@ -89,9 +103,9 @@ pub fn encode_for(version: ClusterVersion, message: &Message, out: &mut Vec<u8>)
         return encode_for(version, &Message::Reply(Reply { verb, ..*reply }), out);
     }
     let start = out.len();
-    let is_packed = version >= ClusterVersion::V4;
-    out.extend_from_slice(&[message.kind(), if is_packed { PACKED } else { COMPACT }]);
-    if version < ClusterVersion::V2 || compact::put_message(message, is_packed, out).is_none() {
+    let form = compact_form(version);
+    out.extend_from_slice(&[message.kind(), form]);
+    if version < ClusterVersion::V2 || compact::put_message(message, form, out).is_none() {
         out.truncate(start);
         encode(message, out);
     }
@@ -126,8 +140,8 @@ fn put<T: Serialize>(value: &T, out: &mut Vec<u8>) -> Result<(), rmp_serde::enco
 /// Fails on anything that is not exactly one message of a known kind and version.
 pub fn decode(bytes: &[u8]) -> Result<Message, DecodeError> {
     let (kind, mut body) = match *bytes {
-        [kind, version @ (COMPACT | PACKED), ref body @ ..] => {
-            return compact::take_message(kind, version == PACKED, body);
+        [kind, version @ (COMPACT | PACKED | TERSE), ref body @ ..] => {
+            return compact::take_message(kind, version, body);
         }
         [kind, version, ref body @ ..] => (kind, reader(version, body)?),
         _ => return Err(DecodeError::TooShort),
@@ -155,7 +169,7 @@ pub fn decode(bytes: &[u8]) -> Result<Message, DecodeError> {
 pub fn encode_diff(diff: &CommandDiff, out: &mut Vec<u8>) {
     let start = out.len();
     out.push(COMPACT);
-    if compact::put_diff(diff, false, out).is_none() {
+    if compact::put_diff(TxnId::NONE, diff, COMPACT, out).is_none() {
         out.truncate(start);
         out.push(MESSAGE_PACK);
         put(diff, out).expect("serializing to memory cannot fail");
@@ -164,12 +178,16 @@ pub fn encode_diff(diff: &CommandDiff, out: &mut Vec<u8>) {
 
 /// Like [`encode_diff`], in the newest form of `version`. `body` is that of the transaction if this delta or an earlier
 /// one has it, and otherwise empty.
-pub fn encode_diff_for(version: ClusterVersion, diff: &CommandDiff, body: &[u8], out: &mut Vec<u8>) {
+pub fn encode_diff_for(version: ClusterVersion, id: TxnId, diff: &CommandDiff, body: &[u8], out: &mut Vec<u8>) {
+    if let Some(sharing) = diff.sharing {
+        out.push(SHARING + u8::from(sharing));
+    }
     let start = out.len();
     if version >= ClusterVersion::V4 {
-        out.push(PACKED);
+        let form = compact_form(version);
+        out.push(form);
         let shortened = excerpt::shorten(diff, body, excerpt::LENGTH_MIN);
-        if compact::put_diff(shortened.as_ref().unwrap_or(diff), true, out).is_some() {
+        if compact::put_diff(id, shortened.as_ref().unwrap_or(diff), form, out).is_some() {
             return;
         }
         out.truncate(start);
@@ -177,13 +195,23 @@ pub fn encode_diff_for(version: ClusterVersion, diff: &CommandDiff, body: &[u8],
     encode_diff(diff, out);
 }
 
-/// Reads a journal delta that fills `bytes`.
+/// Reads a journal delta of the transaction `id` that fills `bytes`.
 ///
 /// Fails on an unknown version, a wrong shape, or bytes left over.
-pub fn decode_diff(bytes: &[u8]) -> Result<CommandDiff, DecodeError> {
+pub fn decode_diff(id: TxnId, bytes: &[u8]) -> Result<CommandDiff, DecodeError> {
+    match *bytes {
+        [first, ref rest @ ..] if first >= SHARING => {
+            let sharing = Sharing::try_from(first - SHARING).map_err(|_| DecodeError::UnknownVersion(first))?;
+            Ok(CommandDiff { sharing: Some(sharing), ..decode_fields(id, rest)? })
+        }
+        _ => decode_fields(id, bytes),
+    }
+}
+
+fn decode_fields(id: TxnId, bytes: &[u8]) -> Result<CommandDiff, DecodeError> {
     let (version, body) = bytes.split_first().ok_or(DecodeError::TooShort)?;
-    if matches!(*version, COMPACT | PACKED) {
-        return compact::take_diff(*version == PACKED, body);
+    if matches!(*version, COMPACT | PACKED | TERSE) {
+        return compact::take_diff(id, *version, body);
     }
     let mut body = reader(*version, body)?;
     let diff = CommandDiff::deserialize(&mut body)?;

@@ -7,6 +7,7 @@ use crate::excerpt::{self, Excerpt};
 use crate::key::Key;
 use crate::route::{Route, Scope};
 use crate::semantics::Semantics;
+use crate::shared_record::Sharing;
 use crate::status::{DepsKnown, Durability, Status};
 use crate::timestamp::{Ballot, Timestamp, TxnId};
 use crate::txn::Txn;
@@ -87,6 +88,9 @@ pub struct CommandDiff {
     /// The bytes of the body that the writes of `outcome` lack. Only a delta in the journal has any.
     #[serde(skip)]
     pub excerpts: Option<Arc<Vec<Excerpt>>>,
+    /// Set only in the journal, in a shared record and in a delta that refers to one.
+    #[serde(skip)]
+    pub sharing: Option<Sharing>,
 }
 
 impl CommandDiff {
@@ -230,6 +234,10 @@ impl Command {
 
     /// Folds one delta into the state: the only way it changes, live and on replay alike.
     pub fn fold(&mut self, diff: &CommandDiff) {
+        if diff.is_dangling() {
+            *self = Self::default();
+            return;
+        }
         if let Some(promised) = diff.promised {
             self.promised = promised;
         }
@@ -306,6 +314,7 @@ impl Command {
             also_durable: None,
             parts: self.parts.clone(),
             excerpts: None,
+            sharing: None,
         };
         paranoid!(Self::replayed(&diff) == *self, "compaction copies the whole state of a command");
         diff

@@ -183,6 +183,8 @@ pub enum Note {
     AnotherReader,
     /// A write that reads nothing completed without a read round.
     BlindWrite,
+    /// A transaction has got all its data, some of them remote, without a read round.
+    EarlyRead,
     /// A client's transaction was invalidated and retried under a new id.
     BegunAgain,
     /// A bundle began.

@@ -75,6 +75,16 @@ pub enum Mutant {
     EphemeralReadSkipsWait,
     /// An ephemeral read returns its first-round data although another replica has collected a later write.
     EarlyReadMissesCollected,
+    /// A replica reads with its vote although it has not applied the dependencies.
+    VoterReadsBeforeApplying,
+    /// An early read counts although another voter names a dependency that its reader lacked.
+    VoterReadIgnoresDeps,
+    /// An early read counts although another voter has collected more than its reader had.
+    VoterReadMissesCollected,
+    /// The Apply for one replica set also lacks the dependencies at that set's own keys.
+    ApplyOmitsDeps,
+    /// The copies that compaction makes refer to shared records in the segment that it deletes.
+    CopyRefersToOldRecord,
     /// An ephemeral or range read judges expiry by its id, although it sees a write of a later second.
     OvertakenReadKeepsTime,
     /// A write that reads nothing is acknowledged while its dependencies are unapplied.
@@ -229,7 +239,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// Every mutant.
-    pub const ALL: [Self; 110] = [
+    pub const ALL: [Self; 115] = [
         Self::ApplyBeforeDependencies,
         Self::FastQuorumMinusOne,
         Self::RecoveryIgnoresFastRejects,
@@ -265,6 +275,11 @@ impl Mutant {
         Self::RangeReadPassesDeps,
         Self::EphemeralReadSkipsWait,
         Self::EarlyReadMissesCollected,
+        Self::VoterReadsBeforeApplying,
+        Self::VoterReadIgnoresDeps,
+        Self::VoterReadMissesCollected,
+        Self::ApplyOmitsDeps,
+        Self::CopyRefersToOldRecord,
         Self::OvertakenReadKeepsTime,
         Self::BlindWriteSkipsWait,
         Self::PrivilegedTellsFirst,

@@ -35,6 +35,7 @@ mod row_query;
 mod rows;
 mod semantics;
 mod shard;
+pub mod shared_record;
 mod size;
 mod status;
 mod store_report;

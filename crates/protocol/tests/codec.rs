@@ -1,6 +1,7 @@
 //! Every message and delta round-trips and keeps its released bytes. Invalid bytes are rejected without a panic.
 
 mod packed;
+mod terse;
 
 use proptest::prelude::*;
 use protocol::codec::{DecodeError, decode, decode_diff, encode, encode_diff, encode_for};
@@ -49,7 +50,12 @@ fn at() -> Timestamp {
 fn verbs() -> Vec<Verb> {
     let readers: NodeSet = [NodeId(1)].into_iter().collect();
     vec![
-        Verb::PreAccept(PreAccept { txn: txn(), coordinator_vote: true, coordinator_deps: Some(deps()) }),
+        Verb::PreAccept(PreAccept {
+            txn: txn(),
+            coordinator_vote: true,
+            coordinator_deps: Some(deps()),
+            ..Default::default()
+        }),
         Verb::Accept(Accept { kind: AcceptKind::Medium, ballot: ballot(), execute_at: at(), deps: deps() }),
         Verb::NotAccept(NotAccept { ballot: ballot() }),
         Verb::Commit(Commit { ballot: ballot(), execute_at: at(), deps: deps(), txn: Some(txn()) }),
@@ -178,6 +184,7 @@ fn reply_verbs() -> Vec<ReplyVerb> {
             soft_reject: Some(backlog),
             deps: deps(),
             deps_applied: true,
+            early_read: None,
         }),
         ReplyVerb::PreAcceptNack(PreAcceptNack { promised: ballot() }),
         ReplyVerb::AcceptReply(AcceptReply {
@@ -250,6 +257,7 @@ fn reply_verbs() -> Vec<ReplyVerb> {
             gap_end: Hlc(2),
         }),
         ReplyVerb::SplitRead(SplitRead { data: parts().data, waiting: vec![key(2)] }),
+        terse::early_read(),
         ReplyVerb::EntriesHashed(EntriesHashed { hashes: vec![(entry_position(), 5)], next: None }),
         ReplyVerb::EntriesCompared(EntriesCompared {
             missing: EntriesFetched::default(),
@@ -382,7 +390,7 @@ fn any_number_of_keys_and_dependencies_comes_back_equal() {
             Verb::Apply(Apply { ballot: Ballot::ZERO, execute_at: id(21).as_timestamp(), deps, outcome, txn: None });
         let message = Message::Request(Request { txn_id: id(20), scope, verb });
         assert_eq!((compact(&message)[1], encoded_diff(&diff)[0]), (version, version));
-        assert_eq!(decode_diff(&encoded_diff(&diff)), Ok(diff));
+        assert_eq!(decode_diff(id(20), &encoded_diff(&diff)), Ok(diff));
         assert_eq!(decode(&compact(&message)), Ok(message));
     }
 }
@@ -395,7 +403,7 @@ fn the_compact_forms_keep_their_bytes() {
     // Version 1 serves for a command with many dependencies.
     assert_eq!(released(&split)[1], 0x9c, "the parts are a twelfth field");
     let deltas = [("delta/full", full_diff(ballot(), Ballot::ZERO)), ("delta/durable", batch), ("delta/parts", split)];
-    assert!(deltas.iter().all(|(_, diff)| decode_diff(&encoded_diff(diff)).as_ref() == Ok(diff)));
+    assert!(deltas.iter().all(|(_, diff)| decode_diff(id(20), &encoded_diff(diff)).as_ref() == Ok(diff)));
     let all = messages.chain(deltas.map(|(name, diff)| (name, encoded_diff(&diff))));
     let lines: Vec<String> = all.map(|(name, bytes)| format!("{name} {}", hex::encode(&bytes))).collect();
     assert!(lines.iter().eq(include_str!("golden/compact.txt").lines()), "the forms are now:\n{}", lines.join("\n"));
@@ -431,7 +439,7 @@ fn another_version_is_named() {
     let mut bytes = encoded(&samples()[0]);
     bytes[1] = 9;
     assert_eq!(decode(&bytes), Err(DecodeError::UnknownVersion(9)));
-    assert_eq!(decode_diff(&[9, 0x90]), Err(DecodeError::UnknownVersion(9)));
+    assert_eq!(decode_diff(id(20), &[9, 0x90]), Err(DecodeError::UnknownVersion(9)));
 }
 
 fn full_diff(promised: Ballot, accepted: Ballot) -> CommandDiff {
@@ -447,9 +455,7 @@ fn full_diff(promised: Ballot, accepted: Ballot) -> CommandDiff {
         deps: Some((DepsKnown::Proposed, deps())),
         outcome: Some(outcome()),
         durability: Some(Durability::Majority),
-        also_durable: None,
-        parts: None,
-        excerpts: None,
+        ..CommandDiff::default()
     }
 }
 
@@ -459,7 +465,7 @@ fn every_field_of_a_delta_survives_a_save_and_load() {
         let diff = full_diff(promised, accepted);
         let mut bytes = Vec::new();
         encode_diff(&diff, &mut bytes);
-        assert_eq!(decode_diff(&bytes), Ok(diff));
+        assert_eq!(decode_diff(id(20), &bytes), Ok(diff));
     }
 }
 
@@ -488,7 +494,7 @@ fn the_fold_of_the_whole_state_is_the_state() {
 /// Version 1 of a delta, which must still be read.
 fn released(diff: &CommandDiff) -> Vec<u8> {
     let bytes = [vec![1], rmp_serde::to_vec(diff).expect("a delta")].concat();
-    assert_eq!(decode_diff(&bytes).as_ref(), Ok(diff));
+    assert_eq!(decode_diff(id(20), &bytes).as_ref(), Ok(diff));
     bytes
 }
 
@@ -552,7 +558,7 @@ proptest! {
         let mut framed = vec![kind, version];
         framed.extend_from_slice(&bytes);
         let _ = decode(&framed);
-        let _ = decode_diff(&framed[1..]);
+        let _ = decode_diff(id(20), &framed[1..]);
     }
 
     #[test]

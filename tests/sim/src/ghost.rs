@@ -164,17 +164,14 @@ impl Ghost {
                 }
             }
             Verb::Stable(stable) | Verb::Split(Split { stable, .. }) => {
-                // Below a shard's floor, the placement that voted may be retired, and no replica acts on the message.
-                let shard = |key: &Key| self.topologies.get(&node).and_then(|topology| topology.shard_of(key.routing));
-                let is_open = |key: &Key| shard(key).is_none_or(|shard| id.hlc() >= shard.gc_floor);
-                let open = Vec::from_iter(groups.iter().filter(|group| group.keys.iter().any(is_open)).cloned());
-                // The watermark passes only finished transactions, so no decision may be new at such a key.
-                let is_covered = |key: &Key| open.iter().any(|group| group.keys.contains(key));
-                let keys = request.scope.keys();
-                if (keys.is_empty() || !keys.iter().all(is_covered)) && !self.is_decided(id) {
-                    self.violate("I8", format!("{id} is stable at keys for which no placement can have voted"));
-                }
-                self.on_stable_sent(id, stable.kind, ballot, &open);
+                self.on_decision_sent(node, request, stable.kind, groups)
+            }
+            // A blind write and a transaction with early reads send no Stable.
+            Verb::Apply(_)
+                if ballot.is_zero()
+                    && self.txns.get(&id).is_some_and(|txn| !txn.is_proposed && !txn.is_decided_at_id) =>
+            {
+                self.on_decision_sent(node, request, StableKind::Fast, groups);
             }
             Verb::NotAccept(_) => self.on_invalidation_decided(id, groups),
             Verb::Accept(accept) if accept.execute_at < id.as_timestamp() => {
@@ -182,6 +179,21 @@ impl Ghost {
             }
             _ => {}
         }
+    }
+
+    fn on_decision_sent(&mut self, node: NodeId, request: &Request, kind: StableKind, groups: &[VotingGroup]) {
+        let id = request.txn_id;
+        // Below a shard's floor, the placement that voted may be retired, and no replica acts on the message.
+        let shard = |key: &Key| self.topologies.get(&node).and_then(|topology| topology.shard_of(key.routing));
+        let is_open = |key: &Key| shard(key).is_none_or(|shard| id.hlc() >= shard.gc_floor);
+        let open = Vec::from_iter(groups.iter().filter(|group| group.keys.iter().any(is_open)).cloned());
+        // The watermark passes only finished transactions, so no decision may be new at such a key.
+        let is_covered = |key: &Key| open.iter().any(|group| group.keys.contains(key));
+        let keys = request.scope.keys();
+        if (keys.is_empty() || !keys.iter().all(is_covered)) && !self.is_decided(id) {
+            self.violate("I8", format!("{id} is stable at keys for which no placement can have voted"));
+        }
+        self.on_stable_sent(id, kind, request.verb.ballot(), &open);
     }
 
     /// Checks that a privileged coordinator persists its vote and its decision before sending them to other nodes.

@@ -114,6 +114,11 @@ impl Search {
             Mutant::EphemeralReadSkipsWait => (Swarm, None, 300, &["T-DSG"]),
             Mutant::OvertakenReadKeepsTime => (Storm, None, 1_000_000, &["T-REPLAY"]),
             Mutant::EarlyReadMissesCollected => (Storm, None, 1_000_000, &["T-DSG"]),
+            Mutant::VoterReadsBeforeApplying | Mutant::VoterReadIgnoresDeps | Mutant::VoterReadMissesCollected => {
+                (Swarm, Some(Layout::SixDisjoint), 1_000_000, &["T-DSG", "I10"])
+            }
+            Mutant::ApplyOmitsDeps => (Swarm, Some(Layout::SixDisjoint), 5000, &["I2", "I3", "I4"]),
+            Mutant::CopyRefersToOldRecord => (Swarm, None, 100_000, &["T-JRN"]),
             Mutant::BlindWriteSkipsWait => (Swarm, None, 5000, &["T-DSG"]),
             Mutant::PrivilegedTellsFirst => (Swarm, None, 1000, &["I6", "I2"]),
             Mutant::AbsentCoordinatorRejects => (Island, None, 2000, &["I7", "T-DSG"]),
@@ -235,6 +240,7 @@ impl Search {
                     | Mutant::SplitSkipsWait
                     | Mutant::SplitKeyReadAgain
                     | Mutant::SplitNotReplayed
+                    | Mutant::CopyRefersToOldRecord
                     | Mutant::OutcomeNeverSplit
                     | Mutant::BundleRecoveryWaits
                     | Mutant::BundleTakesFastQuorum

@@ -9,11 +9,13 @@ use cluster::time::Timekeeper;
 use command_store::{CommandStore, Replay, StoreInput};
 use protocol::Topology;
 use protocol::message::Reply;
+use protocol::shared_record::Appended;
 use protocol::{
     BatchNumber, Command, CommandDiff, Hlc, Hooks, Key, Micros, Mutant, NodeClock, NodeId, Now, Status, StoreId,
     Ticket, TxnId,
 };
 use row_store::MemoryFiles;
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -22,6 +24,8 @@ use std::sync::Arc;
 pub(crate) enum Record {
     /// A command delta, with its store and the position of its batch.
     Delta(StoreId, BatchNumber, TxnId, Box<CommandDiff>),
+    /// A definition or an outcome to which the deltas of several stores refer.
+    Shared(TxnId, Box<CommandDiff>),
     /// A reservation of the node's clock.
     Reserved(Hlc),
     /// The later reservations come from the cluster time.
@@ -81,6 +85,7 @@ pub(crate) struct SimNode {
     pub(crate) workers: Vec<Worker>,
     pub(crate) switch: Switch,
     pub(crate) log: Vec<Record>,
+    pub(crate) shared: Appended,
     pub(crate) synced: usize,
     /// The number of records in the checkpoint that preceded the last erasure or pruning.
     pub(crate) erased_after: usize,
@@ -123,6 +128,7 @@ impl SimNode {
             workers,
             switch: Switch::default(),
             log: Vec::new(),
+            shared: Appended::default(),
             synced: 0,
             erased_after: 0,
             is_syncing: false,
@@ -211,7 +217,7 @@ impl SimNode {
             match record {
                 Record::Delta(store, lsn, ..) => self.stores[usize::from(store.0)].durable = *lsn,
                 Record::Reserved(upto) => self.clock.reserved(*upto),
-                Record::Steered => {}
+                Record::Steered | Record::Shared(..) => {}
             }
         }
         self.synced = upto;
@@ -236,11 +242,24 @@ impl SimNode {
         let mut command = Command::default();
         for record in &self.log {
             match record {
-                Record::Delta(at, _, of, diff) if *at == store && *of == id => command.fold(diff),
+                Record::Delta(at, _, of, diff) if *at == store && *of == id => command.fold(&self.resolved(id, diff)),
                 _ => {}
             }
         }
         command
+    }
+
+    /// A delta of the journal, completed from its shared records.
+    pub(crate) fn resolved<'d>(&self, id: TxnId, diff: &'d CommandDiff) -> Cow<'d, CommandDiff> {
+        let mut diff = Cow::Borrowed(diff);
+        if !diff.lacking().is_empty() {
+            let shared = self.log.iter().filter_map(|record| match record {
+                Record::Shared(of, shared) if *of == id => Some(CommandDiff::clone(shared)),
+                _ => None,
+            });
+            diff.to_mut().resolve(&Vec::from_iter(shared));
+        }
+        diff
     }
 
     /// Checkpoints the rows if the whole journal is synced. Returns whether it did.
@@ -258,6 +277,10 @@ impl SimNode {
         for record in &self.log[..end] {
             if let Record::Delta(store, _, id, _) = record {
                 began.entry(*store).or_default().insert(*id);
+            } else if let Record::Shared(id, _) = record {
+                for store in 0..self.stores.len() {
+                    began.entry(StoreId(store as u16)).or_default().insert(*id);
+                }
             }
         }
         let survivors = |(store, ids): (StoreId, BTreeSet<TxnId>)| {
@@ -272,7 +295,8 @@ impl SimNode {
 
     /// Deletes the first `end` records, except those of the clock, which a real node also preserves.
     pub(crate) fn delete_prefix(&mut self, end: usize) {
-        let kept: Vec<Record> = self.log.drain(..end).filter(|it| !matches!(it, Record::Delta(..))).collect();
+        let kept: Vec<Record> =
+            self.log.drain(..end).filter(|it| !matches!(it, Record::Delta(..) | Record::Shared(..))).collect();
         self.synced -= end - kept.len();
         self.erased_after = self.erased_after.saturating_sub(end - kept.len());
         self.log.splice(..0, kept);
@@ -305,7 +329,7 @@ impl SimNode {
         let (now, options) = (self.now(time), &Options { topology: Arc::clone(&self.topology), ..options.clone() });
         let reserved = self.log.iter().map(|record| match record {
             Record::Reserved(upto) => *upto,
-            Record::Steered => Hlc(0),
+            Record::Steered | Record::Shared(..) => Hlc(0),
             Record::Delta(_, _, _, diff) => own_reading(self.id, diff),
         });
         let resume_at = reserved.max().unwrap_or_default();
@@ -389,7 +413,7 @@ pub(crate) fn replay(node: &SimNode, options: &Options, now: Micros) -> Vec<SimS
             };
             match record {
                 Record::Delta(at, _, of, diff) if *at == store => {
-                    replay.fold(*of, diff, &mut apply).expect("a known format")
+                    replay.fold(*of, &node.resolved(*of, diff), &mut apply).expect("a known format")
                 }
                 _ => {}
             }

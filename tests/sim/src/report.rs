@@ -62,6 +62,8 @@ impl Counters {
             "cql members share a key",
             "bundle waits for members",
             "outcome refers to its body",
+            "record shared",
+            "EarlyRead",
         ]);
         let reads = reads.chain(["BundleSplit", "bundle applied early", "progress checked beside a blocked key"]);
         let mixed = ["store called directly", "progress checked beside faulty nodes", "restore continued"];

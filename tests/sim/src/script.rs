@@ -5,6 +5,7 @@
 
 mod backups;
 mod clocks;
+mod journal;
 
 use crate::checker::Rng;
 use crate::layout::Layout;

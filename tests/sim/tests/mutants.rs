@@ -20,7 +20,7 @@ const SCHEDULES: [(Mutant, &str); 7] = [
 ];
 
 /// The bugs that no random search finds within a test's time.
-const ONLY_SCRIPTED: [Mutant; 26] = [
+const ONLY_SCRIPTED: [Mutant; 31] = [
     Mutant::OutdatedEntryLosesNewWrites,
     Mutant::ComparedBeforeFlush,
     Mutant::RejoinsBeforeApplying,
@@ -32,6 +32,11 @@ const ONLY_SCRIPTED: [Mutant; 26] = [
     Mutant::HolesReplayed,
     Mutant::FencedBeforeOthersApply,
     Mutant::EarlyReadMissesCollected,
+    Mutant::VoterReadsBeforeApplying,
+    Mutant::VoterReadIgnoresDeps,
+    Mutant::VoterReadMissesCollected,
+    Mutant::ApplyOmitsDeps,
+    Mutant::CopyRefersToOldRecord,
     Mutant::OvertakenReadKeepsTime,
     Mutant::RangeReadIgnoresDeps,
     Mutant::RangeReadPassesDeps,

@@ -116,6 +116,10 @@ impl Salvage {
     /// Takes the next delta in the journal of a survivor's store.
     pub fn read(&mut self, node: NodeId, store: StoreId, id: TxnId, diff: &CommandDiff) {
         let place = (node, store, id);
+        if diff.is_dangling() {
+            self.open.remove(&place);
+            return;
+        }
         // A delta without a scope continues a command that has ended, or that began in a deleted segment.
         if id.kind() != TxnKind::Write || (diff.scope.is_none() && !self.open.contains_key(&place)) {
             return;

@@ -54,11 +54,7 @@ mod tests {
 
     #[test]
     fn low_disk_space_refuses_writes_but_never_status_checks() {
-        let begin = Verb::PreAccept(PreAccept {
-            txn: Txn { body: Blob::default() },
-            coordinator_vote: false,
-            coordinator_deps: None,
-        });
+        let begin = Verb::PreAccept(PreAccept { txn: Txn { body: Blob::default() }, ..PreAccept::default() });
         let finish = Verb::CommitInvalidate(CommitInvalidate {});
         let ask = Verb::CheckStatus(CheckStatus { ballot: Ballot::ZERO });
         let taken = |space| [&begin, &finish, &ask].map(|verb| accepts(space, verb));

@@ -2,6 +2,7 @@
 
 use crate::quorum_service::completeness::is_incomplete;
 use crate::quorum_service::replay;
+use crate::storage::deltas::DeltaReader;
 use crate::storage::layout::Layout;
 use crate::storage::row_check::{JournalRange, RowState, check_rows};
 use crate::topology::Files;
@@ -16,7 +17,6 @@ use journal::{BytePosition, Inspection, Kind, RealDisk, VerifiedLog};
 use protocol::message::{EntriesFetched, FetchEntries};
 use protocol::{
     Bytes, CommandDiff, Hlc, Key, Micros, NoHooks, NodeId, RowFormat, Semantics, StoreId, Timestamp, Token, TxnId,
-    codec,
 };
 use quorum::hardened::Policy;
 use row_store::disk::{Tables, Verify};
@@ -253,15 +253,14 @@ impl CommandJournal {
         &self,
         mut visit: impl FnMut(BytePosition, StoreId, TxnId, &CommandDiff) -> Result<(), String>,
     ) -> Result<(), String> {
+        let mut deltas = DeltaReader::new(&self.log);
         for record in self.log.replay() {
             let record = record.map_err(text)?;
             if record.kind == Kind::NODE_META || record.kind == Kind::HLC_RESERVATION {
                 continue;
             }
             let bad = |what: &str| format!("journal segment {}, byte {}: {what}", record.segment, record.offset);
-            let id = Timestamp::from_bytes(&record.id).ok().and_then(TxnId::from_timestamp);
-            let id = id.ok_or_else(|| bad("a command delta has an invalid transaction id"))?;
-            let diff = codec::decode_diff(&record.payload).map_err(|error| bad(&error.to_string()))?;
+            let Some((id, diff)) = deltas.read(&record).map_err(|why| bad(&why))? else { continue };
             for store in self.layout.readers(record.store).ok_or_else(|| bad("a command delta has an unknown store"))? {
                 visit(record.position, StoreId(store as u16), id, &diff)?;
             }

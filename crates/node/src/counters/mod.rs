@@ -171,7 +171,7 @@ impl Counters {
 
     pub(crate) fn note(&self, note: Note) {
         *self.notes.borrow_mut().entry(note).or_default() += 1;
-        if !matches!(note, Note::PathTaken(_) | Note::Bundle | Note::Bundled) {
+        if !matches!(note, Note::PathTaken(_) | Note::Bundle | Note::Bundled | Note::EarlyRead) {
             debug!(?note, "coordination");
         }
     }
@@ -235,6 +235,7 @@ impl Counters {
             bundled: of(Note::Bundled),
             unbundled: of(Note::Unbundled),
             bundles_split: of(Note::BundleSplit),
+            early_reads: of(Note::EarlyRead),
             bad_messages: self.bad_messages.get(),
             unsent_messages: self.unsent.get(),
         }
@@ -274,6 +275,8 @@ pub struct ProtocolCounts {
     pub unbundled: u64,
     /// The bundles of which some members executed while others waited.
     pub bundles_split: u64,
+    /// Client transactions that have got remote data without a read round.
+    pub early_reads: u64,
     /// Peer messages that could not be decoded.
     pub bad_messages: u64,
     /// Messages that could not be queued on their link.
@@ -300,6 +303,7 @@ impl std::ops::Add for ProtocolCounts {
             bundled: self.bundled + other.bundled,
             unbundled: self.unbundled + other.unbundled,
             bundles_split: self.bundles_split + other.bundles_split,
+            early_reads: self.early_reads + other.early_reads,
             bad_messages: self.bad_messages + other.bad_messages,
             unsent_messages: self.unsent_messages + other.unsent_messages,
         }

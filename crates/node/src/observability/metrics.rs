@@ -174,6 +174,7 @@ fn add_coordination(list: &mut List, snapshot: &Snapshot) {
     list.counter("accordd_bundled_total", figures.bundled, "client transactions that began in a bundle");
     list.counter("accordd_unbundled_total", figures.unbundled, "members of bundles that ran again alone");
     list.counter("accordd_bundles_split_total", figures.bundles_split, "times that a bundle went on without some keys");
+    list.counter("accordd_early_reads_total", figures.early_reads, "transactions that read remote keys in one round");
     list.counter("accordd_bad_messages_total", figures.bad_messages, "peer messages that could not be decoded");
     list.counter(
         "accordd_unsent_messages_total",

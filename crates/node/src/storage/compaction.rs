@@ -2,6 +2,7 @@
 //! copied forward, and a segment is deleted once a row checkpoint covers the writes of the others.
 
 use super::checkpoint::Checkpointer;
+use super::deltas::SHARED_TAGS;
 use super::durability::{Durability, wait_for};
 use super::layout::Layout;
 use super::log::{NodeLog, StoreLog};
@@ -12,7 +13,7 @@ use command_store::actor::{CommandStoreActor, Position, RewritesLeft, Survivors}
 use journal::{BytePosition, Capacity, Oldest, RealDisk, RecordId};
 use protocol::StoreId;
 use protocol::{Inbox, Tell, Timestamp, TxnId};
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -79,6 +80,25 @@ struct Progress {
     asked: Option<BytePosition>,
 }
 
+/// How much of a segment may still be copied forward.
+struct CopyBudget {
+    bytes_left: usize,
+    /// The shared records so far. Each is copied once, however many stores need it.
+    counted: BTreeSet<(u16, TxnId)>,
+}
+
+impl CopyBudget {
+    /// Returns false if the records of `id` with `tag` do not fit.
+    fn spend(&mut self, segment: &Oldest, tag: u16, id: TxnId) -> bool {
+        if SHARED_TAGS.contains(&tag) && !self.counted.insert((tag, id)) {
+            return true;
+        }
+        let Some(left) = self.bytes_left.checked_sub(segment.size_of(tag, &id.to_bytes())) else { return false };
+        self.bytes_left = left;
+        true
+    }
+}
+
 /// Number of segments that may await a checkpoint. Both arguments are in bytes.
 pub(crate) fn ready_max(journal_max: u64, segment_size: u64) -> usize {
     (journal_max / segment_size.max(1) / 4).clamp(1, READY_MAX) as usize
@@ -133,6 +153,8 @@ impl Compactor {
             let from = progress.ready.back().map_or(BytePosition::ZERO, |ready| ready.end);
             let read = spawn_blocking(move || Oldest::read(&dir, &RealDisk, from)).await;
             progress.next = read.map_err(|error| Error::Failed(error.to_string()))?.map_err(failed)?;
+            // A delta that referred to this segment after its store was asked for survivors would lose its shared record.
+            self.log.forget_shared_records();
         }
         Ok(progress.next.as_ref())
     }
@@ -141,14 +163,17 @@ impl Compactor {
     /// segment is live.
     async fn copy_forward(&self, segment: &Oldest) -> Result<Option<BytePosition>, Error> {
         // The transactions of a blocked shard stay until its replica returns, and must not pin their segments.
-        let mut bytes_left = SURVIVORS_MIN + segment.size() / if (self.is_blocked)() { 1 } else { SURVIVORS_SHARE };
+        let bytes_left = SURVIVORS_MIN + segment.size() / if (self.is_blocked)() { 1 } else { SURVIVORS_SHARE };
+        let mut budget = CopyBudget { bytes_left, counted: BTreeSet::new() };
         let mut survivors = Vec::new();
         for (nth, store) in (0..).zip(&self.stores) {
             let mut all = Vec::new();
-            for tag in self.layout.tags_of(StoreId(nth)) {
-                let Some(ids) = survivors_of(segment, tag, store, &mut bytes_left).await? else { return Ok(None) };
+            for tag in self.layout.tags_of(StoreId(nth)).into_iter().chain(SHARED_TAGS) {
+                let Some(ids) = survivors_of(segment, tag, store, &mut budget).await? else { return Ok(None) };
                 all.extend(ids);
             }
+            all.sort_unstable();
+            all.dedup();
             survivors.push(all);
         }
         for (store, ids) in self.stores.iter().zip(&survivors) {
@@ -173,22 +198,21 @@ fn txn_id(id: &RecordId) -> Option<TxnId> {
     Timestamp::from_bytes(id).ok().and_then(TxnId::from_timestamp)
 }
 
-/// The transactions in a segment that a store still needs, or `None` if their records exceed `bytes_left`.
+/// The transactions in a segment that a store still needs, or `None` if their records exceed `budget`.
 async fn survivors_of(
     segment: &Oldest,
     tag: u16,
     store: &Addr<CommandStoreActor<StoreLog>>,
-    bytes_left: &mut usize,
+    budget: &mut CopyBudget,
 ) -> Result<Option<Vec<TxnId>>, Error> {
     let mut survivors = Vec::new();
     let mut ids = segment.ids(tag).filter_map(txn_id).peekable();
     while ids.peek().is_some() {
         let asked = ids.by_ref().take(QUERY_IDS_MAX).collect();
         for id in store.send(Survivors(asked)).await.map_err(gone)? {
-            let Some(left) = bytes_left.checked_sub(segment.size_of(tag, &id.to_bytes())) else {
+            if !budget.spend(segment, tag, id) {
                 return Ok(None);
-            };
-            *bytes_left = left;
+            }
             survivors.push(id);
         }
     }

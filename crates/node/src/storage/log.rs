@@ -1,13 +1,14 @@
 //! Adapts the journal to the command stores' `Log` trait. Each processing step of a store appends one batch.
 
+use super::deltas::{SHARED_TAGS, fold, tag_of};
 use crate::failpoint;
 use crate::lock::lock;
 use cluster::JournalSpace;
 use cluster::admission::NodeMetadata;
 use command_store::actor::{Loaded, Log, Position};
 use journal::{Batch, BytePosition, Capacity, Error, Journal, Kind, Stats, Stored, Timings};
-use protocol::{ClusterVersion, Command, CommandDiff, Status, StoreId, TxnId, codec};
-use std::path::Path;
+use protocol::shared_record::{Appended, Content};
+use protocol::{ClusterVersion, CommandDiff, Status, StoreId, TxnId, codec};
 use std::sync::{Arc, Mutex};
 use tokio::sync::{oneshot, watch};
 
@@ -21,14 +22,18 @@ const DELTA_VERSION: u8 = 1;
 pub(crate) struct NodeLog {
     /// `None` once the node has closed the journal.
     journal: Mutex<Option<Journal>>,
+    /// Locked before `journal`.
+    shared: Mutex<Appended>,
 }
 
 /// One store's access to the journal.
 pub(crate) struct StoreLog {
     log: Arc<NodeLog>,
-    /// See [`super::layout::Layout::tags_of`].
+    /// Those of shared records, and then [`super::layout::Layout::tags_of`].
     tags: Vec<u16>,
     batch: Batch,
+    /// Empty between calls.
+    shared_batch: Batch,
     buffer: Vec<u8>,
     /// The cluster version when it was last read. It never falls.
     version: ClusterVersion,
@@ -37,7 +42,7 @@ pub(crate) struct StoreLog {
 
 impl NodeLog {
     pub(crate) fn new(journal: Journal) -> Self {
-        Self { journal: Mutex::new(Some(journal)) }
+        Self { journal: Mutex::new(Some(journal)), shared: Mutex::default() }
     }
 
     /// Takes the journal in order to close it. Later calls from the stores fail.
@@ -53,6 +58,11 @@ impl NodeLog {
     /// Appends and empties `batch`, and returns the position to wait for.
     pub(crate) fn append(&self, batch: &mut Batch) -> Result<Position, String> {
         self.with(|journal| journal.append(batch)).map(position).map_err(|error| error.to_string())
+    }
+
+    /// Ensures that no later delta refers to a shared record so far.
+    pub(crate) fn forget_shared_records(&self) {
+        lock(&self.shared).clear();
     }
 
     /// Appends a clock reservation and returns the position to wait for.
@@ -149,8 +159,9 @@ impl StoreLog {
         let (_, versions) = watch::channel(ClusterVersion::V1);
         Self {
             log: Arc::clone(log),
-            tags,
+            tags: SHARED_TAGS.into_iter().chain(tags).collect(),
             batch: log.batch(),
+            shared_batch: log.batch(),
             buffer: Vec::new(),
             version: ClusterVersion::V1,
             versions,
@@ -160,6 +171,44 @@ impl StoreLog {
     /// Writes the newer forms of deltas once the cluster version allows them.
     pub(crate) fn following(self, versions: watch::Receiver<ClusterVersion>) -> Self {
         Self { versions, ..self }
+    }
+
+    fn version(&mut self) -> ClusterVersion {
+        if self.version < ClusterVersion::LATEST {
+            self.version = *self.versions.borrow();
+        }
+        self.version
+    }
+
+    fn encode(&mut self, txn_id: TxnId, diff: &CommandDiff, body: &[u8]) {
+        self.buffer.clear();
+        let version = self.version();
+        codec::encode_diff_for(version, txn_id, diff, body, &mut self.buffer);
+    }
+
+    /// Appends the shared record with the `content` of `diff`, unless another store has. That happens at once, because
+    /// another store may refer to the record and commit before this one.
+    fn share(&mut self, txn_id: TxnId, content: Content, diff: &CommandDiff, body: &[u8]) -> Result<(), Error> {
+        if lock(&self.log.shared).contains(txn_id, content) {
+            return Ok(());
+        }
+        // A large record takes long to encode, so the lock is free meanwhile.
+        self.encode(txn_id, &diff.shared(content), body);
+        self.shared_batch.push(
+            Kind::COMMAND_DELTA,
+            DELTA_VERSION,
+            tag_of(content),
+            &txn_id.to_bytes(),
+            &self.buffer,
+        )?;
+        let mut appended = lock(&self.log.shared);
+        if appended.contains(txn_id, content) {
+            self.shared_batch = self.log.batch();
+            return Ok(());
+        }
+        self.log.with(|journal| journal.append_lazily(&mut self.shared_batch))?;
+        appended.insert(txn_id, content);
+        Ok(())
     }
 }
 
@@ -174,11 +223,7 @@ impl Log for StoreLog {
             Some(Status::PreApplied | Status::Applied) => failpoint::hit("store-apply"),
             _ => {}
         }
-        self.buffer.clear();
-        if self.version < ClusterVersion::LATEST {
-            self.version = *self.versions.borrow();
-        }
-        codec::encode_diff_for(self.version, diff, body, &mut self.buffer);
+        self.encode(txn_id, diff, body);
         let id = txn_id.to_bytes();
         let pushed =
             self.batch.push(Kind::COMMAND_DELTA, DELTA_VERSION, self.tags[self.tags.len() - 1], &id, &self.buffer);
@@ -186,6 +231,17 @@ impl Log for StoreLog {
             self.buffer = Vec::new();
         }
         pushed.map_err(|error| format!("{txn_id}: {error}"))
+    }
+
+    fn push_shared(&mut self, store: StoreId, txn_id: TxnId, diff: &CommandDiff, body: &[u8]) -> Result<(), String> {
+        if self.version() < ClusterVersion::V5 {
+            return self.push(store, txn_id, diff, body);
+        }
+        let own = diff.referring();
+        for content in own.lacking() {
+            self.share(txn_id, *content, diff, body).map_err(|error| format!("{txn_id}: {error}"))?;
+        }
+        self.push(store, txn_id, &own, &[])
     }
 
     fn commit(&mut self, is_urgent: bool) -> Result<Position, String> {
@@ -205,19 +261,4 @@ impl Log for StoreLog {
             Err(error) => Err(error.to_string()),
         }
     }
-}
-
-/// Reconstructs a command by applying its deltas in order.
-fn fold(txn_id: TxnId, records: &[Stored]) -> Result<Command, String> {
-    let mut command = Command::default();
-    for record in records {
-        record
-            .kind
-            .check_version(record.version, Path::new("journal"))
-            .map_err(|error| format!("{txn_id}: {error}"))?;
-        let diff = codec::decode_diff(&record.payload);
-        command
-            .fold(&diff.map_err(|error| format!("{txn_id}: cannot decode a command delta in the journal: {error}"))?);
-    }
-    Ok(command)
 }

@@ -3,6 +3,7 @@
 pub(super) mod buffers;
 pub(super) mod checkpoint;
 pub(super) mod compaction;
+pub(super) mod deltas;
 pub(super) mod durability;
 pub(super) mod layout;
 pub(super) mod log;

@@ -1,5 +1,6 @@
 //! Restores the command stores and their write buffers from the journal.
 
+use super::deltas::DeltaReader;
 use super::layout::Layout;
 use super::recover::{failed, founders};
 use super::row_check::RowState;
@@ -12,7 +13,7 @@ use cluster::admission::NodeMetadata;
 use command_store::{CommandStore, Replay, Slices, StoreConfig};
 use journal::{BytePosition, Kind, Replayed, VerifiedLog};
 
-use protocol::{Bytes, CommandDiff, Hlc, Key, NoHooks, NodeId, StoreId, Timestamp, Token, Topology, TxnId, codec};
+use protocol::{Bytes, CommandDiff, Hlc, Key, NoHooks, NodeId, StoreId, Timestamp, Token, Topology};
 use row_store::{Rows, RowsConfig, Summary};
 use std::path::Path;
 use std::sync::Arc;
@@ -95,11 +96,12 @@ impl Replayer {
             self.checkpointed = *position;
         }
         self.resume_at = Hlc(log.replay().hlc_reserved().unwrap_or(0));
+        let mut deltas = DeltaReader::new(log);
         for record in log.replay() {
             self.records += 1;
             let record = record.map_err(failed)?;
             record.kind.check_version(record.version, dir).map_err(failed)?;
-            self.take(&record)?;
+            self.take(&record, &mut deltas)?;
         }
         Ok(self)
     }
@@ -109,7 +111,7 @@ impl Replayer {
         self.stores.iter().all(|(replay, _)| replay.may_split())
     }
 
-    fn take(&mut self, record: &Replayed) -> Result<(), Error> {
+    fn take(&mut self, record: &Replayed, deltas: &mut DeltaReader<'_>) -> Result<(), Error> {
         let bad = |what: &str| {
             Error::Failed(format!(
                 "journal segment {}, byte {}: {what}; if a newer accordd wrote this journal, start that version; \
@@ -125,9 +127,7 @@ impl Replayer {
             // `resume_at` already starts at the highest reservation.
             return Ok(());
         }
-        let id = Timestamp::from_bytes(&record.id).ok().and_then(TxnId::from_timestamp);
-        let id = id.ok_or_else(|| bad("a command delta has an invalid transaction id"))?;
-        let diff = codec::decode_diff(&record.payload).map_err(|error| bad(&error.to_string()))?;
+        let Some((id, diff)) = deltas.read(record).map_err(|why| bad(&why))? else { return Ok(()) };
         let readers = self.layout.readers(record.store).ok_or_else(|| other_stores(self.first_count))?;
         failpoint::hit("replay");
         for (replay, rows) in &mut self.stores[readers] {

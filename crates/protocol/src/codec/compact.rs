@@ -15,20 +15,22 @@
 //! delta      a bit for each field that is set 2 | those fields in order
 //! ```
 //!
-//! Version 3 differs only in its keys and dependencies; see [`packed`].
+//! Version 3 differs only in its keys and dependencies; see [`packed`]. Version 4 is defined in [`terse`].
 //!
 //! Writing fails for a value that has no compact form. It is then written in version 1.
 
 mod packed;
+mod terse;
 
-use super::DecodeError;
+use super::{DecodeError, PACKED, TERSE};
 use crate::Reader;
 use crate::bundle::Parts;
 use crate::excerpt::Excerpt;
 use crate::message::{
     Accept, AcceptKind, AcceptOutcome, AcceptReply, Apply, ApplyOutcome, ApplyReply, Backlog, Commit, CommitOutcome,
-    CommitReply, EphemeralReadDeps, GetEphemeralReadDeps, INFORM_DURABLE, InformDurable, Message, PreAccept,
-    PreAcceptOk, ReadEphemeral, ReadOk, Reply, ReplyVerb, Request, Stable, StableKind, StableReply, Verb,
+    CommitReply, EarlyRead, EarlyReadStatus, EphemeralReadDeps, GcWatermarks, GetEphemeralReadDeps, INFORM_DURABLE,
+    InformDurable, Message, PreAccept, PreAcceptOk, ReadEphemeral, ReadOk, Reply, ReplyVerb, Request, Stable,
+    StableKind, StableReply, Verb,
 };
 use crate::{
     Ballot, Blob, Bytes, CommandDiff, Dep, DepSet, Deps, DepsKnown, Durability, Hlc, Key, NodeId, NodeSet, Outcome,
@@ -48,8 +50,9 @@ struct Writer<'a> {
     keys: SmallVec<[&'a Key; KNOWN_KEYS_MAX]>,
     /// The time that need not be written.
     own_time: Timestamp,
-    /// Present in version 3.
+    /// Present from version 3 on.
     packing: Option<packed::Packing>,
+    is_terse: bool,
 }
 
 struct Decoder<'a> {
@@ -57,6 +60,7 @@ struct Decoder<'a> {
     keys: SmallVec<[Key; KNOWN_KEYS_MAX]>,
     own_time: Timestamp,
     packing: Option<packed::Packing>,
+    is_terse: bool,
 }
 
 trait Field: Sized {
@@ -68,12 +72,13 @@ trait Field: Sized {
 }
 
 impl<'a> Writer<'a> {
-    fn new(out: &'a mut Vec<u8>, id: TxnId, is_packed: bool) -> Self {
+    fn new(out: &'a mut Vec<u8>, id: TxnId, form: u8) -> Self {
         Self {
             out,
             keys: SmallVec::new(),
             own_time: id.as_timestamp(),
-            packing: is_packed.then(|| packed::Packing::of(id)),
+            packing: (form >= PACKED).then(|| packed::Packing::of(id)),
+            is_terse: form >= TERSE,
         }
     }
 
@@ -99,6 +104,13 @@ impl<'a> Writer<'a> {
         key.routing.token.0.put(self)?;
         key.table.0.put(self)?;
         key.partition.put(self)
+    }
+
+    #[inline]
+    fn bytes(&mut self, bytes: &[u8]) -> Option<()> {
+        self.count(bytes.len())?;
+        self.out.extend_from_slice(bytes);
+        Some(())
     }
 
     fn deps_max(&self) -> usize {
@@ -158,8 +170,19 @@ impl<'a> Decoder<'a> {
         Some(Key { routing, table: TableId(u32::take(self)?), partition: Bytes::take(self)? })
     }
 
+    #[inline]
+    fn bytes(&mut self) -> Option<&'a [u8]> {
+        let length = self.count(1)?;
+        self.rest.take(length)
+    }
+
+    #[inline]
+    fn whole_id(&mut self) -> Option<TxnId> {
+        TxnId::from_timestamp(Timestamp::from_bytes(self.raw()?).ok()?)
+    }
+
     fn id(&mut self) -> Option<TxnId> {
-        let id = TxnId::take(self)?;
+        let id = self.whole_id()?;
         self.own_time = id.as_timestamp();
         if let Some(packing) = &mut self.packing {
             *packing = packed::Packing::of(id);
@@ -198,15 +221,17 @@ macro_rules! numbered {
     };
 }
 
+/// A field after the semicolon exists from version 4 on.
 macro_rules! structs {
-    ($($type:ident { $($name:ident),+ })+) => {
+    ($($type:ident { $($name:ident),+ $(; $added:ident)? })+) => {
         $(field!(
             $type,
             |value, to| {
                 $(value.$name.put(to)?;)+
+                $(terse::put_added(&value.$added, to)?;)?
                 Some(())
             },
-            |from| Some(Self { $($name: Field::take(from)?),+ })
+            |from| Some(Self { $($name: Field::take(from)?,)+ $($added: terse::take_added(from)?)? })
         );)+
     };
 }
@@ -216,7 +241,12 @@ numbered!(AcceptKind, AcceptOutcome, ApplyOutcome, CommitOutcome, DepsKnown, Dur
 
 field!(bool, |value, to| to.raw([u8::from(*value)]), |from| u8::take(from).filter(|it| *it < 2).map(|it| it == 1));
 field!(NodeId, |node, to| node.0.put(to), |from| u32::take(from).map(Self));
-field!(TxnId, |id, to| to.raw(id.to_bytes()), |from| Self::from_timestamp(Timestamp::from_bytes(from.raw()?).ok()?));
+field!(Hlc, |time, to| time.0.put(to), |from| u64::take(from).map(Self));
+field!(
+    TxnId,
+    |id, to| if to.is_terse { packed::put_dep(&Dep { id: *id, unstable: false }, to) } else { to.raw(id.to_bytes()) },
+    |from| if from.is_terse { packed::take_dep(from).map(|dep| dep.id) } else { from.whole_id() }
+);
 field!(Timestamp, |time, to| to.time_unless(to.own_time, *time), |from| from.time_unless(from.own_time));
 field!(Ballot, |ballot, to| to.time_unless(Timestamp::NONE, ballot.as_timestamp()), |from| {
     from.time_unless(Timestamp::NONE).map(Self::from_timestamp)
@@ -257,10 +287,7 @@ field!(DepSet, |set, to| to.list(set.as_slice()), |from| {
     deps.is_sorted_by(|one, next| one.id < next.id).then(|| Self::from_sorted(&deps))
 });
 
-field!(Bytes, |bytes, to| to.count(bytes.len()).map(|()| to.out.extend_from_slice(bytes)), |from| {
-    let length = from.count(1)?;
-    from.rest.take(length).map(Self::copy_of)
-});
+field!(Bytes, |bytes, to| to.bytes(bytes), |from| from.bytes().map(Self::copy_of));
 
 field!(
     Key,
@@ -341,17 +368,16 @@ impl<A: Field, B: Field> Field for (A, B) {
 structs! {
     Excerpt { write, gap, start, length }
     Blob { kind, version, bytes }
-    Txn { body }
-    Outcome { writes, result }
     Backlog { count, max_age, sum_age }
-    PreAccept { txn, coordinator_vote, coordinator_deps }
+    PreAccept { txn, coordinator_vote, coordinator_deps; readers }
     Accept { kind, ballot, execute_at, deps }
     Commit { ballot, execute_at, deps, txn }
     Stable { kind, ballot, execute_at, deps, txn, readers }
     Apply { ballot, execute_at, deps, outcome, txn }
     GetEphemeralReadDeps { txn, reader }
     ReadEphemeral { txn, deps }
-    PreAcceptOk { witnessed_at, rejected, soft_reject, deps, deps_applied }
+    PreAcceptOk { witnessed_at, rejected, soft_reject, deps, deps_applied; early_read }
+    EarlyReadStatus { is_reading, gc_before }
     AcceptReply { outcome, promised, deps, committed_at }
     CommitReply { outcome, promised }
     StableReply { outcome, promised }
@@ -359,8 +385,33 @@ structs! {
     InformDurable { durability, ids }
 }
 
-field!(ReadOk, |reply, to| if reply.moved_to.is_some() { None } else { reply.data.put(to) }, |from| {
-    Field::take(from).map(|data| Self { data, moved_to: None })
+field!(Txn, |txn, to| terse::put_body(&txn.body, to), |from| terse::take_body(from).map(|body| Self { body }));
+field!(GcWatermarks, |watermarks, to| watermarks.0.put(to), |from| Field::take(from).map(Self));
+
+field!(
+    Outcome,
+    |outcome, to| {
+        terse::put_values(&outcome.writes, to)?;
+        outcome.result.put(to)
+    },
+    |from| Some(Self { writes: terse::take_values(from)?, result: Field::take(from)? })
+);
+
+field!(
+    EarlyRead,
+    |read, to| {
+        if !to.is_terse {
+            return None;
+        }
+        terse::put_values(&read.data, to)?;
+        read.deps.put(to)?;
+        read.gc_before.put(to)
+    },
+    |from| Some(Self { data: terse::take_values(from)?, deps: Field::take(from)?, gc_before: Field::take(from)? })
+);
+
+field!(ReadOk, |reply, to| if reply.moved_to.is_some() { None } else { terse::put_values(&reply.data, to) }, |from| {
+    terse::take_values(from).map(|data| Self { data, moved_to: None })
 });
 
 // One byte has the bits for both options, so a reply without a watermark has the bytes of cluster version 2.
@@ -410,21 +461,22 @@ verbs!(
     CommitReply,
     StableReply,
     ReadOk,
+    EarlyRead,
     ApplyReply,
     EphemeralReadDeps
 );
 
 /// Appends the body of `message`. After a failure, `out` may have a part of it.
-pub(super) fn put_message(message: &Message, is_packed: bool, out: &mut Vec<u8>) -> Option<()> {
-    let to = &mut Writer::new(out, message.subject().unwrap_or(TxnId::NONE), is_packed);
+pub(super) fn put_message(message: &Message, form: u8, out: &mut Vec<u8>) -> Option<()> {
+    let to = &mut Writer::new(out, message.subject().unwrap_or(TxnId::NONE), form);
     match message {
         Message::Request(Request { txn_id, scope, verb }) => {
-            txn_id.put(to)?;
+            to.raw(txn_id.to_bytes())?;
             scope.put(to)?;
             put_verb(verb, to)
         }
         Message::Reply(Reply { txn_id, ballot, verb }) => {
-            txn_id.put(to)?;
+            to.raw(txn_id.to_bytes())?;
             ballot.put(to)?;
             put_reply(verb, to)
         }
@@ -433,8 +485,8 @@ pub(super) fn put_message(message: &Message, is_packed: bool, out: &mut Vec<u8>)
     }
 }
 
-pub(super) fn take_message(kind: u8, is_packed: bool, body: &[u8]) -> Result<Message, DecodeError> {
-    whole(body, is_packed, |from| {
+pub(super) fn take_message(kind: u8, form: u8, body: &[u8]) -> Result<Message, DecodeError> {
+    whole(body, TxnId::NONE, form, |from| {
         Some(match kind {
             INFORM_DURABLE => Message::InformDurable(Field::take(from)?),
             ..64 => Message::Request(Request {
@@ -452,17 +504,20 @@ pub(super) fn take_message(kind: u8, is_packed: bool, body: &[u8]) -> Result<Mes
 macro_rules! delta {
     ($($bit:literal $name:ident),+) => {
         /// Appends the body of `diff`. After a failure, `out` may have a part of it.
-        pub(super) fn put_diff(diff: &CommandDiff, is_packed: bool, out: &mut Vec<u8>) -> Option<()> {
-            let to = &mut Writer::new(out, TxnId::NONE, is_packed);
+        pub(super) fn put_diff(id: TxnId, diff: &CommandDiff, form: u8, out: &mut Vec<u8>) -> Option<()> {
+            let to = &mut Writer::new(out, base_of_delta(id, form), form);
             to.raw((0 $(| u16::from(diff.$name.is_some()) << $bit)+).to_be_bytes())?;
             $(diff.$name.iter().try_for_each(|value| value.put(to))?;)+
             Some(())
         }
 
-        pub(super) fn take_diff(is_packed: bool, body: &[u8]) -> Result<CommandDiff, DecodeError> {
-            whole(body, is_packed, |from| {
+        pub(super) fn take_diff(id: TxnId, form: u8, body: &[u8]) -> Result<CommandDiff, DecodeError> {
+            whole(body, base_of_delta(id, form), form, |from| {
                 let set = u16::take(from).filter(|set| set & !(0 $(| 1 << $bit)+) == 0)?;
-                Some(CommandDiff { $($name: if set & 1 << $bit == 0 { None } else { Some(Field::take(from)?) }),+ })
+                Some(CommandDiff {
+                    $($name: if set & 1 << $bit == 0 { None } else { Some(Field::take(from)?) },)+
+                    sharing: None,
+                })
             })
         }
     };
@@ -473,12 +528,23 @@ delta!(
     10 durability, 11 also_durable, 12 parts, 13 excerpts
 );
 
-fn whole<T>(body: &[u8], is_packed: bool, take: impl FnOnce(&mut Decoder<'_>) -> Option<T>) -> Result<T, DecodeError> {
+/// The id to which the times and ids in a delta of `id` are relative.
+fn base_of_delta(id: TxnId, form: u8) -> TxnId {
+    if form >= TERSE { id } else { TxnId::NONE }
+}
+
+fn whole<T>(
+    body: &[u8],
+    id: TxnId,
+    form: u8,
+    take: impl FnOnce(&mut Decoder<'_>) -> Option<T>,
+) -> Result<T, DecodeError> {
     let from = &mut Decoder {
         rest: Reader(body),
         keys: SmallVec::new(),
-        own_time: Timestamp::NONE,
-        packing: is_packed.then(|| packed::Packing::of(TxnId::NONE)),
+        own_time: id.as_timestamp(),
+        packing: (form >= PACKED).then(|| packed::Packing::of(id)),
+        is_terse: form >= TERSE,
     };
     match take(from) {
         Some(value) if from.rest.is_empty() => Ok(value),

@@ -7,6 +7,7 @@ mod accept;
 mod apply;
 mod commit;
 mod compare;
+mod early_read;
 mod ephemeral;
 mod inspect;
 mod list;
@@ -26,6 +27,7 @@ pub use accept::{Accept, AcceptKind, AcceptOutcome, AcceptReply, NotAccept};
 pub use apply::{Apply, ApplyOutcome, ApplyReply, InformDurable};
 pub use commit::{Commit, CommitOutcome, CommitReply, Stable, StableKind, StableReply};
 pub use compare::{CompareEntries, EntriesCompared, EntriesHashed, HashEntries};
+pub use early_read::{EarlyRead, EarlyReadStatus, GcWatermarks};
 pub use ephemeral::{EphemeralReadDeps, GetEphemeralReadDeps, ReadEphemeral};
 pub use inspect::{EntriesInspected, EntryFault, InspectEntries};
 pub use list::{IndexLookup, KeysListed, ListKeys};
@@ -224,6 +226,7 @@ verb_enum! {
         RangeRead = 91,
         ResolvedPage = 92,
         SplitRead = 93,
+        EarlyRead = 100,
         EntriesHashed = 94,
         EntriesCompared = 95,
         EntriesInspected = 96,
@@ -316,6 +319,7 @@ impl ReplyVerb {
             Self::PreAcceptNack(_)
             | Self::ReadOk(_)
             | Self::SplitRead(_)
+            | Self::EarlyRead(_)
             | Self::ReadSuperseded(_)
             | Self::EphemeralReadDeps(_)
             | Self::Unavailable(_)

@@ -1,12 +1,14 @@
 //! PreAccept, the first round: replicas vote on the id as execution time and report dependencies.
 
+use super::EarlyReadStatus;
 use crate::deps::Deps;
+use crate::node_set::NodeSet;
 use crate::timestamp::{Ballot, Timestamp};
 use crate::txn::Txn;
 use serde::{Deserialize, Serialize};
 
 /// Coordinator to all replicas, always at ballot zero, with the full route.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct PreAccept {
     /// The transaction's definition.
     pub txn: Txn,
@@ -14,6 +16,9 @@ pub struct PreAccept {
     pub coordinator_vote: bool,
     /// The privileged coordinator's dependencies, in the with-deps mode.
     pub coordinator_deps: Option<Deps>,
+    /// The replicas that shall also send an [`super::EarlyRead`]. It needs cluster version 5.
+    #[serde(default, skip_serializing_if = "NodeSet::is_empty")]
+    pub readers: NodeSet,
 }
 
 /// The unapplied transactions met while computing dependencies.
@@ -28,7 +33,7 @@ pub struct Backlog {
 }
 
 /// A replica's vote. Sent after fsync.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct PreAcceptOk {
     /// The id (a fast-path vote), or a later time above every conflicting transaction that the replica knows.
     pub witnessed_at: Timestamp,
@@ -40,6 +45,9 @@ pub struct PreAcceptOk {
     pub deps: Deps,
     /// Whether the replica has applied all of `deps`.
     pub deps_applied: bool,
+    /// Present in a first vote if the request has readers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub early_read: Option<EarlyReadStatus>,
 }
 
 /// No vote: a higher ballot is promised, or the transaction has gone on without this coordinator.

@@ -11,7 +11,7 @@ fn packed(message: &Message) -> Vec<u8> {
 
 fn stored(version: ClusterVersion, diff: &CommandDiff, body: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::new();
-    encode_diff_for(version, diff, body, &mut bytes);
+    encode_diff_for(version, id(20), diff, body, &mut bytes);
     bytes
 }
 
@@ -63,7 +63,7 @@ fn large_values_are_journalled_once_in_any_order() {
     ]);
     let bytes = stored(ClusterVersion::V4, &diff, &body);
     assert!(bytes.len() < computed.len() + 400, "{}", bytes.len());
-    let decoded = decode_diff(&bytes).unwrap();
+    let decoded = decode_diff(id(20), &bytes).unwrap();
     assert_eq!(outcome_after(&body, &decoded), diff.outcome);
 
     let shuffled = Vec::from_iter((0..100).map(|nth| &first[nth * 37 % 100 * 1000..][..1000]));

@@ -54,10 +54,15 @@ fn run(input: &[u8]) -> Outcome {
     }
 }
 
+/// The first cluster version that writes this version of a message or delta.
+fn cluster_version_of(form: u8) -> ClusterVersion {
+    ClusterVersion::at_most(if form >= 3 { form + 1 } else { form })
+}
+
 fn message(bytes: &[u8]) -> Outcome {
     match within_memory(bytes, || decode(bytes)) {
         Ok(message) => {
-            let version = if bytes[1] == 3 { ClusterVersion::V4 } else { ClusterVersion::at_most(bytes[1]) };
+            let version = cluster_version_of(bytes[1]);
             let mut again = Vec::new();
             encode_for(version, &message, &mut again);
             let form = form_of(bytes, &again);
@@ -69,18 +74,23 @@ fn message(bytes: &[u8]) -> Outcome {
 }
 
 fn delta(bytes: &[u8]) -> Outcome {
-    match within_memory(bytes, || decode_diff(bytes)) {
+    match within_memory(bytes, || decode_diff(TxnId::NONE, bytes)) {
         Ok(diff) => {
             let mut again = Vec::new();
             encode_diff_for(
-                if bytes[0] == 3 { ClusterVersion::V4 } else { ClusterVersion::V3 },
+                cluster_version_of(bytes[usize::from(diff.sharing.is_some())]),
+                TxnId::NONE,
                 &diff,
                 &[],
                 &mut again,
             );
             let given = [diff.txn.is_some(), diff.deps.is_some(), diff.outcome.is_some()];
             let form = form_of(bytes, &again);
-            assert!(decode_diff(&again) == Ok(diff), "the delta does not round-trip: {}", again.escape_ascii());
+            assert!(
+                decode_diff(TxnId::NONE, &again) == Ok(diff),
+                "the delta does not round-trip: {}",
+                again.escape_ascii()
+            );
             Outcome::of(&format!("delta {given:?} {form}"))
         }
         Err(error) => refused(&error),
@@ -170,9 +180,11 @@ fn seeds() -> Vec<Vec<u8>> {
         seeds.push(bytes);
     }
     for message in samples() {
-        let mut bytes = vec![0];
-        encode_for(ClusterVersion::V4, &message, &mut bytes);
-        seeds.push(bytes);
+        for version in [ClusterVersion::V4, ClusterVersion::V5] {
+            let mut bytes = vec![0];
+            encode_for(version, &message, &mut bytes);
+            seeds.push(bytes);
+        }
     }
     let mut header = [0; auth::frame::HEADER_LEN];
     header[..4].copy_from_slice(&auth::frame::MAGIC);
@@ -228,7 +240,12 @@ fn samples() -> Vec<Message> {
     let route = Route::of_keys(vec![key(1), key(2)], &key(2));
     let readers: NodeSet = [NodeId(1)].into_iter().collect();
     let verbs = [
-        Verb::PreAccept(PreAccept { txn: txn(), coordinator_vote: true, coordinator_deps: Some(deps()) }),
+        Verb::PreAccept(PreAccept {
+            txn: txn(),
+            coordinator_vote: true,
+            coordinator_deps: Some(deps()),
+            ..Default::default()
+        }),
         Verb::Accept(Accept { kind: AcceptKind::Medium, ballot: ballot(), execute_at: at, deps: deps() }),
         Verb::Commit(Commit { ballot: ballot(), execute_at: at, deps: deps(), txn: Some(txn()) }),
         Verb::Stable(Stable {
@@ -282,6 +299,7 @@ fn replies(at: Timestamp) -> Vec<ReplyVerb> {
             soft_reject: Some(Backlog { count: 101, max_age: 5, sum_age: 9 }),
             deps: deps(),
             deps_applied: true,
+            early_read: None,
         }),
         ReplyVerb::PreAcceptNack(PreAcceptNack { promised: ballot() }),
         ReplyVerb::AcceptReply(AcceptReply {

@@ -1,6 +1,7 @@
 //! Passes messages and deltas through the forms in which a node sends and journals them.
 
 use super::World;
+use crate::node::Record;
 use protocol::message::Message;
 use protocol::{ClusterVersion, CommandDiff, NodeId, StoreId, TxnId, codec, excerpt};
 
@@ -16,12 +17,29 @@ impl World<'_> {
         }
     }
 
-    /// What a replay or a load reads in place of `diff`.
+    /// What a replay or a load reads in place of `diff`. Appends the shared records to which that refers.
     pub(super) fn journalled(&mut self, node: NodeId, store: StoreId, id: TxnId, diff: &CommandDiff) -> CommandDiff {
+        if !self.node(node).stores[usize::from(store.0)].machine.is_shared(id, diff) {
+            return self.recoded(node, store, id, diff);
+        }
+        let own = diff.referring();
+        for content in own.lacking() {
+            if self.node(node).shared.contains(id, *content) {
+                self.counters.add("record shared", 1);
+            } else {
+                let record = self.recoded(node, store, id, &diff.shared(*content));
+                self.node(node).log.push(Record::Shared(id, Box::new(record)));
+                self.node(node).shared.insert(id, *content);
+            }
+        }
+        self.recoded(node, store, id, &own)
+    }
+
+    fn recoded(&mut self, node: NodeId, store: StoreId, id: TxnId, diff: &CommandDiff) -> CommandDiff {
         let body = self.node(node).stores[usize::from(store.0)].machine.journalled_body(id, diff);
         let mut bytes = Vec::new();
-        codec::encode_diff_for(ClusterVersion::LATEST, diff, &[], &mut bytes);
-        let decoded = codec::decode_diff(&bytes).expect("an encoded delta decodes");
+        codec::encode_diff_for(ClusterVersion::LATEST, id, diff, &[], &mut bytes);
+        let decoded = codec::decode_diff(id, &bytes).expect("an encoded delta decodes");
         let shortened = excerpt::shorten(&decoded, body, EXCERPT_LENGTH_MIN);
         self.counters.add("outcome refers to its body", u64::from(shortened.is_some()));
         shortened.unwrap_or(decoded)

@@ -80,7 +80,16 @@ impl World<'_> {
             return;
         }
         let end = self.tape.number(|| format!("gives up {node}"), synced, || 1 + self.compaction.below(synced));
-        let (end, mutant) = (end.min(synced) as usize, self.options.mutant);
+        self.compact(node, end.min(synced) as usize);
+    }
+
+    /// Starts compacting the first `end` records, which are synced.
+    pub(crate) fn compact(&mut self, node: NodeId, end: usize) {
+        let synced = self.node(node).synced;
+        let mutant = self.options.mutant;
+        if mutant != Some(Mutant::CopyRefersToOldRecord) {
+            self.node(node).shared.clear();
+        }
         self.trace.say(self.time, || format!("-- {node} compacts {end} of {synced} records"));
         self.node(node).is_compacting = true;
         for (store, ids) in self.node(node).survivors(end, mutant) {

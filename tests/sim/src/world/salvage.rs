@@ -88,7 +88,12 @@ impl World<'_> {
         let state = &mut self.nodes[node.0 as usize - 1];
         let lost = state.log.split_off(state.synced.saturating_add(unsynced).min(state.log.len()));
         let stores = replay(state, &self.options, Micros(0));
-        let log = state.log.clone();
+        let mut log = state.log.clone();
+        for record in &mut log {
+            if let Record::Delta(_, _, id, diff) = record {
+                **diff = state.resolved(*id, diff).into_owned();
+            }
+        }
         state.log.extend(lost);
         let mut logged = BTreeSet::new();
         let mut begun = BTreeSet::new();

@@ -2,11 +2,12 @@
 
 use crate::scripted::kit::INJECTED;
 use crate::scripted::{bundles::*, clocks::*, feed::*, load::*, lost_disk::*, reads::*, recovery::*, votes::*};
+use crate::scripted::{early_reads::*, shared_records::*};
 use sim::Mutant;
 use std::panic::catch_unwind;
 
 /// Each scenario with a bug that it must detect.
-pub(crate) const CAUGHT: [(fn(), Mutant); 54] = [
+pub(crate) const CAUGHT: [(fn(), Mutant); 60] = [
     (write_after_a_stall_has_the_present_time, Mutant::IdFromStaleReservation),
     (bundle_after_a_stall_has_the_present_time, Mutant::IdFromStaleReservation),
     (ephemeral_read_after_a_stall_has_the_present_time, Mutant::IdFromStaleReservation),
@@ -32,6 +33,12 @@ pub(crate) const CAUGHT: [(fn(), Mutant); 54] = [
     (ephemeral_read_sees_a_write_that_is_collected_meanwhile, Mutant::EarlyReadMissesCollected),
     (ephemeral_read_moves_to_the_second_of_a_write_that_it_sees, Mutant::OvertakenReadKeepsTime),
     (range_read_leaves_a_partition_with_a_write_of_a_later_second, Mutant::OvertakenReadKeepsTime),
+    (voter_does_not_read_before_it_has_applied_its_dependencies, Mutant::VoterReadsBeforeApplying),
+    (early_read_of_a_replica_that_has_missed_a_write_is_repeated, Mutant::VoterReadIgnoresDeps),
+    (early_read_is_repeated_if_a_write_is_collected_meanwhile, Mutant::VoterReadMissesCollected),
+    (blind_write_across_shards_waits_only_for_unapplied_dependencies, Mutant::BlindWriteSkipsWait),
+    (replica_gets_only_the_dependencies_at_its_keys_and_waits_for_them, Mutant::ApplyOmitsDeps),
+    (commands_survive_the_compaction_of_any_prefix_of_the_journal, Mutant::CopyRefersToOldRecord),
     (promise_to_a_fast_clock_is_outbid, Mutant::BallotBoundByClock),
     (invalidated_id_from_tomorrow_is_no_barrier_to_a_move, Mutant::InvalidatedIdsAwaited),
     (jump_of_all_clocks_enters_no_journal, Mutant::TimeFollowsJumps),

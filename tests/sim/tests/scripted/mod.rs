@@ -5,6 +5,7 @@
 mod bundles;
 mod catch_up;
 mod clocks;
+mod early_reads;
 mod feed;
 #[cfg(feature = "mutants")]
 pub(crate) mod injected_bugs;
@@ -14,6 +15,7 @@ mod lost_disk;
 mod progress;
 mod reads;
 mod recovery;
+mod shared_records;
 mod votes;
 mod workers;
 

@@ -105,7 +105,7 @@ pub(super) fn take_dep(from: &mut Decoder<'_>) -> Option<Dep> {
     let form = u8::take(from).filter(|form| *form <= NEAR | UNSTABLE)?;
     let unstable = form & UNSTABLE != 0;
     if form & NEAR == 0 {
-        let id = TxnId::take(from)?;
+        let id = from.whole_id()?;
         from.packing.as_mut()?.base = id;
         return Some(Dep { id, unstable });
     }

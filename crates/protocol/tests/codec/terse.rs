@@ -1,0 +1,99 @@
+//! The forms of cluster version 5: version 4 of messages and deltas, early reads and shared records.
+
+use super::*;
+use protocol::codec::encode_diff_for;
+use protocol::shared_record::Content;
+
+fn sent(version: ClusterVersion, message: &Message) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    encode_for(version, message, &mut bytes);
+    assert_eq!(decode(&bytes).as_ref(), Ok(message));
+    bytes
+}
+
+fn stored(diff: &CommandDiff) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    encode_diff_for(ClusterVersion::V5, id(20), diff, &[], &mut bytes);
+    assert_eq!(decode_diff(id(20), &bytes).as_ref(), Ok(diff));
+    bytes
+}
+
+fn watermarks() -> GcWatermarks {
+    GcWatermarks::of(route().keys(), |_| Hlc(2))
+}
+
+pub(super) fn early_read() -> ReplyVerb {
+    let data = vec![(key(1), Bytes::copy_of(b"row 1")), (key(2), Bytes::copy_of(b"row 2"))];
+    ReplyVerb::EarlyRead(EarlyRead { data, deps: deps(), gc_before: watermarks() })
+}
+
+fn pre_accept(keys: &[Key], readers: NodeSet) -> Message {
+    let (_, body) = bundle::join(ClusterVersion::V5, [(keys, &txn().body)].into_iter());
+    let verb = Verb::PreAccept(PreAccept { txn: Txn { body }, readers, ..PreAccept::default() });
+    Message::Request(Request { txn_id: id(20), scope: Scope::Full(route()), verb })
+}
+
+fn reply(verb: ReplyVerb) -> Message {
+    Message::Reply(Reply { txn_id: id(20), ballot: Ballot::ZERO, verb })
+}
+
+fn messages_of_an_early_read() -> [Message; 3] {
+    let status = EarlyReadStatus { is_reading: true, gc_before: watermarks() };
+    let vote = PreAcceptOk { deps: deps(), early_read: Some(status), ..PreAcceptOk::default() };
+    let request = pre_accept(route().keys(), NodeSet::from_iter([NodeId(3)]));
+    [request, reply(ReplyVerb::PreAcceptOk(vote)), reply(early_read())]
+}
+
+#[test]
+fn the_forms_of_cluster_version_5_keep_their_bytes() {
+    let mut lines = Vec::new();
+    for message in compact_samples().into_iter().chain(messages_of_an_early_read()) {
+        let bytes = sent(ClusterVersion::V5, &message);
+        assert!((0..bytes.len()).all(|length| decode(&bytes[..length]).is_err()), "{message:?}");
+        lines.push(format!("{} {}", message.name(), hex::encode(bytes)));
+    }
+    // A replica may answer before it has learned of the new cluster version.
+    for message in messages_of_an_early_read() {
+        lines.push(format!("{}/1 {}", message.name(), hex::encode(sent(ClusterVersion::V4, &message))));
+    }
+    let full = full_diff(ballot(), Ballot::ZERO);
+    let deltas = [
+        ("definition", full.shared(Content::Definition)),
+        ("outcome", full.shared(Content::Outcome)),
+        ("referring", full.referring()),
+        ("durable", CommandDiff { also_durable: Some(vec![id(1)]), ..CommandDiff::durable(Durability::Majority) }),
+        ("full", full),
+    ];
+    lines.extend(deltas.map(|(name, diff)| format!("delta/{name} {}", hex::encode(stored(&diff)))));
+    assert!(lines.iter().eq(include_str!("../golden/terse.txt").lines()), "the forms are now:\n{}", lines.join("\n"));
+}
+
+#[test]
+fn a_bundle_omits_its_keys_only_if_the_route_has_them() {
+    let size = |keys: &[Key]| sent(ClusterVersion::V5, &pre_accept(keys, NodeSet::new())).len();
+    assert!(size(route().keys()) + 24 <= size(&[key(7), key(8)]));
+}
+
+#[test]
+fn a_delta_is_whole_only_with_all_its_shared_records() {
+    let full = full_diff(ballot(), Ballot::ZERO);
+    let records = [Content::Outcome, Content::Definition].map(|content| full.shared(content));
+    for count in 0..=2 {
+        let mut diff = full.referring();
+        diff.resolve(&records[..count]);
+        assert_eq!(diff == full, count == 2);
+        let mut command = Command::default();
+        command.fold(&full);
+        command.fold(&diff);
+        assert_eq!(command == Command::default(), count < 2);
+    }
+}
+
+proptest! {
+    #[test]
+    fn values_with_any_common_prefix_come_back_equal(lengths in prop::collection::vec((0..80usize, 0..4usize), 0..8)) {
+        let values = lengths.iter().map(|(same, other)| Bytes::from([vec![1u8; *same], vec![2u8; *other]].concat()));
+        let message = reply(ReplyVerb::ReadOk(ReadOk::of((0..8).map(key).zip(values).collect())));
+        prop_assert_eq!(decode(&sent(ClusterVersion::V5, &message)), Ok(message));
+    }
+}
