@@ -1,4 +1,5 @@
-//! Tells a backup command that it is too old for the cluster's schema, which it would otherwise report as unreadable.
+//! Tells a backup command that it is too old for the cluster's schema, which it would otherwise report as unreadable,
+//! or store in a format that an older cluster would restore.
 //!
 //! From 0.5.0 on, a command states its newest cluster version in its [`driver_name`]. The earlier releases state nothing,
 //! but differ in how often they ask for the cluster version before their first snapshot: 0.2.0 never, 0.3.0 once, and
@@ -6,7 +7,7 @@
 
 use crate::wire::{Reply, Request};
 use cql_txn::{SCHEMA_TABLE, SchemaLog};
-use protocol::ClusterVersion;
+use protocol::{Bytes, ChangeKey, ChangeKind, ClusterVersion};
 use std::collections::BTreeMap;
 
 const NAME_PREFIX: &str = "accordd backup, cluster version ";
@@ -56,11 +57,40 @@ impl Commands {
     }
 }
 
-/// Returns `reply`, unless a command that supports only this cluster version could not decode the schema in it.
+/// Whether the stored schema, or a write of it, has a view that the nodes of 0.4.0 would maintain wrongly. A statement that
+/// adds one writes the whole schema.
+fn has_view_of_v5(stored: &[u8]) -> bool {
+    let schema = SchemaLog::open(stored).and_then(|log| log.replay(None).ok().flatten());
+    schema.is_some_and(|schema| schema.tables().any(|(_, table)| table.is_view_of_v5()))
+}
+
+/// Like [`has_view_of_v5`], for the changes of a continuous backup.
+pub(crate) fn adds_view_of_v5(changes: &[(Bytes, Bytes)]) -> bool {
+    let is_schema = |key: &Bytes| ChangeKey::decode(key).is_some_and(|key| key.kind == ChangeKind::WholeSchema);
+    changes.iter().any(|(key, write)| is_schema(key) && has_view_of_v5(write))
+}
+
+/// The cluster version that a command must support to back up the schemas in `reply`.
+fn needed_for(reply: &Reply) -> Option<ClusterVersion> {
+    let of_schema = |stored: &[u8]| {
+        if has_view_of_v5(stored) { Some(ClusterVersion::V5) } else { SchemaLog::open(stored)?.version_of_changes() }
+    };
+    match reply {
+        Reply::Page(page) => {
+            let schemas = page.pieces.iter().filter(|piece| piece.at.key.table == SCHEMA_TABLE);
+            schemas.filter_map(|piece| of_schema(&piece.bytes)).max()
+        }
+        Reply::Changes(changes) => adds_view_of_v5(&changes.changes).then_some(ClusterVersion::V5),
+        _ => None,
+    }
+}
+
+/// Returns `reply`, unless a command that supports only this cluster version could not back up the schema in it.
 pub fn if_readable(reply: Reply, supported: ClusterVersion) -> Result<Reply, String> {
-    let Reply::Page(page) = &reply else { return Ok(reply) };
-    let schemas = page.pieces.iter().filter(|piece| piece.at.key.table == SCHEMA_TABLE);
-    match schemas.filter_map(|piece| SchemaLog::open(&piece.bytes)?.version_of_changes()).max() {
+    if supported == ClusterVersion::LATEST {
+        return Ok(reply);
+    }
+    match needed_for(&reply) {
         Some(needed) if needed > supported => Err(format!(
             "this `accordd backup` is too old for the schema, which needs cluster version {}; nothing is damaged: \
              upgrade the command to accordd {}",
@@ -78,7 +108,7 @@ mod tests {
     use ClusterVersion::{V2, V3, V4};
     use cql_txn::{Action, Schema, apply_ddl, schema_key};
     use protocol::message::{EntriesFetched, EntryPosition, Piece};
-    use protocol::{Bytes, Hlc, SOLE_ENTRY};
+    use protocol::{Hlc, SOLE_ENTRY};
 
     /// The page with the stored schema, whose log has these statements.
     fn page_after(statements: &[&str], is_captured: bool) -> Reply {
