@@ -184,7 +184,7 @@ impl Store for Storage {
     fn get(&self, file: String) -> Pending<'_, Result<Option<VersionedFile>, Error>> {
         Box::pin(async move {
             let found = match self.store.get(&self.path(&file)).await {
-                Err(error @ object_store::Error::NotFound { .. }) if !error.to_string().contains(NO_BUCKET) => {
+                Err(error @ object_store::Error::NotFound { .. }) if !answer_of(&error).contains(NO_BUCKET) => {
                     return Ok(None);
                 }
                 found => found.map_err(|error| self.failed(&file, &error))?,
@@ -320,27 +320,45 @@ fn is_mistyped_url(location: &str) -> bool {
     ["s3:", "s3//", "s3a:/", "gs:/", "http:/", "https:/", "file:/"].iter().any(|start| lower.starts_with(start))
 }
 
+fn causes(error: &object_store::Error) -> impl Iterator<Item = &(dyn std::error::Error + 'static)> {
+    let first: &(dyn std::error::Error + 'static) = error;
+    std::iter::successors(Some(first), |cause| (*cause).source())
+}
+
+fn io_kind(error: &object_store::Error) -> Option<ErrorKind> {
+    causes(error).find_map(|cause| cause.downcast_ref::<std::io::Error>()).map(std::io::Error::kind)
+}
+
+/// The status and the body of a reply from S3, for which object_store has no public type. The outer errors add the name of
+/// the file, which may have any words.
+fn answer_of(error: &object_store::Error) -> String {
+    let innermost = causes(error).last().filter(|_| io_kind(error).is_none());
+    innermost.map(ToString::to_string).unwrap_or_default()
+}
+
 fn is_slow_request(error: &object_store::Error) -> bool {
-    error.to_string().contains("<Code>RequestTimeout</Code>")
+    answer_of(error).contains("<Code>RequestTimeout</Code>")
 }
 
 fn demands_checksum(error: &object_store::Error) -> bool {
-    let text = error.to_string().to_ascii_lowercase();
+    let text = answer_of(error).to_ascii_lowercase();
     text.contains("400 bad request") && (text.contains("md5") || text.contains("checksum"))
 }
 
-/// The words of the operating system, and the codes of Ceph and MinIO.
+/// Ceph and MinIO have codes for it. Other servers pass on the words of their operating system.
 fn is_out_of_space(error: &object_store::Error) -> bool {
-    let text = error.to_string();
-    ["No space left", "quota exceeded", "QuotaExceeded", "StorageFull"].iter().any(|words| text.contains(words))
+    let text = answer_of(error);
+    matches!(io_kind(error), Some(ErrorKind::StorageFull | ErrorKind::QuotaExceeded))
+        || ["No space left", "quota exceeded", "QuotaExceeded", "StorageFull"].iter().any(|words| text.contains(words))
 }
 
 /// Whether the cause is in the credentials or the location, and not an outage.
 fn is_refusal(error: &object_store::Error) -> bool {
     use object_store::Error::{NotFound, PermissionDenied, Unauthenticated};
-    let text = error.to_string();
+    let text = answer_of(error);
     matches!(error, NotFound { .. } | PermissionDenied { .. } | Unauthenticated { .. })
-        || ["400 Bad Request", "403 Forbidden", "Permission denied", NO_BUCKET].iter().any(|words| text.contains(words))
+        || io_kind(error) == Some(ErrorKind::PermissionDenied)
+        || ["400 Bad Request", "403 Forbidden", NO_BUCKET].iter().any(|words| text.contains(words))
 }
 
 /// Replaces the XML of an error from S3 by its code and message.
@@ -356,15 +374,12 @@ fn explain(error: &str) -> String {
 
 /// object_store repeats a conditional write only if it knows that the request was not sent.
 fn is_reply_lost(error: &object_store::Error) -> bool {
-    let first: &(dyn std::error::Error + 'static) = error;
-    let causes = std::iter::successors(Some(first), |cause| cause.source());
-    let mut kinds = causes.filter_map(|cause| cause.downcast_ref::<HttpError>()).map(HttpError::kind);
+    let mut kinds = causes(error).filter_map(|cause| cause.downcast_ref::<HttpError>()).map(HttpError::kind);
     kinds.any(|kind| matches!(kind, HttpErrorKind::Timeout | HttpErrorKind::Interrupted))
 }
 
-/// object_store has no type for the status of a reply.
 fn is_unsupported(error: &object_store::Error) -> bool {
-    let text = error.to_string();
+    let text = answer_of(error);
     matches!(error, object_store::Error::NotImplemented { .. })
         || text.contains("501 Not Implemented")
         || text.contains("ETag required")
@@ -424,6 +439,19 @@ mod tests {
         let error = "403: <?xml version=\"1.0\"?><Error><Code>AccessDenied</Code><Message>Not yours.</Message></Error>";
         assert_eq!(explain(error), "the store answers AccessDenied: Not yours.");
         assert_eq!(explain("timed out"), "timed out");
+    }
+
+    #[test]
+    fn an_error_of_a_directory_is_judged_by_its_kind_and_not_by_a_name() {
+        for (kind, verdicts) in [
+            (ErrorKind::StorageFull, [true, false]),
+            (ErrorKind::PermissionDenied, [false, true]),
+            (ErrorKind::TimedOut, [false, false]),
+        ] {
+            let source = Box::new(std::io::Error::new(kind, "/mnt/StorageFull/403 Forbidden"));
+            let error = object_store::Error::Generic { store: "LocalFileSystem", source };
+            assert_eq!([is_out_of_space(&error), is_refusal(&error)], verdicts, "{kind}");
+        }
     }
 
     #[test]

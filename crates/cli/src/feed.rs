@@ -14,9 +14,6 @@ const WARNING_PERIOD: Duration = Duration::from_secs(10);
 
 const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
 
-/// The words of a failed handshake with a node that is stopping, or that cannot check a login yet.
-const PASSING_FAILURES: [&str; 4] = ["closed the connection", "read: ", "write: ", "retry"];
-
 /// Options of `feed`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -118,8 +115,7 @@ async fn is_outage(error: &client::Error, contacts: &[String]) -> bool {
             }
             false
         }
-        client::Error::Handshake { reason, .. } => PASSING_FAILURES.iter().any(|words| reason.contains(words)),
-        other => Feed::is_transient(other),
+        other => other.is_interrupted_handshake() || Feed::is_transient(other),
     }
 }
 

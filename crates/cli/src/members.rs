@@ -24,7 +24,7 @@ const REPORT_PERIOD: Duration = Duration::from_secs(5);
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 const LIST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What a node answers to a request that it cannot decode.
+/// What a node answers to a request that it cannot decode. The releases without [`Request::Check`] give only this text.
 const MALFORMED: &str = "the request is malformed";
 
 /// The goal of a node whose removal is cancelled. It may be down, so no state of it is awaited.

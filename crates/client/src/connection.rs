@@ -148,11 +148,11 @@ impl Connection {
             if !is_logging_in.load(Ordering::Relaxed) {
                 return Error::Connect { address, reason: format!("no connection within {limit:?}") };
             }
-            let cause = "it may be delaying logins because others have failed, so retry in a few seconds";
-            Error::Handshake {
-                address,
-                reason: format!("the node has not answered the login within {limit:?}; {cause}"),
-            }
+            let cause = "it may be delaying logins because others have failed";
+            Error::interrupted_handshake(
+                &address,
+                &format!("the node has not answered the login within {limit:?}; {cause}"),
+            )
         };
         let (socket, inbox) = timeout(options.connect_timeout, opening).await.map_err(|_| late())??;
         let shared = Arc::new(Shared::new(options.in_flight_max));

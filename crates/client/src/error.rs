@@ -5,6 +5,10 @@ use std::time::Duration;
 
 use crate::payload::Payload;
 
+/// Ends the reason of a handshake that may succeed later. Released programs list all fields of [`Error::Handshake`], so it
+/// cannot get one for that.
+const INTERRUPTED: &str = "; retry in a few seconds";
+
 /// Whether a failed request may have taken effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Class {
@@ -216,6 +220,16 @@ impl Error {
             | Self::Transaction { .. }
             | Self::Options { .. } => Class::DefiniteNo,
         }
+    }
+
+    pub(crate) fn interrupted_handshake(address: &str, reason: &str) -> Self {
+        let reason = reason.trim_end_matches(INTERRUPTED);
+        Self::Handshake { address: address.to_owned(), reason: format!("{reason}{INTERRUPTED}") }
+    }
+
+    /// Whether a handshake has failed because the connection broke or the node was busy, and not for its protocol.
+    pub fn is_interrupted_handshake(&self) -> bool {
+        matches!(self, Self::Handshake { reason, .. } if reason.ends_with(INTERRUPTED))
     }
 
     /// Returns the ERROR response, if the server sent one.

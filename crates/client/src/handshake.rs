@@ -92,7 +92,7 @@ impl<'a> Handshake<'a> {
 
     async fn send(&mut self, bytes: &[u8]) -> Result<(), Error> {
         let written = tls::send(&mut self.socket, bytes).await;
-        written.map_err(|error| self.broken(&format!("write: {error}")))
+        written.map_err(|error| Error::interrupted_handshake(self.address, &format!("write: {error}")))
     }
 
     /// Reads the next response, converting ERROR into `Err`.
@@ -102,12 +102,12 @@ impl<'a> Handshake<'a> {
                 return if envelope.opcode == opcode::ERROR { Err(self.refused(&envelope)) } else { Ok(envelope) };
             }
             match self.socket.read_buf(self.inbox.buffer()).await {
-                Ok(0) => return Err(self.broken("the server closed the connection")),
+                Ok(0) => return Err(Error::interrupted_handshake(self.address, "the server closed the connection")),
                 Ok(_) => {}
                 Err(error) if error.kind() == std::io::ErrorKind::InvalidData => {
                     return Err(Error::Tls { address: self.address.to_owned(), reason: error.to_string() });
                 }
-                Err(error) => return Err(self.broken(&format!("read: {error}"))),
+                Err(error) => return Err(Error::interrupted_handshake(self.address, &format!("read: {error}"))),
             }
         }
     }
@@ -118,6 +118,7 @@ impl<'a> Handshake<'a> {
             Error::Server(server) if server.code == crate::error::ErrorCode::BadCredentials => {
                 Error::Auth { address: self.address.to_owned(), reason: server.message.clone() }
             }
+            busy if crate::retry::is_transient(busy) => Error::interrupted_handshake(self.address, &busy.to_string()),
             other => self.broken(&other.to_string()),
         }
     }

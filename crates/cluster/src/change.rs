@@ -28,6 +28,20 @@ pub enum Change {
     Identify(protocol::Hlc),
 }
 
+/// Why a change is unsafe.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Refusal {
+    pub(crate) text: String,
+    /// Whether the cause is a lost quorum.
+    pub(crate) lacks_quorum: bool,
+}
+
+impl From<String> for Refusal {
+    fn from(text: String) -> Self {
+        Self { text, lacks_quorum: false }
+    }
+}
+
 impl Change {
     /// The metadata after the change, in the same epoch, or why the change is unsafe. `is_up` is the failure detector.
     pub(crate) fn apply(
@@ -35,7 +49,7 @@ impl Change {
         metadata: &Metadata,
         schema: &Schema,
         is_up: &dyn Fn(NodeId) -> bool,
-    ) -> Result<Metadata, String> {
+    ) -> Result<Metadata, Refusal> {
         let mut next = metadata.clone();
         match self {
             Self::Add(node, member) => add(&mut next, *node, member)?,
@@ -45,13 +59,14 @@ impl Change {
                 return Err(format!(
                     "node {0} has joined already; `accordd node remove {0}` moves its data back",
                     node.0
-                ));
+                )
+                .into());
             }
             Self::Withdraw(node) => remove(&mut next, *node)?,
             Self::Identify(now) => next.identify(*now, schema),
             Self::TrimFeed(floor) => return Ok(Metadata { feed_floor: next.feed_floor.max(Some(*floor)), ..next }),
             Self::All(changes) if changes.len() > MEMBERS_MAX => {
-                return Err(format!("a request changes at most {MEMBERS_MAX} nodes"));
+                return Err(format!("a request changes at most {MEMBERS_MAX} nodes").into());
             }
             Self::All(changes) => {
                 return changes.iter().try_fold(next, |next, change| change.apply(&next, schema, is_up));
@@ -64,7 +79,7 @@ impl Change {
         if let Self::Remove(gone) | Self::Add(_, Member { state: State::Replacing(gone), .. }) = self
             && !is_up(*gone)
         {
-            check_quorums(&next, schema, *gone, is_up)?;
+            check_quorums(&next, schema, *gone, is_up).map_err(|text| Refusal { text, lacks_quorum: true })?;
         }
         Ok(next)
     }

@@ -75,8 +75,8 @@ impl<H: Hooks> Agent<H> {
         let applied = change.apply(&self.cluster().metadata, self.schema(), &|node| statuses.contains_key(&node));
         // Most refusals advise another change, which needs a quorum too.
         applied.map(drop).map_err(|why| match self.lost_quorum(now, &statuses) {
-            Some(quorum) if !why.contains("salvage") => format!("{why}; but no change is possible without {quorum}"),
-            _ => why,
+            Some(quorum) if !why.lacks_quorum => format!("{}; but no change is possible without {quorum}", why.text),
+            _ => why.text,
         })
     }
 

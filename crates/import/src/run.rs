@@ -258,7 +258,7 @@ async fn copy(work: &Work<'_>, plan: &Plan, target_catalog: &Catalog, file: Stat
 }
 
 async fn create(target: &Side, steps: &[Step]) -> Result<(), Error> {
-    for Step { what, text } in steps {
+    for Step { what, text, membership } in steps {
         match target.write(&[Statement { text: text.clone(), values: Vec::new() }]).await {
             Ok(warnings) => {
                 for warning in warnings {
@@ -266,7 +266,7 @@ async fn create(target: &Side, steps: &[Step]) -> Result<(), Error> {
                 }
             }
             // GRANT has no IF NOT EXISTS, and an attempt that timed out may have been applied.
-            Err(Error::Refused(why)) if text.starts_with("GRANT") && why.contains("is already a member of") => {}
+            Err(Error::Refused(_)) if survey::has_membership(target, membership.as_ref()).await => {}
             Err(error) => return Err(error.during(&format!("creating {what}"))),
         }
     }

@@ -69,7 +69,7 @@ impl Side {
         };
         let tls = security.tls.as_ref();
         let mut first = Session::connect_with_tls(options.clone(), tls).await;
-        if matches!(&first, Err(client::Error::Handshake { reason, .. }) if reason.contains("version")) {
+        if matches!(&first, Err(error @ client::Error::Handshake { .. }) if !error.is_interrupted_handshake()) {
             // Cassandra has protocol v5 from release 4 on.
             options.connect.version = Version::V4;
             first = Session::connect_with_tls(options.clone(), tls).await;

@@ -181,6 +181,18 @@ pub(crate) async fn target_catalog(target: &Side) -> Result<Catalog, Error> {
     Ok(catalog)
 }
 
+/// Whether some node confirms that the member holds the role, perhaps through another.
+pub(crate) async fn has_membership(target: &Side, membership: Option<&(String, String)>) -> bool {
+    let Some((member, role)) = membership else { return false };
+    let list = format!("LIST ROLES OF {}", cql_txn::quote_text(member));
+    for connection in &target.connections() {
+        if ask(connection, &list).await.unwrap_or_default().iter().any(|row| row.text("role") == *role) {
+            return true;
+        }
+    }
+    false
+}
+
 /// Each node has its own setting. One that does not show it counts as not having it.
 async fn has_cassandra_inequality(target: &Side) -> bool {
     let select = "SELECT value FROM system_views.settings WHERE name = 'cluster.null_inequality'";

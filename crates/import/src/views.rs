@@ -15,7 +15,7 @@ const REPORT_PERIOD: Duration = Duration::from_secs(5);
 /// Returns whether all are built. One that fails does not keep the others from being built.
 pub(crate) async fn build(target: &Side, views: &[Step]) -> Result<bool, Error> {
     let mut refusals = Vec::new();
-    for Step { what, text } in views {
+    for Step { what, text, .. } in views {
         refusals.push(match target.write(&[Statement { text: text.clone(), values: Vec::new() }]).await {
             Ok(_) => None,
             Err(Error::Refused(why)) => Some(why),

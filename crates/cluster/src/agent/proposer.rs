@@ -134,7 +134,7 @@ impl<H: Hooks> Agent<H> {
             let is_up = |node| node == self.config.node || self.peers.status(node, now.mono).is_some();
             match change.apply(&self.cluster.metadata, &self.schema, &is_up) {
                 Ok(next) if next != self.cluster.metadata => return Some(next),
-                result => self.out.push(Effect::Answer(*ticket, result.map(drop))),
+                result => self.out.push(Effect::Answer(*ticket, result.map(drop).map_err(|refusal| refusal.text))),
             }
             self.proposer.requests.pop_front();
         }

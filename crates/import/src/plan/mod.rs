@@ -43,6 +43,8 @@ pub(crate) struct Step {
     /// What it creates.
     pub(crate) what: String,
     pub(crate) text: String,
+    /// For the grant of a role: the member, and that role.
+    pub(crate) membership: Option<(String, String)>,
 }
 
 #[derive(Default)]
@@ -114,7 +116,7 @@ impl Plan {
     }
 
     fn step(&mut self, what: String, text: String) {
-        self.steps.push(Step { what, text });
+        self.steps.push(Step { what, text, membership: None });
     }
 }
 

@@ -126,7 +126,8 @@ fn memberships(plan: &mut Plan, copied: &BTreeMap<&str, &Role>, target: &Catalog
             for held in role.member_of.iter().filter(|held| ready.contains(held.as_str())) {
                 if known.is_none_or(|known| !known.member_of.contains(held)) {
                     let text = format!("GRANT {} TO {}", quote_text(held), quote_text(member));
-                    plan.step(format!("the grant of role {held} to {member}"), text);
+                    let what = format!("the grant of role {held} to {member}");
+                    plan.steps.push(super::Step { what, text, membership: Some((member.to_string(), held.clone())) });
                 }
             }
         }

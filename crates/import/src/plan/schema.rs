@@ -313,7 +313,7 @@ impl Planner<'_> {
             let statement =
                 StatementKind::AlterTable(AlterTable { table: create.table.clone(), if_exists: false, change });
             match applied(&self.schema, &statement) {
-                Ok(_) => self.plan.constraints.push(Step { what, text: printed(&statement) }),
+                Ok(_) => self.plan.constraints.push(Step { what, text: printed(&statement), membership: None }),
                 Err(why) => self.plan.loss(&what, &why),
             }
         }

@@ -68,7 +68,7 @@ impl Planner<'_> {
                         &what,
                         "it is built after the copy; from then on, its table cannot share a batch with a quorum table",
                     );
-                    self.plan.views.push(Step { what, text: printed(&kind) });
+                    self.plan.views.push(Step { what, text: printed(&kind), membership: None });
                 }
             }
             Err(why) => self.plan.loss(&what, &why),
