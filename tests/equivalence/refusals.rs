@@ -8,6 +8,9 @@ use super::shape::Shape;
 use super::statement::{Body, Kind, Mutation, Partitions, Phase, Statement};
 use super::times::Start;
 use client::{Error, ErrorCode};
+use std::time::Duration;
+
+const UNFIT_KEY: &str = "a value cannot be in the key of";
 
 /// When a statement must be refused. Otherwise it may also succeed, and is then compared.
 #[derive(Clone, Copy)]
@@ -47,7 +50,7 @@ impl Refusal {
 }
 
 /// False for one that may name an empty range of rows, or add no elements.
-fn has_effect(mutation: &Mutation) -> bool {
+pub(super) fn has_effect(mutation: &Mutation) -> bool {
     matches!(mutation.verb, Kind::DeleteRow | Kind::DeletePartition) || mutation.has(Kind::Assign)
 }
 
@@ -74,7 +77,7 @@ pub(super) fn refusals(path: &Path, shape: &Shape, statement: &Statement, start:
         // A value that loses to another, or has expired, never gets into the row.
         let is_stored = mutations.len() == 1 && !statement.has_timestamp() && !statement.has(Kind::PastExpiry);
         let due = Due::IfApplied.only_if(is_stored);
-        add(empties_view_key(shape, statement), Rule::EmptyViewKey, "a value cannot be in the key of", due);
+        add(empties_view_key(shape, statement), Rule::EmptyViewKey, UNFIT_KEY, due);
     }
     for words in ["bytes, got 0", "malformed value of type"] {
         add(table.is_hardened() && statement.has(Kind::AssignEmpty), Rule::HardenedEmptyValues, words, Due::Always);
@@ -120,9 +123,41 @@ pub(super) async fn check_unsent(cluster: &Cluster) {
         (format!("BEGIN TRANSACTION {stamped}; COMMIT TRANSACTION"), "not allowed inside a transaction"),
     ];
     for (text, words) in cases {
-        match cluster.send(&Request::new(&text, Some(UNBUNDLED_NODE))).await.err() {
-            Some(Error::Server(error)) if error.code == ErrorCode::Invalid && error.message.contains(words) => {}
-            other => panic!("{text} must be refused with {words:?}, and its error is {other:?}"),
-        }
+        assert_refused(cluster, &text, words).await;
     }
+    check_empty_key_before_build(cluster).await;
+}
+
+async fn assert_refused(cluster: &Cluster, text: &str, words: &str) {
+    match cluster.send(&Request::new(text, Some(UNBUNDLED_NODE))).await.err() {
+        Some(Error::Server(error)) if error.code == ErrorCode::Invalid && error.message.contains(words) => {}
+        other => panic!("{text} must be refused with {words:?}, and its error is {other:?}"),
+    }
+}
+
+/// An empty key fails the build of its view. The runs of a shape share their builds, so this has a table of its own.
+async fn check_empty_key_before_build(cluster: &Cluster) {
+    let table = format!("{KEYSPACE}.unfit");
+    let write = format!("UPDATE {table} SET v = blob_as_int(0x) WHERE id = 0");
+    let create = format!("CREATE TABLE {table} (id int PRIMARY KEY, v int) WITH transactional_mode = 'full'");
+    cluster.run_all(&[create, write.clone()]).await;
+    let view = format!(
+        "CREATE MATERIALIZED VIEW {table}_by_v AS SELECT * FROM {table} WHERE v IS NOT NULL AND id IS NOT NULL \
+         PRIMARY KEY (v, id)"
+    );
+    let read = format!("SELECT id FROM {table}_by_v WHERE v = 1");
+    let is_building = async || {
+        let error = cluster.send(&Request::new(&read, Some(UNBUNDLED_NODE))).await.err();
+        error.is_some_and(|error| error.to_string().contains("still being built"))
+    };
+    // On a busy machine, CREATE returns before the build has ended.
+    if let Err(error) = cluster.send(&Request::new(&view, Some(UNBUNDLED_NODE))).await {
+        assert!(error.to_string().contains(UNFIT_KEY), "{error}");
+    }
+    cluster.wait_while(Duration::from_millis(50), &is_building).await;
+    assert_refused(cluster, &read, "could not be built").await;
+
+    cluster.run_all(&[format!("UPDATE {table} SET v = 1 WHERE id = 0"), view]).await;
+    cluster.wait_while(Duration::from_millis(50), &is_building).await;
+    assert_refused(cluster, &write, UNFIT_KEY).await;
 }

@@ -52,7 +52,7 @@ pub(super) fn omission(
     start: Start,
 ) -> Option<Rule> {
     let table = path.table_in(statement.phase);
-    // Such a row would fail the build, which all runs of the shape share.
+    // Such a row would fail the build, which all runs of the shape share. `check_unsent` asserts that.
     if table == Table::Unbuilt && empties_view_key(shape, statement) {
         return Some(Rule::EmptyViewKey);
     }

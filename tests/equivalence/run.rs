@@ -136,6 +136,8 @@ impl<'a> Run<'a> {
         let Some(last) = burst.last() else { return Ok(()) };
         if is_interactive {
             Box::pin(self.run_interactively(cluster, burst)).await?;
+        } else if self.path.is_interactive && burst.len() == 1 && self.statement(*last).has_timestamp() {
+            Box::pin(self.run_stamped(cluster, *last)).await?;
         } else {
             let exchanges = join_all(burst.iter().map(|index| self.exchange(cluster, *index, burst.len() > 1))).await;
             self.record_burst(exchanges.into_iter().collect::<Result<_, _>>()?);

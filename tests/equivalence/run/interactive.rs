@@ -4,6 +4,7 @@ use super::{Exchange, Run};
 use crate::equivalence::cluster::{Cluster, Reply, Request};
 use crate::equivalence::coverage::Proof;
 use crate::equivalence::outcome::Outcome;
+use crate::equivalence::refusals::has_effect;
 use crate::equivalence::statement::{Phase, Statement};
 use client::{Error, ErrorCode};
 
@@ -54,6 +55,26 @@ impl Run<'_> {
         for exchange in exchanges {
             self.record(exchange);
         }
+        Ok(())
+    }
+
+    /// Sends a write with a timestamp in a transaction, which must refuse it, and then alone.
+    pub(super) async fn run_stamped(&mut self, cluster: &Cluster, index: usize) -> Result<(), String> {
+        self.transaction.replace(Some(Vec::new()));
+        self.query(cluster, "START TRANSACTION").await?;
+        let inside = self.exchange(cluster, index, true).await?;
+        self.transaction.replace(None);
+        let alone = self.exchange(cluster, index, false).await?;
+        let is_right = match &inside.outcome {
+            Outcome::Refused(ErrorCode::Invalid, message) if message.contains("remove USING TIMESTAMP") => true,
+            Outcome::Refused(..) => alone.outcome.is_refused(),
+            _ => !self.statement(index).mutations().iter().any(|write| write.timestamp.is_some() && has_effect(write)),
+        };
+        if !is_right {
+            self.fault =
+                Some(format!("a transaction must refuse the timestamp of {}: {}", inside.text, inside.outcome));
+        }
+        self.record_burst(vec![alone]);
         Ok(())
     }
 
