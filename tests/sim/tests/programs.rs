@@ -20,6 +20,7 @@ fn assert_programs_are_clean(seeds: u64) {
         "programs: build task failed",
         "programs: column dropped",
         "programs: commit replayed",
+        "programs: composite keys",
         "programs: conflict",
         "programs: duplicate refused",
         "programs: image compared",

@@ -107,6 +107,7 @@ impl World<'_> {
         let catalog = self.catalog();
         self.trace.say(self.time, || format!("** the catalog is {}", catalog.text()));
         self.counters.add("programs: many keys", catalog.has_many_keys().into());
+        self.counters.add("programs: composite keys", catalog.is_composite.into());
         // A slow build should last about as long with more or larger rows.
         if catalog.has_many_keys() || self.options.mix().is_some() {
             self.programs.builders.rate *= 50;

@@ -5,6 +5,7 @@
 //!
 //! A *varied* catalog has many keys, or the edge values of some types. Its views and indexes may have filters and more key
 //! columns. It adds `f`, which never expires, `h`, which is in the clustering key of views, and perhaps [`DROPPED`].
+//! Its bases may have the partition key `(p, q)`. Each view then has `q` in its partition key or as a clustering column.
 
 use super::domain::Domain;
 use super::{BASES, DROPPED, KEYSPACE, UNIQUE, index_of};
@@ -21,6 +22,8 @@ use std::sync::Arc;
 const MANY_KEYS: i64 = 80;
 /// Of the varied catalogs. The oracle compares all rows after each write, so these runs are slow.
 const MANY_KEYS_PERCENT: u32 = 8;
+/// Of the other varied catalogs.
+const COMPOSITE_PERCENT: u32 = 30;
 
 /// The tables of a run, and the views that it may create.
 #[derive(Debug)]
@@ -30,9 +33,11 @@ pub(crate) struct Catalog {
     /// Of `p`, `c`, `g` and `n`, which references copy to each other.
     pub(super) keys: Domain,
     uniques: Domain,
-    /// Of `h`.
+    /// Of `h` and `q`.
     sort_keys: Domain,
     pub(crate) is_varied: bool,
+    /// Whether its tables have `q`.
+    pub(crate) is_composite: bool,
     mutant: Option<Mutant>,
 }
 
@@ -48,7 +53,7 @@ fn altered(schema: &Schema, text: &str) -> Schema {
 impl Catalog {
     fn empty(mutant: Option<Mutant>) -> Self {
         let [keys, uniques, sort_keys] = [4, 8, 2].map(Domain::numbers);
-        Self { tables: Vec::new(), keys, uniques, sort_keys, is_varied: false, mutant }
+        Self { tables: Vec::new(), keys, uniques, sort_keys, is_varied: false, is_composite: false, mutant }
     }
 
     pub(crate) fn draw(rng: &mut Rng, mutant: Option<Mutant>) -> Self {
@@ -62,7 +67,10 @@ impl Catalog {
             [Domain::draw(rng).for_partitions(), if rng.percent(25) { Domain::texts() } else { Domain::draw(rng) }]
         };
         let sort_keys = Domain::draw(rng).for_clustering();
-        Self { keys, uniques, sort_keys, is_varied: true, ..Self::empty(mutant) }.with_tables(rng)
+        // Drawing from a copy keeps the meaning of the other seeds.
+        let is_composite = keys.values.len() != MANY_KEYS as usize
+            && Rng::from_seed(rng.clone().next_u64()).percent(COMPOSITE_PERCENT);
+        Self { keys, uniques, sort_keys, is_composite, is_varied: true, ..Self::empty(mutant) }.with_tables(rng)
     }
 
     pub(crate) fn has_many_keys(&self) -> bool {
@@ -73,9 +81,18 @@ impl Catalog {
     pub(super) fn domain(&self, column: &str) -> &Domain {
         match column {
             UNIQUE => &self.uniques,
-            "h" => &self.sort_keys,
+            "h" | "q" => &self.sort_keys,
             _ => &self.keys,
         }
+    }
+
+    /// The restriction that names every value of `q`, if that is in the partition key of `table`. It has only two, so that
+    /// requests meet.
+    pub(super) fn all_of_q(&self, table: &str) -> String {
+        if self.table(table).of_role(Role::Partition).count() == 1 {
+            return String::new();
+        }
+        format!(" AND q IN ({}, {})", self.sort_keys.literal(0), self.sort_keys.literal(1))
     }
 
     /// A plain catalog draws nothing here.
@@ -94,8 +111,15 @@ impl Catalog {
             (0, "items_by_c", ["c p", "c p"], "n t", of_key),
         ];
         for (base, name, keys, others, filter) in views {
-            let key = keys[usize::from(self.varies(rng, 50))];
-            let roles = std::iter::once(Role::Partition).chain(std::iter::repeat(Role::Clustering));
+            let mut key = keys[usize::from(self.varies(rng, 50))].to_owned();
+            let mut width = 1;
+            if self.is_composite && rng.percent(50) {
+                key = key.replacen(' ', " q ", 1);
+                width = 2;
+            } else if self.is_composite {
+                key += " q";
+            }
+            let roles = std::iter::repeat_n(Role::Partition, width).chain(std::iter::repeat(Role::Clustering));
             let others = others.split(' ').filter(|name| !key.contains(name)).map(|name| (name, Role::Regular));
             let mut columns = Vec::new();
             for (name, role) in key.split(' ').zip(roles).chain(others) {
@@ -127,6 +151,7 @@ impl Catalog {
         };
         let has_clustering = name == BASES[0];
         let mut columns = vec![column("p", Role::Partition)];
+        columns.extend(self.is_composite.then(|| column("q", Role::Partition)));
         if has_clustering {
             columns.push(Column { descending: rng.percent(30), ..column("c", Role::Clustering) });
             columns.extend(rng.percent(40).then(|| column("s", Role::Static)));
@@ -217,18 +242,20 @@ impl Catalog {
         let base = &self.tables[view.base];
         let names = Vec::from_iter(columns.iter().map(|column| &*column.name));
         let key = &names[..columns.partition_point(|column| column.role <= Role::Clustering)];
+        let width = columns.partition_point(|column| column.role == Role::Partition);
         let mut filters = Vec::from_iter(view.filter.iter().map(Filter::text));
         let unfiltered = key.iter().filter(|name| view.filter.as_ref().is_none_or(|filter| filter.column != **name));
         filters.extend(unfiltered.map(|name| format!("{name} IS NOT NULL")));
         let order = |column: &Column| format!("{} {}", column.name, if column.descending { "DESC" } else { "ASC" });
         format!(
             "CREATE MATERIALIZED VIEW IF NOT EXISTS {KEYSPACE}.{name} AS SELECT {} FROM {KEYSPACE}.{} WHERE {} \
-             PRIMARY KEY ({}) WITH CLUSTERING ORDER BY ({})",
+             PRIMARY KEY (({}), {}) WITH CLUSTERING ORDER BY ({})",
             if names.len() == base.columns.len() { "*".to_owned() } else { names.join(", ") },
             base.name,
             filters.join(" AND "),
-            key.join(", "),
-            Vec::from_iter(columns[1..key.len()].iter().map(order)).join(", ")
+            key[..width].join(", "),
+            key[width..].join(", "),
+            Vec::from_iter(columns[width..key.len()].iter().map(order)).join(", ")
         )
     }
 

@@ -2,7 +2,7 @@
 
 use super::{BASES, Catalog, DROPPED, Request, UNIQUE};
 use crate::checker::Rng;
-use crate::cql::table::Table;
+use crate::cql::table::{Role, Table};
 use crate::cql::value::Type;
 use cql_txn::Schema;
 
@@ -38,8 +38,13 @@ impl Catalog {
             {
                 continue;
             }
-            let (names, values) =
-                if self.is_varied { ("u, h", format!("{unique}, {}", draw.any("h"))) } else { ("u", unique) };
+            let (names, values) = if self.is_composite {
+                ("u, h, q", format!("{unique}, {}, {}", draw.any("h"), draw.q(0)))
+            } else if self.is_varied {
+                ("u, h", format!("{unique}, {}", draw.any("h")))
+            } else {
+                ("u", unique)
+            };
             text += &format!("INSERT INTO owners (p, g, n, {names}) VALUES ({key}, {g}, {n}, {values}); ");
             text += &format!("INSERT INTO items (p, c, g, n, {names}) VALUES ({p}, {key}, {n}, {g}, {values}); ");
         }
@@ -59,7 +64,8 @@ impl Catalog {
         let read = format!("SELECT * FROM {} WHERE {row}", table.name);
         let request = |_| {
             let write = format!("UPDATE {} SET g = {}, n = {} WHERE {row}", table.name, draw.term(0), draw.term(0));
-            let follow = format!("BEGIN TRANSACTION LET r0 = ({read}); SELECT * FROM owners WHERE p = r0.n;");
+            let rest = draw.and_q(table, 1);
+            let follow = format!("BEGIN TRANSACTION LET r0 = ({read}); SELECT * FROM owners WHERE p = r0.n{rest};");
             let texts = match draw.rng.below(10) {
                 0..3 => vec![write],
                 3..5 => vec![format!("{follow} {write}; COMMIT TRANSACTION")],
@@ -137,8 +143,24 @@ impl<'d> Draw<'d> {
         }
     }
 
+    fn q(&mut self, lets: u64) -> String {
+        if lets > 0 && self.rng.percent(50) {
+            return format!("r{}.q", self.rng.below(lets));
+        }
+        self.catalog.domain("q").literal(usize::from(self.rng.percent(25)))
+    }
+
+    /// The restriction on the second column of the partition key, if there is one.
+    fn and_q(&mut self, table: &Table, lets: u64) -> String {
+        if table.of_role(Role::Partition).count() > 1 { format!(" AND q = {}", self.q(lets)) } else { String::new() }
+    }
+
+    fn partition(&mut self, table: &Table, lets: u64) -> String {
+        format!("{} = {}{}", table.columns[0].name, self.term(lets), self.and_q(table, lets))
+    }
+
     fn row(&mut self, table: &Table, lets: u64) -> String {
-        let partition = format!("p = {}", self.term(lets));
+        let partition = self.partition(table, lets);
         if table.has_clustering() { format!("{partition} AND c = {}", self.term(lets)) } else { partition }
     }
 
@@ -154,7 +176,7 @@ impl<'d> Draw<'d> {
 
     /// A range of rows, or a whole partition.
     fn rows(&mut self, table: &Table, lets: u64) -> String {
-        let partition = format!("p = {}", self.term(lets));
+        let partition = self.partition(table, lets);
         if !table.has_clustering() || self.rng.percent(35) {
             return partition;
         }
@@ -196,6 +218,9 @@ impl<'d> Draw<'d> {
     fn insert(&mut self, table: &Table, using: &str, lets: u64) -> String {
         let mut values = self.values(table, using, 80, lets);
         values.push(("p", self.term(lets)));
+        if self.catalog.is_composite {
+            values.push(("q", self.q(lets)));
+        }
         values.extend(table.has_clustering().then(|| ("c", self.term(lets))));
         let (names, values): (Vec<_>, Vec<_>) = values.into_iter().unzip();
         format!("INSERT INTO {} ({}) VALUES ({}){using}", table.name, names.join(", "), values.join(", "))
@@ -258,7 +283,12 @@ impl<'d> Draw<'d> {
     fn wide_write(&mut self) -> String {
         let keys = &self.catalog.keys;
         let listed = Vec::from_iter((self.rng.index(2)..keys.values.len()).map(|nth| keys.literal(nth)));
-        format!("UPDATE owners SET n = {} WHERE p IN ({})", self.key(), listed.join(", "))
+        format!(
+            "UPDATE owners SET n = {} WHERE p IN ({}){}",
+            self.key(),
+            listed.join(", "),
+            self.catalog.all_of_q(BASES[1])
+        )
     }
 
     fn plain_write(&mut self, using: Using) -> String {
@@ -284,7 +314,8 @@ impl<'d> Draw<'d> {
     fn exchange(&mut self) -> String {
         let keys = &self.catalog.keys;
         let first = self.below(keys.values.len());
-        let [one, other] = [first, first + 1].map(|nth| keys.literal(nth));
+        let owners = &self.catalog.tables[1];
+        let [one, other] = [first, first + 1].map(|nth| keys.literal(nth) + &self.and_q(owners, 0));
         format!(
             "BEGIN TRANSACTION LET r0 = (SELECT * FROM owners WHERE p = {one}); LET r1 = (SELECT * FROM owners WHERE p = {other}); \
              UPDATE owners SET u = r1.u WHERE p = {one}; UPDATE owners SET u = r0.u WHERE p = {other}; COMMIT TRANSACTION"
@@ -300,7 +331,7 @@ impl<'d> Draw<'d> {
             4 => self.lookup(table, lets),
             _ => {
                 table = self.view();
-                format!("{} = {}{limit}", table.columns[0].name, self.term(lets))
+                self.partition(table, lets) + limit
             }
         };
         format!("SELECT * FROM {} WHERE {restriction}", table.name)

@@ -35,7 +35,8 @@ fn expected_text(table: &Table, name: &str, value: &Value) -> String {
 fn expected_rows(table: &Table, rows: &NamedRows) -> BTreeMap<Vec<String>, BTreeMap<String, String>> {
     let mut texts = BTreeMap::new();
     for (key, row) in rows {
-        let key = key.iter().map(|value| expected_text(table, "p", value)).collect();
+        let key =
+            key.iter().zip(&table.columns).map(|(value, column)| expected_text(table, &column.name, value)).collect();
         texts.insert(key, row.iter().map(|(name, value)| (name.clone(), expected_text(table, name, value))).collect());
     }
     texts
@@ -67,8 +68,9 @@ pub(super) fn check(
     let [before, after] = &[before, after].map(|rows| expected_rows(table, rows));
     let mut shown = BTreeSet::new();
     for object in objects.iter().filter(|object| object["op"] == "row") {
-        let key =
-            Vec::from_iter(["p", "c"].into_iter().filter_map(|column| Some(object["key"].get(column)?.to_string())));
+        let key = Vec::from_iter(
+            ["p", "q", "c"].into_iter().filter_map(|column| Some(object["key"].get(column)?.to_string())),
+        );
         for (member, rows) in [("before", before), ("after", after)] {
             let found: Image = object[member]
                 .as_object()

@@ -48,7 +48,8 @@ impl Probe {
                 .collect();
         }
         let keys = Vec::from_iter(catalog.keys.values.iter().map(Value::literal)).join(", ");
-        vec![probe(format!("SELECT * FROM {} WHERE {} IN ({keys})", table.name, table.columns[0].name))]
+        let rest = catalog.all_of_q(&table.name);
+        vec![probe(format!("SELECT * FROM {} WHERE {} IN ({keys}){rest}", table.name, table.columns[0].name))]
     }
 
     fn result(&self, rows: &Rows, at: Timestamp) -> Result<Blob, cql_txn::Error> {

@@ -107,13 +107,15 @@ impl Run<'_> {
         Ok(Some(rows.map(|of| Found::of_row(of.place, of.partition, of.clustering, of.row)).collect()))
     }
 
-    /// The partition `place` of a view, which has one partition key column.
+    /// The partition `place` of a view.
     pub(super) fn view_partition(&self, place: &PartitionId, view: &View) -> Partition {
         let table = &self.tables[place.0];
         let name = |column: usize| &*table.columns[column].name;
         let mut partition = Partition::default();
         for base in base_rows(self.tables, self.before, view.base) {
-            if base.value(name(0)) != place.1.first() || !base.passes(view.filter.as_ref()) {
+            let is_elsewhere =
+                place.1.iter().enumerate().any(|(column, value)| base.value(name(column)) != Some(value));
+            if is_elsewhere || !base.passes(view.filter.as_ref()) {
                 continue;
             }
             let value = |column| base.value(name(column)).cloned();
