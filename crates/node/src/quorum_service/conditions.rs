@@ -167,12 +167,7 @@ impl QuorumService {
         let txn = NewTxn {
             kind: if kind == TxnKind::Write { kind } else { TxnKind::Read },
             ephemeral_candidate: kind == TxnKind::EphemeralRead,
-            keys,
-            body,
-            wants_trace: false,
-            quorum: None,
-            leaves_quorum: None,
-            owner: None,
+            ..NewTxn::write(keys, body)
         };
         worker.coordinate(txn, Box::new(move |answer| then(verdict_of(answer))));
     }

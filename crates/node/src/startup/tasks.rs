@@ -176,15 +176,6 @@ fn no_op_schema_txn(services: &NodeServices) -> Option<NewTxn> {
     debug_assert!(matches!(prepared.action(), Action::Ddl(_)));
     // Every node can execute a body of the first version.
     let bound = prepared.bind_at(&[], None, &schema, protocol::ClusterVersion::V1).ok()?;
-    Some(NewTxn {
-        quorum: None,
-        leaves_quorum: None,
-        owner: None,
-        // A write would be rejected while the disk is full.
-        kind: TxnKind::Read,
-        ephemeral_candidate: false,
-        keys: bound.keys,
-        body: bound.body,
-        wants_trace: false,
-    })
+    // A write would be rejected while the disk is full.
+    Some(NewTxn { kind: TxnKind::Read, ..NewTxn::write(bound.keys, bound.body) })
 }
