@@ -161,6 +161,7 @@ fn merge(one: ReplyVerb, other: ReplyVerb) -> ReplyVerb {
         (ReplyVerb::EntriesCompared(a), ReplyVerb::EntriesCompared(b)) => ReplyVerb::EntriesCompared(a.join(b)),
         (ReplyVerb::EntriesInspected(a), ReplyVerb::EntriesInspected(b)) => ReplyVerb::EntriesInspected(a.join(b)),
         (ReplyVerb::ResolvedPage(a), ReplyVerb::ResolvedPage(b)) => ReplyVerb::ResolvedPage(a.join(b)),
+        (ReplyVerb::SnapshotReply(a), ReplyVerb::SnapshotReply(b)) => ReplyVerb::SnapshotReply(a.join(b)),
         (ReplyVerb::Settled(a), ReplyVerb::Settled(b)) => ReplyVerb::Settled(a.join(b)),
         (ReplyVerb::Recounted(mut a), ReplyVerb::Recounted(b)) => {
             a.applied.extend(b.applied);

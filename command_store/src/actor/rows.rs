@@ -3,7 +3,7 @@
 use super::{Address, CommandStoreActor, Log, Runner};
 use crate::StoreInput;
 use actix::{Context, Handler, Message, MessageResult};
-use protocol::{Bytes, GroupSet, Hlc, Key, RowAnswer, RowQuery, TableId, Tell, Timestamp, TxnKind};
+use protocol::{Bytes, GroupSet, Hlc, Key, PinQuery, RowAnswer, RowQuery, TableId, Tell, Timestamp, TxnKind};
 use row_store::{Buffer, Error, Job, JobResult, JobRunner, Rows, Started};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -39,7 +39,7 @@ impl StoreRows {
 
     /// Returns the answer if the cache has it.
     pub(super) fn query(&mut self, query: RowQuery) -> Option<RowAnswer> {
-        let mut is_optional = true;
+        let mut is_optional = !matches!(query, RowQuery::Pinned(_, PinQuery::Pin | PinQuery::Fix(_) | PinQuery::Unpin));
         if let RowQuery::Read { id, keys, .. } = &query {
             for key in keys {
                 *self.reads.entry(key.table).or_default() += 1;
@@ -49,7 +49,10 @@ impl StoreRows {
         if is_optional && self.unfinished >= JOBS_MAX {
             return None;
         }
-        let is_of_client = matches!(query, RowQuery::Read { .. } | RowQuery::Range { .. } | RowQuery::List { .. });
+        let is_of_client = matches!(
+            query,
+            RowQuery::Read { .. } | RowQuery::Range { .. } | RowQuery::List { .. } | RowQuery::Pinned(..)
+        );
         match self.rows.start(query, || self.runner.snapshot()) {
             Started::Answered(answer) => return Some(answer),
             Started::Job(mut job) => {

@@ -1,7 +1,7 @@
 //! The actor message that reports a store's status and size.
 
 use super::{CommandStoreActor, Log};
-use crate::{HotKey, StoreSnapshot};
+use crate::{HotKey, PinnedSnapshot, StoreSnapshot};
 use actix::{Context, Handler, Message, MessageResult};
 use protocol::{Hlc, TableId};
 use row_store::RowsUsage;
@@ -25,6 +25,8 @@ pub struct ActorSnapshot {
     pub held_count: usize,
     /// Partition reads of each table since the node started.
     pub reads: BTreeMap<TableId, u64>,
+    /// The snapshots of clients, each with its number and its memory. One that the rows have evicted has none.
+    pub pinned: Vec<(u64, PinnedSnapshot, Option<usize>)>,
 }
 
 impl Message for GetSnapshot {
@@ -36,7 +38,9 @@ impl<L: Log> Handler<GetSnapshot> for CommandStoreActor<L> {
 
     fn handle(&mut self, GetSnapshot { most }: GetSnapshot, _: &mut Context<Self>) -> Self::Result {
         let runner = &*self.0.borrow();
+        let pinned = runner.machine.pinned_snapshots().iter();
         MessageResult(ActorSnapshot {
+            pinned: pinned.map(|(id, pin)| (id.number, pin.clone(), runner.rows.rows.pinned_bytes(*id))).collect(),
             machine: runner.machine.snapshot(most),
             rows: runner.rows.rows.usage(),
             held_count: runner.held.len(),

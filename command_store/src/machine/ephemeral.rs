@@ -221,7 +221,7 @@ impl<H: Hooks> CommandStore<H> {
     }
 
     /// Ensures that the progress log watches `id`, which blocks a read at `key`.
-    fn watch_read_blocker(&mut self, id: TxnId, key: &Key, now: Micros) {
+    pub(super) fn watch_read_blocker(&mut self, id: TxnId, key: &Key, now: Micros) {
         if !self.track_unknown(id, key, now) {
             self.progress.watch_blocker(id, &Scope::Part(Participants::of_keys(vec![key.clone()])), now);
         }

@@ -5,8 +5,8 @@ use super::{CommandStore, ReplyTo, Turn};
 use crate::watermarks;
 use protocol::message::{PreAccept, ReadResolved, ResolvedPage};
 use protocol::{
-    ChangeLog, DroppedTables, Effect, Hlc, Hooks, Key, Micros, Mutant, Placement, RowQuery, TableId, Topology, TxnId,
-    TxnKind, first_time_at,
+    ChangeLog, DroppedTables, Effect, Hlc, Hooks, Key, Micros, Mutant, Placement, Range, RowQuery, TableId, Topology,
+    TxnId, TxnKind, first_time_at,
 };
 
 /// How long writes without a change may still start on a table that has become captured. Coordinators learn of the
@@ -41,9 +41,10 @@ impl Capture {
     }
 
     /// Whether a vote for `id` may support the fast path. Replicas that have resolved a time for one electorate may be
-    /// too few for the next, so that one decides nothing until the GC watermark has passed those times.
+    /// too few for the next, so that one decides nothing until the GC watermark has passed those times. A snapshot
+    /// may rely on such a time for any table.
     pub(super) fn permits_fast_path(&self, id: TxnId) -> bool {
-        !self.is_electorate_changing || id.kind() != TxnKind::Write || self.tables.is_empty()
+        !self.is_electorate_changing || id.kind() != TxnKind::Write
     }
 
     fn has(&self, table: TableId) -> bool {
@@ -82,14 +83,24 @@ impl<H: Hooks> CommandStore<H> {
             && self.semantics.evades_capture(&pre_accept.txn.body, keys, &|table| self.capture.has(table))
     }
 
+    /// The floor covers all ranges, but its journal record must name a `range`.
+    pub(super) fn raise_vote_floor(&mut self, turn: &mut Turn<'_>, range: Range, floor: Hlc) {
+        if self.watermarks.raise_vote_floor(floor) {
+            let id = watermarks::record_id(self.config.node, floor);
+            turn.out.append(id, watermarks::diff(&[range], floor, watermarks::VOTE_RECORD));
+        }
+    }
+
+    /// No execution time that the store has voted for, accepted or has in its rows is later.
+    pub(super) fn highest_time(&self) -> Hlc {
+        self.latest_write.max(self.drain.highest_time).max(self.watermarks.max_in_rows())
+    }
+
     pub(super) fn on_read_resolved(&mut self, turn: &mut Turn<'_>, reply_to: ReplyTo, mut read: ReadResolved) {
         // The requester's clock may be ahead, and votes would carry its time to the other nodes.
         let close = read.close.min(turn.hlc.read(turn.now));
         let ranges = &read.fetch.ranges;
-        if self.watermarks.raise_vote_floor(close) {
-            let id = watermarks::record_id(self.config.node, close);
-            turn.out.append(id, watermarks::diff(&ranges[..1], close, watermarks::VOTE_RECORD));
-        }
+        self.raise_vote_floor(turn, ranges[0], close);
         let shards = || ranges.iter().flat_map(|range| self.config.topology.shards_in(*range));
         let first_open = shards().filter_map(|(index, _)| self.ledger.first_open(index)).min();
         let first_open = first_open.filter(|_| !self.hooks.mutant(Mutant::FeedPassesUnfinished));
@@ -97,7 +108,7 @@ impl<H: Hooks> CommandStore<H> {
         let is_drained = first_open.is_none_or(|first| first > self.capture.evaded_through);
         let state = ResolvedPage {
             resolved,
-            highest: self.latest_write.max(self.drain.highest_time).max(self.watermarks.max_in_rows()),
+            highest: self.highest_time(),
             enforced: self.capture.version.filter(|_| is_drained).unwrap_or(0),
             ..ResolvedPage::default()
         };

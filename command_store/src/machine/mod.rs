@@ -22,6 +22,7 @@ mod memory;
 mod orphans;
 mod ownership;
 mod pause;
+mod pins;
 mod pre_accept;
 mod progress;
 mod range;
@@ -48,6 +49,7 @@ pub use held::HeldRange;
 pub use hot_keys::HotKey;
 use ownership::Drain;
 pub use pause::PauseStep;
+pub use pins::PinnedSnapshot;
 use protocol::DroppedTables;
 pub use replay::Replay;
 pub use snapshot::{Blocked, StoreSnapshot, Unfinished};
@@ -55,7 +57,7 @@ pub use snapshot::{Blocked, StoreSnapshot, Unfinished};
 use catch_up::Lag;
 use ephemeral::EphemeralReads;
 use load::Loading;
-use protocol::message::{InformDurable, Reply, ReplyVerb, Request, Unavailable, Verb};
+use protocol::message::{InformDurable, Reply, ReplyVerb, Request, SnapshotLoss, Unavailable, Verb};
 use protocol::{
     Ballot, BatchNumber, Command, Effect, Effects, Hlc, Hooks, Inbox, Key, KeyMap, Machine, Micros, Mutant, NodeClock,
     NodeId, Now, Participants, Propagate, Requester, RowAnswer, Scope, Semantics, Size, StoreId, Suspicions, Ticket,
@@ -136,6 +138,8 @@ pub enum StoreInput {
     Topology(Arc<Topology>),
     /// The tables that a newer schema has dropped. The node must have persisted that schema.
     Dropped(DroppedTables),
+    /// Ends the snapshots of clients, because the node is short of memory or disk space.
+    EvictSnapshots,
 }
 
 /// A command in memory, with its execution state.
@@ -202,6 +206,7 @@ pub struct CommandStore<H> {
     loading: Loading,
     reorder: reorder::ReorderBuffer,
     pauses: pause::Pauses,
+    pins: pins::Pins,
     capture: feed::Capture,
     view_fence: views::ViewFence,
     lag: Lag,
@@ -254,6 +259,7 @@ impl<H: Hooks> CommandStore<H> {
             loading: Loading::default(),
             reorder: reorder::ReorderBuffer::default(),
             pauses: pause::Pauses::default(),
+            pins: pins::Pins::default(),
             lag: Lag::default(),
             memory: memory::Memory::default(),
             appended: BatchNumber::default(),
@@ -341,6 +347,10 @@ impl<H: Hooks> CommandStore<H> {
             StoreInput::Rows(RowAnswer::Reply { requester: Requester { node, ticket, txn_id }, verb }) => {
                 self.answer(turn, ReplyTo { from: node, ticket, txn_id, ballot: Ballot::ZERO }, verb, false);
             }
+            StoreInput::Rows(RowAnswer::Done) => {}
+            StoreInput::EvictSnapshots => {
+                self.pins.end(turn, |_, _| Some(SnapshotLoss::Evicted));
+            }
             StoreInput::Rewrite { txn_id } => self.on_rewrite(turn, txn_id),
             StoreInput::RewriteBounds => self.on_rewrite_bounds(turn),
             StoreInput::Loaded { txn_id, command } => self.on_loaded(turn, txn_id, *command),
@@ -407,6 +417,7 @@ impl<H: Hooks> CommandStore<H> {
             Verb::CompareEntries(request) => self.on_compare_entries(turn, reply_to, request),
             Verb::InspectEntries(request) => self.on_inspect_entries(turn, reply_to, request),
             Verb::ReadResolved(read) => self.on_read_resolved(turn, reply_to, read),
+            Verb::UseSnapshot(request) => self.on_use_snapshot(turn, reply_to, request),
             Verb::FetchRows(_) => self.refuse(turn, reply_to, version1::FETCH_ROWS_REFUSAL),
             Verb::Close(close) => self.on_close(turn, reply_to, &close),
             Verb::Settle(settle) => self.on_settle(turn, reply_to, &settle),
@@ -451,6 +462,9 @@ impl<H: Hooks> CommandStore<H> {
         if self.view_fence.next_due().is_some() {
             self.enforce_views(now.mono);
         }
+        if !self.pins.is_empty() {
+            self.pins.expire(&mut turn);
+        }
         self.count_memory(now.mono);
         protocol::prefetch(&self.keys, inbox.iter().flat_map(|input| self.keys_in(input)).flatten());
         for input in inbox.drain(..) {
@@ -485,7 +499,7 @@ impl<H: Hooks> Machine for CommandStore<H> {
         if is_idle {
             let late_outcome = self.late_outcomes.front().map(|(due, _)| *due);
             let timers = [self.progress.next_due(), self.reorder.next_due(), self.pauses.next_due(), late_outcome];
-            timers.into_iter().flatten().chain(self.view_fence.next_due()).min()
+            timers.into_iter().flatten().chain(self.view_fence.next_due()).chain(self.pins.next_due()).min()
         } else {
             Some(Micros(0))
         }

@@ -26,7 +26,7 @@ pub(super) struct Drain {
     highest_before: Hlc,
     /// The higher ids that it had in memory when the placement changed. Each counts until it is invalidated.
     unsupported: BTreeSet<TxnId>,
-    dropped: DroppedTables,
+    pub(super) dropped: DroppedTables,
     /// The keys of dropped tables that had unfinished transactions.
     dropped_keys: Vec<Key>,
 }
@@ -210,6 +210,7 @@ impl<H: Hooks> CommandStore<H> {
         let node = self.config.node;
         self.watermarks.adopt(&topology);
         self.capture.adopt(&topology);
+        self.pins.adopt(&topology, node);
         // A shard keeps its counts only if its range and its GC watermark are still those that they were counted for.
         let new_index = |index: usize| {
             let was = &old.shards()[index];

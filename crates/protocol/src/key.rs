@@ -103,6 +103,18 @@ impl Range {
         arcs.filter(|(range, _)| range.start < Some(range.end))
     }
 
+    /// Merges those of some sorted and disjoint `ranges` that adjoin.
+    pub fn coalesce(ranges: impl Iterator<Item = Self>) -> Vec<Self> {
+        let mut merged: Vec<Self> = Vec::new();
+        for range in ranges {
+            match merged.last_mut() {
+                Some(last) if last.group == range.group && Some(last.end) == range.start => last.end = range.end,
+                _ => merged.push(range),
+            }
+        }
+        merged
+    }
+
     /// The highest routing key in the range.
     pub const fn last(&self) -> RoutingKey {
         RoutingKey { group: self.group, token: self.end }

@@ -78,7 +78,7 @@ pub use node_set::NodeSet;
 pub use outcome::{ClientOutcome, NotApplied, Path, Shed, Waits};
 pub use reader::Reader;
 pub use route::{Participants, Route, Scope};
-pub use row_query::{ReadId, Requester, RowAnswer, RowQuery};
+pub use row_query::{PinQuery, ReadId, Requester, RowAnswer, RowQuery};
 pub use rows::{
     Entry, EntryList, HEADER, Indexer, IsVoid, MemoryPartition, PartitionReader, Purge, RowFormat, SOLE_ENTRY, Span,
 };

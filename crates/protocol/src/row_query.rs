@@ -6,7 +6,7 @@ use crate::id::NodeId;
 use crate::key::Key;
 use crate::message::{
     CompareEntries, FetchEntries, HashEntries, InspectEntries, KeysListed, ListKeys, ReadRange, ReadResolved,
-    ReplyVerb, ResolvedPage,
+    ReplyVerb, ResolvedPage, SnapshotId, SnapshotRead,
 };
 use crate::timestamp::{Hlc, Timestamp, TxnId};
 use smallvec::SmallVec;
@@ -116,11 +116,28 @@ pub enum RowQuery {
         /// Entries are purged at this horizon.
         horizon: Hlc,
     },
+    /// Keep or read the rows of a snapshot.
+    Pinned(SnapshotId, PinQuery),
+}
+
+/// What the rows do for a snapshot. Only a read may be dropped or delayed.
+#[derive(Clone, PartialEq, Debug)]
+pub enum PinQuery {
+    /// Keep the rows as they are, and record later writes.
+    Pin,
+    /// Add the recorded and the future writes that execute below this time.
+    Fix(Hlc),
+    /// Read them as of this time.
+    Read(Requester, Hlc, Box<SnapshotRead>),
+    /// Drop them.
+    Unpin,
 }
 
 /// The answer to a [`RowQuery`].
 #[derive(Clone, PartialEq, Debug)]
 pub enum RowAnswer {
+    /// The query has no result.
+    Done,
     /// The result of a read.
     Data {
         /// Identifies the read.

@@ -83,6 +83,20 @@ impl Buffer {
         Ok(size)
     }
 
+    /// Copies the partition `key` from `source`, even an empty one, unless this buffer has it. It updates no index.
+    pub(crate) fn copy_once(&mut self, source: &Self, key: &Key) {
+        if self.get(key).is_some() {
+            return;
+        }
+        let deltas = source.get(key).cloned().unwrap_or_default();
+        self.data_bytes += key.partition.len();
+        for (name, delta) in deltas.range((Bound::Unbounded, Bound::Unbounded), false) {
+            self.entries += 1;
+            self.data_bytes += name.len() + delta.len();
+        }
+        *self.partitions.entry(key.clone()).or_default() = deltas;
+    }
+
     /// Keeps a captured write under an encoded [`protocol::ChangeKey`].
     pub(crate) fn add_change(&mut self, key: Bytes, write: Bytes) {
         let size = key.len() + write.len();

@@ -6,10 +6,11 @@ use crate::cached_partition::{CachedPartition, Fill};
 use crate::compare::View;
 use crate::layers::Layers;
 use crate::matching::Matching;
+use crate::pinned_read::PinnedRead;
 use crate::reader::DiskReader;
 use crate::{Buffer, Error, RowsConfig, Snapshot, fetch, inspect, list, range, resolved};
 use protocol::message::{IndexLookup, ReadOk, ReplyVerb};
-use protocol::{Bytes, Key, RowAnswer, RowQuery, Size, TableId, invariant};
+use protocol::{Bytes, Key, PinQuery, RowAnswer, RowQuery, Size, TableId, first_time_at, invariant};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -51,6 +52,7 @@ pub(crate) struct Captured {
     /// For a fetch, and for a page of the feed. They are boxed, because every read creates and moves this struct.
     pub(crate) streamed: Option<Box<fetch::Streamed>>,
     pub(crate) resolved: Option<Box<resolved::BufferedPage>>,
+    pub(crate) pinned: Option<Box<PinnedRead>>,
 }
 
 /// A partition that the cache could not serve.
@@ -96,6 +98,7 @@ impl Job {
                 | RowQuery::Hash { .. }
                 | RowQuery::Compare { .. }
                 | RowQuery::Inspect { .. }
+                | RowQuery::Pinned(..)
         )
     }
 
@@ -196,6 +199,12 @@ impl Job {
                 let page = protocol::message::EntriesInspected { gc_before, latest, ..page };
                 Ok(RowAnswer::Reply { requester, verb: ReplyVerb::EntriesInspected(page) })
             }
+            RowQuery::Pinned(_, PinQuery::Read(requester, at, read)) => {
+                let pinned = *captured.pinned.expect("the job has captured its pin");
+                let reply = pinned.run(&config, &*snapshot, *read, first_time_at(at), scanned)?;
+                Ok(RowAnswer::Reply { requester, verb: ReplyVerb::SnapshotReply(reply) })
+            }
+            RowQuery::Pinned(..) => unreachable!("only the reads of a snapshot are jobs"),
             RowQuery::Resolved { requester, read, state, horizon } => {
                 let sealed = sealed.map(|sealed| resolved::BufferedPage::of(&sealed, &read)).unwrap_or_default();
                 let active = *captured.resolved.unwrap_or_default();

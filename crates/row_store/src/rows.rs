@@ -5,13 +5,15 @@ use crate::cached_partition::{CachedPartition, MergeContext};
 use crate::job::{Captured, Miss};
 use crate::large_rows::RowSizes;
 use crate::layers::Layers;
+use crate::pinned_read::PinnedRead;
+use crate::pins::{PinBudget, Pins};
 use crate::reader::CacheReader;
 use crate::resolved::BufferedPage;
 use crate::{Buffer, Error, Job, JobResult, PageSource, Snapshot, fetch, inspect, list, range, version1};
-use protocol::message::{EntriesFetched, FetchEntries, ReadOk};
+use protocol::message::{EntriesFetched, FetchEntries, ReadOk, ReplyVerb, SnapshotId, SnapshotLoss, SnapshotReply};
 use protocol::{
-    Blob, Bytes, ChangeKey, Entry, EntryList, Hlc, Key, MemoryPartition, RowAnswer, RowFormat, RowQuery, Semantics,
-    Size, Span, Timestamp, Token, UnknownFormat, invariant,
+    Blob, Bytes, ChangeKey, Entry, EntryList, Hlc, Key, MemoryPartition, PinQuery, RowAnswer, RowFormat, RowQuery,
+    Semantics, Size, Span, Timestamp, Token, UnknownFormat, invariant,
 };
 use rustc_hash::FxHashMap;
 use std::collections::VecDeque;
@@ -129,6 +131,7 @@ pub struct Rows {
     /// The buffer that is being flushed, with the number of its checkpoint.
     sealed: Option<(u64, Arc<Buffer>)>,
     cache: Cache,
+    pins: Pins,
     /// The horizon of the last checkpoint.
     horizon: Hlc,
     loading: FxHashMap<Key, Loading>,
@@ -151,6 +154,7 @@ impl Rows {
             active: Buffer::default(),
             sealed: None,
             cache,
+            pins: Pins::default(),
             horizon: Hlc(0),
             loading: FxHashMap::default(),
             loading_count: 0,
@@ -168,6 +172,18 @@ impl Rows {
         Self { sizes: Some(sizes), ..self }
     }
 
+    /// Limits the memory of the snapshots from now on.
+    #[must_use]
+    pub fn pinning_within(mut self, budget: Arc<PinBudget>) -> Self {
+        self.pins.budget = Some(budget);
+        self
+    }
+
+    /// The memory that the rows of a snapshot hold; `None` if they are not pinned.
+    pub fn pinned_bytes(&self, id: SnapshotId) -> Option<usize> {
+        self.pins.bytes_of(id)
+    }
+
     /// Applies the writes of a transaction that executes at `at`. After an error the node must stop.
     pub fn apply(&mut self, at: Timestamp, writes: &[(Key, Bytes)]) -> Result<(), UnknownFormat> {
         if writes.len() > 1 {
@@ -178,6 +194,9 @@ impl Rows {
             let mut list = std::mem::take(&mut self.spare);
             self.config.format.list_entries(key.table, at, write, &mut list)?;
             self.merge(key, list.as_slice())?;
+            if !self.pins.is_empty() {
+                self.pins.record(&*self.config.format, &self.active, at.hlc(), key, list.as_slice())?;
+            }
             if let Some(kind) = self.config.format.captured_as(key.table, write) {
                 self.active.add_change(ChangeKey::new(kind, at, key).encode(), write.clone());
             }
@@ -191,6 +210,9 @@ impl Rows {
     /// Merges `entries` into the partition of `key`. After an error the node must stop.
     pub fn merge(&mut self, key: &Key, entries: &[Entry]) -> Result<(), UnknownFormat> {
         let format = &*self.config.format;
+        if !self.pins.is_empty() {
+            self.pins.preserve(&self.active, key);
+        }
         for entry in entries {
             let bytes = self.active.merge_and_measure(format, key, entry)?;
             if let Some(sizes) = &mut self.sizes {
@@ -260,6 +282,9 @@ impl Rows {
                 }
                 *known = std::mem::take(known).join(list::buffered(&*self.config.format, &self.active, list))
             }
+            RowQuery::Pinned(id, query) => {
+                return self.start_pinned(*id, std::mem::replace(query, PinQuery::Unpin), snapshot);
+            }
             RowQuery::Range { read, .. } => captured.buffered = range::buffered(&self.active, read),
             RowQuery::Fetch { fetch, .. } => {
                 captured.streamed = Some(Box::new(fetch::Streamed::of(&self.active, fetch)))
@@ -283,6 +308,35 @@ impl Rows {
             captured,
             wait_max: Duration::MAX,
         }))
+    }
+
+    #[cold]
+    fn start_pinned(&mut self, id: SnapshotId, query: PinQuery, files: impl FnOnce() -> Arc<dyn Snapshot>) -> Started {
+        match &query {
+            PinQuery::Pin => {
+                let files = files();
+                let sealed = self.sealed_above(&*files).cloned();
+                self.pins.pin(id, files, sealed);
+            }
+            PinQuery::Fix(at) => self.pins.fix(&*self.config.format, &self.active, id, *at),
+            PinQuery::Unpin => self.pins.unpin(id),
+            PinQuery::Read(requester, _, read) => {
+                let Some(pin) = self.pins.get(id) else {
+                    let verb = ReplyVerb::SnapshotReply(SnapshotReply::Lost(SnapshotLoss::Evicted));
+                    return Started::Answered(RowAnswer::Reply { requester: *requester, verb });
+                };
+                let pinned = PinnedRead::capture(&*self.config.format, pin, &mut self.active, read);
+                return Started::Job(Box::new(Job {
+                    query: RowQuery::Pinned(id, query),
+                    config: Arc::clone(&self.config),
+                    snapshot: Arc::clone(&pin.files),
+                    sealed: None,
+                    captured: Captured { pinned: Some(Box::new(pinned)), ..Captured::default() },
+                    wait_max: Duration::MAX,
+                }));
+            }
+        }
+        Started::Answered(RowAnswer::Done)
     }
 
     /// The sealed buffer, unless `snapshot` contains it. A flush may have purged the tombstones of its entries.
@@ -371,6 +425,7 @@ impl Rows {
         }
         let next = self.active.successor();
         let sealed = Arc::new(std::mem::replace(&mut self.active, next));
+        self.pins.on_sealed(&sealed);
         self.sealed = Some((number, Arc::clone(&sealed)));
         sealed
     }

@@ -18,6 +18,7 @@ mod recount_page;
 mod recover;
 mod resolved;
 mod rows;
+mod snapshot;
 mod split;
 mod sync_point;
 mod traced;
@@ -42,6 +43,9 @@ pub use recover::{
 
 pub use resolved::{ReadResolved, ResolvedPage};
 pub use rows::{EntriesFetched, EntryPosition, FetchEntries, Piece};
+pub use snapshot::{
+    SnapshotId, SnapshotLoss, SnapshotRead, SnapshotReply, SnapshotScope, SnapshotStep, SnapshotTerms, UseSnapshot,
+};
 pub use split::{Split, SplitRead};
 pub use sync_point::{Close, Closed, Forget, Missed, PERIOD, Period, Recount, Recounted, Settle, Settled};
 pub use traced::{TraceEvent, TraceSession};
@@ -195,6 +199,7 @@ verb_enum! {
         HashEntries = 31,
         CompareEntries = 32,
         InspectEntries = 33,
+        UseSnapshot = 40,
     }
 }
 
@@ -230,6 +235,7 @@ verb_enum! {
         EntriesHashed = 94,
         EntriesCompared = 95,
         EntriesInspected = 96,
+        SnapshotReply = 104,
     }
 }
 
@@ -263,6 +269,7 @@ impl Verb {
                 | Self::HashEntries(_)
                 | Self::CompareEntries(_)
                 | Self::InspectEntries(_)
+                | Self::UseSnapshot(_)
                 | Self::ReadResolved(_)
         )
     }
@@ -283,6 +290,7 @@ impl Verb {
             | Self::InspectEntries(_)
             | Self::GetRangeDeps(_)
             | Self::ReadRange(_)
+            | Self::UseSnapshot(_)
             | Self::ReadResolved(_)
             | Self::GetEphemeralReadDeps(_)
             | Self::ReadEphemeral(_) => Ballot::ZERO,
@@ -315,6 +323,7 @@ impl ReplyVerb {
             }
             Self::ApplyReply(reply) => reply.outcome != ApplyOutcome::Insufficient,
             Self::InvalidateReply(reply) => reply.is_promised,
+            Self::SnapshotReply(reply) => matches!(reply, SnapshotReply::Fixed | SnapshotReply::Named(_)),
             Self::RecoverNack(nack) => nack.refusal == RecoverRefusal::Retired,
             Self::PreAcceptNack(_)
             | Self::ReadOk(_)

@@ -26,7 +26,7 @@ pub struct ReadResolved {
 }
 
 impl ReadResolved {
-    /// The shape of a request's id. Only [`super::InspectEntries`] shares it, so a refusal finds its way back too.
+    /// The shape of a request's id. Only checks and snapshots share it, so a refusal finds its way back too.
     pub fn shape() -> TxnShape {
         let kind = TxnKind::VisibilitySyncPoint;
         TxnShape { domain: Domain::Range, kind, cardinality: Cardinality::Any, ..TxnShape::default() }

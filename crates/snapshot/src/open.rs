@@ -1,0 +1,71 @@
+//! Opens a snapshot: pins the rows of the replicas, chooses the time, and has them vote above it.
+
+use crate::poll::Poll;
+use crate::{Error, Response};
+use feed::{Env, coverage};
+use protocol::message::{SnapshotId, SnapshotReply, SnapshotStep, SnapshotTerms};
+use protocol::{Hlc, Hooks, Micros, Mutant, NodeSet};
+use std::collections::BTreeSet;
+
+/// After this time the snapshot opens without the replication groups whose replicas are silent.
+const ALL_GROUPS_WAIT: Micros = Micros::from_secs(2);
+
+pub(crate) struct Open {
+    id: SnapshotId,
+    groups: BTreeSet<u8>,
+    /// Chosen after the first round.
+    at: Option<Hlc>,
+    pub(crate) poll: Poll,
+}
+
+impl Open {
+    pub(crate) fn new(id: SnapshotId, terms: SnapshotTerms, groups: BTreeSet<u8>) -> Self {
+        Self { id, groups, at: None, poll: Poll::new(id, SnapshotStep::Pin(terms)) }
+    }
+
+    pub(crate) fn advance<H: Hooks>(&mut self, env: &mut Env<'_, H>, age: Micros) -> Option<Result<Response, Error>> {
+        let nodes = env.topology.MEMBERS();
+        self.poll.ask(env, &nodes);
+        // Each further replica that holds the snapshot lets it survive a failure.
+        if !self.poll.has_heard_all(env) {
+            return None;
+        }
+        let served = self.poll.served();
+        let covered = self.covered(env, &served);
+        if covered != self.groups {
+            if self.poll.answers.values().any(|answer| *answer == SnapshotReply::Full) {
+                return Some(Err(Error::Full));
+            }
+            // A keyspace that has lost its replicas must not keep a transaction from reading the others.
+            let reachable = self.covered(env, &served.union(&env.nodes.iter().copied().collect()));
+            if covered.is_empty() || (covered != reachable && age < ALL_GROUPS_WAIT) {
+                return None;
+            }
+            self.groups = covered;
+        }
+        if let Some(at) = self.at {
+            return Some(Ok(Response::Opened(at, self.groups.iter().copied().collect())));
+        }
+        // The snapshot judges expiry by its time, which must therefore not be in the past.
+        let mut at = env.clock.read(env.now);
+        for answer in self.poll.answers.values() {
+            if let SnapshotReply::Pinned(highest) = answer
+                && !env.hooks.mutant(Mutant::SnapshotTrustsClock)
+            {
+                at = at.max(Hlc(highest.0 + 1));
+            }
+        }
+        self.at = Some(at);
+        self.poll = Poll::new(self.id, SnapshotStep::Fix(at));
+        self.poll.ask(env, &nodes);
+        None
+    }
+
+    fn covered<H: Hooks>(&self, env: &Env<'_, H>, nodes: &NodeSet) -> BTreeSet<u8> {
+        self.groups
+            .iter()
+            .copied()
+            .filter(|group| coverage::suffices_in(env.topology, *group, nodes, env.hooks))
+            .collect()
+    }
+}

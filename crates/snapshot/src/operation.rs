@@ -1,0 +1,151 @@
+//! The requests of the client port, and the state machine that serves one.
+
+use crate::open::Open;
+use crate::poll::{Poll, retry_pause};
+use crate::read::Read;
+use crate::{Error, Point};
+use feed::Env;
+use protocol::message::{RangeRead, Reply, SnapshotId, SnapshotReply, SnapshotScope, SnapshotStep, SnapshotTerms};
+use protocol::{Blob, Bytes, GroupSet, Hlc, Hooks, Key, Micros, NodeId};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The time after which an operation fails.
+const TIMEOUT: Micros = Micros::from_secs(5);
+
+/// A node renews a snapshot that it reads at most this often.
+const RENEWAL_PERIOD: Micros = Micros::from_millis(250);
+
+/// The most snapshots whose renewal a node remembers. It renews others with every read.
+const RENEWALS_MAX: usize = 1024;
+
+/// What the client port asks.
+#[derive(Clone, Debug)]
+pub enum Request {
+    /// Open a snapshot of as many of these replication groups as possible. Release it after an error too.
+    Open(SnapshotId, SnapshotTerms, BTreeSet<u8>),
+    /// Run a body on some partitions.
+    Read(Point, SnapshotScope, Blob),
+    /// End a snapshot for its client.
+    Release(SnapshotId),
+    /// End the snapshot with this number. With a role, only if that role has opened it.
+    Cancel(u64, Option<String>),
+}
+
+/// The result of a [`Request`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Response {
+    /// The time of the new snapshot, and the groups that it covers.
+    Opened(Hlc, GroupSet),
+    /// The data of each of [`SnapshotScope::Keys`].
+    Data(Vec<(Key, Bytes)>),
+    /// The first partitions of a [`SnapshotScope::Range`].
+    Range(RangeRead),
+    /// Whether a replica had the snapshot.
+    Ended(bool),
+}
+
+/// When a node has last renewed each snapshot. A read reaches only some replicas, but all must keep their pins.
+#[derive(Default)]
+pub struct Renewals(BTreeMap<SnapshotId, Micros>);
+
+impl Renewals {
+    fn take_turn(&mut self, id: SnapshotId, now: Micros) -> bool {
+        self.0.retain(|_, renewed| now < *renewed + RENEWAL_PERIOD);
+        let is_due = !self.0.contains_key(&id);
+        if is_due && self.0.len() < RENEWALS_MAX {
+            self.0.insert(id, now);
+        }
+        is_due
+    }
+}
+
+enum Work {
+    Open(Box<Open>),
+    Read(Box<Read>),
+    End(Box<Poll>),
+}
+
+/// The state machine of one [`Request`].
+pub struct Operation {
+    work: Work,
+    began: Micros,
+    /// The snapshot that the first step renews.
+    renews: Option<SnapshotId>,
+}
+
+impl Operation {
+    /// Sends nothing before [`Self::advance`].
+    pub fn new(request: Request, now: Micros, renewals: &mut Renewals) -> Self {
+        let mut renews = None;
+        let work = match request {
+            Request::Open(id, terms, groups) => Work::Open(Box::new(Open::new(id, terms, groups))),
+            Request::Read(point, scope, body) => {
+                renews = renewals.take_turn(point.id, now).then_some(point.id);
+                Work::Read(Box::new(Read::new(point, scope, body)))
+            }
+            Request::Release(id) => Work::End(Box::new(Poll::new(id, SnapshotStep::Release))),
+            Request::Cancel(number, role) => {
+                Work::End(Box::new(Poll::new(SnapshotId { number, secret: 0 }, SnapshotStep::Cancel(role))))
+            }
+        };
+        Self { work, began: now, renews }
+    }
+
+    /// Takes a reply. One to another operation is ignored.
+    pub fn take(&mut self, from: NodeId, reply: Reply) {
+        match &mut self.work {
+            Work::Open(open) => open.poll.take(from, reply),
+            Work::Read(read) => read.take(from, reply),
+            Work::End(poll) => poll.take(from, reply),
+        }
+    }
+
+    /// When [`Self::advance`] may have something to do without a reply.
+    pub fn due(&self, now: Micros) -> Micros {
+        now + retry_pause(now - self.began)
+    }
+
+    /// Call it at the start, after each reply, and at [`Self::due`]. Returns the result once.
+    pub fn advance<H: Hooks>(&mut self, env: &mut Env<'_, H>) -> Option<Result<Response, Error>> {
+        let topology = env.topology;
+        if let Some(id) = self.renews.take() {
+            Poll::new(id, SnapshotStep::Renew).ask(env, &topology.MEMBERS());
+        }
+        let age = env.now.mono - self.began;
+        let result = match &mut self.work {
+            Work::Open(open) => open.advance(env, age),
+            Work::Read(read) => read.advance(env, age),
+            Work::End(poll) => {
+                poll.ask(env, &topology.MEMBERS());
+                let is_found = poll.answers.values().any(|answer| *answer == SnapshotReply::Found(true));
+                (poll.has_heard_all(env) && !poll.answers.is_empty()).then_some(Ok(Response::Ended(is_found)))
+            }
+        };
+        if result.is_some() || age < TIMEOUT {
+            return result;
+        }
+        let has_replicas = matches!(&self.work, Work::Read(read) if read.has_named());
+        Some(Err(if has_replicas { Error::TimedOut } else { Error::Unavailable }))
+    }
+}
+
+/// A node runs it as it runs the requests of the feed.
+impl feed::Reader for Operation {
+    type Output = Result<Response, Error>;
+
+    fn take(&mut self, from: NodeId, reply: Reply) {
+        Self::take(self, from, reply);
+    }
+
+    fn due(&self, now: Micros) -> Micros {
+        Self::due(self, now)
+    }
+
+    fn advance<H: Hooks>(
+        &mut self,
+        env: &mut Env<'_, H>,
+        _: &mut feed::Context<'_>,
+    ) -> Option<Result<Self::Output, feed::Error>> {
+        Self::advance(self, env).map(Ok)
+    }
+}
