@@ -21,7 +21,7 @@ pub use backlog::BacklogLimits;
 pub use cfk::{CommandsForKey, Entry, EntryStatus};
 pub use fan_in::FanIn;
 pub use machine::{Blocked, CommandStore, Cut, HotKey, Replay, StoreConfig, StoreInput, StoreSnapshot, Unfinished};
-pub use machine::{HeldRange, PauseStep};
+pub use machine::{HeldRange, PauseStep, PinnedSnapshot};
 pub use progress_log::ProgressConfig;
 pub use stores::Slices;
 pub use sync_policy::needs_prompt_sync;

@@ -95,6 +95,7 @@ impl<H: Hooks> CommandStore<H> {
             | StoreInput::InformDurable(_)
             | StoreInput::Topology(_)
             | StoreInput::Dropped(_)
+            | StoreInput::EvictSnapshots
             | StoreInput::Suspicions(_)
             | StoreInput::PeerChanged(_) => return,
         };

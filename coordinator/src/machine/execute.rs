@@ -380,13 +380,7 @@ impl Decision {
 
 /// Executes the transaction, or rejects it if its reads exceed the message size limit. The limit also applies to local
 /// reads, so that a recovery on any node computes the same outcome.
-pub(super) fn outcome_of(
-    semantics: &dyn Semantics,
-    body: &Blob,
-    id: TxnId,
-    at: Timestamp,
-    data: &[(Key, Bytes)],
-) -> Outcome {
+pub fn outcome_of(semantics: &dyn Semantics, body: &Blob, id: TxnId, at: Timestamp, data: &[(Key, Bytes)]) -> Outcome {
     let read: usize = data.iter().map(|(_, bytes)| bytes.len()).sum();
     let limits = semantics.size_limits(body);
     if read > limits.read {

@@ -59,6 +59,7 @@ use subject::Subject;
 pub use catch_up::CatchUpStatus;
 pub use compute::Computation;
 pub use config::{CoordinatorConfig, Privileged};
+pub use execute::outcome_of;
 pub use snapshot::{ActiveCoordination, CoordinatorSnapshot};
 
 use protocol::message::{CheckStatusReply, ListKeys, Message, Reply, ReplyVerb};

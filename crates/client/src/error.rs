@@ -184,6 +184,11 @@ impl Error {
         self.rejection() == Some(cql_txn::Rejection::Conflict)
     }
 
+    /// Whether a snapshot cannot go on, for example because it has expired. Its reads must start again with a new one.
+    pub fn is_snapshot_lost(&self) -> bool {
+        self.rejection() == Some(cql_txn::Rejection::SnapshotLost)
+    }
+
     /// Whether a write has failed because another row has its value in a unique index. Nothing was written.
     pub fn is_duplicate(&self) -> bool {
         self.rejection() == Some(cql_txn::Rejection::Duplicate)

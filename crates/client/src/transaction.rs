@@ -47,7 +47,7 @@ impl TransactionOptions {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum TransactionControl {
-    /// `START TRANSACTION`, or `BEGIN` alone
+    /// `START TRANSACTION`, or `BEGIN` alone; also with `READ ONLY`
     Start,
     /// `COMMIT`
     Commit,
@@ -56,6 +56,13 @@ pub enum TransactionControl {
 }
 
 impl TransactionControl {
+    /// Whether `text` starts a read-only transaction.
+    pub fn starts_read_only(text: &str) -> bool {
+        Self::of(text) == Some(Self::Start)
+            && cql_txn::parse(text)
+                .is_ok_and(|parsed| matches!(parsed.kind, StatementKind::Control(Control::StartReadOnly)))
+    }
+
     /// Classifies `text` as a node would. Returns `None` for any other statement, and for a syntax error.
     pub fn of(text: &str) -> Option<Self> {
         // Most statements need no parsing. The word is empty if a comment comes first.
@@ -64,7 +71,7 @@ impl TransactionControl {
             return None;
         }
         match cql_txn::parse(text).ok()?.kind {
-            StatementKind::Control(Control::Start) => Some(Self::Start),
+            StatementKind::Control(Control::Start | Control::StartReadOnly) => Some(Self::Start),
             StatementKind::Control(Control::Commit) => Some(Self::Commit),
             StatementKind::Control(Control::Rollback) => Some(Self::Rollback),
             _ => None,

@@ -7,7 +7,7 @@ use crate::error::Error;
 use crate::security::Security;
 use cql_txn::program::contention::Owner;
 use cql_txn::{Bound, Schema};
-use protocol::message::{ListKeys, RangeRead, TraceSession};
+use protocol::message::{ListKeys, RangeRead, SnapshotId, TraceSession};
 use protocol::{Blob, ClusterVersion, Key, NodeId, TableId, TxnId, TxnKind, TxnTrace, Waits};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -31,6 +31,8 @@ pub struct NewTxn {
     pub leaves_quorum: Option<(TableId, u8)>,
     /// The claims of this owner do not hold it back.
     pub owner: Option<Owner>,
+    /// Present if it reads this snapshot, and so is no transaction of Accord.
+    pub snapshot: Option<snapshot::Point>,
 }
 
 impl NewTxn {
@@ -46,6 +48,7 @@ impl NewTxn {
             quorum: None,
             leaves_quorum: None,
             owner: None,
+            snapshot: None,
         }
     }
 }
@@ -90,7 +93,17 @@ impl NewTxn {
     /// The transaction that runs `bound` through Accord.
     pub fn of(bound: Bound, wants_trace: bool) -> Self {
         let Bound { kind, ephemeral_candidate, keys, body, .. } = bound;
-        Self { kind, ephemeral_candidate, keys, body, wants_trace, quorum: None, leaves_quorum: None, owner: None }
+        Self {
+            kind,
+            ephemeral_candidate,
+            keys,
+            body,
+            wants_trace,
+            quorum: None,
+            leaves_quorum: None,
+            owner: None,
+            snapshot: None,
+        }
     }
 }
 
@@ -243,6 +256,8 @@ pub enum VirtualTable {
     Health,
     /// The tables that are changing from `'off'` to `'full'`.
     ModeChanges,
+    /// The snapshots that this node holds.
+    Snapshots,
     /// What this node stores of each table.
     Sizes(SizeTable),
 }
@@ -342,6 +357,14 @@ pub trait Backend: 'static {
         let _ = query;
         answer(Err(Error::Invalid("this server has no feed; query a node of the cluster".into())));
     }
+
+    /// Opens, reads or ends a snapshot, and calls `answer` once.
+    fn use_snapshot(&self, _request: snapshot::Request, answer: Box<dyn FnOnce(Result<snapshot::Response, Error>)>) {
+        answer(Err(Error::Invalid("this server has no snapshots; query a node of the cluster".into())));
+    }
+
+    /// Ends a snapshot in the background. The port may call it while its thread stops.
+    fn release_snapshot(&self, _id: SnapshotId) {}
 
     /// Lists the partitions in a token range, and calls `answer` once. It may run `body` on any of them.
     fn list_keys(&self, list: ListKeys, body: Option<Blob>, answer: Box<dyn FnOnce(Listed)>);

@@ -71,6 +71,8 @@ pub struct PortConfig {
     pub allows_missing_replicas: bool,
     /// Whether only verifying clients are served, because logins are on and the node has no roles.
     pub takes_only_keys: bool,
+    /// The limits of snapshots.
+    pub snapshots: crate::SnapshotLimits,
     /// The statement statistics.
     pub statistics: StatisticsConfig,
 }
@@ -108,6 +110,7 @@ impl Default for PortConfig {
             default_transactional_mode: TransactionalMode::Full,
             inequality_excludes_null: false,
             allows_missing_replicas: false,
+            snapshots: crate::SnapshotLimits::default(),
             takes_only_keys: false,
             statistics: StatisticsConfig::default(),
         }

@@ -96,6 +96,7 @@ pub(crate) fn error_code(asked: RequestOptions, error: &Error) -> Option<(&'stat
     }
     match Rejection::of_invalid(message)? {
         Rejection::Conflict => Some(CONFLICT),
+        Rejection::SnapshotLost => Some((ERROR_CODE_KEY, b"snapshot_lost")),
         Rejection::Duplicate => Some(DUPLICATE),
         Rejection::BuildDuplicates | Rejection::WrongGuess => None,
     }

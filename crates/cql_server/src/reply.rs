@@ -11,6 +11,7 @@ use crate::reservation::Origin;
 use crate::response::{Metadata, SchemaChange, put_page, put_rows, put_schema_change, put_void};
 use crate::server::Server;
 use crate::session::LOST_STATE;
+use crate::snapshots::SnapshotUse;
 use crate::statement::{Plan, Statement};
 use crate::statistics::Meter;
 use crate::traces::{TraceDetails, Traced};
@@ -38,6 +39,8 @@ pub(crate) struct Reply {
     kind: TxnKind,
     /// Present if the statement does not go through Accord.
     pub(crate) quorum: Option<QuorumOptions>,
+    /// Present if the statement reads a snapshot.
+    pub(crate) snapshot: Option<Rc<SnapshotUse>>,
     /// Turns the rows of the transaction into those of the response.
     pub(crate) projection: Option<Box<Projection>>,
     /// The paging state that goes with those rows.
@@ -81,6 +84,7 @@ impl Reply {
             trace: Trace::default(),
             kind,
             quorum: None,
+            snapshot: None,
             projection: None,
             next_page: None,
             meter: Meter::default(),
@@ -187,6 +191,7 @@ impl Reply {
             statement: Arc::clone(&self.statement),
             waited: self.waited,
             is_of_scan: false,
+            snapshot: self.snapshot.clone(),
         }
     }
 
@@ -236,6 +241,7 @@ impl Reply {
                         // A conditional statement that was applied returns only the `[applied]` column.
                         let is_short = rows.first().is_some_and(|row| row.len() == 1);
                         let next = self.next_page.take();
+                        let next = self.paging_state(next);
                         match statement.first_column().filter(|_| is_short) {
                             Some(first) => self.send(|body| put_rows(body, first, Metadata::Full, &rows)),
                             None => self.send(|body| put_page(body, columns, metadata, &rows, next.as_deref())),
@@ -265,7 +271,15 @@ impl Reply {
         if self.details.txn_id.is_none() && self.quorum.is_none() {
             self.trace = Trace::of_range(self.asked);
         }
-        self.send(|body| put_page(body, columns, metadata, &page.rows, page.next.as_deref()));
+        let next = self.paging_state(page.next);
+        self.send(|body| put_page(body, columns, metadata, &page.rows, next.as_deref()));
+    }
+
+    fn paging_state(&self, of_scan: Option<Vec<u8>>) -> Option<Vec<u8>> {
+        match &self.snapshot {
+            Some(snapshot) => snapshot.paging_state(of_scan),
+            None => of_scan,
+        }
     }
 
     /// Whether the client's connection is closed.
@@ -328,6 +342,9 @@ impl Reply {
 
     fn send(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
         self.answered(None);
+        if let Some(state) = self.snapshot.as_deref().and_then(SnapshotUse::transaction_state) {
+            self.carry_state(state);
+        }
         let mut entries = self.trace.entries();
         if let Some(state) = &self.state {
             entries.push((crate::payload::TRANSACTION_KEY, state));

@@ -9,6 +9,7 @@ use crate::guessing::micros;
 use crate::heavy::{self, until};
 use crate::outbox::Outbox;
 use crate::server::Server;
+use crate::snapshots::SnapshotUse;
 use crate::statement::Statement;
 use cql_txn::{Allowance, CqlSemantics};
 use protocol::{Blob, Key, Semantics, TxnKind, TxnTrace};
@@ -55,6 +56,7 @@ pub(crate) struct Origin {
     pub(crate) waited: Duration,
     /// Whether a scan runs it. That holds permits which other clients need, so it must not wait for its own client.
     pub(crate) is_of_scan: bool,
+    pub(crate) snapshot: Option<Rc<SnapshotUse>>,
 }
 
 /// The result in `answer`, if it has one.
@@ -68,6 +70,9 @@ pub(crate) fn result_of(answer: &Answer) -> Option<&Blob> {
 impl Origin {
     /// Runs `txn`, and calls `answered` once.
     pub(crate) fn submit(self, txn: NewTxn, answered: impl FnOnce(Answer, Option<Box<TxnTrace>>) + 'static) {
+        if let Some(snapshot) = self.snapshot.clone() {
+            return self.read_snapshot(snapshot, txn, Box::new(answered));
+        }
         if txn.kind != TxnKind::Write {
             return self.start(txn, answered);
         }
@@ -82,6 +87,16 @@ impl Origin {
             let correction = server.closed_columns().correction(&body, bound_at, &answer);
             answered(correction.unwrap_or(answer), txn_trace);
         });
+    }
+
+    #[cold]
+    fn read_snapshot(self, snapshot: Rc<SnapshotUse>, txn: NewTxn, answered: crate::Answered) {
+        drop(spawn_local(async move {
+            match snapshot.point().await {
+                Ok(point) => self.start(NewTxn { snapshot: Some(point), ..txn }, answered),
+                Err(error) => answered(Answer::Quorum(Err(error)), None),
+            }
+        }));
     }
 
     fn start(self, mut txn: NewTxn, answered: impl FnOnce(Answer, Option<Box<TxnTrace>>) + 'static) {

@@ -9,7 +9,7 @@ use crate::reservation::{Origin, result_of};
 use crate::server::Server;
 use crate::statement::{Plan, Statement};
 use cql_txn::{Bound, Outcome, Prepared, Row, Scan, ScanStep, Scanned, TxnResult, decode_result};
-use protocol::message::{KeysListed, ListKeys, RangeRead};
+use protocol::message::{KeysListed, ListKeys, RangeRead, SnapshotLoss, SnapshotScope};
 use protocol::{Blob, TxnKind};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -196,7 +196,11 @@ async fn run_within(
         if reply.is_client_gone() || steps_after_input > STEPS_AFTER_INPUT_MAX {
             return Err(Error::Server("the client disconnected during the scan".into()));
         }
-        match scan.step(prepared, &server.backend().schema())? {
+        let schema = server.backend().schema();
+        if reply.snapshot.is_some() && prepared.tables_are_still_there(&schema).is_err() {
+            return Err(snapshot::Error::Lost(SnapshotLoss::TableChanged).into());
+        }
+        match scan.step(prepared, &schema)? {
             ScanStep::Attempt(mut bound) => {
                 reply.projection = bound.projection.take();
                 let (sender, receiver) = oneshot::channel();
@@ -215,7 +219,7 @@ async fn run_within(
                 reply.record_separate_reads();
                 let mut answers = Vec::with_capacity(lists.len());
                 for list in lists {
-                    answers.push(read_range(server, holding, list, body.clone(), reply.quorum).await?);
+                    answers.push(read_range(server, holding, list, body.clone(), reply).await?);
                 }
                 for answer in answers {
                     scan.range_read(answer.await.map_err(|_| dropped(TxnKind::Read))??)?;
@@ -280,8 +284,12 @@ async fn read_range(
     holding: &Rc<Holding>,
     list: ListKeys,
     body: Blob,
-    quorum: Option<QuorumOptions>,
+    reply: &Reply,
 ) -> Result<oneshot::Receiver<Result<RangeRead, Error>>, Error> {
+    let point = match &reply.snapshot {
+        Some(snapshot) => Some(snapshot.point().await?),
+        None => None,
+    };
     let permits = permits(server, list.keys_max().div_ceil(KEYS_PER_PERMIT)).await?;
     let (sender, receiver) = oneshot::channel();
     let holding = Rc::clone(holding);
@@ -293,7 +301,18 @@ async fn read_range(
             drop(sender.send(listed));
         }
     };
-    list_keys(server.backend(), (list, Some(body)), quorum, answer);
+    if let Some(point) = point {
+        let answer = move |response| match response {
+            Ok(snapshot::Response::Range(read)) => answer(Ok(read)),
+            Ok(_) => answer(Err(crate::snapshots::unexpected())),
+            Err(error) => answer(Err(error)),
+        };
+        server
+            .backend()
+            .use_snapshot(snapshot::Request::Read(point, SnapshotScope::Range(list), body), Box::new(answer));
+    } else {
+        list_keys(server.backend(), (list, Some(body)), reply.quorum, answer);
+    }
     Ok(receiver)
 }
 

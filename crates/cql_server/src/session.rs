@@ -9,6 +9,7 @@ mod old_helpers;
 mod old_time;
 mod quorum;
 mod retry;
+mod snapshots;
 mod statistics;
 mod system;
 mod timed_drop;
@@ -320,6 +321,7 @@ impl Session {
         };
         if let Some(state) = parameters.transaction
             && !matches!(statement.plan(), Plan::System(_) | Plan::Describe(_) | Plan::Use(_))
+            && !snapshots::reads_in_transaction(statement, state)
         {
             return self.run_in_transaction(statement, state, values, parameters, manner);
         }
@@ -341,6 +343,7 @@ impl Session {
                 self.local_reply(statement, manner).send(&warnings, put_void);
                 Ok(())
             }
+            Plan::CancelSnapshot(number) => self.cancel_snapshot(*number, statement, manner),
             Plan::Roles(parsed) => self.run_on_roles(parsed, statement, values, manner),
             Plan::Language(prepared) if !self.is_schema_current && prepared.storage() != Storage::Hardened => {
                 Err(self.stale_schema())

@@ -6,7 +6,7 @@ use crate::request::Values;
 use crate::reservation::RecentAllowance;
 use crate::response::{ColumnSpec, Columns, PreparedResult, result_metadata_id};
 use crate::statistics::{Label, Record};
-use crate::system::{Describe, SystemSelect, SystemTable, auth, statistics};
+use crate::system::{Describe, SystemSelect, SystemTable, auth, cancel_snapshot, statistics};
 use crate::wire_type::{ColumnType, digest};
 use access::Event;
 use cql_txn::ast::StatementKind;
@@ -32,6 +32,8 @@ pub(crate) enum Plan {
     AlterSystemKeyspace(String),
     /// Empties a table of this node's statistics.
     ResetStatistics(&'static SystemTable, Record),
+    /// Ends the snapshot with this number.
+    CancelSnapshot(u64),
     /// Changes or lists roles and permissions.
     Roles(RoleStatement),
     /// Starts or ends an interactive transaction.
@@ -97,6 +99,8 @@ pub(crate) struct Statement {
     defined_at: Generation,
     /// Whether the text contains `*`, so that its result columns may change when a column is added.
     has_wildcard: bool,
+    /// Whether it is a SELECT with USING SNAPSHOT.
+    pub(crate) uses_snapshot: bool,
     pub(crate) recent_allowance: RecentAllowance,
 }
 
@@ -105,6 +109,9 @@ impl Statement {
     ///
     /// A fully qualified text must have the same id in every keyspace, so it is first prepared without one.
     pub(crate) fn of(text: &str, keyspace: Option<&str>, target: Target<'_>, dialect: Dialect) -> Result<Self, Error> {
+        if let Some(number) = cancel_snapshot::parse(text) {
+            return Ok(Self::bare(text, None, target, Plan::CancelSnapshot(number?)));
+        }
         if let Some(describe) = Describe::parse(text, keyspace) {
             let describe = describe?;
             let columns = Some(Columns::new(&describe.columns()));
@@ -115,8 +122,12 @@ impl Statement {
             return Ok(Self::of_roles(text, keyspace, target, roles::parse(text, keyspace).unwrap_or(qualified)?));
         }
         let mut parsed = cql_txn::parse(text).or_else(|error| SystemSelect::reparse(text, keyspace).ok_or(error))?;
+        let uses_snapshot = matches!(&parsed.kind, StatementKind::Select(select) if select.clauses.snapshot);
         for keyspace in [None, keyspace] {
             if let Some(select) = SystemSelect::of(&parsed, keyspace) {
+                if uses_snapshot {
+                    return Err(Error::Invalid("a system table has no snapshots; remove USING SNAPSHOT".into()));
+                }
                 return Ok(Self::of_system(text, keyspace, target, select?));
             }
             if let Some((table, record)) = statistics::truncated(&parsed, keyspace) {
@@ -143,7 +154,7 @@ impl Statement {
             (Err(_), Some(keyspace)) => (prepare(Some(keyspace))?, Some(keyspace)),
             (Err(error), None) => return Err(error.into()),
         };
-        Ok(Self::of_language(text, keyspace, target, prepared))
+        Ok(Self { uses_snapshot, ..Self::of_language(text, keyspace, target, prepared) })
     }
 
     fn of_system(text: &str, keyspace: Option<&str>, target: Target<'_>, select: SystemSelect) -> Self {
@@ -191,6 +202,7 @@ impl Statement {
             first_column: None,
             is_redefined: false,
             defined_at: target.generation(),
+            uses_snapshot: false,
             has_wildcard: text.contains('*'),
             recent_allowance: RecentAllowance::default(),
         }
@@ -281,6 +293,8 @@ impl Statement {
             // The permissions depend on the tables that an execution names.
             Plan::System(select) if select.feed().is_some() => Vec::new(),
             Plan::System(select) if !select.table().is_public() => vec![select.table().need()],
+            // The replicas compare the role with the owner.
+            Plan::CancelSnapshot(_) => Vec::new(),
             Plan::AlterSystemKeyspace(name) => vec![Need::new(Permission::Alter, &Resource::Keyspace(name.clone()))],
             // MODIFY cannot be granted in a system keyspace.
             Plan::ResetStatistics(table, _) => vec![Need::new(Permission::Alter, &table.resource())],

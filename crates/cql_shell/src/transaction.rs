@@ -1,4 +1,4 @@
-//! Carries an interactive transaction from one statement to the next. No node holds it, so it survives a reconnect.
+//! Carries an interactive transaction from one statement to the next. No connection holds it, so it survives a reconnect.
 
 use client::{
     Answer, CommitRetries, Error, Hardened, Page, Payload, RequestOptions, Response, TRANSACTION_KEY,
@@ -18,6 +18,8 @@ pub(crate) enum Transaction {
     /// Statements are refused up to the next COMMIT or ROLLBACK. The rest of a script or of pasted text would otherwise
     /// commit a part of the transaction, or run outside it.
     Failed,
+    /// With its state, which never changes. It has nothing to commit, so it goes on after an error.
+    ReadOnly(Vec<u8>),
 }
 
 impl Transaction {
@@ -25,7 +27,7 @@ impl Transaction {
     pub(crate) fn mark(&self) -> &'static str {
         match self {
             Self::Closed => "",
-            Self::Open(_) => "*",
+            Self::Open(_) | Self::ReadOnly(_) => "*",
             Self::Failed => "!",
         }
     }
@@ -36,7 +38,7 @@ impl Transaction {
 
     /// Records an error of any statement or command.
     pub(crate) fn fail(&mut self) {
-        if !self.is_closed() {
+        if matches!(self, Self::Open(_)) {
             *self = Self::Failed;
         }
     }
@@ -50,12 +52,14 @@ impl Transaction {
         page: Page<'_>,
     ) -> Result<Response, Error> {
         let state = match (TransactionControl::of(text), &*self) {
-            (Some(TransactionControl::Commit), _) => return std::mem::take(self).commit(link, options).await,
+            (Some(TransactionControl::Rollback), Self::ReadOnly(_)) | (Some(TransactionControl::Commit), _) => {
+                return std::mem::take(self).commit(link, options).await;
+            }
             (Some(TransactionControl::Rollback), _) => {
                 link.has_verified = false;
                 return std::mem::take(self).roll_back();
             }
-            (_, Self::Open(state)) => state.clone(),
+            (_, Self::Open(state) | Self::ReadOnly(state)) => state.clone(),
             (_, Self::Closed) if is_meant_to_start(text) => {
                 // It stays so unless the response has a state.
                 *self = Self::Failed;
@@ -68,13 +72,16 @@ impl Transaction {
             _ => return link.query_page(text, &options, page).await,
         };
         let response = link.query_page(text, &carrying(options, state.clone()), page).await?;
-        *self = Self::Open(response.transaction_state(&state)?.to_vec());
+        let state = response.transaction_state(&state)?.to_vec();
+        let is_read_only = matches!(self, Self::ReadOnly(_)) || TransactionControl::starts_read_only(text);
+        *self = if is_read_only { Self::ReadOnly(state) } else { Self::Open(state) };
         Ok(response)
     }
 
     async fn commit(self, link: &mut Link, options: RequestOptions) -> Result<Response, Error> {
         let options = match self {
             Self::Open(state) => carrying(options, state),
+            Self::ReadOnly(state) => return link.query("COMMIT", &carrying(options, state)).await,
             Self::Failed => return Err(refusal("it has failed, so it was rolled back; nothing was written")),
             Self::Closed => return Err(not_open()),
         };

@@ -253,6 +253,8 @@ pub struct Clauses {
     pub per_partition: Option<Term>,
     /// `ALLOW FILTERING`
     pub allow_filtering: bool,
+    /// `USING SNAPSHOT`
+    pub snapshot: bool,
 }
 
 /// The columns of a SELECT.

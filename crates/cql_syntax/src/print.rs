@@ -87,6 +87,7 @@ impl Printer<'_, '_> {
             StatementKind::CreateUniqueIndex(create) => self.create_unique_index(create),
             StatementKind::View(statement) => self.view(statement),
             StatementKind::Control(Control::Start) => self.text("START TRANSACTION"),
+            StatementKind::Control(Control::StartReadOnly) => self.text("START TRANSACTION READ ONLY"),
             StatementKind::Control(Control::Commit) => self.text("COMMIT"),
             StatementKind::Control(Control::Rollback) => self.text("ROLLBACK"),
             StatementKind::DropIndex(drop) => {
@@ -252,7 +253,8 @@ impl Printer<'_, '_> {
         self.clauses(&select.clauses)?;
         let allowed = if select.clauses.allow_filtering { " ALLOW FILTERING" } else { "" };
         self.limit(select.limit.as_ref())?;
-        self.text(allowed)
+        self.text(allowed)?;
+        self.text(if select.clauses.snapshot { " USING SNAPSHOT" } else { "" })
     }
 
     fn clauses(&mut self, clauses: &Clauses) -> fmt::Result {

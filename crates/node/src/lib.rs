@@ -35,6 +35,7 @@ mod peers;
 mod quorum_service;
 mod schema;
 mod setup;
+mod snapshots;
 mod startup;
 mod storage;
 mod topology;

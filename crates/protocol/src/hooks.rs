@@ -179,6 +179,14 @@ pub enum Mutant {
     FeedPassesUnfinished,
     /// Feed: any majority of a shard resolves a time, although a recovery could still commit below it.
     FeedTrustsMajority,
+    /// A snapshot's time is that of its coordinator's clock, whatever the replicas have seen.
+    SnapshotTrustsClock,
+    /// A replica reads a snapshot without the writes that others have named.
+    SnapshotSkipsNamedWrites,
+    /// A replica that has pinned its rows after a later write serves the snapshot.
+    SnapshotPinnedLate,
+    /// A replica serves a snapshot of rows that it has received since it pinned its own.
+    SnapshotIgnoresMoves,
     /// Feed: a rebuild does not record that a shard has lost its changes.
     FeedHidesGap,
     /// Feed: a cursor from before a restore, or from the source of the backup, is accepted.
@@ -239,7 +247,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// Every mutant.
-    pub const ALL: [Self; 115] = [
+    pub const ALL: [Self; 119] = [
         Self::ApplyBeforeDependencies,
         Self::FastQuorumMinusOne,
         Self::RecoveryIgnoresFastRejects,
@@ -327,6 +335,10 @@ impl Mutant {
         Self::FeedClosesNothing,
         Self::FeedPassesUnfinished,
         Self::FeedTrustsMajority,
+        Self::SnapshotTrustsClock,
+        Self::SnapshotSkipsNamedWrites,
+        Self::SnapshotPinnedLate,
+        Self::SnapshotIgnoresMoves,
         Self::FeedHidesGap,
         Self::FeedIgnoresRestore,
         Self::CaptureNeedsAllGroups,

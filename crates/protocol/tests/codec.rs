@@ -1,6 +1,7 @@
 //! Every message and delta round-trips and keeps its released bytes. Invalid bytes are rejected without a panic.
 
 mod packed;
+mod snapshots;
 mod terse;
 
 use proptest::prelude::*;
@@ -125,6 +126,7 @@ fn verbs() -> Vec<Verb> {
             horizon: Hlc(6),
             bytes: 7,
         }),
+        Verb::UseSnapshot(snapshots::request()),
     ]
 }
 
@@ -275,6 +277,7 @@ fn reply_verbs() -> Vec<ReplyVerb> {
             gc_before: Hlc(6),
             latest: Hlc(7),
         }),
+        ReplyVerb::SnapshotReply(snapshots::reply()),
     ]
 }
 

@@ -90,6 +90,7 @@ impl Config {
             // A write is in the queue to each replica twice: as its body, and as its outcome.
             large_in_flight_max_bytes: bytes(self.peer_port.queue_max / 2),
             wait_max: self.timeouts.client_deadline,
+            snapshots: self.snapshots.limits(),
             connections_max: port.connections_max,
             connections_per_address_max: port.connections_per_address_max,
             txn_keys_max: self.limits.txn_keys_max,

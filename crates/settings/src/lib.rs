@@ -12,6 +12,7 @@ mod problem;
 mod quorum_section;
 mod reference;
 mod sections;
+mod snapshots_section;
 mod source;
 mod statistics_section;
 mod text;
@@ -31,6 +32,7 @@ pub use sections::{
     Mac, MetricsSection, NodeEntry, NodeSection, PathsSection, PeerPortSection, RowsSection, SecuritySection, Sync,
     TableMode, TimeoutsSection, VotesFirst,
 };
+pub use snapshots_section::SnapshotsSection;
 pub use statistics_section::StatisticsSection;
 pub use text::read_text;
 pub use tls_section::{TlsMode, TlsSection};
@@ -61,6 +63,7 @@ pub struct Config {
     pub rows: RowsSection,
     pub feed: FeedSection,
     pub check: CheckSection,
+    pub snapshots: SnapshotsSection,
     pub quorum: QuorumSection,
     pub paths: PathsSection,
     pub backlog: BacklogSection,

@@ -233,6 +233,9 @@ const KEYS: &[Key] = &[
         "Pause between two scheduled checks of all replicas, views and indexes; with \"0s\" none runs",
     ),
     key("check", "rate", "Bytes that each replica reads in a second for a check, at least 64KiB"),
+    key("snapshots", "count_max", "Most snapshots that are open in the cluster, up to 1024"),
+    key("snapshots", "idle_max", "A snapshot that is not read for this long expires"),
+    key("snapshots", "age_max", "A snapshot expires at this age"),
     key(
         "quorum",
         "memory_max",

@@ -50,6 +50,7 @@ impl Config {
         self.quorum.validate()?;
         self.statistics.validate()?;
         self.check.validate()?;
+        self.snapshots.validate()?;
         self.check_limits()?;
         self.check_timeouts()?;
         self.check_metrics()

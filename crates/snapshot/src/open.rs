@@ -24,7 +24,7 @@ impl Open {
     }
 
     pub(crate) fn advance<H: Hooks>(&mut self, env: &mut Env<'_, H>, age: Micros) -> Option<Result<Response, Error>> {
-        let nodes = env.topology.MEMBERS();
+        let nodes = env.topology.voters();
         self.poll.ask(env, &nodes);
         // Each further replica that holds the snapshot lets it survive a failure.
         if !self.poll.has_heard_all(env) {

@@ -109,14 +109,14 @@ impl Operation {
     pub fn advance<H: Hooks>(&mut self, env: &mut Env<'_, H>) -> Option<Result<Response, Error>> {
         let topology = env.topology;
         if let Some(id) = self.renews.take() {
-            Poll::new(id, SnapshotStep::Renew).ask(env, &topology.MEMBERS());
+            Poll::new(id, SnapshotStep::Renew).ask(env, &topology.voters());
         }
         let age = env.now.mono - self.began;
         let result = match &mut self.work {
             Work::Open(open) => open.advance(env, age),
             Work::Read(read) => read.advance(env, age),
             Work::End(poll) => {
-                poll.ask(env, &topology.MEMBERS());
+                poll.ask(env, &topology.voters());
                 let is_found = poll.answers.values().any(|answer| *answer == SnapshotReply::Found(true));
                 (poll.has_heard_all(env) && !poll.answers.is_empty()).then_some(Ok(Response::Ended(is_found)))
             }

@@ -8,7 +8,7 @@
 //! permissions of each statement.
 
 use crate::Error;
-use cql_txn::{Keyspace, Schema, Storage};
+use cql_txn::{Build, Keyspace, Schema, Storage};
 use protocol::message::{SnapshotId, SnapshotLoss};
 use protocol::{GroupSet, Hlc, TableId};
 use serde::{Deserialize, Serialize};
@@ -40,7 +40,9 @@ impl Token {
     /// The tables that a snapshot can read if it opens after `schema` was current, each with its replication group.
     pub fn readable_tables(schema: &Schema) -> Vec<(TableId, u8)> {
         let readable = schema.tables().filter(|(keyspace, table)| {
-            table.storage() == Storage::Accord && BUILT && Keyspace::staged_by(&keyspace.name).is_none()
+            table.storage() == Storage::Accord
+                && table.build() == Build::Done
+                && Keyspace::staged_by(&keyspace.name).is_none()
         });
         readable.map(|(keyspace, table)| (table.id, keyspace.group_of(table))).collect()
     }

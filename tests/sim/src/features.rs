@@ -36,11 +36,13 @@ pub enum Feature {
     Checks,
     /// Keys from references, views, unique indexes, row images and interactive transactions.
     Programs,
+    /// Reads of snapshots. They run only together with extremes.
+    Snapshots,
 }
 
 impl Feature {
     /// Every feature.
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 16] = [
         Self::Transactions,
         Self::Bundles,
         Self::QuorumTables,
@@ -56,6 +58,7 @@ impl Feature {
         Self::Capture,
         Self::Checks,
         Self::Programs,
+        Self::Snapshots,
     ];
 
     /// The counter which shows that a run has used the feature, and has not merely turned it on.
@@ -74,6 +77,7 @@ impl Feature {
             Self::Moves => "move begun",
             Self::LostDisks => "disk rebuilt",
             Self::Capture => "capture: cluster restored",
+            Self::Snapshots => "snapshot: lists read",
             Self::Checks => "check: rows",
             Self::Programs => "programs: view compared",
         }

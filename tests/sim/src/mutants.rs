@@ -160,6 +160,10 @@ impl Search {
             Mutant::FeedIgnoresRestore | Mutant::CaptureNeedsAllGroups => {
                 (Generator::Capture, None, 500, &["T-MIRROR", "T-LIVE"])
             }
+            Mutant::SnapshotTrustsClock | Mutant::SnapshotSkipsNamedWrites | Mutant::SnapshotPinnedLate => {
+                (Swarm, None, 5000, &["T-SNAPSHOT"])
+            }
+            Mutant::SnapshotIgnoresMoves => (Reshape, None, 5000, &["T-SNAPSHOT"]),
             Mutant::FeedHidesGap => (LostDisk, None, 500, &["T-FEED"]),
             Mutant::SeesOwnWrite => (Swarm, None, 1000, &["T-REPLAY"]),
             Mutant::NullCountsAsZero

@@ -6,6 +6,7 @@
 mod backups;
 mod clocks;
 mod journal;
+mod snapshots;
 
 use crate::checker::Rng;
 use crate::layout::Layout;

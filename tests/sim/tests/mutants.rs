@@ -20,7 +20,7 @@ const SCHEDULES: [(Mutant, &str); 7] = [
 ];
 
 /// The bugs that no random search finds within a test's time.
-const ONLY_SCRIPTED: [Mutant; 31] = [
+const ONLY_SCRIPTED: [Mutant; 35] = [
     Mutant::OutdatedEntryLosesNewWrites,
     Mutant::ComparedBeforeFlush,
     Mutant::RejoinsBeforeApplying,
@@ -45,6 +45,10 @@ const ONLY_SCRIPTED: [Mutant; 31] = [
     Mutant::FeedPassesUnfinished,
     Mutant::FeedTrustsMajority,
     Mutant::FeedHidesGap,
+    Mutant::SnapshotTrustsClock,
+    Mutant::SnapshotSkipsNamedWrites,
+    Mutant::SnapshotPinnedLate,
+    Mutant::SnapshotIgnoresMoves,
     Mutant::FeedIgnoresRestore,
     Mutant::CaptureNeedsAllGroups,
     Mutant::StableForgetsProposal,

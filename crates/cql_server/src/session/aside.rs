@@ -197,7 +197,8 @@ impl Session {
                 Some(names) => statement.in_marker_order(names, &parameters.values)?,
                 None => parameters.values,
             };
-            let paging = Paging { page: parameters.page, text: statement.text(), bytes_max };
+            let paging =
+                Paging { page: crate::snapshots::without_token(parameters.page), text: statement.text(), bytes_max };
             let scan = prepared.scan(&values, Some(&moment), schema, paging, *version)?;
             let bound = match scan {
                 Some(_) => None,

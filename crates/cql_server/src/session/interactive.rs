@@ -38,6 +38,10 @@ pub(super) fn lacks_state() -> Error {
     ))
 }
 
+pub(super) fn already_open() -> Error {
+    Error::Invalid("a transaction is open already; send COMMIT or ROLLBACK first".into())
+}
+
 fn only_rows() -> Error {
     Error::Invalid("an interactive transaction can only read and write the rows of transactional tables".into())
 }
@@ -90,8 +94,17 @@ impl Session {
         if parameters.page.state.is_some() {
             return Err(super::no_page());
         }
+        if snapshot::Token::starts(state) {
+            return self.end_read_only(statement, state, manner);
+        }
+        if statement.uses_snapshot {
+            let why = "a transaction that may write cannot read a snapshot; use START TRANSACTION READ ONLY";
+            return Err(Error::Invalid(why.into()));
+        }
         match statement.plan() {
-            Plan::Control(Control::Start) => return self.start_transaction(statement, state, manner),
+            Plan::Control(Control::Start | Control::StartReadOnly) => {
+                return self.start_transaction(statement, state, manner);
+            }
             Plan::Control(Control::Commit) if state == COMMITTED_STATE => return self.confirm(statement, manner),
             Plan::Control(Control::Rollback) if !manner.asked.checks_reads && state != COMMITTED_STATE => {
                 if let Ok(transaction) = Transaction::decode(state) {
@@ -160,7 +173,10 @@ impl Session {
 
     fn start_transaction(&self, statement: &Arc<Statement>, state: &[u8], manner: ReplyOptions) -> Result<(), Error> {
         if Transaction::decode(state).is_ok() {
-            return Err(Error::Invalid("a transaction is open already; send COMMIT or ROLLBACK first".into()));
+            return Err(already_open());
+        }
+        if matches!(statement.plan(), Plan::Control(Control::StartReadOnly)) {
+            return self.start_read_only(statement, manner);
         }
         let state = Transaction::start(self.server.moment().random).encode()?;
         let mut reply = self.reply(statement, manner, TxnKind::Read, 0)?;

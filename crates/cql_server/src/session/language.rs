@@ -9,6 +9,7 @@ use crate::reply::{Reply, ReplyOptions, not_applied};
 use crate::request::Parameters;
 use crate::scan;
 use crate::server::size_of_values;
+use crate::snapshots::{SnapshotUse, without_token};
 use crate::statement::Statement;
 use cql_txn::roles::Command;
 use cql_txn::{Bound, Ddl, Moment, Paging, Prepared, ScanStep, Schema, Value};
@@ -37,6 +38,7 @@ struct Execution<'a, 'request> {
     quorum: Option<QuorumOptions>,
     /// What the cluster lacks for the replication that the statement sets.
     replication_warning: Option<&'a str>,
+    snapshot: Option<Rc<SnapshotUse>>,
     moment: Option<Moment>,
     version: ClusterVersion,
     /// Whether the binding may still be left to another thread.
@@ -57,6 +59,9 @@ impl Session {
         parameters: &Parameters<'_>,
         manner: ReplyOptions,
     ) -> Result<(), Error> {
+        // Of the transactions, only the read-only ones get here.
+        let has_snapshot = statement.uses_snapshot || parameters.transaction.is_some();
+        let snapshot = if has_snapshot { Some(self.snapshot_for(prepared, parameters)?) } else { None };
         let binding = self.ready_binding();
         let may_bind_aside = binding.is_none() && statement.ddl().is_none();
         if may_bind_aside && prepared.is_costly(statement.text().len() + size_of_values(values)) {
@@ -77,6 +82,7 @@ impl Session {
             manner,
             quorum: self.quorum_options(prepared, parameters, manner.asked)?,
             replication_warning: fitted.as_ref().and_then(|fitted| fitted.warning.as_deref()),
+            snapshot,
             moment: prepared.needs_moment().then(|| self.server.moment()),
             version: self.server.backend().cluster_version(),
             may_bind_aside,
@@ -87,7 +93,8 @@ impl Session {
     fn scan_or_submit(&self, execution: &Execution<'_, '_>, mut binding: Option<Box<Binding>>) -> Result<(), Error> {
         let &Execution { statement, prepared, schema, values, parameters, version, .. } = execution;
         let bytes_max = self.server.config().result_max_bytes;
-        let paging = Paging { page: parameters.page, text: statement.text(), bytes_max };
+        let page = if execution.snapshot.is_some() { without_token(parameters.page) } else { parameters.page };
+        let paging = Paging { page, text: statement.text(), bytes_max };
         let scan = match &mut binding {
             Some(binding) => binding.scan.take(),
             None => prepared.scan(values, execution.moment.as_ref(), schema, paging, version)?,
@@ -179,6 +186,7 @@ impl Session {
     /// Admits a request that holds `bytes`, and creates its response with the warnings that its text and values earn.
     fn admit_execution(&self, execution: &Execution<'_, '_>, kind: TxnKind, bytes: usize) -> Result<Reply, Error> {
         let mut reply = self.reply(execution.statement, execution.manner, kind, bytes)?;
+        reply.snapshot.clone_from(&execution.snapshot);
         if let Some(warning) = execution.replication_warning {
             reply.warn(warning.to_owned());
         }

@@ -3,6 +3,7 @@
 //! Reads are answered from memory and run no transaction.
 
 pub(crate) mod auth;
+pub(crate) mod cancel_snapshot;
 mod comments;
 mod describe;
 pub(crate) mod estimates;

@@ -63,6 +63,7 @@ pub(super) static TABLES: &[SystemTable] = &[
         comment: "the last slow statements of this node's clients, newest first",
         source: Source::Statistics(Record::SlowStatements),
     },
+    table("snapshots", VirtualTable::Snapshots, "the open snapshots of the cluster that this node holds", SNAPSHOTS),
     SystemTable {
         keyspace: NODE_KEYSPACE,
         name: "statements",
@@ -175,6 +176,15 @@ const MODE_CHANGES: &[SystemColumn] = &[
     regular("percent", I),
     regular("rows", L),
     regular("waits_for", T),
+];
+
+const SNAPSHOTS: &[SystemColumn] = &[
+    partition("id", T),
+    regular("age_ms", L),
+    regular("bytes", L),
+    regular("coordinator", I),
+    regular("idle_ms", L),
+    regular("role", T),
 ];
 
 const TABLE_READS: &[SystemColumn] = &[partition("keyspace_name", T), clustering("table_name", T), regular("reads", L)];

@@ -23,6 +23,8 @@ pub struct Transaction {
 pub enum Control {
     /// `START TRANSACTION`
     Start,
+    /// `START TRANSACTION READ ONLY`
+    StartReadOnly,
     /// `COMMIT`
     Commit,
     /// `ROLLBACK`

@@ -10,7 +10,12 @@ impl Parser<'_> {
         let at = self.token.at;
         self.expect_word("select")?;
         let (clauses, selection) = self.selection()?;
-        self.select_rest(clauses, selection, at)
+        let mut select = self.select_rest(clauses, selection, at)?;
+        if self.accept_word("using")? {
+            self.expect_word("snapshot")?;
+            select.clauses.snapshot = true;
+        }
+        Ok(select)
     }
 
     /// Parses the SELECT of a LET. It requires WHERE and allows LIMIT, but no modifiers or other clauses.

@@ -15,11 +15,11 @@ impl Parser<'_> {
         if self.is_word("batch") || self.is_word("unlogged") || self.is_word("counter") {
             return self.batch(at).map(StatementKind::Batch);
         }
-        if self.accept_word("work")? || self.at_statement_end() {
+        if self.accept_word("work")? || self.at_statement_end() || self.is_word("read") {
             return self.bare_begin();
         }
         self.expect_word("transaction")?;
-        if self.at_statement_end() {
+        if self.at_statement_end() || self.is_word("read") {
             return self.bare_begin();
         }
         self.in_transaction = true;
@@ -28,9 +28,18 @@ impl Parser<'_> {
 
     /// A BEGIN with nothing after it is SQL's way to write START TRANSACTION.
     fn bare_begin(&mut self) -> Result<StatementKind, Error> {
+        let start = self.access_mode()?;
         let advice = self.open_transaction();
         self.expect_end().map_err(|_| advice)?;
-        Ok(StatementKind::Control(Control::Start))
+        Ok(StatementKind::Control(start))
+    }
+
+    /// Parses READ ONLY or READ WRITE, if one is next.
+    fn access_mode(&mut self) -> Result<Control, Error> {
+        if !self.accept_word("read")? || self.accept_word("write")? {
+            return Ok(Control::Start);
+        }
+        self.expect_word("only").map(|()| Control::StartReadOnly)
     }
 
     fn at_statement_end(&self) -> bool {
@@ -40,7 +49,8 @@ impl Parser<'_> {
     /// Parses START TRANSACTION, COMMIT or ROLLBACK, if one is next.
     pub(super) fn control(&mut self) -> Result<Option<Control>, Error> {
         if self.accept_word("start")? {
-            return self.expect_word("transaction").map(|()| Some(Control::Start));
+            self.expect_word("transaction")?;
+            return self.access_mode().map(Some);
         }
         for (word, control) in [("commit", Control::Commit), ("rollback", Control::Rollback)] {
             if self.accept_word(word)? {

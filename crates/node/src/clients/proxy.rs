@@ -11,7 +11,7 @@ use cql_server::{
 };
 use cql_txn::Schema;
 use protocol::NodeClock;
-use protocol::message::{ListKeys, RangeRead, TraceSession};
+use protocol::message::{ListKeys, RangeRead, SnapshotId, SnapshotScope, TraceSession};
 use protocol::{Blob, ClusterVersion, NodeId, TxnId};
 use rustc_hash::FxHashMap;
 use std::cell::{Cell, RefCell};
@@ -106,6 +106,20 @@ impl NodeProxy {
         }
     }
 
+    #[cold]
+    fn read_snapshot(&self, point: snapshot::Point, txn: NewTxn, answer: Answered) {
+        let NewTxn { keys, body, .. } = txn;
+        let request = snapshot::Request::Read(point, SnapshotScope::Keys(keys), body.clone());
+        let node = self.view.node;
+        let execute = move |read: Result<snapshot::Response, Error>| {
+            spawn_local(async move {
+                let executed = crate::snapshots::execute(node, point.at, body, read).await;
+                answer(executed.unwrap_or_else(|error| Answer::Quorum(Err(error))), None);
+            });
+        };
+        self.use_snapshot(request, Box::new(execute));
+    }
+
     /// Runs `ask` on the first worker and passes its result to `answer` on this thread.
     fn ask<T: Send + 'static>(
         &self,
@@ -198,6 +212,9 @@ impl Backend for NodeProxy {
     }
 
     fn submit(&self, txn: NewTxn, answer: Answered) {
+        if let Some(point) = txn.snapshot {
+            return self.read_snapshot(point, txn, answer);
+        }
         // The transaction's worker may be the one that hangs.
         if let Some((reason, text)) = self.view.detection.refusal() {
             let now = self.view.time.now().mono;
@@ -235,6 +252,15 @@ impl Backend for NodeProxy {
 
     fn read_feed(&self, query: cql_server::FeedQuery, answer: Box<dyn FnOnce(Result<feed::Page, Error>)>) {
         self.ask(move |node, tell| node.read_feed(query, tell), answer);
+    }
+
+    fn use_snapshot(&self, request: snapshot::Request, answer: Box<dyn FnOnce(Result<snapshot::Response, Error>)>) {
+        self.ask(move |node, tell| node.use_snapshot(request, tell), answer);
+    }
+
+    fn release_snapshot(&self, id: SnapshotId) {
+        let request = snapshot::Request::Release(id);
+        self.to_workers.put(0, ToWorker::Node(Box::new(move |node| node.use_snapshot(request, Box::new(|_| {})))));
     }
 
     fn list_keys(&self, list: ListKeys, body: Option<Blob>, answer: Box<dyn FnOnce(Listed)>) {

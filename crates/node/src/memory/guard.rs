@@ -37,6 +37,10 @@ static IS_SHORT: AtomicBool = AtomicBool::new(false);
 static RESERVED: AtomicU64 = AtomicU64::new(0);
 static AVAILABLE: AtomicU64 = AtomicU64::new(u64::MAX);
 
+pub(crate) fn is_short_now() -> bool {
+    IS_SHORT.load(Relaxed)
+}
+
 /// Waits until `bytes` are free. They count as taken meanwhile, so that the node holds back other work.
 fn reserve_for_row(bytes: usize) {
     let bytes = if bytes < ROW_BYTES_MIN { 0 } else { bytes as u64 };

@@ -28,6 +28,7 @@ pub(crate) fn rows(snapshot: &Snapshot, table: VirtualTable) -> Vec<VirtualRow> 
             let reports = snapshot.sources.mode_changes.reports.of(&snapshot.sources.schema.current());
             reports.into_iter().map(mode_change).collect()
         }
+        VirtualTable::Snapshots => pinned_snapshots(snapshot),
         VirtualTable::Peers => peers(snapshot),
         VirtualTable::Settings => {
             let view = &snapshot.sources.view;
@@ -69,6 +70,24 @@ fn small(value: usize) -> Field {
 /// Builds a row, omitting null columns.
 pub(super) fn row<const N: usize>(columns: [(&'static str, Option<Field>); N]) -> VirtualRow {
     columns.into_iter().filter_map(|(name, field)| Some((name, field?))).collect()
+}
+
+/// All stores hold the same snapshots. `bytes` is null if one of them has had to drop its rows.
+fn pinned_snapshots(status: &Snapshot) -> Vec<VirtualRow> {
+    let mut rows = Vec::new();
+    for (number, pin, _) in status.stores.iter().take(1).flat_map(|store| &store.pinned) {
+        let of_stores = status.stores.iter().flat_map(|store| &store.pinned).filter(|(other, ..)| other == number);
+        let bytes: Option<usize> = of_stores.map(|(.., bytes)| *bytes).sum();
+        rows.push(row([
+            ("id", Some(Field::Text(format!("{number:016x}")))),
+            ("age_ms", Some(big((status.now.mono - pin.pinned).0 / 1000))),
+            ("bytes", bytes.map(big)),
+            ("coordinator", Some(id(pin.coordinator))),
+            ("idle_ms", Some(big((status.now.mono - pin.renewed).0 / 1000))),
+            ("role", pin.terms.role.clone().map(Field::Text)),
+        ]));
+    }
+    rows
 }
 
 fn mode_change(Report { keyspace, table, change, waits_for }: Report) -> VirtualRow {

@@ -165,6 +165,7 @@ impl QuorumService {
             return then(Verdict::Refused(conditions::Error::Overloaded(why.to_owned())));
         };
         let txn = NewTxn {
+            snapshot: None,
             kind: if kind == TxnKind::Write { kind } else { TxnKind::Read },
             ephemeral_candidate: kind == TxnKind::EphemeralRead,
             ..NewTxn::write(keys, body)

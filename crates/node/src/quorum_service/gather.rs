@@ -96,7 +96,7 @@ impl Inboxes {
         }
         let reply = |answer| match answer {
             RowAnswer::Reply { verb, .. } => verb,
-            RowAnswer::Data { .. } => unreachable!("only a read of single partitions is answered with data"),
+            RowAnswer::Data { .. } | RowAnswer::Done => unreachable!("a query of a range is answered with a reply"),
         };
         Some(receiver.await.ok()?.pop()?.into_answer().map(reply))
     }

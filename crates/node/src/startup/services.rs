@@ -14,6 +14,7 @@ use crate::peers::ClusterView;
 use crate::peers::admission::Admission;
 use crate::quorum_service::QuorumService;
 use crate::schema::board::SchemaBoard;
+use crate::snapshots::Snapshots;
 use crate::storage::durability::Durability;
 use crate::topology::{Files, RowMover, TopologyService};
 use crate::views::Views;
@@ -43,6 +44,7 @@ pub(super) struct NodeServices {
     pub(super) health: Rc<Health>,
     pub(super) observer: Rc<Observer>,
     pub(super) console: Rc<Console>,
+    snapshots: Rc<Snapshots>,
     fatal: Fatal,
 }
 
@@ -72,6 +74,7 @@ impl NodeBase {
             quorum: Rc::clone(&worker.quorum),
             backups: Rc::clone(&sources.backups),
             feeds: Rc::clone(&sources.feeds),
+            snapshots: Rc::new(Snapshots::new(Rc::clone(&sources.feeds))),
             checks: Rc::clone(&sources.checks),
             mode_changes: Rc::clone(&sources.mode_changes),
             admission: Arc::clone(&self.admission),
@@ -172,6 +175,11 @@ impl Services for NodeServices {
         }
         let feeds = Rc::clone(&self.feeds);
         spawn_local(async move { answer(crate::feeds::serve(&feeds, query).await) });
+    }
+
+    fn use_snapshot(&self, request: snapshot::Request, answer: Box<dyn FnOnce(Result<snapshot::Response, Error>)>) {
+        let snapshots = Rc::clone(&self.snapshots);
+        spawn_local(async move { answer(snapshots.serve(request).await) });
     }
 
     fn read_virtual_table(&self, table: VirtualTable, answer: Box<dyn FnOnce(Vec<VirtualRow>)>) {

@@ -355,6 +355,7 @@ impl NodeBase {
                 services.worker.workers.stores.clone(),
                 Arc::clone(&self.rows),
             )),
+            spawn_local(tasks::evict_snapshots(Rc::clone(services))),
             spawn_local(crate::feeds::keep_retention(Rc::clone(&services.feeds), Arc::clone(&self.rows))),
             spawn_local(crate::backups::reports::keep(Rc::clone(&services.backups))),
             spawn_local(crate::mode_change::run_copier(Rc::clone(&services.mode_changes))),

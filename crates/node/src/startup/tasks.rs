@@ -29,7 +29,7 @@ const TICK: Duration = Duration::from_millis(50);
 /// Interval between sync points.
 const SYNC_POINT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Interval between checks for new indexes.
+/// Interval between checks for new indexes, and for snapshots that must end.
 const SWEEP_PAUSE: Duration = Duration::from_millis(500);
 
 /// Interval between attempts at the first schema refresh.
@@ -84,6 +84,17 @@ pub(super) async fn start_sync_points(coordinator: Recipient<Tell<Inbox<Coordina
     loop {
         ticks.tick().await;
         coordinator.do_send(Tell(vec![CoordinatorInput::SyncPoint]));
+    }
+}
+
+/// Ends the snapshots of clients while the node lacks memory or disk space. They hold old write buffers and row files.
+pub(super) async fn evict_snapshots(services: Rc<NodeServices>) {
+    loop {
+        sleep(SWEEP_PAUSE).await;
+        let lacks_space = services.admission.replica_state().space != cluster::JournalSpace::Ample;
+        if lacks_space || crate::memory::guard::is_short_now() {
+            services.worker.switch.borrow_mut().evict_snapshots();
+        }
     }
 }
 
@@ -177,5 +188,5 @@ fn no_op_schema_txn(services: &NodeServices) -> Option<NewTxn> {
     // Every node can execute a body of the first version.
     let bound = prepared.bind_at(&[], None, &schema, protocol::ClusterVersion::V1).ok()?;
     // A write would be rejected while the disk is full.
-    Some(NewTxn { kind: TxnKind::Read, ..NewTxn::write(bound.keys, bound.body) })
+    Some(NewTxn { snapshot: None, kind: TxnKind::Read, ..NewTxn::write(bound.keys, bound.body) })
 }

@@ -14,7 +14,7 @@ use command_store::{CommandStore, Replay, Slices, StoreConfig};
 use journal::{BytePosition, Kind, Replayed, VerifiedLog};
 
 use protocol::{Bytes, CommandDiff, Hlc, Key, NoHooks, NodeId, StoreId, Timestamp, Token, Topology};
-use row_store::{Rows, RowsConfig, Summary};
+use row_store::{PinBudget, Rows, RowsConfig, Summary};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -58,6 +58,8 @@ pub(super) struct Replayer {
 impl Replayer {
     pub(super) fn new(setup: &NodeSetup, topology: &Arc<Topology>, layout: Layout) -> Self {
         let slices = layout.slices();
+        // One snapshot holds at most two write buffers, and a copy of one.
+        let pins = Arc::new(PinBudget::new(4 * setup.config.rows.memory().flush_at));
         let store = |store| {
             let config = store_config(setup, topology, slices, StoreId(store));
             let rows = Rows::new(RowsConfig {
@@ -65,7 +67,8 @@ impl Replayer {
                 semantics: Arc::new(LANGUAGE),
                 tokens: slices.tokens_of(StoreId(store)),
                 cache_bytes: setup.config.rows.memory().row_cache / usize::from(slices.count()),
-            });
+            })
+            .pinning_within(Arc::clone(&pins));
             (Replay::new(config, Arc::new(LANGUAGE), NoHooks), rows)
         };
         let stores = (0..slices.count()).map(store).collect();

@@ -17,6 +17,9 @@ pub(crate) trait Services {
     /// Serves one page of a query of the feed.
     fn read_feed(&self, query: FeedQuery, answer: Box<dyn FnOnce(Result<feed::Page, Error>)>);
 
+    /// Opens, reads or ends a snapshot.
+    fn use_snapshot(&self, request: snapshot::Request, answer: Box<dyn FnOnce(Result<snapshot::Response, Error>)>);
+
     /// Collects all rows of a virtual table.
     fn read_virtual_table(&self, table: VirtualTable, answer: Box<dyn FnOnce(Vec<VirtualRow>)>);
 
@@ -32,7 +35,7 @@ pub(crate) trait Services {
     /// Steps the agent of the metadata. Must not be called while the switch is borrowed.
     fn tell_agent(&self, input: cluster::Input);
 
-    /// Takes a replica's reply to a round of the feed or of a check.
+    /// Takes a replica's reply to a round of the feed, a snapshot or a check.
     fn take_feed_reply(&self, from: NodeId, reply: Reply);
 
     /// Passes a peer's message to the service that its prefix names.

@@ -158,6 +158,11 @@ impl Switch {
         self.batch(|switch| switch.to_stores.push_to_all(|| StoreInput::Dropped(dropped.clone())));
     }
 
+    /// Makes the stores end the snapshots of clients.
+    pub(crate) fn evict_snapshots(&mut self) {
+        self.batch(|switch| switch.to_stores.push_to_all(|| StoreInput::EvictSnapshots));
+    }
+
     /// Notifies the stores that the link to `peer` went down or came up.
     pub(crate) fn peer_changed(&mut self, peer: NodeId) {
         self.batch(|switch| switch.to_stores.push_to_all(|| StoreInput::PeerChanged(peer)));
@@ -369,7 +374,8 @@ impl Switch {
 fn waits_for_all(message: &Message) -> Option<(TxnId, Ballot)> {
     match message {
         Message::Request(Request { txn_id, verb, .. }) => {
-            let is_scan = matches!(verb, Verb::ListKeys(_) | Verb::GetRangeDeps(_) | Verb::ReadRange(_));
+            let is_scan =
+                matches!(verb, Verb::ListKeys(_) | Verb::GetRangeDeps(_) | Verb::ReadRange(_) | Verb::UseSnapshot(_));
             let waits = is_scan || matches!(verb, Verb::PreAccept(_) | Verb::CheckStatus(_) | Verb::ReadResolved(_));
             waits.then(|| (*txn_id, verb.ballot()))
         }

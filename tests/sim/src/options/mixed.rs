@@ -17,7 +17,7 @@ const FEED_PERCENT: u32 = 10;
 fn percent_of(feature: Feature) -> u32 {
     match feature {
         Feature::Transactions | Feature::QuorumTables => 100,
-        Feature::Bundles | Feature::Checks => 80,
+        Feature::Bundles | Feature::Checks | Feature::Snapshots => 80,
         Feature::Conditions | Feature::BatchLog | Feature::Backups | Feature::SerialTables => 65,
         Feature::ModeChange | Feature::Feed => 50,
         Feature::Moves | Feature::LostDisks | Feature::Programs => 40,

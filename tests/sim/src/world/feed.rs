@@ -4,6 +4,8 @@
 //! that history, now and for ever. Once the faults are over, it must reach the end of it. After the loss of a
 //! shard's only replica it must report a gap, and the consumer starts again after that.
 
+mod snapshots;
+
 use super::{Event, World, stream};
 use crate::checker::Rng;
 use crate::hooks::SimHooks;
@@ -11,6 +13,7 @@ use crate::options::TICK;
 use ::feed::{Batch, Env, Error, Tail};
 use protocol::message::Reply;
 use protocol::{Bytes, ChangeKey, ChangeKind, ChangeLog, Hlc, Key, NodeId, Range, Shard, Timestamp, first_time_at};
+use snapshots::{SnapshotEvent, Snapshots};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -27,6 +30,13 @@ pub(super) enum FeedEvent {
     Due(u64),
     /// With its sender and its recipient.
     Reply(NodeId, NodeId, Box<Reply>),
+    Snapshot(SnapshotEvent),
+}
+
+impl FeedEvent {
+    pub(super) fn is_planned(&self) -> bool {
+        matches!(self, Self::Poll | Self::Snapshot(SnapshotEvent::Open | SnapshotEvent::Next(_)))
+    }
 }
 
 struct Reading {
@@ -47,6 +57,8 @@ pub(super) struct Consumer {
     lost: Vec<Range>,
     /// The changes that those had.
     lost_changes: Vec<Bytes>,
+    /// As in a node, their requests travel with those of the feed.
+    snapshots: Snapshots,
 }
 
 impl Consumer {
@@ -59,6 +71,7 @@ impl Consumer {
             reads: 0,
             lost: Vec::new(),
             lost_changes: Vec::new(),
+            snapshots: Snapshots::new(seed),
         }
     }
 }
@@ -69,13 +82,18 @@ fn position(at: Timestamp) -> Bytes {
 
 impl World<'_> {
     pub(super) fn plan_feed(&mut self) {
+        self.plan_snapshots();
         if self.options.has_feed && self.options.txn_count > 0 {
             self.after(0, Event::Feed(FeedEvent::Poll));
         }
     }
 
     pub(super) fn on_feed_event(&mut self, event: FeedEvent) {
+        if let FeedEvent::Reply(from, to, reply) = &event {
+            self.on_snapshot_reply(*from, *to, reply);
+        }
         match event {
+            FeedEvent::Snapshot(event) => self.on_snapshot_event(event),
             FeedEvent::Poll => {
                 let up = Vec::from_iter(self.nodes.iter().filter(|node| node.is_up).map(|node| node.id));
                 // A consumer also gives a slow read up, and turns to another node.
@@ -194,6 +212,7 @@ impl World<'_> {
     }
 
     pub(super) fn record_for_feed(&mut self, at: Timestamp, writes: &[(Key, Bytes)]) {
+        self.consumer.snapshots.record(at, writes);
         let is_of_batch = |key: &Key, write: &Bytes| self.options.has_feed && crate::rows::is_of_batch(key, write);
         for (key, write) in writes.iter().filter(|(key, write)| self.options.captures(key) || is_of_batch(key, write)) {
             let change = ChangeKey::new(ChangeKind::Rows, at, key).encode();
@@ -205,6 +224,7 @@ impl World<'_> {
 
     /// The only replica of `ranges` has lost its rows, and its changes with them.
     pub(super) fn expect_gap(&mut self, ranges: &[Range]) {
+        self.consumer.snapshots.lost.extend(ranges);
         if !self.options.has_feed {
             return;
         }
@@ -242,6 +262,7 @@ impl World<'_> {
     }
 
     pub(super) fn finish_feed(&mut self) {
+        self.finish_snapshots();
         let mut futile = 0;
         while !self.has_whole_feed() && self.ghost.violation.is_none() {
             let up = Vec::from_iter(self.nodes.iter().filter(|node| node.is_up).map(|node| node.id));

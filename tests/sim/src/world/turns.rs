@@ -159,6 +159,7 @@ impl World<'_> {
                 }
                 if let ClientOutcome::Applied { at, .. } = &outcome {
                     self.check_request_time(node, Timed::Transaction(request), at.hlc());
+                    self.note_acknowledged(*at);
                 }
                 // Simulated load is far below the admission limit, so only a recent pause or stall of the disk
                 // justifies Overloaded.

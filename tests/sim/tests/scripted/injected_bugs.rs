@@ -1,13 +1,14 @@
 //! Runs the scenarios with injected bugs, to verify that they can fail.
 
 use crate::scripted::kit::INJECTED;
+use crate::scripted::snapshots::*;
 use crate::scripted::{bundles::*, clocks::*, feed::*, load::*, lost_disk::*, reads::*, recovery::*, votes::*};
 use crate::scripted::{early_reads::*, shared_records::*};
 use sim::Mutant;
 use std::panic::catch_unwind;
 
 /// Each scenario with a bug that it must detect.
-pub(crate) const CAUGHT: [(fn(), Mutant); 60] = [
+pub(crate) const CAUGHT: [(fn(), Mutant); 65] = [
     (write_after_a_stall_has_the_present_time, Mutant::IdFromStaleReservation),
     (bundle_after_a_stall_has_the_present_time, Mutant::IdFromStaleReservation),
     (ephemeral_read_after_a_stall_has_the_present_time, Mutant::IdFromStaleReservation),
@@ -25,6 +26,11 @@ pub(crate) const CAUGHT: [(fn(), Mutant); 60] = [
     (restarted_replicas_keep_their_vote_floor, Mutant::FeedClosesNothing),
     (feed_waits_for_a_decided_transaction_that_no_replica_has_applied, Mutant::FeedPassesUnfinished),
     (three_of_five_replicas_resolve_nothing_that_a_recovery_can_undercut, Mutant::FeedTrustsMajority),
+    (snapshot_through_a_slow_clock_has_the_acknowledged_write, Mutant::SnapshotTrustsClock),
+    (snapshot_waits_for_an_earlier_write_and_leaves_out_a_later_one, Mutant::SnapshotSkipsNamedWrites),
+    (delayed_transaction_does_not_enter_a_snapshot_that_was_read, Mutant::FeedClosesNothing),
+    (replica_that_pins_after_a_later_write_serves_no_read, Mutant::SnapshotPinnedLate),
+    (three_of_five_replicas_open_no_snapshot, Mutant::FeedTrustsMajority),
     (feed_reports_a_gap_after_the_only_replica_is_rebuilt, Mutant::FeedHidesGap),
     (bundle_of_reads_defers_only_the_key_that_its_reader_has_missed, Mutant::BundledReadIgnoresDeps),
     (deferred_member_runs_again_and_the_others_do_not, Mutant::BundleRetriedWhole),

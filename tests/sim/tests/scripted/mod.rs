@@ -16,6 +16,7 @@ mod progress;
 mod reads;
 mod recovery;
 mod shared_records;
+mod snapshots;
 mod votes;
 mod workers;
 

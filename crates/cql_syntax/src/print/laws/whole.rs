@@ -16,7 +16,8 @@ pub(super) fn a_batch() -> impl Strategy<Value = StatementKind> {
 }
 
 pub(super) fn a_control() -> impl Strategy<Value = StatementKind> {
-    prop::sample::select(vec![Control::Start, Control::Commit, Control::Rollback]).prop_map(StatementKind::Control)
+    prop::sample::select(vec![Control::Start, Control::StartReadOnly, Control::Commit, Control::Rollback])
+        .prop_map(StatementKind::Control)
 }
 
 /// A reference to a column of a LET, optionally with an element or field.

@@ -7,6 +7,7 @@ mod fencing;
 mod large_rows;
 mod rejoin;
 mod scaling;
+mod snapshots;
 
 use super::super::World;
 use super::ending::Outage;

@@ -1,0 +1,368 @@
+//! Clients that open snapshots and read them through any node while the faults go on (T-SNAPSHOT).
+//!
+//! The history is every write that any replica ever applies. Each list in a snapshot must be exactly the history below
+//! the snapshot's time, and that must include the writes that were acknowledged before the snapshot began. Once the
+//! faults are over, a snapshot must succeed.
+
+use super::FeedEvent;
+use crate::Feature;
+use crate::checker::Rng;
+use crate::hooks::SimHooks;
+use crate::list_append::{self, decode_list, key_of, number_of, observations, table};
+use crate::options::{Language, TICK};
+use crate::world::{Event, World, stream};
+use ::feed::Env;
+use protocol::message::{IndexLookup, ListKeys, RangeRead, Reply, SnapshotId, SnapshotScope, SnapshotTerms};
+use protocol::{Blob, Bytes, Hlc, Key, NodeId, Range, Timestamp};
+use snapshot::{Error, Operation, Point, Renewals, Request, Response};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The percentage of the runs with lists and extremes that have snapshots, unless they are mixed.
+const PERCENT: u32 = 40;
+
+/// The snapshots of a run during its faults, the reads of each, and the attempts after the faults.
+const SNAPSHOTS_MAX: usize = 10;
+const READS_MAX: u64 = 5;
+const LAST_ATTEMPTS: u64 = 20;
+
+pub(in crate::world) enum SnapshotEvent {
+    /// Open a snapshot, and plan the next.
+    Open,
+    /// Start the next request of the client with this index.
+    Next(usize),
+    /// The timer of its request.
+    Due(usize),
+}
+
+struct Running {
+    node: NodeId,
+    incarnation: u32,
+    request: Request,
+    operation: Operation,
+}
+
+struct Client {
+    id: SnapshotId,
+    /// The number of the event at which it began.
+    began: u64,
+    at: Option<Hlc>,
+    /// `None` unless the client chooses its own requests.
+    reads_left: Option<u64>,
+    running: Option<Running>,
+    /// When its timer fires.
+    due: u64,
+    /// Each list that it has read.
+    seen: Vec<(Key, Vec<u32>)>,
+    error: Option<Error>,
+}
+
+pub(super) struct Snapshots {
+    rng: Rng,
+    is_enabled: bool,
+    clients: Vec<Client>,
+    history: BTreeMap<Key, BTreeMap<Timestamp, Bytes>>,
+    /// The event at which each execution time was first acknowledged.
+    acknowledged: BTreeMap<Timestamp, u64>,
+    /// The shards that have lost their only replica, and so a part of the history.
+    pub(super) lost: Vec<Range>,
+}
+
+impl Snapshots {
+    pub(super) fn new(seed: u64) -> Self {
+        Self {
+            rng: stream(seed, 231),
+            is_enabled: false,
+            clients: Vec::new(),
+            history: BTreeMap::new(),
+            acknowledged: BTreeMap::new(),
+            lost: Vec::new(),
+        }
+    }
+
+    pub(super) fn record(&mut self, at: Timestamp, writes: &[(Key, Bytes)]) {
+        for (key, write) in writes.iter().filter(|(key, _)| key.table == table()) {
+            self.history.entry(key.clone()).or_default().insert(at, write.clone());
+        }
+    }
+
+    fn judge(&self, client: &Client) -> Result<(), String> {
+        let Some(at) = client.at else { return Ok(()) };
+        for (key, list) in &client.seen {
+            let mut expected = Vec::new();
+            for (executed, write) in self.history.get(key).into_iter().flatten() {
+                if executed.hlc() < at {
+                    expected.extend(decode_list(write));
+                } else if self.acknowledged.get(executed).is_some_and(|event| *event <= client.began) {
+                    return Err(format!(
+                        "the snapshot at {at:?} lacks the write at {executed}, acknowledged before it began"
+                    ));
+                }
+            }
+            if *list != expected {
+                return Err(format!("the snapshot at {at:?} has {list:?} in {key:?}, and the history {expected:?}"));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn event(event: SnapshotEvent) -> Event {
+    Event::Feed(FeedEvent::Snapshot(event))
+}
+
+impl World<'_> {
+    pub(super) fn plan_snapshots(&mut self) {
+        let snapshots = &mut self.consumer.snapshots;
+        let is_drawn = match self.options.mix() {
+            Some(_) => self.options.features.has(Feature::Snapshots),
+            None => snapshots.rng.percent(PERCENT),
+        };
+        let has_lists = !matches!(self.options.language, Language::Cql(_)) && self.options.txn_count > 0;
+        snapshots.is_enabled = is_drawn && has_lists && self.options.extremes.sizes != 0;
+        if snapshots.is_enabled {
+            self.after_pause(SnapshotEvent::Open);
+        }
+    }
+
+    /// Long pauses let a snapshot outlast checkpoints, restarts and moves.
+    fn after_pause(&mut self, next: SnapshotEvent) {
+        let span = self.options.fault_end.max(200);
+        let rng = &mut self.consumer.snapshots.rng;
+        let longest = [1, span / 20, span / 5, span / 2][rng.index(4)];
+        let pause = 1 + rng.below(longest);
+        self.after(pause, event(next));
+    }
+
+    pub(in crate::world) fn note_acknowledged(&mut self, at: Timestamp) {
+        self.consumer.snapshots.acknowledged.entry(at).or_insert(self.events);
+    }
+
+    fn snapshot_node(&mut self) -> Option<NodeId> {
+        let up = Vec::from_iter(self.nodes.iter().filter(|node| node.is_up).map(|node| node.id));
+        (!up.is_empty()).then(|| up[self.consumer.snapshots.rng.index(up.len())])
+    }
+
+    pub(super) fn on_snapshot_event(&mut self, event: SnapshotEvent) {
+        match event {
+            SnapshotEvent::Open => {
+                if let Some(node) = self.snapshot_node() {
+                    let index = self.open_snapshot(node);
+                    let snapshots = &mut self.consumer.snapshots;
+                    snapshots.clients[index].reads_left = Some(1 + snapshots.rng.below(READS_MAX));
+                }
+                let is_early = self.fault_time() < self.options.fault_end.max(200) * TICK;
+                if is_early && self.consumer.snapshots.clients.len() < SNAPSHOTS_MAX {
+                    self.after_pause(SnapshotEvent::Open);
+                }
+            }
+            SnapshotEvent::Next(index) => self.continue_snapshot(index),
+            SnapshotEvent::Due(index) if self.consumer.snapshots.clients[index].due <= self.time => {
+                self.advance_snapshot(index)
+            }
+            SnapshotEvent::Due(_) => {}
+        }
+    }
+
+    /// Returns the index of the new client.
+    pub(crate) fn open_snapshot(&mut self, node: NodeId) -> usize {
+        let clients = &mut self.consumer.snapshots.clients;
+        let index = clients.len();
+        let id = SnapshotId { number: index as u64, secret: 1 };
+        clients.push(Client {
+            id,
+            began: self.events,
+            at: None,
+            reads_left: None,
+            running: None,
+            due: 0,
+            seen: Vec::new(),
+            error: None,
+        });
+        let idle_max = if self.options.txn_count == 0 { 30_000 } else { self.options.fault_end.max(1000) } * TICK;
+        let terms = SnapshotTerms { role: None, count_max: 6, idle_max, age_max: 2 * idle_max };
+        self.request_snapshot(index, node, Request::Open(id, terms, BTreeSet::from([self.options.group()])));
+        index
+    }
+
+    fn list_keys(&self) -> Vec<Key> {
+        let keys =
+            (0..8).filter(|number| self.options.keys >> number & 1 == 1).map(|number| key_of(number, &self.options));
+        BTreeSet::from_iter(keys).into_iter().collect()
+    }
+
+    fn continue_snapshot(&mut self, index: usize) {
+        let Some(node) = self.snapshot_node() else { return };
+        let mut keys = self.list_keys();
+        let Snapshots { rng, clients, .. } = &mut self.consumer.snapshots;
+        let client = &mut clients[index];
+        client.reads_left = client.reads_left.and_then(|left| left.checked_sub(1)).filter(|_| client.at.is_some());
+        if client.reads_left.is_none() {
+            let request = Request::Release(client.id);
+            // The others expire.
+            if rng.percent(80) {
+                self.request_snapshot(index, node, request);
+            }
+            return;
+        }
+        let one = keys[rng.index(keys.len())].clone();
+        let scope = if rng.percent(40) {
+            keys.retain(|key| *key == one || rng.percent(70));
+            SnapshotScope::Keys(keys)
+        } else {
+            // A replica lists every partition for an index that it does not know.
+            let lookup = IndexLookup { id: table(), definition: Bytes::default(), start: Bytes::default(), end: None };
+            SnapshotScope::Range(ListKeys {
+                range: Range::whole(self.options.group()),
+                table: table(),
+                after: rng.percent(30).then_some(one),
+                most: 1 + rng.below(8) as u32,
+                index: rng.percent(30).then_some(lookup),
+            })
+        };
+        self.read_snapshot_in(index, node, scope);
+    }
+
+    /// Starts to read all lists, if the snapshot is open.
+    pub(crate) fn read_snapshot(&mut self, index: usize, node: NodeId) {
+        self.read_snapshot_in(index, node, SnapshotScope::Keys(self.list_keys()));
+    }
+
+    fn read_snapshot_in(&mut self, index: usize, node: NodeId, scope: SnapshotScope) {
+        let Client { id, at: Some(at), .. } = self.consumer.snapshots.clients[index] else { return };
+        let body = list_append::Operation { number: 0, reads: u8::MAX, appends: 0 }.to_body();
+        self.request_snapshot(index, node, Request::Read(Point { id, at }, scope, body));
+    }
+
+    fn request_snapshot(&mut self, index: usize, node: NodeId, request: Request) {
+        self.trace.say(self.time, || format!("** snapshot {index} at {node}: {request:?}"));
+        let state = &self.nodes[node.0 as usize - 1];
+        let operation = Operation::new(request.clone(), state.now(self.time).mono, &mut Renewals::default());
+        let client = &mut self.consumer.snapshots.clients[index];
+        client.running = Some(Running { node, incarnation: state.incarnation, request, operation });
+        client.due = 0;
+        self.advance_snapshot(index);
+    }
+
+    pub(super) fn on_snapshot_reply(&mut self, from: NodeId, to: NodeId, reply: &Reply) {
+        for index in 0..self.consumer.snapshots.clients.len() {
+            if let Some(running) =
+                self.consumer.snapshots.clients[index].running.as_mut().filter(|running| running.node == to)
+            {
+                running.operation.take(from, reply.clone());
+                self.advance_snapshot(index);
+            }
+        }
+    }
+
+    fn advance_snapshot(&mut self, index: usize) {
+        let Some(mut running) = self.consumer.snapshots.clients[index].running.take() else { return };
+        if !self.is_alive(running.node, running.incarnation) {
+            return self.conclude_snapshot(index, running.request, Err(Error::Unavailable));
+        }
+        let operation = &mut running.operation;
+        let step = |env: &mut Env<'_, SimHooks>| (operation.advance(env), operation.due(env.now.mono) - env.now.mono);
+        let (result, wait) = self.with_env(running.node, step);
+        if let Some(result) = result {
+            return self.conclude_snapshot(index, running.request, result);
+        }
+        let client = &mut self.consumer.snapshots.clients[index];
+        client.running = Some(running);
+        if client.due <= self.time {
+            let due = self.time + wait.0.max(TICK);
+            client.due = due;
+            self.at(due, event(SnapshotEvent::Due(index)));
+        }
+    }
+
+    fn conclude_snapshot(&mut self, index: usize, request: Request, result: Result<Response, Error>) {
+        self.trace.say(self.time, || format!("** snapshot {index} has {result:?}"));
+        self.consumer.snapshots.clients[index].error = result.as_ref().err().cloned();
+        let mut seen = Vec::new();
+        match (result, request) {
+            (Ok(Response::Opened(at, _)), _) => {
+                self.counters.add("snapshot opened", 1);
+                self.consumer.snapshots.clients[index].at = Some(at);
+            }
+            (Ok(Response::Data(data)), Request::Read(_, SnapshotScope::Keys(keys), _)) => {
+                if !data.iter().map(|(key, _)| key).eq(&keys) {
+                    self.ghost.violate("T-SNAPSHOT", format!("a read of {keys:?} has returned {data:?}"));
+                }
+                seen.extend(data.into_iter().map(|(key, list)| (key, decode_list(&list))));
+            }
+            (Ok(Response::Range(read)), Request::Read(_, SnapshotScope::Range(list), _)) => {
+                seen = self.lists_in(&list, read)
+            }
+            (Ok(_), _) => {}
+            (Err(Error::Lost(_)), _) => self.counters.add("snapshot lost", 1),
+            (Err(_), _) => self.counters.add("snapshot request failed", 1),
+        }
+        self.counters.add("snapshot: lists read", seen.len() as u64);
+        if self.is_faulty() {
+            self.counters.add("snapshot: lists read during faults", seen.len() as u64);
+        }
+        let Snapshots { clients, lost, .. } = &mut self.consumer.snapshots;
+        seen.retain(|(key, _)| !lost.iter().any(|range| range.contains(key.routing)));
+        clients[index].seen.extend(seen);
+        if clients[index].reads_left.is_some() {
+            self.after_pause(SnapshotEvent::Next(index));
+        }
+    }
+
+    /// A range read also claims that the lists which it has left out are empty.
+    fn lists_in(&mut self, list: &ListKeys, RangeRead { parts, through }: RangeRead) -> Vec<(Key, Vec<u32>)> {
+        let mut covered = BTreeSet::from_iter(self.list_keys());
+        covered.retain(|key| list.takes(key) && through.as_ref().is_none_or(|last| key <= last));
+        let mut lists = Vec::new();
+        for part in parts {
+            let Some(bytes) = part.data else {
+                covered.remove(&part.last);
+                continue;
+            };
+            for (number, found) in observations(&Blob { bytes, ..Blob::default() }) {
+                let key = key_of(number, &self.options);
+                if !covered.remove(&key) {
+                    self.ghost.violate("T-SNAPSHOT", format!("{list:?} has returned {key:?} twice or beyond its end"));
+                }
+                lists.push((key, found));
+            }
+        }
+        lists.extend(covered.into_iter().map(|key| (key, Vec::new())));
+        lists
+    }
+
+    /// Runs until the client's request has ended. Returns the lists that it has read so far, by key number.
+    pub(crate) fn await_snapshot(&mut self, index: usize) -> Result<BTreeMap<u32, Vec<u32>>, Error> {
+        while self.consumer.snapshots.clients[index].running.is_some() && self.ghost.violation.is_none() {
+            self.run_until(self.time + TICK);
+        }
+        let client = &self.consumer.snapshots.clients[index];
+        match &client.error {
+            Some(error) => Err(error.clone()),
+            None => Ok(client.seen.iter().map(|(key, list)| (number_of(key), list.clone())).collect()),
+        }
+    }
+
+    fn take_last_snapshot(&mut self) -> Result<(), Error> {
+        let node = self.snapshot_node().ok_or(Error::Unavailable)?;
+        let index = self.open_snapshot(node);
+        let read = self.await_snapshot(index).and_then(|_| {
+            self.read_snapshot(index, node);
+            self.await_snapshot(index)
+        });
+        self.request_snapshot(index, node, Request::Release(self.consumer.snapshots.clients[index].id));
+        self.run();
+        read.map(drop)
+    }
+
+    pub(super) fn finish_snapshots(&mut self) {
+        let must_succeed =
+            self.consumer.snapshots.is_enabled && !self.lacks_feed_replicas() && !self.options.recovery_can_starve();
+        if must_succeed && !(0..LAST_ATTEMPTS).any(|_| self.take_last_snapshot().is_ok()) {
+            self.ghost.violate("T-SNAPSHOT", "no snapshot succeeds when all faults are over".to_owned());
+        }
+        let snapshots = &self.consumer.snapshots;
+        if let Err(verdict) = snapshots.clients.iter().try_for_each(|client| snapshots.judge(client)) {
+            self.ghost.violate("T-SNAPSHOT", verdict);
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! A snapshot has exactly the writes below its time, or its read fails.
+
+use crate::scripted::kit::{drop_if, hold_if, quiet, rule};
+use protocol::message::SnapshotLoss;
+use sim::{Layout, Script, Setting};
+use snapshot::Error;
+
+fn append(script: &mut Script, node: u32) -> u32 {
+    let number = script.begin(node, 0, 0b1);
+    script.run_for(300);
+    assert!(script.is_applied(number));
+    number
+}
+
+fn first_list(script: &mut Script, snapshot: usize, node: u32) -> Result<Vec<u32>, Error> {
+    script.read_snapshot(snapshot, node).map(|lists| lists[&0].clone())
+}
+
+fn restart(script: &mut Script, node: u32) {
+    script.kill(node);
+    script.start(node);
+    script.run_for(50);
+}
+
+#[test]
+pub(crate) fn snapshot_through_a_slow_clock_has_the_acknowledged_write() {
+    let mut script = Script::new(quiet());
+    rule(&mut script, |m| drop_if(m.to == 3));
+    for node in [1, 2] {
+        script.shift_clock(node, 1000);
+    }
+    script.run_for(100);
+    let write = append(&mut script, 1);
+    rule(&mut script, |m| drop_if(m.to == 3 && !m.is(&["SnapshotReply", "UseSnapshot"])));
+    let snapshot = script.open_snapshot(3).unwrap();
+    assert_eq!(first_list(&mut script, snapshot, 3), Ok(vec![write]));
+    script.shift_clock(3, 1000);
+    script.release();
+    script.finish();
+}
+
+#[test]
+pub(crate) fn snapshot_waits_for_an_earlier_write_and_leaves_out_a_later_one() {
+    let mut script = Script::new(quiet());
+    rule(&mut script, |m| hold_if(m.is(&["Apply"])));
+    let earlier = append(&mut script, 1);
+    let snapshot = script.open_snapshot(2).unwrap();
+    let read = first_list(&mut script, snapshot, 2);
+    assert!(read == Err(Error::TimedOut) || read == Ok(vec![earlier]), "{read:?}");
+    script.release();
+    append(&mut script, 1);
+    assert_eq!(first_list(&mut script, snapshot, 3), Ok(vec![earlier]));
+    script.finish();
+}
+
+#[test]
+pub(crate) fn delayed_transaction_does_not_enter_a_snapshot_that_was_read() {
+    let mut script = Script::new(Setting { timeout: 5000, deadline: 9000, ..quiet() });
+    rule(&mut script, |m| hold_if(m.is(&["PreAccept"])));
+    let delayed = script.begin(1, 0, 0b1);
+    script.run_for(10);
+    let snapshot = script.open_snapshot(2).unwrap();
+    rule(&mut script, |m| hold_if(m.is(&["PreAccept"]) || m.to == 1));
+    assert_eq!(first_list(&mut script, snapshot, 2), Ok(vec![]));
+    script.release();
+    script.run_for(100);
+    assert!(script.is_applied(delayed));
+    script.finish();
+}
+
+#[test]
+pub(crate) fn replica_that_pins_after_a_later_write_serves_no_read() {
+    let mut script = Script::new(quiet());
+    rule(&mut script, |m| hold_if(m.is(&["UseSnapshot"]) && m.to == 3));
+    let snapshot = script.open_snapshot(1).unwrap();
+    append(&mut script, 1);
+    script.release();
+    script.run_for(50);
+    restart(&mut script, 1);
+    restart(&mut script, 2);
+    assert_eq!(first_list(&mut script, snapshot, 3), Err(Error::Lost(SnapshotLoss::Unknown)));
+    script.finish();
+}
+
+#[test]
+pub(crate) fn three_of_five_replicas_open_no_snapshot() {
+    let mut script = Script::new(Setting { layout: Layout::Five, ..quiet() });
+    rule(&mut script, |m| drop_if(m.to <= 2));
+    assert_eq!(script.open_snapshot(3), Err(Error::Unavailable));
+    script.release();
+    script.finish();
+}
+
+#[test]
+fn snapshot_opens_with_a_replica_down_and_survives_the_loss_of_another() {
+    let mut script = Script::new(quiet());
+    script.kill(3);
+    let earlier = append(&mut script, 1);
+    let snapshot = script.open_snapshot(1).unwrap();
+    append(&mut script, 1);
+    assert_eq!(first_list(&mut script, snapshot, 1), Ok(vec![earlier]));
+    script.start(3);
+    script.kill(1);
+    assert_eq!(first_list(&mut script, snapshot, 3), Ok(vec![earlier]));
+    script.start(1);
+    script.finish();
+}
+
+#[test]
+fn snapshots_are_limited_in_number_idle_time_and_age() {
+    let mut script = Script::new(quiet());
+    let open = Vec::from_iter((0..6).map(|_| script.open_snapshot(1).unwrap()));
+    assert_eq!(script.open_snapshot(2), Err(Error::Full));
+    for _ in 0..2 {
+        script.run_for(21_000);
+        assert_eq!(first_list(&mut script, open[0], 2), Ok(vec![]));
+    }
+    assert_eq!(first_list(&mut script, open[1], 2), Err(Error::Lost(SnapshotLoss::Idle)));
+    assert!(script.open_snapshot(2).is_ok());
+    script.run_for(21_000);
+    assert_eq!(first_list(&mut script, open[0], 2), Err(Error::Lost(SnapshotLoss::TooOld)));
+    script.finish();
+}
