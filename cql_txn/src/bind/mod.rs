@@ -20,6 +20,7 @@ mod relations;
 mod scan;
 mod select;
 mod single;
+mod snapshot;
 mod storage;
 mod transaction;
 mod unique;
@@ -68,7 +69,13 @@ pub fn prepare_at(
     }
     let mut binder = Binder { version, ..Binder::new(schema, keyspace, &statement.markers) };
     let result = match &statement.kind {
-        StatementKind::Select(select) => Some(binder.returning_select(select)?),
+        StatementKind::Select(select) => {
+            let columns = binder.returning_select(select)?;
+            if select.clauses.snapshot {
+                snapshot::check_tables(&binder.template)?;
+            }
+            Some(columns)
+        }
         StatementKind::Mutation(mutation) => binder.single(std::slice::from_ref(mutation))?,
         StatementKind::Batch(batch) => binder.batch(batch)?,
         StatementKind::Transaction(transaction) => binder.transaction(transaction)?,

@@ -552,12 +552,7 @@ impl Prepared {
         Ok(all)
     }
 
-    /// The id and the replication group of each table, view and unique index that the statement's plan uses.
-    pub fn table_ids(&self) -> impl Iterator<Item = (protocol::TableId, u8)> {
-        self.template.tables.iter().map(|table| (table.id, table.group))
-    }
-
-    /// Fails if `schema` has dropped or truncated one of them.
+    /// Fails if `schema` has dropped or truncated a table of the statement.
     pub fn tables_are_still_there(&self, schema: &Schema) -> Result<(), Error> {
         if schema.version == self.schema_version {
             return Ok(());

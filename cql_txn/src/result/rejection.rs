@@ -20,7 +20,7 @@ pub(crate) fn refusal_of_size(result: &Blob) -> Option<Error> {
     TOO_LARGE.iter().any(|prefix| error.message.starts_with(prefix)).then_some(error)
 }
 
-/// Why a program has written nothing.
+/// Why a statement has had no effect.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Rejection {
     /// Another transaction has changed what an interactive one has read.
@@ -31,6 +31,8 @@ pub enum Rejection {
     BuildDuplicates,
     /// The program needed rows outside its footprint.
     WrongGuess,
+    /// A snapshot cannot go on. Only the client port reports it.
+    SnapshotLost,
 }
 
 impl Rejection {
@@ -41,7 +43,7 @@ impl Rejection {
 
     /// Like [`Self::of`], for the message of an error of the class Invalid.
     pub fn of_invalid(message: &str) -> Option<Self> {
-        let all = [Self::Conflict, Self::Duplicate, Self::BuildDuplicates, Self::WrongGuess];
+        let all = [Self::Conflict, Self::Duplicate, Self::BuildDuplicates, Self::WrongGuess, Self::SnapshotLost];
         all.into_iter().find(|cause| message.starts_with(cause.prefix()))
     }
 
@@ -52,6 +54,7 @@ impl Rejection {
             Self::Duplicate => "duplicate value in unique index",
             Self::BuildDuplicates => cql_schema::QUOTED_DUPLICATES,
             Self::WrongGuess => super::WRONG_GUESS,
+            Self::SnapshotLost => "snapshot lost:",
         }
     }
 }

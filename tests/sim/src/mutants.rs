@@ -253,7 +253,7 @@ impl Search {
                     | Mutant::MemberReadsExpired
             )),
             has_programs: None,
-            has_extremes: Some(OF_EXTREMES.contains(&mutant)),
+            has_extremes: Some(OF_EXTREMES.contains(&mutant) || self.checkers == ["T-SNAPSHOT"]),
             quorum_mutant: None,
             mutant: Some(mutant),
             variation: None,

@@ -7,7 +7,7 @@ use crate::request::Parameters;
 use crate::snapshots::{self, SnapshotUse};
 use crate::statement::{Plan, Statement};
 use cql_txn::ast::Control;
-use cql_txn::{Action, Outcome, Prepared, Storage};
+use cql_txn::{Action, Outcome, Prepared};
 use protocol::{ClusterVersion, TxnKind};
 use snapshot::{Request, Response, Token};
 use std::rc::Rc;
@@ -28,22 +28,6 @@ fn token_of(state: &[u8]) -> Result<Token, Error> {
     Token::decode(state).map(|(token, _)| token).ok_or_else(|| Error::Invalid(why.into()))
 }
 
-fn check_statement(prepared: &Prepared) -> Result<(), Error> {
-    if *prepared.action() != Action::Txn || prepared.accesses().iter().any(|access| access.is_written) {
-        return Err(only_reads());
-    }
-    let kind = match prepared.storage() {
-        Storage::Accord => return Ok(()),
-        Storage::Quorum => "quorum",
-        Storage::Hardened => "hardened",
-    };
-    let name =
-        prepared.accesses().first().map(|access| format!("{}.{}", access.keyspace, access.table)).unwrap_or_default();
-    Err(Error::Invalid(format!(
-        "a snapshot needs tables with transactional_mode = 'full', and {name} is a {kind} table"
-    )))
-}
-
 fn conclude(reply: Reply, result: Result<(), Error>) {
     match result {
         Ok(()) => reply.deliver_outcome(Outcome::Void),
@@ -59,7 +43,10 @@ impl Session {
         prepared: &Prepared,
         parameters: &Parameters<'_>,
     ) -> Result<Rc<SnapshotUse>, Error> {
-        check_statement(prepared)?;
+        if *prepared.action() != Action::Txn || prepared.accesses().iter().any(|access| access.is_written) {
+            return Err(only_reads());
+        }
+        let tables = prepared.snapshot_tables()?;
         let server = Rc::clone(&self.server);
         let of_transaction = parameters.transaction.map(token_of).transpose()?;
         let of_page = parameters.page.state.map(token_of).transpose()?;
@@ -68,9 +55,9 @@ impl Session {
         }
         self.check_snapshot_version()?;
         let Some(token) = of_transaction.or(of_page) else {
-            return Ok(Rc::new(SnapshotUse::new(server, prepared.table_ids().collect(), self.role_name(), false)));
+            return Ok(Rc::new(SnapshotUse::new(server, tables, self.role_name(), false)));
         };
-        for (table, group) in prepared.table_ids() {
+        for (table, group) in tables {
             token.check(table, group)?;
         }
         Ok(Rc::new(SnapshotUse::held(server, token, parameters.transaction.is_some())))

@@ -5,7 +5,7 @@ use super::ports::Port;
 use super::rebuild;
 use super::reservations::Reservations;
 use super::services::NodeServices;
-use super::tasks::{build_indexes, keep_schema_current, start_sync_points, tick, watch_journal};
+use super::tasks::{build_indexes, evict_snapshots, keep_schema_current, start_sync_points, tick, watch_journal};
 use crate::Boxed;
 use crate::Error;
 use crate::Fatal;
@@ -355,7 +355,7 @@ impl NodeBase {
                 services.worker.workers.stores.clone(),
                 Arc::clone(&self.rows),
             )),
-            spawn_local(tasks::evict_snapshots(Rc::clone(services))),
+            spawn_local(evict_snapshots(Rc::clone(services))),
             spawn_local(crate::feeds::keep_retention(Rc::clone(&services.feeds), Arc::clone(&self.rows))),
             spawn_local(crate::backups::reports::keep(Rc::clone(&services.backups))),
             spawn_local(crate::mode_change::run_copier(Rc::clone(&services.mode_changes))),
