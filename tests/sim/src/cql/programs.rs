@@ -110,7 +110,7 @@ impl Told {
             Some(Rejection::Duplicate) => Self::Duplicate,
             Some(Rejection::WrongGuess) => Self::Missed,
             None if error.message.starts_with("key column") => Self::Answer(Answer::Refused, Vec::new()),
-            Some(Rejection::BuildDuplicates) | None => Self::Unexpected(error.message),
+            Some(Rejection::BuildDuplicates | Rejection::SnapshotLost) | None => Self::Unexpected(error.message),
         }
     }
 
