@@ -228,12 +228,16 @@ fn the_formats_of_cluster_version_5_are_pinned() {
     world.transcript = Some(Vec::new());
     world.build(BY_G);
     assert_agrees(&mut world, "by_g", BY_G);
+    let grown = world.rows.clone();
     world.ok("UPDATE t SET s = s - {1}, a = null, b = null WHERE v = 1");
     world.ok("INSERT INTO t (p, c, g) VALUES (1, 1, 8) USING TTL 9");
     let mut client = Client::start();
     for c in 0..5 {
         client.send(&mut world, &format!("UPDATE t SET v = {c} WHERE p = 1 AND c = {c}")).unwrap();
     }
+    world.ok("ALTER TABLE t WITH cdc = true AND cdc_row_images = true");
+    world.rows.extend(grown.into_iter().filter(|(key, _)| !key.table.is_reserved()));
+    world.ok(&format!("DELETE FROM t {ROW}"));
     let mut lines = format!("state {}\n", hex::encode(client.state));
     for (what, bytes) in world.transcript.unwrap() {
         lines += &match bytes.len() {

@@ -2,13 +2,16 @@
 
 from contextlib import ExitStack
 from statistics import mean
+from threading import Event
 
 from cassandra import InvalidRequest
+from cassandra.auth import PlainTextAuthProvider
+from cassandra.cluster import Cluster, Session
 
 from examples.python.interactive import Transaction
 
 from .contention import BATCH_ROWS, INTERACTIVE, Contenders, Tally
-from .support import Nodes, OperationsTest
+from .support import HOST, TIMEOUT_S, Nodes, OperationsTest, replication
 
 CLIENTS = 64
 REQUESTS = 6
@@ -83,3 +86,44 @@ class ContentionTest(OperationsTest):
         self.succeed("increment", 3, 1)
         absent.execute("UPDATE counters SET n = 0 WHERE p = 0")
         self.assertRaisesRegex(InvalidRequest, "transaction conflict:", absent.commit)
+
+
+class LongTurnTest(OperationsTest):
+    """A turn here outlasts the timeout of every request, so a request that waits without need fails."""
+
+    def connect(self, role: str) -> Session:
+        cluster = Cluster(
+            [HOST],
+            port=self.nodes.client_port(1),
+            connect_timeout=TIMEOUT_S,
+            control_connection_timeout=TIMEOUT_S,
+            auth_provider=PlainTextAuthProvider(role, "secret"),
+        )
+        session = self.enterContext(cluster).connect("k")
+        session.default_timeout = TIMEOUT_S
+        return session
+
+    def test_only_a_writer_gets_a_turn_and_large_writes_wait_for_it_without_permits(self) -> None:
+        settings = '[timeouts]\nclient_deadline = "600s"\noutcome_retention = "1h"'
+        self.nodes = Nodes.with_logins(self.box, "cluster", 1, "secret", settings).start()
+        self.nodes.cql(f"""CREATE KEYSPACE k {replication(1)};
+            CREATE TABLE k.counters (p int PRIMARY KEY, n int, pad blob);
+            CREATE ROLE reader WITH LOGIN = true AND PASSWORD = 'secret'; GRANT SELECT ON KEYSPACE k TO reader""")
+        rival = self.connect("admin")
+        Transaction(self.connect("reader"), attempt=30).execute(COUNT)
+        rival.execute("UPDATE counters SET n = 1 WHERE p = 0")
+
+        slow = Transaction(self.connect("admin"), attempt=30)
+        self.assertEqual(slow.execute(COUNT).one().n, 1)
+        write = rival.prepare("UPDATE counters SET n = ?, pad = ? WHERE p = 0")
+        has_written = Event()
+        held = [rival.execute_async(write, [3, bytes(1 << 20)]) for _ in range(12)]
+        for future in held:
+            future.add_callback(lambda _: has_written.set())
+        # With the default deadline, a turn ends after 3 s.
+        self.assertFalse(has_written.wait(3.5))
+        slow.execute(write, [2, bytes(100 << 10)])
+        slow.commit()
+        for future in held:
+            future.result()
+        self.assertEqual(rival.execute(COUNT).one().n, 3)

@@ -1,7 +1,9 @@
-"""A row that is too large for one transaction, beside a view and a unique index on a real node."""
+"""A row that is too large for one transaction, beside a view, a unique index or row images on a real node."""
+
+import json
 
 from cassandra import InvalidRequest
-from cassandra.cluster import Cluster
+from cassandra.cluster import Cluster, Session
 
 from ..launcher import wait_until
 from .support import HOST, TIMEOUT_S, Nodes, OperationsTest, replication
@@ -12,7 +14,7 @@ VIEW = "CREATE MATERIALIZED VIEW by_g AS SELECT * FROM t WHERE g IS NOT NULL AND
 
 
 class LargeViewRowsTest(OperationsTest):
-    def test_the_row_is_built_checked_changed_and_deleted(self) -> None:
+    def start(self) -> tuple[Nodes, Session]:
         nodes = Nodes(self.box, "cluster", 1).start()
         nodes.cql(SCHEMA)
         cluster = Cluster(
@@ -20,6 +22,10 @@ class LargeViewRowsTest(OperationsTest):
         )
         session = self.enterContext(cluster).connect("k")
         session.default_timeout = TIMEOUT_S
+        return nodes, session
+
+    def test_the_row_is_built_checked_changed_and_deleted(self) -> None:
+        nodes, session = self.start()
         value = bytes(11 << 20)
         for column in "ab":
             session.execute(session.prepare(f"UPDATE t SET g = 7, u = 1, {column} = ? WHERE p = 1"), [value])
@@ -29,6 +35,37 @@ class LargeViewRowsTest(OperationsTest):
         session.execute("UPDATE t SET u = 2 WHERE u = 1")
         self.assertTrue(session.execute("SELECT u, b FROM by_g WHERE g = 7").one() == (2, value))
         self.box.run("check", *nodes.contacts())
-        self.assertRaises(InvalidRequest, session.execute, "UPDATE t SET g = 8 WHERE p = 1")
+        self.assertRaisesRegex(InvalidRequest, "copied whole", session.execute, "UPDATE t SET g = 8 WHERE p = 1")
         session.execute("DELETE FROM t WHERE p = 1")
         self.assertEqual(list(session.execute("SELECT p FROM by_g WHERE g IN (7, 8)")), [])
+
+    def test_a_deletion_omits_only_the_images_that_do_not_fit(self) -> None:
+        nodes, session = self.start()
+        session.execute("CREATE TABLE i (p int, c int, v int, a text, b text, PRIMARY KEY (p, c))")
+
+        def grow(c: int, size: int) -> None:
+            for column in "ab":
+                write = session.prepare(f"UPDATE i SET {column} = ? WHERE p = 1 AND c = {c}")
+                session.execute(write, ["x" * (size // 2)])
+
+        session.execute("UPDATE i SET v = 1 WHERE p = 1 AND c = 0")
+        grow(1, 22 << 20)
+        # This one can be read, but does not fit an outcome.
+        grow(2, (20 << 20) - 44)
+        session.execute("ALTER TABLE i WITH cdc = true AND cdc_row_images = true")
+        grow(3, (20 << 20) - 1000)
+        update = "UPDATE i SET v = 1 WHERE p = 1 AND c = 1"
+        self.assertRaisesRegex(InvalidRequest, "delete the row or its largest columns", session.execute, update)
+        session.execute("DELETE FROM i WHERE p = 1 AND c = 3")
+        session.execute("DELETE a FROM i WHERE p = 1 AND c = 2")
+        session.execute("DELETE FROM i WHERE p = 1 AND c < 2")
+        self.assertEqual(list(session.execute("SELECT c, a FROM i WHERE p = 1")), [(2, None)])
+
+        images = []
+        for line in self.box.run("feed", "k.i", "--from=oldest", "--until=now", *nodes.contacts()).splitlines():
+            for change in json.loads(line).get("changes", []):
+                if change["op"] == "row":
+                    names = [None if change[side] is None else "".join(change[side]) for side in ("before", "after")]
+                    images.append((change["key"]["c"], *names, change.get("values_omitted")))
+        whole = [(3, None, "a", None), (3, "a", "ab", None), (3, "ab", None, None)]
+        self.assertEqual(images, [*whole, (2, "", "", True), (0, "v", None, None), (1, "", None, True)])

@@ -70,3 +70,25 @@ class ReleasedCommands(unittest.TestCase):
                 done = cluster.run(NEW, "backup", "create", f"backup-{number}", *options)
             self.assertEqual(done.returncode, 0, done.stderr)
             cluster.output(NEW, "backup", "verify", f"backup-{number}")
+
+    @only_if(RELEASED_VERSION == 4)
+    def test_they_neither_store_nor_restore_a_view_that_their_nodes_cannot_maintain(self):
+        cluster = self.cluster
+        self.session.execute("CREATE TABLE k.clock (k int PRIMARY KEY, v int)")
+        follow(cluster, OLD, self.session)
+        self.session.execute("CREATE UNIQUE INDEX ON k.clock (v) WHERE v > 0")
+        done = cluster.run(OLD, "backup", "create", "full", "--pace=100", "--config", cluster.config)
+        self.assertEqual(done.returncode, 1)
+        self.assertIn("upgrade the command", done.stderr)
+        following = cluster.box.spawn("old.log", *backups.command(cluster, "continuous"), program=OLD)
+        cluster.box.await_output(following, "old.log", "upgrade the command")
+        following.kill()
+        following.wait()
+
+        # The full backup is still theirs, and only a segment has the index.
+        follow(cluster, NEW, self.session)
+        restore = backups.command(cluster, "restore", "--table=k.clock", "--as=k.restored")
+        done = cluster.run(OLD, *restore)
+        self.assertEqual(done.returncode, 1)
+        self.assertIn("unknown format", done.stderr)
+        cluster.output(NEW, *restore)
