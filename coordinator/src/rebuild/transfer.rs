@@ -18,6 +18,11 @@ const ASKED_MAX: usize = 64;
 /// value for each request, so repeated ones would pile up there.
 const BYTES_PER_TIMEOUT: u64 = 1 << 20;
 
+/// After this many timeouts in a row, each further one adds its length to the next wait, up to [`BACKOFF_MAX`] times.
+/// The size of a value is not known before its first piece, so the requests for that would pile up at a slow source.
+const BACKOFF_AFTER: usize = 2;
+const BACKOFF_MAX: usize = 7;
+
 /// Data that another replica has sent.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Copied {
@@ -250,7 +255,8 @@ impl Transfer {
     /// Requests the next page from a replica of the newest release. Uses the same replica until a request times out.
     pub fn ask(&mut self, now: Now, hlc: &NodeClock, peers: &BTreeMap<NodeId, ClusterVersion>, out: &mut Effects) {
         let length = self.changing.or(self.partial.as_ref().map(|((length, _), _)| *length)).unwrap_or(0);
-        let timeout = Micros(self.timeout.0.saturating_mul(1 + length / BYTES_PER_TIMEOUT));
+        let backoff = self.timeouts.saturating_sub(BACKOFF_AFTER).min(BACKOFF_MAX) as u64;
+        let timeout = Micros(self.timeout.0.saturating_mul(1 + backoff + length / BYTES_PER_TIMEOUT));
         if self.is_done || (!self.asked.is_empty() && now.mono - self.asked_at < timeout) {
             return;
         }
@@ -337,6 +343,19 @@ mod tests {
         let mut values = [b"new value"; 6];
         values[0] = b"old value";
         assert_eq!(offsets_for(&values, false), [0, 4, EntryPosition::UNCUT, 0, 4, 8]);
+    }
+
+    #[test]
+    fn a_source_that_takes_a_minute_gets_few_requests_and_its_first_reply_counts() {
+        let peers = BTreeMap::from([(NodeId(2), ClusterVersion::LATEST)]);
+        let clock = NodeClock::new(NodeId(1), protocol::Epoch(1), Hlc(1));
+        clock.reserved(Hlc(u64::MAX / 4));
+        let mut transfer = Transfer::new(Vec::new(), vec![NodeId(2)], Hlc(1));
+        let mut effects = Effects::default();
+        for tick in 1..=120 {
+            transfer.ask(super::super::without_wall(Micros(tick * TIMEOUT.0)), &clock, &peers, &mut effects);
+        }
+        assert_eq!((effects.drain().count(), transfer.asked.len()), (21, 21));
     }
 
     #[test]
