@@ -42,6 +42,8 @@ pub(crate) async fn connect(address: &str, limit: Duration) -> io::Result<TcpStr
 #[cfg(target_os = "linux")]
 pub(crate) fn limit_retransmission(stream: &TcpStream, limit: Duration) -> io::Result<()> {
     const LIMIT_MAX: Duration = Duration::from_millis(i32::MAX as u64);
+    // A link has few packets in flight, so two losses in a row would stall it for 600 ms. Some sandboxes lack the option.
+    let _ = SockRef::from(stream).set_tcp_thin_linear_timeouts(true);
     SockRef::from(stream).set_tcp_user_timeout(Some(limit.min(LIMIT_MAX)))
 }
 

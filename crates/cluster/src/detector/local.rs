@@ -9,8 +9,8 @@ use std::collections::VecDeque;
 const MEAN_WINDOW: Micros = Micros::from_millis(500);
 const SAMPLES_MAX: usize = 32;
 
-/// The bounds of the time for which a mean holds without a new operation. A slow reader gets no reads, so it has to be
-/// tried again. The longer it has been slow, the later that happens.
+/// The bounds of the time for which a mean holds without a new operation. The longer a disk has been slow, the longer
+/// its trial reads must be fast.
 const HOLD_MIN: Micros = Micros::from_millis(1500);
 const HOLD_MAX: Micros = Micros::from_secs(10);
 

@@ -78,6 +78,8 @@ pub struct Detector {
     workers: Gauge,
     opinion: Opinion,
     lost: NodeSet,
+    /// For a node and an observer that could lately not reach it, the last time of that.
+    accusations: BTreeMap<(NodeId, NodeId), Micros>,
     suspicions: Suspicions,
 }
 
@@ -99,6 +101,7 @@ impl Detector {
             workers: Gauge::default(),
             opinion: Opinion::default(),
             lost: NodeSet::new(),
+            accusations: BTreeMap::new(),
             suspicions: Suspicions::default(),
         }
     }
@@ -133,6 +136,7 @@ impl Detector {
         // Half a tick early is nearer to the interval than the next tick would be.
         let is_due = opinion != self.opinion || now + Micros(TICK.0 / 2) >= self.probed_at + self.interval();
         self.opinion = opinion;
+        self.record_accusations(now);
         self.suspicions = self.form_suspicions();
         invariant!(!self.suspicions.failed.contains(self.node), "a node does not give up its own transactions");
         if is_due { self.probe(now, connected) } else { Vec::new() }
@@ -151,6 +155,12 @@ impl Detector {
     /// Why clients should use another node: this one has lost all its peers, or it hangs while a majority is well.
     pub fn cannot_serve(&self) -> Option<Trouble> {
         self.opinion.trouble.filter(|_| self.opinion.cannot_serve)
+    }
+
+    /// Whether the host should read its disk in the background. A slow reader gets no reads from clients, who would
+    /// otherwise have to find out whether it has recovered.
+    pub fn wants_trial_reads(&self) -> bool {
+        self.reads.is_slow
     }
 
     /// This node's own delays.
@@ -287,12 +297,24 @@ impl Detector {
         Opinion { trouble, cannot_serve, unreachable: suspected.map(|(node, _)| *node).collect(), lasting }
     }
 
+    /// The links of a node that loses packets stall in turns, so its peers rarely miss it at the same moment.
+    fn record_accusations(&mut self, now: Micros) {
+        self.accusations.retain(|_, at| now < *at + LASTING);
+        let opinions = self.peers.iter().filter_map(|(node, peer)| Some((*node, peer.opinion()?)));
+        for (observer, opinion) in opinions.chain([(self.node, &self.opinion)]) {
+            for node in opinion.unreachable.iter().filter(|node| self.peers.contains_key(node)) {
+                self.accusations.insert((node, observer), now);
+            }
+        }
+    }
+
     fn form_suspicions(&self) -> Suspicions {
         let unreachable = self.opinion.unreachable.clone();
         let opinions = || self.witnesses().chain([(self.node, &self.opinion)]);
         // A coordinator behind one cut link still finishes its transactions, and a recovery would only preempt it.
         let has_failed = |node: &NodeId| {
-            let agreeing = opinions().filter(|(_, opinion)| opinion.unreachable.contains(*node)).count();
+            let agreeing =
+                opinions().filter(|(observer, _)| self.accusations.contains_key(&(*node, *observer))).count();
             agreeing > 1 && agreeing * 2 > opinions().count()
         };
         let unable = self.witnesses().filter(|(_, opinion)| opinion.cannot_serve).map(|(node, _)| node);

@@ -12,6 +12,8 @@ struct Cluster {
     locals: [Local; 3],
     connected: NodeSet,
     deaf: NodeSet,
+    /// The probes from the first node to the second are lost.
+    stalled: Option<(u32, u32)>,
     probe_count: usize,
 }
 
@@ -28,6 +30,7 @@ impl Cluster {
             locals: Default::default(),
             connected: nodes(&[0, 1, 2]),
             deaf: NodeSet::new(),
+            stalled: None,
             probe_count: 0,
         };
         cluster.run(1000, &[]);
@@ -47,7 +50,7 @@ impl Cluster {
                 let detector = &mut self.detectors[from.0 as usize];
                 for (to, probe) in detector.tick(self.now, self.version, &members, &self.connected, *local) {
                     self.probe_count += 1;
-                    if !self.deaf.contains(to) {
+                    if !self.deaf.contains(to) && self.stalled != Some((from.0, to.0)) {
                         self.detectors[to.0 as usize].on_probe(self.now, from, probe);
                     }
                 }
@@ -144,6 +147,18 @@ fn a_hung_node_refuses_only_while_a_majority_is_well() {
 }
 
 #[test]
+fn a_node_whose_links_stall_in_turns_has_failed_but_not_one_with_a_single_bad_link() {
+    for (first, pause, failed) in [(1, 500, nodes(&[2])), (0, 500, nodes(&[])), (1, 4000, nodes(&[]))] {
+        let mut cluster = Cluster::new(ClusterVersion::V5);
+        for (stalled, millis) in [(Some((2, first)), 250), (None, pause), (Some((2, 0)), 250)] {
+            cluster.stalled = stalled;
+            cluster.run(millis, &[]);
+        }
+        assert_eq!(cluster.detectors[0].suspicions().failed, failed);
+    }
+}
+
+#[test]
 fn one_slow_read_is_no_finding() {
     let mut cluster = Cluster::new(ClusterVersion::V5);
     cluster.locals[1].reads = Operations { count: 1, total: Micros::from_millis(900), oldest: Micros(0) };
@@ -209,4 +224,25 @@ fn the_probe_has_a_pinned_format() {
     assert_eq!(probe.encode(), bytes);
     assert_eq!(Probe::decode(bytes), Some(probe));
     assert!((0..bytes.len()).all(|len| Probe::decode(&bytes[..len]).is_none()));
+}
+
+#[test]
+fn no_damaged_probe_stops_the_detector() {
+    let mut cluster = Cluster::new(ClusterVersion::V5);
+    cluster.run(4000, &[2]);
+    let all = nodes(&[0, 1, 2]);
+    let probes = cluster.detectors[1].tick(cluster.now + LASTING, cluster.version, &all, &all, Local::default());
+    let intact = probes[0].1.encode();
+    let mut accepted = 0;
+    for at in 0..intact.len() {
+        let largest = [&[0xcf][..], &[0xff; 8]].concat();
+        for other in (0..=u8::MAX).map(|byte| vec![byte]).chain([largest]) {
+            let Some(probe) = Probe::decode(&[&intact[..at], &other, &intact[at + 1..]].concat()) else { continue };
+            cluster.detectors[0].on_probe(cluster.now, NodeId(1), probe);
+            cluster.run(25, &[1]);
+            accepted += 1;
+        }
+    }
+    cluster.run(20_000, &[]);
+    assert!(accepted > 100 && cluster.is_calm());
 }

@@ -250,6 +250,14 @@ impl QuorumService {
         })
     }
 
+    /// See [`row_store::disk::RowStore::start_trial_read`].
+    pub(crate) fn start_trial_reads(&self, random: u64) {
+        let Some(stores) = self.stores.upgrade() else { return };
+        for store in stores.opened.iter().filter_map(|store| store.get()?.upgrade()) {
+            store.files.start_trial_read(random);
+        }
+    }
+
     /// Call it once a quorum has confirmed that the node's schema is current.
     pub(crate) fn on_schema_confirmed(&self, active: protocol::ClusterVersion) {
         self.is_version_1.set(active == protocol::ClusterVersion::V1);

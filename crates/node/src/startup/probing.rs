@@ -30,6 +30,7 @@ pub(super) async fn run(services: Rc<NodeServices>) {
         }
         if phase == 0 {
             ping(&worker.workers, &pings);
+            try_disk(&services);
         }
         sleep(Duration::from_micros(TICK.0)).await;
     }
@@ -52,6 +53,15 @@ fn tick(services: &NodeServices, pings: Timings) {
     if let Some(peers) = view.detection.publish(&members, &connected) {
         services.quorum.cut_off(&peers);
     }
+}
+
+fn try_disk(services: &NodeServices) {
+    if !services.view.detection.detector().wants_trial_reads() {
+        return;
+    }
+    let random = crate::entropy::number().unwrap_or(0);
+    services.observer.sources.rows.start_trial_read(random);
+    services.quorum.start_trial_reads(random);
 }
 
 /// Pings each worker after the first, unless it has yet to answer.

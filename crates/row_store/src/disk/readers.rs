@@ -5,6 +5,8 @@ use crate::{Job, JobResult};
 use crossbeam_channel::Receiver;
 use journal::{Stopwatch, Timings};
 use nix::time::{ClockId, clock_gettime};
+use std::fs::File;
+use std::os::unix::fs::FileExt;
 use std::time::{Duration, Instant};
 
 /// A large partition takes long on any disk, so each such amount of CPU time counts as a further read.
@@ -32,6 +34,17 @@ pub(crate) fn run(shared: &Shared, queue: &Receiver<JobBatch>, stopwatch: &Stopw
         }
         done(results);
     }
+}
+
+/// Reads a block at a `random` place of a row file, which the page cache serves as often as it would serve a client.
+pub(crate) fn read_any_block(shared: &Shared, random: u64, stopwatch: &Stopwatch) {
+    let tables = shared.tree.current().tables;
+    let Some(table) = tables.iter().nth(random as usize % tables.iter().count().max(1)) else { return };
+    stopwatch.start();
+    // Only the time matters. The scrub and the reads of clients report damage.
+    let _ = File::open(&*table.path)
+        .and_then(|file| file.read_at(&mut [0; 4096], random % table.metadata.file_size.max(1)));
+    stopwatch.stop(1);
 }
 
 /// The sum over the threads of the pool.

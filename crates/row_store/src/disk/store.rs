@@ -105,8 +105,9 @@ pub(crate) struct Shared {
     /// See [`RowStore::erased_steps`].
     pub(crate) erased_steps: AtomicU64,
     compactor: SyncSender<()>,
-    /// One for each reader thread.
+    /// One for each reader thread, and a last one for trial reads.
     reads: Vec<Stopwatch>,
+    is_trying: AtomicBool,
 }
 
 impl Shared {
@@ -165,7 +166,8 @@ impl RowStore {
             scrubbed_bytes: AtomicU64::new(0),
             erased_steps: AtomicU64::new(0),
             compactor,
-            reads: (0..options.read_threads).map(|_| Stopwatch::default()).collect(),
+            is_trying: AtomicBool::new(false),
+            reads: (0..=options.read_threads).map(|_| Stopwatch::default()).collect(),
         });
         shared.migrate()?;
         let (requests, inbox) = mpsc::channel();
@@ -249,6 +251,19 @@ impl RowStore {
     /// The times of the partition reads that have missed the cache.
     pub fn read_timings(&self) -> Timings {
         readers::timings(&self.shared.reads)
+    }
+
+    /// Adds a read for which no client waits to [`Self::read_timings`], unless one is in flight.
+    pub fn start_trial_read(&self, random: u64) {
+        if self.shared.is_trying.swap(true, Ordering::Relaxed) {
+            return;
+        }
+        let shared = Arc::clone(&self.shared);
+        let read = move |_: Vec<JobResult>| {
+            readers::read_any_block(&shared, random, &shared.reads[shared.options.read_threads]);
+            shared.is_trying.store(false, Ordering::Relaxed);
+        };
+        self.run(Vec::new(), Box::new(read));
     }
 
     /// Whether the disk has enough free space for `size` bytes of changes.

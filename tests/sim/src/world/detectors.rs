@@ -150,7 +150,7 @@ impl World<'_> {
         let time = self.time;
         let may_err = self.options.extremes.detection == Detection::Erratic && self.is_faulty_between(id, id);
         let node = &self.nodes[id.0 as usize - 1];
-        let Detectors { hosts, rng, .. } = &mut self.detectors;
+        let Detectors { hosts, rng, slow_reads, .. } = &mut self.detectors;
         if !node.is_up || hosts.get(&id).is_some_and(|host| host.incarnation != node.incarnation) {
             hosts.remove(&id);
         }
@@ -162,6 +162,9 @@ impl World<'_> {
         let owners: NodeSet = node.topology.nodes().iter().map(|(node, _)| *node).collect();
         let members = owners.union(&node.topology.voters());
         let probes = host.tick(time, &members, connected);
+        if host.detector.wants_trial_reads() && host.reads.is_empty() {
+            host.reads.push((time, time + slow_reads.get(&id).unwrap_or(&0) * TICK));
+        }
         let advice = if may_err && rng.percent(WRONG_PERCENT) {
             self.counters.add("wrong suspicions", 1);
             host.wrong_until = time + rng.below(WRONG_TICKS) * TICK;
