@@ -11,7 +11,7 @@ from pathlib import Path
 
 from ..clock import Clock
 from ..launcher import ROOT
-from .support import TIMEOUT_S, Nodes, OperationsTest, replication
+from .support import TIMEOUT_S, Nodes, OperationsTest, replication, wait_until
 
 KEYS = range(12)
 HOUR_S = 3600
@@ -164,6 +164,7 @@ class FailureTest(OperationsTest):
     def block_shards_of_node_3(self) -> None:
         """Leaves node 3 dead and fenced, and the shards of the keyspace `two` that it replicates blocked."""
         nodes = self.prepare(3)
+        self.configure(nodes.ids, "[node]", '[rows]\ncheckpoint_period = "1s"\n[node]')
         self.await_all_well()
         self.create("two", 2)
         self.succeed(1, f"CREATE KEYSPACE IF NOT EXISTS moved {replication(3)}")
@@ -171,6 +172,23 @@ class FailureTest(OperationsTest):
         self.succeed(1, f"ALTER KEYSPACE moved {replication(2)}")
         self.await_status("A node was down for long")
         self.await_error(1, self.writes(0, "two"), "Unavailable")
+
+    def test_a_blocked_shard_lets_other_keyspaces_purge(self) -> None:
+        self.block_shards_of_node_3()
+        self.create()
+        self.succeed(1, "CREATE TABLE IF NOT EXISTS k.gone (id text PRIMARY KEY)")
+        # A tombstone keeps its key.
+        keys = ", ".join(f"'{key:060000}'" for key in range(2))
+
+        def has_tombstones() -> bool:
+            return self.nodes.metric(1, "accordd_row_stored_bytes") > 100_000
+
+        self.succeed(1, f"DELETE FROM k.gone WHERE id IN ({keys})")
+        wait_until("the tombstones are stored", has_tombstones)
+        wait_until("the tombstones are purged", lambda: not has_tombstones())
+        self.nodes.kill(1)
+        self.await_all_well()
+        self.assertEqual([self.count(1, 0), self.count(1, 0, "two")], [len(KEYS)] * 2)
 
     def test_the_node_that_blocks_a_shard_is_rebuilt(self) -> None:
         self.block_shards_of_node_3()

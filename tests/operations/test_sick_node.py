@@ -165,6 +165,22 @@ class SickNodeTest(OperationsTest):
             direction.set()
             self.assert_recovers()
 
+    def test_a_node_that_cannot_store_a_new_epoch_is_refused(self) -> None:
+        self.start()
+        self.await_safe_to_stop(1, 2, 3)
+        obstacle = self.box.dir / "cluster/data/node-1/metadata/cluster.new"
+        obstacle.mkdir()
+        create = f"CREATE KEYSPACE other {replication(2)}; ALTER KEYSPACE other {replication(3)}"
+        self.box.spawn("create.log", "cql", *self.nodes.contacts([2]), "-e", create)
+        wait_until("node 1 is not ready", lambda: "cannot store" in get(self.nodes.metrics_port(1), "/health/ready")[1])
+        for text in STATEMENTS:
+            with self.assertRaises(IsBootstrappingErrorMessage, msg=text):
+                self.through_sick_node(text)
+            for _ in self.nodes.ids:
+                self.session.execute(text)
+        obstacle.rmdir()
+        self.assert_recovers()
+
     def test_nodes_serve_while_every_sync_outlasts_a_clock_reservation(self) -> None:
         self.start()
         for disk in self.disks.values():

@@ -169,6 +169,7 @@ python_tests! { feed = "tests.operations.test_feed.FeedTest":
 }
 
 python_tests! { sick_node = "tests.operations.test_sick_node.SickNodeTest":
+    a_node_that_cannot_store_a_new_epoch_is_refused,
     a_hung_disk_is_refused_and_a_slow_one_only_named,
     a_node_that_cannot_send_or_receive_is_refused,
     nodes_serve_while_every_sync_outlasts_a_clock_reservation,
@@ -228,6 +229,7 @@ mod exhaustive {
 
     python_suites! { unittest, "needs tests/drivers/install python":
         feed_through_kills = "tests.operations.test_feed.FeedTest.test_a_killed_consumer_keeps_an_exact_copy_through_kills_a_rebuild_and_a_new_node",
+        purging_beside_a_blocked_shard = "tests.operations.test_failures.FailureTest.test_a_blocked_shard_lets_other_keyspaces_purge",
         rebuild_of_a_blocking_node = "tests.operations.test_failures.FailureTest.test_the_node_that_blocks_a_shard_is_rebuilt",
         rebuild_beside_a_fenced_node = "tests.operations.test_failures.FailureTest.test_a_rebuild_waits_for_the_fenced_node_of_a_blocked_shard",
         salvage_of_the_last_copy = "tests.operations.test_backup_faults.SalvageTest.test_a_rebuild_waits_for_the_node_with_the_last_copy_which_the_salvage_reads_too",

@@ -4,7 +4,7 @@ use super::{Address, CommandStoreActor, Log, Runner};
 use crate::StoreInput;
 use actix::{Context, Handler, Message, MessageResult};
 use protocol::{Bytes, GroupSet, Hlc, Key, PinQuery, RowAnswer, RowQuery, TableId, Tell, Timestamp, TxnKind};
-use row_store::{Buffer, Error, Job, JobResult, JobRunner, Rows, Started};
+use row_store::{Buffer, Error, GroupHorizons, Job, JobResult, JobRunner, Rows, Started};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -122,7 +122,7 @@ impl<L: Log> Handler<Tell<Vec<JobResult>>> for CommandStoreActor<L> {
     }
 }
 
-/// Seals the write buffer for the checkpoint with this number. Returns it with the store's horizon.
+/// Seals the write buffer for the checkpoint with this number. Returns it with the store's horizons.
 ///
 /// The buffer may include writes whose deltas are not durable yet. The caller must not persist it until the journal is
 /// durable up to the last append before the reply. Otherwise a crash could leave rows that are ahead of the journal.
@@ -131,7 +131,7 @@ pub struct Seal(pub u64);
 
 impl Message for Seal {
     /// `None` if the store has failed, because its buffer may then be ahead of its journal.
-    type Result = Option<(Arc<Buffer>, Hlc)>;
+    type Result = Option<(Arc<Buffer>, Hlc, GroupHorizons)>;
 }
 
 impl<L: Log> Handler<Seal> for CommandStoreActor<L> {
@@ -139,8 +139,11 @@ impl<L: Log> Handler<Seal> for CommandStoreActor<L> {
 
     fn handle(&mut self, Seal(number): Seal, _: &mut Context<Self>) -> Self::Result {
         let runner = &mut *self.0.borrow_mut();
-        let sealed =
-            if runner.has_failed { None } else { Some((runner.rows.rows.seal(number), runner.machine.horizon())) };
+        let sealed = if runner.has_failed {
+            None
+        } else {
+            Some((runner.rows.rows.seal(number), runner.machine.horizon(), runner.machine.horizons_ahead()))
+        };
         (runner.callbacks.buffered)(runner.rows.rows.usage());
         MessageResult(sealed)
     }

@@ -11,6 +11,7 @@ use protocol::{
     CommandDiff, DroppedTables, Enforced, GroupSet, Hlc, Hooks, Key, Mutant, Range, Scope, Shard, Status, StoreReport,
     Topology, TxnId,
 };
+use row_store::GroupHorizons;
 use smallvec::SmallVec;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -161,6 +162,18 @@ impl<H: Hooks> CommandStore<H> {
     /// streamed rows with the writes that it has applied meanwhile, and needs the tombstones of both.
     pub fn horizon(&self) -> Hlc {
         if self.own_shards().any(Shard::is_moving) { Hlc(0) } else { self.min_gc_before() }
+    }
+
+    /// While a blocked shard holds back [`Self::horizon`], the horizons of the groups without one. Like that horizon,
+    /// they do not pass the GC watermark of the metadata, whose shard is never blocked.
+    pub fn horizons_ahead(&self) -> GroupHorizons {
+        let blocked = self.config.topology.blocked_groups();
+        if blocked.is_empty() || self.own_shards().any(Shard::is_moving) {
+            return GroupHorizons::default();
+        }
+        let horizon = self.live_gc_before().unwrap_or_default();
+        let groups = self.own_shards().map(|shard| shard.range.group).filter(|group| !blocked.contains(*group));
+        GroupHorizons(groups.map(|group| (group, horizon)).collect())
     }
 
     /// How far the store has finished the transactions of earlier topologies and schemas.

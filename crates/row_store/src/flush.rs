@@ -3,7 +3,7 @@
 use crate::buffer::Deltas;
 use crate::delta::Delta;
 use crate::update::{Replaced, Update};
-use crate::{Buffer, Change, Cursor, Error, Run, Snapshot, Spill, Summary, key, spill};
+use crate::{Buffer, Change, Cursor, Error, GroupHorizons, Run, Snapshot, Spill, Summary, key, spill};
 use protocol::{Bytes, HEADER, Hlc, Key, RowFormat, Size, paranoid};
 use std::ops::Bound;
 use std::sync::Arc;
@@ -23,6 +23,8 @@ pub struct Checkpoint {
     pub position: u64,
     /// See [`Summary::horizon`]: the lowest GC watermark of the stores when they were sealed.
     pub horizon: Hlc,
+    /// See [`Summary::ahead`].
+    pub ahead: GroupHorizons,
 }
 
 /// The changes of one checkpoint in key order. They must be stored atomically.
@@ -61,6 +63,7 @@ impl<'a> Flush<'a> {
         if format.horizon_may_fall() || checkpoint.horizon > summary.horizon {
             summary.horizon = checkpoint.horizon;
         }
+        summary.ahead.advance(&checkpoint.ahead, summary.horizon);
         let position = (Bytes::copy_of(key::POSITION), Some(Bytes::copy_of(&checkpoint.position.to_be_bytes())));
         let ready = Box::new(std::iter::once(Ok(position)));
         let update = Update::new(format, snapshot, summary);
@@ -95,7 +98,7 @@ impl<'a> Flush<'a> {
     fn merge_batch(&mut self, key: &'a Key, deltas: &'a Deltas) -> Result<Vec<Change>, Error> {
         let format = self.update.format;
         let table = key.table;
-        let horizon = self.update.summary.horizon;
+        let horizon = self.update.summary.horizon_of(key.routing.group);
         let mut stored = key::partition_prefix(key);
         let name_start = stored.len();
         let merge = |name: &[u8], old: Option<&Bytes>, delta: &Delta| {

@@ -182,6 +182,11 @@ pub(crate) fn due(horizon: Hlc, entry: &[u8]) -> Bytes {
     [&[DUE][..], &horizon.0.to_be_bytes(), entry].concat().into()
 }
 
+/// The replication group in the key of an entry.
+pub(crate) fn group_of(entry: &[u8]) -> Option<u8> {
+    entry.strip_prefix(&[ENTRY])?.get(size_of::<u32>()).copied()
+}
+
 /// The entry's key within a due key.
 pub(crate) fn due_entry(key: &[u8]) -> Option<&[u8]> {
     key.strip_prefix(&[DUE])?.get(8..)

@@ -6,13 +6,16 @@
 //! ```
 //!
 //! A tree with indexes has version 2, with a count (u32) and the indexes before the dropped tables.
+//! Version 3 follows the indexes with a count (u32) and `group u8 | horizon u64` for each group that purges ahead.
 
-use crate::{Change, Error, Snapshot, StoredIndex, key};
-use protocol::{Bytes, Hlc, TableId, invariant};
+use crate::{Change, Error, GroupHorizons, Snapshot, StoredIndex, key};
+use protocol::{Bytes, Hlc, Key, TableId, Timestamp, invariant};
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 const VERSION: u8 = 1;
 const WITH_INDEXES: u8 = 2;
+const WITH_GROUPS: u8 = 3;
 
 /// Estimated bytes per stored entry besides its partition key, name and value.
 pub(crate) const STORED_OVERHEAD: usize = 32;
@@ -32,6 +35,8 @@ pub struct Summary {
     /// The tree holds every write that executed below this time, and may have purged their tombstones. Replay must skip
     /// those writes, or deleted data would return.
     pub horizon: Hlc,
+    /// The groups for which the same holds up to a later time. They need cluster version 5.
+    pub ahead: GroupHorizons,
     /// The tables that have entries.
     pub tables: BTreeMap<TableId, TableSize>,
     /// Dropped tables whose entries may still be in the files.
@@ -47,6 +52,23 @@ impl Summary {
     pub fn read(snapshot: &dyn Snapshot) -> Result<Self, Error> {
         let Some(bytes) = snapshot.get(key::SUMMARY)? else { return Ok(Self::default()) };
         Self::decode(&bytes).ok_or_else(|| Error::unknown("the summary"))
+    }
+
+    /// The horizon of the partitions in `group`.
+    pub fn horizon_of(&self, group: u8) -> Hlc {
+        self.horizon.max(self.ahead.of(group))
+    }
+
+    pub(crate) fn highest_horizon(&self) -> Hlc {
+        self.ahead.0.values().copied().fold(self.horizon, Hlc::max)
+    }
+
+    /// Those `writes` of a transaction that executed `at` which replay may repeat.
+    pub fn replayable<'w>(&self, at: Timestamp, writes: &'w [(Key, Bytes)]) -> Cow<'w, [(Key, Bytes)]> {
+        if at.hlc() >= self.highest_horizon() {
+            return Cow::Borrowed(writes);
+        }
+        writes.iter().filter(|(key, _)| at.hlc() >= self.horizon_of(key.routing.group)).cloned().collect()
     }
 
     /// The live data of all tables.
@@ -70,7 +92,12 @@ impl Summary {
 
     /// The change that stores this summary. Its key is above all others.
     pub fn to_change(&self) -> Change {
-        let mut out = vec![if self.indexes.is_empty() { VERSION } else { WITH_INDEXES }];
+        let version = match (self.ahead.0.is_empty(), self.indexes.is_empty()) {
+            (true, true) => VERSION,
+            (true, false) => WITH_INDEXES,
+            (false, _) => WITH_GROUPS,
+        };
+        let mut out = vec![version];
         out.extend_from_slice(&self.horizon.0.to_be_bytes());
         out.extend_from_slice(&(self.tables.len() as u32).to_be_bytes());
         for (table, size) in &self.tables {
@@ -78,7 +105,7 @@ impl Summary {
             out.extend_from_slice(&size.keys.to_be_bytes());
             out.extend_from_slice(&size.bytes.to_be_bytes());
         }
-        if !self.indexes.is_empty() {
+        if version >= WITH_INDEXES {
             out.extend_from_slice(&(self.indexes.len() as u32).to_be_bytes());
         }
         for (id, StoredIndex { table, definition, built_below }) in &self.indexes {
@@ -87,6 +114,13 @@ impl Summary {
                 out.extend_from_slice(&(bytes.len() as u32).to_be_bytes());
                 out.extend_from_slice(bytes);
             }
+        }
+        if version == WITH_GROUPS {
+            out.extend_from_slice(&(self.ahead.0.len() as u32).to_be_bytes());
+        }
+        for (group, horizon) in &self.ahead.0 {
+            out.push(*group);
+            out.extend_from_slice(&horizon.0.to_be_bytes());
         }
         out.extend(self.dropped.iter().flat_map(|table| table.0.to_be_bytes()));
         (Bytes::copy_of(key::SUMMARY), Some(out.into()))
@@ -101,18 +135,22 @@ impl Summary {
             rest.split_off(..length).map(Bytes::copy_of)
         }
         let rest = &mut &*bytes;
-        let [version @ (VERSION | WITH_INDEXES)] = take(rest)? else { return None };
+        let [version @ VERSION..=WITH_GROUPS] = take(rest)? else { return None };
         let mut summary = Self { horizon: Hlc(u64::from_be_bytes(take(rest)?)), ..Self::default() };
         for _ in 0..u32::from_be_bytes(take(rest)?) {
             let table = TableId(u32::from_be_bytes(take(rest)?));
             let size = TableSize { keys: u64::from_be_bytes(take(rest)?), bytes: u64::from_be_bytes(take(rest)?) };
             summary.tables.insert(table, size);
         }
-        for _ in 0..if version == WITH_INDEXES { u32::from_be_bytes(take(rest)?) } else { 0 } {
+        for _ in 0..if version >= WITH_INDEXES { u32::from_be_bytes(take(rest)?) } else { 0 } {
             let [id, table] = [take(rest)?, take(rest)?].map(|id| TableId(u32::from_be_bytes(id)));
             let definition = sized(rest)?;
             let built_below = Some(sized(rest)?).filter(|key| !key.is_empty());
             summary.indexes.insert(id, StoredIndex { table, definition, built_below });
+        }
+        for _ in 0..if version == WITH_GROUPS { u32::from_be_bytes(take(rest)?) } else { 0 } {
+            let [group] = take(rest)?;
+            summary.ahead.0.insert(group, Hlc(u64::from_be_bytes(take(rest)?)));
         }
         while !rest.is_empty() {
             summary.dropped.insert(TableId(u32::from_be_bytes(take(rest)?)));
@@ -124,6 +162,14 @@ impl Summary {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_summary_with_a_group_ahead_is_pinned() {
+        let summary = Summary { horizon: Hlc(1), ahead: GroupHorizons([(3, Hlc(9))].into()), ..Summary::default() };
+        let pinned = b"\x03\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\0\0\0\0\x01\x03\0\0\0\0\0\0\0\x09";
+        assert_eq!(summary.to_change().1, Some(Bytes::copy_of(pinned)));
+        assert_eq!(Summary::decode(pinned), Some(summary));
+    }
 
     #[test]
     fn a_summary_with_indexes_is_pinned() {
@@ -142,6 +188,6 @@ mod tests {
         let pinned = b"\x01\0\0\0\0\0\0\0\x01\0\0\0\x01\0\0\0\x02\0\0\0\0\0\0\0\x03\0\0\0\0\0\0\0\x04\0\0\0\x05";
         assert_eq!(summary.to_change(), (Bytes::copy_of(&[0xff]), Some(Bytes::copy_of(pinned))));
         assert_eq!(Summary::decode(pinned), Some(summary));
-        assert_eq!(Summary::decode(&[&[3], &pinned[1..]].concat()), None);
+        assert_eq!(Summary::decode(&[&[4], &pinned[1..]].concat()), None);
     }
 }

@@ -1,7 +1,7 @@
 //! Purges the stored entries that have come due, in bounded steps. Its work is proportional to what it removes.
 
 use crate::update::Update;
-use crate::{Change, Checkpoint, Error, Snapshot, Summary, key};
+use crate::{Change, Checkpoint, Error, GroupHorizons, Snapshot, Summary, key};
 use protocol::{Bytes, HEADER, Hlc, Key, RowFormat, Span, TableId, invariant};
 use std::collections::BTreeMap;
 
@@ -11,9 +11,12 @@ const ENTRY_COST: usize = 128;
 /// Removes deleted and expired data from the tree. It keeps only cursors, so a restart loses nothing.
 #[derive(Clone, Debug, Default)]
 pub struct Sweeper {
-    /// The stored horizon at the last step.
+    /// The stored horizons at the last step.
     horizon: Hlc,
-    /// The due keys below this one are done.
+    ahead: GroupHorizons,
+    /// A horizon that has since risen. The cursor returns there, because it may have skipped keys that are now due.
+    rewind: Option<Hlc>,
+    /// The due keys below this one are done, or wait for the horizon of their group.
     resume: Option<Bytes>,
     /// The header whose deletions are being applied. Its due key is the one at `resume`.
     header: Option<HeaderSweep>,
@@ -66,14 +69,9 @@ impl Sweeper {
         summary: Summary,
         budget: usize,
     ) -> Result<Option<Vec<Change>>, Error> {
-        if summary.horizon < self.horizon {
-            // New entries may be due below the cursor. A header whose sweep is abandoned keeps its deletions and its
-            // due key, so it is swept again.
-            *self = Self::default();
-        }
-        self.horizon = summary.horizon;
+        self.follow(&summary);
         let start = self.resume.clone().unwrap_or_else(|| key::due(Hlc(0), &[]));
-        let span = Span { start, end: Some(key::due(Hlc(summary.horizon.0.saturating_add(1)), &[])) };
+        let span = Span { start, end: Some(first_due_after(summary.highest_horizon())) };
         let mut batch = SweepBatch { update: Update::new(format, snapshot, summary), changes: BTreeMap::new(), budget };
         let mut was_due = false;
         for entry in snapshot.scan(&span, false) {
@@ -97,6 +95,25 @@ impl Sweeper {
         Ok(was_due.then(|| batch.update.complete(batch.changes)))
     }
 
+    /// Moves the cursor back as far as the new horizons require.
+    fn follow(&mut self, summary: &Summary) {
+        if summary.horizon < self.horizon {
+            // New entries may be due below the cursor. A header whose sweep is abandoned keeps its deletions and its
+            // due key, so it is swept again.
+            *self = Self::default();
+        }
+        let changes = (0..=u8::MAX).map(|group| (self.horizon.max(self.ahead.of(group)), summary.horizon_of(group)));
+        self.rewind = changes.filter(|(old, new)| old < new).map(|(old, _)| old).chain(self.rewind).min();
+        self.horizon = summary.horizon;
+        self.ahead = summary.ahead.clone();
+        // Otherwise the sweep of a wide partition could start again after every checkpoint.
+        if self.header.is_none()
+            && let Some(horizon) = self.rewind.take()
+        {
+            self.resume = self.resume.take().min(Some(first_due_after(horizon)));
+        }
+    }
+
     /// Purges the entry of one due key. Returns false if the budget ran out first.
     fn sweep(&mut self, batch: &mut SweepBatch<'_>, due: &Bytes) -> Result<bool, Error> {
         let stored = key::due_entry(due).ok_or_else(|| Error::unknown("a purge record"))?;
@@ -104,8 +121,11 @@ impl Sweeper {
         let table = partition.table;
         let prefix = &stored[..stored.len() - name.len()];
         let format = batch.update.format;
-        let mut horizon = batch.update.summary.horizon;
+        let mut horizon = batch.update.summary.horizon_of(partition.routing.group);
         batch.charge(0);
+        if *due >= first_due_after(horizon) {
+            return Ok(true);
+        }
         // Merges remove the entries of a dropped table, and the summary has stopped counting its keys.
         if batch.update.summary.dropped.contains(&table) {
             batch.changes.insert(due.clone(), None);
@@ -139,6 +159,10 @@ impl Sweeper {
     }
 }
 
+fn first_due_after(horizon: Hlc) -> Bytes {
+    key::due(Hlc(horizon.0.saturating_add(1)), &[])
+}
+
 /// The changes that purge one row before it is due; `None` if nothing of it can go. A row under the deletion of its
 /// partition otherwise stays as long as the deletion does.
 #[cfg(feature = "disk")]
@@ -148,10 +172,10 @@ pub(crate) fn purge_early(
     summary: Summary,
     stored: &Bytes,
 ) -> Result<Option<Vec<Change>>, Error> {
-    let (Key { table, .. }, name) = key::decode_entry(stored)?;
+    let (Key { table, routing, .. }, name) = key::decode_entry(stored)?;
     invariant!(name != HEADER, "a header is purged only after the rows that it covers");
     let Some(old) = snapshot.get(stored)?.filter(|_| !summary.dropped.contains(&table)) else { return Ok(None) };
-    let horizon = summary.horizon;
+    let horizon = summary.horizon_of(routing.group);
     let header = snapshot.get(&stored[..stored.len() - name.len()])?;
     let new = format.purge(table, header.as_deref(), horizon)(name, &old);
     if new.as_ref() == Some(&old) {

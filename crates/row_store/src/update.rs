@@ -52,7 +52,8 @@ impl<'a> Update<'a> {
 
     /// Schedules a purge of the entry `key`. The sweeper has passed the current horizon, so it is scheduled above that.
     pub(crate) fn schedule(&mut self, table: TableId, key: &[u8], due: Hlc) -> Result<(), Error> {
-        let due = key::due(due.max(Hlc(self.summary.horizon.0.saturating_add(1))), key);
+        let horizon = self.summary.horizon_of(key::group_of(key).ok_or_else(|| Error::unknown("the key of an entry"))?);
+        let due = key::due(due.max(Hlc(horizon.0.saturating_add(1))), key);
         if self.snapshot.get(&due)?.is_none() && self.due.insert(due.clone()) {
             self.summary.replace(table, &due, None, Some(&[]));
         }

@@ -84,7 +84,13 @@ impl Node {
         let checkpoint = self.sealed.get_or_insert_with(|| {
             self.checkpoints += 1;
             let buffers = vec![self.rows.seal(self.checkpoints)];
-            Checkpoint { number: self.checkpoints, buffers, position: self.time, horizon: Hlc(self.time) }
+            Checkpoint {
+                number: self.checkpoints,
+                buffers,
+                position: self.time,
+                horizon: Hlc(self.time),
+                ..Checkpoint::default()
+            }
         });
         let (sender, done) = mpsc::channel();
         self.store.checkpoint(checkpoint.clone(), move |result| sender.send(result).expect("the receiver is alive"));
@@ -462,7 +468,7 @@ fn checkpoint_waits_for_its_pace_until_other_work_arrives_or_the_store_stops() {
         node.store.stop_erasing();
         keys.iter().for_each(|key| node.write(key, put(1, NEVER, &[number as u8])));
         let buffers = vec![node.rows.seal(number)];
-        let checkpoint = Checkpoint { number, buffers, position: node.time, horizon: Hlc(0) };
+        let checkpoint = Checkpoint { number, buffers, position: node.time, horizon: Hlc(0), ..Checkpoint::default() };
         let ((asked, questions), (sender, done)) = (mpsc::channel(), mpsc::channel());
         let percent = Arc::new(AtomicU64::new(0));
         let allowed = Arc::clone(&percent);

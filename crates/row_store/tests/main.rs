@@ -3,6 +3,7 @@
 mod costs;
 #[cfg(feature = "disk")]
 mod disk;
+mod group_horizons;
 mod model;
 mod pages;
 mod toy;

@@ -116,7 +116,16 @@ impl World {
         self.checkpoint = match self.checkpoint.take() {
             None => {
                 let (number, horizon) = (self.files.checkpoint() + 1, Hlc((self.time + 1).saturating_sub(lag)));
-                Some((Checkpoint { number, buffers: vec![self.rows.seal(number)], position: 0, horizon }, false))
+                Some((
+                    Checkpoint {
+                        number,
+                        buffers: vec![self.rows.seal(number)],
+                        position: 0,
+                        horizon,
+                        ..Checkpoint::default()
+                    },
+                    false,
+                ))
             }
             Some((checkpoint, false)) => {
                 self.sweeper.on_flush(&Toy, &checkpoint);

@@ -57,8 +57,13 @@ impl Damage {
     }
 
     pub(super) fn save(mut self) {
-        let checkpoint =
-            Checkpoint { number: 1, buffers: vec![self.rows.seal(1)], position: self.position, horizon: Hlc(0) };
+        let checkpoint = Checkpoint {
+            number: 1,
+            buffers: vec![self.rows.seal(1)],
+            position: self.position,
+            horizon: Hlc(0),
+            ..Checkpoint::default()
+        };
         let (sender, receiver) = mpsc::channel();
         self.store.checkpoint(checkpoint, move |result| sender.send(result).unwrap());
         receiver.recv().unwrap().unwrap();

@@ -5,7 +5,9 @@ use crate::reshape::ListsAndSchema;
 use protocol::{
     BatchNumber, Bytes, Entry, Hlc, Key, MemoryPartition, Mutant, RowFormat, RowQuery, StoreId, TableId, Timestamp,
 };
-use row_store::{Buffer, Checkpoint, MemoryFiles, Rows, RowsConfig, Snapshot, Started, Summary, Sweeper};
+use row_store::{
+    Buffer, Checkpoint, GroupHorizons, MemoryFiles, Rows, RowsConfig, Snapshot, Started, Summary, Sweeper,
+};
 use std::sync::Arc;
 
 /// Bytes that the sweeper reads after a flush. It is small, so that sweeps are interrupted.
@@ -36,8 +38,8 @@ pub(crate) struct SimRows {
     indexes: Vec<row_store::WantedIndex>,
     /// An injected bug.
     builds_without_rows: bool,
-    /// The horizon of the files when the store started.
-    horizon: Hlc,
+    /// The summary of the files when the store started.
+    opened: Summary,
     /// Which writes are kept for the feed; see [`is_captured`].
     captured: Option<(u8, Option<[TableId; 2]>)>,
 }
@@ -74,7 +76,7 @@ impl SimRows {
         let tokens = options.slices().tokens_of(store);
         let rows =
             Rows::new(RowsConfig { format: Arc::clone(&format), semantics, tokens, cache_bytes: options.row_cache });
-        let horizon = Summary::read(&files).expect(KNOWN).horizon;
+        let opened = Summary::read(&files).expect(KNOWN);
         let indexes = match &options.language {
             Language::Cql(cql) => cql.wanted_indexes(),
             _ => Vec::new(),
@@ -88,7 +90,7 @@ impl SimRows {
             sweeper: Sweeper::default(),
             indexes,
             builds_without_rows,
-            horizon,
+            opened,
             captured: options.has_feed.then(|| (options.group(), options.mixed_tables())),
         }
     }
@@ -106,9 +108,7 @@ impl SimRows {
 
     /// Applies a write from the journal. Unlike a node, it also repeats checkpointed writes above the horizon.
     pub(crate) fn replay(&mut self, at: Timestamp, writes: &[(Key, Bytes)]) {
-        if at.hlc() >= self.horizon {
-            self.apply(at, writes);
-        }
+        self.apply(at, &self.opened.replayable(at, writes));
     }
 
     pub(crate) fn start(&mut self, query: RowQuery) -> Started {
@@ -123,12 +123,18 @@ impl SimRows {
     }
 
     /// Moves the checkpoint to its next phase, if the journal allows it.
-    pub(crate) fn advance(&mut self, gc_before: Hlc, appended: BatchNumber, durable: BatchNumber) {
+    pub(crate) fn advance(
+        &mut self,
+        gc_before: Hlc,
+        ahead: GroupHorizons,
+        appended: BatchNumber,
+        durable: BatchNumber,
+    ) {
         self.phase = match std::mem::replace(&mut self.phase, Phase::Idle) {
             Phase::Idle => {
                 let number = self.files.checkpoint() + 1;
                 let buffers = vec![self.rows.seal(number)];
-                Phase::Sealed(Checkpoint { number, buffers, position: appended.0, horizon: gc_before }, appended)
+                Phase::Sealed(Checkpoint { number, buffers, position: appended.0, horizon: gc_before, ahead }, appended)
             }
             Phase::Sealed(checkpoint, after) if after <= durable => {
                 self.sweeper.on_flush(&*self.format, &checkpoint);
@@ -191,7 +197,7 @@ impl SimRows {
         let has_old_buffer = !matches!(self.phase, Phase::Idle);
         for _ in 0..=u8::from(has_old_buffer) {
             loop {
-                self.advance(gc_before, BatchNumber::default(), BatchNumber(u64::MAX));
+                self.advance(gc_before, GroupHorizons::default(), BatchNumber::default(), BatchNumber(u64::MAX));
                 if matches!(self.phase, Phase::Idle) {
                     break;
                 }

@@ -165,7 +165,13 @@ impl Replicas {
         self.pass(0);
         let Replica { rows, files, .. } = &mut self.nodes[node - 1];
         let number = files.checkpoint() + 1;
-        let checkpoint = Checkpoint { number, buffers: vec![rows.seal(number)], position: 0, horizon: self.gc_before };
+        let checkpoint = Checkpoint {
+            number,
+            buffers: vec![rows.seal(number)],
+            position: 0,
+            horizon: self.gc_before,
+            ..Checkpoint::default()
+        };
         files.flush(&CqlSemantics, &checkpoint).unwrap();
         rows.release(self.gc_before);
         let wanted = self.schema.index_definitions(Storage::Accord);

@@ -47,6 +47,8 @@ struct LocalCopy {
     /// A newer value that waits to be persisted, and the one that is being persisted.
     unsaved: Option<Bytes>,
     saving: Option<(Job, Bytes)>,
+    /// Whether the last attempt to persist has failed.
+    is_failing: bool,
     /// When the next fetch, and the next attempt to persist, may start.
     fetch_at: Micros,
     save_at: Micros,
@@ -136,6 +138,16 @@ impl<H: Hooks> Agent<H> {
     /// The newest schema that the node knows.
     pub fn schema(&self) -> &Arc<Schema> {
         &self.schema
+    }
+
+    /// Whether this node cannot store an epoch that half of the nodes use. It holds back their messages, so its clients
+    /// should go to them. If most nodes cannot store the epoch, they serve in the old one.
+    pub fn is_left_behind(&self, now: Now) -> bool {
+        if !self.copies[Register::Metadata as usize].is_failing {
+            return false;
+        }
+        let up = self.statuses(now);
+        2 * up.values().filter(|status| status.epoch > self.cluster.epoch()).count() >= up.len()
     }
 
     /// See [`Status::is_clean`].
@@ -343,6 +355,7 @@ impl<H: Hooks> Agent<H> {
         for register in Register::ALL {
             let copy = &mut self.copies[register as usize];
             let Some((_, value)) = copy.saving.take_if(|(known, _)| *known == job) else { continue };
+            copy.is_failing = !has_succeeded;
             if !has_succeeded {
                 // A newer value that has arrived meanwhile supersedes the one that failed.
                 copy.unsaved = copy.unsaved.take().or(Some(value));

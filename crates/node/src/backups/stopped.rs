@@ -168,8 +168,7 @@ impl StoppedNode {
     /// Restores the transactional rows and their watermarks.
     fn replay(&mut self, config: &Config, files: Arc<dyn Snapshot>, checkpointed: BytePosition) -> Result<(), String> {
         let summary = Summary::read(&*files).map_err(text)?;
-        let horizon = summary.horizon;
-        if Migration::default().step(&LANGUAGE, &*files, summary, 1).map_err(text)?.is_some() {
+        if Migration::default().step(&LANGUAGE, &*files, summary.clone(), 1).map_err(text)?.is_some() {
             return Err(
                 "its rows have the first release's format; start a copy of it once with this accordd".to_owned()
             );
@@ -200,7 +199,7 @@ impl StoppedNode {
                 if !writes.is_empty() {
                     last_write = last_write.max(Some(at.hlc()));
                 }
-                if position <= checkpointed || at.hlc() < horizon { Ok(()) } else { rows.apply(at, writes) }
+                if position <= checkpointed { Ok(()) } else { rows.apply(at, &summary.replayable(at, writes)) }
             };
             replays[usize::from(store.0)].fold(id, diff, &mut apply).map_err(text)
         })?;

@@ -13,13 +13,20 @@ pub(crate) struct Detection {
     detector: Mutex<Detector>,
     /// Lets a request to a healthy node pass without the lock.
     is_hung: AtomicBool,
+    /// See [`cluster::Agent::is_left_behind`].
+    is_left_behind: AtomicBool,
     /// See [`cut_off`].
     cut_off: ArcSwap<NodeSet>,
 }
 
 impl Detection {
     pub(crate) fn new(node: NodeId) -> Self {
-        Self { detector: Mutex::new(Detector::new(node)), is_hung: AtomicBool::new(false), cut_off: ArcSwap::default() }
+        Self {
+            detector: Mutex::new(Detector::new(node)),
+            is_hung: AtomicBool::new(false),
+            is_left_behind: AtomicBool::new(false),
+            cut_off: ArcSwap::default(),
+        }
     }
 
     pub(crate) fn detector(&self) -> MutexGuard<'_, Detector> {
@@ -45,12 +52,21 @@ impl Detection {
         Some(peers)
     }
 
+    pub(crate) fn set_left_behind(&self, is_left_behind: bool) {
+        self.is_left_behind.store(is_left_behind, Ordering::Relaxed);
+    }
+
     pub(crate) fn is_cut_off(&self, peer: NodeId) -> bool {
         self.cut_off.load().contains(peer)
     }
 
-    /// The answer to every request while this node hangs and a majority does not. It is cheap enough for each of them.
+    /// The answer to every request while this node cannot serve and others can. It is cheap enough for each of them.
     pub(crate) fn refusal(&self) -> Option<(Reason, String)> {
+        if self.is_left_behind.load(Ordering::Relaxed) {
+            let text =
+                "this node cannot store the cluster's metadata, because its disk is full or failing; use another node";
+            return Some((Reason::Stopping, text.to_owned()));
+        }
         if !self.is_hung.load(Ordering::Relaxed) {
             return None;
         }

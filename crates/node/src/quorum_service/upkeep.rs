@@ -9,7 +9,7 @@ use crate::{Boxed, Error, Fatal};
 use arc_swap::ArcSwap;
 use cql_txn::Schema;
 use protocol::{Hlc, Range};
-use row_store::{Buffer, Eraser};
+use row_store::{Buffer, Eraser, GroupHorizons};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,11 +33,13 @@ struct Owner {
 }
 
 impl RowOwner for Owner {
-    fn seal(&self, number: u64) -> Boxed<'_, Option<(Arc<Buffer>, Hlc)>> {
+    fn seal(&self, number: u64) -> Boxed<'_, Option<(Arc<Buffer>, Hlc, GroupHorizons)>> {
         // A restore loads the writes of logged batches after the rows. Each may have a tombstone that the other needs.
         let is_restoring = self.schema.as_ref().is_some_and(|schema| schema.load().unfinished_restore().is_some());
         let horizon = if is_restoring { Hlc(0) } else { self.clock.purge_horizon() };
-        Box::pin(self.inboxes.visit_part(self.slice, self.index, move |part| (part.rows.seal(number), horizon)))
+        Box::pin(self.inboxes.visit_part(self.slice, self.index, move |part| {
+            (part.rows.seal(number), horizon, GroupHorizons::default())
+        }))
     }
 
     fn release(&self, horizon: Hlc) -> Boxed<'_, Option<()>> {

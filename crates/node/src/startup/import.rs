@@ -46,6 +46,11 @@ impl Import {
     pub(super) async fn flush(&mut self, position: u64) -> Result<(), Error> {
         self.flushes += 1;
         let buffers = vec![Arc::new(std::mem::take(&mut self.buffer))];
-        flush(&self.rows, Checkpoint { number: self.flushes, buffers, position, horizon: Hlc(0) }).await.map_err(failed)
+        flush(
+            &self.rows,
+            Checkpoint { number: self.flushes, buffers, position, horizon: Hlc(0), ..Checkpoint::default() },
+        )
+        .await
+        .map_err(failed)
     }
 }

@@ -10,7 +10,7 @@ use command_store::actor::{CommandStoreActor, EvictErased, Position, Release, Se
 use journal::{BytePosition, Journal};
 use protocol::{Hlc, Range};
 use row_store::disk::{Pace, RowStore};
-use row_store::{Buffer, Checkpoint, Eraser};
+use row_store::{Buffer, Checkpoint, Eraser, GroupHorizons};
 use std::cell::Cell;
 use std::pin::pin;
 use std::rc::Rc;
@@ -38,8 +38,8 @@ const SYNC_TIME: Duration = Duration::from_secs(1);
 
 /// An actor that has the write buffer and the cache of one slice of the ring. Each result is `None` if it has stopped.
 pub(crate) trait RowOwner {
-    /// Seals the buffer for checkpoint `number`. Returns it with the time below which its rows may be purged.
-    fn seal(&self, number: u64) -> Boxed<'_, Option<(Arc<Buffer>, Hlc)>>;
+    /// Seals the buffer for checkpoint `number`. Returns it with the times below which its rows may be purged.
+    fn seal(&self, number: u64) -> Boxed<'_, Option<(Arc<Buffer>, Hlc, GroupHorizons)>>;
 
     /// See [`row_store::Rows::release`].
     fn release(&self, horizon: Hlc) -> Boxed<'_, Option<()>>;
@@ -49,7 +49,7 @@ pub(crate) trait RowOwner {
 }
 
 impl RowOwner for Addr<CommandStoreActor<StoreLog>> {
-    fn seal(&self, number: u64) -> Boxed<'_, Option<(Arc<Buffer>, Hlc)>> {
+    fn seal(&self, number: u64) -> Boxed<'_, Option<(Arc<Buffer>, Hlc, GroupHorizons)>> {
         Box::pin(async move { self.send(Seal(number)).await.ok()? })
     }
 
@@ -83,6 +83,8 @@ pub(crate) struct Checkpointer {
     pub(crate) reached: Cell<BytePosition>,
     /// See [`cluster::Agent::purge_limit`].
     pub(crate) purge_limit: Cell<Hlc>,
+    /// Whether the cluster version allows [`Checkpoint::ahead`].
+    pub(crate) purges_by_group: Cell<bool>,
 }
 
 impl Checkpointer {
@@ -107,6 +109,7 @@ impl Checkpointer {
             finished: watch::Sender::new(0),
             reached: Cell::new(BytePosition::ZERO),
             purge_limit: Cell::new(Hlc(0)),
+            purges_by_group: Cell::new(false),
         }
     }
 
@@ -257,11 +260,17 @@ impl Checkpointer {
         self.is_sealed.set(true);
         let number = self.count.get();
         let position = self.log.appended().0;
-        let mut checkpoint = Checkpoint { number, buffers: Vec::new(), position, horizon: self.purge_limit.get() };
+        let limit = self.purge_limit.get();
+        let mut checkpoint = Checkpoint { number, position, horizon: limit, ..Checkpoint::default() };
+        let mut by_group = Vec::new();
         for store in &self.stores {
-            let (buffer, gc_before) = store.seal(number).await?;
+            let (buffer, gc_before, ahead) = store.seal(number).await?;
             checkpoint.buffers.push(buffer);
             checkpoint.horizon = checkpoint.horizon.min(gc_before);
+            by_group.push(ahead);
+        }
+        if self.purges_by_group.get() {
+            checkpoint.ahead = by_group.into_iter().reduce(GroupHorizons::common).unwrap_or_default().at_most(limit);
         }
         Some(checkpoint)
     }

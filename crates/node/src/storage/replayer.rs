@@ -48,9 +48,9 @@ pub(super) struct Replayer {
     pub(super) layout: Layout,
     pub(super) records: u64,
     stores: Vec<(Replay<NoHooks>, Rows)>,
-    /// The row store holds the writes of the records up to this position, and all that executed below `horizon`.
+    /// The row store holds the writes of the records up to this position, and all that executed below its horizons.
     checkpointed: BytePosition,
-    horizon: Hlc,
+    summary: Summary,
     pub(super) resume_at: Hlc,
     pub(super) metadata: NodeMetadata,
 }
@@ -85,7 +85,7 @@ impl Replayer {
             records: 0,
             stores,
             checkpointed,
-            horizon: Hlc(0),
+            summary: Summary::default(),
             resume_at: Hlc(0),
             metadata,
         }
@@ -93,7 +93,7 @@ impl Replayer {
 
     pub(super) fn run(mut self, log: &VerifiedLog, row_state: &RowState, dir: &Path) -> Result<Self, Error> {
         if let RowState::Checkpointed(tables, _) | RowState::Unmarked(tables) = row_state {
-            self.horizon = Summary::read(tables).map_err(failed)?.horizon;
+            self.summary = Summary::read(tables).map_err(failed)?;
         }
         if let RowState::Checkpointed(_, position) = row_state {
             self.checkpointed = *position;
@@ -135,8 +135,8 @@ impl Replayer {
         failpoint::hit("replay");
         for (replay, rows) in &mut self.stores[readers] {
             let mut apply = |at: Timestamp, writes: &[(Key, Bytes)]| {
-                let is_stored = record.position <= self.checkpointed || at.hlc() < self.horizon;
-                if is_stored { Ok(()) } else { rows.apply(at, writes) }
+                let is_stored = record.position <= self.checkpointed;
+                if is_stored { Ok(()) } else { rows.apply(at, &self.summary.replayable(at, writes)) }
             };
             replay.fold(id, &diff, &mut apply).map_err(|error| {
                 Error::Failed(format!("journal segment {}, byte {}: {error}", record.segment, record.offset))

@@ -160,6 +160,11 @@ impl TopologyService {
         }
     }
 
+    /// See [`Agent::is_left_behind`].
+    fn is_left_behind(&self) -> bool {
+        self.agent.borrow().is_left_behind(self.time.now())
+    }
+
     /// See [`Agent::purge_limit`].
     pub(crate) fn purge_limit(&self) -> Hlc {
         self.agent.borrow().purge_limit(self.time.now())

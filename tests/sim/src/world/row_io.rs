@@ -49,7 +49,10 @@ impl World<'_> {
         let draw = || self.row_io.as_mut().is_some_and(|rng| rng.percent(ADVANCE_PERCENT)).into();
         if self.tape.number(|| format!("checkpoint {node}"), 0, draw) == 1 && self.node(node).is_up {
             let store = &mut self.node(node).stores[usize::from(store.0)];
-            store.rows.advance(store.machine.horizon(), store.machine.appended(), store.durable);
+            let ahead = store.machine.horizons_ahead();
+            let is_ahead = !ahead.0.is_empty();
+            store.rows.advance(store.machine.horizon(), ahead, store.machine.appended(), store.durable);
+            self.counters.add("checkpoint steps beside a blocked shard", is_ahead.into());
         }
     }
 }

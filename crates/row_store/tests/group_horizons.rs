@@ -1,0 +1,41 @@
+//! Purging while a blocked shard holds back one replication group.
+
+use crate::toy::{NEVER, Toy, at, delete_range, put};
+use protocol::{Hlc, Key, TableId, Token};
+use row_store::{Checkpoint, GroupHorizons, MemoryFiles, Summary, Sweeper};
+
+#[test]
+fn each_group_purges_and_replays_by_its_own_horizon() {
+    let keys = [2, 3, 4].map(|group| Key::with_token(group, Token(0), TableId(group.into()), b"k"));
+    let mut rows = crate::toy::rows(0);
+    let mut files = MemoryFiles::default();
+    let mut sweeper = Sweeper::default();
+    for row in 0..20 {
+        rows.apply(at(10), &keys.clone().map(|key| (key, put(row, NEVER, b"value")))).unwrap();
+    }
+    let deletions = keys.clone().map(|key| (key, delete_range(0, 20)));
+    let steps: [(_, &[_], &[u32]); 6] = [
+        (5, &[], &[2, 3, 4]),
+        (5, &[(3, 15), (4, 15)], &[2, 3, 4]),
+        (5, &[(3, 30)], &[2, 4]),
+        (5, &[], &[2, 4]),
+        (6, &[(4, 25)], &[2]),
+        (30, &[], &[]),
+    ];
+    for (number, (horizon, ahead, kept)) in (1..).zip(steps) {
+        if number == 2 {
+            rows.apply(at(20), &deletions).unwrap();
+        }
+        let ahead = GroupHorizons(ahead.iter().map(|(group, time)| (*group, Hlc(*time))).collect());
+        let buffers = vec![rows.seal(number)];
+        files.flush(&Toy, &Checkpoint { number, buffers, position: 0, horizon: Hlc(horizon), ahead }).unwrap();
+        rows.release(Hlc(horizon));
+        while let Some(changes) = sweeper.step(&Toy, &files, Summary::read(&files).unwrap(), 1).unwrap() {
+            files.write(changes);
+        }
+        let summary = Summary::read(&files).unwrap();
+        assert_eq!(Vec::from_iter(summary.tables.keys().map(|table| table.0)), kept, "step {number}");
+        assert_eq!(Vec::from_iter(summary.replayable(at(20), &deletions).iter().map(|(key, _)| key.table.0)), kept);
+    }
+    assert_eq!(Summary::read(&files).unwrap().ahead, GroupHorizons::default());
+}
