@@ -68,6 +68,8 @@ python_suites! { unittest, "needs tests/drivers/install python":
     hardened_language = "tests.hardened.test_language",
     hardened_serial = "tests.hardened.test_serial",
     placement_as_drivers_compute_it = "tests.topology.test_drivers",
+    copysets = "tests.topology.test_copysets",
+    many_workers = "tests.topology.test_workers",
 }
 
 /// Whether `declarations`, the text of this folder's files, names the method, its class or its module.

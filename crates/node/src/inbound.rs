@@ -8,8 +8,9 @@ use crate::workers::{Services, ToWorker, Worker};
 use auth::{Party, Verified};
 use cluster::Input;
 use protocol::message::{Message, Reply, ReplyVerb, Request, Verb};
-use protocol::{Epoch, NodeId, codec};
+use protocol::{Epoch, NodeClock, NodeId, codec};
 use std::rc::Rc;
+use tokio::sync::mpsc;
 use tokio::task::spawn_local;
 use transport::{Batch, Candidate, FrameStatus, Inbound, Incoming, Refusal};
 
@@ -23,6 +24,10 @@ pub(crate) struct InboundHandler {
 /// The kinds of message that go to [`Services::take_message`], beside those about the metadata.
 const SERVICE_PREFIXES: &[&[u8]] = &[&REFUSAL_PREFIX, &check::wire::PREFIX, &CONSOLE_PREFIX];
 
+/// With this many workers, the one that reads a peer's connection would limit the node if it also routed all requests and
+/// merged their replies. With fewer, that costs less than passing them to another thread.
+const SHARING_WORKERS_MIN: usize = 8;
+
 impl InboundHandler {
     pub(crate) fn new(worker: Rc<Worker>, node: Rc<dyn Services>) -> Self {
         Self { worker, node: Some(node) }
@@ -34,6 +39,56 @@ impl InboundHandler {
             Some(node) => task(node),
             None => self.worker.workers.handles[0].send(ToWorker::Node(Box::new(task))),
         }
+    }
+
+    /// Passes `messages` of about `size` bytes to this worker's switch.
+    fn route(&self, from: NodeId, epoch: Epoch, size: usize, messages: Vec<Message>) {
+        let has_passed = route_and_run(&self.worker.switch, |switch| switch.take_frame(from, epoch, size, messages));
+        if !has_passed {
+            self.on_node(move |node| node.tell_agent(Input::Ahead(from)));
+        }
+    }
+
+    fn shares_requests(&self) -> bool {
+        self.worker.workers.handles.len() >= SHARING_WORKERS_MIN
+    }
+
+    /// Like [`Self::route`], but each request goes to the switch of the worker that its id selects. The requests of one
+    /// transaction stay in order. If the peer has as many workers, that worker also has the store of the first key.
+    fn share(&self, from: NodeId, epoch: Epoch, size: usize, messages: Vec<Message>) {
+        let handles = &self.worker.workers.handles;
+        let mean_size = size.div_ceil(messages.len());
+        let mut shares: Vec<Vec<Message>> = vec![Vec::new(); handles.len()];
+        let mut others = Vec::new();
+        for message in messages {
+            match &message {
+                Message::Request(request) => {
+                    let index = NodeClock::worker_of(request.txn_id, handles.len());
+                    shares[index].push(message);
+                }
+                _ => others.push(message),
+            }
+        }
+        for (handle, requests) in handles.iter().zip(shares).filter(|(_, requests)| !requests.is_empty()) {
+            handle.send(ToWorker::Run(Box::new(move |worker| {
+                let handler = Self { worker: Rc::clone(worker), node: None };
+                handler.route(from, epoch, mean_size * requests.len(), requests);
+            })));
+        }
+        if !others.is_empty() {
+            self.route(from, epoch, mean_size * others.len(), others);
+        }
+    }
+
+    /// Waits until every worker has routed the requests that were shared with it, which bounds its queue.
+    async fn await_shares(&self) {
+        let (pending, mut all_dropped) = mpsc::channel::<()>(1);
+        for handle in &self.worker.workers.handles {
+            let pending = pending.clone();
+            handle.send(ToWorker::Run(Box::new(move |_| drop(pending))));
+        }
+        drop(pending);
+        all_dropped.recv().await;
     }
 
     /// Records the newest transaction id that `from` issued in this frame, and estimates its clock offset from it.
@@ -74,6 +129,9 @@ impl Inbound for InboundHandler {
     }
 
     async fn processed(&self, bytes: usize) {
+        if self.shares_requests() {
+            self.await_shares().await;
+        }
         self.worker.workers.processed().await;
         self.worker.quorum.processed().await;
         crate::memory::guard::slow_peer(bytes).await;
@@ -153,10 +211,10 @@ impl Inbound for InboundHandler {
         }
         if !messages.is_empty() {
             self.note_lead(from, &messages);
-            let has_passed =
-                route_and_run(&self.worker.switch, |switch| switch.take_frame(from, epoch, size, messages));
-            if !has_passed {
-                self.on_node(move |node| node.tell_agent(Input::Ahead(from)));
+            if self.shares_requests() {
+                self.share(from, epoch, size, messages);
+            } else {
+                self.route(from, epoch, size, messages);
             }
         }
     }
