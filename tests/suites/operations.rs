@@ -10,6 +10,7 @@ python_suites! { unittest, "needs tests/drivers/install python":
     view_bundles = "tests.operations.test_view_bundles",
     manual = "tests.operations.test_manual",
     monitoring = "tests.operations.test_monitoring",
+    rounds = "tests.operations.test_rounds",
     statistics = "tests.operations.test_statistics",
     timed_drop = "tests.operations.test_timed_drop",
     view_metadata = "tests.operations.test_view_metadata",
