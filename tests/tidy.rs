@@ -178,6 +178,7 @@ const NODE_MODULES: &[&str] = &[
     "memory",
     "clock",
     "keys",
+    "identities",
     "links",
     "setup",
     "counters",

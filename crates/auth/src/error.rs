@@ -23,7 +23,7 @@ pub enum Error {
     )]
     WrongCluster { role: &'static str, id: u32, found: String, expected: String },
     #[error(
-        "identity record of {role} {id} is valid from {not_before} to {not_after} (Unix seconds), now is {now}; issue a new one"
+        "identity record of {role} {id} is valid from {not_before} to {not_after} (Unix seconds), now is {now}; check the clock, or run `accordd keys renew`"
     )]
     NotValidNow { role: &'static str, id: u32, not_before: u64, not_after: u64, now: u64 },
     #[error("node {id}: the {which} key does not match its identity record (are key_file and ecdh_key_file swapped?)")]

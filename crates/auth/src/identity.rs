@@ -11,7 +11,7 @@
 //! | 33 | ECDSA P-256 public key, compressed SEC1 |
 //! | 33 | ECDH P-256 public key, compressed SEC1, never the same key |
 //! | 8, 8 | valid from, valid to (inclusive), Unix seconds |
-//! | 8 | serial number |
+//! | 8 | serial number; see `succession.rs` |
 //! | 64 | ECDSA signature of the admin key over the 119 bytes before it, low s |
 //!
 //! The record is canonical: bytes that decode encode to themselves.
@@ -150,21 +150,33 @@ impl IdentityRecord {
 
     /// Verifies the admin signature, the cluster id and validity at `now`, in Unix seconds.
     pub fn verify(&self, admin: &AdminPublic, cluster: ClusterId, now: u64) -> Result<Identity, Error> {
-        let Claims { id, role, not_before, not_after, .. } = self.claims;
+        let identity = self.verify_signature(admin, cluster)?;
+        identity.check_period(now)?;
+        Ok(identity)
+    }
+
+    /// Reads these two fields without decoding or verifying the record.
+    pub(crate) fn claimed_id_and_serial(record: &[u8; RECORD_LEN]) -> (u32, u64) {
+        (
+            u32::from_be_bytes(take(&mut &record[PREFIX.len() + 16..])),
+            u64::from_be_bytes(take(&mut &record[BODY_LEN - 8..])),
+        )
+    }
+
+    /// Like [`Self::verify`], for a record that may have expired and been renewed. See [`Identity::check_period`].
+    pub fn verify_signature(&self, admin: &AdminPublic, cluster: ClusterId) -> Result<Identity, Error> {
+        let Claims { id, role, .. } = self.claims;
         let role = role.name();
         verify(&admin.0, &self.claims.encode(), &self.signature).map_err(|_| Error::AdminSignature { role, id })?;
         if self.claims.cluster != cluster {
             let (found, expected) = (self.claims.cluster.to_string(), cluster.to_string());
             return Err(Error::WrongCluster { role, id, found, expected });
         }
-        if now < not_before || now > not_after {
-            return Err(Error::NotValidNow { role, id, not_before, not_after, now });
-        }
         Ok(Identity(self.claims.clone()))
     }
 }
 
-/// A record whose signature, cluster and validity were checked.
+/// A record whose signature and cluster were checked.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity(Claims);
 
@@ -179,6 +191,15 @@ impl Identity {
 
     pub const fn claims(&self) -> &Claims {
         &self.0
+    }
+
+    /// Fails unless the identity is valid at `now`, in Unix seconds.
+    pub fn check_period(&self, now: u64) -> Result<(), Error> {
+        let Claims { id, role, not_before, not_after, .. } = self.0;
+        if now < not_before || now > not_after {
+            return Err(Error::NotValidNow { role: role.name(), id, not_before, not_after, now });
+        }
+        Ok(())
     }
 
     /// Checks a signature of this identity over `message` (which begins with its own domain prefix).

@@ -81,11 +81,15 @@ pub fn more_nodes(rng: &mut impl CryptoRng, admin: &AdminSecret, request: &Reque
     let node = |(serial, id): (u64, &u32)| {
         let secrets = NodeSecrets::generate(rng);
         let record = admin.issue(secrets.claims(cluster, *id, Role::Node, not_before, not_after, serial))?;
-        let signing = secret_text(&SecretKey::from(&secrets.signing), "signing key")?;
-        let agreement = secret_text(&secrets.agreement, "ECDH key")?;
-        Ok(NodeFiles { id: *id, signing, agreement, identity: identity_text(&record) })
+        node_files(&secrets, &record)
     };
     (first_serial..).zip(&request.nodes).map(node).collect()
+}
+
+pub fn node_files(secrets: &NodeSecrets, record: &IdentityRecord) -> Result<NodeFiles, Error> {
+    let signing = secret_text(&SecretKey::from(&secrets.signing), "signing key")?;
+    let agreement = secret_text(&secrets.agreement, "ECDH key")?;
+    Ok(NodeFiles { id: record.claims().id, signing, agreement, identity: identity_text(record) })
 }
 
 pub fn admin_secret_text(admin: &AdminSecret) -> Result<SecretText, Error> {

@@ -6,7 +6,7 @@
 #![expect(clippy::disallowed_types, reason = "the threads of all links share one ring, to which new members are added")]
 
 use std::collections::BTreeMap;
-use std::sync::{PoisonError, RwLock, RwLockReadGuard};
+use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use p256::ecdh::diffie_hellman;
 use p256::ecdsa::SigningKey;
@@ -17,10 +17,10 @@ use sha2::{Digest, Sha256};
 
 use crate::frame::{LinkKey, MAC_LEN, Opener, Sealer, Tag};
 use crate::hkdf::Prk;
-use crate::identity::{Claims, Identity, Role};
+use crate::identity::{Claims, Identity, IdentityRecord, Role};
 use crate::rand_core::CryptoRng;
 use crate::sign::{SignatureBytes, sign};
-use crate::{ClusterDigest, ClusterId, Error, Suite, Verified};
+use crate::{ClusterDigest, ClusterId, Error, Successors, Suite, Verified};
 
 /// One end of a link. `incarnation` is a random id that the node's process chooses at startup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -136,10 +136,18 @@ pub struct KeyRing {
     cluster: ClusterId,
     digest: ClusterDigest,
     own: u32,
-    /// `None` if MACs are off.
-    secrets: Option<NodeSecrets>,
     suite: Suite,
+    /// `None` if the identities never change. The three locks are taken in this order.
+    successors: RwLock<Option<Successors>>,
+    /// `None` if MACs are off.
+    keys: RwLock<Option<OwnKeys>>,
     peers: RwLock<BTreeMap<u32, Peer>>,
+}
+
+#[derive(Debug)]
+struct OwnKeys {
+    secrets: NodeSecrets,
+    identity: Identity,
 }
 
 #[derive(Debug)]
@@ -178,13 +186,22 @@ impl KeyRing {
             (id, Peer { keyed: Some(Keyed { identity, shared }) })
         });
         let (peers, suite) = (RwLock::new(peers.collect()), Suite::quickest());
-        Ok(Self { cluster, digest: cluster.digest(), own, secrets: Some(secrets), suite, peers })
+        let keys = RwLock::new(Some(OwnKeys { secrets, identity: identity.clone() }));
+        Ok(Self { cluster, digest: cluster.digest(), own, suite, successors: RwLock::default(), keys, peers })
     }
 
     /// A key ring for `mac = "off"`. Any host that reaches the peer port can then impersonate a node.
     pub fn without_keys(cluster: ClusterId, own: u32, peers: impl IntoIterator<Item = u32>) -> Self {
         let peers = peers.into_iter().filter(|id| *id != own).map(|id| (id, Peer { keyed: None })).collect();
-        Self { cluster, digest: cluster.digest(), own, secrets: None, suite: Suite::Off, peers: RwLock::new(peers) }
+        Self {
+            cluster,
+            digest: cluster.digest(),
+            own,
+            suite: Suite::Off,
+            successors: RwLock::default(),
+            keys: RwLock::default(),
+            peers: RwLock::new(peers),
+        }
     }
 
     pub const fn own(&self) -> u32 {
@@ -207,17 +224,94 @@ impl KeyRing {
     /// Overrides the offered MAC suite. A ring without keys keeps [`Suite::Off`].
     #[must_use]
     pub fn offering(self, suite: Suite) -> Self {
-        let suite = if self.secrets.is_some() { suite } else { Suite::Off };
+        let suite = if read(&self.keys).is_some() { suite } else { Suite::Off };
         Self { suite, ..self }
     }
 
     /// This node's secret keys, or `None` if MACs are off.
-    pub const fn secrets(&self) -> Option<&NodeSecrets> {
-        self.secrets.as_ref()
+    pub fn secrets(&self) -> Option<NodeSecrets> {
+        read(&self.keys).as_ref().map(|own| own.secrets.clone())
+    }
+
+    /// The identity of [`Self::secrets`].
+    pub fn own_identity(&self) -> Option<Identity> {
+        read(&self.keys).as_ref().map(|own| own.identity.clone())
+    }
+
+    /// The identities of this node and of its peers.
+    pub fn identities(&self) -> Vec<Identity> {
+        self.own_identity().into_iter().chain(self.peers().filter_map(|peer| self.identity(peer))).collect()
+    }
+
+    /// Lets the ring learn the records that replace its identities, starting with `successors`.
+    #[must_use]
+    pub fn with_successors(self, successors: Successors) -> Self {
+        self.follow(&successors, None);
+        Self { successors: RwLock::new(Some(successors)), ..self }
+    }
+
+    /// The encoded records that it has learned.
+    pub fn successors(&self) -> Vec<u8> {
+        read(&self.successors).as_ref().map(Successors::encode).unwrap_or_default()
+    }
+
+    /// See [`Successors::newest`].
+    pub fn newest(&self, identity: Identity) -> Identity {
+        newest(read(&self.successors).as_ref(), identity)
+    }
+
+    /// See [`Successors::learn`]. Later handshakes use the peers' new keys.
+    pub fn learn(&self, records: &[u8]) -> bool {
+        let mut successors = write(&self.successors);
+        let Some(successors) = successors.as_mut() else { return false };
+        let has_learned = successors.learn(records);
+        if has_learned {
+            self.follow(successors, None);
+        }
+        has_learned
+    }
+
+    /// Replaces this node's identity and keys. Fails unless the administrator has signed `record` for `secrets`.
+    pub fn adopt(&self, record: &IdentityRecord, secrets: NodeSecrets) -> Result<(), Error> {
+        let mut successors = write(&self.successors);
+        let successors = successors.as_mut().ok_or(Error::Layout("the keys of this node cannot change"))?;
+        let identity = successors.verify(record)?;
+        secrets.check(&identity)?;
+        must_be_node(&identity)?;
+        successors.learn(&record.encode());
+        self.follow(successors, Some(OwnKeys { secrets, identity }));
+        Ok(())
+    }
+
+    /// Moves each identity on to its successor, and derives the shared secrets of the keys that change.
+    fn follow(&self, successors: &Successors, adopted: Option<OwnKeys>) {
+        let mut keys = write(&self.keys);
+        let Some(own) = keys.as_mut() else { return };
+        let old_key = own.identity.claims().agreement;
+        if let Some(adopted) = adopted {
+            *own = adopted;
+        }
+        let renewed = successors.newest(own.identity.clone());
+        if own.secrets.check(&renewed).is_ok() {
+            own.identity = renewed;
+        }
+        for keyed in write(&self.peers).values_mut().filter_map(|peer| peer.keyed.as_mut()) {
+            let identity = successors.newest(keyed.identity.clone());
+            let key = identity.claims().agreement;
+            if key != keyed.identity.claims().agreement || own.identity.claims().agreement != old_key {
+                keyed.shared = agree(self.cluster, &own.secrets.agreement, &key);
+            }
+            keyed.identity = identity;
+        }
+    }
+
+    /// Changes when the key of this node or of `peer` is replaced.
+    pub fn key_numbers(&self, peer: u32) -> [Option<u16>; 2] {
+        [self.own_identity(), self.identity(peer)].map(|identity| Some(identity?.claims().key_number()))
     }
 
     fn known(&self) -> RwLockReadGuard<'_, BTreeMap<u32, Peer>> {
-        self.peers.read().unwrap_or_else(PoisonError::into_inner)
+        read(&self.peers)
     }
 
     /// Ids of the peers, ascending, without this node.
@@ -236,7 +330,10 @@ impl KeyRing {
 
     /// Adds a peer or replaces its keys. Unless MACs are off, fails if `identity` is not that of the node `node`.
     pub fn set_peer(&self, node: u32, identity: Option<Identity>) -> Result<(), Error> {
-        let keyed = self.secrets.as_ref().map(|secrets| {
+        let successors = read(&self.successors);
+        let identity = identity.map(|identity| newest(successors.as_ref(), identity));
+        let keys = read(&self.keys);
+        let keyed = keys.as_ref().map(|OwnKeys { secrets, .. }| {
             let identity = identity.filter(|identity| identity.id() == node).ok_or(Error::UnknownPeer(node))?;
             must_be_node(&identity)?;
             Ok::<_, Error>(Keyed {
@@ -245,13 +342,13 @@ impl KeyRing {
             })
         });
         let peer = Peer { keyed: keyed.transpose()? };
-        self.peers.write().unwrap_or_else(PoisonError::into_inner).insert(node, peer);
+        write(&self.peers).insert(node, peer);
         Ok(())
     }
 
     /// Refuses later handshakes of `node`.
     pub fn remove_peer(&self, node: u32) {
-        self.peers.write().unwrap_or_else(PoisonError::into_inner).remove(&node);
+        write(&self.peers).remove(&node);
     }
 
     /// Creates the sending side of `session`. This node must be `session.from`.
@@ -304,6 +401,21 @@ impl KeyRing {
             return Ok(());
         }
         Err(Error::WrongSide { own: self.own, from: session.from.node, to: session.to.node, action })
+    }
+}
+
+fn read<T>(lock: &RwLock<T>) -> RwLockReadGuard<'_, T> {
+    lock.read().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn write<T>(lock: &RwLock<T>) -> RwLockWriteGuard<'_, T> {
+    lock.write().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn newest(successors: Option<&Successors>, identity: Identity) -> Identity {
+    match successors {
+        Some(successors) => successors.newest(identity),
+        None => identity,
     }
 }
 

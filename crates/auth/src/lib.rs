@@ -22,6 +22,7 @@ pub mod keys;
 mod public_keys;
 mod sign;
 mod signature_cache;
+mod succession;
 mod suite;
 #[cfg(test)]
 mod test_rng;
@@ -37,5 +38,6 @@ pub use p256::elliptic_curve::rand_core;
 pub use public_keys::PublicKeys;
 pub use sign::{SIGNATURE_LEN, SignatureBytes};
 pub use signature_cache::cache_verifications_on_this_thread;
+pub use succession::{SUCCESSORS_BYTES_MAX, Successors};
 pub use suite::Suite;
 pub use verified::Verified;

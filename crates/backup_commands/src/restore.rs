@@ -288,7 +288,8 @@ fn check_old_nodes_are_shut_out(nodes: &Nodes, manifest: &Manifest, has_hardened
             "a salvaged backup needs a cluster with a new [cluster] id, which the lost nodes cannot join".to_owned()
         );
     }
-    let key = |member: &Member| Some(IdentityRecord::decode(&member.identity).ok()?.claims().agreement);
+    // The metadata has the original record of a node whose key was replaced.
+    let key = |member: &Member| Some(IdentityRecord::decode(&member.identity).ok()?.claims().lineage());
     let old_keys = Vec::from_iter(Cluster::decode(&salvage.metadata)?.metadata.members.values().filter_map(key));
     match nodes.cluster.metadata.nodes().find(|(_, member)| key(member).is_none_or(|key| old_keys.contains(&key))) {
         None => Ok(()),

@@ -19,7 +19,7 @@ use settings::Config;
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
 
-const DEFAULT_DAYS: u64 = 3650;
+pub(super) const DEFAULT_DAYS: u64 = 3650;
 
 /// Options of `keygen`.
 #[derive(Debug, Clone, clap::Args)]

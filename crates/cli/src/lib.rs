@@ -15,6 +15,7 @@ mod import;
 mod init;
 mod journal;
 mod keygen;
+mod keys;
 mod kubernetes;
 mod line;
 mod manual;

@@ -63,6 +63,8 @@ enum Command {
     Check(Box<crate::check::Args>),
     /// Generate the keys of a new cluster or node, or create and renew TLS certificates.
     Keygen(crate::keygen::Args),
+    /// Renew the identities of running nodes, replace a node's key, or show what expires when.
+    Keys(Box<crate::keys::Args>),
     /// Validate a configuration file without starting a node.
     CheckConfig(crate::check_config::Args),
     /// Print every configuration key with its default and description.
@@ -115,6 +117,7 @@ fn run(command: &Command) -> Result<u8, Error> {
         Command::Check(args) => crate::check::run(args),
         Command::ProbeHints(args) => crate::probe_hints::run(args),
         Command::Keygen(args) => crate::keygen::run(args),
+        Command::Keys(args) => crate::keys::run(args),
         Command::CheckConfig(args) => crate::check_config::run(args),
         Command::Config(args) => crate::config::run(args),
         Command::Journal(args) => crate::journal::run(args),

@@ -1,5 +1,6 @@
 //! The links to the peers, which follow the members of the cluster.
 
+use crate::identities::unix_seconds;
 use arc_swap::ArcSwap;
 use auth::{AdminPublic, Identity, IdentityRecord};
 use cluster::{Cluster, Member, State};
@@ -7,9 +8,9 @@ use protocol::{NodeId, NodeSet};
 use settings::Config;
 use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::UNIX_EPOCH;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tokio::task::{JoinHandle, spawn_local};
@@ -37,16 +38,18 @@ impl Links {
     }
 }
 
-/// Verifies that the administrator has signed `record` for `node`, and that it is valid now.
+/// Verifies that the administrator has signed `record` for `node`. Returns it or its successor, if that is valid now.
 pub(crate) fn identity_of(
-    config: &Config,
+    endpoint: &Endpoint,
     admin: &AdminPublic,
     node: NodeId,
     record: &[u8],
 ) -> Result<Identity, String> {
-    let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-    let identity = IdentityRecord::decode(record).and_then(|record| record.verify(admin, config.cluster_id(), now));
-    match identity.map_err(|error| error.to_string())? {
+    let ring = endpoint.ring();
+    let signed = IdentityRecord::decode(record).and_then(|record| record.verify_signature(admin, ring.cluster()));
+    let identity = ring.newest(signed.map_err(|error| error.to_string())?);
+    identity.check_period(unix_seconds()).map_err(|error| error.to_string())?;
+    match identity {
         identity if identity.id() == node.0 && identity.role() == auth::Role::Node => Ok(identity),
         _ => Err(format!("the identity is not that of node {}", node.0)),
     }
@@ -130,7 +133,7 @@ impl Dialler {
             }
         }
         for (node, member) in wanted {
-            if let std::collections::btree_map::Entry::Vacant(vacant) = dialled.entry(node) {
+            if let Entry::Vacant(vacant) = dialled.entry(node) {
                 let opened = self.open(node, &member).inspect_err(|why| warn!("no link to node {}: {why}", node.0));
                 let (link, task) = opened.ok().unzip();
                 links.extend(link.map(|link| (node, link)));
@@ -140,8 +143,22 @@ impl Dialler {
         self.links.0.store(Arc::new(links));
     }
 
+    /// Opens the links to the members whose identities had expired, if they have been renewed.
+    pub(crate) fn retry_unopened(&self) {
+        let mut links = BTreeMap::clone(&self.links.all());
+        for (node, (member, task)) in self.dialled.borrow_mut().iter_mut() {
+            if let Entry::Vacant(vacant) = links.entry(*node)
+                && let Ok((link, running)) = self.open(*node, member)
+            {
+                vacant.insert(link);
+                *task = Some(running);
+            }
+        }
+        self.links.0.store(Arc::new(links));
+    }
+
     fn open(&self, node: NodeId, member: &Member) -> Result<(Arc<Link>, JoinHandle<()>), String> {
-        let stored = || self.admin.map(|admin| identity_of(&self.config, &admin, node, &member.identity)).transpose();
+        let stored = || self.admin.map(|admin| identity_of(&self.endpoint, &admin, node, &member.identity)).transpose();
         let identity = self.configured.get(&node).cloned().map_or_else(stored, Ok)?;
         self.endpoint.ring().set_peer(node.0, identity).map_err(|error| error.to_string())?;
         let address = self.config.addresses(node, member).ok_or("its address is invalid")?.peer_addr.to_string();

@@ -2,20 +2,21 @@
 
 use crate::Error;
 use crate::clock::Clock;
+use crate::identities::{self, unix_seconds};
 use crate::links::Dialler;
-use auth::{AdminPublic, KeyRing, keygen};
+use auth::{AdminPublic, KeyRing, NodeSecrets, Successors, keygen};
 use protocol::Bytes;
 use protocol::NodeId;
 use quorum::Interceptor;
-use settings::{Config, Mac};
-use std::collections::BTreeMap;
+use settings::{Address, Config, Mac};
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
+use tokio::task::JoinSet;
 use tracing::warn;
-use transport::Endpoint;
+use transport::{Endpoint, swap_successors};
 
 /// Everything a node needs to start.
 #[derive(Debug)]
@@ -59,6 +60,10 @@ impl NodeSetup {
         let data_dir = paths.data_dir;
         let clock = Clock::start();
         let endpoint = endpoint(&config, ring, tls.as_deref())?;
+        if check_periods(&config, &endpoint).is_err() {
+            fetch_successors(contacts(&config, id), &endpoint)?;
+            check_periods(&config, &endpoint)?;
+        }
         Ok(Self { config, id, endpoint, records, tls, data_dir, clock, admin, interceptor: None, probe: None })
     }
 
@@ -92,9 +97,44 @@ fn fit_memory(config: &mut Config, id: NodeId) {
     }
 }
 
-/// Seconds since 1970, against which identities are checked.
-fn unix_seconds() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
+/// The peer ports of the seeds and of the other nodes of the configuration.
+pub(crate) fn contacts(config: &Config, id: NodeId) -> BTreeSet<Address> {
+    let own = config.entry(id).map(|entry| &entry.peer_addr);
+    let addresses = config.cluster.seeds.iter().chain(config.cluster.nodes.iter().map(|entry| &entry.peer_addr));
+    addresses.filter(|address| Some(*address) != own).cloned().collect()
+}
+
+fn check_periods(config: &Config, endpoint: &Endpoint) -> Result<(), Error> {
+    for identity in endpoint.ring().identities() {
+        let file = config.paths_of(NodeId(identity.id())).identity_file;
+        identity.check_period(unix_seconds()).map_err(|error| broken(&file, &error))?;
+    }
+    Ok(())
+}
+
+/// Asks the running nodes for the identities that were renewed while this one was down.
+fn fetch_successors(addresses: BTreeSet<Address>, endpoint: &Arc<Endpoint>) -> Result<(), Error> {
+    let endpoint = Arc::clone(endpoint);
+    // The caller may be inside a runtime, or may have none yet.
+    let thread = std::thread::spawn(move || -> io::Result<()> {
+        tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+            let swaps = addresses.iter().map(|address| swap_successors(Arc::clone(&endpoint), address.to_string()));
+            JoinSet::from_iter(swaps).join_all().await;
+        });
+        Ok(())
+    });
+    let fetched = thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+    fetched.map_err(|error| Error::Failed(format!("cannot ask for renewed identities: {error}")))
+}
+
+/// Reads the two secret key files of node `id`.
+pub fn read_secrets(config: &Config, id: NodeId) -> Result<NodeSecrets, Error> {
+    let own = config.paths_of(id);
+    let [signing, agreement] = [read_secret(&own.key_file)?, read_secret(&own.ecdh_key_file)?];
+    keygen::parse_node_secrets(&signing, &agreement).map_err(|error| {
+        let is_first = matches!(error, auth::Error::Pem { what: keygen::SIGNING_KEY, .. });
+        broken(if is_first { &own.key_file } else { &own.ecdh_key_file }, &error)
+    })
 }
 
 fn ring_from_files(config: &Config, id: NodeId, records: &mut BTreeMap<NodeId, Bytes>) -> Result<KeyRing, Error> {
@@ -105,18 +145,17 @@ fn ring_from_files(config: &Config, id: NodeId, records: &mut BTreeMap<NodeId, B
     }
     let own = config.paths_of(id);
     let admin = read_key(&own.admin_public_file, keygen::parse_admin_public)?;
-    let [signing, agreement] = [read_secret(&own.key_file)?, read_secret(&own.ecdh_key_file)?];
-    let secrets = keygen::parse_node_secrets(&signing, &agreement).map_err(|error| {
-        let is_first = matches!(error, auth::Error::Pem { what: keygen::SIGNING_KEY, .. });
-        broken(if is_first { &own.key_file } else { &own.ecdh_key_file }, &error)
-    })?;
-    let now = unix_seconds();
+    let secrets = read_secrets(config, id)?;
+    let mut successors = Successors::new(admin, cluster);
+    // What a missing or damaged file lacks comes from the peers again.
+    successors.learn(&std::fs::read(own.data_dir.join(identities::FILE)).unwrap_or_default());
     let mut identity = |node: NodeId| {
         let path = config.paths_of(node).identity_file;
         let identity = read_key(&path, |text| {
             let record = keygen::parse_identity(text)?;
             records.insert(node, Bytes::copy_of(&record.encode()));
-            record.verify(&admin, cluster, now)
+            successors.learn(&record.encode());
+            record.verify_signature(&admin, cluster)
         })?;
         if identity.id() == node.0 {
             return Ok(identity);
@@ -130,6 +169,7 @@ fn ring_from_files(config: &Config, id: NodeId, records: &mut BTreeMap<NodeId, B
     let mine = identity(id)?;
     let peers = ids.filter(|peer| *peer != id).map(identity).collect::<Result<Vec<_>, Error>>()?;
     KeyRing::new(cluster, secrets, &mine, peers)
+        .map(|ring| ring.with_successors(successors))
         .map_err(|error| Error::Config(format!("[security] the key files of node {} are inconsistent: {error}", id.0)))
 }
 

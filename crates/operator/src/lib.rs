@@ -4,6 +4,7 @@
 mod administrator;
 mod confirm;
 mod connection;
+mod identities;
 mod links;
 mod saved_policy;
 mod takeover;
@@ -11,6 +12,7 @@ mod takeover;
 pub use administrator::Administrator;
 pub use confirm::Confirm;
 pub use connection::{ask, contacts, with_tls_defaults};
+pub use identities::{IdentityAnswer, IdentitySurvey};
 pub use saved_policy::{admin_secret_path, administrator_of, read_saved, save_policy};
 pub use takeover::Takeover;
 

@@ -1,8 +1,9 @@
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::{Duration, Instant};
 
-use auth::{KeyRing, Party};
+use auth::{IdentityRecord, KeyRing, NodeSecrets, Party};
 
 use crate::version1;
 use crate::{Error, FrameStatus, Introduction, Profile, RunPosition, Settings, Versions};
@@ -26,6 +27,8 @@ pub struct Endpoint {
     entropy: Box<dyn Entropy>,
     epoch: AtomicU64,
     epoch_floor: AtomicU64,
+    revision: AtomicU64,
+    revised_at: Mutex<Instant>,
     directory: Mutex<Arc<[u8]>>,
     removed: Mutex<Vec<u32>>,
     introduction: Mutex<(Introduction, Profile)>,
@@ -50,6 +53,8 @@ impl Endpoint {
             entropy: Box::new(entropy),
             epoch,
             epoch_floor,
+            revision: AtomicU64::new(0),
+            revised_at: Mutex::new(Instant::now()),
             introduction: Mutex::default(),
             directory: Mutex::default(),
             removed: Mutex::default(),
@@ -64,6 +69,34 @@ impl Endpoint {
 
     pub const fn ring(&self) -> &KeyRing {
         &self.ring
+    }
+
+    /// See [`KeyRing::learn`]. The links pass new records on, and reconnect if their keys have changed.
+    pub fn learn(&self, records: &[u8]) {
+        if self.ring.learn(records) {
+            self.revise();
+        }
+    }
+
+    /// Like [`Self::learn`], for [`KeyRing::adopt`].
+    pub fn adopt(&self, record: &IdentityRecord, secrets: NodeSecrets) -> Result<(), auth::Error> {
+        self.ring.adopt(record, secrets)?;
+        self.revise();
+        Ok(())
+    }
+
+    fn revise(&self) {
+        *self.revised_at.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+        self.revision.fetch_add(1, Ordering::Release);
+    }
+
+    /// Rises from zero with each change of the identities.
+    pub fn revision(&self) -> u64 {
+        self.revision.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn since_revision(&self) -> Duration {
+        self.revised_at.lock().unwrap_or_else(PoisonError::into_inner).elapsed()
     }
 
     /// Sets the epoch of outgoing frames.

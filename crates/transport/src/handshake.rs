@@ -21,7 +21,9 @@ use protocol::NodeId;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 
 use crate::hello::{HELLO_LEN, Hello, common_version};
-use crate::{Candidate, Endpoint, Introduction, Profile, Refusal, RefusalKind, Versions, verdict, version1};
+use crate::{
+    Candidate, Endpoint, Introduction, Profile, Refusal, RefusalKind, Versions, successors, verdict, version1,
+};
 
 const PROOF_LEN: usize = HEADER_LEN + MAC_LEN;
 
@@ -81,7 +83,7 @@ pub enum HandshakeFailure {
     )]
     TlsOff,
     /// The listener neither counts nor logs it.
-    #[error("the peer has only asked for the cluster's metadata")]
+    #[error("the peer has only asked for the cluster's metadata or for renewed identities")]
     Directory,
 }
 
@@ -161,6 +163,8 @@ impl From<io::Error> for HandshakeFailure {
 #[derive(Debug)]
 pub(crate) struct Dialled {
     pub(crate) sealer: Sealer,
+    /// See [`auth::KeyRing::key_numbers`].
+    pub(crate) key_numbers: [Option<u16>; 2],
     /// The acceptor's versions; `None` in wire version 1, which has no verdict.
     pub(crate) admitted_by: Option<Versions>,
     pub(crate) peer: Party,
@@ -171,6 +175,8 @@ pub(crate) struct Dialled {
 #[derive(Debug)]
 pub(crate) struct Accepted {
     pub(crate) opener: Opener,
+    /// See [`auth::KeyRing::key_numbers`].
+    pub(crate) key_numbers: [Option<u16>; 2],
     pub(crate) peer: Party,
     pub(crate) wire: u16,
 }
@@ -181,6 +187,7 @@ pub(crate) async fn dial(
     endpoint: &Endpoint,
     peer: u32,
 ) -> Result<Dialled, HandshakeFailure> {
+    let key_numbers = endpoint.ring.key_numbers(peer);
     let ours = new_hello(endpoint, peer);
     tls::send(stream, &ours.encode()).await?;
     let their_bytes = read_first(stream).await?;
@@ -214,7 +221,7 @@ pub(crate) async fn dial(
     }
     let admitted_by =
         if version1::has_admission(wire) { Some(verdict::read(stream, endpoint, &session).await?) } else { None };
-    Ok(Dialled { sealer, admitted_by, peer: theirs.from, wire })
+    Ok(Dialled { sealer, key_numbers, admitted_by, peer: theirs.from, wire })
 }
 
 /// Runs the acceptor's side of the handshake. `admit` decides on the dialler once it is authenticated.
@@ -228,6 +235,10 @@ pub(crate) async fn accept(
         crate::directory::answer(stream, endpoint, request).await?;
         return Err(HandshakeFailure::Directory);
     }
+    if successors::is_offer(endpoint, &their_bytes) {
+        successors::answer(stream, endpoint).await?;
+        return Err(HandshakeFailure::Directory);
+    }
     let theirs = Hello::decode(&their_bytes).ok_or(HandshakeFailure::NotAPeer)?;
     let suite = check_cluster(endpoint, &theirs)?;
     let node = theirs.from.node;
@@ -238,6 +249,7 @@ pub(crate) async fn accept(
         return Err(HandshakeFailure::NotConfigured(node));
     }
     check_addressee(endpoint, &theirs)?;
+    let key_numbers = endpoint.ring.key_numbers(node);
     let ours = new_hello(endpoint, node);
     let our_bytes = ours.encode();
     let wire = common_version(&ours.wire, &theirs.wire);
@@ -261,7 +273,7 @@ pub(crate) async fn accept(
     } else if version1::has_admission(wire) {
         return Err(HandshakeFailure::NotAPeer);
     }
-    Ok(Accepted { opener, peer: theirs.from, wire })
+    Ok(Accepted { opener, key_numbers, peer: theirs.from, wire })
 }
 
 fn new_hello(endpoint: &Endpoint, to: u32) -> Hello {

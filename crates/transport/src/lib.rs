@@ -27,6 +27,7 @@ mod receive;
 mod registry;
 mod settings;
 mod socket;
+mod successors;
 #[cfg(test)]
 #[path = "../tests/support/rings.rs"]
 mod test_rings;
@@ -49,3 +50,4 @@ pub use protocol::handshake::{
 };
 pub use receive::Incoming;
 pub use settings::Settings;
+pub use successors::swap_successors;

@@ -15,7 +15,7 @@ use crate::link::Shared;
 use crate::queue::Taken;
 use crate::socket::{self, prepare, timed_out};
 use crate::version1;
-use crate::{Endpoint, HandshakeFailure};
+use crate::{Endpoint, HandshakeFailure, successors};
 
 /// Keeps one link connected and writes its queue. Spawn [`LinkTask::run`] once.
 #[derive(Debug)]
@@ -41,6 +41,13 @@ pub(crate) enum Failure {
     Outdated,
 }
 
+/// How a connection has ended without a failure.
+enum End {
+    Closed,
+    /// A key was replaced. The link keeps its queue and counts as up while it reconnects.
+    NewKey,
+}
+
 impl LinkTask {
     pub(crate) const fn new(endpoint: Arc<Endpoint>, peer: u32, address: String, shared: Arc<Shared>) -> Self {
         Self { endpoint, peer, address, shared }
@@ -51,6 +58,7 @@ impl LinkTask {
         let settings = &self.endpoint.settings;
         let mut backoff = Backoff::new(settings.backoff.clone());
         loop {
+            let revision = self.endpoint.revision();
             let connected = tokio::select! {
                 biased;
                 () = self.shared.stop.notified() => break,
@@ -59,7 +67,7 @@ impl LinkTask {
             let outcome = match connected {
                 Ok((stream, dialled)) => {
                     let since = Instant::now();
-                    let outcome = self.stay_connected(stream, dialled).await;
+                    let outcome = self.stay_connected(stream, dialled, revision).await;
                     // Keep backing off from a peer that completes the handshake and then disconnects.
                     if since.elapsed() >= *settings.backoff.end() {
                         backoff.reset();
@@ -68,7 +76,11 @@ impl LinkTask {
                 }
                 Err(failure) => Err(failure),
             };
-            let Err(failure) = outcome else { break };
+            let failure = match outcome {
+                Ok(End::Closed) => break,
+                Ok(End::NewKey) => continue,
+                Err(failure) => failure,
+            };
             self.report(&failure);
             let pause = backoff.pause(u32::from_be_bytes(self.endpoint.random()));
             tokio::select! {
@@ -82,6 +94,9 @@ impl LinkTask {
     }
 
     async fn connect(&self) -> Result<(Stream, Dialled), Failure> {
+        if !self.endpoint.ring.successors().is_empty() {
+            successors::offer(&mut self.open_stream().await?, &self.endpoint).await;
+        }
         let mut stream = self.open_stream().await?;
         let limit = self.endpoint.settings.handshake_timeout;
         let dialled = timeout(limit, dial(&mut stream, &self.endpoint, self.peer)).await;
@@ -119,9 +134,9 @@ impl LinkTask {
         Failure::Handshake(failure)
     }
 
-    /// Writes queued messages and heartbeats until the link is closed (`Ok`) or the connection fails.
-    async fn stay_connected(&self, mut stream: Stream, dialled: Dialled) -> Result<(), Failure> {
-        let Dialled { mut sealer, admitted_by, peer, wire } = dialled;
+    /// Writes queued messages and heartbeats until the connection ends. The peer has the identities of `revision`.
+    async fn stay_connected(&self, mut stream: Stream, dialled: Dialled, mut revision: u64) -> Result<End, Failure> {
+        let Dialled { mut sealer, key_numbers, admitted_by, peer, wire } = dialled;
         self.shared.counters.connects.add(1);
         self.shared.set_up(peer.incarnation, admitted_by);
         info!(peer = self.peer, address = self.address, wire, tls = stream.is_tls(), "link up");
@@ -151,7 +166,23 @@ impl LinkTask {
             if closing {
                 // All frames are written, and dropping the socket closes it even if shutdown fails.
                 let _ = timeout(self.endpoint.settings.write_timeout, stream.shutdown()).await;
-                return Ok(());
+                return Ok(End::Closed);
+            }
+            if revision == self.endpoint.revision() {
+                continue;
+            }
+            revision = self.endpoint.revision();
+            if self.endpoint.ring.key_numbers(self.peer) != key_numbers {
+                // The peer closes its side once it has read all frames. A new connection would make it drop the rest.
+                let drained = async {
+                    let _ = stream.shutdown().await;
+                    end_of(&mut stream).await
+                };
+                let _ = timeout(self.endpoint.settings.handshake_timeout, drained).await;
+                return Ok(End::NewKey);
+            }
+            if let Ok(mut second) = self.open_stream().await {
+                successors::offer(&mut second, &self.endpoint).await;
             }
         }
     }

@@ -3,6 +3,7 @@ use crate::registry::Registry;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use auth::{Payload, Refused};
 use tls::Stream;
@@ -19,6 +20,9 @@ use crate::{Batch, BatchError, CutError, FrameDecoder, FrameStatus};
 
 /// A connection delivers this many bytes, and the rest of a frame, before it waits for [`Inbound::processed`].
 const WINDOW_BYTES: usize = 2 << 20;
+
+/// After a key was replaced, the peer has this long to finish its frames and to reconnect.
+const OLD_KEY_GRACE: Duration = Duration::from_secs(10);
 
 /// Why an authenticated connection ended.
 #[derive(Debug, thiserror::Error)]
@@ -41,6 +45,8 @@ enum End {
     Unknown(u32),
     #[error("the peer's build is too old for the cluster version; upgrade it")]
     Outdated,
+    #[error("it was authenticated with a key that has been replaced")]
+    OldKey,
 }
 
 /// An authenticated inbound connection. It can be served on any thread, and ends when its listener is dropped.
@@ -113,6 +119,7 @@ async fn read_frames(
     let mut cutter = FrameDecoder::new(endpoint.settings.received_max());
     let mut assembly = Assembly::default();
     let mut delivered = 0;
+    let mut checked_revision = 0;
     loop {
         let read = tokio::select! {
             biased;
@@ -130,6 +137,14 @@ async fn read_frames(
         }
         if accepted.wire < endpoint.wire_min() {
             return End::Outdated;
+        }
+        let revision = endpoint.revision();
+        if revision != checked_revision {
+            if endpoint.ring().key_numbers(accepted.peer.node) == accepted.key_numbers {
+                checked_revision = revision;
+            } else if endpoint.since_revision() > OLD_KEY_GRACE {
+                return End::OldKey;
+            }
         }
         if !endpoint.ring().is_peer(accepted.peer.node) {
             return End::Unknown(accepted.peer.node);

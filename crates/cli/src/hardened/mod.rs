@@ -143,7 +143,7 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
 }
 
 /// Keeps two commands from signing different policies with the same epoch.
-fn lock(secret_file: &Path) -> io::Result<File> {
+pub(super) fn lock(secret_file: &Path) -> io::Result<File> {
     let file = File::open(secret_file)?;
     if file.try_lock().is_err() {
         eprintln!("waiting for another `accordd hardened` command that uses {}", secret_file.display());
@@ -236,7 +236,7 @@ fn warn_of_expired(policy: &Policy, now: Micros) {
     }
 }
 
-fn perform(command: Command, saved_file: &Path, now: Micros) -> Result<(), Error> {
+pub(super) fn perform(command: Command, saved_file: &Path, now: Micros) -> Result<(), Error> {
     match command {
         Command::Save(policy) => save_policy(saved_file, &policy)?,
         Command::Published { policy, lacking, holders, unsigned } => {

@@ -24,7 +24,7 @@ impl NewFile {
     }
 
     /// Sets whether an existing file is backed up and replaced. Otherwise it is an error.
-    pub(super) fn replacing(self, may_replace: bool) -> Self {
+    pub(crate) fn replacing(self, may_replace: bool) -> Self {
         Self { may_replace, ..self }
     }
 

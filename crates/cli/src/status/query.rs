@@ -76,6 +76,9 @@ pub(super) struct NodeStatus {
     /// What it knows of a continuous backup.
     #[serde(skip)]
     pub(super) capture: Option<Capture>,
+    /// When its first identity or grant expires, in seconds since 1970.
+    #[serde(skip)]
+    pub(super) key_expiry: Option<u64>,
     /// The members that this node knows.
     #[serde(skip)]
     pub(super) members: Vec<Member>,
@@ -293,6 +296,11 @@ async fn read_status(target: &mut Target, timeout: Duration) -> Result<NodeStatu
         mode_changes: mode_changes.unwrap_or_default(),
         view_builds,
         capture: Capture::of(&samples),
+        key_expiry: samples
+            .iter()
+            .filter(|(name, ..)| name == "accordd_key_expiry_seconds")
+            .map(|(.., at)| at.unsigned_abs())
+            .min(),
         critical: critical_nodes(&samples),
         has_cluster_time: samples
             .iter()

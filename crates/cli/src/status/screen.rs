@@ -2,6 +2,7 @@
 
 use super::Report;
 use super::query::{Metrics, ModeChange, NodeStatus, ViewBuild};
+use node::identities::{NOTICE_SECONDS, unix_seconds};
 use std::fmt::Write;
 
 /// Length in seconds of the window of the last-minute counters.
@@ -21,6 +22,16 @@ pub(super) fn screen(report: &Report) -> String {
     }
     for ViewBuild { keyspace, name, kind, percent, rows } in &report.view_builds {
         let _ = writeln!(text, "{kind} {keyspace}.{name} is being built: {percent} %, {rows} rows");
+    }
+    // This is no problem yet, so it must not block a rolling restart.
+    if let Some(at) = nodes.iter().filter_map(|node| node.key_expiry).min()
+        && at < unix_seconds() + NOTICE_SECONDS
+    {
+        let _ = writeln!(
+            text,
+            "warning: an identity or grant is valid only until {}; see `accordd keys show`",
+            tls::date(at)
+        );
     }
     for problem in &report.problems {
         let _ = writeln!(text, "  ! {problem}");

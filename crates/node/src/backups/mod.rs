@@ -207,7 +207,7 @@ async fn identity(backups: &Backups) -> Result<Reply, String> {
 
 async fn signed_page(backups: &Backups, fetch: FetchEntries, nonce: Bytes) -> Result<Reply, String> {
     let view = &backups.view;
-    let secrets = view.secrets.clone().ok_or("the node has no keys")?;
+    let secrets = backups.quorum.secrets().await.ok_or("the node has no keys")?;
     let cluster = view.config.cluster_id();
     let node = view.node;
     let pager = live_pager(backups, Stage::Hardened, fetch.clone()).await?;

@@ -5,6 +5,7 @@ use super::facts::hardened_only_facts;
 use super::metrics::{add_process, add_verdict};
 use super::tables::{big, text};
 use crate::health::verdict::Verdict;
+use crate::lock::lock;
 use crate::quorum_service::QuorumService;
 use cql_server::VirtualRow;
 use quorum::Culprit;
@@ -30,7 +31,18 @@ pub(crate) fn samples(service: &QuorumService, trouble: Option<&String>) -> List
     list
 }
 
+fn add_expiries(list: &mut List, service: &QuorumService) {
+    let expiries = lock(&service.identities.expiries);
+    let help = "Unix time at which the first node identity, or the next grant of a hardened table, expires";
+    for (kind, first) in [("identity", expiries.nodes.values().min()), ("grant", expiries.clients.values().min())] {
+        if let Some(at) = first {
+            list.add(Kind::Gauge, "accordd_key_expiry_seconds", &[("kind", &kind)], *at, help);
+        }
+    }
+}
+
 pub(super) fn add_samples(list: &mut List, service: &QuorumService) {
+    add_expiries(list, service);
     let status = service.status();
     let counts = &status.counts;
     let counters = [

@@ -40,8 +40,6 @@ pub(crate) struct ClusterView {
     /// Resolved addresses of the nodes that are configured by host name.
     pub(crate) names: Names,
     pub(crate) tls: Option<Arc<tls::NodeTls>>,
-    /// The node's keys, with which it signs the pages of a backup.
-    pub(crate) secrets: Option<auth::NodeSecrets>,
     /// When this node started to dial its peers.
     pub(crate) began: Instant,
     /// Set while this node has not been admitted by its peers.

@@ -39,6 +39,7 @@ pub(crate) use start::QuorumWorker;
 
 use crate::Error;
 use crate::clock::Clock;
+use crate::identities::{self, Identities};
 use crate::links::Links;
 use crate::setup::NodeSetup;
 use crate::storage::row_limit::RowLimit;
@@ -73,6 +74,7 @@ pub(crate) struct QuorumSetup {
     interceptor: Option<Mutex<Box<dyn Interceptor>>>,
     probe: Option<PathBuf>,
     row_limit: Arc<RowLimit>,
+    identities: Arc<Identities>,
     /// The schema of the policy. The first worker stores it for all.
     hardened: Arc<ArcSwap<Schema>>,
 }
@@ -86,9 +88,10 @@ impl QuorumSetup {
             data_dir: setup.data_dir.clone(),
             owner: crate::storage::recover::owner(setup),
             clock: setup.clock,
-            keys: setup.admin.zip(setup.endpoint.ring().secrets().cloned()).map(keys),
+            keys: setup.admin.zip(setup.endpoint.ring().secrets()).map(keys),
             interceptor: setup.interceptor.take().map(Mutex::new),
             probe: setup.probe.clone(),
+            identities: Arc::new(Identities::new(Arc::clone(&setup.endpoint), &setup.data_dir)),
             row_limit: Arc::new(RowLimit::new(setup.id, setup.config.row_max())),
             hardened: Arc::new(ArcSwap::from_pointee(Schema::hardened(1))),
         }
@@ -165,6 +168,8 @@ type Answered = Box<dyn FnOnce(Outcome)>;
 pub(crate) struct QuorumService {
     /// That of all kinds of table. It is here because every kind of node has this service.
     pub(crate) row_limit: Arc<RowLimit>,
+    /// They are here because a node that serves only hardened tables has no other service.
+    pub(crate) identities: Arc<Identities>,
     pub(crate) id: NodeId,
     pub(crate) clock: Clock,
     pub(crate) data_dir: PathBuf,
@@ -302,6 +307,23 @@ impl QuorumService {
         node == self.id || self.links.with(node, transport::Link::reaches_quorum_tables) == Some(true)
     }
 
+    /// See [`quorum::Node::add_secrets`].
+    pub(crate) fn add_secrets(&self, secrets: &auth::NodeSecrets) {
+        for slice in 0..self.inboxes.slices.count() {
+            let secrets = secrets.clone();
+            drop(self.inboxes.visit(slice, |actor| actor.machine.add_secrets(secrets)));
+        }
+    }
+
+    /// See [`quorum::Node::secrets`].
+    pub(crate) async fn secrets(&self) -> Option<auth::NodeSecrets> {
+        self.inboxes.visit(0, |actor| actor.machine.secrets().cloned()).await?
+    }
+
+    pub(crate) fn policy(&self) -> Option<Arc<quorum::hardened::Policy>> {
+        self.status.borrow().policy.clone()
+    }
+
     /// The nodes that store hardened tables.
     pub(crate) fn policy_members(&self) -> protocol::NodeSet {
         self.policy_members.borrow().clone()
@@ -323,6 +345,10 @@ impl QuorumService {
 
     /// Serves a request of a verifying client or an administrator.
     pub(crate) fn relay(&self, request: Vec<u8>, caller: &Caller, answer: impl FnOnce(Vec<u8>) + 'static) {
+        if request.first() == identities::wire::PREFIX.first() {
+            let reply = self.identities.answer(&request, self.version.get(), has_policy(&self.data_dir));
+            return answer(cluster::encode(&[], &reply));
+        }
         if let Some(why) = self.row_limit.refusal_to_relay(&self.hardened, &request) {
             let mut reply = Vec::new();
             quorum::encode(&quorum::message::Reply::Refused(why), &mut reply);

@@ -116,6 +116,7 @@ impl QuorumWorker {
         let conditions =
             Conditions::new(stores.setup.id, micros(stores.setup.config.quorum.timeout)).within(Arc::clone(&row_pool));
         let service = Rc::new(QuorumService {
+            identities: Arc::clone(&stores.setup.identities),
             row_limit: Arc::clone(&stores.setup.row_limit),
             id: stores.setup.id,
             clock: stores.setup.clock,

@@ -122,6 +122,7 @@ impl HardenedOnly {
             threads.run(worker, move || drop(other.start()));
         }
         spawn_local(Arc::clone(&service.row_limit).announce(dialler.links.clone()));
+        spawn_local(super::key_reload::run(Arc::clone(&config), Rc::clone(&dialler), Rc::clone(&service)));
         let handler = Handler { service: Rc::clone(&service), links: dialler.links.clone() };
         spawn_local(async move { listener.run(handler).await });
         let trouble = reason.map(|why| format!("{ONLY_HARDENED} until it is restarted, because: {why}"));

@@ -4,6 +4,7 @@ mod base;
 mod catch_up;
 pub(super) mod hardened_only;
 mod import;
+mod key_reload;
 pub(super) mod local;
 mod ports;
 mod probing;

@@ -121,6 +121,11 @@ impl Node {
         let removed = Rc::clone(&host.removed);
         tasks.extend([
             spawn_local(follow_names(Arc::clone(&services.view), move |node| told.peer_changed(node))),
+            spawn_local(super::key_reload::run(
+                Arc::clone(&base.config),
+                Rc::clone(&peers.dialler),
+                Rc::clone(&services.quorum),
+            )),
             spawn_local(Rc::clone(&host).watch_removal()),
             spawn_local(host.run()),
         ]);

@@ -49,7 +49,6 @@ impl NodeBase {
             client_address: OnceLock::new(),
             names: Names::default(),
             tls: self.tls.clone(),
-            secrets: self.secrets.clone(),
             cluster_version: self.admission.cluster_version(),
             began: std::time::Instant::now(),
             is_unadmitted: AtomicBool::new(false),

@@ -3,7 +3,7 @@
 use super::Files;
 use crate::Error;
 use crate::links::identity_of;
-use crate::setup::NodeSetup;
+use crate::setup::{NodeSetup, contacts};
 use auth::AdminPublic;
 use cluster::{Cluster, State};
 use protocol::{NodeId, NodeSet};
@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tracing::info;
 use transport::Endpoint;
-use transport::{Directory, Signed, ask_directory};
+use transport::{Directory, Signed, ask_directory, swap_successors};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
@@ -70,7 +70,8 @@ pub(super) async fn was_removed(
     let is_authentic = |signed: &Signed| {
         let sender = NodeId(signed.member);
         let known = endpoint.ring().identity(signed.member);
-        let stored = |admin| identity_of(config, &admin, sender, &cluster.metadata.members.get(&sender)?.identity).ok();
+        let stored =
+            |admin| identity_of(&endpoint, &admin, sender, &cluster.metadata.members.get(&sender)?.identity).ok();
         admin.is_none_or(|admin| known.or_else(|| stored(admin)).is_some_and(|identity| signed.is_signed_by(&identity)))
     };
     while let Some(answer) = asked.join_next().await {
@@ -156,13 +157,15 @@ pub(crate) async fn newest(setup: &NodeSetup) -> Option<Cluster> {
 }
 
 fn ask_all(setup: &NodeSetup) -> JoinSet<(Address, Result<Directory, String>)> {
-    let section = &setup.config.cluster;
-    let own = setup.config.entry(setup.id).map(|entry| &entry.peer_addr);
-    let addresses = section.seeds.iter().chain(section.nodes.iter().map(|entry| &entry.peer_addr));
     let mut asked = JoinSet::new();
-    for address in std::collections::BTreeSet::from_iter(addresses.filter(|address| Some(*address) != own).cloned()) {
-        let answer = ask_directory(Arc::clone(&setup.endpoint), address.to_string());
-        asked.spawn_local(async { (address, answer.await) });
+    for address in contacts(&setup.config, setup.id) {
+        let endpoint = Arc::clone(&setup.endpoint);
+        asked.spawn_local(async move {
+            // Either node may have a key that the other's files do not have.
+            swap_successors(Arc::clone(&endpoint), address.to_string()).await;
+            let answer = ask_directory(endpoint, address.to_string()).await;
+            (address, answer)
+        });
     }
     asked
 }
@@ -172,6 +175,6 @@ fn verified(setup: &NodeSetup, signed: &Signed) -> Result<Cluster, String> {
     let sender = NodeId(signed.member);
     let Some(admin) = &setup.admin else { return Ok(cluster) };
     let record = setup.records.get(&sender).or(cluster.metadata.members.get(&sender).map(|member| &member.identity));
-    let identity = identity_of(&setup.config, admin, sender, record.map_or(&[], |record| record))?;
+    let identity = identity_of(&setup.endpoint, admin, sender, record.map_or(&[], |record| record))?;
     if signed.is_signed_by(&identity) { Ok(cluster) } else { Err("its answer has a wrong signature".to_owned()) }
 }

@@ -179,7 +179,7 @@ impl Host {
         member.peer_addr.parse::<settings::Address>()?;
         member.client_addr.parse::<settings::Address>()?;
         if let Some(admin) = &self.dialler.admin {
-            identity_of(&view.config, admin, *node, &member.identity)?;
+            identity_of(&self.dialler.endpoint, admin, *node, &member.identity)?;
         }
         Ok(())
     }

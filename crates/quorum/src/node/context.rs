@@ -7,7 +7,7 @@ use super::refill::Refills;
 use super::slices::{Content, Internal, Slices};
 use super::sources::{Comparison, Merges};
 use super::{Config, Counts, Culprit, Effect, Evidence};
-use auth::ClusterId;
+use auth::{ClusterId, NodeSecrets};
 use cql_txn::mode_change::ModeChange;
 use cql_txn::{Schema, Storage};
 use protocol::{Bytes, ClusterVersion, Micros, NodeId, NodeSet, Now, TableId, Topology};
@@ -76,6 +76,8 @@ pub(super) struct Context {
     pub(super) local: VecDeque<Message>,
     /// Entries on which a replica differs, to be fetched from it and verified.
     pub(super) to_challenge: Vec<(NodeId, Interval)>,
+    /// The keys that replace those of `config`, while the policy still names those.
+    pub(super) next_secrets: Option<NodeSecrets>,
     accused_at: BTreeMap<Culprit, Micros>,
     last_id: u64,
 }
@@ -114,6 +116,7 @@ impl Context {
             out: Vec::new(),
             local: VecDeque::new(),
             to_challenge: Vec::new(),
+            next_secrets: None,
             accused_at: BTreeMap::new(),
         }
     }
@@ -136,6 +139,17 @@ impl Context {
     pub(super) fn open_policy(&self, signed: &[u8]) -> Result<Policy, &'static str> {
         let keys = self.config.keys.as_ref().ok_or(NO_KEYS)?;
         Policy::open(signed, &keys.admin, Some(keys.cluster))
+    }
+
+    /// Switches to the node's new keys together with the policy, because clients verify its answers by the policy.
+    pub(super) fn follow_own_keys(&mut self) {
+        let named = self.policy.as_ref().and_then(|policy| policy.member_keys(self.config.id));
+        if let Some(keys) = &mut self.config.keys
+            && let Some(next) = self.next_secrets.take_if(|_| named != Some(&keys.secrets.public_keys()))
+        {
+            self.crypto.set_secrets(next.clone());
+            keys.secrets = next;
+        }
     }
 
     /// The epoch of the policy, or zero.

@@ -117,6 +117,17 @@ impl Node {
         std::iter::once(self).chain(others).collect()
     }
 
+    /// Takes the keys that replace the node's. The old ones stay in use for as long as the policy names them.
+    pub fn add_secrets(&mut self, secrets: auth::NodeSecrets) {
+        self.context.next_secrets = Some(secrets);
+        self.context.follow_own_keys();
+    }
+
+    /// The keys with which the node signs for hardened tables.
+    pub fn secrets(&self) -> Option<&auth::NodeSecrets> {
+        self.context.config.keys.as_ref().map(|keys| &keys.secrets)
+    }
+
     /// An empty backlog for a store of this node.
     pub fn backlog<T>(&self) -> Backlog<T> {
         Backlog::new(self.context.crypto.detached())

@@ -72,6 +72,7 @@ impl Gossip {
         context.out.push(Effect::SavePolicy(Arc::clone(&policy)));
         context.crypto.clear_keys();
         context.set_policy(policy);
+        context.follow_own_keys();
     }
 
     /// Signs the node's state. The reply follows the effect that makes its policy durable.

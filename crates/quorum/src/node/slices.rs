@@ -206,6 +206,7 @@ impl Node {
                     context.crypto.clear_keys();
                 }
                 context.policy.clone_from(&view.policy);
+                context.follow_own_keys();
                 context.handover.clone_from(&view.handover);
                 context.refills.clone_from(&view.refills);
                 replica.kept_empty.clone_from(&view.kept_empty);

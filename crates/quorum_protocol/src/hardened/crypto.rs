@@ -101,6 +101,12 @@ impl Crypto {
         self.macs.clear();
     }
 
+    /// Signs and authenticates with `secrets` from now on.
+    pub fn set_secrets(&mut self, secrets: NodeSecrets) {
+        self.secrets = Some(secrets);
+        self.clear_keys();
+    }
+
     /// The digest of an encoded answer.
     pub fn answer_digest(data: &[u8]) -> Digest {
         finish(Sha256::new_with_prefix(b"AHC1.answer").chain_update(data))
