@@ -47,6 +47,8 @@ tests:
       - { series: 'accordd_caught_lying{instance="bad",node="4"}', values: 3x20 }
       - { series: 'accordd_tls_certificate_expiry_seconds{instance="bad"}', values: 86400x20 }
       - { series: 'accordd_tls_certificate_expiry_seconds{instance="good"}', values: 8640000x20 }
+      - { series: 'accordd_key_expiry_seconds{instance="bad",kind="grant"}', values: 2505600x20 }
+      - { series: 'accordd_key_expiry_seconds{instance="good",kind="identity"}', values: 2678400x20 }
       - { series: 'accordd_problems{instance="bad",condition="backup_silent",level="degraded"}', values: 1x20 }
       - { series: 'accordd_backup_restorable_age_seconds{instance="bad"}', values: 600+60x20 }
       - { series: 'accordd_problems{instance="good",condition="backup_silent",level="degraded"}', values: 0x19 1 }
@@ -76,5 +78,6 @@ tests:
           - { labels: '{alertname="AccorddRowsDiffer",instance="bad"}', value: 1 }
           - { labels: '{alertname="AccorddCaughtLying",instance="bad"}', value: 1 }
           - { labels: '{alertname="AccorddCertificateExpiring",instance="bad"}', value: 1 }
+          - { labels: '{alertname="AccorddKeyExpiring",instance="bad"}', value: 1 }
           - { labels: '{alertname="AccorddBackupBehind",instance="bad"}', value: 1 }
           - { labels: '{alertname="AccorddFullBackupOverdue",instance="bad"}', value: 1 }

@@ -106,6 +106,11 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires within 14 days. Run accordd keygen --tls --renew."
+      - alert: AccorddKeyExpiring
+        expr: accordd_key_expiry_seconds - time() < 30 * 86400
+        labels: { severity: warning }
+        annotations:
+          summary: "An identity or grant on {{ $labels.instance }} expires within 30 days. Run accordd keys show."
       - alert: AccorddBackupBehind
         expr: >
           accordd_backup_restorable_age_seconds

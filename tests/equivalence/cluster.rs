@@ -83,7 +83,7 @@ fn prepare(name: &str) -> Processes {
     processes
 }
 
-fn command(processes: &Processes, args: &[&str]) {
+pub(super) fn command(processes: &Processes, args: &[&str]) {
     let mut command = Command::new(node_program());
     let ran = command.args(args).current_dir(processes.dir.path()).output().expect("runs");
     assert!(ran.status.success(), "{args:?}: {}\n{}", String::from_utf8_lossy(&ran.stderr), processes.logs());

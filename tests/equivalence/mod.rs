@@ -18,6 +18,7 @@ macro_rules! listed {
 mod cluster;
 mod compare;
 mod coverage;
+mod csv;
 mod draw;
 mod event;
 mod feed;

@@ -4,6 +4,8 @@ use super::{run, unittest};
 
 python_suites! { unittest, "needs tests/drivers/install python":
     contention = "tests.operations.test_contention",
+    copy_files = "tests.operations.test_copy.FilesTest",
+    copy_cluster = "tests.operations.test_copy.ClusterTest",
     import = "tests.operations.test_import",
     interactive = "tests.operations.test_interactive",
     large_view_rows = "tests.operations.test_large_view_rows",
@@ -23,6 +25,13 @@ python_tests! { views = "tests.operations.test_views.ViewTest":
     a_drop_that_would_block_writes_is_refused,
     changes_that_wait_for_a_silent_replica_warn_and_end_when_it_returns,
     permissions_cover_duplicates_views_and_the_state_of_a_transaction,
+}
+
+python_tests! { keys = "tests.operations.test_keys.KeysTest":
+    expiry_is_announced_and_a_renewal_ends_it_without_a_restart,
+    keys_are_replaced_under_load_and_old_proofs_and_backups_stay_valid,
+    an_old_key_is_shut_out_and_a_node_with_old_files_is_rebuilt,
+    a_stopped_cluster_of_only_hardened_tables_is_renewed_from_files,
 }
 
 python_tests! { import_switch = "tests.operations.test_import_switch.SwitchTest":

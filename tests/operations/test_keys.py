@@ -1,0 +1,204 @@
+"""`accordd keys`. Each node has key files of its own, as on separate machines."""
+
+import shutil
+import subprocess
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from functools import partial
+from pathlib import Path
+from threading import Event
+
+from .support import Nodes, OperationsTest, replication, wait_until
+
+DAY_S = 86_400
+FILES = {"identity_file": "identity", "key_file": "key", "ecdh_key_file": "ecdh.key"}
+ORDINARY = {"k.full_mode": "transactional_mode = 'full'", "k.quorum": "transactional_mode = 'off'"}
+HARDENED = {
+    "h.plain": "hardened = true",
+    "h.proven": "hardened = true AND hardened_options = {'mode': 'pk', 'proxy': 'verify'}",
+    "h.serial": "hardened = true AND hardened_options = {'serial': 'true'}",
+}
+KEY = "--key=app.key"
+
+
+def definitions(keyspace: str, factor: int, tables: dict[str, str]) -> list[str]:
+    created = [f"CREATE TABLE {name} (id int PRIMARY KEY) WITH {options}" for name, options in tables.items()]
+    return [f"CREATE KEYSPACE {keyspace} {replication(factor)}", *created]
+
+
+class KeysTest(OperationsTest):
+    def prepare(self, count: int, settings: str = "", deadline: str | None = None) -> Nodes:
+        self.nodes = nodes = Nodes(self.box, "cluster", count, settings, deadline=deadline)
+        for node in nodes.ids:
+            self.give_own_files(node)
+        return nodes
+
+    def folder(self, node: int) -> Path:
+        return self.box.dir / f"cluster/keys-{node}"
+
+    def give_own_files(self, node: int) -> None:
+        shutil.copytree(self.box.dir / "cluster/keys", self.folder(node))
+        with (self.box.dir / self.nodes.config_file(node)).open("a") as config:
+            config.write("[security]\n")
+            config.writelines(f'{key} = "keys-{node}/node-{{id}}.{ending}"\n' for key, ending in FILES.items())
+
+    def deliver(self, node: int, *endings: str) -> None:
+        for ending in endings or FILES.values():
+            shutil.copy(self.box.dir / f"cluster/keys/node-{node}.{ending}", self.folder(node))
+
+    def keys(self, *args: str) -> tuple[str, ...]:
+        return ("keys", self.nodes.config, *args)
+
+    def replace(self, node: int) -> None:
+        command = self.box.spawn("replace.log", *self.keys("replace", str(node)))
+        self.box.await_output(command, "replace.log", "waiting for node")
+        self.deliver(node)
+        self.assertEqual(command.wait(), 0, self.box.read("replace.log"))
+
+    def create_hardened(self, *options: str) -> None:
+        self.box.run("hardened", self.nodes.config, "ddl", *definitions("h", 4, HARDENED))
+        self.box.run("hardened", self.nodes.config, "add-client", "app", "--out=app.key", "--write=h", *options)
+
+    def assert_serves(self, tables: dict[str, str], row: int, *options: str) -> None:
+        for table in tables:
+            script = f"INSERT INTO {table} (id) VALUES ({row}); SELECT id FROM {table} WHERE id = {row}"
+            self.assertEqual(self.nodes.cql(script, *options), [str(row)])
+
+    def await_log(self, node: int, text: str) -> None:
+        self.box.await_output(self.nodes.running[node], self.nodes.log_file(node), text)
+
+    def days_left(self, node: int) -> list[int]:
+        return sorted(
+            round((at - time.time()) / DAY_S) for at in self.nodes.samples(node, "accordd_key_expiry_seconds")
+        )
+
+    @contextmanager
+    def load(self) -> Iterator[None]:
+        """Writes and reads all tables through two nodes. A shell repeats no failed statement."""
+        done = Event()
+
+        def work(node: int) -> int:
+            command = [self.box.binary, "cql", *self.nodes.contacts([node]), KEY, "--format=json", "--timeout=60"]
+            pipe = subprocess.PIPE
+            with subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True, bufsize=1, cwd=self.box.dir) as shell:
+                assert shell.stdin and shell.stdout
+                row = node
+                while not done.is_set():
+                    row += 10
+                    for table in ORDINARY | HARDENED:
+                        shell.stdin.write(f"INSERT INTO {table} (id) VALUES ({row});")
+                        shell.stdin.write(f"SELECT id FROM {table} WHERE id = {row};\n")
+                        self.assertIn(str(row), shell.stdout.readline(), table)
+                return row // 10
+
+        with ThreadPoolExecutor() as pool:
+            rounds = [pool.submit(work, node) for node in (1, 2)]
+            try:
+                yield
+            finally:
+                done.set()
+            self.assertGreater(min(count.result() for count in rounds), 0)
+
+    def test_expiry_is_announced_and_a_renewal_ends_it_without_a_restart(self) -> None:
+        nodes = self.prepare(4).start()
+        nodes.cql(";".join(definitions("k", 3, ORDINARY)))
+        self.box.run(*self.keys("renew", "--valid-for=31d"))
+        wait_until("the metric follows", lambda: self.days_left(1) == [31])
+        self.assertNotIn("valid only until", self.box.attempt("status", nodes.config).stdout)
+        self.create_hardened("--days=29")
+        self.await_log(1, "a grant of client app expires at")
+        self.assertNotIn("keys renew", nodes.log(1))
+        self.assertEqual(self.days_left(1), [29, 31])
+        self.assertIn("valid only until", self.box.attempt("status", nodes.config).stdout)
+        self.assertIn("client app expires", self.box.attempt(*self.keys("show")).stderr)
+
+        self.box.run(*self.keys("renew", "--valid-for=1s"))
+        self.await_log(1, "the identity of node 4 expired at")
+        nodes.kill(4)
+        self.assertEqual(nodes.serve(4).wait(), 2)
+        self.assertIn("accordd keys renew", nodes.log(4))
+        del nodes.running[4]
+
+        self.assert_fails(1, "not all nodes confirm.*\n  node 4: [^\n]*\n$", *self.keys("renew"))
+        self.assert_serves(ORDINARY | HARDENED, 1, KEY)
+        nodes.start()
+        self.box.run(*self.keys("show"))
+        wait_until("the metric follows", lambda: self.days_left(4) == [29, 3650])
+
+        self.box.run("hardened", nodes.config, "revoke-node", "3")
+        self.box.run(*self.keys("renew", "--valid-for=90d"))
+        self.assertRegex(self.box.run("hardened", nodes.config, "show"), "node 3 .* revoked")
+        nodes.kill(*nodes.ids)
+        nodes.start()
+        wait_until("the renewal has outlasted the restart", lambda: self.days_left(2) == [29, 90])
+
+    def test_keys_are_replaced_under_load_and_old_proofs_and_backups_stay_valid(self) -> None:
+        nodes = self.prepare(4, '[tls]\npeers = "required"').start()
+        nodes.cql(";".join(definitions("k", 3, ORDINARY)))
+        self.create_hardened()
+        self.assert_serves(ORDINARY | HARDENED, 0, KEY)
+        nodes.cql("SELECT * FROM h.proven WHERE id = 0", KEY, "--save-proof=old.proof")
+        self.box.run(*nodes.backup("create", "old", "--pace=100"))
+        with self.load():
+            self.assert_fails(1, "has not taken its new key", *self.keys("replace", "1", "--wait=0s"))
+            self.assert_fails(1, "finish `accordd keys replace 1`", *self.keys("renew"))
+            self.deliver(1, "identity")
+            self.await_log(1, "cannot use the new identity")
+            for node in nodes.ids:
+                self.replace(node)
+        self.assertEqual(self.box.run(*self.keys("show")).count("key 1"), 4)
+        for node in nodes.ids:
+            self.assertEqual(nodes.metric(node, "accordd_caught_lying"), 0)
+            self.assertNotIn("no link", nodes.log(node).partition("cannot use" if node == 1 else "loaded key")[2])
+        self.box.run("verify-proof", "old.proof", "--admin-public=cluster/keys/admin.public")
+        self.box.run(*nodes.backup("create", "new", "--pace=100"))
+        nodes.kill(*nodes.ids)
+        nodes.start()
+        self.assert_serves(ORDINARY | HARDENED, 5, KEY)
+        nodes.kill(*nodes.ids)
+        restored = Nodes(self.box, "restored", 4, like=nodes).start()
+        self.box.run(*restored.backup("restore", "old"))
+        for table in ORDINARY | HARDENED:
+            self.assertEqual(restored.cql(f"SELECT id FROM {table}", KEY), ["0"])
+
+    def test_an_old_key_is_shut_out_and_a_node_with_old_files_is_rebuilt(self) -> None:
+        nodes = self.prepare(3, deadline="4s").start()
+        nodes.cql(";".join(definitions("k", 3, ORDINARY)))
+        self.box.run(*self.keys("replace", "3", "--now"))
+        self.await_log(3, "this node's key was replaced")
+        self.await_log(1, "authenticated with a key that has been replaced")
+        self.assertEqual(nodes.metric(1, "accordd_link_connected"), 1)
+        self.deliver(3)
+        nodes.start()
+        self.assert_serves(ORDINARY, 1)
+
+        nodes.kill(1)
+        shutil.rmtree(self.box.dir / "cluster/data/node-1")
+        self.assert_fails(1, "start it, or pass --now", *self.keys("replace", "1"))
+        self.box.run("rebuild", f"--config={nodes.config_file(1)}", "--node=1")
+        nodes.start()
+        self.box.run(*self.keys("show"))
+
+    def test_a_stopped_cluster_of_only_hardened_tables_is_renewed_from_files(self) -> None:
+        nodes = self.prepare(4, "[quorum]\nhardened_only = true")
+
+        def start() -> None:
+            for node in nodes.ids:
+                nodes.serve(node)
+                nodes.wait_for_node(node, "listens", partial(nodes.get, node, "/metrics"))
+            wait_until("all nodes answer", lambda: self.box.attempt(*self.keys("show")).returncode == 0)
+
+        start()
+        self.create_hardened()
+        self.replace(2)
+        self.box.run(*self.keys("renew", "--valid-for=1s"))
+        self.await_log(1, "expired at")
+        nodes.kill(*nodes.ids)
+        self.assert_fails(1, "only the files were changed", *self.keys("renew"))
+        for file in (self.box.dir / "cluster/keys").glob("*.identity"):
+            shutil.copy(file, self.folder(1))
+        start()
+        self.box.run(*self.keys("renew"))
+        self.assert_serves(HARDENED, 1, KEY)
