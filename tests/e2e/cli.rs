@@ -54,7 +54,7 @@ fn text(path: &Path) -> &str {
 
 #[test]
 fn usage_errors_exit_with_code_two() {
-    for arguments in [&["frobnicate"][..], &[], &["sim", "replay", "x"], &["keygen"], &["status"]] {
+    for arguments in [&["frobnicate"][..], &[], &["sim", "replay", "x"], &["keygen"], &["status", "--config"]] {
         assert_eq!(accordd(arguments).status.code(), Some(2), "{arguments:?}");
     }
     let usage = accordd(&["workload", "simplebank", "run", "--customers", "2", "--type", "payroll"]);

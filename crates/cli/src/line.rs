@@ -137,6 +137,12 @@ mod tests {
     }
 
     #[test]
+    fn status_asks_the_first_node_of_dev_by_default() {
+        let line = Line::try_parse_from(["accordd", "status"]).expect("it needs no option");
+        assert!(matches!(line.command, Command::Status(args) if args.contacts == ["127.0.0.1:9042"]));
+    }
+
+    #[test]
     fn every_contact_gets_the_default_port() {
         for command in [
             "cql",

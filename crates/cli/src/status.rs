@@ -3,6 +3,7 @@
 //! Each node judges its own health (`node::verdict`). This command merges those verdicts, and adds what only an outside
 //! observer sees: the nodes that do not answer, and what follows from comparing the nodes' reports.
 
+mod agreement;
 mod capture;
 mod caught;
 mod problems;
@@ -36,10 +37,11 @@ const CLOCK_US: i64 = 1_500_000;
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct Args {
     /// Query the nodes in this configuration file, and the other members that they know.
-    #[arg(long, value_name = "FILE", required_unless_present = "contacts", conflicts_with = "contacts")]
+    #[arg(long, value_name = "FILE", conflicts_with = "contacts")]
     pub config: Option<PathBuf>,
     /// Query the members that the node with this client address knows. Repeat for failover.
     #[arg(long = "contact", value_name = "HOST[:PORT]", value_parser = client_args::parse_contact)]
+    #[arg(default_value = "127.0.0.1:9042")]
     pub contacts: Vec<String>,
     /// Print one JSON object instead of tables.
     #[arg(long)]
@@ -76,6 +78,8 @@ struct Report {
     down: usize,
     writes: Risk,
     problems: Vec<String>,
+    /// What is usual during a rolling change, and so does not affect `level`.
+    warnings: Vec<String>,
     caught_lying: Vec<Caught>,
     mode_changes: Vec<query::ModeChange>,
     view_builds: Vec<query::ViewBuild>,
@@ -257,6 +261,7 @@ impl Report {
             down,
             writes,
             problems: Vec::new(),
+            warnings: agreement::warnings(&nodes),
             caught_lying,
             mode_changes,
             view_builds: nodes.iter().find(|node| node.up).map(|node| node.view_builds.clone()).unwrap_or_default(),

@@ -98,6 +98,10 @@ impl<'a> Handshake<'a> {
     /// Reads the next response, converting ERROR into `Err`.
     async fn receive(&mut self) -> Result<Envelope, Error> {
         loop {
+            if self.inbox.starts_with(b"HTTP/") {
+                let advice = "this is an HTTP port, such as that of the metrics; use the client port, by default 9042";
+                return Err(self.broken(advice));
+            }
             if let Some(envelope) = self.inbox.next().map_err(|error| self.broken(&error.to_string()))? {
                 return if envelope.opcode == opcode::ERROR { Err(self.refused(&envelope)) } else { Ok(envelope) };
             }

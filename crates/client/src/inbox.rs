@@ -25,6 +25,10 @@ impl Inbox {
         Self { raw: Vec::new(), raw_at: 0, envelopes: Vec::new(), envelopes_at: 0, segmented: false, body_max }
     }
 
+    pub(crate) fn starts_with(&self, prefix: &[u8]) -> bool {
+        self.raw[self.raw_at..].starts_with(prefix)
+    }
+
     /// Switches to v5 segment framing.
     pub(crate) fn expect_segments(&mut self) {
         self.segmented = true;

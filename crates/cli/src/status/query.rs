@@ -57,6 +57,12 @@ pub(super) struct NodeStatus {
     pub(super) ready: bool,
     /// The version of accordd, as the node's `accordd --version` prints it.
     pub(super) version: Option<String>,
+    pub(super) cluster_version: Option<i64>,
+    /// What a build must support to start on the node's data.
+    pub(super) required_cluster_version: Option<i64>,
+    /// The values of `accord.settings` by `[section] key`. It is empty if the role may not read them.
+    #[serde(skip)]
+    pub(super) settings: BTreeMap<String, String>,
     /// The version of Cassandra that the node announces to drivers.
     pub(super) release: Option<String>,
     pub(super) schema_version: Option<String>,
@@ -281,6 +287,7 @@ async fn read_status(target: &mut Target, timeout: Duration) -> Result<NodeStatu
         true => rows(&connection, VIEW_BUILDS).await?.iter().filter_map(view_build).collect(),
         false => Vec::new(),
     };
+    let gauge = |wanted: &str| samples.iter().find(|(name, ..)| name == wanted).map(|(.., value)| *value);
     let status = NodeStatus {
         id: *id,
         address: address.clone(),
@@ -288,6 +295,12 @@ async fn read_status(target: &mut Target, timeout: Duration) -> Result<NodeStatu
         refused: false,
         ready: word(&own, 0)?.as_deref() == Some("ready"),
         version: version_of(&samples),
+        cluster_version: gauge("accordd_cluster_version"),
+        required_cluster_version: gauge("accordd_required_cluster_version"),
+        settings: rows(&connection, SETTINGS)
+            .await
+            .map(|rows| rows.iter().filter_map(setting).collect())
+            .unwrap_or_default(),
         release: word(&row, 1)?,
         schema_version: row.bytes(2).map(uuid_text),
         reason: word(&own, 1)?,
@@ -370,6 +383,7 @@ const MEMBERS: &str = r#"SELECT node, client_address, "token" FROM accord.nodes"
 const MODE_CHANGES: &str = "SELECT keyspace_name, table_name, percent, rows, waits_for FROM accord.mode_changes";
 const VIEW_BUILDS: &str = "SELECT keyspace_name, name, kind, percent, rows FROM accord.view_builds \
                            WHERE state IN ('starting', 'copying') ALLOW FILTERING";
+const SETTINGS: &str = "SELECT section, name, value FROM accord.settings";
 const PEERS: &str = "SELECT node, connected, clock_lead_us, queued_bytes, dropped_messages, failure FROM accord.peers";
 
 async fn rows(connection: &Connection, text: &str) -> Result<Rows, Failure> {
@@ -383,6 +397,10 @@ fn word(row: &Row<'_>, at: usize) -> Result<Option<String>, String> {
 
 fn number(row: &Row<'_>, at: usize) -> Result<Option<i64>, String> {
     row.bigint(at).map_err(|error| error.to_string())
+}
+
+fn setting(row: Row<'_>) -> Option<(String, String)> {
+    Some((format!("[{}] {}", word(&row, 0).ok()??, word(&row, 1).ok()??), word(&row, 2).ok()??))
 }
 
 fn member(row: Row<'_>) -> Option<Member> {

@@ -36,6 +36,9 @@ pub(super) fn screen(report: &Report) -> String {
     for problem in &report.problems {
         let _ = writeln!(text, "  ! {problem}");
     }
+    for warning in &report.warnings {
+        let _ = writeln!(text, "warning: {warning}");
+    }
     let _ = writeln!(
         text,
         "\n{:>4}  {:<9} {:>7} {:>6} {:>6} {:>6} {:>6} {:>9} {:>9} {:>7} {:>6} {:>7} {:>7} {:>9}",

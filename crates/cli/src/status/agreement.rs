@@ -1,0 +1,53 @@
+//! Warns of settings that must agree and do not, and of an upgrade that is held.
+
+use super::query::NodeStatus;
+use std::collections::BTreeMap;
+
+const HOLD: &str = "[cluster] hold_version";
+
+/// With these, an outcome depends on the node that a client has chosen. Each has the value of a node that lacks the key.
+const MUST_AGREE: [(&str, &str); 7] = [
+    ("[cluster] null_inequality", "accordd"),
+    ("[cluster] default_transactional_mode", "full"),
+    ("[cluster] allow_missing_replicas", "false"),
+    (HOLD, "unset"),
+    ("[limits] max_clock_skew", "10s"),
+    ("[limits] outcome_retention", "10m"),
+    ("[auth] enabled", "false"),
+];
+
+pub(super) fn warnings(nodes: &[NodeStatus]) -> Vec<String> {
+    let mut warnings = Vec::from_iter(hold(nodes));
+    for (key, default) in MUST_AGREE {
+        let mut by_value: BTreeMap<&str, Vec<u32>> = BTreeMap::new();
+        for node in nodes.iter().filter(|node| !node.settings.is_empty()) {
+            // A release without that metric cannot have a hold, and needs none.
+            if key != HOLD || node.required_cluster_version.is_some() {
+                by_value.entry(node.settings.get(key).map_or(default, String::as_str)).or_default().push(node.id);
+            }
+        }
+        if by_value.len() > 1 {
+            let values = Vec::from_iter(by_value.iter().map(|(value, ids)| format!("{value} on {}", names(ids))));
+            // A lying node must not write control characters to the operator's terminal.
+            let values = values.join("; ").replace(char::is_control, " ");
+            warnings.push(format!("{key} must be the same on all nodes, but is {values}"));
+        }
+    }
+    warnings
+}
+
+fn hold(nodes: &[NodeStatus]) -> Option<String> {
+    let held = nodes.iter().filter_map(|node| node.settings.get(HOLD)?.parse::<i64>().ok()).min()?;
+    let beyond = nodes.iter().filter(|node| node.required_cluster_version > Some(held));
+    let beyond = Vec::from_iter(beyond.map(|node| node.id));
+    Some(if beyond.is_empty() {
+        format!("the cluster version is held at {held}; to finalise the upgrade, remove {HOLD} and reload every node")
+    } else {
+        format!("{HOLD} = {held} came too late: {} cannot be rolled back; remove the key", names(&beyond))
+    })
+}
+
+fn names(ids: &[u32]) -> String {
+    let plural = if ids.len() == 1 { "" } else { "s" };
+    format!("node{plural} {}", Vec::from_iter(ids.iter().map(u32::to_string)).join(", "))
+}
