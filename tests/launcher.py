@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Mapping
 from contextlib import ExitStack, closing, suppress
 from http.client import HTTPConnection
 from pathlib import Path
-from signal import SIGKILL, SIGTERM, Signals
+from signal import SIGHUP, SIGKILL, SIGTERM, Signals
 from typing import NamedTuple, TypeVar
 
 ROOT = Path(__file__).resolve().parents[1]
@@ -270,6 +270,13 @@ class Cluster:
         for node in nodes:
             self.running[node].send_signal(how)
         return [self.running.pop(node).wait(self.box.timeout) for node in nodes]
+
+    def reload(self, node: int) -> str:
+        """Has a node read its configuration again, and returns what it has logged meanwhile."""
+        start = len(self.log(node))
+        self.running[node].send_signal(SIGHUP)
+        self.wait_for_node(node, "has reloaded", lambda: re.search("reload(ed)? the config", self.log(node)[start:]))
+        return self.log(node)[start:]
 
     def kill(self, *nodes: int) -> None:
         self.stop(SIGKILL, *nodes)

@@ -4,7 +4,7 @@
 //! The actor makes no protocol decisions. New transactions arrive through a [`RequestQueue`] instead of the mailbox, because
 //! their completion callbacks are not `Send`.
 
-use crate::{CatchUpStatus, Coordinator, CoordinatorInput, CoordinatorSnapshot};
+use crate::{CatchUpStatus, Coordinator, CoordinatorConfig, CoordinatorInput, CoordinatorSnapshot};
 use actix::{Actor, AsyncContext, Context, Handler, Message, MessageResult, SpawnHandle};
 use protocol::message::{ListKeys, Message as PeerMessage, RangeRead, Reply, ReplyVerb};
 use protocol::{
@@ -325,6 +325,15 @@ impl Handler<Tell<Inbox<CoordinatorInput>>> for CoordinatorActor {
 
     fn handle(&mut self, Tell(inbox): Tell<Inbox<CoordinatorInput>>, ctx: &mut Context<Self>) {
         self.process(inbox, ctx);
+    }
+}
+
+impl Handler<Tell<CoordinatorConfig>> for CoordinatorActor {
+    type Result = ();
+
+    fn handle(&mut self, Tell(config): Tell<CoordinatorConfig>, ctx: &mut Context<Self>) {
+        self.machine.reconfigure(&config);
+        self.process(Vec::new(), ctx);
     }
 }
 

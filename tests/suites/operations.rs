@@ -212,6 +212,11 @@ python_tests! { rejoin = "tests.operations.test_rejoin.RejoinTest":
     a_removal_and_an_addition_are_cancelled,
 }
 
+python_tests! { reload = "tests.operations.test_reload.ReloadTest":
+    a_node_applies_what_it_can_and_status_compares_the_nodes,
+    the_files_of_a_projected_volume_are_read_again,
+}
+
 python_tests! { setup = "tests.operations.test_setup.SetupTest":
     dev_keeps_its_data_across_a_kill_and_a_new_port,
     dev_runs_three_nodes_and_stops_without_warnings,

@@ -100,6 +100,11 @@ group! { rolling_from_version_3:
 
 group! { rolling_since_version_4:
     views = "tests.upgrade.test_rolling_v4.RollingUpgrade",
+    held = "tests.upgrade.test_held.HeldUpgrade.test_no_acknowledged_write_is_lost",
+}
+
+group! { long_hold_since_version_4:
+    held_data = "tests.upgrade.test_held.HeldUpgrade.test_the_release_reads_all_that_a_held_cluster_has_stored",
 }
 
 group! { damage_by_version_4:
@@ -163,6 +168,6 @@ mod exhaustive {
 
     release! { from_0_4, with_build("0.4.0"), "needs Python and the git history":
         fixtures_of_any_version, fixtures_since_version_2, fixtures_since_version_3, fixtures_since_version_4,
-        long_rollback_since_version_3, damage_by_version_4
+        long_rollback_since_version_3, long_hold_since_version_4, damage_by_version_4
     }
 }

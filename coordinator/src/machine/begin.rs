@@ -95,13 +95,34 @@ impl<H: Hooks> Coordinator<H> {
 
     /// Creates the admission queues for `config`.
     pub(super) fn queues(config: &CoordinatorConfig) -> Queues {
-        Queues::new(Limits {
+        Queues::new(Self::queue_limits(config))
+    }
+
+    /// Takes the timeouts and the limits of admission from `new`. No agreement depends on them. Transactions that have
+    /// arrived keep their deadlines and their slots.
+    pub fn reconfigure(&mut self, new: &CoordinatorConfig) {
+        self.config.slow_pre_accept = new.slow_pre_accept;
+        self.config.slow_read = new.slow_read;
+        self.config.rpc_timeout = new.rpc_timeout;
+        self.config.client_deadline = new.client_deadline;
+        self.config.inform_delay = new.inform_delay;
+        self.config.bundle_wait = new.bundle_wait;
+        self.config.attempts_max = new.attempts_max;
+        self.config.active_max = new.active_max;
+        self.config.in_flight_max = new.in_flight_max;
+        self.config.key_in_flight_max = new.key_in_flight_max;
+        self.config.key_waiting_max = new.key_waiting_max;
+        self.queues.set_limits(Self::queue_limits(&self.config));
+    }
+
+    fn queue_limits(config: &CoordinatorConfig) -> Limits {
+        Limits {
             key_active_max: config.key_in_flight_max,
             key_shared_max: config.key_in_flight_max.max(config.bundle_max),
             key_waiting_max: config.key_waiting_max,
             active_max: config.active_max,
             wait_max: Micros(config.client_deadline.0 / WAIT_SHARE),
-        })
+        }
     }
 
     /// When the oldest queued transaction times out.

@@ -204,6 +204,11 @@ impl Queues {
         }
     }
 
+    /// The queue of a key follows a higher limit once one of its active transactions ends.
+    pub(super) fn set_limits(&mut self, limits: Limits) {
+        self.limits = limits;
+    }
+
     /// Admits `arrival`, queues it, or rejects it if a queue that it needs is full.
     pub(super) fn enter(&mut self, arrival: Arrival) -> Admission {
         paranoid!(

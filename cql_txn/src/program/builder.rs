@@ -145,6 +145,11 @@ impl Builder {
         ]
     }
 
+    /// Changes the most bytes per second.
+    pub fn set_rate(&mut self, rate: u64) {
+        self.rate = rate.max(1);
+    }
+
     /// Takes the active version. A cluster with views has at least version 4.
     pub fn set_cluster_version(&mut self, version: ClusterVersion) {
         self.cluster_version = self.cluster_version.max(version);

@@ -3,8 +3,8 @@
 use super::OK;
 use node::Error;
 use node::{
-    HardenedOnly, Node, NodeSetup, abort_on_panic, arm_fallback, disarm_fallback, fall_back, fallback_reason,
-    keep_tls_current, stop_process,
+    ConfigFile, HardenedOnly, Node, NodeSetup, abort_on_panic, arm_fallback, disarm_fallback, fall_back,
+    fallback_reason, keep_tls_current, stop_process,
 };
 use settings::Config;
 use std::path::PathBuf;
@@ -38,7 +38,7 @@ pub(crate) struct Args {
 }
 
 /// Serves until SIGTERM, SIGINT or its removal from the cluster, then shuts down gracefully. A second signal exits
-/// immediately. Returns 0 if all requests finished, otherwise 3. SIGHUP only reloads the TLS files.
+/// immediately. Returns 0 if all requests finished, otherwise 3. SIGHUP reloads the configuration and the TLS files.
 ///
 /// # Errors
 /// [`Error::Config`] for an invalid configuration or keys, [`Error::Failed`] for an unusable port or directory.
@@ -46,6 +46,7 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     node::logging::start_as(args.log_format, "info");
     let mut config = Config::read(&args.config)?;
     let id = config.choose_node(args.node)?;
+    node::logging::set_level(config.node.log_level);
     config.auth.resets_admin = args.reset_admin_password;
     abort_on_panic();
     let setup = NodeSetup { probe: std::env::current_exe().ok(), ..NodeSetup::from_files(Arc::new(config), id)? };
@@ -53,7 +54,7 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     let setup =
         NodeSetup { interceptor: args.misbehave.then(|| Box::new(sim::hardened::Forger::default()) as _), ..setup };
     let system = actix::System::new();
-    let ended = system.block_on(serve(setup));
+    let ended = system.block_on(serve(ConfigFile::new(&args.config, &setup), setup));
     // Dropping the runtime would wait for pending DNS lookups, whose results are no longer needed.
     std::mem::forget(system);
     ended
@@ -80,6 +81,17 @@ impl Running {
         })
     }
 
+    /// Reloads the configuration at each signal. It never returns.
+    async fn follow(&self, mut file: ConfigFile, mut signals: Signal) {
+        while signals.recv().await.is_some() {
+            match self {
+                Self::Whole(node) => file.reload(|config| node.reconfigure(config)).await,
+                Self::HardenedOnly(node) => file.reload(|config| node.reconfigure(config)).await,
+            }
+        }
+        std::future::pending().await
+    }
+
     async fn removed(&self) {
         match self {
             Self::Whole(node) => node.removed().await,
@@ -95,21 +107,23 @@ impl Running {
     }
 }
 
-async fn serve(setup: NodeSetup) -> Result<u8, Error> {
+async fn serve(file: ConfigFile, setup: NodeSetup) -> Result<u8, Error> {
     let listen = |kind| signal(kind).map_err(|error| Error::Failed(format!("cannot listen for signals: {error}")));
     let (mut terminate, mut interrupt) = (listen(SignalKind::terminate())?, listen(SignalKind::interrupt())?);
-    // Also without TLS, or `systemctl reload` would end the node. The handler stays when the listener is dropped.
     let hangup = listen(SignalKind::hangup())?;
     if let Some(tls) = setup.tls.clone() {
         tokio::spawn(keep_tls_current(tls, setup.config.tls.reload_period, hangup));
     }
+    // A signal that comes during the start is served afterwards.
+    let reloads = listen(SignalKind::hangup())?;
     let node = tokio::select! {
         node = Running::start(setup) => node?,
         () = either(&mut terminate, &mut interrupt) => return Ok(OK),
     };
     tokio::select! {
-    () = either(&mut terminate, &mut interrupt) => {}
-    () = node.removed() => info!("this node was removed from the cluster; its data directory can be deleted"),
+        () = either(&mut terminate, &mut interrupt) => {}
+        () = node.follow(file, reloads) => {}
+        () = node.removed() => info!("this node was removed from the cluster; its data directory can be deleted"),
     }
     disarm_fallback();
     info!("stopping; send a second signal to exit immediately");

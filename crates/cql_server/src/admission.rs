@@ -3,6 +3,7 @@
 use crate::load::Weight;
 use crate::outbox::Outbox;
 use protocol::invariant;
+use std::cell::Cell;
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -14,14 +15,14 @@ use tokio::sync::Notify;
 #[derive(Debug)]
 pub(crate) struct ConnectionSlots {
     taken: Mutex<Taken>,
-    slots_max: usize,
-    address_max: usize,
     /// Notified whenever a slot is freed.
     freed: Notify,
 }
 
 #[derive(Debug)]
 struct Taken {
+    slots_max: usize,
+    address_max: usize,
     by_member: Vec<usize>,
     by_address: HashMap<IpAddr, usize>,
 }
@@ -53,19 +54,27 @@ impl ConnectionSlot {
 
 impl ConnectionSlots {
     pub(crate) fn new(slots_max: usize, address_max: usize, members: usize) -> Self {
-        let taken = Mutex::new(Taken { by_member: vec![0; members], by_address: HashMap::new() });
-        Self { taken, slots_max, address_max, freed: Notify::new() }
+        let taken =
+            Mutex::new(Taken { slots_max, address_max, by_member: vec![0; members], by_address: HashMap::new() });
+        Self { taken, freed: Notify::new() }
+    }
+
+    /// Connections above the new limits stay open.
+    pub(crate) fn set_limits(&self, slots_max: usize, address_max: usize) {
+        let mut taken = self.lock();
+        taken.slots_max = slots_max;
+        taken.address_max = address_max;
     }
 
     /// Admits a connection for the thread that has the fewest. A tie goes to the last, as the first has other duties.
     pub(crate) fn enter(self: &Arc<Self>, address: IpAddr) -> Result<ConnectionSlot, Full> {
-        let Taken { by_member, by_address } = &mut *self.lock();
-        if by_member.iter().sum::<usize>() >= self.slots_max {
-            return Err(Full::Port(self.slots_max));
+        let Taken { slots_max, address_max, by_member, by_address } = &mut *self.lock();
+        if by_member.iter().sum::<usize>() >= *slots_max {
+            return Err(Full::Port(*slots_max));
         }
         // Refused addresses get no entry, so the connection limit also bounds the map.
-        if by_address.get(&address).is_some_and(|count| *count >= self.address_max) {
-            return Err(Full::Address(self.address_max));
+        if by_address.get(&address).is_some_and(|count| *count >= *address_max) {
+            return Err(Full::Address(*address_max));
         }
         let member = (0..by_member.len()).rev().min_by_key(|member| by_member[*member]).unwrap_or(0);
         *by_address.entry(address).or_default() += 1;
@@ -95,7 +104,7 @@ impl ConnectionSlots {
 
 impl Drop for ConnectionSlot {
     fn drop(&mut self) {
-        let Taken { by_member, by_address } = &mut *self.slots.lock();
+        let Taken { by_member, by_address, .. } = &mut *self.slots.lock();
         by_member[self.member] -= 1;
         if let Some(count) = by_address.get_mut(&self.address) {
             *count -= 1;
@@ -136,7 +145,7 @@ type Shared = Rc<Arc<InFlight>>;
 #[derive(Debug)]
 pub(crate) struct Admission {
     in_flight: Shared,
-    in_flight_max: usize,
+    pub(crate) in_flight_max: Cell<usize>,
 }
 
 /// One admitted request. Dropping the permit ends its count against the in-flight limits.
@@ -151,12 +160,12 @@ pub(crate) struct Permit {
 
 impl Admission {
     pub(crate) fn new(in_flight_max: usize, in_flight: Arc<InFlight>) -> Self {
-        Self { in_flight: Rc::new(in_flight), in_flight_max }
+        Self { in_flight: Rc::new(in_flight), in_flight_max: Cell::new(in_flight_max) }
     }
 
     /// Admits a request of the connection that owns `outbox`; returns `None` if the port is at its limit.
     pub(crate) fn enter(&self, outbox: &Rc<Outbox>) -> Option<Permit> {
-        let enter = |count| (count < self.in_flight_max).then_some(count + 1);
+        let enter = |count| (count < self.in_flight_max.get()).then_some(count + 1);
         self.in_flight.requests.fetch_update(Ordering::Relaxed, Ordering::Relaxed, enter).ok()?;
         outbox.enter();
         Some(Permit {

@@ -22,6 +22,7 @@ pub(crate) type Handover = (std::net::TcpStream, ConnectionSlot);
 
 /// A client port that several threads serve. Each runs one [`crate::ClientPort`], and the first one accepts for all.
 pub struct PortGroup {
+    /// As at the start. `Server::config` follows reloads.
     pub(crate) config: PortConfig,
     pub(crate) slots: Arc<ConnectionSlots>,
     pub(crate) in_flight: Arc<InFlight>,
@@ -60,16 +61,20 @@ pub struct PortMemory {
     pub output_bytes: usize,
 }
 
+fn possible_connections(wanted: usize) -> usize {
+    let possible = connections_within(wanted, files_max());
+    if possible < wanted {
+        tracing::info!(
+            "connections_max was lowered from {wanted} to {possible}; raise the limit of open files to allow more"
+        );
+    }
+    possible
+}
+
 impl PortGroup {
     /// Creates the state for `count` threads.
     pub fn new(config: PortConfig, count: usize) -> Arc<Self> {
-        let (wanted, connections_max) =
-            (config.connections_max, connections_within(config.connections_max, files_max()));
-        if connections_max < wanted {
-            tracing::info!(
-                "connections_max was lowered from {wanted} to {connections_max}; raise the limit of open files to allow more"
-            );
-        }
+        let connections_max = possible_connections(config.connections_max);
         let channels = (0..count).map(|_| unbounded_channel()).map(|(sender, inbox)| (sender, Some(inbox)));
         let (members, inboxes) = channels.unzip();
         Arc::new(Self {
@@ -92,6 +97,19 @@ impl PortGroup {
             inboxes: Mutex::new(inboxes),
             config: PortConfig { connections_max, ..config },
         })
+    }
+
+    /// Changes the limits on connections and requests, and the timeouts. The shared budgets of memory must be as before.
+    /// Pass the result to [`crate::PortHandle::reconfigure`] on each thread.
+    ///
+    /// Its few hundred bytes are never freed, so that requests read them without a lock or a reference count.
+    pub fn reconfigure(&self, config: PortConfig) -> &'static PortConfig {
+        let connections_max = possible_connections(config.connections_max);
+        self.slots.set_limits(connections_max, config.connections_per_address_max);
+        self.statistics.set_config(config.statistics);
+        // A scan that asked for more permits than `scan_reads` has would wait for ever.
+        let PortConfig { scan_reads_max, takes_only_keys, .. } = self.config;
+        Box::leak(Box::new(PortConfig { connections_max, scan_reads_max, takes_only_keys, ..config }))
     }
 
     /// The memory that the connections hold now.

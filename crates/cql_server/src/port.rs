@@ -170,6 +170,11 @@ fn admit(stream: TcpStream, address: SocketAddr, group: &PortGroup, refused: &mu
 }
 
 impl PortHandle {
+    /// Takes the result of [`PortGroup::reconfigure`].
+    pub fn reconfigure(&self, config: &'static PortConfig) {
+        self.server.reconfigure(config);
+    }
+
     /// Sends registered clients an event for each schema change since the last call.
     pub fn schema_changed(&self) {
         self.server.announce_schema();

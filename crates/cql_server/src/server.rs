@@ -47,6 +47,7 @@ pub(crate) fn size_of_values(values: &[Value<'_>]) -> usize {
 pub(crate) struct Server {
     backend: Rc<dyn Backend>,
     group: Arc<PortGroup>,
+    reloaded: Cell<Option<&'static PortConfig>>,
     /// The number of this thread in the group.
     member: usize,
     security: Security,
@@ -76,6 +77,7 @@ impl Server {
             closed_columns: RefCell::default(),
             scratch: RefCell::new(Vec::with_capacity(SCRATCH_BYTES)),
             takes_allowances: Cell::new(false),
+            reloaded: Cell::new(None),
             is_stopping: Cell::new(false),
             is_closing: Cell::new(false),
             state_changed: Notify::new(),
@@ -104,7 +106,12 @@ impl Server {
     }
 
     pub(crate) fn config(&self) -> &PortConfig {
-        &self.group.config
+        self.reloaded.get().unwrap_or(&self.group.config)
+    }
+
+    pub(crate) fn reconfigure(&self, config: &'static PortConfig) {
+        self.reloaded.set(Some(config));
+        self.admission.in_flight_max.set(config.in_flight_max);
     }
 
     pub(crate) fn security(&self) -> &Security {
@@ -160,8 +167,8 @@ impl Server {
         if self.is_stopping.get() {
             return Err(Error::Stopping("this node is stopping: use another".into()));
         }
-        if outbox.in_flight() >= self.group.config.connection_in_flight_max {
-            let max = self.group.config.connection_in_flight_max;
+        if outbox.in_flight() >= self.config().connection_in_flight_max {
+            let max = self.config().connection_in_flight_max;
             return Err(Error::Overloaded(format!(
                 "{max} requests are in flight on this connection: send fewer at once"
             )));
@@ -170,7 +177,7 @@ impl Server {
             return Err(short_of_memory());
         }
         self.admission.enter(outbox).ok_or_else(|| {
-            let max = self.group.config.in_flight_max;
+            let max = self.config().in_flight_max;
             Error::Overloaded(format!("{max} requests are in flight at this node: try later or another node"))
         })
     }
@@ -180,7 +187,7 @@ impl Server {
         if self.group.is_short_of_memory() {
             return short_of_memory();
         }
-        let max = self.group.config.in_flight_max_bytes;
+        let max = self.config().in_flight_max_bytes;
         Error::Overloaded(format!(
             "a request of {bytes} bytes was not started: other large ones are being prepared, or fill the {max} bytes in \
              flight at this node (in_flight_memory_max); try later or another node"
@@ -201,7 +208,7 @@ impl Server {
 
     /// The most bytes of a transaction at the current cluster version.
     pub(crate) fn txn_max(&self) -> usize {
-        let config = &self.group.config;
+        let config = self.config();
         match self.backend().cluster_version() {
             ClusterVersion::V1 | ClusterVersion::V2 => config.txn_max_bytes.min(config.txn_max_bytes_before_v3),
             ClusterVersion::V3 | ClusterVersion::V4 | ClusterVersion::V5 => config.txn_max_bytes,
@@ -210,7 +217,7 @@ impl Server {
 
     /// Checks a transaction against the limits on keys and bytes.
     pub(crate) fn check_size(&self, bound: &Bound) -> Result<(), Error> {
-        let (keys, keys_max) = (bound.keys.len(), self.group.config.txn_keys_max);
+        let (keys, keys_max) = (bound.keys.len(), self.config().txn_keys_max);
         if keys > keys_max {
             return Err(Error::Invalid(format!(
                 "the transaction touches {keys} keys; the limit here is {keys_max} (txn_keys_max): split it"
@@ -229,7 +236,7 @@ impl Server {
     /// A name may stand for many markers. Its value must not thereby exceed what a request without names could hold.
     pub(crate) fn check_named_values(&self, values: &[Value<'_>]) -> Result<(), Error> {
         let bytes = size_of_values(values);
-        let bytes_max = self.group.config.envelope_max_bytes;
+        let bytes_max = self.config().envelope_max_bytes;
         if bytes > bytes_max {
             return Err(Error::Invalid(format!(
                 "the named values come to {bytes} bytes in all their markers; the limit here is {bytes_max} (envelope_max)"
@@ -254,12 +261,12 @@ impl Server {
             return true;
         }
         let total = replace_share(&self.group.held_unproven, before, now);
-        now < before || total <= 2 * self.group.config.envelope_max_bytes
+        now < before || total <= 2 * self.config().envelope_max_bytes
     }
 
     /// The bytes in flight from which a connection is not read.
     pub(crate) fn connection_bytes_max(&self) -> usize {
-        let most = self.group.config.connection_in_flight_max_bytes;
+        let most = self.config().connection_in_flight_max_bytes;
         if self.group.is_short_of_memory() { most.min(SHORT_CONNECTION_BYTES) } else { most }
     }
 
@@ -269,7 +276,7 @@ impl Server {
 
     /// Creates the outbox of a new connection and registers it for event delivery.
     pub(crate) fn open_outbox(&self, client: IpAddr) -> Rc<Outbox> {
-        let outbox = Rc::new(Outbox::new(self.group.config.output_max_bytes, &self.group.unsent).of(client));
+        let outbox = Rc::new(Outbox::new(self.config().output_max_bytes, &self.group.unsent).of(client));
         let mut outboxes = self.outboxes.borrow_mut();
         outboxes.retain(|known| known.strong_count() > 0);
         outboxes.push(Rc::downgrade(&outbox));

@@ -56,8 +56,10 @@ pub(crate) fn relay(checks: &Rc<Checks>, request: &[u8], caller: &Caller) -> Vec
         None => Reply::Refused("the request is malformed, or from another version of accordd".to_owned()),
         Some(Request::Poll) if caller.is_operator => poll(checks, caller),
         Some(Request::Start { scopes, rate, timeout_ms }) if caller.is_operator => {
-            let limits =
-                Limits::new(rate.unwrap_or(checks.view.config.check.rate), Micros::from_millis(timeout_ms.into()));
+            let limits = Limits::new(
+                rate.unwrap_or(checks.view.reloaded.load().check.rate),
+                Micros::from_millis(timeout_ms.into()),
+            );
             start(checks, &scopes, limits, caller)
         }
         Some(_) => {

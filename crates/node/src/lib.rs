@@ -53,6 +53,7 @@ pub use setup::{read_key, read_secrets};
 pub use startup::hardened_only::{HardenedOnly, arm_fallback, disarm_fallback, fall_back, fallback_reason};
 pub use startup::local::LocalCluster;
 pub use startup::rebuild::{RebuildReport, rebuild};
+pub use startup::reload::ConfigFile;
 pub use startup::start::Node;
 pub use startup::thread::{NodeReport, NodeThread};
 pub use startup::tls_reload::{expiry_warnings, keep_tls_current};

@@ -1,17 +1,25 @@
-//! Logging to standard error, filtered by `RUST_LOG`.
+//! Logging to standard error, filtered by `[node] log_level` or `RUST_LOG`.
 
+use settings::LogLevel;
 use std::io::IsTerminal;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tracing::subscriber::set_global_default;
 use tracing::{Level, Metadata};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::writer::MakeWriterExt;
+use tracing_subscriber::reload::Handle;
 
 /// Prefixes that `RUST_LOG` accepts for a crate.
 const TARGET_ALIASES: [(&str, &str); 4] =
     [("accordd", "node"), ("accordd", "cli"), ("accordd::node", "node"), ("accordd::command", "cli")];
 
 static EXPECTS_LINK_FAILURES: AtomicBool = AtomicBool::new(false);
+
+/// Replaces the logger's directives, or with `None` restores those of the start.
+type SetFilter = Box<dyn Fn(Option<&str>) + Send + Sync>;
+
+static SET_FILTER: OnceLock<SetFilter> = OnceLock::new();
 
 /// The format of the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, clap::ValueEnum)]
@@ -31,19 +39,44 @@ pub fn start(level: &str) {
 /// Like [`start`], in any format.
 pub fn start_as(format: LogFormat, level: &str) {
     let asked = std::env::var(EnvFilter::DEFAULT_ENV).ok();
-    let filter = asked.and_then(|text| EnvFilter::try_new(expand_aliases(&text)).ok());
-    let filter = filter.unwrap_or_else(|| EnvFilter::new(level));
+    let valid = asked.map(|text| expand_aliases(&text)).filter(|text| EnvFilter::try_new(text).is_ok());
+    let directives = valid.unwrap_or_else(|| level.to_owned());
+    let filter = EnvFilter::new(&directives);
     let lines = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr.with_filter(is_news));
     // Keep a logger that is already installed, for example by a test. `try_init` would also forward the records of the
     // `log` crate if a dependency enables that feature, and lsm-tree logs an error for a merge that a shutdown aborts.
     let _ = match format {
         LogFormat::Text => {
-            set_global_default(lines.with_target(false).with_ansi(std::io::stderr().is_terminal()).finish())
+            let lines = lines.with_target(false).with_ansi(std::io::stderr().is_terminal()).with_filter_reloading();
+            keep_handle(lines.reload_handle(), directives);
+            set_global_default(lines.finish())
         }
         LogFormat::Json => {
-            set_global_default(lines.json().flatten_event(true).with_current_span(false).with_span_list(false).finish())
+            let lines =
+                lines.json().flatten_event(true).with_current_span(false).with_span_list(false).with_filter_reloading();
+            keep_handle(lines.reload_handle(), directives);
+            set_global_default(lines.finish())
         }
     };
+}
+
+fn keep_handle<S: 'static>(handle: Handle<EnvFilter, S>, initial: String) {
+    let set = move |directives: Option<&str>| {
+        // This fails only if another logger is installed.
+        let _ = handle.reload(EnvFilter::new(directives.unwrap_or(&initial)));
+    };
+    SET_FILTER.get_or_init(|| Box::new(set));
+}
+
+/// Applies `[node] log_level`. The answer to a reload is logged at each level.
+pub fn set_level(level: Option<LogLevel>) {
+    let Some(set) = SET_FILTER.get() else { return };
+    set(level.map(|level| match level {
+        LogLevel::Error => "error,node::startup::reload=info",
+        LogLevel::Warn => "warn,node::startup::reload=info",
+        LogLevel::Info => "info",
+        LogLevel::Debug => "debug",
+    }));
 }
 
 /// Adds the crates' own names to the directives that name a part of the program as `accordd`.

@@ -35,6 +35,7 @@ pub(crate) async fn run_builder(views: Views) {
 async fn drive(views: &Views, mut builder: Builder) {
     let now = || views.view.time.now().mono;
     loop {
+        builder.set_rate(views.view.reloaded.load().cluster.stream_rate);
         builder.set_cluster_version(*views.view.cluster_version.borrow());
         let statuses = views.topology.statuses();
         let able = || statuses.iter().filter(|(_, status)| status.is_able);

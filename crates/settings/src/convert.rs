@@ -7,7 +7,7 @@ use command_store::{BacklogLimits, ProgressConfig};
 use coordinator::{CoordinatorConfig, Privileged};
 use cql_server::PortConfig;
 use journal::{Options, SyncMode};
-use protocol::{Micros, NodeId, Topology};
+use protocol::{ClusterVersion, Micros, NodeId, Topology};
 use row_store::disk::{RowOptions, space_for_rows};
 use std::net::SocketAddr;
 use std::path::Path;
@@ -249,6 +249,11 @@ impl Config {
     /// How far the sync points, and so the GC watermark, trail the clock.
     fn sync_point_lag(&self) -> Micros {
         micros(self.timeouts.client_deadline.saturating_add(self.timeouts.gc_margin))
+    }
+
+    /// `[cluster] hold_version`.
+    pub fn held_version(&self) -> Option<ClusterVersion> {
+        self.cluster.hold_version.map(ClusterVersion::at_most)
     }
 
     pub fn max_clock_skew(&self) -> Micros {

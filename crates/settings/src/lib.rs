@@ -1,4 +1,4 @@
-//! The configuration file. It is read and validated once, and errors name the line, the key and the remedy.
+//! The configuration file. Its errors name the line, the key and the remedy.
 //!
 //! All nodes can share one file: `{id}` in a path is replaced by the node id, which [`Config::choose_node`] selects.
 
@@ -11,6 +11,7 @@ mod memory;
 mod problem;
 mod quorum_section;
 mod reference;
+mod reload;
 mod sections;
 mod snapshots_section;
 mod source;
@@ -27,10 +28,11 @@ pub use convert::RowMemory;
 pub use memory::parse_memory;
 pub use quorum_section::QuorumSection;
 pub use reference::reference_text;
+pub use reload::Reload;
 pub use sections::{
-    BacklogSection, ClientPortSection, ClusterSection, FeedSection, JournalSection, LimitsSection, METRICS_PORT_STEP,
-    Mac, MetricsSection, NodeEntry, NodeSection, PathsSection, PeerPortSection, RowsSection, SecuritySection, Sync,
-    TableMode, TimeoutsSection, VotesFirst,
+    BacklogSection, ClientPortSection, ClusterSection, FeedSection, JournalSection, LimitsSection, LogLevel,
+    METRICS_PORT_STEP, Mac, MetricsSection, NodeEntry, NodeSection, PathsSection, PeerPortSection, RowsSection,
+    SecuritySection, Sync, TableMode, TimeoutsSection, VotesFirst,
 };
 pub use snapshots_section::SnapshotsSection;
 pub use statistics_section::StatisticsSection;
@@ -117,15 +119,22 @@ impl Config {
 
     fn start_paths_at(&mut self, file: &Path) -> Result<(), Error> {
         let place = |error| Error(format!("{}: cannot resolve the path: {error}", file.display()));
+        let linked = linked_directory(file).map_err(place)?;
         let file = file.canonicalize().map_err(place)?;
         let base = file.parent().unwrap_or(Path::new("/"));
         let SecuritySection { identity_file, key_file, ecdh_key_file, admin_public_file, .. } = &mut self.security;
         let identities = self.cluster.nodes.iter_mut().filter_map(|node| node.identity.as_mut());
-        let paths = [&mut self.node.data_dir, identity_file, key_file, ecdh_key_file, admin_public_file];
-        for path in paths.into_iter().chain(identities).chain(self.tls.paths_mut()) {
-            *path = from_base(base, path);
+        let paths = [identity_file, key_file, ecdh_key_file, admin_public_file];
+        for path in paths
+            .into_iter()
+            .chain(identities)
+            .chain(self.tls.paths_mut())
+            .chain(&mut self.auth.superuser_password_file)
+        {
+            *path = linked.as_ref().map_or_else(|| from_base(base, path), |linked| linked.join(&*path));
         }
-        for path in self.auth.superuser_password_file.iter_mut().chain(&mut self.auth.audit_file) {
+        // What the node writes must stay in one place while it runs.
+        for path in self.auth.audit_file.iter_mut().chain([&mut self.node.data_dir]) {
             *path = from_base(base, path);
         }
         Ok(())
@@ -172,6 +181,21 @@ impl Config {
     pub fn to_text(&self) -> String {
         toml::to_string(self).unwrap_or_else(|error| format!("# cannot be printed: {error}\n"))
     }
+}
+
+/// The directory of `file`, or of its target, if the path to that has a symbolic link. Kubernetes updates a volume by
+/// replacing such a link, so the files that a node reads again must be named through it.
+fn linked_directory(file: &Path) -> std::io::Result<Option<PathBuf>> {
+    /// As in Linux.
+    const LINKS_MAX: usize = 40;
+    let mut path = std::path::absolute(file)?;
+    for _ in 0..LINKS_MAX {
+        let Ok(target) = path.read_link() else { break };
+        path.pop();
+        path.push(target);
+    }
+    path.pop();
+    Ok(path.ancestors().any(Path::is_symlink).then_some(path))
 }
 
 /// Resolves `path` against `base`. `base` must be canonical, so that a leading `..` refers to its parent.

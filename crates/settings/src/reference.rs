@@ -47,6 +47,12 @@ const KEYS: &[Key] = &[
         "\"8GiB\"",
         "Memory that the node divides among its caches and queues; by default that of the host or cgroup, per node on it",
     ),
+    optional(
+        "node",
+        "log_level",
+        "\"info\"",
+        "Level of the log of `serve`: error, warn, info or debug; it overrides RUST_LOG",
+    ),
     key("cluster", "name", "Cluster name reported to drivers"),
     optional(
         "cluster",
@@ -71,6 +77,12 @@ const KEYS: &[Key] = &[
         "allow_missing_replicas",
         "true",
         "Accept keyspaces with more replicas than nodes, or with unknown data centres, and warn; by default only `accordd dev` does",
+    ),
+    optional(
+        "cluster",
+        "hold_version",
+        "4",
+        "Keeps the cluster at this cluster version after an upgrade, so that it can be rolled back",
     ),
     key("cluster", "num_tokens", "Tokens of each founding node, 1 to 32; fixed at first start"),
     optional(

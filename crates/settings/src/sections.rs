@@ -22,11 +22,30 @@ pub struct NodeSection {
     pub stores: u16,
     #[serde(with = "optional_size", skip_serializing_if = "Option::is_none")]
     pub memory_max: Option<u64>,
+    pub log_level: Option<LogLevel>,
+}
+
+/// The least severe events that a node logs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum LogLevel {
+    Error,
+    Warn,
+    Info,
+    Debug,
 }
 
 impl Default for NodeSection {
     fn default() -> Self {
-        Self { id: None, data_dir: "data/node-{id}".into(), workers: None, arbiters: 1, stores: 1, memory_max: None }
+        Self {
+            id: None,
+            data_dir: "data/node-{id}".into(),
+            workers: None,
+            arbiters: 1,
+            stores: 1,
+            memory_max: None,
+            log_level: None,
+        }
     }
 }
 
@@ -51,6 +70,7 @@ pub struct ClusterSection {
     pub fence_after: Duration,
     #[serde(with = "size")]
     pub stream_rate: u64,
+    pub hold_version: Option<u8>,
     pub nodes: Vec<NodeEntry>,
 }
 
@@ -85,6 +105,7 @@ impl Default for ClusterSection {
             seeds: Vec::new(),
             fence_after: Duration::from_secs(20),
             stream_rate: 32 << 20,
+            hold_version: None,
             nodes: Vec::new(),
         }
     }

@@ -84,6 +84,14 @@ impl Config {
                 "choose 3s or more, which a node needs to notice a failure",
             ));
         }
+        let latest = protocol::ClusterVersion::LATEST as u8;
+        if self.cluster.hold_version.is_some_and(|version| !(4..=latest).contains(&version)) {
+            return Err(Problem::new(
+                "cluster",
+                "hold_version",
+                format!("choose a cluster version from 4 to {latest}"),
+            ));
+        }
         if self.cluster.stream_rate < 64 << 10 {
             return Err(Problem::new("cluster", "stream_rate", "choose 64KiB or more"));
         }

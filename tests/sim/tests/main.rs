@@ -27,6 +27,7 @@ mod serial;
 mod serial_model;
 mod shrink;
 mod signed_pages;
+mod upgrades;
 
 /// The simulator allocates a lot, and the program uses this allocator too.
 #[global_allocator]

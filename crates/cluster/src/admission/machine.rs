@@ -8,6 +8,8 @@
 //!
 //! A new cluster skips both steps; see `NodeAdmission::join`. A node accepts no frames from a build that lacks its active
 //! version, and every frame carries the sender's version, so a node activates a version before it receives its formats.
+//!
+//! A node that holds the version presents itself as a build of that version, so no member takes the first step.
 
 use super::metadata::{NodeMetadata, reconcile, witnesses};
 use super::{history, journal_id, placement};
@@ -16,8 +18,6 @@ use protocol::handshake::{Candidate, FrameStatus, Introduction, LinkState, Profi
 use protocol::{ClusterVersion, Epoch, Hlc, Micros, NodeId, NodeSet, Now, Token, invariant};
 use std::collections::BTreeMap;
 use std::time::Duration;
-
-const LATEST: u8 = ClusterVersion::LATEST as u8;
 
 /// A peer that sends no frame for this long is unresponsive. Idle links carry two heartbeats per second.
 pub(super) const SILENCE_MAX: Micros = Micros::from_secs(3);
@@ -108,6 +108,8 @@ pub struct NodeAdmission {
     members: NodeSet,
     /// The version that the build supports, for each peer that serves only hardened tables.
     hardened_only: BTreeMap<NodeId, u8>,
+    /// See [`Self::hold`].
+    held_at: Option<ClusterVersion>,
     has_joined: bool,
     /// The position after the latest change to a peer's journal identity.
     peers_written_at: u64,
@@ -130,10 +132,23 @@ impl NodeAdmission {
             metadata,
             peers: BTreeMap::new(),
             hardened_only: BTreeMap::new(),
+            held_at: None,
             has_joined: false,
             peers_written_at: 0,
             required_written_at: 0,
         }
+    }
+
+    /// Keeps the cluster from rising above `version`, or with `None` lets it rise at the next step. A run that holds the
+    /// version must say so before its first step.
+    pub fn hold(&mut self, version: Option<ClusterVersion>) {
+        self.held_at = version;
+    }
+
+    /// The newest version to which this node consents. A hold that comes too late is void, because the peers would
+    /// refuse the node as an older build.
+    pub fn supported(&self) -> ClusterVersion {
+        self.held_at.unwrap_or(ClusterVersion::LATEST).max(self.metadata.required)
     }
 
     /// Processes `input` while the journal is durable up to `durable`.
@@ -228,7 +243,7 @@ impl NodeAdmission {
     /// What this node tells its peers while its journal is durable up to `durable`.
     pub fn profile(&self, durable: u64) -> Profile {
         let versions = Versions {
-            supported: LATEST,
+            supported: self.supported() as u8,
             required: self.durable_required(durable) as u8,
             active: self.metadata.active as u8,
             is_founding: self.is_founding(),
@@ -386,7 +401,7 @@ impl NodeAdmission {
         let is_new_cluster = self.is_founding() && admitted_by.iter().all(|peer| peer.is_founding);
         if is_new_cluster || links.is_empty() {
             let known = admitted_by.iter().copied().chain(self.peers.values().map(|peer| peer.versions));
-            self.activate(known.map(|peer| peer.supported).fold(LATEST, u8::min));
+            self.activate(known.map(|peer| peer.supported).fold(self.supported() as u8, u8::min));
         }
         for peer in &admitted_by {
             self.activate(peer.active);
@@ -403,7 +418,7 @@ impl NodeAdmission {
     /// Raises the cluster version if possible, and records this run once the journal may hold version 2 records.
     /// `required` is the durable value of `metadata.required`.
     fn advance(&mut self, required: ClusterVersion) {
-        let mut all_support = LATEST;
+        let mut all_support = self.supported() as u8;
         let mut all_require = required as u8;
         for member in self.members.iter().filter(|member| *member != self.config.node) {
             let versions = self.versions_of(member);

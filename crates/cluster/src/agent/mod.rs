@@ -130,6 +130,11 @@ impl<H: Hooks> Agent<H> {
         }
     }
 
+    /// Changes [`Config::stream_rate`].
+    pub fn set_stream_rate(&mut self, rate: u64) {
+        self.config.stream_rate = rate;
+    }
+
     /// The adopted metadata.
     pub fn cluster(&self) -> &Arc<Cluster> {
         &self.cluster

@@ -48,7 +48,7 @@ impl Meter {
             outcome: error.map_or_else(|| Ok(self.path(statement, details, quorum)), |error| Err(name_of(error))),
         };
         let statistics = server.group().statistics();
-        let config = &statistics.config;
+        let config = &server.config().statistics;
         let now_us = || server.backend().now_us();
         let mut shard = statistics.shards[server.member()].lock();
         let entry = shard.record(label, outbox.actor(), &call, now_us, config.statements_max);

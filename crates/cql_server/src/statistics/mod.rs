@@ -64,7 +64,8 @@ pub(crate) enum Record {
 
 /// The statistics of one port.
 pub struct Statistics {
-    config: StatisticsConfig,
+    /// For the readers. A thread that records has its own copy.
+    config: Mutex<StatisticsConfig>,
     shards: Vec<Padded>,
     slow_counter: SlowCounter,
 }
@@ -83,12 +84,16 @@ impl Padded {
 impl Statistics {
     pub(crate) fn new(config: StatisticsConfig, threads: usize) -> Self {
         let shards = (0..threads).map(|_| Padded::default()).collect();
-        Self { config, shards, slow_counter: SlowCounter::new() }
+        Self { config: Mutex::new(config), shards, slow_counter: SlowCounter::new() }
     }
 
     /// The settings.
-    pub fn config(&self) -> &StatisticsConfig {
-        &self.config
+    pub fn config(&self) -> StatisticsConfig {
+        *self.config.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn set_config(&self, config: StatisticsConfig) {
+        *self.config.lock().unwrap_or_else(PoisonError::into_inner) = config;
     }
 
     /// The statements of the roles that `is_visible` accepts, those with the most time first.
@@ -117,7 +122,7 @@ impl Statistics {
             all.extend(shard.lock().slow.iter().cloned());
         }
         all.sort_by_key(|slow| Reverse(slow.number));
-        all.truncate(self.config.slow_max);
+        all.truncate(self.config().slow_max);
         all
     }
 

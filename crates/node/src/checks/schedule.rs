@@ -19,7 +19,7 @@ const TIMEOUT: Micros = Micros::from_secs(600);
 
 /// `None` without a schedule.
 fn period(checks: &Checks) -> Option<Micros> {
-    let period = checks.view.config.check.period;
+    let period = checks.view.reloaded.load().check.period;
     (!period.is_zero()).then(|| Micros(u64::try_from(period.as_micros()).unwrap_or(u64::MAX)))
 }
 
@@ -68,15 +68,15 @@ pub(crate) async fn keep_record(checks: Rc<Checks>, files: Files) {
 
 /// Runs until the task is cancelled. Only the lowest node that is up checks, which saves work and decides nothing.
 pub(crate) async fn run(checks: Rc<Checks>) {
-    let Some(period) = period(&checks) else { return };
     loop {
         sleep(POLL).await;
+        let Some(period) = period(&checks) else { continue };
         let lowest = checks.topology.statuses().into_iter().find(|(_, status)| status.is_able).map(|(id, _)| id);
         let is_lowest = lowest == Some(checks.view.node);
         if objection(&checks).is_some() || !checks.record.borrow_mut().start_if_due(clock(&checks), period, is_lowest) {
             continue;
         }
-        let limits = Limits::new(checks.view.config.check.rate, TIMEOUT);
+        let limits = Limits::new(checks.view.reloaded.load().check.rate, TIMEOUT);
         let check =
             Check::new(&checks.schema.current(), &[], clock(&checks), limits).expect("only a scope can be wrong");
         // The log gets no key, because a key is a value of a row.

@@ -102,6 +102,7 @@ impl NodeProxy {
                     );
                 }
             }
+            ToPort::Reconfigure(config) => port.reconfigure(config),
             ToPort::Run(task) => task(port),
         }
     }

@@ -149,7 +149,7 @@ fn advance<R: Reader>(feeds: &Feeds, read: &mut R) -> (Option<Result<R::Output, 
         schema: &schema,
         history: &mut feeds.state.history.borrow_mut(),
         floor: cluster.metadata.feed_floor.unwrap_or_default(),
-        delay: micros(view.config.feed.delay),
+        delay: micros(view.reloaded.load().feed.delay),
     };
     let result = read.advance(&mut env, &mut context);
     (result, env.out)

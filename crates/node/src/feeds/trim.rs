@@ -18,12 +18,12 @@ const CHECK_PERIOD: Duration = Duration::from_secs(1);
 
 /// Runs until the task is cancelled.
 pub(crate) async fn keep_retention(feeds: Rc<Feeds>, rows: Arc<RowStore>) {
-    let config = &feeds.view.config.feed;
-    let limits = Limits { time: micros(config.retention), bytes: config.max_bytes };
     // The floor of the last removal, and the size that it has left.
     let mut trimmed = (Hlc(0), 0);
     loop {
         sleep(CHECK_PERIOD).await;
+        let config = feeds.view.reloaded.load().feed.clone();
+        let limits = Limits { time: micros(config.retention), bytes: config.max_bytes };
         let stored = rows.table_size(CHANGES_TABLE).bytes;
         feeds.state.stored_bytes.set(stored);
         let floor = feeds.view.cluster.load().metadata.feed_floor.unwrap_or_default();

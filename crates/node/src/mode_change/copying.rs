@@ -117,6 +117,7 @@ pub(crate) async fn run_copier(service: Rc<ModeChanges>) {
     let now = || service.view.time.now().mono;
     let mut copier = Copier::new(service.view.node, service.view.config.cluster.stream_rate, now());
     loop {
+        copier.set_rate(service.view.reloaded.load().cluster.stream_rate);
         let view = view_of(&service);
         let task = if service.worker.is_stopping() { None } else { copier.poll(now(), &view) };
         service.reports.update(now(), &copier, &view);

@@ -51,6 +51,8 @@ fn add_health(list: &mut List, snapshot: &Snapshot) {
     let version = *snapshot.sources.view.cluster_version.borrow();
     list.gauge("accordd_cluster_version", version as u64, "Cluster version that this node uses");
     let sources = &snapshot.sources;
+    let help = "cluster version that a build must support to start on this node's data";
+    list.gauge("accordd_required_cluster_version", sources.admission.required_version() as u64, help);
     let facts = snapshot.facts();
     add_verdict(list, &facts);
     add_capture(list, &facts);

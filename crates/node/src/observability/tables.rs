@@ -32,7 +32,7 @@ pub(crate) fn rows(snapshot: &Snapshot, table: VirtualTable) -> Vec<VirtualRow> 
         VirtualTable::Peers => peers(snapshot),
         VirtualTable::Settings => {
             let view = &snapshot.sources.view;
-            let mut rows = settings(&view.config);
+            let mut rows = settings(&view.reloaded.load());
             if let Some(identity) = view.cluster.load().metadata.identity {
                 let value = Field::Text(identity.since.0.to_string());
                 let after_id = rows

@@ -87,7 +87,8 @@ impl Admission {
             run_start: log.appended().0,
             max_clock_skew: setup.config.max_clock_skew(),
         };
-        let machine = NodeAdmission::new(config, metadata.clone());
+        let mut machine = NodeAdmission::new(config, metadata.clone());
+        machine.hold(setup.config.held_version());
         if *machine.metadata() != metadata {
             log.append_metadata(machine.metadata()).map_err(Error::Failed)?;
         }
@@ -139,6 +140,21 @@ impl Admission {
     /// The active cluster version, readable on any thread.
     pub(crate) fn cluster_version(&self) -> watch::Receiver<ClusterVersion> {
         self.version.subscribe()
+    }
+
+    /// See [`NodeAdmission::hold`]. The next poll tells the peers.
+    pub(crate) fn hold(&self, version: Option<ClusterVersion>) {
+        lock(&self.machine).hold(version);
+    }
+
+    /// See [`NodeAdmission::supported`].
+    pub(crate) fn supported_version(&self) -> ClusterVersion {
+        lock(&self.machine).supported()
+    }
+
+    /// The cluster version that a build needs to open this node's journal.
+    pub(crate) fn required_version(&self) -> ClusterVersion {
+        lock(&self.machine).metadata().required
     }
 
     /// Steps the state machine, journals the metadata if it changed, and announces the new state. Returns the verdict on

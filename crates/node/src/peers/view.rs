@@ -24,7 +24,10 @@ pub(crate) const PEER_WAIT: Duration = Duration::from_secs(5);
 /// The cluster's members, their connection state and the current schema.
 pub(crate) struct ClusterView {
     pub(crate) node: NodeId,
+    /// As at the start.
     pub(crate) config: Arc<Config>,
+    /// With the changes of all reloads. Read the keys that [`settings::Reload`] can change from here.
+    pub(crate) reloaded: ArcSwap<Config>,
     pub(crate) cluster: Arc<ArcSwap<cluster::Cluster>>,
     pub(crate) links: Links,
     pub(crate) detection: Detection,

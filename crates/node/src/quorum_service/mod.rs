@@ -238,6 +238,12 @@ impl QuorumService {
         self.push(Input::Suspects(nodes));
     }
 
+    pub(crate) fn set_stream_rate(&self, rate: u64) {
+        for slice in 0..self.inboxes.slices.count() {
+            drop(self.inboxes.visit(slice, move |actor| actor.machine.set_stream_rate(rate)));
+        }
+    }
+
     /// Treats `peers` as disconnected until the next call.
     pub(crate) fn cut_off(&self, peers: &protocol::NodeSet) {
         for slice in 0..self.inboxes.slices.count() {

@@ -24,12 +24,14 @@ use journal::DirLock;
 use protocol::message::ListKeys;
 use protocol::{ClusterVersion, NodeId};
 use settings::Config;
+use std::cell::Cell;
 use std::net::SocketAddr;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::Command;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::timeout;
 use tracing::{error, info};
@@ -72,6 +74,8 @@ pub fn fall_back(why: &str) {
 pub struct HardenedOnly {
     backend: Rc<PortBackend>,
     port: PortHandle,
+    group: Arc<cql_server::PortGroup>,
+    drain: Cell<Duration>,
     serving: JoinHandle<()>,
     _threads: Threads,
     _lock: DirLock,
@@ -147,19 +151,27 @@ impl HardenedOnly {
             listener.map_err(|error| Port::Client.bind_error(&format!("cannot listen on {address}: {error}")))?;
         let group = cql_server::PortGroup::new(port_config, 1);
         spawn_local(crate::memory::guard::run(Arc::clone(&group), backend.config.node.memory_max));
-        let port = ClientPort::in_group(group, 0, Rc::clone(&backend) as _).with_listener(listener);
+        let port = ClientPort::in_group(Arc::clone(&group), 0, Rc::clone(&backend) as _).with_listener(listener);
         let handle = port.handle();
         let changed = port.handle();
         backend.service.on_new_policy(move || changed.schema_changed());
         let serving = spawn_local(port.with_tls(tls.and_then(|tls| tls.clients.clone())).serve());
         info!(node = id.0, clients = %address, hardened_only = true, "node {} is ready", id.0);
-        Ok(Self { backend, port: handle, serving, _threads: threads, _lock: lock })
+        let drain = Cell::new(backend.config.timeouts.drain);
+        Ok(Self { backend, port: handle, group, drain, serving, _threads: threads, _lock: lock })
+    }
+
+    /// Like [`super::start::Node::reconfigure`].
+    pub fn reconfigure(&self, config: &Config) {
+        self.port.reconfigure(self.group.reconfigure(config.port_config()));
+        self.backend.service.set_stream_rate(config.cluster.stream_rate);
+        self.drain.set(config.timeouts.drain);
     }
 
     /// Like [`super::start::Node::stop`].
     pub async fn stop(self) -> Result<bool, Error> {
         self.port.stop();
-        let is_drained = timeout(self.backend.config.timeouts.drain, self.serving).await.is_ok();
+        let is_drained = timeout(self.drain.get(), self.serving).await.is_ok();
         self.backend.service.close().await.map(|()| is_drained)
     }
 }

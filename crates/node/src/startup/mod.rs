@@ -10,6 +10,7 @@ mod ports;
 mod probing;
 pub(super) mod rebuild;
 mod relay;
+pub(super) mod reload;
 mod reservations;
 mod security;
 mod services;

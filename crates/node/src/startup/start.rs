@@ -27,7 +27,8 @@ use crate::workers::{Clients, Threads, Worker};
 use actix::Addr;
 use coordinator::actor::{CoordinatorActor, CountCoordinations};
 use journal::DirLock;
-use protocol::NodeId;
+use protocol::{NodeId, Tell};
+use settings::Config;
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -189,10 +190,24 @@ impl Node {
         self.services.view.links.all().keys().filter(|peer| self.services.view.is_live(**peer)).count()
     }
 
-    /// Whether the node is ready for clients, and uses the latest cluster version.
+    /// Whether the node is ready for clients, and uses the latest cluster version or the one that it holds.
     pub fn is_ready(&self) -> bool {
         let version = *self.services.view.cluster_version.borrow();
-        self.services.observer.sources.not_ready().is_none() && version == protocol::ClusterVersion::LATEST
+        self.services.observer.sources.not_ready().is_none() && version == self.services.admission.supported_version()
+    }
+
+    /// Passes the result of a reload to all parts of the node.
+    pub fn reconfigure(&self, config: &Arc<Config>) {
+        let NodeServices { view, worker, topology, quorum, admission, .. } = &*self.services;
+        view.reloaded.store(Arc::clone(config));
+        self.clients.reconfigure(worker.port.reconfigure(config.port_config()));
+        for handle in &worker.workers.handles {
+            let placement = Arc::clone(&view.cluster.load().topology);
+            handle.coordinator.do_send(Tell(config.coordinator_config(self.id, placement)));
+        }
+        topology.set_stream_rate(config.cluster.stream_rate);
+        quorum.set_stream_rate(config.cluster.stream_rate);
+        admission.hold(config.held_version());
     }
 
     /// Resolves once the node has been removed from the cluster.
@@ -208,7 +223,7 @@ impl Node {
     /// Drains requests for at most `[timeouts] drain` and shuts down. Returns true if every client was answered. Fails
     /// if the final disk writes fail; the next start then replays the journal.
     pub async fn stop(mut self) -> Result<bool, Error> {
-        let deadline = Instant::now() + self.services.view.config.timeouts.drain;
+        let deadline = Instant::now() + self.services.view.reloaded.load().timeouts.drain;
         let workers = &self.services.worker.workers;
         workers.is_stopping.store(true, Ordering::Relaxed);
         self.clients.stop();

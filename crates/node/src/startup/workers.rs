@@ -38,6 +38,7 @@ impl NodeBase {
         let view = ClusterView {
             node: self.id,
             config: Arc::clone(&self.config),
+            reloaded: Arc::clone(&self.config).into(),
             cluster: Arc::clone(&self.topology.current),
             links: links.clone(),
             detection: Detection::new(self.id),

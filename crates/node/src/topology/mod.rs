@@ -165,6 +165,10 @@ impl TopologyService {
         self.agent.borrow().is_left_behind(self.time.now())
     }
 
+    pub(crate) fn set_stream_rate(&self, rate: u64) {
+        self.agent.borrow_mut().set_stream_rate(rate);
+    }
+
     /// See [`Agent::purge_limit`].
     pub(crate) fn purge_limit(&self) -> Hlc {
         self.agent.borrow().purge_limit(self.time.now())

@@ -1,7 +1,7 @@
 //! What the workers and the services tell the client port.
 
 use super::Batcher;
-use cql_server::{Answer, PortHandle};
+use cql_server::{Answer, PortConfig, PortHandle};
 use protocol::{NodeId, TxnTrace};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -18,6 +18,8 @@ pub(crate) enum ToPort {
     Linked(NodeId),
     /// This metadata was replaced.
     Ring(Arc<cluster::Cluster>),
+    /// The configuration was reloaded.
+    Reconfigure(&'static PortConfig),
     /// Any less frequent notification.
     Run(fn(&PortHandle)),
 }
@@ -41,6 +43,10 @@ impl Clients {
     /// Sends registered clients an event for each node whose tokens differ from those in `old`.
     pub(crate) fn ring_changed(&self, old: &Arc<cluster::Cluster>) {
         self.0.put_all(|| ToPort::Ring(Arc::clone(old)));
+    }
+
+    pub(crate) fn reconfigure(&self, config: &'static PortConfig) {
+        self.0.put_all(|| ToPort::Reconfigure(config));
     }
 
     /// Stops accepting connections and requests.

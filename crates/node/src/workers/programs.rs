@@ -54,7 +54,7 @@ impl Worker {
         wants_trace: bool,
     ) -> Result<Option<(Answer, Option<Box<TxnTrace>>)>, Aborted> {
         let began = self.time.now().mono;
-        let config = &self.view.config;
+        let config = self.view.reloaded.load_full();
         let timeout = Micros(config.timeouts.client_deadline.as_micros().try_into().unwrap_or(u64::MAX));
         let options = DriverOptions {
             schema_version,

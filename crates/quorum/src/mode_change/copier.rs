@@ -196,6 +196,11 @@ impl Copier {
         copier
     }
 
+    /// Changes the most bytes per second.
+    pub fn set_rate(&mut self, rate: u64) {
+        self.rate = rate.max(1);
+    }
+
     /// Turns on a deliberate bug.
     pub fn set_mutant(&mut self, mutant: Option<Mutant>) {
         self.mutant = mutant.filter(|_| cfg!(feature = "mutants"));

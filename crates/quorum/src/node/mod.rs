@@ -86,6 +86,11 @@ impl Node {
         })
     }
 
+    /// Changes [`Config::stream_rate`].
+    pub fn set_stream_rate(&mut self, rate: u64) {
+        self.context.config.stream_rate = rate;
+    }
+
     /// Divides a machine that has taken no step into one for each slice. Their host must perform [`Effect::Sign`],
     /// [`Effect::Check`] and [`Effect::Pass`], route inputs by [`Slices::distribute`], and keep a [`Backlog`] in front of its
     /// rows.

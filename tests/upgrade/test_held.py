@@ -1,0 +1,122 @@
+"""An upgrade is held with all nodes on the current build, rolled back, repeated and finalised."""
+
+import shutil
+import unittest
+from contextlib import ExitStack
+from signal import SIGKILL, SIGTERM
+
+from . import changes, dataset_v3, everything
+from .cluster import released_cluster
+from .load import Writer, gateway_session, repeating
+from .release import CURRENT_VERSION, NEW, OLD, RELEASED_VERSION, only_if
+from .test_rolling_v3 import COLUMNS, assert_no_node_complains
+
+HOLD = "cluster.hold_version"
+
+
+def configure(cluster, holds):
+    """The release refuses the key, so the current build asks for the status."""
+    cluster.box.binary = NEW
+    cluster.settings.pop(HOLD, None)
+    cluster.configure({HOLD: RELEASED_VERSION} if holds else {})
+
+
+def roll(cluster, program, writers):
+    configure(cluster, holds=program == NEW)
+    for node in cluster.nodes:
+        assert_no_node_complains(cluster)
+        cluster.stop(SIGKILL if node % 2 else SIGTERM, node)
+        cluster.start(program, node)
+        for writer in writers:
+            writer.wait_for_progress()
+    # The running nodes keep their hold, and the release's commands can read the file.
+    configure(cluster, holds=False)
+
+
+def create_writers(cluster, stack):
+    """Writers of a table with a feed, one with a view and a unique index, and quorum tables."""
+    sessions = [stack.enter_context(cluster.session(node)) for node in cluster.nodes]
+    changes.create(sessions[0], "held", factor=3)
+    for statement in (
+        f"CREATE TABLE held.base {COLUMNS}",
+        "CREATE UNIQUE INDEX ON held.base (v)",
+        "CREATE MATERIALIZED VIEW held.mirror AS SELECT * FROM held.base"
+        " WHERE g IS NOT NULL AND c IS NOT NULL AND v IS NOT NULL PRIMARY KEY (g, v, c)",
+        f"CREATE TABLE held.plain {COLUMNS} WITH {dataset_v3.OFF}",
+        f"CREATE TABLE held.conditional {COLUMNS} WITH {dataset_v3.OFF}",
+    ):
+        sessions[0].execute(statement)
+    writers = [Writer(f"held.{name}", sessions) for name in ("t", "base", "plain")]
+    return [*writers, Writer("held.conditional", sessions, "IF NOT EXISTS")]
+
+
+@only_if(RELEASED_VERSION >= 4)
+class HeldUpgrade(unittest.TestCase):
+    def test_no_acknowledged_write_is_lost(self):
+        with released_cluster() as cluster, ExitStack() as stack:
+            writers = create_writers(cluster, stack)
+            with ExitStack() as load:
+                for writer in writers:
+                    load.enter_context(repeating(writer, pause=0.1))
+                roll(cluster, NEW, writers)
+                self.assert_held(cluster)
+                roll(cluster, OLD, writers)
+                roll(cluster, NEW, writers)
+                self.finalise(cluster, writers)
+            self.assert_nothing_lost(cluster, writers)
+
+    def test_the_release_reads_all_that_a_held_cluster_has_stored(self):
+        with released_cluster(4, is_secure=True) as cluster, ExitStack() as stack:
+            roll(cluster, NEW, [])
+            everything.create(cluster)
+            writers = create_writers(cluster, stack)
+            signing = gateway_session(cluster, stack)
+            hardened = Writer("vault.sym", [signing])
+            with ExitStack() as load:
+                for writer in (*writers, hardened):
+                    load.enter_context(repeating(writer, pause=0.3))
+                everything.write(cluster, 1, 1)
+                cluster.output(NEW, "backup", "create", "copy", "--config", cluster.config)
+                configure(cluster, holds=True)
+                cluster.stop(SIGKILL, 4)
+                shutil.rmtree(cluster.data(4))
+                cluster.output(NEW, "rebuild", "--config", cluster.config, "--node=4")
+                cluster.start(NEW, 4)
+                self.assert_held(cluster)
+                with cluster.session(1) as session:
+                    before = everything.snapshot(session)
+                roll(cluster, OLD, [*writers, hardened])
+            cluster.output(OLD, "backup", "verify", "copy")
+            for node in (1, 4):
+                with cluster.session(node) as session:
+                    self.assertEqual(everything.snapshot(session), before)
+                    everything.verify_tables(session, 1)
+            everything.write(cluster, 2, 2)
+            roll(cluster, NEW, [])
+            self.finalise(cluster, [])
+            with cluster.session(3) as session:
+                everything.verify_tables(session, 2)
+            everything.verify_vault(cluster, 1, 2)
+            self.assertEqual(hardened.lost(signing), set())
+            self.assert_nothing_lost(cluster, writers)
+
+    def assert_held(self, cluster):
+        self.assertEqual(set(cluster.per_node("accordd_required_cluster_version")), {RELEASED_VERSION})
+        status = cluster.run(NEW, "status", "--config", cluster.config, "--timeout=20").stdout
+        self.assertIn(f"the cluster version is held at {RELEASED_VERSION}", status)
+
+    def finalise(self, cluster, writers):
+        for node in cluster.nodes:
+            self.assert_held(cluster)
+            self.assertIn("applied: [cluster] hold_version unset", cluster.reload(node))
+        cluster.wait_for_version(CURRENT_VERSION)
+        for writer in writers:
+            writer.wait_for_progress()
+
+    def assert_nothing_lost(self, cluster, writers):
+        with cluster.session(3) as session:
+            for writer in writers:
+                self.assertEqual(writer.lost(session), set(), writer.table)
+        # This also compares the view and the index with their table.
+        cluster.output(NEW, "check", "--config", cluster.config)
+        assert_no_node_complains(cluster)
