@@ -36,6 +36,9 @@ pub struct AuthSection {
     /// Set by `serve --reset-admin-password`. It is not a key, because a key would reset the password at every start.
     #[serde(skip)]
     pub resets_admin: bool,
+    /// Set by `dev --listen`: the console treats other machines like the node's own.
+    #[serde(skip)]
+    pub shares_console: bool,
 }
 
 impl Default for AuthSection {
@@ -50,6 +53,7 @@ impl Default for AuthSection {
             audit_file: None,
             audit_max: 256 << 20,
             resets_admin: false,
+            shares_console: false,
         }
     }
 }

@@ -4,7 +4,7 @@
 
 use node::Error;
 use protocol::NodeId;
-use settings::{Address, Config, MetricsSection};
+use settings::{Address, Config, MetricsSection, TlsMode};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use tokio::net::TcpSocket;
 
@@ -33,6 +33,8 @@ impl Args {
                 config.client_port.listen = Some(SocketAddr::new(listen, entry.client_address().port()));
                 if config.metrics.address == MetricsSection::default().address {
                     config.metrics.address = listen.to_string();
+                    // The client port shows the same data on the same address, and takes passwords unencrypted too.
+                    config.auth.shares_console = config.tls.clients == TlsMode::Off;
                 }
             }
             configs.push((NodeId(entry.id), config));

@@ -10,24 +10,27 @@ use hyper::http::uri::Authority;
 use hyper::{HeaderMap, StatusCode};
 use std::net::IpAddr;
 
-/// The response to a client that is not let in.
+const REMEDY: &str = "use an SSH tunnel, `kubectl port-forward`, or a TLS proxy on the node's machine";
+
+/// The response to a client that is not let in. With `is_shared`, its machine does not matter.
 pub(super) async fn refusal(
     security: &Security,
+    is_shared: bool,
     headers: &HeaderMap,
     client: IpAddr,
     page: Option<Page>,
 ) -> Option<Response> {
     let Some(access) = &security.access else {
-        if !is_open_to(client, page) {
-            let text = "only the node's own machine may see this page; use an SSH tunnel, or a proxy on that machine";
-            return Some(plain(StatusCode::FORBIDDEN, text));
+        if !is_shared && !is_open_to(client, page) {
+            let text = format!("only the node's own machine may see this page; {REMEDY}");
+            return Some(plain(StatusCode::FORBIDDEN, &text));
         }
         let text = "without logins, open the console by an IP address or as localhost";
         return (!names_no_domain(headers)).then(|| plain(StatusCode::FORBIDDEN, text));
     };
-    if !client.to_canonical().is_loopback() {
-        let text = "this port does not encrypt passwords; use an SSH tunnel, or a TLS proxy on the node's machine";
-        return Some(plain(StatusCode::FORBIDDEN, text));
+    if !is_shared && !client.to_canonical().is_loopback() {
+        let text = format!("this port does not encrypt passwords; {REMEDY}");
+        return Some(plain(StatusCode::FORBIDDEN, &text));
     }
     let Some((name, password)) = credentials(headers) else { return Some(challenge("log in as a superuser")) };
     let (status, why) = log_in(access, client, &name, &password).await.err()?;

@@ -99,7 +99,9 @@ impl Console {
         let sources = &self.observer.sources;
         let path = request.uri().path();
         let page = path.strip_prefix("/console/cluster/").and_then(Page::named);
-        if let Some(refusal) = login::refusal(&sources.view.security, request.headers(), client, page).await {
+        let is_shared = sources.view.config.auth.shares_console;
+        if let Some(refusal) = login::refusal(&sources.view.security, is_shared, request.headers(), client, page).await
+        {
             return refusal;
         }
         let mut response = if let Some((_, kind, content)) = FILES.into_iter().find(|(known, ..)| *known == path) {
