@@ -26,6 +26,9 @@ pub(crate) struct Args {
     /// Id of the node to rebuild, if the file does not set it.
     #[arg(long, value_name = "ID", env = "ACCORDD_NODE")]
     pub node: Option<u32>,
+    /// Stop with exit code 2 if some rows have no other replica. The node cannot serve until a rebuild has ended.
+    #[arg(long, conflicts_with = "yes")]
+    pub refuse_loss: bool,
     #[command(flatten)]
     pub confirm: Confirm,
 }
@@ -42,7 +45,8 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     let setup = NodeSetup::from_files(Arc::new(config), id)?;
     let confirm = args.confirm;
     let ask = Box::new(move |doubt: &Doubt| confirm.require(&consequence(doubt)));
-    let RebuildReport { partitions, loss, doubt } = actix::System::new().block_on(node::rebuild(setup, ask))?;
+    let RebuildReport { partitions, loss, doubt } =
+        actix::System::new().block_on(node::rebuild(setup, ask, args.refuse_loss))?;
     if let Some(doubt) = &doubt {
         super::say(&format!("WRITES MAY BE LOST: {doubt}\n"));
     }

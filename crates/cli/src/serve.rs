@@ -1,5 +1,7 @@
 //! `accordd serve`: runs one node until it receives a signal.
 
+mod lost;
+
 use super::OK;
 use node::Error;
 use node::{
@@ -28,6 +30,10 @@ pub(crate) struct Args {
     /// Make the role admin a superuser with the password in `[auth] superuser_password_file`, after a lost password.
     #[arg(long)]
     pub reset_admin_password: bool,
+    /// If the peers refuse an empty data directory, or a rebuild was interrupted, rebuild the node and then serve. Do
+    /// not use it where a disk may fail to be mounted.
+    #[arg(long)]
+    pub rebuild_if_lost: bool,
     /// Format of the log on standard error.
     #[arg(long, value_enum, value_name = "FORMAT", env = "ACCORDD_LOG_FORMAT", default_value_t)]
     pub log_format: node::logging::LogFormat,
@@ -48,13 +54,16 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     let id = config.choose_node(args.node)?;
     node::logging::set_level(config.node.log_level);
     config.auth.resets_admin = args.reset_admin_password;
+    if args.rebuild_if_lost && !lost::rebuild(&args.config, id, &config.paths_of(id).data_dir)? {
+        return Ok(OK);
+    }
     abort_on_panic();
     let setup = NodeSetup { probe: std::env::current_exe().ok(), ..NodeSetup::from_files(Arc::new(config), id)? };
     #[cfg(any(feature = "bench", feature = "mutants"))]
     let setup =
         NodeSetup { interceptor: args.misbehave.then(|| Box::new(sim::hardened::Forger::default()) as _), ..setup };
     let system = actix::System::new();
-    let ended = system.block_on(serve(ConfigFile::new(&args.config, &setup), setup));
+    let ended = system.block_on(serve(ConfigFile::new(&args.config, &setup), setup, args.rebuild_if_lost));
     // Dropping the runtime would wait for pending DNS lookups, whose results are no longer needed.
     std::mem::forget(system);
     ended
@@ -66,8 +75,14 @@ enum Running {
 }
 
 impl Running {
-    async fn start(setup: NodeSetup) -> Result<Self, Error> {
-        let (fatal, reason) = (Rc::new(|why: String| stop_process(&why)), fallback_reason());
+    async fn start(setup: NodeSetup, rebuilds: bool) -> Result<Self, Error> {
+        let fatal = Rc::new(move |why: String| {
+            if rebuilds {
+                lost::restart_if_lost(&why);
+            }
+            stop_process(&why);
+        });
+        let reason = fallback_reason();
         if setup.config.quorum.hardened_only || reason.is_some() {
             return HardenedOnly::start(setup, reason, fatal).await.map(Self::HardenedOnly);
         }
@@ -107,7 +122,7 @@ impl Running {
     }
 }
 
-async fn serve(file: ConfigFile, setup: NodeSetup) -> Result<u8, Error> {
+async fn serve(file: ConfigFile, setup: NodeSetup, rebuilds: bool) -> Result<u8, Error> {
     let listen = |kind| signal(kind).map_err(|error| Error::Failed(format!("cannot listen for signals: {error}")));
     let (mut terminate, mut interrupt) = (listen(SignalKind::terminate())?, listen(SignalKind::interrupt())?);
     let hangup = listen(SignalKind::hangup())?;
@@ -117,7 +132,7 @@ async fn serve(file: ConfigFile, setup: NodeSetup) -> Result<u8, Error> {
     // A signal that comes during the start is served afterwards.
     let reloads = listen(SignalKind::hangup())?;
     let node = tokio::select! {
-        node = Running::start(setup) => node?,
+        node = Running::start(setup, rebuilds) => node?,
         () = either(&mut terminate, &mut interrupt) => return Ok(OK),
     };
     tokio::select! {

@@ -33,6 +33,14 @@ const ALARM_PERIOD: Micros = Micros(60_000_000);
 /// Interval at which link states are polled and changed watermarks are written to the journal.
 const POLL_PERIOD: Duration = Duration::from_millis(50);
 
+const EMPTY_DIRECTORY: &str = "has no data. If the node's directory is only elsewhere or not mounted, put it there, but \
+    never a copy. If it is lost, run `accordd rebuild`";
+
+/// Whether the fatal error `why` is that a peer has refused an empty data directory, because it knows an earlier one.
+pub fn is_lost_directory(why: &str) -> bool {
+    why.ends_with(EMPTY_DIRECTORY)
+}
+
 fn journal_inode(data_dir: &Path) -> Option<(u64, u64)> {
     let found = std::fs::metadata(data_dir.join("journal")).ok()?;
     Some((found.dev(), found.ino()))
@@ -313,10 +321,7 @@ impl Admission {
         let dir = self.data_dir.display();
         let remedy = match refusal.kind {
             RefusalKind::Duplicate => "Check --node and [node] id, or stop the other process first".to_owned(),
-            _ if lock(&self.machine).is_new() => format!(
-                "{dir} has no data. If the node's directory is only elsewhere or not mounted, put it there, but never \
-                 a copy. If it is lost, run `accordd rebuild`"
-            ),
+            _ if lock(&self.machine).is_new() => format!("{dir} {EMPTY_DIRECTORY}"),
             _ => format!(
                 "Put the directory with which the node last ran at {dir}, but never a copy. If that is lost, move this \
                  directory away and run `accordd rebuild`"

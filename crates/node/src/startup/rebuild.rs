@@ -69,6 +69,8 @@ type Ask = Box<dyn Fn(&Doubt) -> Result<(), Error>>;
 struct Consent {
     ask: Ask,
     given: Option<Doubt>,
+    /// Whether rows without another replica end the rebuild.
+    refuses_loss: bool,
 }
 
 impl Consent {
@@ -89,9 +91,10 @@ impl Consent {
 /// `ask` is called before the first step that may drop acknowledged writes which a fenced node still has.
 ///
 /// # Errors
-/// The directory is not empty or cannot be written, a peer refuses the rebuild, or `ask` fails.
-pub fn rebuild(setup: NodeSetup, ask: Ask) -> Boxed<'static, Result<RebuildReport, Error>> {
-    Box::pin(refill(setup, Consent { ask, given: None }))
+/// The directory is not empty or cannot be written, a peer refuses the rebuild, or `ask` fails. With `refuses_loss`,
+/// some rows have no other replica.
+pub fn rebuild(setup: NodeSetup, ask: Ask, refuses_loss: bool) -> Boxed<'static, Result<RebuildReport, Error>> {
+    Box::pin(refill(setup, Consent { ask, given: None, refuses_loss }))
 }
 
 async fn refill(setup: NodeSetup, mut consent: Consent) -> Result<RebuildReport, Error> {
@@ -127,11 +130,16 @@ async fn refill(setup: NodeSetup, mut consent: Consent) -> Result<RebuildReport,
 
 /// Fails if the directory holds an incomplete rebuild.
 pub(crate) fn is_whole(dir: &Path) -> Result<(), Error> {
-    if !dir.join(UNFINISHED).exists() {
+    if !is_being_rebuilt(dir) {
         return Ok(());
     }
     let dir = dir.display();
     Err(Error::Failed(format!("{dir}: the rebuild of this node is incomplete; run `accordd rebuild` again")))
+}
+
+/// Whether a rebuild of the data directory has begun and not ended.
+pub fn is_being_rebuilt(dir: &Path) -> bool {
+    dir.join(UNFINISHED).exists()
 }
 
 /// Locks the directory. Fails if it has more than the files of an interrupted rebuild or a refused start.
@@ -139,7 +147,7 @@ fn lock_unused(setup: &NodeSetup) -> Result<DirLock, Error> {
     let dir = &setup.data_dir;
     std::fs::create_dir_all(dir).map_err(|error| unusable(dir, &error))?;
     let lock = DirLock::acquire(dir).map_err(|error| Error::Failed(error.to_string()))?;
-    if !dir.join(UNFINISHED).exists() && has_data(setup) {
+    if !is_being_rebuilt(dir) && has_data(setup) {
         return Err(Error::Failed(format!(
             "{}: this node still has data, and a rebuild needs an empty data directory; start the node with \
              `accordd serve` or, if its files are damaged, move them away first",
@@ -211,6 +219,9 @@ async fn fetch_state(
         if rebuild.loss() != loss.as_ref() {
             loss = rebuild.loss().cloned();
             if let Some(loss) = &loss {
+                if consent.refuses_loss {
+                    return Err(Error::Config(format!("the rebuild cannot restore {loss}, and stays incomplete")));
+                }
                 warn!("the rebuild cannot restore {loss}; it continues with the other rows");
             }
         }
