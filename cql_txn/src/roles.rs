@@ -14,7 +14,8 @@ mod rights;
 pub use catalog::{ADMIN, Actor, Catalog, Role};
 pub use command::{Command, ROLES_TABLE, roles_key};
 pub use cql_syntax::roles::{
-    GrantFilter, Listing, Permission, Permissions, Resource, RoleChange, RoleOptions, RoleStatement, Secret, parse,
+    GrantFilter, Listing, Permission, Permissions, Resource, RoleChange, RoleLimits, RoleOptions, RoleStatement,
+    Secret, parse,
 };
 pub use hardened::is_object_of;
 pub use needs::Need;

@@ -298,3 +298,29 @@ fn a_copy_needs_select_on_its_source_and_a_comment_needs_alter() {
         assert_eq!(Need::of(&world.prepare(text).unwrap()), expected, "{text}");
     }
 }
+
+#[test]
+fn limits_are_inherited_pinned_and_leave_no_trace_once_removed() {
+    let mut replica = Replica::with(&[
+        "CREATE ROLE g WITH OPTIONS = {'requests_in_flight': 2, 'statement_timeout': '9ms'}",
+        "CREATE ROLE r WITH LOGIN = true AND OPTIONS = {'requests_in_flight': 5, 'requests_per_second': 7}",
+        "GRANT g TO r",
+        "GRANT ALTER ON ALL ROLES TO r",
+        "ALTER ROLE r WITH HASHED PASSWORD = 'x'",
+    ]);
+    assert!(replica.transcript.contains("a167c294c0c0c09302c009"), "the statement: {}", replica.transcript);
+    assert!(replica.transcript.contains("a1679802c2c2c09080809302c009"), "the role: {}", replica.transcript);
+    let catalog = replica.catalog();
+    assert!(catalog.needs_version_5() && !catalog.needs_version_4());
+    assert_eq!(
+        catalog.rights(&catalog.actor("r").unwrap()).unwrap().limits().to_string(),
+        "{'requests_in_flight': '2', 'requests_per_second': '7', 'statement_timeout': '9ms'}"
+    );
+    for role in ["r", "g"] {
+        let lift = format!("ALTER ROLE {role} WITH OPTIONS = {{}}");
+        assert_eq!(replica.run("r", &lift), Err(Class::Unauthorized));
+        assert_eq!(replica.run(ADMIN, &lift), Ok(Outcome::Void));
+    }
+    assert!(!replica.catalog().needs_version_5());
+    assert!(replica.transcript.contains("a1679602c2c2c09080a172"), "{}", replica.transcript);
+}

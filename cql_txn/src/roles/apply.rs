@@ -117,6 +117,7 @@ impl Role {
         self.can_login = options.login.unwrap_or(self.can_login);
         self.is_superuser = options.superuser.unwrap_or(self.is_superuser);
         self.hash = options.hash.clone().or(self.hash.take());
+        self.limits = options.limits.unwrap_or(self.limits);
     }
 
     /// Replaces the permissions on `resource` and returns the old ones.

@@ -1,10 +1,10 @@
 //! The stored roles with their memberships and grants.
 
 use cql_schema::{Schema, decode_versioned, encode_versioned};
-use cql_syntax::roles::{Permissions, Resource, Secret};
+use cql_syntax::roles::{Permissions, Resource, RoleLimits, Secret};
 use cql_value::error::{At, Error};
 use cql_value::keyword::is_system_keyspace;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The superuser that a cluster creates when logins are first enabled.
@@ -20,7 +20,7 @@ pub struct Actor {
 }
 
 /// A user or a group.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Deserialize)]
 pub struct Role {
     /// The catalog version that created the role.
     pub(super) id: u64,
@@ -34,10 +34,26 @@ pub struct Role {
     pub member_of: BTreeSet<String>,
     /// The permissions granted directly to this role. No set is empty.
     pub grants: BTreeMap<Resource, Permissions>,
-    /// For some of those grants, the part that covers hardened tables. It requires [`protocol::ClusterVersion::V4`], and is
-    /// not encoded if it is empty.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    /// For some of those grants, the part that covers hardened tables. It requires [`protocol::ClusterVersion::V4`].
+    #[serde(default)]
     pub hardened: BTreeMap<Resource, Permissions>,
+    /// The limits set on this role, which members inherit. They require [`protocol::ClusterVersion::V5`].
+    #[serde(default)]
+    pub limits: RoleLimits,
+}
+
+/// Fields are decoded by position. Empty ones at the end are left out, so that older builds can read the role.
+impl Serialize for Role {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        let Self { id, can_login, is_superuser, hash, member_of, grants, hardened, limits } = self;
+        if !limits.is_empty() {
+            (id, can_login, is_superuser, hash, member_of, grants, hardened, limits).serialize(to)
+        } else if !hardened.is_empty() {
+            (id, can_login, is_superuser, hash, member_of, grants, hardened).serialize(to)
+        } else {
+            (id, can_login, is_superuser, hash, member_of, grants).serialize(to)
+        }
+    }
 }
 
 /// All roles at one version.
@@ -56,6 +72,11 @@ impl Catalog {
     /// The roles by name.
     pub fn roles(&self) -> &BTreeMap<String, Role> {
         &self.roles
+    }
+
+    /// Whether a build before cluster version 5 could not decode it.
+    pub fn needs_version_5(&self) -> bool {
+        self.roles.values().any(|role| !role.limits.is_empty())
     }
 
     /// The role called `name`.

@@ -3,7 +3,7 @@
 use super::hardened::HardenedRights;
 use super::{Actor, Catalog, Need};
 use cql_syntax::roles::Permission::{self, Alter, Authorize, Create, Drop, Select};
-use cql_syntax::roles::{Permissions, Resource, RoleChange, RoleOptions};
+use cql_syntax::roles::{Permissions, Resource, RoleChange, RoleLimits, RoleOptions};
 use cql_value::error::{At, Class, Error};
 use cql_value::keyword::is_system_keyspace;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct Rights {
     actor: Actor,
     is_superuser: bool,
+    limits: RoleLimits,
     held: BTreeSet<String>,
     grants: BTreeMap<Resource, Permissions>,
     pub(super) hardened: HardenedRights,
@@ -35,6 +36,7 @@ impl Catalog {
         Some(Rights {
             actor: actor.clone(),
             is_superuser: held.values().any(|role| role.is_superuser),
+            limits: held.values().map(|role| role.limits).fold(RoleLimits::default(), RoleLimits::strictest),
             held: held.into_keys().map(str::to_owned).collect(),
             grants,
             hardened,
@@ -58,6 +60,11 @@ impl Rights {
     /// Whether the role is a superuser or inherits from one.
     pub fn is_superuser(&self) -> bool {
         self.is_superuser
+    }
+
+    /// The strictest limits of the role and of those that it inherits from.
+    pub fn limits(&self) -> RoleLimits {
+        self.limits
     }
 
     /// Whether the role is `name` or inherits from it.
@@ -113,6 +120,7 @@ impl Rights {
         if options.superuser.is_some() && self.holds(name) {
             return Err(unauthorized("a role cannot set SUPERUSER on itself or on a role granted to it".to_owned()));
         }
+        self.require_superuser_if(options.limits.is_some() && self.holds(name), "change the limits that apply to it")?;
         if name == self.actor.name {
             return self.require_superuser_if(options.login.is_some(), "set LOGIN on its own role");
         }

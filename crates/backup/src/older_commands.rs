@@ -6,6 +6,7 @@
 //! 0.4.0 at least twice.
 
 use crate::wire::{Reply, Request};
+use cql_txn::roles::{Catalog, ROLES_TABLE};
 use cql_txn::{SCHEMA_TABLE, SchemaLog};
 use protocol::{Bytes, ChangeKey, ChangeKind, ClusterVersion};
 use std::collections::BTreeMap;
@@ -85,10 +86,22 @@ fn needed_for(reply: &Reply) -> Option<ClusterVersion> {
     }
 }
 
-/// Returns `reply`, unless a command that supports only this cluster version could not back up the schema in it.
+fn has_role_limits(reply: &Reply) -> bool {
+    let Reply::Page(page) = reply else { return false };
+    let mut roles = page.pieces.iter().filter(|piece| piece.at.key.table == ROLES_TABLE);
+    roles.any(|piece| Catalog::decode(&piece.bytes).is_ok_and(|catalog| catalog.needs_version_5()))
+}
+
+/// Returns `reply`, unless a command that supports only this cluster version could not back up the schema or roles in it.
 pub fn if_readable(reply: Reply, supported: ClusterVersion) -> Result<Reply, String> {
     if supported == ClusterVersion::LATEST {
         return Ok(reply);
+    }
+    if supported < ClusterVersion::V5 && has_role_limits(&reply) {
+        return Err(format!(
+            "this `accordd backup` is too old for roles with limits; nothing is damaged: upgrade the command to accordd {}",
+            env!("CARGO_PKG_VERSION")
+        ));
     }
     match needed_for(&reply) {
         Some(needed) if needed > supported => Err(format!(

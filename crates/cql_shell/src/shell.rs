@@ -283,7 +283,8 @@ Roles and permissions:
   LIST ROLES [OF role] [NORECURSIVE];
   LIST USERS;
   LIST permission [ON resource] [OF role] [NORECURSIVE];
-option:     PASSWORD = 'text', HASHED PASSWORD = 'bcrypt hash', LOGIN = true|false, SUPERUSER = true|false
+option:     PASSWORD = 'text', HASHED PASSWORD = 'bcrypt hash', LOGIN = true|false, SUPERUSER = true|false,
+            OPTIONS = {'requests_in_flight': 100, 'requests_per_second': 1000, 'statement_timeout': '30s'}
 permission: ALL PERMISSIONS, ALTER, AUTHORIZE, CREATE, DESCRIBE, DROP, MODIFY, SELECT
 resource:   ALL KEYSPACES, KEYSPACE keyspace, TABLE [keyspace.]table, ALL ROLES, ROLE role
 ";

@@ -1,11 +1,13 @@
 //! Statements on roles and permissions.
 
 mod change;
+mod limits;
 mod permission;
 mod resource;
 
 pub use crate::parser::roles::parse;
 pub use change::{RoleChange, RoleOptions};
+pub use limits::RoleLimits;
 pub use permission::{Permission, Permissions};
 pub use resource::Resource;
 

@@ -9,6 +9,7 @@ use crate::system::auth;
 use access::{Access, User, password};
 use cql_txn::roles::{Command, Resource, RoleChange, RoleStatement, Secret};
 use cql_txn::{Outcome, Schema, Table};
+use protocol::ClusterVersion;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -88,6 +89,13 @@ async fn command(
     password: Option<Secret>,
 ) -> Result<Command, Error> {
     user.rights().check_change(&change, &access.roles.catalog())?;
+    if let RoleChange::Create { options, .. } | RoleChange::Alter { options, .. } = &change
+        && options.limits.is_some()
+        && server.backend().cluster_version() < ClusterVersion::V5
+    {
+        let why = "the limits of a role require cluster version 5; finish the upgrade of all nodes first";
+        return Err(Error::Invalid(why.into()));
+    }
     if let RoleChange::Grant { resource, .. } | RoleChange::Revoke { resource, .. } = &change {
         auth::check_system_table(resource)?;
     }

@@ -104,7 +104,9 @@ pub(crate) fn list(listing: &Listing, catalog: &Catalog, by: &Rights, schema: &S
         Listing::Roles { of, is_recursive } => {
             let roles = catalog.list_roles(by, of.as_deref(), *is_recursive)?.into_iter();
             let rows = roles.map(|(name, role)| {
-                vec![text(name), boolean(role.is_superuser), boolean(role.can_login), text_map(&[]), text("ALL")]
+                let limits = role.limits.options();
+                let options = Vec::from_iter(limits.iter().map(|(limit, value)| (*limit, value.as_str())));
+                vec![text(name), boolean(role.is_superuser), boolean(role.can_login), text_map(&options), text("ALL")]
             });
             rows.collect()
         }

@@ -3,7 +3,7 @@
 use super::{Parser, unquote};
 use crate::lexer::{Kind, Symbol};
 use crate::roles::{
-    GrantFilter, Listing, Permission, Permissions, Resource, RoleChange, RoleOptions, RoleStatement, Secret,
+    GrantFilter, Listing, Permission, Permissions, Resource, RoleChange, RoleLimits, RoleOptions, RoleStatement, Secret,
 };
 use cql_value::error::Error;
 
@@ -101,14 +101,43 @@ impl Parser<'_> {
             } else if self.accept_word("access")? {
                 self.unrestricted_access()?;
             } else if self.is_word("options") {
-                return Err(Error::invalid(self.token.at, "OPTIONS is not supported for roles"));
+                self.role_limits(&mut given.options.limits)?;
             } else if ["password", "hashed", "generated"].iter().any(|word| self.is_word(word)) {
                 self.password(&mut given, true)?;
             } else {
-                return Err(self.unexpected("PASSWORD, HASHED PASSWORD, LOGIN or SUPERUSER"));
+                return Err(self.unexpected("PASSWORD, HASHED PASSWORD, LOGIN, SUPERUSER or OPTIONS"));
             }
         }
         Ok(given)
+    }
+
+    /// `OPTIONS = {'name': value, ...}`
+    fn role_limits(&mut self, given: &mut Option<RoleLimits>) -> Result<(), Error> {
+        if given.is_some() {
+            return Err(Error::syntax(self.token.at, "OPTIONS is given twice"));
+        }
+        self.advance()?;
+        self.expect(Symbol::Eq)?;
+        self.expect(Symbol::OpenCurly)?;
+        let limits = given.insert(RoleLimits::default());
+        while !self.accept(Symbol::CloseCurly)? {
+            if !limits.is_empty() {
+                self.expect(Symbol::Comma)?;
+            }
+            let at = self.token.at;
+            let name = self.string()?.ok_or_else(|| self.unexpected("the name of a limit in single quotes"))?;
+            self.expect(Symbol::Colon)?;
+            let value = match self.string()? {
+                Some(value) => value,
+                None => {
+                    let unquoted = self.slice().to_owned();
+                    self.advance()?;
+                    unquoted
+                }
+            };
+            limits.set(&name, &value).map_err(|why| Error::invalid(at, why))?;
+        }
+        Ok(())
     }
 
     fn flag(&mut self, flag: &mut Option<bool>) -> Result<(), Error> {

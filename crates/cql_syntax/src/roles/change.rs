@@ -1,6 +1,6 @@
 //! The statements that change roles, and their text without secrets.
 
-use super::{Permissions, Resource, Secret};
+use super::{Permissions, Resource, RoleLimits, Secret};
 use cql_value::quote_name;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -14,6 +14,9 @@ pub struct RoleOptions {
     pub login: Option<bool>,
     /// SUPERUSER
     pub superuser: Option<bool>,
+    /// OPTIONS, which replaces all limits. It requires cluster version 5, and is not encoded if it is absent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limits: Option<RoleLimits>,
 }
 
 /// A change to roles or grants.
@@ -60,6 +63,7 @@ impl fmt::Display for RoleOptions {
             self.hash.as_ref().map(|_| "PASSWORD = ***".to_owned()),
             self.login.map(|login| format!("LOGIN = {login}")),
             self.superuser.map(|superuser| format!("SUPERUSER = {superuser}")),
+            self.limits.map(|limits| format!("OPTIONS = {limits}")),
         ];
         let mut options = options.into_iter().flatten().enumerate();
         options.try_for_each(|(nth, option)| write!(out, " {} {option}", if nth == 0 { "WITH" } else { "AND" }))

@@ -84,6 +84,11 @@ pub(super) async fn install(backups: &Backups, schema: &[u8], roles: &[u8]) -> R
     {
         return Err("the backup's roles need cluster version 4; upgrade all nodes, or pass --skip-roles".to_owned());
     }
+    if roles.as_ref().is_some_and(Catalog::needs_version_5)
+        && *backups.view.cluster_version.borrow() < ClusterVersion::V5
+    {
+        return Err("the backup's roles need cluster version 5; finish the upgrade, or pass --skip-roles".to_owned());
+    }
     backup::serve::check_followers(&schema, *backups.view.cluster_version.borrow())?;
     let schema = installed(schema, &backups.schema.current());
     let drops = cluster::AwaitedDrops::between(&backups.schema.current(), &schema);
