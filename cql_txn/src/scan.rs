@@ -158,6 +158,11 @@ impl Scan {
         self.pace.is_serial = true;
     }
 
+    /// Aims the range reads of each further step at this total cost, so that they hold up a replica only briefly.
+    pub fn limit_steps(&mut self, cost_max: Option<u64>) {
+        self.pace.step_cost_max = cost_max;
+    }
+
     /// About the memory of the rows and keys that the scan holds.
     pub fn memory(&self) -> usize {
         let of_key = |key: &Key| std::mem::size_of::<Key>() + key.partition.len();

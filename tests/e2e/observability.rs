@@ -14,7 +14,7 @@ use workload::simplebank;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-const TABLES: [&str; 20] = [
+const TABLES: [&str; 21] = [
     "auth_caches",
     "blocked_by",
     "caches",
@@ -27,6 +27,7 @@ const TABLES: [&str; 20] = [
     "mode_changes",
     "nodes",
     "peers",
+    "requests",
     "settings",
     "slow_statements",
     "statements",
@@ -98,6 +99,7 @@ async fn tables_are_described_and_read(connection: &Connection) {
             "health",
             "largest_partitions",
             "mode_changes",
+            "requests",
             "slow_statements",
             "transactions",
             "view_builds",

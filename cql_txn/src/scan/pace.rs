@@ -33,6 +33,8 @@ pub(super) struct Pace {
     unfinished: u32,
     /// Whether each round reads one partition.
     pub(super) is_serial: bool,
+    /// See [`super::Scan::limit_steps`].
+    pub(super) step_cost_max: Option<u64>,
 }
 
 impl Pace {

@@ -51,8 +51,9 @@ pub(super) struct Ranges {
 impl Ranges {
     /// The width of the next ranges and their number, if the page has `rows` and lacks `wanted`. Tokens are hashes, so the
     /// last ranges predict the next. Returns `None` if they had no partition.
-    fn plan(&self, rows: usize, wanted: usize) -> Option<(u128, u128)> {
-        let full = (self.last_tokens * COST_AIMED).checked_div(self.last_cost)?.max(1);
+    fn plan(&self, rows: usize, wanted: usize, cost_max: Option<u64>) -> Option<(u128, u128)> {
+        let cost_max = cost_max.map_or(u128::MAX, u128::from);
+        let full = (self.last_tokens * COST_AIMED.min(cost_max)).checked_div(self.last_cost)?.max(1);
         let with_margin = wanted as u128 + wanted as u128 / 8 + 4;
         let mut needed = self.tokens.saturating_mul(with_margin).checked_div(rows as u128).unwrap_or(0);
         if rows == self.rows_before {
@@ -61,7 +62,7 @@ impl Ranges {
         if wanted == usize::MAX {
             needed = u128::MAX;
         }
-        let count = needed.div_ceil(full).clamp(1, PARALLEL_MAX);
+        let count = needed.div_ceil(full).min(cost_max / COST_AIMED).clamp(1, PARALLEL_MAX);
         Some((full.min(needed / count).max(1), count))
     }
 }
@@ -76,7 +77,8 @@ impl Scan {
 
     /// The next range reads within `range`, which is the rest of the scan. `most` is the size of a plain listing.
     pub(super) fn read_ranges(&mut self, prepared: &Prepared, range: Range, most: u32) -> Result<ScanStep, Error> {
-        let planned = self.ranges.plan(self.rows.len(), self.wanted()).filter(|_| self.index.is_none());
+        let planned =
+            self.ranges.plan(self.rows.len(), self.wanted(), self.pace.step_cost_max).filter(|_| self.index.is_none());
         let mut asked = VecDeque::from([range]);
         if let Some((width, count)) = planned {
             let start = self.start_in(range);

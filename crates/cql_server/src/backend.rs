@@ -437,6 +437,11 @@ pub trait Backend: 'static {
         answer(Vec::new());
     }
 
+    /// Queues a message for [`crate::PortGroup::take_message`] on another node. Returns false if it cannot.
+    fn send_to_port(&self, _node: NodeId, _message: &[u8]) -> bool {
+        false
+    }
+
     /// Sends a request trace to all other nodes.
     fn broadcast_trace(&self, session: &TraceSession) {
         let _ = session;

@@ -23,6 +23,8 @@ pub struct PortConfig {
     pub wait_max: Duration,
     /// Maximum concurrent partition reads of all scans. Further reads wait.
     pub scan_reads_max: usize,
+    /// The running requests for each thread that roles share while several are active. `None` turns sharing off.
+    pub shared_in_flight_max: Option<usize>,
     /// Maximum open connections; further ones are closed at once. The open-file limit may lower it.
     pub connections_max: usize,
     /// Maximum connections from one address; further ones are closed at once.
@@ -87,6 +89,7 @@ impl Default for PortConfig {
             large_in_flight_max_bytes: 2 << 20,
             wait_max: Duration::from_secs(8),
             scan_reads_max: 64,
+            shared_in_flight_max: Some(256),
             connections_max: 4_096,
             connections_per_address_max: 2_048,
             txn_keys_max: 16_384,

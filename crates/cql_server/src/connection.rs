@@ -74,8 +74,8 @@ enum Turn {
 
 impl Connection {
     pub(crate) fn new(stream: Stream, slot: ConnectionSlot, server: Rc<Server>) -> Self {
-        let outbox = server.open_outbox(slot.address());
         let address = (slot.address(), stream.peer_port().unwrap_or(0)).into();
+        let outbox = server.open_outbox(address);
         let session = Session::new(Rc::clone(&server), Rc::clone(&outbox), address, stream.is_tls());
         let input = Input::new(server.config().handshake_max_bytes);
         let (timeout, phase, slot) = (Timeout::default(), Phase::Open, Some(slot));
@@ -178,11 +178,15 @@ impl Connection {
         if self.phase != Phase::Open {
             return Ok(Turn::Again);
         }
-        if self.server.is_closing() && self.outbox.in_flight() == 0 {
+        if (self.server.is_closing() || self.outbox.is_evicted()) && self.outbox.in_flight() == 0 {
             self.phase = Phase::Closing;
             return Ok(Turn::Again);
         }
         if !self.may_serve() {
+            // No read will find the end of the input, and scans must still learn that their client has left.
+            if self.stream.has_peer_closed(cx) {
+                self.outbox.end_input();
+            }
             self.receiving.end();
             return Ok(Turn::Wait);
         }
@@ -213,6 +217,7 @@ impl Connection {
             && is_light
             && self.outbox.pending() <= config.output_pause_bytes
             && !self.session.is_logging_in()
+            && !self.outbox.is_evicted()
     }
 
     /// Handles buffered requests; returns `false` if it stopped before the input was exhausted.

@@ -7,12 +7,14 @@ use crate::files::{connections_within, files_max};
 use crate::heavy::Turns;
 use crate::intake::Intake;
 use crate::outbox::UnsentBytes;
+use crate::requests::exchange::Exchange;
 use crate::security::lease::Renewals;
+use crate::shares::Shares;
 use crate::statements::PreparedStatements;
 use crate::statistics::Statistics;
 use crate::traces::Traces;
 use protocol::message::TraceSession;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::Semaphore;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
@@ -42,10 +44,26 @@ pub struct PortGroup {
     pub(crate) prepared: Arc<PreparedStatements>,
     pub(crate) traces: Traces,
     pub(crate) clients: Clients,
+    pub(crate) exchange: Exchange,
+    pub(crate) shares: Shares,
+    pub counts: RequestCounts,
     statistics: Statistics,
     pub(crate) renewals: Renewals,
     pub(crate) members: Vec<UnboundedSender<Handover>>,
     inboxes: Mutex<Vec<Option<UnboundedReceiver<Handover>>>>,
+}
+
+/// The requests that the port has stopped or held back since its start.
+#[derive(Debug, Default)]
+pub struct RequestCounts {
+    /// By a client's statement, a timeout or a change of roles.
+    pub stopped: AtomicU64,
+    /// Refused by a limit of their role.
+    pub over_limit: AtomicU64,
+    /// Queued for their role's share.
+    pub queued: AtomicU64,
+    /// Refused because that queue was full or slow.
+    pub over_share: AtomicU64,
 }
 
 /// The memory that all connections of a port hold.
@@ -91,6 +109,9 @@ impl PortGroup {
             prepared: Arc::new(PreparedStatements::new(&config)),
             traces: Traces::default(),
             clients: Clients::default(),
+            exchange: Exchange::new(count),
+            shares: Shares::new(count),
+            counts: RequestCounts::default(),
             statistics: Statistics::new(config.statistics, count),
             renewals: Renewals::default(),
             members,

@@ -77,12 +77,16 @@ pub(crate) async fn run(
         transaction,
     };
     let mut driver = Driver::new(program, options, server.backend().claims());
+    // A driver submits, waits and sleeps only while none of its transactions has had an effect, so it may stop there.
+    let requests = server.requests();
+    let ticket = reply.running.ticket;
     let mut last = None;
     loop {
         let action;
         (action, driver) = next_action(server, reply, driver, began).await?;
         match action {
             DriverAction::Submit(bound) => {
+                requests.check(ticket)?;
                 server.check_size(&bound)?;
                 let kind = bound.kind;
                 let txn = NewTxn { owner: driver.owner(), ..reply.txn(bound) };
@@ -91,12 +95,16 @@ pub(crate) async fn run(
                 drop(last.take());
                 reply.origin().submit(txn, move |answer, txn_trace| drop(sender.send((answer, txn_trace))));
                 let (answer, txn_trace) = receiver.await.map_err(|_| dropped(kind))?;
+                reply.running.record_step(crate::reservation::result_bytes(&answer));
                 driver.on_answer(answer.for_driver())?;
                 last = Some((answer, txn_trace));
             }
-            DriverAction::Wait(owner, most) => driver.claims().expect("it waits for them").wait(owner, most).await,
+            DriverAction::Wait(owner, most) => {
+                let claims = driver.claims().expect("it waits for them");
+                requests.unless_stopped(ticket, claims.wait(owner, most)).await?;
+            }
             DriverAction::Sleep(Micros(0)) => {}
-            DriverAction::Sleep(time) => sleep(Duration::from_micros(time.0)).await,
+            DriverAction::Sleep(time) => requests.unless_stopped(ticket, sleep(Duration::from_micros(time.0))).await?,
             DriverAction::Return(result) => return Ok((result.clone(), decode_result(&result)?)),
             DriverAction::Report => {
                 let (answer, txn_trace) = last.expect("a report follows an answer");

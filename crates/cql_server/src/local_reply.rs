@@ -21,6 +21,8 @@ pub(crate) struct LocalReply {
     manner: ReplyOptions,
     traced: Option<Traced>,
     state: Option<Box<[u8]>>,
+    /// Sent with the rows.
+    pub(crate) warnings: Vec<String>,
 }
 
 impl LocalReply {
@@ -38,6 +40,7 @@ impl LocalReply {
             manner,
             traced,
             state: None,
+            warnings: Vec::new(),
         }
     }
 
@@ -67,7 +70,9 @@ impl LocalReply {
     /// Sends rows of the statement, and the paging state of the `next` ones.
     pub(crate) fn send_page(&self, rows: &[Vec<Cell>], next: Option<&[u8]>) {
         match self.statement.columns() {
-            Some(columns) => self.send(&[], |body| put_page(body, columns, self.manner.metadata, rows, next)),
+            Some(columns) => {
+                self.send(&self.warnings, |body| put_page(body, columns, self.manner.metadata, rows, next))
+            }
             None => self.fail(&Error::Server("internal error: rows without result columns".into())),
         }
     }

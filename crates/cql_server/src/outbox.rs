@@ -5,10 +5,12 @@ use crate::codec::Output;
 use crate::envelope::{Header, Prefix, opcode};
 use crate::error::Error;
 use crate::load::Load;
+use crate::requests::Running;
+use crate::statistics::ANONYMOUS;
 use cql_txn::roles::Actor;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::VecDeque;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -33,13 +35,14 @@ pub(crate) struct Outbox {
     /// Once set, responses are discarded.
     closed: Cell<bool>,
     overflowed: Cell<bool>,
+    is_evicted: Cell<bool>,
     output_max: usize,
     /// This connection's share of the bytes counted in `waiting`.
     counted: Cell<usize>,
     waiting: Arc<UnsentBytes>,
     version: Cell<u8>,
     subscriptions: Cell<Subscriptions>,
-    client: IpAddr,
+    client: SocketAddr,
     actor: OnceCell<Actor>,
     /// Requests to retry, now that their wait has ended.
     retry: RefCell<VecDeque<Retry>>,
@@ -60,6 +63,8 @@ pub(crate) struct Retry {
     /// After a refresh, whether the node has every schema change that was committed before the request arrived.
     pub(crate) renewed: Option<bool>,
     pub(crate) progress: Option<Box<crate::session::Progress>>,
+    /// Present once the request is listed.
+    pub(crate) running: Option<Running>,
 }
 
 impl std::fmt::Debug for Retry {
@@ -103,12 +108,13 @@ impl Outbox {
             has_input_ended: Cell::new(false),
             closed: Cell::new(false),
             overflowed: Cell::new(false),
+            is_evicted: Cell::new(false),
             output_max,
             counted: Cell::new(0),
             waiting: Arc::clone(waiting),
             version: Cell::new(crate::envelope::VERSION_MAX),
             subscriptions: Cell::default(),
-            client: IpAddr::V4(Ipv4Addr::UNSPECIFIED),
+            client: SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)),
             actor: OnceCell::new(),
             retry: RefCell::default(),
             reserving: Mutex::new(()),
@@ -118,13 +124,31 @@ impl Outbox {
     }
 
     /// Sets the client's address.
-    pub(crate) fn of(mut self, client: IpAddr) -> Self {
+    pub(crate) fn of(mut self, client: SocketAddr) -> Self {
         self.client = client;
         self
     }
 
     pub(crate) fn client(&self) -> IpAddr {
+        self.client.ip()
+    }
+
+    pub(crate) fn address(&self) -> SocketAddr {
         self.client
+    }
+
+    pub(crate) fn role_name(&self) -> &str {
+        self.actor().map_or(ANONYMOUS, |actor| actor.name.as_str())
+    }
+
+    /// Makes the connection take no further request, and close after its last response.
+    pub(crate) fn evict(&self) {
+        self.is_evicted.set(true);
+        self.wake();
+    }
+
+    pub(crate) fn is_evicted(&self) -> bool {
+        self.is_evicted.get()
     }
 
     /// The role as which the client has logged in; `None` if logins are off.

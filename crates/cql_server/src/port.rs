@@ -5,6 +5,7 @@ use crate::config::PortConfig;
 use crate::connection::Connection;
 use crate::group::PortGroup;
 use crate::negotiate::Negotiator;
+use crate::requests::supervisor;
 use crate::security::lease;
 use crate::server::Server;
 use std::io;
@@ -85,6 +86,7 @@ impl ClientPort {
         if let Some(access) = server.security().access.clone().filter(|_| member == 0) {
             spawn_local(lease::keep(Rc::clone(&server), access));
         }
+        let supervising = spawn_local(supervisor::run(Rc::clone(&server)));
         let mut handed = server.group().take_inbox(member);
         let start = |stream: TcpStream, slot| match &tls {
             Some(tls) => spawn_local(Rc::clone(tls).serve(stream, slot, Rc::clone(&server))),
@@ -118,6 +120,7 @@ impl ClientPort {
             tls.close();
         }
         server.group().slots.drained(member).await;
+        supervising.abort();
     }
 }
 

@@ -281,6 +281,7 @@ mod keys;
 mod limits;
 mod logins;
 mod pages;
+mod requests;
 mod schema;
 mod statements;
 mod statistics;

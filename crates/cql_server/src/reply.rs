@@ -7,6 +7,7 @@ use crate::error::Error;
 use crate::heavy;
 use crate::holding::Holding;
 use crate::payload::{RequestOptions, Trace};
+use crate::requests::Running;
 use crate::reservation::Origin;
 use crate::response::{Metadata, SchemaChange, put_page, put_rows, put_schema_change, put_void};
 use crate::server::Server;
@@ -27,6 +28,7 @@ use tokio::task::{AbortHandle, spawn_local};
 pub(crate) struct Reply {
     /// Counts the request as in flight until the response is queued.
     permit: Permit,
+    pub(crate) running: Running,
     server: Rc<Server>,
     statement: Arc<Statement>,
     stream: i16,
@@ -66,6 +68,7 @@ pub(crate) struct ReplyOptions {
 impl Reply {
     pub(crate) fn new(
         (server, permit): (Rc<Server>, Permit),
+        running: Running,
         statement: Arc<Statement>,
         ReplyOptions { stream, metadata, asked }: ReplyOptions,
         kind: TxnKind,
@@ -73,6 +76,7 @@ impl Reply {
         let traced = asked.session.then(|| server.trace(permit.outbox(), &statement.redacted_text()));
         Self {
             permit,
+            running,
             server,
             statement,
             stream,
@@ -191,6 +195,7 @@ impl Reply {
             statement: Arc::clone(&self.statement),
             waited: self.waited,
             is_of_scan: false,
+            ticket: self.running.ticket,
             snapshot: self.snapshot.clone(),
         }
     }
@@ -282,13 +287,15 @@ impl Reply {
         }
     }
 
-    /// Whether the client's connection is closed.
+    /// Whether the client's connection is closed, or the client has been told that the request was stopped.
     pub(crate) fn is_client_gone(&self) -> bool {
-        self.permit.outbox().is_closed()
+        self.permit.outbox().is_closed() || self.running.early_answer().is_some()
     }
 
     /// Whether the client has closed its side of the connection.
     pub(crate) fn has_input_ended(&self) -> bool {
+        // A connection that is not being read checks its socket only when it is woken.
+        self.permit.outbox().wake();
         self.permit.outbox().has_input_ended()
     }
 
@@ -341,6 +348,9 @@ impl Reply {
     }
 
     fn send(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
+        if let Some(sent) = self.running.early_answer() {
+            return self.answered(Some(&sent));
+        }
         self.answered(None);
         if let Some(state) = self.snapshot.as_deref().and_then(SnapshotUse::transaction_state) {
             self.carry_state(state);
@@ -372,6 +382,9 @@ impl Reply {
     }
 
     fn fail(&mut self, error: &Error) {
+        if let Some(sent) = self.running.early_answer() {
+            return self.answered(Some(&sent));
+        }
         self.answered(Some(error));
         self.send_error(error);
     }

@@ -8,6 +8,7 @@ use crate::claims::Passed;
 use crate::guessing::micros;
 use crate::heavy::{self, until};
 use crate::outbox::Outbox;
+use crate::requests::Ticket;
 use crate::server::Server;
 use crate::snapshots::SnapshotUse;
 use crate::statement::Statement;
@@ -56,6 +57,7 @@ pub(crate) struct Origin {
     pub(crate) waited: Duration,
     /// Whether a scan runs it. That holds permits which other clients need, so it must not wait for its own client.
     pub(crate) is_of_scan: bool,
+    pub(crate) ticket: Ticket,
     pub(crate) snapshot: Option<Rc<SnapshotUse>>,
 }
 
@@ -65,6 +67,10 @@ pub(crate) fn result_of(answer: &Answer) -> Option<&Blob> {
         Answer::Applied { result, .. } | Answer::Quorum(Ok(result)) => Some(result),
         _ => None,
     }
+}
+
+pub(crate) fn result_bytes(answer: &Answer) -> u64 {
+    result_of(answer).map_or(0, |result| result.bytes.len() as u64)
 }
 
 impl Origin {
@@ -157,6 +163,29 @@ impl Waiting {
 
     async fn run(mut self) {
         let server = Rc::clone(&self.origin.server);
+        let ticket = self.origin.ticket;
+        let waited = server.requests().unless_stopped(ticket, self.wait(&server)).await;
+        let (turn, reserved) = match waited {
+            Ok(Ok(granted)) => granted,
+            Ok(Err(text)) => {
+                return (self.answered)(Answer::NotApplied { reason: Reason::Overloaded, text, txn_id: None }, None);
+            }
+            Err(stop) => return (self.answered)(Answer::Quorum(Err(stop)), None),
+        };
+        let txn = self.txn.clone();
+        let conclude = move |answer, txn_trace| {
+            self.conclude(answer, txn_trace);
+            // The rows now count as output, or as those of a scan.
+            drop(reserved);
+        };
+        turn.submit(&server, txn, conclude).await;
+    }
+
+    /// Returns its turn and the memory for its rows, or the text of its refusal.
+    async fn wait<'s>(
+        &mut self,
+        server: &'s Server,
+    ) -> Result<(heavy::Turn<'s>, Option<OwnedSemaphorePermit>), String> {
         if let Some(claims) = server.backend().claims().filter(|_| self.passed.is_none()) {
             let most = self.deadline.saturating_duration_since(Instant::now());
             self.passed = claims.pass(&mut self.txn, micros(most)).await;
@@ -166,20 +195,14 @@ impl Waiting {
             allowance.grant(&mut self.txn.body);
             reserved = self.reserve(allowance.bytes()).await;
             if reserved.is_none() {
-                return self.refuse("memory for its rows", "[client_port] in_flight_memory_max");
+                return Err(self.refusal("memory for its rows", "[client_port] in_flight_memory_max"));
             }
         }
-        let turn = timeout_at(self.deadline, heavy::Turn::take(&server, &self.txn)).await;
+        let turn = timeout_at(self.deadline, heavy::Turn::take(server, &self.txn)).await;
         let Some(turn) = turn.ok().filter(|_| !self.is_useless()) else {
-            return self.refuse("other large ones", "[peer_port] queue_max");
+            return Err(self.refusal("other large ones", "[peer_port] queue_max"));
         };
-        let txn = self.txn.clone();
-        let conclude = move |answer, txn_trace| {
-            self.conclude(answer, txn_trace);
-            // The rows now count as output, or as those of a scan.
-            drop(reserved);
-        };
-        turn.submit(&server, txn, conclude).await;
+        Ok((turn, reserved))
     }
 
     /// Whether it is a read whose client has left.
@@ -248,11 +271,10 @@ impl Waiting {
         Allowance::ALL.into_iter().find(|larger| *larger > allowance)
     }
 
-    fn refuse(self, awaited: &str, setting: &str) {
+    fn refusal(&self, awaited: &str, setting: &str) -> String {
         let time = self.origin.server.config().wait_max;
-        let text = format!(
+        format!(
             "this attempt had no effect: it has waited {time:?} for {awaited}; send fewer at once, or raise {setting}"
-        );
-        (self.answered)(Answer::NotApplied { reason: Reason::Overloaded, text, txn_id: None }, None);
+        )
     }
 }

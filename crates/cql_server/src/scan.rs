@@ -5,7 +5,8 @@ use crate::error::Error;
 use crate::heavy;
 use crate::holding::Holding;
 use crate::reply::{Reply, dropped, not_applied, unknown};
-use crate::reservation::{Origin, result_of};
+use crate::reservation::{Origin, result_bytes, result_of};
+use crate::scan_permits::{permits, step_cost_max};
 use crate::server::Server;
 use crate::statement::{Plan, Statement};
 use cql_txn::{Bound, Outcome, Prepared, Row, Scan, ScanStep, Scanned, TxnResult, decode_result};
@@ -13,14 +14,9 @@ use protocol::message::{KeysListed, ListKeys, RangeRead, SnapshotLoss, SnapshotS
 use protocol::{Blob, TxnKind};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::sync::{OwnedSemaphorePermit, SemaphorePermit, oneshot};
+use tokio::sync::{SemaphorePermit, oneshot};
 use tokio::task::{spawn_local, yield_now};
 use tokio::time::timeout;
-
-/// How long a partition read waits for a permit. Without a limit, scans whose clients have timed out would delay newer
-/// ones.
-const PERMIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A range read counts as one partition read for this many partitions.
 const KEYS_PER_PERMIT: usize = 2048;
@@ -127,9 +123,22 @@ fn prepared(statement: &Statement) -> Result<&Prepared, Error> {
     }
 }
 
+/// Replicas work on a scan only one read at a time, so dropping a stopped scan here ends it on all nodes.
+async fn run(
+    server: &Rc<Server>,
+    statement: &Statement,
+    reply: &mut Reply,
+    scan: Scan,
+    attempted: Option<Outcome>,
+) -> Result<Found, Error> {
+    let ticket = reply.running.ticket;
+    let steps = std::pin::pin!(run_in_turns(server, statement, reply, scan, attempted));
+    server.requests().unless_stopped(ticket, steps).await?
+}
+
 /// Runs `scan` in the memory that all scans share. If that is full, drops its rows and starts again with a turn of its own,
 /// and at last with all turns.
-async fn run(
+async fn run_in_turns(
     server: &Rc<Server>,
     statement: &Statement,
     reply: &mut Reply,
@@ -200,6 +209,7 @@ async fn run_within(
         if reply.snapshot.is_some() && prepared.tables_are_still_there(&schema).is_err() {
             return Err(snapshot::Error::Lost(SnapshotLoss::TableChanged).into());
         }
+        scan.limit_steps(step_cost_max(server));
         match scan.step(prepared, &schema)? {
             ScanStep::Attempt(mut bound) => {
                 reply.projection = bound.projection.take();
@@ -222,7 +232,9 @@ async fn run_within(
                     answers.push(read_range(server, holding, list, body.clone(), reply).await?);
                 }
                 for answer in answers {
-                    scan.range_read(answer.await.map_err(|_| dropped(TxnKind::Read))??)?;
+                    let read = answer.await.map_err(|_| dropped(TxnKind::Read))??;
+                    reply.running.record_step(read.parts.iter().map(|part| part.cost).fold(0, u64::saturating_add));
+                    scan.range_read(read)?;
                 }
             }
             ScanStep::Take { count, is_costly } => {
@@ -237,7 +249,7 @@ async fn run_within(
                     answers.push(submit(server, holding, reply, bound).await?);
                 }
                 for answer in answers {
-                    scan = pass(server, reply, scan, Scan::read, outcome(answer).await?).await?;
+                    scan = pass(server, reply, scan, Scan::read, outcome(reply, answer).await?).await?;
                     check_size(&scan)?;
                 }
             }
@@ -267,17 +279,6 @@ async fn listed(backend: &dyn Backend, list: ListKeys, quorum: Option<QuorumOpti
     Ok(KeysListed { keys: parts.into_iter().map(|part| part.last).collect(), is_all: through.is_none() })
 }
 
-/// Waits until the limit on concurrent scan reads allows `count` more.
-///
-/// *Errors*: Overloaded if that takes longer than [`PERMIT_TIMEOUT`].
-async fn permits(server: &Server, count: usize) -> Result<OwnedSemaphorePermit, Error> {
-    let count = count.min(server.config().scan_reads_max) as u32;
-    let acquired = timeout(PERMIT_TIMEOUT, Arc::clone(server.scan_reads()).acquire_many_owned(count)).await;
-    acquired.ok().and_then(Result::ok).ok_or_else(|| {
-        Error::Overloaded("too many partitions are being read for scans and paged queries; try again later".into())
-    })
-}
-
 /// Starts a range read once the limit on concurrent scan reads allows it.
 async fn read_range(
     server: &Server,
@@ -290,7 +291,7 @@ async fn read_range(
         Some(snapshot) => Some(snapshot.point().await?),
         None => None,
     };
-    let permits = permits(server, list.keys_max().div_ceil(KEYS_PER_PERMIT)).await?;
+    let permits = permits(server, reply, list.keys_max().div_ceil(KEYS_PER_PERMIT)).await?;
     let (sender, receiver) = oneshot::channel();
     let holding = Rc::clone(holding);
     let answer = move |listed: Result<RangeRead, Error>| {
@@ -323,7 +324,7 @@ async fn submit(
     reply: &Reply,
     bound: Bound,
 ) -> Result<oneshot::Receiver<Answer>, Error> {
-    let permit = permits(server, 1).await?;
+    let permit = permits(server, reply, 1).await?;
     let (sender, receiver) = oneshot::channel();
     let holding = Rc::clone(holding);
     let answer = move |answer, _| {
@@ -336,8 +337,10 @@ async fn submit(
     Ok(receiver)
 }
 
-async fn outcome(answer: oneshot::Receiver<Answer>) -> Result<Outcome, Error> {
-    match answer.await.map_err(|_| dropped(TxnKind::Read))? {
+async fn outcome(reply: &Reply, answer: oneshot::Receiver<Answer>) -> Result<Outcome, Error> {
+    let answer = answer.await.map_err(|_| dropped(TxnKind::Read))?;
+    reply.running.record_step(result_bytes(&answer));
+    match answer {
         Answer::Applied { result, .. } => Ok(decode_result(&result)?.outcome),
         Answer::Quorum(result) => Ok(decode_result(&result?)?.outcome),
         Answer::NotApplied { reason, text, .. } => Err(not_applied(reason, text)),

@@ -9,6 +9,7 @@ use crate::envelope::{Prefix, opcode};
 use crate::error::Error;
 use crate::group::PortGroup;
 use crate::outbox::{Outbox, Subscriptions, replace_share};
+use crate::requests::Requests;
 use crate::response::{put_node_event, put_schema_event};
 use crate::schema_events::changes;
 use crate::security::Security;
@@ -19,7 +20,7 @@ use cql_txn::{Bound, Schema, Value};
 use protocol::ClusterVersion;
 use protocol::message::TraceSession;
 use std::cell::{Cell, RefCell, RefMut};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use tokio::sync::{Notify, Semaphore};
@@ -52,6 +53,7 @@ pub(crate) struct Server {
     member: usize,
     security: Security,
     admission: Admission,
+    requests: Rc<Requests>,
     statements: Statements,
     outboxes: RefCell<Vec<Weak<Outbox>>>,
     /// The schema up to which change events have been sent.
@@ -71,6 +73,7 @@ impl Server {
         Self {
             security: backend.security(),
             admission: Admission::new(group.config.in_flight_max, Arc::clone(&group.in_flight)),
+            requests: Rc::new(Requests::new(backend.now_us(), member, group.members.len())),
             statements: Statements::new(&group),
             outboxes: RefCell::default(),
             announced: RefCell::new(backend.schema()),
@@ -143,6 +146,10 @@ impl Server {
     pub(crate) fn traced(&self, session: TraceSession) {
         self.backend.broadcast_trace(&session);
         self.group.traces.add(session);
+    }
+
+    pub(crate) fn requests(&self) -> &Rc<Requests> {
+        &self.requests
     }
 
     pub(crate) fn clients(&self) -> &Clients {
@@ -275,7 +282,7 @@ impl Server {
     }
 
     /// Creates the outbox of a new connection and registers it for event delivery.
-    pub(crate) fn open_outbox(&self, client: IpAddr) -> Rc<Outbox> {
+    pub(crate) fn open_outbox(&self, client: SocketAddr) -> Rc<Outbox> {
         let outbox = Rc::new(Outbox::new(self.config().output_max_bytes, &self.group.unsent).of(client));
         let mut outboxes = self.outboxes.borrow_mut();
         outboxes.retain(|known| known.strong_count() > 0);
@@ -283,7 +290,7 @@ impl Server {
         outbox
     }
 
-    fn live_outboxes(&self) -> Vec<Rc<Outbox>> {
+    pub(crate) fn live_outboxes(&self) -> Vec<Rc<Outbox>> {
         self.outboxes.borrow().iter().filter_map(Weak::upgrade).collect()
     }
 

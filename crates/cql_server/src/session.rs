@@ -5,9 +5,11 @@ mod feed;
 mod handshake;
 mod interactive;
 mod language;
+mod limits;
 mod old_helpers;
 mod old_time;
 mod quorum;
+mod requests;
 mod retry;
 mod snapshots;
 mod statistics;
@@ -30,9 +32,11 @@ use crate::outbox::{Outbox, Subscriptions};
 use crate::payload::RequestOptions;
 use crate::reply::{Reply, ReplyOptions};
 use crate::request::{Parameters, Request};
+use crate::requests::{Phase, Running};
 use crate::response::{Metadata, put_prepared, put_set_keyspace, put_void};
 use crate::security::{login, role_statement};
 use crate::server::{Server, size_of_values};
+use crate::shares::RoleLoad;
 use crate::statement::{Plan, Statement, Target};
 use crate::statistics::Meter;
 use crate::system::is_system_keyspace;
@@ -41,8 +45,9 @@ use cql_txn::roles::RoleStatement;
 use cql_txn::{Once, Schema, Storage, Value};
 use cql_wire::compression::Compression;
 use handshake::{Stage, put_supported};
+use limits::Regime;
 use protocol::TxnKind;
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -83,6 +88,9 @@ pub(crate) struct Session {
     /// Set while a request is retried after it was deferred.
     progress: Option<Box<Progress>>,
     deferred: RefCell<Option<retry::Deferral>>,
+    /// The entry of the current request, until its reply or its retry takes it.
+    running: RefCell<Option<Running>>,
+    role_load: OnceCell<Rc<Arc<RoleLoad>>>,
     /// Whether the schema used for the current request is known to be up to date.
     is_schema_current: bool,
     metadata: ClientMetadata,
@@ -119,6 +127,8 @@ impl Session {
             renewed: None,
             progress: None,
             deferred: RefCell::default(),
+            running: RefCell::default(),
+            role_load: OnceCell::new(),
             is_schema_current: false,
             metadata: ClientMetadata::new(),
             meter: Meter::default(),
@@ -140,7 +150,7 @@ impl Session {
     /// A request that names an unknown object is retried once after a schema refresh, because the node may have missed
     /// a DDL statement.
     pub(crate) fn handle(&mut self, header: &Header, body: &[u8]) -> Step {
-        if self.renewed.is_none() && self.progress.is_none() {
+        if self.renewed.is_none() && self.progress.is_none() && self.running.get_mut().is_none() {
             self.client.count_request();
         }
         self.meter = Meter::start(&self.server);
@@ -152,6 +162,7 @@ impl Session {
             }
             attempted => attempted,
         };
+        *self.running.get_mut() = None;
         self.conclude(header.stream, body.len(), attempted, |session, error| session.error_prefix(header, body, error))
     }
 
@@ -310,6 +321,9 @@ impl Session {
         manner: ReplyOptions,
     ) -> Result<(), Error> {
         self.authorize(statement)?;
+        if let Some(regime) = Regime::of(statement) {
+            self.begin_request(manner.stream, Some(statement), regime)?;
+        }
         let reordered;
         let values = match &parameters.names {
             Some(names) => {
@@ -344,6 +358,7 @@ impl Session {
                 Ok(())
             }
             Plan::CancelSnapshot(number) => self.cancel_snapshot(*number, statement, manner),
+            Plan::Stop(stop) => self.run_stop(*stop, self.local_reply(statement, manner)),
             Plan::Roles(parsed) => self.run_on_roles(parsed, statement, values, manner),
             Plan::Language(prepared) if !self.is_schema_current && prepared.storage() != Storage::Hardened => {
                 Err(self.stale_schema())
@@ -376,7 +391,8 @@ impl Session {
         let bytes = if own >= HEAVY_STATEMENT_BYTES { bytes + own } else { bytes };
         let weight = Weight { bytes, returns_rows: statement.columns().is_some() };
         let permit = self.admit(weight)?;
-        let mut reply = Reply::new((Rc::clone(&self.server), permit), Arc::clone(statement), manner, kind);
+        let running = self.start_request(Phase::Acting)?;
+        let mut reply = Reply::new((Rc::clone(&self.server), permit), running, Arc::clone(statement), manner, kind);
         if let Some(warning) = warning {
             reply.warn(warning);
         }

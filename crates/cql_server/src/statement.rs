@@ -6,6 +6,7 @@ use crate::request::Values;
 use crate::reservation::RecentAllowance;
 use crate::response::{ColumnSpec, Columns, PreparedResult, result_metadata_id};
 use crate::statistics::{Label, Record};
+use crate::system::requests::Stop;
 use crate::system::{Describe, SystemSelect, SystemTable, auth, cancel_snapshot, statistics};
 use crate::wire_type::{ColumnType, digest};
 use access::Event;
@@ -34,6 +35,8 @@ pub(crate) enum Plan {
     ResetStatistics(&'static SystemTable, Record),
     /// Ends the snapshot with this number.
     CancelSnapshot(u64),
+    /// Cancels a request or closes a connection.
+    Stop(Stop),
     /// Changes or lists roles and permissions.
     Roles(RoleStatement),
     /// Starts or ends an interactive transaction.
@@ -116,6 +119,9 @@ impl Statement {
             let describe = describe?;
             let columns = Some(Columns::new(&describe.columns()));
             return Ok(Self { columns, ..Self::bare(text, keyspace, target, Plan::Describe(describe)) });
+        }
+        if let Some(stop) = Stop::parse(text) {
+            return Ok(Self { columns: Some(Stop::columns()), ..Self::bare(text, None, target, Plan::Stop(stop?)) });
         }
         if let Some(qualified) = roles::parse(text, None) {
             let keyspace = keyspace.filter(|_| qualified.is_err());
@@ -282,6 +288,7 @@ impl Statement {
     pub(crate) fn audit_event(&self) -> Option<Event> {
         match &self.plan {
             Plan::Roles(RoleStatement::Change { .. }) => Some(Event::RoleChange),
+            Plan::Stop(_) => Some(Event::Operation),
             _ => self.ddl().map(|_| Event::SchemaChange),
         }
     }
@@ -293,8 +300,8 @@ impl Statement {
             // The permissions depend on the tables that an execution names.
             Plan::System(select) if select.feed().is_some() => Vec::new(),
             Plan::System(select) if !select.table().is_public() => vec![select.table().need()],
-            // The replicas compare the role with the owner.
-            Plan::CancelSnapshot(_) => Vec::new(),
+            // The nodes that perform these compare the role with the owner.
+            Plan::CancelSnapshot(_) | Plan::Stop(_) => Vec::new(),
             Plan::AlterSystemKeyspace(name) => vec![Need::new(Permission::Alter, &Resource::Keyspace(name.clone()))],
             // MODIFY cannot be granted in a system keyspace.
             Plan::ResetStatistics(table, _) => vec![Need::new(Permission::Alter, &table.resource())],

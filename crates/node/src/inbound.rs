@@ -188,6 +188,8 @@ impl Inbound for InboundHandler {
                 self.worker.claims.take(from, bytes);
             } else if row_limit::is_notice(bytes) {
                 self.worker.quorum.row_limit.take(from, !votes, bytes);
+            } else if votes && bytes.starts_with(&cql_server::PORT_PREFIX) {
+                self.worker.port.take_message(from, bytes);
             } else if votes && SERVICE_PREFIXES.iter().any(|prefix| bytes.starts_with(prefix)) {
                 let message = bytes.to_vec();
                 self.on_node(move |node| node.take_message(from, &message));

@@ -84,6 +84,7 @@ impl Config {
         PortConfig {
             in_flight_max: port.in_flight_max,
             scan_reads_max: (self.limits.under_way_max / SCAN_SHARE).max(1),
+            shared_in_flight_max: self.limits.fair_sharing.then_some(self.limits.under_way_max),
             connection_in_flight_max: port.connection_in_flight_max,
             in_flight_max_bytes: bytes(port.in_flight_memory_max),
             connection_in_flight_max_bytes: bytes(port.connection_memory_max),

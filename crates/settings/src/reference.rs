@@ -347,6 +347,11 @@ const KEYS: &[Key] = &[
         "bundle_max",
         "Maximum waiting transactions that run as one bundle, 1 to 32; with 1, each runs alone",
     ),
+    key(
+        "limits",
+        "fair_sharing",
+        "Whether roles that use a node at the same time get equal shares of under_way_max, and scan in smaller steps",
+    ),
     key("limits", "attempts_max", "Maximum attempts to send each round of protocol messages"),
     key("limits", "txn_keys_max", "Maximum partitions per transaction; exceeding it gives an Invalid error"),
     key(

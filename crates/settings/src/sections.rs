@@ -432,6 +432,7 @@ pub struct LimitsSection {
     pub under_way_max: usize,
     pub in_flight_max: usize,
     pub bundle_max: usize,
+    pub fair_sharing: bool,
     pub attempts_max: u32,
     pub txn_keys_max: usize,
     #[serde(with = "size")]
@@ -452,6 +453,7 @@ impl Default for LimitsSection {
             under_way_max: 256,
             in_flight_max: 16_384,
             bundle_max: protocol::bundle::MEMBERS_MAX,
+            fair_sharing: true,
             attempts_max: 4,
             txn_keys_max: 16_384,
             txn_max: crate::validate::TXN_MAX,

@@ -70,13 +70,22 @@ impl Stream {
         Ok(())
     }
 
-    /// The port of the other side.
-    pub fn peer_port(&self) -> io::Result<u16> {
-        let socket = match &self.inner {
+    fn socket(&self) -> &TcpStream {
+        match &self.inner {
             Inner::Plain(socket) => socket,
             Inner::Tls(stream) => stream.get_ref().0.get_ref(),
-        };
-        Ok(socket.peer_addr()?.port())
+        }
+    }
+
+    /// The port of the other side.
+    pub fn peer_port(&self) -> io::Result<u16> {
+        Ok(self.socket().peer_addr()?.port())
+    }
+
+    /// Whether the other side is known to have closed its half, even if its last bytes are still unread.
+    pub fn has_peer_closed(&self, cx: &mut Context<'_>) -> bool {
+        let readiness = std::pin::pin!(self.socket().ready(tokio::io::Interest::READABLE));
+        matches!(readiness.poll(cx), Poll::Ready(Ok(ready)) if ready.is_read_closed())
     }
 
     pub fn is_tls(&self) -> bool {

@@ -105,6 +105,7 @@ async fn read(server: &Server, access: &Access) -> Result<Instant, Error> {
             if let Some(newer) = rows.into_iter().flatten().flatten().next() {
                 access.install(Catalog::decode(&newer)?);
             }
+            server.group().shares.record_round_trip(began.elapsed());
             Ok(began)
         }
         Outcome::Rejected(error) => Err(error.into()),

@@ -4,6 +4,7 @@ use super::Session;
 use crate::error::Error;
 use crate::load::Weight;
 use crate::local_reply::LocalReply;
+use crate::requests::Phase;
 use crate::system::feed::FeedRead;
 use crate::system::{Filter, SystemSelect};
 use cql_txn::{Page, Value};
@@ -27,9 +28,12 @@ impl Session {
             return Err(Error::Invalid(why.into()));
         }
         let permit = self.admit(Weight { bytes: reply.held_bytes(), returns_rows: true })?;
+        let running = self.start_request(Phase::Reading)?;
         let query = read.query.clone();
         let answer = move |page| {
-            read.deliver(&reply, page);
+            if running.early_answer().is_none() {
+                read.deliver(&reply, page);
+            }
             drop(permit);
         };
         self.server.backend().read_feed(query, Box::new(answer));

@@ -7,6 +7,7 @@ use crate::error::Error;
 use crate::members::fit_replication;
 use crate::reply::{Reply, ReplyOptions, not_applied};
 use crate::request::Parameters;
+use crate::requests::Phase;
 use crate::scan;
 use crate::server::size_of_values;
 use crate::snapshots::{SnapshotUse, without_token};
@@ -186,6 +187,9 @@ impl Session {
     /// Admits a request that holds `bytes`, and creates its response with the warnings that its text and values earn.
     fn admit_execution(&self, execution: &Execution<'_, '_>, kind: TxnKind, bytes: usize) -> Result<Reply, Error> {
         let mut reply = self.reply(execution.statement, execution.manner, kind, bytes)?;
+        if kind != TxnKind::Write {
+            reply.running.enter(Phase::Reading);
+        }
         reply.snapshot.clone_from(&execution.snapshot);
         if let Some(warning) = execution.replication_warning {
             reply.warn(warning.to_owned());

@@ -1,6 +1,6 @@
 //! A session's requests to quorum and hardened tables.
 
-use super::{Session, Stage};
+use super::{Regime, Session, Stage};
 use crate::backend::{Form, QuorumOptions};
 use crate::envelope::{Prefix, opcode};
 use crate::error::{CONSISTENCY_LOCAL_SERIAL, CONSISTENCY_SERIAL, Error};
@@ -8,6 +8,7 @@ use crate::load::Weight;
 use crate::payload::RequestOptions;
 use crate::reply::Reply;
 use crate::request::Parameters;
+use crate::requests::Phase;
 use crate::security::Caller;
 use cql_txn::{Prepared, Storage};
 use protocol::ClusterVersion;
@@ -44,7 +45,11 @@ impl Session {
             Some(user) => user.rights().is_superuser(),
             None => !matches!(self.stage, Stage::Keyed(_)),
         };
+        // A client without a valid key must not take a share from the roles.
+        let is_verifying = matches!(self.stage, Stage::Keyed(_)) && !self.is_unproven();
+        self.begin_request(stream, None, if is_verifying { Regime::Shared } else { Regime::Listed })?;
         let permit = self.admit(Weight { bytes: request.len(), returns_rows: false })?;
+        let running = self.start_request(Phase::Acting)?;
         let unproven = match &self.stage {
             Stage::Keyed(is_proven) if !is_proven.get() => Some((Rc::clone(is_proven), Rc::clone(&self.server))),
             _ => None,
@@ -56,6 +61,7 @@ impl Session {
                 is_proven.set(true);
             }
             permit.outbox().send(stream, opcode::EXTENSION, Prefix::NONE, |body| body.extend_from_slice(&reply));
+            drop(running);
         };
         let caller = Caller {
             is_operator,

@@ -1,4 +1,4 @@
-//! Requests that wait for a schema refresh, for memory or for another thread, and are then attempted again.
+//! Requests that wait for a schema refresh, for memory, for their role's share or for another thread, and are then attempted again.
 //!
 //! An attempt that cannot go on calls [`Session::defer`] and returns its error. It must have had no effect.
 
@@ -28,6 +28,7 @@ const LONG_BYTES: usize = 32 << 10;
 /// What a request needs before its next attempt.
 pub(super) enum Deferral {
     Memory,
+    Share,
     Work(Work),
 }
 
@@ -46,12 +47,13 @@ pub(crate) struct Progress {
 impl Session {
     /// Attempts a request again. After a schema refresh, an unknown name is final.
     pub(crate) fn handle_retry(&mut self, retry: Retry) -> Step {
-        let Retry { permit, header, body, keyspace, renewed, progress } = retry;
+        let Retry { permit, header, body, keyspace, renewed, progress, running } = retry;
         drop(permit);
         // Resolve names in the keyspace that was in use when the request arrived.
         let current = std::mem::replace(&mut self.keyspace, keyspace.clone());
         self.renewed = renewed;
         self.progress = progress;
+        *self.running.get_mut() = running;
         let step = self.handle(&header, &body);
         self.renewed = None;
         self.progress = None;
@@ -112,7 +114,15 @@ impl Session {
         let mut permit = self.server.admit(&self.outbox)?;
         permit.weigh_waiting(body.len());
         let keyspace = self.keyspace.clone();
-        Ok(Retry { permit, header: *header, body: body.to_vec(), keyspace, renewed: self.renewed, progress: None })
+        Ok(Retry {
+            permit,
+            header: *header,
+            body: body.to_vec(),
+            keyspace,
+            renewed: self.renewed,
+            progress: None,
+            running: self.running.take(),
+        })
     }
 
     /// Starts a schema refresh, after which the request is retried.
@@ -128,6 +138,9 @@ impl Session {
     pub(super) fn wait(&mut self, header: &Header, body: &[u8]) -> Result<Step, Error> {
         let deferral = self.deferred.take();
         let mut retry = self.set_aside(header, body)?;
+        if matches!(deferral, Some(Deferral::Share)) {
+            return Ok(self.await_share(retry));
+        }
         let mut progress = self.progress.take().unwrap_or_default();
         let server = Rc::clone(&self.server);
         let outbox = Rc::clone(&self.outbox);
@@ -146,7 +159,11 @@ impl Progress {
         if self.turn.is_none() {
             let bytes = retry.body.len();
             let began = Instant::now();
-            let turn = timeout(server.config().wait_max, server.group().turn_to_start(bytes)).await;
+            let turn = timeout(server.config().wait_max, server.group().turn_to_start(bytes));
+            let turn = match &retry.running {
+                Some(running) => server.requests().unless_stopped(running.ticket, turn).await?,
+                None => turn.await,
+            };
             self.waited = began.elapsed();
             self.turn = turn.map_err(|_| server.lacks_memory(bytes))?;
         }

@@ -48,6 +48,7 @@ impl Session {
             Source::Clients => {
                 reply.send_rows(&select.pick(&wanted, &views::clients(self.server.clients()))?);
             }
+            Source::Requests => self.read_requests(select.table(), reply, wanted)?,
             Source::Statistics(record) => {
                 reply.send_rows(&select.pick(&wanted, &self.statistics_rows(select, record))?);
             }

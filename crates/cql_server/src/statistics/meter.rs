@@ -28,6 +28,15 @@ impl Meter {
         Self { began: server.config().statistics.is_enabled.then(Instant::now), ..Self::default() }
     }
 
+    pub(crate) fn began(&self) -> Instant {
+        self.began.unwrap_or_else(Instant::now)
+    }
+
+    /// Includes the time since an earlier attempt of the request.
+    pub(crate) fn backdate(&mut self, began: Instant) {
+        self.began = self.began.and(Some(began));
+    }
+
     /// Records the call of `statement` by the client of `outbox`.
     pub(crate) fn record(
         &self,

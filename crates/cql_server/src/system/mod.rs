@@ -9,6 +9,7 @@ mod describe;
 pub(crate) mod estimates;
 pub(crate) mod feed;
 pub(crate) mod outcomes;
+pub(crate) mod requests;
 mod rows;
 mod scanner;
 mod select;

@@ -84,15 +84,18 @@ pub(crate) fn truncated(statement: &Statement, keyspace: Option<&str>) -> Option
     if let Source::Statistics(record) = table.source { Some((table, record)) } else { None }
 }
 
+pub(crate) fn may_see_all_roles(reader: &Rights, table: &SystemTable) -> bool {
+    // SELECT on the keyspace is what monitoring has always been granted, and must not open other roles' statements.
+    [table.need(), Need::new(Permission::Describe, &Resource::AllRoles)].iter().all(|need| reader.check(need).is_ok())
+}
+
 /// The rows of `table` that `reader` may see. It is `None` if logins are off.
 pub(crate) fn rows(
     statistics: &Statistics,
     (table, record): (&SystemTable, Record),
     reader: Option<&Rights>,
 ) -> Vec<Vec<Cell>> {
-    // SELECT on the keyspace is what monitoring has always been granted, and must not open other roles' statements.
-    let needs = [table.need(), Need::new(Permission::Describe, &Resource::AllRoles)];
-    let restricted = reader.filter(|rights| needs.iter().any(|need| rights.check(need).is_err()));
+    let restricted = reader.filter(|rights| !may_see_all_roles(rights, table));
     let is_visible = |role: Option<&Actor>| restricted.is_none_or(|rights| role == Some(rights.actor()));
     match record {
         Record::Statements => statistics.statements(is_visible).iter().map(statement_row).collect(),

@@ -27,7 +27,7 @@ impl SystemTable {
             (self.keyspace, self.name),
             ("system", "local" | "peers" | "peers_v2" | "size_estimates" | "table_estimates")
                 | ("system_schema" | VIRTUAL | TRACES, _)
-        ) || matches!(self.source, Source::Statistics(_) | Source::ViewBuilds)
+        ) || matches!(self.source, Source::Statistics(_) | Source::Requests | Source::ViewBuilds)
     }
 
     /// The permission to read all rows.
@@ -51,6 +51,8 @@ pub(crate) enum Source {
     Estimates,
     /// The port lists its connections.
     Clients,
+    /// The ports of all nodes list their running requests, as the reader may see them.
+    Requests,
     /// The port lists its statistics, as the reader may see them.
     Statistics(Record),
     /// The node finds the largest partitions, and the port keeps those that the reader may see.

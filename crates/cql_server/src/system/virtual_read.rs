@@ -24,6 +24,10 @@ impl VirtualRead {
         Self { _permit: permit, reply, wanted, is_answered: false }
     }
 
+    pub(crate) fn warn(&mut self, warning: String) {
+        self.reply.warnings.push(warning);
+    }
+
     /// Responds with the rows that match the statement.
     pub(crate) fn deliver(self, rows: &[VirtualRow]) {
         self.respond(|select, wanted| select.pick(wanted, &cells(select, rows)?));

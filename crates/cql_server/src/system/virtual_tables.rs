@@ -55,6 +55,13 @@ pub(super) static TABLES: &[SystemTable] = &[
         source: Source::Outcomes,
     },
     table("peers", VirtualTable::Peers, "this node's connections to its peers", PEERS),
+    SystemTable {
+        keyspace: NODE_KEYSPACE,
+        name: "requests",
+        columns: super::requests::COLUMNS,
+        comment: "the running requests of all nodes, oldest first",
+        source: Source::Requests,
+    },
     table("settings", VirtualTable::Settings, "the effective configuration, without secrets", SETTINGS),
     SystemTable {
         keyspace: NODE_KEYSPACE,

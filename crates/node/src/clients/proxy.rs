@@ -330,6 +330,10 @@ impl Backend for NodeProxy {
         self.ask(move |node, tell| node.read_virtual_table(table, tell), answer);
     }
 
+    fn send_to_port(&self, node: NodeId, message: &[u8]) -> bool {
+        self.view.links.with(node, |link| link.try_send(message).is_ok()) == Some(true)
+    }
+
     fn broadcast_trace(&self, session: &TraceSession) {
         self.view.broadcast_trace(session);
     }

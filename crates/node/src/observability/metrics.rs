@@ -7,6 +7,7 @@ use super::observer::Snapshot;
 use crate::counters::ENDS;
 use crate::health::verdict::{Condition, Facts, Level, Verdict};
 use row_store::RowsUsage;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// Upper bounds of the latency buckets exported to Prometheus, in microseconds.
 const LATENCY_LE_US: [u64; 14] =
@@ -28,6 +29,7 @@ pub(super) fn samples(snapshot: &Snapshot) -> List {
     add_journal(&mut list, snapshot);
     add_links(&mut list, snapshot);
     super::quorum::add_samples(&mut list, &snapshot.sources.quorum);
+    add_requests(&mut list, &snapshot.sources.worker.port.counts);
     let statistics = snapshot.sources.worker.port.statistics();
     list.counter(
         "accordd_slow_statements_total",
@@ -45,6 +47,21 @@ pub(super) fn samples(snapshot: &Snapshot) -> List {
     list.gauge("accordd_view_builds", building as u64, "Materialized views and unique indexes that are being built");
     add_cluster(&mut list, snapshot);
     list
+}
+
+fn add_requests(list: &mut List, counts: &cql_server::RequestCounts) {
+    for (name, count, help) in [
+        (
+            "accordd_requests_stopped_total",
+            &counts.stopped,
+            "Requests that were cancelled, timed out or lost their role",
+        ),
+        ("accordd_requests_over_limit_total", &counts.over_limit, "Requests refused by a limit of their role"),
+        ("accordd_requests_queued_total", &counts.queued, "Requests that waited for their role's share of the node"),
+        ("accordd_requests_over_share_total", &counts.over_share, "Requests refused because that share was used up"),
+    ] {
+        list.counter(name, count.load(Relaxed), help);
+    }
 }
 
 fn add_health(list: &mut List, snapshot: &Snapshot) {

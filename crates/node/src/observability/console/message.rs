@@ -57,7 +57,7 @@ mod tests {
         assert_eq!(request.encode(), pinned);
         assert_eq!(Message::decode(pinned), Some(request));
         assert!((0..pinned.len()).all(|end| Message::decode(&pinned[..end]).is_none()));
-        assert_eq!(Message::decode(b"\xde\x01\0\x05\0\0\0\0\0\0\x01\x02\x01"), None);
+        assert_eq!(Message::decode(b"\xde\x01\0\x06\0\0\0\0\0\0\x01\x02\x01"), None);
         for (number, (page, _)) in (0..).zip(Page::ALL) {
             let reply = Message { page, number: 3, body: Body::Reply(b"{}") };
             assert_eq!(reply.encode(), [0xde, 1, 1, number, 0, 0, 0, 0, 0, 0, 0, 3, b'{', b'}']);

@@ -133,6 +133,7 @@ impl Console {
                 Page::Slow => report::slow_statements(observer),
                 Page::Clients => report::clients(observer),
                 Page::Tables => report::tables(observer).await,
+                Page::Requests => report::requests(observer).await?,
             };
             Some(Rc::new(report))
         };

@@ -5,7 +5,7 @@
 import { element, grouped, show } from "./dom.js";
 import { drawClients, drawTables } from "./inventory.js";
 import { drawOverview } from "./overview.js";
-import { drawSlowStatements, drawStatements } from "./statements.js";
+import { drawRequests, drawSlowStatements, drawStatements } from "./statements.js";
 
 const POLL_MS = 2000;
 const TIMEOUT_MS = 6000;
@@ -15,6 +15,7 @@ const TIMEOUT_MS = 6000;
 const PAGES = new Map(
   Object.entries({
     overview: drawOverview,
+    requests: drawRequests,
     statements: drawStatements,
     slow: drawSlowStatements,
     clients: drawClients,

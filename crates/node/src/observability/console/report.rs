@@ -18,16 +18,18 @@ pub(super) enum Page {
     Slow = 2,
     Clients = 3,
     Tables = 4,
+    Requests = 5,
 }
 
 impl Page {
     /// With their names in the path, in the order of their numbers.
-    pub(super) const ALL: [(Self, &str); 5] = [
+    pub(super) const ALL: [(Self, &str); 6] = [
         (Self::Overview, "overview"),
         (Self::Statements, "statements"),
         (Self::Slow, "slow"),
         (Self::Clients, "clients"),
         (Self::Tables, "tables"),
+        (Self::Requests, "requests"),
     ];
 
     pub(super) fn named(name: &str) -> Option<Self> {
@@ -58,6 +60,15 @@ pub(super) fn clients(observer: &Observer) -> Value {
     let mut clients = observer.sources.worker.port.clients();
     clients.sort_by_key(|client| Reverse(client.requests));
     list(clients.iter().map(client))
+}
+
+/// `None` if a worker does not answer.
+pub(super) async fn requests(observer: &Observer) -> Option<Value> {
+    let running = observer.sources.worker.port.requests().await.ok()?;
+    let mut report = list(running.requests.iter().map(|request| json!(request)));
+    let shown = report["items"].as_array().map_or(0, Vec::len);
+    report["omitted"] = (running.found - shown).into();
+    Some(report)
 }
 
 pub(super) async fn tables(observer: &Observer) -> Value {

@@ -1,6 +1,6 @@
-// The pages of statement statistics and of slow statements.
+// The pages of running requests, statement statistics and slow statements.
 
-/** @import { Reports, SlowStatements, Statement, Statements } from "./types.js" */
+/** @import { List, Reports, RunningRequest, SlowStatements, Statement, Statements } from "./types.js" */
 
 import {
   clock,
@@ -14,6 +14,7 @@ import {
   number,
   omissions,
   percent,
+  size,
   sum,
 } from "./dom.js";
 
@@ -178,5 +179,32 @@ export function drawSlowStatements(reports) {
       ...disabled(reports, "slow statements"),
       ...omissions(reports, "older calls"),
     ],
+  });
+}
+
+/** @type {(reports: Reports<List<RunningRequest>>) => void} */
+export function drawRequests(reports) {
+  const rows = itemsOf(reports);
+  const oldest = rows.reduce((most, row) => Math.max(most, row.age_us), 0);
+  listing("requests", {
+    rows,
+    textOf: (row) => [row.id, row.statement, row.role, row.keyspace, row.client, row.state],
+    order: "age",
+    empty: "No request is running.",
+    columns: [
+      { name: "id", show: (row) => row.id },
+      { name: "statement", show: (row) => described({ ...row, text: row.statement }, `from ${row.client}`) },
+      { name: "node", show: (row) => String(row.node) },
+      { name: "state", show: (row) => row.state },
+      { name: "age", value: (row) => row.age_us, show: (row) => measured(duration(row.age_us), row.age_us, oldest) },
+      { name: "steps", value: (row) => row.steps, show: (row) => unlessZero(number(row.steps), row.steps === 0) },
+      {
+        name: "work",
+        hint: "An estimate of what the replicas have read and sent so far",
+        value: (row) => row.work_bytes,
+        show: (row) => unlessZero(size(row.work_bytes), row.work_bytes === 0),
+      },
+    ],
+    notes: ["To stop one, run CANCEL REQUEST 'id' on any node.", ...omissions(reports, "younger requests")],
   });
 }

@@ -126,6 +126,18 @@ export interface SlowStatements extends List<SlowStatement> {
   threshold_us: number;
 }
 
+export interface RunningRequest {
+  id: string;
+  role: string;
+  client: string;
+  statement: string;
+  keyspace: string | null;
+  state: string;
+  age_us: number;
+  steps: number;
+  work_bytes: number;
+}
+
 export interface Client {
   address: string;
   role: string | null;
