@@ -326,10 +326,6 @@ impl QuorumService {
         self.inboxes.visit(0, |actor| actor.machine.secrets().cloned()).await?
     }
 
-    pub(crate) fn policy(&self) -> Option<Arc<quorum::hardened::Policy>> {
-        self.status.borrow().policy.clone()
-    }
-
     /// The nodes that store hardened tables.
     pub(crate) fn policy_members(&self) -> protocol::NodeSet {
         self.policy_members.borrow().clone()

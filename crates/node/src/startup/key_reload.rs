@@ -41,7 +41,7 @@ pub(super) async fn run(config: Arc<Config>, dialler: Rc<Dialler>, quorum: Rc<Qu
             dialler.retry_unopened();
         }
         let now = unix_seconds();
-        let policy = quorum.policy();
+        let Ok(policy) = quorum.policy().await else { return };
         let identities = ring.identities();
         // A large policy has many grants, so they are gone through only once a minute.
         let state = Some((identities.clone(), policy.as_ref().map(|policy| policy.epoch()), now / 60));
