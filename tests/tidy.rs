@@ -193,6 +193,7 @@ const NODE_MODULES: &[&str] = &[
     "views",
     "mode_change",
     "feeds",
+    "snapshots",
     "checks",
     "backups",
     "observability",

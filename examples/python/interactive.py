@@ -7,6 +7,9 @@
     transact(session, withdraw)
 
 Only the statements that go through `txn` belong to the transaction. They run without speculative execution.
+
+    with read_only(session) as snapshot:
+        total = snapshot.execute("SELECT sum(balance) FROM bank.accounts").one()[0]
 """
 
 import copy
@@ -14,7 +17,8 @@ import random
 import re
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from typing import Any, TypeVar
 
 from cassandra import (
@@ -55,6 +59,11 @@ class UnknownOutcomeError(Exception):
 def is_conflict(error: BaseException) -> bool:
     message = str(error).partition('message="')[2]
     return isinstance(error, InvalidRequest) and message.startswith("transaction conflict:")
+
+
+def is_snapshot_lost(error: BaseException) -> bool:
+    message = str(error).partition('message="')[2]
+    return isinstance(error, InvalidRequest) and message.startswith("snapshot lost:")
 
 
 def may_run_again(error: BaseException) -> bool:
@@ -166,3 +175,36 @@ def transact(session: Session, body: Callable[[Transaction], T], attempts: int =
                 raise
         back_off(attempt)
         attempt += 1
+
+
+class Snapshot:
+    """A read-only transaction. Its statements may scan, have several pages, and be repeated after an error."""
+
+    def __init__(self, session: Session) -> None:
+        self.session = session
+        self.state = b""
+        self.state = self.execute("START TRANSACTION READ ONLY").response_future.custom_payload[STATE]
+
+    def execute(self, statement: Any, values: Any = None) -> ResultSet:
+        result = self.session.execute(without_speculation(statement), values, custom_payload=self._payload())
+        if not (result.response_future.custom_payload or {}).get(STATE):
+            raise RuntimeError("the response has no state; a retry policy may have ignored an error")
+        return result
+
+    def _payload(self) -> dict[str, bytes]:
+        return {STATE: self.state, "accord.no_speculation": b"1"}
+
+    def close(self) -> None:
+        # The reads are right in any case, and the snapshot expires by itself.
+        with suppress(*TRANSIENT):
+            self.session.execute("COMMIT", custom_payload=self._payload())
+
+
+@contextmanager
+def read_only(session: Session) -> Iterator[Snapshot]:
+    """Opens a snapshot for the block. Fetch all pages inside it."""
+    snapshot = Snapshot(session)
+    try:
+        yield snapshot
+    finally:
+        snapshot.close()

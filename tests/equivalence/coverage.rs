@@ -40,6 +40,7 @@ pub(super) enum Proof {
     WriteThroughReferences,
     ReadAfterUncommittedWrite,
     RowImage,
+    WriteHiddenFromSnapshot,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

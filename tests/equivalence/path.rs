@@ -74,6 +74,8 @@ pub(super) struct Path {
     pub(super) is_bundled: bool,
     /// Whether it groups consecutive statements in interactive transactions.
     pub(super) is_interactive: bool,
+    /// Whether it reads with USING SNAPSHOT, and keeps a read-only transaction open across each write.
+    pub(super) reads_snapshots: bool,
     pub(super) event: Option<Event>,
     /// A costly path takes only one case in so many: of the first cases of a round, and of the later ones. The numbers
     /// are odd, so that it gets every shape.
@@ -89,6 +91,7 @@ pub(super) const BASELINE: Path = Path {
     wraps: &[Wrap::Alone],
     is_bundled: false,
     is_interactive: false,
+    reads_snapshots: false,
     event: None,
     one_in: [1, 1],
     proofs: &[],
@@ -115,6 +118,14 @@ pub(super) static PATHS: &[Path] = &[
         table: Table::Indexed,
         is_bundled: true,
         proofs: &[Proof::KeySharedInBundle, Proof::IndexRead],
+        ..BASELINE
+    },
+    Path {
+        name: "snapshots",
+        table: Table::Indexed,
+        reads_snapshots: true,
+        one_in: [1, 5],
+        proofs: &[Proof::SeveralPages, Proof::Scan, Proof::TableScan, Proof::IndexRead, Proof::WriteHiddenFromSnapshot],
         ..BASELINE
     },
     Path {

@@ -3,6 +3,7 @@
 mod by_unique_value;
 mod followers;
 mod interactive;
+mod snapshots;
 
 use super::cluster::{Cluster, NODES, ORDERED_NODE, Reply, Request, UNBUNDLED_NODE};
 use super::coverage::{Fact, Proof};
@@ -136,6 +137,8 @@ impl<'a> Run<'a> {
         let Some(last) = burst.last() else { return Ok(()) };
         if is_interactive {
             Box::pin(self.run_interactively(cluster, burst)).await?;
+        } else if self.path.reads_snapshots {
+            Box::pin(self.run_beside_snapshot(cluster, *last)).await?;
         } else if self.path.is_interactive && burst.len() == 1 && self.statement(*last).has_timestamp() {
             Box::pin(self.run_stamped(cluster, *last)).await?;
         } else {
@@ -186,6 +189,9 @@ impl<'a> Run<'a> {
             Some((select, access)) => self.place.read(select, access, !is_interactive),
             None => self.place.write(statement, index, wrap),
         };
+        if self.path.reads_snapshots && text.starts_with("SELECT") {
+            text += " USING SNAPSHOT";
+        }
         let mut is_by_unique_value = false;
         // A concurrent write could remove the value.
         if !is_concurrent

@@ -229,6 +229,13 @@ python_tests! { setup = "tests.operations.test_setup.SetupTest":
     demo_names_its_console_and_ends_with_its_verdict,
 }
 
+python_tests! { snapshots = "tests.operations.test_snapshots.SnapshotTest":
+    every_kind_of_read_keeps_its_moment,
+    snapshots_are_limited_listed_and_cancelled,
+    a_forgotten_snapshot_expires,
+    sums_are_exact_through_a_kill,
+}
+
 python_tests! { tpcc = "tests.operations.test_tpcc.TpccTest":
     the_conditions_hold_after_a_kill,
     check_fails_for_each_broken_condition,
@@ -252,6 +259,7 @@ mod exhaustive {
         any_damage_to_a_backup = "tests.operations.test_capture_faults.CaptureFaultsTest.test_offered_moments_restore_exactly_after_any_damage",
         capture_beside_a_blocked_keyspace = "tests.operations.test_capture_health.CaptureHealthTest.test_a_capture_begins_beside_a_blocked_keyspace_and_outlasts_a_lost_replica",
         long_outage_of_the_store = "tests.operations.test_capture_faults.CaptureFaultsTest.test_an_idle_capture_writes_little_and_outlasts_the_retries_of_a_request",
+        snapshots_through_kills = "tests.operations.test_snapshots.SnapshotTest.test_a_thousand_sums_are_exact_through_kills",
         tpcc_through_kills = "tests.operations.test_tpcc.TpccTest.test_the_conditions_hold_after_many_kills",
         backup_under_load = "tests.operations.test_backup.BackupTest.test_a_backup_under_load_survives_a_kill_and_restores_into_other_sizes",
     }

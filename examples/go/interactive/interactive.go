@@ -65,6 +65,18 @@ func Run(ctx context.Context, session *gocql.Session, body func(*Txn) error, opt
 	}
 }
 
+// ReadOnly calls body once on one snapshot. Its statements may scan.
+func ReadOnly(ctx context.Context, session *gocql.Session, body func(*Txn) error, options ...func(*gocql.Query)) error {
+	txn := &Txn{ctx: ctx, session: session, options: options, attempt: 1}
+	if err := txn.Exec("START TRANSACTION READ ONLY"); err != nil {
+		return err
+	}
+	commit := txn.query("COMMIT")
+	// The reads are right in any case, and the snapshot expires by itself.
+	defer func() { _ = commit.Exec() }()
+	return body(txn)
+}
+
 // Query runs a statement and returns all its rows, with nil for null. It refuses COMMIT and ROLLBACK.
 func (t *Txn) Query(statement string, values ...any) ([]map[string]any, error) {
 	t.mutex.Lock()
@@ -146,6 +158,13 @@ func IsConflict(err error) bool {
 	var response gocql.RequestError
 	return errors.As(err, &response) && response.Code() == gocql.ErrCodeInvalid &&
 		strings.HasPrefix(response.Message(), "transaction conflict:")
+}
+
+// IsSnapshotLost reports whether a snapshot cannot go on, so that its reads must start again.
+func IsSnapshotLost(err error) bool {
+	var response gocql.RequestError
+	return errors.As(err, &response) && response.Code() == gocql.ErrCodeInvalid &&
+		strings.HasPrefix(response.Message(), "snapshot lost:")
 }
 
 func mayRunAgain(err error) bool {

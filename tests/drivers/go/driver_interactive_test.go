@@ -47,6 +47,21 @@ func TestInteractiveReadsItsWritesAndRetriesConflict(t *testing.T) {
 	equal(t, units(t, s, 10), []int{51})
 }
 
+func TestReadOnlyKeepsItsSnapshotOnEveryPage(t *testing.T) {
+	s := connect(t, false)
+	check(t, s.Query(setUnits, 1, 20).Exec())
+	check(t, s.Query(setUnits, 2, 21).Exec())
+	var ended *interactive.Txn
+	check(t, interactive.ReadOnly(context.Background(), s, func(txn *interactive.Txn) error {
+		ended = txn
+		check(t, s.Query(setUnits, 3, 21).Exec())
+		rows, err := txn.Query("SELECT units FROM stock WHERE id IN (20, 21)")
+		equal(t, rows, []map[string]any{{"units": 1}, {"units": 2}})
+		return err
+	}, func(query *gocql.Query) { query.PageSize(1) }))
+	equal(t, interactive.IsSnapshotLost(ended.Exec(getUnits, 20)), true)
+}
+
 func TestInteractiveRollsBackWithAnErrorFromValidReads(t *testing.T) {
 	s := connect(t, false)
 	check(t, s.Query(setUnits, 1, 11).Exec())

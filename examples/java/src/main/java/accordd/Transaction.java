@@ -72,6 +72,27 @@ public final class Transaction {
     }
   }
 
+  /** Runs the body once on one snapshot. It may scan, and must fetch all its pages itself. */
+  public static <T> T readOnly(CqlSession session, Function<Transaction, T> body) {
+    var transaction = new Transaction(session, 1);
+    transaction.execute("START TRANSACTION READ ONLY");
+    try {
+      return body.apply(transaction);
+    } finally {
+      try {
+        transaction.send(SimpleStatement.newInstance("COMMIT"));
+      } catch (RuntimeException ignored) {
+        // The reads are right in any case, and the snapshot expires by itself.
+      }
+    }
+  }
+
+  /** Whether a snapshot cannot go on, so that its reads must start again. */
+  public static boolean isSnapshotLost(Throwable error) {
+    return error instanceof InvalidQueryException
+        && error.getMessage().startsWith("snapshot lost:");
+  }
+
   /** Whether another transaction has changed what this one had read. */
   public static boolean isConflict(Throwable error) {
     return error instanceof InvalidQueryException

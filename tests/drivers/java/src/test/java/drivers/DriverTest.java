@@ -123,6 +123,23 @@ public final class DriverTest {
   }
 
   @Test
+  public void readOnlyTransactionKeepsItsSnapshotOnEveryPage() {
+    session.execute(SET_UNITS, 1, 20);
+    session.execute(SET_UNITS, 2, 21);
+    var both = session.prepare("SELECT units FROM stock WHERE id IN (20, 21)").bind();
+    Function<Transaction, Transaction> audit =
+        txn -> {
+          session.execute(SET_UNITS, 3, 21);
+          var units = txn.execute(both.setPageSize(1)).map(row -> row.getInt(0));
+          assertEquals(List.of(1, 2), units.all());
+          return txn;
+        };
+    Transaction ended = Transaction.readOnly(session, audit);
+    var error = assertThrows(RuntimeException.class, () -> ended.execute(both));
+    assertTrue(Transaction.isSnapshotLost(error));
+  }
+
+  @Test
   public void userTypes() {
     var address = shop().getUserDefinedType("address").orElseThrow();
     UdtValue home = address.newValue("Elm", 5);
