@@ -7,6 +7,8 @@ mod follow;
 mod interactive;
 #[path = "../../crates/client/examples/paging.rs"]
 mod paging;
+#[path = "../../crates/client/examples/snapshot.rs"]
+mod snapshot;
 #[path = "../../crates/client/examples/transfer.rs"]
 mod transfer;
 
@@ -75,6 +77,7 @@ async fn the_examples_transfer_once_page_and_follow_the_feed() {
     a_transaction_that_keeps_losing_gets_its_turn(&session).await;
 
     assert_eq!(paging::run(&session).await.expect("paging"), Vec::from_iter(0..10));
+    assert_eq!(snapshot::run(&session).await.expect("snapshot"), Some(100));
 
     let [first, second] = follow::run(&session).await.expect("follow");
     assert_eq!(first[0]["key"]["id"], 1, "{first}");

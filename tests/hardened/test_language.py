@@ -122,6 +122,7 @@ class LanguageTest(FourNodesTest):
         self.assert_refused("only a verifying client can scan", lambda: rows(direct, "SELECT * FROM w.t"))
         nodes.admin("add-client", "other", "--out=other.key", "--read=k")
         self.assert_fails("may not read", *self.shell("SELECT * FROM w.t", "other.key"))
+        self.assert_fails("w.t is a hardened table", *self.shell("SELECT * FROM w.t USING SNAPSHOT"))
 
         query = "SELECT p, c, d, s, l FROM w.pk"
         proven = nodes.run(*self.shell(query), "--save-proof=proof")

@@ -230,7 +230,7 @@ class SnapshotTest(OperationsTest):
             return int(session.execute("SELECT sum(balance) FROM bank.accounts USING SNAPSHOT").one()[0])
 
         def by_halves() -> int:
-            text = "SELECT sum(balance) FROM bank.accounts WHERE token(KEYCOL) {} 0"
+            text = "SELECT sum(balance) FROM bank.accounts WHERE token(id) {} 0"
             with read_only(session) as snapshot:
                 return sum(snapshot.execute(text.format(half)).one()[0] for half in ("<=", ">"))
 

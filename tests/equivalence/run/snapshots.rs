@@ -20,17 +20,17 @@ impl Run<'_> {
         }
         let text =
             format!("SELECT * FROM {} WHERE {}", self.place.table, self.place.restriction(Partitions::Both, &[]));
-        let before = self.query(cluster, &text).await?;
+        let before = self.query(cluster, &text).await?.to_string();
         let mut start = Request::new("START TRANSACTION READ ONLY", self.node());
         start.options.payload = Payload::default().with(TRANSACTION_KEY, Vec::new());
         let started = cluster.send(&start).await.map_err(|error| format!("{}: {error}", start.text))?;
 
         let exchange = self.exchange(cluster, index, false).await?;
         self.record(exchange);
-        let after = self.query(cluster, &text).await?;
+        let after = self.query(cluster, &text).await?.to_string();
 
         self.transaction.replace(started.payload.get(TRANSACTION_KEY).map(<[u8]>::to_vec));
-        let pinned = self.query(cluster, &text).await?;
+        let pinned = self.query(cluster, &text).await?.to_string();
         self.query(cluster, "COMMIT").await?;
         self.transaction.replace(None);
         if pinned != before {

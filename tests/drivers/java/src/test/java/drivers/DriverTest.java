@@ -136,7 +136,7 @@ public final class DriverTest {
         };
     Transaction ended = Transaction.readOnly(session, audit);
     var error = assertThrows(RuntimeException.class, () -> ended.execute(both));
-    assertTrue(Transaction.isSnapshotLost(error));
+    assertEquals(true, Transaction.isSnapshotLost(error));
   }
 
   @Test
