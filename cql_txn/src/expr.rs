@@ -5,10 +5,12 @@
 
 pub(crate) mod cost;
 mod function;
+mod interrupt;
 mod time;
 mod units;
 
 pub(crate) use function::{Builtin, Math};
+pub use interrupt::Interrupt;
 pub use time::Moment;
 pub(crate) use time::TimeFunction;
 pub(crate) use units::Quantity;
@@ -48,6 +50,7 @@ pub(crate) type Datum<'v> = Option<Cow<'v, [u8]>>;
 /// The state of an evaluation.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Evaluator {
+    pub(crate) interrupt: Option<Interrupt>,
     moment: Option<Moment>,
     /// Counts the calls of time functions, which keeps their UUIDs distinct.
     calls: u64,
@@ -113,6 +116,7 @@ impl Evaluator {
     pub(crate) fn new(moment: Option<&Moment>) -> Self {
         let [row_work, read_work] = [ROW_WORK_MAX, READ_WORK_MAX].map(|most| Work { done: 0, most });
         Self {
+            interrupt: None,
             moment: moment.copied(),
             calls: 0,
             produced: 0,
@@ -149,6 +153,9 @@ impl Evaluator {
 
     /// Counts work before it is done.
     pub(crate) fn spend(&mut self, work: u64) -> Result<(), String> {
+        if self.interrupt.as_ref().is_some_and(Interrupt::is_raised) {
+            return Err("the evaluation was interrupted".to_owned());
+        }
         self.row_work.done = self.row_work.done.saturating_add(work);
         self.read_work.done = self.read_work.done.saturating_add(work);
         let Work { done, most } = self.row_work;

@@ -48,7 +48,7 @@ pub use cql_syntax::{Normalized, TEXT_MAX, ast, batch_member, normalize, parse, 
 pub use cql_value::error::{At, Class, Error};
 pub use cql_value::keyword::is_system_keyspace;
 pub use cql_value::{Type, UserType, quote_name, quote_text};
-pub use expr::Moment;
+pub use expr::{Interrupt, Moment};
 pub use once::{Once, REQUESTS_TABLE};
 pub use projection::Projection;
 pub use result::{Outcome, Partial, Rejection, TxnResult, decode_result};

@@ -218,6 +218,11 @@ impl Projection {
         row_work.saturating_mul(count) > COSTLY
     }
 
+    /// Returns what ends its further computations.
+    pub fn interrupt(&mut self) -> crate::Interrupt {
+        self.evaluator.interrupt.insert(crate::Interrupt::default()).clone()
+    }
+
     /// Starts on the rows of another read, which get their own allowance of work.
     pub(crate) fn next_read(&mut self) {
         self.evaluator.next_read();

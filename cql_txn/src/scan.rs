@@ -158,6 +158,11 @@ impl Scan {
         self.pace.is_serial = true;
     }
 
+    /// See [`Projection::interrupt`]. `None` if it computes no selectors.
+    pub fn interrupt(&mut self) -> Option<crate::Interrupt> {
+        self.projection.as_mut().map(Projection::interrupt)
+    }
+
     /// Aims the range reads of each further step at this total cost, so that they hold up a replica only briefly.
     pub fn limit_steps(&mut self, cost_max: Option<u64>) {
         self.pace.step_cost_max = cost_max;

@@ -7,6 +7,7 @@ use crate::error::Error;
 use crate::outbox::Outbox;
 use crate::pacing::{Entered, Pacing};
 use crate::server::Server;
+use cql_txn::Interrupt;
 use protocol::TxnTrace;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -35,6 +36,9 @@ const MEMORY_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The period of [`until`].
 const POLL: Duration = Duration::from_millis(2);
+
+/// The period in which a computation checks that its result is still wanted.
+const ABANDONED_POLL: Duration = Duration::from_millis(50);
 
 /// One more scan may hold a large page for this much of `in_flight_memory_max`.
 const BYTES_PER_PAGE: usize = 16 << 20;
@@ -192,11 +196,45 @@ pub(crate) async fn compute<T: Send + 'static>(
     let stopping = || Error::Stopping("the node stopped before it had computed the result".into());
     let permit = Arc::clone(&server.group().turns.computations).acquire_owned().await.map_err(|_| stopping())?;
     if is_abandoned() {
-        return Err(Error::Server("the client disconnected before its result was computed".into()));
+        return Err(abandoned());
     }
     let run = move || {
         let _permit = permit;
         work()
     };
     spawn_blocking(run).await.map_err(|_| stopping())
+}
+
+fn abandoned() -> Error {
+    Error::Server("the client disconnected before its result was computed".into())
+}
+
+struct RaiseOnDrop(Option<Interrupt>);
+
+impl Drop for RaiseOnDrop {
+    fn drop(&mut self) {
+        if let Some(interrupt) = &self.0 {
+            interrupt.raise();
+        }
+    }
+}
+
+/// Like [`compute`], for selectors, which can take many seconds on the rows of one read. It interrupts `work` once that
+/// `is_abandoned`, or if this future is dropped.
+pub(crate) async fn compute_rows<T: Send + 'static>(
+    server: &Server,
+    is_abandoned: impl Fn() -> bool,
+    interrupt: Option<Interrupt>,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Error> {
+    let mut guard = RaiseOnDrop(interrupt);
+    let mut computing = std::pin::pin!(compute(server, &is_abandoned, work));
+    while !is_abandoned() {
+        if let Ok(computed) = timeout(ABANDONED_POLL, &mut computing).await {
+            // A scan goes on with the same evaluator.
+            guard.0.take();
+            return computed;
+        }
+    }
+    Err(abandoned())
 }

@@ -15,6 +15,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::Waker;
+use std::time::Instant;
 use tokio::sync::{Mutex, Notify};
 
 /// A connection with less than this part of the limit for all is not closed when others have filled that.
@@ -30,8 +31,8 @@ pub(crate) struct Outbox {
     waker: RefCell<Option<Waker>>,
     in_flight: Cell<usize>,
     load: Load,
-    /// Set once the client has closed its side of the connection.
-    has_input_ended: Cell<bool>,
+    /// When the client closed its side of the connection.
+    input_ended_at: Cell<Option<Instant>>,
     /// Once set, responses are discarded.
     closed: Cell<bool>,
     overflowed: Cell<bool>,
@@ -105,7 +106,7 @@ impl Outbox {
             waker: RefCell::default(),
             in_flight: Cell::new(0),
             load: Load::new(),
-            has_input_ended: Cell::new(false),
+            input_ended_at: Cell::new(None),
             closed: Cell::new(false),
             overflowed: Cell::new(false),
             is_evicted: Cell::new(false),
@@ -262,12 +263,14 @@ impl Outbox {
     }
 
     pub(crate) fn end_input(&self) {
-        self.has_input_ended.set(true);
+        self.input_ended_at.set(Some(self.input_ended_at.get().unwrap_or_else(Instant::now)));
     }
 
-    /// Whether the client has closed its side. It has usually left, but a script may still read the responses.
-    pub(crate) fn has_input_ended(&self) -> bool {
-        self.has_input_ended.get()
+    /// When the client closed its side. It has usually left, but a script may still read the responses.
+    pub(crate) fn input_ended_at(&self) -> Option<Instant> {
+        // A connection that is not being read checks its socket only when it is woken.
+        self.wake();
+        self.input_ended_at.get()
     }
 
     pub(crate) fn enter(&self) {

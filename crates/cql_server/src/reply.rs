@@ -24,6 +24,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::{AbortHandle, spawn_local};
 
+/// How long rows are still computed for a client that has closed its side of the connection.
+const HALF_CLOSED_MAX: Duration = Duration::from_secs(2);
+
 /// The pending response to a request. If dropped unanswered, it tells the client that the outcome is unknown.
 pub(crate) struct Reply {
     /// Counts the request as in flight until the response is queued.
@@ -159,7 +162,7 @@ impl Reply {
         }
     }
 
-    fn project_aside(mut self, projection: Box<Projection>, result: TxnResult) {
+    fn project_aside(mut self, mut projection: Box<Projection>, result: TxnResult) {
         let holding = Holding::new(&self.server, None);
         if let Outcome::Rows(rows) = &result.outcome
             && !holding.add(size_of_rows(rows) + CELL_BYTES * rows.iter().map(Vec::len).sum::<usize>())
@@ -168,8 +171,11 @@ impl Reply {
             return self.deliver_projected(projection.apply(result));
         }
         drop(spawn_local(async move {
-            let is_abandoned = || self.is_client_gone();
-            match heavy::compute(&self.server, is_abandoned, move || projection.apply(result)).await {
+            let interrupt = Some(projection.interrupt());
+            let computed =
+                heavy::compute_rows(&self.server, || self.is_abandoned(), interrupt, move || projection.apply(result))
+                    .await;
+            match computed {
                 Ok(result) => self.deliver_projected(result),
                 // A transaction that writes has committed, so its client must not be told to retry it.
                 Err(_) if self.kind == TxnKind::Write => self.fail(&dropped(TxnKind::Write)),
@@ -294,9 +300,13 @@ impl Reply {
 
     /// Whether the client has closed its side of the connection.
     pub(crate) fn has_input_ended(&self) -> bool {
-        // A connection that is not being read checks its socket only when it is woken.
-        self.permit.outbox().wake();
-        self.permit.outbox().has_input_ended()
+        self.permit.outbox().input_ended_at().is_some()
+    }
+
+    /// Whether computing its rows is no longer worth the CPU time.
+    pub(crate) fn is_abandoned(&self) -> bool {
+        let has_left = || self.permit.outbox().input_ended_at().is_some_and(|at| at.elapsed() > HALF_CLOSED_MAX);
+        self.is_client_gone() || self.kind != TxnKind::Write && has_left()
     }
 
     /// Sends `error` as the response.

@@ -96,8 +96,13 @@ async fn advance(
     is_costly: bool,
     work: impl FnOnce(&mut Scan) -> Result<(), cql_txn::Error> + Send + 'static,
 ) -> Result<Scan, Error> {
+    if !is_costly {
+        work(&mut scan)?;
+        return Ok(scan);
+    }
+    let interrupt = scan.interrupt();
     let work = move || work(&mut scan).map(|()| scan);
-    Ok(if is_costly { heavy::compute(server, || reply.is_client_gone(), work).await?? } else { work()? })
+    Ok(heavy::compute_rows(server, || reply.is_abandoned(), interrupt, work).await??)
 }
 
 /// Passes `outcome` to `scan` with `accept`.

@@ -36,7 +36,7 @@ use crate::requests::{Phase, Running};
 use crate::response::{Metadata, put_prepared, put_set_keyspace, put_void};
 use crate::security::{login, role_statement};
 use crate::server::{Server, size_of_values};
-use crate::shares::RoleLoad;
+use crate::shares::LocalLoad;
 use crate::statement::{Plan, Statement, Target};
 use crate::statistics::Meter;
 use crate::system::is_system_keyspace;
@@ -90,7 +90,7 @@ pub(crate) struct Session {
     deferred: RefCell<Option<retry::Deferral>>,
     /// The entry of the current request, until its reply or its retry takes it.
     running: RefCell<Option<Running>>,
-    role_load: OnceCell<Rc<Arc<RoleLoad>>>,
+    role_load: OnceCell<LocalLoad>,
     /// Whether the schema used for the current request is known to be up to date.
     is_schema_current: bool,
     metadata: ClientMetadata,

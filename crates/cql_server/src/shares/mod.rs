@@ -6,7 +6,7 @@
 
 mod role;
 
-pub(crate) use role::{RoleLoad, SCAN_UNITS, Usage};
+pub(crate) use role::{LocalLoad, RoleLoad, SCAN_UNITS, Usage};
 
 use crate::clients::lock;
 use std::collections::BTreeMap;

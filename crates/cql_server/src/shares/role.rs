@@ -117,6 +117,9 @@ impl RoleLoad {
     }
 }
 
+/// Requests clone their connection's `Rc`, which needs no atomic operation.
+pub(crate) type LocalLoad = Rc<Arc<RoleLoad>>;
+
 enum Slot {
     None,
     Awaited(oneshot::Receiver<()>),
@@ -125,13 +128,12 @@ enum Slot {
 
 /// One request of a role. Dropping the value ends its counts.
 pub(crate) struct Usage {
-    /// Cloning the connection's `Rc` needs no atomic operation.
-    pub(crate) load: Rc<Arc<RoleLoad>>,
+    pub(crate) load: LocalLoad,
     slot: Slot,
 }
 
 impl Usage {
-    pub(crate) fn begin(load: &Rc<Arc<RoleLoad>>, limits: &RoleLimits, now: Instant) -> Result<Self, Exceeded> {
+    pub(crate) fn begin(load: &LocalLoad, limits: &RoleLimits, now: Instant) -> Result<Self, Exceeded> {
         let most = limits.requests_in_flight.unwrap_or(NonZeroU32::MAX);
         let enter = |count: usize| (count < most.get() as usize).then_some(count + 1);
         load.in_flight.fetch_update(Relaxed, Relaxed, enter).map_err(|_| Exceeded::InFlight(most))?;
