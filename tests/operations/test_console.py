@@ -30,7 +30,7 @@ QUIET = [
     "--disable-component-update",
     "--disable-sync",
 ]
-PAGES = ("overview", "statements", "slow", "clients", "tables")
+PAGES = ("overview", "statements", "slow", "clients", "tables", "requests")
 
 
 def basic(user: str, password: str) -> dict[str, str]:
@@ -168,6 +168,15 @@ class PageTest(OperationsTest):
             [address, "2", "not logged in", f"{HOSTILE_SHOWN} {MARKUP}", "v4", "no", "", "1"]
         )
         self.finish(page, "clients")
+
+        page.get_by_role("link", name="Running").click()
+        expect(page.locator("#requests")).to_contain_text("No request is running.")
+        nodes.cql("ALTER TABLE k.t WITH cdc = true")
+        # The consumer of a quiet feed always has a request in flight.
+        self.box.spawn("feed.log", "feed", "k.t", f"--contact={nodes.contact(2)}", *nodes.login)
+        row = re.compile(rf"\d-[0-9a-f]+SELECT .* FROM accord.feed .*role admin.*from {HOST}:.*running")
+        expect(page.locator("#requests")).to_contain_text(row)
+        self.finish(page, "requests")
 
         page.get_by_role("link", name="Tables").click()
         expect(page.locator("#partitions td")).to_have_text(
