@@ -259,6 +259,11 @@ impl World<'_> {
         if !self.is_alive(running.node, running.incarnation) {
             return self.conclude_snapshot(index, running.request, Err(Error::Unavailable));
         }
+        // A real node renews its clock's reservation on a timer, but an idle one here does not.
+        let state = &self.nodes[running.node.0 as usize - 1];
+        if state.clock.reservation_due(state.now(self.time)).is_some() {
+            self.sync_soon(running.node);
+        }
         let operation = &mut running.operation;
         let step = |env: &mut Env<'_, SimHooks>| (operation.advance(env), operation.due(env.now.mono) - env.now.mono);
         let (result, wait) = self.with_env(running.node, step);
