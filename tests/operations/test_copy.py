@@ -222,7 +222,7 @@ class FilesTest(unittest.TestCase):
         export = f"COPY {table} TO STDOUT WITH PAGESIZE = 20;"
         for script, times in [(export, 1), (f"START TRANSACTION READ ONLY; {export} {export} COMMIT", 2)]:
             self.load(table, content)
-            shell = self.box.pipe("cql", *self.nodes.contacts(), "-e", script)
+            shell = self.box.pipe("cql", *self.nodes.contacts(), "--no-footer", "-e", script)
             assert shell.stdout
             # The full pipe holds the export back.
             first = shell.stdout.readline()
