@@ -58,6 +58,7 @@ SAME_ROWS: list[str | bytes] = [
     *(PLAIN.replace("\n", end) for end in ["\r\n", "\r", ",\n", "\n\n  \n,,,\n"]),
     *(PLAIN.encode(encoding) for encoding in ["utf-8-sig", "utf-16"]),
     PLAIN.rstrip(),
+    separated(", ").replace(', "a', ',"a'),
     separated(";").partition("\n")[2],
     "sep=;\n" + separated(";"),
     "Goods of 2024,,,\nby ann\n\n" + PLAIN,
@@ -139,12 +140,16 @@ class FilesTest(unittest.TestCase):
 
     def test_files_go_to_and_come_from_cqlsh(self) -> None:
         source, theirs, ours = self.filled(1), self.table(ALL_TYPES), self.table(ALL_TYPES)
-        self.run_cql(f"COPY {source} TO 'ours.csv'")
+        # cqlsh never finishes a load that has a line break in a value.
+        unbroken = self.filled(1)
+        text = VALUES["text"][0].replace("\n", "")
+        self.run_cql(f"UPDATE {unbroken} SET c{list(VALUES).index('text')} = {text} WHERE id = 0")
+        self.run_cql(f"COPY {unbroken} TO 'ours.csv'")
         script = f"COPY {theirs} FROM 'ours.csv'; COPY {source} TO 'theirs.csv'"
         self.box.run(HOST, str(self.nodes.client_port(1)), "--request-timeout=60", "-e", script, program=CQLSH)
         self.assertIn("as cqlsh exports them", self.run_cql(f"COPY {ours} FROM 'theirs.csv'"))
         self.assertEqual(self.rows(ours), self.rows(source))
-        self.assertEqual(self.rows(theirs), self.rows(source))
+        self.assertEqual(self.rows(theirs), self.rows(unbroken))
 
     def test_several_files_in_the_form_of_dsbulk_are_loaded(self) -> None:
         table = self.table(
@@ -181,6 +186,8 @@ class FilesTest(unittest.TestCase):
         self.load(table, content, "HEADER = false")
         self.load(f"{table} (v, k)", "Wert,Name\n1,z\n", "HEADER = true")
         self.assertEqual(self.rows(table), [["a", "C:\\new"], ["b", "x,\\"], ["k", "v"], ["z", "1"]])
+        self.assertIn("line 1 is read as a row", self.load(table, "k,title\n"))
+        self.assertIn("1.234 is read as a decimal point", self.load(self.table(GOODS), "1;a;;1.234\n"))
 
     def test_refused_rows_are_listed_and_the_others_are_loaded(self) -> None:
         table = self.table("id int PRIMARY KEY, name text, stock int CHECK stock >= 0")

@@ -181,6 +181,18 @@ class KeysTest(OperationsTest):
         nodes.start()
         self.box.run(*self.keys("show"))
 
+        # The others have the identity of this node only from the cluster's metadata.
+        nodes.prepare_joiner(4)
+        with_joiner = f"--config={nodes.config_file(4)}"
+        self.box.run("node", with_joiner, "add", "4", "--no-wait")
+        nodes.serve(4)
+        wait_until("all know node 4", lambda: nodes.metric(4, "accordd_link_connected") == 3)
+        self.box.run("keys", with_joiner, "replace", "4")
+        self.assert_fails(1, "peer 4 is missing from this configuration", *self.keys("renew"))
+        nodes.kill(2)
+        nodes.serve(2)
+        wait_until("node 2 has all its links", lambda: nodes.metric(2, "accordd_link_connected") == 3)
+
     def test_a_stopped_cluster_of_only_hardened_tables_is_renewed_from_files(self) -> None:
         nodes = self.prepare(4, "[quorum]\nhardened_only = true")
 

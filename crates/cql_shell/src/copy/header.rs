@@ -65,7 +65,13 @@ impl Survey<'_> {
         let most = counts.iter().copied().max().flatten();
         let is_row = |record: &Record| rows::convert(record, &positional, self.options).is_ok();
         let position = match (self.options.header, counts.iter().position(|count| most.is_some() && *count == most)) {
-            (Some(false), _) | (None, None) => return Ok(positional),
+            (Some(false), _) => return Ok(positional),
+            (None, None) => {
+                if titles(first, dialect).iter().any(|title| self.expected.find(title).is_some()) {
+                    self.note(&format!("line {} is read as a row; if it is a header, set HEADER = true", first.line));
+                }
+                return Ok(positional);
+            }
             (Some(true), None) => 0,
             (None, Some(position)) if sample[..=position].iter().any(is_row) => {
                 let line = sample[position].line;

@@ -70,6 +70,15 @@ impl Survey<'_> {
         }
         let mut sample = self.sample(dialect);
         let header_line = if announced.is_some() && !sample.is_empty() { sample.remove(0).line } else { 0 };
+        // Semicolons are usual where the point separates thousands.
+        if dialect.delimiter == b';'
+            && self.options.decimal_separator == '.'
+            && let Some(number) = sample.iter().flat_map(Record::fields).find(|raw| may_be_thousands(raw))
+        {
+            self.note(&format!(
+                "the point in {number} is read as a decimal point; DECIMALSEP and THOUSANDSSEP change that"
+            ));
+        }
         self.find_header(Layout { dialect, header_line, slots: self.expected.slots.clone() }, &sample)
     }
 
@@ -131,7 +140,7 @@ impl Survey<'_> {
         best.unwrap_or(b',')
     }
 
-    /// Whether a space follows every delimiter.
+    /// Whether a space follows every delimiter, except perhaps before a quote.
     fn is_padded(&self, dialect: Dialect) -> bool {
         let sample = self.sample(dialect);
         let fields = sample.iter().flat_map(|record| {
@@ -140,7 +149,7 @@ impl Survey<'_> {
                 |raw: &str| raw.contains('\\') || raw.starts_with(' ') && dialect.is_quoted(raw.trim_start());
             record.fields().skip(1).take(record.fields().position(is_doubtful).unwrap_or(usize::MAX))
         });
-        let mut fields = fields.filter(|raw| !raw.is_empty()).peekable();
+        let mut fields = fields.filter(|raw| !raw.is_empty() && !dialect.is_quoted(raw)).peekable();
         let is_padded = fields.peek().is_some() && fields.all(|raw| raw.starts_with(' '));
         if is_padded {
             self.note("a space follows every delimiter, so spaces around fields are dropped; TRIM = false keeps them");
@@ -210,6 +219,11 @@ impl Survey<'_> {
         }
         fit
     }
+}
+
+fn may_be_thousands(raw: &str) -> bool {
+    let Some((whole, group)) = raw.trim_start_matches('-').split_once('.') else { return false };
+    matches!(whole.parse::<u16>(), Ok(1..=999)) && group.len() == 3 && group.parse::<u16>().is_ok()
 }
 
 /// Excel takes the delimiter from a first line such as `sep=;`.
