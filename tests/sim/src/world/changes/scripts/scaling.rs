@@ -42,6 +42,9 @@ impl Scene {
     fn set_count(&self) -> usize {
         let cluster = self.world.newest_cluster();
         let shards = cluster.topology.shards_in(protocol::Range::whole(self.world.options.group()));
+        // The metadata has token zero of the same group.
+        let shards =
+            shards.filter(|(_, shard)| shard.range.start != Some(protocol::Token(-1)) || shard.range.end.0 != 0);
         std::collections::BTreeSet::from_iter(shards.map(|(_, shard)| Vec::from_iter(shard.nodes().iter()))).len()
     }
 }
