@@ -2,8 +2,10 @@
 
 import filecmp
 import os
+import re
 import shutil
 import subprocess
+import tomllib
 import unittest
 from pathlib import Path
 
@@ -36,6 +38,28 @@ def files(directory: Path) -> set[str]:
     return {str(path.relative_to(directory)) for path in directory.rglob("*") if path.is_file()}
 
 
+def manual() -> set[str]:
+    """The pages of the manual, and every file that their links lead to."""
+    found: set[Path] = set()
+    pending = [ROOT / "README.md", *(ROOT / "docs" / page for page in files(ROOT / "docs"))]
+    while pending:
+        file = pending.pop().resolve()
+        if file not in found and file.suffix == ".md":
+            pending += [file.parent / link for link in re.findall(r"]\(([^):#]+)[)#]", file.read_text())]
+        found.add(file)
+    return {f"usr/share/doc/accordd/{file.relative_to(ROOT)}" for file in found}
+
+
+class AssetsTest(unittest.TestCase):
+    def test_the_package_lists_every_file_that_its_manual_links_to(self) -> None:
+        assets = tomllib.loads((ROOT / "Cargo.toml").read_text())["package"]["metadata"]["deb"]["assets"]
+        listed = set()
+        for source, folder, _ in assets:
+            tree = source.removesuffix("/**/*")
+            listed |= {folder + name for name in (files(ROOT / tree) if tree != source else [Path(source).name])}
+        self.assertEqual(manual() - listed, set(), "add these to the assets in Cargo.toml")
+
+
 @unittest.skipUnless(shutil.which("dpkg-shlibdeps"), "needs dpkg-dev")
 class PackageTest(OperationsTest):
     def test_the_package_has_a_working_program_a_unit_pages_and_completions(self) -> None:
@@ -59,8 +83,7 @@ class PackageTest(OperationsTest):
         output("dpkg-deb", "--extract", package, "root")
         self.box.run("man-pages", "man")
         pages = {f"usr/share/man/man1/{page}.gz" for page in files(self.box.dir / "man")}
-        manual = {f"usr/share/doc/accordd/docs/{page}" for page in files(ROOT / "docs")}
-        self.assertEqual(files(self.box.dir / "root"), FILES | pages | manual)
+        self.assertEqual(files(self.box.dir / "root"), FILES | pages | manual())
         self.assertTrue(filecmp.cmp(self.box.binary, self.box.dir / "root/usr/bin/accordd", shallow=False))
         self.assertIn("common-licenses/Apache-2.0", self.box.read("root/usr/share/doc/accordd/copyright"))
         self.assertIn("ExecStart=/usr/bin/accordd serve", self.box.read("root/lib/systemd/system/accordd.service"))

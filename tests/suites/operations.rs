@@ -12,6 +12,7 @@ python_suites! { unittest, "needs tests/drivers/install python":
     view_bundles = "tests.operations.test_view_bundles",
     manual = "tests.operations.test_manual",
     monitoring = "tests.operations.test_monitoring",
+    package_links = "tests.operations.test_package.AssetsTest",
     rounds = "tests.operations.test_rounds",
     statistics = "tests.operations.test_statistics",
     timed_drop = "tests.operations.test_timed_drop",
@@ -246,7 +247,7 @@ mod exhaustive {
     use super::*;
 
     python_suites! { unittest, "needs Python, dpkg-dev and cargo-deb":
-        package = "tests.operations.test_package",
+        package = "tests.operations.test_package.PackageTest",
     }
 
     python_suites! { unittest, "needs tests/drivers/install python":
