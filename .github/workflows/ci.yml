@@ -139,9 +139,36 @@ jobs:
           path: assets
           if-no-files-found: error
 
+  # Runs the files that will be published, on machines that have not built them.
+  demo:
+    needs: dist
+    strategy:
+      matrix:
+        include:
+          - { runner: ubuntu-24.04, arch: x86_64 }
+          - { runner: ubuntu-24.04-arm, arch: aarch64 }
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 15
+    steps:
+      - uses: actions/download-artifact@v5
+        with:
+          name: dist-${{ matrix.arch }}
+      - name: Run the demo from the archive
+        run: |
+          tar -xzf accordd-*-linux-*.tar.gz --strip-components 1
+          ./accordd demo --duration 5s
+      - name: Run the demo from the Debian package
+        run: |
+          sudo apt-get install -y ./accordd_*.deb
+          /usr/bin/accordd demo --duration 5s
+      - name: Run the demo from the image
+        run: |
+          docker load --input accordd-*-image-*.tar.gz
+          docker run --rm --pull never "localhost/accordd:${GITHUB_REF_NAME#v}" demo --duration 5s
+
   # The only job that may write. It runs none of the repository's code.
   publish:
-    needs: [test, oldest-rust, lints, dependencies, dist]
+    needs: [test, oldest-rust, lints, dependencies, demo]
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:
