@@ -40,18 +40,17 @@ spec:
   selector:
     matchLabels: { app.kubernetes.io/name: accordd }
 ---
+# ./prepare adds the replicas, their ordinals and the items of the Secret. A pod's ordinal is its node id.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: accordd
 spec:
   serviceName: nodes
-  # This number does not change the cluster's members; `accordd node` does.
-  replicas: 3
-  # A pod's ordinal is its node id.
-  ordinals: { start: 1 }
   # No node becomes ready alone.
   podManagementPolicy: Parallel
+  # A RollingUpdate would delete a pod while another is down, so controller.yaml replaces the pods.
+  updateStrategy: { type: OnDelete }
   # DNS caches and drivers must learn a pod's new address before the next pod goes.
   minReadySeconds: 45
   selector:
@@ -77,7 +76,7 @@ spec:
       containers:
         - name: accordd
           image: accordd
-          args: [serve, --config, /etc/accordd/accordd.toml]
+          args: [serve, --config, /etc/accordd/accordd.toml, --rebuild-if-lost]
           env:
             - name: ACCORDD_NODE
               valueFrom:
@@ -86,12 +85,13 @@ spec:
             - { name: cql, containerPort: 9042 }
             - { name: peers, containerPort: 7000 }
             - { name: metrics, containerPort: 10042 }
-          # The port opens after the journal is replayed, for which this allows an hour.
+          # A replay or a rebuild may take hours, so this allows a week. The liveness probe must not start before a
+          # node is ready, because one with a lost volume opens this port briefly before its rebuild.
           startupProbe:
-            httpGet: { path: /health/live, port: metrics }
+            httpGet: { path: /health/ready, port: metrics }
             periodSeconds: 5
             timeoutSeconds: 5
-            failureThreshold: 720
+            failureThreshold: 120960
           livenessProbe:
             httpGet: { path: /health/live, port: metrics }
             periodSeconds: 10
@@ -110,7 +110,6 @@ spec:
             capabilities: { drop: [ALL] }
           volumeMounts:
             - { name: data, mountPath: /var/lib/accordd }
-            # Without subPath the file is a link, and its relative paths would start at the link's target.
             - { name: config, mountPath: /etc/accordd/accordd.toml, subPath: accordd.toml, readOnly: true }
             - { name: keys, mountPath: /etc/accordd/keys, readOnly: true }
             # A container sees only its own node's secrets.
@@ -124,19 +123,6 @@ spec:
           secret:
             secretName: accordd-secrets
             defaultMode: 288 # 0440
-            items:
-              - { key: admin.password, path: 1/admin.password }
-              - { key: node-1.key, path: 1/node-1.key }
-              - { key: node-1.ecdh.key, path: 1/node-1.ecdh.key }
-              - { key: node-1.tls.key, path: 1/node-1.tls.key }
-              - { key: admin.password, path: 2/admin.password }
-              - { key: node-2.key, path: 2/node-2.key }
-              - { key: node-2.ecdh.key, path: 2/node-2.ecdh.key }
-              - { key: node-2.tls.key, path: 2/node-2.tls.key }
-              - { key: admin.password, path: 3/admin.password }
-              - { key: node-3.key, path: 3/node-3.key }
-              - { key: node-3.ecdh.key, path: 3/node-3.ecdh.key }
-              - { key: node-3.tls.key, path: 3/node-3.tls.key }
   volumeClaimTemplates:
     - metadata:
         name: data

@@ -1,5 +1,5 @@
 # For clients outside Kubernetes. Drivers connect to every node, so each needs an address of its own.
-# Set loadBalancerSourceRanges to the clients' networks: many providers give a load balancer a public address.
+# Set loadBalancerSourceRanges to the networks of the clients and the pods: many providers give a load balancer a public address.
 ---
 apiVersion: v1
 kind: Service

@@ -60,7 +60,7 @@ class Container:
         steps: list[list[str | Path]] = [["hostname", self.name], ["mount", "-o", "bind,ro", root, root]]
         for source, target, is_read_only in [*self.mounts, Mount(Path("/dev/null"), "/dev/null")]:
             point = Path(f"{root}{target}")
-            (point if source.is_dir() else point.parent).mkdir(exist_ok=True)
+            (point if source.is_dir() else point.parent).mkdir(parents=True, exist_ok=True)
             point.touch()
             steps.append(["mount", "-o", "bind,ro" if is_read_only else "bind", source, point])
         (root / "proc").mkdir(exist_ok=True)
@@ -83,9 +83,15 @@ class Container:
         command = [*self.image.config["Entrypoint"], *(args or self.image.config["Cmd"])]
         self.process = self.image.box.spawn(self.log, *self._arguments(command), program="nsenter", append=True)
         children = Path(f"/proc/{self.process.pid}/task/{self.process.pid}/children")
-        self.pid = int(wait_until("the container has its process", children.read_text))
+        # A program that fails at once may be gone before the first poll.
+        wait_until("the container has its process", lambda: self.process.poll() is not None or self._find(children))
         self.image.box.stack.callback(self.stop, SIGKILL)
         return self
+
+    def _find(self, children: Path) -> bool:
+        if text := children.read_text():
+            self.pid = int(text)
+        return bool(text)
 
     def check_health(self) -> int:
         """The exit code of the image's health check."""

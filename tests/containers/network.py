@@ -11,6 +11,7 @@ import unittest
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from functools import wraps
+from ipaddress import ip_address
 from itertools import count
 from socketserver import BaseRequestHandler, BaseServer, ThreadingTCPServer, UDPServer
 from typing import TypeVar
@@ -19,6 +20,7 @@ from ..launcher import HOST, ROOT, Sandbox
 
 # The test's own address, and that of the DNS server.
 GATEWAY = "192.0.2.1"
+IPV6_PREFIX = "2001:db8::"
 OUTER_NAMESPACE = "ACCORDD_OUTER_NAMESPACE"
 
 Case = TypeVar("Case", bound=unittest.TestCase)
@@ -51,25 +53,31 @@ def dns_answer(query: bytes, names: dict[str, list[str]]) -> bytes:
         labels.append(query[at + 1 : at + 1 + length].decode())
         at += 1 + length
     known = names.get(".".join(labels))
-    asks_for_ipv4 = query[at + 1 : at + 3] == b"\0\1"
-    addresses = known if known and asks_for_ipv4 else []
+    kind = int.from_bytes(query[at + 1 : at + 3])
+    # The types A and AAAA.
+    version = {1: 4, 28: 6}.get(kind)
+    addresses = [address.packed for address in map(ip_address, known or []) if address.version == version]
     no_error, no_such_name = 0x8580, 0x8583
     header = query[:2] + struct.pack("!5H", no_error if known else no_such_name, 1, len(addresses), 0, 0)
-    # Each record points to the question's name, and has type A, class IN and a TTL of zero.
-    records = [struct.pack("!3HIH", 0xC00C, 1, 1, 0, 4) + socket.inet_aton(address) for address in addresses]
+    # Each record points to the question's name, and has its type, class IN and a TTL of zero.
+    records = [struct.pack("!3HIH", 0xC00C, kind, 1, 0, len(address)) + address for address in addresses]
     return header + query[12 : at + 5] + b"".join(records)
 
 
 class Network:
-    """`names` holds the DNS records."""
+    """`names` holds the DNS records. With `is_ipv6`, the hosts are known by their IPv6 addresses."""
 
-    def __init__(self, box: Sandbox) -> None:
+    def __init__(self, box: Sandbox, is_ipv6: bool = False) -> None:
         assert is_isolated(), "mark the test as @isolated"
         self.box = box
         self.names: dict[str, list[str]] = {}
+        self.is_ipv6 = is_ipv6
+        self.gateway = f"{IPV6_PREFIX}1" if is_ipv6 else GATEWAY
         self.numbers = count(10)
         self.ip("link set lo up", "link add hub address 02:00:00:00:00:01 type bridge", "link set hub up")
         self.ip(f"address add {GATEWAY}/24 dev hub")
+        if is_ipv6:
+            self.ip(f"address add {self.gateway}/64 dev hub nodad")
         for name, text in {"resolv.conf": f"nameserver {GATEWAY}\n", "nsswitch.conf": "hosts: files dns\n"}.items():
             (box.dir / name).write_text(text)
             box.run("--bind", name, f"/etc/{name}", program="mount")
@@ -127,6 +135,9 @@ class Host:
         self.cable = f"veth{number}"
         self.network.ip(f"link add {self.cable} up master hub type veth peer name eth0 netns {self.pid}")
         commands = f"link set lo up\naddress add {self.address}/24 dev eth0\nlink set eth0 up"
+        if self.network.is_ipv6:
+            self.address = f"{IPV6_PREFIX}{number}"
+            commands += f"\naddress add {self.address}/64 dev eth0 nodad"
         self.network.box.run(self.enter, "ip", "-batch", "-", program="nsenter", stdin=commands)
 
     def unplug(self) -> None:

@@ -7,23 +7,22 @@ import base64
 import json
 import os
 import re
-import shutil
 import ssl
 import sys
 from pathlib import Path
-from typing import Any
 
 from cassandra.auth import PlainTextAuthProvider
 from cassandra.cluster import Session
 from ruamel.yaml import YAML
 
-from ..launcher import HOST, ROOT, get, output_of, wait_until
+from ..launcher import HOST, ROOT, get, output_of, replication, wait_until
 from ..operations.support import OperationsTest
 from .clients import Rows, connect, endpoints
+from .control_plane import Document, put_on_path
 from .image import Container, Image, Mount
 from .network import Network, isolated
+from .test_kubernetes import commands, copy_packaging
 
-Document = dict[str, Any]
 # The oldest version in which the label with a pod's index is stable.
 KUBERNETES = "1.32"
 
@@ -65,6 +64,7 @@ class ImageTest(OperationsTest):
         self.follow_the_tutorial(session)
         self.assertEqual(advertised(session), {f"{node.host.address}:9042"})
         self.assertEqual(get(10042, "/console", host=node.host.address)[0], 200)
+        self.assertIn("INSERT INTO", get(10042, "/console/cluster/statements", host=node.host.address)[1])
         self.assertEqual(node.stop(), 0)
 
         node = Container(image, network, "other", [data], {"ACCORDD_ADVERTISE": f"{HOST}:19042"})
@@ -82,6 +82,30 @@ class ImageTest(OperationsTest):
         session.execute("TRUNCATE shop.orders")
         run("backup", "restore", "backup", "--table=shop.orders", "--as=shop.recovered")
         self.assertEqual(session.execute("SELECT count(*), sum(paid) FROM shop.recovered").one(), (2, 60))
+
+    @isolated
+    def test_the_image_runs_scripts_with_a_password_on_ipv6_and_runs_the_demo(self) -> None:
+        network = Network(self.box, is_ipv6=True)
+        image = Image(self.box)
+        script = self.box.dir / "schema.cql"
+        mounts = [image.volume("data", "/var/lib/accordd"), Mount(script, "/docker-entrypoint-initdb.d/1.cql", True)]
+        node = Container(image, network, "db", mounts, {"ACCORDD_ADMIN_PASSWORD": "secret"})
+        schema = f"CREATE KEYSPACE k {replication(3)}; CREATE TABLE k.t (p int PRIMARY KEY);"
+        script.write_text(f"{schema} INSERT INTO k.t (q) VALUES (1);")
+        self.assertEqual(node.start().process.wait(self.box.timeout), 1)
+        self.assertIn("the script /docker-entrypoint-initdb.d/1.cql failed", self.box.read(node.log))
+        script.write_text(f"{schema} INSERT INTO k.t (p) VALUES (1);")
+        node.start().await_health()
+        # Like Testcontainers, publish a port that the node does not know.
+        network.publish(32768, "db", 9042)
+        session = connect(self.box, HOST, port=32768, auth_provider=PlainTextAuthProvider("admin", "secret"))
+        self.assertEqual(session.execute("SELECT p FROM k.t").all(), [(1,)])
+        page = "/console/cluster/statements"
+        login = {"Authorization": f"Basic {base64.b64encode(b'admin:secret').decode()}"}
+        self.assertEqual([get(10042, page, headers, node.host.address)[0] for headers in ({}, login)], [401, 200])
+
+        demo = Container(image, network, "demo", [image.volume("tmp", "/tmp")], {})
+        self.assertIn("no money was made or lost", output_of(demo.run("demo", "--duration=1s", "--customers=20")))
 
     @isolated
     def test_the_services_of_the_compose_file_serve_the_host_through_published_ports(self) -> None:
@@ -124,10 +148,9 @@ class ImageTest(OperationsTest):
 
     def render_manifests(self) -> dict[tuple[str, str], Document]:
         """Prepares a copy of the folder with the manual's commands. Returns the objects by kind and name."""
-        shutil.copytree(ROOT / "packaging/kubernetes", self.box.dir / "packaging/kubernetes")
-        page = (ROOT / "docs/operate/containers.md").read_text()
-        [script] = re.findall(r"(?ms)^(cp -r packaging/kubernetes .*?)^kubectl apply", page)
-        self.box.run("-ec", f'accordd() {{ "$0" "$@"; }}\n{script}', self.box.binary, program="bash")
+        put_on_path(self.box, "kubectl", "kubernetes-validate")
+        copy_packaging(self.box)
+        self.box.run("-ec", commands("--kustomize").partition("kubectl apply")[0], program="bash")
         self.tool("kubectl", "kustomize", "accordd-cluster", "--output=rendered.yaml")
         files = ("rendered.yaml", "accordd-cluster/external.yaml")
         self.assertNotIn("WARN", self.tool("kubernetes-validate", "--strict", "-k", KUBERNETES, *files))

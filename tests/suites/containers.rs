@@ -10,6 +10,12 @@ python_tests! { missing_replicas = "tests.containers.test_missing_replicas.Missi
     dev_serves_alters_describes_and_restores_a_production_schema,
 }
 
+python_tests! { start = "tests.containers.test_start.StartTest":
+    scripts_take_effect_once_and_before_any_port_opens,
+    a_password_turns_logins_on_for_good,
+    serve_rebuilds_a_lost_directory_but_loses_rows_only_for_an_operator,
+}
+
 mod exhaustive {
     use super::*;
 
@@ -20,5 +26,10 @@ mod exhaustive {
 
     python_suites! { unittest, "needs root, buildah, docker-compose, kubectl and kubernetes-validate":
         image = "tests.containers.test_image",
+    }
+
+    python_suites! { unittest, "needs root, buildah, etcd, kube-apiserver, kubectl and helm":
+        kubernetes_chart = "tests.containers.test_kubernetes.KubernetesTest.test_the_chart_rolls_rebuilds_grows_shrinks_and_backs_up",
+        kubernetes_manifests = "tests.containers.test_kubernetes.KubernetesTest.test_the_plain_manifests_roll_rebuild_and_grow_on_ipv6",
     }
 }
