@@ -67,6 +67,7 @@ class ControlPlane:
             "controllers.log",
             "--kubeconfig=kubeconfig",
             f"--controllers={CONTROLLERS}",
+            f"--root-ca-file={self.ca_file}",
             "--leader-elect=false",
             "--secure-port=0",
             program=str((box.dir / "bin/kube-apiserver").resolve().with_name("kube-controller-manager")),
