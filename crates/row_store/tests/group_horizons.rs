@@ -6,7 +6,7 @@ use row_store::{Checkpoint, GroupHorizons, MemoryFiles, Summary, Sweeper};
 
 #[test]
 fn each_group_purges_and_replays_by_its_own_horizon() {
-    let keys = [2, 3, 4].map(|group| Key::with_token(group, Token(0), TableId(group.into()), b"k"));
+    let keys = [2, 3, 4].map(|group| Key::with_token(group, Token(0), TableId(100 + u32::from(group)), b"k"));
     let mut rows = crate::toy::rows(0);
     let mut files = MemoryFiles::default();
     let mut sweeper = Sweeper::default();
@@ -34,8 +34,11 @@ fn each_group_purges_and_replays_by_its_own_horizon() {
             files.write(changes);
         }
         let summary = Summary::read(&files).unwrap();
-        assert_eq!(Vec::from_iter(summary.tables.keys().map(|table| table.0)), kept, "step {number}");
-        assert_eq!(Vec::from_iter(summary.replayable(at(20), &deletions).iter().map(|(key, _)| key.table.0)), kept);
+        assert_eq!(Vec::from_iter(summary.tables.keys().map(|table| table.0 - 100)), kept, "step {number}");
+        assert_eq!(
+            Vec::from_iter(summary.replayable(at(20), &deletions).iter().map(|(key, _)| u32::from(key.routing.group))),
+            kept
+        );
     }
     assert_eq!(Summary::read(&files).unwrap().ahead, GroupHorizons::default());
 }
