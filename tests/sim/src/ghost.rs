@@ -151,6 +151,9 @@ impl Ghost {
             self.txn(id).route = Some(route.clone());
         }
         let ballot = request.verb.ballot();
+        if matches!(request.verb, Verb::Accept(_)) && ballot.is_zero() {
+            self.txn(id).is_proposed = true;
+        }
         self.check_issued(node, incarnation, id, ballot, &request.verb);
         match &request.verb {
             Verb::Forget(forget) => {
@@ -201,10 +204,6 @@ impl Ghost {
         let txn = self.txn(id);
         let is_true = match verb {
             Verb::PreAccept(pre_accept) if pre_accept.coordinator_vote => txn.voted.contains(id.node()),
-            Verb::Accept(accept) if accept.ballot.is_zero() => {
-                txn.is_proposed = true;
-                true
-            }
             Verb::Stable(_) | Verb::Split(_) | Verb::Apply(_)
                 if verb.ballot().is_zero() && id.shape().fast_path.is_privileged() =>
             {

@@ -107,7 +107,7 @@ pub(crate) fn voter_does_not_read_before_it_has_applied_its_dependencies() {
 
 /// Appends to key 0 while node 1, which reads that key for its own transactions, hears nothing of it.
 fn write_without_node_1(script: &mut Script) -> u32 {
-    rule(script, |m| hold_if(m.owner == 2 && m.to == 1));
+    rule(script, |m| hold_if(m.from == 2 && m.to == 1));
     run(script, 2, 0, 0b1)
 }
 
