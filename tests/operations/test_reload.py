@@ -2,6 +2,7 @@
 
 import json
 import shutil
+import socket
 import ssl
 
 from .support import HOST, Nodes, OperationsTest, replication, wait_until
@@ -43,6 +44,12 @@ class ReloadTest(OperationsTest):
             self.assertRegex(nodes.reload(1), f"nothing has changed.*{reason}")
             self.assert_fails(1, "txn_keys_max", *shell, TWO_KEYS)
 
+        with socket.create_connection((HOST, nodes.client_port(1))):
+            write("[client_port]\nconnections_per_address_max = 1")
+            nodes.reload(1)
+            self.assert_fails(2, nodes.contact(1), "status", *nodes.contacts([1]))
+        self.assertIn("connections_per_address_max = 1 is reached", nodes.log(1))
+
         # No transaction on two nodes ends this soon, so the coordinators must have the new deadline.
         times = ("slow_pre_accept", "slow_read", "rpc_timeout", "client_deadline")
         write("[timeouts]\n" + "".join(f'{key} = "1us"\n' for key in times))
@@ -83,7 +90,7 @@ class ReloadTest(OperationsTest):
             (volume / name / "1.toml").write_text(text + settings)
             (volume / "..next").symlink_to(name)
             (volume / "..next").replace(volume / "..data")
-            return ssl.PEM_cert_to_DER_cert(self.box.read("source/keys/node-1.crt"))
+            return ssl.PEM_cert_to_DER_cert(self.box.read("source/keys/node-1.tls.crt"))
 
         def served() -> bytes:
             return ssl.PEM_cert_to_DER_cert(ssl.get_server_certificate((HOST, nodes.client_port(1))))

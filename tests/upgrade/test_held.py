@@ -5,13 +5,29 @@ import unittest
 from contextlib import ExitStack
 from signal import SIGKILL, SIGTERM
 
-from . import changes, dataset_v3, everything
-from .cluster import released_cluster
+from . import changes, dataset_v3, dataset_v4, everything
+from .cluster import released_cluster, wait_until
 from .load import Writer, gateway_session, repeating
 from .release import CURRENT_VERSION, NEW, OLD, RELEASED_VERSION, only_if
 from .test_rolling_v3 import COLUMNS, assert_no_node_complains
 
 HOLD = "cluster.hold_version"
+
+# Release 0.4.0 refuses these, but can read what they store.
+NEWLY_ACCEPTED = (
+    "CREATE TABLE held.spans (g int PRIMARY KEY, s set<frozen<tuple<duration>>>)"
+    " WITH compression = {'enabled': 'false', 'chunk_length_in_kb': 4}",
+    "INSERT INTO held.spans (g, s) VALUES (1, {(2h), (1d)})",
+    "CREATE MATERIALIZED VIEW four.ordered AS SELECT g, c, team FROM four.users WHERE team IS NOT NULL"
+    " AND g IS NOT NULL AND c IS NOT NULL PRIMARY KEY (team, g, c) WITH CLUSTERING ORDER BY (g DESC)",
+)
+NEWLY_STORED = ("SELECT toJson(s) FROM held.spans", "SELECT * FROM four.ordered WHERE team = 1")
+REFUSED = (
+    "CREATE UNIQUE INDEX ON four.users (lower(email))",
+    "UPDATE four.users SET n = 1 WHERE email = 'first'",
+    "SELECT * FROM four.users USING SNAPSHOT",
+    "ALTER ROLE readers WITH OPTIONS = {'statement_timeout': '1s'}",
+)
 
 
 def configure(cluster, holds):
@@ -31,6 +47,10 @@ def roll(cluster, program, writers):
             writer.wait_for_progress()
     # The running nodes keep their hold, and the release's commands can read the file.
     configure(cluster, holds=False)
+
+
+def snapshot(session):
+    return everything.snapshot(session) | {query: list(session.execute(query)) for query in NEWLY_STORED}
 
 
 def create_writers(cluster, stack):
@@ -84,12 +104,17 @@ class HeldUpgrade(unittest.TestCase):
                 cluster.start(NEW, 4)
                 self.assert_held(cluster)
                 with cluster.session(1) as session:
-                    before = everything.snapshot(session)
+                    for statement in NEWLY_ACCEPTED:
+                        session.execute(statement)
+                    for statement in REFUSED:
+                        self.assertIn("cluster version 5", dataset_v4.refusal(session, statement))
+                    wait_until("the builds end", lambda: set(dataset_v4.builds(session).values()) == {"done"})
+                    before = snapshot(session)
                 roll(cluster, OLD, [*writers, hardened])
             cluster.output(OLD, "backup", "verify", "copy")
             for node in (1, 4):
                 with cluster.session(node) as session:
-                    self.assertEqual(everything.snapshot(session), before)
+                    self.assertEqual(snapshot(session), before)
                     everything.verify_tables(session, 1)
             everything.write(cluster, 2, 2)
             roll(cluster, NEW, [])
