@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 
 const HOLD: &str = "[cluster] hold_version";
 
-/// With these, an outcome depends on the node that a client has chosen. Each has the value of a node that lacks the key.
-const MUST_AGREE: [(&str, &str); 7] = [
+/// If these differ, an outcome depends on which node acts. Each has the value of a node that lacks the key.
+const MUST_AGREE: [(&str, &str); 8] = [
     ("[cluster] null_inequality", "accordd"),
     ("[cluster] default_transactional_mode", "full"),
     ("[cluster] allow_missing_replicas", "false"),
+    ("[cluster] copysets", "unset"),
     (HOLD, "unset"),
     ("[limits] max_clock_skew", "10s"),
     ("[limits] outcome_retention", "10m"),
