@@ -7,6 +7,7 @@
 //! ```
 
 mod proxy;
+mod snapshot_reads;
 
 use crate::workers::{Parts, ToPort};
 use cql_server::ClientPort;

@@ -114,7 +114,7 @@ impl NodeProxy {
         let node = self.view.node;
         let execute = move |read: Result<snapshot::Response, Error>| {
             spawn_local(async move {
-                let executed = crate::snapshots::execute(node, point.at, body, read).await;
+                let executed = super::snapshot_reads::execute(node, point.at, body, read).await;
                 answer(executed.unwrap_or_else(|error| Answer::Quorum(Err(error))), None);
             });
         };
