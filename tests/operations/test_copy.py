@@ -266,7 +266,8 @@ class ClusterTest(OperationsTest):
         assert_exports("k.by_v", lines[:100])
 
         nodes.cql(
-            "CREATE ROLE loader WITH LOGIN = true AND PASSWORD = 'p' AND LIMITS; GRANT MODIFY ON k.full_mode TO loader"
+            "CREATE ROLE loader WITH LOGIN = true AND PASSWORD = 'p' AND OPTIONS = {'requests_per_second': 10};"
+            "GRANT MODIFY ON k.full_mode TO loader"
         )
         shell = ("cql", *nodes.contacts(), "--user=loader", "--password=p", "-e")
         self.assert_fails(1, "Unauthorized.*incomplete", *shell, "COPY k.quorum FROM 'in.csv'")

@@ -6,7 +6,6 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
 use client::{Error, Page, RequestOptions, Response};
-use cql_schema::ColumnKind;
 use cql_value::Type;
 use encoding_rs::UTF_8;
 use tempfile::NamedTempFile;
@@ -66,7 +65,7 @@ pub(super) async fn run(
 
 fn query(target: &Target, columns: &[&Column], options: &Options) -> String {
     let mut query = format!("SELECT {} FROM {}", names(columns.iter().copied()), target.name);
-    let key = names(target.columns.iter().filter(|column| column.kind == ColumnKind::PartitionKey));
+    let key = names(target.partition_key());
     let mut keyword = "WHERE";
     for (operator, bound) in [(">", options.begin_token), ("<=", options.end_token)] {
         if let Some(token) = bound {

@@ -43,6 +43,7 @@ pub(super) async fn run(
         return Err("COPY FROM STDIN reads a pipe, so give the statement with -e or -f".to_owned());
     }
     let expected = Expected::new(&statement.columns, &target, &options)?;
+    let partition_key = target.partition_key().map(|column| column.name.clone()).collect();
     let options = Arc::new(options);
     let session = context.link.session().await.map_err(|error| error.to_string())?;
     let request =
@@ -57,7 +58,7 @@ pub(super) async fn run(
         parse_errors: 0,
     };
     let (sender, mut chunks) = mpsc::channel(1);
-    let reader = FileReader { options: options.clone(), expected, sender };
+    let reader = FileReader { options: options.clone(), expected, partition_key, sender };
     let reading = tokio::task::spawn_blocking(move || reader.run(statement.file.as_deref(), &error_file));
     while let Some(chunk) = chunks.recv().await {
         if let Err(reason) = load.write(&chunk).await {
@@ -125,6 +126,7 @@ impl Load<'_> {
 struct FileReader {
     options: Arc<Options>,
     expected: Expected,
+    partition_key: Vec<String>,
     sender: mpsc::Sender<Chunk>,
 }
 
@@ -181,7 +183,10 @@ impl FileReader {
                 return Ok(());
             }
             let columns: Vec<Column> = layout.slots.iter().filter_map(Slot::column).cloned().collect();
-            let rounds = rows::into_rounds(converted, &columns);
+            let mut rounds = rows::into_rounds(converted, &columns);
+            for round in &mut rounds {
+                rows::sort_by_token(round, &columns, &self.partition_key);
+            }
             let chunk = Chunk { source: survey.input.path.clone(), columns, rounds, malformed };
             self.sender.blocking_send(chunk).map_err(|_| "interrupted")?;
         }

@@ -108,6 +108,27 @@ pub(super) fn into_rounds(rows: Vec<Row>, columns: &[Column]) -> Vec<Vec<Row>> {
     rounds
 }
 
+/// Sorts a round by token, so that each batch concerns few replicas and few of their workers.
+pub(super) fn sort_by_token(round: &mut [Row], columns: &[Column], partition_key: &[String]) {
+    let positions: Vec<usize> =
+        partition_key.iter().filter_map(|name| columns.iter().position(|column| column.name == *name)).collect();
+    round.sort_by_cached_key(|row| (is_static_only(columns, &row.values), token(row, &positions)));
+}
+
+fn token(row: &Row, positions: &[usize]) -> i64 {
+    let mut composite = Vec::new();
+    for position in positions {
+        let part = row.values[*position].as_deref().unwrap_or_default();
+        if positions.len() == 1 {
+            return protocol::murmur3(part);
+        }
+        composite.extend_from_slice(&(part.len() as u16).to_be_bytes());
+        composite.extend_from_slice(part);
+        composite.push(0);
+    }
+    protocol::murmur3(&composite)
+}
+
 fn hash(row: &Row, columns: &[Column], is_included: fn(&Column) -> bool) -> u64 {
     let mut hasher = DefaultHasher::new();
     for (column, value) in columns.iter().zip(&row.values) {

@@ -90,6 +90,10 @@ impl Target {
         Ok(Self { name, columns, has_snapshots })
     }
 
+    pub(super) fn partition_key(&self) -> impl Iterator<Item = &Column> {
+        self.columns.iter().filter(|column| column.kind == ColumnKind::PartitionKey)
+    }
+
     pub(super) fn column(&self, name: &str) -> Result<&Column, String> {
         self.columns
             .iter()
