@@ -66,7 +66,7 @@ fn an_address_is_unique_among_the_undeleted_rows_of_a_tenant_whatever_its_case()
         world.rows_of(&format!("BEGIN TRANSACTION LET r = ({lookup}); SELECT r.c; COMMIT TRANSACTION")),
         [["2"]]
     );
-    refuses(&mut world, "SELECT c FROM t WHERE p = 1 AND e = 'Änn'", "the index's own WHERE clause");
+    refuses(&mut world, "SELECT c FROM t WHERE p = 1 AND e = 'Änn'", "AND x IS NULL AND e != ''");
     refuses(&mut world, "SELECT c FROM t WHERE p = 1 AND x IS NULL ALLOW FILTERING", "only to define");
     assert_eq!(world.rows_of("SELECT c FROM t WHERE p = 1 AND e = 'Änn' ALLOW FILTERING"), [["1"]]);
 }

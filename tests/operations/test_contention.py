@@ -104,7 +104,7 @@ class LongTurnTest(OperationsTest):
         return session
 
     def test_only_a_writer_gets_a_turn_and_large_writes_wait_for_it_without_permits(self) -> None:
-        settings = '[timeouts]\nclient_deadline = "600s"\noutcome_retention = "1h"'
+        settings = '[timeouts]\nclient_deadline = "600s"\n[limits]\noutcome_retention = "1h"'
         self.nodes = Nodes.with_logins(self.box, "cluster", 1, "secret", settings).start()
         self.nodes.cql(f"""CREATE KEYSPACE k {replication(1)};
             CREATE TABLE k.counters (p int PRIMARY KEY, n int, pad blob);

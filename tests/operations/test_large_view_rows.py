@@ -1,9 +1,10 @@
 """A row that is too large for one transaction, beside a view, a unique index or row images on a real node."""
 
 import json
+from typing import Any
 
 from cassandra import InvalidRequest
-from cassandra.cluster import Cluster, Session
+from cassandra.cluster import Cluster, NoHostAvailable, Session
 
 from ..launcher import wait_until
 from .support import HOST, TIMEOUT_S, Nodes, OperationsTest, replication
@@ -11,6 +12,19 @@ from .support import HOST, TIMEOUT_S, Nodes, OperationsTest, replication
 SCHEMA = f"""CREATE KEYSPACE k {replication(1)}; USE k;
     CREATE TABLE t (p int PRIMARY KEY, g int, u int, a blob, b blob); CREATE UNIQUE INDEX ON t (u)"""
 VIEW = "CREATE MATERIALIZED VIEW by_g AS SELECT * FROM t WHERE g IS NOT NULL AND p IS NOT NULL PRIMARY KEY (g, p)"
+
+
+def write(session: Session, statement: Any, *values: object) -> None:
+    """Repeats a write that a node with a busy disk has refused."""
+
+    def is_admitted() -> bool:
+        try:
+            session.execute(statement, values)
+        except NoHostAvailable:
+            return False
+        return True
+
+    wait_until("the write is admitted", is_admitted)
 
 
 class LargeViewRowsTest(OperationsTest):
@@ -45,20 +59,20 @@ class LargeViewRowsTest(OperationsTest):
 
         def grow(c: int, size: int) -> None:
             for column in "ab":
-                write = session.prepare(f"UPDATE i SET {column} = ? WHERE p = 1 AND c = {c}")
-                session.execute(write, ["x" * (size // 2)])
+                update = session.prepare(f"UPDATE i SET {column} = ? WHERE p = 1 AND c = {c}")
+                write(session, update, "x" * (size // 2))
 
         session.execute("UPDATE i SET v = 1 WHERE p = 1 AND c = 0")
         grow(1, 22 << 20)
         # This one can be read, but does not fit an outcome.
         grow(2, (20 << 20) - 44)
-        session.execute("ALTER TABLE i WITH cdc = true AND cdc_row_images = true")
+        write(session, "ALTER TABLE i WITH cdc = true AND cdc_row_images = true")
         grow(3, (20 << 20) - 1000)
         update = "UPDATE i SET v = 1 WHERE p = 1 AND c = 1"
-        self.assertRaisesRegex(InvalidRequest, "delete the row or its largest columns", session.execute, update)
-        session.execute("DELETE FROM i WHERE p = 1 AND c = 3")
-        session.execute("DELETE a FROM i WHERE p = 1 AND c = 2")
-        session.execute("DELETE FROM i WHERE p = 1 AND c < 2")
+        self.assertRaisesRegex(InvalidRequest, "delete the row or its largest columns", write, session, update)
+        write(session, "DELETE FROM i WHERE p = 1 AND c = 3")
+        write(session, "DELETE a FROM i WHERE p = 1 AND c = 2")
+        write(session, "DELETE FROM i WHERE p = 1 AND c < 2")
         self.assertEqual(list(session.execute("SELECT c, a FROM i WHERE p = 1")), [(2, None)])
 
         images = []
