@@ -4,8 +4,11 @@
 //! The actor makes no protocol decisions. New transactions arrive through a [`RequestQueue`] instead of the mailbox, because
 //! their completion callbacks are not `Send`.
 
+mod load;
+
 use crate::{CatchUpStatus, Coordinator, CoordinatorConfig, CoordinatorInput, CoordinatorSnapshot};
 use actix::{Actor, AsyncContext, Context, Handler, Message, MessageResult, SpawnHandle};
+use load::LoadMeter;
 use protocol::message::{ListKeys, Message as PeerMessage, RangeRead, Reply, ReplyVerb};
 use protocol::{
     BatchNumber, Blob, Budget, ClientOutcome, ClusterVersion, Effect, Effects, Inbox, Key, Machine, Micros, NoHooks,
@@ -16,9 +19,6 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-
-/// How often the state machine learns how busy its thread is.
-const LOAD_PERIOD: Micros = Micros::from_millis(20);
 
 /// Receives a transaction's outcome, and its trace if one was requested. Called once, on the actor's thread.
 pub type Completion = Box<dyn FnOnce(Option<TxnId>, ClientOutcome, Option<Box<TxnTrace>>)>;
@@ -185,8 +185,7 @@ pub struct CoordinatorActor {
     budget: Budget,
     /// Whether another thread runs an execution.
     is_computing: bool,
-    /// When the load was last reported, and for how long the thread had been awake by then.
-    load: (Micros, Duration),
+    load: LoadMeter,
 }
 
 impl CoordinatorActor {
@@ -210,7 +209,7 @@ impl CoordinatorActor {
             armed: None,
             budget: Budget::default(),
             is_computing: false,
-            load: Default::default(),
+            load: LoadMeter::default(),
         }
     }
 
@@ -221,7 +220,9 @@ impl CoordinatorActor {
         if self.machine.version() < ClusterVersion::LATEST {
             self.machine.raise_version((self.callbacks.version)());
         }
-        self.report_load(now.mono);
+        if let Some((busy, elapsed)) = self.load.report(now.mono) {
+            self.machine.observe_load(busy, elapsed);
+        }
         self.machine.turn(now, &self.clock, inbox, &mut effects);
         for effect in effects.drain() {
             self.perform(effect);
@@ -240,17 +241,6 @@ impl CoordinatorActor {
         }
         self.arm(ctx);
         self.budget.spend(ctx);
-    }
-
-    fn report_load(&mut self, now: Micros) {
-        let (reported_at, before) = self.load;
-        if now < reported_at + LOAD_PERIOD {
-            return;
-        }
-        // The runtime has this thread alone, and updates the sum whenever it polls its sockets.
-        let busy = tokio::runtime::Handle::current().metrics().worker_total_busy_duration(0);
-        self.load = (now, busy);
-        self.machine.observe_load(Micros(busy.saturating_sub(before).as_micros() as u64), now - reported_at);
     }
 
     fn perform(&mut self, effect: Effect) {

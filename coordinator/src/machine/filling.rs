@@ -7,7 +7,7 @@
 use protocol::{Micros, TxnId};
 
 /// A worker is busy if it is awake for this share of its time, in thousandths. The share is low, because the time in which
-/// a woken thread waits for a core counts as sleep.
+/// a woken thread waits for a core counts only in part.
 const BUSY_PERMILLE: u64 = 400;
 
 /// Below this share the wait ends at once. An idle worker makes no reports, so its next one may cover a long time.
