@@ -360,6 +360,11 @@ impl Image {
         self.partitions.values().any(|partition| !partition.is_declared && !partition.writes.is_empty())
     }
 
+    /// Whether it is a guess that lacks rows which decide about the footprint.
+    pub(crate) fn awaits_scout(&self) -> bool {
+        self.is_guess && self.partitions.values().any(|partition| !partition.decisive.0.is_empty())
+    }
+
     /// Takes the fetches that a guess must make before it can go on.
     pub(super) fn take_decisive(&mut self) -> Footprint {
         let lacking = self.partitions.iter_mut().filter(|(_, partition)| !partition.decisive.0.is_empty());

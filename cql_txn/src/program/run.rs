@@ -52,7 +52,9 @@ impl<'r> Run<'r> {
     pub(super) fn step(&mut self, step: &Step, is_read_later: bool) -> Result<Blob, Failure> {
         let followers = &self.work.followers;
         let (Execution { writes, result }, digest) = match step {
-            Step::Statement(statement) => (step::run(statement, followers, &mut self.image)?, statement.digest),
+            Step::Statement(statement) => {
+                (step::run(statement, followers, &mut self.image, is_read_later)?, statement.digest)
+            }
             Step::Native(keys) => (self.run_native(keys)?, None),
             Step::Fill(rows) => {
                 let count = Maintenance::new(followers, &mut self.image, is_read_later).fill(rows)?;

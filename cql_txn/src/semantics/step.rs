@@ -25,7 +25,12 @@ struct Step<'s> {
 }
 
 /// Returns the statement's result, and its writes, which are not applied yet.
-pub(crate) fn run(statement: &Statement, followers: &Followers, image: &mut Image) -> Result<Execution, Failure> {
+pub(crate) fn run(
+    statement: &Statement,
+    followers: &Followers,
+    image: &mut Image,
+    is_read_later: bool,
+) -> Result<Execution, Failure> {
     let plan = statement.decode().ok_or_else(|| unreadable(&statement.plan))?;
     let keys = plan.steps.keys.iter().map(|key| (statement.key(&plan, key), Bytes::default())).collect();
     let data = vec![Vec::new(); plan.steps.reads.len()];
@@ -35,6 +40,10 @@ pub(crate) fn run(statement: &Statement, followers: &Followers, image: &mut Imag
     step.aim_writes();
     for write in step.plan.steps.writes.iter().filter(|write| step.failure(write.key).is_none()) {
         followers.declare_rows(&step.plan, write, &step.keys[write.key].0, image);
+    }
+    // A statement without reads has now declared every row that it needs, and the guess starts again once it has them.
+    if !is_read_later && step.plan.steps.reads.is_empty() && image.awaits_scout() {
+        return Ok(Execution { writes: Vec::new(), result: crate::result::void(&[]) });
     }
     step.execute(image)
 }
@@ -84,7 +93,7 @@ impl Step<'_> {
         for derived in &self.statement.derived {
             depths[derived.key] = derived.depth;
         }
-        let is_decisive = self.decisive_reads();
+        let is_decisive = if self.data.is_empty() { Vec::new() } else { self.decisive_reads() };
         let mut evaluator = Evaluator::of_plan(image.meter.left());
         let mut bytes = 0;
         for depth in 0..=depths.iter().copied().max().unwrap_or(0) {
