@@ -51,6 +51,15 @@ class ImportTest(OperationsTest):
             1, "connecting to the source: .*TLS", *(option for option in command if "from-tls" not in option)
         )
 
+    def test_a_grant_that_the_target_has_through_another_role_is_no_error(self) -> None:
+        source, target = self.cluster("source", 1), self.cluster("target", 1)
+        roles = "CREATE ROLE ann; CREATE ROLE staff;"
+        source.cql(f"{roles} GRANT staff TO ann; CREATE KEYSPACE k {replication(1)}; GRANT SELECT ON KEYSPACE k TO ann")
+        target.cql(f"{roles} CREATE ROLE team; GRANT staff TO team; GRANT team TO ann")
+        origin = [f"--from={source.contact(1)}", *(option.replace("--", "--from-") for option in source.login)]
+        self.box.run("import", *origin, *target.contacts(), *target.login, "--accept-losses", "--schema-only")
+        self.assertIn("SELECT", "".join(target.cql("LIST ALL PERMISSIONS OF ann")))
+
     def test_neither_a_copy_nor_a_repair_destroys_what_was_written_after_the_switch(self) -> None:
         source, target = Nodes(self.box, "source", 1).start(), Nodes(self.box, "target", 1).start()
         source.cql(
