@@ -17,7 +17,7 @@ OVERLOADED, UNAUTHORIZED, INVALID = 0x1001, 0x2100, 0x2200
 ROWS = 3000
 COLUMNS = "(p int, c int, d decimal, PRIMARY KEY (p, c))"
 # An aggregate of these over all rows takes minutes.
-COSTLY = ", ".join(f"max(log(d + {n}))" for n in range(100))
+COSTLY = ", ".join(f"max(log(d + {n}))" for n in range(20))
 
 
 def inserts(table: str, count: int, key: str = "p, c") -> str:
@@ -174,7 +174,7 @@ class RequestTest(unittest.IsolatedAsyncioTestCase):
         counted = "SELECT reads FROM accord.table_reads WHERE keyspace_name = 'k' AND table_name = 't'"
         observers = [await self.connect("admin", node) for node in self.nodes.ids]
         before = [await observer.query(counted) for observer in observers]
-        for text in (*reads, "DELETE FROM k.t WHERE p = 1", "DELETE FROM k.q WHERE p = 1 IF EXISTS"):
+        for text in (*reads, "DELETE FROM k.t WHERE p = 1", "DELETE FROM k.q WHERE p = 1 AND c = 0 IF EXISTS"):
             await self.assert_refused(second.query(text), OVERLOADED, "limit of requests_in_flight = 1")
         self.assertEqual([await observer.query(counted) for observer in observers], before)
         await second.query(f"CANCEL REQUEST '{request['id']}'")
@@ -186,7 +186,7 @@ class RequestTest(unittest.IsolatedAsyncioTestCase):
                 for _ in range(100):
                     await (await self.connect()).query(text)
         await limit("'statement_timeout': '200ms'")
-        for source in ("k.t", "k.q", f"h.t WHERE p IN {tuple(range(20))}"):
+        for source in ("k.t", "k.q", f"h.t WHERE p IN {tuple(range(200))}"):
             await self.assert_refused(first.query(f"SELECT {COSTLY} FROM {source}"), INVALID, "statement_timeout")
         await limit("")
         self.assertEqual([len((await first.query(text)).rows) for text in reads], [1, 1, 1])

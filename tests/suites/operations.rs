@@ -12,6 +12,7 @@ python_suites! { unittest, "needs tests/drivers/install python":
     view_bundles = "tests.operations.test_view_bundles",
     manual = "tests.operations.test_manual",
     monitoring = "tests.operations.test_monitoring",
+    requests = "tests.operations.test_requests",
     package_links = "tests.operations.test_package.AssetsTest",
     rounds = "tests.operations.test_rounds",
     statistics = "tests.operations.test_statistics",
