@@ -76,7 +76,7 @@ impl Shares {
         self.sharing.load(Relaxed)
     }
 
-    /// Records that a role wants to run a request. All roles together may run `per_thread` for each thread.
+    /// Records that a role wants to run a request. All roles together may run up to `per_thread` for each thread.
     #[inline]
     pub(crate) fn note_use(&self, load: &RoleLoad, role: Option<u64>, per_thread: Option<usize>) {
         if load.was_used.load(Relaxed) {
@@ -111,6 +111,8 @@ impl Shares {
         let demands: Vec<usize> = active.map(|member| member.load.demand()).collect();
         let mut share = usize::MAX;
         if let Some(per_thread) = per_thread.filter(|_| demands.len() > 1) {
+            // With near replicas, half of the slots keep the workers busy. The others would mostly add latency.
+            let per_thread = if self.distance() == 1 { per_thread.div_ceil(2) } else { per_thread };
             let capacity = per_thread.saturating_mul(self.threads);
             let running: usize = state.roles.values().map(|member| member.load.running()).sum();
             let was_shared = self.sharing.swap(demands.len(), Relaxed) > 0;
@@ -149,7 +151,7 @@ mod tests {
     use std::rc::Rc;
     use std::time::Instant;
 
-    const CAPACITY: Option<usize> = Some(10);
+    const CAPACITY: Option<usize> = Some(20);
 
     /// Starts as many of `count` requests as the role may.
     fn start(shares: &Shares, role: u64, count: usize) -> Vec<Usage> {
@@ -180,6 +182,9 @@ mod tests {
         shares.tick(CAPACITY);
         let flood = start(&shares, 1, 100);
         assert_eq!((flood.len(), start(&shares, 2, 3).len()), (10, 3));
+        shares.record_round_trip(Duration::from_millis(50));
+        shares.tick(CAPACITY);
+        assert_eq!(start(&shares, 1, 100).len(), 10, "distant replicas need all slots");
         for _ in 0..ACTIVE_TICKS {
             shares.tick(CAPACITY);
         }
