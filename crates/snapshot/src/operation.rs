@@ -69,7 +69,7 @@ enum Work {
 pub struct Operation {
     work: Work,
     began: Micros,
-    /// The snapshot that the first step renews.
+    /// The snapshot to renew, as soon as the clock issues ids.
     renews: Option<SnapshotId>,
 }
 
@@ -108,7 +108,7 @@ impl Operation {
     /// Call it at the start, after each reply, and at [`Self::due`]. Returns the result once.
     pub fn advance<H: Hooks>(&mut self, env: &mut Env<'_, H>) -> Option<Result<Response, Error>> {
         let topology = env.topology;
-        if let Some(id) = self.renews.take() {
+        if let Some(id) = self.renews.take_if(|_| env.clock.can_issue(env.now)) {
             Poll::new(id, SnapshotStep::Renew).ask(env, &topology.voters());
         }
         let age = env.now.mono - self.began;
