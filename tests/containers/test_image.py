@@ -40,11 +40,12 @@ class ImageTest(OperationsTest):
 
     def follow_the_tutorial(self, session: Session) -> None:
         page = (ROOT / "docs/learn/tutorial.md").read_text()
-        [schema] = re.findall(r"(?s)<<'CQL'\n(.*?);\nCQL\n", page)
+        [schema] = re.findall(r"(?s)<<'CQL'\n(CREATE KEYSPACE.*?)\nCQL\n", page)
+        [products] = re.findall(r"(?s)<<'CSV'\n(.*?\n)CSV\n", page)
         [order] = re.findall(r"(?s)<<CQL\n(.*?)\nCQL\n", page)
         [top_up] = re.findall(r"(?s)<<'PYTHON'\n(.*?)\nPYTHON\n", page)
-        for statement in schema.split(";\n"):
-            session.execute(statement)
+        (self.box.dir / "products.csv").write_text(products)
+        self.box.run("cql", f"--contact={HOST}:9042", stdin=schema)
         orders = [("ann", "1", (10, 100)), ("bob", "1", (9, None)), ("ann", "1", (9, 70)), ("ann", "2", (9, 70))]
         for customer, number, before in orders:
             self.assertEqual(session.execute(order.replace("$1", customer).replace("$2", number)).one(), before)
