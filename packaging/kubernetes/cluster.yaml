@@ -50,7 +50,8 @@ spec:
   # No node becomes ready alone.
   podManagementPolicy: Parallel
   # A RollingUpdate would delete a pod while another is down, so controller.yaml replaces the pods.
-  updateStrategy: { type: OnDelete }
+  # The null removes the default that an earlier version of this StatefulSet has, with which OnDelete is refused.
+  updateStrategy: { type: OnDelete, rollingUpdate: null }
   # DNS caches and drivers must learn a pod's new address before the next pod goes.
   minReadySeconds: 45
   selector:

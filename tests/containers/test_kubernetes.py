@@ -217,7 +217,13 @@ class KubernetesTest(OperationsTest):
         self.edit("packaging/kubernetes/cluster.yaml", "minReadySeconds: 45", f"minReadySeconds: {MIN_READY_S}")
         self.edit("packaging/kubernetes/kustomization.yaml", "# - external.yaml", "- external.yaml")
         install = commands("--kustomize")
+        # The StatefulSet of 0.4.0 has the default strategy, and must accept the new one.
+        self.edit("packaging/kubernetes/cluster.yaml", "updateStrategy", "# updateStrategy")
         self.box.run("-ec", install, program="bash")
+        self.until_controller_says("set its updateStrategy to OnDelete")
+        self.edit("accordd-cluster/cluster.yaml", "# updateStrategy", "updateStrategy")
+        apply = install.partition("\n")[2]
+        output_of(self.shell(apply))
         self.check_new_cluster()
         self.change_while_a_pod_is_broken(f"kubectl rollout restart --namespace {NAMESPACE} statefulset/accordd")
         self.lose_a_volume()
@@ -225,7 +231,7 @@ class KubernetesTest(OperationsTest):
         self.create_table("single", 1)
         entry = '  { id = 4, peer_addr = "accordd-4.nodes.accordd.svc.cluster.local:7000" },'
         self.edit("accordd-cluster/accordd.toml", "\n]\n", f"\n{entry}\n]\n")
-        output_of(self.shell(install.partition("\n")[2]))
+        output_of(self.shell(apply))
         self.until_controller_says("some partitions have no quorum without node 3")
         self.assertEqual((self.members()[4], self.stopped), ("normal", []))
         self.cql("DROP KEYSPACE IF EXISTS single")
