@@ -69,13 +69,7 @@ pub fn prepare_at(
     }
     let mut binder = Binder { version, ..Binder::new(schema, keyspace, &statement.markers) };
     let result = match &statement.kind {
-        StatementKind::Select(select) => {
-            let columns = binder.returning_select(select)?;
-            if select.clauses.snapshot {
-                snapshot::check_tables(&binder.template)?;
-            }
-            Some(columns)
-        }
+        StatementKind::Select(select) => Some(binder.returning_select(select)?),
         StatementKind::Mutation(mutation) => binder.single(std::slice::from_ref(mutation))?,
         StatementKind::Batch(batch) => binder.batch(batch)?,
         StatementKind::Transaction(transaction) => binder.transaction(transaction)?,
@@ -88,7 +82,11 @@ pub fn prepare_at(
     let checks = check::of_writes(&binder.tables)?;
     let written = binder.tables.iter().filter(|used| used.is_written).map(|used| (used.keyspace, used.table));
     let followers = Followers::of(schema, written)?;
-    Ok(binder.finish(result, checks).with_followers(followers, version))
+    let prepared = binder.finish(result, checks).with_followers(followers, version);
+    if matches!(&statement.kind, StatementKind::Select(select) if select.clauses.snapshot) {
+        snapshot::check_tables(prepared.template())?;
+    }
+    Ok(prepared)
 }
 
 /// Prepares a SELECT on a table of `schema` whose rows the caller passes to [`Prepared::select_from`].
