@@ -81,7 +81,8 @@ def main() -> None:
         parser.error("--rounds must be at least 2, and `none` needs --other")
     with ExitStack() as stack:
         rows = args.rows
-        bank = Bank(Sandbox(stack, args.binary), rows // 2 if args.comparison == "sum" else MIX_CUSTOMERS)
+        box = Sandbox(stack, args.binary, timeout=None)
+        bank = Bank(box, rows // 2 if args.comparison == "sum" else MIX_CUSTOMERS)
         if args.comparison == "sum":
             compare("Sum", lambda: total(bank, rows, "USING SNAPSHOT"), lambda: total(bank, rows, ""), args.rounds)
         elif args.comparison == "idle":
