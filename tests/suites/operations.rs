@@ -11,6 +11,7 @@ python_suites! { unittest, "needs tests/drivers/install python":
     large_view_rows = "tests.operations.test_large_view_rows",
     view_bundles = "tests.operations.test_view_bundles",
     manual = "tests.operations.test_manual",
+    generated_tables = "tests.operations.test_generated_tables",
     monitoring = "tests.operations.test_monitoring",
     requests = "tests.operations.test_requests",
     package_links = "tests.operations.test_package.AssetsTest",
