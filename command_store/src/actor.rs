@@ -6,6 +6,9 @@
 //!    Otherwise a restarted node could contradict its replies.
 //! 2. A query captures the rows before any later write effect. Otherwise a read could see a later transaction.
 //! 3. Rows are checkpointed only after their journal records are durable; see [`Seal`].
+//!
+//! Records of decisions and outcomes wait up to 2 ms, to share the sync of a vote. No client waits for them, and a sync
+//! of their own would delay the next vote.
 
 mod direct;
 mod moves;

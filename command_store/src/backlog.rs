@@ -1,5 +1,11 @@
 //! Backlog limits. Above them, a replica marks its vote as a soft reject, which asks the coordinator to shed the
 //! transaction.
+//!
+//! A replica judges a transaction by the largest backlog among its keys. A sum over the keys would count one large
+//! transaction once per key.
+//!
+//! The suggested retry delay is the mean age of the backlog. In that time, about as much work completes as is waiting
+//! now.
 
 use protocol::Micros;
 use protocol::message::Backlog;

@@ -17,6 +17,10 @@
 //! applied there or can never commit, and nothing is left to make that true. So the rebuild of such a node also waits
 //! until all other shards have finished those transactions. It also records a gap in the shard's changes, so that the feed
 //! refuses every cursor from before the loss. Those are below the bound, because a peer has resolved their time.
+//!
+//! Step 1 asks every member that is not fenced, because any of them may have issued an id that the node voted on. While
+//! a fenced member has not answered, `max_clock_skew` is added, because that member may still coordinate. The copy of
+//! step 3 may include later writes, so the node serves reads only above the latest execution time in it.
 
 mod recovery;
 mod refill;

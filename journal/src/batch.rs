@@ -1,4 +1,6 @@
 //! A batch of encoded records, ready to be appended to the log.
+//!
+//! A journal batch is not atomic. No reply depends on a batch before it is synced, so a crash may keep any prefix.
 
 use crate::record::{self, Head, Kind, RECORD_HEADER_SIZE, RecordId};
 use crate::{Error, Options};

@@ -1,4 +1,7 @@
 //! The blocking log interface: write, sync and purge segments. The journal's writer thread drives it.
+//!
+//! The journal writes 1 MiB of zeros ahead of its end. Syncing a growing file also syncs its metadata, which is slower.
+//! Reusing old segments instead would need a format that tells old records from new.
 
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::poison::Poison;

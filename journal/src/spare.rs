@@ -2,6 +2,11 @@
 //!
 //! `spare-000018.log` is renamed to `segment-000018.log` once its header is durable. Its name therefore proves that
 //! segment 17 existed, which detects the loss of the newest segment.
+//!
+//! That fails only after a crash between creating a segment and creating its spare.
+//!
+//! The next segment is preallocated. When the disk is too full for that, the current segment is a reserve for the work
+//! in flight. The node can then refuse new work and stay up. Compaction may exceed `max_bytes`.
 
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::segment::{self, SegmentHeader};

@@ -1,4 +1,10 @@
 //! The writer thread, which runs the log with group commit.
+//!
+//! Group commit waits up to `sync_window`, but only if the last group was large. Always waiting would slow a single
+//! client. Ending the wait at the first pause in the arrivals would cost throughput.
+//!
+//! A worker never syncs the journal itself, even when it is idle. That would save two hand-overs. But a disk that
+//! stalls would then also stop the node's reads, heartbeats and health checks.
 
 use crate::index_queue::IndexQueue;
 use crate::log::Log;

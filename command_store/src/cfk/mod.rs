@@ -8,6 +8,12 @@
 //!
 //! Each entry is the projection of a [`Command`] onto the key. An id known only as a dependency has a `Transitive`
 //! entry.
+//!
+//! `CommandsForKey` keeps full dependency lists. It shares them with the command. Compressing them would save little
+//! memory, and would cost a scan for each transaction that arrives late.
+//!
+//! A command looks its keys up at each step, and holds no handles to them. Each batch prefetches its keys, so the
+//! lookups are cheap. Handles would save little.
 
 mod deps;
 mod entries;

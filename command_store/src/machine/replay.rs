@@ -1,4 +1,11 @@
 //! Journal replay. The state is rebuilt by applying the deltas in order, without making any decision again.
+//!
+//! One journal record marks a whole batch of transactions as durable. It replaces a record for each transaction. The
+//! journal indexes it under the first id only, so a reloaded command takes its durability from the entries of its keys.
+//!
+//! Replay does not repeat the writes of a durable command that compaction has copied. Since then, the node may have
+//! erased those rows in a move and received them again. If a deletion was purged in between, the old write would bring
+//! a row back.
 
 use super::{CommandStore, StoreConfig, Tracked};
 use crate::cfk::{Entry, EntryStatus};

@@ -2,6 +2,16 @@
 //!
 //! A bundle waits for more members only on a busy worker; see [`super::filling`].
 //! A member that is deferred, or whose bundle has no effect, runs again alone.
+//!
+//! A member of a bundle reads as if it ran alone. Its data is then patched with the writes of the earlier members.
+//! Replicas have purged different amounts, so their stored rows differ. A size limit on the stored rows would not give
+//! the same result on every replica.
+//!
+//! The members of a bundle are compressed together, and have no templates. LZ4 finds a statement's shape whatever the
+//! lengths of its values, and a body stays self-contained. Plans are cheap to decode, so they are not cached.
+//!
+//! A member's id is its bundle's id with another epoch. The id keeps its form, so programs that take an id from an
+//! error message keep working.
 
 use super::queues::Arrival;
 use super::slow_keys::Delay;

@@ -3,6 +3,16 @@
 //! Most of the cost of a small bundle is per round. Waiting pays only while the worker lacks CPU time, and otherwise adds
 //! latency. The wait therefore grows while the worker is busy and shrinks while it is not. Transactions that wait for a
 //! distant replica or a slow disk leave the worker idle, and so delay no others.
+//!
+//! A bundle waits for members only while its worker is busy. A fixed number of bundles in flight would limit the
+//! throughput to that number per round trip.
+//!
+//! A worker is busy if its thread is awake for 40 % of the time, or on Linux if it runs or waits for a core for 60 %.
+//!
+//! A recently busy worker also puts a read of single rows into a bundle of writes, unless the read is ephemeral. That
+//! saves the rounds of a second bundle, and does not depend on `bundle_wait`. The keys of that read then count as
+//! written, both for conflicts and in the list of a salvage's losses. A read therefore stays apart if another
+//! transaction of the worker uses one of its keys.
 
 use protocol::{Micros, TxnId};
 

@@ -1,5 +1,8 @@
 //! Polls replicas with `CheckStatus` to learn whether a transaction is decided, has an active coordinator, or needs
 //! recovery or invalidation.
+//!
+//! A node repeats CheckStatus once it has learned the transaction's route. A reply covers only the stores that were
+//! asked, and the first request may have missed some.
 
 use super::execute::{Decision, Executing};
 use super::invalidate::{Invalidating, commit_invalidate};

@@ -1,4 +1,7 @@
 //! Invalidation: decides that a transaction never executes.
+//!
+//! An invalidation applies at every key where the id is a dependency. The invalidating node may not know all the
+//! transaction's keys. A dependent transaction on another key would wait forever.
 
 use super::subject::{Round, Subject};
 use super::{Env, Phase, Transition};

@@ -7,6 +7,12 @@
 //!
 //! The failure detector's slow voters are late whatever their last vote was. Votes show trouble before the detector does,
 //! and they are the only evidence before cluster version 5.
+//!
+//! The median covers all nodes, so a distant data centre may count as slow. Repeated reads and split bundles would make
+//! a busy cluster busier, so such a cluster waits up to `rpc_timeout` for a reader that has just failed.
+//!
+//! A coordinator alternates its reads between the peers, and avoids slow ones. Always asking the same peer gives fuller
+//! batches, but fewer reads a second.
 
 use super::config::CoordinatorConfig;
 use protocol::message::{Reply, ReplyVerb};

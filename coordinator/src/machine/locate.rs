@@ -3,6 +3,8 @@
 //! A reply with the outcome ends the lookup. A reply with the route turns it into an ordinary progress check. A
 //! transaction that no node knows cannot take effect once every node has raised its admission watermark above the id.
 //! Its age decides only when they are asked to, because their clocks may be behind the coordinator's.
+//!
+//! The lookup does not invalidate an unknown id, because a promise without keys could never be garbage-collected.
 
 use super::bundles::outcome_of_member;
 use super::inquire::Inquiring;

@@ -6,6 +6,12 @@
 //!
 //! Transactions that can run in one bundle follow the first of them into its key beyond that limit, so contention makes
 //! bundles fuller and not queues longer.
+//!
+//! A worker has at most 256 transactions in flight, and that limit does not adapt. An adaptive limit needs the unloaded
+//! latency, which a busy node never observes.
+//!
+//! Transactions wait for keys and for the worker in one queue, ordered by age. Separate queues would make hot keys wait
+//! for cold ones, or would refuse requests that have already waited.
 
 use super::bundles::Company;
 use protocol::message::Backlog;

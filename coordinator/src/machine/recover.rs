@@ -1,5 +1,8 @@
 //! Recovery: collects promises from a quorum and decides how to finish the transaction. See
 //! `docs/internals/protocol.md`.
+//!
+//! If a recovery needs a new proposal for only some keys, it addresses only those keys. A store that has already
+//! committed would answer Superseded, and the recovery would never finish.
 
 use super::await_conflicts::{AfterAwait, Awaiting};
 use super::evidence::RecoveryReplies;

@@ -1,6 +1,16 @@
 //! Remembers the keys at which transactions have recently waited, so that bundles keep them away from other keys.
 //!
 //! This only saves latency. Splitting frees the other members of a bundle whatever its coordinator knew.
+//!
+//! A key is slow if a split bundle has waited there, and at no more than half of its keys. A transaction on a slow key
+//! is still bundled with others on that key. A hot key is slow because of its load, and only full bundles let it catch
+//! up.
+//!
+//! A transaction runs alone if a late read at its key still waited after a further `rpc_timeout`, or if a transaction
+//! was shed there.
+//!
+//! A key is remembered until a transaction on it executes in time, or for a minute or two. A worker keeps at most
+//! 8,192.
 
 use protocol::{Key, Micros, Size, TableId, Token};
 use rustc_hash::FxHashMap;

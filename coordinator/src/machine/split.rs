@@ -2,6 +2,16 @@
 //!
 //! The readers return each key as soon as it is ready. The coordinator executes the parts that have all their data, answers
 //! their members, and sends that data to the replicas, which apply those parts. The bundle ends as any transaction does.
+//!
+//! A blocked bundle is split when it executes. No rule for forming bundles can exclude a key that is blocked only
+//! later, or by a transaction that the coordinator has not seen.
+//!
+//! Replicas journal the data that a part has read, and not its outcome. The whole bundle then executes on the same
+//! data, whichever replicas have applied which keys.
+//!
+//! A store that has the whole outcome and is blocked applies the ready keys by itself, after a quarter of `[timeouts]
+//! progress_blocked_delay`. A node whose client waits for a member executes the member's part even while another node
+//! coordinates the bundle. That also serves outcome lookups.
 
 use super::execute::Executing;
 use super::slow_keys::Delay;

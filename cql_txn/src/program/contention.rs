@@ -8,6 +8,14 @@
 //!
 //! A claim only delays the start of transactions. No replica knows of it, and no result depends on it. Every wait has a
 //! timeout, after which the worst outcome is another wrong guess or conflict.
+//!
+//! A node that does not consent delays a claim by 100 ms. Programs then skip that node until it consents again.
+//!
+//! If the program's transaction hangs, other writes wait 200 ms, or twice its longest earlier step. Its node then makes
+//! no claim on those partitions for up to 1 s.
+//!
+//! A node has at most 64 claims, 4,096 queued requests and 4,096 held writes. Further requests and writes go on without
+//! waiting. Convoys stay short if their keys have different replicas, because such transactions share no bundle.
 
 mod gate;
 mod key_set;

@@ -1,4 +1,7 @@
 //! The keys of a unique index, and the messages that quote their values.
+//!
+//! A unique index holds only the primary key of the row. Writes of other columns then need no guess. A lookup pays with
+//! a second partition.
 
 use super::Statement;
 use super::followers::View;

@@ -1,6 +1,9 @@
 //! Derives the row that a view or unique index has for a row of its base.
 //!
 //! Nothing runs when a value expires, so the derived row carries expiries that end it with the base row.
+//!
+//! A view's columns have the ids of the base's. A writer with an older schema copies an added column without knowing
+//! it, so `ALTER TABLE ADD` need not wait for writers.
 
 use super::IndexKey;
 use super::followers::{Base, KeyFilter, PrimaryKey, View};

@@ -26,6 +26,18 @@
 //! knew it then, so any steady majority has a replica that knows it, has finished it, and has counted it. And a write
 //! that any steady node has counted was committed before the last round. The steady nodes together therefore hold whole
 //! transactions, with all their dependencies.
+//!
+//! # Choosing the nodes and the point
+//!
+//! A node that is more than 5 s ahead of a majority is left out. A continuous backup also waits about a second until
+//! the feed has passed the point, so that no later write can execute below it.
+//!
+//! The nodes pause for one round trip while a backup fixes its point in time. A client can order unrelated transactions
+//! outside the database, by waiting for one before it sends the next. Without a pause, the backup could respect that
+//! order only by trusting the clocks.
+//!
+//! A backup reads a majority of each shard. One replica may lack a write without knowing it. The price is reading the
+//! rows twice.
 
 use crate::Coverage;
 use crate::wire::Probe;

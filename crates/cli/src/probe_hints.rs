@@ -1,4 +1,6 @@
 //! `accordd probe-hints DIR`: reads a hints directory in a process of its own, because damaged files can crash sled.
+//!
+//! Only hints and evidence are stored in sled, because a node can afford to lose both.
 
 use super::OK;
 use node::Error;

@@ -1,4 +1,7 @@
 //! Admission control for connections and requests. Work is refused before it starts, never midway.
+//!
+//! A node at its limit refuses a request before it parses it. Refusing must be cheap. A traced request takes the longer
+//! path, so that its error has more detail.
 
 use crate::load::Weight;
 use crate::outbox::Outbox;

@@ -7,6 +7,17 @@
 //! JSON. A [`CaptureRead`] serves one request of a continuous backup.
 //!
 //! The crate performs no I/O, and reads no clock.
+//!
+//! The coordinator flags a transaction that writes a captured table. One second after a replica has learned that a
+//! table has a feed, it refuses unflagged transactions on that table. A consumer that starts at `now` or `snapshot`
+//! waits for that moment. Schema changes are captured too, so the node renders each change with the schema that was
+//! current at its time.
+//!
+//! The cluster's metadata holds the time below which changes may be removed. Every node therefore knows that a cursor
+//! is too old before any replica lacks a change.
+//!
+//! A shard that has lost its only replica records the gap among its own changes. The gap then moves with the shard, and
+//! the feeds of other keyspaces go on.
 #![deny(missing_docs)]
 
 mod capture;

@@ -5,6 +5,11 @@
 //! see the write waits behind it, and the operations on one partition keep their order.
 //!
 //! The journal does not record the verdicts. After a restart, [`Replay`] reaches them again.
+//!
+//! With 2,048 signed writes in its backlog a worker delays its acknowledgements, and with 32,768 or 64 MiB it refuses
+//! writes. Another thread also signs and verifies the answers in `pk` mode. A worker itself verifies only writes
+//! without a valid MAC, such as hints, and answers that differ. The first worker also signs attestations and verifies
+//! policies.
 
 use protocol::{Bytes, Entry, Key, Token, invariant};
 use quorum_protocol::hardened::envelope::envelopes;

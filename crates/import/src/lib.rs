@@ -5,6 +5,15 @@
 //!
 //! Every write carries the source's timestamp and can be repeated. That is why a retry, a restart and the application's
 //! own writes to the target need no coordination with the import.
+//!
+//! Imported writes carry an absolute expiry, not the remaining TTL. With a TTL, each delay would move the expiry later,
+//! and the later expiry wins a tie.
+//!
+//! A list is copied by removing its values and prepending them. CQL hides the position keys of the elements. An
+//! overwrite could remove the newest elements only with a later write time, which would change their write times.
+//!
+//! A copied element without a known write time gets the time of its read minus 2^53 µs. It beats an earlier copy, and
+//! loses to the application whatever unit that uses for its timestamps.
 
 mod args;
 mod catalog;

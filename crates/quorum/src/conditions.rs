@@ -16,6 +16,9 @@
 //! An idle register expires. A coordinator that finds none knows that all earlier timestamps are at least [`RETENTION`]
 //! old, and that a register which is written later will exist for as long. Both are measured by Accord's execution
 //! times, which never fall for one key.
+//!
+//! A conditional write always waits for a majority, whatever its consistency level. The rows then have every
+//! acknowledged write. Backups and a change of mode can ignore the registers, and idle registers can expire.
 
 mod aside;
 

@@ -4,6 +4,8 @@
 //!
 //! The cache never purges. A partition that has entries also has its header, with every deletion that covers them,
 //! because the stored header may lose those. The cache drops the whole partition once it is due for a purge.
+//!
+//! It records ranges because a cache of single rows cannot serve a slice.
 
 use crate::buffer::ENTRY_OVERHEAD;
 use crate::entry_map::EntryMap;

@@ -1,4 +1,7 @@
 //! An ordered map of one partition's entries that is compact while small, and cheap to clone at any size.
+//!
+//! Wide partitions in memory are `imbl` maps. A read on another thread needs a snapshot, and cloning one takes constant
+//! time.
 
 use imbl::OrdMap;
 use protocol::{Bytes, Prefetch};

@@ -12,6 +12,8 @@
 //! ```
 //!
 //! A token has its sign bit flipped. In an escaped key, 0x00 is followed by 0xff.
+//!
+//! Row keys start with the table. A scan reads only its table, and DROP deletes whole files.
 
 use crate::Error;
 use protocol::message::ListKeys;

@@ -1,4 +1,7 @@
 //! Purges the stored entries that have come due, in bounded steps. Its work is proportional to what it removes.
+//!
+//! Purges are scheduled by records in the tree. A compaction filter sees neither a partition's header nor the files
+//! that no merge touches. A periodic scan would read all the data.
 
 use crate::update::Update;
 use crate::{Change, Checkpoint, Error, GroupHorizons, Snapshot, Summary, key};

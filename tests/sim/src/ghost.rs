@@ -1,7 +1,7 @@
 //! Ghost state: a global record of votes, promises and decisions that survives simulated crashes. Every protocol event
 //! is checked against it.
 //!
-//! The checker codes are defined in `docs/internals/correctness.md`. Quorum sizes are computed independently of the
+//! The checker codes are defined in `tests/sim/README.md`. Quorum sizes are computed independently of the
 //! code under test.
 
 mod applies;

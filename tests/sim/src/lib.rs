@@ -3,7 +3,7 @@
 //!
 //! One `u64` seed determines the topology, workload, faults and timers, so it produces the same trace in any process. A
 //! *tick* is one millisecond of virtual time. Checker codes such as I2 and T-DSG are defined in
-//! `docs/internals/correctness.md`.
+//! `tests/sim/README.md`.
 
 mod case;
 pub mod checker;

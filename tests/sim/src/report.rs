@@ -9,7 +9,7 @@ use std::fmt;
 /// A failed check.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Violation {
-    /// The checker's code, as defined in `docs/internals/correctness.md`.
+    /// The checker's code, as defined in `tests/sim/README.md`.
     pub checker: &'static str,
     /// Description of the violation.
     pub verdict: String,

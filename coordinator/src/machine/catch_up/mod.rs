@@ -9,6 +9,15 @@
 //! a full journal. Only decisions are adopted, so safety does not depend on this module.
 //!
 //! Replies drive the work. There are no timers: the host's periodic tick starts surveys and detects lost replies.
+//!
+//! A batch has at most 2,048 transactions and aims at 2 MiB. A batch whose replies pass 48 MiB is fetched again in
+//! shorter ones, down to two transactions. On the sending node, 16 MiB and one transaction may wait for each command
+//! store. The next batch is fetched once the last one is synced.
+//!
+//! A node that is more than 5 s behind runs at most 16 other progress checks. Once one of its stores holds 256 MiB or
+//! 1/32 of `[node] memory_max`, with at least 1 KiB for each command, that store ignores new transactions, but only in
+//! shards that have a quorum without this node. In the other shards it votes to reject them, while the store's
+//! unfinished transactions take twice that memory.
 
 mod batch;
 mod listing;

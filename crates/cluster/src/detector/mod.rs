@@ -10,6 +10,38 @@
 //! | [`Detector::suspicions`] | 150 ms | recovery, the choice of readers, the fast path's wait |
 //! | [`Detector::lost`], [`Detector::cannot_serve`] | 1 s | refusing requests, readiness |
 //! | [`Detector::findings`] | 3 s, or repeated suspicions | the operator |
+//!
+//! # Rules
+//!
+//! A node sends each peer a probe every 50 ms; the interval grows by as much for each further 16 peers. The probe says
+//! for how long the recipient's own probe is overdue, so both ends notice a link that fails in one direction. It also
+//! has the sender's verdicts, and the times of its syncs, reads and workers. The limits follow the last 4 s.
+//!
+//! *Unreachable:* The link is closed, or a probe in either direction is overdue by the *timeout*. That is twice the
+//! recent gaps of the other peers or the node's own lag, and at least 100 ms. The fast path does not wait for the peer,
+//! and it reads last. Its transactions are fetched from other replicas.
+//!
+//! *Failed:* Most other nodes have also found the peer unreachable in the last 3 s, or it says that it cannot serve.
+//! Its unfinished transactions are recovered at once, without its reply.
+//!
+//! *Slow:* The node's syncs or reads take 40 ms, or its workers lag by 250 ms, and that is four times as long as at
+//! most of its peers. Other replicas read, also for the node itself, which tries its disk in the background. Unless
+//! only its reads are slow, no coordinator waits for its vote.
+//!
+//! *Lost:* The peer has been unreachable for eight timeouts, or for 3 s. A node that has lost a majority refuses the
+//! requests that need it.
+//!
+//! *Cannot serve:* The node has lost all its peers, and has at least two. Or a slow sync has lasted 1 s, or a worker
+//! has stood for 3 s, while a majority is well. Clients are sent to other nodes.
+//!
+//! *Finding:* Trouble has lasted 3 s, or has recurred five times in 12 s. Three times suffice if each took a second.
+//! The operator sees the node and the reason.
+//!
+//! If one link is cut, neither end has failed. Each misses the transactions of the other, so both read at a replica
+//! that reaches them both.
+//!
+//! Suspicions give a transaction at most 16 *early checks* at each store, beside its regular progress checks. A
+//! transaction above 1 MiB or 1,024 keys gets none, because it may itself have stalled its coordinator.
 
 mod history;
 mod local;

@@ -1,4 +1,17 @@
 //! The state machine that steers a node's cluster time. It keeps every time as an offset from the monotonic clock.
+//!
+//! A starting node reserves no clock value and casts no PreAccept vote until it has a cluster time. It takes the time
+//! from the first of these sources that applies:
+//!
+//! 1. A running peer.
+//! 2. The system clocks of a majority, if they agree.
+//! 3. If the clocks of that majority disagree: their lower median, or the time in a journal that another node's clock
+//!    has passed. This holds until a majority agrees.
+//! 4. If no majority answers within a second: the latest journal among the nodes that do answer. This holds until a
+//!    majority answers.
+//!
+//! The node never starts below the time in its own journal, provided that the journal took its timestamps from the
+//! cluster time.
 
 use super::offsets::offset_of;
 use super::{ClockStatus, Message, Offsets, Reading};

@@ -7,6 +7,8 @@
 //!
 //! A write takes effect when its commit is read or stored on a quorum. Readers therefore need no ballot and no right to
 //! write. `tests/sim/tests/serial_model.rs` is a model of the protocol.
+//!
+//! Replicas issue no certificates, because those would only restrain such a writer.
 
 mod reading;
 mod registers;

@@ -2,6 +2,11 @@
 //!
 //! The kernel provides 2 MiB huge pages where it can. By default mimalloc returns free memory after one second in small
 //! pieces, which splits those pages permanently and causes page faults and TLB misses when the memory is reused.
+//!
+//! Free memory is returned to the system after a minute, in 2 MiB pages, unless little is left. Returning it sooner
+//! would split huge pages. Never returning it would take more memory.
+//!
+//! The allocator is mimalloc. The system allocator and jemalloc both use more CPU time.
 
 pub mod guard;
 pub mod host;

@@ -1,6 +1,12 @@
 //! The metric families of one scrape, as Prometheus text and as rows of `accord.metrics`.
 //!
 //! The actors own their counters, so the node builds the families from a snapshot instead of registering shared atomics.
+//!
+//! Metrics are encoded by the `prometheus` crate. prometheus-client writes bucket bounds and sums as floats, and
+//! readers of `/metrics` expect whole numbers.
+//!
+//! Latencies are recorded by hdrhistogram. `status` needs quantiles, which the histograms of the Prometheus crates
+//! lack.
 
 use super::tables::{big, text};
 use cql_server::VirtualRow;

@@ -1,4 +1,6 @@
 //! Flushes the stores' write buffers to the row store: periodically, when they are large, and at shutdown.
+//!
+//! The first checkpoint comes 1 s after the start. A node in a crash loop would otherwise never shorten its journal.
 
 use super::buffers::Buffers;
 use super::durability::{Durability, wait_for};

@@ -1,5 +1,10 @@
 //! Journal compaction. Most transactions in the oldest segments are below the GC watermark. The remaining ones are
 //! copied forward, and a segment is deleted once a row checkpoint covers the writes of the others.
+//!
+//! Journal compaction deletes the oldest segment and merges nothing. Merging would write everything twice. Instead, the
+//! segment's live commands are copied to the end of the journal once they are at most 5 % of it.
+//!
+//! Index cleanup and file deletion run in small steps. Done at once, they stall transactions for seconds.
 
 use super::checkpoint::Checkpointer;
 use super::deltas::SHARED_TAGS;

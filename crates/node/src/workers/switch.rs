@@ -3,6 +3,8 @@
 //! Each worker has a switch. It is shared by the worker's actors and is not an actor itself, which saves a mailbox hop.
 //! It preserves batching: each call sends at most one batch to each store and coordinator. Messages to the local node
 //! are passed without encoding.
+//!
+//! A worker calls its own stores directly with requests, unless an earlier batch is still in a store's mailbox.
 
 use super::store_inboxes::{StoreInboxes, take_batch};
 use super::{Services, ToWorker, Workers};

@@ -3,6 +3,11 @@
 //! Each is a partition of a reserved table in the store of quorum tables, with one cell. Those partitions are outside
 //! the ring: no move, repair or refill copies them. The cell's value is a format byte, the batch's writes and in
 //! format 2 its [`Terms`], in MessagePack. A tombstone removes it.
+//!
+//! The batch log is not in Accord. A logged batch must stay available to a data centre that has no majority.
+//!
+//! A batch's write to a transactional partition stores a receipt. Write times cannot tell a replay whether the batch
+//! was applied: clocks differ, a later value may have expired, and a list element takes its place from its transaction.
 
 use super::context::Context;
 use cql_txn::by_timestamp::{self, CellChange, Grace, Receipt, Replay, RowChange, Undecodable};
