@@ -344,7 +344,7 @@ fn the_modules_of_the_node_use_only_earlier_ones() {
         let rank = NODE_MODULES.iter().position(|module| *module == modules[0]);
         let allowed = &NODE_MODULES[..=rank.unwrap_or_else(|| panic!("NODE_MODULES lacks the module of {name}"))];
         let text = read(&path);
-        let text: String = code(&text).map(|(_, line)| line).take_while(|line| *line != "mod tests {").collect();
+        let text: String = code(&text).map(|(_, line)| line).take_while(|line| line.trim() != "mod tests {").collect();
         for prefix in ["crate::".to_owned(), "super::".repeat(modules.len())] {
             for used in names_after(&text, &prefix) {
                 if !allowed.contains(&used) && !NODE_ROOT_ITEMS.contains(&used) {
