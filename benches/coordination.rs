@@ -138,7 +138,7 @@ impl Cluster {
                 self.take(from, to, message);
             } else {
                 // Advance time so that the coordinators flush their batched InformDurable messages.
-                self.time += 5_000;
+                self.time += 25_000;
                 let before = self.messages;
                 for node in 0..self.nodes.len() {
                     self.coordinate(node, Vec::new());

@@ -128,7 +128,7 @@ impl CoordinatorConfig {
             thrifty_stable: true,
             spares_laggards: true,
             eager_recovery: false,
-            inform_delay: Micros::from_millis(5),
+            inform_delay: Micros::from_millis(25),
             max_clock_skew: Micros::from_secs(10),
             fenced_lead: Micros::from_secs(10),
             sync_point_lag: Micros::from_secs(12),

@@ -10,6 +10,11 @@ use protocol::{
 use smallvec::{SmallVec, smallvec};
 use std::sync::Arc;
 
+/// The longest delay of `InformDurable` for a transaction that has so many deps at one key, or is so large.
+const PROMPT_NOTICE_DELAY: Micros = Micros::from_millis(5);
+const HOT_KEY_DEPS: usize = 4;
+const LARGE_BYTES: usize = 64 << 10;
+
 /// The phase that waits for replicas to store the outcome. The client has already been answered.
 #[derive(Debug)]
 pub(super) struct Persisting {
@@ -97,9 +102,17 @@ impl Persisting {
         if self.round.tracker.is_reached() && !self.is_announced {
             self.is_announced = true;
             let to = subject.replicas().union(&subject.learners(env));
-            env.durable.add(to, subject.txn_id, env.now.mono + env.config.inform_delay, env.out);
+            let delay = self.notice_delay(subject, env.config.inform_delay);
+            env.durable.add(to, subject.txn_id, env.now.mono + delay, env.out);
         }
         if self.round.tracker.is_complete() { Transition::End } else { Transition::Stay }
+    }
+
+    /// How long `InformDurable` may wait for others. Until it arrives, the transaction stays in the replicas' memory and
+    /// among the deps at its keys.
+    fn notice_delay(&self, subject: &Subject, longest: Micros) -> Micros {
+        let has_hot_key = self.deps.sets().iter().any(|(_, set)| set.as_slice().len() >= HOT_KEY_DEPS);
+        if has_hot_key || subject.bytes() >= LARGE_BYTES { longest.min(PROMPT_NOTICE_DELAY) } else { longest }
     }
 
     pub(super) fn on_timer<H: Hooks>(&mut self, subject: &mut Subject, env: &mut Env<'_, H>) -> Transition {
@@ -129,7 +142,7 @@ pub(super) struct DurableNotices {
 
 impl DurableNotices {
     fn add(&mut self, to: NodeSet, id: TxnId, due: Micros, out: &mut Effects) {
-        self.due = self.due.or(Some(due));
+        self.due = Some(self.due.map_or(due, |earlier| earlier.min(due)));
         match self.batches.iter_mut().find(|(nodes, _)| *nodes == to) {
             Some((_, ids)) => {
                 ids.push(id);

@@ -69,6 +69,20 @@ fn durability_is_announced_after_a_quorum_without_races() {
 }
 
 #[test]
+fn durability_is_announced_sooner_on_a_hot_key() {
+    for count in [1, 4] {
+        let mut stage = Stage::blind_write(3);
+        for node in 1..=3 {
+            stage.vote_ready(node, deps(&[id(5), id(6), id(7), id(8)][..count]));
+        }
+        stage.applied(1, false);
+        stage.applied(2, false);
+        assert_eq!(stage.wait(Micros::from_millis(5)).informed().is_some(), count == 4);
+        assert_eq!(stage.wait(Micros::from_millis(20)).informed().is_some(), count == 1);
+    }
+}
+
+#[test]
 fn outcome_is_fetched_if_every_replica_has_applied_it() {
     let mut stage = executing();
     let superseded = || ReplyVerb::ReadSuperseded(ReadSuperseded {});

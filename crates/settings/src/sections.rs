@@ -502,7 +502,7 @@ impl Default for TimeoutsSection {
             rpc_timeout: Duration::from_millis(500),
             client_deadline: ANSWER_WITHIN,
             gc_margin: Duration::from_secs(4),
-            inform_delay: Duration::from_millis(5),
+            inform_delay: Duration::from_millis(25),
             bundle_wait: Duration::from_millis(8),
             progress_delay: Duration::from_secs(1),
             progress_blocked_delay: Duration::from_millis(500),
