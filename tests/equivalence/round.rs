@@ -88,9 +88,12 @@ pub(super) async fn run_round(seed: u64, settings: &Settings, report: &mut Repor
         );
         report.groups.entry((path.name, kinds(&case))).or_insert(Group { count: 0, text }).count += 1;
     }
-    for text in super::csv::round_trip(&cluster, &shapes).await {
-        println!("-- Seed {seed}: a table has changed on its way through CSV.\n{text}");
-        *report.differences.entry("CSV").or_default() += 1;
+    // The tests that divide the paths have the same baseline, so one of them is enough.
+    if settings.paths.iter().any(|path| path.name == "transactional") {
+        for text in super::csv::round_trip(&cluster, &shapes).await {
+            println!("-- Seed {seed}: a table has changed on its way through CSV.\n{text}");
+            *report.differences.entry("CSV").or_default() += 1;
+        }
     }
     if let Some(text) = cluster.processes.failed_check() {
         println!("-- Seed {seed}: `accordd check` has failed.\n{text}");
