@@ -19,8 +19,8 @@ from pathlib import Path
 
 RECORDED = Path(__file__).with_name("guard.json")
 RISE_MAX = 1.05
-# The benchmark's arguments: the type, the finished transactions per key, and how many arrive together.
-CASES = ("transfer 2 1", "payment 2 1", "payment 2 16")
+# The benchmark's arguments: the type, the finished transactions per key, how many arrive together, and the nodes.
+CASES = ("transfer 2 1", "payment 2 1", "payment 2 16", "payment 2 16 6")
 TRANSACTIONS = 1000
 # The counts that the benchmark prints.
 PRINTED = ("allocations", "messages", "peer bytes", "journal bytes")
