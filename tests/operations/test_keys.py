@@ -142,10 +142,11 @@ class KeysTest(OperationsTest):
         nodes.cql("SELECT * FROM h.proven WHERE id = 0", KEY, "--save-proof=old.proof")
         self.box.run(*nodes.backup("create", "old", "--pace=100"))
         with self.load():
-            self.assert_fails(1, "has not taken its new key", *self.keys("replace", "1", "--wait=0s"))
+            self.assert_fails(1, "has not taken its new key.*while it waits", *self.keys("replace", "1", "--wait=0s"))
             self.assert_fails(1, "finish `accordd keys replace 1`", *self.keys("renew"))
             self.deliver(1, "identity")
             self.await_log(1, "cannot use the new identity")
+            self.await_log(1, "is its file outdated")
             for node in nodes.ids:
                 self.replace(node)
         self.assertEqual(self.box.run(*self.keys("show")).count("key 1"), 4)
@@ -192,6 +193,22 @@ class KeysTest(OperationsTest):
         nodes.kill(2)
         nodes.serve(2)
         wait_until("node 2 has all its links", lambda: nodes.metric(2, "accordd_link_connected") == 3)
+
+    def test_a_refused_renewal_changes_no_file(self) -> None:
+        self.nodes = Nodes(self.box, "cluster", 1, cluster_keys="hold_version = 4")
+        self.nodes.serve(1)
+        self.await_log(1, "cluster version 4 is active")
+        before = self.box.read("cluster/keys/node-1.identity")
+        self.assert_fails(1, "needs cluster version 5.*nothing was changed", *self.keys("renew"))
+        (self.box.dir / "cluster/keys/admin.secret").unlink()
+        self.assert_fails(2, "use the administrator's configuration", *self.keys("renew"))
+        self.assertEqual(self.box.read("cluster/keys/node-1.identity"), before)
+
+    def test_an_unconfirmed_replacement_still_asks_for_the_files(self) -> None:
+        self.prepare(3).start().kill(2)
+        result = self.box.attempt(*self.keys("replace", "3", "--now"))
+        self.assertEqual(result.returncode, 1, result.stderr)
+        self.assertIn("Copy the three new files to node 3", result.stdout)
 
     def test_a_stopped_cluster_of_only_hardened_tables_is_renewed_from_files(self) -> None:
         nodes = self.prepare(4, "[quorum]\nhardened_only = true")

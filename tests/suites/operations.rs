@@ -34,6 +34,8 @@ python_tests! { keys = "tests.operations.test_keys.KeysTest":
     expiry_is_announced_and_a_renewal_ends_it_without_a_restart,
     keys_are_replaced_under_load_and_old_proofs_and_backups_stay_valid,
     an_old_key_is_shut_out_and_a_node_with_old_files_is_rebuilt,
+    a_refused_renewal_changes_no_file,
+    an_unconfirmed_replacement_still_asks_for_the_files,
     a_stopped_cluster_of_only_hardened_tables_is_renewed_from_files,
 }
 

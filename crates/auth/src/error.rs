@@ -26,7 +26,9 @@ pub enum Error {
         "identity record of {role} {id} is valid from {not_before} to {not_after} (Unix seconds), now is {now}; check the clock, or run `accordd keys renew`"
     )]
     NotValidNow { role: &'static str, id: u32, not_before: u64, not_after: u64, now: u64 },
-    #[error("node {id}: the {which} key does not match its identity record (are key_file and ecdh_key_file swapped?)")]
+    #[error(
+        "node {id}: the {which} key does not match its identity record (is its file outdated, or are key_file and ecdh_key_file swapped?)"
+    )]
     KeyMismatch { id: u32, which: &'static str },
     #[error("identity record of id {id} has role {role}, a peer must be a node")]
     NotANode { id: u32, role: &'static str },

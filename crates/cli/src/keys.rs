@@ -125,6 +125,7 @@ impl Keys<'_> {
                 "node {id} does not run with its newest key; finish `accordd keys replace {id}`"
             )));
         }
+        check_renewable(survey)?;
         let (not_before, now) = validity(0).into_inner();
         let mut records = Vec::new();
         let mut files = Vec::new();
@@ -167,13 +168,13 @@ impl Keys<'_> {
         };
         if let Some(wait) = wait {
             self.await_new_key(node, wait).await?;
+        } else {
+            // The node may be cut off even if publishing fails.
+            say(&format!("Copy the three new files to node {id}, unless it reads them here.\n"));
         }
         let number = record.claims().key_number();
         self.publish(&[record], wait.is_none().then_some(node)).await?;
         say(&format!("the cluster accepts only key {number} of node {id}\n"));
-        if wait.is_none() {
-            say(&format!("Copy the three new files to node {id}, unless it reads them here.\n"));
-        }
         Ok(())
     }
 
@@ -215,9 +216,10 @@ impl Keys<'_> {
         let began = Instant::now();
         while self.admin.survey_identities(&[]).await?.report(node).is_none() {
             if began.elapsed() >= wait {
+                // Files that are copied first can complete this replacement, and the next run would start another.
                 return Err(Error::Failed(format!(
-                    "node {id} has not taken its new key, so the old one is still valid; copy the files, see the node's log, \
-                     and run this command again"
+                    "node {id} has not taken its new key, so the old one is still valid; run this command again, and \
+                     copy the three files while it waits. If you did, see the node's log"
                 )));
             }
             sleep(POLL_PERIOD).await;
@@ -276,6 +278,21 @@ impl Keys<'_> {
         let first = || admin.first_draft(|node| read_key(&admin.config.paths_of(node).identity_file, parse_identity));
         Ok(admin.fetch(saved, first).await?.newest().cloned())
     }
+}
+
+/// Fails if the running nodes all refuse, as during an upgrade. Expired files are renewed even then, because no node
+/// can restart with them.
+fn check_renewable(survey: &IdentitySurvey) -> Result<(), Error> {
+    let has_expired = survey.newest.values().any(|identity| identity.claims().not_after < unix_seconds());
+    if has_expired || survey.newest.keys().any(|node| survey.report(*node).is_some()) {
+        return Ok(());
+    }
+    for (NodeId(id), answer) in &survey.answers {
+        if let IdentityAnswer::Refused(why) = answer {
+            return Err(unchanged(&format!("node {id}: {why}")));
+        }
+    }
+    Ok(())
 }
 
 fn check_replaceable(survey: &IdentitySurvey, node: NodeId, needs_node: bool) -> Result<(), Error> {

@@ -27,6 +27,12 @@ pub fn administrator_of<'c>(
     }
     let public_file = config.paths_of(NodeId(0)).admin_public_file;
     let secret_file = secret_file.unwrap_or_else(|| admin_secret_path(&public_file));
+    if public_file.exists() && matches!(secret_file.try_exists(), Ok(false)) {
+        return Err(Error::Config(format!(
+            "{} does not exist; use the administrator's configuration instead of a node's, or pass --admin-secret FILE",
+            secret_file.display()
+        )));
+    }
     let secret = read_key(&secret_file, parse_admin_secret)?;
     if secret.public() != read_key(&public_file, parse_admin_public)? {
         return Err(Error::Config(format!(
