@@ -57,6 +57,7 @@ class StartTest(OperationsTest):
             self.assertEqual(self.box.run(*self.select), "n\n1\n")
             self.stop(process)
         self.assertNotIn("running", self.box.read("dev.log"))
+        self.assertIn("the init scripts are skipped", self.box.read("dev.log"))
 
     def test_a_password_turns_logins_on_for_good(self) -> None:
         self.choose_port()

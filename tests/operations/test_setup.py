@@ -162,6 +162,8 @@ class SetupTest(OperationsTest):
         self.assertNotEqual(self.box.attempt(*query, "--tls-ca=all/admin/keys/ca.crt").returncode, 0)
         self.box.run("backup", "create", "b", "--config=all/admin/accordd.toml", *login)
         self.assertIn("3 nodes", self.box.run("check-config", "all/admin/accordd.toml"))
+        (self.box.dir / "twice.toml").write_text(self.box.read("all/admin/accordd.toml") + "[auth]\n")
+        self.assert_fails(2, r"the section \[auth\] appears twice", "check-config", "twice.toml")
         self.add_a_fourth_node(port, login)
         lines = [json.loads(line) for line in self.box.read("1.log").split("\n")[:-1]]
         ready = next(line for line in lines if line["message"] == "node 1 is ready")

@@ -80,7 +80,12 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     }
     config.cluster.allow_missing_replicas.get_or_insert(true);
     let configs = without_removed(args.network.node_configs(&config)?, &args.dir)?;
-    let scripts = if first_start::is_due(&config) { first_start::scripts(&args.init)? } else { Vec::new() };
+    let is_first_start = first_start::is_due(&config);
+    let scripts = if is_first_start { first_start::scripts(&args.init)? } else { Vec::new() };
+    // The container image always names a directory, which may be empty.
+    if !is_first_start && first_start::scripts(&args.init).is_ok_and(|skipped| !skipped.is_empty()) {
+        eprintln!("the init scripts are skipped, because {} already has data", args.dir.display());
+    }
     super::runtime()?.block_on(serve(configs, &args.dir, &scripts)).map(|()| OK)
 }
 

@@ -79,6 +79,9 @@ impl Source {
         let line = self.text[line_start..].lines().next().unwrap_or("");
         match look_alike(line) {
             Some(problem) => self.at(offset, &problem),
+            None if error.message() == "duplicate key" && line.trim_start().starts_with('[') => {
+                self.at(offset, &format!("the section {} appears twice; move its keys to the first one", line.trim()))
+            }
             None => self.refused(error),
         }
     }
