@@ -46,6 +46,8 @@ pub(super) struct Company {
     pub(super) epoch: Epoch,
     /// See [`Bundling::Shared`].
     pub(super) shares_keys: bool,
+    /// Whether its keys have different replicas.
+    spans_sets: bool,
 }
 
 /// The members of a bundle that has not begun.
@@ -151,7 +153,10 @@ impl<H: Hooks> Coordinator<H> {
         let kind = if shares_keys && self.joins_writes(arrival) { TxnKind::Write } else { arrival.kind };
         let epoch = self.config.topology.epoch();
         let class = FxBuildHasher.hash_one((&replicas[..], kind as u8, epoch.0, slow_token));
-        Some(Company { class, epoch, shares_keys })
+        let nodes_of = |key: &Key| self.config.topology.shard_of(key.routing).map(protocol::Shard::nodes);
+        let spans_sets =
+            replicas.len() > 1 && arrival.keys.iter().any(|key| nodes_of(key) != nodes_of(&arrival.keys[0]));
+        Some(Company { class, epoch, shares_keys, spans_sets })
     }
 
     /// Whether a read may be in a bundle of writes, which saves a busy worker the rounds of a second bundle. Its keys then
@@ -212,7 +217,9 @@ impl<H: Hooks> Coordinator<H> {
         let first = &forming.members[0];
         let is_full = forming.members.len() >= self.members_max(first)
             || forming.tokens.len() + first.keys.len() > bundle::KEYS_MAX;
-        let most = self.config.bundle_wait.min(self.config.queue_timeout());
+        // A round with further replicas takes about twice the messages, so it is worth a longer wait.
+        let factor = if first.company.is_some_and(|company| company.spans_sets) { 2 } else { 1 };
+        let most = Micros(factor * self.config.bundle_wait.0).min(self.config.queue_timeout());
         let mut wait = if is_full { Micros(0) } else { self.filling.wait(forming.class, most) };
 
         // The clock had a reservation when the members were admitted.

@@ -54,6 +54,16 @@ fn a_bundle_begins_when_it_is_full_or_its_time_is_up() {
 }
 
 #[test]
+fn a_bundle_over_two_replica_sets_waits_twice_as_long() {
+    let mut stage = Stage::write_over_two_shards();
+    report(&mut stage, 100);
+    assert_eq!(begun(&stage.begin_with(vec![key(2), key(202)], member_body())), [1]);
+    assert!(begun(&stage.begin_with(vec![key(3), key(203)], member_body())).is_empty());
+    assert!(begun(&stage.wait(stage.config.bundle_wait)).is_empty());
+    assert_eq!(begun(&stage.wait(stage.config.bundle_wait)), [1]);
+}
+
+#[test]
 fn nothing_waits_on_a_worker_that_mostly_waits_for_its_replicas() {
     let mut stage = with_two_waiting();
     report(&mut stage, 15);
