@@ -102,6 +102,23 @@ class CopysetTest(unittest.TestCase):
         self.nodes.listing("--wait")
         self.check_two_disjoint_sets()
 
+    def test_a_move_waits_for_nodes_that_were_added_together_but_not_for_ever(self):
+        nodes = RackedNodes(launcher.Sandbox(self.enterContext(ExitStack()), os.environ["ACCORDD_BINARY"]))
+        nodes.create([1, 2, 3], SETTINGS)
+        nodes.start_nodes(1, 2, 3)
+        nodes.wait_healthy()
+        (nodes.box.dir / "cluster.toml").write_text(nodes.config_text(NODES, SETTINGS))
+        nodes.box.run("keygen", "--config=cluster.toml", "--add", "4", "5", "6")
+        nodes.box.run("node", "--config=cluster.toml", "add", "4", "5", "6", "--no-wait")
+        nodes.start_nodes(4)
+        nodes.start_nodes(5)
+
+        def states():
+            return [node["state"] for node in nodes.listing()["nodes"][3:]]
+
+        wait_until("the first cut-over", lambda: "normal" in states(), 3 * TIMEOUT_S)
+        self.assertEqual(states(), ["normal", "normal", "joining"])
+
     def test_a_configured_number_of_tokens_is_kept(self):
         self.found("num_tokens = 2")
         self.assertEqual(self.nodes.token_counts(), [2] * 6)

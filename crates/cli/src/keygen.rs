@@ -30,8 +30,8 @@ pub(crate) struct Args {
     /// Generate keys in this directory and print the matching configuration sections.
     #[arg(long, value_name = "DIR", requires = "nodes")]
     pub out: Option<PathBuf>,
-    /// Generate keys only for this node of the configuration, which is to join an existing cluster. Needs admin.secret.
-    #[arg(long, value_name = "ID", requires = "config", conflicts_with = "tls")]
+    /// Generate keys only for these nodes of the configuration, which join an existing cluster. Needs admin.secret.
+    #[arg(long, value_name = "ID", num_args = 1.., requires = "config", conflicts_with = "tls")]
     pub add: Vec<u32>,
     /// With --add, write each node's configuration and keys into DIR/node-ID. With the file in the folder `admin` of
     /// `accordd init`, the default is beside that folder.

@@ -5,7 +5,7 @@ use super::interface::{Effect, Job};
 use super::{Agent, transition};
 use crate::metadata::BYTES_MAX;
 use crate::steps::Planner;
-use crate::{Change, Cluster, Metadata, MovePhase, Proposal, Register, Status};
+use crate::{Change, Cluster, Metadata, MovePhase, Proposal, Register, State, Status};
 use protocol::{Blob, Bytes, Epoch, Hlc, Hooks, Micros, Mutant, NodeClock, NodeId, NodeSet, Now, invariant};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -18,6 +18,9 @@ const PROPOSAL_BEATS: u64 = 40;
 
 /// In heartbeats: how long a node waits for each node with a lower id to take a step.
 const TURN_BEATS: u64 = 4;
+
+/// In heartbeats: how long a joining node that is ready waits for the other joining nodes.
+const JOIN_BEATS: u64 = 20;
 
 /// The pause after a proposal without a result doubles this many times, from an eighth of a heartbeat.
 const DOUBLINGS_MAX: u32 = 6;
@@ -39,6 +42,26 @@ pub(super) struct Proposer {
     pub(super) planned_at: Micros,
     /// The last circumstances in which no move could begin.
     futile: Option<Circumstances>,
+    /// The joining nodes, and when the first of them was ready.
+    joining: (NodeSet, Micros),
+}
+
+impl Proposer {
+    /// Whether the next move should wait for more joining nodes. Nodes that are added together become ready moments
+    /// apart, and a move with only the first would need a second one, which also moves rows between the old nodes.
+    fn awaits_joiners(&mut self, now: Now, metadata: &Metadata, ready: &NodeSet, timeout: Micros) -> bool {
+        let joining = metadata.nodes().filter(|(_, member)| matches!(member.state, State::Joining(_)));
+        let joining: NodeSet = joining.map(|(node, _)| node).collect();
+        let late = joining.without(ready);
+        // Restoring the replicas of a fenced node is urgent.
+        if late.is_empty() || late == joining || !metadata.map.fenced.is_empty() {
+            return false;
+        }
+        if self.joining.0 != joining {
+            self.joining = (joining, now.mono);
+        }
+        now.mono < self.joining.1 + timeout
+    }
 }
 
 impl<H: Hooks> Agent<H> {
@@ -176,7 +199,11 @@ impl<H: Hooks> Agent<H> {
         };
         let current = planner.statuses.iter().filter(|(_, status)| status.stores.epoch == metadata.epoch());
         let up: NodeSet = current.map(|(node, _)| *node).collect();
-        let ready = up.iter().filter(|node| planner.can_receive(*node)).collect();
+        let ready: NodeSet = up.iter().filter(|node| planner.can_receive(*node)).collect();
+        let timeout = self.beats(JOIN_BEATS);
+        if self.proposer.awaits_joiners(now, metadata, &ready, timeout) {
+            return planner.next(false);
+        }
         // Balancing a ring is slow, so a search that found no move is repeated only when its inputs have changed.
         let circumstances = Some((metadata.epoch(), self.schema.version, up, ready));
         let next = planner.next(self.proposer.futile != circumstances);
