@@ -162,6 +162,15 @@ class FilesTest(unittest.TestCase):
         wanted = ['1,C:\\dir,0xcafe,true,{1: \'é\'},"{x: 2, ""Label"": null}",1h', '2,"",,false,,,']
         self.assertEqual(self.nodes.cql(f"SELECT * FROM {table}"), wanted)
 
+    def test_a_refusal_counts_the_lines_after_a_stray_quote(self) -> None:
+        table = self.table("id int PRIMARY KEY, name text")
+        self.assertIn("spans 3 lines", self.load(table, '1,a\n2,"b\n3,c\n4,d\n', code=1))
+        self.assertEqual(self.rows(table), [[1, "a"]])
+
+    def test_an_export_to_a_missing_directory_names_only_its_target(self) -> None:
+        error = self.run_cql(f"COPY {self.table(GOODS)} TO 'absent/out.csv'", 1)
+        self.assertEqual(error, "error: absent/out.csv: No such file or directory (os error 2)\n")
+
     def test_ordinary_forms_give_the_same_rows(self) -> None:
         for content in SAME_ROWS:
             with self.subTest(content):

@@ -13,6 +13,7 @@ from cassandra import InvalidRequest
 from cassandra.auth import PlainTextAuthProvider
 from cassandra.cluster import EXEC_PROFILE_DEFAULT, Cluster, ExecutionProfile, NoHostAvailable, Session
 from cassandra.policies import ConstantReconnectionPolicy, RoundRobinPolicy
+from cassandra.protocol import SyntaxException
 from cassandra.query import SimpleStatement, tuple_factory
 
 from examples.python.interactive import TRANSIENT, Snapshot, Transaction, is_snapshot_lost, read_only
@@ -141,6 +142,8 @@ class SnapshotTest(OperationsTest):
         ]
         for reader, text, words in refused:
             self.assertRaisesRegex(InvalidRequest, words, reader.execute, text)
+        misplaced = "SELECT * FROM k.t USING SNAPSHOT LIMIT 1"
+        self.assertRaisesRegex(SyntaxException, "must be the last clause", session.execute, misplaced)
         plain = paged("SELECT * FROM k.t")
         state = snapshot.execute(plain).paging_state
         self.assertRaisesRegex(InvalidRequest, "paging state", session.execute, plain, paging_state=state)

@@ -296,6 +296,7 @@ End a statement with ;, BEGIN TRANSACTION with COMMIT TRANSACTION and a batch wi
   LOGIN user ['password']           reconnect as another user; prompts if the password is omitted
   USE keyspace                      set the keyspace for unqualified names
   START TRANSACTION; or BEGIN;      open a transaction; the prompt shows *, or ! after an error
+  START TRANSACTION READ ONLY;      read one snapshot until COMMIT; a single SELECT can end with USING SNAPSHOT
   COMMIT; ROLLBACK;                 apply or discard its writes; after an error both discard them
   DESCRIBE KEYSPACES                list keyspaces; DESCRIBE can be shortened to DESC
   DESCRIBE TABLES                   list tables, only of the current keyspace if one is set

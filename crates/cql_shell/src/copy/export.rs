@@ -131,6 +131,8 @@ impl Output {
             Ok(_) => return Ok(Self::Stream(Box::new(File::create(path)?))),
             Err(_) => Permissions::from_mode(0o666),
         };
+        // The error for a missing directory would otherwise name the temporary file.
+        fs::metadata(path.with_file_name("."))?;
         let staged =
             tempfile::Builder::new().prefix(".copy-").permissions(permissions).tempfile_in(path.with_file_name("."))?;
         Ok(Self::Staged(staged, path))

@@ -25,6 +25,11 @@ impl Refusals {
 
     pub(super) fn add(&mut self, source: &Path, record: &Record, reason: &str) -> Result<(), String> {
         let source = source.display().to_string();
+        // A stray quote makes one record of many rows, which the count of refused rows would hide.
+        let reason = &match record.text.lines().count() {
+            0 | 1 => reason.to_owned(),
+            lines => format!("{reason}; the refused row spans {lines} lines"),
+        };
         if self.count < SHOWN_MAX {
             say(&format!("{source}, line {}: {reason}", record.line));
         }

@@ -13,6 +13,10 @@ impl Parser<'_> {
         let mut select = self.select_rest(clauses, selection, at)?;
         if self.accept_word("using")? {
             self.expect_word("snapshot")?;
+            if ["where", "group", "order", "per", "limit", "allow"].iter().any(|word| self.is_word(word)) {
+                let message = format!("USING SNAPSHOT must be the last clause, but {} follows it", self.found());
+                return Err(Error::syntax(self.token.at, message));
+            }
             select.clauses.snapshot = true;
         }
         Ok(select)
