@@ -14,7 +14,7 @@ use workload::simplebank;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-const TABLES: [&str; 21] = [
+const TABLES: [&str; 22] = [
     "auth_caches",
     "blocked_by",
     "caches",
@@ -30,6 +30,7 @@ const TABLES: [&str; 21] = [
     "requests",
     "settings",
     "slow_statements",
+    "snapshots",
     "statements",
     "stores",
     "table_reads",
@@ -101,6 +102,7 @@ async fn tables_are_described_and_read(connection: &Connection) {
             "mode_changes",
             "requests",
             "slow_statements",
+            "snapshots",
             "transactions",
             "view_builds",
         ]

@@ -34,9 +34,9 @@ impl Parser<'_> {
         Ok(StatementKind::Control(start))
     }
 
-    /// Parses READ ONLY or READ WRITE, if one is next.
+    /// Parses READ ONLY, if it is next.
     fn access_mode(&mut self) -> Result<Control, Error> {
-        if !self.accept_word("read")? || self.accept_word("write")? {
+        if !self.accept_word("read")? {
             return Ok(Control::Start);
         }
         self.expect_word("only").map(|()| Control::StartReadOnly)
