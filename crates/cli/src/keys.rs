@@ -51,7 +51,7 @@ pub(crate) enum Action {
     /// Renew the identities of all nodes, also after they have expired. The keys stay the same.
     Renew {
         /// How long they are valid from now, such as 90d. Ten years by default.
-        #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
+        #[arg(long, value_name = "DURATION", value_parser = parse_validity)]
         valid_for: Option<Duration>,
     },
     /// Write new key files for a node, wait until it has them, and have the cluster refuse its old key.
@@ -331,4 +331,24 @@ fn check_confirmed(survey: &IdentitySurvey, excused: Option<NodeId>) -> Result<(
 
 fn unchanged(why: &str) -> Error {
     Error::Failed(format!("{why}; nothing was changed"))
+}
+
+/// Identities that were meant to last twelve months must not expire in twelve minutes.
+fn parse_validity(text: &str) -> Result<Duration, String> {
+    if let Some(count) = text.strip_suffix('m').and_then(|count| count.trim().parse::<u64>().ok()) {
+        return Err(format!("write {count}months or {count}min"));
+    }
+    humantime::parse_duration(text).map_err(|error| error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn months_are_not_mistaken_for_minutes() {
+        assert_eq!(parse_validity("12m").unwrap_err(), "write 12months or 12min");
+        assert_eq!(parse_validity("12min"), Ok(Duration::from_secs(720)));
+        assert!(parse_validity("12months").unwrap() >= Duration::from_secs(365 * 86_400));
+    }
 }
