@@ -3,6 +3,7 @@
 import json
 import os
 import struct
+import time
 import unittest
 from collections import Counter
 from contextlib import ExitStack
@@ -107,10 +108,12 @@ class CopysetTest(unittest.TestCase):
         nodes.create([1, 2, 3], SETTINGS)
         nodes.start_nodes(1, 2, 3)
         nodes.wait_healthy()
+        nodes.listing("--wait")
         (nodes.box.dir / "cluster.toml").write_text(nodes.config_text(NODES, SETTINGS))
         nodes.box.run("keygen", "--config=cluster.toml", "--add", "4", "5", "6")
         nodes.box.run("node", "--config=cluster.toml", "add", "4", "5", "6", "--no-wait")
         nodes.start_nodes(4)
+        time.sleep(2)  # The stagger under test: enough for a move to begin with node 4 alone.
         nodes.start_nodes(5)
 
         def states():
