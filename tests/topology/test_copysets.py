@@ -3,7 +3,6 @@
 import json
 import os
 import struct
-import time
 import unittest
 from collections import Counter
 from contextlib import ExitStack
@@ -112,9 +111,9 @@ class CopysetTest(unittest.TestCase):
         (nodes.box.dir / "cluster.toml").write_text(nodes.config_text(NODES, SETTINGS))
         nodes.box.run("keygen", "--config=cluster.toml", "--add", "4", "5", "6")
         nodes.box.run("node", "--config=cluster.toml", "add", "4", "5", "6", "--no-wait")
-        nodes.start_nodes(4)
-        time.sleep(2)  # The stagger under test: enough for a move to begin with node 4 alone.
-        nodes.start_nodes(5)
+        nodes.serve(4)
+        wait_until("node 4 is up", lambda: nodes.listing()["nodes"][3]["up"])
+        nodes.serve(5)
 
         def states():
             return [node["state"] for node in nodes.listing()["nodes"][3:]]
