@@ -166,7 +166,7 @@ class SnapshotTest(OperationsTest):
         self.assertEqual(lines[::2], [*nodes.cql(COUNT), str(others + 1), str(others)])
 
     def test_snapshots_are_limited_listed_and_cancelled(self) -> None:
-        settings = '[snapshots]\ncount_max = 4\n[rows]\npending_max = "1MiB"'
+        settings = '[snapshots]\ncount_max = 4\nidle_max = "1h"\n[rows]\npending_max = "1MiB"'
         nodes = Nodes.with_logins(self.box, "cluster", 1, "secret", settings).start()
         nodes.cql(f"{SMALL}; CREATE ROLE app WITH LOGIN = true AND PASSWORD = 'secret'; GRANT SELECT ON k.t TO app")
         admin = self.connect(nodes, "admin")
@@ -183,6 +183,8 @@ class SnapshotTest(OperationsTest):
             with self.assert_lost("cancelled"):
                 snapshot.execute(COUNT)
 
+        self.check_abandoned(nodes, admin)
+
         # Each snapshot comes to hold another write buffer, and together they exceed four times its size.
         write = admin.prepare("UPDATE k.t SET v = ? WHERE p = 1")
         oldest = Snapshot(app)
@@ -193,6 +195,14 @@ class SnapshotTest(OperationsTest):
         wait_until("one is evicted", lambda: (None,) in list(admin.execute("SELECT bytes FROM accord.snapshots")))
         with self.assert_lost("memory"):
             oldest.execute(COUNT)
+
+    def check_abandoned(self, nodes: Nodes, session: Session) -> None:
+        self.assert_fails(1, "did not reach COMMIT", "cql", *nodes.contacts(), *nodes.login, "-e", "BEGIN READ ONLY")
+        begun = session.execute(paged("SELECT * FROM k.t USING SNAPSHOT", 1))
+        session.execute("TRUNCATE k.t")
+        with self.assert_lost("truncated"):
+            list(begun)
+        self.await_none_open(session)
 
     def test_a_forgotten_snapshot_expires(self) -> None:
         nodes = Nodes(self.box, "cluster", 1, '[snapshots]\nidle_max = "3s"').start()

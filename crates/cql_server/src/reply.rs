@@ -392,6 +392,9 @@ impl Reply {
     }
 
     fn fail(&mut self, error: &Error) {
+        if let Some(snapshot) = &self.snapshot {
+            snapshot.on_error(error);
+        }
         if let Some(sent) = self.running.early_answer() {
             return self.answered(Some(&sent));
         }

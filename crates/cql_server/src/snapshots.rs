@@ -3,7 +3,7 @@
 use crate::error::Error;
 use crate::reply::dropped;
 use crate::server::Server;
-use cql_txn::Page;
+use cql_txn::{Page, Rejection};
 use protocol::message::{SnapshotId, SnapshotTerms};
 use protocol::{TableId, TxnKind};
 use snapshot::{Point, Request, Response, Token};
@@ -85,7 +85,7 @@ impl SnapshotUse {
         Self { server, id, token: OnceCell::new(), tables, role, is_of_transaction, must_release: Cell::new(false) }
     }
 
-    /// A snapshot that the client holds. After an error it stays open, so that the request can be repeated.
+    /// A snapshot that the client holds. After most errors it stays open, so that the request can be repeated.
     pub(crate) fn held(server: Rc<Server>, token: Token, is_of_transaction: bool) -> Self {
         let id = token.point.id;
         let token = OnceCell::new_with(Some(token));
@@ -116,6 +116,15 @@ impl SnapshotUse {
         let token = self.token.get()?;
         self.must_release.set(next.is_none() && !self.is_of_transaction);
         Some(token.encode(&next?))
+    }
+
+    /// A statement that has lost its own snapshot has no further use for it. A transaction may still read other tables.
+    pub(crate) fn on_error(&self, error: &Error) {
+        let is_lost =
+            matches!(error, Error::Invalid(message) if Rejection::of_invalid(message) == Some(Rejection::SnapshotLost));
+        if is_lost && !self.is_of_transaction {
+            self.must_release.set(true);
+        }
     }
 
     /// Call it for a result. Returns the state of the transaction, if there is one.

@@ -42,12 +42,12 @@ async fn run_shell(args: &Args) -> Result<u8, Error> {
     match source {
         Some(source) => {
             script::run(&mut shell, source).await;
-            shell.finish();
+            shell.finish().await;
             Ok(if shell.has_failed { FAILED } else { OK })
         }
         None => {
             interactive::run(&mut shell).await?;
-            Ok(if shell.finish() == Outcome::Failed { FAILED } else { OK })
+            Ok(if shell.finish().await == Outcome::Failed { FAILED } else { OK })
         }
     }
 }

@@ -123,10 +123,12 @@ impl Shell {
     }
 
     /// Discards a transaction that the input has left open, which is a failure.
-    pub(crate) fn finish(&mut self) -> Outcome {
-        if std::mem::take(&mut self.transaction).is_closed() {
+    pub(crate) async fn finish(&mut self) -> Outcome {
+        if self.transaction.is_closed() {
             return Outcome::Done;
         }
+        // That frees a snapshot. If it fails, the snapshot expires.
+        let _ = self.transaction.run(&mut self.link, "ROLLBACK", RequestOptions::default(), Page::default()).await;
         self.fail("error: the transaction did not reach COMMIT, so it was rolled back; it wrote nothing\n")
     }
 

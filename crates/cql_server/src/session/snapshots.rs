@@ -57,10 +57,10 @@ impl Session {
         let Some(token) = of_transaction.or(of_page) else {
             return Ok(Rc::new(SnapshotUse::new(server, tables, self.role_name(), false)));
         };
-        for (table, group) in tables {
-            token.check(table, group)?;
-        }
-        Ok(Rc::new(SnapshotUse::held(server, token, parameters.transaction.is_some())))
+        let checked = tables.into_iter().try_for_each(|(table, group)| token.check(table, group));
+        let held = SnapshotUse::held(server, token, parameters.transaction.is_some());
+        checked.map_err(Error::from).inspect_err(|error| held.on_error(error))?;
+        Ok(Rc::new(held))
     }
 
     fn role_name(&self) -> Option<String> {
