@@ -21,7 +21,8 @@ class ReloadTest(OperationsTest):
             nodes.write_config(1, nodes.config_text(nodes.ids, sections, cluster_keys))
 
         def warnings() -> list[str]:
-            return json.loads(self.box.attempt("status", nodes.config, "--json", "--timeout=20").stdout)["warnings"]
+            status = self.box.attempt("status", nodes.config, "--json", "--timeout=20")
+            return list(json.loads(status.stdout)["warnings"])
 
         write('[statistics]\nslow_threshold = "0s"')
         nodes.start().cql(f"{SCHEMA}; {TWO_KEYS}")
