@@ -51,6 +51,19 @@ use std::path::{Path, PathBuf};
 #[error("{0}")]
 pub struct Error(String);
 
+/// The keys that the file sets, where that matters even if they have their default values.
+#[derive(Clone, Copy, Eq, Debug, Default)]
+pub struct Written {
+    cache_size: bool,
+}
+
+impl PartialEq for Written {
+    /// Configurations are compared by their values.
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
 /// A node's configuration. [`Config::read`] resolves relative paths against the file's directory.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
@@ -74,6 +87,8 @@ pub struct Config {
     pub metrics: MetricsSection,
     pub statistics: StatisticsSection,
     pub tls: TlsSection,
+    #[serde(skip)]
+    pub written: Written,
 }
 
 /// The paths of one node's data directory and key files.
@@ -104,8 +119,10 @@ impl Config {
         source.check_keys()?;
         let mut config: Self = toml::from_str(source.text()).map_err(|error| source.refused(&error))?;
         let written: toml::Table = source.text().parse().map_err(|error| source.refused(&error))?;
+        let sets = |section: &str, key: &str| written.get(section).is_some_and(|section| section.get(key).is_some());
+        config.written.cache_size = sets("rows", "memory_max") || sets("quorum", "memory_max");
         // A default must not invalidate a file that sets only `rpc_timeout`.
-        if written.get("timeouts").and_then(|section| section.get("client_deadline")).is_none() {
+        if !sets("timeouts", "client_deadline") {
             config.timeouts.client_deadline = config.timeouts.client_deadline.max(config.timeouts.rpc_timeout);
         }
         config.validate().map_err(|problem| source.problem(&problem))?;

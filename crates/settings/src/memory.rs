@@ -49,7 +49,10 @@ impl Config {
     /// the default of the other.
     fn grow_caches(&mut self, limit: u64) {
         let defaults = Self::default();
-        if self.rows.memory_max == defaults.rows.memory_max && self.quorum.memory_max == defaults.quorum.memory_max {
+        if !self.written.cache_size
+            && self.rows.memory_max == defaults.rows.memory_max
+            && self.quorum.memory_max == defaults.quorum.memory_max
+        {
             for cache in [&mut self.rows.memory_max, &mut self.quorum.memory_max] {
                 *cache = limit / (DEFAULTS_NEED / *cache) / MIB * MIB;
             }
@@ -121,6 +124,7 @@ mod tests {
         let caches = |config: Config| [config.rows.memory_max / GIB, config.quorum.memory_max / GIB];
         assert_eq!(caches(fitted("", Some(3 * 64 * GIB))), [16, 8]);
         assert_eq!(caches(fitted("[rows]\nmemory_max = \"48GiB\"", Some(3 * 64 * GIB))), [48, 1]);
+        assert_eq!(caches(fitted("[rows]\nmemory_max = \"2GiB\"", Some(3 * 64 * GIB))), [2, 1]);
         assert_eq!(fitted("", Some(u64::MAX)).client_port, Config::default().client_port);
     }
 
