@@ -77,6 +77,8 @@ class BatchBackupTest(OperationsTest):
             return any(host.endpoint.port == nodes.client_port(1) for host in metadata.get_replicas("k", p.to_bytes(4)))
 
         keys = [next(filter(is_on_first, range(100))), next(itertools.filterfalse(is_on_first, range(100)))]
+        # Its shutdown would later wait for reconnections to the killed nodes.
+        session.cluster.shutdown()
         nodes.kill(3, 4)
         wait_until("two nodes are down", lambda: all(nodes.metric(n, "accordd_link_connected") == 1 for n in (1, 2)))
         writes = " ".join(f"UPDATE k.q SET l = [7] WHERE p = {p} AND c = 0;" for p in keys)
