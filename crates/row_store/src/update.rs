@@ -62,7 +62,11 @@ impl<'a> Update<'a> {
 
     /// All changes of the atomic write: `entries`, which are in key order, and then those of [`Self::finish`].
     pub(crate) fn complete(mut self, entries: impl IntoIterator<Item = Change>) -> Vec<Change> {
-        let changes: Vec<Change> = entries.into_iter().chain(self.finish()).collect();
+        let mut changes: Vec<Change> = entries.into_iter().chain(self.finish()).collect();
+        if !self.summary.ahead.0.is_empty() {
+            // A new due key of one group may precede those that a sweep has removed from a group that is ahead.
+            changes.sort_by(|one, other| one.0.cmp(&other.0));
+        }
         paranoid!(changes.is_sorted_by(|one, next| one.0 < next.0), "a write has each key once and in order");
         changes
     }

@@ -42,3 +42,20 @@ fn each_group_purges_and_replays_by_its_own_horizon() {
     }
     assert_eq!(Summary::read(&files).unwrap().ahead, GroupHorizons::default());
 }
+
+#[test]
+fn a_step_that_sweeps_two_groups_has_its_changes_in_order() {
+    let mut rows = crate::toy::rows(0);
+    let mut files = MemoryFiles::default();
+    for (group, time) in [(2, 10), (2, 18), (3, 20)] {
+        let key = Key::with_token(group, Token(0), TableId(100 + u32::from(group)), b"k");
+        rows.apply(at(time.into()), &[(key, delete_range(time, time + 1))]).unwrap();
+    }
+    files.flush(&Toy, &Checkpoint { number: 1, buffers: vec![rows.seal(1)], ..Checkpoint::default() }).unwrap();
+    let ahead = GroupHorizons([(3, Hlc(30))].into());
+    let summary = Summary { horizon: Hlc(12), ahead, ..Summary::read(&files).unwrap() };
+    let changes = Sweeper::default().step(&Toy, &files, summary, usize::MAX).unwrap().unwrap();
+    assert!(changes.is_sorted_by(|one, next| one.0 < next.0));
+    // Two headers, their due keys, the next due key of the first, and the summary.
+    assert_eq!(changes.len(), 6);
+}
