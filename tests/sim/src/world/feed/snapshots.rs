@@ -316,22 +316,25 @@ impl World<'_> {
     /// A range read also claims that the lists which it has left out are empty.
     fn lists_in(&mut self, list: &ListKeys, RangeRead { parts, through }: RangeRead) -> Vec<(Key, Vec<u32>)> {
         let mut covered = BTreeSet::from_iter(self.list_keys());
-        covered.retain(|key| list.takes(key) && through.as_ref().is_none_or(|last| key <= last));
+        let is_within = |key: &Key| list.takes(key) && through.as_ref().is_none_or(|last| key <= last);
+        covered.retain(is_within);
+        // A reply in flight may have keys that the clients have since given up with a lost disk.
+        let mut returned = BTreeSet::new();
         let mut lists = Vec::new();
         for part in parts {
             let Some(bytes) = part.data else {
-                covered.remove(&part.last);
+                returned.insert(part.last);
                 continue;
             };
             for (number, found) in observations(&Blob { bytes, ..Blob::default() }) {
                 let key = key_of(number, &self.options);
-                if !covered.remove(&key) {
+                if !is_within(&key) || !returned.insert(key.clone()) {
                     self.ghost.violate("T-SNAPSHOT", format!("{list:?} has returned {key:?} twice or beyond its end"));
                 }
                 lists.push((key, found));
             }
         }
-        lists.extend(covered.into_iter().map(|key| (key, Vec::new())));
+        lists.extend(covered.difference(&returned).map(|key| (key.clone(), Vec::new())));
         lists
     }
 
