@@ -4,10 +4,12 @@
  * that were delayed. A call that waits sees a new delay, so a hung disk can come back. */
 #define _GNU_SOURCE
 #include <fcntl.h>
+#include <linux/magic.h>
 #include <stdint.h>
 #include <stdlib.h>
 #include <sys/mman.h>
 #include <sys/syscall.h>
+#include <sys/vfs.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -48,6 +50,8 @@ int fdatasync(int file) {
 }
 
 ssize_t pread64(int file, void *bytes, size_t count, off64_t offset) {
-    delay(READ);
+    /* A worker reads its scheduling statistics from /proc, which is on no disk. */
+    struct statfs system;
+    if (fstatfs(file, &system) != 0 || system.f_type != PROC_SUPER_MAGIC) delay(READ);
     return syscall(SYS_pread64, file, bytes, count, offset);
 }
