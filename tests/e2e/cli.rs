@@ -84,6 +84,17 @@ fn valid_file_is_described() {
 }
 
 #[test]
+fn check_config_takes_one_file_with_or_without_the_option() {
+    let scratch = Scratch::new("option");
+    let path = scratch.three_node(|file| file);
+    let output = accordd(&["check-config", "--config", text(&path)]);
+    assert!(output.status.success(), "{}", err(&output));
+    assert_eq!(output.stdout, accordd(&["check-config", text(&path)]).stdout);
+    assert_eq!(accordd(&["check-config"]).status.code(), Some(2));
+    assert_eq!(accordd(&["check-config", text(&path), "--config", text(&path)]).status.code(), Some(2));
+}
+
+#[test]
 fn config_prints_the_reference() {
     let output = accordd(&["config"]);
     assert!(output.status.success());

@@ -11,8 +11,12 @@ use std::path::PathBuf;
 /// Options of `check-config`.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct Args {
-    #[arg(value_name = "FILE")]
-    pub file: PathBuf,
+    /// The configuration file.
+    #[arg(value_name = "FILE", required_unless_present = "config")]
+    pub file: Option<PathBuf>,
+    /// The configuration file, named as for the other commands.
+    #[arg(long, value_name = "FILE", conflicts_with = "file")]
+    pub config: Option<PathBuf>,
     /// Also check that the configuration is valid for this node.
     #[arg(long, value_name = "ID", env = "ACCORDD_NODE")]
     pub node: Option<u32>,
@@ -23,12 +27,13 @@ pub(crate) struct Args {
 /// # Errors
 /// The file, or a TLS file that it names, is unreadable or invalid.
 pub(crate) fn run(args: &Args) -> Result<u8, Error> {
-    let mut config = Config::read(&args.file)?;
+    let file = args.file.as_ref().or(args.config.as_ref()).expect("clap requires one of the two");
+    let mut config = Config::read(file)?;
     if args.node.is_some() {
         config.choose_node(args.node)?;
     }
     let tls = check_tls(&config)?;
-    say(&(summary(&args.file.display().to_string(), &config) + &tls));
+    say(&(summary(&file.display().to_string(), &config) + &tls));
     Ok(OK)
 }
 
