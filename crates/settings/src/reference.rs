@@ -364,7 +364,7 @@ const KEYS: &[Key] = &[
         "limits",
         "row_max",
         "\"256MiB\"",
-        "Size of a row above which its partition takes only deletions; by default 1/32 of [node] memory_max, at least 48MiB",
+        "Size of a row above which it takes only deletions; by default 1/32 of [node] memory_max, at least 48MiB",
     ),
     key(
         "limits",
