@@ -219,6 +219,7 @@ python_tests! { rejoin = "tests.operations.test_rejoin.RejoinTest":
 
 python_tests! { reload = "tests.operations.test_reload.ReloadTest":
     a_node_applies_what_it_can_and_status_compares_the_nodes,
+    refusals_under_a_hold_name_the_key_and_end_with_it,
     the_files_of_a_projected_volume_are_read_again,
 }
 

@@ -124,7 +124,8 @@ impl Binder<'_> {
             return Ok((restricted, false));
         };
         if self.version < ClusterVersion::V5 {
-            let message = "a write by a unique value requires cluster version 5; finish the upgrade of all nodes first";
+            let message =
+                format!("a write by a unique value requires cluster version 5; {}", ClusterVersion::HOW_TO_RAISE);
             return Err(Error::invalid(at, message));
         }
         if self.is_conditional && self.template.is_batch {

@@ -87,9 +87,10 @@ pub fn check_followers(schema: &Schema, version: protocol::ClusterVersion) -> Re
     };
     match follower {
         Some(follower) if version < needed => Err(format!(
-            "{} requires cluster version {}; finish the upgrade of all nodes first",
+            "{} requires cluster version {}; {}",
             follower.escape_debug(),
-            needed as u8
+            needed as u8,
+            protocol::ClusterVersion::HOW_TO_RAISE
         )),
         _ => Ok(()),
     }

@@ -87,7 +87,7 @@ fn poll(checks: &Checks, caller: &Caller) -> Reply {
 /// Why the node cannot run a check now.
 fn objection(checks: &Checks) -> Option<String> {
     if *checks.view.cluster_version.borrow() < ClusterVersion::V5 {
-        return Some("a check needs cluster version 5; start or upgrade all nodes first".to_owned());
+        return Some(format!("a check needs cluster version 5; {}", ClusterVersion::HOW_TO_RAISE));
     }
     // With an old schema or time, the check would leave tables or values out.
     (checks.not_ready)()

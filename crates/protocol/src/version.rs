@@ -22,6 +22,9 @@ impl ClusterVersion {
     /// The newest version that this build supports.
     pub const LATEST: Self = Self::V5;
 
+    /// The advice in an error about a version above 4, which a hold on any node can keep from becoming active.
+    pub const HOW_TO_RAISE: &str = "finish the upgrade of all nodes first, and remove any [cluster] hold_version";
+
     /// The newest version of this build that is not above `number`, which a peer has reported.
     pub const fn at_most(number: u8) -> Self {
         match number {

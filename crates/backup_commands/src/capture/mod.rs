@@ -105,7 +105,10 @@ pub async fn stop(target: &Target) -> Result<(), Error> {
 pub async fn retire(target: &Target, id: BackupId) -> Result<(), Error> {
     let mut nodes = Nodes::connect(target).await?;
     if nodes.version().await? < ClusterVersion::V5 {
-        return Err(Error::Failed("the nodes tell continuous backups apart only at cluster version 5".to_owned()));
+        return Err(Error::Failed(format!(
+            "the nodes tell continuous backups apart only at cluster version 5; {}",
+            ClusterVersion::HOW_TO_RAISE
+        )));
     }
     let replies = nodes.ask_all(&Request::Retire(id)).await;
     if !nodes.has_all() {

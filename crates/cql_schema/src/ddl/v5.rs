@@ -62,7 +62,7 @@ impl Ddl {
     pub fn check_v5(&self, cluster: ClusterVersion) -> Result<(), Error> {
         match self.v5_feature() {
             Some(feature) if cluster < ClusterVersion::V5 => {
-                Err(invalid(format!("{feature} requires cluster version 5; finish the upgrade of all nodes first")))
+                Err(invalid(format!("{feature} requires cluster version 5; {}", ClusterVersion::HOW_TO_RAISE)))
             }
             _ => Ok(()),
         }

@@ -125,7 +125,7 @@ pub(crate) async fn ask_nodes(server: &Server, order: &Order, only: Option<NodeI
         let (sender, receiver) = oneshot::channel();
         lock(&exchange.awaited).insert((peer.id, number), sender);
         let asked = if backend.cluster_version() < ClusterVersion::V5 {
-            Err("other nodes answer from cluster version 5 on")
+            Err("other nodes answer from cluster version 5 on; finish the upgrade, and remove any hold_version")
         } else if peer.is_up && backend.send_to_port(peer.id, &message) {
             Ok(receiver)
         } else {

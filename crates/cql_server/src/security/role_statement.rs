@@ -93,8 +93,8 @@ async fn command(
         && options.limits.is_some()
         && server.backend().cluster_version() < ClusterVersion::V5
     {
-        let why = "the limits of a role require cluster version 5; finish the upgrade of all nodes first";
-        return Err(Error::Invalid(why.into()));
+        let why = format!("the limits of a role require cluster version 5; {}", ClusterVersion::HOW_TO_RAISE);
+        return Err(Error::Invalid(why));
     }
     if let RoleChange::Grant { resource, .. } | RoleChange::Revoke { resource, .. } = &change {
         auth::check_system_table(resource)?;

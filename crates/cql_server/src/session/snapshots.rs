@@ -69,9 +69,10 @@ impl Session {
 
     fn check_snapshot_version(&self) -> Result<(), Error> {
         if self.server.backend().cluster_version() < ClusterVersion::V5 {
-            return Err(Error::Invalid(
-                "a snapshot requires cluster version 5; finish the upgrade of all nodes first".into(),
-            ));
+            return Err(Error::Invalid(format!(
+                "a snapshot requires cluster version 5; {}",
+                ClusterVersion::HOW_TO_RAISE
+            )));
         }
         Ok(())
     }

@@ -87,7 +87,10 @@ pub(super) async fn install(backups: &Backups, schema: &[u8], roles: &[u8]) -> R
     if roles.as_ref().is_some_and(Catalog::needs_version_5)
         && *backups.view.cluster_version.borrow() < ClusterVersion::V5
     {
-        return Err("the backup's roles need cluster version 5; finish the upgrade, or pass --skip-roles".to_owned());
+        return Err(format!(
+            "the backup's roles need cluster version 5; pass --skip-roles, or {}",
+            ClusterVersion::HOW_TO_RAISE
+        ));
     }
     backup::serve::check_followers(&schema, *backups.view.cluster_version.borrow())?;
     let schema = installed(schema, &backups.schema.current());

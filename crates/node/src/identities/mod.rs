@@ -58,7 +58,7 @@ impl Identities {
     /// `version` is `None` on a node that serves only hardened tables.
     pub(crate) fn answer(&self, request: &[u8], version: Option<ClusterVersion>, has_policy: bool) -> Reply {
         if version.is_some_and(|version| version < ClusterVersion::V5) {
-            return Err("`accordd keys` needs cluster version 5; finish the upgrade".to_owned());
+            return Err(format!("`accordd keys` needs cluster version 5; {}", ClusterVersion::HOW_TO_RAISE));
         }
         let parts = request.strip_prefix(&PREFIX).and_then(|rest| rest.split_first_chunk::<16>());
         let (nonce, records) = parts.ok_or("the request is malformed")?;

@@ -76,7 +76,7 @@ impl Console {
                 return Err("nodes report to other consoles from cluster version 3 on");
             }
             if page == Page::Requests && *view.cluster_version.borrow() < ClusterVersion::V5 {
-                return Err("nodes report their requests to other consoles from cluster version 5 on");
+                return Err("its requests need cluster version 5; finish the upgrade, and remove any hold_version");
             }
             if view.links.with(node, |link| link.try_send(&request).is_ok()) != Some(true) {
                 return Err("the queue to it is full");
