@@ -6,6 +6,8 @@ use protocol::{Bytes, Entry, Hlc, Key, StoreReport};
 use row_store::Eraser;
 
 /// Asks how far the store has finished the transactions of earlier topologies and schemas.
+///
+/// A node asks several times a second, so this also expires the values that the store holds for new replicas.
 #[derive(Message)]
 #[rtype(result = "StoreReport")]
 pub struct GetReport;
@@ -14,7 +16,9 @@ impl<L: Log> Handler<GetReport> for CommandStoreActor<L> {
     type Result = MessageResult<GetReport>;
 
     fn handle(&mut self, _: GetReport, _: &mut Context<Self>) -> Self::Result {
-        MessageResult(self.0.borrow().machine.report())
+        let runner = &mut *self.0.borrow_mut();
+        runner.rows.rows.expire_held((runner.callbacks.now)().mono);
+        MessageResult(runner.machine.report())
     }
 }
 

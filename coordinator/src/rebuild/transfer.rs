@@ -14,9 +14,15 @@ const TIMEOUT: Micros = Micros::from_millis(500);
 /// The replies to this many requests for a page are accepted, so that a replica may be slower than the timeout.
 const ASKED_MAX: usize = 64;
 
-/// A request within a large value gets the timeout once more for each this many bytes of it. The source reads the whole
-/// value for each request, so repeated ones would pile up there.
+/// A request within a large value gets the timeout once more for each this many bytes of it. A source that does not hold
+/// the value reads all of it for each request, so repeated ones would pile up there.
 const BYTES_PER_TIMEOUT: u64 = 1 << 20;
+
+/// After the first piece, that adds at most this time. A lost request must be repeated while the source holds the value.
+const PIECE_WAIT_MAX: Micros = Micros::from_secs(20);
+
+/// See [`Transfer::doublings`].
+const DOUBLINGS_MAX: u32 = 6;
 
 /// After this many timeouts in a row, each further one adds its length to the next wait, up to [`BACKOFF_MAX`] times.
 /// The size of a value is not known before its first piece, so the requests for that would pile up at a slow source.
@@ -59,9 +65,14 @@ pub struct Transfer {
     source: Option<NodeId>,
     /// The first pieces of the value at `from`, with its length and hash.
     partial: Option<((u64, i64), Vec<u8>)>,
-    /// The length of the value at `from`, if it has changed between two pieces. It is then requested in one piece,
-    /// because it may never stop changing.
-    changing: Option<u64>,
+    /// The length of the value of which the last page had a piece, or zero.
+    large_bytes: u64,
+    /// Whether the value at `from` starts again, because it has changed between two pieces. A source holds the version
+    /// that it reads for that request.
+    is_restarting: bool,
+    /// How often the timeout of such a request has doubled. Repeating it makes the source hold a newer version than that
+    /// of its first reply, so the timeout must grow until the request is sent only once.
+    doublings: u32,
     /// The requests that a replica gets before the next one is asked. Each change of the source that starts the current
     /// partition again doubles them, or a partition that takes longer than the time between two timeouts would never end.
     tries: usize,
@@ -88,7 +99,9 @@ impl Transfer {
             source: None,
             from: None,
             partial: None,
-            changing: None,
+            large_bytes: 0,
+            is_restarting: false,
+            doublings: 0,
             tries: 1,
             header: None,
             partitions: PartitionCursor::default(),
@@ -177,8 +190,11 @@ impl Transfer {
     fn take_page(&mut self, sender: NodeId, page: EntriesFetched, out: &mut Vec<Copied>) {
         self.asked.clear();
         let is_other = self.source.replace(sender).is_some_and(|source| source != sender);
+        if std::mem::take(&mut self.is_restarting) && self.timeouts > 0 {
+            self.doublings = DOUBLINGS_MAX.min(self.doublings + 1);
+        }
         self.timeouts = 0;
-        self.changing = None;
+        self.large_bytes = 0;
         if is_other
             && let Some(from) = &mut self.from
             && (!from.name.is_empty() || from.offset > 0)
@@ -199,13 +215,13 @@ impl Transfer {
                 out.push(Copied::Entry(at.key, (at.name, bytes)));
                 continue;
             };
+            self.large_bytes = whole.0;
             let mut value = match partial.take() {
                 Some((known, start)) if known == whole && at.offset > 0 => start,
                 _ => Vec::new(),
             };
             if value.len() as u64 != at.offset {
-                // A replica that could not send it in one piece is asked for the pieces again.
-                self.changing = (at.offset != EntryPosition::UNCUT).then_some(whole.0);
+                self.is_restarting = true;
                 self.is_done = false;
                 self.from = Some(EntryPosition { offset: 0, ..at });
                 return;
@@ -219,13 +235,18 @@ impl Transfer {
         }
         if self.position().0 != partition.as_ref() {
             self.tries = 1;
+            self.doublings = 0;
         }
     }
 
     /// Like [`Self::take_entries`], if all replicas purge their pages alike. Any of them can then continue a partition.
     pub fn take_purged_alike(&mut self, sender: NodeId, page: EntriesFetched, out: &mut Vec<Copied>) {
-        self.source = Some(sender);
+        let is_other = self.source.replace(sender).is_some_and(|source| source != sender);
         self.take_page(sender, page, out);
+        // Each replica holds its own version of a value that keeps changing.
+        if is_other && self.is_restarting {
+            self.tries = ASKED_MAX.min(2 * self.tries);
+        }
     }
 
     /// Like [`Self::take_entries`], for a replica that runs the first release.
@@ -247,17 +268,21 @@ impl Transfer {
         hlc.txn_id(now, shape)
     }
 
-    fn requested(&self) -> Option<EntryPosition> {
-        let from = self.from.clone()?;
-        Some(if self.changing.is_some() { EntryPosition { offset: EntryPosition::UNCUT, ..from } } else { from })
+    /// How long the reply to the last request may take.
+    fn wait(&self) -> Micros {
+        let times = |count: u64| Micros(self.timeout.0.saturating_mul(count));
+        let backoff = self.timeouts.saturating_sub(BACKOFF_AFTER).min(BACKOFF_MAX) as u64;
+        let reading = times(self.large_bytes / BYTES_PER_TIMEOUT);
+        if self.is_restarting {
+            times(2u64.pow(self.doublings) + backoff) + reading
+        } else {
+            times(1 + backoff) + reading.min(PIECE_WAIT_MAX)
+        }
     }
 
     /// Requests the next page from a replica of the newest release. Uses the same replica until a request times out.
     pub fn ask(&mut self, now: Now, hlc: &NodeClock, peers: &BTreeMap<NodeId, ClusterVersion>, out: &mut Effects) {
-        let length = self.changing.or(self.partial.as_ref().map(|((length, _), _)| *length)).unwrap_or(0);
-        let backoff = self.timeouts.saturating_sub(BACKOFF_AFTER).min(BACKOFF_MAX) as u64;
-        let timeout = Micros(self.timeout.0.saturating_mul(1 + backoff + length / BYTES_PER_TIMEOUT));
-        if self.is_done || (!self.asked.is_empty() && now.mono - self.asked_at < timeout) {
+        if self.is_done || (!self.asked.is_empty() && now.mono - self.asked_at < self.wait()) {
             return;
         }
         let Some(newest) = self.others.iter().filter_map(|other| peers.get(other)).max() else { return };
@@ -274,7 +299,7 @@ impl Transfer {
         let verb = match newest {
             ClusterVersion::V1 => self.partitions.request(ranges),
             ClusterVersion::V2 | ClusterVersion::V3 | ClusterVersion::V4 | ClusterVersion::V5 => {
-                Verb::FetchEntries(FetchEntries { ranges, from: self.requested() })
+                Verb::FetchEntries(FetchEntries { ranges, from: self.from.clone() })
             }
         };
         let message =
@@ -312,37 +337,47 @@ mod tests {
         }
     }
 
-    /// Transfers an entry that has the next of `values` at each request. Returns the requested offsets.
-    fn offsets_for(values: &[&[u8; 9]], sends_uncut: bool) -> Vec<u64> {
-        let start = EntryPosition::start_of(Key::new(3, TableId(2), b"k"));
-        let (mut transfer, mut copied) = (Transfer::new(Vec::new(), vec![NodeId(2)], Hlc(1)), Vec::new());
-        let mut offsets = Vec::new();
-        for value in values {
-            assert_eq!((transfer.result(), copied.len()), (None, 0));
-            let at = transfer.requested().unwrap_or(start.clone());
-            offsets.push(at.offset);
-            let piece = match at.offset {
-                EntryPosition::UNCUT if !sends_uncut => Piece { at, bytes: Bytes::default(), whole: Some((9, 0)) },
-                _ => Piece::of(at, &Bytes::copy_of(*value), 4),
-            };
-            let page = EntriesFetched { next: piece.rest(), pieces: vec![piece], ..Default::default() };
-            transfer.take_entries(NodeId(2), page, &mut copied);
+    /// Copies a value of 20 pieces that changes all the time. Each reply takes `delay` timeouts.
+    fn copy_changing_value(sources: &[NodeId], delay: u64, is_lost: impl Fn(u64) -> bool) {
+        let peers = BTreeMap::from_iter(sources.iter().map(|node| (*node, ClusterVersion::LATEST)));
+        let clock = NodeClock::new(NodeId(1), protocol::Epoch(1), Hlc(1));
+        clock.reserved(Hlc(u64::MAX / 4));
+        let start = EntryPosition::start_of(Key::new(3, TableId(64), b"k"));
+        let mut transfer = Transfer::new(Vec::new(), sources.to_vec(), Hlc(1));
+        let mut held = BTreeMap::new();
+        let mut replies = BTreeMap::new();
+        let mut copied = Vec::new();
+        for tick in 1..=250 {
+            let mut effects = Effects::default();
+            transfer.ask(super::super::without_wall(Micros(tick * TIMEOUT.0)), &clock, &peers, &mut effects);
+            if let Some(Effect::Send { to, .. }) = effects.drain().next().filter(|_| !is_lost(tick)) {
+                let source = to.iter().next().unwrap();
+                let at = transfer.next().unwrap_or(&start).clone();
+                if at.offset == 0 {
+                    held.remove(&source);
+                }
+                let value = Bytes::copy_of(&[*held.entry(source).or_insert(tick as u8); 20]);
+                replies.insert(tick + delay, (source, transfer.asked[0], Piece::of(at, &value, 1)));
+            }
+            if let Some((source, id, piece)) = replies.remove(&tick)
+                && transfer.has_asked(id)
+            {
+                let page = EntriesFetched { next: piece.rest(), pieces: vec![piece], ..Default::default() };
+                transfer.take_purged_alike(source, page, &mut copied);
+            }
         }
-        assert_eq!(copied, [Copied::Entry(start.key, (start.name, Bytes::copy_of(b"new value")))]);
-        assert!(transfer.result().is_some());
-        offsets
+        let [Copied::Entry(_, (_, value))] = &copied[..] else { panic!("{transfer:?}") };
+        assert_eq!(value[..], [value[0]; 20]);
     }
 
     #[test]
-    fn a_value_that_changes_between_its_pieces_is_fetched_in_one() {
-        assert_eq!(offsets_for(&[b"1st value", b"2nd value", b"new value"], true), [0, 4, EntryPosition::UNCUT]);
+    fn a_changing_value_arrives_from_a_source_that_is_slower_than_the_timeout() {
+        copy_changing_value(&[NodeId(2)], 3, |_| false);
     }
 
     #[test]
-    fn a_replica_of_an_earlier_release_sends_the_pieces_again() {
-        let mut values = [b"new value"; 6];
-        values[0] = b"old value";
-        assert_eq!(offsets_for(&values, false), [0, 4, EntryPosition::UNCUT, 0, 4, 8]);
+    fn a_changing_value_arrives_although_every_fifth_request_is_lost() {
+        copy_changing_value(&[NodeId(2), NodeId(3)], 0, |tick| tick.is_multiple_of(5));
     }
 
     #[test]

@@ -45,12 +45,13 @@ impl View<'_> {
         Ok(EntriesHashed { hashes, next })
     }
 
-    /// The caller sets the times of the result.
-    pub(crate) fn compare(self, request: &CompareEntries) -> Result<EntriesCompared, Error> {
+    /// Also returns the value within which the page ends. The caller sets the times of the result.
+    pub(crate) fn compare(self, request: &CompareEntries) -> Result<(EntriesCompared, Option<Bytes>), Error> {
         let snapshot = self.snapshot;
         let known: FxHashMap<u64, usize> = request.hashes.iter().copied().zip(0..).collect();
         let mut found = vec![0u8; request.hashes.len().div_ceil(8)];
         let mut pieces = Vec::new();
+        let mut cut = None;
         let mut read = 0;
         let mut sent = 0;
         let next = self.walk(&request.page, request.until.as_ref(), |at, value| {
@@ -64,19 +65,20 @@ impl View<'_> {
                 return ControlFlow::Continue(());
             }
             sent += size;
-            fetch::push_piece(&mut pieces, &request.page.fetch, (at, &value), PIECE_BYTES.get())
+            fetch::push_piece(&mut pieces, &mut cut, &request.page.fetch, (at, value), PIECE_BYTES.get())
         })?;
         let share = match &next {
             Some(next) => share_before(snapshot, &request.page, next)?,
             None => 1.0,
         };
-        Ok(EntriesCompared {
+        let compared = EntriesCompared {
             missing: EntriesFetched { pieces, next, ..EntriesFetched::default() },
             found: found.into(),
             bytes: read,
             share: (share * f64::from(EntriesCompared::WHOLE)) as u32,
             ..EntriesCompared::default()
-        })
+        };
+        Ok((compared, cut))
     }
 
     /// Passes whole entries, or the feed's changes, to `visit`. Returns where the next page starts: at `until` at the latest.

@@ -100,24 +100,25 @@ impl Streamed {
     }
 }
 
-/// A page for a new replica. `buffers` are the sealed and the active one.
+/// A page for a new replica, and the value of an entry within which it ends. `buffers` are the sealed and the active one.
 pub(crate) fn streamed_page(
     config: &RowsConfig,
     snapshot: &dyn Snapshot,
     buffers: [Streamed; 2],
     fetch: &FetchEntries,
     horizon: Hlc,
-) -> Result<EntriesFetched, Error> {
+) -> Result<(EntriesFetched, Option<Bytes>), Error> {
     if let Some(wanted) = wanted_changes(fetch) {
-        return changes::page(config, snapshot, buffers.map(|buffer| buffer.changes), wanted, PIECE_BYTES.get());
+        let page = changes::page(config, snapshot, buffers.map(|buffer| buffer.changes), wanted, PIECE_BYTES.get())?;
+        return Ok((page, None));
     }
     let are_buffered = buffers.iter().any(|buffer| buffer.has_changes);
-    let mut page =
-        page(config, snapshot, &buffers.map(|buffer| buffer.entries), fetch, None, (horizon, PIECE_BYTES.get()))?;
+    let buffers = buffers.map(|buffer| buffer.entries);
+    let (mut page, cut) = page_and_cut(config, snapshot, &buffers, fetch, None, (horizon, PIECE_BYTES.get()))?;
     if page.next.is_none() && changes::exist(snapshot, are_buffered)? {
         page.next = Some(changes::start());
     }
-    Ok(page)
+    Ok((page, cut))
 }
 
 /// The page that starts at `fetch.from` and ends before `until` at the latest, purged at `horizon`, in pieces of at most
@@ -130,31 +131,46 @@ pub(crate) fn page(
     until: Option<EntryPosition>,
     (horizon, piece_max): (Hlc, usize),
 ) -> Result<EntriesFetched, Error> {
+    page_and_cut(config, snapshot, buffers, fetch, until, (horizon, piece_max)).map(|(page, _)| page)
+}
+
+fn page_and_cut(
+    config: &RowsConfig,
+    snapshot: &dyn Snapshot,
+    buffers: &[Buffered; 2],
+    fetch: &FetchEntries,
+    until: Option<EntryPosition>,
+    (horizon, piece_max): (Hlc, usize),
+) -> Result<(EntriesFetched, Option<Bytes>), Error> {
     let mut pieces = Vec::new();
+    let mut cut = None;
     let mut bytes = 0;
     let next = walk(config, snapshot, buffers, fetch, (until, horizon), |at, size, value| {
         if bytes >= PAGE_BYTES.get() {
             return ControlFlow::Break(at);
         }
         bytes += size;
-        value.map_or(ControlFlow::Continue(()), |value| push_piece(&mut pieces, fetch, (at, &value), piece_max))
+        value
+            .map_or(ControlFlow::Continue(()), |value| push_piece(&mut pieces, &mut cut, fetch, (at, value), piece_max))
     })?;
-    Ok(EntriesFetched { pieces, next, ..EntriesFetched::default() })
+    Ok((EntriesFetched { pieces, next, ..EntriesFetched::default() }, cut))
 }
 
-/// Adds an entry to the page of `fetch`, or as much of it as fits. The page then ends at the rest.
+/// Adds an entry to the page of `fetch`, or as much of it as fits. The page then ends at the rest, and `cut` has the value.
 pub(crate) fn push_piece(
     pieces: &mut Vec<Piece>,
+    cut: &mut Option<Bytes>,
     fetch: &FetchEntries,
-    (mut at, value): (EntryPosition, &Bytes),
+    (mut at, value): (EntryPosition, Bytes),
     piece_max: usize,
 ) -> ControlFlow<EntryPosition> {
     let resumed = fetch.from.as_ref().filter(|from| (&from.key, &from.name) == (&at.key, &at.name));
     at.offset = resumed.map_or(0, |from| from.offset);
-    let piece = Piece::of(at, value, piece_max);
+    let piece = Piece::of(at, &value, piece_max);
     paranoid!(pieces.last().is_none_or(|last| last.at < piece.at), "a page is in order");
     let rest = piece.rest();
     pieces.push(piece);
+    *cut = rest.is_some().then_some(value);
     rest.map_or(ControlFlow::Continue(()), ControlFlow::Break)
 }
 

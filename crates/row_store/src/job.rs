@@ -4,6 +4,7 @@ use crate::buffer::Deltas;
 use crate::buffer_index::Names;
 use crate::cached_partition::{CachedPartition, Fill};
 use crate::compare::View;
+use crate::held::CutValue;
 use crate::layers::Layers;
 use crate::matching::Matching;
 use crate::pinned_read::PinnedRead;
@@ -71,6 +72,7 @@ pub(crate) struct Miss {
 pub struct JobResult {
     pub(crate) answer: Result<RowAnswer, Error>,
     pub(crate) fills: Vec<(Key, u64, Vec<Fill>)>,
+    pub(crate) cut: Option<Box<CutValue>>,
     /// For a range read: its table, and the number of partitions that it has read.
     pub scanned: Option<(TableId, u64)>,
 }
@@ -116,19 +118,21 @@ impl Job {
         let Captured { data, misses, .. } = self.captured;
         let fills = misses.iter().map(|miss| (data[miss.index].0.clone(), miss.next_change, Vec::new())).collect();
         let id = if let RowQuery::Read { id, .. } = self.query { Some(id) } else { None };
-        JobResult { answer: Err(Error::Skipped(id)), fills, scanned: None }
+        JobResult { answer: Err(Error::Skipped(id)), fills, cut: None, scanned: None }
     }
 
     /// Performs the query. Blocks on the disk.
     pub fn run(self) -> JobResult {
         let mut fills = Vec::new();
         let mut scanned = None;
-        JobResult { answer: crate::turn::run(|| self.answer(&mut fills, &mut scanned)), fills, scanned }
+        let mut cut = None;
+        JobResult { answer: crate::turn::run(|| self.answer(&mut fills, &mut cut, &mut scanned)), fills, cut, scanned }
     }
 
     fn answer(
         self,
         fills: &mut Vec<(Key, u64, Vec<Fill>)>,
+        cut: &mut Option<Box<CutValue>>,
         scanned: &mut Option<(TableId, u64)>,
     ) -> Result<RowAnswer, Error> {
         let Self { query, config, snapshot, sealed, captured, .. } = self;
@@ -175,7 +179,8 @@ impl Job {
             RowQuery::Fetch { requester, fetch, gc_before, latest, horizon } => {
                 let sealed = sealed.map(|sealed| fetch::Streamed::of(&sealed, &fetch)).unwrap_or_default();
                 let active = *captured.streamed.unwrap_or_default();
-                let page = fetch::streamed_page(&config, &*snapshot, [sealed, active], &fetch, horizon)?;
+                let (page, value) = fetch::streamed_page(&config, &*snapshot, [sealed, active], &fetch, horizon)?;
+                *cut = CutValue::of(requester.node, &fetch, &page, value);
                 let page = protocol::message::EntriesFetched { gc_before, latest, ..page };
                 Ok(RowAnswer::Reply { requester, verb: ReplyVerb::EntriesFetched(page) })
             }
@@ -188,7 +193,9 @@ impl Job {
             RowQuery::Compare { requester, request, latest, latest_below_floor } => {
                 let sealed = sealed.map(|sealed| fetch::Streamed::of(&sealed, &request.page.fetch)).unwrap_or_default();
                 let buffers = [sealed, *captured.streamed.unwrap_or_default()];
-                let mut compared = View { config: &config, snapshot: &*snapshot, buffers }.compare(&request)?;
+                let (mut compared, value) =
+                    View { config: &config, snapshot: &*snapshot, buffers }.compare(&request)?;
+                *cut = CutValue::of(requester.node, &request.page.fetch, &compared.missing, value);
                 compared.missing.latest = latest;
                 compared.latest_below_floor = latest_below_floor;
                 Ok(RowAnswer::Reply { requester, verb: ReplyVerb::EntriesCompared(compared) })

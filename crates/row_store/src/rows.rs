@@ -2,6 +2,7 @@
 
 use crate::cache::Cache;
 use crate::cached_partition::{CachedPartition, MergeContext};
+use crate::held::{HeldBudget, HeldValues};
 use crate::job::{Captured, Miss};
 use crate::large_rows::RowSizes;
 use crate::layers::Layers;
@@ -10,10 +11,12 @@ use crate::pins::{PinBudget, Pins};
 use crate::reader::CacheReader;
 use crate::resolved::BufferedPage;
 use crate::{Buffer, Error, Job, JobResult, PageSource, Snapshot, fetch, inspect, list, range, version1};
-use protocol::message::{EntriesFetched, FetchEntries, ReadOk, ReplyVerb, SnapshotId, SnapshotLoss, SnapshotReply};
+use protocol::message::{
+    EntriesCompared, EntriesFetched, FetchEntries, ReadOk, ReplyVerb, SnapshotId, SnapshotLoss, SnapshotReply,
+};
 use protocol::{
-    Blob, Bytes, ChangeKey, Entry, EntryList, Hlc, Key, MemoryPartition, PinQuery, RowAnswer, RowFormat, RowQuery,
-    Semantics, Size, Span, Timestamp, Token, UnknownFormat, invariant,
+    Blob, Bytes, ChangeKey, Entry, EntryList, Hlc, Key, MemoryPartition, Micros, PinQuery, RowAnswer, RowFormat,
+    RowQuery, Semantics, Size, Span, Timestamp, Token, UnknownFormat, invariant,
 };
 use rustc_hash::FxHashMap;
 use std::collections::VecDeque;
@@ -87,7 +90,7 @@ impl RowsUsage {
 
 /// The state of a query after [`Rows::start`].
 pub enum Started {
-    /// The cache served it.
+    /// It needed no read from the disk.
     Answered(RowAnswer),
     /// Run the job, and pass its result to [`Rows::finish`].
     Job(Box<Job>),
@@ -132,6 +135,7 @@ pub struct Rows {
     sealed: Option<(u64, Arc<Buffer>)>,
     cache: Cache,
     pins: Pins,
+    held: HeldValues,
     /// The horizon of the last checkpoint.
     horizon: Hlc,
     loading: FxHashMap<Key, Loading>,
@@ -155,6 +159,7 @@ impl Rows {
             sealed: None,
             cache,
             pins: Pins::default(),
+            held: HeldValues::within(Arc::new(HeldBudget::new(usize::MAX))),
             horizon: Hlc(0),
             loading: FxHashMap::default(),
             loading_count: 0,
@@ -177,6 +182,17 @@ impl Rows {
     pub fn pinning_within(mut self, budget: Arc<PinBudget>) -> Self {
         self.pins.budget = Some(budget);
         self
+    }
+
+    /// Limits the memory of the large values that are held while other replicas fetch their pieces.
+    #[must_use]
+    pub fn holding_within(self, budget: Arc<HeldBudget>) -> Self {
+        Self { held: HeldValues::within(budget), ..self }
+    }
+
+    /// Drops the held values whose receivers have stopped asking. Call it regularly, with the monotonic time.
+    pub fn expire_held(&mut self, now: Micros) {
+        self.held.expire(now);
     }
 
     /// The memory that the rows of a snapshot hold; `None` if they are not pinned.
@@ -286,13 +302,26 @@ impl Rows {
                 return self.start_pinned(*id, std::mem::replace(query, PinQuery::Unpin), snapshot);
             }
             RowQuery::Range { read, .. } => captured.buffered = range::buffered(&self.active, read),
-            RowQuery::Fetch { fetch, .. } => {
+            RowQuery::Fetch { requester, fetch, gc_before, latest, .. } => {
+                if let Some(page) = self.held.page(&self.config, requester.node, fetch) {
+                    let verb =
+                        ReplyVerb::EntriesFetched(EntriesFetched { gc_before: *gc_before, latest: *latest, ..page });
+                    return Started::Answered(RowAnswer::Reply { requester: *requester, verb });
+                }
                 captured.streamed = Some(Box::new(fetch::Streamed::of(&self.active, fetch)))
             }
             RowQuery::Hash { request, .. } => {
                 captured.streamed = Some(Box::new(fetch::Streamed::of(&self.active, &request.fetch)))
             }
-            RowQuery::Compare { request, .. } => {
+            RowQuery::Compare { requester, request, latest, .. } => {
+                if let Some(page) = self.held.page(&self.config, requester.node, &request.page.fetch) {
+                    let verb = ReplyVerb::EntriesCompared(EntriesCompared {
+                        missing: EntriesFetched { latest: *latest, ..page },
+                        found: vec![0u8; request.hashes.len().div_ceil(8)].into(),
+                        ..EntriesCompared::default()
+                    });
+                    return Started::Answered(RowAnswer::Reply { requester: *requester, verb });
+                }
                 captured.streamed = Some(Box::new(fetch::Streamed::of(&self.active, &request.page.fetch)))
             }
             RowQuery::Inspect { request, .. } => captured.buffered = inspect::buffered(&self.active, request),
@@ -411,6 +440,9 @@ impl Rows {
             if loading.jobs == 0 {
                 self.loading.remove(&key);
             }
+        }
+        if let Some(cut) = result.cut {
+            self.held.hold(*cut);
         }
         result.answer
     }

@@ -4,6 +4,7 @@ mod costs;
 #[cfg(feature = "disk")]
 mod disk;
 mod group_horizons;
+mod held;
 mod model;
 mod pages;
 mod toy;

@@ -106,8 +106,11 @@ impl World {
     }
 
     fn reply(&mut self, query: RowQuery) -> ReplyVerb {
-        let Started::Job(job) = self.start(query) else { panic!("the query needs the files") };
-        let RowAnswer::Reply { verb, .. } = self.rows.finish(job.run()).unwrap() else { panic!("not a reply") };
+        let answer = match self.start(query) {
+            Started::Answered(answer) => answer,
+            Started::Job(job) => self.rows.finish(job.run()).unwrap(),
+        };
+        let RowAnswer::Reply { verb, .. } = answer else { panic!("not a reply") };
         verb
     }
 

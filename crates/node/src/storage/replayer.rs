@@ -14,7 +14,7 @@ use command_store::{CommandStore, Replay, Slices, StoreConfig};
 use journal::{BytePosition, Kind, Replayed, VerifiedLog};
 
 use protocol::{Bytes, CommandDiff, Hlc, Key, NoHooks, NodeId, StoreId, Timestamp, Token, Topology};
-use row_store::{PinBudget, Rows, RowsConfig, Summary};
+use row_store::{HeldBudget, PinBudget, Rows, RowsConfig, Summary};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -59,6 +59,7 @@ impl Replayer {
     pub(super) fn new(setup: &NodeSetup, topology: &Arc<Topology>, layout: Layout) -> Self {
         let slices = layout.slices();
         // One snapshot holds at most two write buffers, and a copy of one.
+        let held = Arc::new(HeldBudget::new(setup.config.rows.memory().flush_at));
         let pins = Arc::new(PinBudget::new(4 * setup.config.rows.memory().flush_at));
         let store = |store| {
             let config = store_config(setup, topology, slices, StoreId(store));
@@ -68,6 +69,7 @@ impl Replayer {
                 tokens: slices.tokens_of(StoreId(store)),
                 cache_bytes: setup.config.rows.memory().row_cache / usize::from(slices.count()),
             })
+            .holding_within(Arc::clone(&held))
             .pinning_within(Arc::clone(&pins));
             (Replay::new(config, Arc::new(LANGUAGE), NoHooks), rows)
         };

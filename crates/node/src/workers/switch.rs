@@ -291,7 +291,7 @@ impl Switch {
             return self.deliver(to, message);
         }
         self.encode(&message);
-        // A page may have a whole row, which can be larger than a frame.
+        // After a lost page the receiver may ask another replica, and start a large partition again.
         let is_page = matches!(
             message,
             Message::Reply(Reply { verb: ReplyVerb::EntriesFetched(_) | ReplyVerb::EntriesCompared(_), .. })

@@ -34,9 +34,6 @@ pub struct EntryPosition {
 }
 
 impl EntryPosition {
-    /// The offset that asks for an entry in one piece. A replica that cannot send it so answers with an empty piece.
-    pub const UNCUT: u64 = u64::MAX;
-
     /// The position before all entries of a partition.
     pub fn start_of(key: Key) -> Self {
         Self { key, name: Bytes::default(), offset: 0 }
@@ -73,17 +70,18 @@ pub struct Piece {
 }
 
 impl Piece {
-    /// The longest value that a peer link carries in one message.
-    const UNCUT_MAX: usize = 256 << 20;
-
-    /// Up to `most` bytes of `value`, starting at `at`, or all of it for [`EntryPosition::UNCUT`].
+    /// Up to `most` bytes of `value`, starting at `at`.
     pub fn of(at: EntryPosition, value: &Bytes, most: usize) -> Self {
-        let is_uncut = at.offset == EntryPosition::UNCUT && value.len() <= Self::UNCUT_MAX;
-        if is_uncut || (at.offset == 0 && value.len() <= most) {
-            return Self { at: EntryPosition { offset: 0, ..at }, bytes: value.clone(), whole: None };
+        if at.offset == 0 && value.len() <= most {
+            return Self { at, bytes: value.clone(), whole: None };
         }
+        Self::part(at, value, murmur3(value), most)
+    }
+
+    /// Like [`Self::of`], for a value of several pieces whose `hash` is known from an earlier one.
+    pub fn part(at: EntryPosition, value: &[u8], hash: i64, most: usize) -> Self {
         let rest = usize::try_from(at.offset).ok().and_then(|offset| value.get(offset..)).unwrap_or_default();
-        let whole = Some((value.len() as u64, murmur3(value)));
+        let whole = Some((value.len() as u64, hash));
         Self { at, bytes: Bytes::copy_of(&rest[..rest.len().min(most)]), whole }
     }
 

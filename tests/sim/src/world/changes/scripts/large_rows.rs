@@ -7,6 +7,9 @@ use cluster::Cluster;
 use protocol::message::{Message, ReplyVerb};
 use protocol::{NodeId, Size, TinySizes};
 
+/// The row has at least this many pieces.
+const PIECES: usize = 8;
+
 /// Far more pieces than the row has.
 const PIECES_MAX: usize = 60;
 
@@ -42,7 +45,7 @@ impl Scene {
         for pieces in 0..PIECES_MAX {
             self.until_world("a piece", |world| !world.network.held.is_empty() || is_done(&world.newest_cluster()))?;
             if self.world.network.held.is_empty() {
-                assert!(pieces > 1, "the row fits into one piece");
+                assert!(pieces >= PIECES, "a message has had more than a piece of the row");
                 self.world.network.rule = None;
                 return self.settle().and_then(|()| self.world.divergent_cell().map_or(Ok(()), Err));
             }
