@@ -22,9 +22,9 @@ LARGE_BYTES = 8 << 20
 
 
 class WaitsTest(OperationsTest):
-    def connect(self, nodes: Nodes) -> Any:
-        """A session that uses only node 1."""
-        port = nodes.client_port(1)
+    def connect(self, nodes: Nodes, node: int = 1) -> Any:
+        """A session that uses only that node."""
+        port = nodes.client_port(node)
         policy = HostFilterPolicy(RoundRobinPolicy(), lambda host: host.endpoint.port == port)
         profiles = {EXEC_PROFILE_DEFAULT: ExecutionProfile(policy, request_timeout=TIMEOUT_S)}
         driver = Cluster([HOST], port=port, execution_profiles=profiles, max_schema_agreement_wait=0)
@@ -37,6 +37,8 @@ class WaitsTest(OperationsTest):
             nodes.cql(f"""CREATE KEYSPACE {keyspace} {replication(factor)};
                 CREATE TABLE {keyspace}.t (k int PRIMARY KEY, v int, w int); {VIEW.format(keyspace)};
                 CREATE TABLE {keyspace}.plain (k int PRIMARY KEY, v blob)""")
+        # The schema does not say where the tables of a dropped keyspace were.
+        nodes.cql(f"CREATE KEYSPACE gone {replication(3)}; CREATE TABLE gone.t (k int PRIMARY KEY); DROP KEYSPACE gone")
         session = self.connect(nodes)
         session.execute("INSERT INTO well.t (k, v, w) VALUES (1, 1, 1)")
         session.execute("INSERT INTO well.plain (k, v) VALUES (0, %s)", [bytes(TRUNCATED_BYTES)])
@@ -66,6 +68,8 @@ class WaitsTest(OperationsTest):
         wait_until(
             "node 1 hears node 2", lambda: "node 2 does not" not in str(nodes.cql("SELECT * FROM accord.health"))
         )
+        created = self.connect(nodes, 2).execute("CREATE TABLE well.more (k int PRIMARY KEY)")
+        self.assertFalse(created.response_future.warnings)
         session.execute("CREATE UNIQUE INDEX ON well.t (w)")
         wait_until("the index is built", is_built)
         self.assertIn("not all live nodes", str(session.execute("TRUNCATE blocked.plain").response_future.warnings))

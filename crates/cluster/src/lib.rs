@@ -25,7 +25,7 @@ mod strategy;
 pub mod time;
 mod tokens;
 
-pub use agent::{Agent, AwaitedDrops, Config, Effect, Input, Job, Local, Outdated, Progress, Stored};
+pub use agent::{Agent, AwaitedDrops, Config, Effect, Input, Job, Local, Outdated, PendingDrops, Progress, Stored};
 pub use change::Change;
 pub use copysets::Copysets;
 pub use gate::Gate;

@@ -44,6 +44,12 @@ impl Schema {
         changed
     }
 
+    /// Whether a keyspace that was created after `old` is gone again.
+    pub fn has_dropped_keyspace_unknown_to(&self, old: &Self) -> bool {
+        let created = old.next_keyspace..self.next_keyspace;
+        !created.is_empty() && self.keyspaces.values().filter(|of| created.contains(&of.id)).count() < created.len()
+    }
+
     /// The tables that this version has dropped or truncated.
     pub fn dropped_tables(&self) -> DroppedTables {
         let mut live: Vec<TableId> = self.tables().map(|(_, table)| table.id).collect();

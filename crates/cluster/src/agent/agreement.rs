@@ -6,10 +6,12 @@
 //! the table is gone: it may have created a table of the same name.
 
 use super::interface::{AwaitedDrops, Effect, Outbox};
+use super::saved_drops::PendingDrops;
 use crate::{Cluster, Status};
 use cql_txn::Schema;
 use protocol::{DroppedTables, Micros, NodeId, Range, Replicas, Shard, TableId, quorum};
-use std::collections::{BTreeMap, VecDeque};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The client has been answered by then.
 const WAIT_MAX: Micros = Micros::from_secs(120);
@@ -25,30 +27,40 @@ struct Waiter {
 }
 
 /// Drops that this node has not yet seen enforced.
-struct PendingDrop {
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(super) struct PendingDrop {
     /// The versions above `after` and up to `version` have made them.
     after: u64,
     version: u64,
-    /// The names and replication groups of the tables' keyspaces, if this node knows them.
-    keyspaces: Option<Vec<(String, u8)>>,
+    /// The names and replication groups of the keyspaces that may have had the tables, if this node knows them.
+    keyspaces: Option<BTreeSet<(String, u8)>>,
 }
 
 pub(super) struct Agreement {
     waiters: VecDeque<Waiter>,
-    /// In the order of their versions.
-    drops: VecDeque<PendingDrop>,
+    drops: PendingDrops,
     dropped: DroppedTables,
 }
 
 impl Agreement {
-    /// A node that starts does not know which drops of its stored `schema` are enforced.
-    pub(super) fn new(schema: &Schema) -> Self {
+    /// The `saved` drops may be those of an earlier or a later version than the stored `schema`.
+    pub(super) fn new(schema: &Schema, saved: &PendingDrops) -> Self {
         let dropped = schema.dropped_tables();
-        let mut drops = VecDeque::new();
-        if dropped.assigned.clone().any(|id| dropped.contains(TableId(id))) {
-            drops.push_back(PendingDrop { after: 0, version: schema.version, keyspaces: None });
+        let mut drops = PendingDrops { unused_ids: unused_ids(&dropped), pending: VecDeque::new() };
+        if saved.unused_ids < drops.unused_ids {
+            let keyspaces = all_keyspaces(&Schema::new(schema.largest_group), schema);
+            drops.pending.push_back(PendingDrop { after: 0, version: schema.version, keyspaces });
+        } else {
+            // The node will learn of the later drops again.
+            for drop in saved.pending.iter().filter(|drop| drop.after < schema.version) {
+                drops.pending.push_back(PendingDrop { version: drop.version.min(schema.version), ..drop.clone() });
+            }
         }
         Self { waiters: VecDeque::new(), drops, dropped }
+    }
+
+    pub(super) fn drops(&self) -> &PendingDrops {
+        &self.drops
     }
 
     pub(super) fn wait(&mut self, ticket: u64, version: u64, drops: AwaitedDrops, now: Micros) {
@@ -64,12 +76,15 @@ impl Agreement {
     pub(super) fn on_schema(&mut self, old: &Schema, new: &Schema) {
         let first_new = self.dropped.assigned.end;
         let groups = new.update_dropped(old, &mut self.dropped);
-        let has_unseen = (first_new..self.dropped.assigned.end).any(|id| self.dropped.contains(TableId(id)));
+        self.drops.unused_ids = unused_ids(&self.dropped);
+        // The first test is quick, but also holds for the id of a new index.
+        let is_gone = |id: u32| self.dropped.contains(TableId(id)) && new.has_dropped(TableId(id));
+        let has_unseen = (first_new..self.dropped.assigned.end).any(is_gone);
         if !has_unseen && groups.is_empty() {
             return;
         }
-        let is_full = self.drops.len() >= KEPT_MAX;
-        if let Some(last) = self.drops.back_mut().filter(|_| is_full) {
+        let is_full = self.drops.pending.len() >= KEPT_MAX;
+        if let Some(last) = self.drops.pending.back_mut().filter(|_| is_full) {
             last.version = new.version;
             last.keyspaces = None;
             return;
@@ -79,8 +94,8 @@ impl Agreement {
                 && keyspace.tables.values().any(|table| self.dropped.contains(table.id))
         });
         let concerned = concerned.map(|keyspace| (keyspace.name.clone(), keyspace.replication.group()));
-        let keyspaces = (!has_unseen).then(|| concerned.collect());
-        self.drops.push_back(PendingDrop { after: old.version, version: new.version, keyspaces });
+        let keyspaces = if has_unseen { all_keyspaces(old, new) } else { Some(concerned.collect()) };
+        self.drops.pending.push_back(PendingDrop { after: old.version, version: new.version, keyspaces });
     }
 
     /// `up` has the statuses of the nodes that are up. `published` is the version that this node's clients use.
@@ -97,9 +112,9 @@ impl Agreement {
                 && up.values().all(|status| status.schema >= version && status.epoch >= cluster.epoch())
         };
         // This also runs while no statement waits, so that a later outage does not delay statements for an old drop.
-        self.drops.retain_mut(|drop| !is_known(drop.version) || drop.remains(cluster, up));
+        self.drops.pending.retain_mut(|drop| !is_known(drop.version) || drop.remains(cluster, up));
         let is_agreed = |waiter: &Waiter| match awaits_drops {
-            true => is_known(waiter.version) && !self.drops.iter().any(|drop| drop.delays(waiter)),
+            true => is_known(waiter.version) && !self.drops.pending.iter().any(|drop| drop.delays(waiter)),
             false => published >= waiter.version,
         };
         self.waiters.retain(|waiter| {
@@ -129,6 +144,19 @@ impl PendingDrop {
     }
 }
 
+fn unused_ids(dropped: &DroppedTables) -> u64 {
+    dropped.assigned.len().saturating_sub(dropped.live.len()) as u64
+}
+
+/// The names and groups of all keyspaces that have existed from `old` to `new`, if the two schemas show them.
+fn all_keyspaces(old: &Schema, new: &Schema) -> Option<BTreeSet<(String, u8)>> {
+    if new.has_dropped_keyspace_unknown_to(old) {
+        return None;
+    }
+    let keyspaces = old.keyspaces.values().chain(new.keyspaces.values());
+    Some(keyspaces.map(|keyspace| (keyspace.name.clone(), keyspace.replication.group())).collect())
+}
+
 fn is_enforced(version: u64, shard: &Shard, up: &BTreeMap<NodeId, Status>) -> bool {
     let has_drained =
         |node: &NodeId| up.get(node).is_some_and(|status| status.stores.drops().covers(version, shard.range.group));
@@ -136,4 +164,52 @@ fn is_enforced(version: u64, shard: &Shard, up: &BTreeMap<NodeId, Status>) -> bo
         set.voters().iter().filter(|node| !has_drained(node)).count() < quorum::slow_quorum(set.nodes.len())
     };
     shard.placements.iter().all(|placement| is_barred(&placement.current))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn run(schema: &Schema, text: &str) -> Schema {
+        let prepared = cql_txn::prepare(&cql_txn::parse(text).unwrap(), schema, None).unwrap();
+        let cql_txn::Action::Ddl(ddl) = prepared.action() else { panic!("not DDL") };
+        cql_txn::apply_ddl(schema, ddl).unwrap().0
+    }
+
+    fn with_table() -> Schema {
+        let text = "CREATE KEYSPACE k WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 3}";
+        run(&run(&Schema::new(3), text), "CREATE TABLE k.t (k int PRIMARY KEY, v int)")
+    }
+
+    fn drops_between(old: &Schema, new: &Schema) -> PendingDrops {
+        let mut agreement = Agreement::new(old, &PendingDrops::default());
+        agreement.on_schema(old, new);
+        agreement.drops
+    }
+
+    #[test]
+    fn a_new_index_is_no_drop() {
+        let old = with_table();
+        assert!(drops_between(&old, &run(&old, "CREATE INDEX ON k.t (v)")).pending.is_empty());
+    }
+
+    #[test]
+    fn a_start_uses_the_saved_drops_as_far_as_they_match_its_schema() {
+        let created = with_table();
+        let truncated = run(&created, "TRUNCATE k.t");
+        let saved = drops_between(&created, &truncated);
+        assert_eq!(Agreement::new(&created, &saved).drops, PendingDrops::default());
+        assert_eq!(Agreement::new(&run(&truncated, "ALTER TABLE k.t ADD w int"), &saved).drops, saved);
+        let later = Agreement::new(&run(&truncated, "DROP KEYSPACE k"), &saved);
+        assert_eq!(later.drops.pending, [PendingDrop { after: 0, version: 4, keyspaces: None }]);
+    }
+
+    #[test]
+    fn the_saved_drops_are_pinned() {
+        let drop = PendingDrop { after: 2, version: 3, keyspaces: Some([("k".to_owned(), 11)].into()) };
+        let drops = PendingDrops { unused_ids: 1, pending: [drop].into() };
+        let pinned = b"\x92\x01\x91\x93\x02\x03\x91\x92\xa1k\x0b";
+        assert_eq!(crate::encode(&[], &drops), pinned);
+        assert_eq!(crate::decode(pinned), Some(drops));
+    }
 }

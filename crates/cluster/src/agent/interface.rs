@@ -1,6 +1,6 @@
 //! The settings, inputs and effects of an [`super::Agent`].
 
-use crate::{Change, Cluster, Copysets, Message, Pressure, Proposal, Register};
+use crate::{Change, Cluster, Copysets, Message, PendingDrops, Pressure, Proposal, Register};
 use cql_txn::Schema;
 use protocol::message::Reply;
 use protocol::{Blob, Bytes, DroppedTables, Entry, Epoch, Hlc, Key, Micros, NodeId, NodeSet, Range, StoreReport};
@@ -83,6 +83,8 @@ pub struct Stored {
     pub schema: Arc<Schema>,
     /// The last move.
     pub progress: Progress,
+    /// The last [`Effect::SaveDrops`], or the default.
+    pub drops: PendingDrops,
 }
 
 /// Identifies an effect that the host answers with [`Input::Done`].
@@ -142,6 +144,8 @@ pub enum Effect {
     Persist(Job, Register, Bytes),
     /// Durably replace the progress of the move.
     SaveProgress(Job, Progress),
+    /// Durably replace the pending drops.
+    SaveDrops(Job, PendingDrops),
     /// Mark outgoing messages with the new epoch, give the topology to the coordinator and the stores, and then open the
     /// gate. A running `Erase` ends.
     Adopt(Arc<Cluster>),

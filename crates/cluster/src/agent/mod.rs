@@ -10,11 +10,13 @@ mod parity;
 mod peers;
 mod proposer;
 mod purging;
+mod saved_drops;
 mod stream;
 mod transition;
 mod watch;
 
 pub use interface::{AwaitedDrops, Config, Effect, Input, Job, Local, Outdated, Progress, Stored};
+pub use saved_drops::PendingDrops;
 
 use crate::{Cluster, Message, Register, Status};
 use agreement::Agreement;
@@ -27,6 +29,7 @@ use peers::Peers;
 use proposer::Proposer;
 use protocol::message::ReplyVerb;
 use protocol::{Bytes, Epoch, Hooks, Micros, Mutant, NodeClock, NodeId, NodeSet, Now, StoreReport, invariant};
+use saved_drops::SavedDrops;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use stream::Stream;
@@ -89,12 +92,13 @@ pub struct Agent<H> {
     /// See `parity.rs`.
     parity: Comparison,
     agreement: Agreement,
+    saved_drops: SavedDrops,
     out: Outbox,
 }
 
 impl<H: Hooks> Agent<H> {
     /// Starts from what the node has persisted. The stores and the coordinator must already have that topology.
-    pub fn new(config: Config, Stored { cluster, schema, progress }: Stored, hooks: H) -> Self {
+    pub fn new(config: Config, Stored { cluster, schema, progress, drops }: Stored, hooks: H) -> Self {
         let copy = |value: Vec<u8>, version| LocalCopy {
             value: value.into(),
             version,
@@ -110,7 +114,8 @@ impl<H: Hooks> Agent<H> {
             copies: [copy(cluster.metadata.encode(), cluster.epoch().0), copy(schema.encode(), schema.version)],
             erasure: Erasure::new(cluster.epoch() == Epoch(1)),
             published: schema.version,
-            agreement: Agreement::new(&schema),
+            agreement: Agreement::new(&schema, &drops),
+            saved_drops: SavedDrops::new(drops),
             peers: Peers::new(config.heartbeat),
             config,
             hooks,
@@ -234,6 +239,10 @@ impl<H: Hooks> Agent<H> {
         self.propose(now, clock, &up);
         let awaits_drops = !self.hooks.mutant(Mutant::DropNotAwaited);
         self.agreement.answer(now.mono, (&self.cluster, self.published), &up, awaits_drops, &mut self.out);
+        // The record needs cluster version 5.
+        if self.local.allows_identity {
+            self.saved_drops.save(now.mono, self.agreement.drops(), &mut self.out);
+        }
         let status = self.status(now);
         let status = match self.local {
             Local { allows_learners: false, .. } => status.at_version_2(),
@@ -356,6 +365,7 @@ impl<H: Hooks> Agent<H> {
     fn on_done(&mut self, now: Now, job: Job, has_succeeded: bool) {
         let retry_at = now.mono + self.config.heartbeat;
         self.stream.on_done(job, has_succeeded, &mut self.out);
+        self.saved_drops.on_done(job, has_succeeded, retry_at);
         self.erasure.on_done(job, has_succeeded, retry_at);
         for register in Register::ALL {
             let copy = &mut self.copies[register as usize];

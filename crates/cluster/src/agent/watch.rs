@@ -257,6 +257,7 @@ mod tests {
                 cluster: Arc::new(Cluster::new(metadata).unwrap()),
                 schema: Arc::new(cql_txn::Schema::new(3)),
                 progress: Default::default(),
+                drops: Default::default(),
             };
             Self { agent: Agent::new(config, stored, NoHooks), now: Now { mono: Micros(0), wall: Micros(0) } }
         }

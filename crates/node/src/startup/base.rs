@@ -129,7 +129,10 @@ impl NodeBase {
         );
         let clock = &clocks[0];
         time.steer(clock, config.max_clock_skew(), is_steered);
-        let stored = Stored { cluster: Arc::new(cluster), schema, progress: progress.unwrap_or_default() };
+        // Without the record, DDL statements only wait for more shards.
+        let drops = files.drops().inspect_err(|_| warn!("cannot read the file metadata/drops, and will replace it"));
+        let drops = drops.ok().flatten().unwrap_or_default();
+        let stored = Stored { cluster: Arc::new(cluster), schema, progress: progress.unwrap_or_default(), drops };
         let base = Self {
             id,
             time,

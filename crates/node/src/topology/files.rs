@@ -6,12 +6,13 @@
 //! metadata/progress, metadata/restore  format=1 | MessagePack | XXH3-64
 //! metadata/capture                     the same, with the last report of a continuous backup
 //! metadata/checks                      the same, with the results of `accordd check`
+//! metadata/drops                       the same, with the drops that DDL statements wait for
 //! ```
 
 use crate::Error;
 use crate::health::capture::CaptureRecord;
 use backup::wire::Mark;
-use cluster::{Cluster, Progress, Register};
+use cluster::{Cluster, PendingDrops, Progress, Register};
 use cql_txn::{Schema, SchemaLog};
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -24,6 +25,7 @@ const REMEDY: &str = "No file was changed. Move the data directory away and run 
 const CAPTURE: &str = "capture";
 const CHANGES: &str = "schema-";
 const CHECKS: &str = "checks";
+const DROPS: &str = "drops";
 const PROGRESS: &str = "progress";
 const RESTORE: &str = "restore";
 const PROGRESS_FORMAT: [u8; 1] = [1];
@@ -79,6 +81,15 @@ impl Files {
     /// `None` if the node has never received rows.
     pub(crate) fn progress(&self) -> Result<Option<Progress>, Error> {
         self.read(PROGRESS, |value| cluster::decode(value.strip_prefix(&PROGRESS_FORMAT)?))
+    }
+
+    /// `None` until a table is dropped or an index is created.
+    pub(crate) fn drops(&self) -> Result<Option<PendingDrops>, Error> {
+        self.read(DROPS, |value| cluster::decode(value.strip_prefix(&PROGRESS_FORMAT)?))
+    }
+
+    pub(super) fn write_drops(&self, drops: &PendingDrops) -> io::Result<()> {
+        self.write(DROPS, &cluster::encode(&PROGRESS_FORMAT, drops))
     }
 
     /// `None` unless a backup was restored into the node.

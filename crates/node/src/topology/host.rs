@@ -202,6 +202,7 @@ impl Host {
                 self.write(job, move |files| files.write_register(register, &value))
             }
             Effect::SaveProgress(job, progress) => self.write(job, move |files| files.write_progress(&progress)),
+            Effect::SaveDrops(job, drops) => self.write(job, move |files| files.write_drops(&drops)),
             Effect::Adopt(cluster) => self.adopt(&cluster),
             Effect::Drop(dropped) => {
                 self.worker.switch.borrow_mut().refuse_tables(&dropped);

@@ -73,7 +73,7 @@ impl World<'_> {
     pub(super) fn found_cluster(&mut self) {
         let Language::Reshape(founding) = &self.options.language else { return };
         let (cluster, schema) = (Arc::clone(&founding.cluster), Arc::clone(&founding.schema));
-        let stored = Stored { cluster, schema, progress: cluster::Progress::default() };
+        let stored = Stored { cluster, schema, progress: cluster::Progress::default(), drops: Default::default() };
         self.hosts = self.options.node_ids().into_iter().map(|node| self.new_host(node, stored.clone())).collect();
         self.options.node_ids().into_iter().for_each(|node| self.start_agent(node));
         if self.options.has_moves() {
@@ -222,6 +222,7 @@ impl World<'_> {
             | Effect::Erase(..)
             | Effect::Persist(..)
             | Effect::SaveProgress(..)
+            | Effect::SaveDrops(..)
             | Effect::Flush(_) => self.start_job(node, effect),
         }
     }

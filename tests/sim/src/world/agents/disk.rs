@@ -91,7 +91,11 @@ impl World<'_> {
                 return self.write_soon(node, effect);
             }
             Effect::Persist(job, ..) if self.host(node).cannot_persist => (job, false),
-            Effect::Erase(job, _) | Effect::Flush(job) | Effect::Persist(job, ..) | Effect::SaveProgress(job, _)
+            Effect::Erase(job, _)
+            | Effect::Flush(job)
+            | Effect::Persist(job, ..)
+            | Effect::SaveProgress(job, _)
+            | Effect::SaveDrops(job, _)
                 if self.fails_job() =>
             {
                 (job, false)
@@ -124,6 +128,10 @@ impl World<'_> {
             }
             Effect::SaveProgress(job, progress) => {
                 self.host(node).stored.progress = progress;
+                (job, true)
+            }
+            Effect::SaveDrops(job, drops) => {
+                self.host(node).stored.drops = drops;
                 (job, true)
             }
             _ => unreachable!("{effect:?} is no job of the disk"),

@@ -81,6 +81,6 @@ impl World<'_> {
         let cluster = self.changes.epochs.get(&epoch).cloned();
         let cluster = cluster.unwrap_or_else(|| Arc::clone(&self.founding().cluster));
         let schema = Arc::clone(self.newest_schema());
-        self.host(node).stored = Stored { cluster, schema, progress: Progress::default() };
+        self.host(node).stored = Stored { cluster, schema, progress: Progress::default(), drops: Default::default() };
     }
 }

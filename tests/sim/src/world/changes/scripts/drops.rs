@@ -15,6 +15,25 @@ impl Scene {
         Ok(scene)
     }
 
+    fn restart_first_node(&mut self, keeps_saved_drops: bool) -> Outcome {
+        self.world.begin_outage(NodeId(1), Outage::Dead);
+        if !keeps_saved_drops {
+            self.world.hosts[0].stored.drops = Default::default();
+        }
+        self.world.end_outage(NodeId(1));
+        self.run_for(1000)
+    }
+
+    /// Fails unless node 1 acknowledges statements on the keyspace `lists`.
+    fn change_other_keyspace(&mut self) -> Outcome {
+        for text in ["CREATE TABLE lists.more (k int PRIMARY KEY)", "DROP TABLE lists.more"] {
+            let before = self.world.counters.get("schema agreed");
+            self.world.run_ddl(NodeId(1), text);
+            self.until_world(text, |world| world.counters.get("schema agreed") > before)?;
+        }
+        Ok(())
+    }
+
     fn acknowledged_version(&self) -> u64 {
         self.world.changes.acknowledged.as_ref().map_or(0, |schema| schema.version)
     }
@@ -31,7 +50,7 @@ impl Scene {
 
 #[test]
 fn a_statement_after_a_drop_waits_until_the_drop_is_enforced() {
-    for restarts in [false, true] {
+    for (restarts, keeps_saved_drops) in [(false, true), (true, true), (true, false)] {
         let script = |mutant| -> Outcome {
             let mut scene = Scene::with_single_copies(mutant)?;
             scene.world.begin_outage(NodeId(3), Outage::Dead);
@@ -39,9 +58,7 @@ fn a_statement_after_a_drop_waits_until_the_drop_is_enforced() {
                 return Err("the drop is acknowledged".to_owned());
             }
             if restarts {
-                scene.world.begin_outage(NodeId(1), Outage::Dead);
-                scene.world.end_outage(NodeId(1));
-                scene.run_for(1000)?;
+                scene.restart_first_node(keeps_saved_drops)?;
             }
             assert!(!scene.is_acknowledged(CREATE)?, "node 3 would still serve the old table");
             let version = scene.world.hosts[0].agent.schema().version;
@@ -59,11 +76,25 @@ fn a_drop_that_waits_delays_no_statement_on_another_keyspace() -> Outcome {
     let mut scene = Scene::with_single_copies(None)?;
     scene.world.begin_outage(NodeId(3), Outage::Dead);
     assert!(!scene.is_acknowledged("DROP TABLE side.probe")?);
-    for text in ["CREATE TABLE lists.more (k int PRIMARY KEY)", "DROP TABLE lists.more"] {
-        let before = scene.world.counters.get("schema agreed");
-        scene.world.run_ddl(NodeId(1), text);
-        scene.until_world(text, |world| world.counters.get("schema agreed") > before)?;
+    scene.change_other_keyspace()?;
+    for keeps_saved_drops in [true, false] {
+        scene.restart_first_node(keeps_saved_drops)?;
+        scene.change_other_keyspace()?;
     }
+    scene.world.end_outage(NodeId(3));
+    scene.finish()
+}
+
+#[test]
+fn after_a_restart_a_dropped_keyspace_delays_the_statements_with_its_name() -> Outcome {
+    let mut scene = Scene::with_single_copies(None)?;
+    scene.world.begin_outage(NodeId(3), Outage::Dead);
+    assert!(!scene.is_acknowledged("DROP KEYSPACE side")?);
+    scene.restart_first_node(true)?;
+    scene.change_other_keyspace()?;
+    assert!(!scene.is_acknowledged(&format!("CREATE KEYSPACE side WITH {}", simple(3)))?);
+    scene.restart_first_node(false)?;
+    assert!(!scene.is_acknowledged(CREATE)?, "node 3 would still serve the old table");
     scene.world.end_outage(NodeId(3));
     scene.finish()
 }
@@ -77,6 +108,8 @@ fn an_enforced_drop_delays_no_statement_in_a_later_outage() {
         scene.run_for(2000)?;
         scene.world.begin_outage(NodeId(3), Outage::Dead);
         assert!(scene.is_acknowledged(CREATE)?);
+        scene.restart_first_node(true)?;
+        assert!(scene.is_acknowledged("ALTER TABLE side.probe ADD v int")?);
         scene.world.end_outage(NodeId(3));
         scene.finish()
     };
