@@ -150,8 +150,8 @@ fn page_and_cut(
             return ControlFlow::Break(at);
         }
         bytes += size;
-        value
-            .map_or(ControlFlow::Continue(()), |value| push_piece(&mut pieces, &mut cut, fetch, (at, value), piece_max))
+        let Some(value) = value else { return ControlFlow::Continue(()) };
+        push_piece(&mut pieces, &mut cut, fetch, (at, value), piece_max)
     })?;
     Ok((EntriesFetched { pieces, next, ..EntriesFetched::default() }, cut))
 }
