@@ -52,7 +52,8 @@ pub(super) fn read_file(path: &Path) -> Result<Vec<(u64, Choice)>, Error> {
 fn invalid_flag(word: &str) -> String {
     format!(
         "`{word}`: write generator=NAME, layout=NAME, work=NAME, privileged=BOOL, shedding=BOOL, workers=N, \
-         counters=BOOL, holds=BOOL, bundles=BOOL, extremes=BOOL, programs=BOOL or variation=N, where BOOL is true or false"
+         counters=BOOL, holds=BOOL, bundles=BOOL, extremes=BOOL, programs=BOOL, feed=BOOL or variation=N, \
+         where BOOL is true or false"
     )
 }
 
@@ -76,6 +77,7 @@ fn parse_line(line: &str) -> Result<(u64, Choice), String> {
             Some(("bundles", value)) => choice.bundles = Some(value.parse().map_err(|_| invalid_flag(word))?),
             Some(("extremes", value)) => choice.extremes = Some(value.parse().map_err(|_| invalid_flag(word))?),
             Some(("programs", value)) => choice.programs = Some(value.parse().map_err(|_| invalid_flag(word))?),
+            Some(("feed", value)) => choice.feed = value.parse().map_err(|_| invalid_flag(word))?,
             Some(("variation", value)) => choice.variation = Some(value.parse().map_err(|_| invalid_flag(word))?),
             _ => return Err(invalid_flag(word)),
         }
@@ -111,6 +113,7 @@ mod tests {
         assert_eq!(parse_line("7").expect("valid").1, Choice::default());
         let mixed = parse_line("7 workers=2 counters=true holds=false").expect("valid").1;
         assert_eq!(mixed.to_string(), " --workers 2 --counters true --holds false");
+        assert_eq!(parse_line("7 feed=true").expect("valid").1.to_string(), " --feed");
         assert!(parse_line("7 workers=0").is_err());
         assert!(parse_line("7 island").is_err() && parse_line("7 layout=eight").is_err());
     }
