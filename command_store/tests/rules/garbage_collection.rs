@@ -217,3 +217,10 @@ fn period_larger_than_a_page_is_listed_completely() {
     assert!(expected.len() > RecountPage::ENTRIES_MAX.get());
     assert!([first.applied, second.applied].concat() == expected, "the pages have gaps or duplicates");
 }
+
+#[test]
+fn a_node_reports_its_watermark_although_one_store_has_lost_it() {
+    let kept = || Settled { gc_before: BOUND, ..Settled::default() };
+    assert_eq!(kept().join(Settled::default()), kept());
+    assert_eq!(Settled::default().join(kept()), kept());
+}

@@ -6,6 +6,7 @@ mod evidence;
 mod garbage_collection;
 mod memory;
 mod orphans;
+mod partial_scopes;
 mod reorder;
 mod restart;
 mod stage;

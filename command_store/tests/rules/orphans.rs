@@ -22,6 +22,27 @@ fn losing_the_recovering_node_triggers_an_early_check() {
     assert!(replica.delay_after_link_change(NodeId(3)) <= SOON);
 }
 
+#[test]
+fn a_flapping_peer_does_not_shorten_the_backoff() {
+    let mut replica = Replica::new();
+    replica.vote(id(X));
+    while !replica.wake().iter().any(|effect| matches!(effect, Effect::ProgressCheck(_))) {}
+    let due = replica.store.next_wakeup();
+    for peer in [2, 3].map(NodeId) {
+        replica.turn(command_store::StoreInput::PeerChanged(peer));
+        assert_eq!(replica.store.next_wakeup(), due);
+    }
+}
+
+/// A flapping node would otherwise preempt the recoveries of its peers each time that it returns.
+#[test]
+fn a_restarted_node_does_not_check_its_own_transactions_early() {
+    let mut replica = Replica::new();
+    replica.vote(TxnId::new(Epoch(1), Hlc(X), NodeId(1), id(X).shape()));
+    replica.restart();
+    assert!(replica.delay_after_link_change(NodeId(2)) > SOON);
+}
+
 /// The early checks of a transaction of `bytes`, while its coordinator is suspected again and again.
 fn early_check_count(bytes: usize) -> usize {
     let mut replica = Replica::new();

@@ -189,3 +189,41 @@ fn a_truncation_at_a_further_key_proves_nothing_until_the_replicas_are_asked_aga
     assert_eq!(round(Status::Truncated), "CheckStatus");
     assert_eq!(round(Status::Truncated), "CommitInvalidate");
 }
+
+#[test]
+fn a_check_at_one_key_is_repeated_at_all_keys_of_the_route() {
+    let keys = [key(1), key(2)];
+    let applied_at = |known: &[Key]| SliceReport {
+        durability: Durability::Majority,
+        route: Some(Route::of_keys(keys.to_vec(), &keys[0])),
+        execute_at: Some(id(9_000).as_timestamp()),
+        deps_known: DepsKnown::Known,
+        deps: Deps::from_sets(known.iter().map(|key| (key.clone(), DepSet::default()))),
+        outcome: Some(Arc::default()),
+        ..slice(Status::Applied)
+    };
+    let mut stage = Stage::named(id(9_000), vec![key(1)]);
+    let [.., again] = [2, 1, 3].map(|node| report_status(&mut stage, node, applied_at(&keys[..1])));
+    assert_eq!((again.verb().name(), again.sent()[0].1.scope.keys()), ("CheckStatus", &keys[..]));
+    assert!(report_status(&mut stage, 1, applied_at(&keys[..1])).nothing(), "the deps at one key are missing");
+    let done = report_status(&mut stage, 2, applied_at(&keys));
+    assert!(done.learned() && done.sent().is_empty(), "{done:?}");
+}
+
+/// The transaction that blocks all others may have the highest id.
+#[test]
+fn queued_progress_checks_start_in_the_order_of_their_arrival() {
+    let mut stage = Stage::write_tuned(3, |config| config.inquiries_max = 1);
+    let ids = [20, 40, 10, 30].map(id);
+    let check = |txn_id| {
+        let scope = Scope::Part(Participants::of_keys(vec![key(1)]));
+        CoordinatorInput::ProgressCheck(ProgressCheck { txn_id, scope, txn: None, attempt: 0, is_early: false })
+    };
+    let mut done = stage.turn(ids.map(check).into());
+    for expected in ids {
+        assert_eq!((done.verb().name(), done.sent()[0].1.txn_id), ("CheckStatus", expected));
+        stage.id = expected;
+        stage.ballot = done.verb().ballot();
+        done = report_status(&mut stage, 2, slice(Status::Invalidated));
+    }
+}

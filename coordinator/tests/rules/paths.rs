@@ -179,3 +179,23 @@ fn late_replica_is_not_awaited_until_it_votes_in_time() {
     assert!(vote_of_two(&mut stage).nothing(), "the replica is awaited again");
     assert!(stage.vote(3, Deps::NONE).sends("Stable"));
 }
+
+#[test]
+fn a_replica_that_has_not_voted_is_not_asked_to_read() {
+    for silent in 3..=5 {
+        let mut stage = Stage::write_over_two_shards();
+        let others = || (1..=5).filter(|node| *node != silent);
+        for node in others() {
+            stage.vote(node, Deps::NONE);
+        }
+        assert!(stage.wait(stage.config.slow_pre_accept).sends("Accept"));
+        let done = Done(others().flat_map(|node| stage.accepted(node).0).collect());
+        let mut readers = NodeSet::new();
+        for (_, request) in done.sent() {
+            if let Verb::Stable(stable) = &request.verb {
+                readers = readers.union(&stable.readers);
+            }
+        }
+        assert!(readers.count_in(&nodes(3..=5)) > 0 && !readers.contains(NodeId(silent)), "{silent}: {done:?}");
+    }
+}

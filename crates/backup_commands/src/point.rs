@@ -236,3 +236,28 @@ async fn registers(
     }
     Ok(found)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_restore_that_ends_after_the_snapshots_is_noticed() {
+        let empty = Schema::new(1);
+        let text = "CREATE KEYSPACE k WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 1}";
+        let prepared = cql_txn::prepare(&cql_txn::parse(text).unwrap(), &empty, None).unwrap();
+        let cql_txn::Action::Ddl(ddl) = prepared.action() else { unreachable!("it is DDL") };
+        let before = cql_txn::apply_ddl(&empty, ddl).unwrap().0;
+
+        let mut staged = Keyspace::clone(&before.keyspaces["k"]);
+        staged.name = Keyspace::staging_prefix(7) + "k";
+        let mut loading = before.clone();
+        loading.add_staged(staged.clone(), true).unwrap();
+        let mut ended = loading.clone();
+        ended.keyspaces.remove(&staged.name);
+
+        assert!(may_have_restored(&loading, &ended));
+        assert!(may_have_restored(&before, &ended));
+        assert!(!may_have_restored(&loading, &loading));
+    }
+}

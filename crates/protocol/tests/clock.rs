@@ -147,3 +147,14 @@ fn a_worker_goes_on_at_half_speed_while_the_wall_clock_is_behind() {
         }
     }
 }
+
+#[test]
+fn clients_wait_before_the_last_ids_of_a_reservation_are_gone() {
+    let clock = clock();
+    let now = now(10_000_000);
+    let upto = clock.reservation_due(now).expect("due");
+    clock.reserved(upto);
+    clock.advance_to(Hlc(upto.0 - 2));
+    assert!(!clock.can_issue(now), "one turn may start many transactions");
+    assert!(clock.txn_id(now, TxnShape::default()).is_some());
+}

@@ -5,6 +5,8 @@
 //! code under test.
 
 mod applies;
+#[cfg(test)]
+mod tests;
 mod votes;
 
 use crate::report::Violation;

@@ -211,4 +211,22 @@ mod tests {
             assert!(order.is_sorted(), "{order:?}");
         }
     }
+
+    #[test]
+    fn deletions_are_retained_beyond_the_latest_start_of_a_run() {
+        let overrides = crate::Overrides {
+            generator: Some(crate::Generator::Storm),
+            work: Some(crate::Work::Cql),
+            has_bundles: Some(true),
+            ..Default::default()
+        };
+        let mut options = crate::Options::of_seed(1, &overrides);
+        options.storm.keeps_time = true;
+        let node = crate::node::SimNode::new(protocol::NodeId(1), &options, Default::default());
+        let start = node.true_time(0) / 1_000_000;
+        for table in Table::draw_all(&mut Rng::from_seed(1)) {
+            let retention: u64 = table.ddl().split_once("gc_grace_seconds = ").unwrap().1.parse().unwrap();
+            assert!(retention > start + 365 * 86_400, "a run starts at {start}");
+        }
+    }
 }

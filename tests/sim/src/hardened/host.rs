@@ -326,7 +326,7 @@ impl Tables {
         self.step(node, input);
     }
 
-    fn check_stored(&mut self, node: NodeId, key: &Key, entries: &[Entry]) {
+    pub(super) fn check_stored(&mut self, node: NodeId, key: &Key, entries: &[Entry]) {
         // A liar's damage may turn the table's id into that of a quorum table, whose replicas trust their peers.
         if Storage::is_hardened(key.table) && !self.is_liar(node) && !self.is_permitted(key, entries) {
             self.fail(Check::Authenticity, format!("node {} stored {entries:?} in {key:?}", node.0));

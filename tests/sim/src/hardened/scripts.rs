@@ -6,8 +6,9 @@ use super::statement::{ROWS, Statement};
 use super::tables::{MILLISECOND, PARTITIONS, SECOND};
 use super::{Check, Convergence, Misbehaviour, Options, Tables};
 use crate::world::World;
-use protocol::{Micros, NodeId};
+use protocol::{Bytes, Key, Micros, NodeId, TableId};
 use quorum::hardened::Mutant;
+use quorum::hardened::envelope::{Envelope, entry};
 
 const INSERT: Statement = Statement::Insert { row: 3, value: 7 };
 const WHOLE_TABLE: Statement = Statement::Scan { after: i64::MIN, last: i64::MAX, page_size: 2 };
@@ -203,4 +204,16 @@ fn a_column_that_is_dropped_and_added_again_is_empty() {
     let report = &world.tables().report;
     assert_eq!(report.violations, []);
     assert_eq!((report.count("schema changes"), report.operations), (4, 3));
+}
+
+/// A liar may flip the bit of a table's id that marks it as hardened.
+#[test]
+fn only_a_hardened_table_must_have_signed_writes() {
+    let forged = entry([Envelope { body: b"body", proof: b"proof" }].into_iter()).unwrap();
+    let entries = [(Bytes::default(), forged)];
+    for (table, expected) in [(64, None), (64 + (1 << 31), Some(Check::Authenticity))] {
+        let mut tables = Tables::new(calm(None));
+        tables.check_stored(NodeId(1), &Key::new(4, TableId(table), &[1]), &entries);
+        assert_eq!(tables.report.violations.first().map(|found| found.check), expected);
+    }
 }

@@ -111,3 +111,24 @@ impl Options {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nodes_with_wrong_clocks_keep_the_cluster_time_unless_each_has_all_shards() {
+        let overrides = Overrides { has_extremes: Some(false), ..Overrides::default() };
+        let mut checked = 0;
+        for seed in 0..500 {
+            let options = Options::with_programs(seed, &overrides);
+            let is_partial =
+                options.topology.shards().iter().any(|shard| shard.nodes().len() < options.node_ids().len());
+            if is_partial && options.storm.clocks.iter().any(|clock| clock.offset != 0) {
+                assert!(options.storm.keeps_time, "seed {seed}");
+                checked += 1;
+            }
+        }
+        assert!(checked >= 5, "{checked}");
+    }
+}

@@ -254,3 +254,27 @@ impl World<'_> {
         appends
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_journal_without_the_first_record_of_a_write_is_not_whole() {
+        let node = NodeId(1);
+        let is_whole = |world: &mut World<'_>| {
+            world.copy_disk(node, 0);
+            world.backups.salvaging.disks[&node].survivor.has_whole_journal
+        };
+        let mut world = World::new(7, crate::Setting::default().options(), None);
+        world.begin_scripted(node, 0, 1);
+        world.run();
+        assert!(is_whole(&mut world));
+
+        let state = world.node(node);
+        assert!(state.write_rows());
+        let has_outcome = |record: &Record| matches!(record, Record::Delta(.., diff) if diff.outcome.is_some());
+        state.delete_prefix(state.log.iter().position(has_outcome).unwrap());
+        assert!(!is_whole(&mut world));
+    }
+}

@@ -1,11 +1,21 @@
 //! Simulator operations for scripted tests.
 
+#[cfg(test)]
+mod false_alarms;
+
 use super::{Event, World};
 use crate::faults::Tail;
 use crate::workload::Begun;
 use coordinator::CoordinatorInput;
 use protocol::message::Message;
 use protocol::{Blob, Key, NodeId, TxnKind};
+
+/// Draws sizes among which the one called `name` has its least value.
+#[cfg(test)]
+pub(super) fn with_tiny(name: &'static str) -> protocol::TinySizes {
+    let size = protocol::Size::new(name, usize::MAX, 1);
+    (1..1000).map(protocol::TinySizes::draw).find(|_| size.get() == 1).expect("one seed in eight gives that")
+}
 
 impl World<'_> {
     pub(crate) fn begin_scripted(&mut self, node: NodeId, reads: u8, appends: u8) -> u32 {

@@ -5,6 +5,7 @@
 mod bundles;
 mod catch_up;
 mod clocks;
+mod compaction;
 mod early_reads;
 mod feed;
 #[cfg(feature = "mutants")]

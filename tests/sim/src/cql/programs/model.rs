@@ -116,3 +116,49 @@ impl Tables {
         Expected::Told(if attempt.purpose == Purpose::Commit { void } else { last })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::checker::Rng;
+    use crate::cql::programs::Request;
+    use crate::cql::table::{Column, Role};
+    use crate::cql::value::Type;
+    use crate::reshape::{Founding, altered};
+
+    const VOID: Told = Told::Answer(Answer::Void, Vec::new());
+
+    #[test]
+    fn a_dropped_column_changes_a_result_without_rows() {
+        let mut catalog = Catalog::draw(&mut Rng::from_seed(1), None);
+        let column = Column { name: DROPPED.to_owned(), ty: Type::BigInt, role: Role::Regular, descending: false };
+        catalog.tables[0].columns.push(column);
+        let wide = Arc::new(catalog.found(&Founding::new(3, 3).schema, || false));
+        let narrow = Arc::new(altered(&wide, &format!("ALTER TABLE lists.items DROP {DROPPED}")));
+        let tables = Tables::of(&catalog, [&wide].into_iter());
+        for (columns, schema, expected) in [("*", &wide, VOID), ("*", &narrow, Told::Conflict), ("n", &narrow, VOID)] {
+            let mut steps = Request::of([format!("SELECT {columns} FROM items WHERE p = 0")], true).steps;
+            steps[0].seen = Some(Told::Answer(Answer::Rows(Vec::new()), Vec::new()));
+            let commit = Attempt::new(Purpose::Commit, &steps, schema);
+            let found = tables.run(&mut Reference::new(&tables.all), &commit, &VOID, 1, &BTreeSet::new());
+            assert!(matches!(found, Expected::Told(told) if told == expected), "{}", commit.text());
+        }
+    }
+
+    #[test]
+    fn duplicates_under_a_dropped_index_refuse_no_write_that_needs_no_entry() {
+        let catalog = Catalog::draw(&mut Rng::from_seed(1), None);
+        let schema = Arc::new(catalog.found(&Founding::new(3, 3).schema, || true));
+        let index = schema.table(KEYSPACE, &index_of("owners")).unwrap().id;
+        let tables = Tables::of(&catalog, [&schema].into_iter());
+        let mut reference = Reference::new(&tables.all);
+        reference.run(&cql_txn::parse("UPDATE owners SET u = 5 WHERE p = 0").unwrap(), &[], 1).unwrap();
+        reference.run(&cql_txn::parse("UPDATE owners SET u = 5 WHERE p = 1").unwrap(), &[], 2).unwrap();
+        let steps = Request::of(["UPDATE owners SET n = 1 WHERE p = 2".to_owned()], false).steps;
+        let stale = Attempt::new(Purpose::Statement, &steps, &schema);
+        for (abandoned, expected) in [(BTreeSet::from([index]), VOID), (BTreeSet::new(), Told::Duplicate)] {
+            let found = tables.run(&mut reference.clone(), &stale, &VOID, 3, &abandoned);
+            assert!(matches!(found, Expected::Told(told) if told == expected), "{abandoned:?}");
+        }
+    }
+}

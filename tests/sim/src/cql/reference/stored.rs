@@ -129,3 +129,16 @@ impl Stored {
         state
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn of_two_deletions_with_one_timestamp_the_later_one_wins() {
+        let rank = |value, time, second| Element { value, time, expires: None, second }.rank();
+        assert!(rank(None, 5, 2) > rank(None, 5, 1));
+        assert!(rank(None, 6, 1) > rank(None, 5, 2));
+        assert!(rank(None, 5, 1) > rank(Some(Value::Int(1)), 5, 2));
+    }
+}

@@ -12,6 +12,11 @@ use protocol::{Hlc, Micros, NodeId};
 /// Ticks within which each step must end.
 const STEP_TICKS_MAX: u64 = 60_000;
 
+/// The first moment that has all changes up to the stop. After a gap, that is the point of a later full backup.
+fn first_complete(offered: &Times, stopped_at: Hlc) -> Option<Hlc> {
+    offered.within(Span::since(stopped_at)).spans().first().map(|span| span.from)
+}
+
 impl World<'_> {
     /// Runs until `is_done`, and reports the `failure` if that takes too long.
     pub(super) fn await_capture(&mut self, failure: &str, is_done: impl Fn(&mut Self) -> bool) {
@@ -125,8 +130,7 @@ impl World<'_> {
         }
         let stopped_at = self.capture().history.stopped_at();
         let offered = self.audit().inventory.whole();
-        // After a gap, a full backup whose point follows the stop has those changes.
-        let Some(last) = offered.within(Span::since(stopped_at)).spans().first().map(|span| span.from) else {
+        let Some(last) = first_complete(&offered, stopped_at) else {
             return self
                 .ghost
                 .violate("T-CAPTURE", format!("the capture has stopped at {stopped_at:?} with {offered:?}"));
@@ -147,5 +151,17 @@ impl World<'_> {
         if let Err(verdict) = restores.and_then(|()| self.check_grafts()) {
             self.ghost.violate("T-CAPTURE", verdict);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_backup_after_the_stop_stands_in_for_the_changes_up_to_it() {
+        let offered =
+            Times::from_iter([(10, 20), (30, 31)].map(|(from, until)| Span { from: Hlc(from), until: Hlc(until) }));
+        assert_eq!([15, 25, 31].map(|stop| first_complete(&offered, Hlc(stop))), [Some(Hlc(15)), Some(Hlc(30)), None]);
     }
 }

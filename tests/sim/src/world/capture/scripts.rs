@@ -10,7 +10,7 @@ use crate::report::Violation;
 use crate::reshape::Founding;
 use backup::SegmentId;
 use backup::origin::Owner;
-use backup_commands::Mutant;
+use backup_commands::{Mutant, prune};
 use protocol::{Hlc, Micros, NodeId};
 
 type Script = fn(&mut World<'_>);
@@ -137,6 +137,25 @@ fn pruning_keeps_the_last_full_backup_that_has_all_tables() {
 }
 
 #[test]
+fn pruning_keeps_the_full_backup_that_changes_yet_to_be_stored_will_continue() {
+    let script: Script = |world| {
+        let keep = omit_a_keyspace(world);
+        world.audit();
+        let mut late = world.capture().store.files.0.clone();
+        late.retain(|path, _| path.contains("-only-"));
+        assert!(!late.is_empty(), "the capture has caught up with the keyspace");
+        world.capture().store.files.0.retain(|path, _| !late.contains_key(path));
+        let kept_from = Hlc(world.nodes[0].true_time(world.time) - keep.0);
+        world.capture().promises.on_pruning(kept_from);
+        let options = prune::Options { keep, dry_run: false };
+        assert_eq!(world.inspect(async move |location| prune::run(&location, options).await), Ok(()));
+        world.capture().store.files.0.extend(late);
+        world.audit();
+    };
+    assert_detects(script, Mutant::PruneTrustsLastFull, "the backup has lost");
+}
+
+#[test]
 fn pruning_does_not_hide_a_loss_that_reaches_into_its_period() {
     let script: Script = |world| {
         let keep = omit_a_keyspace(world);
@@ -258,4 +277,18 @@ fn the_changes_before_an_open_point_supply_the_write_that_its_full_backup_lacks(
         restore_last_moment(world);
     };
     assert_eq!(run(script, Some(Mutant::PointLeftOpen), None), None);
+}
+
+#[test]
+fn the_check_of_a_restore_reads_all_pages() {
+    let _sizes = crate::world::scripts::with_tiny("page of entries");
+    let script: Script = |world| {
+        for key in 0..30 {
+            world.run_on_cells(NodeId(1), &format!("INSERT INTO lists.cells (k, c, v) VALUES ({key}, 0, 0)"));
+            wait(world, 20);
+        }
+        world.await_last_write(world.highest_time());
+        restore_last_moment(world);
+    };
+    assert_eq!(run(script, None, None), None);
 }

@@ -3,6 +3,7 @@
 mod blocked;
 mod cancelling;
 mod drops;
+mod false_alarms;
 mod fencing;
 mod large_rows;
 mod rejoin;

@@ -374,3 +374,30 @@ impl World<'_> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use protocol::message::RangePart;
+
+    #[test]
+    fn a_reply_may_have_a_key_of_a_lost_disk_but_none_twice_or_beyond_its_end() {
+        let is_accepted = |copies: usize, ends_earlier: bool| {
+            let mut world = World::new(7, crate::Setting::default().options(), None);
+            let keys = world.list_keys();
+            let lost = number_of(&keys[1]);
+            // The clients give the key up while the reply is in flight.
+            world.options.keys &= !(1 << lost);
+            let empty_list = Bytes::copy_of(&[lost as u8, 0, 0]);
+            let parts = vec![RangePart { last: keys[1].clone(), data: Some(empty_list), cost: 0 }; copies];
+            let range = Range::whole(world.options.group());
+            let list = ListKeys { range, table: table(), after: None, most: u32::MAX, index: None };
+            let lists = world.lists_in(&list, RangeRead { parts, through: ends_earlier.then(|| keys[0].clone()) });
+            assert_eq!(lists[0].0, keys[1], "its list is still compared with the history");
+            world.ghost.violation.is_none()
+        };
+        assert!(is_accepted(1, false));
+        assert!(!is_accepted(2, false));
+        assert!(!is_accepted(1, true));
+    }
+}

@@ -274,3 +274,35 @@ fn a_write_from_before_row_images_is_refused_once_they_are_confirmed() {
         scene.release(stale);
     });
 }
+
+#[test]
+fn a_view_that_is_created_after_the_builders_have_stopped_is_built() {
+    check(false, "view built", &[], |scene| {
+        scene.world.finish_programs();
+        scene.create(VIEW);
+        scene.world.await_stable();
+        assert!(scene.world.unfinished_programs().is_some());
+        scene.world.finish_late_builds();
+        assert_eq!(scene.world.unfinished_programs(), None);
+    });
+}
+
+#[test]
+fn the_rows_of_a_restored_table_need_not_be_writes_of_transactions() {
+    let mut scene = Scene::new(false, None);
+    scene.world.run_ddl(NodeId(1), &format!("CREATE TABLE lists.copy {}", crate::reshape::CELLS_COLUMNS));
+    let world = &mut scene.world;
+    world.await_stable();
+    let copy = world.newest_schema().table(KEYSPACE, "copy").unwrap().id;
+    world.run_on_cells(NodeId(1), "INSERT INTO lists.copy (k, c, v) VALUES (0, 0, 0)");
+    world.await_stable();
+    // Without its transaction, the row looks like one that a restore has loaded.
+    for txn in world.ghost.txns.values_mut() {
+        txn.outcome.take_if(|outcome| outcome.writes.iter().any(|(key, _)| key.table == copy));
+    }
+    world.run_on_cells(NodeId(1), "INSERT INTO lists.copy (k, c, v) VALUES (0, 1, 0)");
+    world.await_stable();
+    world.finish_programs();
+    assert!(world.divergent_partition(copy).is_some());
+    assert_eq!(world.ghost.violation, None);
+}

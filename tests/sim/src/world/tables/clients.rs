@@ -261,7 +261,7 @@ impl World<'_> {
         self.begin_action(node, &text, level, Action::ReadRow(id));
     }
 
-    fn list_events(&mut self, node: NodeId) {
+    pub(super) fn list_events(&mut self, node: NodeId) {
         let range = Range::whole(self.tables_group().expect("the tables exist"));
         let id = self.open(node, Consistency::QUORUM, Action::List);
         self.begin_listing_statement(

@@ -1,5 +1,7 @@
 //! One schedule for each rule of a change of mode. Nodes 1 to 3 are the replicas, and node 1 copies.
 
+mod false_alarms;
+
 use super::World;
 use super::clients::{Batch, CONDITION_PARTITIONS};
 use super::copying::ALTER;
