@@ -35,8 +35,35 @@ parts! {
     regression_seeds_3 = quarter_of_regressions(3),
 }
 
+fn regressions() -> String {
+    fs::read_to_string(format!("{ROOT}/tests/sim/seeds/regressions.txt")).expect("readable")
+}
+
+/// Whether `FILE::FUNCTION` is a test without further attributes, so not an ignored one.
+fn is_test(name: &str) -> bool {
+    let Some((file, function)) = name.split_once("::") else { return false };
+    let source = fs::read_to_string(format!("{ROOT}/{file}")).unwrap_or_default();
+    let signature = format!("fn {function}(");
+    source
+        .lines()
+        .zip(source.lines().skip(1))
+        .any(|(above, line)| above.trim() == "#[test]" && line.contains(&signature))
+}
+
+#[test]
+fn regression_seeds_name_tests_that_exist() {
+    for line in regressions().lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
+        let [_, _, tests] = Vec::from_iter(line.split(" # "))[..] else {
+            panic!("write `SEED FLAGS # the bug # FILE::TEST`, not `{line}`");
+        };
+        for test in tests.split(' ') {
+            assert!(is_test(test), "`{test}` is no test, but regressions.txt names it");
+        }
+    }
+}
+
 fn quarter_of_regressions(index: usize) {
-    let all = fs::read_to_string(format!("{ROOT}/tests/sim/seeds/regressions.txt")).expect("readable");
+    let all = regressions();
     let dir = TempDir::new("seeds");
     let file = dir.path().join("regressions.txt");
     fs::write(&file, String::from_iter(all.split_inclusive('\n').skip(index).step_by(4))).expect("writable");

@@ -34,16 +34,6 @@ fn the_feed_equals_the_history_during_a_rebuild_or_reports_a_gap() {
     assert!(sums.get("feed gap") > 0, "{sums:?}");
 }
 
-#[test]
-fn seeds_that_have_failed_pass() {
-    let lost_disk = [8, 63, 263, 20_001_191].map(|seed| (seed, Some(Generator::LostDisk)));
-    let lost_nodes = [21_000_249, 21_000_258, 21_000_412, 21_000_746, 21_001_314, 21_001_412, 21_001_980, 21_002_261];
-    for (seed, generator) in lost_disk.into_iter().chain(lost_nodes.map(|seed| (seed, None))) {
-        let report = run_seed(seed, &Overrides { generator, has_feed: true, ..Overrides::default() }, None);
-        assert_eq!(report.violation, None, "seed {seed}");
-    }
-}
-
 mod exhaustive {
     use super::*;
 
