@@ -164,8 +164,8 @@ impl<H: Hooks> CommandStore<H> {
         if self.own_shards().any(Shard::is_moving) { Hlc(0) } else { self.min_gc_before() }
     }
 
-    /// While a blocked shard holds back [`Self::horizon`], the horizons of the groups without one. Like that horizon,
-    /// they do not pass the GC watermark of the metadata, whose shard is never blocked.
+    /// While a blocked shard holds back [`Self::horizon`], the horizons of the groups without one. They may pass the
+    /// GC watermark of the metadata, so the caller limits them by `cluster::Agent::purge_limit_ahead`.
     pub fn horizons_ahead(&self) -> GroupHorizons {
         let blocked = self.config.topology.blocked_groups();
         if blocked.is_empty() || self.own_shards().any(Shard::is_moving) {

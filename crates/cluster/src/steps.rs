@@ -40,12 +40,19 @@ impl Cluster {
     /// What the cluster is doing.
     pub fn phase(&self) -> MovePhase {
         let has_history =
-            |shard: &Shard| shard.is_closed || (shard.placements.len() > 1 && !self.topology.is_blocked(shard));
+            |shard: &Shard| self.is_obsolete(shard) || (shard.placements.len() > 1 && !self.topology.is_blocked(shard));
         match self.metadata.moving {
             _ if self.topology.shards().iter().any(has_history) => MovePhase::Draining,
             Some(_) => MovePhase::Streaming,
             None => MovePhase::Stable,
         }
+    }
+
+    /// Whether the next retirement drops `shard`. That step waits for no blocked shard, so a transaction that spans two
+    /// may be unfinished. It needs both for as long as one is in use.
+    fn is_obsolete(&self, shard: &Shard) -> bool {
+        let is_blocked_in_use = |other: &Shard| !other.is_closed && self.topology.is_blocked(other);
+        shard.is_closed && !(self.topology.is_blocked(shard) && self.topology.shards().iter().any(is_blocked_in_use))
     }
 
     /// The replicas of the moving shards after the move, including those that stay.
@@ -117,6 +124,8 @@ pub(crate) struct Planner<'a, H> {
     pub(crate) urgency: Urgency,
     /// The shards in which the replicas that are not bypassed have applied all transactions of earlier placements.
     pub(crate) matching: Option<&'a BTreeSet<Range>>,
+    /// How often those replicas have been asked. `None` before cluster version 5, when a bypass waits without a limit.
+    pub(crate) compared_rounds: Option<u32>,
     /// Whether every node can read a learning placement.
     pub(crate) allows_learners: bool,
     /// See [`crate::Local::compares_rows`].
@@ -256,7 +265,7 @@ impl<H: Hooks> Planner<'_, H> {
         }
         let mut next = self.metadata().clone();
         let is_blocked = |shard: &Shard| self.cluster.topology.is_blocked(shard);
-        next.map.shards.retain(|shard| !shard.is_closed);
+        next.map.shards.retain(|shard| !self.cluster.is_obsolete(shard));
         // The watermark does not cover a blocked shard, whose transactions may wait for the fenced node.
         for shard in next.map.shards.iter_mut().filter(|shard| !is_blocked(shard)) {
             shard.placements.drain(..shard.placements.len() - 1);

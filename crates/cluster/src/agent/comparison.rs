@@ -9,9 +9,10 @@
 
 use super::interface::{Effect, Input, Outbox};
 use crate::Cluster;
+use crate::steps::bypass::can_bypass;
 use protocol::message::{Forget, Message, Reply, ReplyVerb, Request, Settle, Settled, Verb};
 use protocol::{Cardinality, Domain, Epoch, Hlc, Micros, NodeClock, NodeId, NodeSet, Now, Range, ReplicaSet, Scope};
-use protocol::{TxnId, TxnKind, TxnShape};
+use protocol::{Shard, TxnId, TxnKind, TxnShape};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A time above every id.
@@ -36,9 +37,12 @@ impl Input {
 
 /// The transactions that are compared.
 #[derive(Clone, Copy)]
-pub(super) enum Subject {
+pub(super) enum Subject<'a> {
     /// Those of the placements before a bypass, at the replicas that are not bypassed.
     Bypass,
+    /// Those of the earlier placements of the shards that have kept one of these fenced nodes, at the other replicas.
+    /// A match only shows that another bypass is worth trying.
+    Kept(&'a NodeSet),
     /// Those with ids below `bound`, at all replicas of the shards that `node` receives.
     Received { node: NodeId, bound: Hlc },
 }
@@ -91,7 +95,7 @@ impl Comparison {
     pub(super) fn ask(
         &mut self,
         turn: (Now, &NodeClock),
-        (cluster, subject): (&Cluster, Subject),
+        (cluster, subject): (&Cluster, Subject<'_>),
         interval: Micros,
         out: &mut Outbox,
     ) {
@@ -106,7 +110,7 @@ impl Comparison {
         self.rounds = self.rounds.saturating_add(1);
         self.next_round = now.mono + interval;
         let bound = match subject {
-            Subject::Bypass => END,
+            Subject::Bypass | Subject::Kept(_) => END,
             Subject::Received { bound, .. } => bound,
         };
         for (id, set) in &self.sets {
@@ -139,6 +143,11 @@ impl Comparison {
         self.sets.is_empty() && !self.matching.is_empty()
     }
 
+    /// How often the replicas have been asked.
+    pub(super) fn rounds(&self) -> u32 {
+        self.rounds
+    }
+
     /// The shards whose replicas match, once it is not worth waiting for more.
     pub(super) fn matching(&self) -> Option<&BTreeSet<Range>> {
         (self.sets.is_empty() || self.rounds > ROUNDS_MAX).then_some(&self.matching)
@@ -151,31 +160,47 @@ fn request_id((now, clock): (Now, &NodeClock), cluster: &Cluster, kind: TxnKind)
     Some(clock.txn_id(now, shape)?.in_epoch(cluster.epoch()))
 }
 
-fn compared_sets(turn: (Now, &NodeClock), cluster: &Cluster, subject: Subject) -> Option<BTreeMap<TxnId, ComparedSet>> {
-    let mut sets = BTreeMap::new();
+fn compared_sets(
+    turn: (Now, &NodeClock),
+    cluster: &Cluster,
+    subject: Subject<'_>,
+) -> Option<BTreeMap<TxnId, ComparedSet>> {
+    let mut sets = Vec::new();
     for replicas in cluster.topology.replica_sets() {
-        let mut shards = replicas.ranges.iter().flat_map(|range| cluster.topology.shards_in(*range));
-        let (others, since) = match subject {
+        let shards = replicas.ranges.iter().flat_map(|range| cluster.topology.shards_in(*range));
+        let mut shards = shards.map(|(_, shard)| shard);
+        match subject {
             Subject::Bypass => {
-                // Shards with the same voters in each placement bypass the same nodes.
-                let Some((_, shard)) = shards.next() else { continue };
-                let bypassed = shard.latest().bypassed();
-                if bypassed.is_empty() {
-                    continue;
-                }
-                (replicas.nodes.without(&bypassed), shard.generation(shard.latest().since))
+                sets.extend(shards.filter_map(|shard| shard_without(replicas, shard, &shard.latest().bypassed())));
+            }
+            Subject::Kept(away) => {
+                let available = shards.filter(|shard| can_bypass(shard, away));
+                sets.extend(available.filter_map(|shard| shard_without(replicas, shard, away)));
             }
             Subject::Received { node, .. } => {
-                if !replicas.nodes.contains(node) || shards.all(|(_, shard)| shard.has_reader(node)) {
-                    continue;
+                if replicas.nodes.contains(node) && shards.any(|shard| !shard.has_reader(node)) {
+                    let others = replicas.nodes.clone();
+                    let since = Epoch(u64::MAX);
+                    sets.push(ComparedSet { replicas: replicas.clone(), others, since, counts: BTreeMap::new() });
                 }
-                (replicas.nodes.clone(), Epoch(u64::MAX))
             }
-        };
-        let set = ComparedSet { replicas: replicas.clone(), others, since, counts: BTreeMap::new() };
-        sets.insert(request_id(turn, cluster, REQUEST_KIND)?, set);
+        }
     }
-    Some(sets)
+    sets.into_iter().map(|set| Some((request_id(turn, cluster, REQUEST_KIND)?, set))).collect()
+}
+
+/// One shard of `set`, unless no node is `absent`. It is compared alone, so that its unfinished transactions delay no other.
+fn shard_without(set: &ReplicaSet, shard: &Shard, absent: &NodeSet) -> Option<ComparedSet> {
+    (!absent.is_empty()).then(|| ComparedSet {
+        replicas: ReplicaSet {
+            nodes: set.nodes.clone(),
+            generations: set.generations.clone(),
+            ranges: vec![shard.range],
+        },
+        others: set.nodes.without(absent),
+        since: shard.generation(shard.latest().since),
+        counts: BTreeMap::new(),
+    })
 }
 
 #[cfg(test)]

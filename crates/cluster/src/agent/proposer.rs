@@ -1,10 +1,10 @@
 //! Proposes the next epoch: an operator's change, or the next step of the cluster.
 
-use super::comparison::Subject;
+use super::comparison::{Comparison, Subject};
 use super::interface::{Effect, Job};
 use super::{Agent, transition};
 use crate::metadata::BYTES_MAX;
-use crate::steps::Planner;
+use crate::steps::{Planner, fencing};
 use crate::{Change, Cluster, Metadata, MovePhase, Proposal, Register, State, Status};
 use protocol::{Blob, Bytes, Epoch, Hlc, Hooks, Micros, Mutant, NodeClock, NodeId, NodeSet, Now, invariant};
 use std::collections::{BTreeMap, VecDeque};
@@ -44,6 +44,8 @@ pub(super) struct Proposer {
     futile: Option<Circumstances>,
     /// The joining nodes, and when the first of them was ready.
     joining: (NodeSet, Micros),
+    /// The nodes of the last [`Subject::Kept`].
+    away: NodeSet,
 }
 
 impl Proposer {
@@ -164,8 +166,22 @@ impl<H: Hooks> Agent<H> {
         None
     }
 
+    /// Continues the comparison that the next step of a fencing needs. A bypass begins and ends with a reshaping, which
+    /// resets the comparison, so the answers about one subject never count for the other.
+    fn compare_for_fencing(&mut self, now: Now, clock: &NodeClock) {
+        let mut subject = Subject::Bypass;
+        if self.cluster.bypassed().is_empty() {
+            let away = fencing::away(&self.cluster, &self.obstacles(now), self.urgency(now));
+            if self.proposer.away != away {
+                self.proposer.away = away;
+                self.comparison = Comparison::default();
+            }
+            subject = Subject::Kept(&self.proposer.away);
+        }
+        self.comparison.ask((now, clock), (&self.cluster, subject), self.config.heartbeat, &mut self.out);
+    }
+
     fn next_step(&mut self, now: Now, clock: &NodeClock, statuses: &BTreeMap<NodeId, Status>) -> Option<Metadata> {
-        let metadata = &self.cluster.metadata;
         // Any node may take the step. They take turns by id, so that their proposals rarely conflict.
         let is_before = |(node, status): &(&NodeId, &Status)| **node < self.config.node && status.is_able;
         let rank = statuses.iter().filter(is_before).count() as u64;
@@ -175,9 +191,10 @@ impl<H: Hooks> Agent<H> {
             return None;
         }
         self.proposer.planned_at = now.mono;
-        if metadata.moving.is_some() {
-            self.comparison.ask((now, clock), (&self.cluster, Subject::Bypass), self.config.heartbeat, &mut self.out);
+        if self.cluster.metadata.moving.is_some() || !self.cluster.topology.blocked_groups().is_empty() {
+            self.compare_for_fencing(now, clock);
         }
+        let metadata = &self.cluster.metadata;
         let (lag, period) = self.config.sync_point;
         let reported = statuses.values().filter_map(|status| status.stores.gc_before).max().unwrap_or_default();
         // A low floor would pass for stalled garbage collection until the shard's first sync point. Any value is safe: the
@@ -190,6 +207,7 @@ impl<H: Hooks> Agent<H> {
             obstacles: self.obstacles(now),
             urgency: self.urgency(now),
             matching: self.comparison.matching(),
+            compared_rounds: self.local.allows_identity.then_some(self.comparison.rounds()),
             allows_learners: self.local.allows_learners,
             compares_rows: self.local.compares_rows,
             copysets: self.config.copysets.filter(|_| self.local.allows_identity),

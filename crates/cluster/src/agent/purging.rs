@@ -28,6 +28,11 @@ impl<H: Hooks> Agent<H> {
         // At cluster version 1 no node reports anything, and none gains a shard.
         if self.local.is_enabled { purge_limit(&self.cluster, &self.statuses(now)) } else { UNLIMITED }
     }
+
+    /// The same for the horizons that go ahead of a blocked shard. That may be the metadata's, so only reports count.
+    pub fn purge_limit_ahead(&self, now: Now) -> Hlc {
+        closed_by_all(&self.cluster, &self.statuses(now), Hlc(0))
+    }
 }
 
 fn drop_bound(cluster: &Cluster, statuses: &BTreeMap<NodeId, Status>, version: u64, skipped: GroupSet) -> Option<Hlc> {
@@ -50,11 +55,16 @@ fn purge_limit(cluster: &Cluster, statuses: &BTreeMap<NodeId, Status>) -> Hlc {
     if participants.without(&layout::current_metadata_nodes(&cluster.metadata)).is_empty() {
         return UNLIMITED;
     }
+    closed_by_all(cluster, statuses, UNLIMITED)
+}
+
+/// The lowest GC watermark that the participants report. One that has only blocked shards counts as `if_blocked`.
+fn closed_by_all(cluster: &Cluster, statuses: &BTreeMap<NodeId, Status>, if_blocked: Hlc) -> Hlc {
     let limit_of = |node| match statuses.get(&node).map(|status| status.stores) {
-        Some(stores) if stores.epoch == cluster.epoch() => stores.gc_before.unwrap_or(UNLIMITED),
+        Some(stores) if stores.epoch == cluster.epoch() => stores.gc_before.unwrap_or(if_blocked),
         _ => Hlc(0),
     };
-    participants.iter().map(limit_of).min().unwrap_or(UNLIMITED)
+    cluster.participants().iter().map(limit_of).min().unwrap_or(UNLIMITED)
 }
 
 #[cfg(test)]
@@ -101,6 +111,14 @@ mod tests {
         statuses.entry(NodeId(1)).and_modify(|status| status.stores.by_group = Some((drops, Enforced::default())));
         let bound_without = |group| drop_bound(&cluster, &statuses, 7, GroupSet::from_iter([group]));
         assert_eq!([1, 2].map(bound_without), [None, Some(Hlc(301))]);
+    }
+
+    #[test]
+    fn no_horizon_goes_ahead_of_a_node_that_has_only_blocked_shards() {
+        let (cluster, mut statuses) = reporting(3);
+        assert_eq!(closed_by_all(&cluster, &statuses, Hlc(0)), Hlc(10));
+        statuses.entry(NodeId(2)).and_modify(|status| status.stores.gc_before = None);
+        assert_eq!(closed_by_all(&cluster, &statuses, Hlc(0)), Hlc(0));
     }
 
     #[test]

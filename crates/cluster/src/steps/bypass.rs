@@ -8,6 +8,9 @@
 //! 2. [`finish`] fences it in a shard once the other replicas have applied all transactions of the earlier placements,
 //!    which the agent finds out in `agent/comparison.rs`.
 //!
+//! A transaction that also has keys in an unavailable shard cannot finish, so its shards never get to the second step.
+//! They [`keep`] the node, and are then blocked like the unavailable one. The rest of the cluster stops waiting for them.
+//!
 //! The first step may be cancelled like any move. Both use only the formats of cluster version 2.
 
 use super::{cancel_move, following};
@@ -25,9 +28,13 @@ fn bypassed(metadata: &Metadata) -> NodeSet {
     metadata.map.shards.iter().fold(NodeSet::new(), |all, shard| all.union(&shard.latest().bypassed()))
 }
 
+pub(super) fn has_quorum_without(set: &Replicas, nodes: &NodeSet) -> bool {
+    set.voters().without(nodes).len() >= quorum::slow_quorum(set.nodes.len())
+}
+
 /// Whether `shard` has a voter among `nodes`, and a quorum without them in every placement.
-pub(super) fn can_bypass(shard: &Shard, nodes: &NodeSet) -> bool {
-    let has_quorum = |set: &Replicas| set.voters().without(nodes).len() >= quorum::slow_quorum(set.nodes.len());
+pub(crate) fn can_bypass(shard: &Shard, nodes: &NodeSet) -> bool {
+    let has_quorum = |set: &Replicas| has_quorum_without(set, nodes);
     nodes.iter().any(|node| shard.has_voter(node)) && shard.placements.iter().flat_map(Placement::sets).all(has_quorum)
 }
 
@@ -63,6 +70,16 @@ pub(crate) fn finish(metadata: &mut Metadata, have_applied: impl Fn(&Shard) -> b
         let current = without(&shard.latest().current, &bypassed);
         mark(shard, &bypassed);
         shard.placements.push(Placement::new(since, current));
+    }
+    conclude(metadata, &nodes);
+}
+
+/// Cancels the bypass in the shards in which it has not finished. The nodes remain their replicas.
+pub(super) fn keep(metadata: &mut Metadata) {
+    let nodes = bypassed(metadata);
+    // `cancel_move` would also erase the finished bypasses, from which a rebuild learns that no write is in doubt.
+    for placement in metadata.map.shards.iter_mut().filter_map(|shard| shard.placements.last_mut()) {
+        placement.pending = None;
     }
     conclude(metadata, &nodes);
 }

@@ -5,11 +5,15 @@
 
 use super::{Planner, bypass, cancel_move, following};
 use crate::{Cluster, Metadata, Pressure, State, Status};
-use protocol::{Hooks, Micros, Mutant, NodeId, NodeSet, Placement, Replicas, Shard, quorum};
+use protocol::{Hooks, Micros, Mutant, NodeId, NodeSet, Placement, Replicas, Shard};
 use std::collections::BTreeMap;
 
 /// A move waits this many times `fence_after` for a node, which may only be restarting.
 pub(crate) const RETURN_FACTOR: u64 = 10;
+
+/// Beside an unavailable shard, a bypass ends after this many comparisons for each placement of a shard. Each attempt adds
+/// a placement, so replicas that are merely slow get enough time in the end.
+const ROUNDS_PER_PLACEMENT: usize = 10;
 
 /// The obstacles of a node that does not vote, and those of a node that makes no progress.
 const DOWN: [Obstacle; 2] = [Obstacle::Silent, Obstacle::Unable];
@@ -73,6 +77,28 @@ pub(crate) fn pressure(
     relievable.map(|(_, status)| status.pressure).max().unwrap_or_default()
 }
 
+/// The obstacle of each node that has one, and how long it has lasted.
+type Obstacles = BTreeMap<NodeId, (Obstacle, Micros)>;
+
+/// The nodes that have had one of these `kinds` of obstacle for at least `time`.
+fn having(obstacles: &Obstacles, kinds: &[Obstacle], time: Micros) -> NodeSet {
+    let found = obstacles.iter().filter(|(_, (obstacle, lasted))| kinds.contains(obstacle) && *lasted >= time);
+    found.map(|(node, _)| *node).collect()
+}
+
+/// A node that may still vote is spared while another is down. Their shards may have no quorum without it, and would
+/// still wait for the other.
+fn fenceable(cluster: &Cluster, obstacles: &Obstacles) -> &'static [Obstacle] {
+    let awaited = cluster.participants().without(&cluster.bypassed());
+    if having(obstacles, &DOWN, Micros(0)).count_in(&awaited) > 0 { &DOWN } else { &FAILED }
+}
+
+/// The fenced nodes that the shards which have kept them should also fence, if they can.
+pub(crate) fn away(cluster: &Cluster, obstacles: &Obstacles, urgency: Urgency) -> NodeSet {
+    let failed = having(obstacles, fenceable(cluster, obstacles), urgency.down_after);
+    failed.iter().filter(|node| cluster.metadata.map.fenced.contains(*node)).collect()
+}
+
 impl<H: Hooks> Planner<'_, H> {
     fn pressure(&self) -> Pressure {
         pressure(self.cluster, self.statuses, |node| self.obstacles.contains_key(&node))
@@ -91,10 +117,15 @@ impl<H: Hooks> Planner<'_, H> {
         }
     }
 
-    /// The nodes that have had one of these `kinds` of obstacle for at least `time`.
-    fn having(&self, kinds: &[Obstacle], time: Micros) -> NodeSet {
-        let found = self.obstacles.iter().filter(|(_, (obstacle, lasted))| kinds.contains(obstacle) && *lasted >= time);
-        found.map(|(node, _)| *node).collect()
+    /// Whether a transaction may be unable to finish, because one of its shards has no quorum.
+    fn has_unavailable_shard(&self) -> bool {
+        let failed = having(&self.obstacles, &FAILED, self.urgency.down_after);
+        let placements = self.cluster.topology.shards().iter().flat_map(|shard| &shard.placements);
+        placements.flat_map(Placement::deciding_sets).any(|set| !bypass::has_quorum_without(set, &failed))
+    }
+
+    fn is_matching(&self, shard: &Shard) -> bool {
+        self.matching.is_some_and(|matching| matching.contains(&shard.range))
     }
 
     /// Begins to fence the nodes that hold garbage collection back, once a journal or a move can wait no longer.
@@ -102,22 +133,20 @@ impl<H: Hooks> Planner<'_, H> {
         let bypassed = self.cluster.bypassed();
         let awaited = self.cluster.participants().without(&bypassed);
         let overdue: NodeSet = awaited.iter().filter(|node| self.is_overdue(*node)).collect();
-        // A node that may still vote is spared while another is down. Their shards may have no quorum without it, and
-        // would still wait for the other.
-        let is_any_down = self.having(&DOWN, Micros(0)).count_in(&awaited) > 0;
-        let kinds: &[Obstacle] = if is_any_down { &DOWN } else { &FAILED };
-        let failed = self.having(kinds, Micros(0));
+        let kinds = fenceable(self.cluster, &self.obstacles);
+        let is_any_down = kinds == DOWN;
+        let failed = having(&self.obstacles, kinds, Micros(0));
         let mut due: NodeSet = overdue.iter().filter(|node| failed.contains(*node)).collect();
         if due.is_empty() && !is_any_down && bypassed.is_empty() {
             // These are catching up.
             due = overdue.iter().take(1).collect();
         }
-        let fenced = &self.metadata().map.fenced;
-        let away: NodeSet =
-            self.having(kinds, self.urgency.down_after).iter().filter(|of| fenced.contains(*of)).collect();
+        let away = away(self.cluster, &self.obstacles, self.urgency);
+        let can_finish =
+            |shard: &Shard| self.is_matching(shard) || self.compared_rounds.is_none() || !self.has_unavailable_shard();
         // A shard keeps a fenced node while it needs it, or another that was fenced with it.
         let is_held_up = |shard: &Shard| match shard.latest().bypassed() {
-            own if own.is_empty() => bypassed.is_empty() && bypass::can_bypass(shard, &away),
+            own if own.is_empty() => bypassed.is_empty() && bypass::can_bypass(shard, &away) && can_finish(shard),
             own => away.without(&own).iter().any(|node| shard.has_voter(node)),
         };
         if due.is_empty() && (away.is_empty() || !self.cluster.topology.shards().iter().any(is_held_up)) {
@@ -131,16 +160,27 @@ impl<H: Hooks> Planner<'_, H> {
     /// Fences the bypassed nodes wherever the other replicas have all their transactions.
     pub(super) fn fence(&self) -> Option<Metadata> {
         let have_applied = |shard: &Shard| {
-            shard.placements.len() == 1
-                || self.matching.is_some_and(|matching| matching.contains(&shard.range))
-                || self.hooks.mutant(Mutant::FencedBeforeOthersApply)
+            shard.placements.len() == 1 || self.is_matching(shard) || self.hooks.mutant(Mutant::FencedBeforeOthersApply)
         };
         let mut shards = self.cluster.topology.shards().iter();
         if !shards.any(|shard| !shard.latest().bypassed().is_empty() && have_applied(shard)) {
-            return None;
+            return self.keep();
         }
         let mut next = self.metadata().clone();
         bypass::finish(&mut next, have_applied);
+        Some(next)
+    }
+
+    /// Ends a bypass whose remaining shards probably wait for a transaction that cannot finish.
+    fn keep(&self) -> Option<Metadata> {
+        let waiting = self.cluster.topology.shards().iter().filter(|shard| !shard.latest().bypassed().is_empty());
+        let rounds_max = waiting.map(|shard| shard.placements.len() * ROUNDS_PER_PLACEMENT).max()?;
+        let rounds = self.compared_rounds? as usize;
+        if rounds <= rounds_max || !self.has_unavailable_shard() {
+            return None;
+        }
+        let mut next = self.metadata().clone();
+        bypass::keep(&mut next);
         Some(next)
     }
 
@@ -150,8 +190,8 @@ impl<H: Hooks> Planner<'_, H> {
         if !self.allows_learners || self.metadata().moving.is_none() || self.cluster.is_learning() {
             return None;
         }
-        let down = self.having(&DOWN, self.urgency.down_after);
-        let has_quorum = |set: &Replicas| set.voters().without(&down).len() >= quorum::slow_quorum(set.nodes.len());
+        let down = having(&self.obstacles, &DOWN, self.urgency.down_after);
+        let has_quorum = |set: &Replicas| bypass::has_quorum_without(set, &down);
         let is_held_up = |placement: &Placement| {
             has_quorum(&placement.current) && placement.pending.as_ref().is_some_and(|pending| !has_quorum(pending))
         };
@@ -201,6 +241,7 @@ mod tests {
             obstacles: obstacles.collect(),
             urgency: Urgency { fence_after, down_after: Micros::from_secs(3), is_move_stalled: false },
             matching: None,
+            compared_rounds: None,
             allows_learners: true,
             compares_rows: true,
             copysets: None,
@@ -232,6 +273,7 @@ mod tests {
                 obstacles: [3, 4].map(|node| (NodeId(node), (Obstacle::Outdated, Micros(0)))).into(),
                 urgency: Urgency { fence_after: Micros(1), down_after: Micros(1), is_move_stalled: false },
                 matching: None,
+                compared_rounds: None,
                 allows_learners: true,
                 compares_rows: true,
                 copysets: None,

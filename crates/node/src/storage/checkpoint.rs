@@ -85,8 +85,8 @@ pub(crate) struct Checkpointer {
     pub(crate) reached: Cell<BytePosition>,
     /// See [`cluster::Agent::purge_limit`].
     pub(crate) purge_limit: Cell<Hlc>,
-    /// Whether the cluster version allows [`Checkpoint::ahead`].
-    pub(crate) purges_by_group: Cell<bool>,
+    /// The limit of [`Checkpoint::ahead`], if the cluster version allows that.
+    pub(crate) purge_limit_ahead: Cell<Option<Hlc>>,
 }
 
 impl Checkpointer {
@@ -111,7 +111,7 @@ impl Checkpointer {
             finished: watch::Sender::new(0),
             reached: Cell::new(BytePosition::ZERO),
             purge_limit: Cell::new(Hlc(0)),
-            purges_by_group: Cell::new(false),
+            purge_limit_ahead: Cell::new(None),
         }
     }
 
@@ -263,6 +263,7 @@ impl Checkpointer {
         let number = self.count.get();
         let position = self.log.appended().0;
         let limit = self.purge_limit.get();
+        let limit_ahead = self.purge_limit_ahead.get();
         let mut checkpoint = Checkpoint { number, position, horizon: limit, ..Checkpoint::default() };
         let mut by_group = Vec::new();
         for store in &self.stores {
@@ -271,7 +272,7 @@ impl Checkpointer {
             checkpoint.horizon = checkpoint.horizon.min(gc_before);
             by_group.push(ahead);
         }
-        if self.purges_by_group.get() {
+        if let Some(limit) = limit_ahead {
             checkpoint.ahead = by_group.into_iter().reduce(GroupHorizons::common).unwrap_or_default().at_most(limit);
         }
         Some(checkpoint)

@@ -69,7 +69,8 @@ impl Host {
                 self.topology.give(Input::Worked(work));
             }
             self.rows.checkpointer.purge_limit.set(self.topology.purge_limit());
-            self.rows.checkpointer.purges_by_group.set(*self.view.cluster_version.borrow() >= ClusterVersion::V5);
+            let purges_by_group = *self.view.cluster_version.borrow() >= ClusterVersion::V5;
+            self.rows.checkpointer.purge_limit_ahead.set(purges_by_group.then(|| self.topology.purge_limit_ahead()));
             self.view.detection.set_left_behind(self.topology.is_left_behind());
             let members = self.quorum.policy_members();
             if hardened.as_ref() != Some(&members) {

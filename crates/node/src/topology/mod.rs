@@ -174,6 +174,11 @@ impl TopologyService {
         self.agent.borrow().purge_limit(self.time.now())
     }
 
+    /// See [`Agent::purge_limit_ahead`].
+    pub(crate) fn purge_limit_ahead(&self) -> Hlc {
+        self.agent.borrow().purge_limit_ahead(self.time.now())
+    }
+
     /// Serves a request of `accordd node`, which starts with the agent's prefix.
     pub(crate) fn relay(self: &Rc<Self>, request: &[u8], is_operator: bool, answer: impl FnOnce(Vec<u8>) + 'static) {
         let request: Option<Request> = request.strip_prefix(&cluster::PREFIX).and_then(cluster::decode);
