@@ -91,6 +91,13 @@ impl Probe {
         crate::encode(&PREFIX, self)
     }
 
+    /// Leaves out what `sender` says about other nodes, for a recipient that does not trust its peers.
+    pub fn only_about(mut self, sender: NodeId) -> Self {
+        self.opinion.unreachable = NodeSet::new();
+        self.opinion.lasting.retain(|(node, _)| *node == sender);
+        self
+    }
+
     /// Decodes a message with its [`PREFIX`].
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let probe: Self = crate::decode(bytes.strip_prefix(&PREFIX)?)?;

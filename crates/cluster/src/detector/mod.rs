@@ -40,6 +40,9 @@
 //! If one link is cut, neither end has failed. Each misses the transactions of the other, so both read at a replica
 //! that reaches them both.
 //!
+//! A node that serves only hardened tables takes [only what a peer says about itself](Probe::only_about). A liar can then
+//! blame no other node, and a node refuses requests only for a hang that it has measured itself.
+//!
 //! Suspicions give a transaction at most 16 *early checks* at each store, beside its regular progress checks. A
 //! transaction above 1 MiB or 1,024 keys gets none, because it may itself have stalled its coordinator.
 

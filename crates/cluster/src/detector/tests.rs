@@ -246,3 +246,19 @@ fn no_damaged_probe_stops_the_detector() {
     cluster.run(20_000, &[]);
     assert!(accepted > 100 && cluster.is_calm());
 }
+
+#[test]
+fn a_peer_that_is_not_trusted_can_blame_only_itself() {
+    let lasting = Vec::from_iter((0..3).map(|node| (NodeId(node), Trouble::DiskHung)));
+    let opinion =
+        Opinion { trouble: Some(Trouble::DiskHung), cannot_serve: true, unreachable: nodes(&[0, 1]), lasting };
+    let lie = Probe { sent_at: 0, echo: None, overdue: 0, delays: Delays::default(), opinion }.only_about(NodeId(2));
+    let mut cluster = Cluster::new(ClusterVersion::V5);
+    cluster.stalled = Some((2, 0));
+    for _ in 0..100 {
+        cluster.detectors[0].on_probe(cluster.now, NodeId(2), lie.clone());
+        cluster.run(50, &[]);
+        assert_eq!((cluster.findings(), cluster.refusals()), (vec![(2, Trouble::DiskHung)], [None; 3]));
+        assert_eq!(cluster.detectors[0].suspicions().slow_readers, nodes(&[2]));
+    }
+}

@@ -1,9 +1,11 @@
 //! Collects the facts of a verdict. It waits for no actor, so a node whose stores are busy still answers its probes.
 
+use super::quorum::HardenedSources;
 use super::sources::Sources;
 use crate::counters::WriteOutcomes;
 use crate::health::verdict::{Facts, TAKES_NO_WRITES};
 use crate::peers::PEER_WAIT;
+use crate::peers::detection::Detection;
 use crate::quorum_service::QuorumService;
 use cluster::Cluster;
 use protocol::{Hlc, Micros, NodeId, NodeSet, Now};
@@ -52,20 +54,28 @@ pub(crate) fn facts(sources: &Sources) -> Facts {
     facts
 }
 
-/// The facts of a node that serves only hardened tables, after the failure `trouble` if there was one.
-pub(crate) fn hardened_only_facts(service: &QuorumService, trouble: Option<&String>) -> Facts {
-    let mut facts = Facts { node: service.id, fatal: trouble.cloned(), ..Facts::default() };
+/// The facts of a node that serves only hardened tables.
+pub(crate) fn hardened_only_facts(HardenedSources { service, detection, trouble }: &HardenedSources) -> Facts {
+    let mut facts = Facts { node: service.id, fatal: trouble.clone(), ..Facts::default() };
+    facts.hang = detection.refusal().map(|(_, why)| why);
+    facts.findings = detection.detector().findings();
+    let lost = lost_peers(&facts, detection);
     let members = service.policy_members();
-    facts.down = members.iter().filter(|node| !service.reaches(*node)).collect();
+    facts.down = members.iter().filter(|node| !service.reaches(*node) || lost.contains(*node)).collect();
     add_quorum_tables(&mut facts, service);
     facts
+}
+
+/// The peers that have been lost for long enough to have a finding.
+fn lost_peers(facts: &Facts, detection: &Detection) -> NodeSet {
+    let lost = detection.detector().lost().clone();
+    facts.findings.iter().map(|finding| finding.node).filter(|node| lost.contains(*node)).collect()
 }
 
 fn add_members(facts: &mut Facts, sources: &Sources, cluster: &Cluster, now: Now) {
     let Sources { view, admission, .. } = sources;
     // Frames alone do not show that a peer receives, but they are all that there is before cluster version 5.
-    let lost = view.detection.detector().lost().clone();
-    let lost: NodeSet = facts.findings.iter().map(|finding| finding.node).filter(|node| lost.contains(*node)).collect();
+    let lost = lost_peers(facts, &view.detection);
     let responds = |node: NodeId| view.reaches(node) && admission.is_responsive(node) && !lost.contains(node);
     // The two directions of a link open one after the other, so a peer of a starting node may not have sent anything.
     let is_starting = view.began.elapsed() < PEER_WAIT;

@@ -6,7 +6,7 @@
 use super::console::Console;
 use super::exposition::List;
 use super::observer::Observer;
-use crate::quorum_service::QuorumService;
+use super::quorum::HardenedSources;
 use hyper::body::Incoming;
 use hyper::header::{ALLOW, CONTENT_TYPE, HeaderValue, LOCATION, X_CONTENT_TYPE_OPTIONS};
 use hyper::server::conn::http1;
@@ -43,8 +43,8 @@ pub(super) type Response = hyper::Response<String>;
 /// What the port reports on.
 pub(crate) enum Observed {
     Node(Rc<Observer>, Rc<Console>),
-    /// A node that serves only hardened tables, with the reason unless it was configured so.
-    HardenedOnly(Rc<QuorumService>, Option<String>),
+    /// A node that serves only hardened tables.
+    HardenedOnly(HardenedSources),
 }
 
 /// The bound listener.
@@ -116,9 +116,7 @@ impl Routes {
             ("/health/live", Observed::Node(observer, _)) => health(observer.sources.health.fatal()),
             ("/health/ready", Observed::Node(observer, _)) => health(observer.sources.not_ready()),
             ("/health/live", Observed::HardenedOnly(..)) => health(None),
-            ("/health/ready", Observed::HardenedOnly(service, trouble)) => {
-                health(super::quorum::not_ready(service, trouble.as_ref()))
-            }
+            ("/health/ready", Observed::HardenedOnly(sources)) => health(super::quorum::not_ready(sources)),
             ("/" | "/console/", Observed::Node(..)) => to_console(),
             (path, Observed::Node(_, console)) if path.starts_with("/console") => console.answer(request, client).await,
             _ => not_found(),
@@ -128,7 +126,7 @@ impl Routes {
     async fn samples(&self) -> List {
         match &self.observed {
             Observed::Node(observer, _) => observer.samples().await,
-            Observed::HardenedOnly(service, trouble) => super::quorum::samples(service, trouble.as_ref()),
+            Observed::HardenedOnly(sources) => super::quorum::samples(sources),
         }
     }
 }

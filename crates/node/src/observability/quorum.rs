@@ -6,28 +6,39 @@ use super::metrics::{add_process, add_verdict};
 use super::tables::{big, text};
 use crate::health::verdict::Verdict;
 use crate::lock::lock;
+use crate::peers::detection::Detection;
 use crate::quorum_service::QuorumService;
 use cql_server::VirtualRow;
 use quorum::Culprit;
 use std::fmt::Display;
+use std::rc::Rc;
 
-/// Why a node that serves only hardened tables is not ready. `trouble` is the failure that it has fallen back after.
-pub(crate) fn not_ready(service: &QuorumService, trouble: Option<&String>) -> Option<String> {
-    Verdict::of(&hardened_only_facts(service, trouble)).not_ready()
+/// What a node that serves only hardened tables reports on.
+#[derive(Clone)]
+pub(crate) struct HardenedSources {
+    pub(crate) service: Rc<QuorumService>,
+    pub(crate) detection: Rc<Detection>,
+    /// Why the node does not serve transactions, unless it was configured so.
+    pub(crate) trouble: Option<String>,
+}
+
+/// Why such a node is not ready.
+pub(crate) fn not_ready(sources: &HardenedSources) -> Option<String> {
+    Verdict::of(&hardened_only_facts(sources)).not_ready()
 }
 
 /// The rows of `accord.health` on such a node.
-pub(crate) fn health_rows(service: &QuorumService, trouble: Option<&String>) -> Vec<VirtualRow> {
-    super::tables::health_rows(&hardened_only_facts(service, trouble))
+pub(crate) fn health_rows(sources: &HardenedSources) -> Vec<VirtualRow> {
+    super::tables::health_rows(&hardened_only_facts(sources))
 }
 
 /// All samples of such a node.
-pub(crate) fn samples(service: &QuorumService, trouble: Option<&String>) -> List {
+pub(crate) fn samples(sources: &HardenedSources) -> List {
     let mut list = List::new();
-    add_verdict(&mut list, &hardened_only_facts(service, trouble));
+    add_verdict(&mut list, &hardened_only_facts(sources));
     add_process(&mut list);
-    super::vitals::add_disk_space(&mut list, &service.data_dir);
-    add_samples(&mut list, service);
+    super::vitals::add_disk_space(&mut list, &sources.service.data_dir);
+    add_samples(&mut list, &sources.service);
     list
 }
 

@@ -42,14 +42,19 @@ impl Detection {
 
     /// Publishes the verdicts of the last tick. Returns the peers that are cut off, if they have changed.
     pub(crate) fn publish(&self, members: &NodeSet, connected: &NodeSet) -> Option<NodeSet> {
+        self.publish_hang();
         let detector = self.detector();
-        self.is_hung.store(detector.cannot_serve().is_some_and(is_hang), Ordering::Relaxed);
         let peers = cut_off(detector.lost(), members, connected, !self.cut_off.load().is_empty());
         if peers == **self.cut_off.load() {
             return None;
         }
         self.cut_off.store(Arc::new(peers.clone()));
         Some(peers)
+    }
+
+    /// Publishes only whether this node hangs.
+    pub(crate) fn publish_hang(&self) {
+        self.is_hung.store(self.detector().cannot_serve().is_some_and(is_hang), Ordering::Relaxed);
     }
 
     pub(crate) fn set_left_behind(&self, is_left_behind: bool) {
@@ -71,7 +76,7 @@ impl Detection {
             return None;
         }
         let trouble = self.detector().cannot_serve()?;
-        // On the error of a stopping node, drivers try the next node even for a statement that is not idempotent.
+        // On the error of a stopping node, the Python and Java drivers try the next node for any statement.
         Some((Reason::Stopping, format!("this node {trouble}; use another node")))
     }
 }

@@ -5,16 +5,19 @@
 //! by one that opens nothing of Accord.
 
 use super::ports::{Peers, Port};
+use super::probing;
 use crate::Boxed;
 use crate::Error;
 use crate::links::Links;
 use crate::observability::http::{MetricsPort, Observed};
-use crate::observability::quorum::{evidence_rows, health_rows, not_ready, samples};
+use crate::observability::quorum::{HardenedSources, evidence_rows, health_rows, not_ready, samples};
+use crate::peers::detection::Detection;
 use crate::quorum_service::{QuorumService, QuorumSetup, has_policy};
 use crate::storage::row_limit;
 use crate::workers::Threads;
 use crate::{Fatal, NodeSetup};
 use auth::Verified;
+use cluster::detector::Probe;
 use cql_server::{
     Answer, Answered, Backend, Caller, ClientPort, Field, Listed, NewTxn, NodeInfo, PortConfig, PortHandle, Reason,
     VirtualRow, VirtualTable,
@@ -86,13 +89,13 @@ struct PortBackend {
     id: NodeId,
     address: SocketAddr,
     service: Rc<QuorumService>,
-    /// Why the node does not serve transactions, unless it was configured so.
-    trouble: Option<String>,
+    sources: HardenedSources,
 }
 
 struct Handler {
     service: Rc<QuorumService>,
     links: Links,
+    detection: Rc<Detection>,
 }
 
 impl HardenedOnly {
@@ -127,15 +130,19 @@ impl HardenedOnly {
         }
         spawn_local(Arc::clone(&service.row_limit).announce(dialler.links.clone()));
         spawn_local(super::key_reload::run(Arc::clone(&config), Rc::clone(&dialler), Rc::clone(&service)));
-        let handler = Handler { service: Rc::clone(&service), links: dialler.links.clone() };
+        let detection = Rc::new(Detection::new(id));
+        let links = dialler.links.clone();
+        let runtimes = threads.runtimes.clone();
+        spawn_local(probing::run_hardened_only(Rc::clone(&service), Rc::clone(&detection), links.clone(), runtimes));
+        let handler = Handler { service: Rc::clone(&service), links, detection: Rc::clone(&detection) };
         spawn_local(async move { listener.run(handler).await });
         let trouble = reason.map(|why| format!("{ONLY_HARDENED} until it is restarted, because: {why}"));
         if let Some(trouble) = &trouble {
             error!("{trouble}");
         }
+        let sources = HardenedSources { service: Rc::clone(&service), detection, trouble };
         if let Some(listen) = config.metrics_listen(id)
-            && let Some((port, _)) =
-                MetricsPort::bind(listen, Observed::HardenedOnly(Rc::clone(&service), trouble.clone())).await
+            && let Some((port, _)) = MetricsPort::bind(listen, Observed::HardenedOnly(sources.clone())).await
         {
             spawn_local(port.run());
         }
@@ -145,7 +152,7 @@ impl HardenedOnly {
             Some(listed) => listed.resolve().await.unwrap_or(address),
             None => address,
         };
-        let backend = Rc::new(PortBackend { config, id, address: advertised, service, trouble });
+        let backend = Rc::new(PortBackend { config, id, address: advertised, service, sources });
         let listener = tokio::net::TcpListener::bind(address).await;
         let listener =
             listener.map_err(|error| Port::Client.bind_error(&format!("cannot listen on {address}: {error}")))?;
@@ -193,6 +200,11 @@ impl Inbound for Handler {
                 self.service.row_limit.take(NodeId(from), true, bytes);
                 continue;
             }
+            if let Some(probe) = Probe::decode(bytes) {
+                let now = self.service.clock.now().mono;
+                self.detection.detector().on_probe(now, NodeId(from), probe.only_about(NodeId(from)));
+                continue;
+            }
             // The node serves no table that the metadata places, so no epoch is outdated.
             self.service.takes(NodeId(from), protocol::Epoch(u64::MAX), bytes);
         }
@@ -205,6 +217,11 @@ impl Backend for PortBackend {
     }
 
     fn submit(&self, txn: NewTxn, answer: Answered) {
+        if let Some((reason, text)) = self.sources.detection.refusal() {
+            // The caller expects the answer only after this call has returned.
+            spawn_local(async move { answer(Answer::NotApplied { reason, text, txn_id: None }, None) });
+            return;
+        }
         match txn.quorum {
             Some(options) => self.service.run(txn, options, |result| answer(Answer::Quorum(result), None)),
             None => answer(
@@ -257,11 +274,11 @@ impl Backend for PortBackend {
 
     fn snapshot(&self, table: VirtualTable, answer: Box<dyn FnOnce(Vec<VirtualRow>)>) {
         answer(match table {
-            VirtualTable::Metrics => samples(&self.service, self.trouble.as_ref()).rows(),
-            VirtualTable::Health => health_rows(&self.service, self.trouble.as_ref()),
+            VirtualTable::Metrics => samples(&self.sources).rows(),
+            VirtualTable::Health => health_rows(&self.sources),
             VirtualTable::Evidence => evidence_rows(&self.service),
             VirtualTable::Nodes => {
-                let trouble = not_ready(&self.service, self.trouble.as_ref());
+                let trouble = not_ready(&self.sources);
                 let state = Field::Text(if trouble.is_some() { "not ready" } else { "ready" }.to_owned());
                 let reason = trouble.map(|trouble| ("reason", Field::Text(trouble)));
                 vec![

@@ -1,13 +1,17 @@
-//! The task that feeds the failure detector, sends its probes, and passes its verdicts to the actors.
+//! The tasks that feed the failure detector, send its probes, and pass its verdicts to the actors.
 
 use super::services::NodeServices;
-use crate::workers::{ToWorker, Workers};
-use cluster::detector::{Local, Operations, TICK};
+use crate::links::Links;
+use crate::peers::detection::Detection;
+use crate::quorum_service::QuorumService;
+use crate::workers::ToWorker;
+use cluster::detector::{Local, Operations, Probe, TICK};
 use journal::{Stopwatch, Timings};
-use protocol::{Micros, NodeSet, Suspicions};
+use protocol::{ClusterVersion, Micros, NodeId, NodeSet, Suspicions};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::runtime::Handle;
 use tokio::time::sleep;
 use tracing::debug;
 
@@ -17,10 +21,11 @@ const TICKS_PER_PING: usize = 4;
 /// Runs until the task is cancelled.
 pub(super) async fn run(services: Rc<NodeServices>) {
     let NodeServices { view, worker, quorum, .. } = &*services;
-    let pings = Vec::from_iter(worker.workers.handles.iter().skip(1).map(|_| Arc::new(Stopwatch::default())));
+    let others = &worker.workers.handles[1..];
+    let pings = Pings::new(others.len());
     let mut suspicions = Arc::new(Suspicions::default());
     for phase in (0..TICKS_PER_PING).cycle() {
-        tick(&services, pings.iter().fold(Timings::default(), |sum, ping| sum + ping.timings()));
+        tick(&services, pings.timings());
         let latest = view.detection.detector().suspicions().clone();
         if latest != *suspicions {
             debug!(suspicions = ?latest, "the suspicions have changed");
@@ -29,10 +34,53 @@ pub(super) async fn run(services: Rc<NodeServices>) {
             quorum.suspect(suspicions.slow_readers.clone());
         }
         if phase == 0 {
-            ping(&worker.workers, &pings);
+            pings.start(|nth, ping| {
+                others[nth].send(ToWorker::Run(Box::new(move |_| ping.stop(1))));
+            });
             try_disk(&services);
         }
         sleep(Duration::from_micros(TICK.0)).await;
+    }
+}
+
+/// The same on a node that serves only hardened tables. `others` are the workers after the first.
+pub(super) async fn run_hardened_only(
+    service: Rc<QuorumService>,
+    detection: Rc<Detection>,
+    links: Links,
+    others: Vec<Handle>,
+) {
+    let pings = Pings::new(others.len());
+    let version = ClusterVersion::V5;
+    // Nodes that run Accord exchange no probes with this one.
+    let sends_probes = |link: &transport::Link| link.has_version(version as u8) && link.connected_to().is_none();
+    let mut suspects = NodeSet::new();
+    for phase in (0..TICKS_PER_PING).cycle() {
+        let peers: NodeSet = links.all().iter().filter(|(_, link)| sends_probes(link)).map(|(node, _)| *node).collect();
+        let (syncs, reads) = service.disk_timings();
+        let local = Local { syncs: operations(syncs), reads: operations(reads), workers: operations(pings.timings()) };
+        let probes = detection.detector().tick(service.clock.now().mono, version, &peers, &peers, local);
+        send(&links, probes);
+        detection.publish_hang();
+        let latest = detection.detector().suspicions().slow_readers.clone();
+        if latest != suspects {
+            suspects = latest;
+            service.suspect(suspects.clone());
+        }
+        if phase == 0 {
+            pings.start(|nth, ping| drop(others[nth].spawn(async move { ping.stop(1) })));
+            if detection.detector().wants_trial_reads() {
+                service.start_trial_reads(crate::entropy::number().unwrap_or(0));
+            }
+        }
+        sleep(Duration::from_micros(TICK.0)).await;
+    }
+}
+
+fn send(links: &Links, probes: Vec<(NodeId, Probe)>) {
+    for (peer, probe) in probes {
+        // A queue that refuses new work still takes it. The next probe makes up for a lost one.
+        links.with(peer, |link| link.send(&probe.encode()).is_ok());
     }
 }
 
@@ -46,10 +94,7 @@ fn tick(services: &NodeServices, pings: Timings) {
     let local = Local { syncs: operations(syncs), reads: operations(reads), workers: operations(pings) };
     let version = *view.cluster_version.borrow();
     let probes = view.detection.detector().tick(services.view.time.now().mono, version, &members, &connected, local);
-    for (peer, probe) in probes {
-        // A queue that refuses new work still takes it. The next probe makes up for a lost one.
-        view.links.with(peer, |link| link.send(&probe.encode()).is_ok());
-    }
+    send(&view.links, probes);
     if let Some(peers) = view.detection.publish(&members, &connected) {
         services.quorum.cut_off(&peers);
     }
@@ -64,13 +109,25 @@ fn try_disk(services: &NodeServices) {
     services.quorum.start_trial_reads(random);
 }
 
-/// Pings each worker after the first, unless it has yet to answer.
-fn ping(workers: &Workers, pings: &[Arc<Stopwatch>]) {
-    for (worker, ping) in workers.handles[1..].iter().zip(pings) {
-        if ping.timings().oldest.is_none() {
-            ping.start();
-            let ping = Arc::clone(ping);
-            worker.send(ToWorker::Run(Box::new(move |_| ping.stop(1))));
+/// Measures how long a task waits for each worker after the first.
+struct Pings(Vec<Arc<Stopwatch>>);
+
+impl Pings {
+    fn new(count: usize) -> Self {
+        Self((0..count).map(|_| Arc::default()).collect())
+    }
+
+    fn timings(&self) -> Timings {
+        self.0.iter().fold(Timings::default(), |sum, ping| sum + ping.timings())
+    }
+
+    /// Pings the workers that have answered. `stop_on` has the n-th of them stop its watch.
+    fn start(&self, stop_on: impl Fn(usize, Arc<Stopwatch>)) {
+        for (nth, ping) in self.0.iter().enumerate() {
+            if ping.timings().oldest.is_none() {
+                ping.start();
+                stop_on(nth, Arc::clone(ping));
+            }
         }
     }
 }
