@@ -5,7 +5,7 @@
 //! faults, the lies and the workload.
 //!
 //! In a run of these tables alone, this part draws its own faults and Accord is idle. Otherwise its nodes are those
-//! that run Accord, and share their faults; see [`beside_accord`].
+//! that run Accord, and share their faults; see `beside_accord.rs`.
 
 mod acknowledged;
 mod administrator;
