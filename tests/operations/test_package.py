@@ -56,8 +56,11 @@ class AssetsTest(unittest.TestCase):
         listed = set()
         for source, folder, _ in assets:
             tree = source.removesuffix("/**/*")
-            listed |= {folder + name for name in (files(ROOT / tree) if tree != source else [Path(source).name])}
+            names = files(ROOT / tree) if tree != source else {Path(source).name}
+            listed |= {folder + name for name in names} if folder.endswith("/") else {folder}
         self.assertEqual(manual() - listed, set(), "add these to the assets in Cargo.toml")
+        documents = {name for name in listed if name.startswith("usr/share/doc/")}
+        self.assertEqual(documents - manual() - FILES, set(), "no page links to these assets in Cargo.toml")
 
 
 @unittest.skipUnless(shutil.which("dpkg-shlibdeps"), "needs dpkg-dev")
