@@ -152,7 +152,7 @@ impl Detector {
         &self.lost
     }
 
-    /// Why clients should use another node: this one has lost all its peers, or it hangs while a majority is well.
+    /// Why clients should use another node: this one has lost all its peers, or it hangs while others are well.
     pub fn cannot_serve(&self) -> Option<Trouble> {
         self.opinion.trouble.filter(|_| self.opinion.cannot_serve)
     }
@@ -287,7 +287,10 @@ impl Detector {
         };
         let is_hung = |opinion: &Opinion| matches!(opinion.trouble, Some(Trouble::DiskHung | Trouble::WorkerHung));
         let serving = self.witnesses().filter(|(_, opinion)| !opinion.cannot_serve && !is_hung(opinion)).count();
-        let cannot_serve = self.is_isolated() || (hangs && serving * 2 > self.peers.len() + 1);
+        let is_majority_well = serving * 2 > self.peers.len() + 1;
+        // A hung worker also stops the links that it runs, so the node may hear only a few of its healthy peers.
+        let is_alone_hung = trouble == Some(Trouble::WorkerHung) && serving > 0 && serving == self.witnesses().count();
+        let cannot_serve = self.is_isolated() || (hangs && (is_majority_well || is_alone_hung));
         let own = if cannot_serve { trouble } else { self.own_trouble(Gauge::is_lastingly_slow) };
         let mut lasting: Vec<(NodeId, Trouble)> = own.map(|trouble| (self.node, trouble)).into_iter().collect();
         if !self.is_isolated() {

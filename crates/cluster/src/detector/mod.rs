@@ -32,7 +32,8 @@
 //! requests that need it.
 //!
 //! *Cannot serve:* The node has lost all its peers, and has at least two. Or a slow sync has lasted 1 s, or a worker
-//! has stood for 3 s, while a majority is well. Clients are sent to other nodes.
+//! has stood for 3 s, while a majority is well. A worker runs links, so for it the peers that are still heard suffice,
+//! if all are well. Clients are sent to other nodes.
 //!
 //! *Finding:* Trouble has lasted 3 s, or has recurred five times in 12 s. Three times suffice if each took a second.
 //! The operator sees the node and the reason.

@@ -147,6 +147,15 @@ fn a_hung_node_refuses_only_while_a_majority_is_well() {
 }
 
 #[test]
+fn a_node_refuses_although_its_hung_worker_has_cut_a_link() {
+    let mut cluster = Cluster::new(ClusterVersion::V5);
+    cluster.locals[2].workers.oldest = TICK;
+    cluster.stalled = Some((1, 2));
+    cluster.run(8000, &[]);
+    assert_eq!(cluster.refusals(), [None, None, Some(Trouble::WorkerHung)]);
+}
+
+#[test]
 fn a_node_whose_links_stall_in_turns_has_failed_but_not_one_with_a_single_bad_link() {
     for (first, pause, failed) in [(1, 500, nodes(&[2])), (0, 500, nodes(&[])), (1, 4000, nodes(&[]))] {
         let mut cluster = Cluster::new(ClusterVersion::V5);
