@@ -1,19 +1,22 @@
-/* Delays the syncs and positioned reads of a process. `slow_disk.py` builds and preloads this library.
+/* Delays the syncs and positioned reads of a process, or hangs a worker. `slow_disk.py` builds and preloads this library.
  *
- * SLOW_DISK_FILE holds three 64-bit integers: the delay of a sync and of a read in microseconds, and the number of calls
- * that were delayed. A call that waits sees a new delay, so a hung disk can come back. */
+ * SLOW_DISK_FILE holds four 64-bit integers: the delay of a sync and of a read in microseconds, the number of calls that
+ * were delayed, and the worker that hangs, or 0. A call that waits sees a new value, so a hung disk can come back. */
 #define _GNU_SOURCE
 #include <fcntl.h>
 #include <linux/magic.h>
 #include <stdint.h>
+#include <stdio.h>
 #include <stdlib.h>
+#include <sys/epoll.h>
 #include <sys/mman.h>
+#include <sys/prctl.h>
 #include <sys/syscall.h>
 #include <sys/vfs.h>
 #include <time.h>
 #include <unistd.h>
 
-enum { SYNC, READ, DELAYED, FIELDS };
+enum { SYNC, READ, DELAYED, WORKER, FIELDS };
 
 static _Atomic int64_t *shared;
 
@@ -54,4 +57,14 @@ ssize_t pread64(int file, void *bytes, size_t count, off64_t offset) {
     struct statfs system;
     if (fstatfs(file, &system) != 0 || system.f_type != PROC_SUPER_MAGIC) delay(READ);
     return syscall(SYS_pread64, file, bytes, count, offset);
+}
+
+/* A worker holds no lock when it polls its sockets, so the other threads go on. */
+int epoll_wait(int poller, struct epoll_event *events, int most, int timeout_ms) {
+    char name[16];
+    int worker;
+    if (shared && shared[WORKER] && prctl(PR_GET_NAME, name) == 0 && sscanf(name, "node-%*d-work-%d", &worker) == 1) {
+        while (shared[WORKER] == worker) usleep(2000);
+    }
+    return epoll_pwait(poller, events, most, timeout_ms, NULL);
 }

@@ -1,4 +1,4 @@
-"""A slow or hung disk for the processes of a test. Linux only; needs a C compiler."""
+"""A slow or hung disk, or a hung worker, for the processes of a test. Linux only; needs a C compiler."""
 
 import os
 import struct
@@ -21,12 +21,15 @@ class SlowDisk:
         file.touch()
         self.delay()
 
-    def delay(self, sync_s: float = 0, read_s: float = 0) -> None:
-        """Sets the delays, also for the calls that are waiting. Without arguments, it heals the disk."""
+    def delay(self, sync_s: float = 0, read_s: float = 0, hung_worker: int = 0) -> None:
+        """Sets the delays, also for the calls that are waiting. Without arguments, it heals the process.
+
+        `hung_worker` is the number of a worker after the first.
+        """
         # Truncating the file would crash a process that has mapped it.
         with self.file.open("r+b") as file:
-            file.write(struct.pack("3q", round(sync_s * 1e6), round(read_s * 1e6), 0))
+            file.write(struct.pack("4q", round(sync_s * 1e6), round(read_s * 1e6), 0, hung_worker))
 
     def delayed_calls(self) -> int:
         """The calls that were delayed since the last `delay`."""
-        return int(struct.unpack("3q", self.file.read_bytes())[2])
+        return int(struct.unpack("4q", self.file.read_bytes())[2])

@@ -1,4 +1,4 @@
-"""One node has a bad disk or bad links. Drivers must get past it, and every signal must name it. Needs `cc`."""
+"""One node has a bad disk, worker or link. Drivers must get past it, and every signal must name it. Needs `cc`."""
 
 import json
 import re
@@ -17,6 +17,7 @@ from cassandra.protocol import IsBootstrappingErrorMessage, OverloadedErrorMessa
 from cassandra.query import SimpleStatement
 
 from ..containers.network import serve
+from ..hardened.cluster import FourNodes
 from ..slow_disk import HUNG_S, SlowDisk
 from .support import HOST, TIMEOUT_S, Nodes, OperationsTest, get, replication, wait_until
 from .test_failures import documented
@@ -209,3 +210,37 @@ class SickNodeTest(OperationsTest):
         self.assertRegex(answer["reasons"][1], "^node 1 is down")
         nodes.kill(2, 3)
         self.assert_fails(2, "no node answers", "status", nodes.config, "--safe-to-stop=1")
+
+    def test_a_node_with_only_hardened_tables_judges_its_disk_and_workers(self) -> None:
+        nodes = FourNodes(self.box.stack, self.box.binary, "[quorum]\nhardened_only = true", workers=2)
+        disk = self.disks[1]
+        nodes.serve(1, env=disk.env)
+        nodes.start(1, 2, 3, 4)
+        table = "CREATE TABLE k.t (p int PRIMARY KEY) WITH hardened = true"
+        nodes.admin("ddl", f"CREATE KEYSPACE k {replication(4)}", table)
+        nodes.admin("add-client", "app", "--out=app.key", "--write=k.t")
+        write = ("cql", *nodes.contacts([2]), "--key=app.key", "--timeout=60", "-e", "INSERT INTO k.t (p) VALUES (0)")
+
+        def await_readiness(code: int, why: str = "") -> None:
+            def has_it() -> bool:
+                found, text = get(nodes.metrics_port(1), "/health/ready")
+                return found == code and why in text
+
+            wait_until(f"node 1 answers {code} {why}", has_it)
+
+        nodes.run(*write)
+        nodes.wait_healthy()
+        disk.delay(sync_s=HUNG_S)
+        nodes.run(*write)
+        await_readiness(503, "does not finish a sync")
+        nodes.wait_for(2, "/metrics", 'accordd_sick_node{node="1",reason="disk_hung"} 1')
+        report = nodes.attempt("status", "--config=cluster.toml", "--timeout=20").stdout
+        self.assertRegex(report, "node 1 .*does not finish a sync")
+        self.assertIn("losing node 2, 3 or 4 stops writes", report)
+        disk.delay()
+        await_readiness(200)
+        disk.delay(hung_worker=1)
+        await_readiness(503, "worker thread that does not run")
+        nodes.run(*write)
+        disk.delay()
+        await_readiness(200)
