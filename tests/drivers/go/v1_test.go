@@ -5,6 +5,8 @@ package drivers
 import "github.com/gocql/gocql"
 
 type session = gocql.Session
+type requestError = gocql.RequestError
+type simpleRetryPolicy = gocql.SimpleRetryPolicy
 
 func newSession(host string, port int, tokenAware bool) (*session, error) {
 	cluster := gocql.NewCluster(host)

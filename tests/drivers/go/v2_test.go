@@ -5,6 +5,8 @@ package drivers
 import gocql "github.com/apache/cassandra-gocql-driver/v2"
 
 type session = gocql.Session
+type requestError = gocql.RequestError
+type simpleRetryPolicy = gocql.SimpleRetryPolicy
 
 func newSession(host string, port int, tokenAware bool) (*session, error) {
 	cluster := gocql.NewCluster(host)
