@@ -438,7 +438,7 @@ fn no_source_file_exceeds_the_line_limit() {
 
 fn documents() -> impl Iterator<Item = PathBuf> {
     let top = ["README.md", "CONTRIBUTING.md", "CHANGELOG.md", "SECURITY.md"].map(|name| root().join(name));
-    let guides = ["tests/sim/README.md", "tests/torture/README.md"].map(|name| root().join(name));
+    let guides = ["benches/README.md", "tests/sim/README.md", "tests/torture/README.md"].map(|name| root().join(name));
     top.into_iter().chain(guides).chain(files(&root().join("docs"), ".md"))
 }
 
