@@ -60,11 +60,19 @@ pub trait Log: Unpin + 'static {
     /// The delta is too large for the journal. This is fatal for the store.
     fn push(&mut self, store: StoreId, txn_id: TxnId, diff: &CommandDiff, body: &[u8]) -> Result<(), String>;
 
-    /// Like [`Log::push`], for a delta whose body or outcome other stores of the node journal too.
+    /// Like [`Log::push`], for a delta of a transaction that other stores of the node journal too. It may also refer
+    /// to the keys of the route.
     ///
     /// # Errors
     /// Those of [`Log::push`] and [`Log::commit`].
-    fn push_shared(&mut self, store: StoreId, txn_id: TxnId, diff: &CommandDiff, body: &[u8]) -> Result<(), String> {
+    fn push_shared(
+        &mut self,
+        store: StoreId,
+        txn_id: TxnId,
+        diff: &CommandDiff,
+        body: &[u8],
+        _route: &[Key],
+    ) -> Result<(), String> {
         self.push(store, txn_id, diff, body)
     }
 
@@ -255,7 +263,8 @@ impl<L: Log> Runner<L> {
             Effect::Append { txn_id, diff } => {
                 let body = self.machine.journalled_body(txn_id, &diff);
                 let pushed = if self.machine.is_shared(txn_id, &diff) {
-                    self.log.push_shared(self.store, txn_id, &diff, body)
+                    let route = self.machine.journalled_route(txn_id, &diff);
+                    self.log.push_shared(self.store, txn_id, &diff, body, route)
                 } else {
                     self.log.push(self.store, txn_id, &diff, body)
                 };

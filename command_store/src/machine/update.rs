@@ -22,10 +22,17 @@ impl<H: Hooks> CommandStore<H> {
         diff.outcome.as_ref().and_then(|_| self.known(id).txn()).map_or(&[], |txn| &txn.body.bytes)
     }
 
-    /// Whether `diff`, a delta of the last turn, has a body or an outcome that other stores of the node journal too.
+    /// The route to which the deps in `diff`, a delta of the last turn, may refer; empty if there is none. Before a
+    /// commit, the command may have learned its route only later in that turn.
+    pub fn journalled_route(&self, id: TxnId, diff: &CommandDiff) -> &[Key] {
+        let has_route = matches!(diff.scope, Some(Scope::Full(_))) || has_decided_deps(diff);
+        self.known(id).route().filter(|_| has_route).map_or(&[], |route| route.keys())
+    }
+
+    /// Whether `diff`, a delta of the last turn, has a body, an outcome or keys that other stores of the node journal too.
     pub fn is_shared(&self, id: TxnId, diff: &CommandDiff) -> bool {
         let config = &self.config;
-        if config.slices.count() == 1 || (diff.txn.is_none() && diff.outcome.is_none()) {
+        if config.slices.count() == 1 || (diff.txn.is_none() && diff.outcome.is_none() && !has_decided_deps(diff)) {
             return false;
         }
         let is_of_another = |key: &Key| {
@@ -89,6 +96,7 @@ impl<H: Hooks> CommandStore<H> {
             !matches!(diff.status, Some(Status::PreApplied | Status::Applied)) || command.outcome().is_some(),
             "{id} is applied only with its outcome"
         );
+        paranoid!(!has_decided_deps(&diff) || command.route().is_some(), "the deps of {id} may refer to its route");
         invariant!(diff.status.is_none() || diff.durability.is_none(), "replay takes a delta with both for a copy");
         let is_over = command.status().is_terminal();
         let execute_at = command.execute_at();
@@ -280,6 +288,10 @@ impl<H: Hooks> CommandStore<H> {
     pub(super) fn index_in_home_shard(&self, scope: &Scope) -> usize {
         index_in_home_shard(scope, self.config.node, &self.config.topology)
     }
+}
+
+fn has_decided_deps(diff: &CommandDiff) -> bool {
+    diff.deps.as_ref().is_some_and(|(known, _)| *known >= DepsKnown::Committed)
 }
 
 /// A partial `scope` together with `keys`. `None` if it lacks none of them.

@@ -13,7 +13,7 @@ use crate::message::{
 use crate::route::{Participants, Route, Scope};
 use crate::shared_record::Sharing;
 use crate::timestamp::{Ballot, TxnId};
-use crate::{ClusterVersion, excerpt, paranoid};
+use crate::{ClusterVersion, excerpt, invariant, paranoid};
 use rmp_serde::decode::ReadRefReader;
 use rmp_serde::{Deserializer, Serializer};
 use serde::de::IgnoredAny;
@@ -171,6 +171,7 @@ pub fn encode_diff(diff: &CommandDiff, out: &mut Vec<u8>) {
     out.push(COMPACT);
     if compact::put_diff(TxnId::NONE, diff, COMPACT, out).is_none() {
         out.truncate(start);
+        invariant!(diff.indexed_deps.is_none(), "a delta with indexed deps has a compact form");
         out.push(MESSAGE_PACK);
         put(diff, out).expect("serializing to memory cannot fail");
     }

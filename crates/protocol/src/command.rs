@@ -7,7 +7,7 @@ use crate::excerpt::{self, Excerpt};
 use crate::key::Key;
 use crate::route::{Route, Scope};
 use crate::semantics::Semantics;
-use crate::shared_record::Sharing;
+use crate::shared_record::{IndexedDeps, Sharing};
 use crate::status::{DepsKnown, Durability, Status};
 use crate::timestamp::{Ballot, Timestamp, TxnId};
 use crate::txn::Txn;
@@ -88,6 +88,9 @@ pub struct CommandDiff {
     /// The bytes of the body that the writes of `outcome` lack. Only a delta in the journal has any.
     #[serde(skip)]
     pub excerpts: Option<Arc<Vec<Excerpt>>>,
+    /// Replaces `deps`, and only in the journal. It needs cluster version 5.
+    #[serde(skip)]
+    pub indexed_deps: Option<Arc<IndexedDeps>>,
     /// Set only in the journal, in a shared record and in a delta that refers to one.
     #[serde(skip)]
     pub sharing: Option<Sharing>,
@@ -276,6 +279,13 @@ impl Command {
             self.deps_known = *known;
             self.deps = deps.clone();
         }
+        // If the route was in a deleted segment, the command is garbage-collected, or a later delta has all of it.
+        if let Some(indexed) = &diff.indexed_deps
+            && let Some(Scope::Full(route)) = &self.scope
+        {
+            self.deps_known = indexed.known;
+            self.deps = indexed.restore(route.keys());
+        }
         match (&diff.outcome, &diff.excerpts, &self.txn) {
             (Some(outcome), None, _) => self.outcome = Some(outcome.clone()),
             (Some(outcome), Some(excerpts), Some(txn)) => {
@@ -314,6 +324,7 @@ impl Command {
             also_durable: None,
             parts: self.parts.clone(),
             excerpts: None,
+            indexed_deps: None,
             sharing: None,
         };
         paranoid!(Self::replayed(&diff) == *self, "compaction copies the whole state of a command");

@@ -6,13 +6,19 @@
 //! Compaction treats a shared record as a record of every store. It [forgets](Appended::clear) the shared records of a
 //! segment before it asks the stores what they need, so no later delta refers to them. If a delta has lost its shared
 //! record, its command is therefore garbage-collected, or a later delta has all of it.
+//!
+//! The keys of a store's deps are in the shared definition too, so its deltas name them [by index](IndexedDeps).
 
 use crate::numbered::numbered;
-use crate::{CommandDiff, Scope, Size, TxnId};
+use crate::{CommandDiff, DepSet, Deps, DepsKnown, Key, Scope, Size, TxnId, invariant};
 use rustc_hash::FxHashSet;
+use std::sync::Arc;
 
 /// A node remembers between this many shared records and twice as many. A store that lags further appends another.
 const REMEMBERED_MIN: Size = Size::new("remembered shared records", 4096, 1);
+
+/// More dependencies than this are shorter in MessagePack, which has each id once.
+const INDEXED_DEPS_MAX: usize = 512;
 
 /// What a shared record holds.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -37,7 +43,51 @@ numbered! {
     }
 }
 
+/// The deps of a delta, with the index in the command's route in place of each key.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct IndexedDeps {
+    pub(crate) known: DepsKnown,
+    pub(crate) sets: Vec<(u8, DepSet)>,
+}
+
+impl IndexedDeps {
+    /// `None` unless all keys of `deps` are among the first 256 of `route`.
+    fn of(known: DepsKnown, deps: &Deps, route: &[Key]) -> Option<Self> {
+        if deps.is_empty() || deps.ids().nth(INDEXED_DEPS_MAX).is_some() {
+            return None;
+        }
+        let mut sets = Vec::with_capacity(deps.sets().len());
+        for (key, set) in deps.sets() {
+            let index = route.binary_search(key).ok()?;
+            sets.push((u8::try_from(index).ok()?, set.clone()));
+        }
+        Some(Self { known, sets })
+    }
+
+    pub(crate) fn restore(&self, route: &[Key]) -> Deps {
+        Deps::from_sets(self.sets.iter().map(|(index, set)| {
+            let index = usize::from(*index);
+            invariant!(index < route.len(), "the deps of a delta lie within its command's route");
+            (route[index].clone(), set.clone())
+        }))
+    }
+}
+
 impl CommandDiff {
+    /// Names the keys of the deps by their index in `route`, if possible. The command must have that route once this delta
+    /// is folded.
+    #[must_use]
+    pub fn indexing(mut self, route: &[Key]) -> Self {
+        // Only the compact form can hold the indexes, and some scopes have none.
+        if self.scope.is_none()
+            && let Some(indexed) = self.deps.as_ref().and_then(|(known, deps)| IndexedDeps::of(*known, deps, route))
+        {
+            self.deps = None;
+            self.indexed_deps = Some(Arc::new(indexed));
+        }
+        self
+    }
+
     /// The shared records to which this delta refers.
     pub fn lacking(&self) -> &'static [Content] {
         match self.sharing {

@@ -8,7 +8,7 @@ use cluster::admission::NodeMetadata;
 use command_store::actor::{Loaded, Log, Position};
 use journal::{Batch, BytePosition, Capacity, Error, Journal, Kind, Stats, Stored, Timings};
 use protocol::shared_record::{Appended, Content};
-use protocol::{ClusterVersion, CommandDiff, Status, StoreId, TxnId, codec};
+use protocol::{ClusterVersion, CommandDiff, Key, Status, StoreId, TxnId, codec};
 use std::sync::{Arc, Mutex};
 use tokio::sync::{oneshot, watch};
 
@@ -233,11 +233,18 @@ impl Log for StoreLog {
         pushed.map_err(|error| format!("{txn_id}: {error}"))
     }
 
-    fn push_shared(&mut self, store: StoreId, txn_id: TxnId, diff: &CommandDiff, body: &[u8]) -> Result<(), String> {
+    fn push_shared(
+        &mut self,
+        store: StoreId,
+        txn_id: TxnId,
+        diff: &CommandDiff,
+        body: &[u8],
+        route: &[Key],
+    ) -> Result<(), String> {
         if self.version() < ClusterVersion::V5 {
             return self.push(store, txn_id, diff, body);
         }
-        let own = diff.referring();
+        let own = diff.referring().indexing(route);
         for content in own.lacking() {
             self.share(txn_id, *content, diff, body).map_err(|error| format!("{txn_id}: {error}"))?;
         }

@@ -32,6 +32,7 @@ use crate::message::{
     InformDurable, Message, PreAccept, PreAcceptOk, ReadEphemeral, ReadOk, Reply, ReplyVerb, Request, Stable,
     StableKind, StableReply, Verb,
 };
+use crate::shared_record::IndexedDeps;
 use crate::{
     Ballot, Blob, Bytes, CommandDiff, Dep, DepSet, Deps, DepsKnown, Durability, Hlc, Key, NodeId, NodeSet, Outcome,
     Route, Scope, Status, TableId, Timestamp, Token, Txn, TxnId,
@@ -253,6 +254,7 @@ field!(Ballot, |ballot, to| to.time_unless(Timestamp::NONE, ballot.as_timestamp(
 });
 field!(Arc<[TxnId]>, |ids, to| to.list(ids), |from| from.few::<[TxnId; 16]>(2).map(|ids| ids[..].into()));
 field!(Arc<Outcome>, |outcome, to| Outcome::put(outcome, to), |from| Outcome::take(from).map(Self::new));
+field!(Arc<IndexedDeps>, |deps, to| IndexedDeps::put(deps, to), |from| IndexedDeps::take(from).map(Self::new));
 field!(Arc<Parts>, |parts, to| parts.data.put(to).and_then(|()| parts.applied.put(to)), |from| {
     // A key that has been written out before takes one byte.
     Some(Self::new(Parts { data: Field::take(from)?, applied: from.few::<[Key; 0]>(1)?.into_vec() }))
@@ -367,6 +369,7 @@ impl<A: Field, B: Field> Field for (A, B) {
 
 structs! {
     Excerpt { write, gap, start, length }
+    IndexedDeps { known, sets }
     Blob { kind, version, bytes }
     Backlog { count, max_age, sum_age }
     PreAccept { txn, coordinator_vote, coordinator_deps; readers }
@@ -525,7 +528,7 @@ macro_rules! delta {
 
 delta!(
     0 status, 1 promised, 2 accepted, 3 scope, 4 txn, 5 execute_at, 6 rejected, 7 privileged_vote, 8 deps, 9 outcome,
-    10 durability, 11 also_durable, 12 parts, 13 excerpts
+    10 durability, 11 also_durable, 12 parts, 13 excerpts, 14 indexed_deps
 );
 
 /// The id to which the times and ids in a delta of `id` are relative.

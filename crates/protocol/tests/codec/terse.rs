@@ -89,6 +89,31 @@ fn a_delta_is_whole_only_with_all_its_shared_records() {
     }
 }
 
+#[test]
+fn indexed_deps_keep_their_bytes() {
+    let deps = Deps::from_sets([(key(2), DepSet::default())]);
+    let diff = CommandDiff { deps: Some((DepsKnown::Known, deps)), ..CommandDiff::default() };
+    assert_eq!(hex::encode(stored(&diff.indexing(route().keys()))), "04400005010100");
+}
+
+#[test]
+fn deps_come_back_from_any_place_in_their_route() {
+    let mut keys = Vec::from_iter((0..300u16).map(|number| Key::new(3, TableId(7), &number.to_be_bytes())));
+    keys.sort();
+    let scope = Scope::Full(Route::of_keys(keys.clone(), &keys[0]));
+    let set = DepSet::from_entries([3, 4].into_iter().map(|hlc| Dep { id: id(hlc), unstable: hlc == 3 }).collect());
+    for (other, is_indexed) in [(&keys[1], true), (&keys[255], true), (&keys[256], false), (&key(1), false)] {
+        let deps = Deps::from_sets([(keys[0].clone(), DepSet::default()), (other.clone(), set.clone())]);
+        let diff = CommandDiff { deps: Some((DepsKnown::Known, deps.clone())), ..CommandDiff::default() };
+        let read = decode_diff(id(20), &stored(&diff.indexing(&keys))).expect("it was just encoded");
+        assert_eq!(read.indexed_deps.is_some(), is_indexed);
+        let mut command = Command::default();
+        command.fold(&CommandDiff { scope: Some(scope.clone()), ..CommandDiff::default() });
+        command.fold(&read);
+        assert_eq!((command.deps_known(), command.deps()), (DepsKnown::Known, &deps));
+    }
+}
+
 proptest! {
     #[test]
     fn values_with_any_common_prefix_come_back_equal(lengths in prop::collection::vec((0..80usize, 0..4usize), 0..8)) {

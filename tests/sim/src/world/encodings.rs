@@ -19,10 +19,12 @@ impl World<'_> {
 
     /// What a replay or a load reads in place of `diff`. Appends the shared records to which that refers.
     pub(super) fn journalled(&mut self, node: NodeId, store: StoreId, id: TxnId, diff: &CommandDiff) -> CommandDiff {
-        if !self.node(node).stores[usize::from(store.0)].machine.is_shared(id, diff) {
+        let machine = &self.node(node).stores[usize::from(store.0)].machine;
+        if !machine.is_shared(id, diff) {
             return self.recoded(node, store, id, diff);
         }
-        let own = diff.referring();
+        let own = diff.referring().indexing(machine.journalled_route(id, diff));
+        self.counters.add("deps refer to their route", u64::from(own.indexed_deps.is_some()));
         for content in own.lacking() {
             if self.node(node).shared.contains(id, *content) {
                 self.counters.add("record shared", 1);
