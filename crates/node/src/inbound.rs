@@ -7,7 +7,8 @@ use crate::workers::switch::route_and_run;
 use crate::workers::{Services, ToWorker, Worker};
 use auth::{Party, Verified};
 use cluster::Input;
-use protocol::message::{Message, Reply, ReplyVerb, Request, Verb};
+use protocol::codec::Header;
+use protocol::message::{Message, Reply, ReplyVerb};
 use protocol::{Epoch, NodeClock, NodeId, codec};
 use std::rc::Rc;
 use tokio::sync::mpsc;
@@ -24,8 +25,8 @@ pub(crate) struct InboundHandler {
 /// The kinds of message that go to [`Services::take_message`], beside those about the metadata.
 const SERVICE_PREFIXES: &[&[u8]] = &[&REFUSAL_PREFIX, &check::wire::PREFIX, &CONSOLE_PREFIX];
 
-/// With this many workers, the one that reads a peer's connection would limit the node if it also routed all requests and
-/// merged their replies. With fewer, that costs less than passing them to another thread.
+/// With this many workers, the one that reads a peer's connection would limit the node if it also decoded and routed
+/// all its messages. With fewer, that costs less than passing them to another thread.
 const SHARING_WORKERS_MIN: usize = 8;
 
 impl InboundHandler {
@@ -53,34 +54,30 @@ impl InboundHandler {
         self.worker.workers.handles.len() >= SHARING_WORKERS_MIN
     }
 
-    /// Like [`Self::route`], but each request goes to the switch of the worker that its id selects. The requests of one
-    /// transaction stay in order. If the peer has as many workers, that worker also has the store of the first key.
-    fn share(&self, from: NodeId, epoch: Epoch, size: usize, messages: Vec<Message>) {
+    /// Passes each message to the worker that its id selects, which decodes and routes it. The requests of one
+    /// transaction stay in order, and a reply arrives on the thread of its coordinator.
+    fn share(&self, from: NodeId, epoch: Epoch, messages: &[(Header, &[u8])]) {
         let handles = &self.worker.workers.handles;
-        let mean_size = size.div_ceil(messages.len());
-        let mut shares: Vec<Vec<Message>> = vec![Vec::new(); handles.len()];
-        let mut others = Vec::new();
-        for message in messages {
-            match &message {
-                Message::Request(request) => {
-                    let index = NodeClock::worker_of(request.txn_id, handles.len());
-                    shares[index].push(message);
-                }
-                _ => others.push(message),
-            }
+        let mut shares: Vec<Vec<Vec<u8>>> = vec![Vec::new(); handles.len()];
+        for (header, bytes) in messages {
+            shares[NodeClock::worker_of(header.txn_id, handles.len())].push(bytes.to_vec());
         }
-        for (handle, requests) in handles.iter().zip(shares).filter(|(_, requests)| !requests.is_empty()) {
+        for (handle, share) in handles.iter().zip(shares).filter(|(_, share)| !share.is_empty()) {
             handle.send(ToWorker::Run(Box::new(move |worker| {
                 let handler = Self { worker: Rc::clone(worker), node: None };
-                handler.route(from, epoch, mean_size * requests.len(), requests);
+                let size: usize = share.iter().map(Vec::len).sum();
+                let decoded = share.into_iter().filter_map(|bytes| handler.decode(from, &bytes)).collect();
+                handler.route(from, epoch, size, decoded);
             })));
-        }
-        if !others.is_empty() {
-            self.route(from, epoch, mean_size * others.len(), others);
         }
     }
 
-    /// Waits until every worker has routed the requests that were shared with it, which bounds its queue.
+    #[inline]
+    fn decode(&self, from: NodeId, bytes: &[u8]) -> Option<Message> {
+        codec::decode(bytes).inspect_err(|error| self.worker.handle().counters().count_bad_message(from, error)).ok()
+    }
+
+    /// Waits until every worker has routed the messages that were shared with it, which bounds its queue.
     async fn await_shares(&self) {
         let (pending, mut all_dropped) = mpsc::channel::<()>(1);
         for handle in &self.worker.workers.handles {
@@ -92,17 +89,10 @@ impl InboundHandler {
     }
 
     /// Records the newest transaction id that `from` issued in this frame, and estimates its clock offset from it.
-    fn note_lead(&self, from: NodeId, messages: &[Message]) {
-        let own = messages.iter().filter_map(|message| match message {
-            Message::Request(request) if request.txn_id.node() == from => Some(request.txn_id.hlc()),
-            _ => None,
-        });
-        self.worker.admission.on_messages(from, own.max());
-        let begun = messages.iter().filter_map(|message| match message {
-            Message::Request(Request { txn_id, verb: Verb::PreAccept(_), .. }) => Some(*txn_id),
-            _ => None,
-        });
-        if let Some(id) = begun.filter(|id| id.node() == from).max()
+    fn note_lead(&self, from: NodeId, requests: impl Iterator<Item = Header> + Clone) {
+        let own = requests.filter(|request| request.txn_id.node() == from);
+        self.worker.admission.on_messages(from, own.clone().map(|request| request.txn_id.hlc()).max());
+        if let Some(id) = own.filter(Header::is_pre_accept).map(|request| request.txn_id).max()
             && self.worker.time.is_current()
         {
             let now = self.worker.time.now();
@@ -167,6 +157,7 @@ impl Inbound for InboundHandler {
         let mut size = 0;
         let mut messages = Vec::with_capacity(batch.get().len());
         let mut others = Vec::new();
+        let mut shared = Vec::new();
         let votes = !self.worker.admission.is_hardened_only(from);
         for bytes in batch.into_inner() {
             if self.worker.quorum.takes(from, epoch, bytes) {
@@ -194,13 +185,19 @@ impl Inbound for InboundHandler {
                 let message = bytes.to_vec();
                 self.on_node(move |node| node.take_message(from, &message));
             } else if votes {
+                if self.shares_requests()
+                    && let Some(header) = Header::peek(bytes)
+                {
+                    shared.push((header, bytes));
+                    continue;
+                }
                 size += bytes.len();
-                match codec::decode(bytes) {
-                    Ok(Message::Reply(page @ Reply { verb: ReplyVerb::EntriesFetched(_), .. })) => {
+                match self.decode(from, bytes) {
+                    Some(Message::Reply(page @ Reply { verb: ReplyVerb::EntriesFetched(_), .. })) => {
                         self.on_node(move |node| node.tell_agent(Input::Reply(from, page)));
                     }
-                    Ok(message) => messages.push(message),
-                    Err(error) => self.worker.handle().counters().count_bad_message(from, &error),
+                    Some(message) => messages.push(message),
+                    None => {}
                 }
             }
         }
@@ -211,13 +208,17 @@ impl Inbound for InboundHandler {
                 }
             });
         }
+        if !shared.is_empty() {
+            self.note_lead(from, shared.iter().map(|(header, _)| *header).filter(Header::is_request));
+            self.share(from, epoch, &shared);
+        }
         if !messages.is_empty() {
-            self.note_lead(from, &messages);
-            if self.shares_requests() {
-                self.share(from, epoch, size, messages);
-            } else {
-                self.route(from, epoch, size, messages);
-            }
+            let requests = messages.iter().filter_map(|message| match message {
+                Message::Request(request) => Some(Header { kind: message.kind(), txn_id: request.txn_id }),
+                _ => None,
+            });
+            self.note_lead(from, requests);
+            self.route(from, epoch, size, messages);
         }
     }
 }

@@ -7,12 +7,12 @@ mod compact;
 
 use crate::command::CommandDiff;
 use crate::message::{
-    EphemeralReadDeps, INFORM_DURABLE, INFORM_TRACED, InformDurable, Message, ReadOk, Reply, ReplyVerb, Request,
-    TraceSession, Verb,
+    EphemeralReadDeps, INFORM_DURABLE, INFORM_TRACED, InformDurable, Message, PreAccept, ReadOk, Reply, ReplyVerb,
+    Request, TraceSession, Verb,
 };
 use crate::route::{Participants, Route, Scope};
 use crate::shared_record::Sharing;
-use crate::timestamp::{Ballot, TxnId};
+use crate::timestamp::{Ballot, Timestamp, TxnId};
 use crate::{ClusterVersion, excerpt, invariant, paranoid};
 use rmp_serde::decode::ReadRefReader;
 use rmp_serde::{Deserializer, Serializer};
@@ -133,6 +133,39 @@ pub fn encode(message: &Message, out: &mut Vec<u8>) {
 
 fn put<T: Serialize>(value: &T, out: &mut Vec<u8>) -> Result<(), rmp_serde::encode::Error> {
     value.serialize(&mut Serializer::new(out))
+}
+
+/// The start of a request or a reply.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Header {
+    /// See [`Message::kind`].
+    pub kind: u8,
+    /// The transaction.
+    pub txn_id: TxnId,
+}
+
+impl Header {
+    /// Reads only the start of `bytes`. `None` unless they begin like a request, or like a reply in a compact form.
+    pub fn peek(bytes: &[u8]) -> Option<Self> {
+        let (&[kind, version], body) = bytes.split_first_chunk::<2>()?;
+        let txn_id = match version {
+            _ if kind == INFORM_DURABLE || kind == INFORM_TRACED => return None,
+            COMPACT | PACKED | TERSE => TxnId::from_timestamp(Timestamp::from_bytes(body.first_chunk::<20>()?).ok()?)?,
+            _ if kind < 64 => TxnId::deserialize(&mut reader(version, body).ok()?).ok()?,
+            _ => return None,
+        };
+        Some(Self { kind, txn_id })
+    }
+
+    /// Whether the message is a request.
+    pub fn is_request(&self) -> bool {
+        self.kind < 64
+    }
+
+    /// Whether the message is a PreAccept.
+    pub fn is_pre_accept(&self) -> bool {
+        self.kind == PreAccept::KIND
+    }
 }
 
 /// Reads one message that fills `bytes`.

@@ -1,7 +1,7 @@
 //! The forms of cluster version 5: version 4 of messages and deltas, early reads and shared records.
 
 use super::*;
-use protocol::codec::encode_diff_for;
+use protocol::codec::{Header, encode_diff_for};
 use protocol::shared_record::Content;
 
 fn sent(version: ClusterVersion, message: &Message) -> Vec<u8> {
@@ -86,6 +86,23 @@ fn a_delta_is_whole_only_with_all_its_shared_records() {
         command.fold(&full);
         command.fold(&diff);
         assert_eq!(command == Command::default(), count < 2);
+    }
+}
+
+#[test]
+fn a_header_names_the_transaction_of_its_message() {
+    for message in compact_samples() {
+        for version in [ClusterVersion::V1, ClusterVersion::V4, ClusterVersion::V5] {
+            let mut bytes = Vec::new();
+            encode_for(version, &message, &mut bytes);
+            let txn_id = match &message {
+                Message::Request(request) => Some(request.txn_id),
+                Message::Reply(reply) if bytes[1] > 1 => Some(reply.txn_id),
+                _ => None,
+            };
+            assert_eq!(Header::peek(&bytes), txn_id.map(|txn_id| Header { kind: message.kind(), txn_id }));
+            assert_eq!(Header::peek(&bytes[..3]), None);
+        }
     }
 }
 
