@@ -32,10 +32,15 @@ pub(super) struct NodeProxy {
     index: usize,
     to_workers: Rc<Batcher<ToWorker>>,
     last: Cell<u64>,
-    waiting: RefCell<FxHashMap<u64, Answered>>,
+    waiting: RefCell<FxHashMap<u64, Waiting>>,
     relayed: RefCell<FxHashMap<u64, Relayed>>,
     /// The schema with the hardened tables, and the versions of its two parts.
     combined: RefCell<Option<([u64; 2], Arc<Schema>)>>,
+}
+
+struct Waiting {
+    answer: Answered,
+    is_gathered: bool,
 }
 
 type Relayed = Box<dyn FnOnce(Vec<u8>)>;
@@ -62,11 +67,24 @@ impl NodeProxy {
         self.last.get()
     }
 
+    fn take_waiting(&self, number: u64) -> Option<Answered> {
+        let waiting = self.waiting.borrow_mut().remove(&number)?;
+        if waiting.is_gathered {
+            self.workers.gathering.leave();
+        }
+        Some(waiting.answer)
+    }
+
+    /// Enough for one bundle in flight and one that forms, but never so many that they wait for admission.
+    fn gathered_per_worker(&self) -> usize {
+        let limits = &self.view.config.limits;
+        (limits.under_way_max / 4).clamp(1, 2 * limits.bundle_max)
+    }
+
     pub(super) fn take(&self, told: ToPort, port: &PortHandle) {
         match told {
             ToPort::Answer(number, answer, txn_trace) => {
-                let waiting = self.waiting.borrow_mut().remove(&number);
-                if let Some(answered) = waiting {
+                if let Some(answered) = self.take_waiting(number) {
                     answered(answer, txn_trace);
                 }
             }
@@ -77,9 +95,8 @@ impl NodeProxy {
                 }
             }
             ToPort::Nothing(number) => {
-                let waiting = self.waiting.borrow_mut().remove(&number);
                 // Dropping the callback reports an unknown outcome to the client.
-                drop(waiting);
+                drop(self.take_waiting(number));
             }
             ToPort::Linked(node) => {
                 let node = self.view.nodes().into_iter().find(|known| known.id == node);
@@ -231,10 +248,13 @@ impl Backend for NodeProxy {
                 drop(tracked);
                 answer(outcome, txn_trace);
             };
-            self.waiting.borrow_mut().insert(number, Box::new(answer));
+            self.waiting.borrow_mut().insert(number, Waiting { answer: Box::new(answer), is_gathered: false });
             return;
         }
+        let gathering = &self.workers.gathering;
+        let is_gathered = txn.quorum.is_none() && gathering.takes(&txn.keys, &txn.body);
         let home = match txn.keys.first() {
+            _ if is_gathered => gathering.enter(self.view.node, &txn.keys, self.gathered_per_worker()),
             _ if txn.leaves_quorum.is_some() => 0,
             Some(key) if txn.quorum.is_some() => quorum::Slices::new(self.workers.handles.len()).of_key(key),
             _ => self.workers.home_of(&txn.keys),
@@ -242,7 +262,7 @@ impl Backend for NodeProxy {
         if txn.quorum.is_none() {
             self.workers.handles[home].capacity.take();
         }
-        self.waiting.borrow_mut().insert(number, answer);
+        self.waiting.borrow_mut().insert(number, Waiting { answer, is_gathered });
         self.to_workers.put(home, ToWorker::Submit((self.index, number), txn));
     }
 

@@ -8,6 +8,7 @@ pub(crate) mod answers;
 mod batcher;
 mod capacity;
 mod claims;
+mod homes;
 mod ports;
 mod programs;
 mod routing;
@@ -36,6 +37,7 @@ use command_store::actor::{CommandStoreActor, QueuedBatches};
 use command_store::{Slices, StoreInput};
 use coordinator::CoordinatorSnapshot;
 use coordinator::actor::{CoordinatorActor, CountCoordinations, GetSnapshot};
+use homes::Gathering;
 use protocol::message::Message;
 use protocol::{Inbox, Key, NodeId, StoreId, Tell, Topology};
 use std::sync::atomic::AtomicBool;
@@ -52,6 +54,7 @@ pub(crate) struct Workers {
     /// The switches' batches in each store's mailbox.
     pub(crate) queued: Vec<QueuedBatches>,
     pub(crate) slices: Slices,
+    pub(crate) gathering: Gathering,
     /// The topology that is in the mailbox of every store and coordinator.
     pub(crate) topology: RwLock<Arc<Topology>>,
     /// The frames of later epochs.
@@ -105,6 +108,7 @@ impl Workers {
             stores: Vec::new(),
             queued: Vec::new(),
             slices,
+            gathering: Gathering::new(count),
             topology: RwLock::new(topology),
             gate,
             is_stopping,
@@ -123,9 +127,9 @@ impl Workers {
         self.slices.worker_of(store, self.handles.len())
     }
 
-    /// The worker that coordinates a transaction on `keys`.
+    /// The worker that coordinates a transaction on `keys`, unless that is gathered.
     pub(crate) fn home_of(&self, keys: &[Key]) -> usize {
-        self.slices.home_of(keys, self.handles.len())
+        homes::leading_key(keys).map_or(0, |key| self.slices.home_of(std::slice::from_ref(key), self.handles.len()))
     }
 
     /// Waits until the stores and coordinators have handled all that is in their mailboxes now.
