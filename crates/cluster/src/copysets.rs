@@ -6,6 +6,9 @@
 //! The ring is divided into equal cells, and each cell goes to one set. A run of such cells ends in three consecutive
 //! tokens, one for each node of the set, so a driver that walks the ring finds that set. Each node comes first in a third
 //! of its cells, because some drivers send every request to the first replica.
+//!
+//! Each data centre forms its own sets, and gives each cell to one of them. A run then ends in the tokens of all its sets.
+//! Where that moves no more data, a set shares its cells with as few sets of the other data centres as possible.
 
 mod sets;
 #[cfg(test)]
@@ -14,8 +17,8 @@ mod tests;
 use crate::strategy::{Placer, Strategy};
 use crate::{Member, tokens};
 use cql_txn::Schema;
-use protocol::{NodeId, NodeSet, Token, Topology, invariant};
-use std::collections::{BTreeMap, BTreeSet};
+use protocol::{GROUP_MAX, NodeId, NodeSet, Token, Topology, invariant};
+use std::collections::BTreeMap;
 
 /// The replication factor for which the sets are chosen.
 const FACTOR: usize = 3;
@@ -26,14 +29,28 @@ const NODES_MIN: usize = 2 * FACTOR;
 /// It bounds the shards of a keyspace however often the nodes change, and most numbers of sets and workers divide it.
 const CELLS: usize = 1152;
 
-/// The low 32 bits of the first of three consecutive tokens. It tells them from tokens that an operator has chosen.
+/// No keyspace has replicas in more data centres.
+const DATA_CENTRES_MAX: usize = GROUP_MAX;
+
+/// Every node and driver keeps all tokens. Three data centres never need more.
+const TOKENS_MAX: usize = 3 * FACTOR * CELLS;
+
+/// The low 32 bits of the first token of a run. It tells them from tokens that an operator has chosen.
 const MARK: u32 = 0xC0B5_E700;
 
 /// How far a node's share of any keyspace may be from the mean.
 const IMBALANCE_MAX: f64 = 0.15;
 
 type Ring = Vec<(NodeId, Token)>;
+
+/// It repeats a node only in a data centre with fewer than three.
 type Set = [NodeId; FACTOR];
+
+/// One set of each data centre.
+type Cell = Vec<Set>;
+
+/// The nodes of one data centre, with their racks.
+type Racks<'m> = BTreeMap<NodeId, &'m str>;
 
 /// When and how a node proposes copysets.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -47,7 +64,8 @@ pub struct Copysets {
 impl Copysets {
     /// A ring for `nodes` that leaves much of the data where it is on the ring `old`, which is empty if there is no data.
     ///
-    /// `None` if the nodes are too few or in several data centres, or if a keyspace of `schema` would be unbalanced.
+    /// `None` if no data centre has enough nodes, if there would be too many tokens, or if a keyspace of `schema` would be
+    /// unbalanced.
     pub fn ring(
         self,
         members: &BTreeMap<NodeId, Member>,
@@ -55,39 +73,59 @@ impl Copysets {
         nodes: &NodeSet,
         old: &[(NodeId, Token)],
     ) -> Option<Ring> {
-        let sites = nodes.iter().map(|node| Some(&members.get(&node)?.site)).collect::<Option<Vec<_>>>()?;
-        let data_centre = &sites.first()?.data_centre;
+        let mut data_centres: BTreeMap<&str, Racks<'_>> = BTreeMap::new();
+        for node in nodes.iter() {
+            let site = &members.get(&node)?.site;
+            data_centres.entry(&site.data_centre).or_default().insert(node, &site.rack);
+        }
         let nodes_min = if has_copysets(old) { FACTOR } else { NODES_MIN };
-        if nodes.len() < nodes_min || sites.iter().any(|site| site.data_centre != *data_centre) {
+        let largest = data_centres.values().map(BTreeMap::len).max()?;
+        if largest < nodes_min || data_centres.len() > DATA_CENTRES_MAX {
             return None;
         }
-        let by_rack = Strategy::PerDataCentre([(data_centre.clone(), FACTOR)].into());
         let mut strategies = tokens::strategies(members, schema);
-        let simple = Strategy::Simple(FACTOR);
-        let main = if strategies.contains(&simple) && !strategies.contains(&by_rack) { &simple } else { &by_rack };
-        let holders = holders(&Placer::new(main, members, old), old);
-        let racks = nodes.iter().zip(sites.iter().map(|site| site.rack.as_str())).collect();
-        let mut cells = deal(&sets::choose(&racks, &holders));
+        let main = if strategies.contains(&Strategy::Simple(FACTOR)) && !strategies.iter().any(takes_whole_sets) {
+            Strategy::Simple(FACTOR)
+        } else {
+            Strategy::PerDataCentre(data_centres.keys().map(|name| ((*name).to_owned(), FACTOR)).collect())
+        };
 
-        let slices = usize::from(self.workers).clamp(1, CELLS / nodes.len());
-        for slice in 0..slices {
-            let span = slice * CELLS / slices..(slice + 1) * CELLS / slices;
-            arrange(&mut cells[span.clone()], &holders[span]);
+        // New nodes can take any cells, so their data centres adapt to the others.
+        let owners: NodeSet = old.iter().map(|(node, _)| *node).collect();
+        let mut data_centres = Vec::from_iter(data_centres);
+        data_centres.sort_by_key(|(_, racks)| racks.keys().filter(|node| !owners.contains(**node)).count());
+        let slices = usize::from(self.workers).clamp(1, CELLS / largest);
+        let mut cells = vec![Cell::new(); CELLS];
+        for (name, racks) in &data_centres {
+            let mut local = old.to_vec();
+            local.retain(|(node, _)| members.get(node).is_some_and(|member| member.site.data_centre == *name));
+            let holders = holders(&Placer::new(&main, members, &local), &local);
+            let dealt = deal(&sets::choose(racks, &holders));
+            for slice in 0..slices {
+                let span = slice * CELLS / slices..(slice + 1) * CELLS / slices;
+                arrange(&dealt[span.clone()], &holders[span.clone()], &mut cells[span]);
+            }
         }
+        rotate_data_centres(&mut cells, &Vec::from_iter(data_centres.iter().map(|(_, racks)| racks.len())));
         let ring = tokens_of(&cells);
         invariant!(ring.iter().map(|(node, _)| *node).collect::<NodeSet>() == *nodes, "every node gets tokens");
 
         // These shares are as even as the racks allow.
-        strategies.remove(&by_rack);
+        strategies.retain(|strategy| !takes_whole_sets(strategy));
         let is_even = |strategy: &Strategy| {
             tokens::deviations(strategy, members, &ring).iter().all(|(_, deviation)| deviation.abs() <= IMBALANCE_MAX)
         };
-        strategies.iter().all(is_even).then_some(ring)
+        (ring.len() <= TOKENS_MAX && strategies.iter().all(is_even)).then_some(ring)
     }
 }
 
+/// Whether `strategy` follows the racks, and has three replicas in each data centre that it uses.
+fn takes_whole_sets(strategy: &Strategy) -> bool {
+    matches!(strategy, Strategy::PerDataCentre(factors) if factors.values().all(|factor| [0, FACTOR].contains(factor)))
+}
+
 fn is_marked(token: Token) -> bool {
-    (MARK..MARK + FACTOR as u32).contains(&(token.0 as u32))
+    (MARK..MARK + (FACTOR * DATA_CENTRES_MAX) as u32).contains(&(token.0 as u32))
 }
 
 /// Whether [`Copysets::ring`] has placed all tokens of `ring`.
@@ -150,38 +188,65 @@ fn deal(cell_counts: &BTreeMap<Set, usize>) -> Vec<Set> {
     cells.into_iter().map(|(_, set)| set).collect()
 }
 
-/// Reorders `cells`, so that each set is where its nodes have the most data, and otherwise in one run.
-fn arrange(cells: &mut [Set], holders: &[Holders]) {
+/// Adds one of the `dealt` sets to each of `cells`. A set goes where its nodes have the most data, and otherwise beside the
+/// same sets of other data centres, in one run.
+fn arrange(dealt: &[Set], holders: &[Holders], cells: &mut [Cell]) {
     // Sets alternate in the order of the deal, which balances keyspaces with more replicas too.
     let mut unplaced: Vec<(Set, usize)> = Vec::new();
-    for set in cells.iter() {
+    for set in dealt {
         match unplaced.iter_mut().find(|(known, _)| known == set) {
             Some((_, count)) => *count += 1,
             None => unplaced.push((*set, 1)),
         }
     }
-    let mut free: BTreeSet<usize> = (0..cells.len()).collect();
+    let nodes_of = |cell: &Cell| cell.iter().flatten().copied().collect::<NodeSet>();
+    let mut free = Vec::from_iter(0..cells.len());
+    if cells.iter().any(|cell| nodes_of(cell) != nodes_of(&cells[0])) {
+        // Matching two sorted lists of m and n different sets gives fewer than m + n pairs.
+        free.sort_by_cached_key(|index| Vec::from_iter(cells[*index].iter().copied().map(sorted)));
+        unplaced.sort_by_key(|(set, _)| sorted(*set));
+    }
     for score in (0..=Holders::SCORE_MAX).rev() {
         for (set, count) in &mut unplaced {
-            let fitting = free.iter().copied().filter(|cell| holders[*cell].score(*set) >= score);
-            let taken: Vec<usize> = fitting.take(*count).collect();
-            *count -= taken.len();
-            for cell in taken {
-                free.remove(&cell);
-                cells[cell] = *set;
+            for index in free.extract_if(.., |index| holders[*index].score(*set) >= score).take(*count) {
+                cells[index].push(*set);
+                *count -= 1;
             }
         }
     }
     invariant!(free.is_empty(), "any set fits a cell with the score zero");
 }
 
-/// Three tokens at the end of each run of equal cells.
-fn tokens_of(cells: &[Set]) -> Ring {
+fn sorted(mut set: Set) -> Set {
+    set.sort_unstable();
+    set
+}
+
+/// Lets each data centre come first in a part of all equal cells, by its number of nodes. That balances SimpleStrategy.
+fn rotate_data_centres(cells: &mut [Cell], node_counts: &[usize]) {
+    let turns = node_counts.iter().enumerate().flat_map(|(index, count)| std::iter::repeat_n(index, *count));
+    let turns = Vec::from_iter(turns);
+    let mut equal: BTreeMap<Cell, Vec<usize>> = BTreeMap::new();
+    for (index, cell) in cells.iter().enumerate() {
+        equal.entry(cell.clone()).or_default().push(index);
+    }
+    for indices in equal.values() {
+        for (nth, index) in indices.iter().enumerate() {
+            cells[*index].rotate_left(turns[nth * turns.len() / indices.len()]);
+        }
+    }
+}
+
+/// Consecutive tokens at the end of each run of equal cells. The data centres alternate, so SimpleStrategy spans them.
+fn tokens_of(cells: &[Cell]) -> Ring {
     let mut ring = Ring::new();
     for (index, end) in Topology::even_tokens(CELLS).into_iter().enumerate() {
-        if cells.get(index + 1) != Some(&cells[index]) {
+        let cell = &cells[index];
+        if cells.get(index + 1) != Some(cell) {
             let first = (end.0 >> 32 << 32) + i64::from(MARK);
-            ring.extend(cells[index].into_iter().zip((first..).map(Token)));
+            let mut seen = NodeSet::new();
+            let nodes = (0..FACTOR).flat_map(|nth| cell.iter().map(move |set| set[nth]));
+            ring.extend(nodes.filter(|node| seen.insert(*node)).zip((first..).map(Token)));
         }
     }
     ring

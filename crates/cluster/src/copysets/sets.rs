@@ -2,7 +2,7 @@
 //!
 //! Shares and lengths are fractions of the ring. The shares of all nodes add up to three.
 
-use super::{CELLS, FACTOR, Holders, Set};
+use super::{CELLS, FACTOR, Holders, Racks, Set};
 use protocol::{NodeId, invariant};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -21,7 +21,12 @@ struct Node<'r> {
 }
 
 /// The number of cells of each set, for the nodes with these racks.
-pub(super) fn choose(racks: &BTreeMap<NodeId, &str>, holders: &[Holders]) -> BTreeMap<Set, usize> {
+pub(super) fn choose(racks: &Racks<'_>, holders: &[Holders]) -> BTreeMap<Set, usize> {
+    match Vec::from_iter(racks.keys().copied())[..] {
+        [only] => return [([only; FACTOR], CELLS)].into(),
+        [one, other] => return [([one, one, other], CELLS / 2), ([one, other, other], CELLS / 2)].into(),
+        _ => {}
+    }
     let mut by_rack: BTreeMap<&str, Vec<NodeId>> = BTreeMap::new();
     for (node, rack) in racks {
         by_rack.entry(rack).or_default().push(*node);

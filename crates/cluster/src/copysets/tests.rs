@@ -1,5 +1,6 @@
 use super::*;
 use crate::{MEMBERS_MAX, Metadata, Site};
+use std::collections::BTreeSet;
 
 type Members = BTreeMap<NodeId, Member>;
 
@@ -11,6 +12,23 @@ fn in_racks(sizes: &[usize]) -> Members {
     };
     let members = sizes.iter().enumerate().flat_map(|(rack, size)| vec![member(rack); *size]);
     (1..).map(NodeId).zip(members).collect()
+}
+
+/// Nodes in data centres of these sizes, with three racks in each that has a multiple of three.
+fn in_data_centres(sizes: &[u32]) -> Members {
+    let mut members = Members::new();
+    for (data_centre, size) in (0u32..).zip(sizes) {
+        for nth in 0..*size {
+            let rack = if size.is_multiple_of(3) { nth % 3 } else { 0 };
+            let site = Site { data_centre: data_centre.to_string(), rack: rack.to_string() };
+            members.insert(NodeId(100 * data_centre + nth + 1), Member { site, ..Member::default() });
+        }
+    }
+    members
+}
+
+fn in_each(members: &Members, factor: usize) -> Strategy {
+    Strategy::PerDataCentre(members.values().map(|member| (member.site.data_centre.clone(), factor)).collect())
 }
 
 fn by_rack() -> Strategy {
@@ -109,12 +127,11 @@ fn other_factors_are_balanced_in_whole_sets() {
 }
 
 #[test]
-fn few_nodes_several_data_centres_and_unbalanced_keyspaces_get_no_copysets() {
+fn few_nodes_and_unbalanced_keyspaces_get_no_copysets() {
     let empty = Schema::new(3);
     assert_eq!(placed(&in_racks(&[5]), &empty, 1), None);
-    let mut distant = in_racks(&[6]);
-    distant.insert(NodeId(7), Member::default());
-    assert_eq!(placed(&distant, &empty, 1), None);
+    assert_eq!(placed(&in_data_centres(&[5, 5, 3]), &empty, 1), None);
+    assert_eq!(placed(&in_data_centres(&[6, 1, 1, 1, 1, 1, 1, 1, 1, 1]), &empty, 1), None);
 
     let text = "CREATE KEYSPACE k WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 3}";
     let prepared = cql_txn::prepare(&cql_txn::parse(text).unwrap(), &empty, None).unwrap();
@@ -122,6 +139,62 @@ fn few_nodes_several_data_centres_and_unbalanced_keyspaces_get_no_copysets() {
     let simple = cql_txn::apply_ddl(&empty, ddl).unwrap().0;
     assert!(placed(&in_racks(&[2, 2, 2]), &simple, 1).is_some());
     assert_eq!(placed(&in_racks(&[4, 1, 1]), &simple, 1), None);
+}
+
+#[test]
+fn the_sets_of_several_data_centres_pair_up() {
+    let cases: [(&[u32], usize); 8] = [
+        (&[6, 6], 2),
+        (&[6, 3], 2),
+        (&[6, 6, 1], 2),
+        (&[2, 9], 3),
+        (&[12, 12, 12], 4),
+        (&[12, 6], 4),
+        (&[6, 9], 4),
+        (&[6, 4], 4),
+    ];
+    for (sizes, set_count) in cases {
+        for workers in [1, 8] {
+            let members = in_data_centres(sizes);
+            let ring = founded(&members, workers);
+            assert!(ring.is_sorted_by(|one, next| one.1 < next.1) && has_copysets(&ring));
+            assert_eq!(replica_sets(&in_each(&members, 3), &members, &ring).len(), set_count, "{sizes:?}");
+            for factor in 1..=3 {
+                assert!(imbalance(&in_each(&members, factor), &members, &ring) < 0.05, "{sizes:?}, factor {factor}");
+            }
+        }
+    }
+}
+
+#[test]
+fn simple_strategy_spans_equal_data_centres_evenly() {
+    for sizes in [&[6, 6][..], &[6, 6, 6]] {
+        let members = in_data_centres(sizes);
+        let ring = founded(&members, 4);
+        assert!((1..=5).all(|factor| imbalance(&Strategy::Simple(factor), &members, &ring) < 0.05), "{sizes:?}");
+        for set in replica_sets(&Strategy::Simple(3), &members, &ring) {
+            assert_eq!(BTreeSet::from_iter(set.iter().map(|node| &members[node].site.data_centre)).len(), sizes.len());
+        }
+    }
+}
+
+#[test]
+fn only_new_nodes_receive_data_when_a_data_centre_is_added_or_grows() {
+    let mut old = in_data_centres(&[0, 6]);
+    let mut ring = founded(&old, 4);
+    for (sizes, sets_max) in [([3, 6], 2), ([6, 6], 2), ([6, 9], 4), ([9, 9], 5)] {
+        let members = in_data_centres(&sizes);
+        let strategy = in_each(&members, 3);
+        let before = holders(&Placer::new(&strategy, &members, &ring), &ring);
+        let nodes: NodeSet = members.keys().copied().collect();
+        ring = Copysets { workers: 4, is_requested: false }.ring(&members, &Schema::new(3), &nodes, &ring).unwrap();
+        for (was, is) in before.iter().zip(holders(&Placer::new(&strategy, &members, &ring), &ring)) {
+            assert!(is.replicas.without(&was.replicas).iter().all(|node| !old.contains_key(&node)), "{sizes:?}");
+        }
+        let sets = replica_sets(&strategy, &members, &ring);
+        assert!(sets.len() <= sets_max, "{sizes:?}: {sets:?}");
+        old = members;
+    }
 }
 
 #[test]
