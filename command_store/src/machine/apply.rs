@@ -2,7 +2,7 @@
 
 use super::{CommandStore, ReplyTo, Turn};
 use protocol::message::{Apply, ApplyOutcome, ApplyReply, ReplyVerb};
-use protocol::{CommandDiff, DepsKnown, Hooks, Scope, Status, TxnId};
+use protocol::{CommandDiff, DepsKnown, Hooks, Mutant, Scope, Status, TxnId};
 
 impl<H: Hooks> CommandStore<H> {
     pub(super) fn on_apply(&mut self, turn: &mut Turn<'_>, reply_to: ReplyTo, scope: Scope, apply: Apply) {
@@ -29,7 +29,7 @@ impl<H: Hooks> CommandStore<H> {
         turn: &mut Turn<'_>,
         id: TxnId,
         scope: &Scope,
-        apply: Apply,
+        mut apply: Apply,
     ) -> Option<ApplyOutcome> {
         let command = self.known(id);
         if self.contradicts(turn, id, command, apply.execute_at) {
@@ -46,6 +46,13 @@ impl<H: Hooks> CommandStore<H> {
         };
         if self.lacks(id, command, apply.txn.is_some(), &deps, scope) {
             return Some(ApplyOutcome::Insufficient);
+        }
+        if let Some(omitted) = &apply.omitted
+            && !self.hooks.mutant(Mutant::OmittedValuesLost)
+        {
+            let whole = command.txn().and_then(|txn| omitted.restore(&apply.outcome, &txn.body.bytes));
+            let Some(whole) = whole else { return Some(ApplyOutcome::Insufficient) };
+            apply.outcome = whole;
         }
         let is_free = self.is_free_with(id, apply.execute_at, &deps);
         if is_free {

@@ -51,7 +51,7 @@ impl<H: Hooks> CommandStore<H> {
         }
         let bytes = match &request.verb {
             Verb::PreAccept(pre_accept) => pre_accept.txn.body.bytes.len(),
-            Verb::Apply(apply) => apply.outcome.len_bytes(),
+            Verb::Apply(apply) => apply.outcome_bytes(),
             Verb::Accept(_) | Verb::Commit(_) | Verb::Stable(_) | Verb::Split(_) => 0,
             _ => return true,
         };

@@ -80,7 +80,7 @@ pub(crate) fn stable(kind: StableKind, ballot: Ballot, execute_at: Timestamp, de
 }
 
 pub(crate) fn apply(ballot: Ballot, execute_at: Timestamp, deps: Deps) -> Verb {
-    Verb::Apply(Apply { ballot, execute_at, deps, outcome: Arc::default(), txn: Some(txn()) })
+    Verb::Apply(Apply { ballot, execute_at, deps, outcome: Arc::default(), txn: Some(txn()), omitted: None })
 }
 
 pub(crate) fn recover(ballot: Ballot) -> Verb {

@@ -68,6 +68,8 @@ pub struct CoordinatorConfig {
     pub range_keys_min: usize,
     /// Sends Stable only to the replicas that serve the read. The others learn the decision from Apply.
     pub thrifty_stable: bool,
+    /// Apply leaves out the values of about this size or more that the body has too.
+    pub omitted_bytes_min: usize,
     /// Stops waiting for a replica whose last vote was late.
     pub spares_laggards: bool,
     /// For simulation: recovers even if another coordinator is active, and skips the status check on every second
@@ -126,6 +128,7 @@ impl CoordinatorConfig {
             shed_permille: 500,
             ephemeral_reads: true,
             thrifty_stable: true,
+            omitted_bytes_min: 2048,
             spares_laggards: true,
             eager_recovery: false,
             inform_delay: Micros::from_millis(25),

@@ -348,7 +348,7 @@ pub(super) fn learned(slices: &[SliceReport], txn: Option<Txn>) -> Option<Learne
     // A decision holds at every ballot, so no promise may make it look like a race with a recovery.
     let ballot = Ballot::MAX;
     let learned = match slices.iter().find_map(|slice| slice.outcome.clone()) {
-        Some(outcome) => Learned::Applied(Apply { ballot, execute_at, deps, outcome, txn }),
+        Some(outcome) => Learned::Applied(Apply { ballot, execute_at, deps, outcome, txn, omitted: None }),
         None => {
             let readers = NodeSet::new();
             Learned::Stable(Stable { kind: StableKind::Full, ballot, execute_at, deps, txn, readers })

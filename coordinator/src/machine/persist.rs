@@ -2,6 +2,7 @@
 
 use super::subject::{Round, Subject};
 use super::{Env, Phase, Transition};
+use protocol::excerpt::{self, Omitted};
 use protocol::message::{Apply, ApplyOutcome, ApplyReply, InformDurable, Message, Verb};
 use protocol::{
     ClusterVersion, Deps, Durability, Effect, Effects, Hooks, Micros, Mutant, NodeId, NodeSet, Outcome, Path,
@@ -43,11 +44,11 @@ impl Persisting {
         let round = Round::idle(subject.groups.clone(), env);
         let mut phase = Self { execute_at, deps, outcome, is_announced: false, round };
         let apply = phase.apply(subject, is_recovery);
-        if !is_recovery && has_disjoint_groups(subject, env) {
-            phase.send_to_each_group(subject, env);
-            phase.round = phase.round.begun(subject, env, apply);
-        } else {
+        if is_recovery || env.config.version < ClusterVersion::V5 {
             phase.round = phase.round.begin(subject, env, apply);
+        } else {
+            phase.send_shortened(subject, env);
+            phase.round = phase.round.begun(subject, env, apply);
         }
         let learners = subject.learners(env);
         if !learners.is_empty() {
@@ -57,28 +58,44 @@ impl Persisting {
         Transition::Enter(Phase::Persist(phase))
     }
 
-    /// Sends each group only the deps at its keys. A replica that needs more says so, and then gets them all.
-    fn send_to_each_group<H: Hooks>(&self, subject: &Subject, env: &mut Env<'_, H>) {
+    /// Leaves out the values that the replicas have from PreAccept, and the deps at the keys of other groups. A replica
+    /// that needs more says so, and then gets everything.
+    fn send_shortened<H: Hooks>(&self, subject: &Subject, env: &mut Env<'_, H>) {
+        let replicas = self.round.tracker.nodes();
+        let has_peers = replicas.iter().any(|node| node != env.config.node);
+        let body = subject.txn.as_ref().filter(|_| has_peers).map_or(&[][..], |txn| &txn.body.bytes[..]);
+        let (outcome, omitted) = match excerpt::shorten_outcome(&self.outcome, body, env.config.omitted_bytes_min) {
+            Some((shortened, excerpts)) => (Arc::new(shortened), Some(Omitted::new(excerpts))),
+            None => (self.outcome.clone(), None),
+        };
+        let apply = Apply {
+            ballot: subject.ballot,
+            execute_at: self.execute_at,
+            deps: Deps::NONE,
+            outcome,
+            txn: None,
+            omitted,
+        };
+        if !has_disjoint_groups(subject, env) {
+            return env.send(replicas, subject.request(Verb::Apply(Apply { deps: self.deps.clone(), ..apply })));
+        }
         for group in subject.groups.iter() {
             let mut deps = self.deps.slice(|key| group.keys.binary_search(key).is_ok());
             if env.hooks.mutant(Mutant::ApplyOmitsDeps) {
                 deps = deps.without(&self.deps);
             }
-            env.send(group.nodes.clone(), subject.request(self.apply_after(deps, subject, false)));
+            env.send(group.nodes.clone(), subject.request(Verb::Apply(Apply { deps, ..apply.clone() })));
         }
     }
 
     fn apply(&self, subject: &Subject, with_txn: bool) -> Verb {
-        self.apply_after(self.deps.clone(), subject, with_txn)
-    }
-
-    fn apply_after(&self, deps: Deps, subject: &Subject, with_txn: bool) -> Verb {
         Verb::Apply(Apply {
             ballot: subject.ballot,
             execute_at: self.execute_at,
-            deps,
+            deps: self.deps.clone(),
             outcome: self.outcome.clone(),
             txn: if with_txn { subject.txn.clone() } else { None },
+            omitted: None,
         })
     }
 
@@ -125,7 +142,6 @@ impl Persisting {
 /// learner of another.
 fn has_disjoint_groups<H>(subject: &Subject, env: &Env<'_, H>) -> bool {
     subject.groups.len() > 1
-        && env.config.version >= ClusterVersion::V5
         && subject.groups.iter().map(|group| group.nodes.len()).sum::<usize>() == subject.replicas().len()
         && env.config.topology.learners(subject.txn_id.epoch(), subject.scope.keys()).is_empty()
 }

@@ -1,11 +1,13 @@
-//! Journals a large value once. It needs cluster version 4.
+//! Journals a large value once from cluster version 4 on, and sends it once from version 5 on.
 //!
 //! A value that a client writes is in the body of its transaction, and again in the outcome. The delta with the outcome
-//! leaves such bytes out, and names their place in the body, which is in the same or an earlier delta.
+//! leaves such bytes out, and names their place in the body, which is in the same or an earlier delta. Apply does
+//! the same for a replica that has the body from PreAccept.
 
 use crate::{Bytes, CommandDiff, Outcome, SizeLimits};
 use memchr::memmem;
-use std::sync::Arc;
+use serde::{Deserialize, Serialize};
+use std::sync::{Arc, OnceLock};
 
 /// The shortest value for which a node searches.
 pub const LENGTH_MIN: usize = 512;
@@ -17,7 +19,7 @@ const PASSES_MAX: usize = 8;
 const REWARD: usize = 64;
 
 /// Bytes of the body that a write lacks.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Excerpt {
     /// The index of the write.
     pub write: u32,
@@ -27,6 +29,45 @@ pub struct Excerpt {
     pub start: u32,
     /// Its size.
     pub length: u32,
+}
+
+/// What the writes of an [`Apply`](crate::message::Apply) lack.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Omitted {
+    pub(crate) excerpts: Vec<Excerpt>,
+    /// The stores of a node share the message, and so keep one copy of the whole outcome.
+    #[serde(skip)]
+    restored: OnceLock<Option<Arc<Outcome>>>,
+}
+
+impl Omitted {
+    /// `excerpts` come from [`shorten_outcome`].
+    pub fn new(excerpts: Vec<Excerpt>) -> Arc<Self> {
+        Arc::new(Self { excerpts, restored: OnceLock::new() })
+    }
+
+    /// The number of bytes that are left out.
+    pub fn len_bytes(&self) -> usize {
+        size(&self.excerpts)
+    }
+
+    /// The whole outcome of the message that has `shortened`; `None` if the excerpts do not fit.
+    pub fn restore(&self, shortened: &Outcome, body: &[u8]) -> Option<Arc<Outcome>> {
+        self.restored.get_or_init(|| restore(shortened, &self.excerpts, body).map(Arc::new)).clone()
+    }
+}
+
+impl PartialEq for Omitted {
+    fn eq(&self, other: &Self) -> bool {
+        self.excerpts == other.excerpts
+    }
+}
+
+impl Eq for Omitted {}
+
+fn size(excerpts: &[Excerpt]) -> usize {
+    excerpts.iter().map(|excerpt| excerpt.length as usize).sum()
 }
 
 struct Search<'b> {
@@ -91,28 +132,29 @@ fn common_prefix(one: &[u8], other: &[u8]) -> usize {
 
 /// `diff` without the values of about `length_min` bytes or more that `body` has too; `None` if there are none.
 pub fn shorten(diff: &CommandDiff, body: &[u8], length_min: usize) -> Option<CommandDiff> {
+    let (outcome, excerpts) = shorten_outcome(diff.outcome.as_ref()?, body, length_min)?;
+    Some(CommandDiff { outcome: Some(Arc::new(outcome)), excerpts: Some(Arc::new(excerpts)), ..diff.clone() })
+}
+
+/// Like [`shorten`], for an outcome alone.
+pub fn shorten_outcome(outcome: &Outcome, body: &[u8], length_min: usize) -> Option<(Outcome, Vec<Excerpt>)> {
     let is_long = |write: &Bytes| write.len() >= length_min;
-    let outcome = diff
-        .outcome
-        .as_ref()
-        .filter(|of| body.len() >= length_min && of.writes.iter().any(|(_, write)| is_long(write)))?;
+    if body.len() < length_min || !outcome.writes.iter().any(|(_, write)| is_long(write)) {
+        return None;
+    }
     let mut search = Search { body, next: 0, budget: PASSES_MAX * body.len() };
     let mut excerpts = Vec::new();
-    let mut outcome = Outcome::clone(outcome);
+    let mut outcome = outcome.clone();
     for (index, (_, write)) in outcome.writes.iter_mut().enumerate().filter(|(_, (_, write))| is_long(write)) {
         *write = search.cut(index, write, length_min, &mut excerpts);
     }
-    (!excerpts.is_empty()).then(|| CommandDiff {
-        outcome: Some(Arc::new(outcome)),
-        excerpts: Some(Arc::new(excerpts)),
-        ..diff.clone()
-    })
+    (!excerpts.is_empty()).then_some((outcome, excerpts))
 }
 
 /// The outcome that [`shorten`] was given; `None` if the excerpts do not fit.
 pub(crate) fn restore(shortened: &Outcome, excerpts: &[Excerpt], body: &[u8]) -> Option<Outcome> {
-    let size = |excerpts: &[Excerpt]| excerpts.iter().map(|excerpt| excerpt.length as usize).sum::<usize>();
-    if size(excerpts) > SizeLimits::LARGE.outcome {
+    // Excerpts out of order could have one write copied any number of times.
+    if size(excerpts) > SizeLimits::LARGE.outcome || !excerpts.is_sorted_by_key(|excerpt| excerpt.write) {
         return None;
     }
     let mut outcome = shortened.clone();

@@ -83,6 +83,8 @@ pub enum Mutant {
     VoterReadMissesCollected,
     /// The Apply for one replica set also lacks the dependencies at that set's own keys.
     ApplyOmitsDeps,
+    /// A replica stores an outcome without the values that Apply has left out.
+    OmittedValuesLost,
     /// The copies that compaction makes refer to shared records in the segment that it deletes.
     CopyRefersToOldRecord,
     /// An ephemeral or range read judges expiry by its id, although it sees a write of a later second.
@@ -247,7 +249,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// Every mutant.
-    pub const ALL: [Self; 119] = [
+    pub const ALL: [Self; 120] = [
         Self::ApplyBeforeDependencies,
         Self::FastQuorumMinusOne,
         Self::RecoveryIgnoresFastRejects,
@@ -287,6 +289,7 @@ impl Mutant {
         Self::VoterReadIgnoresDeps,
         Self::VoterReadMissesCollected,
         Self::ApplyOmitsDeps,
+        Self::OmittedValuesLost,
         Self::CopyRefersToOldRecord,
         Self::OvertakenReadKeepsTime,
         Self::BlindWriteSkipsWait,

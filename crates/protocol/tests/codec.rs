@@ -29,6 +29,10 @@ fn deps() -> Deps {
     Deps::from_sets([(key(1), set(&[3, 4])), (key(2), set(&[4, 9]))])
 }
 
+fn apply(ballot: Ballot, execute_at: Timestamp, deps: Deps, outcome: Arc<Outcome>) -> Verb {
+    Verb::Apply(Apply { ballot, execute_at, deps, outcome, txn: None, omitted: None })
+}
+
 fn outcome() -> Arc<Outcome> {
     Arc::new(Outcome {
         writes: vec![(key(1), Bytes::copy_of(b"w"))],
@@ -68,7 +72,7 @@ fn verbs() -> Vec<Verb> {
             txn: None,
             readers,
         }),
-        Verb::Apply(Apply { ballot: ballot(), execute_at: at(), deps: deps(), outcome: outcome(), txn: None }),
+        apply(ballot(), at(), deps(), outcome()),
         Verb::CommitInvalidate(CommitInvalidate {}),
         Verb::BeginRecovery(BeginRecovery { ballot: ballot(), txn: txn() }),
         Verb::BeginInvalidation(BeginInvalidation { ballot: ballot() }),
@@ -389,8 +393,7 @@ fn any_number_of_keys_and_dependencies_comes_back_equal() {
             outcome: Some(outcome.clone()),
             ..CommandDiff::default()
         };
-        let verb =
-            Verb::Apply(Apply { ballot: Ballot::ZERO, execute_at: id(21).as_timestamp(), deps, outcome, txn: None });
+        let verb = apply(Ballot::ZERO, id(21).as_timestamp(), deps, outcome);
         let message = Message::Request(Request { txn_id: id(20), scope, verb });
         assert_eq!((compact(&message)[1], encoded_diff(&diff)[0]), (version, version));
         assert_eq!(decode_diff(id(20), &encoded_diff(&diff)), Ok(diff));

@@ -117,6 +117,7 @@ impl Search {
             Mutant::VoterReadsBeforeApplying | Mutant::VoterReadIgnoresDeps | Mutant::VoterReadMissesCollected => {
                 (Swarm, Some(Layout::SixDisjoint), 1_000_000, &["T-DSG", "I10"])
             }
+            Mutant::OmittedValuesLost => (Swarm, Some(Layout::SixDisjoint), 100, &["I10"]),
             Mutant::ApplyOmitsDeps => (Swarm, Some(Layout::SixDisjoint), 5000, &["I2", "I3", "I4"]),
             Mutant::CopyRefersToOldRecord => (Swarm, None, 100_000, &["T-JRN"]),
             Mutant::BlindWriteSkipsWait => (Swarm, None, 5000, &["T-DSG"]),

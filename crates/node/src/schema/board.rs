@@ -168,6 +168,7 @@ mod tests {
             deps: Deps::NONE,
             outcome: Arc::default(),
             txn: None,
+            omitted: None,
         };
         let scope = Scope::Part(Participants::of_keys(vec![schema_key(board.current().largest_group)]));
         Request { txn_id: id(), scope, verb: Verb::Apply(apply) }

@@ -25,7 +25,7 @@ mod terse;
 use super::{DecodeError, PACKED, TERSE};
 use crate::Reader;
 use crate::bundle::Parts;
-use crate::excerpt::Excerpt;
+use crate::excerpt::{Excerpt, Omitted};
 use crate::message::{
     Accept, AcceptKind, AcceptOutcome, AcceptReply, Apply, ApplyOutcome, ApplyReply, Backlog, Commit, CommitOutcome,
     CommitReply, EarlyRead, EarlyReadStatus, EphemeralReadDeps, GcWatermarks, GetEphemeralReadDeps, INFORM_DURABLE,
@@ -376,7 +376,7 @@ structs! {
     Accept { kind, ballot, execute_at, deps }
     Commit { ballot, execute_at, deps, txn }
     Stable { kind, ballot, execute_at, deps, txn, readers }
-    Apply { ballot, execute_at, deps, outcome, txn }
+    Apply { ballot, execute_at, deps, outcome, txn; omitted }
     GetEphemeralReadDeps { txn, reader }
     ReadEphemeral { txn, deps }
     PreAcceptOk { witnessed_at, rejected, soft_reject, deps, deps_applied; early_read }
@@ -389,6 +389,7 @@ structs! {
 }
 
 field!(Txn, |txn, to| terse::put_body(&txn.body, to), |from| terse::take_body(from).map(|body| Self { body }));
+field!(Arc<Omitted>, |omitted, to| omitted.excerpts.put(to), |from| Field::take(from).map(Omitted::new));
 field!(GcWatermarks, |watermarks, to| watermarks.0.put(to), |from| Field::take(from).map(Self));
 
 field!(

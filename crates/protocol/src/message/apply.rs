@@ -2,6 +2,7 @@
 
 use crate::command::Outcome;
 use crate::deps::Deps;
+use crate::excerpt::Omitted;
 use crate::numbered::numbered;
 use crate::status::Durability;
 use crate::timestamp::{Ballot, Timestamp, TxnId};
@@ -22,6 +23,16 @@ pub struct Apply {
     pub outcome: Arc<Outcome>,
     /// The definition, where the replica may lack it.
     pub txn: Option<Txn>,
+    /// The bytes of the body that the writes of `outcome` lack. It needs cluster version 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub omitted: Option<Arc<Omitted>>,
+}
+
+impl Apply {
+    /// The size of the whole outcome.
+    pub fn outcome_bytes(&self) -> usize {
+        self.outcome.len_bytes() + self.omitted.as_ref().map_or(0, |omitted| omitted.len_bytes())
+    }
 }
 
 numbered! {

@@ -74,6 +74,30 @@ fn large_values_are_journalled_once_in_any_order() {
     assert_eq!(left_over.outcome(), None, "without its body, a shortened outcome is not taken for the whole");
 }
 
+#[test]
+fn an_apply_without_its_values_is_pinned_and_needs_the_whole_body() {
+    let body = Vec::from_iter(0..=255u8);
+    let whole = writing(&[&body[16..]]).outcome.unwrap();
+    let (shortened, excerpts) = excerpt::shorten_outcome(&whole, &body, 64).unwrap();
+    let omitted = Some(excerpt::Omitted::new(excerpts));
+    let outcome = Arc::new(shortened);
+    let verb = Verb::Apply(Apply { ballot: Ballot::ZERO, execute_at: at(), deps: deps(), outcome, txn: None, omitted });
+    let message = Message::Request(Request { txn_id: id(20), scope: Scope::Full(route()), verb });
+    let mut terse = Vec::new();
+    encode_for(ClusterVersion::V5, &message, &mut terse);
+    // A message with very many dependencies has the second form at version 5 too.
+    for (bytes, end) in [(terse, "0101000000000000000000000010000000f0"), (packed(&message), "9194000010ccf0")] {
+        assert!(hex::encode(&bytes).ends_with(end), "{}", hex::encode(&bytes));
+        for (known, expected) in [(&body[..], Some(&whole)), (&body[..255], None)] {
+            let Ok(Message::Request(Request { verb: Verb::Apply(apply), .. })) = decode(&bytes) else {
+                panic!("not an Apply")
+            };
+            assert_eq!(apply.outcome_bytes(), whole.len_bytes());
+            assert_eq!(apply.omitted.unwrap().restore(&apply.outcome, known).as_ref(), expected);
+        }
+    }
+}
+
 proptest! {
     #[test]
     fn any_outcome_comes_back_from_its_excerpts(
@@ -105,7 +129,8 @@ fn packed_keys_and_dependencies_of_any_number_and_kind_come_back_equal() {
         let writes = (0..count + 9).step_by(2).map(|nth| (key(nth), Bytes::default())).collect();
         let outcome = Arc::new(Outcome { writes, result: Blob::default() });
         let scope = Scope::Full(Route::of_keys((0..count).map(key).collect(), &key(0)));
-        let verb = Verb::Apply(Apply { ballot: Ballot::ZERO, execute_at: at(), deps, outcome, txn: None });
+        let verb =
+            Verb::Apply(Apply { ballot: Ballot::ZERO, execute_at: at(), deps, outcome, txn: None, omitted: None });
         let message = Message::Request(Request { txn_id: id(20), scope, verb });
         assert!(packed(&message)[1] == 3 && packed(&message).len() < compact(&message).len());
         assert_eq!(decode(&packed(&message)), Ok(message));

@@ -57,6 +57,8 @@ impl Options {
             fast_path: self.is_fast,
             medium_path: self.is_medium,
             thrifty_stable: self.is_thrifty,
+            // The simulated values are short.
+            omitted_bytes_min: 4,
             ephemeral_reads: self.is_ephemeral,
             privileged: match (self.is_privileged, self.spares_laggards) {
                 (false, _) => Privileged::Never,

@@ -182,3 +182,23 @@ pub(crate) fn replica_gets_only_the_dependencies_at_its_keys_and_waits_for_them(
     assert_eq!(Vec::from_iter(applies), [1; 6]);
     script.finish();
 }
+
+#[test]
+pub(crate) fn replica_takes_the_values_from_the_body_or_asks_for_them() {
+    let mut script = six_nodes();
+    rule(&mut script, |m| drop_if(m.name == "PreAccept" && m.to == 6));
+    let txn = run(&mut script, 1, BOTH, BOTH);
+    script.run_for(30);
+    let shortened_to = |node: u32| {
+        Vec::from_iter(script.sent().iter().filter(|m| m.to.0 == node).filter_map(|m| match &m.message {
+            Message::Request(Request { verb: Verb::Apply(apply), .. }) => Some(apply.omitted.is_some()),
+            _ => None,
+        }))
+    };
+    assert_eq!(shortened_to(5), [true]);
+    assert_eq!(shortened_to(6), [true, false]);
+    for (node, key) in [(1, 0), (2, 0), (5, 2), (6, 2)] {
+        assert_eq!(script.list(node, key), [txn], "node {node}");
+    }
+    script.finish();
+}

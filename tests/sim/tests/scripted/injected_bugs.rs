@@ -8,7 +8,7 @@ use sim::Mutant;
 use std::panic::catch_unwind;
 
 /// Each scenario with a bug that it must detect.
-pub(crate) const CAUGHT: [(fn(), Mutant); 65] = [
+pub(crate) const CAUGHT: [(fn(), Mutant); 66] = [
     (write_after_a_stall_has_the_present_time, Mutant::IdFromStaleReservation),
     (bundle_after_a_stall_has_the_present_time, Mutant::IdFromStaleReservation),
     (ephemeral_read_after_a_stall_has_the_present_time, Mutant::IdFromStaleReservation),
@@ -44,6 +44,7 @@ pub(crate) const CAUGHT: [(fn(), Mutant); 65] = [
     (early_read_is_repeated_if_a_write_is_collected_meanwhile, Mutant::VoterReadMissesCollected),
     (blind_write_across_shards_waits_only_for_unapplied_dependencies, Mutant::BlindWriteSkipsWait),
     (replica_gets_only_the_dependencies_at_its_keys_and_waits_for_them, Mutant::ApplyOmitsDeps),
+    (replica_takes_the_values_from_the_body_or_asks_for_them, Mutant::OmittedValuesLost),
     (commands_survive_the_compaction_of_any_prefix_of_the_journal, Mutant::CopyRefersToOldRecord),
     (promise_to_a_fast_clock_is_outbid, Mutant::BallotBoundByClock),
     (invalidated_id_from_tomorrow_is_no_barrier_to_a_move, Mutant::InvalidatedIdsAwaited),
