@@ -34,6 +34,19 @@ impl Slices {
         token(start(store.0.into()))..=token(start(u128::from(store.0) + 1) - 1)
     }
 
+    /// A run of the sorted `keys` that has all those of `store`. It has others too only if the keys are few, or in
+    /// several replication groups.
+    #[inline]
+    pub(crate) fn narrow<'k>(&self, store: StoreId, keys: &'k [Key]) -> &'k [Key] {
+        match keys {
+            [first, _, .., last] if self.count > 1 && first.routing.group == last.routing.group => {
+                let rest = &keys[keys.partition_point(|key| self.store_of(key.routing) < store)..];
+                &rest[..rest.partition_point(|key| self.store_of(key.routing) == store)]
+            }
+            _ => keys,
+        }
+    }
+
     /// The stores that own any of `keys`, ascending.
     pub fn stores_of<'k>(&self, keys: impl IntoIterator<Item = &'k Key>) -> SmallVec<[StoreId; 4]> {
         let mut stores: SmallVec<[StoreId; 4]> = keys.into_iter().map(|key| self.store_of(key.routing)).collect();
@@ -71,6 +84,21 @@ mod tests {
         let slices = Slices::new(2);
         let at = |token| slices.store_of(RoutingKey { group: 3, token: Token(token) });
         assert_eq!([at(i64::MIN), at(-1), at(0), at(i64::MAX)], [StoreId(0), StoreId(0), StoreId(1), StoreId(1)]);
+    }
+
+    #[test]
+    fn narrowing_keeps_all_keys_of_a_store() {
+        let slices = Slices::new(8);
+        for groups in [1, 2] {
+            let mut keys = Vec::from_iter((0..20u8).map(|nth| Key::new(nth % groups, protocol::TableId(1), &[nth])));
+            keys.sort();
+            for store in (0..8).map(StoreId) {
+                let own = |keys: &[Key]| keys.iter().filter(|key| slices.store_of(key.routing) == store).count();
+                let narrowed = slices.narrow(store, &keys);
+                assert_eq!(own(narrowed), own(&keys));
+                assert!(groups > 1 || narrowed.len() == own(&keys));
+            }
+        }
     }
 
     /// Journal records carry a store number and rows do not, so the mapping is part of the on-disk format.

@@ -80,7 +80,7 @@ impl<H: Hooks> CommandStore<H> {
         }
         // Only local keys have entries, so no ownership check is needed.
         let entry = |key| self.keys.get(key).and_then(|cfk| cfk.get(id));
-        scope.keys().iter().any(|key| entry(key).is_some_and(|e| e.status > EntryStatus::Transitive))
+        self.config.keys_near(scope).iter().any(|key| entry(key).is_some_and(|e| e.status > EntryStatus::Transitive))
     }
 
     /// Holds `input` until its command has been loaded.

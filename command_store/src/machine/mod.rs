@@ -323,11 +323,12 @@ impl<H: Hooks> CommandStore<H> {
     /// The lists of keys whose entries `input` is going to read or change.
     fn keys_in<'a>(&'a self, input: &'a StoreInput) -> impl Iterator<Item = &'a [Key]> {
         let (named, ids) = match input {
-            StoreInput::Request { request, .. } => (Some(request.scope.keys()), &[][..]),
+            StoreInput::Request { request, .. } => (Some(&request.scope), &[][..]),
             StoreInput::InformDurable(inform) => (None, &inform.ids[..]),
             _ => (None, &[][..]),
         };
-        named.into_iter().chain(ids.iter().filter_map(|id| Some(self.command(*id)?.scope()?.keys())))
+        let scopes = named.into_iter().chain(ids.iter().filter_map(|id| self.command(*id)?.scope()));
+        scopes.map(|scope| self.config.keys_near(scope))
     }
 
     fn take(&mut self, turn: &mut Turn<'_>, input: StoreInput) {

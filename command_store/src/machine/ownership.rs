@@ -51,6 +51,11 @@ impl Drain {
 }
 
 impl StoreConfig {
+    /// The keys of `scope`, without most of those of the node's other stores.
+    pub(super) fn keys_near<'k>(&self, scope: &'k Scope) -> &'k [Key] {
+        self.slices.narrow(self.store, scope.keys())
+    }
+
     pub(super) fn owns(&self, id: TxnId, key: &Key) -> bool {
         self.slices.store_of(key.routing) == self.store && self.topology.votes(self.node, id.epoch(), key)
     }

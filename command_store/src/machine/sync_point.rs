@@ -200,7 +200,7 @@ impl<H: Hooks> CommandStore<H> {
     /// Whether `id` is below the GC watermark of a local key and has no command or entry left. It was then applied at
     /// every replica of that key, or can never commit.
     pub(super) fn is_truncated(&self, id: TxnId, scope: &Scope) -> bool {
-        let is_below_gc = |key: &Key| self.owns(id, key) && self.watermarks.is_below_gc(id, key);
+        let is_below_gc = |key: &Key| self.watermarks.is_below_gc(id, key) && self.owns(id, key);
         if self.commands.contains_key(&id) || !scope.keys().iter().any(is_below_gc) {
             return false;
         }
