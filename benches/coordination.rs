@@ -11,6 +11,7 @@
 //! `-- slices` times 400 equal batches and compares the median with the fastest, which reveals a shared CPU core.
 //! `-- once transfer 8 [BATCH [NODES]]` runs one case, with BATCH transactions arriving together. `-- prepare` with the
 //! same arguments stops before the measurement. `benches/guard.py` takes the difference of their instructions.
+//! `-- outcomes` counts the bytes that replicas receive only for recovery and outcome lookups, for Payments on six nodes.
 
 mod machines;
 
@@ -20,7 +21,7 @@ use cql_txn::Schema;
 use machines::*;
 use mimalloc::MiMalloc;
 use protocol::codec::{decode, encode_diff_for, encode_for};
-use protocol::message::{Message, Reply};
+use protocol::message::{Message, Reply, Request, Verb};
 use protocol::*;
 use row_store::{MemoryFiles, Started};
 use std::alloc::{GlobalAlloc, Layout};
@@ -82,6 +83,8 @@ struct Cluster {
     messages: u64,
     peer_bytes: u64,
     journal_bytes: u64,
+    /// If present, it collects the messages between nodes with their recipients.
+    sent: Option<Vec<(NodeId, Message)>>,
 }
 
 impl Cluster {
@@ -105,6 +108,7 @@ impl Cluster {
             messages: 0,
             peer_bytes: 0,
             journal_bytes: 0,
+            sent: None,
         }
     }
 
@@ -226,6 +230,9 @@ impl Cluster {
             self.messages += 1;
             self.peer_bytes += bytes.len() as u64;
             self.wire.push_back((from, node, frame));
+            if let Some(sent) = &mut self.sent {
+                sent.push((node, message.clone()));
+            }
         }
         self.spare_frames.push(bytes);
         if to.contains(from) {
@@ -340,11 +347,35 @@ fn time_slices(schema: &Schema) {
     println!("transfer: 5th percentile {best:.1} us, median {median:.1} us ({:.0} %)", 100.0 * best / median);
 }
 
+fn count_outcomes(schema: &Schema) {
+    let case = Case { is_payment: true, node_count: 6, depth: 2, count: 1000, batch: 32 };
+    let (mut cluster, txns) = prepared_cluster(schema, case);
+    cluster.sent = Some(Vec::new());
+    run_measured(&mut cluster, &txns, case.batch);
+    let bytes_after = |cut: &dyn Fn(NodeId, &mut Outcome)| {
+        let mut bytes = Vec::new();
+        for (to, mut message) in cluster.sent.iter().flatten().cloned() {
+            if let Message::Request(Request { verb: Verb::Apply(apply), .. }) = &mut message {
+                cut(to, Arc::make_mut(&mut apply.outcome));
+            }
+            encode_for(ClusterVersion::LATEST, &message, &mut bytes);
+        }
+        bytes.len() / case.count
+    };
+    let all = bytes_after(&|_, _| {});
+    let results = all - bytes_after(&|_, outcome| outcome.result = Blob::default());
+    let own = bytes_after(&|to, outcome| outcome.writes.retain(|(key, _)| cluster.topology.replicates(to, key)));
+    println!("payment: {all} peer bytes, of which {results} are results and {} the writes of other shards", all - own);
+}
+
 fn main() {
     let schema = schema();
     let arguments: Vec<String> = std::env::args().filter(|argument| argument != "--bench").collect();
     if arguments.get(1).is_some_and(|mode| mode == "slices") {
         return time_slices(&schema);
+    }
+    if arguments.get(1).is_some_and(|mode| mode == "outcomes") {
+        return count_outcomes(&schema);
     }
     if let [_, mode, name, depth, more @ ..] = &arguments[..]
         && (mode == "once" || mode == "prepare")
