@@ -13,6 +13,7 @@
 //! A member's id is its bundle's id with another epoch. The id keeps its form, so programs that take an id from an
 //! error message keep working.
 
+use super::fate::Fate;
 use super::queues::Arrival;
 use super::slow_keys::Delay;
 use super::subject::Subject;
@@ -20,7 +21,7 @@ use super::{Coordinator, Env};
 use protocol::bundle::{self, Bundling};
 use protocol::{
     ClientOutcome, ClusterVersion, Effect, Effects, Epoch, Hooks, Key, Micros, Mutant, NodeClock, NotApplied, Note,
-    Now, RequestId, TxnId, TxnKind, TxnTrace,
+    Now, RequestId, Shard, TxnId, TxnKind, TxnTrace,
 };
 use rustc_hash::FxBuildHasher;
 use smallvec::SmallVec;
@@ -39,8 +40,7 @@ const SEARCHED_MAX: usize = 32;
 /// Which transactions may be in a bundle with one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Company {
-    /// A hash of its kind, its voters and its first slow key. With equal voters, no member's fate depends on
-    /// another's nodes.
+    /// A hash of its kind, its [`Fate`] and its first slow key.
     pub(super) class: u64,
     /// The epoch in which it has those replicas. It is part of the hash.
     pub(super) epoch: Epoch,
@@ -104,35 +104,7 @@ impl<H: Hooks> Coordinator<H> {
         {
             return None;
         }
-        let mut replicas = SmallVec::<[u64; MEMBER_KEYS_MAX]>::new();
-        let mut has_sole_replica = false;
-        for (index, key) in arrival.keys.iter().enumerate() {
-            let shard = self.config.topology.shard_of(key.routing)?;
-            if shard.is_closed
-                || (shard.is_moving() && self.config.version < ClusterVersion::V5)
-                || arrival.keys[..index].iter().any(|other| bundle::collide(other, key))
-            {
-                return None;
-            }
-            // No round waits for a learner, so shards with different learners still have one fate.
-            let mut hash = u64::from(key.routing.group);
-            for set in shard.latest().deciding_sets() {
-                let nodes: SmallVec<[u32; 8]> = set.nodes.iter().map(|node| node.0).collect();
-                has_sole_replica |= nodes.len() == 1;
-                hash = FxBuildHasher.hash_one((&nodes[..], hash));
-                if self.hooks.mutant(Mutant::BundleIgnoresNewReplicas) {
-                    break;
-                }
-            }
-            replicas.push(hash);
-        }
-        replicas.sort_unstable();
-        replicas.dedup();
-        // After the loss of that replica, a recovery reads its keys as empty. The outcome would then contradict a part
-        // that the other shards have applied.
-        if has_sole_replica && replicas.len() > 1 {
-            return None;
-        }
+        let (fate, spans_sets) = self.fate_of(&arrival.keys)?;
         let mut slow_token = None;
         // A bundle of ephemeral reads waits for no key.
         if !self.slow_keys.is_empty() && !arrival.is_ephemeral && !self.hooks.mutant(Mutant::BundleWaitsWhole) {
@@ -152,11 +124,49 @@ impl<H: Hooks> Coordinator<H> {
         };
         let kind = if shares_keys && self.joins_writes(arrival) { TxnKind::Write } else { arrival.kind };
         let epoch = self.config.topology.epoch();
-        let class = FxBuildHasher.hash_one((&replicas[..], kind as u8, epoch.0, slow_token));
-        let nodes_of = |key: &Key| self.config.topology.shard_of(key.routing).map(protocol::Shard::nodes);
-        let spans_sets =
-            replicas.len() > 1 && arrival.keys.iter().any(|key| nodes_of(key) != nodes_of(&arrival.keys[0]));
+        let class = FxBuildHasher.hash_one((fate, kind as u8, epoch.0, slow_token));
         Some(Company { class, epoch, shares_keys, spans_sets })
+    }
+
+    /// The hash of the [`Fate`] of a transaction on `keys`, and whether it has several replica sets. `None` if it must run
+    /// alone.
+    fn fate_of(&self, keys: &[Key]) -> Option<(u64, bool)> {
+        let mut shards = SmallVec::<[&Shard; MEMBER_KEYS_MAX]>::new();
+        let mut fate = Fate::default();
+        for (index, key) in keys.iter().enumerate() {
+            let shard = self.config.topology.shard_of(key.routing)?;
+            if shard.is_closed
+                || (shard.is_moving() && self.config.version < ClusterVersion::V5)
+                || keys[..index].iter().any(|other| bundle::collide(other, key))
+            {
+                return None;
+            }
+            fate.add(shard.range.group.into(), &shard.latest().current);
+            shards.push(shard);
+        }
+        // A move may be cancelled, so the members must also have one fate without the new replicas.
+        let mut hash = fate.hash();
+        if shards.iter().any(|shard| shard.latest().deciding_sets().count() > 1)
+            && !self.hooks.mutant(Mutant::BundleIgnoresNewReplicas)
+        {
+            for shard in &shards {
+                // No round waits for a learner, so shards with different learners still have one fate.
+                for set in shard.latest().deciding_sets() {
+                    fate.add(shard.range.group.into(), set);
+                }
+            }
+            hash = FxBuildHasher.hash_one((hash, fate.hash()));
+        }
+        // After the loss of that replica, a recovery reads its keys as empty. The outcome would then contradict a part
+        // that the other shards have applied.
+        let differs = |shard: &&Shard| {
+            shard.range.group != shards[0].range.group
+                || shard.latest().deciding_sets().ne(shards[0].latest().deciding_sets())
+        };
+        if fate.has_sole_replica() && shards.iter().any(differs) {
+            return None;
+        }
+        Some((hash, fate.spans_sets()))
     }
 
     /// Whether a read may be in a bundle of writes, which saves a busy worker the rounds of a second bundle. Its keys then

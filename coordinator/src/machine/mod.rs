@@ -12,6 +12,7 @@ mod early_read;
 mod ephemeral;
 mod evidence;
 mod execute;
+mod fate;
 mod filling;
 mod inquire;
 mod invalidate;
