@@ -209,7 +209,7 @@ impl<H: Hooks> Coordinator<H> {
             return self.refuse_admitted(out, &arrival, &members, &NotApplied::Overloaded);
         };
         if let Some(company) = members.first().unwrap_or(&arrival).company {
-            self.filling.began(company.class, id);
+            self.filling.began(company, id, turn.0.mono);
         }
         let Arrival { keys, body, mut txn_trace, .. } = arrival;
         let home = self.home(id, &keys);

@@ -47,7 +47,9 @@ pub(super) struct Company {
     /// See [`Bundling::Shared`].
     pub(super) shares_keys: bool,
     /// Whether its keys have different replicas.
-    spans_sets: bool,
+    pub(super) spans_sets: bool,
+    /// Whether it begins together with other classes. An ephemeral read is much faster than they, and a slow key slower.
+    pub(super) joins_waves: bool,
 }
 
 /// The members of a bundle that has not begun.
@@ -125,7 +127,8 @@ impl<H: Hooks> Coordinator<H> {
         let kind = if shares_keys && self.joins_writes(arrival) { TxnKind::Write } else { arrival.kind };
         let epoch = self.config.topology.epoch();
         let class = FxBuildHasher.hash_one((fate, kind as u8, epoch.0, slow_token));
-        Some(Company { class, epoch, shares_keys, spans_sets })
+        let joins_waves = !arrival.is_ephemeral && slow_token.is_none();
+        Some(Company { class, epoch, shares_keys, spans_sets, joins_waves })
     }
 
     /// The hash of the [`Fate`] of a transaction on `keys`, and whether it has several replica sets. `None` if it must run
@@ -227,25 +230,27 @@ impl<H: Hooks> Coordinator<H> {
         let first = &forming.members[0];
         let is_full = forming.members.len() >= self.members_max(first)
             || forming.tokens.len() + first.keys.len() > bundle::KEYS_MAX;
-        // A round with further replicas takes about twice the messages, so it is worth a longer wait.
-        let factor = if first.company.is_some_and(|company| company.spans_sets) { 2 } else { 1 };
-        let most = Micros(factor * self.config.bundle_wait.0).min(self.config.queue_timeout());
-        let mut wait = if is_full { Micros(0) } else { self.filling.wait(forming.class, most) };
+        let latest = forming.since + self.config.queue_timeout();
+        let mut due = match first.company {
+            Some(company) if !is_full => self.filling.due(company, forming.since, self.config.bundle_wait).min(latest),
+            _ => forming.since,
+        };
 
         // The clock had a reservation when the members were admitted.
         if forming.due.is_some() && !hlc.can_issue(now) {
             self.arrivals.wait_for_clock(now.mono);
-            wait = self.config.queue_timeout();
+            due = latest;
         }
-        Some(forming.since + wait).filter(|due| now.mono < *due)
+        (now.mono < due).then_some(due)
     }
 
     /// Starts the bundles that have formed, except those that wait for more members.
     pub(super) fn begin_bundles(&mut self, turn: (Now, &NodeClock), out: &mut Effects) {
+        let is_awaited = |id| self.coordinations.get(&id).is_some_and(|ahead| ahead.subject.client.is_some());
+        self.filling.retain(turn.0.mono, is_awaited);
         if self.forming.is_empty() {
             return self.queues.end_sharing();
         }
-        self.filling.retain(|id| self.coordinations.get(&id).is_some_and(|ahead| ahead.subject.client.is_some()));
         let mut forming = std::mem::take(&mut self.forming);
         for one in &mut forming {
             one.due = self.wait_of(turn, one);

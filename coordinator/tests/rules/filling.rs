@@ -54,12 +54,12 @@ fn a_bundle_begins_when_it_is_full_or_its_time_is_up() {
 }
 
 #[test]
-fn a_bundle_over_two_replica_sets_waits_twice_as_long() {
+fn a_bundle_over_two_replica_sets_waits_four_times_as_long() {
     let mut stage = Stage::write_over_two_shards();
     report(&mut stage, 100);
     assert_eq!(begun(&stage.begin_with(vec![key(2), key(202)], member_body())), [1]);
     assert!(begun(&stage.begin_with(vec![key(3), key(203)], member_body())).is_empty());
-    assert!(begun(&stage.wait(stage.config.bundle_wait)).is_empty());
+    assert!(begun(&stage.wait(Micros(3 * stage.config.bundle_wait.0))).is_empty());
     assert_eq!(begun(&stage.wait(stage.config.bundle_wait)), [1]);
 }
 

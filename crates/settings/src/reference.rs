@@ -388,7 +388,7 @@ const KEYS: &[Key] = &[
     key(
         "timeouts",
         "bundle_wait",
-        "The longest that a busy worker holds transactions back to fill a bundle, doubled for keys with different replicas; 0ms turns that off",
+        "The longest that a busy worker holds transactions back to fill a bundle, times four if transactions span replica sets; 0ms turns that off",
     ),
     key("timeouts", "progress_delay", "Time without progress after which a replica checks on a transaction"),
     key(
