@@ -116,8 +116,11 @@ class SickNodeTest(OperationsTest):
         pattern = "|".join(words.replace(r"\d+", "1", 1) for words in documented()[failure])
         wait_until(f"status says {pattern}", lambda: re.search(pattern, self.status()))
 
+    def is_not_ready(self, why: str) -> bool:
+        return why in get(self.nodes.metrics_port(1), "/health/ready")[1]
+
     def assert_sends_drivers_away(self, error: type[Exception], why: str) -> None:
-        wait_until("node 1 is not ready", lambda: why in get(self.nodes.metrics_port(1), "/health/ready")[1])
+        wait_until("node 1 is not ready", partial(self.is_not_ready, why))
         before = self.session.execute(COUNTER).one().n
         for text in STATEMENTS:
             with self.assertRaises(error, msg=text):
@@ -151,6 +154,22 @@ class SickNodeTest(OperationsTest):
             return bool(sick["sync_us"] >= 300_000 and healthy["vote_us"].get("1", 0) > 200_000)
 
         wait_until("the times of syncs and votes show it", figures_show_it)
+
+    def test_a_node_with_a_hung_worker_is_not_ready_and_the_others_serve(self) -> None:
+        file = self.box.dir / self.nodes.config_file(1)
+        file.write_text(file.read_text().replace("stores = 2", "workers = 6"))
+        self.start()
+        healthy = next(host for host in self.session.cluster.metadata.all_hosts() if host != self.sick_host)
+        # Of six workers, number 1 runs no link, and number 2 runs the one to node 2.
+        for worker in (1, 2):
+            self.disks[1].delay(hung_worker=worker)
+            why = "worker thread that does not run"
+            wait_until("node 1 is not ready", partial(self.is_not_ready, why))
+            self.nodes.wait_for_node(3, "names node 1", lambda: "worker_hung" in self.nodes.get(3, "/metrics"))
+            for text in STATEMENTS:
+                self.session.execute(text, host=healthy)
+            self.disks[1].delay()
+            self.assert_recovers()
 
     def test_a_node_that_cannot_send_or_receive_is_refused(self) -> None:
         sending, receiving = Event(), Event()

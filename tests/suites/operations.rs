@@ -189,6 +189,8 @@ python_tests! { sick_node = "tests.operations.test_sick_node.SickNodeTest":
     a_node_that_cannot_send_or_receive_is_refused,
     nodes_serve_while_every_sync_outlasts_a_clock_reservation,
     a_failed_index_does_not_block_a_restart,
+    a_node_with_a_hung_worker_is_not_ready_and_the_others_serve,
+    a_node_with_only_hardened_tables_judges_its_disk_and_workers,
 }
 
 python_tests! { health = "tests.operations.test_health.HealthTest":
