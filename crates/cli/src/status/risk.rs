@@ -31,7 +31,12 @@ pub(super) fn risk(topology: &Topology, nodes: &[NodeStatus]) -> Risk {
     // A keyspace whose move has not begun lacks the replicas that its factor suggests.
     let unable = ids(|_| true).without(&able);
     is_stopped &= !nodes.iter().any(|node| node.ready && has_noticed(node, &unable));
-    for node in nodes.iter().filter(|node| node.ready) {
+    // The ring shows neither copysets nor racks, so its estimate counts only until the nodes' own lists are current.
+    let ready = || nodes.iter().filter(|node| node.ready);
+    if ready().all(|node| has_noticed(node, &unable)) && ready().any(|node| !node.critical.is_empty()) {
+        critical = NodeSet::default();
+    }
+    for node in ready() {
         is_stopped |= node.has(Condition::PartitionsUnavailable);
         critical = critical.union(&node.critical.iter().copied().map(NodeId).collect());
     }

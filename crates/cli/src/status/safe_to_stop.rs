@@ -126,6 +126,21 @@ mod tests {
     }
 
     #[test]
+    fn a_node_of_another_copyset_may_stop_once_the_others_have_noticed_the_first() {
+        let with = |problems: &[Problem]| {
+            safe(6, |node| {
+                node.up = node.id != 6;
+                node.ready = node.up;
+                node.factors = vec![3];
+                node.critical = vec![4, 5];
+                node.problems = problems.to_vec();
+            })
+        };
+        assert_eq!(with(&[]), [6]);
+        assert_eq!(with(&[problem(Condition::NodeDown, 6)]), [1, 2, 3, 6]);
+    }
+
+    #[test]
     fn either_end_of_a_cut_link_may_stop_but_not_the_node_between() {
         assert_eq!(safe(3, |node| node.critical = if node.id < 3 { vec![node.id, 3] } else { Vec::new() }), [1, 2]);
     }
