@@ -401,7 +401,7 @@ impl Contacts {
                 return Err(Error::Failed(format!("the removal of node {id} was cancelled")));
             }
             let is_reached = goals.iter().all(|goal| goal.1 == KEPT || has(goal));
-            if is_reached && (listing.phase == "stable" || listing.phase == "waiting" && !goals.is_empty()) {
+            if is_reached && (listing.phase == "stable" || !goals.is_empty() && waits_for_a_node(&listing)) {
                 return Ok(listing);
             }
             sleep(POLL_PERIOD).await;
@@ -425,6 +425,13 @@ impl Contacts {
     }
 }
 
+/// Whether no move runs, and the next depends on a node that is down or changing. Otherwise the next move begins by
+/// itself, like the one in which the metadata follows the rows.
+fn waits_for_a_node(listing: &Listing) -> bool {
+    let is_awaited = |node: &NodeRow| node.state != "left" && (!node.up || node.state != "normal");
+    listing.phase == "waiting" && listing.nodes.iter().any(is_awaited)
+}
+
 /// Whether node `id` is not leaving, and no node could be replacing it.
 fn is_staying(listing: &Listing, id: u32) -> bool {
     let goes = |node: &NodeRow| match &*node.state {
@@ -444,7 +451,8 @@ fn streamed(node: &NodeRow) -> Option<String> {
 fn progress(listing: &Listing) -> String {
     let phase = match &*listing.phase {
         "draining" => "waiting for earlier transactions to finish",
-        "waiting" => "waiting until each node is up or fenced",
+        "waiting" if waits_for_a_node(listing) => "waiting until each node is up or fenced",
+        "waiting" => "waiting for the next move",
         other => other,
     };
     let notes = listing.nodes.iter().filter(|node| node.state != "left").filter_map(|node| match streamed(node) {
@@ -507,6 +515,17 @@ mod tests {
 
     fn remove(ids: &[u32]) -> Vec<Change> {
         ids.iter().map(|id| Change::Remove(NodeId(*id))).collect()
+    }
+
+    #[test]
+    fn a_command_follows_a_second_move_unless_that_waits_for_another_node() {
+        let waiting = |states: &[&str]| Listing { phase: "waiting".to_owned(), ..listing(states) };
+        assert!(waits_for_a_node(&waiting(&["normal", "joining"])));
+        let mut between_moves = waiting(&["normal", "normal", "left"]);
+        between_moves.nodes[2].up = false;
+        assert!(!waits_for_a_node(&between_moves));
+        between_moves.nodes[0].up = false;
+        assert!(waits_for_a_node(&between_moves));
     }
 
     #[test]
