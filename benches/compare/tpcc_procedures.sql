@@ -1,5 +1,6 @@
 -- The five transactions of TPC-C (clauses 2.4 to 2.8) for PostgreSQL. Each first updates the row that is most likely to
--- conflict, so that an attempt which fails has done little work.
+-- conflict, so that an attempt which fails has done little work. They are also correct at READ COMMITTED: a writer locks
+-- each row whose changing columns it reads, and a STABLE function reads one snapshot.
 
 -- The customer `c`, or if that is 0, the middle one of those with the last name of this number.
 CREATE FUNCTION customer_id(w int, d int, c int, name int) RETURNS int STABLE LANGUAGE plpgsql AS $$
@@ -23,6 +24,7 @@ DECLARE
     supply record;
     lines order_line[];
     shown text[];
+    total bigint := 0;
 BEGIN
     UPDATE district SET d_next_o_id = d_next_o_id + 1 WHERE w_id = w AND d_id = d
     RETURNING d_next_o_id - 1 o_id, d_tax INTO STRICT home;
@@ -38,14 +40,15 @@ BEGIN
         WHERE w_id = line.supplier AND i_id = line.i_id RETURNING s_quantity, s_data, s_dist[d] info INTO STRICT supply;
         lines[line.number] := (w, d, home.o_id, line.number, line.i_id, line.supplier, NULL, line.quantity,
             line.quantity * line.i_price, supply.info)::order_line;
+        total := total + line.quantity * line.i_price;
         shown[line.number] := concat_ws(':', line.i_name, line.i_price, supply.s_quantity,
             line.i_data LIKE '%ORIGINAL%' AND supply.s_data LIKE '%ORIGINAL%');
     END LOOP;
     INSERT INTO orders VALUES (w, d, home.o_id, c, now(), NULL, line_count, w = ALL (suppliers[1:line_count]));
-    INSERT INTO new_order VALUES (w, d, home.o_id);
+    INSERT INTO new_order VALUES (w, d, home.o_id, c, line_count, total);
     INSERT INTO order_line SELECT * FROM unnest(lines);
-    SELECT w_tax, c_discount, c_last, c_credit INTO STRICT buyer
-    FROM warehouse JOIN customer USING (w_id) WHERE w_id = w AND d_id = d AND c_id = c;
+    UPDATE customer SET c_last_o_id = home.o_id WHERE w_id = w AND d_id = d AND c_id = c
+    RETURNING (SELECT w_tax FROM warehouse WHERE w_id = w), c_discount, c_last, c_credit INTO STRICT buyer;
     RETURN (home, buyer, shown);
 END $$;
 
@@ -75,9 +78,10 @@ DECLARE
     latest record;
 BEGIN
     c := customer_id(w, d, c, name);
-    SELECT c_balance, c_first, c_middle, c_last INTO STRICT buyer FROM customer WHERE w_id = w AND d_id = d AND c_id = c;
+    SELECT c_balance, c_first, c_middle, c_last, c_last_o_id INTO STRICT buyer FROM customer
+    WHERE w_id = w AND d_id = d AND c_id = c;
     SELECT o_id, o_entry_d, o_carrier_id INTO STRICT latest FROM orders
-    WHERE w_id = w AND d_id = d AND o_c_id = c ORDER BY o_id DESC LIMIT 1;
+    WHERE w_id = w AND d_id = d AND o_id = buyer.c_last_o_id;
     RETURN (buyer, latest, ARRAY(SELECT (ol_i_id, ol_supply_w_id, ol_quantity, ol_amount, ol_delivery_d) FROM order_line
         WHERE w_id = w AND d_id = d AND o_id = latest.o_id));
 END $$;
@@ -86,16 +90,17 @@ CREATE FUNCTION delivery(w int, carrier int) RETURNS int[] LANGUAGE plpgsql AS $
 DECLARE
     o int;
     c int;
+    amount bigint;
     delivered int[];
 BEGIN
     FOR d IN 1..10 LOOP
         DELETE FROM new_order WHERE w_id = w AND d_id = d
             AND o_id = (SELECT o_id FROM new_order WHERE w_id = w AND d_id = d ORDER BY o_id LIMIT 1)
-        RETURNING o_id INTO o;
+        RETURNING o_id, no_c_id, no_amount INTO o, c, amount;
         CONTINUE WHEN NOT FOUND;
-        UPDATE orders SET o_carrier_id = carrier WHERE w_id = w AND d_id = d AND o_id = o RETURNING o_c_id INTO STRICT c;
-        WITH lines AS (UPDATE order_line SET ol_delivery_d = now() WHERE w_id = w AND d_id = d AND o_id = o RETURNING ol_amount)
-        UPDATE customer SET c_balance = c_balance + (SELECT sum(ol_amount) FROM lines), c_delivery_cnt = c_delivery_cnt + 1
+        UPDATE orders SET o_carrier_id = carrier WHERE w_id = w AND d_id = d AND o_id = o;
+        UPDATE order_line SET ol_delivery_d = now() WHERE w_id = w AND d_id = d AND o_id = o;
+        UPDATE customer SET c_balance = c_balance + amount, c_delivery_cnt = c_delivery_cnt + 1
         WHERE w_id = w AND d_id = d AND c_id = c;
         delivered[d] := o;
     END LOOP;
@@ -119,4 +124,8 @@ CREATE VIEW equations (name, one, other) AS VALUES
     ('8', (SELECT sum(w_ytd) FROM warehouse), (SELECT sum(h_amount) FROM history)),
     ('12', (SELECT sum(c_balance + c_ytd_payment) FROM customer),
         (SELECT sum(ol_amount) FROM order_line WHERE ol_delivery_d IS NOT NULL)),
+    ('no_amount', (SELECT coalesce(sum(no_amount), 0) FROM new_order),
+        (SELECT coalesce(sum(ol_amount), 0) FROM order_line WHERE ol_delivery_d IS NULL)),
+    ('c_last_o_id', (SELECT sum(c_last_o_id) FROM customer),
+        (SELECT sum(o_id) FROM (SELECT max(o_id) o_id FROM orders GROUP BY w_id, d_id, o_c_id) latest)),
     ('stock', (SELECT sum(s_ytd) FROM stock), (SELECT sum(ol_quantity) FROM order_line WHERE o_id > :customers));

@@ -13,9 +13,12 @@ from .subject import WARMUP_S, run
 
 SHARES = {"new_order": 45, "payment": 43, "order_status": 4, "delivery": 4, "stock_level": 4}
 LINES_MAX = 15
+ISOLATION_LEVELS = ("SERIALIZABLE", "READ COMMITTED")
+# pgbench's clock starts before it connects.
+CONNECT_S = 1
 
-# As much memory for rows as accordd has. A scan of a small table, or too few predicate locks, would lock a whole table
-# and cause needless retries.
+# The rows of ten warehouses fit in memory. A scan of a small table, or too few predicate locks, would lock a whole
+# table and cause needless retries.
 SETTINGS = """
 shared_buffers = 2GB
 maintenance_work_mem = 256MB
@@ -45,7 +48,6 @@ class Rates:
     # These are per 100 transactions.
     failures: float
     client_retries: float
-    wrong_guesses: float
 
     @property
     def tpmc(self) -> float:
@@ -90,7 +92,6 @@ class AccorddDatabase(Database):
             p99_ms=report["totals"]["st"]["p99"],
             failures=report["totals"]["failed_percent"],
             client_retries=100 * counts["client_retries"] / counts["transactions"],
-            wrong_guesses=100 * counts["wrong_guesses"] / counts["transactions"],
         )
 
     def check(self) -> None:
@@ -163,8 +164,7 @@ def rates_of(log: str, seconds: int) -> Rates:
     for line in log.splitlines():
         _, _, latency, script, second, microsecond, retry_count = line.split()
         ended = int(second) + int(microsecond) / 1e6
-        # The rest of the extra time is a margin, because pgbench's clock starts before it connects.
-        start = start or ended + WARMUP_S / 2
+        start = start or ended + WARMUP_S
         if start <= ended < start + seconds:
             retries.append(int(retry_count))
             if latency.isdigit():
@@ -177,29 +177,43 @@ def rates_of(log: str, seconds: int) -> Rates:
         p99_ms=sorted(latencies)[len(latencies) * 99 // 100] / 1000,
         failures=100 * (len(retries) - len(latencies)) / len(retries),
         client_retries=100 * sum(retries) / len(retries),
-        wrong_guesses=0,
     )
 
 
-class PostgresDatabase(Servers, Database):
-    def __init__(self, stack: ExitStack, folder: Path, port: int, nodes: int, scale: Scale) -> None:
-        super().__init__(stack, folder, port, SETTINGS)
-        # Retries grow with the connections per warehouse.
-        self.client_counts = (2, 4, 8) if scale.warehouses < 5 else (8, 16, 32)
-        for name in ("tpcc_load.sql", "tpcc_procedures.sql"):
-            # The server's user may be unable to read the repository.
-            (folder / name).write_text(Path(__file__).with_name(name).read_text())
-            self.psql(f"--file={name}", *(f"--set={variable}={value}" for variable, value in asdict(scale).items()))
-        self.replicate(nodes)
-        for kind, lines in scripts(scale).items():
-            (folder / f"{kind}.sql").write_text("\n".join(lines) + "\n")
+def load_postgres(stack: ExitStack, folder: Path, port: int, nodes: int, scale: Scale) -> Servers:
+    servers = Servers(stack, folder, port, SETTINGS)
+    for name in ("tpcc_load.sql", "tpcc_procedures.sql"):
+        # The server's user may be unable to read the repository.
+        (folder / name).write_text(Path(__file__).with_name(name).read_text())
+        variables = (f"--set={variable}={value}" for variable, value in asdict(scale).items())
+        servers.psql("--command=SET enable_seqscan = on", f"--file={name}", *variables)
+    servers.replicate(nodes)
+    for kind, lines in scripts(scale).items():
+        (folder / f"{kind}.sql").write_text("\n".join(lines) + "\n")
+    return servers
+
+
+class PostgresDatabase(Database):
+    """One isolation level. All levels take turns on the same servers."""
+
+    def __init__(self, servers: Servers, isolation: str, scale: Scale) -> None:
+        self.servers = servers
+        self.isolation = isolation
+        self.name = f"{servers.name}, {isolation}"
+        if scale.warehouses >= 5:
+            self.client_counts = (8, 16, 32, 64)
+        else:
+            # Retries grow with the connections per warehouse.
+            self.client_counts = (1, 2, 4, 8)
 
     def measure(self, clients: int, seconds: int) -> Rates:
-        options = [*self.server, "--no-vacuum", "--protocol=prepared", f"--client={clients}", "--max-tries=0", "--log"]
+        servers = self.servers
+        servers.sql(f"ALTER ROLE bank SET default_transaction_isolation = '{self.isolation}'")
+        options = ["--no-vacuum", "--protocol=prepared", f"--client={clients}", "--max-tries=0", "--log"]
         options += [f"--file={kind}.sql@{share}" for kind, share in SHARES.items()]
-        self.run("pgbench", *options, f"--time={WARMUP_S + seconds}", "postgres")
-        return rates_of(self.take_log(), seconds)
+        servers.run("pgbench", *servers.server, *options, f"--time={CONNECT_S + WARMUP_S + seconds}", "postgres")
+        return rates_of(servers.take_log(), seconds)
 
     def check(self) -> None:
-        if wrong := self.sql("SELECT * FROM equations WHERE one IS DISTINCT FROM other"):
+        if wrong := self.servers.sql("SELECT * FROM equations WHERE one IS DISTINCT FROM other"):
             raise RuntimeError(f"PostgreSQL violates consistency conditions:\n{wrong}")
