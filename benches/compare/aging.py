@@ -1,81 +1,144 @@
-"""Checks whether a cluster slows down with age. It runs Transfers without a pause, and then in turns with a fresh
-cluster. Needs Linux.
+"""Runs the published stability experiment: Transfers without a pause. The aged cluster then runs in turns with a fresh
+one, because the speed of a shared machine changes more than that of the cluster. Needs Linux.
 """
 
 import argparse
+import json
+import math
+import random
 import tempfile
-import time
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
-from itertools import pairwise
+from dataclasses import dataclass, field
 from pathlib import Path
-from statistics import median
+from statistics import mean, stdev
+from typing import Any
+
+from benches import markdown
+from benches.usage import cpu_seconds, kibibytes
 
 from .accordd import Accordd, build
-from .cli import CUSTOMERS_MIN, PORT_MAX, integer, report_errors
-from .subject import Load
+from .cli import CUSTOMERS_MIN, PORT_MAX, PORTS_PER_SUBJECT, integer, report_errors
+from .subject import run
 
-TRANSFER = Load("transfer", 128)
-APPLIED = 'accordd_transactions_total{outcome="applied"'
-TURN_S, WINDOW_S = 10, 5
-# The first and the last window are left out.
-SECONDS_MIN = 4 * WINDOW_S
-
-
-def age(cluster: Accordd, seconds: int) -> None:
-    """Prints the throughput of all windows of 5 s, and of those that are near the end of a checkpoint."""
-    samples = list[tuple[float, int, int]]()
-    with ThreadPoolExecutor() as pool:
-        running = pool.submit(cluster.measure, TRANSFER, seconds)
-        while not running.done():
-            applied, buffered = cluster.metrics(APPLIED, "accordd_rows_not_checkpointed")
-            samples.append((time.monotonic(), applied, buffered))
-            time.sleep(1)
-    print(f"{running.result().per_second:,.0f}/s, {running.result().failed_percent} % failed")
-    samples = samples[WINDOW_S:-WINDOW_S]
-    rates = [(new[1] - old[1]) / (new[0] - old[0]) for old, new in zip(samples, samples[WINDOW_S:], strict=False)]
-    checkpoints = [second for second, (old, new) in enumerate(pairwise(samples)) if new[2] < old[2]]
-    near = {start for second in checkpoints for start in range(second - 2 * WINDOW_S, second + WINDOW_S)}
-    for name, is_near in (("near a checkpoint", True), ("elsewhere", False)):
-        if shares := [rate / median(rates) for start, rate in enumerate(rates) if (start in near) == is_near]:
-            low = sum(share < 0.85 for share in shares) / len(shares)
-            print(f"{name}: {len(shares)} windows, {low:.0%} below 0.85 of the median, the worst {min(shares):.2f}")
+TURN_S = 2
+# The start and the end of the run are each one of so many parts: five minutes of thirty, as in the published plot.
+PARTS = 6
+# A cluster with cold caches would make the aged one look fast.
+FRESH_WARMUP_S = 60
 
 
-def cpu_per_transaction(cluster: Accordd) -> float:
-    before = cluster.metrics("accordd_cpu_microseconds_total", APPLIED)
-    cluster.measure(TRANSFER, TURN_S - 1)
-    after = cluster.metrics("accordd_cpu_microseconds_total", APPLIED)
-    return (after[0] - before[0]) / (after[1] - before[1])
+class Bank(Accordd):
+    def __init__(self, stack: ExitStack, args: argparse.Namespace, port: int) -> None:
+        folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="accordd-aging-")))
+        super().__init__(stack, args.build, build(args.build), folder, port, 3, args.customers)
+        print(f"loaded {args.customers:,} customers in {self.load_seconds:.0f} s", flush=True)
+
+    def transfer(self, seconds: int, with_ledger: bool = False) -> dict[str, Any]:
+        """Returns the driver's report. Reading and writing a large ledger would put pauses between short turns."""
+        self.runs += 1
+        options = ("--type=transfer", "--clients=128", "--warmup=200ms", f"--duration={seconds}s")
+        return dict(json.loads(self.bank("run", *options, f"--seed={self.runs}", with_ledger=with_ledger)))
+
+    def transactions(self) -> int:
+        return self.cluster.total("accordd_transactions_total")
+
+
+@dataclass
+class Turns:
+    # Transfers per second in each round.
+    rates: list[float] = field(default_factory=list)
+    # Of all nodes, for one Transfer.
+    cpu_us: float = 0
+
+
+def timeline_table(report: dict[str, Any], seconds: int) -> str:
+    series = [point for point in report["series"] if not point["is_warmup"]]
+    count = max(len(series) // PARTS, 1)
+    parts = (series[:count], series[-count:], series)
+    rows = [
+        ["Transfers per second", *(f"{mean(it['tps'] for it in part):,.0f}" for part in parts)],
+        ["most journal segments of all nodes", *(max(it.get("segments", 0) for it in part) for part in parts)],
+        ["p99", "", "", f"{report['totals']['st']['p99']:.0f} ms"],
+        ["failed", "", "", f"{report['totals']['failed_percent']:.2g} %"],
+    ]
+    span = f"{seconds / PARTS / 60:.3g} minutes"
+    return markdown.table(["Without a pause", f"First {span}", f"Last {span}", "Whole run"], rows)
+
+
+def in_turns(aged: Bank, fresh: Bank, rounds: int) -> dict[Bank, Turns]:
+    turns = {aged: Turns(), fresh: Turns()}
+    before = {bank: (cpu_seconds(bank.cluster), bank.transactions()) for bank in turns}
+    # In a fixed order, the periodic checkpoints could always fall into the turns of one cluster.
+    rng = random.Random(1)
+    for number in range(1, rounds + 1):
+        order = rng.sample(list(turns), 2)
+        rates: dict[Bank, list[float]] = {bank: [] for bank in turns}
+        # The order A, B, B, A cancels a steady change of the machine's speed.
+        for bank in order + order[::-1]:
+            rates[bank].append(bank.transfer(TURN_S)["totals"]["tps"])
+        for bank in turns:
+            turns[bank].rates.append(mean(rates[bank]))
+        print(f"round {number}: aged {mean(rates[aged]):,.0f}/s, fresh {mean(rates[fresh]):,.0f}/s", flush=True)
+    # A checkpoint goes on after its cluster's turn, so the CPU time covers the turns of both.
+    for bank, (seconds, transactions) in before.items():
+        turns[bank].cpu_us = 1e6 * (cpu_seconds(bank.cluster) - seconds) / (bank.transactions() - transactions)
+    return turns
+
+
+def change(new: list[float], old: list[float]) -> str:
+    """The change of the mean over paired rounds, and two standard errors. A median would hide rare stalls."""
+    ratio = mean(new) / mean(old)
+    residuals = [ours - ratio * theirs for ours, theirs in zip(new, old, strict=True)]
+    error = stdev(residuals) / math.sqrt(len(residuals)) / mean(old)
+    return f"{100 * (ratio - 1):+.1f} ± {200 * error:.1f} %"
+
+
+def turns_table(turns: dict[Bank, Turns]) -> str:
+    aged, fresh = turns.values()
+    rates = [f"{mean(side.rates):,.0f}" for side in (aged, fresh)]
+    costs = [f"{side.cpu_us:.0f} µs" for side in (aged, fresh)]
+    memory = [max(kibibytes(node.pid, "VmHWM") for node in bank.cluster.running.values()) for bank in turns]
+    files = [max(bank.cluster.per_node("accordd_row_file_bytes")) for bank in turns]
+    rows = [
+        ["Transfers per second", *rates, change(aged.rates, fresh.rates)],
+        ["CPU time of all nodes for a Transfer", *costs, f"{100 * (aged.cpu_us / fresh.cpu_us - 1):+.1f} %"],
+        ["loading the customers and reading them back", *(f"{bank.load_seconds:.0f} s" for bank in turns), ""],
+        ["peak memory of a node", *(f"{size >> 10:,} MiB" for size in memory), ""],
+        ["row files of a node", *(f"{size >> 20:,} MiB" for size in files), ""],
+    ]
+    return markdown.table(["In turns", "Aged", "Fresh", "Change"], rows)
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(prog="python3 -m benches.compare.aging", description=__doc__)
-    parser.add_argument("build", help="a binary or a commit")
-    parser.add_argument(
-        "--seconds", type=integer(SECONDS_MIN), default=1500, help="of load before the turns (default: %(default)s)"
+    parser = argparse.ArgumentParser(
+        prog="python3 -m benches.compare.aging",
+        description=__doc__,
+        formatter_class=argparse.ArgumentDefaultsHelpFormatter,
     )
-    parser.add_argument("--turns", type=integer(1), default=30, help="of 10 s for each cluster (default: %(default)s)")
-    parser.add_argument("--customers", type=integer(CUSTOMERS_MIN), default=1_000_000, help="(default: %(default)s)")
-    parser.add_argument(
-        "--port", type=integer(1, PORT_MAX), default=27_400, help="uses 20 ports, and 20 from 1000 above"
-    )
+    add = parser.add_argument
+    add("build", help="a binary or a commit")
+    add("--seconds", type=integer(PARTS), default=1800, help="of load before the turns")
+    add("--rounds", "--turns", type=integer(2), default=40, help=f"each gives each cluster two turns of {TURN_S} s")
+    add("--customers", type=integer(CUSTOMERS_MIN), default=1_000_000, help="of each cluster")
+    add("--report", type=Path, default=Path("target/stability.json"), help="for the driver's report of the long run")
+    add("--figure", type=Path, default=Path("target/stability.svg"), help="for its plot")
+    add("--port", type=integer(1, PORT_MAX), default=27_400, help="uses 20 ports, and 20 from 1000 above")
     args = parser.parse_args()
+    for file in (args.report, args.figure):
+        file.parent.mkdir(parents=True, exist_ok=True)
     with ExitStack() as stack:
-
-        def start(port: int) -> Accordd:
-            folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="accordd-aging-")))
-            return Accordd(stack, args.build, build(args.build), folder, port, 3, args.customers)
-
-        fresh, aged = start(args.port), start(args.port + 10)
-        age(aged, args.seconds)
-        turns = [(cpu_per_transaction(aged), cpu_per_transaction(fresh)) for _ in range(args.turns)]
-        ratios = [old / new for old, new in turns]
-        old, new = map(median, zip(*turns, strict=True))
-        print(f"CPU per transaction: aged {old:.1f} µs, fresh {new:.1f} µs")
-        print(f"ratio {median(ratios):.3f}, from {min(ratios):.2f} to {max(ratios):.2f}", flush=True)
+        # The fresh cluster is prepared first, so that the aged one does not rest meanwhile.
+        fresh = Bank(stack, args, args.port)
+        fresh.transfer(min(FRESH_WARMUP_S, args.seconds // PARTS))
+        aged = Bank(stack, args, args.port + PORTS_PER_SUBJECT)
+        report = aged.transfer(args.seconds, with_ledger=True)
+        args.report.write_text(json.dumps(report))
+        print(timeline_table(report, args.seconds), flush=True)
+        run(aged.driver, "workload", "plot", "--kind=timeline", f"--out={args.figure}", args.report, cwd=Path.cwd())
         aged.check()
-    print("all balances are right")
+        print("all balances are right", flush=True)
+        print(turns_table(in_turns(aged, fresh, args.rounds)), flush=True)
+        aged.bank("check", with_ledger=False)
 
 
 if __name__ == "__main__":

@@ -67,8 +67,8 @@ class CqlSubject(Subject):
         self.options += [f"--rf={len(contacts)}", f"--customers={customers}", f"--initial-balance={INITIAL_BALANCE}"]
         self.load_seconds = float(json.loads(self.bank("init"))["total_s"])
 
-    def bank(self, *args: str) -> str:
-        options = (*self.options, "--format=json", "--ledger=ledger")
+    def bank(self, *args: str, with_ledger: bool = True) -> str:
+        options = [*self.options, "--format=json"] + ["--ledger=ledger"] * with_ledger
         return run(self.driver, "workload", "simplebank", *args, *options, cwd=self.folder)
 
     def measure(self, load: Load, seconds: int) -> Figures:
