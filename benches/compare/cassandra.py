@@ -14,6 +14,8 @@ NET = 29
 SLICE_S = 60
 # The JVMs are warm once so many slices are no faster than this factor times the best one before them.
 FLAT_SLICES, FLAT_FACTOR = 4, 1.05
+# On two cores the JVMs need about so many slices. Before that, a slow phase of the machine can look like a flat rate.
+SLICES_MIN = 20
 # A few queued methods remain at any time.
 COMPILER_QUEUE_MAX = 10
 
@@ -46,6 +48,6 @@ class Cassandra(CqlSubject):
             queued = self.queued_methods()
             print(f"warming Cassandra: {rates[-1]:.0f}/s, {queued} methods to compile", flush=True)
             earlier, last = rates[:-FLAT_SLICES], rates[-FLAT_SLICES:]
-            if earlier and max(last) <= FLAT_FACTOR * max(earlier) and queued <= COMPILER_QUEUE_MAX:
+            if len(rates) >= SLICES_MIN and max(last) <= FLAT_FACTOR * max(earlier) and queued <= COMPILER_QUEUE_MAX:
                 return True
         return False
