@@ -74,7 +74,8 @@ def cpu_times(pid: int) -> tuple[int, dict[str, int]]:
 
 def busiest_share(before: tuple[int, dict[str, int]], after: tuple[int, dict[str, int]]) -> float:
     busiest = max(ticks - before[1].get(thread, 0) for thread, ticks in after[1].items())
-    return busiest / max(after[0] - before[0], 1)
+    # The two times are rounded to ticks separately.
+    return busiest / max(after[0] - before[0], busiest, 1)
 
 
 class Subject:
