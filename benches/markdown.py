@@ -22,3 +22,12 @@ def tables_in(output: str) -> str:
         if index > 1 and line.lstrip("| ").startswith("---"):
             lines[index - 1] = f"\n{lines[index - 1]}"
     return "\n".join(lines)
+
+
+def parse(text: str) -> dict[str, dict[str, dict[str, str]]]:
+    """The cells of all tables: by the table's first heading, the row's first cell and the column's heading."""
+    tables = {}
+    for lines in filter(None, tables_in(text).split("\n\n")):
+        names, _, *rows = ([cell.strip() for cell in line.split("|")[1:-1]] for line in lines.splitlines())
+        tables[names[0]] = {cells[0]: dict(zip(names[1:], cells[1:], strict=True)) for cells in rows}
+    return tables

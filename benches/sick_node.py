@@ -9,7 +9,7 @@ import logging
 import os
 import shutil
 import sys
-from contextlib import ExitStack
+from contextlib import ExitStack, redirect_stdout
 from pathlib import Path
 from signal import SIGKILL
 from statistics import median
@@ -36,6 +36,7 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--no-etcd", action="store_true")
     parser.add_argument("--baseline", type=Path, help="another program, to compare the throughput of the mix with")
     parser.add_argument("--figure", type=Path, help="the SVG file to write")
+    parser.add_argument("--brief", action="store_true", help="print one row for each fault, and the rest to stderr")
     parser.add_argument("--verbose", action="store_true", help="print each second's latencies, errors and problems")
     args = parser.parse_intermixed_args()
     if unknown := [name for name in args.cases if name not in CASES]:
@@ -64,10 +65,13 @@ def compare(network: Network, args: argparse.Namespace) -> None:
     accordd = Accordd(network)
     if "slow-read" in args.faults:
         accordd.load_cold_rows()
-    print(f"The healthy phase before each fault is in brackets.\n\n{report.TRIAL_HEAD}")
-    ours = run_faults(accordd, args.faults, args)
-    etcd = run_faults(Etcd(network), args.etcd_faults, args) if args.etcd_faults else {}
-    print(f"\n{report.target_table(ours, etcd)}\n")
+    with redirect_stdout(sys.stderr if args.brief else sys.stdout):
+        print(f"The healthy phase before each fault is in brackets.\n\n{report.TRIAL_HEAD}")
+        ours = run_faults(accordd, args.faults, args)
+        etcd = run_faults(Etcd(network), args.etcd_faults, args) if args.etcd_faults else {}
+        print(f"\n{report.target_table(ours, etcd)}\n")
+    if args.brief:
+        print(report.brief_table(ours, etcd))
     if args.figure:
         args.figure.write_text(report.plot({Accordd.name: ours, Etcd.name: etcd}))
 

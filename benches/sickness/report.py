@@ -26,14 +26,34 @@ TRIAL_HEAD = markdown.head(
 STRAIN_HEAD = markdown.head("No fault", "Load", "Transactions", "Recoveries", "Alarms of `status`")
 
 
+def diagnosis_cell(name: str, trial: Trial) -> str:
+    if trial.diagnosis:
+        return f"after {trial.diagnosis[0]:.0f} s"
+    return "not named" if FAULTS[name].diagnosis else ""
+
+
 def trial_row(name: str, database: str, trial: Trial) -> str:
     """The figures of the healthy phase are in brackets."""
     formats = {"failed_at_healthy": "d", "failed": "d", "stall_s": ".2f", "hot_median_ms": ".1f", "p99_ms": ".0f"}
     cells = [f"{getattr(trial.sick, it):{form}} ({getattr(trial.healthy, it):{form}})" for it, form in formats.items()]
-    diagnosis = "not named" if database == "accordd" and FAULTS[name].diagnosis else ""
-    if trial.diagnosis:
-        diagnosis = f"after {trial.diagnosis[0]:.0f} s"
+    diagnosis = diagnosis_cell(name, trial) if database == "accordd" else ""
     return markdown.row(FAULTS[name].title, database, *cells, diagnosis)
+
+
+def brief_table(ours: Trials, etcd: Trials) -> str:
+    """One row for each fault. The failures and stalls are those at healthy nodes."""
+
+    def cells(trial: Trial | None) -> list[str]:
+        if trial is None:
+            return [""] * 3
+        return [str(trial.sick.failed_at_healthy), f"{trial.sick.stall_s:.2f}", f"{trial.sick.p99_ms:,.0f}"]
+
+    names = ["Failed", "Stall, s", "p99, ms"]
+    rows = [
+        [FAULTS[name].title, *cells(trial), diagnosis_cell(name, trial), *cells(etcd.get(name))]
+        for name, trial in ours.items()
+    ]
+    return markdown.table(["Fault", *names, "`status`", *(f"etcd: {name.lower()}" for name in names)], rows)
 
 
 def strain_row(name: str, outcome: Outcome) -> str:

@@ -12,7 +12,8 @@ import unittest
 from contextlib import suppress
 from pathlib import Path
 
-from benches import performance
+from benches import headlines, markdown, performance
+from benches.compare import aging
 
 from .support import HOST, OperationsTest
 
@@ -124,6 +125,17 @@ class PerformancePageTest(unittest.TestCase):
             self.assertIn("|", old, name)
             self.assertEqual(performance.with_results(page, name, "new"), page.replace(old, "\n\nnew\n\n"))
         self.assertIn(performance.headlines(results["compare"].strip()), performance.README.read_text())
+
+    def test_the_headlines_name_each_load_on_which_another_database_is_faster(self) -> None:
+        won, lost = "5/s; **1.20** (0.90 to 1.30)", "8/s; **0.75** (0.70 to 1.10)"
+        bank = markdown.table(["Load", "accordd", "A", "B"], [["mix", "6/s", won, won], ["audit", "6/s", won, lost]])
+        tpcc = markdown.table(["1 warehouse; not audited", "accordd", "C"], [["tpmC", "6", lost]])
+        rows = headlines.losses(bank, tpcc).splitlines()[2:]
+        self.assertEqual(rows, ["| audit | B | 0.75 |", "| TPC-C (not audited), 1 warehouse | C | 0.75 |"])
+
+    def test_the_change_with_age_ignores_the_speed_of_the_machine_but_not_a_stall(self) -> None:
+        self.assertEqual(aging.change([90, 180, 45], [100, 200, 50]), "-10.0 ± 0.0 %")
+        self.assertEqual(aging.change([100, 100, 100, 0], [100] * 4), "-25.0 ± 50.0 %")
 
     def test_a_missing_marker_loses_no_text(self) -> None:
         page = performance.PAGE.read_text().replace("<!-- end -->", "", 1)
