@@ -54,7 +54,8 @@ def measure(nodes: FourNodes, name: str, is_serial: bool, rows: int) -> dict[str
     if is_serial:
         swaps = [f"UPDATE {name} SET v = 1 WHERE k = {key} IF v = -1" for key in range(rows)]
         scripts["compare-and-set"] = (swaps, "true")
-    start, _ = run_script(nodes, [f"SELECT v FROM {name} WHERE k = -1"])
+    # One slow start could exceed the time of all scans.
+    start = min(run_script(nodes, [f"SELECT v FROM {name} WHERE k = -1"])[0] for _ in range(3))
     costs = {}
     for kind, (statements, result) in scripts.items():
         seconds, lines = run_script(nodes, statements)
