@@ -1,7 +1,7 @@
 //! Transactions of which a store knows only some keys.
 
 use crate::rules::stage::*;
-use protocol::message::{Forget, Verb};
+use protocol::message::{Forget, PERIOD, Verb};
 use protocol::*;
 
 const X: u64 = 9_000;
