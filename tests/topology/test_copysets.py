@@ -128,7 +128,6 @@ class CopysetTest(unittest.TestCase):
                 self.assertEqual(session.execute("SELECT count(*) FROM k.large").one()[0], len(values))
                 copies.append([(self.nodes.total(name) - was) / size for name, was in zip(BYTES, before, strict=True)])
         sent, journalled = map(min, zip(*copies, strict=True))
-        print(copies)
         self.assertLess(sent, len(NODES), copies)
         self.assertLess(journalled, len(NODES) + 1, copies)
 

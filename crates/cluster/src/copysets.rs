@@ -191,30 +191,46 @@ fn deal(cell_counts: &BTreeMap<Set, usize>) -> Vec<Set> {
 /// Adds one of the `dealt` sets to each of `cells`. A set goes where its nodes have the most data, and otherwise beside the
 /// same sets of other data centres, in one run.
 fn arrange(dealt: &[Set], holders: &[Holders], cells: &mut [Cell]) {
+    let nodes_of = |cell: &Cell| cell.iter().flatten().copied().collect::<NodeSet>();
+    let mut holders = holders.to_vec();
+    if cells.iter().any(|cell| nodes_of(cell) != nodes_of(&cells[0])) {
+        // Matching two sorted lists of m and n different sets gives fewer than m + n pairs.
+        let mut order = Vec::from_iter(0..cells.len());
+        order.sort_by_cached_key(|index| Vec::from_iter(cells[*index].iter().copied().map(sorted)));
+        let mut sets = Vec::from_iter(dealt.iter().copied().map(sorted));
+        sets.sort_unstable();
+        // The first replicas are chosen only below, because keeping them would make more pairs.
+        let unordered = Vec::from_iter(holders.iter().map(|cell| Holders { first: None, ..cell.clone() }));
+        for (index, set) in assign(&sets, &unordered, order) {
+            holders[index].replicas = set.into_iter().collect();
+        }
+    }
     // Sets alternate in the order of the deal, which balances keyspaces with more replicas too.
+    for (index, set) in assign(dealt, &holders, Vec::from_iter(0..cells.len())) {
+        cells[index].push(set);
+    }
+}
+
+/// Gives each of the `free` cells one of `sets`, by their scores and then in the order of both lists.
+fn assign(sets: &[Set], holders: &[Holders], mut free: Vec<usize>) -> Vec<(usize, Set)> {
     let mut unplaced: Vec<(Set, usize)> = Vec::new();
-    for set in dealt {
+    for set in sets {
         match unplaced.iter_mut().find(|(known, _)| known == set) {
             Some((_, count)) => *count += 1,
             None => unplaced.push((*set, 1)),
         }
     }
-    let nodes_of = |cell: &Cell| cell.iter().flatten().copied().collect::<NodeSet>();
-    let mut free = Vec::from_iter(0..cells.len());
-    if cells.iter().any(|cell| nodes_of(cell) != nodes_of(&cells[0])) {
-        // Matching two sorted lists of m and n different sets gives fewer than m + n pairs.
-        free.sort_by_cached_key(|index| Vec::from_iter(cells[*index].iter().copied().map(sorted)));
-        unplaced.sort_by_key(|(set, _)| sorted(*set));
-    }
+    let mut assigned = Vec::new();
     for score in (0..=Holders::SCORE_MAX).rev() {
         for (set, count) in &mut unplaced {
             for index in free.extract_if(.., |index| holders[*index].score(*set) >= score).take(*count) {
-                cells[index].push(*set);
+                assigned.push((index, *set));
                 *count -= 1;
             }
         }
     }
     invariant!(free.is_empty(), "any set fits a cell with the score zero");
+    assigned
 }
 
 fn sorted(mut set: Set) -> Set {

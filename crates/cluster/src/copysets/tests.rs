@@ -182,7 +182,7 @@ fn simple_strategy_spans_equal_data_centres_evenly() {
 fn only_new_nodes_receive_data_when_a_data_centre_is_added_or_grows() {
     let mut old = in_data_centres(&[0, 6]);
     let mut ring = founded(&old, 4);
-    for (sizes, sets_max) in [([3, 6], 2), ([6, 6], 2), ([6, 9], 4), ([9, 9], 5)] {
+    for (sizes, sets_max) in [([3, 6], 2), ([6, 6], 2), ([6, 9], 4), ([9, 9], 3)] {
         let members = in_data_centres(&sizes);
         let strategy = in_each(&members, 3);
         let before = holders(&Placer::new(&strategy, &members, &ring), &ring);
