@@ -168,6 +168,8 @@ class SickNodeTest(OperationsTest):
             self.nodes.wait_for_node(3, "names node 1", lambda: "worker_hung" in self.nodes.get(3, "/metrics"))
             for text in STATEMENTS:
                 self.session.execute(text, host=healthy)
+            self.assertIn(why, self.box.attempt("status", self.nodes.config, "--timeout=3").stdout)
+            self.assertTrue(self.is_not_ready(why), "it stays so after it has lost touch with a peer")
             self.disks[1].delay()
             self.assert_recovers()
 

@@ -293,7 +293,7 @@ impl Detector {
         let cannot_serve = self.is_isolated() || (hangs && (is_majority_well || is_alone_hung));
         let own = if cannot_serve { trouble } else { self.own_trouble(Gauge::is_lastingly_slow) };
         let mut lasting: Vec<(NodeId, Trouble)> = own.map(|trouble| (self.node, trouble)).into_iter().collect();
-        if !self.is_isolated() {
+        if !self.is_isolated() && trouble != Some(Trouble::WorkerHung) {
             lasting.extend(self.peers.iter().filter_map(|(node, peer)| Some((*node, peer.lasting(now)?))));
         }
         let suspected = self.peers.iter().filter(|(_, peer)| peer.suspected.is_some());

@@ -152,6 +152,7 @@ fn a_node_refuses_although_its_hung_worker_has_cut_a_link() {
     cluster.locals[2].workers.oldest = TICK;
     cluster.stalled = Some((1, 2));
     cluster.run(8000, &[]);
+    assert!(cluster.detectors[2].findings().iter().all(|finding| finding.node == NodeId(2)), "it blames no peer");
     assert_eq!(cluster.refusals(), [None, None, Some(Trouble::WorkerHung)]);
 }
 
