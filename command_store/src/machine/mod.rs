@@ -218,7 +218,7 @@ pub struct CommandStore<H> {
     drain: Drain,
     /// Keys queued for garbage collection.
     gc_queue: VecDeque<Key>,
-    /// Transactions that have entries below the GC watermark or in a blocked shard, and the keys of those entries.
+    /// Transactions that have entries below the GC watermark, and their keys. While a shard is blocked, all entries count.
     lingering: FxHashMap<TxnId, BTreeSet<Key>>,
     appended: BatchNumber,
 }

@@ -240,7 +240,9 @@ impl<H: Hooks> CommandStore<H> {
             self.begin_drain();
             self.ephemeral_reads.clear();
             self.drop_lost_keys();
-            self.linger_in_blocked_groups();
+        }
+        if old.blocked_groups().is_empty() && !topology.blocked_groups().is_empty() {
+            self.list_all_as_lingering();
         }
         self.recount(recounted);
         for index in 0..topology.shards().len() {
@@ -284,13 +286,10 @@ impl<H: Hooks> CommandStore<H> {
         }
     }
 
-    /// The GC watermarks of a blocked group may stand still, so compaction must know its transactions one by one.
-    fn linger_in_blocked_groups(&mut self) {
-        let blocked = self.config.topology.blocked_groups();
-        if blocked.is_empty() {
-            return;
-        }
-        for (key, cfk) in self.keys.iter().filter(|(key, _)| blocked.contains(key.routing.group)) {
+    /// A transaction that spans a blocked shard can stop any GC watermark, so compaction must know the transactions one by
+    /// one. `enter` adds the later ones.
+    fn list_all_as_lingering(&mut self) {
+        for (key, cfk) in &self.keys {
             for entry in cfk.entries() {
                 self.lingering.entry(entry.id).or_default().insert(key.clone());
             }

@@ -11,13 +11,17 @@ use protocol::{Cardinality, Domain, Hlc, Hooks, TxnId, TxnKind, TxnShape};
 impl<H: Hooks> CommandStore<H> {
     /// Returns those of `ids` that may still be needed. The records of the others can be deleted.
     pub fn survivors(&self, ids: impl Iterator<Item = TxnId>) -> Vec<TxnId> {
-        // `lingering` is incomplete while keys are queued for garbage collection.
-        let is_cleared = self.gc_queue.is_empty();
         let blocked = self.config.topology.blocked_groups();
-        let gc_before = if is_cleared { self.gc_before_outside(blocked).unwrap_or(Hlc(u64::MAX)) } else { Hlc(0) };
+        // Below this time, `lingering` has every id with an entry. It is incomplete while keys are queued for collection.
+        let unlisted_from = match self.gc_before_outside(blocked) {
+            _ if !self.gc_queue.is_empty() => Hlc(0),
+            None => Hlc(u64::MAX),
+            Some(lowest) if blocked.is_empty() => lowest,
+            Some(_) => self.watermarks.max_gc_before(),
+        };
         let survives = |id: &TxnId| {
             !id.kind().is_sync_point()
-                && (id.hlc() >= gc_before || self.lingering.contains_key(id) || self.commands.contains_key(id))
+                && (id.hlc() >= unlisted_from || self.lingering.contains_key(id) || self.commands.contains_key(id))
         };
         ids.filter(survives).collect()
     }

@@ -211,7 +211,7 @@ impl<H: Hooks> CommandStore<H> {
         let is_below_gc = |id| self.watermarks.is_below_gc(id, key);
         let unknown = cfk.update(entry, |dep| is_below_gc(dep) || !topology.votes(node, dep.epoch(), key));
         paranoid!(after == cfk.get(id).map(Entry::gc_state), "the ledger would miscount {id}");
-        if after.is_some() && topology.blocked_groups().contains(key.routing.group) {
+        if after.is_some() && !topology.blocked_groups().is_empty() {
             self.lingering.entry(id).or_default().insert(key.clone());
         }
         if !is_below_gc(id) {

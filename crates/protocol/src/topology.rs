@@ -42,7 +42,8 @@ pub struct ShardMap {
 
 /// Shards that have the same voters in each placement. One sync point covers them all.
 ///
-/// The shards of a [blocked group](Topology::blocked_groups) share no set with those of another group.
+/// While a [group is blocked](Topology::blocked_groups), each set has the shards of one group. A transaction that cannot
+/// finish then holds back no group that it does not use.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ReplicaSet {
     /// The voters of all placements.
@@ -305,7 +306,7 @@ fn replica_sets(shards: &[Shard], blocked: GroupSet) -> Vec<ReplicaSet> {
     let mut indexes = BTreeMap::new();
     for shard in shards {
         let generations: Vec<_> = shard.placements.iter().map(|of| (shard.generation(of.since), of.voters())).collect();
-        let apart = blocked.contains(shard.range.group).then_some(shard.range.group);
+        let apart = (!blocked.is_empty()).then_some(shard.range.group);
         let at = *indexes.entry((apart, generations.clone())).or_insert_with(|| {
             let nodes = generations.iter().flat_map(|(_, voters)| voters.iter()).collect();
             sets.push(ReplicaSet { nodes, generations, ranges: Vec::new() });

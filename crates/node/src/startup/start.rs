@@ -328,13 +328,10 @@ impl NodeBase {
     fn is_blocked(&self) -> Box<dyn Fn() -> bool> {
         let current = Arc::clone(&self.topology.current);
         let log = Arc::clone(&self.log);
-        let node = self.id;
         let limit = self.config.journal.max_bytes;
         Box::new(move || {
-            let topology = &current.load().topology;
-            let blocked = topology.blocked_groups();
             log.stats().is_some_and(|stats| stats.live_bytes >= limit / 2)
-                && topology.shards().iter().any(|shard| shard.has_voter(node) && blocked.contains(shard.range.group))
+                && !current.load().topology.blocked_groups().is_empty()
         })
     }
 

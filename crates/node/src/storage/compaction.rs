@@ -64,7 +64,7 @@ pub(crate) struct Compactor {
     pub(crate) durable_rx: watch::Receiver<Durability>,
     /// See [`ready_max`].
     pub(crate) ready_max: usize,
-    /// Whether half of the journal is used, and a replication group of this node waits for a fenced replica.
+    /// Whether half of the journal is used, and some shard waits for a fenced replica.
     pub(crate) is_blocked: Box<dyn Fn() -> bool>,
 }
 

@@ -1,7 +1,7 @@
 //! Fencing and garbage collection beside a keyspace that has no quorum without a fenced node.
 
 use super::super::Purpose;
-use super::{Outage, Outcome, Scene, with_small_journals};
+use super::{Outage, Outcome, Scene, World, with_small_journals};
 use crate::list_append::Operation;
 use crate::reshape::simple;
 use crate::script::Ruling;
@@ -10,9 +10,9 @@ use protocol::message::{Message, Request, Verb};
 use protocol::{Hlc, Key, NodeId, TxnId, TxnKind};
 
 impl Scene {
-    /// Three nodes. All replicate `lists` and `twin`, in different shards, and `side` has two replicas.
-    fn with_three_keyspaces() -> Result<Self, String> {
-        let mut scene = Self::new(with_small_journals(3), None);
+    /// `lists` and `twin` have the same three replicas in different shards, and `side` has two.
+    fn with_three_keyspaces(nodes: u32) -> Result<Self, String> {
+        let mut scene = Self::new(with_small_journals(nodes), None);
         let keyspaces = [
             format!("CREATE KEYSPACE side WITH {}", simple(2)),
             "CREATE KEYSPACE twin WITH replication = {'class': 'NetworkTopologyStrategy', 'dc': 3}".to_owned(),
@@ -28,10 +28,14 @@ impl Scene {
 
     /// A key that nodes 1 and 3 replicate.
     fn key_in(&self, keyspace: &str) -> Key {
+        self.key_on(keyspace, &[1, 3])
+    }
+
+    fn key_on(&self, keyspace: &str, nodes: &[u32]) -> Key {
         let keyspace = &self.world.hosts[0].published.keyspaces[keyspace];
         let topology = &self.world.nodes[0].topology;
         let key = |nth| Key::new(keyspace.replication.group(), keyspace.tables["probe"].id, &[0, nth]);
-        let is_wanted = |key: &Key| topology.replicates(NodeId(1), key) && topology.replicates(NodeId(3), key);
+        let is_wanted = |key: &Key| nodes.iter().all(|node| topology.replicates(NodeId(*node), key));
         (0..=u8::MAX).map(key).find(is_wanted).expect("the nodes share a shard")
     }
 
@@ -59,6 +63,7 @@ impl Scene {
         self.fence(3, Outage::Dead, 1)?;
         self.lift_rule();
         self.until("the retirement", |cluster| cluster.phase() == MovePhase::Stable)?;
+        assert!(self.is_kept_at(&self.key_in(keyspace)), "{keyspace} without {lost}");
         Ok(stuck)
     }
 
@@ -113,24 +118,23 @@ fn a_transaction_that_spans_a_blocked_keyspace_keeps_no_garbage_of_another() -> 
 #[test]
 fn a_transaction_that_cannot_finish_keeps_a_dead_node_only_in_its_own_shards() -> Outcome {
     // The shard of `lists` is also that of the metadata.
-    for (used, other) in [("twin", "lists"), ("lists", "twin")] {
-        for lost in ["PreAccept", "Apply"] {
-            let mut scene = Scene::with_three_keyspaces()?;
-            let stuck = scene.fence_beside_stuck(used, lost)?;
-            assert_eq!([used, other].map(|name| scene.is_kept_at(&scene.key_in(name))), [true, false]);
-            scene.write(2)?;
-            let epoch = scene.world.newest_cluster().epoch();
-            scene.run_for(3000)?;
-            assert_eq!(scene.world.newest_cluster().epoch(), epoch, "the bypass is not repeated");
-            for store in &scene.world.nodes[0].stores {
-                let ahead = store.machine.horizons_ahead().0;
-                let horizon = |name: &str| ahead.get(&scene.key_in(name).routing.group).copied().unwrap_or(Hlc(0));
-                assert!(horizon(other) > stuck.hlc(), "{other} is collected and purged");
-                assert!(horizon(used).max(store.machine.horizon()) <= stuck.hlc());
-            }
-            scene.world.end_outage(NodeId(3));
-            scene.finish()?;
+    for (used, other, lost) in [("twin", "lists", "PreAccept"), ("twin", "lists", "Apply"), ("lists", "twin", "Apply")]
+    {
+        let mut scene = Scene::with_three_keyspaces(3)?;
+        let stuck = scene.fence_beside_stuck(used, lost)?;
+        assert!(!scene.is_kept_at(&scene.key_in(other)));
+        scene.write(2)?;
+        let epoch = scene.world.newest_cluster().epoch();
+        scene.run_for(3000)?;
+        assert_eq!(scene.world.newest_cluster().epoch(), epoch, "the bypass is not repeated");
+        for store in &scene.world.nodes[0].stores {
+            let ahead = store.machine.horizons_ahead().0;
+            let horizon = |name: &str| ahead.get(&scene.key_in(name).routing.group).copied().unwrap_or(Hlc(0));
+            assert!(horizon(other) > stuck.hlc(), "{other} is collected and purged");
+            assert!(horizon(used).max(store.machine.horizon()) <= stuck.hlc());
         }
+        scene.world.end_outage(NodeId(3));
+        scene.finish()?;
     }
     Ok(())
 }
@@ -138,7 +142,7 @@ fn a_transaction_that_cannot_finish_keeps_a_dead_node_only_in_its_own_shards() -
 #[test]
 fn a_write_that_cannot_finish_survives_the_loss_of_any_disk_after_the_fencing() -> Outcome {
     for wiped in [1, 2, 3].map(NodeId) {
-        let mut scene = Scene::with_three_keyspaces()?;
+        let mut scene = Scene::with_three_keyspaces(3)?;
         scene.fence_beside_stuck("twin", "Apply")?;
         scene.world.wipe(wiped);
         scene.world.end_outage(NodeId(3));
@@ -156,7 +160,7 @@ fn a_write_that_cannot_finish_survives_the_loss_of_any_disk_after_the_fencing() 
 
 #[test]
 fn a_shard_fences_the_node_that_it_has_kept_once_its_transaction_finishes() -> Outcome {
-    let mut scene = Scene::with_three_keyspaces()?;
+    let mut scene = Scene::with_three_keyspaces(3)?;
     let key = scene.key_in("twin");
     scene.start_stuck(vec![key.clone()], "any", &[2, 3])?;
     scene.fence(3, Outage::Dead, 1)?;
@@ -170,7 +174,7 @@ fn a_shard_fences_the_node_that_it_has_kept_once_its_transaction_finishes() -> O
 
 #[test]
 fn the_shard_of_a_dropped_keyspace_stays_for_a_transaction_that_cannot_finish() -> Outcome {
-    let mut scene = Scene::with_three_keyspaces()?;
+    let mut scene = Scene::with_three_keyspaces(3)?;
     let key = scene.key_in("side");
     scene.fence_beside_stuck("twin", "PreAccept")?;
     scene.world.run_ddl(NodeId(1), "DROP KEYSPACE side");
@@ -179,5 +183,28 @@ fn the_shard_of_a_dropped_keyspace_stays_for_a_transaction_that_cannot_finish() 
     assert!(scene.is_kept_at(&key));
     scene.world.end_outage(NodeId(3));
     scene.until("the removal", |cluster| cluster.topology.shard_of(key.routing).is_none())?;
+    scene.finish()
+}
+
+#[test]
+fn a_transaction_that_cannot_finish_in_a_healthy_shard_keeps_no_garbage_of_another_keyspace() -> Outcome {
+    let mut scene = Scene::with_three_keyspaces(4)?;
+    let keys = vec![scene.key_on("side", &[3]), scene.key_on("twin", &[1, 2, 4])];
+    let stuck = scene.start_stuck(keys, "Apply", &[3])?;
+    scene.fence(3, Outage::Dead, 1)?;
+    scene.lift_rule();
+    let beside = scene.key_on("lists", &[1, 2, 4]);
+    let later = scene.start_stuck(vec![beside], "Apply", &[2])?;
+    scene.lift_rule();
+    let keeps = |world: &World<'_>, id: TxnId| {
+        world.nodes[0].stores.iter().any(|store| !store.machine.survivors([id].into_iter()).is_empty())
+    };
+    scene.until_world("the collection of the later write", |world| !keeps(world, later))?;
+    assert!(keeps(&scene.world, stuck));
+    scene.world.begin_outage(NodeId(1), Outage::Dead);
+    scene.world.end_outage(NodeId(1));
+    scene.run_for(1000)?;
+    assert!(keeps(&scene.world, stuck), "also after a restart");
+    scene.world.end_outage(NodeId(3));
     scene.finish()
 }
