@@ -108,7 +108,7 @@ fn a_header_names_the_transaction_of_its_message() {
 
 #[test]
 fn indexed_deps_keep_their_bytes() {
-    let deps = Deps::from_sets([(key(2), DepSet::default())]);
+    let deps = Deps::from_sets([(route().keys()[1].clone(), DepSet::default())]);
     let diff = CommandDiff { deps: Some((DepsKnown::Known, deps)), ..CommandDiff::default() };
     assert_eq!(hex::encode(stored(&diff.indexing(route().keys()))), "04400005010100");
 }

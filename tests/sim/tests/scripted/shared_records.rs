@@ -21,6 +21,7 @@ fn only_one_store_journals_a_body_or_an_outcome() {
     let (script, _) = with_two_transactions();
     // On each of three nodes, three stores refer to two definitions and one outcome.
     assert_eq!(script.counters().get("record shared"), 27);
+    assert!(script.counters().get("deps refer to their route") >= 12, "each store has applied the first");
     script.finish();
 }
 
