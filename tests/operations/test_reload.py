@@ -98,7 +98,7 @@ class ReloadTest(OperationsTest):
         self.assert_fails(1, advice, "backup", "retire", "0" * 16, nodes.config)
         self.assertRegex(self.box.attempt("check", nodes.config, "--wait=1s").stdout, advice)
 
-        nodes.write_config(1, self.box.read(nodes.config_file(1)).replace("hold_version = 4", ""))
+        nodes.write_config(1, self.box.read("c/cluster.toml").replace("hold_version = 4", ""))
         nodes.reload(1)
         nodes.start().cql(";".join(statements))
 
