@@ -31,5 +31,9 @@ class ManyWorkersTest(unittest.TestCase):
         bank(3, "init")
         while min(nodes.samples(3, "accordd_link_sent_bytes_total")) < 1.2 * WINDOW_BYTES:
             bank(3, "run", "--type=payment", "--clients=64", "--cycles=3000", "--errors-max=1")
+        # So many clients need several coordinators. The restart then replays their records.
+        bank(1, "run", "--type=payment", "--clients=160", "--connections=4", "--cycles=1500", "--errors-max=1")
+        nodes.kill(1)
+        nodes.start_nodes(1)
         nodes.kill(3)
         bank(1, "check")

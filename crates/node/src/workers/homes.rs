@@ -9,6 +9,9 @@ use protocol::bundle::Bundling;
 use protocol::{Blob, Key, NodeId, Semantics};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
+/// With fewer workers, bundles are large enough without gathering.
+const GATHERING_WORKERS_MIN: usize = 4;
+
 /// With more keys or bytes, a few clients could saturate one worker.
 const GATHERED_KEYS_MAX: usize = 4;
 const GATHERED_BODY_MAX: usize = 1 << 10;
@@ -36,7 +39,7 @@ impl Gathering {
 
     /// Whether a transaction is gathered. Only one on single rows is sure to be cheap.
     pub(crate) fn takes(&self, keys: &[Key], body: &Blob) -> bool {
-        self.workers > 1
+        self.workers >= GATHERING_WORKERS_MIN
             && keys.len() <= GATHERED_KEYS_MAX
             && keys.iter().any(|key| key.routing.token != keys[0].routing.token)
             && body.bytes.len() <= GATHERED_BODY_MAX
