@@ -59,20 +59,31 @@ def counts(args: Args, results: Results) -> None:
 
 def threads(args: Args, results: Results) -> None:
     for workers in args.workers:
-        with ExitStack() as stack:
-            bank = Bank(stack, args, FACTOR, workers, LARGE_SEGMENTS)
-            before = thread_times(bank)
-            spent = costs(bank, "payment", args.seconds)
-            times = thread_times(bank) - before
-        add = partial(results.add, "Payments on three nodes", f"{workers} worker{'s' * (workers > 1)}")
-        for name, form in COSTS.items():
-            add(name, format(spent[name], form))
-        busiest = dict.fromkeys(("worker", "journal", "other"), 0)
-        for (name, _), spent_ns in times.items():
-            kind = name if name in busiest else "other"
-            busiest[kind] = max(busiest[kind], spent_ns)
-        for kind, spent_ns in busiest.items():
-            add(f"busiest {kind} thread, of its node's CPU time", f"{100 * spent_ns / times.total():.1f} %")
+        thread_shares(args, results, f"{workers} worker{'s' * (workers > 1)}", workers, 1)
+    # A few clients keep only one coordinator busy, and their one connection only one part of the client port.
+    most = max(args.workers)
+    if most > 1:
+        crowd = Args(**vars(args) | {"clients": 4 * args.clients})
+        thread_shares(crowd, results, f"{most} workers, {crowd.clients} clients for each node", most, most)
+
+
+def thread_shares(args: Args, results: Results, column: str, workers: int, connections: int) -> None:
+    with ExitStack() as stack:
+        bank = Bank(stack, args, FACTOR, workers, LARGE_SEGMENTS)
+        before = thread_times(bank)
+        spent = costs(bank, "payment", args.seconds, f"--connections={connections}")
+        times = thread_times(bank) - before
+    add = partial(results.add, "Payments on three nodes", column)
+    for name, form in COSTS.items():
+        add(name, format(spent[name], form))
+    shares: dict[str, list[float]] = {"worker": [], "journal": [], "other": []}
+    for (name, _), spent_ns in times.items():
+        shares.get(name, shares["other"]).append(spent_ns / times.total())
+    for kind, of_kind in shares.items():
+        add(f"busiest {kind} thread, of its node's CPU time", f"{100 * max(of_kind, default=0):.1f} %")
+    add("busiest worker, against the mean", f"{max(shares['worker']) * workers / sum(shares['worker']):.2f}")
+    add("Payments for each fsync", f"{FACTOR / spent['syncs']:.0f}")
+    add("journal thread, µs for each fsync", f"{max(shares['journal']) * spent['CPU, µs'] / spent['syncs']:.0f}")
 
 
 def round_trips(args: Args, results: Results) -> None:
