@@ -83,6 +83,9 @@ pub trait Log: Unpin + 'static {
     /// The journal is full or has failed. This is fatal, because the store's memory has already changed.
     fn commit(&mut self, is_urgent: bool) -> Result<Position, String>;
 
+    /// Makes the committed batches urgent.
+    fn hasten(&mut self);
+
     /// Starts loading a command from all its committed deltas. Returns false if the read queue is full; retry later.
     ///
     /// # Errors
@@ -230,6 +233,7 @@ impl<L: Log> Runner<L> {
             return inbox.clear();
         }
         let before = self.machine.appended();
+        let held_before = self.held.len();
         for _ in 0..TURNS_MAX {
             inbox.append(&mut self.answers);
             self.turn(inbox);
@@ -237,9 +241,12 @@ impl<L: Log> Runner<L> {
                 break;
             }
         }
+        let is_urgent = crate::needs_prompt_sync(self.held.range(held_before..).map(|held| &held.reply.reply.verb));
         // A failed turn must not be persisted: it may mark a write as applied that never reached the rows.
         if !self.has_failed && self.machine.appended() > before {
-            self.commit(before);
+            self.commit(is_urgent);
+        } else if is_urgent {
+            self.log.hasten();
         }
         if self.has_failed {
             return;
@@ -299,9 +306,7 @@ impl<L: Log> Runner<L> {
         }
     }
 
-    fn commit(&mut self, before: BatchNumber) {
-        let new = self.held.iter().rev().take_while(|held| held.after > before);
-        let is_urgent = crate::needs_prompt_sync(new.map(|held| &held.reply.reply.verb));
+    fn commit(&mut self, is_urgent: bool) {
         let committed = self.log.commit(is_urgent);
         match committed {
             Ok(position) => {

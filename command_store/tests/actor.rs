@@ -24,6 +24,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 struct FakeLog {
     pushed: Vec<TxnId>,
     committed: u64,
+    hastened: usize,
     fails: bool,
     /// What every load finds.
     stored: Command,
@@ -42,6 +43,10 @@ impl Log for SharedLog {
         let mut log = self.0.borrow_mut();
         log.committed += 1;
         if log.fails { Err("no space".to_owned()) } else { Ok(Position(log.committed * 100)) }
+    }
+
+    fn hasten(&mut self) {
+        self.0.borrow_mut().hastened += 1;
     }
 
     fn load(&mut self, _: StoreId, _: TxnId, answer: Loaded) -> Result<bool, String> {
@@ -175,8 +180,10 @@ fn vote_is_sent_only_after_its_batch_is_durable() {
         assert_eq!(stage.log.borrow().committed, 2, "each inbox is appended as one batch");
         assert_eq!(stage.durable(99).await, 0);
         assert_eq!(stage.durable(100).await, 1);
+        assert_eq!(stage.log.borrow().hastened, 0);
         // A repeated vote appends nothing, but waits for all earlier appends.
         assert_eq!(stage.tell(vec![pre_accept(1)]).await, 1);
+        assert_eq!(stage.log.borrow().hastened, 1, "those appends may be lazy");
         assert_eq!(stage.durable(200).await, 4);
     });
 }

@@ -16,6 +16,9 @@ use std::sync::mpsc::{self, Sender};
 use std::sync::{Arc, PoisonError};
 use std::thread::{self, JoinHandle};
 
+/// Lazy appends wait only while they fill less than [`Options::pending_max`] divided by this.
+const LAZY_SHARE: usize = 64;
+
 /// Statistics of a running journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stats {
@@ -39,6 +42,8 @@ pub struct Journal {
     requests: Option<Sender<WriterRequest>>,
     reader: Reader,
     appended: BytePosition,
+    /// Whether a lazy append has followed the last [`Journal::hasten`].
+    has_lazy: bool,
     options: Options,
     gauges: Arc<Gauges>,
     poison: Poison,
@@ -88,7 +93,8 @@ impl Journal {
             start("journal-reader", Box::new(move || reading.run(&reader_inbox)))?,
             start("journal", Box::new(move || writing.run()))?,
         ];
-        Ok((Self { dir, requests: Some(requests), reader, appended, options, gauges, poison, threads }, replay))
+        let requests = Some(requests);
+        Ok((Self { dir, requests, reader, appended, has_lazy: false, options, gauges, poison, threads }, replay))
     }
 
     /// An empty batch for this journal.
@@ -104,17 +110,36 @@ impl Journal {
     /// `Full` or `RecordTooLarge`, which leave the batch unchanged; `Poisoned` after a failure.
     pub fn append(&mut self, batch: &mut Batch) -> Result<BytePosition, Error> {
         let position = self.queue(batch, WriterRequest::Append)?;
-        if let Some(writer) = self.threads.last() {
-            writer.thread().unpark();
-        }
+        self.wake_writer();
         Ok(position)
     }
 
-    /// Like [`append`](Self::append), but the records wait up to 2 ms to share the sync of the next such call.
+    /// Syncs the lazy appends at once, because something has begun to wait for them.
+    pub fn hasten(&mut self) {
+        // At most one request follows each batch, so `pending_max` also bounds their number.
+        if std::mem::take(&mut self.has_lazy)
+            && self.pending_bytes() > 0
+            && self.requests.as_ref().is_some_and(|requests| requests.send(WriterRequest::Hasten).is_ok())
+        {
+            self.wake_writer();
+        }
+    }
+
+    fn wake_writer(&self) {
+        if let Some(writer) = self.threads.last() {
+            writer.thread().unpark();
+        }
+    }
+
+    /// Like [`append`](Self::append), but the records wait up to 20 ms to share the sync of the next such call.
     ///
     /// # Errors
     /// Those of [`append`](Self::append).
     pub fn append_lazily(&mut self, batch: &mut Batch) -> Result<BytePosition, Error> {
+        if self.pending_bytes() + batch.size() > self.options.pending_max / LAZY_SHARE {
+            return self.append(batch);
+        }
+        self.has_lazy = true;
         self.queue(batch, WriterRequest::AppendLazily)
     }
 
@@ -224,7 +249,9 @@ impl Journal {
         done: impl FnOnce(Result<Purged, Error>) + Send + 'static,
     ) -> Result<(), Error> {
         let requests = self.requests.as_ref().ok_or(Error::Closed("journal"))?;
-        requests.send(WriterRequest::Purge(position, Box::new(done))).map_err(|_| Error::Closed("journal"))
+        requests.send(WriterRequest::Purge(position, Box::new(done))).map_err(|_| Error::Closed("journal"))?;
+        self.wake_writer();
+        Ok(())
     }
 
     /// The times of the syncs. The operation in flight may also be a write or an allocation, which can hang as well.
@@ -256,6 +283,7 @@ impl Journal {
 
     fn stop(&mut self) -> Result<(), Error> {
         self.requests = None;
+        self.wake_writer();
         // Join the writer first, because it tells the reader to stop.
         let ended: Vec<_> = self.threads.drain(..).rev().map(JoinHandle::join).collect();
         if ended.iter().all(Result::is_ok) { Ok(()) } else { Err(Error::Closed("journal")) }

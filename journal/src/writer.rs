@@ -27,8 +27,8 @@ const ALLOCATION_RETRY: Duration = Duration::from_secs(1);
 /// groups.
 const LARGE_GROUP: usize = 8;
 
-/// The longest time for which a lazy batch waits for an urgent one.
-const LAZY_WAIT_MAX: Duration = Duration::from_millis(2);
+/// The longest time for which a lazy batch waits for an urgent one. It outlasts the gap between two waves of bundles.
+const LAZY_WAIT_MAX: Duration = Duration::from_millis(20);
 
 /// A durability notification. The writer thread delivers them in position order.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,6 +50,8 @@ type OnPurged = Box<dyn FnOnce(Result<Purged, Error>) + Send>;
 pub(crate) enum WriterRequest {
     Append(Batch),
     AppendLazily(Batch),
+    /// Ends the wait of the lazy batches before it.
+    Hasten,
     Purge(BytePosition, OnPurged),
 }
 
@@ -193,7 +195,7 @@ impl WriterThread {
     }
 
     /// Keeps lazy batches until another request comes or their time is up. Returns the last request. The thread parks
-    /// meanwhile, and only an urgent append unparks it.
+    /// meanwhile, and a lazy append does not unpark it.
     fn await_urgent(&mut self, mut last: Option<WriterRequest>) -> Option<WriterRequest> {
         let deadline = Instant::now() + LAZY_WAIT_MAX;
         while matches!(last, None | Some(WriterRequest::AppendLazily(_))) {
@@ -224,6 +226,7 @@ impl WriterThread {
         for request in queued {
             match request {
                 WriterRequest::Append(batch) | WriterRequest::AppendLazily(batch) => self.waiting.push(batch),
+                WriterRequest::Hasten => {}
                 WriterRequest::Purge(position, done) => purges.push((position, done)),
             }
         }

@@ -363,6 +363,9 @@ fn lazy_appends_become_durable_in_order_with_or_without_an_urgent_one() {
         crate::harness::put(&mut batch, number, 100);
         let append = if number == 3 { journal::Journal::append } else { journal::Journal::append_lazily };
         append(&mut running.journal, &mut batch).expect("the append succeeds");
+        if number == 1 {
+            running.journal.hasten();
+        }
     }
     running.await_durable(running.journal.appended()).expect("the data becomes durable");
     disk.cut_power();

@@ -257,11 +257,19 @@ impl Log for StoreLog {
         appended.map(position).map_err(|error| error.to_string())
     }
 
+    fn hasten(&mut self) {
+        if let Some(journal) = lock(&self.log.journal).as_mut() {
+            journal.hasten();
+        }
+    }
+
     fn load(&mut self, _: StoreId, txn_id: TxnId, answer: Loaded) -> Result<bool, String> {
         let id = txn_id.to_bytes();
         let answer = Box::new(move |read: Result<Vec<Stored>, Error>| {
             answer(read.map_err(|error| error.to_string()).and_then(|records| fold(txn_id, &records)));
         });
+        // The read waits until all earlier appends are written.
+        self.hasten();
         match self.log.with(|journal| journal.reader().read_all(&self.tags, &id, journal.appended(), answer)) {
             Ok(()) => Ok(true),
             Err(Error::ReadsFull { .. }) => Ok(false),
