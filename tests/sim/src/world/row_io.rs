@@ -2,7 +2,7 @@
 
 use super::{Event, World};
 use command_store::StoreInput;
-use protocol::{NodeId, RowQuery, StoreId};
+use protocol::{Hlc, NodeId, RowQuery, StoreId};
 use row_store::{Job, Started};
 
 /// Ticks that a read from the files usually takes at most, and the percentage and limit of slow reads.
@@ -45,11 +45,19 @@ impl World<'_> {
         }
     }
 
+    /// A run without agents gains no shards, and needs no limit.
+    pub(super) fn purge_limit_ahead(&self, node: NodeId) -> Hlc {
+        let index = node.0 as usize - 1;
+        let now = self.nodes[index].now(self.time);
+        self.hosts.get(index).map_or(Hlc(u64::MAX), |host| host.agent.purge_limit_ahead(now))
+    }
+
     pub(super) fn advance_checkpoint(&mut self, node: NodeId, store: StoreId) {
         let draw = || self.row_io.as_mut().is_some_and(|rng| rng.percent(ADVANCE_PERCENT)).into();
         if self.tape.number(|| format!("checkpoint {node}"), 0, draw) == 1 && self.node(node).is_up {
+            let limit = self.purge_limit_ahead(node);
             let store = &mut self.node(node).stores[usize::from(store.0)];
-            let ahead = store.machine.horizons_ahead();
+            let ahead = store.machine.horizons_ahead().at_most(limit);
             let is_ahead = !ahead.0.is_empty();
             store.rows.advance(store.machine.horizon(), ahead, store.machine.appended(), store.durable);
             self.counters.add("checkpoint steps beside a blocked shard", is_ahead.into());
