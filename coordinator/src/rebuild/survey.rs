@@ -89,7 +89,7 @@ impl Survey {
     /// The shards of `peer`, without those that a fenced node keeps from collecting garbage and that this node lacks.
     fn ranges_of(&self, peer: NodeId) -> impl Iterator<Item = Range> {
         let topology = &self.config.topology;
-        let is_live = |shard: &&Shard| shard.has_voter(self.config.node) || !topology.is_blocked(shard);
+        let is_live = |shard: &&Shard| shard.has_voter(self.config.node) || !topology.has_fenced_voter(shard);
         topology.shards().iter().filter(move |shard| shard.has_voter(peer)).filter(is_live).map(|shard| shard.range)
     }
 

@@ -34,7 +34,11 @@ impl Metadata {
     /// The stored form that the backup commands of all releases can read.
     pub fn encode_without_identity(&self) -> Vec<u8> {
         let feed_floor = self.feed_floor.filter(|floor| *floor > Hlc(0));
-        Self { feed_floor, identity: None, ..self.clone() }.encode()
+        let mut plain = Self { feed_floor, identity: None, ..self.clone() };
+        for shard in &mut plain.map.shards {
+            shard.is_stalled = false;
+        }
+        plain.encode()
     }
 
     /// What stands for the `configured` id in the feed's cursors. An upgraded cluster keeps its cursors valid.

@@ -204,5 +204,11 @@ mod tests {
         assert_eq!(bytes.escape_ascii().to_string(), pinned.concat());
         assert_eq!(Cluster::decode(&bytes).unwrap().metadata, metadata);
         assert!((0..bytes.len()).all(|length| Cluster::decode(&bytes[..length]).is_err()));
+
+        metadata.map.shards[0].is_stalled = true;
+        let stalled = pinned.concat().replace(r"\x91\x94\x93", r"\x91\x95\x93").replace(r"\xc2", r"\xc2\xc3");
+        assert_eq!(metadata.encode().escape_ascii().to_string(), stalled);
+        assert_eq!(Cluster::decode(&metadata.encode()).unwrap().metadata, metadata);
+        assert_eq!(metadata.encode_without_identity(), bytes);
     }
 }

@@ -14,6 +14,7 @@
 
 pub(crate) mod bypass;
 pub(crate) mod fencing;
+pub(crate) mod stalling;
 
 pub(crate) use fencing::{Obstacle, Urgency};
 
@@ -174,6 +175,9 @@ impl<H: Hooks> Planner<'_, H> {
         {
             return Some(next);
         }
+        if let Some(next) = self.lift_stalled() {
+            return Some(next);
+        }
         let next = match self.cluster.phase() {
             MovePhase::Draining => self.retire(),
             MovePhase::Streaming if !self.cluster.bypassed().is_empty() => None,
@@ -227,7 +231,7 @@ impl<H: Hooks> Planner<'_, H> {
         let new = overlay(&current, &wanted).into_iter().filter(|(_, shard, _)| shard.is_none());
         let new = new.filter_map(|(range, _, wanted)| {
             let placements = vec![Placement::new(since, wanted?.clone())];
-            Some(Shard { range, placements, gc_floor: self.floor, is_closed: false })
+            Some(Shard { range, placements, gc_floor: self.floor, is_closed: false, is_stalled: false })
         });
         for shard in &mut next.map.shards {
             shard.is_closed &= !is_used(shard.range.group);
@@ -277,8 +281,8 @@ impl<H: Hooks> Planner<'_, H> {
             |one, next| {
                 let [kept] = &mut one.placements[..] else { return false };
                 let [other] = &next.placements[..] else { return false };
-                let is_same = (&kept.current, &kept.pending, kept.is_learning, one.gc_floor)
-                    == (&other.current, &other.pending, other.is_learning, next.gc_floor);
+                let is_same = (&kept.current, &kept.pending, kept.is_learning, one.gc_floor, one.is_stalled)
+                    == (&other.current, &other.pending, other.is_learning, next.gc_floor, next.is_stalled);
                 if is_same {
                     kept.since = kept.since.max(other.since);
                 }
@@ -470,6 +474,7 @@ impl<H: Hooks> Planner<'_, H> {
         let since = following(metadata);
         let mut shards = Vec::new();
         let mut has_receivers = false;
+        let barred = self.barred_receivers();
         let is_new_ring = ring != metadata.map.ring;
         for (range, shard, wanted) in overlay(&current, &wanted) {
             let mut shard = Shard { range, is_closed: wanted.is_none(), ..shard?.clone() };
@@ -478,6 +483,7 @@ impl<H: Hooks> Planner<'_, H> {
             let is_open = |new: &Replicas| {
                 may_move
                     && !self.cluster.topology.is_blocked(&shard)
+                    && receivers.count_in(&barred) == 0
                     && new.voters().count_in(&metadata.map.fenced) == 0
             };
             // Every node erases after each step. A move that began with the first to finish would be one of many.

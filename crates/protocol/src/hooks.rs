@@ -173,6 +173,8 @@ pub enum Mutant {
     OnlySilenceFences,
     /// A node is fenced before the other replicas have applied the transactions that it has voted on.
     FencedBeforeOthersApply,
+    /// A replica of a stalled shard receives other shards.
+    StalledReplicaReceives,
     /// DROP and TRUNCATE are acknowledged before the replicas know of them.
     DropNotAwaited,
     /// Feed: a replica goes on voting for the times that it has reported as resolved.
@@ -249,7 +251,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// Every mutant.
-    pub const ALL: [Self; 120] = [
+    pub const ALL: [Self; 121] = [
         Self::ApplyBeforeDependencies,
         Self::FastQuorumMinusOne,
         Self::RecoveryIgnoresFastRejects,
@@ -334,6 +336,7 @@ impl Mutant {
         Self::ProposesWithoutQuorum,
         Self::OnlySilenceFences,
         Self::FencedBeforeOthersApply,
+        Self::StalledReplicaReceives,
         Self::DropNotAwaited,
         Self::FeedClosesNothing,
         Self::FeedPassesUnfinished,

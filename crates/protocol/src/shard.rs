@@ -119,13 +119,17 @@ pub struct Shard {
     pub gc_floor: Hlc,
     /// Whether the shard takes no new transactions, because no keyspace uses it.
     pub is_closed: bool,
+    /// Whether the shard counts as blocked, because it has a transaction that waits for an unavailable shard.
+    /// It needs cluster version 5, and is not encoded if false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_stalled: bool,
 }
 
 impl Shard {
     /// A shard that has always had these replicas.
     pub fn new(range: Range, current: Replicas) -> Self {
         let placements = vec![Placement::new(Epoch(0), current)];
-        Self { range, placements, gc_floor: Hlc(0), is_closed: false }
+        Self { range, placements, gc_floor: Hlc(0), is_closed: false, is_stalled: false }
     }
 
     /// The placement of new transactions.

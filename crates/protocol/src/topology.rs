@@ -43,7 +43,7 @@ pub struct ShardMap {
 /// Shards that have the same voters in each placement. One sync point covers them all.
 ///
 /// While a [group is blocked](Topology::blocked_groups), each set has the shards of one group. A transaction that cannot
-/// finish then holds back no group that it does not use.
+/// finish then holds back no group that it does not use. Stalled shards share no set with the others.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ReplicaSet {
     /// The voters of all placements.
@@ -90,7 +90,8 @@ impl Topology {
                 return Err(BadTopology(format!("the shard {range:?} has invalid replicas: {placements:?}")));
             }
         }
-        let blocked = map.shards.iter().filter(|shard| map.fenced.iter().any(|node| shard.has_voter(node)));
+        let blocked =
+            map.shards.iter().filter(|shard| shard.is_stalled || map.fenced.iter().any(|node| shard.has_voter(node)));
         let blocked_groups = blocked.map(|shard| shard.range.group).collect();
         let replica_sets = replica_sets(&map.shards, blocked_groups);
         invariant!(
@@ -205,8 +206,13 @@ impl Topology {
     }
 
     /// Whether a fenced node still votes in `shard`, which therefore cannot collect garbage until it returns.
-    pub fn is_blocked(&self, shard: &Shard) -> bool {
+    pub fn has_fenced_voter(&self, shard: &Shard) -> bool {
         self.map.fenced.iter().any(|node| shard.has_voter(node))
+    }
+
+    /// Whether `shard` cannot collect garbage until a fenced node returns, as its own replica or for a transaction.
+    pub fn is_blocked(&self, shard: &Shard) -> bool {
+        shard.is_stalled || self.has_fenced_voter(shard)
     }
 
     /// The replication groups with a blocked shard. A transaction that spans their shards can hold back any of those.
@@ -306,7 +312,7 @@ fn replica_sets(shards: &[Shard], blocked: GroupSet) -> Vec<ReplicaSet> {
     let mut indexes = BTreeMap::new();
     for shard in shards {
         let generations: Vec<_> = shard.placements.iter().map(|of| (shard.generation(of.since), of.voters())).collect();
-        let apart = (!blocked.is_empty()).then_some(shard.range.group);
+        let apart = (!blocked.is_empty()).then_some((shard.range.group, shard.is_stalled));
         let at = *indexes.entry((apart, generations.clone())).or_insert_with(|| {
             let nodes = generations.iter().flat_map(|(_, voters)| voters.iter()).collect();
             sets.push(ReplicaSet { nodes, generations, ranges: Vec::new() });

@@ -45,6 +45,8 @@ pub(super) enum Subject<'a> {
     Kept(&'a NodeSet),
     /// Those with ids below `bound`, at all replicas of the shards that `node` receives.
     Received { node: NodeId, bound: Hlc },
+    /// Those with ids below `bound`, at all replicas of each shard that waits for no fenced node.
+    Overdue { bound: Hlc, only_stalled: bool },
 }
 
 /// Shards with the same replicas, and the latest counts of those that are not bypassed.
@@ -111,7 +113,7 @@ impl Comparison {
         self.next_round = now.mono + interval;
         let bound = match subject {
             Subject::Bypass | Subject::Kept(_) => END,
-            Subject::Received { bound, .. } => bound,
+            Subject::Received { bound, .. } | Subject::Overdue { bound, .. } => bound,
         };
         for (id, set) in &self.sets {
             let mut send = |txn_id, verb| {
@@ -141,6 +143,13 @@ impl Comparison {
     /// Whether some shards were compared, and all of them match.
     pub(super) fn is_complete(&self) -> bool {
         self.sets.is_empty() && !self.matching.is_empty()
+    }
+
+    /// The shards in which some replica has last reported an unfinished transaction.
+    pub(super) fn unfinished(&self) -> BTreeSet<Range> {
+        let has_open = |counts: &Settled| counts.periods.iter().any(|period| period.open > 0);
+        let sets = self.sets.values().filter(|set| set.counts.values().any(has_open));
+        sets.flat_map(|set| set.replicas.ranges.iter().copied()).collect()
     }
 
     /// How often the replicas have been asked.
@@ -177,6 +186,11 @@ fn compared_sets(
                 let available = shards.filter(|shard| can_bypass(shard, away));
                 sets.extend(available.filter_map(|shard| shard_without(replicas, shard, away)));
             }
+            Subject::Overdue { only_stalled, .. } => {
+                let asked = shards
+                    .filter(|shard| (shard.is_stalled || !only_stalled) && !cluster.topology.has_fenced_voter(shard));
+                sets.extend(asked.map(|shard| whole_shard(replicas, shard)));
+            }
             Subject::Received { node, .. } => {
                 if replicas.nodes.contains(node) && shards.any(|shard| !shard.has_reader(node)) {
                     let others = replicas.nodes.clone();
@@ -192,15 +206,24 @@ fn compared_sets(
 /// One shard of `set`, unless no node is `absent`. It is compared alone, so that its unfinished transactions delay no other.
 fn shard_without(set: &ReplicaSet, shard: &Shard, absent: &NodeSet) -> Option<ComparedSet> {
     (!absent.is_empty()).then(|| ComparedSet {
+        others: set.nodes.without(absent),
+        since: shard.generation(shard.latest().since),
+        ..whole_shard(set, shard)
+    })
+}
+
+/// All transactions and replicas of one shard of `set`.
+fn whole_shard(set: &ReplicaSet, shard: &Shard) -> ComparedSet {
+    ComparedSet {
         replicas: ReplicaSet {
             nodes: set.nodes.clone(),
             generations: set.generations.clone(),
             ranges: vec![shard.range],
         },
-        others: set.nodes.without(absent),
-        since: shard.generation(shard.latest().since),
+        others: set.nodes.clone(),
+        since: Epoch(u64::MAX),
         counts: BTreeMap::new(),
-    })
+    }
 }
 
 #[cfg(test)]

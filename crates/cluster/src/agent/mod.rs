@@ -6,6 +6,7 @@ mod difference;
 mod erasure;
 mod interface;
 mod liveness;
+mod overdue;
 mod parity;
 mod peers;
 mod proposer;
@@ -25,6 +26,7 @@ use cql_txn::{Schema, SchemaLog};
 use erasure::Erasure;
 use interface::Outbox;
 use liveness::Liveness;
+use overdue::OverdueSearch;
 use peers::Peers;
 use proposer::Proposer;
 use protocol::message::ReplyVerb;
@@ -91,6 +93,7 @@ pub struct Agent<H> {
     comparison: Comparison,
     /// See `parity.rs`.
     parity: Comparison,
+    overdue: OverdueSearch,
     agreement: Agreement,
     saved_drops: SavedDrops,
     out: Outbox,
@@ -131,6 +134,7 @@ impl<H: Hooks> Agent<H> {
             proposer: Proposer::default(),
             comparison: Comparison::default(),
             parity: Comparison::default(),
+            overdue: OverdueSearch::default(),
             out,
         }
     }
@@ -294,6 +298,7 @@ impl<H: Hooks> Agent<H> {
                 let (_, period) = self.config.sync_point;
                 self.comparison.on_reply(from, &reply, period);
                 self.parity.on_reply(from, &reply, period);
+                self.overdue.comparison.on_reply(from, &reply, period);
             }
             Input::Reply(from, reply) => {
                 self.stream.on_reply(now, &self.config, (from, reply), &self.hooks, &mut self.out)
@@ -399,6 +404,7 @@ impl<H: Hooks> Agent<H> {
         if is_reshaped {
             self.comparison = Comparison::default();
             self.parity = Comparison::default();
+            self.overdue = OverdueSearch::default();
         }
         if !self.cluster.metadata.members.contains_key(&self.config.node) {
             self.peers.restart(now.mono);

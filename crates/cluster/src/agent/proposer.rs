@@ -194,6 +194,7 @@ impl<H: Hooks> Agent<H> {
         if self.cluster.metadata.moving.is_some() || !self.cluster.topology.blocked_groups().is_empty() {
             self.compare_for_fencing(now, clock);
         }
+        let overdue = self.find_overdue(now, clock, statuses);
         let metadata = &self.cluster.metadata;
         let (lag, period) = self.config.sync_point;
         let reported = statuses.values().filter_map(|status| status.stores.gc_before).max().unwrap_or_default();
@@ -215,6 +216,9 @@ impl<H: Hooks> Agent<H> {
             floor,
             hooks: &self.hooks,
         };
+        if let Some(next) = overdue.and_then(|overdue| planner.update_stalled(&overdue)) {
+            return Some(next);
+        }
         let current = planner.statuses.iter().filter(|(_, status)| status.stores.epoch == metadata.epoch());
         let up: NodeSet = current.map(|(node, _)| *node).collect();
         let ready: NodeSet = up.iter().filter(|node| planner.can_receive(*node)).collect();

@@ -9,6 +9,7 @@
 //! is safe once every participant has closed it in some shard, in an epoch that is not later than this node's.
 
 use super::Agent;
+use crate::steps::bypass::can_bypass;
 use crate::{Cluster, Status, layout};
 use protocol::{GroupSet, Hlc, Hooks, NodeId, Now};
 use std::collections::BTreeMap;
@@ -55,7 +56,10 @@ fn purge_limit(cluster: &Cluster, statuses: &BTreeMap<NodeId, Status>) -> Hlc {
     if participants.without(&layout::current_metadata_nodes(&cluster.metadata)).is_empty() {
         return UNLIMITED;
     }
-    closed_by_all(cluster, statuses, UNLIMITED)
+    // Nodes that report no watermark can form a quorum if their shards are available.
+    let fenced = &cluster.metadata.map.fenced;
+    let is_available = cluster.topology.shards().iter().any(|shard| shard.is_stalled || can_bypass(shard, fenced));
+    closed_by_all(cluster, statuses, if is_available { Hlc(0) } else { UNLIMITED })
 }
 
 /// The lowest GC watermark that the participants report. One that has only blocked shards counts as `if_blocked`.
@@ -119,6 +123,16 @@ mod tests {
         assert_eq!(closed_by_all(&cluster, &statuses, Hlc(0)), Hlc(10));
         statuses.entry(NodeId(2)).and_modify(|status| status.stores.gc_before = None);
         assert_eq!(closed_by_all(&cluster, &statuses, Hlc(0)), Hlc(0));
+    }
+
+    #[test]
+    fn no_node_purges_ahead_of_one_that_has_only_stalled_shards() {
+        let (Cluster { mut metadata, .. }, mut statuses) = reporting(10);
+        for shard in &mut metadata.map.shards {
+            shard.is_stalled = shard.has_voter(NodeId(2));
+        }
+        statuses.entry(NodeId(2)).and_modify(|status| status.stores.gc_before = None);
+        assert_eq!(purge_limit(&Cluster::new(metadata).unwrap(), &statuses), Hlc(0));
     }
 
     #[test]

@@ -118,7 +118,7 @@ impl<H: Hooks> Planner<'_, H> {
     }
 
     /// Whether a transaction may be unable to finish, because one of its shards has no quorum.
-    fn has_unavailable_shard(&self) -> bool {
+    pub(super) fn has_unavailable_shard(&self) -> bool {
         let failed = having(&self.obstacles, &FAILED, self.urgency.down_after);
         let placements = self.cluster.topology.shards().iter().flat_map(|shard| &shard.placements);
         placements.flat_map(Placement::deciding_sets).any(|set| !bypass::has_quorum_without(set, &failed))

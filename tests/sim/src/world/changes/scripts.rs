@@ -9,6 +9,7 @@ mod large_rows;
 mod rejoin;
 mod scaling;
 mod snapshots;
+mod stalled;
 
 use super::super::World;
 use super::ending::Outage;

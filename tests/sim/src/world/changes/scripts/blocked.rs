@@ -31,7 +31,7 @@ impl Scene {
         self.key_on(keyspace, &[1, 3])
     }
 
-    fn key_on(&self, keyspace: &str, nodes: &[u32]) -> Key {
+    pub(super) fn key_on(&self, keyspace: &str, nodes: &[u32]) -> Key {
         let keyspace = &self.world.hosts[0].published.keyspaces[keyspace];
         let topology = &self.world.nodes[0].topology;
         let key = |nth| Key::new(keyspace.replication.group(), keyspace.tables["probe"].id, &[0, nth]);
@@ -41,7 +41,12 @@ impl Scene {
 
     /// Starts a write through node 1. Its requests of the kind `lost` reach none of the nodes `deaf`, until the network's
     /// rule is removed.
-    fn start_stuck(&mut self, mut keys: Vec<Key>, lost: &'static str, deaf: &'static [u32]) -> Result<TxnId, String> {
+    pub(super) fn start_stuck(
+        &mut self,
+        mut keys: Vec<Key>,
+        lost: &'static str,
+        deaf: &'static [u32],
+    ) -> Result<TxnId, String> {
         keys.sort();
         let own = keys.clone();
         self.world.network.rule = Some(Box::new(move |_, to, message| {
@@ -67,7 +72,7 @@ impl Scene {
         Ok(stuck)
     }
 
-    fn lift_rule(&mut self) {
+    pub(super) fn lift_rule(&mut self) {
         self.world.network.rule = None;
         self.world.network.held.clear();
     }
@@ -109,8 +114,9 @@ fn a_transaction_that_spans_a_blocked_keyspace_keeps_no_garbage_of_another() -> 
     scene.until_world("the collection of the last write", |world| {
         world.nodes[0].stores.iter().all(|store| store.machine.survivors([last].into_iter()).is_empty())
     })?;
-    let report = scene.world.nodes[0].stores[0].machine.report();
-    assert!(report.gc_before < Some(last.hlc()), "the transaction holds back the shard of nodes 1 and 2");
+    scene.until("the transaction stalls the shard of nodes 1 and 2", |cluster| {
+        cluster.topology.shards().iter().any(|shard| shard.is_stalled && !shard.has_voter(NodeId(3)))
+    })?;
     scene.world.end_outage(NodeId(3));
     scene.finish()
 }

@@ -1,0 +1,82 @@
+//! Stops waiting for the healthy shards of a transaction that also needs an unavailable one.
+//!
+//! Such a shard is marked as *stalled*, and then counts as blocked: the nodes' reports leave out its GC watermark. The mark
+//! changes no quorum, and may be set or lifted at any time, because these rules hold while it is set:
+//!
+//! - The shard keeps its placements and its floor, and its replicas purge its group only up to its own watermark.
+//! - It does not move. A new mark therefore cancels the move in progress.
+//! - Its replicas receive no other shard. Once a placement is retired, the new replicas count as voters of its
+//!   transactions. One that has yet to finish such a transaction in the stalled shard would pass its vote off for both
+//!   shards, or apply an old write to the received rows.
+
+use super::{Planner, bypass, cancel_move, following};
+use crate::Metadata;
+use protocol::{Hooks, Mutant, NodeSet, Placement, Range, Shard};
+use std::collections::BTreeSet;
+
+/// What the replicas have reported about the transactions that should have been collected by now.
+pub(crate) struct Overdue {
+    /// The shards in which some replica has an unfinished one.
+    pub(crate) unfinished: BTreeSet<Range>,
+    /// The shards in which every replica has finished them all.
+    pub(crate) finished: BTreeSet<Range>,
+}
+
+impl<H: Hooks> Planner<'_, H> {
+    /// Marks the shards with overdue transactions, and lifts the marks of those without.
+    pub(crate) fn update_stalled(&self, overdue: &Overdue) -> Option<Metadata> {
+        // A participant with an obstacle may be the cause. It recovers or is fenced first.
+        let may_mark = self.has_fenced_voter()
+            && self.has_unavailable_shard()
+            && self.cluster.bypassed().is_empty()
+            && self.cluster.participants().iter().all(|node| !self.obstacles.contains_key(&node));
+        self.with_stalled(|shard| {
+            if shard.is_stalled {
+                !overdue.finished.contains(&shard.range)
+            } else {
+                may_mark && overdue.unfinished.contains(&shard.range)
+            }
+        })
+    }
+
+    /// Lifts all marks once no shard waits for a fenced node.
+    pub(super) fn lift_stalled(&self) -> Option<Metadata> {
+        if self.has_fenced_voter() { None } else { self.with_stalled(|_| false) }
+    }
+
+    /// The nodes that may receive no shard, while an unfinished transaction blocks a shard that has a quorum.
+    pub(super) fn barred_receivers(&self) -> NodeSet {
+        let topology = &self.cluster.topology;
+        let is_kept =
+            |shard: &Shard| self.compared_rounds.is_some() && bypass::can_bypass(shard, &topology.map().fenced);
+        let has_unfinished = topology.shards().iter().any(|shard| shard.is_stalled || is_kept(shard));
+        if !has_unfinished || self.hooks.mutant(Mutant::StalledReplicaReceives) {
+            return NodeSet::new();
+        }
+        let blocked = topology.shards().iter().filter(|shard| topology.is_blocked(shard));
+        let voters = blocked.flat_map(|shard| &shard.placements).map(Placement::voters);
+        voters.fold(NodeSet::new(), |all, voters| all.union(&voters))
+    }
+
+    fn has_fenced_voter(&self) -> bool {
+        let topology = &self.cluster.topology;
+        topology.shards().iter().any(|shard| topology.has_fenced_voter(shard))
+    }
+
+    /// `None` if no mark changes.
+    fn with_stalled(&self, is_stalled: impl Fn(&Shard) -> bool) -> Option<Metadata> {
+        let shards = self.cluster.topology.shards();
+        if shards.iter().all(|shard| shard.is_stalled == is_stalled(shard)) {
+            return None;
+        }
+        let mut next = self.metadata().clone();
+        if shards.iter().any(|shard| !shard.is_stalled && is_stalled(shard)) {
+            cancel_move(&mut next);
+        }
+        for shard in &mut next.map.shards {
+            shard.is_stalled = is_stalled(shard);
+        }
+        next.map.reshaped = following(&next);
+        Some(next)
+    }
+}
