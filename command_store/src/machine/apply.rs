@@ -44,6 +44,9 @@ impl<H: Hooks> CommandStore<H> {
         } else {
             self.preserve_evidence(command, id, apply.execute_at, apply.deps.slice(|key| self.owns(id, key)))
         };
+        let trimmed = self.trim_to_floor(id, &deps);
+        let has_new_deps = !is_stable || trimmed.is_some();
+        let deps = trimmed.unwrap_or(deps);
         if self.lacks(id, command, apply.txn.is_some(), &deps, scope) {
             return Some(ApplyOutcome::Insufficient);
         }
@@ -63,7 +66,7 @@ impl<H: Hooks> CommandStore<H> {
             status: Some(if is_free { Status::Applied } else { Status::PreApplied }),
             txn: if command.txn().is_none() { apply.txn } else { None },
             execute_at: Some(apply.execute_at),
-            deps: (!is_stable).then_some((DepsKnown::Known, deps)),
+            deps: has_new_deps.then_some((DepsKnown::Known, deps)),
             outcome: Some(apply.outcome),
             ..CommandDiff::default()
         };

@@ -1,5 +1,6 @@
 //! Handles CheckStatus, and adopts decisions learned from other replicas.
 
+use super::sync_point::truncated;
 use super::{CommandStore, ReplyTo, StoreInput, Turn};
 use protocol::message::{CheckStatusReply, ReplyVerb, SliceReport};
 use protocol::{Command, Hooks, Learned, Participants, Propagate, Scope};
@@ -31,7 +32,12 @@ impl<H: Hooks> CommandStore<H> {
             deps: command.deps().clone(),
             outcome: command.outcome().cloned(),
         };
-        let reply = CheckStatusReply { is_coordinating: false, slices: vec![slice] };
+        let mut slices = vec![slice];
+        let below_floor = self.unfinished_below_floor(reply_to.txn_id, scope);
+        if !below_floor.is_empty() {
+            slices.push(truncated(Participants::of_keys(below_floor)));
+        }
+        let reply = CheckStatusReply { is_coordinating: false, slices };
         self.answer(turn, reply_to, ReplyVerb::CheckStatusReply(reply), true);
     }
 

@@ -133,7 +133,7 @@ impl<H: Hooks> CommandStore<H> {
     pub(super) fn lacks(&self, id: TxnId, command: &Command, brings_txn: bool, deps: &Deps, scope: &Scope) -> bool {
         let is_undefined = command.txn().is_none() && !brings_txn;
         let is_partial = command.route().is_none() && scope.route().is_none();
-        let owned = |key: &&Key| self.owns(id, key);
+        let owned = |key: &&Key| self.owns(id, key) && !self.is_below_floor(id, key);
         is_undefined || is_partial || !deps.covers(scope.keys().iter().filter(owned))
     }
 

@@ -3,8 +3,8 @@
 use super::{CommandStore, ReadRequest, Turn};
 use protocol::message::{ReadOk, ReadSuperseded, Reply, ReplyVerb};
 use protocol::{
-    Bytes, Command, CommandDiff, DepSet, Deps, Effect, Hooks, Key, Micros, Mutant, Outcome, Participants, ReadId,
-    RowQuery, Scope, Status, Timestamp, TxnId, invariant,
+    Bytes, Command, CommandDiff, DepSet, Deps, DepsKnown, Effect, Hooks, Key, Micros, Mutant, Outcome, Participants,
+    ReadId, RowQuery, Scope, Status, Timestamp, TxnId, invariant,
 };
 use smallvec::SmallVec;
 use std::collections::BTreeSet;
@@ -102,11 +102,14 @@ impl<H: Hooks> CommandStore<H> {
         let Some(tracked) = self.commands.get(&id) else { return };
         let (Some(at), Some(scope)) = (tracked.command.execute_at(), tracked.command.scope().cloned()) else { return };
         invariant!(tracked.is_scheduled && tracked.waiting_on.is_empty(), "{id} is being applied before its deps");
+        let trimmed = self.trim_to_floor(id, tracked.command.deps());
         if let Some(outcome) = tracked.command.outcome() {
-            self.write_rows(turn, (id, &tracked.command), at, outcome, tracked.command.deps());
+            let deps = trimmed.as_ref().unwrap_or_else(|| tracked.command.deps());
+            self.write_rows(turn, (id, &tracked.command), at, outcome, deps);
         }
         self.refuse_readers(turn, id);
-        self.update(turn, id, &scope, CommandDiff { status: Some(Status::Applied), ..CommandDiff::default() });
+        let deps = trimmed.map(|deps| (DepsKnown::Known, deps));
+        self.update(turn, id, &scope, CommandDiff { status: Some(Status::Applied), deps, ..CommandDiff::default() });
     }
 
     /// Those of `writes` to the keys that this store owns. A store also owns the transactions of a retired placement,
@@ -162,7 +165,7 @@ impl<H: Hooks> CommandStore<H> {
     /// The reply leaves out the keys whose rows the store lacks, and the coordinator asks another replica for them.
     fn ask_rows(&mut self, turn: &mut Turn<'_>, id: TxnId) {
         let mut keys = self.keys_of(id);
-        keys.retain(|key| self.can_read(key));
+        keys.retain(|key| self.can_read(key) && !self.is_below_floor(id, key));
         let Some(tracked) = self.commands.get_mut(&id) else { return };
         let (Some(txn), Some(at)) = (tracked.command.txn(), tracked.command.execute_at()) else { return };
         if !tracked.readers.is_empty() && !tracked.rows_asked && turn.out.require_format(&*self.semantics, txn) {

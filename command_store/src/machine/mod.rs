@@ -13,6 +13,7 @@ mod early_read;
 mod ephemeral;
 mod execute;
 mod feed;
+mod floor;
 mod held;
 mod hot_keys;
 mod invalidate;
@@ -394,6 +395,9 @@ impl<H: Hooks> CommandStore<H> {
             return self.pauses.hold(from, ticket, request);
         }
         let reply_to = ReplyTo { from, ticket, txn_id: request.txn_id, ballot: request.verb.ballot() };
+        if self.asks_below_floor(&request) {
+            return self.answer_truncated(turn, reply_to, &request);
+        }
         let scope = request.scope;
         match request.verb {
             Verb::PreAccept(pre_accept) => self.on_pre_accept(turn, reply_to, scope, pre_accept),

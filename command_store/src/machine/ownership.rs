@@ -2,7 +2,8 @@
 //! `docs/reference/moves.md`.
 //!
 //! Ownership depends on the epoch of a transaction's id. A new replica ignores older transactions, also as
-//! dependencies: their writes reach it in the streamed rows, and it serves no read until then.
+//! dependencies: their writes reach it in the streamed rows, and it serves no read until then. `floor.rs` has the rules
+//! for the time after their placement is retired.
 
 use super::replay::{is_done, is_reloadable};
 use super::{CommandStore, StoreConfig};

@@ -125,7 +125,10 @@ impl<H: Hooks> CommandStore<H> {
         let is_due = |key: &Key| {
             let is_ready = !waiting_on.contains(key) || self.hooks.mutant(Mutant::SplitSkipsWait);
             let has_data = command.parts().is_some_and(|parts| parts.data_at(key).is_some());
-            is_ready && (has_data || command.outcome().is_some()) && !command.is_applied_early(key)
+            is_ready
+                && (has_data || command.outcome().is_some())
+                && !command.is_applied_early(key)
+                && !self.is_below_floor(id, key)
         };
         let applied: Vec<Key> = self.keys_of(id).into_iter().filter(is_due).collect();
         if applied.is_empty() || !turn.out.require_format(&*self.semantics, txn) {
@@ -163,7 +166,11 @@ impl<H: Hooks> CommandStore<H> {
         let is_stored = |key: &Key| command.parts().is_some_and(|parts| parts.data_at(key).is_some());
         let is_due = |key: &Key| {
             let is_wanted = reads.readers.values().any(|reader| reader.wanted.contains(key));
-            is_wanted && !waiting_on.contains(key) && !is_stored(key) && self.can_read(key)
+            is_wanted
+                && !waiting_on.contains(key)
+                && !is_stored(key)
+                && self.can_read(key)
+                && !self.is_below_floor(id, key)
         };
         let mut keys = self.keys_of(id);
         keys.retain(|key| is_due(key));

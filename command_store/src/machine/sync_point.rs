@@ -249,7 +249,7 @@ impl<H: Hooks> CommandStore<H> {
     }
 }
 
-fn truncated(keys: Participants) -> SliceReport {
+pub(super) fn truncated(keys: Participants) -> SliceReport {
     let nothing = Command::default();
     SliceReport {
         keys,

@@ -3,6 +3,7 @@
 
 mod decisions;
 mod evidence;
+mod floors;
 mod garbage_collection;
 mod memory;
 mod orphans;

@@ -183,6 +183,16 @@ impl Replica {
         self.turn(StoreInput::Topology(Arc::clone(&self.topology)));
     }
 
+    /// Adopts epoch 3, in which `group` has this GC floor.
+    pub(crate) fn raise_floor(&mut self, group: u8, floor: Hlc) {
+        let mut shards = self.topology.shards().to_vec();
+        for shard in shards.iter_mut().filter(|shard| shard.range.group == group) {
+            shard.gc_floor = floor;
+        }
+        self.topology = Arc::new(Topology::of_shards(Epoch(3), shards).expect("the topology is valid"));
+        self.turn(StoreInput::Topology(Arc::clone(&self.topology)));
+    }
+
     /// The stores of the negative and the other tokens, restarted from this store's journal, if that is allowed.
     pub(crate) fn split(&self) -> Option<[Self; 2]> {
         let halves = [0, 1]

@@ -5,6 +5,7 @@ mod cancelling;
 mod drops;
 mod false_alarms;
 mod fencing;
+mod floors;
 mod large_rows;
 mod rejoin;
 mod scaling;

@@ -13,13 +13,18 @@ impl Scene {
     /// All nodes replicate `lists`. Each of the `keyspaces` has a replication factor.
     fn with_keyspaces(nodes: u32, keyspaces: &[(&str, u64)], mutant: Option<Mutant>) -> Result<Self, String> {
         let mut scene = Self::new(Founding { journal_max: 10, ..Founding::new(nodes, nodes) }, mutant);
-        for (name, factor) in keyspaces {
-            scene.world.run_ddl(NodeId(1), &format!("CREATE KEYSPACE {name} WITH {}", simple(*factor)));
-            scene.run_for(1000)?;
-            scene.world.run_ddl(NodeId(1), &format!("CREATE TABLE {name}.probe (k int PRIMARY KEY)"));
-            scene.run_for(1000)?;
-        }
+        scene.create_keyspaces(keyspaces)?;
         Ok(scene)
+    }
+
+    pub(super) fn create_keyspaces(&mut self, keyspaces: &[(&str, u64)]) -> Outcome {
+        for (name, factor) in keyspaces {
+            self.world.run_ddl(NodeId(1), &format!("CREATE KEYSPACE {name} WITH {}", simple(*factor)));
+            self.run_for(1000)?;
+            self.world.run_ddl(NodeId(1), &format!("CREATE TABLE {name}.probe (k int PRIMARY KEY)"));
+            self.run_for(1000)?;
+        }
+        Ok(())
     }
 
     /// Five nodes, of which node 3 is fenced. The write needs it, and also has a key on nodes 1 and 2.

@@ -1,0 +1,128 @@
+//! The survivor of an unavailable shard receives another shard of a transaction that it has not finished.
+
+use super::super::Purpose;
+use super::{Outage, Outcome, Scene, World, check};
+use crate::list_append::Operation;
+use crate::reshape::{Founding, simple};
+use crate::script::{Ruling, Setting};
+use cluster::MovePhase;
+use protocol::message::Message;
+use protocol::{Key, Mutant, NodeId, Status, TxnId, TxnKind};
+
+const SURVIVOR: NodeId = NodeId(2);
+
+fn has_row(world: &World<'_>, node: usize, key: &Key) -> bool {
+    !world.nodes[node - 1].stores[0].rows.partition(key).0.is_empty()
+}
+
+fn status_at_survivor(world: &World<'_>, id: TxnId) -> Option<Status> {
+    world.nodes[1].stores[0].machine.command(id).map(protocol::Command::status)
+}
+
+impl Scene {
+    /// Five nodes with one store each, so that one command serves both shards.
+    fn with_single_stores(blocked: u64, received: u64, mutant: Option<Mutant>) -> Result<Self, String> {
+        let founding = Founding { journal_max: 10, ..Founding::new(5, 5) };
+        let mut scene = Self::with_setting(founding, Setting { mutant, store_count: 1, ..Setting::default() });
+        scene.create_keyspaces(&[("blocked", blocked), ("received", received)])?;
+        Ok(scene)
+    }
+
+    fn start_append(&mut self, nth: u32, mut keys: Vec<Key>) {
+        keys.sort();
+        let body = Operation { number: u32::MAX / 2 + nth, reads: 1, appends: 1 }.to_body();
+        self.world.start(NodeId(1), Purpose::Probe(keys[0].table, false), (TxnKind::Write, keys, body));
+    }
+
+    fn lose_two_nodes(&mut self) -> Outcome {
+        self.world.begin_outage(NodeId(3), Outage::Dead);
+        self.fence(4, Outage::Dead, 1)
+    }
+
+    fn return_two_nodes(&mut self) {
+        self.world.end_outage(NodeId(3));
+        self.world.end_outage(NodeId(4));
+    }
+
+    fn move_to_survivor(&mut self, key: &Key, factor: u64) -> Outcome {
+        self.world.run_ddl(NodeId(1), &format!("ALTER KEYSPACE received WITH {}", simple(factor)));
+        self.until("the move", |cluster| {
+            cluster.topology.reads(SURVIVOR, key) && cluster.phase() == MovePhase::Stable
+        })?;
+        self.run_for(500)
+    }
+
+    /// The survivor gets only the `heard` requests of a write that all others apply. The rest are held until it has
+    /// received the second key's shard.
+    fn with_missed_write(heard: &'static str, mutant: Option<Mutant>) -> Result<(Self, [Key; 2]), String> {
+        let mut scene = Self::with_single_stores(3, 1, mutant)?;
+        let keys = [scene.key_on("blocked", &[2, 3, 4]), scene.key_on("received", &[1])];
+        let blocked = keys[0].clone();
+        scene.world.network.rule = Some(Box::new(move |from, to, message| {
+            let is_own = matches!(message, Message::Request(request) if request.scope.keys().contains(&blocked));
+            let is_held = is_own && [from, to].contains(&SURVIVOR) && message.name() != heard;
+            if is_held { Ruling::Hold } else { Ruling::Pass }
+        }));
+        scene.start_append(0, keys.to_vec());
+        scene.until_world("the write", |world| has_row(world, 1, &keys[1]))?;
+        scene.run_for(200)?;
+        scene.lose_two_nodes()?;
+        scene.move_to_survivor(&keys[1], 2)?;
+        assert!(!has_row(&scene.world, 2, &keys[0]) && has_row(&scene.world, 2, &keys[1]));
+        Ok((scene, keys))
+    }
+}
+
+#[test]
+fn new_replicas_do_not_commit_a_transaction_that_their_shard_has_never_seen() {
+    let script = |mutant| {
+        let mut scene = Scene::with_single_stores(4, 1, mutant)?;
+        let keys = [scene.key_on("blocked", &[1, 2, 3, 4]), scene.key_on("received", &[5])];
+        let stuck = scene.start_stuck(keys.to_vec(), "any", &[5])?;
+        scene.run_for(20)?;
+        scene.lose_two_nodes()?;
+        scene.move_to_survivor(&keys[1], 3)?;
+        assert_eq!(status_at_survivor(&scene.world, stuck), Some(Status::PreAccepted));
+        scene.return_two_nodes();
+        scene.until_world("the decision", |world| status_at_survivor(world, stuck).is_none_or(Status::is_terminal))?;
+        if keys.iter().any(|key| has_row(&scene.world, 2, key)) {
+            return Err("the transaction has committed below the floor".to_owned());
+        }
+        scene.lift_rule();
+        scene.finish()
+    };
+    check(script, &[(Mutant::FloorIgnored, "no placement can have voted")]);
+}
+
+#[test]
+fn a_new_replica_finishes_a_write_that_the_received_shard_has_collected() {
+    for heard in ["PreAccept", "nothing"] {
+        let script = |mutant| {
+            let (mut scene, [blocked, _]) = Scene::with_missed_write(heard, mutant)?;
+            scene.lift_rule();
+            scene.return_two_nodes();
+            scene.until_world("the missed write", |world| has_row(world, 2, &blocked))?;
+            scene.finish()
+        };
+        check(script, &[(Mutant::FloorIgnored, "before the missed write")]);
+    }
+}
+
+#[test]
+fn a_late_outcome_is_not_applied_to_received_rows() {
+    let script = |mutant| {
+        let (mut scene, [blocked, received]) = Scene::with_missed_write("PreAccept", mutant)?;
+        scene.start_append(1, vec![received]);
+        scene.run_for(200)?;
+        scene.world.network.rule = None;
+        scene.world.release_held(|_, _, message| message.name() == "Apply");
+        scene.lift_rule();
+        scene.until_world("the missed write", |world| has_row(world, 2, &blocked))?;
+        scene.run_for(50)?;
+        scene.world.begin_outage(SURVIVOR, Outage::Dead);
+        scene.world.end_outage(SURVIVOR);
+        scene.return_two_nodes();
+        scene.finish()
+    };
+    check(script, &[(Mutant::FloorIgnored, "I3")]);
+}
