@@ -6,8 +6,8 @@ use crate::list_append::Operation;
 use crate::reshape::{Founding, simple};
 use crate::script::{Ruling, Setting};
 use cluster::MovePhase;
-use protocol::message::Message;
-use protocol::{Key, Mutant, NodeId, Status, TxnId, TxnKind};
+use protocol::message::{Message, Request, Verb};
+use protocol::{DepSet, Key, Mutant, NodeId, Status, TxnId, TxnKind};
 
 const SURVIVOR: NodeId = NodeId(2);
 
@@ -80,18 +80,26 @@ fn new_replicas_do_not_commit_a_transaction_that_their_shard_has_never_seen() {
         let keys = [scene.key_on("blocked", &[1, 2, 3, 4]), scene.key_on("received", &[5])];
         let stuck = scene.start_stuck(keys.to_vec(), "any", &[5])?;
         scene.run_for(20)?;
+        // The coordinator would otherwise give up, and propose an invalidation.
+        scene.world.begin_outage(NodeId(1), Outage::Dead);
+        scene.world.end_outage(NodeId(1));
+        scene.run_for(500)?;
         scene.lose_two_nodes()?;
         scene.move_to_survivor(&keys[1], 3)?;
         assert_eq!(status_at_survivor(&scene.world, stuck), Some(Status::PreAccepted));
         scene.return_two_nodes();
-        scene.until_world("the decision", |world| status_at_survivor(world, stuck).is_none_or(Status::is_terminal))?;
-        if keys.iter().any(|key| has_row(&scene.world, 2, key)) {
-            return Err("the transaction has committed below the floor".to_owned());
+        let decided =
+            scene.until_world("the decision", |world| status_at_survivor(world, stuck).is_none_or(Status::is_terminal));
+        let status = status_at_survivor(&scene.world, stuck);
+        let is_accepted = status.is_some_and(|status| status == Status::AcceptedSlow || status.is_committed());
+        if is_accepted || keys.iter().any(|key| has_row(&scene.world, 2, key)) {
+            return Err(format!("the transaction was accepted below the floor: {status:?}, {decided:?}"));
         }
+        decided?;
         scene.lift_rule();
         scene.finish()
     };
-    check(script, &[(Mutant::FloorIgnored, "no placement can have voted")]);
+    check(script, &[(Mutant::FloorIgnored, "accepted below the floor")]);
 }
 
 #[test]
@@ -112,8 +120,14 @@ fn a_new_replica_finishes_a_write_that_the_received_shard_has_collected() {
 fn a_late_outcome_is_not_applied_to_received_rows() {
     let script = |mutant| {
         let (mut scene, [blocked, received]) = Scene::with_missed_write("PreAccept", mutant)?;
-        scene.start_append(1, vec![received]);
+        scene.start_append(1, vec![received.clone()]);
         scene.run_for(200)?;
+        // If the shards share a replica, and in earlier releases, an Apply has the deps of all keys.
+        for (_, _, message) in &mut scene.world.network.held {
+            if let Message::Request(Request { verb: Verb::Apply(apply), .. }) = message {
+                apply.deps.set(&received, DepSet::default());
+            }
+        }
         scene.world.network.rule = None;
         scene.world.release_held(|_, _, message| message.name() == "Apply");
         scene.lift_rule();
