@@ -6,8 +6,8 @@
 //! - The shard keeps its placements and its floor, and its replicas purge its group only up to its own watermark.
 //! - It does not move. A new mark therefore cancels the move in progress.
 //! - Its replicas receive no other shard. Once a placement is retired, the new replicas count as voters of its
-//!   transactions. One that has yet to finish such a transaction in the stalled shard would pass its vote off for both
-//!   shards, or apply an old write to the received rows.
+//!   transactions. This is a precaution: a store neither votes nor writes below a shard's floor (see `floor.rs` of the
+//!   command store), and that rule alone protects the survivors of an unavailable shard.
 
 use super::{Planner, bypass, cancel_move, following};
 use crate::Metadata;
