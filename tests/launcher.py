@@ -281,6 +281,12 @@ class Cluster:
     def kill(self, *nodes: int) -> None:
         self.stop(SIGKILL, *nodes)
 
+    def kill_when_written(self, *nodes: int) -> None:
+        """A replica journals an outcome after the client has its answer. A salvage omits a transaction without one."""
+        pending = "accordd_journal_pending_bytes"
+        wait_until("the journals are written", lambda: not any(self.metric(node, pending) for node in nodes))
+        self.kill(*nodes)
+
     def shut_down(self, *nodes: int) -> None:
         codes = self.stop(SIGTERM, *nodes)
         assert not any(codes), f"nodes {nodes} exited with codes {codes}"

@@ -262,7 +262,7 @@ class SalvageTest(OperationsTest):
         # Of the partitions on nodes 1 to 3, only node 2 keeps the rows.
         old.kill(1)
         succeed("".join(f"INSERT INTO k.t (p) VALUES ({p});" for p in range(40)))
-        old.kill(2, 3)
+        old.kill_when_written(2, 3)
         shutil.rmtree(self.box.dir / "old/data/node-3")
         start(1)
         # A move that waits for a node fences it, but only in the shards whose other replicas have its writes.
@@ -303,7 +303,7 @@ class SalvageTest(OperationsTest):
         inserts = "".join(f"INSERT INTO k.t (p) VALUES ({p});" for p in range(20))
         schema = f"CREATE KEYSPACE k {replication(1)}; CREATE TABLE k.t (p int PRIMARY KEY)"
         old.cql(f"{schema}; BEGIN TRANSACTION {inserts} COMMIT TRANSACTION; SELECT p FROM k.t")
-        old.kill(1, 2)
+        old.kill_when_written(1, 2)
         self.assertIn("NO REPLICA of 50 % of the partitions REMAINS", self.box.run(*self.salvage(old, 1), "--yes"))
         self.assertRegex(self.box.read("b/losses.txt"), r"(?m)^partial\t.*\tk\.t \(p = 7\)")
         self.box.run(*self.salvage(old, 1, 2, location="whole"), "--yes")

@@ -143,7 +143,7 @@ class ViewCopyTest(CaptureTest):
 
     def test_a_salvage_without_some_ranges_builds_them_from_what_is_left(self) -> None:
         old = self.fill(Nodes.with_logins(self.box, "old", 2, "old password").start(), VIEW, INDEX)
-        old.kill(1, 2)
+        old.kill_when_written(1, 2)
         self.box.run("backup", "salvage", "b", old.config, "--data-dir=old/data/node-1", "--yes")
         new = Nodes.with_logins(self.box, "new", 1, "old password").start()
         self.assertEqual(self.outputs(*new.backup("restore", "b")).count(REBUILT), 2)
@@ -160,7 +160,7 @@ class ViewCopyTest(CaptureTest):
     def test_a_restored_table_takes_no_write_until_its_unique_index_is_built_again(self) -> None:
         old = self.fill(Nodes(self.box, "old", 2).start(), VIEW, INDEX)
         old.cql(f"UPDATE k.t SET pad = '{'x' * 100_000}' WHERE p IN {tuple(range(ROWS))}")
-        old.kill(1, 2)
+        old.kill_when_written(1, 2)
         self.box.run("backup", "salvage", "b", old.config, "--data-dir=old/data/node-1", "--yes")
         # The first batch of a build uses up the rate of many seconds.
         new = Nodes(self.box, "new", 1, deadline="2s", cluster_keys='stream_rate = "64KiB"').start()
