@@ -54,6 +54,6 @@ def stability(results: str) -> str:
 def summary(results: dict[str, str]) -> str:
     """`results` has the tables of each section. A section without any has no headline."""
     sentences = {"scale-out": scaling, "sick-node": sick_node, "stability": stability}
-    points = [f"- {sentence(results[name])}" for name, sentence in sentences.items() if results[name]]
+    points = [f"- {sentence(results[name])}" for name, sentence in sentences.items() if results.get(name)]
     parts = [comparison(results["compare"]), losses(results["compare"], results["tpcc"]), "\n".join(points)]
     return "\n\n".join(part for part in parts if part)

@@ -1,7 +1,7 @@
 """Measures docs/reference/performance.md again, and rewrites its tables, its plots and the README's headlines.
 
-It runs the commands that the page shows. That takes over an hour, and needs an idle machine with Linux, PostgreSQL,
-Java 17 and Maven.
+It runs the commands that the page shows. That takes about 90 minutes, and needs an idle machine with the programs that
+benches/README.md lists.
 """
 
 import argparse
@@ -13,7 +13,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from benches import markdown
+from benches import headlines, markdown
 from benches.compare.accordd import build
 from benches.compare.cli import report_errors
 from benches.compare.subject import run
@@ -38,9 +38,12 @@ def with_results(page: str, name: str, results: str) -> str:
     return f"{before}{start}\n{results.strip()}\n\n{end}{after}"
 
 
-def headlines(comparison: str) -> str:
-    """The first table, without its latencies and ratios."""
-    return re.sub(r"/s, p99 [\d.]+ ms|; \*\*[^|]*\)", "", comparison.split("\n\n")[0])
+def results_of(page: str) -> dict[str, str]:
+    return {name: text.strip() for name, text in re.findall(r"(?s)<!-- results: (\S+) -->(.*?)<!-- end -->", page)}
+
+
+def updated_readme() -> str:
+    return with_results(README.read_text(), "headlines", headlines.summary(results_of(PAGE.read_text())))
 
 
 def tables_of(command: str, binary: Path) -> str:
@@ -72,7 +75,6 @@ def measure(name: str, commands: list[str], binary: Path) -> None:
         # This report also has the conditions, such as whether Cassandra was warm.
         results = COMPARED.with_suffix(".md").read_text()
         shutil.copy(COMPARED.with_suffix(".svg"), ROOT / "docs/figures")
-        README.write_text(with_results(README.read_text(), name, headlines(results)))
     PAGE.write_text(with_results(PAGE.read_text(), name, results))
 
 
@@ -82,7 +84,8 @@ def main() -> None:
         prog="python3 -m benches.performance", usage="%(prog)s build [--only SECTION ...]", description=__doc__
     )
     parser.add_argument("build", help="a dist binary, or a commit to build, such as HEAD")
-    parser.add_argument("--only", nargs="+", choices=known, default=known, metavar="SECTION", help=", ".join(known))
+    choices = f"{', '.join(known)}; with none, it only updates the README from the page"
+    parser.add_argument("--only", nargs="*", choices=known, default=known, metavar="SECTION", help=choices)
     args = parser.parse_args()
     binary = build(args.build)
     print(run(binary, "--version", cwd=ROOT), end="")
@@ -93,6 +96,7 @@ def main() -> None:
         except (RuntimeError, OSError) as error:
             print(f"error: {error}", file=sys.stderr)
             failed.append(name)
+    README.write_text(updated_readme())
     if failed:
         raise RuntimeError(f"some sections still have their old tables; repeat them with --only {' '.join(failed)}")
 

@@ -22,6 +22,13 @@ PAGE_TIMEOUT_S = 100
 # The timeout of the unknown outcome and the rebuild both wait for these.
 SHORT_WAITS = '[timeouts]\nclient_deadline = "4s"\ngc_margin = "500ms"\n'
 SHORT_DEMO = "--duration=300ms --customers=20 --clients=2"
+# As `wc -w` counts them.
+PERFORMANCE_WORDS_MAX = 3000
+MANUAL_WORDS_MAX = 85_000
+
+
+def manual_text() -> str:
+    return "\n".join(page.read_text() for page in (ROOT / "docs").rglob("*.md"))
 
 
 def steps_of(page: str) -> list[tuple[str, str | None]]:
@@ -124,7 +131,17 @@ class PerformancePageTest(unittest.TestCase):
         for name, old in results.items():
             self.assertIn("|", old, name)
             self.assertEqual(performance.with_results(page, name, "new"), page.replace(old, "\n\nnew\n\n"))
-        self.assertIn(performance.headlines(results["compare"].strip()), performance.README.read_text())
+
+    def test_the_readme_has_the_figures_of_the_page(self) -> None:
+        self.assertEqual(performance.README.read_text(), performance.updated_readme())
+
+    def test_the_page_and_the_manual_are_within_their_word_limits(self) -> None:
+        self.assertLessEqual(len(performance.PAGE.read_text().split()), PERFORMANCE_WORDS_MAX)
+        self.assertLessEqual(len(manual_text().split()), MANUAL_WORDS_MAX)
+
+    def test_the_manual_uses_every_figure(self) -> None:
+        linked = set(re.findall(r"]\([./]*figures/([^)]+)\)", manual_text()))
+        self.assertEqual({figure.name for figure in (ROOT / "docs/figures").iterdir()}, linked)
 
     def test_the_headlines_name_each_load_on_which_another_database_is_faster(self) -> None:
         won, lost = "5/s; **1.20** (0.90 to 1.30)", "8/s; **0.75** (0.70 to 1.10)"
