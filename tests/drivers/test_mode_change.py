@@ -278,6 +278,7 @@ class UnderLoad(ModeChange):
         later = self.expiry_bounds()
         self.assertEqual(later.keys(), expiries.keys())
         self.assertTrue(all(later[p][0] <= last and first <= later[p][1] for p, (first, last) in expiries.items()))
+        wait_until("node 2 has logged the end", lambda: "q.t has changed to" in self.nodes.log(2))
         self.assertRegex(self.nodes.log(2), r"(?s)q.t is changing to 'full': \d+ %.*q.t has changed to 'full'")
         description = self.cql(2, "ONE", "DESCRIBE TABLE q.t")[0][3]
         self.assertIn("keep_deletions = true\n    AND transactional_mode = 'full'", description)
