@@ -8,12 +8,14 @@
 //! - It casts no vote, because the coordinator would count that for both shards.
 //! - It reports the truncation beside its command. A progress check then finds the outcome, or invalidates.
 //! - It needs no deps at those keys, because no replica may have them any more.
+//! - It lets no later transaction wait for it there.
 //! - It neither reads nor writes them. The received rows have the write, unless it was deleted and purged.
 //!
 //! The store still owns the keys, because replay must repeat the writes that it applied before the floor rose.
 
 use super::CommandStore;
 use super::replay::is_done;
+use crate::cfk::Entry;
 use protocol::message::{Request, Verb};
 use protocol::{Deps, Hooks, Key, Mutant, Scope, TxnId};
 
@@ -26,6 +28,13 @@ impl<H: Hooks> CommandStore<H> {
     pub(super) fn is_below_floor(&self, id: TxnId, key: &Key) -> bool {
         self.may_be_below_floor(id)
             && self.config.topology.shard_of(key.routing).is_some_and(|shard| id.hlc() < shard.gc_floor)
+    }
+
+    /// Whether `entry` would newly block a key whose floor has passed it.
+    pub(super) fn needs_no_entry(&self, key: &Key, entry: &Entry) -> bool {
+        self.is_below_floor(entry.id, key)
+            && !entry.status.is_done()
+            && self.keys.get(key).is_none_or(|cfk| cfk.get(entry.id).is_none())
     }
 
     /// The store's keys in `scope` whose floor has passed `id`. Empty if the store has finished `id`.

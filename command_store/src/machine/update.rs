@@ -192,6 +192,11 @@ impl<H: Hooks> CommandStore<H> {
     /// Stores `entry` at `key` and updates the ledger. Returns the deps that were unknown at that key, and whether a
     /// transaction is blocked there.
     pub(super) fn enter(&mut self, key: &Key, entry: Entry, execute_at: Option<Timestamp>) -> (Vec<TxnId>, bool) {
+        if self.needs_no_entry(key, &entry) {
+            // Replay may have left an empty index.
+            self.gc_queue.push_back(key.clone());
+            return (Vec::new(), false);
+        }
         let topology = &*self.config.topology;
         let node = self.config.node;
         let Some(shard) = topology.shard_index(key.routing) else { return (Vec::new(), true) };

@@ -11,7 +11,7 @@ use protocol::{DepSet, Key, Mutant, NodeId, Status, TxnId, TxnKind};
 
 const SURVIVOR: NodeId = NodeId(2);
 
-fn has_row(world: &World<'_>, node: usize, key: &Key) -> bool {
+pub(super) fn has_row(world: &World<'_>, node: usize, key: &Key) -> bool {
     !world.nodes[node - 1].stores[0].rows.partition(key).0.is_empty()
 }
 
@@ -21,14 +21,14 @@ fn status_at_survivor(world: &World<'_>, id: TxnId) -> Option<Status> {
 
 impl Scene {
     /// Five nodes with one store each, so that one command serves both shards.
-    fn with_single_stores(blocked: u64, received: u64, mutant: Option<Mutant>) -> Result<Self, String> {
+    fn with_single_stores(blocked: u64, received: u64, setting: Setting) -> Result<Self, String> {
         let founding = Founding { journal_max: 10, ..Founding::new(5, 5) };
-        let mut scene = Self::with_setting(founding, Setting { mutant, store_count: 1, ..Setting::default() });
+        let mut scene = Self::with_setting(founding, Setting { store_count: 1, ..setting });
         scene.create_keyspaces(&[("blocked", blocked), ("received", received)])?;
         Ok(scene)
     }
 
-    fn start_append(&mut self, nth: u32, mut keys: Vec<Key>) {
+    pub(super) fn start_append(&mut self, nth: u32, mut keys: Vec<Key>) {
         keys.sort();
         let body = Operation { number: u32::MAX / 2 + nth, reads: 1, appends: 1 }.to_body();
         self.world.start(NodeId(1), Purpose::Probe(keys[0].table, false), (TxnKind::Write, keys, body));
@@ -54,13 +54,14 @@ impl Scene {
 
     /// The survivor gets only the `heard` requests of a write that all others apply. The rest are held until it has
     /// received the second key's shard.
-    fn with_missed_write(heard: &'static str, mutant: Option<Mutant>) -> Result<(Self, [Key; 2]), String> {
-        let mut scene = Self::with_single_stores(3, 1, mutant)?;
+    fn with_missed_write(heard: &'static [&str], mutant: Option<Mutant>) -> Result<(Self, [Key; 2]), String> {
+        let is_fast = !heard.contains(&"Accept");
+        let mut scene = Self::with_single_stores(3, 1, Setting { mutant, is_fast, ..Setting::default() })?;
         let keys = [scene.key_on("blocked", &[2, 3, 4]), scene.key_on("received", &[1])];
         let blocked = keys[0].clone();
         scene.world.network.rule = Some(Box::new(move |from, to, message| {
             let is_own = matches!(message, Message::Request(request) if request.scope.keys().contains(&blocked));
-            let is_held = is_own && [from, to].contains(&SURVIVOR) && message.name() != heard;
+            let is_held = is_own && [from, to].contains(&SURVIVOR) && !heard.contains(&message.name());
             if is_held { Ruling::Hold } else { Ruling::Pass }
         }));
         scene.start_append(0, keys.to_vec());
@@ -76,7 +77,7 @@ impl Scene {
 #[test]
 fn new_replicas_do_not_commit_a_transaction_that_their_shard_has_never_seen() {
     let script = |mutant| {
-        let mut scene = Scene::with_single_stores(4, 1, mutant)?;
+        let mut scene = Scene::with_single_stores(4, 1, Setting { mutant, ..Setting::default() })?;
         let keys = [scene.key_on("blocked", &[1, 2, 3, 4]), scene.key_on("received", &[5])];
         let stuck = scene.start_stuck(keys.to_vec(), "any", &[5])?;
         scene.run_for(20)?;
@@ -104,7 +105,7 @@ fn new_replicas_do_not_commit_a_transaction_that_their_shard_has_never_seen() {
 
 #[test]
 fn a_new_replica_finishes_a_write_that_the_received_shard_has_collected() {
-    for heard in ["PreAccept", "nothing"] {
+    for heard in [&["PreAccept"][..], &[]] {
         let script = |mutant| {
             let (mut scene, [blocked, _]) = Scene::with_missed_write(heard, mutant)?;
             scene.lift_rule();
@@ -119,7 +120,7 @@ fn a_new_replica_finishes_a_write_that_the_received_shard_has_collected() {
 #[test]
 fn a_late_outcome_is_not_applied_to_received_rows() {
     let script = |mutant| {
-        let (mut scene, [blocked, received]) = Scene::with_missed_write("PreAccept", mutant)?;
+        let (mut scene, [blocked, received]) = Scene::with_missed_write(&["PreAccept"], mutant)?;
         scene.start_append(1, vec![received.clone()]);
         scene.run_for(200)?;
         // If the shards share a replica, and in earlier releases, an Apply has the deps of all keys.
@@ -139,4 +140,28 @@ fn a_late_outcome_is_not_applied_to_received_rows() {
         scene.finish()
     };
     check(script, &[(Mutant::FloorIgnored, "I3")]);
+}
+
+#[test]
+fn an_unfinished_write_blocks_no_received_key_after_a_restart() {
+    static ROUNDS: [&str; 4] = ["PreAccept", "Accept", "Commit", "Stable"];
+    for count in 1..=ROUNDS.len() {
+        let script = |mutant| {
+            let (mut scene, [blocked, received]) = Scene::with_missed_write(&ROUNDS[..count], mutant)?;
+            scene.world.begin_outage(SURVIVOR, Outage::Dead);
+            scene.world.end_outage(SURVIVOR);
+            scene.run_for(500)?;
+            scene.start_append(1, vec![received.clone()]);
+            scene.until_world("the later write", |world| {
+                world.nodes[1].stores[0].rows.partition(&received).0.len() == 2
+            })?;
+            assert!(!has_row(&scene.world, 2, &blocked));
+            scene.lift_rule();
+            scene.return_two_nodes();
+            scene.until_world("the missed write", |world| has_row(world, 2, &blocked))?;
+            scene.finish()
+        };
+        let bug = [(Mutant::FloorIgnored, "before the later write")];
+        check(script, if count == ROUNDS.len() { &bug } else { &[] });
+    }
 }
