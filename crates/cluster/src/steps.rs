@@ -474,7 +474,6 @@ impl<H: Hooks> Planner<'_, H> {
         let since = following(metadata);
         let mut shards = Vec::new();
         let mut has_receivers = false;
-        let barred = self.barred_receivers();
         let is_new_ring = ring != metadata.map.ring;
         for (range, shard, wanted) in overlay(&current, &wanted) {
             let mut shard = Shard { range, is_closed: wanted.is_none(), ..shard?.clone() };
@@ -483,7 +482,6 @@ impl<H: Hooks> Planner<'_, H> {
             let is_open = |new: &Replicas| {
                 may_move
                     && !self.cluster.topology.is_blocked(&shard)
-                    && receivers.count_in(&barred) == 0
                     && new.voters().count_in(&metadata.map.fenced) == 0
             };
             // Every node erases after each step. A move that began with the first to finish would be one of many.

@@ -173,8 +173,6 @@ pub enum Mutant {
     OnlySilenceFences,
     /// A node is fenced before the other replicas have applied the transactions that it has voted on.
     FencedBeforeOthersApply,
-    /// A replica of a stalled shard receives other shards.
-    StalledReplicaReceives,
     /// A store that has not finished a transaction also takes part in it in a shard that it has received since.
     FloorIgnored,
     /// DROP and TRUNCATE are acknowledged before the replicas know of them.
@@ -253,7 +251,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// Every mutant.
-    pub const ALL: [Self; 122] = [
+    pub const ALL: [Self; 121] = [
         Self::ApplyBeforeDependencies,
         Self::FastQuorumMinusOne,
         Self::RecoveryIgnoresFastRejects,
@@ -338,7 +336,6 @@ impl Mutant {
         Self::ProposesWithoutQuorum,
         Self::OnlySilenceFences,
         Self::FencedBeforeOthersApply,
-        Self::StalledReplicaReceives,
         Self::FloorIgnored,
         Self::DropNotAwaited,
         Self::FeedClosesNothing,

@@ -20,7 +20,7 @@ const SCHEDULES: [(Mutant, &str); 7] = [
 ];
 
 /// The bugs that no random search finds within a test's time.
-const ONLY_SCRIPTED: [Mutant; 37] = [
+const ONLY_SCRIPTED: [Mutant; 36] = [
     Mutant::OutdatedEntryLosesNewWrites,
     Mutant::ComparedBeforeFlush,
     Mutant::RejoinsBeforeApplying,
@@ -31,7 +31,6 @@ const ONLY_SCRIPTED: [Mutant; 37] = [
     Mutant::BundleRecoveryWaits,
     Mutant::HolesReplayed,
     Mutant::FencedBeforeOthersApply,
-    Mutant::StalledReplicaReceives,
     Mutant::FloorIgnored,
     Mutant::EarlyReadMissesCollected,
     Mutant::VoterReadsBeforeApplying,

@@ -5,13 +5,12 @@
 //!
 //! - The shard keeps its placements and its floor, and its replicas purge its group only up to its own watermark.
 //! - It does not move. A new mark therefore cancels the move in progress.
-//! - Its replicas receive no other shard. Once a placement is retired, the new replicas count as voters of its
-//!   transactions. This is a precaution: a store neither votes nor writes below a shard's floor (see `floor.rs` of the
-//!   command store), and that rule alone protects the survivors of an unavailable shard.
+//! - Its replicas may receive other shards, and then count as voters of those shards' old transactions. But a store
+//!   neither votes nor writes below a shard's floor (see `floor.rs` of the command store).
 
-use super::{Planner, bypass, cancel_move, following};
+use super::{Planner, cancel_move, following};
 use crate::Metadata;
-use protocol::{Hooks, Mutant, NodeSet, Placement, Range, Shard};
+use protocol::{Hooks, Range, Shard};
 use std::collections::BTreeSet;
 
 /// What the replicas have reported about the transactions that should have been collected by now.
@@ -42,20 +41,6 @@ impl<H: Hooks> Planner<'_, H> {
     /// Lifts all marks once no shard waits for a fenced node.
     pub(super) fn lift_stalled(&self) -> Option<Metadata> {
         if self.has_fenced_voter() { None } else { self.with_stalled(|_| false) }
-    }
-
-    /// The nodes that may receive no shard, while an unfinished transaction blocks a shard that has a quorum.
-    pub(super) fn barred_receivers(&self) -> NodeSet {
-        let topology = &self.cluster.topology;
-        let is_kept =
-            |shard: &Shard| self.compared_rounds.is_some() && bypass::can_bypass(shard, &topology.map().fenced);
-        let has_unfinished = topology.shards().iter().any(|shard| shard.is_stalled || is_kept(shard));
-        if !has_unfinished || self.hooks.mutant(Mutant::StalledReplicaReceives) {
-            return NodeSet::new();
-        }
-        let blocked = topology.shards().iter().filter(|shard| topology.is_blocked(shard));
-        let voters = blocked.flat_map(|shard| &shard.placements).map(Placement::voters);
-        voters.fold(NodeSet::new(), |all, voters| all.union(&voters))
     }
 
     fn has_fenced_voter(&self) -> bool {

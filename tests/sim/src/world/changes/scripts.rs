@@ -19,7 +19,7 @@ use crate::options::{Generator, Options, TICK};
 use crate::reshape::{Founding, member, simple};
 use crate::script::{Ruling, Setting};
 use cluster::{Change, Cluster, Input, Member, MovePhase, State};
-use protocol::{Ballot, ClientOutcome, Mutant, NodeId};
+use protocol::{Ballot, ClientOutcome, Key, Mutant, NodeId};
 
 /// Ticks within which a script's next event must happen. A move waits 4,000 for a node.
 const WAIT_TICKS: u64 = 10_000;
@@ -138,9 +138,12 @@ impl Scene {
 }
 
 fn has_rows(world: &World<'_>, node: u32) -> bool {
-    let key = crate::list_append::key_of(0, &world.options);
+    row_count(world, node, &crate::list_append::key_of(0, &world.options)) > 0
+}
+
+fn row_count(world: &World<'_>, node: u32, key: &Key) -> usize {
     let store = world.options.slices().store_of(key.routing);
-    !world.nodes[node as usize - 1].stores[usize::from(store.0)].rows.partition(&key).0.is_empty()
+    world.nodes[node as usize - 1].stores[usize::from(store.0)].rows.partition(key).0.len()
 }
 
 fn with_small_journals(count: u32) -> Founding {

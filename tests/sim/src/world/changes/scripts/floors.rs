@@ -1,7 +1,7 @@
 //! The survivor of an unavailable shard receives another shard of a transaction that it has not finished.
 
 use super::super::Purpose;
-use super::{Outage, Outcome, Scene, World, check};
+use super::{Outage, Outcome, Scene, World, check, row_count};
 use crate::list_append::Operation;
 use crate::reshape::{Founding, simple};
 use crate::script::{Ruling, Setting};
@@ -11,8 +11,8 @@ use protocol::{DepSet, Key, Mutant, NodeId, Status, TxnId, TxnKind};
 
 const SURVIVOR: NodeId = NodeId(2);
 
-pub(super) fn has_row(world: &World<'_>, node: usize, key: &Key) -> bool {
-    !world.nodes[node - 1].stores[0].rows.partition(key).0.is_empty()
+fn has_row(world: &World<'_>, node: u32, key: &Key) -> bool {
+    row_count(world, node, key) > 0
 }
 
 fn status_at_survivor(world: &World<'_>, id: TxnId) -> Option<Status> {
@@ -152,9 +152,7 @@ fn an_unfinished_write_blocks_no_received_key_after_a_restart() {
             scene.world.end_outage(SURVIVOR);
             scene.run_for(500)?;
             scene.start_append(1, vec![received.clone()]);
-            scene.until_world("the later write", |world| {
-                world.nodes[1].stores[0].rows.partition(&received).0.len() == 2
-            })?;
+            scene.until_world("the later write", |world| row_count(world, 2, &received) == 2)?;
             assert!(!has_row(&scene.world, 2, &blocked));
             scene.lift_rule();
             scene.return_two_nodes();

@@ -1,9 +1,10 @@
 //! Moves, rejoins and purging beside a transaction that spans an unavailable shard and a healthy one.
 
-use super::{Outage, Outcome, Scene, check};
+use super::{Outage, Outcome, Scene, row_count};
 use crate::reshape::{Founding, simple};
+use crate::script::Setting;
 use cluster::{Cluster, MovePhase};
-use protocol::{Key, Mutant, NodeId, Range, TxnId};
+use protocol::{Key, NodeId, Range, TxnId};
 
 fn stalled(cluster: &Cluster) -> Vec<Range> {
     cluster.topology.shards().iter().filter(|shard| shard.is_stalled).map(|shard| shard.range).collect()
@@ -11,8 +12,8 @@ fn stalled(cluster: &Cluster) -> Vec<Range> {
 
 impl Scene {
     /// All nodes replicate `lists`. Each of the `keyspaces` has a replication factor.
-    fn with_keyspaces(nodes: u32, keyspaces: &[(&str, u64)], mutant: Option<Mutant>) -> Result<Self, String> {
-        let mut scene = Self::new(Founding { journal_max: 10, ..Founding::new(nodes, nodes) }, mutant);
+    fn with_keyspaces(nodes: u32, keyspaces: &[(&str, u64)]) -> Result<Self, String> {
+        let mut scene = Self::new(Founding { journal_max: 10, ..Founding::new(nodes, nodes) }, None);
         scene.create_keyspaces(keyspaces)?;
         Ok(scene)
     }
@@ -28,8 +29,8 @@ impl Scene {
     }
 
     /// Five nodes, of which node 3 is fenced. The write needs it, and also has a key on nodes 1 and 2.
-    fn with_stalled_pair(mutant: Option<Mutant>) -> Result<(Self, TxnId), String> {
-        let mut scene = Self::with_keyspaces(5, &[("solo", 1), ("pair", 2)], mutant)?;
+    fn with_stalled_pair() -> Result<(Self, TxnId), String> {
+        let mut scene = Self::with_keyspaces(5, &[("solo", 1), ("pair", 2)])?;
         let healthy = scene.key_on("pair", &[1, 2]);
         let stuck = scene.start_stuck(vec![scene.key_on("solo", &[3]), healthy.clone()], "Apply", &[3])?;
         scene.fence(3, Outage::Dead, 1)?;
@@ -58,7 +59,16 @@ impl Scene {
         Ok(())
     }
 
-    fn finish_with_return_of(mut self, node: u32, stuck: TxnId) -> Outcome {
+    /// Makes node 1 the second replica of `key`, which is in `solo`.
+    fn move_to_first(&mut self, key: &Key) -> Outcome {
+        self.world.run_ddl(NodeId(1), &format!("ALTER KEYSPACE solo WITH {}", simple(2)));
+        self.until("the move", |cluster| {
+            cluster.topology.reads(NodeId(1), key) && cluster.phase() == MovePhase::Stable
+        })?;
+        self.run_for(500)
+    }
+
+    pub(super) fn finish_with_return_of(mut self, node: u32, stuck: TxnId) -> Outcome {
         self.world.end_outage(NodeId(node));
         self.settle()?;
         self.until_world("the collection of the transaction", |world| {
@@ -71,40 +81,65 @@ impl Scene {
 
 #[test]
 fn other_shards_purge_and_take_a_node_back_beside_a_stalled_shard() -> Outcome {
-    let (mut scene, stuck) = Scene::with_stalled_pair(None)?;
-    let held = scene.key_on("pair", &[1, 2]);
-    scene.until_purged_beside(stuck, &held)?;
-    scene.fence(5, Outage::Dead, 1)?;
-    let has_fenced = |cluster: &Cluster| cluster.topology.shards().iter().any(|shard| shard.has_fenced(NodeId(5)));
-    assert!(has_fenced(&scene.world.newest_cluster()));
-    scene.world.end_outage(NodeId(5));
-    scene.until("the rejoin", |cluster| !has_fenced(cluster))?;
-    scene.until_stable_beside(&held)?;
-    scene.write(5)?;
+    // Node 2 is a replica of the stalled shard.
+    for node in [5, 2] {
+        let (mut scene, stuck) = Scene::with_stalled_pair()?;
+        let held = scene.key_on("pair", &[1, 2]);
+        scene.until_purged_beside(stuck, &held)?;
+        scene.fence(node, Outage::Dead, 1)?;
+        let has_fenced =
+            |cluster: &Cluster| cluster.topology.shards().iter().any(|shard| shard.has_fenced(NodeId(node)));
+        assert!(has_fenced(&scene.world.newest_cluster()));
+        scene.world.end_outage(NodeId(node));
+        scene.until("the rejoin", |cluster| !has_fenced(cluster))?;
+        scene.until_stable_beside(&held)?;
+        scene.write(node)?;
+        scene.finish_with_return_of(3, stuck)?;
+    }
+    Ok(())
+}
+
+#[test]
+fn other_shards_move_to_the_replicas_of_a_stalled_shard() -> Outcome {
+    let (mut scene, stuck) = Scene::with_stalled_pair()?;
+    scene.move_to_first(&scene.key_on("solo", &[5]))?;
+    scene.until_stable_beside(&scene.key_on("pair", &[1, 2]))?;
     scene.finish_with_return_of(3, stuck)
 }
 
 #[test]
-fn other_shards_move_but_not_to_the_replicas_of_a_stalled_shard() {
-    let script = |mutant| {
-        let (mut scene, stuck) = Scene::with_stalled_pair(mutant)?;
-        let [to_fifth, to_first] = [4, 5].map(|node| scene.key_on("solo", &[node]));
-        scene.world.run_ddl(NodeId(1), &format!("ALTER KEYSPACE solo WITH {}", simple(2)));
-        scene.until("the move", |cluster| cluster.topology.reads(NodeId(5), &to_fifth))?;
-        scene.run_for(2000)?;
-        if scene.world.newest_cluster().topology.votes(NodeId(1), stuck.epoch(), &to_first) {
-            return Err("node 1 has gained a vote in the epoch of its unfinished transaction".to_owned());
-        }
+fn a_replica_of_a_blocked_shard_receives_a_shard_that_its_transaction_has_missed() -> Outcome {
+    // With two replicas the shard is stalled, and with three it keeps the fenced node.
+    for (replicas, store_count) in [(&[1, 2][..], 1), (&[1, 2], 2), (&[1, 2, 3], 1), (&[1, 2, 3], 2)] {
+        let founding = Founding { journal_max: 10, ..Founding::new(5, 5) };
+        let mut scene = Scene::with_setting(founding, Setting { store_count, ..Setting::default() });
+        scene.create_keyspaces(&[("solo", 1), ("held", replicas.len() as u64)])?;
+        let received = scene.key_on("solo", &[5]);
+        let held = scene.key_on("held", replicas);
+        let stuck = scene.start_stuck(vec![scene.key_on("solo", &[3]), held.clone(), received.clone()], "any", &[5])?;
+        scene.run_for(20)?;
+        // The coordinator would otherwise give up, and propose an invalidation.
+        scene.world.begin_outage(NodeId(1), Outage::Dead);
+        scene.world.end_outage(NodeId(1));
+        scene.run_for(500)?;
+        scene.fence(3, Outage::Dead, 1)?;
+        scene.move_to_first(&received)?;
+        let topology = &scene.world.nodes[0].topology;
+        assert!(topology.shard_of(held.routing).is_some_and(|shard| topology.is_blocked(shard)));
+        scene.lift_rule();
+        scene.start_append(1, vec![received.clone()]);
+        scene.until_world("a write to the received key", |world| row_count(world, 1, &received) == 1)?;
         scene.world.end_outage(NodeId(3));
-        scene.until("the rest of the move", |cluster| cluster.topology.reads(NodeId(1), &to_first))?;
-        scene.finish()
-    };
-    check(script, &[(Mutant::StalledReplicaReceives, "has gained a vote")]);
+        scene.settle()?;
+        assert_eq!([&held, &received].map(|key| row_count(&scene.world, 1, key)), [0, 1]);
+        scene.finish_with_return_of(3, stuck)?;
+    }
+    Ok(())
 }
 
 #[test]
 fn a_stalled_shard_leaves_its_move_and_resumes_it_once_its_transaction_finishes() -> Outcome {
-    let mut scene = Scene::with_keyspaces(5, &[("pair", 2)], None)?;
+    let mut scene = Scene::with_keyspaces(5, &[("pair", 2)])?;
     let held = scene.key_on("pair", &[1, 2]);
     let other = scene.key_on("pair", &[4, 5]);
     scene.fence(3, Outage::Dead, 1)?;
@@ -123,7 +158,7 @@ fn a_stalled_shard_leaves_its_move_and_resumes_it_once_its_transaction_finishes(
 
 #[test]
 fn a_shard_is_stalled_until_one_of_two_dead_replicas_of_another_returns() -> Outcome {
-    let mut scene = Scene::with_keyspaces(6, &[("trio", 3)], None)?;
+    let mut scene = Scene::with_keyspaces(6, &[("trio", 3)])?;
     let held = scene.key_on("trio", &[1, 2, 3]);
     let stuck = scene.start_stuck(vec![held.clone(), scene.key_on("trio", &[4, 5, 6])], "Apply", &[4, 5])?;
     scene.world.begin_outage(NodeId(4), Outage::Dead);
