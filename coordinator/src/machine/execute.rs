@@ -88,6 +88,9 @@ impl Executing {
 
     fn begin<H: Hooks>(subject: &mut Subject, env: &mut Env<'_, H>, decision: Decision) -> Self {
         let mut phase = Self::new(subject, env, decision);
+        if subject.has_lost_keys {
+            phase.data = subject.lost_data(env, phase.decision.execute_at);
+        }
         let first = |group: &VotingGroup| env.by_preference(&group.readers, subject.txn_id).first().copied();
         phase.readers = match phase.can_announce {
             true => subject.groups.iter().filter_map(first).collect(),

@@ -7,11 +7,11 @@
 use super::execute::{Decision, Executing};
 use super::invalidate::{Invalidating, commit_invalidate};
 use super::subject::Subject;
-use super::{Env, Phase, Transition};
+use super::{Env, Phase, Transition, lost};
 use crate::tracker::QuorumTracker;
 use protocol::message::{Apply, CheckStatus, CheckStatusReply, SliceReport, Stable, StableKind, Verb};
 use protocol::{
-    Ballot, ClientOutcome, Deps, DepsKnown, Durability, Effect, Hooks, Key, Learned, Micros, NodeId, NodeSet,
+    Ballot, ClientOutcome, Deps, DepsKnown, Durability, Effect, Hooks, Key, Learned, Micros, Mutant, NodeId, NodeSet,
     NotApplied, Path, Propagate, Status, Txn,
 };
 
@@ -240,6 +240,7 @@ impl Inquiring {
     /// quorum of every other shard stored its outcome. A quorum that is asked after the truncation and has no outcome
     /// therefore proves that it never commits. Earlier replies prove nothing, so all replicas are asked again.
     /// The same holds for a truncation at a further key, because that replica may have had the outcome.
+    /// `lost.rs` has the one exception.
     fn resolve_truncated<H: Hooks>(&self, subject: &mut Subject, env: &mut Env<'_, H>, truncated: usize) -> Transition {
         if truncated == self.slices.len() {
             // The outcome is no longer retained, and no transaction is waiting for it.
@@ -253,7 +254,13 @@ impl Inquiring {
         keys.sort_unstable();
         keys.dedup();
         if self.truncated_before.as_ref() == Some(&keys) && self.tracker.is_reached() {
-            return commit_invalidate(subject, env, NotApplied::Invalidated);
+            if !lost::is_committed_elsewhere(&self.slices, &keys) || env.hooks.mutant(Mutant::LostShardInvalidates) {
+                return commit_invalidate(subject, env, NotApplied::Invalidated);
+            }
+            if self.is_full {
+                subject.drop_lost_groups(&keys);
+                return subject.begin_recovery(env).unwrap_or_else(|| self.wait_for_other(subject, env));
+            }
         }
         let Some(ballot) = env.ballot_above(subject.ballot.max(subject.highest_promise)) else {
             return self.wait_for_other(subject, env);

@@ -19,6 +19,7 @@ mod invalidate;
 mod laggards;
 mod list;
 mod locate;
+pub(crate) mod lost;
 mod outcomes;
 mod persist;
 mod phase;

@@ -52,6 +52,8 @@ pub(super) struct Subject {
     pub(super) is_retry: bool,
     /// See [`protocol::ProgressCheck::is_early`].
     pub(super) is_early_check: bool,
+    /// Whether `groups` may leave out a shard that has lost its only replica.
+    pub(super) has_lost_keys: bool,
     /// The replicas that have replied at this ballot.
     pub(super) heard: NodeSet,
     /// Nodes that have ceased to vote on a key during the coordination. Their replies are ignored.
@@ -83,6 +85,7 @@ impl Subject {
             holds_slots: false,
             is_retry: false,
             is_early_check: false,
+            has_lost_keys: false,
             heard: NodeSet::new(),
             distrusted: NodeSet::new(),
         }

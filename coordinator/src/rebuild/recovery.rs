@@ -18,11 +18,12 @@
 //! unless one of them has its outcome, it executes as if that partition were empty.
 
 use super::is_lost;
+use crate::machine::lost::read_lost;
 use crate::{Coordinator, CoordinatorConfig, CoordinatorInput};
 use protocol::message::{Message, ReadOk, Reply, ReplyVerb, Request, Stable, Verb};
 use protocol::{
-    Effect, Effects, Hlc, Hooks, Inbox, Key, Machine, MemoryPartition, Mutant, NodeClock, NodeId, Now, Placement,
-    ProgressCheck, Replicas, Semantics, Shard, ShardMap, Topology, VotingGroup,
+    Effect, Effects, Hlc, Hooks, Inbox, Key, Machine, Mutant, NodeClock, NodeId, Now, Placement, ProgressCheck,
+    Replicas, Semantics, Shard, ShardMap, Topology, VotingGroup,
 };
 use std::sync::Arc;
 
@@ -136,16 +137,9 @@ impl<H: Hooks> Recovery<H> {
     /// If `request` starts a read, the reply for the keys that had no other replica.
     fn read_lost_keys(&self, request: &Request) -> Option<Reply> {
         let Verb::Stable(Stable { txn: Some(txn), ballot, execute_at, .. }) = &request.verb else { return None };
-        // The coordinator stops the rebuild if it does not know the format, but only once it has data for every key.
-        let is_known = self.semantics.check_format(&txn.body).is_ok();
         let is_gone = |key: &&Key| self.topology.shard_of(key.routing).is_some_and(|shard| is_lost(shard, self.node));
-        let empty = MemoryPartition::default();
-        let mut data = Vec::new();
-        for key in request.scope.keys().iter().filter(is_gone) {
-            let read =
-                if is_known { self.semantics.read(&txn.body, key, &mut &empty, *execute_at) } else { Vec::new() };
-            data.push((key.clone(), read.into()));
-        }
+        let lost = request.scope.keys().iter().filter(is_gone);
+        let data: Vec<_> = lost.map(|key| (key.clone(), read_lost(&*self.semantics, txn, key, *execute_at))).collect();
         if data.is_empty() {
             return None;
         }

@@ -175,6 +175,8 @@ pub enum Mutant {
     FencedBeforeOthersApply,
     /// A store that has not finished a transaction also takes part in it in a shard that it has received since.
     FloorIgnored,
+    /// A committed transaction is invalidated, because a shard that has lost its only replica reports it as truncated.
+    LostShardInvalidates,
     /// DROP and TRUNCATE are acknowledged before the replicas know of them.
     DropNotAwaited,
     /// Feed: a replica goes on voting for the times that it has reported as resolved.
@@ -251,7 +253,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// Every mutant.
-    pub const ALL: [Self; 121] = [
+    pub const ALL: [Self; 122] = [
         Self::ApplyBeforeDependencies,
         Self::FastQuorumMinusOne,
         Self::RecoveryIgnoresFastRejects,
@@ -337,6 +339,7 @@ impl Mutant {
         Self::OnlySilenceFences,
         Self::FencedBeforeOthersApply,
         Self::FloorIgnored,
+        Self::LostShardInvalidates,
         Self::DropNotAwaited,
         Self::FeedClosesNothing,
         Self::FeedPassesUnfinished,

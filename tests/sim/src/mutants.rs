@@ -147,7 +147,9 @@ impl Search {
             Mutant::JoinerVotesAtOnce | Mutant::OnlySilenceFences => (Reshape, None, 300, &["T-MOVE"]),
             Mutant::BundleIgnoresNewReplicas => (Reshape, None, 10_000, &["T-LIVE", "T-MOVE"]),
             Mutant::FencedNodeErasesAtOnce => (Reshape, None, 100, &["T-KEEP"]),
-            Mutant::FencedBeforeOthersApply | Mutant::FloorIgnored => (Reshape, None, 10_000, LOST),
+            Mutant::FencedBeforeOthersApply | Mutant::FloorIgnored | Mutant::LostShardInvalidates => {
+                (Reshape, None, 10_000, LOST)
+            }
             Mutant::StaleRowsKept => (Reshape, None, 300, &["T-CONV"]),
             Mutant::OutdatedEntryLosesNewWrites | Mutant::ComparedBeforeFlush => (Reshape, None, 10_000, LOST),
             Mutant::ForeignSweepTrusted => (Reshape, None, 10_000, &["T-CONV"]),

@@ -20,7 +20,7 @@ const SCHEDULES: [(Mutant, &str); 7] = [
 ];
 
 /// The bugs that no random search finds within a test's time.
-const ONLY_SCRIPTED: [Mutant; 36] = [
+const ONLY_SCRIPTED: [Mutant; 37] = [
     Mutant::OutdatedEntryLosesNewWrites,
     Mutant::ComparedBeforeFlush,
     Mutant::RejoinsBeforeApplying,
@@ -32,6 +32,7 @@ const ONLY_SCRIPTED: [Mutant; 36] = [
     Mutant::HolesReplayed,
     Mutant::FencedBeforeOthersApply,
     Mutant::FloorIgnored,
+    Mutant::LostShardInvalidates,
     Mutant::EarlyReadMissesCollected,
     Mutant::VoterReadsBeforeApplying,
     Mutant::VoterReadIgnoresDeps,

@@ -1,0 +1,44 @@
+//! Finishes a committed transaction of which one shard has lost its only replica.
+//!
+//! The rebuild of that replica recovers such transactions (see `rebuild/recovery.rs`), but does not wait for a shard
+//! without a quorum. The rebuilt shard then reports the transaction as truncated, although no other has its outcome.
+//! That would prove that it never commits, so a replica that has committed it reveals the loss. The recovery then goes
+//! on as the rebuild's would have: the other shards decide, and the lost partitions read as empty.
+
+use super::Env;
+use super::subject::Subject;
+use protocol::message::SliceReport;
+use protocol::{Bytes, Key, MemoryPartition, Semantics, Timestamp, Txn, VotingGroup};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Whether a replica has committed the transaction at a key that is not among the sorted `truncated` ones.
+pub(super) fn is_committed_elsewhere(slices: &[SliceReport], truncated: &[Key]) -> bool {
+    let committed = slices.iter().filter(|slice| slice.status.is_committed());
+    committed.flat_map(|slice| slice.keys.keys()).any(|key| truncated.binary_search(key).is_err())
+}
+
+/// What `txn` reads from a partition that is lost.
+pub(crate) fn read_lost(semantics: &dyn Semantics, txn: &Txn, key: &Key, at: Timestamp) -> Bytes {
+    // The coordinator stops if it does not know the format, but only once it has data for every key.
+    if semantics.check_format(&txn.body).is_err() {
+        return Bytes::default();
+    }
+    semantics.read(&txn.body, key, &mut &MemoryPartition::default(), at).into()
+}
+
+impl Subject {
+    /// Stops asking the replicas of the sorted `lost` keys. A change of the topology undoes this.
+    pub(super) fn drop_lost_groups(&mut self, lost: &[Key]) {
+        let remains = |group: &&VotingGroup| group.keys.iter().any(|key| lost.binary_search(key).is_err());
+        self.groups = self.groups.iter().filter(remains).cloned().collect();
+        self.has_lost_keys = true;
+    }
+
+    /// The data of the keys whose groups have been dropped.
+    pub(super) fn lost_data<H>(&self, env: &Env<'_, H>, at: Timestamp) -> BTreeMap<Key, Bytes> {
+        let Some(txn) = &self.txn else { return BTreeMap::new() };
+        let served: BTreeSet<&Key> = self.groups.iter().flat_map(|group| &group.keys).collect();
+        let lost = self.scope.keys().iter().filter(|key| !served.contains(key));
+        lost.map(|key| (key.clone(), read_lost(env.semantics, txn, key, at))).collect()
+    }
+}

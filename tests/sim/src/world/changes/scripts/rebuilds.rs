@@ -1,0 +1,31 @@
+//! A node loses its disk while a transaction waits for an unavailable shard.
+
+use super::{Outage, Outcome, Scene, check, row_count};
+use crate::reshape::Founding;
+use crate::script::Setting;
+use protocol::{Mutant, NodeId};
+
+#[test]
+fn a_committed_write_finishes_after_its_other_shard_has_lost_its_only_replica() {
+    for replicas in [&[3][..], &[2, 3]] {
+        let script = |mutant| -> Outcome {
+            let founding = Founding { journal_max: 10, ..Founding::new(5, 5) };
+            let mut scene = Scene::with_setting(founding, Setting { mutant, is_fast: false, ..Setting::default() });
+            scene.create_keyspaces(&[("solo", 1), ("blocked", replicas.len() as u64)])?;
+            let blocked = scene.key_on("blocked", replicas);
+            let stuck = scene.start_stuck(vec![blocked.clone(), scene.key_on("solo", &[5])], "Stable", &[5])?;
+            scene.run_for(20)?;
+            scene.fence(3, Outage::Dead, 1)?;
+            scene.world.wipe(NodeId(5));
+            scene.lift_rule();
+            scene.world.end_outage(NodeId(5));
+            scene.run_for(500)?;
+            assert!(scene.world.nodes[4].is_up && row_count(&scene.world, replicas[0], &blocked) == 0);
+            scene.world.end_outage(NodeId(3));
+            scene
+                .until_world("the write", |world| replicas.iter().all(|node| row_count(world, *node, &blocked) == 1))?;
+            scene.finish_with_return_of(3, stuck)
+        };
+        check(script, &[(Mutant::LostShardInvalidates, "invalidat")]);
+    }
+}
