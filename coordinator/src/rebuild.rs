@@ -15,7 +15,8 @@
 //!
 //! A shard that had no other replica starts empty. Its watermark tells other shards that the transactions below it are
 //! applied there or can never commit, and nothing is left to make that true. So the rebuild of such a node also waits
-//! until all other shards have finished those transactions. It also records a gap in the shard's changes, so that the feed
+//! until all other shards that have a quorum have finished those transactions; `machine/lost.rs` covers the rest.
+//! It also records a gap in the shard's changes, so that the feed
 //! refuses every cursor from before the loss. Those are below the bound, because a peer has resolved their time.
 //!
 //! Step 1 asks every member that is not fenced, because any of them may have issued an id that the node voted on. While
@@ -177,7 +178,10 @@ impl<H: Hooks> Rebuild<H> {
     /// Whether the other nodes have done their part. The copy may take hours, in which their counts keep growing.
     fn is_only_copying(&self) -> bool {
         let Some(refill) = &self.refill else { return false };
-        refill.has_started_all() && self.survey.watermarks_below(refill.bound()).is_empty()
+        // Only a shard that starts empty depends on the watermarks of shards that this node lacks.
+        let shards = self.config.topology.shards();
+        let ignores_others = shards.iter().any(|shard| shard.is_stalled) && self.lost().is_empty();
+        refill.has_started_all() && (ignores_others || self.survey.watermarks_below(refill.bound()).is_empty())
     }
 
     /// Starts again whenever the bound changes, until rows have been copied under it. It falls, for example, when the
@@ -238,7 +242,7 @@ impl<H: Hooks> Rebuild<H> {
         if !silent.is_empty() && !self.is_only_copying() {
             return Waiting::Answers(silent);
         }
-        if behind.is_empty() {
+        if behind.is_empty() || self.is_only_copying() {
             return Waiting::Rows(refill.sources());
         }
         let (slow, time) = self.survey.slowest();
@@ -252,7 +256,12 @@ impl<H: Hooks> Rebuild<H> {
         if left > Micros(0) {
             return Waiting::Time(left);
         }
+        let topology = &self.config.topology;
+        let mut fenced = topology.map().fenced.clone();
+        fenced.remove(self.config.node);
+        let is_stalled = !fenced.is_empty() && topology.shards().iter().any(|shard| shard.is_stalled);
         match self.survey.most_unfinished(bound) {
+            Some(_) if is_stalled => Waiting::Fenced(fenced),
             Some((node, count)) => Waiting::Transactions { node, count },
             None => Waiting::Watermarks(behind),
         }

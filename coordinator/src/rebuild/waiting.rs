@@ -26,6 +26,8 @@ pub enum Waiting {
         /// Their number, counted once per key.
         count: u64,
     },
+    /// Unfinished transactions below the bound also have keys in a shard that needs these fenced nodes.
+    Fenced(NodeSet),
     /// The GC watermarks of these nodes are below the bound, although they have nothing unfinished.
     Watermarks(NodeSet),
     /// Rows are being copied from these nodes.
@@ -70,6 +72,11 @@ impl fmt::Display for Waiting {
                 f,
                 "waiting for node {} to finish up to {count} transactions that this node may have voted on; {CONNECTED}",
                 node.0
+            ),
+            Self::Fenced(nodes) => write!(
+                f,
+                "waiting for transactions that this node may have voted on, and that need an unavailable shard; start {}",
+                named(nodes)
             ),
             Self::Watermarks(nodes) => write!(
                 f,

@@ -12,7 +12,7 @@ fn stalled(cluster: &Cluster) -> Vec<Range> {
 
 impl Scene {
     /// All nodes replicate `lists`. Each of the `keyspaces` has a replication factor.
-    fn with_keyspaces(nodes: u32, keyspaces: &[(&str, u64)]) -> Result<Self, String> {
+    pub(super) fn with_keyspaces(nodes: u32, keyspaces: &[(&str, u64)]) -> Result<Self, String> {
         let mut scene = Self::new(Founding { journal_max: 10, ..Founding::new(nodes, nodes) }, None);
         scene.create_keyspaces(keyspaces)?;
         Ok(scene)
@@ -40,7 +40,7 @@ impl Scene {
     }
 
     /// Waits until only the shard of `key` is stalled, and the others have retired their placements.
-    fn until_stable_beside(&mut self, key: &Key) -> Outcome {
+    pub(super) fn until_stable_beside(&mut self, key: &Key) -> Outcome {
         self.until("the mark and the retirement", |cluster| {
             cluster.phase() == MovePhase::Stable && matches!(stalled(cluster)[..], [only] if only.contains(key.routing))
         })
