@@ -254,10 +254,15 @@ impl Inquiring {
         keys.sort_unstable();
         keys.dedup();
         if self.truncated_before.as_ref() == Some(&keys) && self.tracker.is_reached() {
-            if !lost::is_committed_elsewhere(&self.slices, &keys) || env.hooks.mutant(Mutant::LostShardInvalidates) {
+            if !lost::shows_loss(&subject.groups, &self.slices, &keys) || env.hooks.mutant(Mutant::LostShardInvalidates)
+            {
                 return commit_invalidate(subject, env, NotApplied::Invalidated);
             }
             if self.is_full {
+                // A silent replica may have the real outcome, which an execution without the lost rows would contradict.
+                if !subject.replicas().without(&self.heard).is_empty() {
+                    return self.wait_for_other(subject, env);
+                }
                 subject.drop_lost_groups(&keys);
                 return subject.begin_recovery(env).unwrap_or_else(|| self.wait_for_other(subject, env));
             }

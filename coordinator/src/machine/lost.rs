@@ -11,10 +11,12 @@ use protocol::message::SliceReport;
 use protocol::{Bytes, Key, MemoryPartition, Semantics, Timestamp, Txn, VotingGroup};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Whether a replica has committed the transaction at a key that is not among the sorted `truncated` ones.
-pub(super) fn is_committed_elsewhere(slices: &[SliceReport], truncated: &[Key]) -> bool {
+/// Whether the sorted `truncated` keys have one replica each, and a replica has committed the transaction at another key.
+pub(super) fn shows_loss(groups: &[VotingGroup], slices: &[SliceReport], truncated: &[Key]) -> bool {
+    let is_truncated = |key: &Key| truncated.binary_search(key).is_ok();
     let committed = slices.iter().filter(|slice| slice.status.is_committed());
-    committed.flat_map(|slice| slice.keys.keys()).any(|key| truncated.binary_search(key).is_err())
+    committed.flat_map(|slice| slice.keys.keys()).any(|key| !is_truncated(key))
+        && groups.iter().all(|group| group.nodes.len() == 1 || !group.keys.iter().any(is_truncated))
 }
 
 /// What `txn` reads from a partition that is lost.

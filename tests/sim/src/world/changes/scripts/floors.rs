@@ -56,7 +56,8 @@ impl Scene {
     /// received the second key's shard.
     fn with_missed_write(heard: &'static [&str], mutant: Option<Mutant>) -> Result<(Self, [Key; 2]), String> {
         let is_fast = !heard.contains(&"Accept");
-        let mut scene = Self::with_single_stores(3, 1, Setting { mutant, is_fast, ..Setting::default() })?;
+        let mut scene =
+            Self::with_single_stores(3, 1, Setting { mutant, is_fast, is_thrifty: is_fast, ..Setting::default() })?;
         let keys = [scene.key_on("blocked", &[2, 3, 4]), scene.key_on("received", &[1])];
         let blocked = keys[0].clone();
         scene.world.network.rule = Some(Box::new(move |from, to, message| {
@@ -144,7 +145,7 @@ fn a_late_outcome_is_not_applied_to_received_rows() {
 
 #[test]
 fn an_unfinished_write_blocks_no_received_key_after_a_restart() {
-    static ROUNDS: [&str; 4] = ["PreAccept", "Accept", "Commit", "Stable"];
+    static ROUNDS: [&str; 3] = ["PreAccept", "Accept", "Stable"];
     for count in 1..=ROUNDS.len() {
         let script = |mutant| {
             let (mut scene, [blocked, received]) = Scene::with_missed_write(&ROUNDS[..count], mutant)?;

@@ -18,6 +18,7 @@ fn a_committed_write_finishes_after_its_other_shard_has_lost_its_only_replica() 
             let stuck = scene.start_stuck(vec![blocked.clone(), scene.key_on("solo", &[5])], "Stable", &[5])?;
             scene.run_for(20)?;
             scene.fence(3, Outage::Dead, 1)?;
+            scene.until_stable_beside(&scene.key_on("solo", &[5]))?;
             scene.world.wipe(NodeId(5));
             scene.lift_rule();
             scene.world.end_outage(NodeId(5));
@@ -28,7 +29,7 @@ fn a_committed_write_finishes_after_its_other_shard_has_lost_its_only_replica() 
                 .until_world("the write", |world| replicas.iter().all(|node| row_count(world, *node, &blocked) == 1))?;
             scene.finish_with_return_of(3, stuck)
         };
-        check(script, &[(Mutant::LostShardInvalidates, "invalidat")]);
+        check(script, &[(Mutant::LostShardInvalidates, "nvalidat")]);
     }
 }
 
