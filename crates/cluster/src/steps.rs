@@ -49,11 +49,11 @@ impl Cluster {
         }
     }
 
-    /// Whether the next retirement drops `shard`. That step waits for no blocked shard, so a transaction that spans two
-    /// may be unfinished. It needs both for as long as one is in use.
+    /// Whether the next retirement drops `shard`. That step waits for no blocked shard, where a transaction that spans
+    /// both may be unfinished. Its recovery needs the answer of `shard`, even if that has never seen it.
     fn is_obsolete(&self, shard: &Shard) -> bool {
         let is_blocked_in_use = |other: &Shard| !other.is_closed && self.topology.is_blocked(other);
-        shard.is_closed && !(self.topology.is_blocked(shard) && self.topology.shards().iter().any(is_blocked_in_use))
+        shard.is_closed && !self.topology.shards().iter().any(is_blocked_in_use)
     }
 
     /// The replicas of the moving shards after the move, including those that stay.

@@ -52,6 +52,20 @@ impl Scene {
         self.run_for(500)
     }
 
+    /// The first key's replicas have voted for a write, and the second key's never hears of it.
+    fn with_unseen_write(mutant: Option<Mutant>) -> Result<(Self, [Key; 2], TxnId), String> {
+        let mut scene = Self::with_single_stores(4, 1, Setting { mutant, ..Setting::default() })?;
+        let keys = [scene.key_on("blocked", &[1, 2, 3, 4]), scene.key_on("received", &[5])];
+        let stuck = scene.start_stuck(keys.to_vec(), "any", &[5])?;
+        scene.run_for(20)?;
+        // The coordinator would otherwise give up, and propose an invalidation.
+        scene.world.begin_outage(NodeId(1), Outage::Dead);
+        scene.world.end_outage(NodeId(1));
+        scene.run_for(500)?;
+        scene.lose_two_nodes()?;
+        Ok((scene, keys, stuck))
+    }
+
     /// The survivor gets only the `heard` requests of a write that all others apply. The rest are held until it has
     /// received the second key's shard.
     fn with_missed_write(heard: &'static [&str], mutant: Option<Mutant>) -> Result<(Self, [Key; 2]), String> {
@@ -78,15 +92,7 @@ impl Scene {
 #[test]
 fn new_replicas_do_not_commit_a_transaction_that_their_shard_has_never_seen() {
     let script = |mutant| {
-        let mut scene = Scene::with_single_stores(4, 1, Setting { mutant, ..Setting::default() })?;
-        let keys = [scene.key_on("blocked", &[1, 2, 3, 4]), scene.key_on("received", &[5])];
-        let stuck = scene.start_stuck(keys.to_vec(), "any", &[5])?;
-        scene.run_for(20)?;
-        // The coordinator would otherwise give up, and propose an invalidation.
-        scene.world.begin_outage(NodeId(1), Outage::Dead);
-        scene.world.end_outage(NodeId(1));
-        scene.run_for(500)?;
-        scene.lose_two_nodes()?;
+        let (mut scene, keys, stuck) = Scene::with_unseen_write(mutant)?;
         scene.move_to_survivor(&keys[1], 3)?;
         assert_eq!(status_at_survivor(&scene.world, stuck), Some(Status::PreAccepted));
         scene.return_two_nodes();
@@ -163,4 +169,20 @@ fn an_unfinished_write_blocks_no_received_key_after_a_restart() {
         let bug = [(Mutant::FloorIgnored, "before the later write")];
         check(script, if count == ROUNDS.len() { &bug } else { &[] });
     }
+}
+
+#[test]
+fn a_dropped_keyspace_still_answers_for_a_transaction_that_it_has_never_seen() -> Outcome {
+    let (mut scene, [blocked, dropped], stuck) = Scene::with_unseen_write(None)?;
+    scene.world.run_ddl(NodeId(1), "DROP KEYSPACE received");
+    scene.until("the closing", |cluster| {
+        cluster.topology.shard_of(dropped.routing).is_none_or(|shard| shard.is_closed)
+    })?;
+    scene.run_for(2000)?;
+    scene.lift_rule();
+    scene.return_two_nodes();
+    scene.until_world("the decision", |world| status_at_survivor(world, stuck).is_none_or(Status::is_terminal))?;
+    assert!(!has_row(&scene.world, 2, &blocked));
+    scene.until("the removal", |cluster| cluster.topology.shard_of(dropped.routing).is_none())?;
+    scene.finish()
 }
