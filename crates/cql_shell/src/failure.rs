@@ -29,7 +29,9 @@ fn format_error(statement: &Statement, source: Option<&str>, error: &Error, is_r
         None if is_read => format!("error: {}\n", clean(&without_outcome(error))),
         None => format!("error: {}\n", clean(&error.to_string())),
     };
-    if error.class() == Class::Unknown && !is_read {
+    // A failed function, such as a division by zero, aborts its statement.
+    let is_aborted = error.server().is_some_and(|server| server.code == ErrorCode::FunctionFailure);
+    if error.class() == Class::Unknown && !is_read && !is_aborted {
         out.push_str("The outcome is unknown: the statement may have been applied, or may be applied later.\n");
         // A COMMIT was sent several times, so the outcome of one attempt would mislead.
         if TransactionControl::of(&statement.text).is_none()
@@ -81,6 +83,12 @@ mod tests {
         let error = server(ErrorCode::SyntaxError, "[1:1] no such statement", Payload::default());
         let wanted = "SyntaxError (0x2000): a.cql:3:1: no such statement\n 3 | SELEC 1\n   | ^\n";
         assert_eq!(describe(&statement(), Some("a.cql"), &error), wanted);
+    }
+
+    #[test]
+    fn a_failed_function_leaves_no_doubt_about_the_outcome() {
+        let text = describe(&statement(), None, &server(ErrorCode::FunctionFailure, "/ by zero", Payload::default()));
+        assert_eq!(text, "FunctionFailure (0x1400): / by zero\n");
     }
 
     #[test]
