@@ -1,4 +1,4 @@
-# See docs/operate/containers.md. The script `prepare` writes the first two values into keys.yaml.
+# See docs/operate/kubernetes.md. The script `prepare` writes the first two values into keys.yaml.
 clusterId: ""
 keysSecret: ""
 

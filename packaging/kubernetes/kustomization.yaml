@@ -1,4 +1,4 @@
-# A cluster with logins and TLS. Run ./prepare first, as docs/operate/containers.md describes.
+# A cluster with logins and TLS. Run ./prepare first, as docs/operate/kubernetes.md describes.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: accordd
