@@ -1,6 +1,7 @@
 //! `accordd check-config FILE`: validates a configuration as `serve` would, without starting a node.
 
 use super::{OK, say};
+use cluster::Copysets;
 use node::Error;
 use node::expiry_warnings;
 use protocol::NodeId;
@@ -70,6 +71,10 @@ fn summary(name: &str, config: &Config) -> String {
         let (peers, clients) = (&node.peer_addr, node.client_address());
         let _ = writeln!(text, "  node {}: peers {peers}, clients {clients}, token {}", node.id, token.0);
     }
+    if cluster.nodes.len() >= Copysets::NODES_MIN && config.agent_config(NodeId(cluster.nodes[0].id)).copysets.is_some()
+    {
+        text.push_str("  these tokens are replaced if the nodes form copysets\n");
+    }
     if config.security.mac == Mac::Off {
         text.push_str("warning: [security] mac = \"off\": any host on the network can impersonate a node\n");
     }
@@ -84,6 +89,20 @@ fn summary(name: &str, config: &Config) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn tokens_that_copysets_may_replace_are_marked() {
+        let mut config = Config::from_text("a", include_str!("../../../config/three-node.toml")).expect("valid");
+        assert!(!summary("a", &config).contains("copysets"));
+        for id in 4..=6 {
+            let mut entry = config.cluster.nodes[0].clone();
+            entry.id = id;
+            config.cluster.nodes.push(entry);
+        }
+        assert!(summary("a", &config).contains("copysets"));
+        config.cluster.copysets = Some(false);
+        assert!(!summary("a", &config).contains("copysets"));
+    }
 
     #[test]
     fn risky_settings_produce_warnings() {

@@ -62,6 +62,9 @@ pub struct Copysets {
 }
 
 impl Copysets {
+    /// The smallest cluster that forms them.
+    pub const NODES_MIN: usize = NODES_MIN;
+
     /// A ring for `nodes` that leaves much of the data where it is on the ring `old`, which is empty if there is no data.
     ///
     /// `None` if no data centre has enough nodes, if there would be too many tokens, or if a keyspace of `schema` would be
