@@ -55,7 +55,7 @@ impl crate::Cluster {
     /// See [`NodeRow::state`].
     pub fn state_of(&self, node: NodeId) -> &'static str {
         let is_fenced_in_a_shard =
-            || self.topology.shards().iter().any(|shard| shard.latest().current.fenced.contains(node));
+            || self.topology.shards().iter().any(|shard| !shard.is_closed && shard.has_fenced(node));
         match self.metadata.members.get(&node).map_or(State::Left, |member| member.state) {
             State::Left => "left",
             State::Leaving => "leaving",

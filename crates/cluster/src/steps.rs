@@ -106,7 +106,8 @@ impl Cluster {
         let differs = |(_, shard, wanted): &(Range, Option<&Shard>, Option<&Replicas>)| {
             wanted.is_some_and(|wanted| shard.is_none_or(|shard| *shard.nodes() != wanted.nodes))
         };
-        let is_returning = |shard: &Shard| !shard.latest().current.fenced.without(&metadata.map.fenced).is_empty();
+        let is_returning =
+            |shard: &Shard| !shard.is_closed && !shard.latest().current.fenced.without(&metadata.map.fenced).is_empty();
         metadata.moving.is_some()
             || metadata.nodes().any(|(_, member)| member.state == State::Leaving)
             || metadata.map.shards.iter().any(is_returning)

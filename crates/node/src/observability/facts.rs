@@ -83,7 +83,8 @@ fn add_members(facts: &mut Facts, sources: &Sources, cluster: &Cluster, now: Now
     let peers: NodeSet = cluster.metadata.nodes().map(|(node, _)| node).filter(|node| *node != view.node).collect();
     facts.down = peers.iter().filter(is_down).collect();
     let shards = cluster.topology.shards().iter();
-    let fenced = shards.fold(cluster.metadata.map.fenced.clone(), |all, of| all.union(&of.latest().current.fenced));
+    let in_use = shards.filter(|shard| !shard.is_closed);
+    let fenced = in_use.fold(cluster.metadata.map.fenced.clone(), |all, of| all.union(&of.latest().current.fenced));
     facts.fenced = peers.iter().filter(|node| fenced.contains(*node)).collect();
     if !facts.fenced.is_empty() {
         let statuses = sources.topology.statuses().into_iter();

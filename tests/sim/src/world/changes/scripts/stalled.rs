@@ -170,3 +170,27 @@ fn a_shard_is_stalled_until_one_of_two_dead_replicas_of_another_returns() -> Out
     scene.until("the rejoin", |cluster| stalled(cluster).is_empty() && cluster.state_of(NodeId(4)) == "normal")?;
     scene.finish_with_return_of(5, stuck)
 }
+
+#[test]
+fn a_returning_node_need_not_rejoin_a_dropped_keyspace_that_a_blocked_shard_keeps() -> Outcome {
+    let mut scene = Scene::with_keyspaces(5, &[("solo", 1), ("trio", 3)])?;
+    let dropped = scene.key_on("trio", &[5, 1, 2]);
+    scene.fence(3, Outage::Dead, 1)?;
+    scene.fence(5, Outage::Dead, 1)?;
+    scene.world.run_ddl(NodeId(1), "DROP KEYSPACE trio");
+    scene.until("the closing", |cluster| {
+        cluster.topology.shard_of(dropped.routing).is_some_and(|shard| shard.is_closed)
+    })?;
+    scene.world.end_outage(NodeId(5));
+    scene.until("the rejoin", |cluster| cluster.state_of(NodeId(5)) == "normal")?;
+    assert!(
+        scene
+            .world
+            .newest_cluster()
+            .topology
+            .shard_of(dropped.routing)
+            .is_some_and(|shard| shard.has_fenced(NodeId(5)))
+    );
+    scene.world.end_outage(NodeId(3));
+    scene.finish()
+}
