@@ -155,7 +155,8 @@ impl<'a> Binder<'a> {
             Expr::Call(..) => {
                 return Err(Error::invalid(
                     at,
-                    "toJson(), CAST to text, the format_ functions, exp() and logarithms cannot take a reference",
+                    "toJson(), CAST to text, the format_ and similarity_ functions, exp() and logarithms \
+                     cannot take a reference",
                 ));
             }
             _ => {}

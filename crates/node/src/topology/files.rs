@@ -37,7 +37,7 @@ fn name_of(register: Register) -> &'static str {
     }
 }
 
-/// The directory `metadata`. It exists only at cluster version 2.
+/// The directory `metadata`. It exists from cluster version 2 on.
 #[derive(Clone)]
 pub(crate) struct Files {
     dir: PathBuf,
