@@ -282,8 +282,10 @@ impl<H: Hooks> Planner<'_, H> {
             |one, next| {
                 let [kept] = &mut one.placements[..] else { return false };
                 let [other] = &next.placements[..] else { return false };
-                let is_same = (&kept.current, &kept.pending, kept.is_learning, one.gc_floor, one.is_stalled)
-                    == (&other.current, &other.pending, other.is_learning, next.gc_floor, next.is_stalled);
+                let is_same = (&kept.current, &kept.pending, kept.is_learning)
+                    == (&other.current, &other.pending, other.is_learning)
+                    && (one.gc_floor, one.is_closed, one.is_stalled)
+                        == (next.gc_floor, next.is_closed, next.is_stalled);
                 if is_same {
                     kept.since = kept.since.max(other.since);
                 }

@@ -1,6 +1,6 @@
 //! What holds from each epoch to the next, whichever step or change leads there.
 
-use crate::layout::overlay;
+use crate::layout::{metadata_range, overlay};
 use crate::steps::by_range;
 use crate::{Cluster, State};
 use protocol::{Shard, paranoid};
@@ -12,6 +12,10 @@ pub(super) fn check(current: &Cluster, next: &Cluster) {
     paranoid!(
         current.metadata.identity.is_none_or(|identity| next.metadata.identity == Some(identity)),
         "a cluster keeps its identity"
+    );
+    paranoid!(
+        next.topology.shards_in(metadata_range(next.metadata.group)).all(|(_, shard)| !shard.is_closed),
+        "the shard of the metadata stays open, or no further epoch could be stored"
     );
     paranoid!(keeps_members(current, next), "a member stays listed, and one that has left never returns");
     paranoid!(has_data_only_on_members(next), "a node that has left has no token and no vote");
