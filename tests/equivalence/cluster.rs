@@ -4,7 +4,7 @@ use super::path::{BASELINE_KEYSPACE, Companion, KEYSPACE, Table, VAULT, create_k
 use super::shape::Shape;
 use super::views;
 use crate::e2e::catch_up::metric;
-use crate::e2e::cluster::processes::{Processes, WAIT_TIMEOUT, node_program};
+use crate::e2e::cluster::processes::{Processes, node_program};
 use client::{
     Binds, ClientKey, ConnectOptions, Connection, Error, ErrorCode, Hardened, HardenedOptions, Page, Payload,
     RequestOptions, Rows, Value,
@@ -27,6 +27,9 @@ pub(super) const UNBUNDLED_NODE: usize = 0;
 pub(super) const ORDERED_NODE: usize = 1;
 
 pub(super) const CLIENT_DEADLINE: Duration = Duration::from_secs(3);
+
+/// A full round changes the modes of many tables in turn, at the lowest rate and beside all other paths.
+const EVENT_TIMEOUT: Duration = Duration::from_secs(600);
 
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
@@ -221,7 +224,7 @@ impl Cluster {
 
     /// Polls until `condition` fails. Returns a time before which it still held; `None` if it never did.
     pub(super) async fn wait_while(&self, period: Duration, condition: impl AsyncFn() -> bool) -> Option<Instant> {
-        let deadline = Instant::now() + WAIT_TIMEOUT;
+        let deadline = Instant::now() + EVENT_TIMEOUT;
         let mut held_at = None;
         loop {
             let polled_at = Instant::now();
