@@ -139,9 +139,16 @@ mod exhaustive {
     #[tokio::test]
     async fn restarted_node_compacts_before_the_checkpoint_period_ends() {
         let (mut processes, connection) = cluster("restarts", Duration::from_secs(3600)).await;
-        overwrite(&connection, 64, 200, 8 << 10).await;
         let dirs: Vec<PathBuf> = (1..=3).map(|node| data_dir(&processes, node)).collect();
-        let least = dirs.iter().map(|dir| size(&dir.join("journal"))).min().unwrap_or_default();
+        // A node takes one checkpoint soon after its start, which frees whatever has been written by then.
+        let mut least = 0;
+        for _ in 0..20 {
+            overwrite(&connection, 64, 50, 8 << 10).await;
+            least = dirs.iter().map(|dir| size(&dir.join("journal"))).min().unwrap_or_default();
+            if least > 6 * SEGMENT {
+                break;
+            }
+        }
         assert!(least > 6 * SEGMENT, "the journals are too short to test compaction");
         for index in 0..3 {
             processes.kill(index);
