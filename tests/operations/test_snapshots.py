@@ -250,6 +250,9 @@ class SnapshotTest(OperationsTest):
         def has_summed(count: int) -> bool:
             return len(totals) >= count
 
+        def has_caught_up(node: int) -> bool:
+            return "INFO caught up with the other replicas" in nodes.log(node)
+
         def disturb() -> None:
             for _ in range(kills):
                 node = rng.choice(nodes.ids)
@@ -258,8 +261,10 @@ class SnapshotTest(OperationsTest):
                 clocks[node].shift(rng.uniform(-30, 30))
                 wait_until("sums go on", partial(has_summed, len(totals) + sums // kills // 3))
                 nodes.serve(node, env=clocks[node].env)
-                nodes.start()
+                # With a clock that is far off, the node serves but is not ready.
+                nodes.wait_for_node(node, "has caught up", partial(has_caught_up, node))
                 clocks[node].shift(rng.uniform(-0.4, 0.4))
+                nodes.start()
 
         began = time.monotonic()
         with ThreadPoolExecutor() as pool:
