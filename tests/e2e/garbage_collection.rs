@@ -140,7 +140,7 @@ mod exhaustive {
     async fn restarted_node_compacts_before_the_checkpoint_period_ends() {
         let (mut processes, connection) = cluster("restarts", Duration::from_secs(3600)).await;
         let dirs: Vec<PathBuf> = (1..=3).map(|node| data_dir(&processes, node)).collect();
-        // A node takes one checkpoint soon after its start, which frees whatever has been written by then.
+        // A checkpoint may free a part of the journals meanwhile.
         let mut least = 0;
         for _ in 0..20 {
             overwrite(&connection, 64, 50, 8 << 10).await;

@@ -197,16 +197,15 @@ fn a_returning_node_need_not_rejoin_a_dropped_keyspace_that_a_blocked_shard_keep
 
 #[test]
 fn a_closed_shard_that_is_kept_does_not_merge_with_that_of_the_metadata() -> Outcome {
-    let mut scene = Scene::new(super::with_small_journals(5), None);
-    scene.create_keyspaces(&[("whole", 5), ("solo", 1)])?;
-    let dropped = scene.key_on("whole", &[1]);
+    let mut scene = Scene::with_keyspaces(5, &[("solo", 1)])?;
+    let dropped = crate::list_append::key_of(0, &scene.world.options);
     assert_eq!(dropped.routing.group, scene.world.newest_cluster().metadata.group);
     let is_closed = |cluster: &Cluster| cluster.topology.shard_of(dropped.routing).is_some_and(|shard| shard.is_closed);
     scene.fence(3, Outage::Dead, 1)?;
-    scene.world.run_ddl(NodeId(1), "DROP KEYSPACE whole");
+    scene.world.run_ddl(NodeId(1), "DROP KEYSPACE lists");
     scene.until("the closing", is_closed)?;
     scene.move_to_first(&scene.key_on("solo", &[5]))?;
     assert!(is_closed(&scene.world.newest_cluster()));
     scene.world.end_outage(NodeId(3));
-    scene.finish()
+    scene.until("the rejoin", |cluster| cluster.state_of(NodeId(3)) == "normal")
 }
