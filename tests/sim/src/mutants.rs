@@ -120,7 +120,8 @@ impl Search {
             Mutant::OmittedValuesLost => (Swarm, Some(Layout::SixDisjoint), 100, &["I10"]),
             Mutant::ApplyOmitsDeps => (Swarm, Some(Layout::SixDisjoint), 5000, &["I2", "I3", "I4"]),
             Mutant::CopyRefersToOldRecord => (Swarm, None, 100_000, &["T-JRN"]),
-            Mutant::BlindWriteSkipsWait => (Swarm, None, 50_000, &["T-DSG"]),
+            // Clients notice it only if a dependency is still undecided at another key, which short runs hardly reach.
+            Mutant::BlindWriteSkipsWait => (Lagging, Some(Layout::SixDisjoint), 5000, &["T-DSG"]),
             Mutant::PrivilegedTellsFirst => (Swarm, None, 1000, &["I6", "I2"]),
             Mutant::AbsentCoordinatorRejects => (Island, None, 2000, &["I7", "T-DSG"]),
             Mutant::LaterCoordinatorsUnheeded => (Island, five, 5000, &["I1", "I2", "I3", "I4"]),
