@@ -1,7 +1,7 @@
 //! The right to write to a location, from the lock to the manifest.
 //!
 //! A directory is locked through the operating system, for as long as the process lives. A bucket has a
-//! [lease](backup::lease), whose rules this module follows for both.
+//! [lease], whose rules this module follows for both.
 
 use crate::create::{PROGRESS_FILE, Progress};
 use crate::effects::{Condition, Exclusion, FileVersion, Written};
