@@ -92,9 +92,8 @@ class PackageTest(OperationsTest):
         self.assertIn("ExecStart=/usr/bin/accordd serve", self.box.read("root/lib/systemd/system/accordd.service"))
         self.assertIn("pace", output("gzip", "-dc", "root/usr/share/man/man1/accordd-backup-create.1.gz"))
         complete = "COMP_WORDS=(accordd backup re); COMP_CWORD=2; _accordd accordd re backup; echo ${COMPREPLY[*]}"
-        self.assertEqual(
-            output("bash", "-c", f". root/usr/share/bash-completion/completions/accordd; {complete}"), "restore\n"
-        )
+        offered = output("bash", "-c", f". root/usr/share/bash-completion/completions/accordd; {complete}")
+        self.assertCountEqual(offered.split(), ["restore", "retire"])
 
         self.box.dir.chmod(0o755)
         demo = output(
