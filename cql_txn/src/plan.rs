@@ -314,6 +314,9 @@ pub(crate) struct PlanWrite<'a> {
     /// Whether `keeps_deletions` also retains the deletion that assigning a whole collection implies, after the new
     /// elements have expired (version 2, from cluster version 4).
     pub(crate) keeps_overwrites: bool,
+    /// Whether its tombstones and expiring values beat equal stored ones (version 2, from cluster version 5). A second
+    /// later they would anyway, and only a write that beats the stored data competes with the plan's other writes.
+    pub(crate) wins_ties: bool,
     pub(crate) assignments: Vec<Assigned<'a>>,
 }
 

@@ -288,6 +288,11 @@ impl Template {
         if filling.is_v2 {
             stored::add_reads(&mut reads, &mut writes, |key| &self.tables[self.table_of(&keys[key])]);
         }
+        // A tie matters only beside a write without a timestamp, which need not beat the stored data.
+        if filling.is_v2 && version >= ClusterVersion::V5 && !has_hardened && writes.iter().any(|of| of.shown.is_none())
+        {
+            writes.iter_mut().for_each(|write| write.wins_ties = write.shown.is_some());
+        }
         let oldest_unguarded = self.oldest_unguarded(&writes, &keys);
         let steps = Steps {
             logic: self.logic.fill(&filling, &statements)?,

@@ -63,6 +63,36 @@ fn a_deletion_with_a_future_timestamp_does_not_hide_a_write_without_one() {
     }
 }
 
+/// What remains if a batch repeats a write from the future after some `seconds`, beside a `rival` without a timestamp.
+fn after_repeating(version: ClusterVersion, write: &str, seconds: u64, rival: &str) -> Vec<String> {
+    let mut world = world();
+    world.version = version;
+    let write = write.replace("FUTURE", "USING TIMESTAMP 4000000000000000");
+    world.ok(&write);
+    world.wait(seconds);
+    world.ok(&format!("BEGIN BATCH {write}; {rival}; APPLY BATCH"));
+    world.wait(20);
+    world.rows_of("SELECT c FROM t WHERE p = 1").concat()
+}
+
+#[test]
+fn a_repeated_write_competes_with_its_batch_in_any_second() {
+    let update = |text| format!("UPDATE t {text} WHERE p = 1 AND c = 1");
+    let insert = |text| format!("INSERT INTO t (p, c) VALUES (1, 1) {text}");
+    for (write, rival) in [
+        (update("FUTURE SET m = m - {1}"), update("SET m[1] = 1")),
+        (update("FUTURE SET v = null"), update("SET v = 1")),
+        (update("FUTURE AND TTL 10 SET v = 2"), update("SET v = 1")),
+        (update("FUTURE AND TTL 10 SET e = e + {1}"), update("SET e = e + {1}")),
+        (insert("FUTURE AND TTL 10"), insert("")),
+    ] {
+        for seconds in [0, 1] {
+            assert!(after_repeating(ClusterVersion::V5, &write, seconds, &rival).is_empty(), "{write}, {seconds}");
+        }
+        assert_eq!(after_repeating(ClusterVersion::V4, &write, 0, &rival), ["1"], "0.4.0 may execute {write} too");
+    }
+}
+
 #[test]
 fn a_deletion_without_a_timestamp_removes_everything_and_blocks_nothing() {
     for rows in DELETED {

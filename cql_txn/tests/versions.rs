@@ -127,7 +127,7 @@ fn execute(world: &World, body: &Blob, key: &Key) -> (Bytes, protocol::Execution
 fn version_2_bytes_match_the_golden_file() {
     let (mut world, mut actual) = (world(ClusterVersion::V2), String::new());
     for (number, text) in OLD.iter().chain(&NEW).enumerate() {
-        let bound = world.prepare(text).unwrap().bind(&[], &world.schema()).unwrap();
+        let bound = world.prepare(text).unwrap().bind_at(&[], None, &world.schema(), ClusterVersion::V4).unwrap();
         let (data, execution) = execute(&world, &bound.body, &bound.keys[0]);
         let mut parts = vec![("body", &bound.body.bytes[..]), ("data", &data), ("result", &execution.result.bytes)];
         parts.extend(execution.writes.iter().map(|(_, write)| ("write", &write[..])));
@@ -141,6 +141,21 @@ fn version_2_bytes_match_the_golden_file() {
         std::fs::write(path, &actual).unwrap();
     }
     assert_eq!(actual, std::fs::read_to_string(path).unwrap());
+}
+
+#[test]
+fn cluster_version_5_adds_only_the_flag_for_ties() {
+    let world = world(ClusterVersion::V2);
+    let mut changes = Vec::new();
+    for (number, text) in OLD.iter().chain(&NEW).enumerate() {
+        let prepared = world.prepare(text).unwrap();
+        let bind = |version| prepared.bind_at(&[], None, &world.schema(), version).unwrap().body.bytes;
+        let (old, new) = (bind(ClusterVersion::V4), bind(ClusterVersion::V5));
+        assert_eq!(old.len(), new.len(), "{text}");
+        let pairs = old.iter().zip(new.iter()).filter(|(old, new)| old != new);
+        changes.extend(pairs.map(|(old, new)| (number, old ^ new)));
+    }
+    assert_eq!(changes, [(11, 32)]);
 }
 
 #[test]

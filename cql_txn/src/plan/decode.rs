@@ -308,14 +308,26 @@ impl<'a> Context<'a> {
             _ => return None,
         };
         let clustering = Cow::Borrowed(from.bytes()?);
-        let times = from.u8().filter(|times| *times <= if self.is_v2() { 31 } else { 3 })?;
+        let times = from.u8().filter(|times| *times <= if self.is_v2() { 63 } else { 3 })?;
         let shown = if times & 1 != 0 { Some(from.u64()? as i64) } else { None };
         let ttl = if times & 2 != 0 { Some(from.u32()?) } else { None };
         let grace = if times & 4 != 0 { Some(from.u32()?) } else { None };
         let assignments = entries(from, 3, |from| self.take_assigned(from, bound))?;
         let keeps_deletions = times & 8 != 0;
         let keeps_overwrites = times & 16 != 0;
-        Some(PlanWrite { key, kind, clustering, shown, ttl, grace, keeps_deletions, keeps_overwrites, assignments })
+        let wins_ties = times & 32 != 0;
+        Some(PlanWrite {
+            key,
+            kind,
+            clustering,
+            shown,
+            ttl,
+            grace,
+            keeps_deletions,
+            keeps_overwrites,
+            wins_ties,
+            assignments,
+        })
     }
 
     fn take_assigned(&self, from: &mut Reader<'a>, bound: usize) -> Option<Assigned<'a>> {

@@ -111,6 +111,7 @@ impl WriteUse {
                     grace: None,
                     keeps_deletions: false,
                     keeps_overwrites: filling.is_v2 && filling.keeps_overwrites && ttl.is_some(),
+                    wins_ties: false,
                     assignments,
                 });
             }

@@ -63,6 +63,8 @@ pub(super) struct Stamp {
     pub(super) is_retained: bool,
     /// Whether the tombstone of a collection that it overwrites is retained even if the new elements expire earlier.
     pub(super) keeps_overwrites: bool,
+    /// Whether its tombstones and expiring values beat equal stored ones.
+    pub(super) wins_ties: bool,
     /// When its values expire, in seconds since 1970.
     pub(super) expiry: Option<u64>,
     /// When its retained tombstones end, in seconds since 1970.
@@ -75,6 +77,15 @@ impl Stamp {
         let Self { time, is_timed, .. } = self;
         let expiry = if value.is_some() { self.expiry } else { self.is_retained.then_some(self.until) };
         Candidate { time, expiry, value: value.map(<[u8]>::to_vec), is_timed }
+    }
+
+    /// The `stored` cell, unless the statement's `write` ties with it and wins that tie.
+    pub(super) fn rival<'c>(self, write: &Candidate, stored: Option<&'c Candidate>) -> Option<&'c Candidate> {
+        stored.filter(|stored| !(self.wins_tie(write) && *stored == write))
+    }
+
+    pub(super) fn wins_tie(self, write: &Candidate) -> bool {
+        self.wins_ties && write.expiry.is_some()
     }
 
     /// The newest write time of the stored data that a deletion with this stamp removes.

@@ -130,7 +130,7 @@ impl<'t> Elements<'t> {
         let mut group = Group::new(stamp.write(operand.filter(|_| op != Op::Subtract).and(Some(&[]))));
         let edit = Edit::of(self.ty, (op, part, operand), &mut ends, || self.visible(), &mut |element| {
             let ElementWrite { path, key, value } = element;
-            if !stamp.is_timed || self.beats_stored(&Written::new(group.times(), &path, key, value)) {
+            if !stamp.is_timed || self.beats_stored(&Written::new(group.times(), &path, key, value), stamp) {
                 group.push(&path, key, value.unwrap_or_default());
             }
         })?;
@@ -224,9 +224,10 @@ impl<'t> Elements<'t> {
         (group..self.groups.len()).flat_map(|index| self.groups[index].positions(index))
     }
 
-    fn beats_stored(&self, write: &Written<'_>) -> bool {
+    fn beats_stored(&self, write: &Written<'_>, stamp: Stamp) -> bool {
         let found = self.stored.binary_search_by(|of| self.at(*of).compare_paths(write)).ok();
-        found.is_none_or(|index| write.compare_ranks(&self.at(self.stored[index])).is_gt())
+        let order = found.map(|index| write.compare_ranks(&self.at(self.stored[index])));
+        order.is_none_or(|order| order.is_gt() || order.is_eq() && stamp.wins_tie(write.times))
     }
 
     /// The paths and values of the list as the current statement sees it: the stored elements with the statement's own

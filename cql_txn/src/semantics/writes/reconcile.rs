@@ -49,7 +49,10 @@ impl<'p> Building<'p> {
             self.checker.row(write)?;
             let (row, stamp) = ((write.key, &*write.clustering), self.stamp(write));
             let live = (write.kind == WriteKind::Insert).then(|| stamp.write(Some(&[])));
-            if live.as_ref().is_some_and(|live| live.beats(stored.liveness(row).as_ref(), stored.deleted(row))) {
+            if live
+                .as_ref()
+                .is_some_and(|live| live.beats(stamp.rival(live, stored.liveness(row).as_ref()), stored.deleted(row)))
+            {
                 let winner = inserts.entry(row).or_default();
                 *winner = winner.take().max(live);
             }
@@ -103,6 +106,7 @@ impl<'p> Building<'p> {
             expiry: write.expiry(self.slots.now),
             is_retained: write.shown.is_some() || write.keeps_deletions,
             keeps_overwrites: write.keeps_deletions && write.keeps_overwrites,
+            wins_ties: write.wins_ties,
             until: self.slots.now + u64::from(write.grace.unwrap_or(0)),
         }
     }
@@ -128,7 +132,8 @@ impl<'p> Building<'p> {
                 self.checker.assigned(row.0, operation.assigned, value.as_deref())?;
             }
             let new = value.map(|value| operation.stamp.write(value.as_deref()));
-            winner = winner.max(new.filter(|new| new.beats(old.as_ref(), stored.deleted(row))));
+            winner =
+                winner.max(new.filter(|new| new.beats(operation.stamp.rival(new, old.as_ref()), stored.deleted(row))));
         }
         Ok(winner.filter(|winner| Some(winner.time) > deleted.own).map(|winner| winner.into_cell(column.id, None)))
     }

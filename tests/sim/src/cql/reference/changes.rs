@@ -104,7 +104,8 @@ impl ColumnChanges {
         let element = Element { value, time, expires, second };
         let stored = self.stored.elements.get(&key).map(Element::rank);
         self.has_explicit |= is_explicit;
-        if !is_explicit || Some(element.rank()) > stored {
+        let wins_tie = element.value.is_none() && Some(element.rank()) == stored;
+        if !is_explicit || wins_tie || Some(element.rank()) > stored {
             self.writes.push(ElementWrite { key, element, is_explicit, statement: self.statement });
         }
     }
