@@ -18,8 +18,8 @@ use super::statement::{Access, Body, Case, Partitions, Phase, Select, Statement}
 use super::times::{Start, now};
 use client::{Consistency, Error, ErrorCode, PATH_KEY, Payload, TXN_ID_KEY};
 use futures_util::future::join_all;
-use protocol::TxnId;
 use protocol::bundle::split_id;
+use protocol::{Epoch, Hlc, NodeId, Timestamp, TxnId};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use tokio::time::Instant;
@@ -38,8 +38,8 @@ pub(super) struct Exchange {
     page_count: usize,
     /// The id of its transaction or bundle, and its position in the bundle.
     id: Option<(TxnId, Option<usize>)>,
-    /// Whether its transaction has executed at the time of its id.
-    is_in_order: bool,
+    /// Unknown if another node has recovered its transaction.
+    execute_at: Option<Timestamp>,
     is_in_parts: bool,
     is_by_unique_value: bool,
     answered_at: Instant,
@@ -67,6 +67,16 @@ pub(super) struct Run<'a> {
 fn go_together(one: &Statement, other: &Statement) -> bool {
     let is_alike = one.is_read() && other.is_read() || one.always_writes() && other.always_writes();
     is_alike && (one.phase == Phase::Before) == (other.phase == Phase::Before)
+}
+
+fn execute_at(id: TxnId, payload: &Payload) -> Option<Timestamp> {
+    if matches!(payload.text(PATH_KEY), None | Some("fast" | "medium")) {
+        return Some(id.as_timestamp());
+    }
+    let fields = payload.text("accord.execute_at")?.trim_matches(['[', ']']).split(',');
+    let fields = Vec::from_iter(fields.map(|field| field.parse::<u64>().expect("a number")));
+    let [epoch, hlc, flags, node] = fields[..] else { panic!("{fields:?} is no timestamp") };
+    Some(Timestamp::new(Epoch(epoch), Hlc(hlc), flags as u8, NodeId(node as u32)))
 }
 
 impl<'a> Run<'a> {
@@ -241,6 +251,7 @@ impl<'a> Run<'a> {
         if select.is_some_and(|select| select.is_unbounded) {
             outcome.keep_first_partition();
         }
+        let id = payload.text(TXN_ID_KEY).map(|id| split_id(id.parse().expect("an id")));
         Ok(Exchange {
             index,
             text: preparation + &text,
@@ -249,8 +260,8 @@ impl<'a> Run<'a> {
             is_interactive,
             wrap,
             page_count: pages.len(),
-            id: payload.text(TXN_ID_KEY).map(|id| split_id(id.parse().expect("an id"))),
-            is_in_order: matches!(payload.text(PATH_KEY), None | Some("fast" | "medium")),
+            id,
+            execute_at: id.and_then(|(id, _)| execute_at(id, &payload)),
             is_in_parts,
             is_by_unique_value,
             answered_at: Instant::now(),
@@ -268,11 +279,11 @@ impl<'a> Run<'a> {
 
     /// Takes the answers to statements that were sent together. A write without an id has not run, and so fits anywhere.
     fn record_burst(&mut self, mut exchanges: Vec<Exchange>) {
-        exchanges.sort_by_key(|exchange| exchange.id);
+        exchanges.sort_by_key(|exchange| (exchange.execute_at, exchange.id));
         let ids = BTreeSet::from_iter(exchanges.iter().filter_map(|exchange| Some(exchange.id?.0)));
-        if ids.len() > 1 && exchanges.iter().any(|exchange| !exchange.is_in_order) {
+        if ids.len() > 1 && exchanges.iter().any(|exchange| exchange.id.is_some() && exchange.execute_at.is_none()) {
             self.obstacle =
-                Some("concurrent writes took the slow path, so their ids do not give their order".to_owned());
+                Some("the order of concurrent writes is unknown, because one has no execution time".to_owned());
             return;
         }
         for pair in exchanges.windows(2) {

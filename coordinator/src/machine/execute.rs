@@ -115,6 +115,7 @@ impl Executing {
         );
         if let Some(txn_trace) = &mut subject.txn_trace {
             txn_trace.follows(&decision.deps);
+            txn_trace.execute_at = Some(decision.execute_at);
         }
         subject.stopwatch.ask_for_data(env.now.mono);
         let due = env.now.mono + subject.scope.stretch(env.laggards.read_threshold(env.config));
@@ -148,6 +149,7 @@ impl Executing {
         env.note(Note::BlindWrite);
         if let Some(txn_trace) = &mut subject.txn_trace {
             txn_trace.follows(&decision.deps);
+            txn_trace.execute_at = Some(decision.execute_at);
         }
         let data: Vec<(Key, Bytes)> = subject.scope.keys().iter().map(|key| (key.clone(), Bytes::default())).collect();
         env.slow_keys.executed(subject.scope.keys(), false);

@@ -35,6 +35,7 @@ const TXN_ID_KEY: &str = "accord.txn_id";
 const RANGE_PATH: &str = "range";
 const PHASES_KEY: &str = "accord.phases";
 const HINDRANCE_KEY: &str = "accord.no_fast_path";
+const EXECUTE_AT_KEY: &str = "accord.execute_at";
 const DEPS_KEY: &str = "accord.deps";
 const LATEST_DEP_KEY: &str = "accord.latest_dep";
 const WAITING_KEY: &str = "accord.waiting";
@@ -145,6 +146,7 @@ impl Trace {
             let fast_path_obstacle = txn_trace.fast_path_obstacle().map(|why| (HINDRANCE_KEY, why));
             self.details.extend([(PHASES_KEY, txn_trace.to_string()), (DEPS_KEY, txn_trace.dep_count.to_string())]);
             self.details.extend(latest.into_iter().chain(fast_path_obstacle));
+            self.details.extend(txn_trace.execute_at.map(|at| (EXECUTE_AT_KEY, at.to_string())));
         }
         self
     }
@@ -185,7 +187,7 @@ impl Trace {
 mod tests {
     use super::*;
     use crate::wire::Put;
-    use protocol::{Micros, NodeId};
+    use protocol::{Epoch, Hlc, Micros, NodeId, Timestamp};
 
     #[test]
     fn only_the_trace_key_asks_for_a_trace() {
@@ -230,6 +232,7 @@ mod tests {
         txn_trace.enter("pre-accept", Micros(0));
         txn_trace.enter("execute", Micros(300));
         txn_trace.end(Micros(450));
+        txn_trace.execute_at = Some(Timestamp::new(Epoch(1), Hlc(7), 0, NodeId(3)));
         txn_trace.silent = [NodeId(2)].into_iter().collect();
         let trace = Trace::of(RequestOptions { trace: true, ..RequestOptions::default() }, TxnId::NONE, Some("slow"));
         let entries = trace.along(Some(&txn_trace));
@@ -237,6 +240,7 @@ mod tests {
             ("accord.phases", "pre-accept 300 us, execute 150 us"),
             ("accord.deps", "0"),
             ("accord.no_fast_path", "n2 did not vote in time"),
+            ("accord.execute_at", "[1,7,0,3]"),
         ];
         assert_eq!(entries.entries()[2..], expected.map(|(key, text)| (key, text.as_bytes())));
         assert!(Trace::default().along(Some(&txn_trace)).entries().is_empty());

@@ -3,7 +3,7 @@
 use crate::deps::Deps;
 use crate::node_set::NodeSet;
 use crate::time::Micros;
-use crate::timestamp::TxnId;
+use crate::timestamp::{Timestamp, TxnId};
 use std::collections::BTreeSet;
 use std::fmt;
 
@@ -20,6 +20,8 @@ pub struct TxnTrace {
     pub against: NodeSet,
     /// Replicas that had not voted when the coordinator chose the path.
     pub silent: NodeSet,
+    /// The execution timestamp, if the coordinator has decided it.
+    pub execute_at: Option<Timestamp>,
     /// Number of dependencies.
     pub dep_count: usize,
     /// The dependency with the highest id.
@@ -39,6 +41,7 @@ impl TxnTrace {
             took: Micros(0),
             against: NodeSet::new(),
             silent: NodeSet::new(),
+            execute_at: None,
             dep_count: 0,
             latest_dep: None,
             is_blocked: false,
