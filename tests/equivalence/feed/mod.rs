@@ -30,9 +30,10 @@ impl Followed<'_> {
         let (images, changes): (Vec<_>, Vec<_>) =
             changes.into_iter().partition(|change| self.has_images && change.op == "row");
         let before = self.rows.images(self.shape);
-        for change in changes {
+        for change in &changes {
             self.rows.apply(self.shape, change, event.time)?;
         }
+        self.rows.respell(self.shape, &changes, &images)?;
         // Until the snapshot has ended, the copy is not the table at any one time.
         if self.has_images && !event.snapshot {
             self.rows.check_images(self.shape, before, &images)?;

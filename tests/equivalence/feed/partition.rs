@@ -209,6 +209,19 @@ impl Partition {
         if rows == present { Ok(()) } else { Err(format!("its images give {rows:?}, and its changes {present:?}")) }
     }
 
+    /// An interactive transaction may empty a row and create it again with another scale of a decimal in its key. That
+    /// change looks like an update, so only its image confirms the scale.
+    pub(super) fn respell(&mut self, shape: &Shape, changes: &[&Change], images: &[&Change]) -> Result<(), String> {
+        let keys = changes.iter().map(|change| clustering(shape, &change.key)).collect::<Result<Vec<_>, _>>()?;
+        for image in images {
+            let confirmed = clustering(shape, &image.key)?;
+            if let Some(row) = self.0.get_mut(&confirmed.1).filter(|_| keys.contains(&confirmed)) {
+                row.clustering = confirmed.0;
+            }
+        }
+        Ok(())
+    }
+
     /// `time` is that of the event.
     pub(super) fn apply(&mut self, shape: &Shape, change: &Change, time: Option<i64>) -> Result<(), String> {
         let (values, key) = clustering(shape, &change.key)?;
