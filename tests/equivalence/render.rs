@@ -55,7 +55,9 @@ impl Place<'_> {
             names.extend(case.shape.clustering.iter().take(mutation.rows.len()).map(|column| column.name.as_str()));
             names.extend(mutation.parts.iter().map(|part| case.shape.columns[part.column].name.as_str()));
             let key = self.key_values(self.id_of(mutation.partitions));
-            let unique = self.unique_value(mutation).map(|value| format!("{value}, 7, 'Änn{value}'"));
+            // A batch may insert one row under two spellings of its key. The login sorts like the bytes of the number, so
+            // that the same insert wins in both columns.
+            let unique = self.unique_value(mutation).map(|value| format!("{value}, 7, 'Änn{value:016x}'"));
             names.extend(unique.iter().flat_map(|_| [UNIQUE, TENANT, LOGIN]));
             let mut values = vec![key.as_str()];
             values.extend(mutation.rows.iter().map(String::as_str));

@@ -104,7 +104,7 @@ pub(super) fn has_login_index(shape: &Shape) -> bool {
 
 /// Finds a row by that index. It was written in another case.
 pub(super) fn by_login(value: i64) -> String {
-    format!("{TENANT} = 7 AND {LOGIN} = 'ÄNN{value}' AND {TENANT} > 0")
+    format!("{TENANT} = 7 AND {LOGIN} = 'ÄNN{value:016x}' AND {TENANT} > 0")
 }
 
 pub(super) fn definitions(table: &str, shape: &Shape) -> Vec<String> {

@@ -99,7 +99,7 @@ impl Run<'_> {
         rival.extend(shape.clustering.iter().map(|column| format!(", {}", column.domain.literals[0])));
         let mut indexes = vec![(format!("{UNIQUE} = {value}"), UNIQUE.to_owned(), value.to_string())];
         if has_login_index(shape) {
-            indexes.push((by_login(value), format!("{TENANT}, {LOGIN}"), format!("7, 'äNn{value}'")));
+            indexes.push((by_login(value), format!("{TENANT}, {LOGIN}"), format!("7, 'äNn{value:016x}'")));
         }
         for (lookup, columns, values) in indexes {
             let text = format!("SELECT {key} FROM {table} WHERE {lookup}");
