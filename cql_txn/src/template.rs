@@ -291,7 +291,9 @@ impl Template {
         // A tie matters only beside a write without a timestamp, which need not beat the stored data.
         if filling.is_v2 && version >= ClusterVersion::V5 && !has_hardened && writes.iter().any(|of| of.shown.is_none())
         {
-            writes.iter_mut().for_each(|write| write.wins_ties = write.shown.is_some());
+            for write in &mut writes {
+                write.wins_ties = write.shown.is_some();
+            }
         }
         let oldest_unguarded = self.oldest_unguarded(&writes, &keys);
         let steps = Steps {

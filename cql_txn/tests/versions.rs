@@ -150,7 +150,8 @@ fn cluster_version_5_adds_only_the_flag_for_ties() {
     for (number, text) in OLD.iter().chain(&NEW).enumerate() {
         let prepared = world.prepare(text).unwrap();
         let bind = |version| prepared.bind_at(&[], None, &world.schema(), version).unwrap().body.bytes;
-        let (old, new) = (bind(ClusterVersion::V4), bind(ClusterVersion::V5));
+        let old = bind(ClusterVersion::V4);
+        let new = bind(ClusterVersion::V5);
         assert_eq!(old.len(), new.len(), "{text}");
         let pairs = old.iter().zip(new.iter()).filter(|(old, new)| old != new);
         changes.extend(pairs.map(|(old, new)| (number, old ^ new)));
