@@ -185,6 +185,10 @@ pub(crate) const CELLS: u16 = WRITE_TIME | TIME_TO_LIVE;
 /// with the newest timestamp of the retained tombstones that cover the row.
 pub(crate) const ROW_TIMES: u16 = CELLS;
 
+/// A column of the read of an [`Op::KeepKey`] that stands for the row: the newest write time of its values and its
+/// liveness marker (version 2, from cluster version 5). Column 0 is part of the key, so it has no write time of its own.
+pub(crate) const ROW_WRITE_TIME: u16 = WRITE_TIME;
+
 /// The version of a plan's layout, without its flags.
 pub(crate) fn layout_of(version: u8) -> u8 {
     version & !(crate::PLAN_METERED | crate::PLAN_LARGE | crate::PLAN_CAPTURED | crate::PLAN_ALLOWANCE)

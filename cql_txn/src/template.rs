@@ -286,7 +286,11 @@ impl Template {
         }
         let returning = self.returning.fill(&filling, &mut reads, &self.reads)?;
         if filling.is_v2 {
-            stored::add_reads(&mut reads, &mut writes, |key| &self.tables[self.table_of(&keys[key])]);
+            let table_of = |key: usize| &self.tables[self.table_of(&keys[key])];
+            stored::add_reads(&mut reads, &mut writes, table_of);
+            if version >= ClusterVersion::V5 {
+                stored::add_row_write_times(&mut reads, &writes, table_of);
+            }
         }
         // A tie matters only beside a write without a timestamp, which need not beat the stored data.
         if filling.is_v2 && version >= ClusterVersion::V5 && !has_hardened && writes.iter().any(|of| of.shown.is_none())

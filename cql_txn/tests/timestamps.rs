@@ -93,6 +93,39 @@ fn a_repeated_write_competes_with_its_batch_in_any_second() {
     }
 }
 
+/// The key of the row that is `stored` as 1.00, after a batch has deleted `rows` and inserted it as 1.0.
+fn key_after_batch(version: ClusterVersion, stored: &str, rows: &str, deleted_at: u8, inserted_at: u8) -> Vec<String> {
+    let mut world = World::new();
+    world.ok("CREATE TABLE d (p int, c decimal, s int STATIC, v int, e set<int>, PRIMARY KEY (p, c)) \
+        WITH transactional_mode = 'full'");
+    world.version = version;
+    world.ok(stored);
+    // Neither a static value nor a tombstone keeps the row alive.
+    world.ok("UPDATE d USING TIMESTAMP 9 SET s = 1, e = e - {2} WHERE p = 1 AND c = 1");
+    world.ok(&format!(
+        "BEGIN BATCH DELETE FROM d USING TIMESTAMP {deleted_at} WHERE {rows}; \
+         INSERT INTO d (p, c) VALUES (1, 1.0) USING TIMESTAMP {inserted_at}; APPLY BATCH"
+    ));
+    world.rows_of("SELECT CAST(c AS text) FROM d WHERE p = 1").concat()
+}
+
+#[test]
+fn a_row_that_outlives_the_deletion_of_a_batch_keeps_the_scale_of_its_key() {
+    for stored in [
+        "INSERT INTO d (p, c) VALUES (1, 1.00) USING TIMESTAMP 5",
+        "UPDATE d USING TIMESTAMP 5 SET v = 1 WHERE p = 1 AND c = 1.00",
+        "UPDATE d USING TIMESTAMP 5 SET e = e + {1} WHERE p = 1 AND c = 1.00",
+    ] {
+        for rows in DELETED {
+            for (deleted_at, inserted_at, key) in [(4, 3, "1.00"), (4, 6, "1.00"), (5, 6, "1.0")] {
+                let found = key_after_batch(ClusterVersion::V5, stored, rows, deleted_at, inserted_at);
+                assert_eq!(found, [key], "{stored}, {rows}, {deleted_at}, {inserted_at}");
+            }
+            assert_eq!(key_after_batch(ClusterVersion::V4, stored, rows, 4, 3), ["1.0"], "0.4.0 may execute it too");
+        }
+    }
+}
+
 #[test]
 fn a_deletion_without_a_timestamp_removes_everything_and_blocks_nothing() {
     for rows in DELETED {

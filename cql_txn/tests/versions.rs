@@ -144,19 +144,24 @@ fn version_2_bytes_match_the_golden_file() {
 }
 
 #[test]
-fn cluster_version_5_adds_only_the_flag_for_ties() {
+fn cluster_version_5_adds_only_the_flag_for_ties_and_the_write_time_of_a_row() {
     let world = world(ClusterVersion::V2);
     let mut changes = Vec::new();
     for (number, text) in OLD.iter().chain(&NEW).enumerate() {
         let prepared = world.prepare(text).unwrap();
         let bind = |version| prepared.bind_at(&[], None, &world.schema(), version).unwrap().body.bytes;
         let old = bind(ClusterVersion::V4);
-        let new = bind(ClusterVersion::V5);
+        let mut new = bind(ClusterVersion::V5).to_vec();
+        if number == 11 {
+            // The first difference is the number of a read's columns, and the added column follows it.
+            let count = old.iter().zip(&new).position(|(old, new)| old != new).unwrap();
+            assert_eq!(Vec::from_iter(new.drain(count + 1..count + 3)), [0x80, 0]);
+        }
         assert_eq!(old.len(), new.len(), "{text}");
         let pairs = old.iter().zip(new.iter()).filter(|(old, new)| old != new);
         changes.extend(pairs.map(|(old, new)| (number, old ^ new)));
     }
-    assert_eq!(changes, [(11, 32)]);
+    assert_eq!(changes, [(11, 1), (11, 32)]);
 }
 
 #[test]

@@ -66,10 +66,17 @@ impl<'a> Row<'a> {
 
     /// Whether the row was inserted or has any value, ignoring the `dropped` columns (sorted ids).
     pub(crate) fn exists_without(&self, dropped: &[u16]) -> bool {
-        let counts = |cell: Cell<'_>| {
-            cell.value.is_some() && self.is_visible(&cell) && dropped.binary_search(&cell.column).is_err()
-        };
-        self.liveness().is_some() || self.decoded_cells().any(counts)
+        self.liveness().is_some() || self.decoded_cells().any(|cell| self.keeps_alive(&cell, dropped))
+    }
+
+    /// The lowest timestamp with which a DELETE ends the row, ignoring the `dropped` columns (sorted ids).
+    pub(crate) fn write_time_without(&self, dropped: &[u16]) -> Option<i64> {
+        let values = self.decoded_cells().filter(|cell| self.keeps_alive(cell, dropped));
+        values.chain(self.liveness()).map(|cell| cell.write_time()).max()
+    }
+
+    fn keeps_alive(&self, cell: &Cell<'_>, dropped: &[u16]) -> bool {
+        cell.value.is_some() && self.is_visible(cell) && dropped.binary_search(&cell.column).is_err()
     }
 
     /// Whether the row has a liveness marker, or a value or retained tombstone in any column.

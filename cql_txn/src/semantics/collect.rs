@@ -2,7 +2,9 @@
 
 use super::slots::{READ, UNREADABLE};
 use crate::index::RowTerm;
-use crate::plan::{Fetched, Plan, PlanTable, RETAINED_MAX, ROW_TIMES, Read, ReadMode, Slice, fetched_of};
+use crate::plan::{
+    Fetched, Plan, PlanTable, RETAINED_MAX, ROW_TIMES, ROW_WRITE_TIME, Read, ReadMode, Slice, fetched_of,
+};
 use crate::row::{Cell, Header, Row, clustering_of, name_of, seconds_of, span_of};
 use cql_value::encoding::{Reader, put_bytes, put_count, put_nullable};
 use protocol::message::ReadOk;
@@ -253,6 +255,10 @@ impl Reading<'_> {
     }
 
     fn put_column(&self, column: usize, row: &Row<'_>, statics: Option<&Row<'_>>, out: &mut Vec<u8>) {
+        if column == usize::from(ROW_WRITE_TIME) {
+            let time = row.write_time_without(self.dropped).map(i64::to_be_bytes);
+            return put_nullable(out, time.as_ref().map(|time| &time[..]));
+        }
         let (table, (what, column)) = (self.table, fetched_of(column));
         let known = &table.columns[column];
         let is_static_row = table.clustering_count > 0 && row.clustering.is_empty();

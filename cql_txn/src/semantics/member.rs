@@ -6,7 +6,9 @@
 use super::collect::is_whole_key;
 use super::slots::READ;
 use crate::BodyKind;
-use crate::plan::{Fetched, Op, Part, Plan, PlanTable, PlanWrite, Read, ReadMode, Slice, Value, WriteKind, fetched_of};
+use crate::plan::{
+    Fetched, Op, Part, Plan, PlanTable, PlanWrite, ROW_WRITE_TIME, Read, ReadMode, Slice, Value, WriteKind, fetched_of,
+};
 use crate::row::{WrittenRow, written_rows};
 use cql_value::encoding::{Reader, put_bytes, put_count, put_nullable};
 use protocol::bundle::Bundling;
@@ -93,6 +95,7 @@ fn update_slot(
     if read.budget.is_some()
         || !matches!(read.mode, ReadMode::Select | ReadMode::Tested)
         || written.iter().any(is_static)
+        || read.columns.iter().any(|column| column == usize::from(ROW_WRITE_TIME))
     {
         return None;
     }

@@ -4,8 +4,8 @@ use super::TableUse;
 use super::stored::add_reads;
 use crate::BodyKind;
 use crate::plan::{
-    Columns, Header, List, Op, Plan, PlanKey, PlanTable, PlanWrite, Read, ReadMode, Returning, Slices, Steps, Value,
-    WriteKind,
+    Columns, Header, List, Op, Plan, PlanKey, PlanTable, PlanWrite, ROW_WRITE_TIME, Read, ReadMode, Returning, Slices,
+    Steps, Value, WriteKind,
 };
 use cql_schema::Storage;
 use cql_value::Type;
@@ -29,7 +29,10 @@ pub fn plan_part(body: &Blob, storage: Storage, is_taken: impl Fn(usize) -> bool
         // Only a write that timestamps order needs the stored spelling of its key.
         let assignments = steps.writes.iter().flat_map(|write| &write.assignments);
         for read in assignments.filter(|of| of.op == Op::KeepKey).filter_map(|of| of.read) {
-            steps.reads[read].columns = Columns::of(&[]);
+            let columns = &mut steps.reads[read].columns;
+            if !columns.iter().eq([usize::from(ROW_WRITE_TIME)]) {
+                *columns = Columns::of(&[]);
+            }
         }
     }
     // These reads come last, and nothing refers to them. Which ones the writes need depends on the protocol.

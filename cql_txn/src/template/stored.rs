@@ -2,7 +2,8 @@
 
 use super::TableUse;
 use crate::plan::{
-    Assigned, CELLS, Columns, FEW_ROWS, Op, PlanWrite, ROW_TIMES, Read, ReadMode, Slice, Slices, WriteKind,
+    Assigned, CELLS, Columns, FEW_ROWS, Op, PlanWrite, ROW_TIMES, ROW_WRITE_TIME, Read, ReadMode, Slice, Slices,
+    WriteKind,
 };
 use cql_schema::Storage;
 use std::borrow::Cow;
@@ -61,6 +62,23 @@ pub(super) fn add_reads<'t>(
         reads.push(read(key, Slices::One(Slice::Prefix(Cow::Owned(clustering.to_vec()))), ReadMode::Stored, &columns));
     }
     reads.extend(counted.into_iter().map(|key| read(key, Slices::new(), ReadMode::Retained, &[ROW_TIMES])));
+}
+
+/// A row that outlives a deletion with USING TIMESTAMP keeps its key as written. Fetches what tells whether it does.
+pub(super) fn add_row_write_times<'t>(
+    reads: &mut [Read<'_>],
+    writes: &[PlanWrite<'_>],
+    table_of: impl Fn(usize) -> &'t TableUse,
+) {
+    if !writes.iter().any(|write| write.shown.is_some() && !matches!(write.kind, WriteKind::Insert | WriteKind::Update))
+    {
+        return;
+    }
+    for write in writes.iter().filter(|write| table_of(write.key).storage == Storage::Accord) {
+        for read in write.assignments.iter().filter(|of| of.op == Op::KeepKey).filter_map(|of| of.read) {
+            reads[read].columns = Columns::of(&[ROW_WRITE_TIME]);
+        }
+    }
 }
 
 fn read<'v>(key: usize, slices: Slices<'v>, mode: ReadMode, columns: &[u16]) -> Read<'v> {

@@ -10,7 +10,7 @@ use super::stored::{RowId, Stored};
 use crate::semantics::edits::ListEnds;
 
 use super::{Building, invalid};
-use crate::plan::{Assigned, ColumnRef, Header, Op, Part, PlanColumn, PlanWrite, WriteKind};
+use crate::plan::{Assigned, ColumnRef, Header, Op, Part, PlanColumn, PlanWrite, ROW_WRITE_TIME, WriteKind};
 use crate::row::CellWrite;
 use crate::semantics::meter::LOOKUP;
 use crate::semantics::size::{self, Failure};
@@ -115,13 +115,22 @@ impl<'p> Building<'p> {
         &self.plan.tables[self.plan.steps.keys[key].table].columns[column]
     }
 
+    /// Whether `read` has found a row that outlives the plan's deletions. Without its write time, any deletion ends it.
+    fn row_remains(&self, read: usize, deleted: Deleted) -> bool {
+        let Some(row) = self.slots.rows(read).next() else { return false };
+        let Some(reach) = deleted.stored else { return true };
+        let mut fetched = self.plan.steps.reads[read].columns.iter().zip(row.values());
+        let time = fetched.find(|(column, _)| *column == usize::from(ROW_WRITE_TIME)).and_then(|(_, time)| time);
+        time.is_some_and(|time| Time::from(integer(time)) > reach)
+    }
+
     /// The outcome of the operations on a column with one cell. `None` writes nothing.
     fn cell(&mut self, target: &Target<'p>, stored: &Stored<'p>) -> Result<Option<CellWrite>, Error> {
         let Target { row, column, deleted, .. } = *target;
         if let Some(first) = target.operations.first().filter(|first| first.assigned.op == Op::KeepKey) {
-            let is_found = first.assigned.read.is_some_and(|read| self.slots.rows(read).len() > 0);
+            let remains = first.assigned.read.is_some_and(|read| self.row_remains(read, deleted));
             let value = self.operand(first.assigned).map(Cow::into_owned);
-            return Ok((deleted.own.is_some() || !is_found).then(|| CellWrite::key_as_written(column.id, value)));
+            return Ok((!remains).then(|| CellWrite::key_as_written(column.id, value)));
         }
         let table = &self.plan.tables[self.plan.steps.keys[row.0].table];
         let old = stored.cells(row, target.index).next().map(|cell| Candidate::stored(&cell, cell.value));
