@@ -273,8 +273,8 @@ impl<'p> Builder<'p> {
         add(ty, &old, operand, assigned.op == Op::Subtract).map(Some)
     }
 
-    /// How a row spells a clustering value. As in a transaction, an existing row keeps its spelling unless the plan deletes
-    /// it, and a new one takes that of the plan's first statement.
+    /// How a row spells a clustering value. An existing row keeps its spelling unless the plan deletes it, with whatever
+    /// timestamp. A new one takes that of the plan's first statement.
     fn spelling(
         &mut self,
         write: &'p PlanWrite<'p>,
