@@ -119,13 +119,19 @@ def bank_load(cluster: Cluster, *options: str) -> AbstractContextManager[None]:
     return repeating(lambda seed: bank(cluster, "run", *fixed, *options, f"--seed={seed}"))
 
 
-def wait_for_transactions(cluster: Cluster, count: int = 50) -> None:
+def transactions_from_now(cluster: Cluster, count: int = 50) -> Callable[[], bool]:
+    """A condition that holds once every node has coordinated `count` more transactions."""
+
     def applied(node: int) -> float:
         samples = cluster.metrics(node).items()
         return sum(n for name, n in samples if name.startswith("accordd_transactions_total") and '"applied"' in name)
 
     goals = {node: applied(node) + count for node in cluster.nodes}
-    wait_until("every node has coordinated transactions", lambda: all(applied(n) >= goals[n] for n in goals), pause=0.2)
+    return lambda: all(applied(node) >= goal for node, goal in goals.items())
+
+
+def wait_for_transactions(cluster: Cluster, count: int = 50) -> None:
+    wait_until("every node has coordinated transactions", transactions_from_now(cluster, count), pause=0.2)
 
 
 def replace(cluster: Cluster, node: int, how: signal.Signals, transactions: int = 50) -> None:

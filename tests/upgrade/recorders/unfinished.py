@@ -1,6 +1,8 @@
 """Clusters that were killed in the middle of some work."""
 
 import json
+import subprocess
+import time
 from pathlib import Path
 from signal import SIGKILL, SIGSTOP
 from typing import Any
@@ -14,7 +16,7 @@ from ..cluster import TIMEOUT, Cluster, Settings, wait_until
 from ..dataset import DAY, FULL, create_keyspace
 from ..dataset_v3 import OFF
 from ..fixture import recording, save
-from ..load import bank, bank_arguments, wait_for_transactions
+from ..load import bank, bank_arguments, transactions_from_now
 from ..release import OLD, RELEASED_VERSION
 from ..rows import as_text
 
@@ -36,11 +38,27 @@ def states(cluster: Cluster, program: str) -> list[str]:
     return [node["state"] for node in listing(cluster, program, 1)["nodes"]]
 
 
+def running_load(cluster: Cluster, seconds: int = 4) -> subprocess.Popen[str]:
+    """Returns a run of SimpleBank that every node has served, and that still starts transactions.
+
+    A released driver cannot be told to end early. So the first run is short, and a slow cluster gets longer ones.
+    """
+    assert seconds < TIMEOUT, "a node has coordinated too few transactions in every run"
+    is_served = transactions_from_now(cluster)
+    options = ("--clients=32", "--warmup=0s", f"--duration={seconds}s", "--pairing=closed", f"--seed={seconds}")
+    earliest_end = time.monotonic() + seconds
+    load = cluster.spawn(OLD, *bank_arguments(cluster, "run"), *options)
+    wait_until("the load is served or has ended", lambda: is_served() or load.poll() is not None, pause=0.2)
+    if load.poll() is None and time.monotonic() < earliest_end:
+        return load
+    output, _ = load.communicate(timeout=TIMEOUT)
+    assert load.returncode == 0, output
+    return running_load(cluster, 2 * seconds)
+
+
 def kill_under_load(cluster: Cluster) -> None:
     """Kills all nodes at once, while they coordinate transactions of SimpleBank. Its ledger has those that ended."""
-    options = ("--clients=32", "--warmup=0s", "--duration=4s", "--pairing=closed", "--seed=1")
-    load = cluster.spawn(OLD, *bank_arguments(cluster, "run"), *options)
-    wait_for_transactions(cluster)
+    load = running_load(cluster)
     for process in cluster.running.values():
         process.send_signal(SIGSTOP)
     assert load.poll() is None, "the load has ended too early"
