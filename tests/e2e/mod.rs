@@ -35,7 +35,7 @@ mod panic;
 mod processes;
 mod quorum_workers;
 mod rebuild;
-mod refill;
+pub(crate) mod refill;
 mod regressions;
 mod rows;
 mod shell;

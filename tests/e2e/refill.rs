@@ -46,7 +46,7 @@ async fn three_replicas(name: &str) -> Processes {
 }
 
 /// The response to a readiness check; empty if there is none.
-fn readiness(processes: &Processes, index: usize) -> String {
+pub(crate) fn readiness(processes: &Processes, index: usize) -> String {
     let mut response = String::new();
     let asked = TcpStream::connect(processes.metrics(index)).and_then(|mut stream| {
         stream.write_all(b"GET /health/ready HTTP/1.1\r\nHost: test\r\n\r\n")?;
@@ -55,7 +55,7 @@ fn readiness(processes: &Processes, index: usize) -> String {
     asked.map(|_| response).unwrap_or_default()
 }
 
-pub(super) async fn wait_ready(processes: &Processes, index: usize) {
+pub(crate) async fn wait_ready(processes: &Processes, index: usize) {
     processes.wait_until(|| readiness(processes, index).starts_with("HTTP/1.1 200")).await;
 }
 

@@ -2,6 +2,7 @@
 
 use crate::e2e::cluster::processes::{Processes, WAIT_TIMEOUT};
 use crate::e2e::cluster::raw::{OPTIONS, Raw, SUPPORTED};
+use crate::e2e::refill::{readiness, wait_ready};
 use crate::torture::barrier::run;
 use crate::torture::harness::Harness;
 use crate::torture::power::Disk;
@@ -89,9 +90,13 @@ async fn stalled_disk_blocks_neither_its_node_nor_the_cluster() {
         assert_eq!(asked.ask(OPTIONS, &[]).opcode, SUPPORTED);
     }
     assert!(disk.is_held());
+    // From now on the node sends statements away, until it has noticed that the sync ended.
+    processes.wait_until(|| readiness(&processes, 0).contains("does not finish a sync")).await;
+    assert_eq!(connections[1].ask(OPTIONS, &[]).opcode, SUPPORTED);
     let status = processes.status(&[]);
     assert!(String::from_utf8_lossy(&status.stdout).contains("3 up, 0 down"), "{status:?}");
     disk.release();
+    wait_ready(&processes, 0).await;
     let first = processes.connect(0).await;
     let read = run(&first, "SELECT v FROM k.t WHERE id = 49").await;
     let row = read.rows().and_then(|rows| rows.row(0)).expect("a row");
