@@ -11,7 +11,7 @@ use std::time::Duration;
 const MEMORY_MAX: u64 = 600 << 20;
 
 /// The servers' timeout for the largest requests, which take many seconds while other tests use the cores.
-const SLOW_REQUEST: Duration = Duration::from_secs(40);
+pub(super) const SLOW_REQUEST: Duration = Duration::from_secs(40);
 
 const BATCH: u8 = 0x0d;
 

@@ -1,5 +1,6 @@
 //! A row of a quorum table that has grown beyond the largest frame between nodes.
 
+use super::heavy::SLOW_REQUEST;
 use super::refill::{command, wait_ready};
 use crate::e2e::cluster::processes::{Processes, WAIT_TIMEOUT};
 use client::{Consistency, RequestOptions, Response, Value, bytes};
@@ -25,8 +26,7 @@ impl Cluster {
         let mut processes = Processes::prepare_with(name, 3, |config| {
             config.quorum.hint_window = Duration::ZERO;
             config.quorum.repair_period = Duration::ZERO;
-            // A refill waits for twice this time.
-            config.quorum.timeout = Duration::from_secs(5);
+            config.quorum.timeout = SLOW_REQUEST;
             config.cluster.stream_rate = 1 << 30;
         });
         processes.start_all().await;
@@ -111,6 +111,8 @@ mod exhaustive {
 
         for index in [0, 1] {
             std::fs::remove_dir_all(cluster.0.data_dir(index).join("quorum")).expect("removed");
+            // A refill waits for twice this time.
+            cluster.0.configure(index, |config| config.quorum.timeout = Duration::from_secs(5));
             cluster.0.start(index);
         }
         wait_ready(&cluster.0, 0).await;
