@@ -6,7 +6,6 @@ import os
 import subprocess
 import time
 from collections.abc import Iterable
-from itertools import cycle
 from typing import Any
 
 from .support import TIMEOUT_S, Nodes, OperationsTest, wait_until
@@ -15,6 +14,8 @@ from .support import TIMEOUT_S, Nodes, OperationsTest, wait_until
 TINY = ("--warehouses=2", "--customers=10", "--items=100")
 # In the long test, the nodes run this many while one is down.
 OUTAGE_TRANSACTIONS = 5000
+# The long test kills these nodes in turn.
+VICTIMS = [(1,), (2,), (3,), (1, 2, 3)]
 NOTICE = "not an audited result"
 DISTRICT = "w_id = 2 AND d_id = 3"
 CUSTOMER = f"{DISTRICT} AND c_id = 4"
@@ -101,23 +102,32 @@ class TpccTest(OperationsTest):
         seconds = int(os.environ.get("TPCC_SECONDS", "600"))
         self.box.timeout = TIMEOUT_S + seconds
         self.load(3, os.environ.get("TPCC_SCALE", "--warehouses=2").split())
+        kills = 0
+        # On a slow machine, one run ends before the last of the victims.
+        while kills < len(VICTIMS):
+            kills += self.run_through_kills(seconds, kills)
+
+    def run_through_kills(self, seconds: int, earlier_kills: int) -> int:
+        """Verifies one run of the workload, and returns the number of its kills."""
         before = self.check()["rows"]
         run = self.start_run(f"--duration={seconds}s", f"--clients={os.environ.get('TPCC_CLIENTS', '32')}")
         end = time.monotonic() + seconds
-        victims = cycle([(1,), (2,), (3,), (1, 2, 3)])
         kills = 0
         self.await_transactions(OUTAGE_TRANSACTIONS, run)
         while run.poll() is None and time.monotonic() < end:
-            self.nodes.kill(*next(victims))
+            self.nodes.kill(*VICTIMS[(earlier_kills + kills) % len(VICTIMS)])
             kills += 1
             if self.nodes.running:
                 self.await_transactions(OUTAGE_TRANSACTIONS, run)
             self.nodes.start()
-            self.await_transactions(4 * OUTAGE_TRANSACTIONS, run)
+            # Each wait has its own timeout, which a stalled cluster reaches and a slow one does not.
+            for _ in range(4):
+                self.await_transactions(OUTAGE_TRANSACTIONS, run)
         report = self.verify(run, before)
         self.assertGreater(kills, 0, "raise TPCC_SECONDS")
         totals = report["totals"]
         print(f"{kills} kills, {totals['ok']} successes, {totals['unknown']} unknown, {report['workload']['counts']}")
+        return kills
 
     def test_check_fails_for_each_broken_condition(self) -> None:
         self.load(1, TINY)
