@@ -12,7 +12,7 @@ resources:
 components: [keys, secrets]
 
 images:
-  - { name: accordd, newName: localhost/accordd, newTag: "0.5.0" }
+  - { name: accordd, newName: localhost/accordd, newTag: "0.6.0" }
 
 # The generated names end in a hash of the files, so a change replaces the pods.
 configMapGenerator:

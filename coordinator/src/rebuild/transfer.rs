@@ -298,9 +298,7 @@ impl Transfer {
         let ranges = self.ranges.clone();
         let verb = match newest {
             ClusterVersion::V1 => self.partitions.request(ranges),
-            ClusterVersion::V2 | ClusterVersion::V3 | ClusterVersion::V4 | ClusterVersion::V5 => {
-                Verb::FetchEntries(FetchEntries { ranges, from: self.from.clone() })
-            }
+            _ => Verb::FetchEntries(FetchEntries { ranges, from: self.from.clone() }),
         };
         let message =
             Message::Request(Request { txn_id: id, scope: Scope::Part(Participants::of_keys(Vec::new())), verb });

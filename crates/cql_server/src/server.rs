@@ -218,7 +218,7 @@ impl Server {
         let config = self.config();
         match self.backend().cluster_version() {
             ClusterVersion::V1 | ClusterVersion::V2 => config.txn_max_bytes.min(config.txn_max_bytes_before_v3),
-            ClusterVersion::V3 | ClusterVersion::V4 | ClusterVersion::V5 => config.txn_max_bytes,
+            _ => config.txn_max_bytes,
         }
     }
 

@@ -16,11 +16,13 @@ pub enum ClusterVersion {
     V4 = 4,
     /// Adds the formats that tell clusters apart and compare replicas.
     V5 = 5,
+    /// Adds strict tables, and the stored marks of lost and suspect replicas.
+    V6 = 6,
 }
 
 impl ClusterVersion {
     /// The newest version that this build supports.
-    pub const LATEST: Self = Self::V5;
+    pub const LATEST: Self = Self::V6;
 
     /// The advice in an error about a version above 4, which a hold on any node can keep from becoming active.
     pub const HOW_TO_RAISE: &str = "finish the upgrade of all nodes first, and remove any [cluster] hold_version";
@@ -32,7 +34,8 @@ impl ClusterVersion {
             2 => Self::V2,
             3 => Self::V3,
             4 => Self::V4,
-            5.. => Self::V5,
+            5 => Self::V5,
+            6.. => Self::V6,
         }
     }
 }

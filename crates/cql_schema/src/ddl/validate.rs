@@ -17,9 +17,7 @@ impl Ddl {
     pub(super) fn validate(&self, schema: &Schema, version: ClusterVersion) -> Result<(), Error> {
         match version {
             ClusterVersion::V1 => crate::version1::validate(self),
-            ClusterVersion::V2 | ClusterVersion::V3 | ClusterVersion::V4 | ClusterVersion::V5 => {
-                self.validate_storage(schema).and_then(|()| self.validate_v2(schema))
-            }
+            _ => self.validate_storage(schema).and_then(|()| self.validate_v2(schema)),
         }
     }
 
