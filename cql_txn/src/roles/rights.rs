@@ -72,10 +72,15 @@ impl Rights {
         self.held.contains(name)
     }
 
+    /// Whether the role has the permission.
+    pub fn has(&self, need: &Need) -> bool {
+        let is_granted = |resource| self.grants.get(resource).is_some_and(|all| all.contains(need.permission));
+        self.is_superuser || need.chain.iter().any(is_granted)
+    }
+
     /// Fails with [`Class::Unauthorized`] unless the role has the permission.
     pub fn check(&self, need: &Need) -> Result<(), Error> {
-        let is_granted = |resource| self.grants.get(resource).is_some_and(|all| all.contains(need.permission));
-        if self.is_superuser || need.chain.iter().any(is_granted) {
+        if self.has(need) {
             return Ok(());
         }
         // Do not reword: tools written for Cassandra match this text.

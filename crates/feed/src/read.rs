@@ -6,6 +6,7 @@ pub(crate) mod shards;
 use crate::history::Version;
 use crate::reader::{PAGE_BYTES, RETRY_PAUSE, WAIT_MAX, probe};
 use crate::{Batch, Context, Cursor, Env, Error, History, Merged, Position, Reader, Round, Selection, Tail};
+use cql_txn::Schema;
 use protocol::message::{EntryPosition, FetchEntries, Piece, ReadResolved, Reply};
 use protocol::{
     Bytes, ChangeLog, Hlc, Hooks, Key, Micros, Mutant, NodeId, Range, TableId, Timestamp, Token, first_time_at,
@@ -83,6 +84,8 @@ pub struct Read {
     after_gap: Hlc,
     /// The version of the node's schema when a request from [`Position::Oldest`] first looked at it.
     first_version: Option<u64>,
+    /// For a consumer with limited grants, the newest schema that the node knew when it had checked them.
+    authorized: Option<Schema>,
 }
 
 type Outcome = Result<Option<Answer>, Error>;
@@ -132,8 +135,15 @@ impl Reader for Read {
 impl Read {
     /// Call [`Reader::advance`] next.
     pub fn new(request: Request, now: Micros) -> Self {
-        let waiting = Waiting::Until(now);
-        Self { request, deadline: now + WAIT_MAX, waiting, before_gap: None, after_gap: Hlc(0), first_version: None }
+        Self {
+            request,
+            deadline: now + WAIT_MAX,
+            waiting: Waiting::Until(now),
+            before_gap: None,
+            after_gap: Hlc(0),
+            first_version: None,
+            authorized: None,
+        }
     }
 
     fn answer(&self, content: Content, versions: &[Version], next: Position, is_caught_up: bool) -> Outcome {
@@ -179,6 +189,10 @@ impl Read {
     }
 
     fn plan<H: Hooks>(&mut self, env: &mut Env<'_, H>, context: &mut Context<'_>) -> Outcome {
+        if self.authorized.is_none() && self.request.selection.is_limited() {
+            let newer = context.history.schemas().next().filter(|last| last.version > context.schema.version);
+            self.authorized = Some(newer.unwrap_or(context.schema).clone());
+        }
         let Some(cursor) = self.cursor(context)? else { return self.ask_for_point(env, context) };
         let (bound, until_next) = context.bound(env);
         if bound <= cursor.at.hlc() {
@@ -256,8 +270,18 @@ impl Read {
         env: &mut Env<'_, H>,
         context: &Context<'_>,
     ) -> Outcome {
+        self.request.selection.check(context.schema, context.history.schemas())?;
+        if let Some((authorized, last)) = self.authorized.as_ref().zip(context.history.schemas().next()) {
+            if self.request.selection.has_same_objects(authorized, last) {
+                self.request.selection.withhold_earlier(context.history);
+            } else if last.version < authorized.version {
+                return self.retry(env.now.mono, RETRY_PAUSE);
+            } else {
+                // The grant may have ended with its object. The next request checks it again.
+                return self.answer(Content::Pending, &[], self.request.position.clone(), false);
+            }
+        }
         let selection = &self.request.selection;
-        selection.check(context.schema, context.history.schemas())?;
         let mut until = context.history.through().hlc();
         let is_oldest = self.request.position == Position::Oldest;
         if is_oldest {

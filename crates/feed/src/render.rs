@@ -3,7 +3,7 @@
 use crate::history::Version;
 use crate::read::Content;
 use crate::{Answer, Batch, Cursor, Error, Position, Selection};
-use cql_txn::{ChangeJson, CqlSemantics, Schema, Table, members_of};
+use cql_txn::{ChangeJson, CqlSemantics, Schema, Table, members_of, quote_name};
 use protocol::message::Piece;
 use protocol::{Bytes, ChangeKey, HEADER, RowFormat, Size, TableId, Timestamp};
 use std::collections::BTreeMap;
@@ -27,6 +27,8 @@ pub struct Page {
     pub events: Vec<Event>,
     /// Where the query goes on; `None` if the consumer has caught up.
     pub next: Option<Position>,
+    /// Names a dropped table whose changes the page may lack, because the consumer may not read them.
+    pub warning: Option<String>,
 }
 
 struct Writer<'a> {
@@ -49,6 +51,7 @@ impl Answer {
         let selection = &request.selection;
         let is_snapshot = matches!(request.position, Position::Scanning { .. } | Position::Replaying { .. });
         let mut writer = Writer { cluster, selection, is_snapshot, events: Vec::new(), bytes: 0 };
+        let warning = warning_of_withheld(selection, &versions);
         match (content, &request.position) {
             (Content::Point(cursor), _) => writer.put_mark(cursor, "heartbeat"),
             (Content::Definitions, _) => {
@@ -66,7 +69,7 @@ impl Answer {
                     (cut, _) => cut.map(Position::At),
                 };
                 if next.is_some() {
-                    return Ok(Page { events: writer.events, next });
+                    return Ok(Page { events: writer.events, next, warning });
                 }
                 if !is_snapshot {
                     writer.put_mark(after, "heartbeat");
@@ -76,13 +79,29 @@ impl Answer {
             }
             _ => {}
         }
-        Ok(Page { events: writer.events, next: Some(next).filter(|_| !is_caught_up) })
+        Ok(Page { events: writer.events, next: Some(next).filter(|_| !is_caught_up), warning })
     }
+}
+
+fn warning_of_withheld(selection: &Selection, versions: &[Version]) -> Option<String> {
+    let (keyspace, table) = versions.iter().find_map(|version| selection.withheld(&version.schema).pop())?;
+    Some(format!(
+        "the changes of the dropped table {}.{} are left out, because a grant does not cover an earlier table or keyspace \
+         of the same name",
+        quote_name(&keyspace.name),
+        quote_name(&table.name)
+    ))
 }
 
 /// The start of an array with the changes that take the selected tables from `old` to `new`.
 fn definitions(selection: &Selection, old: Option<&Schema>, new: &Schema) -> String {
     let mut out = String::from("[");
+    // A consumer that could read the table before it was dropped must still remove its copy.
+    for (keyspace, was) in old.map(|old| selection.withheld(old)).unwrap_or_default() {
+        if new.table(&keyspace.name, &was.name).is_none() {
+            ChangeJson::new(&keyspace.name, was).put_definition(&mut out, "drop_table");
+        }
+    }
     let followed = old.map(|old| selection.tables(old)).unwrap_or_default();
     for (keyspace, was) in &followed {
         let is_altered = |now: &Table| now.columns != was.columns || !now.has_feed();

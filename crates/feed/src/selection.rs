@@ -1,15 +1,28 @@
 //! The keyspaces and tables that a consumer follows.
 
+mod rights;
+
 use crate::Error;
-use cql_txn::roles::{Need, Permission, Resource};
 use cql_txn::{Keyspace, Schema, Table, is_system_keyspace, quote_name};
+use protocol::TableId;
+use rights::Grant;
+use std::collections::BTreeSet;
 
 /// The most names in one selection.
 const NAMES_MAX: usize = 4096;
 
-/// Keyspaces, each with one of its tables or with all that have a feed at the time of a change.
+/// A keyspace with one of its tables, or with all that have a feed at the time of a change.
+type Name = (String, Option<String>);
+
+/// What one request of a consumer follows.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Selection(Vec<(String, Option<String>)>);
+pub struct Selection {
+    names: Vec<Name>,
+    /// The grant that covers each name. Empty if the consumer may read all keyspaces.
+    grants: Vec<(Name, Grant)>,
+    /// The dropped tables that had one of the names, and that no grant covers.
+    withheld: BTreeSet<TableId>,
+}
 
 /// Takes a name as CQL reads it: in lower case, unless it is quoted.
 fn take_name(rest: &mut &str) -> Option<String> {
@@ -42,7 +55,7 @@ impl Selection {
                 names.push((keyspace, table));
                 if rest.is_empty() {
                     names.sort_unstable();
-                    return Some(Self(names));
+                    return Some(Self { names, grants: Vec::new(), withheld: BTreeSet::new() });
                 }
                 rest = rest.strip_prefix(',')?;
             }
@@ -53,18 +66,7 @@ impl Selection {
         })
     }
 
-    /// The permissions that each request needs. A keyspace includes its future tables, so it needs one of its own.
-    pub fn needs(&self) -> impl Iterator<Item = Need> {
-        self.0.iter().map(|(keyspace, table)| {
-            let resource = match table {
-                Some(table) => Resource::Table(keyspace.clone(), table.clone()),
-                None => Resource::Keyspace(keyspace.clone()),
-            };
-            Need::new(Permission::Select, &resource)
-        })
-    }
-
-    fn named<'s>(name: &(String, Option<String>), schema: &'s Schema) -> Vec<(&'s Keyspace, &'s Table)> {
+    fn named<'s>(name: &Name, schema: &'s Schema) -> Vec<(&'s Keyspace, &'s Table)> {
         let Some(keyspace) = schema.keyspaces.get(&name.0) else { return Vec::new() };
         match &name.1 {
             Some(table) => Vec::from_iter(
@@ -74,10 +76,22 @@ impl Selection {
         }
     }
 
-    /// The selected tables of `schema` that have a feed, sorted by id.
+    /// The selected tables of `schema` that have a feed and are not withheld, sorted by id.
     pub(crate) fn tables<'s>(&self, schema: &'s Schema) -> Vec<(&'s Keyspace, &'s Table)> {
-        let mut tables = Vec::from_iter(self.0.iter().flat_map(|name| Self::named(name, schema)));
-        tables.retain(|(_, table)| table.has_feed());
+        self.tables_with(schema, |id| !self.withheld.contains(&id))
+    }
+
+    /// Like [`Self::tables`], for the withheld ones.
+    pub(crate) fn withheld<'s>(&self, schema: &'s Schema) -> Vec<(&'s Keyspace, &'s Table)> {
+        if self.withheld.is_empty() {
+            return Vec::new();
+        }
+        self.tables_with(schema, |id| self.withheld.contains(&id))
+    }
+
+    fn tables_with<'s>(&self, schema: &'s Schema, is_kept: impl Fn(TableId) -> bool) -> Vec<(&'s Keyspace, &'s Table)> {
+        let mut tables = Vec::from_iter(self.names.iter().flat_map(|name| Self::named(name, schema)));
+        tables.retain(|(_, table)| table.has_feed() && is_kept(table.id));
         tables.sort_unstable_by_key(|(_, table)| table.id);
         tables.dedup_by_key(|(_, table)| table.id);
         tables
@@ -89,7 +103,7 @@ impl Selection {
         current: &'s Schema,
         earlier: impl Iterator<Item = &'s Schema> + Clone,
     ) -> Result<(), Error> {
-        for name in &self.0 {
+        for name in &self.names {
             let has_feed = |schema: &Schema| Self::named(name, schema).iter().any(|(_, table)| table.has_feed());
             if has_feed(current) || earlier.clone().any(has_feed) {
                 continue;
@@ -126,7 +140,7 @@ mod tests {
     #[test]
     fn names_are_read_as_in_cql() {
         let expected = vec![("Shop".to_owned(), None), ("bank".to_owned(), Some("a_1".to_owned()))];
-        assert_eq!(Selection::parse(" Bank . A_1,\"Shop\" "), Ok(Selection(expected)));
+        assert_eq!(Selection::parse(" Bank . A_1,\"Shop\" ").map(|selection| selection.names), Ok(expected));
         for text in ["", ",", "a,", "a.", "a.b.c", "a b", "\"a", "\"\"", "a;", "ü", &"a,".repeat(NAMES_MAX + 1)] {
             assert!(Selection::parse(text).is_err(), "{text}");
         }

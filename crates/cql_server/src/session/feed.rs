@@ -19,9 +19,9 @@ impl Session {
         reply: LocalReply,
     ) -> Result<(), Error> {
         let Some(shape) = select.feed() else { return Ok(()) };
-        let read = FeedRead::new(select, shape, &Filter::new(values, self.server.moment()), page)?;
+        let mut read = FeedRead::new(select, shape, &Filter::new(values, self.server.moment()), page)?;
         if let Some(user) = &self.user {
-            read.query.selection.needs().try_for_each(|need| user.rights().check(&need))?;
+            read.query.selection.authorize(user.rights())?;
         }
         if self.server.backend().cluster_version() < ClusterVersion::V3 {
             let why = "the feed requires cluster version 3; finish the upgrade of all nodes first";
@@ -32,7 +32,7 @@ impl Session {
         let query = read.query.clone();
         let answer = move |page| {
             if running.early_answer().is_none() {
-                read.deliver(&reply, page);
+                read.deliver(reply, page);
             }
             drop(permit);
         };

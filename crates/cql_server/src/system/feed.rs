@@ -111,13 +111,14 @@ impl FeedRead {
     }
 
     /// Responds with `page`.
-    pub(crate) fn deliver(self, reply: &LocalReply, page: Result<feed::Page, Error>) {
-        let Plan::System(select) = reply.statement.plan() else { return };
-        let Some(shape) = select.feed() else { return };
+    pub(crate) fn deliver(self, mut reply: LocalReply, page: Result<feed::Page, Error>) {
         let page = match page {
             Ok(page) => page,
             Err(error) => return reply.fail(&error),
         };
+        reply.warnings.extend(page.warning);
+        let Plan::System(select) = reply.statement.plan() else { return };
+        let Some(shape) = select.feed() else { return };
         // The paging state does not count rows, so a query with a limit ends with its first events.
         let next = page.next.filter(|_| shape.limit.is_none() || page.events.is_empty()).map(|next| next.to_state());
         let row = |event: &Event| -> Vec<Cell> {

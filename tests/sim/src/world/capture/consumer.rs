@@ -152,7 +152,7 @@ impl World<'_> {
         }
     }
 
-    fn take_page(&mut self, Page { events, next }: Page, issuer: &[u8; 16]) {
+    fn take_page(&mut self, Page { events, next, .. }: Page, issuer: &[u8; 16]) {
         for event in events {
             let json: Value = serde_json::from_str(&event.json).expect("an event is JSON");
             let count = json["changes"].as_array().map_or(0, Vec::len);
