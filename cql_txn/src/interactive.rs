@@ -8,12 +8,14 @@
 
 mod dry_run;
 mod index;
+mod order;
 
 pub use dry_run::{needs_of_dry_run, needs_of_turn};
 pub use index::{Excerpt, Indexed};
 
 use crate::plan::Plan;
 use crate::program::{Program, Step, digest_of};
+use crate::roles::Unreadable;
 use crate::{Action, Moment, Prepared, Projection, Value};
 use cql_schema::{Schema, Storage, decode_exactly};
 use cql_value::error::{At, Error};
@@ -205,6 +207,14 @@ pub struct Trial {
     pub projection: Option<Box<Projection>>,
 }
 
+/// The transaction of a COMMIT.
+pub struct Commit {
+    /// It runs all statements.
+    pub program: Program,
+    /// Whether it checks a result only after it has read unreadable rows, so that a conflict would tell about those.
+    pub has_late_result: bool,
+}
+
 impl Transaction {
     /// A transaction without statements. `id` must be random.
     pub fn start(id: [u8; 16]) -> Self {
@@ -316,9 +326,15 @@ impl Transaction {
     }
 
     /// The program that commits. `None` if there is nothing to write or to check, as a single read needs no check.
-    pub fn commit(&self, mut context: Context<'_>) -> Result<Option<Program>, Error> {
-        let parts = self.statements.iter().map(|statement| statement.bind(&mut context).map(|part| part.program));
-        let mut program = join(parts.collect::<Result<Vec<_>, _>>()?.into_iter());
+    pub fn commit(&self, context: Context<'_>) -> Result<Option<Program>, Error> {
+        Ok(self.commit_for(context, &Unreadable::default())?.map(|commit| commit.program))
+    }
+
+    /// Like [`Self::commit`], for a role that may not read some of the tables that it writes.
+    pub fn commit_for(&self, mut context: Context<'_>, unreadable: &Unreadable) -> Result<Option<Commit>, Error> {
+        let parts = self.statements.iter().map(|statement| statement.bind(&mut context));
+        let (parts, has_late_result) = order::unreadable_last(parts.collect::<Result<_, _>>()?, unreadable);
+        let mut program = join(parts.into_iter().map(|part| part.program));
         if !program.work.commits {
             if self.statements.len() <= 1 {
                 return Ok(None);
@@ -328,6 +344,6 @@ impl Transaction {
             // It writes no row, so it cannot evade the feed.
             program.work.is_captured = true;
         }
-        Ok(Some(program))
+        Ok(Some(Commit { program, has_late_result }))
     }
 }

@@ -10,6 +10,7 @@ mod hardened;
 mod list;
 mod needs;
 mod rights;
+mod unreadable;
 
 pub use catalog::{ADMIN, Actor, Catalog, Role};
 pub use command::{Command, ROLES_TABLE, roles_key};
@@ -20,3 +21,4 @@ pub use cql_syntax::roles::{
 pub use hardened::is_object_of;
 pub use needs::Need;
 pub use rights::Rights;
+pub use unreadable::Unreadable;

@@ -94,12 +94,13 @@ class InteractiveTest(OperationsTest):
     def only_commit_takes_a_request_id(self) -> None:
         request_id = {"accord.request_id": uuid.UUID(int=1).bytes}
         payload = {STATE: after(self.admin, ADD).state} | request_id
-        self.assertRaisesRegex(InvalidRequest, "only COMMIT", self.admin.execute, ADD, custom_payload=payload)
-        for text, sent in ((READ, payload), ("BEGIN", {STATE: b""} | request_id)):
-            self.assertIn("only COMMIT", str(self.admin.execute(text, custom_payload=sent).response_future.warnings))
+        for text, sent in ((READ, payload), ("BEGIN", {STATE: b""} | request_id), (ADD, payload)):
+            response = self.admin.execute(text, custom_payload=sent).response_future
+            self.assertIn("only COMMIT", str(response.warnings))
+        self.assertEqual(self.value(), 0)
         for _ in range(2):
-            self.admin.execute("COMMIT", custom_payload=payload)
-        self.assertEqual(self.value(), 1)
+            self.admin.execute("COMMIT", custom_payload={STATE: response.custom_payload[STATE]} | request_id)
+        self.assertEqual(self.value(), 2)
 
     def statements_outside_return_the_state(self) -> None:
         after(self.admin, ADD, "USE k", "DESCRIBE TABLES", "SELECT * FROM system_views.settings").commit()

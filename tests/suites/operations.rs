@@ -18,6 +18,7 @@ python_suites! { unittest, "needs tests/drivers/install python":
     rounds = "tests.operations.test_rounds",
     statistics = "tests.operations.test_statistics",
     timed_drop = "tests.operations.test_timed_drop",
+    unreadable_rows = "tests.operations.test_unreadable_rows",
     view_metadata = "tests.operations.test_view_metadata",
 }
 

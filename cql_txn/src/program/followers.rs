@@ -323,6 +323,11 @@ impl Followers {
         self.0.iter().map(|(table, base)| (*table, base.as_ref().map_or(0, |base| base.generation)))
     }
 
+    /// The tables that are followed.
+    pub(crate) fn bases(&self) -> impl Iterator<Item = TableId> {
+        self.0.iter().filter(|(_, base)| base.is_some()).map(|(table, _)| *table)
+    }
+
     /// The id of each view, and whether it is a unique index.
     pub(crate) fn views(&self) -> impl Iterator<Item = (TableId, bool)> {
         self.0.values().flatten().flat_map(|base| &base.views).map(|view| (view.id, view.is_unique))

@@ -1,6 +1,6 @@
 //! The permissions that reads, writes and DDL statements need.
 
-use crate::{Action, Prepared};
+use crate::{Action, Prepared, TableAccess};
 use cql_schema::Commented;
 use cql_schema::ddl::Ddl;
 use cql_syntax::roles::Permission::{self, Alter, Create, Drop, Modify, Select};
@@ -18,6 +18,11 @@ impl Need {
     /// `permission` on `resource`.
     pub fn new(permission: Permission, resource: &Resource) -> Self {
         Self { permission, chain: resource.chain() }
+    }
+
+    /// SELECT on the table of `access`.
+    pub fn to_read(access: &TableAccess) -> Self {
+        Self::new(Select, &Table(access.keyspace.clone(), access.table.clone()))
     }
 
     /// Everything that `prepared` needs, whichever of its conditions hold.

@@ -10,6 +10,7 @@ use crate::payload::{RequestOptions, Trace};
 use crate::requests::Running;
 use crate::reservation::Origin;
 use crate::response::{Metadata, SchemaChange, put_page, put_rows, put_schema_change, put_void};
+use crate::security::Concealment;
 use crate::server::Server;
 use crate::session::LOST_STATE;
 use crate::snapshots::SnapshotUse;
@@ -57,6 +58,8 @@ pub(crate) struct Reply {
     state: Option<Box<[u8]>>,
     /// Whether an error carries [`LOST_STATE`].
     pub(crate) marks_errors: bool,
+    /// Present if the transaction reads rows that the client's role may not read.
+    pub(crate) concealment: Option<Box<Concealment>>,
     is_answered: bool,
 }
 
@@ -98,6 +101,7 @@ impl Reply {
             waited: Duration::ZERO,
             state: None,
             marks_errors: false,
+            concealment: None,
             is_answered: false,
         }
     }
@@ -112,7 +116,8 @@ impl Reply {
 
     /// Records a transaction for the trace, and returns its result or the error for the client.
     pub(crate) fn record(&mut self, answer: Answer, txn_trace: Option<Box<TxnTrace>>) -> Result<TxnResult, Error> {
-        self.details.txn_trace = txn_trace;
+        // The number of keys and the dependencies show which rows of a view the transaction has touched.
+        self.details.txn_trace = txn_trace.filter(|_| self.concealment.is_none());
         match answer {
             Answer::Applied { result, txn_id, path, waits } => {
                 self.meter.waits = waits;
@@ -154,7 +159,12 @@ impl Reply {
         }
     }
 
-    pub(crate) fn deliver_result(mut self, result: TxnResult) {
+    pub(crate) fn deliver_result(mut self, mut result: TxnResult) {
+        if self.concealment.is_some() {
+            Concealment::filter(&mut result.warnings);
+            // A later error is about the selected values, and must say that the transaction has committed.
+            self.concealment.take_if(|_| !matches!(result.outcome, Outcome::Rejected(_)));
+        }
         match self.projection.take() {
             None => self.deliver_projected(result),
             Some(projection) if projection.is_costly(&result) => self.project_aside(projection, result),
@@ -221,7 +231,9 @@ impl Reply {
 
     /// Records for the trace what a program has needed before its last transaction.
     pub(crate) fn record_guesses(&mut self, key_reads: u32, wrong: u32) {
-        self.trace.add_guesses(self.asked, key_reads, wrong);
+        if self.concealment.is_none() {
+            self.trace.add_guesses(self.asked, key_reads, wrong);
+        }
     }
 
     pub(crate) fn warn(&mut self, warning: String) {
@@ -391,7 +403,16 @@ impl Reply {
         }
     }
 
+    /// What replaces `error`, if its cause is withheld. The error of a cancelled request depends on no row.
+    fn concealed(&self, error: &Error) -> Option<Error> {
+        let concealment = self.concealment.as_ref()?;
+        let stop = self.server.requests().check(self.running.ticket).err();
+        (stop.as_ref() != Some(error)).then(|| concealment.error(error))
+    }
+
     fn fail(&mut self, error: &Error) {
+        let concealed = self.concealed(error);
+        let error = concealed.as_ref().unwrap_or(error);
         if let Some(snapshot) = &self.snapshot {
             snapshot.on_error(error);
         }

@@ -89,6 +89,7 @@ pub(crate) struct Statement {
     plan: Plan,
     /// Computed lazily, because a node without logins never checks them.
     needs: OnceLock<Vec<Need>>,
+    needs_of_errors: OnceLock<Vec<Need>>,
     /// Computed lazily, because statistics may be off.
     label: OnceLock<Arc<Label>>,
     markers: Columns,
@@ -200,6 +201,7 @@ impl Statement {
             generation: target.generation(),
             plan,
             needs: OnceLock::new(),
+            needs_of_errors: OnceLock::new(),
             label: OnceLock::new(),
             markers: Columns::new(&[]),
             marker_names: Vec::new(),
@@ -306,6 +308,14 @@ impl Statement {
             // MODIFY cannot be granted in a system keyspace.
             Plan::ResetStatistics(table, _) => vec![Need::new(Permission::Alter, &table.resource())],
             Plan::System(_) | Plan::Describe(_) | Plan::Use(_) | Plan::Roles(_) | Plan::Control(_) => Vec::new(),
+        })
+    }
+
+    /// The further permissions with which a role is told every cause of a failure: SELECT on the tables that it writes.
+    pub(crate) fn needs_of_errors(&self) -> &[Need] {
+        self.needs_of_errors.get_or_init(|| {
+            let Plan::Language(prepared) = &self.plan else { return Vec::new() };
+            prepared.accesses().iter().filter(|access| !access.is_read).map(Need::to_read).collect()
         })
     }
 

@@ -1,12 +1,14 @@
 //! Logins, authorisation and auditing at the client port.
 
 mod caller;
+mod concealment;
 pub(crate) mod hardened;
 pub(crate) mod lease;
 pub(crate) mod login;
 pub(crate) mod role_statement;
 
 pub use caller::Caller;
+pub(crate) use concealment::Concealment;
 
 use crate::error::Error;
 use crate::outbox::Outbox;

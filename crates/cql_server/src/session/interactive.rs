@@ -6,6 +6,7 @@ use crate::error::Error;
 use crate::payload::TRANSACTION_KEY;
 use crate::reply::{Reply, ReplyOptions};
 use crate::request::Parameters;
+use crate::security::Concealment;
 use crate::server::Server;
 use crate::statement::{Dialect, Plan, Statement, Target};
 use crate::{guessing, heavy};
@@ -14,6 +15,7 @@ use cql_txn::ast::Control;
 use cql_txn::interactive::{Context, Transaction, Trial, needs_of_dry_run, needs_of_turn};
 use cql_txn::program::Interactive;
 use cql_txn::program::contention::SharedClaims;
+use cql_txn::roles::{Rights, Unreadable};
 use cql_txn::{Once, Outcome, Schema, TxnResult, Value};
 use protocol::{Blob, ClusterVersion, TxnKind};
 use std::rc::Rc;
@@ -25,8 +27,8 @@ const INLINE_STATE_BYTES: usize = 16 << 10;
 /// The most memory, by [`Statement::weight`], of the compiled statements of one transaction.
 const COMPILED_BYTES_MAX: usize = 64 << 20;
 
-const ID_BELONGS_TO_COMMIT: &str =
-    "in an interactive transaction, only COMMIT takes accord.request_id, because no other statement has an effect";
+const ID_BELONGS_TO_COMMIT: &str = "the request id is ignored: in an interactive transaction, only COMMIT takes accord.request_id, because no other \
+     statement has an effect";
 
 /// The error for START TRANSACTION, COMMIT or ROLLBACK from a client that carries no state. It would otherwise take its
 /// next statements for a part of a transaction.
@@ -71,6 +73,33 @@ enum Purpose {
     Commit(Once),
     /// A ROLLBACK whose client wants to know whether it has seen a consistent state.
     Check,
+}
+
+impl Purpose {
+    /// The program that serves the request of a role with these `rights`; `None` if nothing needs to run.
+    fn program(
+        self,
+        transaction: &Transaction,
+        context: Context<'_>,
+        rights: Option<&Rights>,
+    ) -> Result<Option<(Trial, Option<Concealment>)>, cql_txn::Error> {
+        let unreadable = rights.map(|rights| Unreadable::of(rights, context.prepared)).unwrap_or_default();
+        let without_rows = |program| Trial { program, projection: None };
+        let (trial, hides_conflicts) = match self {
+            Self::Statement => (transaction.trial(context)?, false),
+            Self::Check => (transaction.check(context)?.map(without_rows), false),
+            Self::Commit(_) => match transaction.commit_for(context, &unreadable)? {
+                Some(commit) => (Some(without_rows(commit.program)), commit.has_late_result),
+                None => (None, false),
+            },
+        };
+        let Some(trial) = trial else { return Ok(None) };
+        if let Some(rights) = rights.filter(|_| !matches!(self, Self::Commit(_))) {
+            needs_of_dry_run(&trial.program, context.schema).iter().try_for_each(|need| rights.check(need))?;
+        }
+        let table = unreadable.read_by_program(&trial.program);
+        Ok(Some((trial, table.map(|table| Concealment { table: table.to_owned(), hides_conflicts }))))
+    }
 }
 
 impl Session {
@@ -126,9 +155,6 @@ impl Session {
                 &[Value::Bytes(state)],
             )),
             Plan::Language(prepared) => {
-                if manner.asked.request_id.is_some() && prepared.accesses().iter().any(|access| access.is_written) {
-                    return Err(Error::Invalid(ID_BELONGS_TO_COMMIT.into()));
-                }
                 let moment = prepared.needs_moment().then(|| self.server.moment());
                 transaction.push(statement.text(), statement.keyspace(), values, moment);
                 Purpose::Statement
@@ -233,25 +259,19 @@ impl Request {
         let purpose = self.purpose;
         let rights = self.user.as_ref().map(|user| Arc::clone(user.rights()));
         let program_of = move |transaction: &Transaction, context: Context<'_>| {
-            let without_rows = |program| Trial { program, projection: None };
-            let dry_run = match purpose {
-                Purpose::Commit(_) => return transaction.commit(context).map(|program| program.map(without_rows)),
-                Purpose::Statement => transaction.trial(context)?,
-                Purpose::Check => transaction.check(context)?.map(without_rows),
-            };
-            if let (Some(rights), Some(dry_run)) = (&rights, &dry_run) {
-                needs_of_dry_run(&dry_run.program, context.schema).iter().try_for_each(|need| rights.check(need))?;
-            }
-            Ok(dry_run)
+            purpose.program(transaction, context, rights.as_deref())
         };
+        // An excerpt may have run before, and the errors of binding depend on no row.
+        reply.concealment = None;
         let (transaction, trial) = self.bind(reply, transaction, program_of).await?;
-        let Some(Trial { mut program, projection }) = trial else {
+        let Some((Trial { mut program, projection }, concealment)) = trial else {
             return Ok((transaction, (None, Outcome::Void.into())));
         };
         if let Purpose::Commit(once) = self.purpose {
             program.set_once(once);
         }
         reply.projection = projection;
+        reply.concealment = concealment.map(Box::new);
         let may_write =
             |user: &User| needs_of_turn(&program, &self.schema).iter().all(|need| user.rights().check(need).is_ok());
         let may_hold = matches!(self.purpose, Purpose::Statement) && self.user.as_ref().is_none_or(may_write);

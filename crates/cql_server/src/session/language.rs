@@ -9,10 +9,11 @@ use crate::reply::{Reply, ReplyOptions, not_applied};
 use crate::request::Parameters;
 use crate::requests::Phase;
 use crate::scan;
+use crate::security::Concealment;
 use crate::server::size_of_values;
 use crate::snapshots::{SnapshotUse, without_token};
 use crate::statement::Statement;
-use cql_txn::roles::Command;
+use cql_txn::roles::{Command, Unreadable};
 use cql_txn::{Bound, Ddl, Moment, Paging, Prepared, ScanStep, Schema, Value};
 use protocol::{ClusterVersion, TxnKind};
 use std::rc::Rc;
@@ -150,6 +151,7 @@ impl Session {
     #[inline]
     fn submit_bound(&self, execution: &Execution<'_, '_>, mut bound: Bound) -> Result<(), Error> {
         let &Execution { statement, prepared, schema, values, manner, version, .. } = execution;
+        let concealment = self.concealment(execution, &bound);
         if let Some(request_id) = manner.asked.request_id {
             bound = bound.once(&self.once(request_id, statement, values))?;
         }
@@ -163,6 +165,7 @@ impl Session {
         let follower_change = ddl.map_or(Ok(None), |ddl| self.follower_change(ddl, schema))?;
         let mut reply = self.admit_execution(execution, bound.kind, memory_of(&bound))?;
         reply.projection = bound.projection.take();
+        reply.concealment = concealment;
         self.warn_of_effects(execution, &bound, &mut reply);
         if let Some(result) = &bound.immediate_result {
             reply.deliver_admitted(result);
@@ -182,6 +185,16 @@ impl Session {
             reply.origin().submit(txn, move |answer, txn_trace| reply.deliver(answer, txn_trace));
         }
         Ok(())
+    }
+
+    #[inline]
+    fn concealment(&self, execution: &Execution<'_, '_>, bound: &Bound) -> Option<Box<Concealment>> {
+        let rights = self.user.as_ref()?.rights();
+        if execution.statement.needs_of_errors().iter().all(|need| rights.has(need)) {
+            return None;
+        }
+        let table = Unreadable::of(rights, &[execution.prepared]).read_by(execution.prepared, bound)?.to_owned();
+        Some(Box::new(Concealment { table, hides_conflicts: false }))
     }
 
     /// Admits a request that holds `bytes`, and creates its response with the warnings that its text and values earn.

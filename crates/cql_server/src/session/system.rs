@@ -9,6 +9,7 @@ use crate::security::logins_are_off;
 use crate::system::{Describe, Filter, Source, SystemSelect, View, VirtualRead, estimates, outcomes, views};
 use access::User;
 use cql_txn::Value;
+use cql_txn::roles::{Need, Permission, Resource};
 use std::rc::Rc;
 
 impl Session {
@@ -72,7 +73,10 @@ impl Session {
                 check_origin(id, &self.server.backend().nodes())?;
                 let permit = self.server.admit(&self.outbox)?;
                 let read = VirtualRead::new(permit, reply, wanted);
-                let answer = move |txn_outcome| read.deliver(&[outcomes::row(text, &txn_outcome)]);
+                // An outcome names neither its role nor its tables.
+                let all_rows = Need::new(Permission::Select, &Resource::AllKeyspaces);
+                let shows_cause = self.user.as_ref().is_none_or(|user| user.rights().has(&all_rows));
+                let answer = move |txn_outcome| read.deliver(&[outcomes::row(text, &txn_outcome, shows_cause)]);
                 self.server.backend().lookup_outcome(id, Box::new(answer));
             }
         }

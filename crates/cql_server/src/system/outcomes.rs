@@ -30,12 +30,16 @@ pub(crate) fn asked_for(select: &SystemSelect, wanted: &Filter) -> Result<(TxnId
     Ok((id, text))
 }
 
-/// The result row for a transaction's outcome.
-pub(crate) fn row(txn_id: String, txn_outcome: &TxnOutcome) -> VirtualRow {
+const CAUSE_WITHHELD: &str = "the transaction has failed and wrote nothing; the cause may depend on stored rows, so only a \
+                              role with SELECT permission on ALL KEYSPACES gets it";
+
+/// The result row for a transaction's outcome. The error of a rejected one is there only if it `shows_cause`.
+pub(crate) fn row(txn_id: String, txn_outcome: &TxnOutcome, shows_cause: bool) -> VirtualRow {
     let (outcome, detail) = match txn_outcome {
         TxnOutcome::Applied { result, .. } => match decode_result(result).map(|result| result.outcome) {
             // The transaction was rejected during execution and wrote nothing.
-            Ok(Outcome::Rejected(error)) => ("not applied", error.to_string()),
+            Ok(Outcome::Rejected(error)) if shows_cause => ("not applied", error.to_string()),
+            Ok(Outcome::Rejected(_)) => ("not applied", CAUSE_WITHHELD.to_owned()),
             _ => ("applied", "the transaction was applied exactly once".to_owned()),
         },
         TxnOutcome::NotApplied { text } => ("not applied", text.clone()),
@@ -90,7 +94,8 @@ mod tests {
 
     #[test]
     fn only_an_executed_transaction_has_an_execution_time() {
-        let has_time = |txn_outcome| row(String::new(), &txn_outcome).iter().any(|(name, _)| *name == "executed_at_us");
+        let has_time =
+            |txn_outcome| row(String::new(), &txn_outcome, true).iter().any(|(name, _)| *name == "executed_at_us");
         assert!(has_time(TxnOutcome::Applied { result: protocol::Blob::default(), at_us: 5 }));
         assert!(!has_time(TxnOutcome::Forgotten) && !has_time(TxnOutcome::Unknown));
     }
