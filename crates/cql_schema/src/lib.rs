@@ -212,6 +212,11 @@ impl Storage {
 }
 
 impl Schema {
+    /// The id that the next keyspace gets.
+    pub fn next_keyspace(&self) -> u32 {
+        self.next_keyspace
+    }
+
     /// An empty schema for hardened tables. The administrator signs it, and Accord does not store it.
     pub fn hardened(largest_group: u8) -> Self {
         Self { next_table: FIRST_HARDENED_TABLE, ..Self::new(largest_group) }

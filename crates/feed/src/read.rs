@@ -306,7 +306,7 @@ impl Read {
         }
         until = self.before_gap.map_or(until, |end| until.min(end));
         let times = (cursor.at, until);
-        let scope = shards::of_interval(selection, context.history, times, env.topology, is_oldest)?;
+        let scope = shards::of_interval(selection, context, times, env.topology, is_oldest)?;
         if scope.0.is_empty() {
             return self.on_changes(Batch { changes: Vec::new(), through: first_time_at(until) }, env, context);
         }
@@ -366,7 +366,7 @@ impl Read {
         };
         // The consumer has sent the position, and may read only the tables that it has named.
         let (table, group) = tables.iter().find(|(table, _)| *table == from.key.table).ok_or(Error::BadState)?;
-        shards::of_interval(&self.request.selection, context.history, (began.at, Hlc(0)), env.topology, false)?;
+        shards::of_interval(&self.request.selection, context, (began.at, Hlc(0)), env.topology, false)?;
         let fetch =
             FetchEntries { ranges: vec![Range::whole(*group)], from: Some(EntryPosition { offset: 0, ..from }) };
         let until = start_of(TableId(table.0 + 1));

@@ -172,7 +172,7 @@ impl ChangesRead {
         let has_table = |schema: &Schema| !captured_groups(schema, &BTreeSet::from([group])).is_empty();
         let versions = context.history.since(self.from);
         let versions = &versions[versions.iter().position(|version| has_table(&version.schema))?..];
-        if is_lost(group, versions, env.topology) {
+        if is_lost(group, versions, context.schema, env.topology) {
             let emptied = versions.iter().find(|version| !has_table(&version.schema))?;
             let cause = "it was dropped before its last changes were read";
             return Some(hindered(group, self.schemas(context), cause, Some(Hlc(emptied.at.hlc().0 + 1))));

@@ -1,5 +1,7 @@
 //! Moves, rejoins and purging beside a transaction that spans an unavailable shard and a healthy one.
 
+mod feed;
+
 use super::{Outage, Outcome, Scene, row_count};
 use crate::reshape::{Founding, simple};
 use crate::script::Setting;
