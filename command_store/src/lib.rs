@@ -25,4 +25,4 @@ pub use machine::{HeldRange, PauseStep, PinnedSnapshot};
 pub use progress_log::ProgressConfig;
 pub use stores::Slices;
 pub use sync_policy::needs_prompt_sync;
-pub use watermarks::{rebuilt, rejecting};
+pub use watermarks::{lost, rebuilt, rejecting};

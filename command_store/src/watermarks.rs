@@ -12,6 +12,8 @@ pub(crate) const GC_RECORD: Status = Status::Applied;
 const READ_RECORD: Status = Status::PreApplied;
 /// It needs cluster version 3, and applies to all ranges.
 pub(crate) const VOTE_RECORD: Status = Status::Committed;
+/// Tags the record of shards that a rebuild has started empty. It needs cluster version 6.
+const LOSS_RECORD: Status = Status::Invalidated;
 
 /// The watermarks of one range.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -26,6 +28,9 @@ struct Marks {
     /// The read watermark (inclusive), set only by a rebuild. The copied rows may contain writes up to this time, so
     /// the store cannot serve a read that executes at or before it.
     unreadable_through: Hlc,
+    /// The bound (exclusive) of a rebuild that had no other replica to copy from. Below it, the GC watermark says
+    /// nothing about a transaction.
+    lost_before: Hlc,
 }
 
 impl Marks {
@@ -34,6 +39,7 @@ impl Marks {
             reject_before: self.reject_before.max(other.reject_before),
             gc_before: self.gc_before.max(other.gc_before),
             unreadable_through: self.unreadable_through.max(other.unreadable_through),
+            lost_before: self.lost_before.max(other.lost_before),
         }
     }
 }
@@ -105,6 +111,14 @@ impl Watermarks {
     /// Like [`Self::is_unreadable`], for any key.
     pub(crate) fn may_be_unreadable(&self, at: Timestamp) -> bool {
         at.hlc() <= self.max.unreadable_through
+    }
+
+    pub(crate) fn max_lost_before(&self) -> Hlc {
+        self.max.lost_before
+    }
+
+    pub(crate) fn lost_before_at(&self, key: &Key) -> Hlc {
+        self.at(key).lost_before
     }
 
     pub(crate) fn gc_before_at(&self, key: &Key) -> Hlc {
@@ -234,6 +248,7 @@ impl Watermarks {
             Some(READ_RECORD) => {
                 self.raise(route.ranges(), Marks { unreadable_through: bound.hlc(), ..Marks::default() })
             }
+            Some(LOSS_RECORD) => self.raise(route.ranges(), Marks { lost_before: bound.hlc(), ..Marks::default() }),
             _ => self.raise_reject_before(route.ranges(), bound.hlc()),
         };
     }
@@ -245,9 +260,13 @@ impl Watermarks {
         for Shard { range, .. } in topology.shards() {
             for (cell, marks) in &self.cells[self.overlapping(range)] {
                 let part = Range { start: cell.start.max(range.start), end: cell.end.min(range.end), ..*range };
-                let Marks { reject_before, gc_before, unreadable_through } = *marks;
-                let all =
-                    [(ADMISSION_RECORD, reject_before), (GC_RECORD, gc_before), (READ_RECORD, unreadable_through)];
+                let Marks { reject_before, gc_before, unreadable_through, lost_before } = *marks;
+                let all = [
+                    (ADMISSION_RECORD, reject_before),
+                    (GC_RECORD, gc_before),
+                    (READ_RECORD, unreadable_through),
+                    (LOSS_RECORD, lost_before),
+                ];
                 for (tag, bound) in all {
                     if bound.0 > 0 {
                         records.entry((tag, bound)).or_default().push(part);
@@ -272,6 +291,11 @@ pub fn rebuilt(node: NodeId, ranges: &[Range], gc_before: Hlc, latest: Hlc) -> [
 /// The journal record that makes a rebuilt store reject the new transactions below `bound`.
 pub fn rejecting(node: NodeId, ranges: &[Range], bound: Hlc) -> (TxnId, CommandDiff) {
     (record_id(node, bound), diff(ranges, bound, ADMISSION_RECORD))
+}
+
+/// The journal record of the `ranges` that a rebuild with `bound` has started empty. It needs cluster version 6.
+pub fn lost(node: NodeId, ranges: &[Range], bound: Hlc) -> (TxnId, CommandDiff) {
+    (record_id(node, bound), diff(ranges, bound, LOSS_RECORD))
 }
 
 pub(crate) fn record_id(node: NodeId, bound: Hlc) -> TxnId {

@@ -68,11 +68,18 @@ pub struct Rebuilt {
     pub reject_before: Hlc,
     /// The shards that start empty, because no other replica had their rows.
     pub lost: Vec<Range>,
+    /// The bound of the rebuild, if there are such shards.
+    lost_before: Option<Hlc>,
     /// The gaps in the changes of those shards.
     gaps: Vec<Key>,
 }
 
 impl Rebuilt {
+    /// The bound to journal with the lost shards, in a cluster that uses `version`.
+    pub fn lost_before(&self, version: ClusterVersion) -> Option<Hlc> {
+        self.lost_before.filter(|_| version >= ClusterVersion::V6)
+    }
+
     /// The last entries to store with the copied rows, in a cluster that uses `version`.
     pub fn last_entries(&self, version: ClusterVersion) -> Vec<Copied> {
         if version < ClusterVersion::V3 {
@@ -230,7 +237,9 @@ impl<H: Hooks> Rebuild<H> {
         let reject_before = self.reject_before.max(refill.reject_before()).max(refill.bound());
         let recorded = lost.iter().filter(|_| !self.hooks.mutant(Mutant::FeedHidesGap));
         let gaps = recorded.map(|shard| gap_key(*shard, Hlc(refill.bound().0 + 1))).collect();
-        Some(Rebuilt { restored, reserved: refill.reserved(), reject_before, lost, gaps })
+        let is_marked = !lost.is_empty() && !self.hooks.mutant(Mutant::LossUnmarked);
+        let lost_before = is_marked.then(|| refill.bound());
+        Some(Rebuilt { restored, reserved: refill.reserved(), reject_before, lost, lost_before, gaps })
     }
 
     /// What the rebuild waits for while it has no result.

@@ -58,7 +58,7 @@ impl StoreConfig {
     }
 
     pub(super) fn owns(&self, id: TxnId, key: &Key) -> bool {
-        self.slices.store_of(key.routing) == self.store && self.topology.votes(self.node, id.epoch(), key)
+        self.slices.store_of(key.routing) == self.store && self.topology.handles(self.node, id, key)
     }
 }
 
@@ -103,6 +103,9 @@ impl<H: Hooks> CommandStore<H> {
                 let ranges = &read.fetch.ranges;
                 epoch < topology.reshaped() || ranges.is_empty() || !ranges.iter().all(|range| self.decides(*range))
             }
+            Verb::CheckStatus(_) if self.would_hide_loss(request.txn_id, keys) => {
+                return Some("the cluster has not recorded yet that this replica lost the transaction");
+            }
             Verb::GetRangeDeps(get) if self.drain.dropped.contains(get.list.table) => {
                 return Some("the table has been dropped");
             }
@@ -126,6 +129,23 @@ impl<H: Hooks> CommandStore<H> {
             _ => !keys.is_empty() && epoch < topology.epoch() && self.has_no_key(request.txn_id, &request.scope),
         };
         is_outdated.then_some("the topology has changed")
+    }
+
+    /// Whether a status of `id` would tell its other shards that it never commits, only because this node lost its disk.
+    /// After the mark is set, the epoch gate makes the asking node learn of it before it takes the reply.
+    fn would_hide_loss(&self, id: TxnId, keys: &[Key]) -> bool {
+        let is_lost = |key: &Key| id.hlc() < self.watermarks.lost_before_at(key);
+        id.hlc() < self.watermarks.max_lost_before()
+            && keys.iter().any(is_lost)
+            && !keys.iter().all(is_lost)
+            && self.unmarked_loss().is_some()
+    }
+
+    fn unmarked_loss(&self) -> Option<Hlc> {
+        let bound = self.watermarks.max_lost_before();
+        let is_unmarked =
+            bound > Hlc(0) && self.config.topology.unmarked_losses(self.config.node, bound).next().is_some();
+        is_unmarked.then_some(bound)
     }
 
     pub(super) fn has_no_key(&self, id: TxnId, scope: &Scope) -> bool {
@@ -198,6 +218,7 @@ impl<H: Hooks> CommandStore<H> {
             supported: Some(*highest),
             views_enforced: views.and_then(Enforced::everywhere),
             by_group: (!drops.except.union(generations.except).is_empty()).then_some((drops, generations)),
+            unmarked_loss: self.unmarked_loss(),
         }
     }
 

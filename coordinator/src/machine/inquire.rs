@@ -55,6 +55,7 @@ pub(super) struct Inquiring {
 
 impl Inquiring {
     pub(super) fn start<H: Hooks>(subject: &mut Subject, env: &mut Env<'_, H>) -> Self {
+        subject.drop_lost_groups(env, &subject.marked_keys(env));
         let due = next_poll(subject, env);
         let phase = Self { attempt: 1, due, ..Self::blank(subject) };
         phase.send(subject, env);
@@ -63,6 +64,7 @@ impl Inquiring {
 
     /// Asks a single peer first. If this node merely missed the transaction, any peer knows the outcome.
     pub(super) fn start_with_one<H: Hooks>(subject: &mut Subject, env: &mut Env<'_, H>) -> Self {
+        subject.drop_lost_groups(env, &subject.marked_keys(env));
         let due = env.now.mono + env.config.slow_read;
         let mut phase = Self { attempt: 1, due, ..Self::blank(subject) };
         let own = env.config.node;
@@ -179,8 +181,15 @@ impl Inquiring {
         self.slices.iter().any(is_final) && final_deps(&self.slices).covers(subject.scope.keys())
     }
 
-    fn conclude<H: Hooks>(&self, subject: &mut Subject, env: &mut Env<'_, H>) -> Transition {
+    fn conclude<H: Hooks>(&mut self, subject: &mut Subject, env: &mut Env<'_, H>) -> Transition {
         let is_truncated = |slice: &SliceReport| slice.status == Status::Truncated;
+        // The route or the mark may have arrived since the start.
+        let lost = subject.marked_keys(env);
+        if !lost.is_empty() {
+            subject.drop_lost_groups(env, &lost);
+            let is_lost = |slice: &SliceReport| slice.keys.keys().iter().all(|key| lost.binary_search(key).is_ok());
+            self.slices.retain(|slice| !(is_truncated(slice) && is_lost(slice)));
+        }
         let truncated = self.slices.iter().filter(|slice| is_truncated(slice)).count();
         // An outcome is truncated only after a quorum of every shard has stored it.
         let least = if truncated > 0 { Durability::Majority } else { Durability::NotDurable };
@@ -203,6 +212,9 @@ impl Inquiring {
         }
         if !self.is_full && subject.scope.route().is_some() && !self.is_conclusive(subject) {
             return Transition::Enter(Phase::Inquire(Self::start(subject, env)));
+        }
+        if outcome.is_none() && !lost.is_empty() && !self.has_heard_all(subject) {
+            return self.wait_for_other(subject, env);
         }
         if let Some((at, outcome)) = outcome {
             if subject.client.is_some() || env.outcomes.is_unresolved(subject.txn_id) {
@@ -227,6 +239,11 @@ impl Inquiring {
         self.invalidate(subject, env)
     }
 
+    /// A silent replica may have the real outcome, which an execution without the lost rows would contradict.
+    fn has_heard_all(&self, subject: &Subject) -> bool {
+        subject.replicas().without(&self.heard).is_empty()
+    }
+
     /// Whether the last coordinator has failed, or has replied after giving up its recovery from a failed one.
     fn is_orphan<H>(&self, subject: &Subject, env: &Env<'_, H>) -> bool {
         let failed = &env.laggards.suspicions().failed;
@@ -240,7 +257,7 @@ impl Inquiring {
     /// quorum of every other shard stored its outcome. A quorum that is asked after the truncation and has no outcome
     /// therefore proves that it never commits. Earlier replies prove nothing, so all replicas are asked again.
     /// The same holds for a truncation at a further key, because that replica may have had the outcome.
-    /// `lost.rs` has the one exception.
+    /// `lost.rs` has the exception.
     fn resolve_truncated<H: Hooks>(&self, subject: &mut Subject, env: &mut Env<'_, H>, truncated: usize) -> Transition {
         if truncated == self.slices.len() {
             // The outcome is no longer retained, and no transaction is waiting for it.
@@ -259,11 +276,10 @@ impl Inquiring {
                 return commit_invalidate(subject, env, NotApplied::Invalidated);
             }
             if self.is_full {
-                // A silent replica may have the real outcome, which an execution without the lost rows would contradict.
-                if !subject.replicas().without(&self.heard).is_empty() {
+                if !self.has_heard_all(subject) {
                     return self.wait_for_other(subject, env);
                 }
-                subject.drop_lost_groups(&keys);
+                subject.drop_lost_groups(env, &keys);
                 return subject.begin_recovery(env).unwrap_or_else(|| self.wait_for_other(subject, env));
             }
         }

@@ -1,14 +1,17 @@
-//! Finishes a committed transaction of which one shard has lost its only replica.
+//! Finishes a transaction of which one shard has lost its only replica.
 //!
 //! The rebuild of that replica recovers such transactions (see `rebuild/recovery.rs`), but does not wait for a shard
 //! without a quorum. The rebuilt shard then reports the transaction as truncated, although no other has its outcome.
-//! That would prove that it never commits, so a replica that has committed it reveals the loss. The recovery then goes
-//! on as the rebuild's would have: the other shards decide, and the lost partitions read as empty.
+//! That would prove that it never commits. So the rebuilt node has its bound recorded in the topology before it reports
+//! anything, and below that bound the recovery goes on as the rebuild's would have: the other shards decide, and the lost
+//! partitions read as empty.
+//!
+//! A rebuild before cluster version 6 has left no such mark. Its loss shows only if a replica has committed the transaction.
 
-use super::Env;
 use super::subject::Subject;
+use super::{Env, reshape};
 use protocol::message::SliceReport;
-use protocol::{Bytes, Key, MemoryPartition, Semantics, Timestamp, Txn, VotingGroup};
+use protocol::{Bytes, Hooks, Key, MemoryPartition, Mutant, Semantics, Timestamp, Txn, VotingGroup};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Whether the sorted `truncated` keys have one replica each, and a replica has committed the transaction at another key.
@@ -29,11 +32,29 @@ pub(crate) fn read_lost(semantics: &dyn Semantics, txn: &Txn, key: &Key, at: Tim
 }
 
 impl Subject {
+    /// The keys that the topology marks as lost for this transaction, unless no other key is known to decide it.
+    pub(super) fn marked_keys<H: Hooks>(&self, env: &Env<'_, H>) -> Vec<Key> {
+        let keys = self.scope.keys();
+        let lost = Vec::from_iter(keys.iter().filter(|key| env.config.topology.has_lost(self.txn_id, key)).cloned());
+        if lost.len() == keys.len() || env.hooks.mutant(Mutant::LostShardInvalidates) { Vec::new() } else { lost }
+    }
+
     /// Stops asking the replicas of the sorted `lost` keys. A change of the topology undoes this.
-    pub(super) fn drop_lost_groups(&mut self, lost: &[Key]) {
-        let remains = |group: &&VotingGroup| group.keys.iter().any(|key| lost.binary_search(key).is_err());
-        self.groups = self.groups.iter().filter(remains).cloned().collect();
+    pub(super) fn drop_lost_groups<H: Hooks>(&mut self, env: &Env<'_, H>, lost: &[Key]) {
+        if lost.is_empty() {
+            return;
+        }
+        let kept = Vec::from_iter(self.scope.keys().iter().filter(|key| lost.binary_search(key).is_err()).cloned());
+        self.groups = reshape::groups(env.config, env.hooks, self.txn_id.epoch(), &kept);
         self.has_lost_keys = true;
+    }
+
+    /// `keys` without those whose groups have been dropped. A new replica of a lost shard may still report them.
+    pub(super) fn without_lost(&self, mut keys: Vec<Key>) -> Vec<Key> {
+        if self.has_lost_keys {
+            keys.retain(|key| self.groups.iter().any(|group| group.keys.binary_search(key).is_ok()));
+        }
+        keys
     }
 
     /// The data of the keys whose groups have been dropped.

@@ -108,7 +108,7 @@ impl Recovering {
 
     /// Continues from the recovered state. At keys without proposed deps, earlier conflicts must be decided first.
     fn finish_found<H: Hooks>(&self, subject: &mut Subject, env: &mut Env<'_, H>, found: RecoveredState) -> Transition {
-        let bare = found.latest.keys_below(DepsKnown::Proposed);
+        let bare = subject.without_lost(found.latest.keys_below(DepsKnown::Proposed));
         let waits = self.oks.waits(&bare, AwaitUntil::HasDecidedExecuteAt);
         if waits.is_empty() || needs_no_wait(subject, env.hooks) {
             return found.finish(subject, env);
@@ -220,10 +220,11 @@ impl RecoveredState {
         }));
         let deps = self.latest.proposal();
         // One replica's decision covers only its own keys. The other keys repeat the rounds that they have missed.
-        let unaccepted = self.latest.keys_below(DepsKnown::Committed);
+        let unaccepted = subject.without_lost(self.latest.keys_below(DepsKnown::Committed));
         let is_committed_only = self.status <= Status::Committed;
         let unstable =
             if is_committed_only { subject.scope.keys().to_vec() } else { self.latest.keys_below(DepsKnown::Known) };
+        let unstable = subject.without_lost(unstable);
         let execute_at = self.execute_at;
         let after = match self.outcome {
             Some(outcome) if self.status >= Status::PreApplied => After::Persist(outcome),

@@ -38,6 +38,7 @@ impl Metadata {
         for shard in &mut plain.map.shards {
             shard.is_stalled = false;
         }
+        plain.map.losses.clear();
         plain.encode()
     }
 

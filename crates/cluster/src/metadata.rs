@@ -210,5 +210,12 @@ mod tests {
         assert_eq!(metadata.encode().escape_ascii().to_string(), stalled);
         assert_eq!(Cluster::decode(&metadata.encode()).unwrap().metadata, metadata);
         assert_eq!(metadata.encode_without_identity(), bytes);
+
+        metadata.map.losses.push((protocol::Range::whole(1), Hlc(7)));
+        let loss = r"\xc3\x91\x92\x93\x01\xc0\xcf\x7f\xff\xff\xff\xff\xff\xff\xff\x07";
+        let with_loss = stalled.replace(r"\x94\x95\x01", r"\x94\x96\x01").replace(r"\xc3", loss);
+        assert_eq!(metadata.encode().escape_ascii().to_string(), with_loss);
+        assert_eq!(Cluster::decode(&metadata.encode()).unwrap().metadata, metadata);
+        assert_eq!(metadata.encode_without_identity(), bytes);
     }
 }

@@ -276,6 +276,10 @@ impl<H: Hooks> Planner<'_, H> {
             shard.placements.drain(..shard.placements.len() - 1);
             shard.gc_floor = shard.gc_floor.max(all.gc_before.unwrap_or_default());
         }
+        if self.cluster.topology.blocked_groups().is_empty() {
+            // Every transaction below the watermark has finished in all its shards.
+            next.map.losses.retain(|(_, bound)| Some(*bound) > all.gc_before);
+        }
         merge(
             &mut next.map.shards,
             |shard| &mut shard.range,

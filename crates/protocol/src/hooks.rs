@@ -177,6 +177,12 @@ pub enum Mutant {
     FloorIgnored,
     /// A committed transaction is invalidated, because a shard that has lost its only replica reports it as truncated.
     LostShardInvalidates,
+    /// A rebuild stores no mark of the shards that it has started empty.
+    LossUnmarked,
+    /// A lease on the schema counts from when its grant is received, however long that has waited.
+    LeaseCountsFromReceipt,
+    /// DDL is acknowledged while a node that is down may still have a lease on the old schema.
+    LeasesNotAwaited,
     /// DROP and TRUNCATE are acknowledged before the replicas know of them.
     DropNotAwaited,
     /// Feed: a replica goes on voting for the times that it has reported as resolved.
@@ -253,7 +259,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// Every mutant.
-    pub const ALL: [Self; 122] = [
+    pub const ALL: [Self; 125] = [
         Self::ApplyBeforeDependencies,
         Self::FastQuorumMinusOne,
         Self::RecoveryIgnoresFastRejects,
@@ -340,6 +346,9 @@ impl Mutant {
         Self::FencedBeforeOthersApply,
         Self::FloorIgnored,
         Self::LostShardInvalidates,
+        Self::LossUnmarked,
+        Self::LeaseCountsFromReceipt,
+        Self::LeasesNotAwaited,
         Self::DropNotAwaited,
         Self::FeedClosesNothing,
         Self::FeedPassesUnfinished,

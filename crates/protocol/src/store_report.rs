@@ -74,6 +74,9 @@ pub struct StoreReport {
     /// [`Self::drops`] and [`Self::generations`], while either excepts a group. It is sent from cluster version 5 on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub by_group: Option<(Enforced, Enforced)>,
+    /// The bound of a rebuild whose lost shards have no mark in the topology yet. It is not sent to other nodes.
+    #[serde(skip)]
+    pub unmarked_loss: Option<Hlc>,
 }
 
 impl StoreReport {
@@ -99,6 +102,7 @@ impl StoreReport {
             views_enforced: self.views_enforced.min(other.views_enforced),
             by_group: (self.by_group.is_some() || other.by_group.is_some())
                 .then(|| (self.drops().join(other.drops()), self.generations().join(other.generations()))),
+            unmarked_loss: self.unmarked_loss.max(other.unmarked_loss),
         }
     }
 }

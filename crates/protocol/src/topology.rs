@@ -5,7 +5,7 @@ use crate::id::NodeId;
 use crate::key::{Key, Range, RoutingKey, Token};
 use crate::node_set::NodeSet;
 use crate::shard::{Replicas, Shard, VotingGroup};
-use crate::timestamp::Epoch;
+use crate::timestamp::{Epoch, Hlc, TxnId};
 use crate::{invariant, paranoid};
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
@@ -38,6 +38,10 @@ pub struct ShardMap {
     pub ring: Vec<(NodeId, Token)>,
     /// Sorted by range, without overlap.
     pub shards: Vec<Shard>,
+    /// The ranges that have lost their only replica, each with the bound of its rebuild. Nothing is known there of the
+    /// transactions below that bound. It needs cluster version 6, and is not encoded if empty.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub losses: Vec<(Range, Hlc)>,
 }
 
 /// Shards that have the same voters in each placement. One sync point covers them all.
@@ -234,6 +238,35 @@ impl Topology {
     pub fn votes(&self, node: NodeId, epoch: Epoch, key: &Key) -> bool {
         self.is_everywhere(node, key)
             || self.shard_of(key.routing).is_some_and(|shard| shard.placement(epoch).has_voter(node))
+    }
+
+    /// Whether the only replica of `key` has lost what it knew of `id`.
+    pub fn has_lost(&self, id: TxnId, key: &Key) -> bool {
+        self.map.losses.iter().any(|(range, bound)| id.hlc() < *bound && range.contains(key.routing))
+    }
+
+    /// Whether the stores of `node` handle `key` in the transaction `id`.
+    ///
+    /// Once the floor of a lost shard has passed `id`, its replicas may have changed. They leave the key out, so that one
+    /// that also replicates another key of the transaction can finish it there.
+    #[inline]
+    pub fn handles(&self, node: NodeId, id: TxnId, key: &Key) -> bool {
+        self.votes(node, id.epoch(), key) && (self.map.losses.is_empty() || !self.is_lost_below_floor(id, key))
+    }
+
+    #[cold]
+    fn is_lost_below_floor(&self, id: TxnId, key: &Key) -> bool {
+        self.has_lost(id, key) && self.shard_of(key.routing).is_some_and(|shard| id.hlc() < shard.gc_floor)
+    }
+
+    /// The shards that `node` has started empty in a rebuild with `bound`, and that lack their mark in
+    /// [`ShardMap::losses`]. A floor passes the bound only after the mark is set, which is then no longer needed.
+    pub fn unmarked_losses(&self, node: NodeId, bound: Hlc) -> impl Iterator<Item = Range> {
+        self.shards().iter().filter_map(move |shard| {
+            let was_alone = shard.placements.iter().any(|placement| placement.current.voters().iter().eq([node]));
+            let is_marked = self.map.losses.iter().any(|(range, at)| *at >= bound && range.meets(&shard.range));
+            (shard.gc_floor < bound && was_alone && !is_marked).then_some(shard.range)
+        })
     }
 
     /// Whether `node` serves reads of `key`.

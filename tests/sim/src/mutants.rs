@@ -148,15 +148,17 @@ impl Search {
             Mutant::JoinerVotesAtOnce | Mutant::OnlySilenceFences => (Reshape, None, 300, &["T-MOVE"]),
             Mutant::BundleIgnoresNewReplicas => (Reshape, None, 10_000, &["T-LIVE", "T-MOVE"]),
             Mutant::FencedNodeErasesAtOnce => (Reshape, None, 100, &["T-KEEP"]),
-            Mutant::FencedBeforeOthersApply | Mutant::FloorIgnored | Mutant::LostShardInvalidates => {
-                (Reshape, None, 10_000, LOST)
-            }
+            Mutant::FencedBeforeOthersApply
+            | Mutant::FloorIgnored
+            | Mutant::LostShardInvalidates
+            | Mutant::LossUnmarked => (Reshape, None, 10_000, LOST),
             Mutant::StaleRowsKept => (Reshape, None, 300, &["T-CONV"]),
             Mutant::OutdatedEntryLosesNewWrites | Mutant::ComparedBeforeFlush => (Reshape, None, 10_000, LOST),
             Mutant::ForeignSweepTrusted => (Reshape, None, 10_000, &["T-CONV"]),
             Mutant::RejoinsBeforeApplying => (Reshape, None, 10_000, LOST),
             Mutant::SnapshotReadsStaleRows => (Reshape, None, 10_000, &["T-FEED"]),
             Mutant::ProposesWithoutQuorum => (Reshape, None, 100, &["T-ADMIT"]),
+            Mutant::LeaseCountsFromReceipt | Mutant::LeasesNotAwaited => (Reshape, None, 10_000, &["T-SCHEMA"]),
             Mutant::DropNotAwaited => (Reshape, None, 100, &["T-DROP"]),
             Mutant::FeedClosesNothing | Mutant::FeedPassesUnfinished | Mutant::FeedTrustsMajority => {
                 (Swarm, None, 5000, &["T-FEED"])

@@ -20,7 +20,7 @@ const SCHEDULES: [(Mutant, &str); 7] = [
 ];
 
 /// The bugs that no random search finds within a test's time.
-const ONLY_SCRIPTED: [Mutant; 37] = [
+const ONLY_SCRIPTED: [Mutant; 40] = [
     Mutant::OutdatedEntryLosesNewWrites,
     Mutant::ComparedBeforeFlush,
     Mutant::RejoinsBeforeApplying,
@@ -33,6 +33,9 @@ const ONLY_SCRIPTED: [Mutant; 37] = [
     Mutant::FencedBeforeOthersApply,
     Mutant::FloorIgnored,
     Mutant::LostShardInvalidates,
+    Mutant::LossUnmarked,
+    Mutant::LeaseCountsFromReceipt,
+    Mutant::LeasesNotAwaited,
     Mutant::EarlyReadMissesCollected,
     Mutant::VoterReadsBeforeApplying,
     Mutant::VoterReadIgnoresDeps,

@@ -22,7 +22,7 @@ use command_store::actor::Log;
 use coordinator::Rebuilt;
 use journal::{DirLock, Journal};
 use protocol::message::{Message, Request, Verb};
-use protocol::{Effect, Effects, Epoch, NoHooks, NodeId, StoreId, Topology, codec};
+use protocol::{ClusterVersion, Effect, Effects, Epoch, NoHooks, NodeId, StoreId, Topology, codec};
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -123,7 +123,7 @@ async fn refill(setup: NodeSetup, mut consent: Consent) -> Result<RebuildReport,
         task.abort();
     }
     base.admission.mark_rebuilt(rebuilt_journal_id(rebuilt.reserved, skew)).map_err(Error::Failed)?;
-    begin_log(&base, unclaimed, &mut import, &rebuilt).await?;
+    begin_log(&base, unclaimed, &mut import, &rebuilt, version).await?;
     std::fs::remove_file(dir.join(UNFINISHED)).and_then(|()| sync(&dir)).map_err(|error| unusable(&dir, &error))?;
     Ok(RebuildReport { partitions, loss, doubt: consent.given })
 }
@@ -276,9 +276,14 @@ async fn begin_log(
     mut unclaimed: Unclaimed,
     import: &mut Import,
     rebuilt: &Rebuilt,
+    version: ClusterVersion,
 ) -> Result<(), Error> {
     for store in (0..base.layout.slices().count()).map(StoreId) {
         let mut log = StoreLog::new(&base.log, base.layout.tags_of(store));
+        if let Some(bound) = rebuilt.lost_before(version) {
+            let (id, diff) = command_store::lost(base.id, &rebuilt.lost, bound);
+            log.push(store, id, &diff, &[]).map_err(Error::Failed)?;
+        }
         push_bounds(&mut log, store, base.id, rebuilt).and_then(|()| log.commit(true)).map_err(Error::Failed)?;
     }
     let position = base.log.reserve(rebuilt.reserved.0).map_err(Error::Failed)?;

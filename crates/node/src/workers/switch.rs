@@ -266,7 +266,7 @@ impl Switch {
             is_taken = true;
             to_stores[usize::from(store.0)].push(input);
         };
-        self.fan_in.spread(from, request, |key| topology.votes(node, id.epoch(), key), deliver);
+        self.fan_in.spread(from, request, |key| topology.handles(node, id, key), deliver);
         if !is_taken && asks_coordinator {
             // This node replicates none of the transaction's keys, but it may be the coordinator.
             let verb = ReplyVerb::CheckStatusReply(CheckStatusReply { is_coordinating: false, slices: Vec::new() });

@@ -83,7 +83,7 @@ impl World<'_> {
         let asks_coordinator = matches!(request.verb, Verb::CheckStatus(_));
         let asks_for_vote = matches!(request.verb, Verb::PreAccept(_));
         let (id, ballot) = (request.txn_id, request.verb.ballot());
-        let owns = |key: &Key| topology.votes(to, id.epoch(), key);
+        let owns = |key: &Key| topology.handles(to, id, key);
         let state = self.node(to);
         state.workers[state.switch.worker]
             .fan_in

@@ -255,6 +255,10 @@ impl World<'_> {
         }
         new.log = vec![Record::Reserved(rebuilt.reserved)];
         for store in 0..options.store_count {
+            if let Some(bound) = rebuilt.lost_before(ClusterVersion::LATEST) {
+                let (id, diff) = command_store::lost(node, &rebuilt.lost, bound);
+                new.log.push(Record::Delta(StoreId(store), BatchNumber(0), id, Box::new(diff)));
+            }
             for part in &rebuilt.restored {
                 let records = command_store::rebuilt(node, &part.ranges, part.gc_before, part.latest);
                 let rejecting = command_store::rejecting(node, &part.ranges, rebuilt.reject_before);
