@@ -2,11 +2,8 @@
 
 import json
 import re
-import select
-import socket
 from contextlib import suppress
 from functools import partial
-from socketserver import BaseRequestHandler, ThreadingTCPServer
 from threading import Event
 from typing import Any
 
@@ -16,9 +13,9 @@ from cassandra.policies import FallthroughRetryPolicy, RoundRobinPolicy
 from cassandra.protocol import IsBootstrappingErrorMessage, OverloadedErrorMessage
 from cassandra.query import SimpleStatement
 
-from ..containers.network import serve
 from ..hardened.cluster import FourNodes
 from ..slow_disk import HUNG_S, SlowDisk
+from .relay import relay
 from .support import HOST, TIMEOUT_S, Nodes, OperationsTest, get, replication, wait_until
 from .test_failures import documented
 
@@ -66,27 +63,6 @@ class SickNodeTest(OperationsTest):
         self.session = driver.connect(wait_for_all_pools=True)
         hosts = driver.metadata.all_hosts()
         self.sick_host = next(host for host in hosts if host.endpoint.port == self.nodes.client_port(1))
-
-    def relay(self, source: int, target: int, is_open: Event) -> None:
-        """Leads the link from `source` to `target` through a relay, which holds its data unless `is_open` is set."""
-        port = self.nodes.address(target).peer_port
-
-        class Relay(BaseRequestHandler):
-            def handle(self) -> None:
-                with suppress(OSError), socket.create_connection((HOST, port)) as onward:
-                    other = {self.request: onward, onward: self.request}
-                    for end in other:
-                        end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                    while data := (end := select.select(list(other), [], [])[0][0]).recv(1 << 16):
-                        is_open.wait()
-                        other[end].sendall(data)
-
-        server = ThreadingTCPServer((HOST, 0), Relay)
-        server.daemon_threads = True
-        serve(self.box.stack, server)
-        file = self.box.dir / self.nodes.config_file(source)
-        file.write_text(file.read_text().replace(f'"{HOST}:{port}"', f'"{HOST}:{server.server_address[1]}"'))
-        is_open.set()
 
     def through_sick_node(self, text: str, level: int = ConsistencyLevel.QUORUM) -> Any:
         statement = SimpleStatement(text, retry_policy=FallthroughRetryPolicy(), consistency_level=level)
@@ -176,8 +152,8 @@ class SickNodeTest(OperationsTest):
     def test_a_node_that_cannot_send_or_receive_is_refused(self) -> None:
         sending, receiving = Event(), Event()
         for peer in (2, 3):
-            self.relay(1, peer, sending)
-            self.relay(peer, 1, receiving)
+            relay(self.nodes, 1, peer, sending)
+            relay(self.nodes, peer, 1, receiving)
         self.start()
         for direction, reason in ((sending, "silent"), (receiving, "not_receiving")):
             direction.clear()

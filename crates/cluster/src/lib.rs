@@ -25,12 +25,14 @@ mod strategy;
 pub mod time;
 mod tokens;
 
-pub use agent::{Agent, AwaitedDrops, Config, Effect, Input, Job, Local, Outdated, PendingDrops, Progress, Stored};
+pub use agent::{
+    Agent, AwaitedDrops, Config, Effect, Input, Job, Local, Outdated, PendingDrops, Progress, SchemaTrust, Stored,
+};
 pub use change::Change;
 pub use copysets::Copysets;
 pub use gate::Gate;
 pub use listing::{Listing, NodeRow, Request};
-pub use message::{Message, PREFIX, Pressure, Rejoin, Status};
+pub use message::{Lease, Message, PREFIX, Pressure, Rejoin, Status};
 pub use metadata::{Cluster, MEMBERS_MAX, Member, Metadata, Move, Site, State, TOKENS_DEFAULT, TOKENS_MAX};
 pub use pressure::{JournalSpace, JournalUsage};
 pub use rebuild::{Doubt, Loss, NodeRebuild};

@@ -2,7 +2,7 @@
 
 use crate::Register;
 use cql_txn::program::Awaited;
-use protocol::{Bytes, Epoch, StoreReport};
+use protocol::{Bytes, Epoch, Micros, StoreReport};
 use serde::{Deserialize, Serialize};
 
 /// The kind and version bytes that start a [`Message`] on a peer link.
@@ -107,9 +107,21 @@ impl Status {
     }
 }
 
+/// What a heartbeat says about the leases on the schema. `agent/lease.rs` has the rules.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Lease {
+    /// Asks for a lease. Only the sender interprets it.
+    pub stamp: Micros,
+    /// The last stamp that the sender has received from the receiver, which it grants.
+    pub echo: Option<Micros>,
+    /// The version of the schema that the sender's clients use.
+    pub published: u64,
+    /// No lease that the sender has granted, or will grant, lets a node use an older version.
+    pub oldest_in_use: u64,
+}
+
 /// A message between agents. It is handled whatever the sender's epoch.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[expect(clippy::large_enum_variant, reason = "nearly every message is a status")]
 pub enum Message {
     /// The sender's state.
     Status(Status),
@@ -117,6 +129,8 @@ pub enum Message {
     Fetch(Register, u64),
     /// A committed value.
     Value(Register, Bytes),
+    /// Replaces `Status` from cluster version 6 on.
+    Heartbeat(Status, Lease),
 }
 
 impl Message {
@@ -135,6 +149,18 @@ impl Message {
 mod tests {
     use super::*;
     use protocol::{Enforced, Hlc};
+
+    #[test]
+    fn the_heartbeat_is_pinned() {
+        let lease = Lease { stamp: Micros(1), echo: Some(Micros(2)), published: 4, oldest_in_use: 3 };
+        let heartbeat = Message::Heartbeat(Status::default(), lease);
+        let pinned = concat!(
+            r"\xd1\x01\x81\xa9Heartbeat\x92\x99\x00\x00\x94\x00\x00\xc0\x00\xc2\xc2\xc2\xa3Low\x00\x93\x00\x00\x00",
+            r"\x94\x01\x02\x04\x03"
+        );
+        assert_eq!(heartbeat.encode().escape_ascii().to_string(), pinned);
+        assert_eq!(Message::decode(&heartbeat.encode()), Some(heartbeat));
+    }
 
     #[test]
     fn the_status_is_pinned_at_each_cluster_version() {

@@ -291,6 +291,17 @@ pub enum Field {
 /// A row of a virtual table, by column; a column left out is null.
 pub type VirtualRow = Vec<(&'static str, Field)>;
 
+/// What a node knows about the age of its schema.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum SchemaState {
+    /// The node has every acknowledged change.
+    Current,
+    /// The node may have missed a change, and a refresh would tell.
+    Stale,
+    /// The node may have missed a change, and reaches too few nodes to find out. It serves with a warning.
+    Unconfirmed,
+}
+
 /// The node behind this port.
 pub trait Backend: 'static {
     /// An immutable snapshot of this node's current schema.
@@ -398,8 +409,8 @@ pub trait Backend: 'static {
 
     /// Whether this node's schema is known to be current. A node that was disconnected may have missed that a column
     /// was dropped and added again, and would write to the old column id.
-    fn knows_schema(&self) -> bool {
-        true
+    fn schema_state(&self) -> SchemaState {
+        SchemaState::Current
     }
 
     /// Refreshes the schema. Calls `renewed` with true once this node has every change committed before the call, or

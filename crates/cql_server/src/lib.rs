@@ -68,8 +68,8 @@ mod one_node;
 mod port_tests;
 
 pub use backend::{
-    Answer, Answered, Backend, Field, Form, Listed, NewTxn, NodeInfo, QuorumOptions, Reason, SizeTable, TxnOutcome,
-    VirtualRow, VirtualTable,
+    Answer, Answered, Backend, Field, Form, Listed, NewTxn, NodeInfo, QuorumOptions, Reason, SchemaState, SizeTable,
+    TxnOutcome, VirtualRow, VirtualTable,
 };
 pub use claims::{ClaimsHost, NodeClaims};
 pub use clients::ClientInfo;

@@ -20,6 +20,7 @@ mod view_build;
 pub(crate) use old_helpers::LOST_STATE;
 pub(crate) use retry::Progress;
 
+use crate::backend::SchemaState;
 use crate::batch::Batch;
 use crate::client_metadata::ClientMetadata;
 use crate::clients::Client;
@@ -93,6 +94,8 @@ pub(crate) struct Session {
     role_load: OnceCell<LocalLoad>,
     /// Whether the schema used for the current request is known to be up to date.
     is_schema_current: bool,
+    /// Whether the request runs with a schema that no quorum has confirmed.
+    is_schema_unconfirmed: bool,
     metadata: ClientMetadata,
     /// Started with the current request.
     meter: Meter,
@@ -109,6 +112,9 @@ const EVENT_TYPES: &[&str] = &["TOPOLOGY_CHANGE", "STATUS_CHANGE", "SCHEMA_CHANG
 
 /// A client cannot choose the time of a statement, because replicas purge expired values by the cluster's time.
 const NOW_IS_IGNORED: &str = "now_in_seconds is ignored: TTLs start and expire by the time of the cluster";
+
+const SCHEMA_IS_UNCONFIRMED: &str = "this node reaches no majority of the schema's replicas, and may have missed a \
+     change of the table's default TTL, constraints or other settings; use another node if there was one";
 
 impl Session {
     pub(crate) fn new(server: Rc<Server>, outbox: Rc<Outbox>, address: SocketAddr, is_tls: bool) -> Self {
@@ -130,6 +136,7 @@ impl Session {
             running: RefCell::default(),
             role_load: OnceCell::new(),
             is_schema_current: false,
+            is_schema_unconfirmed: false,
             metadata: ClientMetadata::new(),
             meter: Meter::default(),
             has_warned_of_speculation: Cell::new(false),
@@ -169,7 +176,10 @@ impl Session {
     /// Returns the node's schema and records whether it is current. The flag is read first, because a refresh that
     /// finished between the two reads would otherwise mark a stale schema as current.
     fn schema(&mut self) -> Arc<Schema> {
-        self.is_schema_current = self.renewed == Some(true) || self.server.backend().knows_schema();
+        let state =
+            if self.renewed == Some(true) { SchemaState::Current } else { self.server.backend().schema_state() };
+        self.is_schema_current = state != SchemaState::Stale;
+        self.is_schema_unconfirmed = state == SchemaState::Unconfirmed;
         self.server.backend().schema()
     }
 
@@ -368,7 +378,7 @@ impl Session {
     }
 
     fn stale_schema(&self) -> Error {
-        let text = "this node was disconnected and may have missed a schema change; try again".to_owned();
+        let text = "this node was disconnected or paused, and may have missed a schema change; try again".to_owned();
         if self.renewed.is_some() { Error::Overloaded(text) } else { Error::Missing(text) }
     }
 
@@ -395,6 +405,9 @@ impl Session {
         let mut reply = Reply::new((Rc::clone(&self.server), permit), running, Arc::clone(statement), manner, kind);
         if let Some(warning) = warning {
             reply.warn(warning);
+        }
+        if self.is_schema_unconfirmed && kind == TxnKind::Write {
+            reply.warn(SCHEMA_IS_UNCONFIRMED.to_owned());
         }
         reply.meter = self.meter;
         if let Some(progress) = &self.progress {

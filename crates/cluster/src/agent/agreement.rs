@@ -1,7 +1,9 @@
 //! Decides when a DDL statement may be acknowledged.
 //!
-//! Every node that is up must have the schema. After a DROP or TRUNCATE, so must enough replicas of each shard of the
-//! table that no quorum can form without one of them, and their transactions on the table must have finished. The drop
+//! Every node that is up must have the schema, and the leases of the others must have ended (see `lease.rs`).
+//!
+//! After a DROP or TRUNCATE, enough replicas of each shard of the table must have the schema that no quorum can form
+//! without one of them, and their transactions on the table must have finished. The drop
 //! is then *enforced*. Later statements on its keyspace wait for that too, because their success also tells a client that
 //! the table is gone: it may have created a table of the same name.
 
@@ -18,6 +20,15 @@ const WAIT_MAX: Micros = Micros::from_secs(120);
 
 /// The most waiting statements, and the most pending drops.
 const KEPT_MAX: usize = 4096;
+
+/// The versions of the schema that clients' statements are bound with.
+#[derive(Clone, Copy)]
+pub(super) struct Versions {
+    /// On this node.
+    pub(super) published: u64,
+    /// The oldest that any node may still trust.
+    pub(super) in_use: u64,
+}
 
 struct Waiter {
     ticket: u64,
@@ -98,11 +109,11 @@ impl Agreement {
         self.drops.pending.push_back(PendingDrop { after: old.version, version: new.version, keyspaces });
     }
 
-    /// `up` has the statuses of the nodes that are up. `published` is the version that this node's clients use.
+    /// `up` has the statuses of the nodes that are up.
     pub(super) fn answer(
         &mut self,
         now: Micros,
-        (cluster, published): (&Cluster, u64),
+        (cluster, Versions { published, in_use }): (&Cluster, Versions),
         up: &BTreeMap<NodeId, Status>,
         awaits_drops: bool,
         out: &mut Outbox,
@@ -113,9 +124,9 @@ impl Agreement {
         };
         // This also runs while no statement waits, so that a later outage does not delay statements for an old drop.
         self.drops.pending.retain_mut(|drop| !is_known(drop.version) || drop.remains(cluster, up));
-        let is_agreed = |waiter: &Waiter| match awaits_drops {
-            true => is_known(waiter.version) && !self.drops.pending.iter().any(|drop| drop.delays(waiter)),
-            false => published >= waiter.version,
+        let is_agreed = |waiter: &Waiter| {
+            let is_delayed = !is_known(waiter.version) || self.drops.pending.iter().any(|drop| drop.delays(waiter));
+            published.min(in_use) >= waiter.version && !(awaits_drops && is_delayed)
         };
         self.waiters.retain(|waiter| {
             if is_agreed(waiter) {

@@ -5,6 +5,7 @@ mod comparison;
 mod difference;
 mod erasure;
 mod interface;
+mod lease;
 mod liveness;
 mod overdue;
 mod parity;
@@ -17,20 +18,22 @@ mod transition;
 mod watch;
 
 pub use interface::{AwaitedDrops, Config, Effect, Input, Job, Local, Outdated, Progress, Stored};
+pub use lease::SchemaTrust;
 pub use saved_drops::PendingDrops;
 
 use crate::{Cluster, Message, Register, Status};
-use agreement::Agreement;
+use agreement::{Agreement, Versions};
 use comparison::Comparison;
 use cql_txn::{Schema, SchemaLog};
 use erasure::Erasure;
 use interface::Outbox;
+use lease::Leases;
 use liveness::Liveness;
 use overdue::OverdueSearch;
 use peers::Peers;
 use proposer::Proposer;
 use protocol::message::ReplyVerb;
-use protocol::{Bytes, Epoch, Hooks, Micros, Mutant, NodeClock, NodeId, NodeSet, Now, StoreReport, invariant};
+use protocol::{Bytes, Epoch, Hlc, Hooks, Micros, Mutant, NodeClock, NodeId, NodeSet, Now, StoreReport, invariant};
 use saved_drops::SavedDrops;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -87,6 +90,7 @@ pub struct Agent<H> {
     /// When the next status is due.
     announce_at: Micros,
     peers: Peers,
+    leases: Leases,
     watch: Watch,
     stream: Stream,
     proposer: Proposer,
@@ -120,6 +124,7 @@ impl<H: Hooks> Agent<H> {
             agreement: Agreement::new(&schema, &drops),
             saved_drops: SavedDrops::new(drops),
             peers: Peers::new(config.heartbeat),
+            leases: Leases::default(),
             config,
             hooks,
             cluster,
@@ -181,7 +186,11 @@ impl<H: Hooks> Agent<H> {
     fn status(&self, now: Now) -> Status {
         let cluster = &*self.cluster;
         let node = self.config.node;
-        let Local { stores, is_able, is_behind, pressure, others_streamed, .. } = self.local;
+        let Local { mut stores, is_able, is_behind, pressure, others_streamed, .. } = self.local;
+        if stores.unmarked_loss.take().is_some() {
+            // No placement may retire before the mark is set, or other replicas would inherit the watermark without it.
+            stores.gc_before = Some(Hlc(0));
+        }
         let stage = cluster.move_stage();
         let has_streamed = others_streamed == stage && self.are_rows_readable();
         let rejoin = self.stream.rejoin(now, cluster, node);
@@ -214,6 +223,7 @@ impl<H: Hooks> Agent<H> {
             self.published = self.schema.version;
             self.out.push(Effect::Publish(Arc::clone(&self.schema)));
         }
+        self.follow_leases(now.mono);
         if self.local.is_enabled {
             self.advance(now, clock);
         }
@@ -242,7 +252,8 @@ impl<H: Hooks> Agent<H> {
         self.watch(now, &up);
         self.propose(now, clock, &up);
         let awaits_drops = !self.hooks.mutant(Mutant::DropNotAwaited);
-        self.agreement.answer(now.mono, (&self.cluster, self.published), &up, awaits_drops, &mut self.out);
+        let versions = Versions { published: self.published, in_use: self.schema_in_use(now.mono) };
+        self.agreement.answer(now.mono, (&self.cluster, versions), &up, awaits_drops, &mut self.out);
         // The record needs cluster version 5.
         if self.local.allows_identity {
             self.saved_drops.save(now.mono, self.agreement.drops(), &mut self.out);
@@ -258,11 +269,16 @@ impl<H: Hooks> Agent<H> {
         let StoreReport { gc_before, supported, .. } = last.stores;
         let stores = StoreReport { gc_before, supported, ..status.stores };
         let steady = Status { stores, streaming: last.streaming, work: last.work, rejoin: last.rejoin, ..status };
-        if now.mono >= self.announce_at || last != steady {
+        if now.mono >= self.announce_at || last != steady || self.has_lease_news(now.mono, &up) {
             self.announced = status;
             self.announce_at = now.mono + self.config.heartbeat;
             let peers = self.cluster.metadata.nodes().map(|(node, _)| node).filter(|node| *node != self.config.node);
-            self.out.push(Effect::Send(peers.collect(), Message::Status(status)));
+            let peers: NodeSet = peers.collect();
+            if self.local.allows_leases {
+                self.send_heartbeats(now, &peers, status);
+            } else {
+                self.out.push(Effect::Send(peers, Message::Status(status)));
+            }
         }
     }
 
@@ -273,17 +289,10 @@ impl<H: Hooks> Agent<H> {
                 self.local = local;
             }
             Input::Worked(work) => self.work = Some(work),
-            Input::Message(from, Message::Status(status)) => {
-                self.peers.on_status(from, status, now.mono);
-                for register in Register::ALL {
-                    if status.version(register) > self.copies[register as usize].newest {
-                        self.fetch(now, from, register);
-                    }
-                }
-                // A node that has left gets no statuses.
-                if status.epoch < self.cluster.epoch() && !self.cluster.metadata.nodes().any(|(node, _)| node == from) {
-                    self.serve(from, Register::Metadata, status.epoch.0);
-                }
+            Input::Message(from, Message::Status(status)) => self.on_status(now, from, status),
+            Input::Message(from, Message::Heartbeat(status, lease)) => {
+                self.on_lease(now.mono, from, status.epoch, lease);
+                self.on_status(now, from, status);
             }
             Input::Message(from, Message::Fetch(register, above)) => self.serve(from, register, above),
             Input::Message(_, Message::Value(register, value)) | Input::Written(register, value) => {
@@ -307,6 +316,19 @@ impl<H: Hooks> Agent<H> {
             Input::Proposed(job, result) => self.on_proposed(now, job, result.as_ref()),
             Input::Change(ticket, change) => self.on_change(now, ticket, change),
             Input::AwaitSchema(ticket, version, drops) => self.agreement.wait(ticket, version, drops, now.mono),
+        }
+    }
+
+    fn on_status(&mut self, now: Now, from: NodeId, status: Status) {
+        self.peers.on_status(from, status, now.mono);
+        for register in Register::ALL {
+            if status.version(register) > self.copies[register as usize].newest {
+                self.fetch(now, from, register);
+            }
+        }
+        // A node that has left gets no statuses.
+        if status.epoch < self.cluster.epoch() && !self.cluster.metadata.nodes().any(|(node, _)| node == from) {
+            self.serve(from, Register::Metadata, status.epoch.0);
         }
     }
 

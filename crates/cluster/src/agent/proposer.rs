@@ -67,7 +67,7 @@ impl Proposer {
 }
 
 impl<H: Hooks> Agent<H> {
-    fn beats(&self, count: u64) -> Micros {
+    pub(super) fn beats(&self, count: u64) -> Micros {
         Micros(self.config.heartbeat.0 * count)
     }
 
@@ -121,7 +121,10 @@ impl<H: Hooks> Agent<H> {
         if self.missing_from_quorum(statuses).is_some() && !self.hooks.mutant(Mutant::ProposesWithoutQuorum) {
             return;
         }
-        let Some(mut next) = requested.or_else(|| self.next_step(now, clock, statuses)) else { return };
+        let Some(mut next) = requested.or_else(|| self.mark_loss()).or_else(|| self.next_step(now, clock, statuses))
+        else {
+            return;
+        };
         invariant!(next.epoch() == self.cluster.epoch(), "a proposal builds on the adopted epoch");
         next.map.epoch = Epoch(next.epoch().0 + 1);
         if self.local.allows_identity {
@@ -164,6 +167,19 @@ impl<H: Hooks> Agent<H> {
             self.proposer.requests.pop_front();
         }
         None
+    }
+
+    /// Records in the topology which shards the rebuild of this node has started empty.
+    fn mark_loss(&self) -> Option<Metadata> {
+        let bound = self.local.stores.unmarked_loss.filter(|_| self.local.allows_leases)?;
+        let lost = Vec::from_iter(self.cluster.topology.unmarked_losses(self.config.node, bound));
+        if lost.is_empty() {
+            return None;
+        }
+        let mut next = self.cluster.metadata.clone();
+        next.map.losses.retain(|(range, _)| !lost.contains(range));
+        next.map.losses.extend(lost.into_iter().map(|range| (range, bound)));
+        Some(next)
     }
 
     /// Continues the comparison that the next step of a fencing needs. A bypass begins and ends with a reshaping, which

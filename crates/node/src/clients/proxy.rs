@@ -310,8 +310,8 @@ impl Backend for NodeProxy {
         quorum::decode(reply).as_ref().is_some_and(quorum::message::Reply::was_served)
     }
 
-    fn knows_schema(&self) -> bool {
-        self.view.knows_schema()
+    fn schema_state(&self) -> cql_server::SchemaState {
+        self.view.schema_state()
     }
 
     fn refresh_schema(&self, renewed: Box<dyn FnOnce(bool)>) {

@@ -15,6 +15,8 @@ pub(crate) struct Detection {
     is_hung: AtomicBool,
     /// See [`cluster::Agent::is_left_behind`].
     is_left_behind: AtomicBool,
+    /// See [`cluster::SchemaTrust::is_isolated`].
+    is_isolated: AtomicBool,
     /// See [`cut_off`].
     cut_off: ArcSwap<NodeSet>,
 }
@@ -25,6 +27,7 @@ impl Detection {
             detector: Mutex::new(Detector::new(node)),
             is_hung: AtomicBool::new(false),
             is_left_behind: AtomicBool::new(false),
+            is_isolated: AtomicBool::new(false),
             cut_off: ArcSwap::default(),
         }
     }
@@ -44,7 +47,12 @@ impl Detection {
     pub(crate) fn publish(&self, members: &NodeSet, connected: &NodeSet) -> Option<NodeSet> {
         self.publish_hang();
         let detector = self.detector();
-        let peers = cut_off(detector.lost(), members, connected, !self.cut_off.load().is_empty());
+        let peers = if self.is_isolated.load(Ordering::Relaxed) {
+            // A write that waited for these peers could commit after they return, under a schema that they have replaced.
+            detector.lost().iter().filter(|peer| connected.contains(*peer)).collect()
+        } else {
+            cut_off(detector.lost(), members, connected, !self.cut_off.load().is_empty())
+        };
         if peers == **self.cut_off.load() {
             return None;
         }
@@ -59,6 +67,10 @@ impl Detection {
 
     pub(crate) fn set_left_behind(&self, is_left_behind: bool) {
         self.is_left_behind.store(is_left_behind, Ordering::Relaxed);
+    }
+
+    pub(crate) fn set_isolated(&self, is_isolated: bool) {
+        self.is_isolated.store(is_isolated, Ordering::Relaxed);
     }
 
     pub(crate) fn is_cut_off(&self, peer: NodeId) -> bool {

@@ -6,7 +6,7 @@ use crate::links::Links;
 use crate::peers::detection::Detection;
 use crate::schema::staleness::Staleness;
 use arc_swap::ArcSwap;
-use cql_server::{NodeInfo, Security};
+use cql_server::{NodeInfo, SchemaState, Security};
 use cql_txn::Schema;
 use protocol::message::{Message, TraceSession};
 use protocol::{ClusterVersion, NodeId, codec};
@@ -61,16 +61,27 @@ impl ClusterView {
     }
 
     /// Whether statements can be bound now: the schema is up to date, or cannot be refreshed anyway.
-    pub(crate) fn knows_schema(&self) -> bool {
-        self.staleness.is_fresh() || !self.may_find_out()
+    pub(crate) fn schema_state(&self) -> SchemaState {
+        let has_lease = self.staleness.has_lease(self.time.now().mono);
+        if has_lease && self.staleness.is_fresh() {
+            SchemaState::Current
+        } else if self.may_find_out() {
+            SchemaState::Stale
+        } else if has_lease {
+            SchemaState::Current
+        } else {
+            SchemaState::Unconfirmed
+        }
     }
 
-    /// Whether a schema refresh can succeed. Just after startup this is assumed, because peers may be about to connect.
+    /// Whether a schema refresh can succeed. Just after startup or a pause this is assumed, because peers may be about
+    /// to connect.
     pub(crate) fn may_find_out(&self) -> bool {
         let is_known = || self.has_quorum() && !self.is_unadmitted.load(Ordering::Relaxed);
         // A node that hangs, or whose journal is ahead of the cluster time, runs no transaction and tells its clients so.
         let runs_transactions = self.time.refusal().is_none() && self.detection.refusal().is_none();
-        runs_transactions && (self.began.elapsed() < PEER_WAIT || is_known())
+        let awaits_peers = self.began.elapsed() < PEER_WAIT || self.staleness.was_paused(self.time.now().mono);
+        runs_transactions && (awaits_peers || is_known())
     }
 
     fn has_quorum(&self) -> bool {

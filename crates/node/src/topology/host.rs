@@ -140,6 +140,7 @@ impl Host {
             // The journal has the version by now, and an erasure begins by making the journal durable.
             compares_rows: version >= ClusterVersion::V4,
             allows_identity: version >= ClusterVersion::V5,
+            allows_leases: version >= ClusterVersion::V6,
             awaited_sync: stats.filter(|stats| stats.pending_bytes > 0).map(|stats| stats.sync_count),
             is_able: admission.is_admitted() && usage.space != JournalSpace::Exhausted && !self.worker.is_stopping(),
             is_behind: health.catch_up_remaining() > 0,

@@ -94,6 +94,9 @@ impl TopologyService {
             for effect in effects {
                 host.perform(effect);
             }
+            let trust = self.agent.borrow().schema_trust(self.time.now());
+            host.view.staleness.set_trust(trust);
+            host.view.detection.set_isolated(trust.is_isolated);
             if self.inbox.borrow().is_empty() {
                 return self.is_stepping.set(false);
             }

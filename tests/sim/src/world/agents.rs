@@ -35,6 +35,8 @@ pub(super) struct Host {
     gate: Gate<(NodeId, Message)>,
     /// The schema of the node's clients.
     pub(super) published: Arc<Schema>,
+    /// Whether the agent has been told that cluster version 6 is active.
+    pub(super) has_leases: bool,
     /// The pressure on the node's journal when it was last measured.
     pub(super) pressure: Pressure,
     /// While set, the node cannot store the metadata or the schema.
@@ -100,6 +102,7 @@ impl World<'_> {
             config,
             gate,
             published,
+            has_leases: false,
             pressure: Pressure::Low,
             cannot_persist: false,
             loses_page_of_cells: false,
@@ -170,6 +173,7 @@ impl World<'_> {
                 allows_learners,
                 compares_rows,
                 allows_identity: compares_rows,
+                allows_leases: compares_rows,
                 awaited_sync: state.is_syncing.then_some(state.synced as u64),
                 is_able: true,
                 is_behind: matches!(state.workers[0].coordinator.catch_up_status(), CatchUpStatus::Behind { .. }),
@@ -179,18 +183,20 @@ impl World<'_> {
         };
         // As in a real node, a peer's status meets the last report of the stores and not a fresh one.
         let local = match &input {
-            Some(Input::Message(from, cluster::Message::Status(_))) => {
+            Some(Input::Message(from, cluster::Message::Status(_) | cluster::Message::Heartbeat(..))) => {
                 host.heard_at.insert(*from, self.time);
                 None
             }
             _ => Some(Input::Local(report())),
         };
+        host.has_leases |= local.is_some() && compares_rows;
         let inputs = local.into_iter().chain(input);
         for effect in host.agent.step(state.now(self.time), &state.clock, inputs) {
             if self.node(node).is_up {
                 self.perform_agent(node, effect);
             }
         }
+        self.check_schema_lease(node);
     }
 
     fn perform_agent(&mut self, node: NodeId, effect: Effect) {

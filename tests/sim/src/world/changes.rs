@@ -62,6 +62,8 @@ pub(super) struct Changes {
     epochs: BTreeMap<Epoch, Arc<Cluster>>,
     /// The newest schema that a statement on `side` was answered with, if its node still had that version then.
     acknowledged: Option<Arc<Schema>>,
+    /// The newest version of the schema that a node has acknowledged at cluster version 6.
+    pub(super) leased_version: u64,
     /// Set once the cluster is stable for good. The agents stop, so that the event queue can empty.
     pub(super) is_over: bool,
 }
@@ -78,6 +80,7 @@ impl Changes {
             statement_count: 0,
             epochs: BTreeMap::new(),
             acknowledged: None,
+            leased_version: 0,
             is_over: false,
         }
     }
@@ -282,6 +285,12 @@ impl World<'_> {
     pub(super) fn on_agreed(&mut self, node: NodeId, ticket: u64) {
         let schema = Arc::clone(self.host(node).agent.schema());
         let version = ticket & !OF_SIDE;
+        if self.host(node).has_leases {
+            self.changes.leased_version = self.changes.leased_version.max(version);
+            for other in self.options.node_ids() {
+                self.check_schema_lease(other);
+            }
+        }
         let is_newer = self.changes.acknowledged.as_ref().is_none_or(|old| old.version < version);
         if schema.version == version && is_newer {
             self.counters.add("schema agreed", 1);

@@ -2,6 +2,7 @@
 //!
 //! T-KEEP: a node erases the rows of a shard in which it is fenced only when their replacement can begin.
 //! T-ADMIT: an agent proposes only while it hears a quorum of the metadata's replicas.
+//! T-SCHEMA: a node that trusts its schema has every acknowledged change of it.
 
 use super::super::World;
 use super::HEARTBEAT;
@@ -36,6 +37,23 @@ impl World<'_> {
             } else if !current.voters().without(&heard).is_empty() {
                 self.ghost.violate("T-KEEP", format!("{node} erases {shard:?} although it hears only {heard:?}"));
             }
+        }
+    }
+
+    /// Whether `node` would bind a statement now, without refreshing its schema first.
+    pub(in crate::world) fn trusts_schema(&self, node: NodeId) -> bool {
+        let index = node.0 as usize - 1;
+        let now = self.nodes[index].now(self.time);
+        self.nodes[index].is_up && now.mono < self.hosts[index].agent.schema_trust(now).until
+    }
+
+    pub(in crate::world) fn check_schema_lease(&mut self, node: NodeId) {
+        let host = &self.hosts[node.0 as usize - 1];
+        let published = host.published.version;
+        let acknowledged = self.changes.leased_version;
+        if published < acknowledged && host.has_leases && self.trusts_schema(node) {
+            let verdict = format!("{node} trusts schema {published} after {acknowledged} was acknowledged");
+            self.ghost.violate("T-SCHEMA", verdict);
         }
     }
 

@@ -7,6 +7,7 @@ mod false_alarms;
 mod fencing;
 mod floors;
 mod large_rows;
+mod leases;
 mod rebuilds;
 mod rejoin;
 mod scaling;
