@@ -87,8 +87,8 @@ async fn check(settings: Settings) {
         seed += 1;
     }
     println!("{}", report.coverage);
-    for ((_, kinds), group) in &report.groups {
-        println!("-- {} with {kinds:?}. The first:\n{}\n", group.count, group.text);
+    for ((path, kinds), count) in &report.groups {
+        println!("-- {count} findings on {path} with {kinds:?}; the first is printed above");
     }
     let gaps = report.coverage.gaps(&settings.paths);
     assert!(
@@ -117,8 +117,28 @@ async fn a_move_and_a_restore_change_nothing() {
 mod exhaustive {
     use super::*;
 
+    /// Each call is a part of the last tier. Parts that start in the same second get different seeds.
+    async fn check_fresh(part: u64) {
+        check(Settings::new(times::now().cast_unsigned() * 1000 + part * 100, 50_000, 120, |_| true)).await;
+    }
+
     #[tokio::test]
-    async fn all_paths_agree_on_fresh_statements() {
-        check(Settings::new(times::now().cast_unsigned() * 1000, 200_000, 120, |_| true)).await;
+    async fn all_paths_agree_on_fresh_statements_1() {
+        check_fresh(1).await;
+    }
+
+    #[tokio::test]
+    async fn all_paths_agree_on_fresh_statements_2() {
+        check_fresh(2).await;
+    }
+
+    #[tokio::test]
+    async fn all_paths_agree_on_fresh_statements_3() {
+        check_fresh(3).await;
+    }
+
+    #[tokio::test]
+    async fn all_paths_agree_on_fresh_statements_4() {
+        check_fresh(4).await;
     }
 }

@@ -20,19 +20,13 @@ use tokio::time::Instant;
 /// The most findings of a round that are shrunk for one path, without and with an event.
 const SHRUNK_MAX: [usize; 2] = [8, 2];
 
-/// Findings whose shrunk cases have the same path and kinds of statement.
-pub(super) struct Group {
-    pub(super) count: usize,
-    /// Where the first one was found, and its script.
-    pub(super) text: String,
-}
-
 #[derive(Default)]
 pub(super) struct Report {
     /// How many were drawn, without the reads of the final rows.
     pub(super) statements: usize,
     pub(super) coverage: Coverage,
-    pub(super) groups: BTreeMap<(&'static str, BTreeSet<Kind>), Group>,
+    /// The number of findings, by the path and the kinds of statement of their shrunk cases.
+    pub(super) groups: BTreeMap<(&'static str, BTreeSet<Kind>), usize>,
     /// By path, the number of cases that differ, including those that were not shrunk.
     pub(super) differences: BTreeMap<&'static str, usize>,
 }
@@ -82,11 +76,14 @@ pub(super) async fn run_round(seed: u64, settings: &Settings, report: &mut Repor
     shrink(&cluster, start, quick, deadline).await;
     shrink(&cluster, start, slow, deadline).await;
     for Finding { case, path, difference } in findings {
-        let text = format!(
-            "-- Seed {seed}, case {}, within the first {} statements: {} differs from alone.\n{}",
-            case.number, totals[case.number], path.name, difference.script
-        );
-        report.groups.entry((path.name, kinds(&case))).or_insert(Group { count: 0, text }).count += 1;
+        let count = report.groups.entry((path.name, kinds(&case))).or_default();
+        *count += 1;
+        if *count == 1 {
+            println!(
+                "-- Seed {seed}, case {}, within the first {} statements: {} differs from alone.\n{}\n",
+                case.number, totals[case.number], path.name, difference.script
+            );
+        }
     }
     // The tests that divide the paths have the same baseline, so one of them is enough.
     if settings.paths.iter().any(|path| path.name == "transactional") {
