@@ -155,6 +155,18 @@ mod tests {
     }
 
     #[test]
+    fn the_serial_numbers_and_the_stored_records_are_pinned() {
+        let successor = original(1).with_keys(&secrets(2)).unwrap().renewed(10, 30).unwrap();
+        assert_eq!(successor.serial, 0xdbdb_99c6_0001_0001);
+        let admin = AdminSecret(secrets(9).signing);
+        let records = [successor.clone(), Claims { id: 4, ..successor }];
+        let file = records.map(|claims| admin.issue(claims).unwrap().encode()).concat();
+        let mut successors = Successors::new(admin.public(), CLUSTER);
+        assert!(successors.learn(&file));
+        assert_eq!(successors.encode(), file);
+    }
+
+    #[test]
     fn no_renewal_brings_a_replaced_key_back() {
         let renewed = original(1).renewed(10, 30).unwrap().renewed(10, 40).unwrap();
         let replaced = original(1).with_keys(&secrets(2)).unwrap();

@@ -64,6 +64,15 @@ fn causes(outcome: &Outcome) -> (&'static str, &'static str) {
 }
 
 #[test]
+fn an_offer_of_identities_is_pinned() {
+    let endpoint = node(&TestCluster::new(2), 1);
+    let mut sent = Vec::new();
+    run(successors::offer(&mut tokio::io::join(&[0u8; 4][..], &mut sent), &endpoint));
+    // The padding is followed by the length of no records.
+    assert_eq!(sent, [&b"ACID"[..], &endpoint.ring.digest().0, &[0; 37], &[0; 4]].concat());
+}
+
+#[test]
 fn members_agree_and_the_next_frame_opens() {
     let nodes = TestCluster::new(2);
     let (dialled, accepted) = handshake(&node(&nodes, 1), &node(&nodes, 2), 2);
