@@ -9,6 +9,8 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+const LATEST: i64 = protocol::ClusterVersion::LATEST as i64;
+
 async fn run(connection: &Connection, text: &str) -> Response {
     let options = RequestOptions { timeout: Some(WAIT_TIMEOUT), ..RequestOptions::default() };
     connection.query(text, &[], &options).await.unwrap_or_else(|error| panic!("{text}: {error}"))
@@ -54,11 +56,11 @@ async fn a_new_cluster_serves_at_version_2_and_keeps_it_after_a_restart() {
         let connect = async || Connection::connect(&contact, &ConnectOptions::default()).await.unwrap();
         let connection = connect().await;
         create_keyspace(&connection, started).await;
-        assert_eq!(cluster_version(&connection).await, Some(5), "{started} of {members} nodes");
+        assert_eq!(cluster_version(&connection).await, Some(LATEST), "{started} of {members} nodes");
 
         (0..started).for_each(|index| cluster.take(index).unwrap().kill());
         cluster.start(started - 1).await.unwrap();
-        assert_eq!(cluster_version(&connect().await).await, Some(5), "restarted without peers");
+        assert_eq!(cluster_version(&connect().await).await, Some(LATEST), "restarted without peers");
     }
 }
 
@@ -143,5 +145,5 @@ async fn configuration_and_key_files_saved_as_utf_16_are_read() {
         fs::write(path, text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>()).unwrap();
     }
     processes.start_all().await;
-    assert_eq!(cluster_version(&processes.connect(0).await).await, Some(5));
+    assert_eq!(cluster_version(&processes.connect(0).await).await, Some(LATEST));
 }

@@ -81,7 +81,7 @@ const KEYS: &[Key] = &[
     optional(
         "cluster",
         "hold_version",
-        "4",
+        "5",
         "Keeps the cluster at this cluster version after an upgrade, so that it can be rolled back",
     ),
     key("cluster", "num_tokens", "Tokens of each founding node, 1 to 32; fixed at first start"),

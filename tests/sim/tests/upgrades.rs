@@ -3,12 +3,12 @@
 //! A node that is rolled back behaves like one that holds the version, so a restart with a hold stands for both.
 
 use cluster::admission::{AdmissionConfig, Input, NodeAdmission, NodeMetadata};
-use protocol::ClusterVersion::{self, V4, V5};
 use protocol::handshake::{Candidate, FrameStatus, Introduction};
-use protocol::{Micros, NodeId, Now, Token};
+use protocol::{ClusterVersion, Micros, NodeId, Now, Token};
 use sim::checker::Rng;
 use std::collections::{BTreeMap, VecDeque};
 
+const HELD: ClusterVersion = ClusterVersion::at_most(ClusterVersion::LATEST as u8 - 1);
 const COUNT: usize = 4;
 const SEEDS: u64 = 200;
 const NOW: Now = Now { mono: Micros(0), wall: Micros(0) };
@@ -61,8 +61,8 @@ impl Upgrade {
         let start = |index| {
             let ring = (0..COUNT).map(|other| (id(other), Token(other as i64))).collect();
             let own = Some(Introduction { journal: 1, is_admitted: true, ..Introduction::default() });
-            let stored = NodeMetadata { ring, own, required: V4, active: V4, ..NodeMetadata::default() };
-            Process::start(index, 1, stored, Some(V4))
+            let stored = NodeMetadata { ring, own, required: HELD, active: HELD, ..NodeMetadata::default() };
+            Process::start(index, 1, stored, Some(HELD))
         };
         Self { seed, rng: Rng::from_seed(seed), nodes: (0..COUNT).map(start).collect(), links: BTreeMap::new() }
     }
@@ -101,7 +101,7 @@ impl Upgrade {
         for _ in 0..steps {
             let index = self.rng.index(COUNT);
             let peer = (index + 1 + self.rng.index(COUNT - 1)) % COUNT;
-            let hold = (index >= changing || self.rng.percent(25)).then_some(V4);
+            let hold = (index >= changing || self.rng.percent(25)).then_some(HELD);
             match self.rng.below(40) {
                 0 if changing > 0 => self.restart(index, hold),
                 1..3 if changing > 0 => self.nodes[index].machine.hold(hold),
@@ -109,13 +109,13 @@ impl Upgrade {
                 6..20 => self.send(index, peer),
                 _ => self.receive(index, peer),
             }
-            let can_go_back = self.nodes.iter().any(|node| node.stored().required == V4);
+            let can_go_back = self.nodes.iter().any(|node| node.stored().required == HELD);
             assert!(!can_go_back || self.active_count() == 0, "seed {}: an old build can meet new formats", self.seed);
         }
     }
 
     fn active_count(&self) -> usize {
-        self.nodes.iter().filter(|node| node.machine.metadata().active == V5).count()
+        self.nodes.iter().filter(|node| node.machine.metadata().active == ClusterVersion::LATEST).count()
     }
 }
 
@@ -124,7 +124,7 @@ fn every_node_can_be_rolled_back_while_one_holds_the_version() {
     for seed in 0..SEEDS {
         let mut upgrade = Upgrade::held(seed);
         upgrade.run(1000, COUNT - 1);
-        assert!(upgrade.nodes.iter().all(|node| node.machine.metadata().required == V4), "seed {seed}");
+        assert!(upgrade.nodes.iter().all(|node| node.machine.metadata().required == HELD), "seed {seed}");
     }
 }
 

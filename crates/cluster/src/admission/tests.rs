@@ -1,13 +1,14 @@
 use super::machine::{DUPLICATE_RETRY, SILENCE_MAX, VERDICT_WAIT};
 use super::*;
 use crate::JournalSpace;
-use protocol::ClusterVersion::{V1, V2, V3, V5};
+use protocol::ClusterVersion::{self, V1, V2, V3};
 use protocol::handshake::{
     Candidate, FrameStatus, Introduction, LinkState, Refusal, RefusalKind, RunPosition, Versions,
 };
 use protocol::{Epoch, Hlc, NodeId, NodeSet, Now, Token};
 use std::time::Duration;
 
+const LATEST: ClusterVersion = ClusterVersion::LATEST;
 const START: Micros = Micros(0);
 const SKEW: Micros = Micros::from_secs(1);
 
@@ -93,16 +94,16 @@ fn the_version_rises_only_when_no_node_can_be_rolled_back() {
     };
     assert_eq!(after(candidate(&two), 0), (V1, V1), "node 3 is down");
     assert_eq!(after(old_build(&three), 0), (V1, V1));
-    assert_eq!(after(candidate(&three), 0), (V5, V1));
-    two.metadata.required = V5;
-    assert_eq!(after(candidate(&two), END), (V5, V1), "node 3 can still be rolled back");
-    assert_eq!(after(old_build(&three), END), (V5, V1));
-    three.metadata.required = V5;
-    assert_eq!(after(candidate(&three), 0), (V5, V1), "the local record is not durable yet");
-    assert_eq!(after(candidate(&three), END), (V5, V5));
+    assert_eq!(after(candidate(&three), 0), (LATEST, V1));
+    two.metadata.required = LATEST;
+    assert_eq!(after(candidate(&two), END), (LATEST, V1), "node 3 can still be rolled back");
+    assert_eq!(after(old_build(&three), END), (LATEST, V1));
+    three.metadata.required = LATEST;
+    assert_eq!(after(candidate(&three), 0), (LATEST, V1), "the local record is not durable yet");
+    assert_eq!(after(candidate(&three), END), (LATEST, LATEST));
 
     admit(&mut two, &candidate(&restart(&one, 10)));
-    assert_eq!(two.metadata.active, V5, "one peer at version 5 is enough");
+    assert_eq!(two.metadata.active, LATEST, "one peer at that version is enough");
 }
 
 #[test]
@@ -141,8 +142,8 @@ fn only_a_new_cluster_starts_at_the_latest_version() {
         one.has_joined().then_some(one.metadata.active)
     };
     let new = || admitted_by(&node(2, 4, false));
-    assert_eq!(joined(&[]), Some(V5));
-    assert_eq!(joined(&[new(), new(), down()]), Some(V5));
+    assert_eq!(joined(&[]), Some(LATEST));
+    assert_eq!(joined(&[new(), new(), down()]), Some(LATEST));
     assert_eq!(joined(&[new(), down(), down()]), None);
     assert_eq!(joined(&[new(), admitted_by(&node(3, 4, true)), down()]), Some(V1));
     let mut three = node(3, 4, false);
