@@ -3,6 +3,7 @@
 //! Terms are evaluated when values are bound, and selectors by the coordinator after it has read the rows. Only the
 //! expressions on the references of a transaction are part of its plan.
 
+mod checks;
 pub(crate) mod cost;
 mod function;
 mod interrupt;
@@ -15,6 +16,7 @@ pub use time::Moment;
 pub(crate) use time::TimeFunction;
 pub(crate) use units::Quantity;
 
+use crate::overflow::{OnOverflow, Overflow, Warnings, null_operand};
 use crate::template::{Source, Value};
 use cql_syntax::ast::Comparison;
 use cql_value::Type;
@@ -64,6 +66,26 @@ pub(crate) struct Evaluator {
     /// Whether `!=` has met a null, and whether it is then false.
     pub(crate) has_met_null_inequality: bool,
     pub(crate) excludes_null: bool,
+    /// Set only during [`Self::checked`].
+    checks: Checks,
+    /// The first fault of the expression that is being checked.
+    fault: Option<Box<Fault>>,
+    pub(crate) warnings: Warnings,
+}
+
+/// What [`Evaluator::checked`] looks for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Checks {
+    pub(crate) rule: OnOverflow,
+    /// Whether a strict rule also forbids arithmetic on null. It does unless the client or a condition sees the null.
+    pub(crate) needs_operands: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+enum Fault {
+    Overflow(Overflow),
+    /// An operand of this operation is null.
+    Null(&'static str),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -126,6 +148,9 @@ impl Evaluator {
             failure: None,
             has_met_null_inequality: false,
             excludes_null: false,
+            checks: Checks::default(),
+            fault: None,
+            warnings: Warnings::default(),
         }
     }
 
@@ -172,7 +197,38 @@ impl Evaluator {
         Ok(())
     }
 
-    /// Evaluates a bound expression.
+    /// Like [`Self::value`], but an overflow fails or adds a warning, in which `place` names the expression.
+    pub(crate) fn checked<'v>(
+        &mut self,
+        expr: &'v Expr,
+        inputs: &[Option<&'v [u8]>],
+        checks: Checks,
+        place: impl FnOnce() -> String,
+    ) -> Result<Datum<'v>, String> {
+        self.checks = checks;
+        let value = self.value(expr, inputs);
+        self.checks = Checks::default();
+        let Some(fault) = self.fault.take() else { return value };
+        // A strict fault comes before any error that its wrong value has caused.
+        let reported = match *fault {
+            Fault::Overflow(overflow) => self.warnings.report(checks.rule, &place(), &overflow),
+            Fault::Null(operation) => Err(null_operand(&place(), operation)),
+        };
+        reported.inspect_err(|_| self.failure = None).and(value)
+    }
+
+    fn find_fault(&self, function: &Builtin, arguments: &[Option<&[u8]>], is_null: bool) -> Option<Fault> {
+        if !is_null {
+            return function.overflow(arguments).map(Fault::Overflow);
+        }
+        // Like an assignment of a reference, a conversion only passes a null on.
+        let is_error = self.checks.rule == OnOverflow::Fail
+            && self.checks.needs_operands
+            && !matches!(function, Builtin::Convert(..));
+        function.operation().filter(|_| is_error).map(Fault::Null)
+    }
+
+    /// Evaluates a bound expression, in which integers wrap.
     pub(crate) fn value<'v>(&mut self, expr: &'v Expr, inputs: &[Option<&'v [u8]>]) -> Result<Datum<'v>, String> {
         let (function, arguments) = match expr {
             Expr::Constant(value) => return Ok(value.as_deref().map(Cow::Borrowed)),
@@ -208,6 +264,9 @@ impl Evaluator {
                 self.failure = function.failure().map(Box::new);
             })?,
         };
+        if self.checks.rule != OnOverflow::Wrap && self.fault.is_none() {
+            self.fault = self.find_fault(function, &values, value.is_none()).map(Box::new);
+        }
         self.charge(value.as_ref().map_or(0, Vec::len))?;
         Ok(value.map(Cow::Owned))
     }

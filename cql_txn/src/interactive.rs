@@ -13,6 +13,7 @@ mod order;
 pub use dry_run::{needs_of_dry_run, needs_of_turn};
 pub use index::{Excerpt, Indexed};
 
+use crate::overflow::Warnings;
 use crate::plan::Plan;
 use crate::program::{Program, Step, digest_of};
 use crate::roles::Unreadable;
@@ -144,6 +145,9 @@ impl Recorded {
         context.bytes_max = context.bytes_max.saturating_sub(bound.body.bytes.len());
         let mut program =
             bound.program.take().map_or_else(|| prepared.program(&bound, Vec::new()).at(version), |program| *program);
+        if self.digest.is_none() {
+            program.warnings = bound.warnings;
+        }
         let [Step::Statement(statement)] = &mut program.work.steps[..] else { unreachable!("a statement is one step") };
         statement.digest = self.digest;
         let plan = statement.decode().ok_or_else(damaged)?;
@@ -166,13 +170,16 @@ impl Recorded {
 
 fn join(parts: impl Iterator<Item = Program>) -> Program {
     let mut all = Program::default();
-    for Program { work, .. } in parts {
+    let mut all_warnings = Warnings::default();
+    for Program { work, warnings, .. } in parts {
+        all_warnings.extend(Warnings(warnings));
         all.work.steps.extend(work.steps);
         all.work.followers.extend(&work.followers);
         all.work.is_selective |= work.is_selective;
         all.work.commits |= work.commits;
         all.work.is_captured |= work.is_captured;
     }
+    all.warnings = all_warnings.0;
     all
 }
 
@@ -189,7 +196,9 @@ fn needed_parts(
         if !writes && !is_wanted(statement) {
             continue;
         }
-        let part = statement.bind(context)?;
+        let mut part = statement.bind(context)?;
+        // COMMIT reports them.
+        part.program.warnings.clear();
         if is_wanted(statement) || used.meet(&part.written) {
             used.0.extend(part.used.0.iter().cloned());
             parts.push(part);

@@ -20,6 +20,7 @@ mod index;
 pub mod interactive;
 mod nearest;
 mod once;
+mod overflow;
 mod plan;
 pub mod program;
 mod projection;

@@ -34,6 +34,9 @@
 //! value      3 | index into the values of the logic
 //! filter     the other codes of [`FilterKind`]
 //! ```
+//!
+//! From cluster version 6, a plan of either version that computes a number states the [`OnOverflow`] of each table in the
+//! flags of its first column: 4 = warn, 8 = fail.
 
 mod decode;
 mod derived;
@@ -49,6 +52,7 @@ pub(crate) use list::List;
 pub(crate) use logic::{Branch, Logic, StatementLogic};
 
 use crate::check::Check;
+use crate::overflow::OnOverflow;
 use cql_syntax::ast::{Comparison, Function};
 use cql_value::Type;
 use protocol::TableId;
@@ -97,6 +101,7 @@ pub(crate) struct PlanTable<'a> {
     pub(crate) partition_count: usize,
     pub(crate) clustering_count: usize,
     pub(crate) columns: Vec<PlanColumn<'a>>,
+    pub(crate) on_overflow: OnOverflow,
 }
 
 #[derive(Clone, PartialEq, Debug)]
@@ -387,6 +392,11 @@ impl Op {
     pub(crate) fn reads_old_value(self) -> bool {
         !matches!(self, Self::Set | Self::Delete)
     }
+
+    /// How CQL spells [`Self::Add`] or [`Self::Subtract`].
+    pub(crate) fn sign(self) -> &'static str {
+        if self == Self::Subtract { "-=" } else { "+=" }
+    }
 }
 
 impl Steps<'_> {
@@ -492,6 +502,9 @@ const HAS_LOGIC: u8 = 2;
 const HAS_CHECKS: u8 = 4;
 /// Flag in a read's backwards byte: a byte budget follows.
 const HAS_BUDGET: u8 = 0x80;
+
+/// The position of a table's [`OnOverflow`] in the flags of its first column.
+const ON_OVERFLOW_SHIFT: u8 = 2;
 
 /// The kind of `returning` that puts a [`PageLimit`] before a row set.
 const PAGED: u8 = 7;

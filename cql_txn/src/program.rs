@@ -73,6 +73,8 @@ pub struct Program {
     uses: usize,
     /// The body of [`Step::Native`].
     native: Option<Blob>,
+    /// The [`Bound::warnings`] of an interactive transaction's statements that its client has yet to get.
+    pub warnings: Vec<String>,
 }
 
 /// What a replica needs to vote and to read.

@@ -3,8 +3,9 @@
 //! This runs on the node that serves the client, after the rows are read. It is no part of any stored format.
 
 use crate::Row;
-use crate::expr::{Evaluator, Expr, Moment, cost};
+use crate::expr::{Checks, Evaluator, Expr, Moment, cost};
 use crate::nearest::{NEAREST_MAX, Ranking};
+use crate::overflow::{OnOverflow, Warnings};
 use crate::result::{Outcome, TxnResult, response_size};
 use crate::scan::Running;
 use crate::template::{LimitUse, Value};
@@ -14,6 +15,7 @@ use cql_value::{Similarity, Type, is_finite_vector, put_json_object};
 use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// The most bytes of computed rows that one result may hold, whatever the node's own limit.
 const RESULT_BYTES_MAX: usize = 256 << 20;
@@ -36,6 +38,9 @@ pub(crate) struct Form {
     /// The inputs of all expressions. `None` is the next value of a row that the plan returns.
     pub(crate) inputs: Vec<Option<Aggregate>>,
     pub(crate) outputs: Vec<Expr>,
+    /// The rule of the table, and the name of each output in the message of an overflow.
+    pub(crate) on_overflow: OnOverflow,
+    pub(crate) places: Arc<[String]>,
     /// For SELECT JSON, the name and type of each output.
     pub(crate) json: Option<Vec<(String, Type)>>,
     /// For GROUP BY, the values that the rows of a group share, starting with the partition key.
@@ -65,6 +70,8 @@ pub(crate) struct Aggregate {
     pub(crate) function: Function,
     pub(crate) argument: Expr,
     pub(crate) ty: Type,
+    /// The name of the argument in the message of an overflow.
+    pub(crate) place: Arc<str>,
 }
 
 /// Turns the rows that a transaction returns into those that its client asked for.
@@ -178,14 +185,25 @@ fn compare(ty: &Type, left: &Option<Vec<u8>>, right: &Option<Vec<u8>>) -> Orderi
     }
 }
 
+/// Evaluates the keys of a group or an order, which have no arithmetic.
 fn evaluate<'e>(
     evaluator: &mut Evaluator,
     exprs: impl Iterator<Item = &'e Expr>,
     inputs: &[Option<&[u8]>],
 ) -> Result<Row, Error> {
+    evaluate_checked(evaluator, OnOverflow::Wrap, exprs.map(|expr| (expr, "")), inputs)
+}
+
+/// Each expression comes with its name.
+fn evaluate_checked<'e>(
+    evaluator: &mut Evaluator,
+    rule: OnOverflow,
+    exprs: impl Iterator<Item = (&'e Expr, &'e str)>,
+    inputs: &[Option<&[u8]>],
+) -> Result<Row, Error> {
     evaluator.next_row();
-    let value = |expr| {
-        let value = evaluator.value(expr, inputs)?;
+    let value = |(expr, place): (_, &str)| {
+        let value = evaluator.checked(expr, inputs, Checks { rule, needs_operands: false }, || place.to_owned())?;
         evaluator.charge(if let Some(Cow::Borrowed(value)) = value { value.len() } else { 0 })?;
         Ok(value.map(Cow::into_owned))
     };
@@ -229,7 +247,7 @@ impl Projection {
     }
 
     /// Projects the rows of `result`, if it has any.
-    pub fn apply(self, mut result: TxnResult) -> TxnResult {
+    pub fn apply(mut self, mut result: TxnResult) -> TxnResult {
         let (Outcome::Rows(rows), writes) = (&result.outcome, self.writes) else { return result };
         result.outcome = match self.all(rows) {
             Ok(rows) => Outcome::Rows(rows),
@@ -239,11 +257,16 @@ impl Projection {
             }
             Err(error) => Outcome::Rejected(error),
         };
+        result.warnings.extend(self.take_warnings().0);
         result
     }
 
+    pub(crate) fn take_warnings(&mut self) -> Warnings {
+        std::mem::take(&mut self.evaluator.warnings)
+    }
+
     /// The result for all rows of the statement.
-    pub(crate) fn all(mut self, rows: &[Row]) -> Result<Vec<Row>, Error> {
+    pub(crate) fn all(&mut self, rows: &[Row]) -> Result<Vec<Row>, Error> {
         let mut left = self.per_partition;
         for row in rows.iter().map(borrowed) {
             if !self.form.combines() {
@@ -284,7 +307,8 @@ impl Projection {
             Some(None) => return Ok((vec![None], Vec::new())),
             None => evaluate(&mut self.evaluator, self.form.order.iter().map(|(expr, ..)| expr), &inputs)?,
         };
-        let row = evaluate(&mut self.evaluator, self.form.outputs.iter(), &inputs)?;
+        let outputs = self.form.outputs.iter().zip(self.form.places.iter().map(String::as_str));
+        let row = evaluate_checked(&mut self.evaluator, self.form.on_overflow, outputs, &inputs)?;
         let Some(columns) = &self.form.json else { return Ok((key, row)) };
         let work =
             columns.iter().zip(&row).map(|((_, ty), value)| cost::of_text(ty, response_size(value.as_deref()) as u64));
@@ -304,15 +328,17 @@ impl Projection {
     }
 
     fn new_group(form: &Form, key: Row, first: &[Option<&[u8]>]) -> Group {
-        let running = form.inputs.iter().flatten().map(|of| Running::of(Some(of.function), &of.ty, false)).collect();
+        let start = |of: &Aggregate| Running::of(Some(of.function), &of.ty, false, form.on_overflow);
+        let running = form.inputs.iter().flatten().map(start).collect();
         Group { key, first: first.iter().map(|value| value.map(Vec::from)).collect(), running }
     }
 
     /// Adds a row to the open group, or opens one.
     pub(crate) fn add(&mut self, key: Row, row: &[Option<&[u8]>]) -> Result<(), Error> {
         let aggregates = || self.form.inputs.iter().flatten();
+        let arguments = aggregates().map(|of| (&of.argument, &*of.place));
         let arguments =
-            evaluate(&mut self.evaluator, aggregates().map(|of| &of.argument), &self.form.inputs(row, &[]))?;
+            evaluate_checked(&mut self.evaluator, self.form.on_overflow, arguments, &self.form.inputs(row, &[]))?;
         let group = self.group.get_or_insert_with(|| Self::new_group(&self.form, key, row));
         let mut all = group.running.iter_mut().zip(aggregates()).zip(arguments);
         all.try_for_each(|((running, of), value)| running.take(&of.ty, value.as_deref(), false))
@@ -321,11 +347,11 @@ impl Projection {
     /// The [output](Self::output) of the open group, if there is one.
     pub(crate) fn close_group(&mut self) -> Result<Option<(Row, Row)>, Error> {
         let Some(Group { first, running, .. }) = self.group.take() else { return Ok(None) };
-        let aggregates: Row = running
-            .into_iter()
-            .zip(self.form.inputs.iter().flatten())
-            .map(|(running, of)| running.finish(&of.ty))
-            .collect();
+        let mut aggregates = Row::new();
+        for (running, of) in running.into_iter().zip(self.form.inputs.iter().flatten()) {
+            running.check(&of.ty, self.form.on_overflow, &of.place, &mut self.evaluator.warnings)?;
+            aggregates.push(running.finish(&of.ty));
+        }
         self.output(&borrowed(&first), &aggregates).map(Some)
     }
 
@@ -374,7 +400,7 @@ impl Projection {
     }
 
     /// Returns the gathered rows once all have been read. Aggregates without GROUP BY give a row even for no rows.
-    pub(crate) fn finish(mut self) -> Result<Vec<Row>, Error> {
+    pub(crate) fn finish(&mut self) -> Result<Vec<Row>, Error> {
         if self.form.combines() && self.form.group_key.is_empty() && self.group.is_none() {
             self.group = Some(Self::new_group(&self.form, Vec::new(), &[]));
         }
@@ -385,6 +411,6 @@ impl Projection {
                 add a LIMIT, raise the page size or turn paging off";
             return Err(Error::invalid(At::NOWHERE, message));
         }
-        Ok(self.gathered.into_iter().map(|(_, row)| row).collect())
+        Ok(std::mem::take(&mut self.gathered).into_iter().map(|(_, row)| row).collect())
     }
 }

@@ -13,10 +13,11 @@ mod range;
 mod ranges;
 mod start;
 
-pub(crate) use combine::{Combined, Running};
+pub(crate) use combine::{Combined, Running, Summed};
 pub use page::{Page, Paging};
 
 use crate::bind::{Bound, Prepared};
+use crate::overflow::{self, Warnings};
 use crate::plan::PageLimit;
 use crate::projection::{Projection, size_of};
 use crate::result::{Outcome, Partial, Portion, response_size};
@@ -76,6 +77,8 @@ pub struct Scanned {
     pub rows: Vec<Row>,
     /// The paging state, if there may be more rows.
     pub next: Option<Vec<u8>>,
+    /// For the client: the overflows in the statement's constants, and in the selectors and sums of this page.
+    pub warnings: Vec<String>,
 }
 
 /// The reads of one page.
@@ -120,6 +123,7 @@ pub struct Scan {
     pace: Pace,
     combined: Option<Combined>,
     projection: Option<Projection>,
+    warnings: Warnings,
 }
 
 /// A copy of the bound values, followed by the computed ones. `None` is unset.
@@ -179,6 +183,11 @@ impl Scan {
         });
         let keys = self.keys.len() * self.keys.front().map_or(0, of_key);
         self.size() + cells * CELL_BYTES + keys + ready.chain(found).sum::<usize>()
+    }
+
+    /// Takes the warnings so far, which a whole result of [`ScanStep::Attempt`] would lack.
+    pub fn take_warnings(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.warnings.0)
     }
 
     /// Whether the next step is [`ScanStep::Attempt`].
@@ -312,6 +321,8 @@ impl Scan {
                 }
                 self.take_ready()
             }
+            // Separate reads would not be a snapshot, so they might find a sum that never existed.
+            Outcome::Rejected(error) if overflow::has_caused(&error) => Err(error),
             // The transaction may have read too much. Any other error recurs when the partitions are read one by one.
             Outcome::Rejected(_) => Ok(()),
             _ => Err(unexpected()),
@@ -457,7 +468,7 @@ impl Scan {
         let is_over = self.left == Some(0) || (self.is_exhausted() && !self.fills_page(self.rows.len()));
         let position = self.position.clone().filter(|_| !is_over);
         let next = position.map(|position| self.paging_state(prepared, text, position, self.left));
-        Scanned { rows: self.combined.map_or(self.rows, |combined| vec![combined.finish()]), next }
+        Scanned { rows: self.rows, next, warnings: self.warnings.0 }
     }
 
     /// The paging state after a [`ScanStep::Attempt`] whose `rows` are the whole result. It leads to an empty page.

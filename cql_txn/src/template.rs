@@ -36,6 +36,7 @@ use crate::plan::{
     Steps, WriteKind,
 };
 use crate::projection::Shape;
+use crate::scan::Summed;
 use cql_syntax::ast::{Comparison, Function};
 use cql_value::Type;
 use cql_value::encoding::put_count;
@@ -82,6 +83,8 @@ pub(crate) struct Template {
     pub(crate) logic: LogicUse,
     /// The keys that depend on references, in the order of their partitions.
     pub(crate) derived: Vec<DerivedUse>,
+    /// The columns that the plan sums, by their index.
+    pub(crate) summed: Vec<(usize, Summed)>,
     /// For a table that the caller holds in memory: the position in its rows, and the type, of each used column.
     pub(crate) local_columns: Vec<(usize, Type)>,
 }

@@ -33,7 +33,9 @@ fn pinned(name: &str) -> Vec<u8> {
 
 /// A named sample of each format: bodies, read data, writes, results, rows and the schema.
 fn now() -> Vec<(String, Vec<u8>)> {
-    let world = crate::world::World::new();
+    let mut world = crate::world::World::new();
+    // From version 6 on, a plan with arithmetic also states its rule for an overflow.
+    world.version = protocol::ClusterVersion::V5;
     let schema = world.schema();
     let mut out = vec![("schema".to_owned(), schema.encode())];
     let create = world

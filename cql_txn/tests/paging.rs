@@ -1,7 +1,7 @@
 //! Drives the paging state machine against a single replica.
 
 use crate::world::World;
-use cql_txn::{CqlSemantics, Error, Outcome, PAGE_BYTES, Page, Paging, Row, ScanStep, Scanned, Value};
+use cql_txn::{CqlSemantics, Error, Outcome, PAGE_BYTES, Page, Paging, Row, ScanStep, Scanned, TxnResult, Value};
 use proptest::prelude::*;
 use protocol::message::{KeysListed, ListKeys, RangePart, RangeRead};
 use protocol::{Blob, ClusterVersion, Key, Semantics};
@@ -47,14 +47,16 @@ impl Pager {
         let (prepared, schema) = (self.world.prepare(text)?, self.world.schema());
         let paging = Paging { page, text, bytes_max: self.bytes_max };
         let Some(mut scan) = prepared.scan(values, None, &schema, paging, self.world.version)? else {
-            return Ok(Scanned { rows: rows(self.world.execute(&prepared, values)?.outcome), next: None });
+            let TxnResult { outcome, warnings, .. } = self.world.execute(&prepared, values)?;
+            return Ok(Scanned { rows: rows(outcome), next: None, warnings });
         };
         loop {
             match scan.step(&prepared, &schema)? {
                 ScanStep::Attempt(bound) => {
                     self.cost.attempts += 1;
-                    match self.world.run_projected(bound)?.outcome {
-                        Outcome::Rows(rows) => return Ok(Scanned { rows, next: None }),
+                    let TxnResult { outcome, warnings, .. } = self.world.run_projected(bound)?;
+                    match outcome {
+                        Outcome::Rows(rows) => return Ok(Scanned { rows, next: None, warnings }),
                         outcome => scan.attempted(outcome)?,
                     }
                 }
@@ -115,7 +117,7 @@ impl Pager {
         let (mut pages, mut state) = (Vec::new(), None);
         loop {
             let page = self.page(text, &[], Page { size, state: state.as_deref() });
-            let Scanned { rows, next } = page.unwrap_or_else(|error| panic!("{text}: {error}"));
+            let Scanned { rows, next, .. } = page.unwrap_or_else(|error| panic!("{text}: {error}"));
             pages.push(rows);
             assert!(pages.len() < 10_000, "{text} does not end");
             state = next;
@@ -403,7 +405,7 @@ fn version_1_pages_whole_partitions_and_its_state_survives_the_upgrade() {
     assert_eq!(state, [1, 0, 0, 0, 5, 0, 0, 0, 1]);
     pager.world.version = ClusterVersion::V2;
     let page = Page { size: Some(10), state: Some(&state) };
-    assert_eq!(pager.page(text, &[], page), Ok(Scanned { rows: all[3..].to_vec(), next: None }));
+    assert_eq!(pager.page(text, &[], page), Ok(Scanned { rows: all[3..].to_vec(), next: None, warnings: Vec::new() }));
     assert!(pager.page("SELECT a FROM t WHERE k IN (0, 1)", &[], page).is_err());
 }
 

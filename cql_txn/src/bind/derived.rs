@@ -27,7 +27,8 @@ impl Binder<'_> {
             return self.source_of(spec.clone(), term);
         }
         let mut expr = self.in_scope(Scope::References, |binder| binder.expression_for(spec, term))?;
-        self.hoist(&mut expr, term.at)?;
+        let site = self.site_within(&expr, Some(spec));
+        self.hoist(&mut expr, &site, term.at)?;
         Ok(match expr {
             Expr::Marker(index, _) => Source::Marker { index, ty: spec.ty.clone() },
             expr => Source::Derived(Box::new(expr)),

@@ -6,6 +6,7 @@
 use super::label::label;
 use super::literal::{KEPT, constant, is_parenthesized, part_name, part_types};
 use super::prepared::Extra;
+use super::strict::Site;
 use super::{Binder, ColumnSpec};
 use crate::expr::{Builtin, Expr, TimeFunction};
 use crate::template::Source;
@@ -117,13 +118,17 @@ impl Binder<'_> {
             return self.json_value(spec, name, text);
         }
         let expr = self.in_scope(Scope::Constants, |binder| binder.expression_for(spec, term))?;
-        Ok(Source::Marker { index: self.hide(1, Extra::Expression(expr, term.at), term.at)?, ty: spec.ty.clone() })
+        let extra = Extra::Expression(expr, term.at, self.site_of(spec));
+        Ok(Source::Marker { index: self.hide(1, extra, term.at)?, ty: spec.ty.clone() })
     }
 
     /// Binds the timestamp string `'now'`.
     pub(super) fn current_timestamp(&mut self, at: At) -> Result<Source, Error> {
         let now = Expr::Call(Builtin::Time(TimeFunction::Timestamp), Vec::new());
-        Ok(Source::Marker { index: self.hide(1, Extra::Expression(now, at), at)?, ty: Type::Timestamp })
+        Ok(Source::Marker {
+            index: self.hide(1, Extra::Expression(now, at, Site::default()), at)?,
+            ty: Type::Timestamp,
+        })
     }
 
     /// Reserves `count` hidden markers after the client's, for the values that `extra` computes. Returns the first

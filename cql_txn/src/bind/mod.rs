@@ -22,6 +22,7 @@ mod select;
 mod single;
 mod snapshot;
 mod storage;
+mod strict;
 mod transaction;
 mod unique;
 mod view;
@@ -30,6 +31,7 @@ pub use prepared::{Action, Bound, ColumnSpec, Prepared, TableAccess};
 pub(crate) use view::view_filters;
 
 use crate::check::Check;
+use crate::overflow::OnOverflow;
 use crate::plan::{Header, Name, PlanColumn, PlanTable};
 use crate::program::Followers;
 use crate::template::{ItemUse, Source, TableUse, Template};
@@ -79,6 +81,7 @@ pub fn prepare_at(
         _ => return Err(Error::server("internal error: the binder does not handle this schema statement")),
     };
     binder.check_storage()?;
+    binder.refuse_late_overflow()?;
     let checks = check::of_writes(&binder.tables)?;
     let written = binder.tables.iter().filter(|used| used.is_written).map(|used| (used.keyspace, used.table));
     let followers = Followers::of(schema, written)?;
@@ -98,7 +101,7 @@ pub fn prepare_local(
     schema: &Schema,
     keyspace: Option<&str>,
 ) -> Result<Prepared, Error> {
-    let mut binder = Binder { is_local: true, ..Binder::new(schema, keyspace, markers) };
+    let mut binder = Binder { is_local: true, ignores_overflow: true, ..Binder::new(schema, keyspace, markers) };
     let result = binder.returning_select(select)?;
     let UsedTable { table, columns, .. } = &binder.tables[0];
     let position = |column: &Column| table.columns.iter().take_while(|other| other.id != column.id).count();
@@ -132,7 +135,7 @@ struct UsedLet<'a> {
 struct Binder<'a> {
     schema: &'a Schema,
     keyspace: Option<&'a str>,
-    /// Affects result types and how floats are added. Everything else follows the version at which values are bound.
+    /// Affects result types, how floats are added, and the warning of an overflow. Everything else follows the version at which values are bound.
     version: ClusterVersion,
     markers: &'a [Marker],
     variables: Vec<Option<ColumnSpec>>,
@@ -150,6 +153,8 @@ struct Binder<'a> {
     counts_static_row: bool,
     /// Whether the caller holds the table's rows.
     is_local: bool,
+    /// Whether integers wrap in silence, whatever the tables say.
+    ignores_overflow: bool,
     /// What the names in an expression stand for.
     scope: Scope,
     /// The values that the plan of a SELECT returns for its projection.
@@ -185,6 +190,7 @@ impl<'a> Binder<'a> {
             in_transaction: false,
             counts_static_row: false,
             is_local: false,
+            ignores_overflow: false,
             scope: Scope::Constants,
             items: Vec::new(),
             branch: None,
@@ -225,8 +231,10 @@ impl<'a> Binder<'a> {
             self.template.page_header =
                 Some(Header { is_transaction: false, dropped: vec![used.table.dropped_ids()], checks: Vec::new() });
         }
+        let computes = self.plan_computes();
+        let rule_of = |table| if computes { self.rule_of(table) } else { OnOverflow::Wrap };
+        let plan_tables = Vec::from_iter(self.tables.iter().enumerate().map(|(index, used)| used.plan(rule_of(index))));
         let Self { mut template, tables, variables, schema, extras, type_bytes, .. } = self;
-        let plan_tables: Vec<PlanTable<'_>> = tables.iter().map(UsedTable::plan).collect();
         template.seal(&plan_tables);
         template.tables = tables.iter().map(|used| used.table_use(schema)).collect();
         let accesses = tables.iter().map(UsedTable::access).collect();
@@ -288,7 +296,7 @@ impl<'a> UsedTable<'a> {
         }
     }
 
-    fn plan(&self) -> PlanTable<'a> {
+    fn plan(&self, on_overflow: OnOverflow) -> PlanTable<'a> {
         let column = |column: &&'a Column| PlanColumn {
             id: column.id,
             ty: column.ty.clone(),
@@ -302,6 +310,7 @@ impl<'a> UsedTable<'a> {
             partition_count: self.table.partition_key().len(),
             clustering_count: self.table.clustering().len(),
             columns: self.columns.iter().map(column).collect(),
+            on_overflow,
         }
     }
 

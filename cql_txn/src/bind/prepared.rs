@@ -1,9 +1,11 @@
 //! Prepared statements, and binding values to them.
 
 use super::json::{JsonRow, JsonValue};
+use super::strict::Site;
 use crate::Row;
-use crate::expr::{Builtin, Evaluator, Expr, Moment};
+use crate::expr::{Builtin, Checks, Evaluator, Expr, Moment};
 use crate::once::Once;
+use crate::overflow::Warnings;
 use crate::program::{Followers, Program, Statement};
 use crate::projection::Projection;
 use crate::semantics::CqlSemantics;
@@ -91,7 +93,7 @@ pub struct Prepared {
 #[derive(Clone, PartialEq, Debug)]
 pub(super) enum Extra {
     /// An expression, which gives one value.
-    Expression(Expr, At),
+    Expression(Expr, At, Site),
     /// `fromJson()`, which gives one value.
     FromJson(JsonValue),
     /// An INSERT JSON object, which gives one value per column of the table.
@@ -135,6 +137,8 @@ pub struct Bound {
     pub oldest_unguarded: Option<i64>,
     /// If present, a [`crate::program::Guesser`] must run this in place of `keys` and `body`.
     pub program: Option<Box<Program>>,
+    /// For the client: the overflows in the expressions that the binding has evaluated.
+    pub warnings: Vec<String>,
 }
 
 impl Bound {
@@ -150,6 +154,7 @@ impl Bound {
             projection: None,
             oldest_unguarded: None,
             program: None,
+            warnings: Vec::new(),
         }
     }
 
@@ -246,7 +251,7 @@ impl Prepared {
             return false;
         }
         let work = self.extras.iter().map(|extra| match extra {
-            Extra::Expression(expr, _) => expr.cost(bytes as u64),
+            Extra::Expression(expr, ..) => expr.cost(bytes as u64),
             Extra::FromJson(_) | Extra::Json(_) => 0,
         });
         let lists = partitions.iter().filter(|partition| !partition.parts.iter().all(KeyPart::is_one));
@@ -262,7 +267,7 @@ impl Prepared {
         let reads_clock = |expr: &Expr| {
             expr.has(&|expr| matches!(expr, Expr::Call(Builtin::Time(_), arguments) if arguments.is_empty()))
         };
-        self.extras.iter().any(|extra| matches!(extra, Extra::Expression(expr, _) if reads_clock(expr)))
+        self.extras.iter().any(|extra| matches!(extra, Extra::Expression(expr, ..) if reads_clock(expr)))
     }
 
     /// The kind of statement.
@@ -332,6 +337,7 @@ impl Prepared {
         if let Action::Ddl(ddl) = &self.action {
             ddl.check_v4(version)?;
             ddl.check_v5(version)?;
+            ddl.check_v6(version)?;
         }
         self.template.versions.check(version)
     }
@@ -405,8 +411,9 @@ impl Prepared {
             }
             Action::Txn => {
                 let computed = self.computed();
-                let values = self.all_values(values, &computed, moment, schema)?;
+                let (values, warnings) = self.all_values(values, &computed, moment, schema)?;
                 let mut bound = self.bind_found(&values, &[], version, bytes_max)?;
+                bound.warnings = warnings.0;
                 if let Some(shape) = &self.template.shape {
                     let mut projection = shape.bind(&values, moment)?;
                     projection.writes = bound.kind == TxnKind::Write;
@@ -428,7 +435,7 @@ impl Prepared {
     ) -> Result<Vec<Row>, Error> {
         self.check_count(values)?;
         let computed = self.computed();
-        let values = self.all_values(values, &computed, Some(moment), schema)?;
+        let (values, _) = self.all_values(values, &computed, Some(moment), schema)?;
         let shape =
             self.template.shape.as_ref().ok_or_else(|| Error::server("internal error: the statement is not local"))?;
         shape.bind(&values, Some(moment))?.all(&self.template.read_local(&values, rows)?)
@@ -443,7 +450,7 @@ impl Prepared {
         schema: &Schema,
     ) -> Result<Option<Vec<u8>>, Error> {
         self.check_count(values)?;
-        self.template.local_key(position, &self.all_values(values, &self.computed(), Some(moment), schema)?)
+        self.template.local_key(position, &self.all_values(values, &self.computed(), Some(moment), schema)?.0)
     }
 
     /// Checks the cluster version, the number of values, and that the statement's tables still exist.
@@ -532,7 +539,7 @@ impl Prepared {
         computed: &'v [OnceCell<Vec<Given>>],
         moment: Option<&Moment>,
         schema: &Schema,
-    ) -> Result<Vec<Value<'v>>, Error> {
+    ) -> Result<(Vec<Value<'v>>, Warnings), Error> {
         if moment.is_none() && self.reads_clock() {
             return Err(Error::server("internal error: a function was called without the current time"));
         }
@@ -541,15 +548,17 @@ impl Prepared {
             let given = match extra {
                 Extra::Json(row) => row.values(&all, schema)?,
                 Extra::FromJson(value) => vec![value.value(&all, schema)?],
-                Extra::Expression(expr, at) => {
+                Extra::Expression(expr, at, Site { rule, place }) => {
                     let expr = expr.bind(&all, *at)?;
-                    let value = evaluator.value(&expr, &[]).map_err(|why| evaluator.error(*at, why))?;
+                    let checks = Checks { rule: *rule, needs_operands: true };
+                    let value = evaluator.checked(&expr, &[], checks, || place.clone());
+                    let value = value.map_err(|why| evaluator.error(*at, why))?;
                     vec![value.map_or(Given::Null, |value| Given::Bytes(value.into_owned()))]
                 }
             };
             all.extend(cell.get_or_init(|| given).iter().map(Given::value));
         }
-        Ok(all)
+        Ok((all, evaluator.warnings))
     }
 
     /// Fails if `schema` has dropped or truncated a table of the statement.

@@ -28,6 +28,8 @@ impl Binder<'_> {
         is_sorted: bool,
     ) -> Result<Vec<ColumnSpec>, Error> {
         let place = self.tables[table].spec(self.column_at(table, 0));
+        self.form().on_overflow = self.rule_of(table);
+        self.form().places = selectors.iter().map(|selector| self.selector_place(table, &selector.term)).collect();
         let mut specs = Vec::with_capacity(selectors.len());
         for Selector { term, alias } in selectors {
             if is_untyped(term) && !term.reads_rows() {
@@ -168,8 +170,9 @@ impl Binder<'_> {
             self.template.caveats.add(Caveat::DecimalAverage);
         }
         let ty = if function == Function::Count { Type::BigInt } else { ty };
+        let place = self.selector_place(table, argument.unwrap_or(term)).into();
         let inputs = &mut self.form().inputs;
-        inputs.push(Some(Aggregate { function, argument: expr, ty: ty.clone() }));
+        inputs.push(Some(Aggregate { function, argument: expr, ty: ty.clone(), place }));
         Ok(Typed { expr: Expr::Input(inputs.len() - 1), ty })
     }
 

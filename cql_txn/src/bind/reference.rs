@@ -4,6 +4,7 @@ use super::expression::{Scope, Typed};
 use super::label::label;
 use super::part::Usage;
 use super::prepared::Extra;
+use super::strict::Site;
 use super::{Binder, ColumnSpec, UsedLet};
 use crate::expr::{Builtin, Expr};
 use crate::template::{ItemUse, PartUse, ReferenceUse, ReturningUse};
@@ -132,25 +133,31 @@ impl<'a> Binder<'a> {
     /// Binds an expression on references as a value for `spec`, and returns its index in the logic.
     pub(super) fn logic_value_for(&mut self, spec: &ColumnSpec, term: &Term) -> Result<usize, Error> {
         let expr = self.in_scope(Scope::References, |binder| binder.expression_for(spec, term))?;
-        self.logic_value(expr, term.at)
+        self.add_logic_value(expr, Some(spec), term.at)
     }
 
-    pub(super) fn logic_value(&mut self, mut expr: Expr, at: At) -> Result<usize, Error> {
+    /// Adds a condition or a selected value to the logic, and returns its index.
+    pub(super) fn logic_value(&mut self, expr: Expr, at: At) -> Result<usize, Error> {
+        self.add_logic_value(expr, None, at)
+    }
+
+    fn add_logic_value(&mut self, mut expr: Expr, target: Option<&ColumnSpec>, at: At) -> Result<usize, Error> {
         self.require_v2(at, "a transaction with ELSE, OR, NOT, several blocks or expressions on references");
-        self.hoist(&mut expr, at)?;
+        let site = self.site_within(&expr, target);
+        self.hoist(&mut expr, &site, at)?;
         self.template.logic.plan.values.push(expr);
         Ok(self.template.logic.plan.values.len() - 1)
     }
 
     /// Moves the parts of `expr` that use no reference out of the plan. They are evaluated when values are bound.
-    pub(super) fn hoist(&mut self, expr: &mut Expr, at: At) -> Result<(), Error> {
+    pub(super) fn hoist(&mut self, expr: &mut Expr, site: &Site, at: At) -> Result<(), Error> {
         let has_input = expr.has_input();
         match expr {
             Expr::Call(..) if !has_input => {
-                *expr = Expr::Marker(self.hide(1, Extra::Expression(expr.clone(), at), at)?, Type::Blob)
+                *expr = Expr::Marker(self.hide(1, Extra::Expression(expr.clone(), at, site.clone()), at)?, Type::Blob)
             }
             Expr::Call(function, arguments) if Builtin::is_replicable(function) => {
-                arguments.iter_mut().try_for_each(|argument| self.hoist(argument, at))?;
+                arguments.iter_mut().try_for_each(|argument| self.hoist(argument, site, at))?;
             }
             Expr::Call(..) => {
                 return Err(Error::invalid(

@@ -5,12 +5,14 @@ use super::scan::Split;
 use super::{Binder, ColumnSpec};
 use crate::caveat::Caveat;
 use crate::plan::{CELLS, Columns, TIME_TO_LIVE, WRITE_TIME};
+use crate::scan::Summed;
 use crate::template::{Fetch, ItemUse, LimitUse, PartUse, ReadUse, ReturningUse, Source};
 use cql_schema::ColumnKind;
 use cql_syntax::ast::{
     ColumnSelector, Comparison, Function, Name, RelationTest, Select, Selection, Selector, Term, TermKind,
 };
 use cql_value::error::{At, Error};
+use cql_value::overflow::integer_width;
 use cql_value::{FloatTotal, Type, is_number};
 use protocol::ClusterVersion;
 use std::borrow::Cow;
@@ -188,6 +190,11 @@ impl Binder<'_> {
             }
             if function == Function::Avg && spec.ty == Type::Decimal {
                 self.template.caveats.add(Caveat::DecimalAverage);
+            }
+            if function == Function::Sum && integer_width(&spec.ty).is_some() {
+                let place = format!("{}.{}.{}", spec.keyspace, spec.table, spec.name).into();
+                let summed = Summed { rule: self.rule_of(table), place };
+                self.template.summed.push((column, summed));
             }
             self.prefers_v2 |=
                 function == Function::Sum && matches!(spec.ty, Type::Decimal | Type::Float | Type::Double);

@@ -74,7 +74,8 @@ pub(crate) fn view_filters(
     if relations.is_empty() {
         return Ok((Vec::new(), others));
     }
-    let mut binder = Binder::new(schema, None, &[]);
+    // The rows of a view must not depend on whether its base is strict at the time.
+    let mut binder = Binder { ignores_overflow: true, ..Binder::new(schema, None, &[]) };
     let table = binder.use_table(keyspace, base, At::NOWHERE);
     binder.check_relations(&relations);
     let mut filters = Vec::new();
@@ -90,7 +91,7 @@ pub(crate) fn view_filters(
         return Err(Error::invalid(At::NOWHERE, "the WHERE clause of a view cannot depend on the current time"));
     }
     let computed = prepared.computed();
-    let values = prepared.all_values(&[], &computed, None, schema)?;
+    let values = prepared.all_values(&[], &computed, None, schema)?.0;
     let mut of_key = Vec::new();
     for filter in prepared.template().filters(&values)? {
         let column = columns[filter.column];

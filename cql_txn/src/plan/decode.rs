@@ -2,10 +2,11 @@
 
 use super::{
     ANY_VALUE, Assigned, COMPARISONS, CONTAINS, CONTAINS_KEY, ColumnRef, Columns, FIRST_COMPARISON, FUNCTIONS, Filter,
-    FilterKind, HAS_BUDGET, HAS_CHECKS, HAS_LOGIC, Header, IN, IS_TRANSACTION, Item, List, Logic, Name, Op, PAGED,
-    PageLimit, Part, Plan, PlanColumn, PlanKey, PlanTable, PlanWrite, Read, ReadMode, Returning, Slice, Steps, Test,
-    Value, WriteKind, fetched_of, layout_of,
+    FilterKind, HAS_BUDGET, HAS_CHECKS, HAS_LOGIC, Header, IN, IS_TRANSACTION, Item, List, Logic, Name,
+    ON_OVERFLOW_SHIFT, Op, PAGED, PageLimit, Part, Plan, PlanColumn, PlanKey, PlanTable, PlanWrite, Read, ReadMode,
+    Returning, Slice, Steps, Test, Value, WriteKind, fetched_of, layout_of,
 };
+use crate::overflow::OnOverflow;
 use cql_schema::decode_exactly;
 use cql_syntax::ast::Comparison;
 use cql_value::Type;
@@ -130,15 +131,23 @@ fn take_table<'a>(from: &mut Reader<'a>) -> Option<PlanTable<'a>> {
     let id = TableId(from.u32()?);
     let name = Name(Cow::Borrowed(from.bytes()?));
     let (partition_count, clustering_count) = (usize::from(from.u8()?), usize::from(from.u8()?));
+    let mut all_flags = 0;
     let columns = entries(from, 5, |from| {
         let id = from.u16()?;
-        let flags = from.u8().filter(|flags| *flags <= 3)?;
+        let flags = from.u8()?;
+        all_flags |= flags;
         let ty = Type::take_from(from)?;
         let name = Name(Cow::Borrowed(from.bytes()?));
         Some(PlanColumn { id, ty, descending: flags & 1 != 0, is_static: flags & 2 != 0, name })
     })?;
+    let on_overflow = match all_flags >> ON_OVERFLOW_SHIFT {
+        0 => OnOverflow::Wrap,
+        1 => OnOverflow::Warn,
+        2 => OnOverflow::Fail,
+        _ => return None,
+    };
     let fits = partition_count > 0 && partition_count + clustering_count <= columns.len();
-    fits.then_some(PlanTable { id, name, partition_count, clustering_count, columns })
+    fits.then_some(PlanTable { id, name, partition_count, clustering_count, columns, on_overflow })
 }
 
 fn take_slice<'a>(from: &mut Reader<'a>) -> Option<Slice<'a>> {

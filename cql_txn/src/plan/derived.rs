@@ -35,6 +35,10 @@ pub(crate) struct Derived {
 }
 
 impl Derived {
+    pub(crate) fn expressions(&self) -> impl Iterator<Item = &Expr> {
+        self.partition.iter().chain(&self.prefix).chain(self.bounds.iter().map(|(_, expr)| expr))
+    }
+
     /// Whether all indices are valid for `plan`.
     pub(crate) fn fits(&self, plan: &Plan<'_>) -> bool {
         let table_of = |key: usize| plan.steps.keys.get(key).map(|key| &plan.tables[key.table]);

@@ -2,8 +2,8 @@
 
 use super::{
     ANY_VALUE, COMPARISONS, CONTAINS, CONTAINS_KEY, ColumnRef, Columns, FIRST_COMPARISON, FUNCTIONS, Filter,
-    HAS_BUDGET, HAS_CHECKS, HAS_LOGIC, Header, IN, IS_TRANSACTION, Item, Op, PAGED, Part, PlanTable, PlanWrite, Read,
-    Returning, Slice, Steps, Test, Value, WriteKind,
+    HAS_BUDGET, HAS_CHECKS, HAS_LOGIC, Header, IN, IS_TRANSACTION, Item, ON_OVERFLOW_SHIFT, Op, PAGED, Part, PlanTable,
+    PlanWrite, Read, Returning, Slice, Steps, Test, Value, WriteKind,
 };
 use cql_syntax::ast::Comparison;
 use cql_value::encoding::{put_bytes, put_count, put_nullable, put_some};
@@ -38,9 +38,10 @@ impl PlanTable<'_> {
         put_bytes(out, &self.name.0);
         out.extend_from_slice(&[self.partition_count as u8, self.clustering_count as u8]);
         put_count(out, self.columns.len());
+        let mut rule = (self.on_overflow as u8) << ON_OVERFLOW_SHIFT;
         for column in &self.columns {
             out.extend_from_slice(&column.id.to_be_bytes());
-            out.push(u8::from(column.descending) | u8::from(column.is_static) << 1);
+            out.push(u8::from(column.descending) | u8::from(column.is_static) << 1 | std::mem::take(&mut rule));
             column.ty.put(out);
             put_bytes(out, &column.name.0);
         }

@@ -61,6 +61,7 @@ impl Command {
             projection: None,
             oldest_unguarded: None,
             program: None,
+            warnings: Vec::new(),
         }
     }
 }

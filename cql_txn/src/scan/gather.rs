@@ -78,8 +78,16 @@ impl Scan {
 
     /// Moves the rows that were held back to the page, once all have been read.
     pub(super) fn flush(&mut self) -> Result<(), Error> {
-        if let Some(projection) = self.projection.take_if(|of| of.form().needs_all_rows()) {
+        if let Some(mut projection) = self.projection.take_if(|of| of.form().needs_all_rows()) {
             projection.finish()?.into_iter().for_each(|row| self.push(row));
+            self.warnings.extend(projection.take_warnings());
+        }
+        if let Some(projection) = &mut self.projection {
+            self.warnings.extend(projection.take_warnings());
+        }
+        if let Some(combined) = self.combined.take() {
+            let row = combined.finish(&mut self.warnings)?;
+            self.push(row);
         }
         Ok(())
     }

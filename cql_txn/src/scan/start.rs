@@ -39,7 +39,7 @@ impl Prepared {
         let open = |state| PagingState::open(state, table, page::fingerprint(paging.text, table.id, values), version);
         let state = paging.page.state.map(open).transpose()?;
         let computed = self.computed();
-        let values = self.all_values(values, &computed, moment, schema)?;
+        let (values, warnings) = self.all_values(values, &computed, moment, schema)?;
         let (range, mut keys) = match &template.scan {
             Some(of) => (range::of(of, table, &values)?, VecDeque::new()),
             None => (None, template.named_keys(&values)?.into()),
@@ -121,6 +121,7 @@ impl Prepared {
             is_byte_bound: false,
             pace: Pace::default(),
             combined,
+            warnings,
         }))
     }
 }

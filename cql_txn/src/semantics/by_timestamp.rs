@@ -9,13 +9,14 @@ use super::slots::Slots;
 use super::writes::Deletions;
 use crate::bind::has_decimal;
 use crate::check::Checker;
+use crate::overflow::{self, Warnings};
 use crate::plan::{
-    Assigned, ColumnRef, Op, Part, Plan, PlanColumn, PlanWrite, ReadMode, Slice, Value, WriteKind, fetched_of,
+    Assigned, ColumnRef, Op, Part, Plan, PlanColumn, PlanTable, PlanWrite, ReadMode, Slice, Value, WriteKind,
+    fetched_of,
 };
 use crate::row::Cell;
 use crate::row::by_timestamp::{CellChange, Grace, LIVENESS, PartitionChange, RangeChange};
 use cql_value::error::{At, Error};
-use cql_value::{Type, add};
 use protocol::{Blob, Bytes, Hlc, Key, SizeLimits, Timestamp};
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
@@ -82,6 +83,7 @@ fn run(
         deletions: None,
         changes: BTreeMap::new(),
         warnings: Vec::new(),
+        wrapped: Warnings::default(),
     };
     let is_applied = super::execute::all_hold(&plan, &slots)?;
     if is_applied {
@@ -95,6 +97,7 @@ fn run(
             builder.write(write, &checker)?;
         }
         builder.drop_respelled_elements();
+        builder.warnings.append(&mut builder.wrapped.0);
     }
     let result = returned::result(&plan, &slots, is_applied, &builder.warnings)
         .map_err(|failure| failure.into_error(SizeLimits::LARGE))?;
@@ -148,6 +151,7 @@ struct Builder<'p> {
     deletions: Option<Deletions<'p>>,
     changes: BTreeMap<usize, PartitionChange>,
     warnings: Vec<String>,
+    wrapped: Warnings,
 }
 
 /// The writes of one statement to one column.
@@ -235,11 +239,11 @@ impl<'p> Builder<'p> {
             let failed = |why| Error::invalid(At::NOWHERE, format!("{}.{}: {why}", table.name, column.name));
             if !self.is_conditional || column.ty.is_open() || !matches!(assigned.op, Op::Add | Op::Subtract) {
                 self.assign(write, column, assigned, cells).map_err(failed)?;
-            } else if let Some(sum) = self.sum(&column.ty, assigned).map_err(failed)? {
+            } else if let Some(sum) = self.sum(table, assigned)? {
                 checker.assigned(write.key, assigned, Some(&sum))?;
                 cells.put(None, Some(sum));
             } else {
-                let sign = if assigned.op == Op::Subtract { "-=" } else { "+=" };
+                let sign = assigned.op.sign();
                 let place = format!("{}.{}", table.name, column.name);
                 self.warnings.push(format!("{sign} on {place} wrote nothing: the row or its value does not exist"));
             }
@@ -266,11 +270,12 @@ impl<'p> Builder<'p> {
     }
 
     /// The result of `+=` or `-=` on a number or text; `None` if the stored value is null.
-    fn sum(&self, ty: &Type, assigned: &Assigned<'_>) -> Result<Option<Vec<u8>>, String> {
+    fn sum(&mut self, table: &PlanTable<'_>, assigned: &Assigned<'_>) -> Result<Option<Vec<u8>>, Error> {
         let column = |read| ColumnRef { read, column: Some(assigned.column), part: Part::Whole };
         let old = assigned.read.and_then(|read| self.slots.operand(&column(read)));
         let (Some(old), Value::Bytes(operand)) = (old, &assigned.value) else { return Ok(None) };
-        add(ty, &old, operand, assigned.op == Op::Subtract).map(Some)
+        overflow::increment(table, &table.columns[assigned.column], assigned.op, &old, operand, &mut self.wrapped)
+            .map(Some)
     }
 
     /// How a row spells a clustering value. An existing row keeps its spelling unless the plan deletes it, with whatever

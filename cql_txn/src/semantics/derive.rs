@@ -2,7 +2,8 @@
 
 use super::logic;
 use super::slots::Slots;
-use crate::expr::{Evaluator, Expr};
+use crate::expr::{Checks, Evaluator, Expr};
+use crate::overflow::{Place, PlanExpr};
 use crate::plan::{Derived, Op, Plan, PlanColumn, PlanTable, PlanWrite, Read, Slice, Slices, Value};
 use crate::program::IndexKey;
 use crate::template::{Choices, KEY_MAX, KeyPart, RowsUse, Source, join_partition};
@@ -34,6 +35,7 @@ pub(super) struct Computed {
 }
 
 struct Computation<'c> {
+    plan: &'c Plan<'c>,
     derived: &'c Derived,
     table: &'c PlanTable<'c>,
     inputs: Vec<Option<&'c [u8]>>,
@@ -44,7 +46,7 @@ pub(super) fn compute(plan: &Plan<'_>, derived: &Derived, slots: &Slots<'_>, eva
     let inputs = logic::inputs(&derived.inputs, slots);
     let inputs = inputs.iter().map(Option::as_deref).collect();
     let mut computation =
-        Computation { derived, table: &plan.tables[plan.steps.keys[derived.key].table], inputs, evaluator };
+        Computation { plan, derived, table: &plan.tables[plan.steps.keys[derived.key].table], inputs, evaluator };
     match computation.partition() {
         Ok(partition) => Computed { partition: Some(partition), rows: computation.rows() },
         Err(why) => Computed { partition: None, rows: Err(why) },
@@ -62,7 +64,12 @@ impl<'c> Computation<'c> {
 
     fn value(&mut self, expr: &'c Expr, column: &PlanColumn<'_>, ty: &Type) -> Result<Vec<u8>, NoKey> {
         let failed = |why| NoKey::Failed(Error::invalid(At::NOWHERE, why));
-        let value = self.evaluator.value(expr, &self.inputs).map_err(failed)?;
+        let rule = PlanExpr { plan: self.plan, inputs: &self.derived.inputs, expr }
+            .rule(Some(Place { table: self.table, column: None }));
+        // A null key finds no row, and fails a write under every rule.
+        let checks = Checks { rule, needs_operands: false };
+        let place = || format!("{}.{}", self.table.name, column.name);
+        let value = self.evaluator.checked(expr, &self.inputs, checks, place).map_err(failed)?;
         let value = value.ok_or_else(|| self.impossible(column, "is null"))?;
         let value = ty.canonical(&value).ok().filter(|value| value.len() <= KEY_MAX);
         let value = value.ok_or_else(|| self.impossible(column, "is too long or has an empty part"))?;

@@ -6,6 +6,7 @@ use super::meter::Meter;
 use super::size::Failure;
 use super::slots::Slots;
 use super::{returned, writes};
+use crate::overflow::Warnings;
 use crate::plan::{ColumnRef, Part, Plan, Returning, Test};
 use crate::result;
 use crate::row::captured;
@@ -22,7 +23,7 @@ const NULL_INEQUALITY: &str = "a branch was chosen because != is true for null, 
 pub(super) fn run(plan: &Plan<'_>, version: u8, at: Timestamp, data: &[(Key, Bytes)]) -> Result<Execution, Failure> {
     let mut slots = Slots::open(plan, data, at)?;
     slots.meter = Meter::new(version & crate::PLAN_METERED != 0);
-    let execution = run_on(plan, version, &slots, at, data, None);
+    let execution = run_on(plan, version, &slots, at, data, None, Warnings::default());
     // Values were missing from then on, so neither an outcome nor another error counts.
     slots.meter.check()?;
     execution
@@ -31,7 +32,7 @@ pub(super) fn run(plan: &Plan<'_>, version: u8, at: Timestamp, data: &[(Key, Byt
 /// Checks a plan that has only the writes that apply.
 pub(super) type WriteCheck<'c> = &'c dyn Fn(&Plan<'_>) -> Result<(), Error>;
 
-/// Like [`run`], with reads that are made. Only the keys of `data` are used.
+/// Like [`run`], with reads that are made. Only the keys of `data` are used. `wrapped` has the overflows in those keys.
 pub(super) fn run_on(
     plan: &Plan<'_>,
     version: u8,
@@ -39,18 +40,22 @@ pub(super) fn run_on(
     at: Timestamp,
     data: &[(Key, Bytes)],
     check: Option<WriteCheck<'_>>,
+    mut wrapped: Warnings,
 ) -> Result<Execution, Failure> {
     let verdict = test_all(plan, slots)?;
     let is_applied = verdict != Verdict::Fails;
     let has_tests = !plan.steps.conditions.is_empty();
-    let decided = plan.steps.logic.as_ref().map(|logic| Decided::of(plan, logic, slots, is_applied)).transpose()?;
+    let decided =
+        plan.steps.logic.as_ref().map(|logic| Decided::of(plan, logic, slots, is_applied, &mut wrapped)).transpose()?;
     let resolved = decided.as_ref().map(|decided| decided.resolve(plan)).transpose()?;
     let plan = resolved.as_ref().unwrap_or(plan);
 
     if let Some(check) = check.filter(|_| is_applied) {
         check(plan)?;
     }
-    let (writes, mut warnings) = if is_applied { writes::build(plan, slots, at)? } else { Default::default() };
+    let (writes, mut warnings) =
+        if is_applied { writes::build(plan, slots, at, &mut wrapped)? } else { Default::default() };
+    warnings.append(&mut wrapped.0);
     // Earlier releases execute only plans without this flag, and report neither the branches nor this
     // warning. A statement with its own IF returns
     // `[applied]`, and agrees with Cassandra on null.

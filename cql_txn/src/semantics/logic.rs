@@ -3,7 +3,8 @@
 use super::returned;
 use super::size::{self, Failure};
 use super::slots::Slots;
-use crate::expr::{Datum, Evaluator};
+use crate::expr::{Checks, Datum, Evaluator};
+use crate::overflow::{Place, PlanExpr, Warnings};
 use crate::plan::{ColumnRef, Item, Logic, Part, Plan, Value};
 use crate::result;
 use crate::template::ttl_of;
@@ -24,11 +25,17 @@ pub(super) struct Decided<'p> {
 }
 
 impl<'p> Decided<'p> {
-    pub(super) fn of(plan: &Plan<'_>, logic: &'p Logic, slots: &Slots<'_>, is_applied: bool) -> Result<Self, Error> {
+    pub(super) fn of(
+        plan: &Plan<'_>,
+        logic: &'p Logic,
+        slots: &Slots<'_>,
+        is_applied: bool,
+        wrapped: &mut Warnings,
+    ) -> Result<Self, Error> {
         let inputs = inputs(&logic.inputs, slots);
         let inputs: Vec<Option<&[u8]>> = inputs.iter().map(Option::as_deref).collect();
         let mut evaluator = Evaluator::of_plan(slots.meter.left());
-        let failed = |why| Error::invalid(At::NOWHERE, why);
+        let expr_at = |index: usize| PlanExpr { plan, inputs: &logic.inputs, expr: &logic.values[index] };
         let (mut is_taken, mut is_decided) = (Vec::<bool>::new(), vec![false; logic.branches.len()]);
         let mut relies_on_null_inequality = false;
         for branch in &logic.branches {
@@ -36,7 +43,8 @@ impl<'p> Decided<'p> {
             if let Some(condition) = branch.condition.filter(|_| holds) {
                 // The copy has its own allowance, so that the warning cannot change the outcome.
                 let mut other_rule = evaluator.clone();
-                holds = evaluator.holds(&logic.values[condition], &inputs).map_err(failed)?;
+                let value = evaluate(&mut evaluator, expr_at(condition), &inputs, None)?;
+                holds = value.is_some_and(|value| *value == [1]);
                 if std::mem::take(&mut evaluator.has_met_null_inequality) && !relies_on_null_inequality {
                     other_rule.excludes_null = true;
                     relies_on_null_inequality = other_rule.holds(&logic.values[condition], &inputs) != Ok(holds);
@@ -47,23 +55,26 @@ impl<'p> Decided<'p> {
         }
         let mut decided =
             Self { logic, is_applied, is_taken, relies_on_null_inequality, values: vec![None; logic.values.len()] };
-        let mut needed = logic.returned.clone();
+        let mut needed = Vec::from_iter(logic.returned.iter().map(|index| (*index, None)));
         for (write, ttl) in decided.applying(&plan.steps.writes) {
-            let computed = write
-                .assignments
-                .iter()
-                .filter_map(|of| if let Value::Computed(index) = of.value { Some(index) } else { None });
-            needed.extend(computed.chain(ttl));
+            let table = &plan.tables[plan.steps.keys[write.key].table];
+            for assigned in &write.assignments {
+                if let Value::Computed(index) = assigned.value {
+                    needed.push((index, Some(Place { table, column: Some(assigned.column) })));
+                }
+            }
+            needed.extend(ttl.map(|index| (index, Some(Place { table, column: None }))));
         }
-        for index in needed {
+        for (index, target) in needed {
             if decided.values[index].is_none() {
-                let value = evaluator.value(&logic.values[index], &inputs).map_err(failed)?;
+                let value = evaluate(&mut evaluator, expr_at(index), &inputs, target)?;
                 if let Some(Cow::Borrowed(value)) = value {
-                    evaluator.charge(value.len()).map_err(failed)?;
+                    evaluator.charge(value.len()).map_err(|why| Error::invalid(At::NOWHERE, why))?;
                 }
                 decided.values[index] = Some(value.map(Cow::into_owned));
             }
         }
+        wrapped.extend(evaluator.warnings);
         Ok(decided)
     }
 
@@ -115,6 +126,22 @@ impl<'p> Decided<'p> {
         let put = returned.iter().try_for_each(|index| size::put_value(&mut out, self.value(*index)));
         Some(put.map(|()| result::blob(out)))
     }
+}
+
+/// Evaluates an expression under the rules of its tables. `target` receives the value: a column, or else the TTL of a write.
+fn evaluate<'v>(
+    evaluator: &mut Evaluator,
+    of: PlanExpr<'v>,
+    inputs: &[Option<&'v [u8]>],
+    target: Option<Place<'_>>,
+) -> Result<Datum<'v>, Error> {
+    let checks = Checks { rule: of.rule(target), needs_operands: target.is_some() };
+    let place = || match target {
+        Some(Place { table, column: None }) => format!("the TTL for {}", table.name),
+        Some(place) => place.to_string(),
+        None => of.describe(),
+    };
+    evaluator.checked(of.expr, inputs, checks, place).map_err(|why| Error::invalid(At::NOWHERE, why))
 }
 
 /// The values of the inputs of expressions.

@@ -4,11 +4,14 @@ mod page;
 
 use super::size::{self, Failure};
 use super::slots::{Found, Slots, part_of};
+use crate::overflow::{OnOverflow, Warnings};
 use crate::plan::{Columns, Filter, Item, Name, PageLimit, Part, Plan, PlanTable, Returning};
 use crate::result::{self, Partial, Portion};
+use crate::scan::Running;
 use cql_syntax::ast::Function;
 use cql_value::error::{At, Error};
-use cql_value::{Type, add, average, zero};
+use cql_value::overflow::integer_width;
+use cql_value::{Type, add, average, integer, zero};
 use page::Fit;
 use protocol::Blob;
 use std::borrow::Cow;
@@ -25,10 +28,15 @@ pub(super) fn result(
     match &plan.steps.returning {
         Returning::Nothing => result::put_void(&mut out),
         Returning::Rows { page, .. } => {
+            let start = out.len();
+            let mut wrapped = Warnings::default();
             if let Some(selected) = Selected::of(plan, slots)
-                && let Some(partial) = selected.put(plan, *page, &mut out)?
+                && let Some(partial) = selected.put(plan, *page, &mut out, &mut wrapped)?
             {
                 return Ok(result::partial(&partial));
+            }
+            if !wrapped.0.is_empty() {
+                out.splice(..start, result::begin(&[warnings, &wrapped.0].concat()));
             }
         }
         Returning::References(references) => {
@@ -88,13 +96,19 @@ impl<'s, 'p> Selected<'s, 'p> {
     }
 
     /// Appends the row set, or returns the result that replaces it because it is not the whole answer.
-    fn put(&self, plan: &Plan<'_>, page: Option<PageLimit>, out: &mut Vec<u8>) -> Result<Option<Partial>, Failure> {
+    fn put(
+        &self,
+        plan: &Plan<'_>,
+        page: Option<PageLimit>,
+        out: &mut Vec<u8>,
+        wrapped: &mut Warnings,
+    ) -> Result<Option<Partial>, Failure> {
         if let Some(page) = page {
             let fit = match (page.may_complete, self.is_aggregate()) {
                 (false, _) => Fit::Exceeded,
                 (true, false) => self.put_if_whole(page, out)?,
                 (true, true) if self.reads.clone().any(|read| self.is_open(read)) => Fit::Unknown,
-                (true, true) => return self.put(plan, None, out),
+                (true, true) => return self.put(plan, None, out, wrapped),
             };
             return Ok(match fit {
                 Fit::Whole => None,
@@ -105,7 +119,7 @@ impl<'s, 'p> Selected<'s, 'p> {
         if self.is_aggregate() {
             // With `IN ()` there is no read. A SELECT with aggregates has exactly one table, so use that.
             let table = self.reads.clone().next().map(|read| self.slots.table_of(read)).or(plan.tables.first());
-            put_aggregates(plan, self.slots, table, self.rows().collect(), self.items, out)?;
+            put_aggregates(plan, self.slots, table, self.rows().collect(), self.items, out, wrapped)?;
         } else {
             put_rows(self.slots, self.rows().take(self.limit).collect(), self.items, out)?;
         }
@@ -181,7 +195,9 @@ fn put_aggregates(
     rows: Rows<'_>,
     items: &[Item<'_>],
     out: &mut Vec<u8>,
+    wrapped: &mut Warnings,
 ) -> Result<(), Failure> {
+    let rule = table.map_or(OnOverflow::Wrap, |table| table.on_overflow);
     result::put_rows_head(out, items.len(), 1);
     for item in items {
         slots.meter.check()?;
@@ -202,6 +218,12 @@ fn put_aggregates(
             }
             Some(Function::Max) => {
                 values.reduce(|best, next| if ty.compare(&next, &best).is_gt() { next } else { best })
+            }
+            Some(Function::Sum) if rule != OnOverflow::Wrap && integer_width(ty).is_some() => {
+                let total = Running::Total(values.map(|value| i128::from(integer(&value))).sum());
+                let place = table.zip(column).map(|(table, column)| format!("{}.{}", table.name, column.name));
+                total.check(ty, rule, &place.unwrap_or_default(), wrapped)?;
+                total.finish(ty).map(Cow::Owned)
             }
             Some(Function::Sum) => {
                 let sum = sum(ty, values.filter(|value| !value.is_empty())).map_err(sum_error)?;

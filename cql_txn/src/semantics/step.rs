@@ -5,7 +5,8 @@ use super::size::{self, Failure};
 use super::slots::Slots;
 use super::{collect, execute, unreadable};
 use crate::expr::{Evaluator, Expr};
-use crate::plan::{Derived, Fetched, Plan, Read, ReadMode, fetched_of};
+use crate::overflow::{self, OnOverflow, Warnings};
+use crate::plan::{Derived, Fetched, Op, Plan, PlanWrite, Read, ReadMode, fetched_of};
 use crate::program::{Followers, Image, Statement};
 use crate::row::{Depth, Selection};
 use cql_value::encoding::put_nullable;
@@ -22,6 +23,8 @@ struct Step<'s> {
     derived: BTreeMap<usize, Result<Rows, NoKey>>,
     /// For each read, its rows.
     data: Vec<Vec<u8>>,
+    /// The overflows in the derived keys.
+    wrapped: Warnings,
 }
 
 /// Returns the statement's result, and its writes, which are not applied yet.
@@ -34,7 +37,7 @@ pub(crate) fn run(
     let plan = statement.decode().ok_or_else(|| unreadable(&statement.plan))?;
     let keys = plan.steps.keys.iter().map(|key| (statement.key(&plan, key), Bytes::default())).collect();
     let data = vec![Vec::new(); plan.steps.reads.len()];
-    let mut step = Step { statement, plan, keys, derived: BTreeMap::new(), data };
+    let mut step = Step { statement, plan, keys, derived: BTreeMap::new(), data, wrapped: Warnings::default() };
     step.read(image)?;
     step.skip_unmatched(image);
     step.aim_writes();
@@ -64,6 +67,14 @@ fn selection_of(plan: &Plan<'_>, read: &Read<'_>) -> Selection {
         selection.add(table.columns[column].id, depth);
     }
     selection
+}
+
+/// The error for a write whose row does not exist, if it has `+=` or `-=` on a number or text of a strict table.
+fn strict_increment(plan: &Plan<'_>, write: &PlanWrite<'_>) -> Option<Error> {
+    let table = &plan.tables[plan.steps.keys[write.key].table];
+    let mut edits = write.assignments.iter().filter(|of| matches!(of.op, Op::Add | Op::Subtract));
+    let edit = edits.find(|of| table.on_overflow == OnOverflow::Fail && !table.columns[of.column].ty.is_open())?;
+    Some(overflow::missing_value(&format!("{}.{}", table.name, table.columns[edit.column].name), edit.op.sign()))
 }
 
 impl Step<'_> {
@@ -109,6 +120,7 @@ impl Step<'_> {
                 }
             }
         }
+        self.wrapped = evaluator.warnings;
         for write in &self.plan.steps.writes {
             let (key, _) = &self.keys[write.key];
             if !key.partition.is_empty() {
@@ -176,6 +188,15 @@ impl Step<'_> {
             }
         }
         unmatched.retain(|key| !matches!(self.failure(*key), Some(NoKey::Failed(_))));
+        for write in &self.plan.steps.writes {
+            if unmatched.contains(&write.key)
+                && let Some(error) = strict_increment(&self.plan, write)
+            {
+                // The write stays, so that it fails if its branch is taken.
+                unmatched.remove(&write.key);
+                self.derived.insert(write.key, Err(NoKey::Impossible(error)));
+            }
+        }
         if unmatched.is_empty() {
             return;
         }
@@ -232,7 +253,8 @@ impl Step<'_> {
         // Each element takes more than a byte, and the writes are limited to megabytes.
         slots.list_offset = image.written_bytes() as i32;
         let version = self.statement.plan.version & !crate::PLAN_CAPTURED;
-        let execution = execute::run_on(&self.plan, version, &slots, image.at, &self.keys, Some(&check));
+        let execution =
+            execute::run_on(&self.plan, version, &slots, image.at, &self.keys, Some(&check), self.wrapped.clone());
         image.meter = slots.meter;
         image.meter.check()?;
         execution

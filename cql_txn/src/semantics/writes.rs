@@ -17,10 +17,11 @@ pub(super) use tombstones::Deletions;
 use super::size::{self, Failure};
 use super::slots::Slots;
 use crate::check::Checker;
+use crate::overflow::{self, OnOverflow, Warnings};
 use crate::plan::{Assigned, ColumnRef, Op, Part, Plan, PlanColumn, PlanTable, PlanWrite, Value, WriteKind};
 use crate::row::{CellWrite, RowWrite, Write};
+use cql_value::Type;
 use cql_value::error::{At, Error};
-use cql_value::{Type, add};
 use draft::Draft;
 use protocol::Timestamp;
 use smallvec::{SmallVec, smallvec};
@@ -30,9 +31,16 @@ use std::cmp::Reverse;
 /// The encoded writes, sorted by key index, and the warnings for the client.
 pub(super) type Built = (SmallVec<[(usize, Vec<u8>); 2]>, Vec<String>);
 
-pub(super) fn build(plan: &Plan<'_>, slots: &Slots<'_>, at: Timestamp) -> Result<Built, Failure> {
+/// The warnings about overflows go to `wrapped`.
+pub(super) fn build<'p>(
+    plan: &'p Plan<'p>,
+    slots: &'p Slots<'p>,
+    at: Timestamp,
+    wrapped: &'p mut Warnings,
+) -> Result<Built, Failure> {
     let drafts = smallvec![None; plan.steps.keys.len()];
-    let mut building = Building { plan, slots, checker: Checker::of(plan), at, drafts, bytes: 0, warnings: Vec::new() };
+    let mut building =
+        Building { plan, slots, checker: Checker::of(plan), at, drafts, bytes: 0, warnings: Vec::new(), wrapped };
     match &plan.steps.header {
         None => {
             plan.steps.writes.iter().for_each(|write| building.deletion(write));
@@ -60,6 +68,7 @@ struct Building<'p> {
     /// The size of their cells.
     bytes: usize,
     warnings: Vec<String>,
+    wrapped: &'p mut Warnings,
 }
 
 /// A new value: `None` clears the cell.
@@ -174,14 +183,17 @@ impl<'p> Building<'p> {
         }
         let place = || format!("{}.{}", table.name, column.name);
         let Some(old) = self.slots.operand(&at) else {
-            let sign = if assigned.op == Op::Subtract { "-=" } else { "+=" };
+            let sign = assigned.op.sign();
+            if table.on_overflow == OnOverflow::Fail {
+                return Err(overflow::missing_value(&place(), sign));
+            }
             self.warnings.push(format!("{sign} on {} wrote nothing: the row or its value does not exist", place()));
             return Ok(None);
         };
         match value {
             Some(operand) => {
-                let sum = add(&column.ty, &old, &operand, assigned.op == Op::Subtract);
-                sum.map(|sum| Some(Some(Cow::Owned(sum)))).map_err(|why| invalid(format!("{}: {why}", place())))
+                let sum = overflow::increment(table, column, assigned.op, &old, &operand, self.wrapped)?;
+                Ok(Some(Some(Cow::Owned(sum))))
             }
             None => Err(invalid(format!("null cannot be added to or subtracted from {}", place()))),
         }

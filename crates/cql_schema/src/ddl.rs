@@ -11,6 +11,7 @@ mod v2;
 mod v3;
 mod v4;
 mod v5;
+mod v6;
 mod validate;
 #[cfg(test)]
 mod version_tests;
@@ -49,12 +50,15 @@ pub(crate) const DDL_V4: u8 = 4;
 /// Like [`DDL_V4`], with further steps that nodes take and further kinds of view. Only statements that need it use it.
 pub(crate) const DDL_V5: u8 = 5;
 
+/// Like [`DDL_V5`], with strict tables. Only statements that need it use it.
+pub(crate) const DDL_V6: u8 = 6;
+
 /// Flag in the version of a body that may write itself in place of the whole schema. It needs cluster version 3.
 pub(crate) const DDL_LOGGED: u8 = 0x80;
 
 /// Whether this build can execute a body of this version.
 pub fn is_known(version: u8) -> bool {
-    matches!(version & !DDL_LOGGED, DDL_V1 | DDL_V2 | DDL_V3 | DDL_V4 | DDL_V5)
+    matches!(version & !DDL_LOGGED, DDL_V1 | DDL_V2 | DDL_V3 | DDL_V4 | DDL_V5 | DDL_V6)
 }
 
 /// See [`crate::SchemaLog`].
@@ -256,7 +260,7 @@ pub fn apply_body(schema: &Schema, body: &Blob) -> Result<(Schema, Change), Erro
     match (body.version & !DDL_LOGGED, Ddl::decode(&body.bytes)) {
         (DDL_V1, Some(ddl)) if version1::can_encode(&ddl) => apply_common(schema, &ddl),
         (DDL_V2, Some(ddl)) => v3::apply_at_v2(schema, &ddl),
-        (DDL_V3 | DDL_V4 | DDL_V5, Some(ddl)) => apply_ddl(schema, &ddl),
+        (DDL_V3 | DDL_V4 | DDL_V5 | DDL_V6, Some(ddl)) => apply_ddl(schema, &ddl),
         _ => Err(Error::server("this DDL statement cannot be read by this build")),
     }
 }
@@ -323,6 +327,7 @@ impl Ddl {
     pub fn encode(&self, schema: &Schema, cluster: ClusterVersion) -> Result<Blob, Error> {
         self.check_v4(cluster)?;
         self.check_v5(cluster)?;
+        self.check_v6(cluster)?;
         self.validate(schema, cluster)?;
         if cluster >= ClusterVersion::V5
             && let Some(extended) = self.at_v5(schema)
@@ -368,6 +373,7 @@ impl Ddl {
         let version = match self {
             // Both versions execute these alike.
             Self::DropKeyspace { .. } | Self::DropTable { .. } | Self::Truncate { .. } => DDL_V1,
+            _ if self.v6_feature().is_some() => DDL_V6,
             _ if self.v5_feature().is_some() => DDL_V5,
             _ if self.v4_feature().is_some() => DDL_V4,
             _ if cluster >= ClusterVersion::V3 && (feature.is_some() || self.may_deepen()) => DDL_V3,

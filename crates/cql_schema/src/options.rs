@@ -26,6 +26,9 @@ pub(crate) const KEEP_DELETIONS: &str = "keep_deletions";
 /// `accordd import` refuses to write to a table that has it. It needs cluster version 4.
 pub(crate) const IMPORT_FINISHED: &str = "import_finished";
 
+/// Makes an overflow or arithmetic on null an error. The value `true` needs cluster version 6.
+pub(crate) const STRICT: &str = "strict";
+
 /// The longest TTL in seconds: 20 years.
 const TTL_MAX: i32 = 630_720_000;
 
@@ -92,6 +95,7 @@ const OPTIONS: &[(&str, Option<&str>, Parse)] = &[
     (KEEP_DELETIONS, None, boolean),
     (IMPORT_FINISHED, None, boolean),
     (crate::feed::ROW_IMAGES, None, boolean),
+    (STRICT, None, boolean),
 ];
 
 impl Setting {
@@ -112,6 +116,16 @@ impl Table {
         let is_set = self.options.get(KEEP_DELETIONS).and_then(|text| parse_boolean(text)) == Some(true);
         is_set && self.storage() == Storage::Accord && !self.has_counters()
     }
+
+    /// Whether a statement fails where a number overflows, or where it would write the result of arithmetic on null.
+    pub fn is_strict(&self) -> bool {
+        asks_for_strictness(&self.options)
+    }
+}
+
+/// Whether `options` set `strict = true`.
+pub(crate) fn asks_for_strictness(options: &BTreeMap<String, String>) -> bool {
+    options.get(STRICT).and_then(|text| parse_boolean(text)) == Some(true)
 }
 
 pub(crate) fn settings(stored: &BTreeMap<String, String>) -> Vec<(&'static str, Setting)> {

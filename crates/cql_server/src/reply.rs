@@ -240,6 +240,11 @@ impl Reply {
         self.warnings.push(warning);
     }
 
+    #[inline]
+    pub(crate) fn warn_of_all(&mut self, warnings: Vec<String>) {
+        self.warnings.extend(warnings);
+    }
+
     pub(crate) fn deliver_outcome(mut self, outcome: Outcome) {
         match outcome {
             Outcome::Void => self.send(put_void),
@@ -289,6 +294,7 @@ impl Reply {
             return self.fail(&Error::Server("internal error: rows without result columns".into()));
         };
         let metadata = self.metadata;
+        self.warnings.extend(page.warnings);
         self.meter.rows = page.rows.len();
         self.meter.is_scan = self.details.txn_id.is_none();
         if self.details.txn_id.is_none() && self.quorum.is_none() {

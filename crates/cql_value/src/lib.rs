@@ -20,6 +20,7 @@ pub mod keyword;
 pub mod logarithm;
 mod number;
 mod order;
+pub mod overflow;
 mod quote;
 mod scalar;
 mod similarity;

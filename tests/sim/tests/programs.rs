@@ -29,6 +29,7 @@ fn assert_programs_are_clean(seeds: u64) {
         "programs: members share a key of a view",
         "programs: miss with a request id",
         "programs: null key refused",
+        "programs: refused by a strict table",
         "programs: request repeated",
         "programs: stale writer refused",
         "programs: trial replayed",

@@ -10,11 +10,13 @@ use super::stored::{RowId, Stored};
 use crate::semantics::edits::ListEnds;
 
 use super::{Building, invalid};
+use crate::overflow::Overflow;
 use crate::plan::{Assigned, ColumnRef, Header, Op, Part, PlanColumn, PlanWrite, ROW_WRITE_TIME, WriteKind};
 use crate::row::CellWrite;
 use crate::semantics::meter::LOOKUP;
 use crate::semantics::size::{self, Failure};
 use cql_value::error::Error;
+use cql_value::overflow::exceeds;
 use cql_value::{Type, integer};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -148,9 +150,9 @@ impl<'p> Building<'p> {
     }
 
     /// The outcome of the operations on a counter. All increments add up, from zero if it has no value. A deletion in
-    /// the same batch wins.
-    fn counter(&self, target: &Target<'p>) -> Result<Option<CellWrite>, Error> {
-        let (mut sum, mut winner) = (None::<(i64, &Stamp)>, None);
+    /// the same batch wins. Only the total can overflow, because the increments have no order.
+    fn counter(&mut self, target: &Target<'p>) -> Result<Option<CellWrite>, Error> {
+        let (mut sum, mut winner) = (None::<(i128, &Stamp)>, None);
         for Operation { stamp, assigned, .. } in &target.operations {
             let Some(read) = assigned.read else {
                 self.checker.assigned(target.row.0, assigned, None)?;
@@ -158,21 +160,24 @@ impl<'p> Building<'p> {
                 continue;
             };
             let old = || self.slots.value(&ColumnRef { read, column: Some(assigned.column), part: Part::Whole });
-            let operand = self.operand(assigned).map(|operand| integer(&operand));
+            let operand = self.operand(assigned).map(|operand| i128::from(integer(&operand)));
             let operand = operand.ok_or_else(|| {
                 invalid(format!("null cannot be added to or subtracted from counter {}", target.column.name))
             })?;
-            let before = sum.map_or_else(|| old().map_or(0, |old| integer(&old)), |(sum, _)| sum);
-            sum = Some((
-                if assigned.op == Op::Subtract { before.wrapping_sub(operand) } else { before.wrapping_add(operand) },
-                stamp,
-            ));
+            let before = sum.map_or_else(|| old().map_or(0, |old| integer(&old).into()), |(sum, _)| sum);
+            sum = Some((if assigned.op == Op::Subtract { before - operand } else { before + operand }, stamp));
         }
         let increment = target.operations.iter().find(|operation| operation.assigned.read.is_some());
         if let Some(((sum, _), increment)) = sum.zip(increment) {
-            self.checker.assigned(target.row.0, increment.assigned, Some(&sum.to_be_bytes()))?;
+            if exceeds(&Type::Counter, sum) {
+                let table = &self.plan.tables[self.plan.steps.keys[target.row.0].table];
+                let place = format!("{}.{}", table.name, target.column.name);
+                let overflow = Overflow { operation: increment.assigned.op.sign(), ty: Type::Counter };
+                self.wrapped.report(table.on_overflow, &place, &overflow).map_err(invalid)?;
+            }
+            self.checker.assigned(target.row.0, increment.assigned, Some(&(sum as i64).to_be_bytes()))?;
         }
-        let winner = winner.max(sum.map(|(sum, stamp)| stamp.write(Some(&sum.to_be_bytes()))));
+        let winner = winner.max(sum.map(|(sum, stamp)| stamp.write(Some(&(sum as i64).to_be_bytes()))));
         Ok(winner
             .filter(|winner| Some(winner.time) > target.deleted.own)
             .map(|winner| winner.into_cell(target.column.id, None)))

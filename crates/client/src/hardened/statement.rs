@@ -187,7 +187,9 @@ impl Plan {
                 Some(result) => result,
                 None => source.run(bound.body, bound.keys, None).await?,
             };
-            return self.response(projected(bound.projection, result_of(&result)?), None);
+            let mut result = result_of(&result)?;
+            result.warnings.extend(bound.warnings);
+            return self.response(projected(bound.projection, result), None);
         };
         Box::pin(self.scan(source, partitions, scan)).await
     }
@@ -197,7 +199,8 @@ impl Plan {
         loop {
             match scan.step(prepared, schema).map_err(invalid)? {
                 ScanStep::Attempt(bound) => match result_of(&source.run(bound.body, bound.keys, None).await?)? {
-                    TxnResult { outcome: Outcome::Rows(rows), warnings, .. } => {
+                    TxnResult { outcome: Outcome::Rows(rows), mut warnings, .. } => {
+                        warnings.extend(scan.take_warnings());
                         let next = scan.state_after_whole(prepared, text, rows.len());
                         let result = TxnResult { warnings, ..Outcome::Rows(rows).into() };
                         return self.response(projected(bound.projection, result), next);
@@ -218,7 +221,8 @@ impl Plan {
                 }
                 ScanStep::Done => {
                     let page = scan.finish(prepared, text);
-                    return self.response(Outcome::Rows(page.rows).into(), page.next);
+                    let result = TxnResult { warnings: page.warnings, ..Outcome::Rows(page.rows).into() };
+                    return self.response(result, page.next);
                 }
             }
             if scan.size() > RESULT_MAX {

@@ -2,6 +2,7 @@
 //!
 //! These rules run inside the schema transaction, so concurrent statements cannot bypass them.
 
+use super::v6::check_strict;
 use super::{Change, ChangeKind, Ddl, TableChange, apply_common, invalid};
 use crate::{COLUMNS_MAX, Schema, Table, TransactionalMode};
 use cql_value::error::{At, Error};
@@ -41,6 +42,7 @@ pub fn apply_ddl(schema: &Schema, ddl: &Ddl) -> Result<(Schema, Change), Error> 
         Ddl::CreateTable { table, .. } => {
             table.columns.iter().try_for_each(|column| check_types_exist(schema, &column.ty))?;
             check_counter_ttl(table)?;
+            check_strict(table)?;
         }
         Ddl::CreateType { ty, .. } => ty.fields.iter().try_for_each(|(_, field)| check_types_exist(schema, field))?,
         Ddl::DropType { keyspace, name, .. } => check_type_unused(schema, keyspace, name)?,
@@ -52,6 +54,7 @@ pub fn apply_ddl(schema: &Schema, ddl: &Ddl) -> Result<(Schema, Change), Error> 
             }
             check_added(schema, before, after)?;
             check_counter_ttl(after)?;
+            check_strict(after)?;
             // The table stays transactional when its last counter is dropped.
             if before.has_counters()
                 && !after.has_counters()

@@ -95,6 +95,11 @@ impl Ddl {
                 "a hardened table cannot have constraints, because only clients could enforce them".to_owned(),
             ));
         }
+        if self.sets_strict() {
+            return Err(invalid(
+                "a hardened table cannot be strict, because only clients could enforce that".to_owned(),
+            ));
+        }
         self.validate_v2(schema)?;
         super::apply_ddl(schema, &self.with_v2_order()).map(|(schema, _)| schema)
     }

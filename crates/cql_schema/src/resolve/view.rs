@@ -49,6 +49,9 @@ fn view_options(given: &[TableOption], at: At) -> Result<BTreeMap<String, String
     if feed::asks_for_feed(&options) {
         return Err(Error::invalid(at, "a view cannot have a feed; set cdc on its base table"));
     }
+    if options.contains_key(options::STRICT) {
+        return Err(Error::invalid(at, "a view is as strict as its base table; set strict there"));
+    }
     Ok(options)
 }
 

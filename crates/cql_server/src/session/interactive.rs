@@ -271,6 +271,7 @@ impl Request {
             program.set_once(once);
         }
         reply.projection = projection;
+        reply.warn_of_all(std::mem::take(&mut program.warnings));
         reply.concealment = concealment.map(Box::new);
         let may_write =
             |user: &User| needs_of_turn(&program, &self.schema).iter().all(|need| user.rights().check(need).is_ok());

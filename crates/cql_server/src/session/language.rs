@@ -115,7 +115,8 @@ impl Session {
             && let ScanStep::Attempt(bound) = scan.step(prepared, schema)?
         {
             self.server.check_size(&bound)?;
-            let reply = self.admit_execution(execution, bound.kind, memory_of(&bound))?;
+            let mut reply = self.admit_execution(execution, bound.kind, memory_of(&bound))?;
+            reply.warn_of_all(scan.take_warnings());
             scan::attempt(&self.server, Arc::clone(statement), reply, scan, bound);
             return Ok(());
         }
@@ -165,6 +166,7 @@ impl Session {
         let follower_change = ddl.map_or(Ok(None), |ddl| self.follower_change(ddl, schema))?;
         let mut reply = self.admit_execution(execution, bound.kind, memory_of(&bound))?;
         reply.projection = bound.projection.take();
+        reply.warn_of_all(std::mem::take(&mut bound.warnings));
         reply.concealment = concealment;
         self.warn_of_effects(execution, &bound, &mut reply);
         if let Some(result) = &bound.immediate_result {

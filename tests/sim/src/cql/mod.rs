@@ -18,7 +18,9 @@ use crate::options::Options;
 use crate::report::Counters;
 use cql_txn::ast::Statement;
 use cql_txn::{Action, Bound, CqlSemantics, Once, Schema, apply_ddl, parse, prepare};
-use protocol::{Bytes, Epoch, Hlc, Key, MemoryPartition, Mutant, NodeId, Semantics, Timestamp, Token, TxnId, murmur3};
+use protocol::{
+    Bytes, Epoch, Hlc, Key, MemoryPartition, Mutant, NodeId, Semantics, Timestamp, Token, TxnId, TxnKind, murmur3,
+};
 use reference::PartitionId;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -33,12 +35,14 @@ const GROUP: u8 = 1;
 pub(crate) const EXPIRY_START: u64 = 631_152_000;
 
 /// Counters that must be non-zero after a run of many seeds.
-pub(crate) const COUNTED: [&str; 15] = [
+pub(crate) const COUNTED: [&str; 17] = [
     "cql seeds",
     "cql transactions replayed",
     "cql condition true",
     "cql condition false",
     "cql increment of null",
+    "cql value wrapped",
+    "cql refused by a strict table",
     "cql inequality of null",
     "cql counters written",
     "cql refused by the grammar",
@@ -84,6 +88,14 @@ pub(crate) struct Sent {
     time: i64,
     /// The request id, if any.
     once: Option<Once>,
+    /// Whether it runs as a read. A transaction whose writes select no row does, and evaluates no condition.
+    is_read: bool,
+}
+
+impl Sent {
+    fn of(text: Text, statement: Statement, bound: &Bound) -> Self {
+        Self { text, statement, keys: bound.keys.clone(), time: 0, once: None, is_read: bound.kind == TxnKind::Read }
+    }
 }
 
 /// The stage that refuses a statement.
@@ -122,6 +134,7 @@ impl Cql {
             }
             tables.push(table);
         }
+        Table::draw_strictness(rng, &mut tables);
         let schema = schema(&tables);
         let mut cql = Self {
             places,
@@ -140,7 +153,7 @@ impl Cql {
             let time = 1 + cql.initial.len() as i64;
             let (statement, bound) = cql.compile(&text).expect("first rows are plain writes");
             cql.keep(&bound, time);
-            cql.initial.push(Sent { text, statement, keys: bound.keys, time, once: None });
+            cql.initial.push(Sent { time, ..Sent::of(text, statement, &bound) });
         }
         cql
     }
@@ -205,7 +218,7 @@ impl Cql {
                     return Err(format!("`{text}` is accepted and must be refused"));
                 }
                 Ok((statement, bound)) => {
-                    return Ok((Sent { text, statement, keys: bound.keys.clone(), time: 0, once: None }, bound));
+                    return Ok((Sent::of(text, statement, &bound), bound));
                 }
                 Err((stage, _)) if parse(&text.text).is_ok_and(|statement| refuses(&statement)) => {
                     counters.add(stage.counter(), 1)
@@ -219,7 +232,7 @@ impl Cql {
     pub(crate) fn closing_read(&self, number: usize) -> (Sent, Bound) {
         let text = draw::whole(self, &self.places[number]);
         let (statement, bound) = self.compile(&text).expect("a read of a partition");
-        (Sent { text, statement, keys: bound.keys.clone(), time: 0, once: None }, bound)
+        (Sent::of(text, statement, &bound), bound)
     }
 
     /// Parses, prepares and binds a statement, as the CQL server does.

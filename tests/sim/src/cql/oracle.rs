@@ -240,6 +240,8 @@ fn run(replayer: &mut Replayer<'_>, sent: &Sent, time: i64, counters: &mut Count
     if replayed.dropped > 0 {
         counters.add("cql increment of null", 1);
     }
+    counters.add("cql value wrapped", replayed.has_wrapped.into());
+    counters.add("cql refused by a strict table", replayed.is_refused_as_strict.into());
     if replayed.relies_on_null {
         counters.add("cql inequality of null", 1);
     }
@@ -264,7 +266,8 @@ fn answer_of(result: &Blob) -> Verdict<Received> {
         Outcome::Rejected(error) if error.class == cql_txn::Class::Invalid => Answer::Refused,
         other => return Err((REPLAY, format!("a client received the unexpected result {other:?}"))),
     };
-    Ok(Received { answer, warnings: result.warnings.len(), branches: result.branches })
+    let (wrapped, others): (Vec<_>, Vec<_>) = result.warnings.iter().partition(|text| text.starts_with("overflow in"));
+    Ok(Received { answer, warnings: others.len() + wrapped.len().min(1), branches: result.branches })
 }
 
 fn check_acknowledged(case: &Case<'_>, committed: &[Committed]) -> Verdict<()> {

@@ -109,7 +109,9 @@ impl Told {
             Some(Rejection::Conflict) => Self::Conflict,
             Some(Rejection::Duplicate) => Self::Duplicate,
             Some(Rejection::WrongGuess) => Self::Missed,
-            None if error.message.starts_with("key column") => Self::Answer(Answer::Refused, Vec::new()),
+            None if error.message.starts_with("key column") || is_of_strict_table(&error) => {
+                Self::Answer(Answer::Refused, Vec::new())
+            }
             Some(Rejection::BuildDuplicates | Rejection::SnapshotLost) | None => Self::Unexpected(error.message),
         }
     }
@@ -117,6 +119,16 @@ impl Told {
     pub(crate) fn is_success(&self) -> bool {
         matches!(self, Self::Answer(Answer::Void | Answer::Rows(_), _))
     }
+}
+
+fn is_of_strict_table(error: &Error) -> bool {
+    ["overflow in ", "arithmetic on null in "].iter().any(|start| error.message.starts_with(start))
+}
+
+/// Whether a strict table has refused the transaction.
+fn is_strict_failure(result: &Blob) -> bool {
+    decode_result(result)
+        .is_ok_and(|result| matches!(result.outcome, Outcome::Rejected(error) if is_of_strict_table(&error)))
 }
 
 impl fmt::Display for Told {

@@ -1,6 +1,6 @@
 //! Request ids in the simulator: clients resend a statement with the same id, and it must take effect once.
 
-use super::reference::{Answer, Reference, Replayed};
+use super::reference::{Reference, Replayed};
 use super::table::Table;
 use super::{Cql, Sent, Text};
 use crate::checker::Rng;
@@ -52,7 +52,7 @@ impl Cql {
             Some(once) => bound.once(once).map_err(|error| refused(&error))?,
             None => bound,
         };
-        Ok((Sent { text: text.clone(), statement, keys: bound.keys.clone(), time: 0, once }, bound))
+        Ok((Sent { once, ..Sent::of(text.clone(), statement, &bound) }, bound))
     }
 }
 
@@ -74,15 +74,9 @@ impl<'t> Replayer<'t> {
         let known = sent.once.and_then(|once| Some((once, self.answered.get(&once.request_id)?)));
         if let Some((once, (statement, first))) = known {
             counters.add("cql request sent again", 1);
-            let refused = || Replayed {
-                answer: Answer::Refused,
-                dropped: 0,
-                condition: None,
-                relies_on_null: false,
-                branches: Vec::new(),
-            };
-            return Ok(if *statement == once.statement { first.clone() } else { refused() });
+            return Ok(if *statement == once.statement { first.clone() } else { Replayed::refused(None) });
         }
+        self.reference.checks_conditions = !sent.is_read;
         let replayed = self.reference.run(&sent.statement, &sent.text.binds, time)?;
         if let Some(once) = sent.once {
             self.answered.insert(once.request_id, (once.statement, replayed.clone()));

@@ -34,6 +34,7 @@ pub(crate) struct Table {
     pub(crate) columns: Vec<Column>,
     /// Whether the columns outside the key are counters. Their values are those of `bigint`.
     pub(crate) has_counters: bool,
+    pub(crate) is_strict: bool,
     pub(crate) view: Option<View>,
     pub(crate) unique: Option<UniqueIndex>,
 }
@@ -69,7 +70,7 @@ impl Table {
         for nth in 1..1 + rng.index(4) {
             add(format!("v{nth}"), value_type(rng), Role::Regular, false);
         }
-        Self { name, columns, has_counters: false, view: None, unique: None }
+        Self { name, columns, has_counters: false, is_strict: false, view: None, unique: None }
     }
 
     /// Generates a table of counters.
@@ -79,6 +80,20 @@ impl Table {
             column.ty = Type::BigInt;
         }
         table
+    }
+
+    /// Makes some of the `tables` strict in a third of the runs, and returns whether it has. It draws from a copy of `rng`,
+    /// which keeps the meaning of the other seeds.
+    pub(crate) fn draw_strictness(rng: &Rng, tables: &mut [Self]) -> bool {
+        let mut rng = Rng::from_seed(!rng.clone().next_u64());
+        if !rng.percent(33) {
+            return false;
+        }
+        let sure = rng.index(tables.len());
+        for (nth, table) in tables.iter_mut().enumerate() {
+            table.is_strict = nth == sure || rng.percent(50);
+        }
+        true
     }
 
     /// The index of the column called `name`.
@@ -119,9 +134,10 @@ impl Table {
         let key = of_role(Role::Partition);
         // Counters are transactional in either mode.
         let mode = if self.has_counters { "off" } else { "full" };
+        let strict = if self.is_strict { "AND strict = true " } else { "" };
         format!(
             "CREATE TABLE {keyspace}.{} ({columns}PRIMARY KEY (({key}){behind})) WITH {order}transactional_mode = '{mode}' \
-             AND gc_grace_seconds = {GC_GRACE_SECONDS}",
+             {strict}AND gc_grace_seconds = {GC_GRACE_SECONDS}",
             self.name
         )
     }

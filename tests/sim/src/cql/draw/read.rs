@@ -203,7 +203,7 @@ impl Draw<'_> {
         }
     }
 
-    /// Selects `count`, `min` and `max`, sometimes with a plain column.
+    /// Selects `count`, `sum`, `min` and `max`, sometimes with a plain column.
     fn aggregates(&mut self, place: &PartitionId) {
         let table = self.table(place);
         self.emit("SELECT ");
@@ -214,6 +214,7 @@ impl Draw<'_> {
             let column = &table.columns[self.rng.index(table.columns.len())];
             let name = &column.name;
             match self.rng.index(5) {
+                0 if column.ty.is_number() => self.emit(&format!("count(*), sum({name})")),
                 0 => self.emit("count(*)"),
                 1 => self.emit(&format!("count({name})")),
                 2 if !column.ty.is_collection() => self.emit(&format!("min({name})")),

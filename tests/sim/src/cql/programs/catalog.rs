@@ -38,6 +38,8 @@ pub(crate) struct Catalog {
     pub(crate) is_varied: bool,
     /// Whether its tables have `q`.
     pub(crate) is_composite: bool,
+    /// Whether a base is strict. Clients then also move amounts between the values of `f`.
+    pub(super) has_strict_base: bool,
     mutant: Option<Mutant>,
 }
 
@@ -53,7 +55,16 @@ fn altered(schema: &Schema, text: &str) -> Schema {
 impl Catalog {
     fn empty(mutant: Option<Mutant>) -> Self {
         let [keys, uniques, sort_keys] = [4, 8, 2].map(Domain::numbers);
-        Self { tables: Vec::new(), keys, uniques, sort_keys, is_varied: false, is_composite: false, mutant }
+        Self {
+            tables: Vec::new(),
+            keys,
+            uniques,
+            sort_keys,
+            is_varied: false,
+            is_composite: false,
+            has_strict_base: false,
+            mutant,
+        }
     }
 
     pub(crate) fn draw(rng: &mut Rng, mutant: Option<Mutant>) -> Self {
@@ -102,6 +113,7 @@ impl Catalog {
 
     fn with_tables(mut self, rng: &mut Rng) -> Self {
         self.tables = BASES.map(|name| self.draw_base(rng, name)).into();
+        self.has_strict_base = self.is_varied && Table::draw_strictness(rng, &mut self.tables);
         let of_key = rng.percent(50).then(|| Filter { column: "c", test: Test::AtLeast(self.keys.values[1].clone()) });
         // The last one has no regular column in its key, so columns that it lacks keep its rows alive.
         let views = [
@@ -133,7 +145,14 @@ impl Catalog {
                 });
             }
             let view = Some(View { base, filter: self.draw_filter(rng).or(filter) });
-            self.tables.push(Table { name: name.to_owned(), columns, has_counters: false, view, unique: None });
+            self.tables.push(Table {
+                name: name.to_owned(),
+                columns,
+                has_counters: false,
+                is_strict: false,
+                view,
+                unique: None,
+            });
         }
         self
     }
@@ -162,7 +181,7 @@ impl Catalog {
             columns.push(column(DROPPED, Role::Regular));
         }
         let unique = Some(self.draw_index(rng, has_clustering));
-        Table { name: name.to_owned(), columns, has_counters: false, view: None, unique }
+        Table { name: name.to_owned(), columns, has_counters: false, is_strict: false, view: None, unique }
     }
 
     fn draw_index(&self, rng: &mut Rng, has_clustering: bool) -> UniqueIndex {

@@ -45,6 +45,9 @@ impl Catalog {
             } else {
                 ("u", unique)
             };
+            let (amount, zero) = if self.has_strict_base { (", f", ", 0") } else { ("", "") };
+            let names = format!("{names}{amount}");
+            let values = format!("{values}{zero}");
             text += &format!("INSERT INTO owners (p, g, n, {names}) VALUES ({key}, {g}, {n}, {values}); ");
             text += &format!("INSERT INTO items (p, c, g, n, {names}) VALUES ({p}, {key}, {n}, {g}, {values}); ");
         }
@@ -84,6 +87,7 @@ impl Catalog {
         let choice = draw.rng.below(20);
         loop {
             let texts = match choice {
+                _ if self.has_strict_base && draw.rng.percent(20) => vec![draw.transfer()],
                 0 if self.is_varied => vec![draw.wide_write()],
                 0..8 => vec![draw.plain_write(Using::Either)],
                 8 => vec![draw.batch()],
@@ -322,6 +326,22 @@ impl<'d> Draw<'d> {
         )
     }
 
+    /// Moves an amount from a row of `owners` to one of `items`. Either may be missing, and either value may overflow.
+    fn transfer(&mut self) -> String {
+        let [items, owners] = [0, 1].map(|nth| &self.catalog.tables[nth]);
+        let amount = [1, 2, i64::MAX, i64::MIN][self.rng.index(4)];
+        let source = self.row(owners, 0);
+        let credit = match self.rng.below(3) {
+            0 => format!("f += {amount} WHERE {}", self.lookup(items, 0)),
+            1 => format!("f += {amount} WHERE {}", self.row(items, 1)),
+            _ => format!("f = r0.f + {amount} WHERE {}", self.row(items, 0)),
+        };
+        format!(
+            "BEGIN TRANSACTION LET r0 = (SELECT * FROM owners WHERE {source}); UPDATE owners SET f -= {amount} WHERE {source}; \
+             UPDATE items SET {credit}; COMMIT TRANSACTION"
+        )
+    }
+
     /// `limit` follows a SELECT that may find several rows.
     fn select(&mut self, lets: u64, limit: &str) -> String {
         let mut table = self.base();
@@ -365,6 +385,7 @@ impl<'d> Draw<'d> {
 
     fn interactive_step(&mut self) -> String {
         match self.rng.below(10) {
+            _ if self.catalog.has_strict_base && self.rng.percent(15) => self.transfer(),
             0..4 => self.read(),
             4 => self.conditional_write(),
             5 => self.chain(),

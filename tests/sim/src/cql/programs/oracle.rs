@@ -372,7 +372,7 @@ impl Replay<'_> {
             return Ok(false);
         }
         match expected {
-            Expected::Told(expected) if expected == *told => self.count(attempt, told),
+            Expected::Told(expected) if expected == *told => self.count(attempt, told, &member.result),
             Expected::Anything if !matches!(told, Told::Unexpected(_)) => {}
             Expected::Anything => return wrong(&Told::Conflict),
             Expected::Told(expected) => {
@@ -392,10 +392,11 @@ impl Replay<'_> {
         Ok(true)
     }
 
-    fn count(&mut self, attempt: &Attempt, told: &Told) {
+    fn count(&mut self, attempt: &Attempt, told: &Told, result: &Blob) {
         let name = match (told, attempt.purpose) {
             (Told::Conflict, _) => "programs: conflict",
             (Told::Duplicate, _) => "programs: duplicate refused",
+            _ if super::is_strict_failure(result) => "programs: refused by a strict table",
             _ if !told.is_success() => "programs: null key refused",
             (_, Purpose::Commit) => "programs: commit replayed",
             (_, Purpose::Trial) => "programs: trial replayed",

@@ -7,6 +7,7 @@ mod conditional;
 mod rows;
 mod select;
 mod stored;
+mod strict;
 mod transaction;
 mod validation;
 mod views;
@@ -22,8 +23,10 @@ use cql_txn::ast::{
     Using,
 };
 use rows::{Found, Partitions};
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use stored::Stored;
+use strict::Rule;
 
 /// The result that the client must receive.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -46,12 +49,29 @@ pub(crate) struct Replayed {
     pub(crate) relies_on_null: bool,
     /// The numbers of the branches that a transaction has taken.
     pub(crate) branches: Vec<u32>,
+    /// Whether a number has wrapped.
+    pub(crate) has_wrapped: bool,
+    /// Whether it has failed only because a table is strict.
+    pub(crate) is_refused_as_strict: bool,
 }
 
 impl Replayed {
-    /// The number of warnings in the result of an execution that `has_evaluated` the conditions, or has not.
+    pub(crate) fn refused(condition: Option<bool>) -> Self {
+        Self {
+            answer: Answer::Refused,
+            dropped: 0,
+            condition,
+            relies_on_null: false,
+            branches: Vec::new(),
+            has_wrapped: false,
+            is_refused_as_strict: false,
+        }
+    }
+
+    /// The number of warnings in the result of an execution that `has_evaluated` the conditions, or has not. All
+    /// warnings of an overflow count as one.
     pub(crate) fn warnings(&self, has_evaluated: bool) -> usize {
-        self.dropped + usize::from(self.relies_on_null && has_evaluated)
+        self.dropped + usize::from(self.has_wrapped) + usize::from(self.relies_on_null && has_evaluated)
     }
 }
 
@@ -59,6 +79,8 @@ impl Replayed {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Stop {
     Refused,
+    /// An overflow or arithmetic on null with a strict table.
+    Strict,
     /// A key from a reference is null. A read finds no row, and a write is refused.
     NullKey,
     /// The generator produced a construct that the reference does not support.
@@ -74,6 +96,8 @@ pub(crate) struct Reference<'m> {
     stored: Stored,
     /// What reads see of `stored` once all that can expire has done so.
     partitions: Partitions,
+    /// Whether an overflow in a condition counts.
+    pub(crate) checks_conditions: bool,
 }
 
 /// The execution of one statement against the state before it.
@@ -88,6 +112,8 @@ struct Run<'r> {
     lets: Vec<(&'r cql_txn::ast::Let, usize, Option<Found>)>,
     /// In a batch, a deletion also covers the batch's own writes.
     is_batch: bool,
+    checks_conditions: bool,
+    has_wrapped: Cell<bool>,
 }
 
 /// The outcome of a [`Run`]. `after` is the new state, if the statement's writes were applied.
@@ -102,33 +128,56 @@ struct Done {
 
 impl<'m> Reference<'m> {
     pub(crate) fn new(tables: &'m [Table]) -> Self {
-        Self { tables, hidden: BTreeSet::new(), stored: Stored::default(), partitions: Partitions::new() }
+        Self {
+            tables,
+            hidden: BTreeSet::new(),
+            stored: Stored::default(),
+            partitions: Partitions::new(),
+            checks_conditions: true,
+        }
     }
 
     fn reader<'r>(&'r self, binds: &'r [Given]) -> Run<'r> {
         let (tables, before, history) = (self.tables, &self.partitions, &self.stored);
-        Run { tables, hidden: &self.hidden, before, history, binds, time: 0, lets: Vec::new(), is_batch: false }
+        Run {
+            tables,
+            hidden: &self.hidden,
+            before,
+            history,
+            binds,
+            time: 0,
+            lets: Vec::new(),
+            is_batch: false,
+            checks_conditions: self.checks_conditions,
+            has_wrapped: Cell::new(false),
+        }
     }
 
     /// Executes `statement` at `time`. Fails if the reference does not support it.
     pub(crate) fn run(&mut self, statement: &Statement, binds: &[Given], time: i64) -> Result<Replayed, &'static str> {
         let is_batch = matches!(statement.kind, StatementKind::Batch(_));
         let unexpired = self.stored.has_expired(i64::MAX).then(|| self.stored.visible(self.tables, time));
-        let run = Run { time, is_batch, before: unexpired.as_ref().unwrap_or(&self.partitions), ..self.reader(binds) };
-        match run.statement(&statement.kind) {
+        let mut run =
+            Run { time, is_batch, before: unexpired.as_ref().unwrap_or(&self.partitions), ..self.reader(binds) };
+        let done = run.statement(&statement.kind);
+        let has_wrapped = run.has_wrapped.get();
+        match done {
             Ok(Done { answer, after, dropped, condition, relies_on_null, branches }) => {
                 if let Some(after) = after {
                     (self.partitions, self.stored) = (after.visible(self.tables, i64::MAX), after);
                 }
-                Ok(Replayed { answer, dropped, condition, relies_on_null, branches })
+                Ok(Replayed {
+                    answer,
+                    dropped,
+                    condition,
+                    relies_on_null,
+                    branches,
+                    has_wrapped,
+                    is_refused_as_strict: false,
+                })
             }
-            Err(Stop::Refused | Stop::NullKey) => Ok(Replayed {
-                answer: Answer::Refused,
-                dropped: 0,
-                condition: Some(true),
-                relies_on_null: false,
-                branches: Vec::new(),
-            }),
+            Err(Stop::Refused | Stop::NullKey) => Ok(Replayed::refused(Some(true))),
+            Err(Stop::Strict) => Ok(Replayed { is_refused_as_strict: true, ..Replayed::refused(Some(true)) }),
             Err(Stop::Unsupported(what)) => Err(what),
         }
     }
@@ -173,7 +222,7 @@ fn encoded(value: Option<Value>) -> Option<Vec<u8>> {
 }
 
 impl<'r> Run<'r> {
-    fn statement(mut self, kind: &'r StatementKind) -> Result<Done, Stop> {
+    fn statement(&mut self, kind: &'r StatementKind) -> Result<Done, Stop> {
         match kind {
             StatementKind::Transaction(of) => self.transaction(of),
             StatementKind::Select(select) => {
@@ -278,6 +327,10 @@ impl<'r> Run<'r> {
         let values = rows.iter().filter_map(|row| row.value(table, column));
         match of.function {
             Some(Function::Count) => count(values.count()),
+            Some(Function::Sum) => {
+                let total = values.map(|value| strict::number(&value)).sum::<Result<i128, _>>()?;
+                Ok(encoded(Some(self.fitted(total, &table.columns[column].ty, Rule::of(table))?)))
+            }
             Some(Function::Min) => Ok(encoded(values.min())),
             Some(Function::Max) => Ok(encoded(values.max())),
             None => rows.first().map_or(Ok(None), |row| self.selected(table, row, of)),

@@ -1,6 +1,7 @@
 //! Evaluates WHERE clauses.
 
 use super::rows::{Found, PartitionId, Partitions};
+use super::strict::Rule;
 use super::{Run, Stop};
 use crate::cql::table::{Role, Table};
 use crate::cql::value::{Type, Value, value_of};
@@ -99,7 +100,9 @@ impl Run<'_> {
         let values = |ty: &Type, terms: &[&Term]| {
             let value = |term: &&Term| {
                 if term.reads_rows() {
-                    return self.evaluated(term, ty)?.ok_or(Stop::NullKey);
+                    return self
+                        .evaluated(term, ty, self.rule_of_term(term).max(Rule::of(table)))?
+                        .ok_or(Stop::NullKey);
                 }
                 value_of(term, ty, self.binds).ok_or(Stop::Unsupported("a key that is null"))
             };

@@ -1,6 +1,7 @@
 //! BEGIN TRANSACTION: references, expressions on them, and the choice of branches.
 
 use super::rows::Found;
+use super::strict::Rule;
 use super::{Answer, Done, Run, Stop, encoded, select};
 use crate::cql::value::{Given, Type, Value, given, value_of};
 use cql_txn::ast::{
@@ -26,7 +27,9 @@ impl<'r> Run<'r> {
             None => Answer::Void,
             Some(Returning::Select(select)) => Answer::Rows(self.select(select)?),
             Some(Returning::References(selectors, _)) => {
-                let values = selectors.iter().map(|of| self.evaluated(&of.term, &Type::BigInt).map(encoded));
+                let values = selectors
+                    .iter()
+                    .map(|of| self.evaluated(&of.term, &Type::BigInt, self.rule_of_term(&of.term)).map(encoded));
                 Answer::Rows(vec![values.collect::<Result<_, _>>()?])
             }
         };
@@ -58,9 +61,11 @@ impl<'r> Run<'r> {
                     let mut number = first;
                     first += count_branches(std::slice::from_ref(step));
                     for branch in branches {
-                        let holds = |rule| branch.condition.as_ref().map_or(Ok(true), |of| self.holds(of, rule));
-                        let is_taken = holds(true)?;
-                        relies_on_null |= holds(false)? != is_taken;
+                        let condition = branch.condition.as_ref();
+                        let is_taken =
+                            condition.map_or(Ok(true), |of| self.holds(of, true, self.rule_of_condition(of)))?;
+                        relies_on_null |=
+                            condition.map_or(Ok(true), |of| self.holds(of, false, Rule::Ignore))? != is_taken;
                         if is_taken {
                             taken.push(number);
                             relies_on_null |= self.choose(&branch.body, number + 1, chosen, taken)?;
@@ -74,7 +79,7 @@ impl<'r> Run<'r> {
         Ok(relies_on_null)
     }
 
-    fn referred(&self, of: &Reference) -> Result<&(&'r Let, usize, Option<Found>), Stop> {
+    pub(super) fn referred(&self, of: &Reference) -> Result<&(&'r Let, usize, Option<Found>), Stop> {
         let found = self.lets.iter().find(|(clause, ..)| clause.name.text == of.name.text);
         found.ok_or(Stop::Unsupported("an unknown reference"))
     }
@@ -105,72 +110,84 @@ impl<'r> Run<'r> {
     }
 
     /// Evaluates an expression whose constants have type `ty`.
-    pub(super) fn evaluated(&self, term: &Term, ty: &Type) -> Result<Option<Value>, Stop> {
+    pub(super) fn evaluated(&self, term: &Term, ty: &Type, rule: Rule) -> Result<Option<Value>, Stop> {
         if let Some(reference) = term.as_reference() {
             return self.value(&reference);
         }
         if let TermKind::Tuple(bracketed) = &term.kind
             && let [inner] = &bracketed[..]
         {
-            return self.evaluated(inner, ty);
+            return self.evaluated(inner, ty, rule);
         }
         let TermKind::Arithmetic(left, operator, right) = &term.kind else { return Ok(value_of(term, ty, self.binds)) };
         let (Some(Value::Integer(left)), Some(Value::Integer(right))) =
-            (self.evaluated(left, ty)?, self.evaluated(right, ty)?)
+            (self.evaluated(left, ty, rule)?, self.evaluated(right, ty, rule)?)
         else {
-            return Ok(None);
+            return if rule == Rule::FailOnNull { Err(Stop::Strict) } else { Ok(None) };
         };
-        Ok(Some(Value::Integer(match operator {
+        let [left, right] = [left, right].map(i128::from);
+        let exact = match operator {
             Operator::Divide | Operator::Remainder if right == 0 => return Err(Stop::Refused),
-            Operator::Add => left.wrapping_add(right),
-            Operator::Subtract => left.wrapping_sub(right),
-            Operator::Multiply => left.wrapping_mul(right),
-            Operator::Divide => left.wrapping_div(right),
-            Operator::Remainder => left.wrapping_rem(right),
-        })))
+            Operator::Add => left + right,
+            Operator::Subtract => left - right,
+            Operator::Multiply => left * right,
+            Operator::Divide => left / right,
+            Operator::Remainder => left % right,
+        };
+        self.fitted(exact, &Type::BigInt, rule).map(Some)
     }
 
-    fn is_null(&self, term: &Term) -> Result<bool, Stop> {
+    fn is_null(&self, term: &Term, rule: Rule) -> Result<bool, Stop> {
         match term.as_reference().filter(|of| of.column.is_none()) {
             Some(row) => Ok(self.referred(&row)?.2.as_ref().is_none_or(|row| row.clustering.is_none())),
-            None => Ok(self.evaluated(term, &Type::BigInt)?.is_none()),
+            None => Ok(self.evaluated(term, &Type::BigInt, rule)?.is_none()),
         }
     }
 
-    fn holds(&self, of: &Condition, null_differs: bool) -> Result<bool, Stop> {
-        let each = |all: &[Condition]| all.iter().map(|of| self.holds(of, null_differs)).collect::<Result<Vec<_>, _>>();
+    /// AND and OR stop at the first part that decides them, so a later part cannot overflow.
+    fn holds(&self, of: &Condition, null_differs: bool, rule: Rule) -> Result<bool, Stop> {
+        let has = |all: &[Condition], wanted: bool| {
+            all.iter().try_fold(false, |found, of| Ok(found || self.holds(of, null_differs, rule)? == wanted))
+        };
         match of {
-            Condition::All(all) => Ok(!each(all)?.contains(&false)),
-            Condition::Any(all) => Ok(each(all)?.contains(&true)),
-            Condition::Not(inner) => Ok(!self.holds(inner, null_differs)?),
-            Condition::Test(term, ConditionTest::Null) => self.is_null(term),
-            Condition::Test(term, ConditionTest::NotNull) => Ok(!self.is_null(term)?),
+            Condition::All(all) => Ok(!has(all, false)?),
+            Condition::Any(all) => has(all, true),
+            Condition::Not(inner) => Ok(!self.holds(inner, null_differs, rule)?),
+            Condition::Test(term, ConditionTest::Null) => self.is_null(term, rule),
+            Condition::Test(term, ConditionTest::NotNull) => Ok(!self.is_null(term, rule)?),
             Condition::Test(left, ConditionTest::Compare(comparison, right)) => {
-                self.compares(left, *comparison, right, null_differs)
+                self.compares(left, *comparison, right, null_differs, rule)
             }
-            Condition::Test(left, ConditionTest::In(terms)) => terms
-                .iter()
-                .try_fold(false, |found, right| Ok(found || self.compares(left, Comparison::Eq, right, null_differs)?)),
+            Condition::Test(left, ConditionTest::In(terms)) => terms.iter().try_fold(false, |found, right| {
+                Ok(found || self.compares(left, Comparison::Eq, right, null_differs, rule)?)
+            }),
             Condition::Test(..) => Err(Stop::Unsupported("this condition")),
         }
     }
 
     /// A comparison with null is false, except for `!=` with a value if `null_differs`.
-    fn compares(&self, left: &Term, comparison: Comparison, right: &Term, null_differs: bool) -> Result<bool, Stop> {
+    fn compares(
+        &self,
+        left: &Term,
+        comparison: Comparison,
+        right: &Term,
+        null_differs: bool,
+        rule: Rule,
+    ) -> Result<bool, Stop> {
         let ty = self.type_of(if left.reads_rows() { left } else { right })?;
-        Ok(match (self.evaluated(left, ty)?, self.evaluated(right, ty)?) {
+        Ok(match (self.evaluated(left, ty, rule)?, self.evaluated(right, ty, rule)?) {
             (Some(left), Some(right)) => select::compare(comparison, left.cmp(&right)),
             (None, None) => false,
             _ => null_differs && comparison == Comparison::Ne,
         })
     }
 
-    /// Evaluates the right-hand side of an assignment as a value of `ty`.
-    pub(super) fn operand(&self, of: &Operand, ty: &Type) -> Result<Given, Stop> {
+    /// Evaluates the right-hand side of an assignment to `table` as a value of `ty`.
+    pub(super) fn operand(&self, table: usize, of: &Operand, ty: &Type) -> Result<Given, Stop> {
         let value = match of {
             Operand::Term(term) => return Ok(given(term, ty, self.binds)),
             Operand::Reference(of) => self.value(of)?,
-            Operand::Computed(term) => self.evaluated(term, ty)?,
+            Operand::Computed(term) => self.evaluated(term, ty, self.rule_of_written(term, table))?,
         };
         Ok(value.map_or(Given::Null, Given::Value))
     }

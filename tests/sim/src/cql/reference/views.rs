@@ -2,6 +2,7 @@
 
 use super::rows::{Cells, Found, Partition, PartitionId, Partitions, Row};
 use super::stored::Stored;
+use super::strict::Rule;
 use super::{Reference, Run, Stop};
 use crate::cql::followers::{Filter, View};
 use crate::cql::table::{Role, Table};
@@ -63,7 +64,7 @@ impl<'m> Reference<'m> {
     /// A copy for reading, with the values that exist at `time` in the columns of `tables`.
     pub(crate) fn at(&self, tables: &'m [Table], time: i64) -> Self {
         let partitions = self.stored.visible(tables, time);
-        Self { tables, hidden: self.hidden.clone(), stored: Stored::default(), partitions }
+        Self { tables, hidden: self.hidden.clone(), stored: Stored::default(), partitions, checks_conditions: true }
     }
 
     /// An entry of the unique index that two rows of `table` would have, in a copy from [`Self::at`].
@@ -100,7 +101,8 @@ impl Run<'_> {
         let mut values = Vec::new();
         for Relation { column, test } in &relations[..index.columns.len()] {
             let RelationTest::Compare(_, term) = test else { return Err(Stop::Unsupported("this lookup")) };
-            values.push(self.evaluated(term, &self.tables[table].columns[self.column(table, &column.text)?].ty)?);
+            let ty = &self.tables[table].columns[self.column(table, &column.text)?].ty;
+            values.push(self.evaluated(term, ty, self.rule_of_term(term).max(Rule::of(&self.tables[table])))?);
         }
         let wanted = index.entry(values);
         let rows = base_rows(self.tables, self.before, table).filter(|row| wanted.is_some() && row.entry() == wanted);

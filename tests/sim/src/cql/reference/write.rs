@@ -2,12 +2,14 @@
 
 use super::changes::{Changes, ColumnChanges, Stamp};
 use super::stored::{CellId, Stored};
+use super::strict::{Rule, number};
 use super::{Run, Stop, clauses};
 use crate::cql::table::{Column, Role};
 use crate::cql::value::{Given, Type, Value, value_of};
 use cql_txn::ast::{
     Assignment, AssignmentOp, Insert, Mutation, Operand, Part, Relation, RelationTest, Term, TermKind, Using,
 };
+use std::collections::BTreeMap;
 
 /// The key columns of an INSERT as a WHERE clause, and the values that it assigns to the other columns.
 pub(super) type Inserted = (Vec<Relation>, Vec<(usize, Given)>);
@@ -24,6 +26,8 @@ impl Run<'_> {
     /// Applies all mutations to the same state. Returns the new state and the number of increments of null.
     pub(super) fn mutations(&self, mutations: &[Mutation], time: Option<&Term>) -> Result<(Stored, usize), Stop> {
         let (mut changes, mut dropped) = (Changes::default(), 0);
+        // The exact new values of counters.
+        let mut totals = BTreeMap::new();
         let is_conditional = mutations.iter().any(|mutation| clauses(mutation).1.is_some());
         for (statement, mutation) in mutations.iter().enumerate() {
             let shown = self.shown_time(clauses(mutation).0.timestamp.as_ref().or(time))?.filter(|_| !is_conditional);
@@ -36,6 +40,9 @@ impl Run<'_> {
             };
             let (table, of) = self.target(mutation)?;
             let (rows, operations) = (of.rows(&self.tables[table]), self.operations(table, mutation)?);
+            if self.increments_unmatched_row(table, mutation, &operations)? {
+                return Err(Stop::Strict);
+            }
             for key in &of.partitions {
                 let partition = (table, key.clone());
                 if matches!(mutation, Mutation::Insert(_)) {
@@ -50,7 +57,7 @@ impl Run<'_> {
                         let cell = CellId { partition: partition.clone(), row, column: *column };
                         let column = changes.columns.entry(cell.clone()).or_insert_with(|| self.changes_of(&cell));
                         column.begin(statement, stamp);
-                        dropped += self.apply(&cell, operation, column)?;
+                        dropped += self.apply(&cell, operation, column, &mut totals)?;
                     }
                 }
             }
@@ -61,7 +68,27 @@ impl Run<'_> {
                 changes.of_stored.0.push((table, of, stamp.reach()));
             }
         }
+        for (cell, total) in totals {
+            self.fitted(total, &Type::BigInt, Rule::of(&self.tables[cell.partition.0]))?;
+        }
         Ok((changes.applied_to(self.history, self.tables, self.time), dropped))
+    }
+
+    /// Whether an UPDATE of a strict table adds to a number or text of the row with a unique value that no row has.
+    fn increments_unmatched_row(
+        &self,
+        table: usize,
+        mutation: &Mutation,
+        operations: &[(usize, Operation)],
+    ) -> Result<bool, Stop> {
+        let Mutation::Update(update) = mutation else { return Ok(false) };
+        let is_increment = |(column, operation): &(usize, Operation)| {
+            matches!(operation, Operation::Whole(AssignmentOp::Add | AssignmentOp::Subtract, _))
+                && !self.tables[table].columns[*column].ty.is_collection()
+        };
+        Ok(self.tables[table].is_strict
+            && operations.iter().any(is_increment)
+            && self.look_up(table, &update.relations)?.is_some_and(|rows| rows.is_empty()))
     }
 
     fn changes_of(&self, cell: &CellId) -> ColumnChanges {
@@ -105,7 +132,9 @@ impl Run<'_> {
                     relations.push(Relation { column: name.clone(), test });
                 }
                 (Role::Partition | Role::Clustering, _) => {
-                    let Given::Value(value) = self.operand(operand, &column.ty)? else { return Err(Stop::NullKey) };
+                    let Given::Value(value) = self.operand(table, operand, &column.ty)? else {
+                        return Err(Stop::NullKey);
+                    };
                     // An edge value is found by the printed term, and an integer is printed as it is written.
                     let kind = if let Value::Text(text) = value {
                         TermKind::Text(text)
@@ -115,7 +144,7 @@ impl Run<'_> {
                     let term = Term { kind, at: name.at };
                     relations.push(Relation { column: name.clone(), test: RelationTest::In(vec![term]) });
                 }
-                _ => assigned.push((number, self.operand(operand, &column.ty)?)),
+                _ => assigned.push((number, self.operand(table, operand, &column.ty)?)),
             }
         }
         Ok((relations, assigned))
@@ -148,12 +177,12 @@ impl Run<'_> {
         let ty = &self.tables[table].columns[column].ty;
         let operation = match (&of.part, ty.element()) {
             (Some(part), Some((element, _))) => {
-                Operation::Element(self.key(ty, part)?, self.operand(&of.operand, element)?)
+                Operation::Element(self.key(ty, part)?, self.operand(table, &of.operand, element)?)
             }
             _ if of.op == AssignmentOp::Subtract => {
-                Operation::Whole(of.op, self.operand(&of.operand, &ty.subtracted())?)
+                Operation::Whole(of.op, self.operand(table, &of.operand, &ty.subtracted())?)
             }
-            _ => Operation::Whole(of.op, self.operand(&of.operand, ty)?),
+            _ => Operation::Whole(of.op, self.operand(table, &of.operand, ty)?),
         };
         Ok((column, operation))
     }
@@ -178,7 +207,14 @@ impl Run<'_> {
     }
 
     /// Records one operation in `changes`. Returns 1 for an increment of null, which writes nothing, and otherwise 0.
-    fn apply(&self, cell: &CellId, operation: &Operation, changes: &mut ColumnChanges) -> Result<usize, Stop> {
+    fn apply(
+        &self,
+        cell: &CellId,
+        operation: &Operation,
+        changes: &mut ColumnChanges,
+        totals: &mut BTreeMap<CellId, i128>,
+    ) -> Result<usize, Stop> {
+        let table = &self.tables[cell.partition.0];
         let is_collection = self.column_of_cell(cell).ty.is_collection();
         let is_list = matches!(self.column_of_cell(cell).ty, Type::List(_));
         match operation {
@@ -197,27 +233,31 @@ impl Run<'_> {
             Operation::Whole(op, Given::Value(value)) if is_collection => {
                 changes.add(value, *op == AssignmentOp::Prepend)
             }
-            Operation::Whole(op, operand) if self.tables[cell.partition.0].has_counters => {
-                let old = changes.take_value().or_else(|| self.old(cell).cloned()).unwrap_or(Value::Integer(0));
-                changes.assign(Some(arithmetic(&old, *op, operand)?));
+            Operation::Whole(op, operand) if table.has_counters => {
+                let total = totals.entry(cell.clone()).or_insert(self.old(cell).map_or(Ok(0), number)?);
+                *total += signed(*op, operand)?;
+                changes.take_value();
+                changes.assign(Some(Value::Integer(*total as i64)));
             }
-            Operation::Whole(op, operand) => match self.old(cell) {
-                Some(old) => changes.assign(Some(arithmetic(old, *op, operand)?)),
-                None => return Ok(1),
+            Operation::Whole(op, operand) => match (self.old(cell), operand) {
+                (Some(Value::Text(old)), Given::Value(Value::Text(tail))) => {
+                    changes.assign(Some(Value::Text(format!("{old}{tail}"))))
+                }
+                (Some(old), _) => {
+                    let change = signed(*op, operand)?;
+                    let exact = number(old)? + change;
+                    changes.assign(Some(self.fitted(exact, &self.column_of_cell(cell).ty, Rule::of(table))?));
+                }
+                (None, _) if table.is_strict => return Err(Stop::Strict),
+                (None, _) => return Ok(1),
             },
         }
         Ok(0)
     }
 }
 
-fn arithmetic(old: &Value, op: AssignmentOp, operand: &Given) -> Result<Value, Stop> {
+/// What `+=` or `-=` adds.
+fn signed(op: AssignmentOp, operand: &Given) -> Result<i128, Stop> {
     let Given::Value(operand) = operand else { return Err(Stop::Refused) };
-    Ok(match (old, operand, op == AssignmentOp::Subtract) {
-        (Value::Integer(old), Value::Integer(by), false) => Value::Integer(old.wrapping_add(*by)),
-        (Value::Integer(old), Value::Integer(by), true) => Value::Integer(old.wrapping_sub(*by)),
-        (Value::Int(old), Value::Int(by), false) => Value::Int(old.wrapping_add(*by)),
-        (Value::Int(old), Value::Int(by), true) => Value::Int(old.wrapping_sub(*by)),
-        (Value::Text(old), Value::Text(tail), false) => Value::Text(format!("{old}{tail}")),
-        _ => return Err(Stop::Unsupported("this assignment")),
-    })
+    number(operand).map(|number| if op == AssignmentOp::Subtract { -number } else { number })
 }

@@ -1,0 +1,59 @@
+//! Version 6 DDL: strict tables. Nodes before cluster version 6 would ignore the option.
+
+use super::{Ddl, TableChange, invalid};
+use crate::options::{STRICT, asks_for_strictness};
+use crate::{Storage, Table};
+use cql_value::error::Error;
+use protocol::ClusterVersion;
+
+impl Ddl {
+    /// The part of the statement that a node before cluster version 6 could not execute, if any.
+    pub(super) fn v6_feature(&self) -> Option<&'static str> {
+        self.sets_strict().then_some("a strict table")
+    }
+
+    /// Whether the statement has `strict = true`.
+    pub(super) fn sets_strict(&self) -> bool {
+        match self {
+            Self::CreateTable { table: Table { options, .. }, .. }
+            | Self::AlterTable {
+                change: TableChange::With { options, .. } | TableChange::BeginModeChange { options },
+                ..
+            } => asks_for_strictness(options),
+            _ => false,
+        }
+    }
+
+    /// Fails if the statement needs cluster version 6, and `cluster` is lower.
+    pub fn check_v6(&self, cluster: ClusterVersion) -> Result<(), Error> {
+        match self.v6_feature() {
+            Some(feature) if cluster < ClusterVersion::V6 => {
+                Err(invalid(format!("{feature} requires cluster version 6; {}", ClusterVersion::HOW_TO_RAISE)))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// The statement with `strict = true`, if it creates a transactional table and does not set that option.
+    pub fn strict_by_default(&self) -> Option<Self> {
+        let mut ddl = self.clone();
+        let Self::CreateTable { table, .. } = &mut ddl else { return None };
+        if table.storage() != Storage::Accord || table.options.contains_key(STRICT) {
+            return None;
+        }
+        table.options.insert(STRICT.to_owned(), "true".to_owned());
+        Some(ddl)
+    }
+}
+
+/// Fails if a table that is not transactional has `strict = true`. The error texts are part of the DDL format.
+pub(super) fn check_strict(table: &Table) -> Result<(), Error> {
+    if !asks_for_strictness(&table.options) || table.storage() == Storage::Accord {
+        return Ok(());
+    }
+    let advice = match table.mode_change() {
+        Some(_) => "set strict = true in a statement of its own, after the change of mode has ended",
+        None => "set transactional_mode = 'full' first, or strict = false",
+    };
+    Err(invalid(format!("table {} cannot be strict, because it is not transactional; {advice}", table.name)))
+}
