@@ -224,6 +224,7 @@ fn a_row_lives_on_in_the_elements_that_were_not_fetched() {
 #[test]
 fn the_formats_of_cluster_version_5_are_pinned() {
     let mut world = World::with(TABLE, &[INDEX, &format!("UPDATE t SET g = 7, v = 1, s = s + {{1, 2, 3}} {ROW}")]);
+    world.version = ClusterVersion::V5;
     grow(&mut world);
     world.transcript = Some(Vec::new());
     world.build(BY_G);

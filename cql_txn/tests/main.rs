@@ -31,6 +31,7 @@ mod surface;
 mod timestamps;
 mod unknown_formats;
 mod version_4;
+mod version_5;
 mod versions;
 mod view_kinds;
 mod views;

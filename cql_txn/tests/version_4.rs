@@ -31,10 +31,10 @@ fn execute(world: &mut World, digits: &str) -> Vec<String> {
 }
 
 /// Executes all pinned transactions, and compares their read data, results and writes.
-fn replayed() -> World {
+pub(crate) fn replayed(pinned: &str) -> World {
     let mut world = World::new();
     world.rows.clear();
-    let mut lines = PINNED.lines();
+    let mut lines = pinned.lines();
     let mut statement = "";
     while let Some(line) = lines.next() {
         match line.split_once(' ').unwrap() {
@@ -51,7 +51,7 @@ fn replayed() -> World {
     world
 }
 
-fn commit(world: &mut World, transaction: &Transaction) -> Outcome {
+pub(crate) fn commit(world: &mut World, transaction: &Transaction) -> Outcome {
     let prepared = Vec::from_iter(transaction.texts().iter().map(|(text, _)| world.prepare(text).unwrap()));
     let context = Context { prepared: &Vec::from_iter(&prepared), schema: &world.schema(), bytes_max: 1 << 20 };
     let program = transaction.commit(context).unwrap().unwrap();
@@ -60,7 +60,7 @@ fn commit(world: &mut World, transaction: &Transaction) -> Outcome {
 
 #[test]
 fn released_transactions_execute_to_the_same_bytes() {
-    let mut world = replayed();
+    let mut world = replayed(PINNED);
     assert_eq!(world.rows_of("SELECT p, c, v FROM by_g WHERE g = 7"), [["1", "1", "20"]]);
     assert_eq!(world.rows_of("SELECT p, c FROM t WHERE v = 20"), [["1", "1"]]);
     assert!(matches!(world.schema().table("bank", "one_name.unique").unwrap().build(), Build::Failed(_)));
@@ -68,7 +68,7 @@ fn released_transactions_execute_to_the_same_bytes() {
 
 #[test]
 fn a_released_interactive_state_commits_while_its_read_holds() {
-    let mut world = replayed();
+    let mut world = replayed(PINNED);
     let digits = PINNED.lines().find_map(|line| line.strip_prefix("state ")).unwrap();
     let transaction = Transaction::decode(&hex::decode(digits).unwrap()).unwrap();
     assert_eq!(transaction.id(), [1; 16]);

@@ -261,6 +261,7 @@ fn the_new_kinds_wait_for_cluster_version_5() {
 fn their_formats_are_pinned() {
     let mut world =
         World::with(TABLE, &["CREATE TABLE d (p decimal, c int, e text, n int, x int, y int, PRIMARY KEY (p, c))"]);
+    world.version = V5;
     let mut lines = String::new();
     for text in [
         "CREATE MATERIALIZED VIEW v AS SELECT e FROM d WHERE p > 0 AND c > 0 AND x IS NULL PRIMARY KEY (c, p)",
@@ -269,7 +270,7 @@ fn their_formats_are_pinned() {
         "UPDATE d USING TIMESTAMP 5 SET e = 'A', n = 3 WHERE p = 1.0 AND c = 2",
         "SELECT c FROM d WHERE n = 3 AND e = 'a' AND n > 0",
     ] {
-        let mut bound = world.prepare(text).unwrap().bind(&[], &world.schema()).unwrap();
+        let mut bound = world.prepare(text).unwrap().bind_at(&[], None, &world.schema(), V5).unwrap();
         world.writes.clear();
         if let Some(program) = bound.program.take() {
             let mut guesser = Guesser::new(*program, 0, 100);
