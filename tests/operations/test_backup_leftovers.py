@@ -61,6 +61,48 @@ class LeftoverTest(CaptureTest):
         directories = ("--data-dir=lost/node-1", "--data-dir=old/data/node-2", "--yes")
         self.assert_fails(1, "another cluster than node 1", *nodes.backup("salvage", "salvaged", *directories))
 
+    def test_a_repeated_backup_starts_over_without_a_snapshot_and_otherwise_states_its_age(self) -> None:
+        bucket = Bucket(self.box)
+        nodes = self.begin(4)
+        hardened = "CREATE TABLE h.t (p int PRIMARY KEY, v int) WITH hardened = true"
+        self.box.run("hardened", nodes.config, "ddl", f"CREATE KEYSPACE h {replication(4)}", hardened)
+        self.box.run("hardened", nodes.config, "add-client", "app", "--out=app.key", "--write=h")
+        nodes.cql("INSERT INTO h.t (p) VALUES (1)", "--key=app.key")
+
+        def create(name: str) -> tuple[str, ...]:
+            return nodes.backup("create", f"s3://backups/{name}", "--pace=100")
+
+        def interrupt(name: str, stage: str) -> None:
+            def refuse(method: str, key: str) -> int | None:
+                has_begun = f'"stage": "{stage}"'.encode() in bucket.files.get(f"{name}/progress.json", b"")
+                return 403 if has_begun and method == "PUT" and not key.endswith("LOCK") else None
+
+            bucket.intercept = refuse
+            self.assert_fails(1, "403", *create(name))
+            bucket.intercept = lambda _method, _key: None
+
+        def repeat(name: str, message: str, rows: int) -> None:
+            again = self.box.attempt(*create(name))
+            self.assertEqual(again.returncode, 0, again.stderr)
+            self.assertRegex(again.stderr, message)
+            self.assertIn(f"k.t: {rows} entries", self.box.run("backup", "verify", f"s3://backups/{name}"))
+
+        interrupt("hardened", "hardened")
+        interrupt("no-quorum-snapshot", "quorum")
+        # The nodes take a snapshot for this table's batches, although no quorum table needs it.
+        nodes.cql("CREATE TABLE k.kept (p int PRIMARY KEY) WITH keep_deletions = true")
+        interrupt("no-quorum-table", "quorum")
+        nodes.cql("CREATE TABLE k.q (p int PRIMARY KEY, v int) WITH transactional_mode = 'off'")
+        for name, stage in (("quorum", "quorum"), ("recent", "quorum"), ("released", "hardened")):
+            interrupt(name, stage)
+        nodes.cql("INSERT INTO k.t (p) VALUES (20)")
+        repeat("recent", r"continuing backup .* its point is at \S+, .*\d\w+ ago, and it lacks later transactions", 20)
+        repeat("released", "starting again", 21)
+        nodes.shut_down(*nodes.ids)
+        nodes.start()
+        for name in ("hardened", "no-quorum-snapshot", "no-quorum-table", "quorum"):
+            repeat(name, "starting again", 21)
+
     def test_the_cursors_and_files_of_a_lost_cluster_are_not_taken_for_its_successors(self) -> None:
         nodes = self.begin()
         feed = ("feed", "k", *nodes.contacts(), "--until=now")

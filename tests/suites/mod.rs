@@ -70,6 +70,7 @@ python_suites! { unittest, "needs tests/drivers/install python":
     placement_as_drivers_compute_it = "tests.topology.test_drivers",
     copysets = "tests.topology.test_copysets",
     many_workers = "tests.topology.test_workers",
+    repeated_backup = "tests.operations.test_backup_leftovers.LeftoverTest.test_a_repeated_backup_starts_over_without_a_snapshot_and_otherwise_states_its_age",
 }
 
 /// Whether `declarations`, the text of this folder's files, names the method, its class or its module.

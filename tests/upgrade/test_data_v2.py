@@ -152,16 +152,13 @@ class Backups(unittest.TestCase):
             dataset_v2.verify_roles(cluster, 3)
             everything.verify_vault(cluster, 1)
 
-    def test_an_unfinished_backup_continues(self):
+    def test_an_unfinished_backup_starts_over(self):
         with opened(backups.unfinished_backup) as (cluster, expected):
             cluster.start(NEW, 1)
             done = cluster.run(NEW, *backups.command(cluster, "create", "--pace=100"))
             self.assertEqual(done.returncode, 0, done.stderr)
-            if RELEASED_VERSION >= 4:
-                # The quorum tables are read from a snapshot too, which the node has lost with its restart.
-                self.assertIn("too few nodes still have its snapshot; starting again", done.stderr)
-            else:
-                self.assertRegex(done.stderr, r"continuing backup \S+ after [1-9]")
+            # The node has lost any snapshot with its restart.
+            self.assertIn("its snapshot; starting again", done.stderr)
             backups.erase(cluster)
             backups.start_empty(cluster, NEW)
             self.check_restore(cluster, expected["rows"])

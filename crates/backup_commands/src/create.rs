@@ -8,7 +8,7 @@ use crate::ownership::{self, Ownership};
 use crate::parts::{Parts, Screen, schema_of};
 use crate::point::{self, Point, Purpose};
 use crate::quorum_snapshot::QuorumSnapshot;
-use crate::text::plain;
+use crate::text::{date, plain};
 use crate::trust::Attested;
 use crate::verify::{check_parts, summary};
 use crate::writer::{self, Writer};
@@ -22,6 +22,7 @@ use protocol::{Bytes, ClusterVersion, Hlc, Key, NodeSet, TableId, Token};
 use quorum::hardened::quorum_size;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 /// The file that an unfinished backup has in place of its manifest.
 pub const PROGRESS_FILE: &str = "progress.json";
@@ -46,6 +47,15 @@ pub struct Progress {
 type StoredPosition = (u8, Token, TableId, Vec<u8>, Vec<u8>);
 
 impl Progress {
+    /// Whether the current stage reads from a snapshot. The nodes release each snapshot when its last stage ends.
+    fn has_snapshot(&self) -> bool {
+        match self.stage {
+            Stage::Batches | Stage::Transactional => true,
+            Stage::Quorum => self.quorum.as_ref().is_some_and(|quorum| !quorum.pinned.is_empty()),
+            Stage::Hardened => false,
+        }
+    }
+
     fn position(&self) -> Option<EntryPosition> {
         let (group, token, table, partition, name) = self.position.as_ref()?;
         Some(EntryPosition {
@@ -146,7 +156,7 @@ impl Creation<'_> {
             self.nodes.step_quorum(progress.manifest.id, QuorumStep::Release).await;
         }
         if let Err(error) = self.copy_hardened(&mut progress).await {
-            // The next attempt continues here, which is cheaper than another full backup for these tables.
+            // The next attempt of a capture continues here, which is cheaper than another full backup for these tables.
             if self.tolerance.as_ref().is_none_or(|tolerance| !tolerance.has_failed)
                 || self.nodes.policies().await?.values().all(Option::is_none)
             {
@@ -250,7 +260,14 @@ impl Creation<'_> {
             return Ok(None);
         }
         let parts: u64 = progress.manifest.sections.values().map(|section| section.parts).sum();
-        self.nodes.env.log(&format!("continuing backup {id} after {parts} parts"));
+        let age = Duration::from_secs(
+            self.nodes.env.now().wall.0.saturating_sub(progress.manifest.started_at_us) / 1_000_000,
+        );
+        self.nodes.env.log(&format!(
+            "continuing backup {id} after {parts} parts; its point is at {}, {} ago, and it lacks later transactions",
+            date(progress.manifest.point_us),
+            humantime::format_duration(age)
+        ));
         Ok(Some(progress))
     }
 
@@ -276,6 +293,10 @@ impl Creation<'_> {
             && !quorum.renew(&self.nodes, manifest.id, progress.stage, &copied).await
         {
             return Ok(Some("too few nodes still have its snapshot".to_owned()));
+        }
+        // Snapshots expire, so only they show that the point is recent. A capture has the changes since its point.
+        if self.purpose == Purpose::Single && !progress.has_snapshot() {
+            return Ok(Some("no node still has its snapshot".to_owned()));
         }
         // Reading the parts may take longer than a node keeps an unused snapshot.
         let keep_snapshots = async {
