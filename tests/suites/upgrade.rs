@@ -19,6 +19,7 @@ fn with_build(release: &str, test: &str) -> Command {
         "0.2.0" => "554b340",
         "0.3.0" => "6ff301bf",
         "0.4.0" => "6dc3186d",
+        "0.5.0" => "962fb792",
         _ => panic!("no commit is known for release {release}"),
     };
     let binary = run(Command::new(format!("{ROOT}/tests/tools/build-release")).arg(commit));
@@ -69,6 +70,15 @@ group! { fixtures_since_version_4:
     large_values_batches_and_imports = "tests.upgrade.test_data_v4.StoredData",
 }
 
+group! { fixtures_since_version_5:
+    copysets = "tests.upgrade.test_data_v5.ClusterState.test_copysets_keep_their_tokens_and_their_rows",
+    replaced_keys =
+        "tests.upgrade.test_data_v5.ClusterState.test_renewed_identities_stay_in_force_and_a_replaced_key_stays_out",
+    held_upgrade =
+        "tests.upgrade.test_data_v5.ClusterState.test_a_held_upgrade_stays_held_and_is_finalised_one_version_at_a_time",
+    views_and_limits = "tests.upgrade.test_data_v5.ViewsAndLimits",
+}
+
 group! { peers_of_any_version:
     commands = "tests.upgrade.test_commands.Commands",
     rebuild = "tests.upgrade.test_rebuild.Rebuild",
@@ -101,6 +111,10 @@ group! { rolling_from_version_3:
 group! { rolling_since_version_4:
     views = "tests.upgrade.test_rolling_v4.RollingUpgrade",
     held = "tests.upgrade.test_held.HeldUpgrade.test_no_acknowledged_write_is_lost",
+}
+
+group! { rolling_since_version_5:
+    snapshots_checks_and_keys = "tests.upgrade.test_rolling_v5.MixedCluster",
 }
 
 group! { long_hold_since_version_4:
@@ -146,8 +160,13 @@ release! { fixtures_0_4, with_fixtures("0.4.0"), "needs Python and a C compiler"
     fixtures_of_any_version, fixtures_since_version_2, fixtures_since_version_3, fixtures_since_version_4
 }
 
-release! { from_0_4, with_build("0.4.0"), "needs Python and the git history":
-    peers_of_any_version, rolling_since_version_3, rolling_since_version_4
+release! { fixtures_0_5, with_fixtures("0.5.0"), "needs Python and a C compiler":
+    fixtures_of_any_version, fixtures_since_version_2, fixtures_since_version_3, fixtures_since_version_4,
+    fixtures_since_version_5
+}
+
+release! { from_0_5, with_build("0.5.0"), "needs Python and the git history":
+    peers_of_any_version, rolling_since_version_3, rolling_since_version_4, rolling_since_version_5
 }
 
 mod exhaustive {
@@ -168,6 +187,12 @@ mod exhaustive {
 
     release! { from_0_4, with_build("0.4.0"), "needs Python and the git history":
         fixtures_of_any_version, fixtures_since_version_2, fixtures_since_version_3, fixtures_since_version_4,
-        long_rollback_since_version_3, long_hold_since_version_4, damage_by_version_4
+        peers_of_any_version, rolling_since_version_3, rolling_since_version_4, long_rollback_since_version_3,
+        long_hold_since_version_4, damage_by_version_4
+    }
+
+    release! { from_0_5, with_build("0.5.0"), "needs Python and the git history":
+        fixtures_of_any_version, fixtures_since_version_2, fixtures_since_version_3, fixtures_since_version_4,
+        fixtures_since_version_5, long_rollback_since_version_3, long_hold_since_version_4
     }
 }

@@ -39,6 +39,8 @@ NO_CHECK_TIME = 0x200000
 
 Settings = dict[str, str | int | bool]
 
+HOLD = "cluster.hold_version"
+
 # The smallest segments that the limits allow, so that a few large writes lead to a compaction.
 SETTINGS: Settings = {
     "node.stores": 2,
@@ -244,5 +246,5 @@ def released_cluster(
         cluster.create_keys(OLD)
         cluster.start(OLD, *cluster.nodes)
         if RELEASED_VERSION >= 2:
-            cluster.wait_for_version(RELEASED_VERSION)
+            cluster.wait_for_version(int(settings.get(HOLD, RELEASED_VERSION)))
         yield cluster

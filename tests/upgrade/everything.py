@@ -2,7 +2,7 @@
 
 from cassandra.cluster import Session
 
-from . import dataset, dataset_v2, dataset_v3, dataset_v4, vault, vault_v3
+from . import dataset, dataset_v2, dataset_v3, dataset_v4, dataset_v5, vault, vault_v3
 from .cluster import Cluster
 from .release import NEW, OLD, RELEASED_VERSION
 from .rows import Snapshot
@@ -24,6 +24,9 @@ def create(cluster: Cluster) -> None:
             dataset_v4.create(session, factor=4)
             # The role records that this grant is not that of a creator.
             session.execute("GRANT ALL ON KEYSPACE four TO readers")
+        if RELEASED_VERSION >= 5:
+            dataset_v5.create(session, factor=4)
+            session.execute("ALTER ROLE readers WITH OPTIONS = {'requests_in_flight': 8, 'statement_timeout': '1m'}")
 
 
 def write(cluster: Cluster, node: int, g: int) -> None:
@@ -36,6 +39,8 @@ def write(cluster: Cluster, node: int, g: int) -> None:
             vault_v3.write(cluster, OLD, g)
         if RELEASED_VERSION >= 4:
             dataset_v4.write(session, g)
+        if RELEASED_VERSION >= 5:
+            dataset_v5.write(session, g)
 
 
 def snapshot(session: Session) -> Snapshot:
@@ -44,6 +49,8 @@ def snapshot(session: Session) -> Snapshot:
         found |= dataset_v3.snapshot(session)
     if RELEASED_VERSION >= 4:
         found |= dataset_v4.snapshot(session)
+    if RELEASED_VERSION >= 5:
+        found |= dataset_v5.snapshot(session)
     return found
 
 
@@ -54,6 +61,8 @@ def verify_tables(session: Session, g: int) -> None:
         dataset_v3.verify(session, g)
     if RELEASED_VERSION >= 4:
         dataset_v4.verify(session, g)
+    if RELEASED_VERSION >= 5:
+        dataset_v5.verify(session, g)
 
 
 def verify_vault(cluster: Cluster, *generations: int) -> None:

@@ -48,6 +48,12 @@ if RELEASED_VERSION >= 4:
         "backup verify missing --secret-key missing",
         "node cancel --config missing.toml",
     ]
+if RELEASED_VERSION >= 5:
+    FAILING_COMMANDS += [
+        "backup retire 0000000000000000 --config missing.toml",
+        "check --config missing.toml",
+        "keys --config missing.toml show",
+    ]
 
 
 def exit_codes(program: str) -> set[str]:
@@ -121,6 +127,9 @@ def runtime_names(program: str, cluster: Cluster) -> set[str]:
             queries.append(f"SELECT keyspace_name, table_name, column_name, type FROM {keyspace}.columns")
     if RELEASED_VERSION >= 3:
         routes += [f"/console/cluster/{page}" for page in CONSOLE_PAGES]
+    if RELEASED_VERSION >= 5:
+        routes.append("/console/cluster/requests")
+        names |= fields(json_of("check", "--json", "--config", cluster.config), "replica check")
     names |= {route for route in routes if cluster.get(1, route)}
     with cluster.session(1) as session:
         for query in queries:

@@ -5,8 +5,14 @@ from collections.abc import Callable
 from typing import TypeVar
 
 # The commit and the cluster version of each release.
-RELEASES = {"0.1.0": ("c63537e", 1), "0.2.0": ("554b340", 2), "0.3.0": ("6ff301bf", 3), "0.4.0": ("6dc3186d", 4)}
-CURRENT_VERSION = 5
+RELEASES = {
+    "0.1.0": ("c63537e", 1),
+    "0.2.0": ("554b340", 2),
+    "0.3.0": ("6ff301bf", 3),
+    "0.4.0": ("6dc3186d", 4),
+    "0.5.0": ("962fb792", 5),
+}
+CURRENT_VERSION = 6
 
 
 def program_in(variable: str) -> str:

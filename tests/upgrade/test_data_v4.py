@@ -23,13 +23,14 @@ class Programs(unittest.TestCase):
         with opened(programs.view_builds) as (cluster, _):
             cluster.configure({"cluster.stream_rate": "32MiB"})
             cluster.start_degraded(NEW, 1)
-            self.check_builds(cluster)
+            self.check_builds(cluster, has_duplicate=True)
             backups.erase(cluster)
             backups.start_empty(cluster, NEW)
             cluster.output(NEW, *backups.command(cluster, "restore"))
-            self.check_builds(cluster)
+            # Only 0.4.0 had it in the schema, which a restore keeps.
+            self.check_builds(cluster, has_duplicate=RELEASED_VERSION == 4)
 
-    def check_builds(self, cluster):
+    def check_builds(self, cluster, has_duplicate):
         with cluster.session(1) as session:
             ended = {"one_email": "failed", "by_v": "done", "one_v": "done"}
             wait_until("the builds end", lambda: builds(session) == ended)
@@ -42,7 +43,8 @@ class Programs(unittest.TestCase):
             schema = cluster.data(1) / "metadata/schema"
             wait_until("it is redacted", lambda: b"the same value".hex().encode() in schema.read_bytes())
             self.assertNotIn(programs.DUPLICATE.encode().hex().encode(), schema.read_bytes())
-            self.assertIn(programs.DUPLICATE, str(execute(session, "SELECT detail FROM accord.view_builds")))
+            details = str(execute(session, "SELECT detail FROM accord.view_builds"))
+            self.assertEqual(programs.DUPLICATE in details, has_duplicate, details)
 
             session.execute("DELETE FROM k.users WHERE p = 2")
             session.execute(programs.FAILING_INDEX)

@@ -6,12 +6,10 @@ from contextlib import ExitStack
 from signal import SIGKILL, SIGTERM
 
 from . import changes, dataset_v3, dataset_v4, everything
-from .cluster import released_cluster, wait_until
+from .cluster import HOLD, released_cluster, wait_until
 from .load import Writer, gateway_session, repeating
 from .release import CURRENT_VERSION, NEW, OLD, RELEASED_VERSION, only_if
 from .test_rolling_v3 import COLUMNS, assert_no_node_complains
-
-HOLD = "cluster.hold_version"
 
 # Release 0.4.0 refuses these, but can read what they store.
 NEWLY_ACCEPTED = (
@@ -22,16 +20,23 @@ NEWLY_ACCEPTED = (
     " AND g IS NOT NULL AND c IS NOT NULL PRIMARY KEY (team, g, c) WITH CLUSTERING ORDER BY (g DESC)",
 )
 NEWLY_STORED = ("SELECT toJson(s) FROM held.spans", "SELECT * FROM four.ordered WHERE team = 1")
-REFUSED = (
-    "CREATE UNIQUE INDEX ON four.users (lower(email))",
-    "UPDATE four.users SET n = 1 WHERE email = 'first'",
-    "SELECT * FROM four.users USING SNAPSHOT",
-    "ALTER ROLE readers WITH OPTIONS = {'statement_timeout': '1s'}",
-)
+# By the cluster version that they need.
+REFUSED = {
+    5: (
+        "CREATE UNIQUE INDEX ON four.users (lower(email))",
+        "UPDATE four.users SET n = 1 WHERE email = 'first'",
+        "SELECT * FROM four.users USING SNAPSHOT",
+        "ALTER ROLE readers WITH OPTIONS = {'statement_timeout': '1s'}",
+    ),
+    6: (
+        "CREATE TABLE held.exact (g int PRIMARY KEY, n int) WITH strict = true",
+        "ALTER TABLE four.users WITH strict = true",
+    ),
+}
 
 
 def configure(cluster, holds):
-    """The release refuses the key, so the current build asks for the status."""
+    """Release 0.4.0 refuses the key, so the current build asks for the status."""
     cluster.box.binary = NEW
     cluster.settings.pop(HOLD, None)
     cluster.configure({HOLD: RELEASED_VERSION} if holds else {})
@@ -114,8 +119,9 @@ class HeldUpgrade(unittest.TestCase):
                 with cluster.session(1) as session:
                     for statement in NEWLY_ACCEPTED:
                         session.execute(statement)
-                    for statement in REFUSED:
-                        self.assertIn("cluster version 5", dataset_v4.refusal(session, statement))
+                    for version in range(RELEASED_VERSION + 1, CURRENT_VERSION + 1):
+                        for statement in REFUSED[version]:
+                            self.assertIn(f"cluster version {version}", dataset_v4.refusal(session, statement))
                     wait_until("the builds end", lambda: set(dataset_v4.builds(session).values()) == {"done"})
                     before = snapshot(session)
                 roll(cluster, OLD, [*writers, hardened])

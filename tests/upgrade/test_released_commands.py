@@ -17,6 +17,8 @@ STATEMENTS = (
     # DDL of version 5 writes a snapshot, which the releases can read.
     ("ALTER TABLE k.wide_0 DROP column_0 USING TIMESTAMP 5", 3),
 )
+# The nodes of each of these cluster versions would open the schema after its statement, but not obey it.
+UNENFORCED = {4: "CREATE UNIQUE INDEX ON k.clock (v) WHERE v > 0", 5: "ALTER TABLE k.clock WITH strict = true"}
 
 
 @only_if(RELEASED_VERSION >= 3)
@@ -43,12 +45,15 @@ class ReleasedCommands(unittest.TestCase):
         cluster.output(OLD, *backups.command(cluster, "restore", "--table=k.t", "--as=k.restored"))
         assert_same(changes.snapshot(self.session, "k.restored"), changes.snapshot(self.session, "k.t"))
 
-    def test_the_current_command_continues_their_backup(self):
+    def test_the_current_command_completes_their_backup(self):
         cluster = self.cluster
         rows = backups.write_both_modes(cluster)
         backups.interrupt_backup(cluster)
         done = cluster.run(NEW, *backups.command(cluster, "create", "--pace=100"))
-        self.assertRegex(done.stderr, r"continuing backup \S+ after [1-9]")
+        # Release 0.3.0 takes no snapshot of the quorum tables.
+        self.assertRegex(
+            done.stderr, r"continuing backup \S+ after [1-9]" if RELEASED_VERSION >= 4 else "starting again"
+        )
         backups.erase(cluster)
         backups.start_empty(cluster, NEW)
         cluster.output(NEW, *backups.command(cluster, "restore"))
@@ -71,12 +76,12 @@ class ReleasedCommands(unittest.TestCase):
             self.assertEqual(done.returncode, 0, done.stderr)
             cluster.output(NEW, "backup", "verify", f"backup-{number}")
 
-    @only_if(RELEASED_VERSION == 4)
-    def test_they_neither_store_nor_restore_a_view_that_their_nodes_cannot_maintain(self):
+    @only_if(RELEASED_VERSION in UNENFORCED)
+    def test_they_neither_store_nor_restore_a_schema_that_their_nodes_cannot_enforce(self):
         cluster = self.cluster
         self.session.execute("CREATE TABLE k.clock (k int PRIMARY KEY, v int)")
         follow(cluster, OLD, self.session)
-        self.session.execute("CREATE UNIQUE INDEX ON k.clock (v) WHERE v > 0")
+        self.session.execute(UNENFORCED[RELEASED_VERSION])
         done = cluster.run(OLD, "backup", "create", "full", "--pace=100", "--config", cluster.config)
         self.assertEqual(done.returncode, 1)
         self.assertIn("upgrade the command", done.stderr)
@@ -85,7 +90,7 @@ class ReleasedCommands(unittest.TestCase):
         following.kill()
         following.wait()
 
-        # The full backup is still theirs, and only a segment has the index.
+        # The full backup is still theirs, and only a segment has the change.
         follow(cluster, NEW, self.session)
         restore = backups.command(cluster, "restore", "--table=k.clock", "--as=k.restored")
         done = cluster.run(OLD, *restore)

@@ -2,7 +2,7 @@
 
 from ..fixture import Recorder
 from ..release import RELEASED_VERSION
-from . import backups, backups_v4, changes, interfaces, programs, stored, unfinished
+from . import backups, backups_v4, changes, interfaces, programs, stored, stored_v5, unfinished
 
 RECORDERS: list[Recorder] = [interfaces.interfaces, unfinished.transactions]
 if RELEASED_VERSION == 1:
@@ -16,3 +16,5 @@ if RELEASED_VERSION >= 3:
 if RELEASED_VERSION >= 4:
     RECORDERS += [programs.view_builds, programs.programs, stored.large_values, unfinished.mixed_batch]
     RECORDERS += [backups_v4.encrypted_backup, backups_v4.partial_backup, backups_v4.finished_import]
+if RELEASED_VERSION >= 5:
+    RECORDERS += [stored_v5.copysets, stored_v5.replaced_keys, stored_v5.held_upgrade, stored_v5.views_and_limits]
