@@ -6,8 +6,12 @@ use client::{ColumnType, Error, RequestOptions, Rows};
 use cql_schema::ColumnKind;
 use cql_value::{Type, UserType, quote_name, quote_text};
 
+use super::retry::Retries;
 use super::statement::CopyStatement;
 use crate::link::Link;
+
+/// How often COPY tries to read the definition of its table.
+const DESCRIBE_ATTEMPTS: u32 = 3;
 
 #[derive(Clone)]
 pub(super) struct Column {
@@ -45,7 +49,13 @@ impl Target {
     pub(super) async fn find(link: &mut Link, statement: &CopyStatement) -> Result<Self, String> {
         let keyspace = statement.keyspace.as_deref().or(link.keyspace()).map(str::to_owned);
         let keyspace = keyspace.ok_or("no keyspace is selected; write COPY keyspace.table, or run USE")?;
-        let mut target = Self::describe(link, &keyspace, &statement.table).await.map_err(|error| error.to_string())?;
+        let mut retries = Retries::new(DESCRIBE_ATTEMPTS);
+        let mut target = loop {
+            match Self::describe(link, &keyspace, &statement.table).await {
+                Ok(target) => break target,
+                Err(error) => retries.pause_after(error).await.map_err(|error| error.to_string())?,
+            }
+        };
         target.columns.sort_by_key(|column| match column.is_key() {
             true => (column.kind, String::new()),
             false => (ColumnKind::Regular, column.name.clone()),
