@@ -14,7 +14,7 @@ use workload::simplebank;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-const TABLES: [&str; 22] = [
+const TABLES: [&str; 23] = [
     "auth_caches",
     "blocked_by",
     "caches",
@@ -28,6 +28,7 @@ const TABLES: [&str; 22] = [
     "nodes",
     "peers",
     "requests",
+    "retained_snapshots",
     "settings",
     "slow_statements",
     "snapshots",
@@ -101,6 +102,7 @@ async fn tables_are_described_and_read(connection: &Connection) {
             "largest_partitions",
             "mode_changes",
             "requests",
+            "retained_snapshots",
             "slow_statements",
             "snapshots",
             "transactions",

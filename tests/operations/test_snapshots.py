@@ -56,7 +56,7 @@ def results(reader: Session | Snapshot, clause: str = "") -> list[list[Any]]:
     return [list(reader.execute(paged(text + clause))) for text in QUERIES]
 
 
-class SnapshotTest(OperationsTest):
+class SnapshotClients(OperationsTest):
     def connect(self, nodes: Nodes, role: str | None = None) -> Session:
         """Each request goes to the next node, so the pages of a result have different coordinators."""
         profile = ExecutionProfile(RoundRobinPolicy(), request_timeout=TIMEOUT_S, row_factory=tuple_factory)
@@ -81,6 +81,8 @@ class SnapshotTest(OperationsTest):
     def await_none_open(self, session: Session) -> None:
         wait_until("no snapshot is open", lambda: not session.execute("SELECT id FROM accord.snapshots").one())
 
+
+class SnapshotTest(SnapshotClients):
     def test_every_kind_of_read_keeps_its_moment(self) -> None:
         nodes = Nodes(self.box, "cluster", 3, '[rows]\ncheckpoint_period = "1s"').start()
         nodes.cql(SCHEMA)

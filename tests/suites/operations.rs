@@ -245,6 +245,18 @@ python_tests! { snapshots = "tests.operations.test_snapshots.SnapshotTest":
     sums_are_exact_through_a_kill,
 }
 
+python_tests! { snapshot_retries = "tests.operations.test_snapshot_retries.SnapshotRetryTest":
+    each_reply_may_be_lost,
+    each_request_may_go_to_all_nodes_at_once,
+    an_export_outlasts_the_loss_of_each_reply,
+}
+
+python_tests! { snapshot_sharing = "tests.operations.test_snapshot_sharing.SnapshotSharingTest":
+    a_role_has_a_share_and_its_snapshots_end_with_it,
+    a_later_grant_shows_no_earlier_rows,
+    a_schema_change_gives_the_old_answer_or_loses_the_snapshot,
+}
+
 python_tests! { tpcc = "tests.operations.test_tpcc.TpccTest":
     the_conditions_hold_after_a_kill,
     check_fails_for_each_broken_condition,

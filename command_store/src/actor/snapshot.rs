@@ -6,6 +6,7 @@ use actix::{Context, Handler, Message, MessageResult};
 use protocol::{Hlc, TableId};
 use row_store::RowsUsage;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// Requests a status snapshot for monitoring. No protocol decision may depend on it.
 #[derive(Clone, Copy, Debug)]
@@ -25,8 +26,6 @@ pub struct ActorSnapshot {
     pub held_count: usize,
     /// Partition reads of each table since the node started.
     pub reads: BTreeMap<TableId, u64>,
-    /// The snapshots of clients, each with its number and its memory. One that the rows have evicted has none.
-    pub pinned: Vec<(u64, PinnedSnapshot, Option<usize>)>,
 }
 
 impl Message for GetSnapshot {
@@ -38,14 +37,40 @@ impl<L: Log> Handler<GetSnapshot> for CommandStoreActor<L> {
 
     fn handle(&mut self, GetSnapshot { most }: GetSnapshot, _: &mut Context<Self>) -> Self::Result {
         let runner = &*self.0.borrow();
-        let pinned = runner.machine.pinned_snapshots().iter();
         MessageResult(ActorSnapshot {
-            pinned: pinned.map(|(id, pin)| (id.number, pin.clone(), runner.rows.rows.pinned_bytes(*id))).collect(),
             machine: runner.machine.snapshot(most),
             rows: runner.rows.rows.usage(),
             held_count: runner.held.len(),
             reads: runner.rows.reads.clone(),
         })
+    }
+}
+
+/// Requests the snapshots of clients that the store holds.
+#[derive(Message)]
+#[rtype(result = "Vec<PinStatus>")]
+pub struct GetPins;
+
+/// A client's snapshot in one store.
+pub struct PinStatus {
+    /// The public part of its id.
+    pub number: u64,
+    /// Its owner, state and times.
+    pub pin: PinnedSnapshot,
+    /// The memory and the files of its rows; `None` once the rows have evicted it.
+    pub rows: Option<(usize, Arc<dyn row_store::Snapshot>)>,
+}
+
+impl<L: Log> Handler<GetPins> for CommandStoreActor<L> {
+    type Result = MessageResult<GetPins>;
+
+    fn handle(&mut self, _: GetPins, _: &mut Context<Self>) -> Self::Result {
+        let runner = &*self.0.borrow();
+        let mut pins = Vec::new();
+        for (id, pin) in runner.machine.pinned_snapshots() {
+            pins.push(PinStatus { number: id.number, pin: pin.clone(), rows: runner.rows.rows.pinned(*id) });
+        }
+        MessageResult(pins)
     }
 }
 

@@ -96,6 +96,8 @@ impl<H: Hooks> CommandStore<H> {
             | StoreInput::Topology(_)
             | StoreInput::Dropped(_)
             | StoreInput::EvictSnapshots
+            | StoreInput::EvictSnapshot(_)
+            | StoreInput::Roles { .. }
             | StoreInput::Suspicions(_)
             | StoreInput::PeerChanged(_) => return,
         };

@@ -141,6 +141,15 @@ pub enum StoreInput {
     Dropped(DroppedTables),
     /// Ends the snapshots of clients, because the node is short of memory or disk space.
     EvictSnapshots,
+    /// Ends the snapshot with this number, because the node will soon need its disk space.
+    EvictSnapshot(u64),
+    /// Newer roles. The snapshots of those that were dropped end.
+    Roles {
+        /// The version of the catalog. A role with a higher id was created later.
+        version: u64,
+        /// The id of each role, by name.
+        ids: Arc<BTreeMap<String, u64>>,
+    },
 }
 
 /// A command in memory, with its execution state.
@@ -353,6 +362,10 @@ impl<H: Hooks> CommandStore<H> {
             StoreInput::EvictSnapshots => {
                 self.pins.end(turn, |_, _| Some(SnapshotLoss::Evicted));
             }
+            StoreInput::EvictSnapshot(number) => {
+                self.pins.end(turn, |id, _| (id.number == number).then_some(SnapshotLoss::Evicted));
+            }
+            StoreInput::Roles { version, ids } => self.pins.on_roles(turn, version, ids),
             StoreInput::Rewrite { txn_id } => self.on_rewrite(turn, txn_id),
             StoreInput::RewriteBounds => self.on_rewrite_bounds(turn),
             StoreInput::Loaded { txn_id, command } => self.on_loaded(turn, txn_id, *command),

@@ -2,16 +2,20 @@
 //!
 //! Only the vote floor is journalled. A store that restarts has lost its pins, but still names writes.
 
+mod shares;
+
 use super::{CommandStore, ReplyTo, Turn};
 use protocol::message::{
-    KeysListed, RangeDeps, ReplyVerb, SnapshotId, SnapshotLoss, SnapshotRead, SnapshotReply, SnapshotScope,
-    SnapshotStep, SnapshotTerms, UseSnapshot,
+    KeysListed, RangeDeps, ReplyVerb, SnapshotId, SnapshotLoss, SnapshotOrigin, SnapshotRead, SnapshotReply,
+    SnapshotScope, SnapshotStep, SnapshotTerms, UseSnapshot,
 };
 use protocol::{
     Deps, Effect, Hlc, Hooks, Key, Micros, Mutant, NodeId, PinQuery, Range, RowQuery, Topology, TxnId, TxnKind,
     TxnShape, first_time_at,
 };
+use shares::{Confirmation, PinState};
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 /// A pin records every write until it gets its time, so it ends early if its coordinator has failed before that.
 const UNFIXED_MAX: Micros = Micros::from_secs(10);
@@ -27,6 +31,9 @@ const FETCHED_MAX: usize = 64;
 pub struct PinnedSnapshot {
     /// Its owner and its limits.
     pub terms: SnapshotTerms,
+    /// Present from cluster version 6 on.
+    origin: Option<SnapshotOrigin>,
+    state: PinState,
     /// The node that has opened it.
     pub coordinator: NodeId,
     /// When it was pinned, by the monotonic clock.
@@ -46,6 +53,15 @@ impl PinnedSnapshot {
         let idle = (self.renewed + Micros(self.terms.idle_max), SnapshotLoss::Idle);
         let expiry = idle.min((self.pinned + Micros(self.terms.age_max), SnapshotLoss::TooOld));
         if self.at.is_some() { expiry } else { expiry.min((self.pinned + UNFIXED_MAX, SnapshotLoss::Unknown)) }
+    }
+
+    /// Whether its role is missing from the catalog of this `version`.
+    fn has_dropped_role(&self, version: u64, ids: &BTreeMap<String, u64>) -> bool {
+        let Some(name) = &self.terms.role else { return false };
+        match self.origin.and_then(|origin| origin.role_id) {
+            Some(id) => id <= version && ids.get(name) != Some(&id),
+            None => !ids.contains_key(name),
+        }
     }
 
     fn serves(&self, range: &Range) -> bool {
@@ -70,21 +86,29 @@ fn served_by(topology: &Topology, node: NodeId) -> impl Iterator<Item = Range> {
 
 #[derive(Default)]
 pub(super) struct Pins {
-    open: BTreeMap<SnapshotId, PinnedSnapshot>,
+    /// The open snapshots, and the retained ones.
+    held: BTreeMap<SnapshotId, PinnedSnapshot>,
     ended: VecDeque<(SnapshotId, SnapshotLoss)>,
+    /// The latest ones, newest first.
+    confirmations: VecDeque<Confirmation>,
+    /// See [`super::StoreInput::Roles`].
+    roles: Option<(u64, Arc<BTreeMap<String, u64>>)>,
 }
 
 impl Pins {
     pub(super) fn is_empty(&self) -> bool {
-        self.open.is_empty()
+        self.held.is_empty()
     }
 
     pub(super) fn next_due(&self) -> Option<Micros> {
-        if self.is_empty() { None } else { self.open.values().map(|pin| pin.expiry().0).min() }
+        if self.is_empty() {
+            return None;
+        }
+        self.held.values().map(|pin| pin.state.duplicate_at().unwrap_or(Micros(u64::MAX)).min(pin.expiry().0)).min()
     }
 
     pub(super) fn adopt(&mut self, topology: &Topology, node: NodeId) {
-        for pin in self.open.values_mut() {
+        for pin in self.held.values_mut() {
             pin.served = Range::coalesce(served_by(topology, node).filter(|range| pin.serves(range)));
         }
     }
@@ -95,14 +119,21 @@ impl Pins {
         turn: &mut Turn<'_>,
         loss: impl Fn(SnapshotId, &PinnedSnapshot) -> Option<SnapshotLoss>,
     ) -> bool {
-        let ended = Vec::from_iter(self.open.iter().filter_map(|(id, pin)| Some((*id, loss(*id, pin)?))));
+        let ended = Vec::from_iter(self.held.iter().filter_map(|(id, pin)| Some((*id, loss(*id, pin)?))));
         for &(id, loss) in &ended {
-            self.open.remove(&id);
+            self.held.remove(&id);
             turn.out.push(Effect::QueryRows(RowQuery::Pinned(id, PinQuery::Unpin)));
+            self.remember_end(id, loss);
+        }
+        !ended.is_empty()
+    }
+
+    /// Also for a snapshot that the store lacks: its end may overtake its opening, which comes from another node.
+    fn remember_end(&mut self, id: SnapshotId, loss: SnapshotLoss) {
+        if self.loss_of(id).is_none() {
             self.ended.truncate(ENDED_MAX - 1);
             self.ended.push_front((id, loss));
         }
-        !ended.is_empty()
     }
 
     pub(super) fn expire(&mut self, turn: &mut Turn<'_>) {
@@ -111,6 +142,29 @@ impl Pins {
             let (due, loss) = pin.expiry();
             (due <= now).then_some(loss)
         });
+        self.retain_duplicates(turn);
+    }
+
+    pub(super) fn on_roles(&mut self, turn: &mut Turn<'_>, version: u64, ids: Arc<BTreeMap<String, u64>>) {
+        self.end(turn, |_, pin| pin.has_dropped_role(version, &ids).then_some(SnapshotLoss::Cancelled));
+        self.roles = Some((version, ids));
+    }
+
+    /// Returns the refusal if the store does not take the new snapshot.
+    fn insert(&mut self, turn: &mut Turn<'_>, id: SnapshotId, pin: PinnedSnapshot) -> Option<SnapshotReply> {
+        // The coordinator may not know of the drop yet. Without the role's id, the role may as well be a new one.
+        if let Some((version, ids)) = &self.roles
+            && pin.origin.is_some()
+            && pin.has_dropped_role(*version, ids)
+        {
+            return Some(SnapshotReply::Lost(SnapshotLoss::Cancelled));
+        }
+        if !self.admit(turn, &pin.terms) {
+            return Some(SnapshotReply::Full);
+        }
+        self.held.insert(id, pin);
+        turn.out.push(Effect::QueryRows(RowQuery::Pinned(id, PinQuery::Pin)));
+        None
     }
 
     fn loss_of(&self, id: SnapshotId) -> Option<SnapshotLoss> {
@@ -121,19 +175,20 @@ impl Pins {
 impl<H: Hooks> CommandStore<H> {
     /// The snapshots of clients that the store holds.
     pub fn pinned_snapshots(&self) -> &BTreeMap<SnapshotId, PinnedSnapshot> {
-        &self.pins.open
+        &self.pins.held
     }
 
     pub(super) fn on_use_snapshot(&mut self, turn: &mut Turn<'_>, reply_to: ReplyTo, request: UseSnapshot) {
         let UseSnapshot { id, step } = request;
         let reply = match *step {
             // The coordinator would count the reply for replicas that are no longer those of the shard.
-            SnapshotStep::Pin(_) | SnapshotStep::Fix(_) | SnapshotStep::Name(..)
+            SnapshotStep::Pin(_) | SnapshotStep::PinFor(..) | SnapshotStep::Fix(_) | SnapshotStep::Name(..)
                 if reply_to.txn_id.epoch() < self.config.topology.reshaped() =>
             {
                 return self.refuse(turn, reply_to, "the topology has changed");
             }
-            SnapshotStep::Pin(terms) => self.pin(turn, id, reply_to.from, terms),
+            SnapshotStep::Pin(terms) => self.pin(turn, id, reply_to.from, terms, None),
+            SnapshotStep::PinFor(terms, origin) => self.pin(turn, id, reply_to.from, terms, Some(origin)),
             SnapshotStep::Fix(at) => self.fix_pin(turn, id, at),
             SnapshotStep::Name(at, scope) => self.name_writes(turn, id, at, scope),
             SnapshotStep::Read(at, named, mut read) => match self.check_pinned_read(turn, id, at, &named, &read) {
@@ -147,12 +202,15 @@ impl<H: Hooks> CommandStore<H> {
                 }
             },
             SnapshotStep::Renew => {
-                if let Some(pin) = self.pins.open.get_mut(&id) {
+                if let Some(pin) = self.pins.held.get_mut(&id) {
                     pin.renewed = turn.now.mono;
                 }
-                SnapshotReply::Found(self.pins.open.contains_key(&id))
+                SnapshotReply::Found(self.pins.held.contains_key(&id))
             }
+            SnapshotStep::Resume(sent) => SnapshotReply::Found(self.pins.confirm(turn, id, sent)),
+            SnapshotStep::Finish => SnapshotReply::Found(self.pins.finish(turn, id)),
             SnapshotStep::Release => {
+                self.pins.remember_end(id, SnapshotLoss::Released);
                 SnapshotReply::Found(self.pins.end(turn, |other, _| (other == id).then_some(SnapshotLoss::Released)))
             }
             SnapshotStep::Cancel(role) => SnapshotReply::Found(self.pins.end(turn, |other, pin| {
@@ -167,23 +225,39 @@ impl<H: Hooks> CommandStore<H> {
         self.config.slices.store_of(key.routing) == self.config.store
     }
 
-    fn pin(&mut self, turn: &mut Turn<'_>, id: SnapshotId, coordinator: NodeId, terms: SnapshotTerms) -> SnapshotReply {
+    fn pin(
+        &mut self,
+        turn: &mut Turn<'_>,
+        id: SnapshotId,
+        coordinator: NodeId,
+        terms: SnapshotTerms,
+        origin: Option<SnapshotOrigin>,
+    ) -> SnapshotReply {
         let highest = self.highest_time();
-        if !self.pins.open.contains_key(&id) && self.pins.loss_of(id).is_none() {
-            if self.pins.open.len() >= terms.count_max as usize {
-                return SnapshotReply::Full;
-            }
+        if !self.pins.held.contains_key(&id) && self.pins.loss_of(id).is_none() {
             let served = Range::coalesce(served_by(&self.config.topology, self.config.node));
             let now = turn.now.mono;
-            let pin = PinnedSnapshot { terms, coordinator, pinned: now, renewed: now, at: None, highest, served };
-            self.pins.open.insert(id, pin);
-            turn.out.push(Effect::QueryRows(RowQuery::Pinned(id, PinQuery::Pin)));
+            let state = self.pins.first_state(origin, now);
+            let pin = PinnedSnapshot {
+                terms,
+                origin,
+                state,
+                coordinator,
+                pinned: now,
+                renewed: now,
+                at: None,
+                highest,
+                served,
+            };
+            if let Some(refusal) = self.pins.insert(turn, id, pin) {
+                return refusal;
+            }
         }
         SnapshotReply::Pinned(highest)
     }
 
     fn fix_pin(&mut self, turn: &mut Turn<'_>, id: SnapshotId, at: Hlc) -> SnapshotReply {
-        if let Some(pin) = self.pins.open.get_mut(&id).filter(|pin| pin.at.is_none()) {
+        if let Some(pin) = self.pins.held.get_mut(&id).filter(|pin| pin.at.is_none()) {
             if pin.highest < at || self.hooks.mutant(Mutant::SnapshotPinnedLate) {
                 pin.at = Some(at);
                 turn.out.push(Effect::QueryRows(RowQuery::Pinned(id, PinQuery::Fix(at))));
@@ -253,7 +327,7 @@ impl<H: Hooks> CommandStore<H> {
         named: &Deps,
         read: &SnapshotRead,
     ) -> Option<SnapshotReply> {
-        let Some(pin) = self.pins.open.get(&id).filter(|pin| pin.at == Some(at)) else {
+        let Some(pin) = self.pins.held.get(&id).filter(|pin| pin.at == Some(at)) else {
             return Some(SnapshotReply::Lost(self.pins.loss_of(id).unwrap_or(SnapshotLoss::Unknown)));
         };
         if !pin.can_serve(read) && !self.hooks.mutant(Mutant::SnapshotIgnoresMoves) {

@@ -256,8 +256,10 @@ pub enum VirtualTable {
     Health,
     /// The tables that are changing from `'off'` to `'full'`.
     ModeChanges,
-    /// The snapshots that this node holds.
+    /// The open snapshots that this node holds.
     Snapshots,
+    /// The snapshots that it holds only for repeated requests.
+    RetainedSnapshots,
     /// What this node stores of each table.
     Sizes(SizeTable),
 }

@@ -235,7 +235,9 @@ impl Session {
                 let target = self.target(&schema);
                 let statement = match self.ready_statement(target)? {
                     Some(statement) => statement,
-                    None => self.prepared_statement(id, target)?,
+                    None => self
+                        .prepared_statement(id, target)
+                        .map_err(|error| self.blame_schema(error, &parameters, &schema))?,
                 };
                 let metadata = self.metadata.for_execute(&statement, result_metadata_id, parameters.skip_metadata)?;
                 let manner = ReplyOptions { stream, metadata, asked };
@@ -287,7 +289,9 @@ impl Session {
         let target = self.target(&schema);
         let statement = match self.ready_statement(target)? {
             Some(statement) => statement,
-            None => self.text_statement(text, parameters.keyspace.or(self.keyspace.as_deref()), target)?,
+            None => self
+                .text_statement(text, parameters.keyspace.or(self.keyspace.as_deref()), target)
+                .map_err(|error| self.blame_schema(error, parameters, &schema))?,
         };
         let metadata = if parameters.skip_metadata { Metadata::Skipped } else { Metadata::Full };
         self.run_measured(&statement, &schema, parameters, ReplyOptions { stream, metadata, asked })

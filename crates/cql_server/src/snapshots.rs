@@ -4,9 +4,9 @@ use crate::error::Error;
 use crate::reply::dropped;
 use crate::server::Server;
 use cql_txn::{Page, Rejection};
-use protocol::message::{SnapshotId, SnapshotTerms};
-use protocol::{TableId, TxnKind};
-use snapshot::{Point, Request, Response, Token};
+use protocol::TxnKind;
+use protocol::message::{SnapshotId, SnapshotOrigin, SnapshotTerms};
+use snapshot::{Draft, Point, Request, Response, Token};
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
@@ -33,7 +33,9 @@ impl From<snapshot::Error> for Error {
     fn from(error: snapshot::Error) -> Self {
         let message = error.to_string();
         match error {
-            snapshot::Error::Lost(_) => Self::Invalid(message),
+            snapshot::Error::Lost(_) | snapshot::Error::OtherRole | snapshot::Error::NoLongerValid(_) => {
+                Self::Invalid(message)
+            }
             snapshot::Error::Full => Self::Overloaded(message),
             snapshot::Error::Unavailable | snapshot::Error::TimedOut => {
                 Self::Unavailable { message, required: 1, alive: 0 }
@@ -48,6 +50,18 @@ pub(crate) async fn ask(server: &Server, request: Request) -> Result<Response, E
     receiver.await.map_err(|_| dropped(TxnKind::Read))?
 }
 
+/// Makes a request whose result does not matter. Without it, the snapshot expires.
+fn tell(server: &Server, request: Request) {
+    server.backend().use_snapshot(request, Box::new(|_| {}));
+}
+
+/// Tells the replicas that the client has come back with `token`, in a request with the timestamp `sent`.
+pub(crate) fn resume(server: &Server, token: &Token, sent: Option<i64>) {
+    if token.is_of_version_6() {
+        tell(server, Request::Resume(token.point.id, sent));
+    }
+}
+
 pub(crate) fn unexpected() -> Error {
     Error::Server("internal error: a request about a snapshot got the response to another".into())
 }
@@ -57,15 +71,22 @@ pub(crate) fn without_token(page: Page<'_>) -> Page<'_> {
     Page { state: page.state.map(|state| Token::decode(state).map_or(state, |(_, rest)| rest)), ..page }
 }
 
+/// A snapshot that a request opens.
+pub(crate) struct Opening {
+    pub(crate) draft: Draft,
+    pub(crate) role: Option<String>,
+    /// Present from cluster version 6 on.
+    pub(crate) origin: Option<SnapshotOrigin>,
+}
+
 /// One request's use of a snapshot.
 pub(crate) struct SnapshotUse {
     server: Rc<Server>,
     id: SnapshotId,
     /// Empty until the first read has opened the snapshot. That follows the admission of the request.
     token: OnceCell<Token>,
-    /// What to open: the tables with their replication groups, and the owner.
-    tables: Vec<(TableId, u8)>,
-    role: Option<String>,
+    /// `None` if the client holds the token.
+    opening: Option<Opening>,
     /// Whether the snapshot belongs to a transaction, and so outlives the statement's last page.
     is_of_transaction: bool,
     /// Whether the snapshot ends with this request.
@@ -73,23 +94,18 @@ pub(crate) struct SnapshotUse {
 }
 
 impl SnapshotUse {
-    /// A new snapshot of `tables`, which must have had all their rows by now.
-    pub(crate) fn new(
-        server: Rc<Server>,
-        tables: Vec<(TableId, u8)>,
-        role: Option<String>,
-        is_of_transaction: bool,
-    ) -> Self {
-        let random = u128::from_be_bytes(server.moment().random);
-        let id = SnapshotId { number: (random >> 64) as u64, secret: random as u64 };
-        Self { server, id, token: OnceCell::new(), tables, role, is_of_transaction, must_release: Cell::new(false) }
+    /// A new snapshot.
+    pub(crate) fn new(server: Rc<Server>, opening: Opening, is_of_transaction: bool) -> Self {
+        let id = opening.draft.id;
+        let must_release = Cell::new(false);
+        Self { server, id, token: OnceCell::new(), opening: Some(opening), is_of_transaction, must_release }
     }
 
     /// A snapshot that the client holds. After most errors it stays open, so that the request can be repeated.
     pub(crate) fn held(server: Rc<Server>, token: Token, is_of_transaction: bool) -> Self {
         let id = token.point.id;
         let token = OnceCell::new_with(Some(token));
-        Self { server, id, token, tables: Vec::new(), role: None, is_of_transaction, must_release: Cell::new(false) }
+        Self { server, id, token, opening: None, is_of_transaction, must_release: Cell::new(false) }
     }
 
     /// Opens the snapshot unless it is open.
@@ -100,21 +116,27 @@ impl SnapshotUse {
     async fn open(&self) -> Result<Token, Error> {
         let SnapshotLimits { count_max, idle_max, age_max } = self.server.config().snapshots;
         let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
+        let Opening { draft, role, origin } = self.opening.as_ref().expect("a held snapshot has its token");
         let terms =
-            SnapshotTerms { role: self.role.clone(), count_max, idle_max: micros(idle_max), age_max: micros(age_max) };
-        let groups = self.tables.iter().map(|(_, group)| *group).collect();
+            SnapshotTerms { role: role.clone(), count_max, idle_max: micros(idle_max), age_max: micros(age_max) };
+        let request = Request::Open(self.id, terms, *origin, draft.groups.clone());
         self.must_release.set(true);
-        let Response::Opened(at, groups) = ask(&self.server, Request::Open(self.id, terms, groups)).await? else {
+        let Response::Opened(at, groups) = ask(&self.server, request).await? else {
             return Err(unexpected());
         };
-        let tables = self.tables.iter().map(|(table, _)| *table).collect();
-        Ok(Token { point: Point { id: self.id, at }, groups, tables })
+        Ok(draft.opened(at, groups))
     }
 
     /// Call it for a result. Returns the paging state for the client, given that of the scan.
     pub(crate) fn paging_state(&self, next: Option<Vec<u8>>) -> Option<Vec<u8>> {
         let token = self.token.get()?;
-        self.must_release.set(next.is_none() && !self.is_of_transaction);
+        let is_last = next.is_none() && !self.is_of_transaction;
+        // A client that holds the token sends it again if this reply is lost.
+        let is_retained = is_last && self.opening.is_none() && token.is_of_version_6();
+        if is_retained {
+            tell(&self.server, Request::Finish(self.id));
+        }
+        self.must_release.set(is_last && !is_retained);
         Some(token.encode(&next?))
     }
 

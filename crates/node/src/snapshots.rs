@@ -1,5 +1,7 @@
 //! Performs the effects of the `snapshot` crate, through the rounds of the feed.
 
+pub(crate) mod pins;
+
 use crate::feeds::{self, Feeds};
 use cql_server::Error;
 use snapshot::{Operation, Renewals, Request, Response};

@@ -129,6 +129,8 @@ pub enum PinQuery {
     Fix(Hlc),
     /// Read them as of this time.
     Read(Requester, Hlc, Box<SnapshotRead>),
+    /// Whether they are only retained for repeated requests. Such rows are dropped first when memory is short.
+    SetRetained(bool),
     /// Drop them.
     Unpin,
 }

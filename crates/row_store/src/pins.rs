@@ -18,7 +18,8 @@ pub struct PinBudget {
 }
 
 impl PinBudget {
-    /// Beyond `bytes_max`, stores drop their oldest pins.
+    /// Beyond `bytes_max`, stores drop their oldest pins. They drop retained ones from three quarters of it on, because
+    /// a store cannot free those of another.
     pub fn new(bytes_max: usize) -> Self {
         Self { used: AtomicUsize::new(0), bytes_max }
     }
@@ -39,6 +40,8 @@ pub(crate) struct Pin {
     /// The writes since the pin, until that time is known.
     recorded: Vec<(Hlc, Key, Entry)>,
     recorded_bytes: usize,
+    /// See [`protocol::PinQuery::SetRetained`].
+    is_retained: bool,
 }
 
 impl Pin {
@@ -108,6 +111,7 @@ impl Pins {
             at: None,
             recorded: Vec::new(),
             recorded_bytes: 0,
+            is_retained: false,
         });
         self.keep_budget();
     }
@@ -115,6 +119,12 @@ impl Pins {
     pub(crate) fn unpin(&mut self, id: SnapshotId) {
         self.pins.retain(|pin| pin.id != id);
         self.keep_budget();
+    }
+
+    pub(crate) fn set_retained(&mut self, id: SnapshotId, is_retained: bool) {
+        if let Some(pin) = self.pins.iter_mut().find(|pin| pin.id == id) {
+            pin.is_retained = is_retained;
+        }
     }
 
     pub(crate) fn fix(&mut self, format: &dyn RowFormat, active: &Buffer, id: SnapshotId, at: Hlc) {
@@ -198,10 +208,40 @@ impl Pins {
             } else {
                 budget.used.fetch_add(change, Relaxed).wrapping_add(change)
             };
-            if used <= budget.bytes_max || bytes == 0 {
+            if used <= budget.bytes_max / 4 * 3 || bytes == 0 {
                 return;
             }
-            self.pins.remove(0);
+            let retained = self.pins.iter().position(|pin| pin.is_retained);
+            if retained.is_none() && used <= budget.bytes_max {
+                return;
+            }
+            self.pins.remove(retained.unwrap_or(0));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::MemoryFiles;
+
+    #[test]
+    fn a_retained_pin_is_dropped_before_an_older_open_one() {
+        let mut pins = Pins { budget: Some(Arc::new(PinBudget::new(1000))), ..Pins::default() };
+        let ids = [1, 2, 3].map(|number| SnapshotId { number, secret: 0 });
+        for id in ids {
+            pins.pin(id, Arc::new(MemoryFiles::default()), None);
+        }
+        pins.set_retained(ids[1], true);
+        let mut kept_at = |bytes| {
+            for pin in &mut pins.pins {
+                pin.recorded_bytes = bytes;
+            }
+            pins.keep_budget();
+            ids.map(|id| pins.get(id).is_some())
+        };
+        assert_eq!(kept_at(250), [true, true, true]);
+        assert_eq!(kept_at(500), [true, false, true]);
+        assert_eq!(kept_at(501), [false, false, true]);
     }
 }

@@ -195,9 +195,9 @@ impl Rows {
         self.held.expire(now);
     }
 
-    /// The memory that the rows of a snapshot hold; `None` if they are not pinned.
-    pub fn pinned_bytes(&self, id: SnapshotId) -> Option<usize> {
-        self.pins.bytes_of(id)
+    /// The memory and the version of the files that the rows of a snapshot hold; `None` if they are not pinned.
+    pub fn pinned(&self, id: SnapshotId) -> Option<(usize, Arc<dyn Snapshot>)> {
+        Some((self.pins.bytes_of(id)?, Arc::clone(&self.pins.get(id)?.files)))
     }
 
     /// Applies the writes of a transaction that executes at `at`. After an error the node must stop.
@@ -348,6 +348,7 @@ impl Rows {
                 self.pins.pin(id, files, sealed);
             }
             PinQuery::Fix(at) => self.pins.fix(&*self.config.format, &self.active, id, *at),
+            PinQuery::SetRetained(is_retained) => self.pins.set_retained(id, *is_retained),
             PinQuery::Unpin => self.pins.unpin(id),
             PinQuery::Read(requester, _, read) => {
                 let Some(pin) = self.pins.get(id) else {

@@ -28,6 +28,11 @@ pub trait Snapshot: Send + Sync {
 
     /// The number of the last [`crate::Checkpoint`] in this version; zero if there was none since the start.
     fn checkpoint(&self) -> u64;
+
+    /// The id and the size in bytes of each file that this version keeps on the disk.
+    fn files(&self) -> Vec<(u64, u64)> {
+        Vec::new()
+    }
 }
 
 /// A stored tree in memory, for the simulator and tests. A clone is a snapshot.

@@ -13,10 +13,14 @@
 //! A read thus waits only for the transactions on its own keys, and no transaction waits for it. The client carries a
 //! [`Token`], so any node can coordinate the next read.
 //!
+//! Any request may be repeated. A read changes nothing, and the replicas retain a snapshot after its last page.
+//!
 //! The crate performs no I/O, and reads no clock.
 #![deny(missing_docs)]
 
+mod binding;
 mod error;
+mod eviction;
 mod open;
 mod operation;
 mod poll;
@@ -25,5 +29,6 @@ mod readers;
 mod token;
 
 pub use error::Error;
+pub use eviction::{HeldFiles, evictions};
 pub use operation::{Operation, Renewals, Request, Response};
-pub use token::{Point, Token};
+pub use token::{Draft, Point, Token};

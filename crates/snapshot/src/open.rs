@@ -3,7 +3,7 @@
 use crate::poll::Poll;
 use crate::{Error, Response};
 use feed::{Env, coverage};
-use protocol::message::{SnapshotId, SnapshotReply, SnapshotStep, SnapshotTerms};
+use protocol::message::{SnapshotId, SnapshotReply, SnapshotStep};
 use protocol::{Hlc, Hooks, Micros, Mutant, NodeSet};
 use std::collections::BTreeSet;
 
@@ -19,8 +19,8 @@ pub(crate) struct Open {
 }
 
 impl Open {
-    pub(crate) fn new(id: SnapshotId, terms: SnapshotTerms, groups: BTreeSet<u8>) -> Self {
-        Self { id, groups, at: None, poll: Poll::new(id, SnapshotStep::Pin(terms)) }
+    pub(crate) fn new(id: SnapshotId, pin: SnapshotStep, groups: BTreeSet<u8>) -> Self {
+        Self { id, groups, at: None, poll: Poll::new(id, pin) }
     }
 
     pub(crate) fn advance<H: Hooks>(&mut self, env: &mut Env<'_, H>, age: Micros) -> Option<Result<Response, Error>> {

@@ -5,7 +5,9 @@ use crate::poll::{Poll, retry_pause};
 use crate::read::Read;
 use crate::{Error, Point};
 use feed::Env;
-use protocol::message::{RangeRead, Reply, SnapshotId, SnapshotReply, SnapshotScope, SnapshotStep, SnapshotTerms};
+use protocol::message::{
+    RangeRead, Reply, SnapshotId, SnapshotOrigin, SnapshotReply, SnapshotScope, SnapshotStep, SnapshotTerms,
+};
 use protocol::{Blob, Bytes, GroupSet, Hlc, Hooks, Key, Micros, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +24,13 @@ const RENEWALS_MAX: usize = 1024;
 #[derive(Clone, Debug)]
 pub enum Request {
     /// Open a snapshot of as many of these replication groups as possible. Release it after an error too.
-    Open(SnapshotId, SnapshotTerms, BTreeSet<u8>),
+    ///
+    /// An origin needs cluster version 6, and so do [`Self::Resume`] and [`Self::Finish`].
+    Open(SnapshotId, SnapshotTerms, Option<SnapshotOrigin>, BTreeSet<u8>),
+    /// Tell the replicas that the client has come back with the token, in a request with this timestamp.
+    Resume(SnapshotId, Option<i64>),
+    /// Tell the replicas that the last page is read. They retain the snapshot, because the client may ask for it again.
+    Finish(SnapshotId),
     /// Run a body on some partitions.
     Read(Point, SnapshotScope, Blob),
     /// End a snapshot for its client.
@@ -46,14 +54,20 @@ pub enum Response {
 
 /// When a node has last renewed each snapshot. A read reaches only some replicas, but all must keep their pins.
 #[derive(Default)]
-pub struct Renewals(BTreeMap<SnapshotId, Micros>);
+pub struct Renewals(BTreeMap<(SnapshotId, Notice), Micros>);
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Notice {
+    Renew,
+    Resume,
+}
 
 impl Renewals {
-    fn take_turn(&mut self, id: SnapshotId, now: Micros) -> bool {
+    fn take_turn(&mut self, id: SnapshotId, notice: Notice, now: Micros) -> bool {
         self.0.retain(|_, renewed| now < *renewed + RENEWAL_PERIOD);
-        let is_due = !self.0.contains_key(&id);
+        let is_due = !self.0.contains_key(&(id, notice));
         if is_due && self.0.len() < RENEWALS_MAX {
-            self.0.insert(id, now);
+            self.0.insert((id, notice), now);
         }
         is_due
     }
@@ -62,7 +76,10 @@ impl Renewals {
 enum Work {
     Open(Box<Open>),
     Read(Box<Read>),
-    End(Box<Poll>),
+    /// Tells all replicas.
+    Tell(Box<Poll>),
+    /// The node has just told them.
+    Nothing,
 }
 
 /// The state machine of one [`Request`].
@@ -78,14 +95,25 @@ impl Operation {
     pub fn new(request: Request, now: Micros, renewals: &mut Renewals) -> Self {
         let mut renews = None;
         let work = match request {
-            Request::Open(id, terms, groups) => Work::Open(Box::new(Open::new(id, terms, groups))),
+            Request::Open(id, terms, origin, groups) => {
+                let pin = match origin {
+                    Some(origin) => SnapshotStep::PinFor(terms, origin),
+                    None => SnapshotStep::Pin(terms),
+                };
+                Work::Open(Box::new(Open::new(id, pin, groups)))
+            }
+            Request::Resume(id, sent) if renewals.take_turn(id, Notice::Resume, now) => {
+                Work::Tell(Box::new(Poll::new(id, SnapshotStep::Resume(sent))))
+            }
+            Request::Resume(..) => Work::Nothing,
+            Request::Finish(id) => Work::Tell(Box::new(Poll::new(id, SnapshotStep::Finish))),
             Request::Read(point, scope, body) => {
-                renews = renewals.take_turn(point.id, now).then_some(point.id);
+                renews = renewals.take_turn(point.id, Notice::Renew, now).then_some(point.id);
                 Work::Read(Box::new(Read::new(point, scope, body)))
             }
-            Request::Release(id) => Work::End(Box::new(Poll::new(id, SnapshotStep::Release))),
+            Request::Release(id) => Work::Tell(Box::new(Poll::new(id, SnapshotStep::Release))),
             Request::Cancel(number, role) => {
-                Work::End(Box::new(Poll::new(SnapshotId { number, secret: 0 }, SnapshotStep::Cancel(role))))
+                Work::Tell(Box::new(Poll::new(SnapshotId { number, secret: 0 }, SnapshotStep::Cancel(role))))
             }
         };
         Self { work, began: now, renews }
@@ -96,7 +124,8 @@ impl Operation {
         match &mut self.work {
             Work::Open(open) => open.poll.take(from, reply),
             Work::Read(read) => read.take(from, reply),
-            Work::End(poll) => poll.take(from, reply),
+            Work::Tell(poll) => poll.take(from, reply),
+            Work::Nothing => {}
         }
     }
 
@@ -115,7 +144,8 @@ impl Operation {
         let result = match &mut self.work {
             Work::Open(open) => open.advance(env, age),
             Work::Read(read) => read.advance(env, age),
-            Work::End(poll) => {
+            Work::Nothing => Some(Ok(Response::Ended(true))),
+            Work::Tell(poll) => {
                 poll.ask(env, &topology.voters());
                 let is_found = poll.answers.values().any(|answer| *answer == SnapshotReply::Found(true));
                 (poll.has_heard_all(env) && !poll.answers.is_empty()).then_some(Ok(Response::Ended(is_found)))

@@ -124,7 +124,7 @@ impl Session {
             return Err(super::no_page());
         }
         if snapshot::Token::starts(state) {
-            return self.end_read_only(statement, state, manner);
+            return self.end_read_only(statement, state, parameters.quorum.timestamp, manner);
         }
         if statement.uses_snapshot {
             let why = "a transaction that may write cannot read a snapshot; use START TRANSACTION READ ONLY";
@@ -132,7 +132,7 @@ impl Session {
         }
         match statement.plan() {
             Plan::Control(Control::Start | Control::StartReadOnly) => {
-                return self.start_transaction(statement, state, manner);
+                return self.start_transaction(statement, state, parameters.quorum.timestamp, manner);
             }
             Plan::Control(Control::Commit) if state == COMMITTED_STATE => return self.confirm(statement, manner),
             Plan::Control(Control::Rollback) if !manner.asked.checks_reads && state != COMMITTED_STATE => {
@@ -197,12 +197,18 @@ impl Session {
         Ok(())
     }
 
-    fn start_transaction(&self, statement: &Arc<Statement>, state: &[u8], manner: ReplyOptions) -> Result<(), Error> {
+    fn start_transaction(
+        &self,
+        statement: &Arc<Statement>,
+        state: &[u8],
+        sent: Option<i64>,
+        manner: ReplyOptions,
+    ) -> Result<(), Error> {
         if Transaction::decode(state).is_ok() {
             return Err(already_open());
         }
         if matches!(statement.plan(), Plan::Control(Control::StartReadOnly)) {
-            return self.start_read_only(statement, manner);
+            return self.start_read_only(statement, sent, manner);
         }
         let state = Transaction::start(self.server.moment().random).encode()?;
         let mut reply = self.reply(statement, manner, TxnKind::Read, 0)?;

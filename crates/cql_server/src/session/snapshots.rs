@@ -4,12 +4,14 @@ use super::Session;
 use crate::error::Error;
 use crate::reply::{Reply, ReplyOptions};
 use crate::request::Parameters;
-use crate::snapshots::{self, SnapshotUse};
+use crate::snapshots::{self, Opening, SnapshotUse};
 use crate::statement::{Plan, Statement};
 use cql_txn::ast::Control;
-use cql_txn::{Action, Outcome, Prepared};
-use protocol::{ClusterVersion, TxnKind};
-use snapshot::{Request, Response, Token};
+use cql_txn::roles::Rights;
+use cql_txn::{Action, Keyspace, Outcome, Prepared, Schema, Table, Value};
+use protocol::message::{SnapshotLoss, SnapshotOrigin};
+use protocol::{ClusterVersion, TableId, TxnKind};
+use snapshot::{Draft, Request, Response, Token};
 use std::rc::Rc;
 use std::sync::Arc;
 use tokio::task::spawn_local;
@@ -35,18 +37,60 @@ fn conclude(reply: Reply, result: Result<(), Error>) {
     }
 }
 
+/// Fails unless the statement gives the answer that it would have given when the snapshot began.
+fn check_tables(
+    token: &Token,
+    statement: &Statement,
+    prepared: &Prepared,
+    schema: &Schema,
+    used: impl Fn(TableId) -> bool,
+) -> Result<(), snapshot::Error> {
+    let mut earlier: Option<Schema> = None;
+    for (keyspace, table) in schema.tables().filter(|(_, table)| used(table.id)) {
+        let added = token.check(keyspace, table)?;
+        if !added.is_empty() {
+            let keyspaces = &mut earlier.get_or_insert_with(|| schema.clone()).keyspaces;
+            keyspaces[&keyspace.name].tables[&table.name].columns.retain(|column| !added.contains(&column.id));
+        }
+    }
+    match earlier {
+        Some(earlier) if reads_added_column(statement, prepared, &earlier) => {
+            Err(snapshot::Error::Lost(SnapshotLoss::TableChanged))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Whether the statement names a column that the `earlier` schema lacks, or selects it with `*`.
+fn reads_added_column(statement: &Statement, prepared: &Prepared, earlier: &Schema) -> bool {
+    let names = |prepared: &Prepared| {
+        Vec::from_iter(prepared.result_columns().unwrap_or_default().iter().map(|column| column.name.clone()))
+    };
+    let parsed = cql_txn::parse(statement.text());
+    let Ok(before) = parsed.and_then(|parsed| cql_txn::prepare(&parsed, earlier, statement.keyspace())) else {
+        return true;
+    };
+    // The one column of SELECT JSON does not show what it contains.
+    let now = names(prepared);
+    names(&before) != now || (statement.selects_wildcard() && now == ["[json]"])
+}
+
 impl Session {
     /// The snapshot of a statement with USING SNAPSHOT, or of one in a read-only transaction.
     #[cold]
     pub(super) fn snapshot_for(
         &self,
+        statement: &Statement,
         prepared: &Prepared,
+        schema: &Schema,
         parameters: &Parameters<'_>,
     ) -> Result<Rc<SnapshotUse>, Error> {
         if *prepared.action() != Action::Txn || prepared.accesses().iter().any(|access| access.is_written) {
             return Err(only_reads());
         }
         let tables = prepared.snapshot_tables()?;
+        let is_used = |id| tables.iter().any(|(table, _)| *table == id);
+        let sent = parameters.quorum.timestamp;
         let server = Rc::clone(&self.server);
         let of_transaction = parameters.transaction.map(token_of).transpose()?;
         let of_page = parameters.page.state.map(token_of).transpose()?;
@@ -55,12 +99,65 @@ impl Session {
         }
         self.check_snapshot_version()?;
         let Some(token) = of_transaction.or(of_page) else {
-            return Ok(Rc::new(SnapshotUse::new(server, tables, self.role_name(), false)));
+            let opening = self.opening(statement, &parameters.values, sent, schema, |_, table| is_used(table.id));
+            return Ok(Rc::new(SnapshotUse::new(server, opening, false)));
         };
-        let checked = tables.into_iter().try_for_each(|(table, group)| token.check(table, group));
+        token.check_role(self.snapshot_rights())?;
+        let checked = check_tables(&token, statement, prepared, schema, is_used);
+        if checked.is_err() && token.schema_version() > Some(schema.version) {
+            return Err(self.stale_schema());
+        }
+        snapshots::resume(&server, &token, sent);
         let held = SnapshotUse::held(server, token, parameters.transaction.is_some());
         checked.map_err(Error::from).inspect_err(|error| held.on_error(error))?;
         Ok(Rc::new(held))
+    }
+
+    /// Turns the `error` of a statement that cannot be prepared into the loss of its snapshot, if the schema has changed
+    /// since that began. The statement may have been valid then.
+    #[cold]
+    pub(super) fn blame_schema(&self, error: Error, parameters: &Parameters<'_>, schema: &Schema) -> Error {
+        let cause = match &error {
+            Error::Invalid(cause) => cause,
+            // The first attempt goes on to refresh the schema.
+            Error::Missing(cause) if self.renewed.is_some() => cause,
+            _ => return error,
+        };
+        let Some((token, _)) = parameters.transaction.or(parameters.page.state).and_then(Token::decode) else {
+            return error;
+        };
+        let is_own = token.check_role(self.snapshot_rights()).is_ok();
+        if !is_own || token.schema_version().is_none_or(|version| version >= schema.version) {
+            return error;
+        }
+        let lost = Error::from(snapshot::Error::NoLongerValid(cause.clone()));
+        SnapshotUse::held(Rc::clone(&self.server), token, parameters.transaction.is_some()).on_error(&lost);
+        lost
+    }
+
+    /// A new snapshot of the wanted tables, for a request with the timestamp `sent`.
+    fn opening(
+        &self,
+        statement: &Statement,
+        values: &[Value<'_>],
+        sent: Option<i64>,
+        schema: &Schema,
+        is_wanted: impl Fn(&Keyspace, &Table) -> bool,
+    ) -> Opening {
+        let version = self.server.backend().cluster_version();
+        let rights = self.snapshot_rights();
+        let actor = rights.map(Rights::actor);
+        let digest = u128::from_be_bytes(statement.id_with(values, actor)) as u64;
+        let origin = SnapshotOrigin { role_id: actor.map(|actor| actor.id), digest, sent };
+        Opening {
+            draft: Draft::new(schema, rights, is_wanted, u128::from_be_bytes(self.server.moment().random), version),
+            role: self.role_name(),
+            origin: (version >= ClusterVersion::V6).then_some(origin),
+        }
+    }
+
+    fn snapshot_rights(&self) -> Option<&Rights> {
+        self.user.as_ref().map(|user| &**user.rights())
     }
 
     fn role_name(&self) -> Option<String> {
@@ -77,13 +174,20 @@ impl Session {
         Ok(())
     }
 
-    pub(super) fn start_read_only(&self, statement: &Arc<Statement>, manner: ReplyOptions) -> Result<(), Error> {
+    pub(super) fn start_read_only(
+        &self,
+        statement: &Arc<Statement>,
+        sent: Option<i64>,
+        manner: ReplyOptions,
+    ) -> Result<(), Error> {
         self.check_snapshot_version()?;
         if !self.is_schema_current {
             return Err(self.stale_schema());
         }
-        let tables = Token::readable_tables(&self.server.backend().schema());
-        let snapshot = Rc::new(SnapshotUse::new(Rc::clone(&self.server), tables, self.role_name(), true));
+        let is_readable =
+            |keyspace: &Keyspace, table: &Table| Draft::is_readable(self.snapshot_rights(), keyspace, table);
+        let opening = self.opening(statement, &[], sent, &self.server.backend().schema(), is_readable);
+        let snapshot = Rc::new(SnapshotUse::new(Rc::clone(&self.server), opening, true));
         let mut reply = self.reply(statement, manner, TxnKind::Read, 0)?;
         reply.snapshot = Some(Rc::clone(&snapshot));
         drop(spawn_local(async move { conclude(reply, snapshot.point().await.map(drop)) }));
@@ -95,6 +199,7 @@ impl Session {
         &self,
         statement: &Arc<Statement>,
         state: &[u8],
+        sent: Option<i64>,
         manner: ReplyOptions,
     ) -> Result<(), Error> {
         match statement.plan() {
@@ -103,8 +208,11 @@ impl Session {
             _ => return Err(only_reads()),
         }
         self.check_snapshot_version()?;
-        let request = Request::Release(token_of(state)?.point.id);
+        let token = token_of(state)?;
+        let request = Request::Release(token.point.id);
         let reply = self.reply(statement, manner, TxnKind::Read, 0)?;
+        // The transaction may have had no statement.
+        snapshots::resume(&self.server, &token, sent);
         let server = Rc::clone(&self.server);
         drop(spawn_local(async move {
             // What the client has read is right in any case, and a snapshot that is not released expires.

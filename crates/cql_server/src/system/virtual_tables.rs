@@ -62,6 +62,12 @@ pub(super) static TABLES: &[SystemTable] = &[
         comment: "the running requests of all nodes, oldest first",
         source: Source::Requests,
     },
+    table(
+        "retained_snapshots",
+        VirtualTable::RetainedSnapshots,
+        "the snapshots that this node keeps for repeated requests",
+        RETAINED_SNAPSHOTS,
+    ),
     table("settings", VirtualTable::Settings, "the effective configuration, without secrets", SETTINGS),
     SystemTable {
         keyspace: NODE_KEYSPACE,
@@ -190,7 +196,19 @@ const SNAPSHOTS: &[SystemColumn] = &[
     regular("age_ms", L),
     regular("bytes", L),
     regular("coordinator", I),
+    regular("disk_bytes", L),
     regular("idle_ms", L),
+    regular("role", T),
+];
+
+const RETAINED_SNAPSHOTS: &[SystemColumn] = &[
+    partition("id", T),
+    regular("age_ms", L),
+    regular("bytes", L),
+    regular("coordinator", I),
+    regular("disk_bytes", L),
+    regular("idle_ms", L),
+    regular("reason", T),
     regular("role", T),
 ];
 

@@ -73,6 +73,11 @@ impl Observer {
         if let VirtualTable::Sizes(table) = table {
             return sizes::rows(self, table).await;
         }
+        if matches!(table, VirtualTable::Snapshots | VirtualTable::RetainedSnapshots) {
+            let mut snapshots = crate::snapshots::pins::list(&self.workers, &self.rows).await;
+            snapshots.retain(|_, held| held.pin.retained_as().is_none() == (table == VirtualTable::Snapshots));
+            return tables::pinned_snapshots(snapshots, self.time.now().mono);
+        }
         let is_list = matches!(table, VirtualTable::Transactions | VirtualTable::BlockedBy);
         let snapshot = self.snapshot(if is_list { LIST_MAX } else { 0 }).await;
         snapshot.map_or_else(Vec::new, |snapshot| tables::rows(&snapshot, table))

@@ -4,9 +4,11 @@ use super::metrics;
 use super::observer::{LIST_MAX, Snapshot};
 use crate::health::verdict::{Facts, Problem, Verdict};
 use crate::mode_change::Report;
+use crate::snapshots::pins::HeldSnapshot;
 use cql_server::{Field, VirtualRow, VirtualTable};
-use protocol::{NodeId, TxnId, TxnKind};
+use protocol::{Micros, NodeId, TxnId, TxnKind};
 use settings::Config;
+use std::collections::BTreeMap;
 
 /// Settings whose names contain one of these strings have their values masked.
 const SECRETS: [&str; 4] = ["key_file", "password", "secret", "private"];
@@ -28,7 +30,6 @@ pub(crate) fn rows(snapshot: &Snapshot, table: VirtualTable) -> Vec<VirtualRow> 
             let reports = snapshot.sources.mode_changes.reports.of(&snapshot.sources.schema.current());
             reports.into_iter().map(mode_change).collect()
         }
-        VirtualTable::Snapshots => pinned_snapshots(snapshot),
         VirtualTable::Peers => peers(snapshot),
         VirtualTable::Settings => {
             let view = &snapshot.sources.view;
@@ -45,7 +46,7 @@ pub(crate) fn rows(snapshot: &Snapshot, table: VirtualTable) -> Vec<VirtualRow> 
         }
         VirtualTable::TableSizes => table_sizes(snapshot),
         // The observer answers these without a snapshot.
-        VirtualTable::Sizes(_) => Vec::new(),
+        VirtualTable::Sizes(_) | VirtualTable::Snapshots | VirtualTable::RetainedSnapshots => Vec::new(),
         VirtualTable::Metrics => metrics::samples(snapshot).rows(),
     }
 }
@@ -72,19 +73,18 @@ pub(super) fn row<const N: usize>(columns: [(&'static str, Option<Field>); N]) -
     columns.into_iter().filter_map(|(name, field)| Some((name, field?))).collect()
 }
 
-/// All stores hold the same snapshots. `bytes` is null if one of them has had to drop its rows.
-fn pinned_snapshots(status: &Snapshot) -> Vec<VirtualRow> {
+pub(super) fn pinned_snapshots(snapshots: BTreeMap<u64, HeldSnapshot>, now: Micros) -> Vec<VirtualRow> {
     let mut rows = Vec::new();
-    for (number, pin, _) in status.stores.iter().take(1).flat_map(|store| &store.pinned) {
-        let of_stores = status.stores.iter().flat_map(|store| &store.pinned).filter(|(other, ..)| other == number);
-        let bytes: Option<usize> = of_stores.map(|(.., bytes)| *bytes).sum();
+    for (number, HeldSnapshot { pin, bytes, replaced, .. }) in snapshots {
         rows.push(row([
             ("id", Some(Field::Text(format!("{number:016x}")))),
-            ("age_ms", Some(big((status.now.mono - pin.pinned).0 / 1000))),
+            ("age_ms", Some(big((now - pin.pinned).0 / 1000))),
             ("bytes", bytes.map(big)),
             ("coordinator", Some(id(pin.coordinator))),
-            ("idle_ms", Some(big((status.now.mono - pin.renewed).0 / 1000))),
-            ("role", pin.terms.role.clone().map(Field::Text)),
+            ("disk_bytes", Some(big(replaced.values().sum::<u64>()))),
+            ("idle_ms", Some(big((now - pin.renewed).0 / 1000))),
+            ("reason", pin.retained_as().map(text)),
+            ("role", pin.terms.role.map(Field::Text)),
         ]));
     }
     rows

@@ -261,6 +261,13 @@ impl QuorumService {
         })
     }
 
+    /// The free disk space that the open stores need for twice their buffered changes, and for a journal `segment` each.
+    pub(crate) fn space_needed(&self, segment: u64) -> u64 {
+        let Some(stores) = self.stores.upgrade() else { return 0 };
+        let open = stores.opened.iter().filter_map(|store| store.get()?.upgrade());
+        open.map(|store| store.files.space_needed(2 * store.buffers.unwritten()) + segment).sum()
+    }
+
     /// See [`row_store::disk::RowStore::start_trial_read`].
     pub(crate) fn start_trial_reads(&self, random: u64) {
         let Some(stores) = self.stores.upgrade() else { return };

@@ -372,7 +372,7 @@ impl NodeBase {
                 services.worker.workers.stores.clone(),
                 Arc::clone(&self.rows),
             )),
-            spawn_local(evict_snapshots(Rc::clone(services))),
+            spawn_local(evict_snapshots(Rc::clone(services), Arc::clone(&self.rows), Arc::clone(&self.buffers))),
             spawn_local(crate::feeds::keep_retention(Rc::clone(&services.feeds), Arc::clone(&self.rows))),
             spawn_local(crate::backups::reports::keep(Rc::clone(&services.backups))),
             spawn_local(crate::mode_change::run_copier(Rc::clone(&services.mode_changes))),

@@ -7,12 +7,15 @@ use crate::Fatal;
 use crate::peers::PEER_WAIT;
 use crate::peers::admission::Alarm;
 use crate::schema::board::RefreshCallback;
+use crate::storage::buffers::Buffers;
 use crate::storage::durability::Durability;
 use actix::Recipient;
+use command_store::StoreInput;
 use coordinator::CoordinatorInput;
 use coordinator::actor::Output;
 use cql_server::{Answer, NewTxn};
 use cql_txn::{Action, Outcome, TxnResult, decode_result};
+use journal::{Disk, RealDisk};
 use protocol::{Inbox, Tell, TxnKind};
 use row_store::disk::RowStore;
 use std::rc::Rc;
@@ -20,8 +23,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tokio::sync::{oneshot, watch};
+use tokio::task::spawn_blocking;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
-use tracing::debug;
+use tracing::{debug, info};
 
 /// Interval for checking the clock reservation and schema agreement. A reservation lasts for seconds.
 const TICK: Duration = Duration::from_millis(50);
@@ -29,7 +33,10 @@ const TICK: Duration = Duration::from_millis(50);
 /// Interval between sync points.
 const SYNC_POINT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Interval between checks for new indexes, and for snapshots that must end.
+/// Interval between checks for snapshots that must end. Writes must not fill a journal segment in less time.
+const EVICTION_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Interval between checks for new indexes.
 const SWEEP_PAUSE: Duration = Duration::from_millis(500);
 
 /// Interval between attempts at the first schema refresh.
@@ -87,14 +94,52 @@ pub(super) async fn start_sync_points(coordinator: Recipient<Tell<Inbox<Coordina
     }
 }
 
-/// Ends the snapshots of clients while the node lacks memory or disk space. They hold old write buffers and row files.
-pub(super) async fn evict_snapshots(services: Rc<NodeServices>) {
+/// Ends the snapshots of dropped roles, and those whose memory or disk space the node needs.
+pub(super) async fn evict_snapshots(services: Rc<NodeServices>, rows: Arc<RowStore>, buffers: Arc<Buffers>) {
+    let workers = &services.worker.workers;
+    let tell_stores = |input: StoreInput| {
+        for store in &workers.stores {
+            store.do_send(Tell(vec![input.clone()]));
+        }
+    };
+    let mut roles_version = 0;
     loop {
-        sleep(SWEEP_PAUSE).await;
+        sleep(EVICTION_INTERVAL).await;
+        let catalog = services.view.security.access.as_ref().map(|access| access.roles.catalog());
+        if let Some(catalog) = catalog.filter(|catalog| catalog.version() != roles_version) {
+            roles_version = catalog.version();
+            let actors = catalog.roles().keys().filter_map(|name| catalog.actor(name));
+            let ids = Arc::new(actors.map(|actor| (actor.name, actor.id)).collect());
+            tell_stores(StoreInput::Roles { version: roles_version, ids });
+        }
         let lacks_space = services.admission.replica_state().space != cluster::JournalSpace::Ample;
         if lacks_space || crate::memory::guard::is_short_now() {
             services.worker.switch.borrow_mut().evict_snapshots();
+            continue;
         }
+        let missing = missing_disk_space(&services, &rows, &buffers).await;
+        if missing > 0 {
+            for number in crate::snapshots::pins::evictions(workers, &rows, missing).await {
+                info!("ending snapshot {number:016x}, because it holds disk space that writes will need");
+                tell_stores(StoreInput::EvictSnapshot(number));
+            }
+        }
+    }
+}
+
+/// How many more bytes must be free so that no write is refused before the next check.
+///
+/// A journal refuses writes once it cannot allocate a segment beside the space of the next checkpoint and merge. Half a
+/// segment more, and twice the buffered changes, allow for what is written meanwhile.
+async fn missing_disk_space(services: &NodeServices, rows: &RowStore, buffers: &Buffers) -> u64 {
+    let segment = u64::from(services.view.config.journal.segment_size);
+    let of_transactions = rows.space_needed(2 * buffers.unwritten()) + segment;
+    let needed = of_transactions + services.quorum.space_needed(segment) + segment / 2;
+    // A hung disk must not block the worker.
+    let dir = services.quorum.data_dir.clone();
+    match spawn_blocking(move || RealDisk.free(&dir)).await {
+        Ok(Ok(free)) => needed.saturating_sub(free),
+        _ => 0,
     }
 }
 

@@ -44,7 +44,8 @@ pub use recover::{
 pub use resolved::{ReadResolved, ResolvedPage};
 pub use rows::{EntriesFetched, EntryPosition, FetchEntries, Piece};
 pub use snapshot::{
-    SnapshotId, SnapshotLoss, SnapshotRead, SnapshotReply, SnapshotScope, SnapshotStep, SnapshotTerms, UseSnapshot,
+    SnapshotId, SnapshotLoss, SnapshotOrigin, SnapshotRead, SnapshotReply, SnapshotScope, SnapshotStep, SnapshotTerms,
+    UseSnapshot,
 };
 pub use split::{Split, SplitRead};
 pub use sync_point::{Close, Closed, Forget, Missed, PERIOD, Period, Recount, Recounted, Settle, Settled};

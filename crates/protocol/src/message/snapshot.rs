@@ -42,6 +42,23 @@ pub enum SnapshotStep {
     Release,
     /// End the snapshot with this number, whatever its secret. With a role, only if that role has opened it.
     Cancel(Option<String>),
+    /// [`Self::Pin`] from cluster version 6 on.
+    PinFor(SnapshotTerms, SnapshotOrigin),
+    /// The client has come back with the snapshot's token, in a request with this timestamp. It needs cluster version 6.
+    Resume(Option<i64>),
+    /// The client has been sent the last page, and may still ask for it again. It needs cluster version 6.
+    Finish,
+}
+
+/// The request that opens a snapshot. A driver may send it several times, and then uses only one of the snapshots.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct SnapshotOrigin {
+    /// Tells [`SnapshotTerms::role`] from an earlier or later role of that name.
+    pub role_id: Option<u64>,
+    /// A digest of the role, the statement and its values.
+    pub digest: u64,
+    /// The client's timestamp of the request, if it has one.
+    pub sent: Option<i64>,
 }
 
 /// The owner and the limits of a snapshot.
@@ -49,7 +66,7 @@ pub enum SnapshotStep {
 pub struct SnapshotTerms {
     /// The client's role; `None` if logins are off.
     pub role: Option<String>,
-    /// A replica that has this many snapshots refuses the new one.
+    /// A replica that has this many open snapshots refuses the new one, unless another role has more than its share.
     pub count_max: u32,
     /// The snapshot ends once it has not been renewed for this many microseconds.
     pub idle_max: u64,
@@ -84,7 +101,7 @@ pub enum SnapshotLoss {
     Unknown,
     /// The replica has not served the rows for the whole life of the snapshot.
     Moved,
-    /// The replica needed the memory or the disk space.
+    /// The replica needed the memory, the disk space or the place for another snapshot.
     Evicted,
     /// It was not renewed in time.
     Idle,
@@ -94,7 +111,7 @@ pub enum SnapshotLoss {
     TableChanged,
     /// Its client has ended it.
     Released,
-    /// An operator has ended it.
+    /// An operator has ended it, or has dropped its role.
     Cancelled,
 }
 
@@ -143,6 +160,25 @@ impl SnapshotReply {
             (Self::Lost(loss), _) | (_, Self::Lost(loss)) => Self::Lost(loss),
             (Self::Full, _) | (_, Self::Full) => Self::Full,
             _ => Self::Behind,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_steps_of_cluster_version_6_are_pinned() {
+        let terms = SnapshotTerms { role: None, count_max: 3, idle_max: 4, age_max: 5 };
+        let origin = SnapshotOrigin { role_id: Some(6), digest: 7, sent: Some(8) };
+        let pinned: [(_, &[u8]); 3] = [
+            (SnapshotStep::PinFor(terms, origin), b"\x81\xa6PinFor\x92\x94\xc0\x03\x04\x05\x93\x06\x07\x08"),
+            (SnapshotStep::Resume(Some(9)), b"\x81\xa6Resume\x09"),
+            (SnapshotStep::Finish, b"\xa6Finish"),
+        ];
+        for (step, bytes) in pinned {
+            assert_eq!(rmp_serde::to_vec(&step).unwrap(), bytes);
         }
     }
 }

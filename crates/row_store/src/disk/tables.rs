@@ -229,6 +229,10 @@ impl Snapshot for Tables {
     fn checkpoint(&self) -> u64 {
         self.checkpoint
     }
+
+    fn files(&self) -> Vec<(u64, u64)> {
+        self.iter().map(|table| (table.id(), table.metadata.file_size)).collect()
+    }
 }
 
 #[cfg(all(test, target_os = "linux"))]

@@ -121,3 +121,102 @@ fn snapshots_are_limited_in_number_idle_time_and_age() {
     assert_eq!(first_list(&mut script, open[0], 2), Err(Error::Lost(SnapshotLoss::TooOld)));
     script.finish();
 }
+
+fn open_ones(script: &Script, node: u32) -> Vec<usize> {
+    script.held_snapshots(node).into_iter().filter(|(_, reason)| reason.is_none()).map(|(number, _)| number).collect()
+}
+
+#[test]
+fn the_last_page_can_be_read_again_through_any_node_until_it_expires() {
+    let mut script = Script::new(quiet());
+    let earlier = append(&mut script, 1);
+    let snapshot = script.open_snapshot(1).unwrap();
+    for node in [1, 2, 3] {
+        script.resume_snapshot(snapshot, node);
+        assert_eq!(first_list(&mut script, snapshot, node), Ok(vec![earlier]));
+        script.finish_snapshot(snapshot, node);
+        append(&mut script, node);
+    }
+    // A late copy of an earlier page does not open it again.
+    script.resume_snapshot(snapshot, 1);
+    assert_eq!(script.held_snapshots(2), [(snapshot, Some("finished"))].into());
+    script.run_for(31_000);
+    assert_eq!(first_list(&mut script, snapshot, 2), Err(Error::Lost(SnapshotLoss::Idle)));
+    script.finish();
+}
+
+#[test]
+fn early_and_late_copies_of_a_first_request_leave_nothing_open() {
+    let mut script = Script::new(quiet());
+    let mut finished = Vec::new();
+    for _ in 0..10 {
+        let unanswered = script.open_snapshot(1).unwrap();
+        let snapshot = script.repeat_opening(unanswered, 2).unwrap();
+        script.resume_snapshot(snapshot, 3);
+        script.finish_snapshot(snapshot, 3);
+        script.repeat_opening(unanswered, 3).unwrap();
+        script.run_for(200);
+        assert!((1..=3).all(|node| open_ones(&script, node).is_empty()));
+        assert!(script.held_snapshots(1).len() <= 7);
+        finished.push(snapshot);
+    }
+    // The duplicates are twice as many, and have not evicted the latest finished ones.
+    assert_eq!(first_list(&mut script, finished[8], 1), Ok(vec![]));
+    assert_eq!(first_list(&mut script, finished[0], 1), Err(Error::Lost(SnapshotLoss::Evicted)));
+    script.finish();
+}
+
+#[test]
+fn a_slow_client_keeps_its_snapshot_although_it_looks_like_a_duplicate() {
+    let mut script = Script::new(quiet());
+    let slow = script.open_snapshot(1).unwrap();
+    let write = append(&mut script, 1);
+    let fast = script.open_snapshot(2).unwrap();
+    script.resume_snapshot(fast, 2);
+    script.run_for(10);
+    let later = script.open_snapshot(2).unwrap();
+    script.run_for(1000);
+    assert_eq!(open_ones(&script, 3), [fast, later]);
+    script.resume_snapshot(slow, 3);
+    assert_eq!(open_ones(&script, 3), [slow, fast, later]);
+    assert_eq!(first_list(&mut script, slow, 3), Ok(vec![]));
+    assert_eq!(first_list(&mut script, fast, 3), Ok(vec![write]));
+    script.finish();
+}
+
+#[test]
+fn roles_get_equal_shares_and_a_displaced_snapshot_can_still_be_read() {
+    let mut script = Script::new(quiet());
+    let greedy = Vec::from_iter((0..6).map(|_| script.open_snapshot_as(1, "greedy").unwrap()));
+    assert_eq!(script.open_snapshot_as(1, "greedy"), Err(Error::Full));
+    append(&mut script, 1);
+    for _ in 0..3 {
+        script.open_snapshot_as(2, "second").unwrap();
+    }
+    assert_eq!(script.open_snapshot_as(2, "second"), Err(Error::Full));
+    for _ in 0..2 {
+        script.open_snapshot_as(3, "third").unwrap();
+    }
+    for role in ["greedy", "second", "third"] {
+        assert_eq!(script.open_snapshot_as(3, role), Err(Error::Full));
+    }
+    assert_eq!(open_ones(&script, 1)[..2], greedy[..2]);
+    assert!((2..=3).all(|node| script.held_snapshots(node) == script.held_snapshots(1)));
+    script.resume_snapshot(greedy[5], 1);
+    assert_eq!(first_list(&mut script, greedy[5], 1), Ok(vec![]));
+    assert_eq!(open_ones(&script, 1).len(), 6);
+    script.finish();
+}
+
+#[test]
+fn a_replica_that_hears_of_the_last_page_before_the_opening_pins_nothing() {
+    let mut script = Script::new(quiet());
+    rule(&mut script, |m| hold_if(m.is(&["UseSnapshot"]) && m.from == 1 && m.to == 3));
+    let snapshot = script.open_snapshot(1).unwrap();
+    script.finish_snapshot(snapshot, 2);
+    script.release();
+    script.run_for(50);
+    assert_eq!(script.held_snapshots(3), [].into());
+    assert_eq!(first_list(&mut script, snapshot, 3), Ok(vec![]));
+    script.finish();
+}

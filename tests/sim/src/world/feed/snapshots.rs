@@ -3,6 +3,8 @@
 //! The history is every write that any replica ever applies. Each list in a snapshot must be exactly the history below
 //! the snapshot's time, and that must include the writes that were acknowledged before the snapshot began. Once the
 //! faults are over, a snapshot must succeed.
+//!
+//! A client sends some requests twice, at once or later and through any node. Another client stands for each copy.
 
 use super::FeedEvent;
 use crate::Feature;
@@ -12,7 +14,9 @@ use crate::list_append::{self, decode_list, key_of, number_of, observations, tab
 use crate::options::{Language, TICK};
 use crate::world::{Event, World, stream};
 use ::feed::Env;
-use protocol::message::{IndexLookup, ListKeys, RangeRead, Reply, SnapshotId, SnapshotScope, SnapshotTerms};
+use protocol::message::{
+    IndexLookup, ListKeys, RangeRead, Reply, SnapshotId, SnapshotOrigin, SnapshotScope, SnapshotTerms,
+};
 use protocol::{Blob, Bytes, Hlc, Key, NodeId, Range, Timestamp};
 use snapshot::{Error, Operation, Point, Renewals, Request, Response};
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,6 +29,12 @@ const SNAPSHOTS_MAX: usize = 10;
 const READS_MAX: u64 = 5;
 const LAST_ATTEMPTS: u64 = 20;
 
+/// The percentage of the requests that are sent twice.
+const COPY_PERCENT: u32 = 30;
+
+/// The roles of the clients that choose their own requests.
+const ROLES: [&str; 2] = ["a", "b"];
+
 pub(in crate::world) enum SnapshotEvent {
     /// Open a snapshot, and plan the next.
     Open,
@@ -32,6 +42,8 @@ pub(in crate::world) enum SnapshotEvent {
     Next(usize),
     /// The timer of its request.
     Due(usize),
+    /// Send a request of that client again.
+    Repeat(usize, Box<Request>),
 }
 
 struct Running {
@@ -46,8 +58,11 @@ struct Client {
     /// The number of the event at which it began.
     began: u64,
     at: Option<Hlc>,
+    /// Whether its requests are those of cluster version 6.
+    is_of_version_6: bool,
     /// `None` unless the client chooses its own requests.
     reads_left: Option<u64>,
+    first: Option<Request>,
     running: Option<Running>,
     /// When its timer fires.
     due: u64,
@@ -60,6 +75,8 @@ pub(super) struct Snapshots {
     rng: Rng,
     is_enabled: bool,
     clients: Vec<Client>,
+    /// How many of them choose their own requests.
+    started: usize,
     history: BTreeMap<Key, BTreeMap<Timestamp, Bytes>>,
     /// The event at which each execution time was first acknowledged.
     acknowledged: BTreeMap<Timestamp, u64>,
@@ -73,6 +90,7 @@ impl Snapshots {
             rng: stream(seed, 231),
             is_enabled: false,
             clients: Vec::new(),
+            started: 0,
             history: BTreeMap::new(),
             acknowledged: BTreeMap::new(),
             lost: Vec::new(),
@@ -146,12 +164,17 @@ impl World<'_> {
         match event {
             SnapshotEvent::Open => {
                 if let Some(node) = self.snapshot_node() {
-                    let index = self.open_snapshot(node);
+                    let rng = &mut self.consumer.snapshots.rng;
+                    let role = ROLES[rng.index(ROLES.len())];
+                    let is_of_version_6 = rng.percent(80);
+                    let (index, request) = self.draft_snapshot(Some(role), is_of_version_6);
                     let snapshots = &mut self.consumer.snapshots;
+                    snapshots.started += 1;
                     snapshots.clients[index].reads_left = Some(1 + snapshots.rng.below(READS_MAX));
+                    self.request_snapshot(index, node, request);
                 }
                 let is_early = self.fault_time() < self.options.fault_end.max(200) * TICK;
-                if is_early && self.consumer.snapshots.clients.len() < SNAPSHOTS_MAX {
+                if is_early && self.consumer.snapshots.started < SNAPSHOTS_MAX {
                     self.after_pause(SnapshotEvent::Open);
                 }
             }
@@ -160,28 +183,97 @@ impl World<'_> {
                 self.advance_snapshot(index)
             }
             SnapshotEvent::Due(_) => {}
+            SnapshotEvent::Repeat(index, request) => {
+                if let Some(node) = self.snapshot_node() {
+                    self.counters.add("snapshot request repeated", 1);
+                    self.request_beside(index, node, *request);
+                }
+            }
         }
     }
 
     /// Returns the index of the new client.
     pub(crate) fn open_snapshot(&mut self, node: NodeId) -> usize {
+        self.open_snapshot_as(node, None)
+    }
+
+    /// Like [`Self::open_snapshot`]. All first requests of one role are equal.
+    pub(crate) fn open_snapshot_as(&mut self, node: NodeId, role: Option<&str>) -> usize {
+        let (index, request) = self.draft_snapshot(role, true);
+        self.request_snapshot(index, node, request);
+        index
+    }
+
+    /// Adds a client. Returns its index and its first request.
+    fn draft_snapshot(&mut self, role: Option<&str>, is_of_version_6: bool) -> (usize, Request) {
+        let index = self.add_snapshot_client(None, is_of_version_6);
+        let idle_max = if self.options.txn_count == 0 { 30_000 } else { self.options.fault_end.max(1000) } * TICK;
+        let terms = SnapshotTerms { role: role.map(str::to_owned), count_max: 6, idle_max, age_max: 2 * idle_max };
+        let digest = protocol::murmur3(role.unwrap_or_default().as_bytes()) as u64;
+        let origin = is_of_version_6.then(|| SnapshotOrigin { role_id: None, digest, sent: self.client_timestamp() });
+        let id = self.consumer.snapshots.clients[index].id;
+        (index, Request::Open(id, terms, origin, BTreeSet::from([self.options.group()])))
+    }
+
+    fn client_timestamp(&self) -> Option<i64> {
+        Some(self.events as i64)
+    }
+
+    /// Adds a client of a new snapshot, or of that of the client with the index `original`. Returns its index.
+    fn add_snapshot_client(&mut self, original: Option<usize>, is_of_version_6: bool) -> usize {
         let clients = &mut self.consumer.snapshots.clients;
         let index = clients.len();
-        let id = SnapshotId { number: index as u64, secret: 1 };
-        clients.push(Client {
-            id,
-            began: self.events,
-            at: None,
+        let original = original.map(|original| &clients[original]);
+        let client = Client {
+            id: original.map_or(SnapshotId { number: index as u64, secret: 1 }, |original| original.id),
+            began: original.map_or(self.events, |original| original.began),
+            at: original.and_then(|original| original.at),
+            is_of_version_6,
             reads_left: None,
+            first: None,
             running: None,
             due: 0,
             seen: Vec::new(),
             error: None,
-        });
-        let idle_max = if self.options.txn_count == 0 { 30_000 } else { self.options.fault_end.max(1000) } * TICK;
-        let terms = SnapshotTerms { role: None, count_max: 6, idle_max, age_max: 2 * idle_max };
-        self.request_snapshot(index, node, Request::Open(id, terms, BTreeSet::from([self.options.group()])));
+        };
+        clients.push(client);
         index
+    }
+
+    /// Makes a request beside those of the client with this index. Returns the index of the client that awaits it.
+    fn request_beside(&mut self, index: usize, node: NodeId, mut request: Request) -> usize {
+        let is_of_version_6 = self.consumer.snapshots.clients[index].is_of_version_6;
+        let is_first = matches!(request, Request::Open(..));
+        let other = self.add_snapshot_client((!is_first).then_some(index), is_of_version_6);
+        // The client port draws an id for each copy of a first request.
+        if let Request::Open(id, ..) = &mut request {
+            *id = self.consumer.snapshots.clients[other].id;
+        }
+        self.request_snapshot(other, node, request);
+        other
+    }
+
+    /// Sends the first request of a client again. Returns the index of the client that has the copy's snapshot.
+    pub(crate) fn repeat_opening(&mut self, index: usize, node: NodeId) -> usize {
+        let request = self.consumer.snapshots.clients[index].first.clone().expect("the client has made a request");
+        self.request_beside(index, node, request)
+    }
+
+    /// Tells the replicas that the client has come back with its token.
+    pub(crate) fn resume_snapshot(&mut self, index: usize, node: NodeId) -> usize {
+        let request = Request::Resume(self.consumer.snapshots.clients[index].id, self.client_timestamp());
+        self.request_beside(index, node, request)
+    }
+
+    /// Tells the replicas that the client has been sent the last page.
+    pub(crate) fn finish_snapshot(&mut self, index: usize, node: NodeId) {
+        self.request_snapshot(index, node, Request::Finish(self.consumer.snapshots.clients[index].id));
+    }
+
+    /// The snapshots of a node's stores by the index of their client, each with the reason if it is only retained.
+    pub(crate) fn held_snapshots(&self, node: NodeId) -> BTreeMap<usize, Option<&'static str>> {
+        let pins = self.nodes[node.0 as usize - 1].stores.iter().flat_map(|store| store.machine.pinned_snapshots());
+        pins.map(|(id, pin)| (id.number as usize, pin.retained_as())).collect()
     }
 
     fn list_keys(&self) -> Vec<Key> {
@@ -197,9 +289,13 @@ impl World<'_> {
         let client = &mut clients[index];
         client.reads_left = client.reads_left.and_then(|left| left.checked_sub(1)).filter(|_| client.at.is_some());
         if client.reads_left.is_none() {
-            let request = Request::Release(client.id);
+            let is_paged = client.is_of_version_6 && client.at.is_some() && rng.percent(50);
+            let request = if is_paged { Request::Finish(client.id) } else { Request::Release(client.id) };
             // The others expire.
             if rng.percent(80) {
+                if rng.percent(COPY_PERCENT) {
+                    self.after_pause(SnapshotEvent::Repeat(index, Box::new(request.clone())));
+                }
                 self.request_snapshot(index, node, request);
             }
             return;
@@ -219,6 +315,9 @@ impl World<'_> {
                 index: rng.percent(30).then_some(lookup),
             })
         };
+        if client.is_of_version_6 {
+            self.resume_snapshot(index, node);
+        }
         self.read_snapshot_in(index, node, scope);
     }
 
@@ -235,6 +334,12 @@ impl World<'_> {
 
     fn request_snapshot(&mut self, index: usize, node: NodeId, request: Request) {
         self.trace.say(self.time, || format!("** snapshot {index} at {node}: {request:?}"));
+        let Snapshots { rng, clients, .. } = &mut self.consumer.snapshots;
+        clients[index].first.get_or_insert_with(|| request.clone());
+        if clients[index].reads_left.is_some() && rng.percent(COPY_PERCENT) {
+            let repeat = SnapshotEvent::Repeat(index, Box::new(request.clone()));
+            if rng.percent(50) { self.after(0, event(repeat)) } else { self.after_pause(repeat) }
+        }
         let state = &self.nodes[node.0 as usize - 1];
         let operation = Operation::new(request.clone(), state.now(self.time).mono, &mut Renewals::default());
         let client = &mut self.consumer.snapshots.clients[index];

@@ -11,6 +11,8 @@ import com.datastax.oss.driver.api.core.CqlSession;
 import com.datastax.oss.driver.api.core.config.DefaultDriverOption;
 import com.datastax.oss.driver.api.core.config.DriverConfigLoader;
 import com.datastax.oss.driver.api.core.context.DriverContext;
+import com.datastax.oss.driver.api.core.cql.ResultSet;
+import com.datastax.oss.driver.api.core.cql.Row;
 import com.datastax.oss.driver.api.core.cql.SimpleStatement;
 import com.datastax.oss.driver.api.core.retry.RetryVerdict;
 import com.datastax.oss.driver.api.core.session.Request;
@@ -29,7 +31,7 @@ import org.junit.AfterClass;
 import org.junit.BeforeClass;
 import org.junit.Test;
 
-/** Tests the helper for interactive transactions with speculative execution and retries. */
+/** Tests interactive transactions and snapshots with speculative execution and retries. */
 public final class PoliciesTest {
   private static final String GET = "SELECT units FROM shop.stock WHERE id = ?";
   private static final String SET = "UPDATE shop.stock SET units = ? WHERE id = ?";
@@ -107,6 +109,43 @@ public final class PoliciesTest {
     assertEquals(commits, units(20));
     assertTrue("commits and conflicts", commits > 0 && reads.get() > commits);
     assertTrue("speculation", speculations.get() > 0);
+  }
+
+  @Test
+  public void snapshotsKeepTheirRowsAndNoneStaysOpen() throws InterruptedException {
+    String setAll = "UPDATE shop.stock SET units = ? WHERE id IN (30, 31, 32)";
+    String getAll = "SELECT units FROM shop.stock WHERE id IN (30, 31, 32)";
+    var speculations = new AtomicInteger();
+    executeOnce(setAll, 0);
+    for (int round = 0; round < 80; round++) {
+      int next = round + 1;
+      Function<ResultSet, List<Integer>> overwriteAndRead =
+          result -> {
+            speculations.addAndGet(result.getExecutionInfo().getSpeculativeExecutionCount());
+            executeOnce(setAll, next);
+            return result.map(row -> row.getInt(0)).all();
+          };
+      List<Integer> units;
+      if (round % 4 == 0) {
+        var get = SimpleStatement.newInstance(getAll).setPageSize(2);
+        units = Transaction.readOnly(session, txn -> overwriteAndRead.apply(txn.execute(get)));
+      } else {
+        var get = SimpleStatement.newInstance(getAll + " USING SNAPSHOT").setPageSize(2);
+        units = overwriteAndRead.apply(session.execute(get));
+      }
+      assertEquals(List.of(round, round, round), units);
+    }
+    assertTrue("speculation", speculations.get() > 0);
+    // A snapshot that had stayed open would reach idle_max, which is twice as long.
+    var open = SimpleStatement.newInstance("SELECT idle_ms FROM accord.snapshots");
+    for (var node : session.getMetadata().getNodes().values()) {
+      var ofNode = open.setNode(node).setIdempotent(false);
+      for (Row row = session.execute(ofNode).one(); row != null; ) {
+        assertTrue("a snapshot stays open", row.getLong(0) < 30_000);
+        Thread.sleep(50);
+        row = session.execute(ofNode).one();
+      }
+    }
   }
 
   @Test
