@@ -23,6 +23,7 @@ TABLES = f"""CREATE KEYSPACE k {replication(1)}; USE k;
     INSERT INTO q (p, l) VALUES (1, [1]);
     CREATE TABLE names (p int PRIMARY KEY, name text); CREATE UNIQUE INDEX ON names (name);
     INSERT INTO names (p, name) VALUES (1, 'taken'); INSERT INTO names (p, name) VALUES (2, 'also');
+    CREATE TABLE exact (p int PRIMARY KEY, n tinyint) WITH strict = true; INSERT INTO exact (p, n) VALUES (1, 100);
     CREATE ROLE app {LOGIN}; GRANT MODIFY ON KEYSPACE k TO app; GRANT SELECT ON own TO app;
     GRANT SELECT ON accord.outcomes TO app"""
 ALWAYS_FAILS = "UPDATE t SET l[9] = 1 WHERE p = 2"
@@ -32,6 +33,8 @@ PROBES = (
     ("UPDATE t SET balance -= {} WHERE p = 1", 50, 51),
     ("UPDATE t SET l[{}] = 0 WHERE p = 1", 0, 1),
     ("UPDATE names SET name = '{}' WHERE p = 3", "free", "taken"),
+    ("UPDATE exact SET n += {} WHERE p = 1", 27, 28),
+    ("UPDATE exact SET n += 0 WHERE p = {}", 1, 2),
 )
 FEED = "SELECT event FROM accord.feed WHERE tables = %s AND after = %s"
 PAY = "CREATE TABLE {}.pay (p int PRIMARY KEY) WITH cdc = true".format
