@@ -10,6 +10,9 @@ use cql_syntax::ast::Term;
 use cql_value::error::{At, Error};
 use protocol::ClusterVersion;
 
+/// A longer name is cut off in a message. A prepared statement keeps one for each of its expressions.
+const NAME_CHARS_MAX: usize = 128;
+
 /// The rule for an expression that the client's node evaluates, and its name in a message.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub(super) struct Site {
@@ -43,7 +46,7 @@ impl Binder<'_> {
         let ColumnSpec { keyspace, table, name, .. } = spec;
         Site {
             rule: self.rule_in(keyspace, self.schema.table(keyspace, table)),
-            place: format!("{keyspace}.{table}.{name}"),
+            place: format!("{keyspace}.{table}.{name:.NAME_CHARS_MAX$}"),
         }
     }
 
@@ -69,7 +72,7 @@ impl Binder<'_> {
         let used = &self.tables[table];
         match term.as_name() {
             Some(column) => format!("{}.{}.{}", used.keyspace.name, used.table.name, column.text),
-            None => format!("{} of {}.{}", label(term), used.keyspace.name, used.table.name),
+            None => format!("{:.NAME_CHARS_MAX$} of {}.{}", label(term), used.keyspace.name, used.table.name),
         }
     }
 

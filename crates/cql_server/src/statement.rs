@@ -65,13 +65,18 @@ impl Target<'_> {
 #[derive(Clone, Copy)]
 pub(crate) struct Dialect {
     default_mode: TransactionalMode,
+    default_strict: bool,
     inequality_excludes_null: bool,
 }
 
 impl Dialect {
     pub(crate) fn of(config: &PortConfig) -> Self {
         let inequality_excludes_null = config.inequality_excludes_null;
-        Self { default_mode: config.default_transactional_mode, inequality_excludes_null }
+        Self {
+            default_mode: config.default_transactional_mode,
+            default_strict: config.default_strict,
+            inequality_excludes_null,
+        }
     }
 }
 
@@ -156,11 +161,18 @@ impl Statement {
             _ => {}
         }
         let prepare = |keyspace| cql_txn::prepare_at(&parsed, target.schema, keyspace, target.version);
-        let (prepared, keyspace) = match (prepare(None), keyspace) {
+        let (mut prepared, keyspace) = match (prepare(None), keyspace) {
             (Ok(prepared), _) => (prepared, None),
             (Err(_), Some(keyspace)) => (prepare(Some(keyspace))?, Some(keyspace)),
             (Err(error), None) => return Err(error.into()),
         };
+        // The table stores the default, so that nodes with other settings treat it alike. LIKE copies that of its source.
+        if dialect.default_strict
+            && let (StatementKind::CreateTable(_), Action::Ddl(ddl)) = (&parsed.kind, prepared.action())
+            && let Some(strict) = ddl.strict_by_default()
+        {
+            prepared = prepared.with_ddl(strict);
+        }
         Ok(Self { uses_snapshot, ..Self::of_language(text, keyspace, target, prepared) })
     }
 

@@ -59,6 +59,7 @@ pub struct ClusterSection {
     pub data_centre: String,
     pub rack: String,
     pub default_transactional_mode: TableMode,
+    pub default_strict: bool,
     pub null_inequality: NullInequality,
     /// Unset means false, except in `accordd dev`.
     pub allow_missing_replicas: Option<bool>,
@@ -98,6 +99,7 @@ impl Default for ClusterSection {
             data_centre: "datacenter1".into(),
             rack: "rack1".into(),
             default_transactional_mode: TableMode::Full,
+            default_strict: false,
             null_inequality: NullInequality::Accordd,
             allow_missing_replicas: None,
             num_tokens: 1,

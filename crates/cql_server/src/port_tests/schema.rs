@@ -90,6 +90,24 @@ fn the_refusal_of_a_transaction_on_an_off_table_names_an_alter_that_works() {
 }
 
 #[test]
+fn a_new_transactional_table_stores_the_default_for_strict() {
+    with_port(PortConfig { default_strict: true, ..PortConfig::default() }, async |port| {
+        let mut client = Client::with_table(&port, 5).await;
+        for (name, rest, is_strict) in [
+            ("a", "(p int PRIMARY KEY)", true),
+            ("b", "(p int PRIMARY KEY, n counter) WITH transactional_mode = 'off'", true),
+            ("c", "(p int PRIMARY KEY) WITH strict = false", false),
+            ("d", "(p int PRIMARY KEY) WITH transactional_mode = 'off'", false),
+            ("e", "LIKE k.d WITH transactional_mode = 'full'", false),
+        ] {
+            assert_eq!(client.query(&format!("CREATE TABLE k.{name} {rest}")).await.kind(), 5, "{rest}");
+            let described = client.query(&format!("DESCRIBE TABLE k.{name}")).await.body;
+            assert_eq!(String::from_utf8_lossy(&described).contains("strict = true"), is_strict, "{rest}");
+        }
+    });
+}
+
+#[test]
 fn the_result_of_type_ddl_names_the_type() {
     with_port(PortConfig::default(), async |port| {
         let mut client = Client::with_table(&port, 4).await;
