@@ -1,9 +1,9 @@
 //! Tests of the schemas that restores install.
 
-use crate::{BackupId, Graft, Manifest, Restore, serve};
+use crate::{BackupId, Graft, Groups, Manifest, Restore, Segment, SegmentId, Span, serve};
 use cluster::{Member, Metadata};
 use cql_txn::{Action, Ddl, Schema, SchemaLog, apply_ddl};
-use protocol::{Bytes, ClusterVersion, Hlc, Key, NodeId, TableId, Token};
+use protocol::{Bytes, ChangeKey, ChangeKind, ClusterVersion, Hlc, Key, NodeId, TableId, Token, first_time_at};
 use std::collections::{BTreeMap, BTreeSet};
 
 const KEYSPACE: &str = "CREATE KEYSPACE k WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 1}";
@@ -232,4 +232,20 @@ fn a_filtered_index_is_restored_only_at_version_5_and_with_the_types_that_it_com
     assert_eq!(serve::check_followers(&backup, ClusterVersion::V5), Ok(()));
     let changed = run(&backup, "DROP INDEX i; ALTER TYPE point ADD z int");
     assert!(table_as(1, &backup, "u").staged(&changed).unwrap_err().contains("has no type"));
+}
+
+#[test]
+fn the_formats_of_a_backup_with_a_view_of_version_5_are_pinned() {
+    let schema = run(&with_table("p int PRIMARY KEY, v int"), "CREATE UNIQUE INDEX i ON t (v) WHERE v > 0");
+    let released: Manifest = Manifest::open(include_bytes!("../tests/golden/manifest.json")).unwrap();
+    let manifest = Manifest { schema: schema.encode().into(), ..released };
+    let text = String::from_utf8_lossy(&manifest.encode()).replace([' ', '\n'], "");
+    assert!(text.starts_with(r#"{"format":4,"#), "{text}");
+
+    let key = ChangeKey::new(ChangeKind::WholeSchema, first_time_at(Hlc(6)), &cql_txn::schema_key(1)).encode();
+    let segment = Segment { changes: vec![(key, manifest.schema)], ..Segment::default() };
+    let id = SegmentId { span: Span { from: Hlc(5), until: Hlc(7) }, groups: Groups::ALL };
+    let bytes = segment.encode(&id).unwrap();
+    assert!(bytes.starts_with(b"accordB\n\x03changes"));
+    assert_eq!(Segment::decode(&id, &bytes), Ok(segment));
 }
