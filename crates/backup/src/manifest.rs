@@ -17,7 +17,10 @@ const SALVAGE_FORMAT: u32 = 2;
 const V4_FORMAT: u32 = 3;
 
 /// The format of a manifest whose schema has a view that the nodes of 0.4.0 would maintain wrongly.
-const LATEST_FORMAT: u32 = 4;
+const V5_FORMAT: u32 = 4;
+
+/// The format of a manifest whose schema has a strict table, which the nodes of 0.5.0 would treat as an ordinary one.
+const LATEST_FORMAT: u32 = 5;
 
 /// A random number that tells the files and snapshots of different backups apart.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
@@ -207,8 +210,10 @@ impl Manifest {
         let schema = cql_txn::Schema::decode(&self.schema);
         let tables = || schema.iter().flat_map(cql_txn::Schema::tables).map(|(_, table)| table);
         let has_followers = tables().any(cql_txn::Table::is_followed);
-        let format = if tables().any(cql_txn::Table::is_view_of_v5) {
+        let format = if tables().any(cql_txn::Table::is_strict) {
             LATEST_FORMAT
+        } else if tables().any(cql_txn::Table::is_view_of_v5) {
+            V5_FORMAT
         } else if has_batches || has_followers || !self.omitted.is_empty() || self.encrypted_for.is_some() {
             V4_FORMAT
         } else if self.salvage.is_some() {

@@ -7,7 +7,7 @@
 
 use crate::wire::{Reply, Request};
 use cql_txn::roles::{Catalog, ROLES_TABLE};
-use cql_txn::{SCHEMA_TABLE, SchemaLog};
+use cql_txn::{SCHEMA_TABLE, Schema, SchemaLog};
 use protocol::{Bytes, ChangeKey, ChangeKind, ClusterVersion};
 use std::collections::BTreeMap;
 
@@ -58,30 +58,35 @@ impl Commands {
     }
 }
 
-/// Whether the stored schema, or a write of it, has a view that the nodes of 0.4.0 would maintain wrongly. A statement that
-/// adds one writes the whole schema.
-fn has_view_of_v5(stored: &[u8]) -> bool {
-    let schema = SchemaLog::open(stored).and_then(|log| log.replay(None).ok().flatten());
-    schema.is_some_and(|schema| schema.tables().any(|(_, table)| table.is_view_of_v5()))
+/// The cluster version below which nodes would open `schema`, but ignore a strict table or maintain a view wrongly.
+fn version_to_enforce(schema: &Schema) -> Option<ClusterVersion> {
+    if schema.tables().any(|(_, table)| table.is_strict()) {
+        return Some(ClusterVersion::V6);
+    }
+    schema.tables().any(|(_, table)| table.is_view_of_v5()).then_some(ClusterVersion::V5)
 }
 
-/// Like [`has_view_of_v5`], for the changes of a continuous backup.
-pub(crate) fn adds_view_of_v5(changes: &[(Bytes, Bytes)]) -> bool {
+/// Like [`version_to_enforce`], for the stored schema or a write of it. A statement that raises that version writes the
+/// whole schema.
+fn version_of_stored(stored: &[u8]) -> Option<ClusterVersion> {
+    version_to_enforce(&SchemaLog::open(stored)?.replay(None).ok()??)
+}
+
+/// Like [`version_to_enforce`], for the changes of a continuous backup.
+pub(crate) fn version_of_changes(changes: &[(Bytes, Bytes)]) -> Option<ClusterVersion> {
     let is_schema = |key: &Bytes| ChangeKey::decode(key).is_some_and(|key| key.kind == ChangeKind::WholeSchema);
-    changes.iter().any(|(key, write)| is_schema(key) && has_view_of_v5(write))
+    changes.iter().filter(|(key, _)| is_schema(key)).filter_map(|(_, write)| version_of_stored(write)).max()
 }
 
 /// The cluster version that a command must support to back up the schemas in `reply`.
 fn needed_for(reply: &Reply) -> Option<ClusterVersion> {
-    let of_schema = |stored: &[u8]| {
-        if has_view_of_v5(stored) { Some(ClusterVersion::V5) } else { SchemaLog::open(stored)?.version_of_changes() }
-    };
+    let of_schema = |stored: &[u8]| version_of_stored(stored).max(SchemaLog::open(stored)?.version_of_changes());
     match reply {
         Reply::Page(page) => {
             let schemas = page.pieces.iter().filter(|piece| piece.at.key.table == SCHEMA_TABLE);
             schemas.filter_map(|piece| of_schema(&piece.bytes)).max()
         }
-        Reply::Changes(changes) => adds_view_of_v5(&changes.changes).then_some(ClusterVersion::V5),
+        Reply::Changes(changes) => version_of_changes(&changes.changes),
         _ => None,
     }
 }
@@ -118,8 +123,8 @@ pub fn if_readable(reply: Reply, supported: ClusterVersion) -> Result<Reply, Str
 mod tests {
     use super::*;
     use crate::BackupId;
-    use ClusterVersion::{V2, V3, V4};
-    use cql_txn::{Action, Schema, apply_ddl, schema_key};
+    use ClusterVersion::{V2, V3, V4, V5, V6};
+    use cql_txn::{Action, apply_ddl, schema_key};
     use protocol::message::{EntriesFetched, EntryPosition, Piece};
     use protocol::{Hlc, SOLE_ENTRY};
 
@@ -134,7 +139,7 @@ mod tests {
         for text in [keyspace, &table].iter().chain(statements) {
             let prepared = cql_txn::prepare(&cql_txn::parse(text).unwrap(), &schema, Some("k")).unwrap();
             let Action::Ddl(ddl) = prepared.action() else { panic!("{text} is no DDL") };
-            let body = ddl.encode(&schema, V4).unwrap();
+            let body = ddl.encode(&schema, V6).unwrap();
             schema = apply_ddl(&schema, ddl).unwrap().0;
             stored = SchemaLog::merge(&stored, &schema.write_after(&stored, &body)).unwrap();
         }
@@ -161,6 +166,15 @@ mod tests {
     }
 
     #[test]
+    fn a_command_that_would_lose_the_strictness_of_a_table_is_told_to_upgrade() {
+        let [strict, ordinary] = ["ALTER TABLE t WITH strict = true", "ALTER TABLE t WITH strict = false"];
+        let refusal = if_readable(page_after(&[strict, "ALTER TABLE t ADD w int"], false), V5).unwrap_err();
+        assert!(refusal.contains("needs cluster version 6"), "{refusal}");
+        assert!(if_readable(page_after(&[strict], false), V6).is_ok());
+        assert!(if_readable(page_after(&[strict, ordinary], false), V5).is_ok());
+    }
+
+    #[test]
     fn a_release_is_known_by_its_name_or_its_first_attempt() {
         let pin = Request::Pin(BackupId(1));
         let mut commands = Commands::default();
@@ -174,6 +188,6 @@ mod tests {
             }
         }
         assert_eq!(commands.observe(7, Some(&driver_name()), &pin), ClusterVersion::LATEST);
-        assert_eq!(commands.observe(8, Some("accordd backup, cluster version 5"), &pin), ClusterVersion::V5);
+        assert_eq!(commands.observe(8, Some("accordd backup, cluster version 5"), &pin), V5);
     }
 }

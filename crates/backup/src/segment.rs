@@ -2,15 +2,18 @@
 //!
 //! It is sealed like a [part](crate::part), under the label `changes | from u64 | until u64 | suffix of the name`.
 
-use crate::older_commands::adds_view_of_v5;
+use crate::older_commands::version_of_changes;
 use crate::{Groups, Span, part};
 use cql_txn::SchemaLog;
-use protocol::{Bytes, ChangeKey, ChangeKind, Hlc};
+use protocol::{Bytes, ChangeKey, ChangeKind, ClusterVersion, Hlc};
 use serde::{Deserialize, Serialize};
 
 /// The version of a segment with a view that the nodes of 0.4.0 would maintain wrongly, so that its command restores none.
 /// The layout is that of version 1. Version 2 is an encrypted file.
 const VERSION_WITH_VIEWS: u8 = 3;
+
+/// Like [`VERSION_WITH_VIEWS`], for a strict table, which the nodes of 0.5.0 would treat as an ordinary one.
+const VERSION_WITH_STRICT_TABLES: u8 = 4;
 
 /// Which changes a segment has. One that lacks a group needs cluster version 4.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
@@ -108,13 +111,18 @@ pub struct Segment {
 impl Segment {
     /// The stored form.
     pub fn encode(&self, id: &SegmentId) -> Result<Vec<u8>, String> {
-        let version = if adds_view_of_v5(&self.changes) { VERSION_WITH_VIEWS } else { part::VERSION };
+        let version = match version_of_changes(&self.changes) {
+            Some(ClusterVersion::V6) => VERSION_WITH_STRICT_TABLES,
+            Some(_) => VERSION_WITH_VIEWS,
+            None => part::VERSION,
+        };
         part::seal(version, &id.label(), self)
     }
 
     /// Checks and reads the stored form.
     pub fn decode(id: &SegmentId, bytes: &[u8]) -> Result<Self, &'static str> {
-        let version = part::version_of(bytes).filter(|version| *version == VERSION_WITH_VIEWS).unwrap_or(part::VERSION);
+        let is_later = |version: &u8| matches!(*version, VERSION_WITH_VIEWS | VERSION_WITH_STRICT_TABLES);
+        let version = part::version_of(bytes).filter(is_later).unwrap_or(part::VERSION);
         let segment: Self = part::open(version, &id.label(), bytes)?;
         let is_within =
             |(key, _): &(Bytes, Bytes)| ChangeKey::decode(key).is_some_and(|key| id.span.contains(key.at.hlc()));

@@ -78,12 +78,17 @@ pub fn check_load(
     Ok(())
 }
 
-/// Fails if a cluster of this version would not maintain the views, unique indexes or row images of `schema`.
+/// Fails if a cluster of this version would not maintain the views, unique indexes or row images of `schema`, or would
+/// ignore that a table is strict.
 pub fn check_followers(schema: &Schema, version: protocol::ClusterVersion) -> Result<(), String> {
     let of_v5 = schema.views().find(|(_, table, _)| table.is_view_of_v5());
-    let (follower, needed) = match of_v5 {
-        Some((keyspace, _, view)) => (Some(view.title(&keyspace.name)), protocol::ClusterVersion::V5),
-        None => (schema.first_follower(), protocol::ClusterVersion::V4),
+    let strict = schema.tables().find(|(_, table)| table.is_strict());
+    let (follower, needed) = match (strict, of_v5) {
+        (Some((keyspace, table)), _) => {
+            (Some(format!("strict table {}.{}", keyspace.name, table.name)), protocol::ClusterVersion::V6)
+        }
+        (None, Some((keyspace, _, view))) => (Some(view.title(&keyspace.name)), protocol::ClusterVersion::V5),
+        (None, None) => (schema.first_follower(), protocol::ClusterVersion::V4),
     };
     match follower {
         Some(follower) if version < needed => Err(format!(
