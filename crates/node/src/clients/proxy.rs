@@ -6,8 +6,8 @@ use crate::storage::log::NodeLog;
 use crate::workers::answers::reason;
 use crate::workers::{Batcher, ClaimService, Parts, Services, ToPort, ToWorker, Worker, Workers};
 use cql_server::{
-    Answer, Answered, Backend, Caller, Error, Listed, NewTxn, NodeInfo, PortHandle, QuorumOptions, Reason, Security,
-    TxnOutcome, VirtualRow, VirtualTable,
+    Answer, Answered, Backend, Caller, Error, Listed, NewTxn, NodeInfo, PortHandle, QuorumOptions, Reason, SchemaState,
+    Security, TxnOutcome, VirtualRow, VirtualTable,
 };
 use cql_txn::Schema;
 use protocol::NodeClock;
@@ -32,6 +32,8 @@ pub(super) struct NodeProxy {
     index: usize,
     to_workers: Rc<Batcher<ToWorker>>,
     last: Cell<u64>,
+    /// What the last request on this thread was bound with, until its write is submitted.
+    schema_state: Cell<SchemaState>,
     waiting: RefCell<FxHashMap<u64, Waiting>>,
     relayed: RefCell<FxHashMap<u64, Relayed>>,
     /// The schema with the hardened tables, and the versions of its two parts.
@@ -56,6 +58,7 @@ impl NodeProxy {
             index,
             to_workers,
             last: Cell::new(0),
+            schema_state: Cell::new(SchemaState::Current),
             waiting: RefCell::default(),
             relayed: RefCell::default(),
             combined: RefCell::default(),
@@ -263,7 +266,13 @@ impl Backend for NodeProxy {
             self.workers.handles[home].capacity.take();
         }
         self.waiting.borrow_mut().insert(number, Waiting { answer, is_gathered });
-        self.to_workers.put(home, ToWorker::Submit((self.index, number), txn));
+        let requester = (self.index, number);
+        if txn.kind == protocol::TxnKind::Write
+            && self.schema_state.replace(SchemaState::Current) == SchemaState::Unconfirmed
+        {
+            return self.to_workers.put(home, ToWorker::SubmitUnconfirmed(requester, txn));
+        }
+        self.to_workers.put(home, ToWorker::Submit(requester, txn));
     }
 
     fn lookup_outcome(&self, txn_id: TxnId, answer: Box<dyn FnOnce(TxnOutcome)>) {
@@ -310,8 +319,9 @@ impl Backend for NodeProxy {
         quorum::decode(reply).as_ref().is_some_and(quorum::message::Reply::was_served)
     }
 
-    fn schema_state(&self) -> cql_server::SchemaState {
-        self.view.schema_state()
+    fn schema_state(&self) -> SchemaState {
+        self.schema_state.set(self.view.schema_state());
+        self.schema_state.get()
     }
 
     fn refresh_schema(&self, renewed: Box<dyn FnOnce(bool)>) {

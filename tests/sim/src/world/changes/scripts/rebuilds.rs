@@ -104,7 +104,7 @@ fn a_lost_shard_invalidates_no_write_whose_decision_no_replica_has() {
         scene.until_pair_is_written()?;
         scene.finish_with_return_of(3, stuck)
     };
-    check(script, &[(Mutant::LossUnmarked, "nvalidat")]);
+    check(script, &[(Mutant::LossUnmarked, "before the write")]);
 }
 
 #[test]
