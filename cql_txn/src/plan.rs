@@ -326,6 +326,9 @@ pub(crate) struct PlanWrite<'a> {
     /// Whether its tombstones and expiring values beat equal stored ones (version 2, from cluster version 5). A second
     /// later they would anyway, and only a write that beats the stored data competes with the plan's other writes.
     pub(crate) wins_ties: bool,
+    /// Whether its values beat the stored ones with the same timestamp and expiry, whatever their bytes (version 2, from
+    /// cluster version 6). They have a TTL, so a second later they would anyway.
+    pub(crate) renews: bool,
     pub(crate) assignments: Vec<Assigned<'a>>,
 }
 

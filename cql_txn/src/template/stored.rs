@@ -81,6 +81,13 @@ pub(super) fn add_row_write_times<'t>(
     }
 }
 
+/// Sets [`PlanWrite::renews`]. Only a transactional table knows which of two writes is the later one.
+pub(super) fn mark_renewals<'t>(writes: &mut [PlanWrite<'_>], table_of: impl Fn(usize) -> &'t TableUse) {
+    for write in writes.iter_mut().filter(|write| write.shown.is_some() && write.ttl.is_some()) {
+        write.renews = write.fixed_expiry().is_none() && table_of(write.key).storage == Storage::Accord;
+    }
+}
+
 fn read<'v>(key: usize, slices: Slices<'v>, mode: ReadMode, columns: &[u16]) -> Read<'v> {
     Read { key, slices, limit: None, backwards: false, mode, budget: None, columns: Columns::of(columns) }
 }

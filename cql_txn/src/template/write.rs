@@ -112,6 +112,7 @@ impl WriteUse {
                     keeps_deletions: false,
                     keeps_overwrites: filling.is_v2 && filling.keeps_overwrites && ttl.is_some(),
                     wins_ties: false,
+                    renews: false,
                     assignments,
                 });
             }

@@ -65,6 +65,8 @@ pub(super) struct Stamp {
     pub(super) keeps_overwrites: bool,
     /// Whether its tombstones and expiring values beat equal stored ones.
     pub(super) wins_ties: bool,
+    /// See [`crate::plan::PlanWrite::renews`].
+    pub(super) renews: bool,
     /// When its values expire, in seconds since 1970.
     pub(super) expiry: Option<u64>,
     /// When its retained tombstones end, in seconds since 1970.
@@ -81,7 +83,13 @@ impl Stamp {
 
     /// The `stored` cell, unless the statement's `write` ties with it and wins that tie.
     pub(super) fn rival<'c>(self, write: &Candidate, stored: Option<&'c Candidate>) -> Option<&'c Candidate> {
-        stored.filter(|stored| !(self.wins_tie(write) && *stored == write))
+        stored.filter(|stored| !(self.wins_tie(write) && *stored == write || self.is_renewal(write, stored)))
+    }
+
+    /// Whether the statement's `write` beats a `stored` value that differs at most in its bytes.
+    pub(super) fn is_renewal(self, write: &Candidate, stored: &Candidate) -> bool {
+        let are_values = write.value.is_some() && stored.value.is_some();
+        self.renews && are_values && (write.time, write.expiry) == (stored.time, stored.expiry)
     }
 
     pub(super) fn wins_tie(self, write: &Candidate) -> bool {

@@ -226,8 +226,9 @@ impl<'t> Elements<'t> {
 
     fn beats_stored(&self, write: &Written<'_>, stamp: Stamp) -> bool {
         let found = self.stored.binary_search_by(|of| self.at(*of).compare_paths(write)).ok();
-        let order = found.map(|index| write.compare_ranks(&self.at(self.stored[index])));
-        order.is_none_or(|order| order.is_gt() || order.is_eq() && stamp.wins_tie(write.times))
+        let Some(stored) = found.map(|index| self.at(self.stored[index])) else { return true };
+        let order = write.compare_ranks(&stored);
+        order.is_gt() || order.is_eq() && stamp.wins_tie(write.times) || stamp.is_renewal(write.times, stored.times)
     }
 
     /// The paths and values of the list as the current statement sees it: the stored elements with the statement's own

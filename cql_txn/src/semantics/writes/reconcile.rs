@@ -109,6 +109,7 @@ impl<'p> Building<'p> {
             is_retained: write.shown.is_some() || write.keeps_deletions,
             keeps_overwrites: write.keeps_deletions && write.keeps_overwrites,
             wins_ties: write.wins_ties,
+            renews: write.renews,
             until: self.slots.now + u64::from(write.grace.unwrap_or(0)),
         }
     }
