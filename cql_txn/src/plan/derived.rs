@@ -7,13 +7,13 @@ use super::{Item, Plan};
 use crate::expr::Expr;
 use cql_syntax::ast::Comparison;
 use cql_value::{Analyzer, Type};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 
 /// The longest chain of keys that each depend on the row before. A guess takes one round of reads for each.
 pub(crate) const DEPTH_MAX: u8 = 16;
 
 /// The key of one statement.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Deserialize)]
 pub(crate) struct Derived {
     /// The index of its placeholder.
     pub(crate) key: usize,
@@ -30,8 +30,25 @@ pub(crate) struct Derived {
     /// For a read of a unique index, the type of the value whose ordered bytes are the partition key.
     pub(crate) indexed: Option<Type>,
     /// Replaces `indexed` from cluster version 5. `partition` then has a value for each of these columns.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default)]
     pub(crate) index_columns: Vec<(Type, Analyzer)>,
+    /// Whether the partition key may be `''` or `0x`, as only that of a view can. It needs cluster version 6.
+    #[serde(default)]
+    pub(crate) may_be_empty: bool,
+}
+
+/// Fields are decoded by position. Unused ones at the end are left out, so that older builds can read the key.
+impl Serialize for Derived {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        let Self { key, depth, inputs, partition, prefix, bounds, indexed, index_columns, may_be_empty } = self;
+        if *may_be_empty {
+            (key, depth, inputs, partition, prefix, bounds, indexed, index_columns, may_be_empty).serialize(to)
+        } else if !index_columns.is_empty() {
+            (key, depth, inputs, partition, prefix, bounds, indexed, index_columns).serialize(to)
+        } else {
+            (key, depth, inputs, partition, prefix, bounds, indexed).serialize(to)
+        }
+    }
 }
 
 impl Derived {

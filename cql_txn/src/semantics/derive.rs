@@ -97,7 +97,7 @@ impl<'c> Computation<'c> {
             key.push(ty, Analyzer::default(), &partition);
             partition = key.ordered;
         }
-        if partition.is_empty() || partition.len() > KEY_MAX {
+        if partition.is_empty() && !self.derived.may_be_empty || partition.len() > KEY_MAX {
             return Err(self.impossible(&self.table.columns[0], "is empty or too long"));
         }
         Ok(partition)
