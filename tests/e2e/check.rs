@@ -1,5 +1,6 @@
 //! `accordd check` on nodes whose rows were damaged, and its cures.
 
+mod blame;
 mod damage;
 
 use crate::e2e::catch_up::metric;
@@ -67,6 +68,14 @@ fn has_alarm(processes: &Processes) -> bool {
     String::from_utf8_lossy(&processes.status(&[]).stdout).contains(ALARM)
 }
 
+async fn rebuild(processes: &mut Processes, index: usize) {
+    processes.kill(index);
+    fs::remove_dir_all(processes.data_dir(index)).unwrap();
+    processes.start_rebuild(index);
+    assert!(processes.wait_ended(index).await.success(), "{}", processes.log(index));
+    processes.start(index);
+}
+
 async fn find_and_cure(rows: usize) {
     let mut processes = start("check", rows).await;
     let clean = format!("compared {} rows of 3 tables: no difference\n", rows + 400);
@@ -102,11 +111,7 @@ async fn find_and_cure(rows: usize) {
     }
     assert!(has_alarm(&processes));
 
-    processes.kill(2);
-    fs::remove_dir_all(processes.data_dir(2)).unwrap();
-    processes.start_rebuild(2);
-    assert!(processes.wait_ended(2).await.success(), "{}", processes.log(2));
-    processes.start(2);
+    rebuild(&mut processes, 2).await;
     let (code, printed) = processes.check(&["--json", "k.by_v"]);
     let report: serde_json::Value = serde_json::from_str(&printed).unwrap();
     assert_eq!((code, &report["differing_rows"], &report["differences"][0]["kind"]), (1, &1.into(), &"missing".into()));

@@ -32,11 +32,15 @@ impl EarlyReads {
         if !is_enabled || has_laggard || env.semantics.is_blind(&subject.txn.as_ref()?.body) {
             return None;
         }
+        // A reader returns all its keys, including any for which it is blamed.
+        if !config.topology.blames().at(subject.scope.keys()).is_empty() {
+            return None;
+        }
         let mut readers = NodeSet::new();
         for group in subject.groups.iter() {
             // A reader reads all its keys.
             if group.readers.count_in(&readers) == 0
-                && let Some(node) = env.by_preference(&group.readers, subject.txn_id).first()
+                && let Some(node) = env.by_preference(&group.readers, &group.keys, subject.txn_id).first()
             {
                 readers.insert(*node);
             }

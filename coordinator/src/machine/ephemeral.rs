@@ -53,8 +53,9 @@ impl Reading {
             subject.scope.keys().len() == 1 || !subject.members.is_empty(),
             "a read without a record is linearizable only on one key"
         );
-        let quorum =
-            |group: &VotingGroup| env.by_preference(&group.nodes, subject.txn_id).into_iter().take(group.slow_quorum());
+        let quorum = |group: &VotingGroup| {
+            env.by_preference(&group.nodes, &group.keys, subject.txn_id).into_iter().take(group.slow_quorum())
+        };
         let reader = subject.groups.first().and_then(|group| quorum(group).next());
         let phase = Self {
             tracker: QuorumTracker::new(subject.groups.clone()),
@@ -127,6 +128,10 @@ impl Reading {
             return Transition::Stay;
         }
         if subject.scope.keys().len() > 1 {
+            // Each replica may be blamed for another key. A member that runs alone finds one that is not.
+            if env.config.topology.blames().at(subject.scope.keys()).contains(self.reader) {
+                self.early = None;
+            }
             let data = self.current_data(subject.scope.keys(), env.hooks);
             return finish(subject, env, data, None);
         }
@@ -173,7 +178,8 @@ impl Reading {
 
     /// Sends the read to one more replica, if any is left.
     fn ask_another<H: Hooks>(&mut self, subject: &Subject, env: &mut Env<'_, H>) {
-        if let Some(node) = subject.groups.iter().find_map(|group| env.next_reader(&group.readers, &self.readers)) {
+        if let Some(node) = subject.groups.iter().find_map(|group| env.next_reader(group, &self.readers, self.attempt))
+        {
             env.note(Note::AnotherReader);
             self.read_at(subject, env, node);
         }
@@ -181,7 +187,7 @@ impl Reading {
 
     /// Adds a reader if the second round waits only for suspects.
     pub(super) fn on_suspicions<H: Hooks>(&mut self, subject: &Subject, env: &mut Env<'_, H>) -> Transition {
-        if let Some(node) = subject.groups.iter().find_map(|group| env.better_reader(&group.readers, &self.readers)) {
+        if let Some(node) = subject.groups.iter().find_map(|group| env.better_reader(group, &self.readers)) {
             env.note(Note::AnotherReader);
             self.read_at(subject, env, node);
         }

@@ -11,7 +11,9 @@ use super::slow_keys::Delay;
 use super::split::Executed;
 use super::subject::Subject;
 use super::{Env, Phase, Transition};
-use protocol::message::{CommitOutcome, EarlyRead, ReplyVerb, Stable, StableKind, StableReply, Verb};
+use protocol::message::{
+    CommitOutcome, EarlyRead, ReadOk, ReplyVerb, SplitRead, Stable, StableKind, StableReply, Verb,
+};
 use protocol::{
     Blob, Bytes, Deps, Execution, Hooks, Key, Micros, NodeId, NodeSet, Note, Outcome, Path, Semantics, SizeLimits,
     Timestamp, TxnId, VotingGroup, invariant,
@@ -76,7 +78,7 @@ impl Executing {
         for group in phase.lacking(subject) {
             if let Some(node) = group.readers.iter().find(|node| reads.readers.contains(*node)) {
                 phase.readers.insert(node);
-            } else if let Some(node) = env.by_preference(&group.readers, subject.txn_id).first() {
+            } else if let Some(node) = env.by_preference(&group.readers, &group.keys, subject.txn_id).first() {
                 phase.readers.insert(*node);
                 asked.insert(*node);
             }
@@ -91,7 +93,8 @@ impl Executing {
         if subject.has_lost_keys {
             phase.data = subject.lost_data(env, phase.decision.execute_at);
         }
-        let first = |group: &VotingGroup| env.by_preference(&group.readers, subject.txn_id).first().copied();
+        let first =
+            |group: &VotingGroup| env.by_preference(&group.readers, &group.keys, subject.txn_id).first().copied();
         phase.readers = match phase.can_announce {
             true => subject.groups.iter().filter_map(first).collect(),
             false => [env.config.node].into_iter().collect(),
@@ -173,8 +176,13 @@ impl Executing {
         subject: &mut Subject,
         env: &mut Env<'_, H>,
         from: NodeId,
-        verb: ReplyVerb,
+        mut verb: ReplyVerb,
     ) -> Transition {
+        if !env.config.topology.blames().is_empty()
+            && let ReplyVerb::ReadOk(ReadOk { data, .. }) | ReplyVerb::SplitRead(SplitRead { data, .. }) = &mut verb
+        {
+            env.drop_blamed(&subject.groups, from, self.attempt, data);
+        }
         match verb {
             ReplyVerb::ReadOk(read) if read.data.iter().map(|(key, _)| key).eq(subject.scope.keys()) => {
                 return self.conclude(subject, env, &read.data);
@@ -186,7 +194,8 @@ impl Executing {
                 if subject.scope.keys().iter().all(|key| self.data.contains_key(key)) {
                     return self.run(subject, env);
                 }
-                // The replica may have ceased to serve some keys. The local one replies only after it has stored the decision.
+                // The replica may have ceased to serve some keys, or be blamed for them. The local one replies only after it
+                // has stored the decision.
                 self.can_announce = true;
                 self.ask_another(subject, env, Some(from));
             }
@@ -262,7 +271,7 @@ impl Executing {
     /// Adds a reader in each group that waits only for suspects.
     pub(super) fn on_suspicions<H: Hooks>(&mut self, subject: &Subject, env: &mut Env<'_, H>) -> Transition {
         for group in self.lacking(subject) {
-            let Some(node) = env.better_reader(&group.readers, &self.readers) else { continue };
+            let Some(node) = env.better_reader(group, &self.readers) else { continue };
             if !self.can_announce {
                 self.ask_whether_stored(subject, env);
                 break;
@@ -316,9 +325,10 @@ impl Executing {
             if instead_of.is_some_and(|node| !group.readers.contains(node) && has_reader) {
                 continue;
             }
-            match env.next_reader(&group.readers, &self.readers) {
+            match env.next_reader(group, &self.readers, self.attempt) {
                 Some(node) => self.add_reader(subject, env, node),
-                None => has_another = false,
+                // A blamed replica may be left for a later attempt.
+                None => has_another &= !group.readers.without(&self.readers).is_empty(),
             }
         }
         has_another

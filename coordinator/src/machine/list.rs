@@ -5,6 +5,7 @@
 
 use super::range::ReadingRange;
 use super::subject::{Round, Subject};
+use super::suspects::Prospect;
 use super::{Env, Phase, Transition};
 use protocol::message::{KeysListed, ListKeys, RangeRead, ReplyVerb, Verb};
 use protocol::{Blob, Effect, Hooks, Micros, Mutant, NodeId, NotApplied};
@@ -62,20 +63,39 @@ impl ListingKeys {
             Some(so_far) => so_far.join(listed),
             None => listed,
         };
-        if self.round.tracker.is_reached() {
-            return match self.body.take().filter(|_| listed.keys.len() >= env.config.range_keys_min.max(1)) {
-                Some(body) => {
-                    Transition::Enter(ReadingRange::start(subject, env, self.list.clone(), body, Some(listed)))
-                }
-                None => end(subject, env, Ok(listed.into())),
-            };
+        if self.round.tracker.is_reached() && !self.awaits_unblamed(env) {
+            return self.conclude(subject, env, listed);
         }
         self.listed = Some(listed);
         Transition::Stay
     }
 
+    /// Whether only blamed replicas of some shard have answered, and another one may still do so.
+    fn awaits_unblamed<H>(&self, env: &Env<'_, H>) -> bool {
+        let topology = &env.config.topology;
+        !topology.blames().is_empty()
+            && topology.shards_in(self.list.range).any(|(_, shard)| {
+                let sources = topology.blames().sources(shard.range, shard.latest().current.voters());
+                !sources.iter().any(|node| self.round.tracker.has(node))
+                    && sources.iter().any(|node| env.prospect(node) != Prospect::Unreachable)
+            })
+    }
+
+    fn conclude<H: Hooks>(&mut self, subject: &mut Subject, env: &mut Env<'_, H>, listed: KeysListed) -> Transition {
+        match self.body.take().filter(|_| listed.keys.len() >= env.config.range_keys_min.max(1)) {
+            Some(body) => Transition::Enter(ReadingRange::start(subject, env, self.list.clone(), body, Some(listed))),
+            None => end(subject, env, Ok(listed.into())),
+        }
+    }
+
     pub(super) fn on_timer<H: Hooks>(&mut self, subject: &mut Subject, env: &mut Env<'_, H>) -> Transition {
-        if self.round.repeat(subject, env) { Transition::Stay } else { end(subject, env, Err(NotApplied::Unavailable)) }
+        if self.round.repeat(subject, env) {
+            return Transition::Stay;
+        }
+        match self.listed.take().filter(|_| self.round.tracker.is_reached()) {
+            Some(of_blamed) => self.conclude(subject, env, of_blamed),
+            None => end(subject, env, Err(NotApplied::Unavailable)),
+        }
     }
 }
 

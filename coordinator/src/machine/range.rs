@@ -5,6 +5,7 @@
 
 use super::list::{ListingKeys, end};
 use super::subject::{Round, Subject};
+use super::suspects::Prospect;
 use super::{Env, Phase, Transition};
 use protocol::message::{GetRangeDeps, KeysListed, ListKeys, RangeDeps, RangeRead, ReadRange, ReplyVerb, Verb};
 use protocol::{Blob, Hooks, Key, Micros, Mutant, NodeId, NodeSet, NotApplied, Range, RoutingKey};
@@ -152,15 +153,18 @@ impl ReadingRange {
             let range =
                 Range { start: shard.range.start.max(whole.start), end: shard.range.end.min(whole.end), ..whole };
             let readers = shard.nodes().iter().filter(|node| shard.has_reader(*node)).collect();
+            let blamed = env.config.topology.blames().within(shard.range);
             let rank = |node: &NodeId| {
                 (
+                    env.prospect(*node) == Prospect::Unreachable && !self.round.tracker.has(*node),
+                    blamed.contains(*node),
                     env.prospect(*node),
                     !self.round.tracker.has(*node),
                     *node != env.config.node,
                     !assigned.contains_key(node),
                 )
             };
-            let reader = env.by_preference(&readers, subject.txn_id).into_iter().min_by_key(rank)?;
+            let reader = env.by_preference(&readers, &[], subject.txn_id).into_iter().min_by_key(rank)?;
             let ranges = assigned.entry(reader).or_default();
             match ranges.last_mut() {
                 Some(last) if Some(last.end) == range.start => last.end = range.end,

@@ -1,7 +1,9 @@
 //! Follows the failure detector's advice: chooses readers, and ends the waits for nodes that have become suspect.
+//!
+//! A replica that a check has blamed for a key reads it only after the others have failed to.
 
 use super::{Coordinator, Env, Phase, Transition};
-use protocol::{Effects, Hooks, NodeClock, NodeId, NodeSet, Now, Suspicions, TxnId};
+use protocol::{Bytes, Effects, Hooks, Key, NodeClock, NodeId, NodeSet, Now, Suspicions, TxnId, VotingGroup};
 use smallvec::SmallVec;
 use std::sync::Arc;
 
@@ -30,23 +32,57 @@ impl<H> Env<'_, H> {
         (self.prospect(node), node != self.config.node, self.laggards.nodes().contains(node))
     }
 
-    /// `nodes` in read preference order. Equals are rotated by `id`.
-    pub(super) fn by_preference(&self, nodes: &NodeSet, id: TxnId) -> SmallVec<[NodeId; 4]> {
+    /// `nodes` in read preference order for `keys`. Equals are rotated by `id`.
+    pub(super) fn by_preference(&self, nodes: &NodeSet, keys: &[Key], id: TxnId) -> SmallVec<[NodeId; 4]> {
         let mut order: SmallVec<[NodeId; 4]> = nodes.iter().collect();
         order.rotate_left(id.hlc().0 as usize % nodes.len().max(1));
         order.sort_by_key(|node| self.read_rank(*node));
+        let blames = self.config.topology.blames();
+        if !blames.is_empty() {
+            let blamed = blames.at(keys);
+            order.sort_by_key(|node| blamed.contains(*node));
+        }
         order
     }
 
-    /// The best of `readers` that has not been `asked`.
-    pub(super) fn next_reader(&self, readers: &NodeSet, asked: &NodeSet) -> Option<NodeId> {
-        readers.iter().filter(|node| !asked.contains(*node)).min_by_key(|node| self.read_rank(*node))
+    /// The `readers` that may not read `keys` yet, after this many `timeouts` of the read.
+    fn withheld(&self, readers: &NodeSet, keys: &[Key], timeouts: u32) -> NodeSet {
+        let blamed = self.config.topology.blames().at(keys);
+        // A timely replica most likely waits for a dependency, and the blamed one could answer first when that is applied.
+        let needed = match readers.without(&blamed).iter().map(|node| self.prospect(node)).min() {
+            None => 0,
+            Some(Prospect::Unreachable) => 1,
+            Some(Prospect::Slow) => 2,
+            Some(Prospect::Timely) => 4,
+        };
+        if timeouts < needed { blamed } else { NodeSet::new() }
     }
 
-    /// The next reader, if it has a better prospect than all of `readers` that have been `asked`.
-    pub(super) fn better_reader(&self, readers: &NodeSet, asked: &NodeSet) -> Option<NodeId> {
-        let best = readers.iter().filter(|node| asked.contains(*node)).map(|node| self.prospect(node)).min()?;
-        self.next_reader(readers, asked).filter(|node| self.prospect(*node) < best)
+    /// Removes the `data` that `reader` may not supply yet. A reader returns all its keys, whichever it was chosen for.
+    pub(super) fn drop_blamed(
+        &self,
+        groups: &[VotingGroup],
+        reader: NodeId,
+        timeouts: u32,
+        data: &mut Vec<(Key, Bytes)>,
+    ) {
+        let is_withheld = |key: &Key| {
+            let mut of_key = groups.iter().filter(|group| group.keys.binary_search(key).is_ok());
+            of_key.any(|group| self.withheld(&group.readers, std::slice::from_ref(key), timeouts).contains(reader))
+        };
+        data.retain(|(key, _)| !self.config.topology.blames().covers(reader, key) || !is_withheld(key));
+    }
+
+    /// The best reader of `group` that has not been `asked`, after this many `timeouts` of the read.
+    pub(super) fn next_reader(&self, group: &VotingGroup, asked: &NodeSet, timeouts: u32) -> Option<NodeId> {
+        let left = group.readers.without(asked).without(&self.withheld(&group.readers, &group.keys, timeouts));
+        left.iter().min_by_key(|node| self.read_rank(*node))
+    }
+
+    /// The next reader, if it has a better prospect than all readers of `group` that have been `asked`.
+    pub(super) fn better_reader(&self, group: &VotingGroup, asked: &NodeSet) -> Option<NodeId> {
+        let best = group.readers.iter().filter(|node| asked.contains(*node)).map(|node| self.prospect(node)).min()?;
+        self.next_reader(group, asked, 0).filter(|node| self.prospect(*node) < best)
     }
 }
 

@@ -6,8 +6,8 @@ use super::{Copied, PAUSE, Restored, Transfer, sources, without_wall};
 use crate::{Coordinator, CoordinatorConfig, CoordinatorInput};
 use protocol::message::{Message, Reply, ReplyVerb};
 use protocol::{
-    ClusterVersion, Effect, Effects, Epoch, Hlc, Hooks, Inbox, Machine, Micros, NodeClock, NodeId, NodeSet, Range,
-    Semantics, Topology, invariant,
+    ClusterVersion, Effect, Effects, Epoch, Hlc, Hooks, Inbox, Machine, Micros, Mutant, NodeClock, NodeId, NodeSet,
+    Range, Semantics, Topology, invariant,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,6 +17,7 @@ const OFFSET_MAX: u32 = 100_000;
 
 pub(super) struct Refill<H> {
     node: NodeId,
+    hooks: H,
     bound: Hlc,
     /// See [`CoordinatorConfig::sync_point_lag`].
     lag: Micros,
@@ -45,6 +46,7 @@ impl<H: Hooks> Refill<H> {
         clock.reserved(END);
         let mut this = Self {
             node: config.node,
+            hooks: hooks.clone(),
             bound,
             lag: config.sync_point_lag,
             max_clock_skew: config.max_clock_skew,
@@ -71,7 +73,10 @@ impl<H: Hooks> Refill<H> {
         let mut old = std::mem::take(&mut self.transfers);
         let mut by_sources: Vec<(NodeSet, Vec<Range>)> = Vec::new();
         for shard in topology.shards().iter().filter(|shard| shard.has_voter(self.node)) {
-            let sources = sources(shard, self.node);
+            let mut sources = sources(shard, self.node);
+            if !self.hooks.mutant(Mutant::RebuildCopiesFromBlamed) {
+                sources = topology.blames().sources(shard.range, sources);
+            }
             match by_sources.iter_mut().find(|(known, _)| *known == sources) {
                 Some((_, ranges)) => ranges.push(shard.range),
                 None => by_sources.push((sources, vec![shard.range])),

@@ -1,6 +1,7 @@
 //! Tests of the coordinator's decisions. Each delivers constructed replies and checks the resulting messages.
 
 mod answers;
+mod blames;
 mod computations;
 mod filling;
 mod invalidation;

@@ -2,7 +2,7 @@
 
 use cluster::{Cluster, Register};
 use cql_txn::{Schema, Storage};
-use protocol::{NodeId, NodeSet, Range, Shard, invariant, quorum};
+use protocol::{Blames, NodeId, NodeSet, Range, Shard, invariant, quorum};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -60,12 +60,23 @@ impl Coverage {
 
     /// The ranges to read from each node. With `is_thrifty`, only as many holders of a range are read as it needs.
     pub fn assign(&self, available: &NodeSet, is_thrifty: bool) -> Result<BTreeMap<NodeId, Vec<Range>>, String> {
+        self.assign_around(&Blames::default(), available, is_thrifty)
+    }
+
+    /// Like [`Self::assign`], but a thrifty read takes a blamed holder only if the others are too few.
+    pub fn assign_around(
+        &self,
+        blames: &Blames,
+        available: &NodeSet,
+        is_thrifty: bool,
+    ) -> Result<BTreeMap<NodeId, Vec<Range>>, String> {
         self.check(available)?;
         let mut assigned = BTreeMap::<NodeId, Vec<Range>>::new();
         for (range, holders, needed) in &self.0 {
             let mut chosen = Vec::from_iter(holders.iter().filter(|node| available.contains(*node)));
-            // The nodes with the fewest ranges so far come first, which spreads the reads.
-            chosen.sort_by_key(|node| assigned.get(node).map_or(0, Vec::len));
+            let blamed = blames.within(*range);
+            // Among equals, the nodes with the fewest ranges so far come first, which spreads the reads.
+            chosen.sort_by_key(|node| (blamed.contains(*node), assigned.get(node).map_or(0, Vec::len)));
             if is_thrifty {
                 chosen.truncate(*needed);
             }
@@ -84,6 +95,21 @@ mod tests {
 
     fn nodes(ids: &[u32]) -> NodeSet {
         ids.iter().copied().map(NodeId).collect()
+    }
+
+    #[test]
+    fn a_blamed_holder_is_read_only_if_a_majority_needs_it() {
+        let coverage = Coverage(vec![(Range::whole(1), nodes(&[1, 2, 3]), 2)]);
+        let mut blames = Blames::default();
+        blames.add(
+            NodeId(1),
+            protocol::TableId(64),
+            protocol::Blame { group: 1, rows: None, since: protocol::Epoch(2) },
+        );
+        for (available, read) in [(&[1, 2, 3][..], [2, 3]), (&[1, 3], [1, 3])] {
+            let assigned = coverage.assign_around(&blames, &nodes(available), true).unwrap();
+            assert_eq!(NodeSet::from_iter(assigned.into_keys()), nodes(&read));
+        }
     }
 
     #[test]

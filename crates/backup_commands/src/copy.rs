@@ -43,9 +43,20 @@ impl Plan<'_> {
     fn merge(&self, nodes: &Nodes, from: Option<EntryPosition>) -> Result<Merge, Error> {
         let available = self.sources.iter().filter(|node| nodes.available().contains(*node)).collect();
         // A replica of the other tables may have writes that no majority has.
-        let assigned = self.coverage.assign(&available, self.stage == Stage::Transactional);
+        let is_transactional = self.stage == Stage::Transactional;
+        let blames = nodes.cluster.topology.blames();
+        let assigned = self.coverage.assign_around(blames, &available, is_transactional);
         let failed = |why| nodes.error(&format!("the backup is incomplete: {why}; run the same command again"));
-        Ok(Merge::new(assigned.map_err(failed)?, from))
+        let assigned = assigned.map_err(failed)?;
+        for (node, ranges) in assigned.iter().filter(|_| is_transactional) {
+            if ranges.iter().any(|range| blames.within(*range).contains(*node)) {
+                nodes.env.log(&format!(
+                    "warning: a majority needs node {}, which a check has blamed, so the backup may have its wrong rows",
+                    node.0
+                ));
+            }
+        }
+        Ok(Merge::new(assigned, from))
     }
 }
 

@@ -1,11 +1,13 @@
 //! Collects the differences of a check in bounded memory.
 
+use crate::sample::Hashes;
 use crate::scope::Target;
+use crate::witnesses::{Witnesses, wrong_row};
 use crate::{Difference, Kind, Report};
 use cql_txn::by_timestamp::clustering_of;
 use cql_txn::{Keyspace, Table};
 use protocol::message::EntryPosition;
-use protocol::{Key, NodeSet, TableId};
+use protocol::{Blame, Blames, Epoch, Key, NodeId, NodeSet, TableId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The most differences that a report lists.
@@ -31,6 +33,9 @@ pub(crate) struct Findings {
     /// The tables that differ, and those that were compared only in part.
     pub(crate) differing: BTreeSet<TableId>,
     pub(crate) incomplete: BTreeSet<TableId>,
+    /// The tables with a disputed row.
+    pub(crate) disputed: BTreeSet<TableId>,
+    pub(crate) blames: Blames,
     /// The position of each difference in the report.
     listed: BTreeMap<(Key, Fault), usize>,
     partition_bytes: usize,
@@ -42,6 +47,44 @@ impl Findings {
         self.incomplete.insert(table);
         if self.report.gaps.len() < GAPS_MAX {
             self.report.gaps.insert(why);
+        }
+    }
+
+    /// Blames `node` for its version of `row`, which has this `hash`.
+    pub(crate) fn blame(&mut self, node: NodeId, row: &EntryPosition, hash: Option<u64>) {
+        let blame = Blame { group: row.key.routing.group, rows: Some([wrong_row(row, hash)].into()), since: Epoch(0) };
+        self.blames.add(node, row.key.table, blame);
+    }
+
+    /// Adds a row whose replicas have different `hashes`.
+    pub(crate) fn add_differing(
+        &mut self,
+        table: (&Keyspace, &Table),
+        row: &EntryPosition,
+        hashes: &Hashes,
+        witnesses: &Witnesses,
+    ) {
+        for fault in witnesses.faults(row, hashes) {
+            for (node, hash) in hashes.iter().filter(|(node, _)| fault.nodes.contains(*node)) {
+                if fault.kind == Kind::Disputed {
+                    self.add_dispute(*node, &row.key, witnesses);
+                } else {
+                    self.blame(*node, row, *hash);
+                }
+            }
+            self.add(table, row, fault);
+        }
+    }
+
+    fn add_dispute(&mut self, node: NodeId, key: &Key, witnesses: &Witnesses) {
+        self.disputed.insert(key.table);
+        if witnesses.copies.contains(node) {
+            let why = "has copied rows since the last check that found no difference, and may only repeat its source";
+            self.report.forbid_rebuild(&format!("node {} {why}", node.0));
+        }
+        if witnesses.blames.covers(node, key) {
+            let why = "is blamed for a partition with a disputed row, so no read shows its version of that row";
+            self.report.notes.insert(format!("node {} {why}", node.0));
         }
     }
 

@@ -32,7 +32,7 @@ pub enum Kind {
     Changed,
     /// They have them, and should not.
     Extra,
-    /// The replicas differ, and no majority of them agrees.
+    /// The replicas differ, and no version has a majority of independent replicas.
     Disputed,
     /// The nodes cannot decode them.
     Undecodable,
@@ -78,6 +78,23 @@ pub struct Report {
     pub damaged_indexes: BTreeSet<String>,
     /// What the check could not compare, and why.
     pub gaps: BTreeSet<String>,
-    /// The kinds of table in its scope that no check compares.
+    /// The kinds of table in its scope that no check compares, and remarks about the cure.
     pub notes: BTreeSet<String>,
+}
+
+/// Starts a note that rules a rebuild out. A released command cannot decode a further field, but prints the notes.
+const NO_REBUILD: &str = "a rebuild is unsafe, because ";
+
+impl Report {
+    /// Rules a rebuild out as the cure.
+    pub fn forbid_rebuild(&mut self, why: &str) {
+        self.notes.insert(format!("{NO_REBUILD}{why}"));
+    }
+
+    /// The node whose rebuild cures the differences between the replicas, and erases no right row.
+    pub fn node_to_rebuild(&self) -> Option<u32> {
+        let is_forbidden = self.notes.iter().any(|note| note.starts_with(NO_REBUILD));
+        let is_safe = self.damaged_nodes.len() == 1 && !self.is_disputed && self.gaps.is_empty() && !is_forbidden;
+        self.damaged_nodes.first().copied().filter(|_| is_safe)
+    }
 }

@@ -1,14 +1,18 @@
 //! The state machine of one check. It has one task in flight at a time.
 
 use crate::findings::{Fault, Findings};
-use crate::sample::{Sample, blame};
+use crate::sample::Sample;
 use crate::scope::{self, Target};
 use crate::suspects::Suspects;
 use crate::views::{self, Views};
+use crate::witnesses::Witnesses;
 use crate::{Difference, Kind, Progress, Record, Report};
 use cql_txn::{Bound, Schema};
 use protocol::message::{EntriesInspected, EntryFault, EntryPosition, FetchEntries, InspectEntries, ReplyVerb};
-use protocol::{Blob, Hlc, Key, Micros, NodeId, NodeSet, Range, Replicas, TableId, Token, Topology, invariant};
+use protocol::{
+    Blob, Epoch, Hlc, Judgement, Key, Micros, NodeId, NodeSet, Range, Rebuilds, Replicas, Shard, TableId, Token,
+    Topology, invariant,
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 const RETRY_PAUSE: Micros = Micros::from_millis(250);
@@ -50,7 +54,7 @@ pub enum Task {
     Transact(Box<Bound>),
     /// Call [`Check::next`] again at this time.
     Wait(Micros),
-    /// Call [`Check::finish`].
+    /// Store the [`Check::judgement`], and call [`Check::finish`].
     Done,
 }
 
@@ -90,6 +94,14 @@ pub struct Check {
     obstacle: Option<String>,
     /// The nodes that have failed for too long, each with the reason.
     skipped: BTreeMap<NodeId, String>,
+    /// The epoch and the known rebuilds at the first task.
+    began: Option<(Epoch, Rebuilds)>,
+    /// The rebuilds and the witnesses at the last task.
+    rebuilds: Rebuilds,
+    witnesses: Witnesses,
+    /// The epoch from which `witnesses` has its blames.
+    epoch: Epoch,
+    is_done: bool,
     findings: Findings,
 }
 
@@ -138,13 +150,19 @@ impl Check {
             txns_failing: None,
             obstacle: None,
             skipped: BTreeMap::new(),
+            began: None,
+            rebuilds: Rebuilds::new(),
+            witnesses: Witnesses::default(),
+            epoch: Epoch(0),
+            is_done: false,
             findings,
         })
     }
 
-    /// The next task. `now` is the monotonic time.
-    pub fn next(&mut self, now: Micros, schema: &Schema, topology: &Topology) -> Task {
+    /// The next task. `now` is the monotonic time, and `rebuilds` has those of this node and of its peers.
+    pub fn next(&mut self, now: Micros, schema: &Schema, topology: &Topology, rebuilds: Rebuilds) -> Task {
         invariant!(self.round.is_none(), "the host answers each task before it asks for the next");
+        self.follow(topology, rebuilds);
         if now < self.due {
             return Task::Wait(self.due);
         }
@@ -164,11 +182,37 @@ impl Check {
                 }
                 _ if may_read_page => self.ask_for_page(schema, topology),
                 Some((due, _)) => Some(Task::Wait(due)),
-                None => Some(Task::Done),
+                None => {
+                    self.is_done = true;
+                    self.protect_sole_replicas(schema, topology);
+                    Some(Task::Done)
+                }
             };
             if let Some(task) = task {
                 return task;
             }
+        }
+    }
+
+    fn follow(&mut self, topology: &Topology, rebuilds: Rebuilds) {
+        self.began.get_or_insert_with(|| (topology.epoch(), rebuilds.clone()));
+        if std::mem::replace(&mut self.epoch, topology.epoch()) != topology.epoch() {
+            self.witnesses.blames = topology.blames().clone();
+        }
+        self.witnesses.copies = topology.map().trust.copies(&rebuilds);
+        self.rebuilds = rebuilds;
+    }
+
+    /// Rules out the rebuild of a node that has the only replica of some rows, in whichever kind of table.
+    fn protect_sole_replicas(&mut self, schema: &Schema, topology: &Topology) {
+        let report = &mut self.findings.report;
+        let Some(node) = report.node_to_rebuild() else { return };
+        let is_sole = |shard: &Shard| shard.latest().current.voters().iter().eq([NodeId(node)]);
+        let mut used = schema.keyspaces.values().filter(|keyspace| !keyspace.tables.is_empty());
+        let sole =
+            used.find(|of| topology.shards_in(Range::whole(of.replication.group())).any(|(_, shard)| is_sole(shard)));
+        if let Some(keyspace) = sole {
+            report.forbid_rebuild(&format!("node {node} has the only replica of a part of keyspace {}", keyspace.name));
         }
     }
 
@@ -289,7 +333,10 @@ impl Check {
         let Some((keyspace, table)) = target.find(schema) else { return };
         for (node, row, fault) in &sample.faults {
             let (kind, index) = match fault {
-                EntryFault::Undecodable => (Kind::Undecodable, None),
+                EntryFault::Undecodable => {
+                    self.findings.blame(*node, row, None);
+                    (Kind::Undecodable, None)
+                }
                 EntryFault::Unindexed(id) => {
                     let Some((_, index)) = keyspace.indexes().find(|(_, index)| index.id == *id) else { continue };
                     (Kind::Missing, Some(format!("index {}.{}", keyspace.name, index.name)))
@@ -314,9 +361,7 @@ impl Check {
             self.suspects.push(suspects.split_off(next));
         }
         for (row, hashes) in suspects.judge(sample, now) {
-            for fault in blame(&hashes) {
-                self.findings.add(table, &row, fault);
-            }
+            self.findings.add_differing(table, &row, &hashes, &self.witnesses);
         }
         match suspects.obstacle(now, self.limits.timeout) {
             Some(why) if !suspects.rows.is_empty() => {
@@ -369,6 +414,32 @@ impl Check {
         for table in &self.findings.differing {
             record.set_differing(*table, self.before);
         }
+    }
+
+    /// What the metadata should record, or `None` if it has all that. Before [`Task::Done`], that only adds blames.
+    pub fn judgement(&self, topology: &Topology) -> Option<Judgement> {
+        let (began, first_rebuilds) = self.began.as_ref()?;
+        let Findings { report, incomplete, disputed, blames, .. } = &self.findings;
+        let trust = &topology.map().trust;
+        let is_decided = |table: &TableId| {
+            let is_in_scope = self.is_of_all_tables || self.targets.iter().any(|target| target.id == *table);
+            self.is_done && is_in_scope && !incomplete.contains(table) && !disputed.contains(table)
+        };
+        let decided = BTreeSet::from_iter(trust.blames.iter().map(|(_, table, _)| table).filter(is_decided));
+        let is_all_equal = self.is_done
+            && self.is_of_all_tables
+            && incomplete.is_empty()
+            && !report.is_disputed
+            && blames.is_empty()
+            && *first_rebuilds == self.rebuilds;
+        let verifies_copy = is_all_equal && !trust.copies(&self.rebuilds).is_empty();
+        (verifies_copy || !blames.is_empty() || !decided.is_empty()).then(|| Judgement {
+            began: *began,
+            blames: blames.clone(),
+            decided,
+            rebuilds: self.rebuilds.clone(),
+            is_all_equal,
+        })
     }
 
     /// Ends the check after [`Task::Done`] at the cluster time `now`, and adds its result to `record`.

@@ -1,7 +1,5 @@
 //! Joins the replies of all replicas to one request.
 
-use crate::Kind;
-use crate::findings::Fault;
 use protocol::message::{EntriesInspected, EntryFault, EntryPosition};
 use protocol::{Hlc, NodeId, NodeSet};
 use std::collections::BTreeMap;
@@ -64,22 +62,4 @@ impl Sample {
         }
         sample
     }
-}
-
-/// How the replicas of a differing row depart from their majority.
-pub(crate) fn blame(hashes: &Hashes) -> Vec<Fault> {
-    let has_majority = |hash: &Option<u64>| 2 * hashes.iter().filter(|(_, other)| other == hash).count() > hashes.len();
-    let majority = hashes.iter().map(|(_, hash)| *hash).find(has_majority);
-    let mut kinds: BTreeMap<Kind, NodeSet> = BTreeMap::new();
-    for (node, hash) in hashes {
-        let kind = match majority {
-            None => Kind::Disputed,
-            Some(majority) if majority == *hash => continue,
-            Some(None) => Kind::Extra,
-            Some(Some(_)) if hash.is_none() => Kind::Missing,
-            Some(Some(_)) => Kind::Changed,
-        };
-        kinds.entry(kind).or_default().insert(*node);
-    }
-    kinds.into_iter().map(|(kind, nodes)| Fault { kind, nodes, index: None }).collect()
 }

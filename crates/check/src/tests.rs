@@ -1,4 +1,5 @@
 mod replicas;
+mod witnesses;
 
 use crate::findings::LISTED_MAX;
 use crate::wire::{Reply, Request};

@@ -26,6 +26,8 @@ pub enum Change {
     Withdraw(NodeId),
     /// Gives the cluster an identity with this time, unless it has one. Only a node asks for it.
     Identify(protocol::Hlc),
+    /// Stores what a check has found. Only a node asks for it, from cluster version 6 on.
+    Judge(Box<protocol::Judgement>),
 }
 
 /// Why a change is unsafe.
@@ -64,6 +66,7 @@ impl Change {
             }
             Self::Withdraw(node) => remove(&mut next, *node)?,
             Self::Identify(now) => next.identify(*now, schema),
+            Self::Judge(judgement) => next.judge(judgement),
             Self::TrimFeed(floor) => return Ok(Metadata { feed_floor: next.feed_floor.max(Some(*floor)), ..next }),
             Self::All(changes) if changes.len() > MEMBERS_MAX => {
                 return Err(format!("a request changes at most {MEMBERS_MAX} nodes").into());

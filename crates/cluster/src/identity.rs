@@ -6,7 +6,7 @@
 
 use crate::Metadata;
 use cql_txn::{FeedState, Schema};
-use protocol::Hlc;
+use protocol::{ClusterVersion, Hlc, Trust};
 use serde::{Deserialize, Serialize};
 
 /// What one cluster has for its whole life.
@@ -33,12 +33,20 @@ impl Metadata {
 
     /// The stored form that the backup commands of all releases can read.
     pub fn encode_without_identity(&self) -> Vec<u8> {
+        self.encode_for_backups(ClusterVersion::V2)
+    }
+
+    /// Like [`Self::encode_without_identity`], but with the blames if the command's `supported` version has them.
+    pub fn encode_for_backups(&self, supported: ClusterVersion) -> Vec<u8> {
         let feed_floor = self.feed_floor.filter(|floor| *floor > Hlc(0));
         let mut plain = Self { feed_floor, identity: None, ..self.clone() };
         for shard in &mut plain.map.shards {
             shard.is_stalled = false;
         }
         plain.map.losses.clear();
+        if supported < ClusterVersion::V6 {
+            plain.map.trust = Trust::default();
+        }
         plain.encode()
     }
 

@@ -24,6 +24,7 @@ mod steps;
 mod strategy;
 pub mod time;
 mod tokens;
+mod trust;
 
 pub use agent::{
     Agent, AwaitedDrops, Config, Effect, Input, Job, Local, Outdated, PendingDrops, Progress, SchemaTrust, Stored,

@@ -20,6 +20,7 @@ pub(crate) use fencing::{Obstacle, Urgency};
 
 use crate::layout::{self, merge, overlay};
 use crate::tokens::Balancer;
+use crate::trust::drops_last_unblamed;
 use crate::{Cluster, Copysets, Metadata, Move, State, Status, TOKENS_DEFAULT, copysets, identity};
 use cql_txn::Schema;
 use protocol::{Epoch, Hlc, Hooks, Micros, Mutant, NodeId, NodeSet, Placement, Range, Replicas, Shard, Token, quorum};
@@ -496,7 +497,11 @@ impl<H: Hooks> Planner<'_, H> {
             if wanted.is_some_and(is_open) && receivers.iter().any(is_erasing) {
                 return None;
             }
-            let is_possible = |new: &Replicas| is_open(new) && receivers.iter().all(|node| self.can_receive(node));
+            let is_possible = |new: &Replicas| {
+                is_open(new)
+                    && receivers.iter().all(|node| self.can_receive(node))
+                    && !drops_last_unblamed(self.cluster.topology.blames(), range, &old, new)
+            };
             match wanted.filter(|new| **new != old) {
                 // Only the electorate changes, so no rows move.
                 Some(new) if is_possible(new) && (&new.nodes, &new.fenced) == (&old.nodes, &old.fenced) => {

@@ -1,15 +1,19 @@
 //! Asks the replicas of some shards for one page. It starts with as few as suffice, and turns to the others if those
-//! fail, are slow, or have not resolved the wanted time.
+//! fail, are slow, or have not resolved the wanted time. The rows of a blamed replica count only if the others do not suffice.
 
 use crate::{Error, coverage};
 use protocol::message::{EntryPosition, Message, Piece, ReadResolved, Reply, ReplyVerb, Request, ResolvedPage, Verb};
 use protocol::{
-    Hlc, Hooks, Micros, NodeClock, NodeId, NodeSet, Now, Participants, Range, Scope, Shard, Topology, TxnId, invariant,
+    CHANGES_TABLE, Hlc, Hooks, Micros, NodeClock, NodeId, NodeSet, Now, Participants, Range, Scope, Shard, Topology,
+    TxnId, invariant,
 };
 use std::collections::BTreeMap;
 
 /// After this time the other replicas are asked too, and after twice as long the best answers so far are enough.
 const SLOW: Micros = Micros::from_millis(300);
+
+/// How long the page of a blamed replica waits for those of the others.
+const BLAMED_WAIT: Micros = Micros::from_secs(2);
 
 /// The time after which a round without enough answers fails.
 const TIMEOUT: Micros = Micros::from_secs(5);
@@ -63,6 +67,8 @@ pub struct Round {
     read: ReadResolved,
     /// As they were in the epoch of `id`.
     shards: Vec<Shard>,
+    /// The nodes that a check has blamed for rows in the shards. It is empty unless the round reads rows.
+    blamed: NodeSet,
     began: Micros,
     /// The nodes that have not been asked yet.
     spare: Vec<NodeId>,
@@ -78,10 +84,16 @@ impl Round {
         let shards = Vec::from_iter(BTreeMap::from_iter(overlapping).into_values().cloned());
         let id = env.clock.txn_id(env.now, ReadResolved::shape());
         let id = id.ok_or(Error::NoTime)?;
+        let mut blamed = NodeSet::new();
+        if read.fetch.from.as_ref().is_some_and(|from| from.key.table != CHANGES_TABLE) {
+            blamed = shards.iter().fold(blamed, |all, shard| all.union(&env.topology.blames().within(shard.range)));
+        }
+        let mut nodes = env.nodes.to_vec();
+        nodes.sort_by_key(|node| blamed.contains(*node));
         let mut first = NodeSet::new();
         for shard in &shards {
             let deciders = coverage::deciders(shard);
-            let mut candidates = env.nodes.iter().filter(|node| deciders.contains(**node));
+            let mut candidates = nodes.iter().filter(|node| deciders.contains(**node));
             while !coverage::suffices(shard, &first, env.hooks) {
                 let Some(next) = candidates.next() else {
                     let down = listed("down", &deciders.without(&first));
@@ -94,6 +106,7 @@ impl Round {
             id: id.in_epoch(env.topology.epoch()),
             read,
             shards,
+            blamed,
             began: env.now.mono,
             spare: env.nodes.iter().copied().filter(|node| !first.contains(*node)).collect(),
             awaited: NodeSet::new(),
@@ -136,10 +149,11 @@ impl Round {
         }
     }
 
-    /// The highest time that some of the answers resolve.
-    fn resolved(&self, hooks: &impl Hooks) -> Option<Hlc> {
+    /// The highest time that some of the answers resolve, without those of the `ignored` nodes.
+    fn resolved(&self, ignored: &NodeSet, hooks: &impl Hooks) -> Option<Hlc> {
         let suffices = |time: &Hlc| {
-            let nodes = self.pages.iter().filter(|(_, page)| page.resolved >= *time).map(|(node, _)| *node).collect();
+            let pages = self.pages.iter().filter(|(node, page)| page.resolved >= *time && !ignored.contains(**node));
+            let nodes = pages.map(|(node, _)| *node).collect();
             self.shards.iter().all(|shard| coverage::suffices(shard, &nodes, hooks))
         };
         self.pages.values().map(|page| page.resolved.min(self.read.close)).filter(suffices).max()
@@ -148,7 +162,14 @@ impl Round {
     /// Call it after each reply, and at [`Self::due`]. Returns the result once, and the round has then ended.
     pub fn advance<H: Hooks>(&mut self, env: &mut Env<'_, H>) -> Option<Result<Merged, Error>> {
         let age = env.now.mono - self.began;
-        let resolved = self.resolved(env.hooks);
+        if self.pages.keys().any(|node| self.blamed.contains(*node)) {
+            if self.resolved(&self.blamed, env.hooks) == Some(self.read.close) {
+                self.pages.retain(|node, _| !self.blamed.contains(*node));
+            } else if age < BLAMED_WAIT && !self.awaited.without(&self.blamed).is_empty() {
+                return None;
+            }
+        }
+        let resolved = self.resolved(&NodeSet::new(), env.hooks);
         if resolved != Some(self.read.close) {
             if self.awaited.is_empty() || age >= SLOW {
                 for node in std::mem::take(&mut self.spare) {
@@ -170,7 +191,7 @@ impl Round {
 
     /// When [`Self::advance`] has something to do without a reply.
     pub fn due(&self, now: Micros) -> Micros {
-        let deadlines = [SLOW, SLOW + SLOW].map(|wait| self.began + wait);
+        let deadlines = [SLOW, SLOW + SLOW, BLAMED_WAIT].map(|wait| self.began + wait);
         deadlines.into_iter().find(|deadline| *deadline > now).unwrap_or(self.began + TIMEOUT)
     }
 
@@ -190,5 +211,49 @@ impl Round {
             .truncate(merged.pieces.partition_point(|of| merged.next.as_ref().is_none_or(|next| of.at < *next)));
         merged.pieces.dedup();
         merged
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use protocol::message::FetchEntries;
+    use protocol::{Ballot, Blame, Epoch, Key, NoHooks, TableId};
+
+    #[test]
+    fn the_rows_of_a_blamed_replica_count_only_if_the_others_do_not_suffice() {
+        let all = [1, 2, 3].map(NodeId);
+        let ring = Vec::from_iter(all.into_iter().zip(Topology::even_tokens(3)));
+        let mut map = Topology::ring(Epoch(1), &ring).unwrap().map().clone();
+        let key = Key::new(3, TableId(64), b"p");
+        map.trust.blames.add(NodeId(1), key.table, Blame { group: 3, rows: None, since: Epoch(1) });
+        let topology = Topology::new(map).unwrap();
+        let clock = NodeClock::new(NodeId(1), Epoch(1), Hlc(0));
+        clock.reserved(Hlc(100_000_000));
+        // Each case has the milliseconds after which node 3 answers.
+        for (delay, sources) in [(0, [2, 3]), (1000, [2, 3]), (3000, [1, 2])] {
+            let now = Now { mono: Micros(0), wall: Micros(0) };
+            let mut env =
+                Env { now, clock: &clock, topology: &topology, nodes: &all, hooks: &NoHooks, out: Vec::new() };
+            let at = EntryPosition::start_of(key.clone());
+            let fetch = FetchEntries { ranges: vec![Range::whole(3)], from: Some(at.clone()) };
+            let read = ReadResolved { fetch, until: at.clone(), tables: Vec::new(), bytes: 0, close: Hlc(0) };
+            let mut round = Round::start(read, &mut env).unwrap();
+            let merged = loop {
+                for (node, message) in env.out.iter().filter(|(node, _)| node.0 != 3 || env.now.mono.0 >= delay * 1000)
+                {
+                    let Message::Request(request) = message else { panic!("a round sends only requests") };
+                    let mut page = ResolvedPage::default();
+                    page.entries.pieces.push(Piece { at: at.clone(), bytes: vec![node.0 as u8].into(), whole: None });
+                    let verb = ReplyVerb::ResolvedPage(page);
+                    round.take(*node, Reply { txn_id: request.txn_id, ballot: Ballot::ZERO, verb });
+                }
+                if let Some(merged) = round.advance(&mut env) {
+                    break merged.unwrap();
+                }
+                env.now.mono = env.now.mono + Micros::from_millis(100);
+            };
+            assert_eq!(Vec::from_iter(merged.pieces.iter().map(|piece| piece.bytes[0])), sources, "{delay}");
+        }
     }
 }

@@ -4,11 +4,13 @@ pub(crate) mod schedule;
 
 use crate::feeds::Feeds;
 use crate::peers::ClusterView;
+use crate::peers::admission::Admission;
 use crate::schema::board::SchemaBoard;
 use crate::topology::TopologyService;
 use crate::workers::Worker;
 use check::wire::{PREFIX, Reply, Request};
 use check::{Check, Limits, Record, Report, Task};
+use cluster::Change;
 use cql_server::{Answer, Caller, NewTxn};
 use protocol::message::Verb;
 use protocol::{ClusterVersion, Hlc, Micros};
@@ -32,6 +34,9 @@ const SLEEP_MAX: Duration = Duration::from_secs(1);
 /// How long a replica may take for a page.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// A running check stores new blames at most this often, because that takes an epoch of the metadata.
+const JUDGEMENT_PERIOD: Duration = Duration::from_secs(10);
+
 /// The state of a command's check, and when the command last asked for it.
 type Session = Rc<RefCell<(Reply, Instant)>>;
 
@@ -42,6 +47,7 @@ pub(crate) struct Checks {
     pub(crate) schema: Rc<SchemaBoard>,
     pub(crate) topology: Rc<TopologyService>,
     pub(crate) feeds: Rc<Feeds>,
+    pub(crate) admission: Arc<Admission>,
     /// Returns the reason if the node is not ready for clients.
     pub(crate) not_ready: Box<dyn Fn() -> Option<String>>,
     /// By the number of the command's connection.
@@ -129,8 +135,19 @@ fn clock(checks: &Checks) -> Hlc {
 /// Returns `None` if the node stops, or the check is no longer wanted.
 async fn run(checks: &Checks, mut check: Check, is_wanted: impl Fn(&Check) -> bool) -> Option<Report> {
     let now = || checks.view.time.now().mono;
-    while is_wanted(&check) && !checks.worker.is_stopping() {
-        let task = check.next(now(), &checks.schema.current(), &checks.view.cluster.load().topology);
+    let mut judged_at = Instant::now();
+    while !checks.worker.is_stopping() {
+        let is_cancelled = !is_wanted(&check);
+        if is_cancelled || judged_at.elapsed() >= JUDGEMENT_PERIOD {
+            // The next judgement includes this one.
+            let _ = store_judgement(checks, &check).await;
+            judged_at = Instant::now();
+        }
+        if is_cancelled {
+            break;
+        }
+        let rebuilds = checks.admission.rebuilds(checks.view.node);
+        let task = check.next(now(), &checks.schema.current(), &checks.view.cluster.load().topology, rebuilds);
         match task {
             Task::Ask(nodes, request) => {
                 let replies =
@@ -145,9 +162,35 @@ async fn run(checks: &Checks, mut check: Check, is_wanted: impl Fn(&Check) -> bo
                 check.on_result(now(), &checks.schema.current(), result.as_ref());
             }
             Task::Wait(until) => sleep(SLEEP_MAX.min(Duration::from_micros((until - now()).0))).await,
-            Task::Done => return Some(check.finish(clock(checks), &mut checks.record.borrow_mut())),
+            Task::Done => return Some(finish(checks, check).await),
         }
         check.record_differences(&mut checks.record.borrow_mut());
     }
     None
+}
+
+fn records_blames(checks: &Checks) -> bool {
+    *checks.view.cluster_version.borrow() >= ClusterVersion::V6
+}
+
+async fn store_judgement(checks: &Checks, check: &Check) -> Result<(), String> {
+    let judgement = check.judgement(&checks.view.cluster.load().topology);
+    match judgement.filter(|_| records_blames(checks)) {
+        Some(judgement) => checks.topology.change(Change::Judge(Box::new(judgement))).await,
+        None => Ok(()),
+    }
+}
+
+/// Stores the blames before the report is out, so that every later rebuild or move knows them.
+async fn finish(checks: &Checks, check: Check) -> Report {
+    let stored = store_judgement(checks, &check).await;
+    let mut report = check.finish(clock(checks), &mut checks.record.borrow_mut());
+    if let Err(why) = stored {
+        report.gaps.insert(format!("the cluster's metadata has not stored which replicas are right: {why}"));
+    }
+    if !records_blames(checks) && report.node_to_rebuild().is_some() {
+        let why = "only cluster version 6 records which replicas are copies of others";
+        report.forbid_rebuild(&format!("{why}; {}", ClusterVersion::HOW_TO_RAISE));
+    }
+    report
 }

@@ -165,6 +165,10 @@ pub enum Mutant {
     ComparedBeforeFlush,
     /// A returning node serves reads before it has applied the writes that its received rows contain.
     RejoinsBeforeApplying,
+    /// A rebuild copies from a replica that a check has blamed, although another has the rows.
+    RebuildCopiesFromBlamed,
+    /// A check is not told which nodes were rebuilt, and counts a copy as a second witness.
+    CopyCountsAsWitness,
     /// A returning node serves its stale rows to a snapshot of the feed.
     SnapshotReadsStaleRows,
     /// Agents propose epochs while the metadata has no quorum.
@@ -259,7 +263,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// Every mutant.
-    pub const ALL: [Self; 125] = [
+    pub const ALL: [Self; 127] = [
         Self::ApplyBeforeDependencies,
         Self::FastQuorumMinusOne,
         Self::RecoveryIgnoresFastRejects,
@@ -340,6 +344,8 @@ impl Mutant {
         Self::OutdatedEntryLosesNewWrites,
         Self::ComparedBeforeFlush,
         Self::RejoinsBeforeApplying,
+        Self::RebuildCopiesFromBlamed,
+        Self::CopyCountsAsWitness,
         Self::SnapshotReadsStaleRows,
         Self::ProposesWithoutQuorum,
         Self::OnlySilenceFences,

@@ -6,8 +6,9 @@ use crate::key::{Key, Range, RoutingKey, Token};
 use crate::node_set::NodeSet;
 use crate::shard::{Replicas, Shard, VotingGroup};
 use crate::timestamp::{Epoch, Hlc, TxnId};
+use crate::trust::{Blames, Trust};
 use crate::{invariant, paranoid};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -26,7 +27,7 @@ impl fmt::Display for BadTopology {
 }
 
 /// The contents of a [`Topology`], as they are stored.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Deserialize)]
 pub struct ShardMap {
     /// Rises with every change of the cluster's metadata.
     pub epoch: Epoch,
@@ -40,8 +41,25 @@ pub struct ShardMap {
     pub shards: Vec<Shard>,
     /// The ranges that have lost their only replica, each with the bound of its rebuild. Nothing is known there of the
     /// transactions below that bound. It needs cluster version 6, and is not encoded if empty.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default)]
     pub losses: Vec<(Range, Hlc)>,
+    /// Which replicas have wrong or copied rows. It needs cluster version 6, and is not encoded if empty.
+    #[serde(default)]
+    pub trust: Trust,
+}
+
+impl Serialize for ShardMap {
+    /// The fields are encoded by their position, so only the empty ones at the end can be left out.
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let Self { epoch, reshaped, fenced, ring, shards, losses, trust } = self;
+        if !trust.is_empty() {
+            (epoch, reshaped, fenced, ring, shards, losses, trust).serialize(serializer)
+        } else if !losses.is_empty() {
+            (epoch, reshaped, fenced, ring, shards, losses).serialize(serializer)
+        } else {
+            (epoch, reshaped, fenced, ring, shards).serialize(serializer)
+        }
+    }
 }
 
 /// Shards that have the same voters in each placement. One sync point covers them all.
@@ -163,6 +181,12 @@ impl Topology {
     /// See [`ShardMap::reshaped`].
     pub fn reshaped(&self) -> Epoch {
         self.map.reshaped
+    }
+
+    /// The replicas in which a check has found wrong rows.
+    #[inline]
+    pub fn blames(&self) -> &Blames {
+        &self.map.trust.blames
     }
 
     /// The tokens and their nodes, in ring order.

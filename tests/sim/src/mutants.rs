@@ -155,6 +155,8 @@ impl Search {
             Mutant::StaleRowsKept => (Reshape, None, 300, &["T-CONV"]),
             Mutant::OutdatedEntryLosesNewWrites | Mutant::ComparedBeforeFlush => (Reshape, None, 10_000, LOST),
             Mutant::ForeignSweepTrusted => (Reshape, None, 10_000, &["T-CONV"]),
+            // Only scripts damage rows.
+            Mutant::RebuildCopiesFromBlamed | Mutant::CopyCountsAsWitness => (Reshape, None, 1, &["T-CONV"]),
             Mutant::RejoinsBeforeApplying => (Reshape, None, 10_000, LOST),
             Mutant::SnapshotReadsStaleRows => (Reshape, None, 10_000, &["T-FEED"]),
             Mutant::ProposesWithoutQuorum => (Reshape, None, 100, &["T-ADMIT"]),

@@ -20,10 +20,12 @@ const SCHEDULES: [(Mutant, &str); 7] = [
 ];
 
 /// The bugs that no random search finds within a test's time.
-const ONLY_SCRIPTED: [Mutant; 40] = [
+const ONLY_SCRIPTED: [Mutant; 42] = [
     Mutant::OutdatedEntryLosesNewWrites,
     Mutant::ComparedBeforeFlush,
     Mutant::RejoinsBeforeApplying,
+    Mutant::RebuildCopiesFromBlamed,
+    Mutant::CopyCountsAsWitness,
     Mutant::SnapshotReadsStaleRows,
     Mutant::BundleTakesFastQuorum,
     Mutant::BundleIgnoresNewReplicas,

@@ -1,7 +1,7 @@
 //! Chooses the survivors whose rows stand for each shard.
 
 use command_store::HeldRange;
-use protocol::{Hlc, NodeId, NodeSet, Range, RoutingKey, Shard, Topology, quorum};
+use protocol::{Blames, Hlc, NodeId, NodeSet, Range, RoutingKey, Shard, Topology, quorum};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -87,8 +87,11 @@ impl Sources {
             survivor.held.sort_unstable_by_key(|held| held.range);
         }
         let newest = survivors.values().map(|survivor| &survivor.topology).max_by_key(|topology| topology.epoch());
-        let shards = newest.iter().flat_map(|topology| topology.shards()).map(|shard| choose(&survivors, shard));
-        Self { shards: shards.collect(), survivors }
+        let mut shards = Vec::new();
+        if let Some(topology) = newest {
+            shards.extend(topology.shards().iter().map(|shard| choose(&survivors, shard, topology.blames())));
+        }
+        Self { shards, survivors }
     }
 
     /// The shards in order.
@@ -145,7 +148,7 @@ impl Sources {
     }
 }
 
-fn choose(survivors: &BTreeMap<NodeId, Survivor>, shard: &Shard) -> ShardSources {
+fn choose(survivors: &BTreeMap<NodeId, Survivor>, shard: &Shard, blames: &Blames) -> ShardSources {
     let range = shard.range;
     let holders = || survivors.iter().filter(|(_, survivor)| survivor.covers(range));
     let is_outdated = |survivor: &Survivor| holders().any(|(_, other)| survivor.is_outdated_by(other, range));
@@ -162,7 +165,11 @@ fn choose(survivors: &BTreeMap<NodeId, Survivor>, shard: &Shard) -> ShardSources
     } else if absent_voters >= quorum::slow_quorum(replicas) {
         (current, Remains::Minority)
     } else {
-        (current, Remains::EveryQuorum)
+        // A blamed survivor stays a source if it may have the only copy of an acknowledged write.
+        let unblamed = blames.sources(range, current.clone());
+        let suffices = voters.len() - unblamed.len() < quorum::slow_quorum(replicas)
+            && unblamed.iter().any(|node| shard.has_reader(node));
+        (if suffices { unblamed } else { current }, Remains::EveryQuorum)
     };
     ShardSources { range, replicas, nodes, remains }
 }
@@ -204,6 +211,20 @@ mod tests {
         let at = |time| survivor(Some(time), false);
         assert_eq!(chosen([(1, at(9)), (3, at(9))]), (nodes(&[1, 3]), Remains::EveryQuorum));
         assert_eq!(chosen([(1, at(9)), (3, at(5))]), (nodes(&[1]), Remains::Minority));
+    }
+
+    #[test]
+    fn a_blamed_survivor_is_a_source_only_if_a_quorum_may_lack_the_others() {
+        let mut aware = survivor(Some(9), false);
+        let mut map = aware.topology.map().clone();
+        map.trust.blames.add(
+            NodeId(1),
+            protocol::TableId(64),
+            protocol::Blame { group: 1, rows: None, since: Epoch(1) },
+        );
+        aware.topology = Arc::new(Topology::new(map).unwrap());
+        assert_eq!(chosen([1, 2, 3].map(|node| (node, aware.clone()))), (nodes(&[2, 3]), Remains::EveryQuorum));
+        assert_eq!(chosen([1, 2].map(|node| (node, aware.clone()))), (nodes(&[1, 2]), Remains::EveryQuorum));
     }
 
     #[test]

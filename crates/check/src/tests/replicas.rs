@@ -5,8 +5,8 @@ use cql_txn::program::{BuildTask, Builder, Guesser, TaskResult, Verdict};
 use cql_txn::{Bound, CqlSemantics, Outcome, Schema, Storage, schema_key};
 use protocol::message::{InspectEntries, KeysListed, ReplyVerb};
 use protocol::{
-    Blob, Bytes, ClusterVersion, Epoch, Hlc, Key, MemoryPartition, Micros, NodeId, NodeSet, Requester, RowAnswer,
-    RowQuery, SOLE_ENTRY, Semantics, Ticket, Timestamp, Token, Topology, TxnId,
+    Blob, Bytes, ClusterVersion, Epoch, Hlc, Judgement, Key, MemoryPartition, Micros, NodeId, NodeSet, Rebuilds,
+    Requester, RowAnswer, RowQuery, SOLE_ENTRY, Semantics, Ticket, Timestamp, Token, Topology, TxnId,
 };
 use row_store::{Checkpoint, MemoryFiles, Rows, RowsConfig, Snapshot, Started, Summary};
 use std::collections::BTreeMap;
@@ -37,6 +37,9 @@ pub(super) struct Replicas {
     gc_before: Hlc,
     pub(super) limits: Limits,
     pub(super) record: Record,
+    pub(super) rebuilds: Rebuilds,
+    /// That of the last check.
+    pub(super) judgement: Option<Judgement>,
     /// The most rows that a check has held as undecided.
     pub(super) undecided_max: u64,
     /// The writes to this table are lost on all replicas.
@@ -63,6 +66,8 @@ impl Replicas {
             gc_before: Hlc(0),
             limits: Limits::new(1 << 20, Micros(60 * SECOND)),
             record: Record::default(),
+            rebuilds: Rebuilds::new(),
+            judgement: None,
             undecided_max: 0,
             losing: None,
         };
@@ -209,7 +214,7 @@ impl Replicas {
         let mut number = 0;
         loop {
             self.undecided_max = self.undecided_max.max(check.progress().undecided_rows);
-            let task = check.next(Micros(self.now), &self.schema, &self.topology);
+            let task = check.next(Micros(self.now), &self.schema, &self.topology, self.rebuilds.clone());
             if matches!(task, Task::Ask(..) | Task::Transact(_)) {
                 between(self, number);
                 number += 1;
@@ -226,7 +231,10 @@ impl Replicas {
                     check.on_result(Micros(self.now), &self.schema, Some(&result));
                 }
                 Task::Wait(until) => self.pass(until.0 - self.now),
-                Task::Done => return check.finish(Hlc(self.now), &mut self.record),
+                Task::Done => {
+                    self.judgement = check.judgement(&self.topology);
+                    return check.finish(Hlc(self.now), &mut self.record);
+                }
             }
         }
     }

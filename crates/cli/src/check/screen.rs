@@ -61,21 +61,21 @@ fn difference(difference: &Difference) -> String {
 fn cures(report: &Report) -> Vec<String> {
     let mut cures = Vec::new();
     let differs_between_nodes = report.is_disputed || !report.damaged_nodes.is_empty();
-    // A rebuild copies from any other replica, so it is safe only if all of those were compared and are right.
     if differs_between_nodes && !report.gaps.is_empty() {
         cures.push("First get a complete check, because a node that was not compared may differ too.".to_owned());
-    } else if report.damaged_nodes.len() == 1 && !report.is_disputed {
+    } else if let Some(node) = report.node_to_rebuild() {
         cures.push(format!(
-            "Rebuild {}, if a check of all tables names no other node: stop it, move its data directory away, run \
-             `accordd rebuild` with its configuration, and start it.",
-            names(&report.damaged_nodes)
+            "Rebuild node {node}, if a check of all tables names no other node: stop it, move its data directory away, run \
+             `accordd rebuild` with its configuration, and start it."
         ));
     } else if differs_between_nodes {
-        cures.push(
-            "DELETE each of these rows, and INSERT it again if it should exist; --json lists their keys. Do not rebuild a \
-             node yet, because it could copy another node's wrong rows."
-                .to_owned(),
-        );
+        let steps = [
+            "Do not rebuild a node, because it may have the only right copy of a row.",
+            "SELECT each of these rows through every node that stores it, with `accordd cql --contact`, and save the \
+             right version; --json lists their keys. A node answers from its own copy, unless a check has blamed that.",
+            "Only then DELETE each row, and INSERT the saved version if the row should exist.",
+        ];
+        cures.extend(steps.map(str::to_owned));
     }
     for index in &report.damaged_indexes {
         // The comparison with a view reads one replica, which may be the damaged one.
@@ -115,7 +115,10 @@ mod tests {
     fn a_rebuild_is_offered_only_if_all_other_nodes_are_known_to_be_right() {
         let one = Report { differing_rows: 1, damaged_nodes: [3].into(), ..Report::default() };
         assert!(report(&one).contains("- Rebuild node 3"));
+        let mut forbidden = one.clone();
+        forbidden.forbid_rebuild("node 3 has the only replica");
         for (unsafe_report, advice) in [
+            (forbidden, "note: a rebuild is unsafe, because node 3"),
             (Report { damaged_nodes: [2, 3].into(), ..one.clone() }, "DELETE each"),
             (Report { is_disputed: true, ..one.clone() }, "DELETE each"),
             (Report { gaps: ["node 5 is fenced".to_owned()].into(), ..one }, "complete check"),

@@ -93,6 +93,8 @@ pub struct Agent<H> {
     leases: Leases,
     watch: Watch,
     stream: Stream,
+    /// Whether this node has ever received rows in a move.
+    has_received: bool,
     proposer: Proposer,
     comparison: Comparison,
     /// See `parity.rs`.
@@ -113,6 +115,7 @@ impl<H: Hooks> Agent<H> {
             ..LocalCopy::default()
         };
         let mut stream = Stream::new(progress);
+        let has_received = stream.has_received();
         let mut out = Outbox::default();
         stream.adopt(&cluster);
         out.push(Effect::Drop(schema.dropped_tables()));
@@ -136,6 +139,7 @@ impl<H: Hooks> Agent<H> {
             announce_at: Micros(0),
             watch: Watch::default(),
             stream,
+            has_received,
             proposer: Proposer::default(),
             comparison: Comparison::default(),
             parity: Comparison::default(),
@@ -310,7 +314,9 @@ impl<H: Hooks> Agent<H> {
                 self.overdue.comparison.on_reply(from, &reply, period);
             }
             Input::Reply(from, reply) => {
-                self.stream.on_reply(now, &self.config, (from, reply), &self.hooks, &mut self.out)
+                let blames = self.cluster.topology.blames();
+                self.stream.on_reply(now, (&self.config, blames), (from, reply), &self.hooks, &mut self.out);
+                self.has_received |= self.stream.has_received();
             }
             Input::Done(job, has_succeeded) => self.on_done(now, job, has_succeeded),
             Input::Proposed(job, result) => self.on_proposed(now, job, result.as_ref()),

@@ -5,6 +5,7 @@ use super::interface::{Effect, Job};
 use super::{Agent, transition};
 use crate::metadata::BYTES_MAX;
 use crate::steps::{Planner, fencing};
+use crate::trust::Origin;
 use crate::{Change, Cluster, Metadata, MovePhase, Proposal, Register, State, Status};
 use protocol::{Blob, Bytes, Epoch, Hlc, Hooks, Micros, Mutant, NodeClock, NodeId, NodeSet, Now, invariant};
 use std::collections::{BTreeMap, VecDeque};
@@ -126,6 +127,9 @@ impl<H: Hooks> Agent<H> {
             return;
         };
         invariant!(next.epoch() == self.cluster.epoch(), "a proposal builds on the adopted epoch");
+        if self.local.allows_leases {
+            next.record_cut_over(&self.cluster);
+        }
         next.map.epoch = Epoch(next.epoch().0 + 1);
         if self.local.allows_identity {
             next.identify(Hlc(now.wall.0), &self.schema);
@@ -234,6 +238,13 @@ impl<H: Hooks> Agent<H> {
         };
         if let Some(next) = overdue.and_then(|overdue| planner.update_stalled(&overdue)) {
             return Some(next);
+        }
+        if self.local.allows_leases {
+            let origin =
+                Origin { node: self.config.node, rebuilt: self.local.rebuilt, has_received: self.has_received };
+            if let Some(next) = self.cluster.with_current_trust(&self.schema, origin) {
+                return Some(next);
+            }
         }
         let current = planner.statuses.iter().filter(|(_, status)| status.stores.epoch == metadata.epoch());
         let up: NodeSet = current.map(|(node, _)| *node).collect();

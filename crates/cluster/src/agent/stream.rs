@@ -7,7 +7,7 @@ use crate::{Cluster, Rejoin};
 use coordinator::{Copied, Transfer};
 use protocol::message::{EntriesCompared, EntriesFetched, EntryPosition, Message, Reply, ReplyVerb, Verb};
 use protocol::{
-    ClusterVersion, Effects, Hlc, Hooks, Micros, Mutant, NodeClock, NodeId, Now, Shard, StreamPace, invariant,
+    Blames, ClusterVersion, Effects, Hlc, Hooks, Micros, Mutant, NodeClock, NodeId, Now, Shard, StreamPace, invariant,
 };
 
 /// Comparing rows again after a restart is about this many times cheaper than receiving them again.
@@ -89,6 +89,11 @@ impl Stream {
 
     fn missing<'c>(&self, cluster: &'c Cluster, node: NodeId) -> impl Iterator<Item = &'c Shard> {
         Self::shards(cluster, node).filter(|shard| !self.progress.done.contains(&shard.range))
+    }
+
+    /// Whether the last move has brought this node the rows of some shard.
+    pub(super) fn has_received(&self) -> bool {
+        !self.progress.done.is_empty()
     }
 
     /// See [`crate::Status::streaming`].
@@ -195,9 +200,11 @@ impl Stream {
 
     /// The transfer of the first missing shard, and of all others that have the same sources.
     fn next_transfer(&self, cluster: &Cluster, node: NodeId) -> Option<Transfer> {
-        let sources = self.missing(cluster, node).next()?.latest().current.voters();
+        let sources_of =
+            |shard: &Shard| cluster.topology.blames().sources(shard.range, shard.latest().current.voters());
+        let sources = sources_of(self.missing(cluster, node).next()?);
         invariant!(!sources.contains(node), "a new replica never streams from itself");
-        let alike = self.missing(cluster, node).filter(|shard| shard.latest().current.voters() == sources);
+        let alike = self.missing(cluster, node).filter(|shard| sources_of(shard) == sources);
         let ranges: Vec<_> = alike.map(|shard| shard.range).collect();
         let resumed = self.progress.partial.clone().filter(|(known, _)| *known == ranges).map(|(_, key)| key);
         let mut sources: Vec<NodeId> = sources.iter().collect();
@@ -210,7 +217,7 @@ impl Stream {
     pub(super) fn on_reply(
         &mut self,
         now: Now,
-        config: &Config,
+        (config, blames): (&Config, &Blames),
         (from, reply): (NodeId, Reply),
         hooks: &impl Hooks,
         out: &mut Outbox,
@@ -234,6 +241,8 @@ impl Stream {
                 let bytes = size_of_page(&compared.missing) + compared.found.len().max(1) as u64;
                 transfer.take_purged_alike(from, std::mem::take(&mut compared.missing), &mut copied);
                 outdated = difference.on_compared(&compared, transfer.next());
+                // A blamed source may have lost a row of which this node has the last copy. The next check shows the row.
+                outdated.entries.retain(|(key, _)| !blames.covers(from, key));
                 self.latest_below_floor = self.latest_below_floor.map(|known| known.max(compared.latest_below_floor));
                 self.unflushed += compared.bytes / COMPARISON_GAIN;
                 let share = f64::from(compared.share) / f64::from(EntriesCompared::WHOLE);
@@ -340,7 +349,7 @@ mod tests {
             let page = EntriesFetched { next: piece.rest(), pieces: vec![piece], ..EntriesFetched::default() };
             let reply = Reply { txn_id: request.txn_id, ballot: Ballot::ZERO, verb: ReplyVerb::EntriesFetched(page) };
             stream.wait = None;
-            stream.on_reply(now, &config, (NodeId(2), reply), &NoHooks, &mut Outbox::default());
+            stream.on_reply(now, (&config, &Blames::default()), (NodeId(2), reply), &NoHooks, &mut Outbox::default());
             stream.bytes
         });
         assert_eq!(bytes, [10, 10, 10, 10, 10, 20]);

@@ -11,11 +11,13 @@ use std::collections::BTreeMap;
 pub(super) struct Watch {
     /// Each with the time since which its node has had one.
     obstacles: BTreeMap<NodeId, (Obstacle, Micros)>,
-    /// The epoch and schema version for which the next two were computed, which is slow.
+    /// The epoch and schema version for which the next three were computed, which is slow.
     examined: Option<(Epoch, u64)>,
     is_misplaced: bool,
     /// See [`Cluster::is_move_reverted`].
     pub(super) is_move_reverted: bool,
+    /// See [`Cluster::awaited_cure`].
+    awaited_cure: Option<NodeId>,
     /// Whether the cluster has a step to take, now or once a node has started.
     is_busy: bool,
     /// The epoch, the sum of the nodes' work and whether data has to move, and when one of them last changed.
@@ -71,6 +73,7 @@ impl<H: Hooks> Agent<H> {
             let mut placements = cluster.topology.shards().iter().flat_map(|shard| &shard.placements);
             watch.is_misplaced = placements.any(|of| of.pending.is_some()) || cluster.is_misplaced(&self.schema);
             watch.is_move_reverted = self.local.compares_rows && cluster.is_move_reverted(&self.schema);
+            watch.awaited_cure = cluster.awaited_cure(&self.schema);
         }
         let new = cluster.metadata.nodes().filter(|(_, member)| member.state != State::Normal);
         let new: NodeSet = new.map(|(node, _)| node).collect();
@@ -217,6 +220,11 @@ impl<H: Hooks> Agent<H> {
         let needed: NodeSet = members.iter().filter(|node| !is_unwanted(metadata, *node) || votes(*node)).collect();
         if let Some((node, obstacle, _)) = self.first_obstacle(now, &needed) {
             return format!("node {}, which {}; a move that needs it has no time limit", node.0, obstacle.describe());
+        }
+        if let Some(NodeId(node)) = self.watch.awaited_cure {
+            return format!(
+                "the cure of node {node}, which is blamed for rows that no other node would keep; run `accordd check`"
+            );
         }
         match statuses.iter().find(|(node, status)| wanted.contains(**node) && !status.is_clean) {
             Some((node, _)) => format!("node {} to erase the rows that it does not replicate", node.0),

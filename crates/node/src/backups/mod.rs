@@ -112,7 +112,9 @@ async fn admit(backups: &Rc<Backups>, request: Vec<u8>, caller: &Caller) -> Resu
     let operation = operation_of(&request);
     let driver_name = caller.driver_name();
     let supported = backups.pins.commands.borrow_mut().observe(caller.connection, driver_name.as_deref(), &request);
-    let reply = serve(backups, request).await.and_then(|reply| backup::older_commands::if_readable(reply, supported));
+    let reply = serve(backups, request, supported)
+        .await
+        .and_then(|reply| backup::older_commands::if_readable(reply, supported));
     if let Some(operation) = operation {
         backups.view.security.audit_operation(caller, &operation, reply.as_ref().err().map(String::as_str));
     }
@@ -141,11 +143,12 @@ async fn decode(request: Vec<u8>) -> Result<Request, String> {
         .await
 }
 
-async fn serve(backups: &Rc<Backups>, request: Request) -> Result<Reply, String> {
+/// `supported` is the newest cluster version that the command knows.
+async fn serve(backups: &Rc<Backups>, request: Request, supported: ClusterVersion) -> Result<Reply, String> {
     let pins = &backups.pins;
     let done = |()| Reply::Done;
     match request {
-        Request::Describe => describe(backups).await.map(Reply::Described),
+        Request::Describe => describe(backups, supported).await.map(Reply::Described),
         Request::Pin(id) => pins.pin(backups, id, BTreeSet::new()).await.map(done),
         Request::PinWithout(id, omitted) => pins.pin(backups, id, omitted).await.map(done),
         Request::Probe(id, point) => pins.probe(backups, id, point).await.map(Reply::Probed),
@@ -219,14 +222,14 @@ async fn signed_page(backups: &Backups, fetch: FetchEntries, nonce: Bytes) -> Re
     .await
 }
 
-async fn describe(backups: &Backups) -> Result<Description, String> {
+async fn describe(backups: &Backups, supported: ClusterVersion) -> Result<Description, String> {
     let files = backups.files.clone();
     Ok(Description {
         mark: off_thread(move || files.restore_mark().map_err(|error| error.to_string())).await?,
         node: backups.view.node,
         cluster_id: backups.view.config.cluster_id().to_string(),
         cluster_name: backups.view.config.cluster.name.clone(),
-        metadata: backups.view.cluster.load().metadata.encode_without_identity().into(),
+        metadata: backups.view.cluster.load().metadata.encode_for_backups(supported).into(),
         schema: backups.schema.current().encode().into(),
         now: Hlc(backups.view.time.now().wall.0),
     })

@@ -27,6 +27,7 @@ pub(crate) fn add_facts(checks: &Checks, facts: &mut Facts) {
     let record = checks.record.borrow();
     let now = clock(checks);
     facts.differing_tables = record.differing(&checks.schema.current());
+    facts.blamed_nodes = checks.view.cluster.load().topology.blames().iter().map(|(node, ..)| node).collect();
     facts.check_age = record.age(now);
     facts.is_check_overdue = period(checks).is_some_and(|period| record.is_overdue(now, period));
 }

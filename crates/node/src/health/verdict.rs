@@ -108,6 +108,8 @@ pub struct Facts {
     pub failed_views: Vec<String>,
     /// The tables in which the last check has found a difference.
     pub differing_tables: Vec<String>,
+    /// The nodes that a check has blamed for wrong rows.
+    pub blamed_nodes: NodeSet,
     /// See [`check::Record::age`].
     pub check_age: Micros,
     /// See [`check::Record::is_overdue`].
@@ -309,6 +311,10 @@ impl Verdict {
             let detail =
                 format!("a check has found rows that differ in {first}{others}: `accordd check` names the cure");
             self.report(Condition::RowsDiffer, None, detail);
+        }
+        for node in facts.blamed_nodes.iter() {
+            let cure = "reads and copies prefer the other replicas; `accordd check` names the cure";
+            self.report(Condition::RowsDiffer, Some(node), format!("node {} is blamed for wrong rows: {cure}", node.0));
         }
         if facts.is_check_overdue {
             let detail = format!(

@@ -165,6 +165,14 @@ impl Admission {
         lock(&self.machine).metadata().required
     }
 
+    /// The rebuilds of this node, and of the peers that have connected to it.
+    pub(crate) fn rebuilds(&self, own: NodeId) -> protocol::Rebuilds {
+        let machine = lock(&self.machine);
+        let metadata = machine.metadata();
+        let journals = metadata.peers.iter().chain(metadata.own.as_ref().map(|journal| (&own, journal)));
+        journals.filter(|(_, known)| known.is_rebuilt).map(|(node, known)| (*node, known.journal)).collect()
+    }
+
     /// Steps the state machine, journals the metadata if it changed, and announces the new state. Returns the verdict on
     /// a peer that dialled. Fails if the journal has failed.
     fn step(&self, input: Input<'_>) -> Result<Result<(), Refusal>, String> {

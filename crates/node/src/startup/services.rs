@@ -105,6 +105,7 @@ impl NodeBase {
             schema: Rc::clone(&self.schema),
             topology: Rc::clone(&self.topology),
             feeds: Rc::clone(&feeds),
+            admission: Arc::clone(&self.admission),
             not_ready,
             sessions: Default::default(),
             record: Default::default(),

@@ -141,6 +141,7 @@ impl Host {
             compares_rows: version >= ClusterVersion::V4,
             allows_identity: version >= ClusterVersion::V5,
             allows_leases: version >= ClusterVersion::V6,
+            rebuilt: admission.rebuilds(view.node).remove(&view.node),
             awaited_sync: stats.filter(|stats| stats.pending_bytes > 0).map(|stats| stats.sync_count),
             is_able: admission.is_admitted() && usage.space != JournalSpace::Exhausted && !self.worker.is_stopping(),
             is_behind: health.catch_up_remaining() > 0,
@@ -156,6 +157,9 @@ impl Host {
         }
         if let Change::Identify(_) = change {
             return Err("only the nodes give the cluster its identity".to_owned());
+        }
+        if let Change::Judge(_) = change {
+            return Err("only a check blames replicas".to_owned());
         }
         if let Change::TrimFeed(_) = change {
             return Err("only the nodes raise the floor of the feed".to_owned());

@@ -164,6 +164,7 @@ impl World<'_> {
         let allows_learners = self.founding().allows_learners;
         let compares_rows = self.is_upgraded(node);
         let others_streamed = self.tables_streamed(node);
+        let rebuilt = self.checks.rebuilds.get(&node).copied();
         let host = &mut self.hosts[index];
         let report = || {
             let stores = state.stores.iter().map(|store| store.machine.report()).reduce(StoreReport::join);
@@ -174,6 +175,7 @@ impl World<'_> {
                 compares_rows,
                 allows_identity: compares_rows,
                 allows_leases: compares_rows,
+                rebuilt,
                 awaited_sync: state.is_syncing.then_some(state.synced as u64),
                 is_able: true,
                 is_behind: matches!(state.workers[0].coordinator.catch_up_status(), CatchUpStatus::Behind { .. }),

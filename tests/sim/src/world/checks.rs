@@ -1,16 +1,17 @@
 //! Runs `accordd check` on any node while the faults go on (T-CHECK).
 //!
 //! The other checkers show that replicas and views are right, so a check must never report a difference. Once the faults
-//! are over, a check must also compare everything.
+//! are over, a check must also compare everything. Only scripts damage rows, and only their checks store blames.
 
 use super::{Event, World, stream};
 use crate::Feature;
 use crate::checker::Rng;
 use crate::options::TICK;
-use check::{Check, Limits, Record, Task};
+use check::{Check, Limits, Progress, Record, Report, Task};
+use cluster::{Change, Input};
 use protocol::message::{InspectEntries, Message, ReadResolved, Reply, ReplyVerb, Request, Verb};
-use protocol::{Blob, Micros, NodeId, NodeSet, Participants, Scope, TxnId};
-use std::collections::{BTreeMap, BTreeSet};
+use protocol::{Blob, Micros, Mutant, NodeId, NodeSet, Participants, Rebuilds, Scope, TxnId};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The percentage of the runs with agents and extremes that have checks, unless they are mixed.
@@ -44,13 +45,24 @@ pub(super) struct Checks {
     is_enabled: bool,
     running: Option<Running>,
     ticket: u64,
-    /// What the last check has left out; `None` until it ends.
-    gaps: Option<BTreeSet<String>>,
+    /// The report of the last check; `None` until it ends.
+    report: Option<Report>,
+    is_scripted: bool,
+    /// What the nodes have learned from their handshakes.
+    pub(super) rebuilds: Rebuilds,
 }
 
 impl Checks {
     pub(super) fn new(seed: u64) -> Self {
-        Self { rng: stream(seed, 190), is_enabled: false, running: None, ticket: 0, gaps: None }
+        Self {
+            rng: stream(seed, 190),
+            is_enabled: false,
+            running: None,
+            ticket: 0,
+            report: None,
+            is_scripted: false,
+            rebuilds: Rebuilds::new(),
+        }
     }
 }
 
@@ -96,7 +108,7 @@ impl World<'_> {
         let incarnation = state.incarnation;
         let check = Check::new(&self.host(node).published, &[], before, limits).expect("only a scope can be wrong");
         self.trace.say(self.time, || format!("** {node} checks the values below {before:?}"));
-        self.checks.gaps = None;
+        self.checks.report = None;
         self.checks.running = Some(Running { node, incarnation, check, awaited: Awaited::Time });
         self.resume_check();
     }
@@ -115,10 +127,14 @@ impl World<'_> {
         }
         let progress = check.progress();
         self.counters.add("check: write in flight", (progress.undecided_rows > 0).into());
-        if progress.differing_rows > 0 {
+        if progress.differing_rows > 0 && !self.checks.is_scripted {
             return self.ghost.violate("T-CHECK", format!("a check reports {:?}", check.differences()));
         }
-        let task = check.next(now, &schema, &self.node(node).topology);
+        let mut rebuilds = self.checks.rebuilds.clone();
+        if self.options.mutant == Some(Mutant::CopyCountsAsWitness) {
+            rebuilds.clear();
+        }
+        let task = check.next(now, &schema, &self.node(node).topology, rebuilds);
         self.checks.ticket += 1;
         self.checks.running = Some(Running { node, incarnation, check, awaited: Awaited::Time });
         let ticks = match task {
@@ -182,10 +198,15 @@ impl World<'_> {
 
     fn end_check(&mut self) {
         let running = self.checks.running.take().expect("a check is running");
+        if self.checks.is_scripted
+            && let Some(judgement) = running.check.judgement(&self.node(running.node).topology)
+        {
+            self.step_agent(running.node, Some(Input::Change(0, Change::Judge(Box::new(judgement)))));
+        }
         let report = running.check.finish(protocol::Hlc(0), &mut Record::default());
         self.counters.add("check: rows", report.rows);
         self.counters.add(if report.gaps.is_empty() { "check: complete" } else { "check: incomplete" }, 1);
-        self.checks.gaps = Some(report.gaps);
+        self.checks.report = Some(report);
     }
 
     /// Runs a last check, once no data has to move.
@@ -200,15 +221,29 @@ impl World<'_> {
             return;
         }
         let member = self.newest_cluster().participants().iter().next().expect("the cluster has a member");
-        self.start_check(member, FINISH_TICKS);
+        let progress = self.run_check(member);
+        let gaps = self.checks.report.as_ref().map(|report| &report.gaps);
+        if gaps.is_none_or(|gaps| !gaps.is_empty()) {
+            self.ghost.violate("T-CHECK", format!("the last check has the gaps {gaps:?}, at {progress:?}"));
+        }
+    }
+
+    /// Runs a check that may find differences, and proposes its judgement.
+    #[cfg(test)]
+    pub(super) fn run_scripted_check(&mut self, node: NodeId) -> Report {
+        self.checks.is_scripted = true;
+        let progress = self.run_check(node);
+        self.checks.is_scripted = false;
+        self.checks.report.take().unwrap_or_else(|| panic!("{:?} at {progress:?}", self.ghost.violation))
+    }
+
+    /// Returns the progress of the check if it has not ended.
+    fn run_check(&mut self, node: NodeId) -> Option<Progress> {
+        self.start_check(node, FINISH_TICKS);
         let deadline = self.time + FINISH_TICKS * TICK;
         while self.checks.running.is_some() && self.time < deadline && self.ghost.violation.is_none() {
             self.run_until(self.time + 20 * TICK);
         }
-        let progress = self.checks.running.take().map(|running| running.check.progress());
-        if self.checks.gaps.as_ref().is_none_or(|gaps| !gaps.is_empty()) {
-            self.ghost
-                .violate("T-CHECK", format!("the last check has the gaps {:?}, at {progress:?}", self.checks.gaps));
-        }
+        self.checks.running.take().map(|running| running.check.progress())
     }
 }

@@ -77,6 +77,8 @@ impl World<'_> {
         if self.hosts.is_empty() {
             return;
         }
+        let journal = u64::from(self.node(node).incarnation);
+        self.checks.rebuilds.insert(node, journal);
         let epoch = self.node(node).topology.epoch();
         let cluster = self.changes.epochs.get(&epoch).cloned();
         let cluster = cluster.unwrap_or_else(|| Arc::clone(&self.founding().cluster));

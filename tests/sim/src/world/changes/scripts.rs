@@ -1,5 +1,6 @@
 //! Scripted faults during changes of the cluster. Each script passes, and fails with the bugs that it is about.
 
+mod blame;
 mod blocked;
 mod cancelling;
 mod drops;
