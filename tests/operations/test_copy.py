@@ -69,20 +69,67 @@ SAME_ROWS: list[str | bytes] = [
 AMBIGUOUS: list[tuple[str | bytes, str, str | None]] = [
     (PLAIN.encode("cp1252"), "invalid UTF-8.*ENCODING", "ENCODING = 'latin-1'"),
     (PLAIN.encode("utf-16-le"), "ENCODING", "ENCODING = 'utf-16le'"),
-    (separated(";").replace("1234.5", "1.234,5"), "line 2.*DECIMALSEP", "DECIMALSEP = ',' AND THOUSANDSSEP = '.'"),
+    (separated(";").replace("1234.5", "1.234,5"), "line 2 with DECIMALSEP", "DECIMALSEP = ',' AND THOUSANDSSEP = '.'"),
     (PLAIN.replace("1234.5", "1\u202f234.5"), "THOUSANDSSEP", "THOUSANDSSEP = ' '"),
     (PLAIN.replace("2024-03-04", "4/3/2024"), "DATETIMEFORMAT", "DATETIMEFORMAT = '%d/%m/%Y %H:%M'"),
     (PLAIN.replace("2024-03-04", "20240304"), "serial number", "DATETIMEFORMAT = '%Y%m%d'"),
     (PLAIN.replace(",\n", ",\\N\n"), "line 3.*NULL", "NULL = '\\N'"),
     (PLAIN + "Total,,,1234.5\n", "line 4.*'Total'", "MAXROWS = 2"),
-    (PLAIN.replace("\n", "\n,,,EUR\n", 1), "line 2.*'EUR'", "SKIPROWS = 1"),
+    (PLAIN.replace("\n", "\n,,,EUR\n", 1), "line 2.*'EUR'", "HEADER = true AND SKIPROWS = 1"),
     (PLAIN.replace("\n1,", "\n1.000,"), "THOUSANDSSEP", None),
     (PLAIN.replace("1234.5", "1e999"), "out of range", None),
     (PLAIN.replace("name", "title"), "has 'title' and lacks name", None),
     (PLAIN.replace("sold", "NAME"), "names column name twice", None),
     (PLAIN.replace(' c"', " c"), "line 3.*never closed", None),
-    ("1,\\\\server,,\n", "line 1.*escapes or text", None),
+    ("1,\\\\server,,\n", "set ESCAPE", None),
     (b"PK\x03\x04", "workbook", None),
+]
+
+PRICES = "sku text PRIMARY KEY, price double"
+PAIRS = "k text PRIMARY KEY, v text"
+NOTES = "id int PRIMARY KEY, v text"
+POSTGRES = '1\t\\N\n2\t\n3\ta\\nb\\\\\n4\t"q\n5\t\\\\N\n\\.\n'
+OF_CQLSH = '1,a\\\\nb\r\n2,"x,\\\\\\\\y"\r\n'
+# A table, a file with several readings, its options, the option that the error names, a value for it, and the rows.
+READINGS: list[tuple[str, str, str, str, str, list[list[object]]]] = [
+    (PRICES, "lamp;12,50\ndesk;199,00\n", "DECIMALSEP = ','", "DELIMITER", "';'", [["desk", 199], ["lamp", 12.5]]),
+    (PRICES, "lamp;12,50\n", "", "DELIMITER", "';' AND DECIMALSEP = ','", [["lamp", 12.5]]),
+    (PRICES, "desk;1.199,00\n", "DECIMALSEP = ','", "DELIMITER", "';' AND THOUSANDSSEP = '.'", [["desk", 1199]]),
+    (PRICES, "desk;1 199,00\n", "DECIMALSEP = ','", "DELIMITER", "';' AND THOUSANDSSEP = ' '", [["desk", 1199]]),
+    (PRICES, "lamp;1.250\n", "", "DECIMALSEP", "',' AND THOUSANDSSEP = '.'", [["lamp", 1250]]),
+    (PAIRS, "Smith, John\tLeeds\n", "", "DELIMITER", "'\\t'", [["Smith, John", "Leeds"]]),
+    (NOTES, POSTGRES, "", "ESCAPE", "'postgresql'", [[1, None], [2, ""], [3, "a\nb\\"], [4, '"q'], [5, "\\N"]]),
+    (NOTES, "1\t\\N\n", "DELIMITER = '\\t'", "ESCAPE", "'postgresql'", [[1, None]]),
+    *((NOTES, "1,\\\\nas01" + end, "", "ESCAPE", "'\"'", [[1, "\\\\nas01"]]) for end in ["\n", "\r\n"]),
+    *(
+        (NOTES, OF_CQLSH.replace("\r\n", end), "", "ESCAPE", "'cqlsh'", [[1, "a\nb"], [2, "x,\\y"]])
+        for end in ["\n", "\r\n"]
+    ),
+    (NOTES, "1,C:\\dir\n", "", "ESCAPE", "'\"'", [[1, "C:\\dir"]]),
+    (NOTES, '"1",""\n', "", "QUOTEDNULL", "true", [[1, None]]),
+    (NOTES, '"1";""\n', "", "QUOTEDNULL", "false", [[1, ""]]),
+    (NOTES, "1, a\n", "", "TRIM", "true", [[1, "a"]]),
+]
+# A table, a file with one reading, its options, and the rows.
+ONE_READING: list[tuple[str, str, str, list[list[object]]]] = [
+    (NOTES, "id,v\n1,a\n2,b\n3,c\n", "SKIPROWS = 1", [[1, "a"], [2, "b"], [3, "c"]]),
+    (NOTES, "Title\n\n1,a\n2,b\n", "SKIPROWS = 2", [[1, "a"], [2, "b"]]),
+    (PAIRS, "k,v\na,b\n", "SKIPROWS = 1", [["a", "b"]]),
+    (PAIRS, "Key,Value\na,b\nk,v\nz,y\n", "HEADER = true", [["a", "b"], ["k", "v"], ["z", "y"]]),
+    (PAIRS, "Title\nk,v\na,b\n", "HEADER = true", [["a", "b"]]),
+    (NOTES, "1,a\n\\.\n2,b\n", "", [[1, "a"]]),
+    ("k text PRIMARY KEY", "a\r\n\\.\r\n", "", [["a"]]),
+    ("id int PRIMARY KEY, b blob", "1,\\xdeadbeef\n", "", [[1, "0xdeadbeef"]]),
+    (NOTES, "1;C:\\dir\n", "", [[1, "C:\\dir"]]),
+    (NOTES, '1,"5"" nail"\n', "", [[1, '5" nail']]),
+    (NOTES, "1,a;b|c\n", "", [[1, "a;b|c"]]),
+    (NOTES, "1,café\n", "ENCODING = 'ascii'", [[1, "café"]]),
+    # COPY TO of every release writes these.
+    ("id int PRIMARY KEY, a text, b text", "1,a,b\n", "", [[1, "a", "b"]]),
+    (NOTES, '1,""\n2,\n3,"\\\\\\\\nas01"\n4,"a,\\\\n"\n', "", [[1, ""], [2, None], [3, "\\\\nas01"], [4, "a,\\n"]]),
+    (NOTES, '1,\\N\n2,"\\\\N"\n', "NULL = '\\N'", [[1, None], [2, "\\N"]]),
+    (PRICES, "lamp;1.250\n", "DELIMITER = ';'", [["lamp", 1.25]]),
+    ("k text PRIMARY KEY", "\\.\na\n", "ESCAPE = '\"'", [["\\."], ["a"]]),
 ]
 
 
@@ -147,7 +194,8 @@ class FilesTest(unittest.TestCase):
         self.run_cql(f"COPY {unbroken} TO 'ours.csv'")
         script = f"COPY {theirs} FROM 'ours.csv'; COPY {source} TO 'theirs.csv'"
         self.box.run(HOST, str(self.nodes.client_port(1)), "--request-timeout=60", "-e", script, program=CQLSH)
-        self.assertIn("as cqlsh exports them", self.run_cql(f"COPY {ours} FROM 'theirs.csv'"))
+        self.assertIn("ESCAPE = 'cqlsh'", self.run_cql(f"COPY {ours} FROM 'theirs.csv'", code=1))
+        self.run_cql(f"COPY {ours} FROM 'theirs.csv' WITH ESCAPE = 'cqlsh'")
         self.assertEqual(self.rows(ours), self.rows(source))
         self.assertEqual(self.rows(theirs), self.rows(unbroken))
 
@@ -196,7 +244,85 @@ class FilesTest(unittest.TestCase):
         self.load(f"{table} (v, k)", "Wert,Name\n1,z\n", "HEADER = true")
         self.assertEqual(self.rows(table), [["a", "C:\\new"], ["b", "x,\\"], ["k", "v"], ["z", "1"]])
         self.assertIn("line 1 is read as a row", self.load(table, "k,title\n"))
-        self.assertIn("1.234 is read as a decimal point", self.load(self.table(GOODS), "1;a;;1.234\n"))
+
+    def test_a_file_with_several_readings_needs_the_option_that_the_error_names(self) -> None:
+        for columns, content, options, name, value, rows in READINGS:
+            with self.subTest(content):
+                table = self.table(columns)
+                self.assertRegex(self.load(table, content, options, code=1), f"several readings; set .*{name}")
+                self.assertEqual(self.rows(table), [])
+                self.load(table, content, " AND ".join(filter(None, [options, f"{name} = {value}"])))
+                self.assertEqual(self.rows(table), rows)
+
+    def test_a_file_with_one_reading_needs_no_further_option(self) -> None:
+        for columns, content, options, rows in ONE_READING:
+            with self.subTest(content):
+                table = self.table(columns)
+                self.load(table, content, options)
+                self.assertEqual(self.rows(table), rows)
+
+    def test_titles_totals_and_spaces_are_not_taken_for_data_in_silence(self) -> None:
+        table = self.table(PRICES)
+        titled = "Report,\n,\nlamp,1\n"
+        self.assertIn("may be a title or a row; set SKIPROWS = 1", self.load(table, titled, code=1))
+        self.assertIn("open quote in line 1", self.load(table, '"Report\nlamp,1\n', "SKIPROWS = 1", code=1))
+        self.assertEqual(self.rows(table), [])
+        self.load(table, titled, "SKIPROWS = 1")
+        self.assertEqual(self.rows(table), [["lamp", 1]])
+        self.assertRegex(self.load(table, " desk ,2\nTotal,2\n"), "line 1: the spaces.*\n.*line 2: .*may be a total")
+
+    def test_a_header_that_cqlsh_would_ignore_needs_the_list_of_columns(self) -> None:
+        table = self.table(PAIRS)
+        self.assertIn("set the list of columns", self.load(table, "v,k\n1,a\n", "HEADER = true", code=1))
+        self.load(f"{table} (v, k)", "v,k\n1,a\n", "HEADER = true")
+        self.assertEqual(self.rows(table), [["a", "1"]])
+
+    def test_a_difference_at_the_end_of_a_pipe_or_in_a_later_file_loads_nothing(self) -> None:
+        table = self.table(NOTES)
+        content = "".join(f"{row},text {row}\n" for row in range(20_000)) + "0,\\\\nas01\n"
+        done = self.box.attempt("cql", *self.nodes.contacts(), "-e", f"COPY {table} FROM STDIN", stdin=content)
+        self.assertEqual(done.returncode, 1)
+        self.assertRegex(done.stderr, "nothing was loaded.*set ESCAPE.*\n  line 20001 ")
+        (self.box.dir / "part-1.csv").write_text("1,a\n")
+        (self.box.dir / "part-2.csv").write_text("2,\\\\nas01\n")
+        self.assertIn("part-2.csv", self.run_cql(f"COPY {table} FROM 'part-*.csv'", code=1))
+        self.assertEqual(self.rows(table), [])
+
+    def test_a_dry_run_shows_the_reading_and_the_first_rows_and_writes_nothing(self) -> None:
+        table = self.table(PRICES)
+        (self.box.dir / "dry.csv").write_text("Price;SKU\n" + "".join(f"{row},5;é{row}\n" for row in range(30)) + "x;y")
+        statement = f"COPY {table} FROM 'dry.csv' WITH DRYRUN = true AND DECIMALSEP = ',' AND ERRFILE = 'dry.err'"
+        done = self.box.attempt("cql", *self.nodes.contacts(), "-e", statement)
+        self.assertEqual(
+            done.stdout, "".join(f"line {row + 2}: price = {row}.5, sku = 'é{row}'\n" for row in range(10))
+        )
+        reading = "columns (price, sku), DELIMITER = ';', HEADER = true, ESCAPE = '\"', DECIMALSEP = ','"
+        self.assertEqual(done.stderr.splitlines()[0], f"reading dry.csv with {reading}")
+        self.assertRegex(done.stderr, "line 32: .*\n30 rows checked.*\nerror: 1 row refused\n")
+        self.assertEqual((done.returncode, self.rows(table), (self.box.dir / "dry.err").exists()), (1, [], False))
+
+    def test_dates_zones_and_encodings_keep_the_value_or_fail(self) -> None:
+        columns = "id int PRIMARY KEY, d date, s set<date>"
+        source, copy = self.table(columns), self.table(columns)
+        self.run_cql(f"INSERT INTO {source} (id, d, s) VALUES (1, '2024-03-05', {{'2024-01-02'}})")
+        swapped = "DATETIMEFORMAT = '%Y-%d-%m %H:%M'"
+        self.run_cql(f"COPY {source} TO 'd.csv' WITH {swapped}; COPY {copy} FROM 'd.csv' WITH {swapped}")
+        self.assertEqual(self.rows(copy), self.rows(source))
+        self.load(copy, "1,2024-05-03,\n2,2024-25-12,\n", swapped)
+        self.assertEqual(self.rows(copy), [[1, "2024-03-05", None], [2, "2024-12-25", None]])
+        self.assertIn("set DATEFORMAT", self.load(copy, "1,2024-05-03,\r\n", swapped, code=1))
+
+        times = self.table("id int PRIMARY KEY, at timestamp")
+        content = "1,05.03.2024 09:00 Asia/Tokyo\n2,05.03.2024 09:00 No/Where\n3,27.10.2024 02:30 Europe/Berlin\n"
+        self.assertIn("2 rows refused", self.load(times, content, "DATETIMEFORMAT = '%d.%m.%Y %H:%M %Q'", code=1))
+        self.assertEqual(self.rows(times), [[1, "2024-03-05 00:00:00.000+0000"]])
+
+        texts = self.table(NOTES)
+        self.assertIn("the file is UTF-8", self.load(texts, "1,café\n", "ENCODING = 'latin1'", code=1))
+        self.assertIn("ENCODING", self.load(texts, b"1,caf\xe9\n", "ENCODING = 'ascii'", code=1))
+        self.load(texts, "1,¥\n")
+        for encoding in ["shift_jis", "ascii"]:
+            self.assertIn("lacks", self.run_cql(f"COPY {texts} TO 'yen.csv' WITH ENCODING = '{encoding}'", code=1))
 
     def test_refused_rows_are_listed_and_the_others_are_loaded(self) -> None:
         table = self.table("id int PRIMARY KEY, name text, stock int CHECK stock >= 0")
@@ -245,6 +371,53 @@ class FilesTest(unittest.TestCase):
             self.run_cql(f"DELETE FROM {table} WHERE p = 1")
             self.assertTrue(first + shell.stdout.read() == content * times)
             self.assertEqual(shell.wait(), 0)
+
+
+class SettingsTest(OperationsTest):
+    def test_a_limited_role_sends_fewer_batches_and_no_smaller_ones(self) -> None:
+        nodes = Nodes.with_logins(self.box, "cluster", 1, "sesame-sesame").start()
+        nodes.cql(
+            f"""CREATE KEYSPACE k {replication(1)}; CREATE TABLE k.t ({NOTES});
+            CREATE ROLE loader WITH LOGIN = true AND PASSWORD = 'p' AND OPTIONS = {{'requests_per_second': 10}};
+            GRANT MODIFY ON k.t TO loader"""
+        )
+        (self.box.dir / "in.csv").write_text("".join(f"{row},v\n" for row in range(64 * 48)))
+        done = self.box.attempt(
+            "cql", *nodes.contacts(), "--user=loader", "--password=p", "-e", "COPY k.t FROM 'in.csv'"
+        )
+        self.assertRegex(done.stderr, "(?s)slowing down.*3072 rows imported")
+        statements = csv.reader(nodes.cql("SELECT role, statement, calls, errors FROM accord.statements"))
+        writes = [
+            int(calls) - int(errors)
+            for role, text, calls, errors in statements
+            if role == "loader" and "INSERT" in text
+        ]
+        self.assertEqual(writes, [48])
+
+    def test_a_table_is_exported_without_a_snapshot_while_an_upgrade_is_held(self) -> None:
+        nodes = Nodes(self.box, "cluster", 1, cluster_keys="hold_version = 4")
+        self.box.await_output(nodes.serve(1), nodes.log_file(1), "cluster version 4 is active")
+        nodes.cql(
+            f"CREATE KEYSPACE k {replication(1)}; CREATE TABLE k.t ({NOTES}); INSERT INTO k.t (id, v) VALUES (1, 'a')"
+        )
+        self.assert_fails(1, "SNAPSHOT = false", "cql", nodes.config, "-e", "COPY k.t TO STDOUT")
+        done = self.box.attempt("cql", nodes.config, "-e", "COPY k.t TO STDOUT WITH SNAPSHOT = false")
+        self.assertEqual((done.returncode, done.stdout), (0, "1,a\n"))
+        self.assertIn("this is no snapshot", done.stderr)
+
+    def test_a_script_of_the_first_start_finds_the_files_beside_it(self) -> None:
+        (self.box.dir / "scripts").mkdir()
+        script = f"""CREATE KEYSPACE k {replication(1)}; CREATE TABLE k.t ({NOTES});
+            COPY k.t FROM 'rows.csv, more-*.csv'; SOURCE 'last.txt';"""
+        last = "INSERT INTO k.t (id, v) VALUES (3, 'c');"
+        for name, content in {"1.cql": script, "rows.csv": "1,a\n", "more-1.csv": "2,b\n", "last.txt": last}.items():
+            (self.box.dir / "scripts" / name).write_text(content)
+        port = self.box.reserve_ports(offsets=(-2000, -1000, 0)) - 2000
+        dev = self.box.spawn("dev.log", "dev", f"--port={port}", "--init=scripts")
+        self.box.await_output(dev, "dev.log", "ready; press Ctrl-C to stop")
+        rows = self.box.run("cql", f"--contact={HOST}:{port}", "-e", "COPY k.t TO STDOUT")
+        self.assertCountEqual(rows.splitlines(), ["1,a", "2,b", "3,c"])
+        self.assertNotIn("rows.csv is not run", self.box.read("dev.log"))
 
 
 class ClusterTest(OperationsTest):

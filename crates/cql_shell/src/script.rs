@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::io::Cursor;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use crate::encoding::TextReader;
 use crate::error::Error;
@@ -43,6 +43,12 @@ impl Source {
         let outcome = read.await.map_err(|error| format!("{name}: {error}"))?;
         outcome.map_err(|reason| format!("{name}: {reason}"))
     }
+}
+
+/// The path of a file that `script` names: in the working directory if it is there, or else beside the script.
+pub(crate) fn locate(file: PathBuf, script: Option<&Path>) -> PathBuf {
+    let beside = script.map(|script| script.with_file_name(&file));
+    beside.filter(|beside| !file.exists() && beside.exists()).unwrap_or(file)
 }
 
 /// Runs a script. Stops at the first failed statement unless `--continue` is set.

@@ -1,6 +1,7 @@
 //! Runs shell commands and CQL statements, and prints their results.
 
 use std::io::Write;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use client::{Answer, Consistency, Credentials, Page, Payload, RequestOptions, Response, Rows, TRANSACTION_KEY};
@@ -80,7 +81,7 @@ impl Shell {
             Command::Help => self.print(HELP),
             Command::HelpRoles => self.print(HELP_ROLES),
             Command::HelpCopy => self.print(copy::HELP),
-            Command::Copy => self.copy(&statement.text).await,
+            Command::Copy => self.copy(&statement.text, source).await,
             Command::Login { user, password } => match self.log_in(user, password).await {
                 Ok(()) => Outcome::Done,
                 Err(error) => self.fail(&format!("error: {}\n", clean(&error.to_string()))),
@@ -103,7 +104,7 @@ impl Shell {
                 self.is_tracing = flag.unwrap_or(self.is_tracing);
                 self.print(if self.is_tracing { "tracing on\n" } else { "tracing off\n" })
             }
-            Command::Source(file) => self.source(&file).await,
+            Command::Source(file) => self.source(&script::locate(file.into(), source.map(Path::new))).await,
         }
     }
 
@@ -227,13 +228,14 @@ impl Shell {
         if self.link.has_verified { format!("{text}{}, verified\n", line.trim_end()) } else { text + &line }
     }
 
-    async fn copy(&mut self, text: &str) -> Outcome {
+    async fn copy(&mut self, text: &str, script: Option<&str>) -> Outcome {
         let context = copy::Context {
             link: &mut self.link,
             transaction: &mut self.transaction,
             consistency: self.consistency,
             escape_formulas: self.escape_formulas,
             is_stdin_free: self.is_stdin_free,
+            script: script.map(Path::new),
         };
         match Box::pin(copy::run(text, context)).await {
             Ok(()) => Outcome::Done,
@@ -241,11 +243,11 @@ impl Shell {
         }
     }
 
-    async fn source(&mut self, file: &str) -> Outcome {
+    async fn source(&mut self, file: &Path) -> Outcome {
         if self.depth == DEPTH_MAX {
             return self.fail(&format!("error: SOURCE can be nested at most {DEPTH_MAX} files deep\n"));
         }
-        let source = match Source::file(file.as_ref()) {
+        let source = match Source::file(file) {
             Ok(source) => source,
             Err(error) => return self.fail(&format!("error: {}\n", clean(&error.to_string()))),
         };

@@ -50,9 +50,10 @@ pub(super) fn scripts(paths: &[PathBuf]) -> Result<Vec<PathBuf>, Error> {
         }
         files.sort();
         for file in files {
-            if file.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("cql")) {
+            let is = |wanted: &str| file.extension().is_some_and(|extension| extension.eq_ignore_ascii_case(wanted));
+            if is("cql") {
                 scripts.push(file);
-            } else {
+            } else if !is("csv") && !is("tsv") {
                 eprintln!("warning: {} is not run, because its name does not end in .cql", file.display());
             }
         }

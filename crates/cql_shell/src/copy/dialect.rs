@@ -5,16 +5,23 @@ use std::borrow::Cow;
 /// The delimiters that a load tries, in the order of preference.
 pub(super) const DELIMITERS: [u8; 4] = *b",;\t|";
 
+/// The line that ends the rows in the files of PostgreSQL.
+pub(super) const END_MARKER: &str = "\\.";
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Escaping {
     /// RFC 4180 and spreadsheets: a quote is doubled, and a backslash is text.
     Doubled,
     /// The character precedes each quote and itself. COPY TO writes this, and cqlsh reads it.
     Everywhere(u8),
+    /// How cqlsh loads: it drops the character before any other, and takes each line for a row.
+    Lenient(u8),
     /// dsbulk: a backslash is an escape between quotes, and text elsewhere.
     InQuotes,
     /// cqlsh's exports: text is first escaped as on its screen, with `\n` and `\\`, and then again for CSV.
     Twice,
+    /// The text format of PostgreSQL's COPY, which has escapes such as `\n`, and no quotes.
+    Postgres,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -30,13 +37,21 @@ impl Dialect {
     pub(super) fn escape(self) -> Option<u8> {
         match self.escaping {
             Escaping::Doubled => None,
-            Escaping::Everywhere(escape) => Some(escape),
-            Escaping::InQuotes | Escaping::Twice => Some(b'\\'),
+            Escaping::Everywhere(escape) | Escaping::Lenient(escape) => Some(escape),
+            Escaping::InQuotes | Escaping::Twice | Escaping::Postgres => Some(b'\\'),
         }
     }
 
+    pub(super) fn escape_in(self, is_quoted: bool) -> Option<u8> {
+        self.escape().filter(|_| is_quoted || self.escaping != Escaping::InQuotes)
+    }
+
+    pub(super) fn is_quote(self, byte: u8) -> bool {
+        byte == self.quote && self.escaping != Escaping::Postgres
+    }
+
     pub(super) fn is_quoted(self, raw: &str) -> bool {
-        raw.as_bytes().first() == Some(&self.quote)
+        raw.bytes().next().is_some_and(|byte| self.is_quote(byte))
     }
 
     /// Appends a field that is not null. It has quotes wherever a reader could take it for something else.
@@ -49,7 +64,7 @@ impl Dialect {
                 || c == escape
                 || c == char::from(self.delimiter)
         };
-        if !text.is_empty() && text != null && text.trim() == text && !text.contains(is_special) {
+        if !["", null, END_MARKER].contains(&text) && text.trim() == text && !text.contains(is_special) {
             return out.push_str(text);
         }
         out.push(quote);
@@ -62,11 +77,11 @@ impl Dialect {
         out.push(quote);
     }
 
-    /// The text of a field. The parser accepts any input, so this is where a field of another dialect is noticed.
+    /// The text of a field. The splitter accepts any input, so this is where a field of another dialect is noticed.
     pub(super) fn read(self, raw: &str) -> Result<Cow<'_, str>, &'static str> {
         let quote = char::from(self.quote);
         let is_quoted = self.is_quoted(raw);
-        let escape = self.escape().filter(|_| is_quoted || self.escaping != Escaping::InQuotes).map(char::from);
+        let escape = self.escape_in(is_quoted).map(char::from);
         if !is_quoted && escape.is_none_or(|escape| !raw.contains(escape)) {
             return Ok(Cow::Borrowed(raw));
         }
@@ -77,13 +92,19 @@ impl Dialect {
                 None if is_quoted => return Err("its opening quote is never closed"),
                 None => break,
                 Some(c) if Some(c) == escape => {
-                    let escaped = rest.next().filter(|next| *next == quote || *next == c);
+                    let escaped = rest.next().and_then(|next| match self.escaping {
+                        Escaping::Lenient(_) => Some(next),
+                        _ if next == c || !is_quoted && next == char::from(self.delimiter) => Some(next),
+                        Escaping::Postgres => control_character(next),
+                        _ => (next == quote).then_some(next),
+                    });
                     text.push(escaped.ok_or("an escape character escapes nothing; if it is text, set ESCAPE = '\"'")?);
                 }
                 Some(c) if !is_quoted || c != quote => text.push(c),
                 Some(_) if rest.as_str().trim_start_matches(' ').is_empty() => break,
                 Some(_) => {
-                    let doubled = rest.next().filter(|next| *next == quote && escape.is_none());
+                    let may_double = matches!(self.escaping, Escaping::Doubled | Escaping::Lenient(_));
+                    let doubled = rest.next().filter(|next| *next == quote && may_double);
                     text.push(
                         doubled.ok_or("text follows its closing quote; check the quotes, and the option ESCAPE")?,
                     );
@@ -97,15 +118,17 @@ impl Dialect {
     }
 }
 
+fn control_character(letter: char) -> Option<char> {
+    "bfnrtv".find(letter).map(|at| char::from(b"\x08\x0c\n\r\t\x0b"[at]))
+}
+
 fn undo_screen_escapes(mut text: &str) -> Option<String> {
     let mut out = String::with_capacity(text.len());
     while let Some((before, after)) = text.split_once('\\') {
         out.push_str(before);
         let (c, length) = match after.bytes().next()? {
             b'\\' => ('\\', 1),
-            b'n' => ('\n', 1),
-            b'r' => ('\r', 1),
-            b't' => ('\t', 1),
+            letter @ (b'n' | b'r' | b't') => (control_character(letter.into())?, 1),
             b'x' => (char::from(u8::from_str_radix(after.get(1..3)?, 16).ok()?), 3),
             _ => return None,
         };

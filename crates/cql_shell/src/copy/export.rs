@@ -10,7 +10,6 @@ use cql_value::Type;
 use encoding_rs::UTF_8;
 use tempfile::NamedTempFile;
 
-use super::dialect::{Dialect, Escaping};
 use super::input::expand_home;
 use super::options::Options;
 use super::progress::{Progress, say};
@@ -28,7 +27,7 @@ pub(super) async fn run(
     let listed: Vec<&Column> = statement.columns.iter().map(|name| target.column(name)).collect::<Result<_, _>>()?;
     let columns = if listed.is_empty() { target.columns.iter().collect() } else { listed };
     // An open transaction decides itself which moment its statements see.
-    let takes_snapshot = target.has_snapshots && context.transaction.is_closed();
+    let takes_snapshot = target.has_snapshots && options.wants_snapshot && context.transaction.is_closed();
     let query = query(target, &columns, options) + if takes_snapshot { " USING SNAPSHOT" } else { "" };
     let unwritable = |error: io::Error| format!("{}: {error}", statement.file.as_deref().unwrap_or("stdout"));
     let mut output = Output::open(statement.file.as_deref()).map_err(unwritable)?;
@@ -40,14 +39,21 @@ pub(super) async fn run(
     let mut state = None::<Vec<u8>>;
     loop {
         let response = fetch(&mut context, &query, state.as_deref(), options).await;
-        let response = response.map_err(|error| format!("the export failed after {} rows: {error}", progress.rows))?;
+        let response = response.map_err(|error| {
+            let is_of_snapshot =
+                takes_snapshot && error.server().is_some_and(|error| error.message.contains("snapshot"));
+            let remedy = if is_of_snapshot { "; WITH SNAPSHOT = false exports without one" } else { "" };
+            format!("the export failed after {} rows: {error}{remedy}", progress.rows)
+        })?;
         let rows = response.rows().ok_or("the node answered without rows")?;
         for row in rows.iter() {
             put_line(&mut text, columns.iter().enumerate().map(|(at, column)| (&column.ty, row.bytes(at))), options)?;
         }
-        let (bytes, encoding, is_lossy) = options.encoding.unwrap_or(UTF_8).encode(&text);
-        if is_lossy {
-            return Err(format!("the table has characters that {} lacks; leave ENCODING out", encoding.name()));
+        let (bytes, encoding, _) = options.encoding.unwrap_or(UTF_8).encode(&text);
+        // An encoder also replaces characters without saying so: Shift_JIS writes a yen sign as a backslash.
+        if encoding.decode_without_bom_handling(&bytes).0 != text || options.is_ascii && !text.is_ascii() {
+            let name = if options.is_ascii { "ASCII" } else { encoding.name() };
+            return Err(format!("the table has characters that {name} lacks; leave ENCODING out"));
         }
         output.write(&bytes).map_err(unwritable)?;
         text.clear();
@@ -58,7 +64,11 @@ pub(super) async fn run(
         }
     }
     output.finish().map_err(unwritable)?;
-    let caveat = if target.has_snapshots { "" } else { "; the table is not transactional, so this is no snapshot" };
+    let caveat = match target.has_snapshots {
+        false => "; the table is not transactional, so this is no snapshot",
+        true if !takes_snapshot && context.transaction.is_closed() => "; this is no snapshot",
+        true => "",
+    };
     say(&(progress.summary() + caveat));
     Ok(())
 }
@@ -99,17 +109,14 @@ fn put_line<'a>(
     cells: impl Iterator<Item = (&'a Type, Option<&'a [u8]>)>,
     options: &Options,
 ) -> Result<(), String> {
-    let escape = options.escape.unwrap_or(b'\\');
-    let escaping = if escape == options.quote { Escaping::Doubled } else { Escaping::Everywhere(escape) };
-    let dialect =
-        Dialect { delimiter: options.delimiter.unwrap_or(b','), quote: options.quote, escaping, trims: false };
+    let dialect = options.dialect();
     for (position, (ty, value)) in cells.enumerate() {
         if position > 0 {
             out.push(char::from(dialect.delimiter));
         }
         match value {
-            Some(value) => dialect.write(out, &format::field(ty, value, options)?, &options.null),
-            None => out.push_str(&options.null),
+            Some(value) => dialect.write(out, &format::field(ty, value, options)?, options.null()),
+            None => out.push_str(options.null()),
         }
     }
     out.push('\n');

@@ -22,8 +22,8 @@ pub(super) fn field(ty: &Type, value: &[u8], options: &Options) -> Result<String
     let text = text(ty, value, options)?;
     Ok(match ty {
         Type::Text | Type::Ascii if options.escapes_formulas && needs_apostrophe(&text) => format!("'{text}"),
-        Type::Float | Type::Double | Type::Decimal if options.decimal_separator != '.' => {
-            text.replace('.', &options.decimal_separator.to_string())
+        Type::Float | Type::Double | Type::Decimal if options.decimal_separator() != '.' => {
+            text.replace('.', &options.decimal_separator().to_string())
         }
         _ => text,
     })
@@ -86,7 +86,7 @@ fn field_name(name: &str) -> String {
     if quote_name(name) == name { name.to_owned() } else { quote_text(name) }
 }
 
-fn literal(ty: &Type, value: Option<&[u8]>, options: &Options) -> Result<String, String> {
+pub(super) fn literal(ty: &Type, value: Option<&[u8]>, options: &Options) -> Result<String, String> {
     let Some(value) = value else { return Ok("null".to_owned()) };
     let text = text(ty, value, options)?;
     let is_string = matches!(ty, Type::Text | Type::Ascii | Type::Inet | Type::Date | Type::Time | Type::Timestamp);

@@ -1,10 +1,13 @@
 //! Finds a file's header, and decides which field belongs to which column.
 
+use cql_value::Type;
+
 use super::dialect::Dialect;
-use super::layout::{Layout, Slot, Survey};
 use super::options::Options;
-use super::records::Record;
+use super::reading::{Reading, Slot};
+use super::records::{Record, is_blank};
 use super::rows;
+use super::survey::Survey;
 use super::target::{Column, Target, names};
 
 /// The fields of a file without a header.
@@ -32,7 +35,7 @@ impl Expected {
         Ok(Self { slots, is_listed: !listed.is_empty() })
     }
 
-    fn columns(&self) -> impl Iterator<Item = &Column> {
+    pub(super) fn columns(&self) -> impl Iterator<Item = &Column> {
         self.slots.iter().filter_map(Slot::column)
     }
 
@@ -54,44 +57,75 @@ impl Survey<'_> {
         (count > 1 || count == 1 && titles.len().min(self.expected.slots.len()) == 1).then_some(count)
     }
 
-    /// `positional` is the layout that the file has without a header.
-    pub(super) fn find_header(&self, positional: Layout, sample: &[Record]) -> Result<Layout, String> {
+    /// `reading` is the one that the file has without a header.
+    pub(super) fn find_header(&self, mut reading: Reading, sample: &[Record]) -> Result<Reading, String> {
         let Some(first) = sample.first() else {
-            self.note("the file is empty");
-            return Ok(positional);
+            reading.notes.push("the file is empty".to_owned());
+            return Ok(reading);
         };
-        let dialect = positional.dialect;
+        let dialect = reading.options.dialect();
         let counts: Vec<_> = sample.iter().map(|record| self.named_columns(record, dialect)).collect();
         let most = counts.iter().copied().max().flatten();
-        let is_row = |record: &Record| rows::convert(record, &positional, self.options).is_ok();
+        let is_skipped = |record: &Record| self.rows_before + record.line <= self.options.skipped_rows;
+        let is_row = |record: &Record| rows::convert(record, &reading).is_ok();
+        let width = |record: &Record| record.fields().filter(|raw| !is_blank(raw)).count();
         let position = match (self.options.header, counts.iter().position(|count| most.is_some() && *count == most)) {
-            (Some(false), _) => return Ok(positional),
+            (Some(false), _) => return Ok(reading),
             (None, None) => {
-                if titles(first, dialect).iter().any(|title| self.expected.find(title).is_some()) {
-                    self.note(&format!("line {} is read as a row; if it is a header, set HEADER = true", first.line));
+                let after_first = first.line + first.text.lines().count() as u64;
+                let stands_apart = sample.get(1).is_some_and(|second| second.line > after_first && width(second) > 1);
+                if stands_apart && width(first) == 1 && !is_skipped(first) && is_row(first) {
+                    let line = first.line;
+                    return Err(format!(
+                        "line {line} may be a title or a row; set SKIPROWS = {line} or HEADER = false"
+                    ));
                 }
-                return Ok(positional);
+                if !is_skipped(first) && titles(first, dialect).iter().any(|title| self.expected.find(title).is_some())
+                {
+                    reading
+                        .notes
+                        .push(format!("line {} is read as a row; if it is a header, set HEADER = true", first.line));
+                }
+                return Ok(reading);
             }
-            (Some(true), None) => 0,
-            (None, Some(position)) if sample[..=position].iter().any(is_row) => {
+            // Only a title may precede a declared header.
+            (Some(true), Some(position))
+                if counts[0].is_none()
+                    && width(first) < width(&sample[position])
+                    && !sample[..position].iter().any(is_row) =>
+            {
+                position
+            }
+            (Some(true), _) => 0,
+            (None, Some(position))
+                if sample[..=position].iter().any(|record| !is_skipped(record) && is_row(record)) =>
+            {
+                // A number or a date is no name, so a row with one is no header that merely lacks a column.
+                let has_values = reading.columns().any(|column| !matches!(column.ty, Type::Text | Type::Ascii));
+                let as_header = self.assign(&titles(&sample[position], dialect), false, &mut Vec::new());
+                if has_values && as_header.is_err() && is_row(&sample[position]) {
+                    return Ok(reading);
+                }
                 let line = sample[position].line;
                 return Err(format!("line {line} may be a header or a row; set HEADER = true or HEADER = false"));
             }
-            (_, Some(position)) => position,
+            (None, Some(position)) => position,
         };
-        let line = sample[position].line;
+        let header = &sample[position];
+        let line = header.line;
         if position > 0 {
-            self.note(&format!(
-                "the header is in line {line}; the text above it, from line {}, is skipped",
-                first.line
-            ));
+            let above = first.line;
+            reading
+                .notes
+                .push(format!("the header is in line {line}; the text above it, from line {above}, is skipped"));
         }
-        let slots = self.assign(&titles(&sample[position], dialect));
+        let is_declared = self.options.header == Some(true) || is_skipped(header);
+        let slots = self.assign(&titles(header, dialect), is_declared, &mut reading.notes);
         let slots = slots.map_err(|reason| format!("the header in line {line} {reason}"))?;
-        Ok(Layout { dialect, header_line: line, slots })
+        Ok(Reading { header_line: line, has_header: true, slots, ..reading })
     }
 
-    fn assign(&self, titles: &[String]) -> Result<Vec<Slot>, String> {
+    fn assign(&self, titles: &[String], is_declared: bool, notes: &mut Vec<String>) -> Result<Vec<Slot>, String> {
         let mut slots = Vec::new();
         let mut unknown = Vec::new();
         for title in titles {
@@ -111,20 +145,23 @@ impl Survey<'_> {
         let missing = names(absent.iter().copied());
         if absent.is_empty() {
             if !unknown.is_empty() {
-                self.note(&format!("no column is loaded from the fields {unknown}"));
+                notes.push(format!("no column is loaded from the fields {unknown}"));
             }
             return Ok(slots);
         }
         if unknown.is_empty() && !self.expected.is_listed && !absent.iter().any(|column| column.is_key()) {
-            self.note(&format!("the file lacks the columns {missing}, which keep their values"));
+            notes.push(format!("the file lacks the columns {missing}, which keep their values"));
             return Ok(slots);
         }
-        // cqlsh ignores the names. That is safe if the user has given the order, and no name contradicts it.
+        // cqlsh ignores the names. That is safe if the statement has the order or the header, and no name contradicts it.
         let agrees = |(found, listed): (&Slot, &Slot)| {
             found.column().is_none_or(|column| holds(std::slice::from_ref(listed), column))
         };
         let listed = &self.expected.slots;
-        if self.expected.is_listed && slots.len() >= listed.len() && slots.iter().zip(listed).all(agrees) {
+        if (self.expected.is_listed || is_declared)
+            && slots.len() >= listed.len()
+            && slots.iter().zip(listed).all(agrees)
+        {
             return Ok(listed.clone());
         }
         if unknown.is_empty() {

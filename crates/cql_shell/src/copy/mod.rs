@@ -2,27 +2,32 @@
 //!
 //! `statement` and `options` parse the command, and `target` describes the table.
 //! An `export` pages through the table, and `format` turns its values into text.
-//! A `load` first finds the `layout` of each `input`. One thread then reads `records` and converts their `values` into
-//! `rows`, while the `writer` sends the previous rows.
+//! A `load` first makes a `survey` of the ways of `reading` each `input`, and a `choice` among them. One thread then reads
+//! `records` and converts their `values` into `rows`, while the `writer` sends the previous rows.
 
+mod choice;
+mod cqlsh;
 mod dialect;
 mod export;
 mod format;
 mod header;
 mod input;
-mod layout;
 mod load;
 mod nested;
 mod options;
 mod progress;
+mod reading;
 mod records;
 mod refusals;
 mod retry;
 mod rows;
 mod statement;
+mod survey;
 mod target;
 mod values;
 mod writer;
+
+use std::path::Path;
 
 use client::Consistency;
 
@@ -37,10 +42,12 @@ COPY table [(column, ...)] TO 'file' | STDOUT [WITH option = value [AND ...]];
 COPY table [(column, ...)] FROM 'file[, file ...]' | STDIN [WITH option = value [AND ...]];
 both:  HEADER, DELIMITER, QUOTE, ESCAPE, NULL, ENCODING, DATETIMEFORMAT, DECIMALSEP, BOOLSTYLE, ESCAPEFORMULAS,
        MAXATTEMPTS, REPORTFREQUENCY
-TO:    PAGESIZE, PAGETIMEOUT, BEGINTOKEN, ENDTOKEN
-FROM:  THOUSANDSSEP, BLOBFORMAT, TRIM, SKIPROWS, SKIPCOLS, MAXROWS, TTL, ERRFILE, MAXPARSEERRORS, MAXINSERTERRORS,
-       INGESTRATE, MAXBATCHSIZE, MAXREQUESTS
-COPY FROM finds the header, the delimiter and the escape character by itself, and can be repeated.
+TO:    PAGESIZE, PAGETIMEOUT, BEGINTOKEN, ENDTOKEN, SNAPSHOT
+FROM:  DRYRUN, THOUSANDSSEP, DATEFORMAT, BLOBFORMAT, QUOTEDNULL, TRIM, SKIPROWS, SKIPCOLS, MAXROWS, TTL, ERRFILE,
+       MAXPARSEERRORS, MAXINSERTERRORS, INGESTRATE, MAXBATCHSIZE, MAXREQUESTS
+ESCAPE is a character, or one of the formats 'cqlsh', 'dsbulk' and 'postgresql'.
+COPY FROM refuses a file that has several readings, and names the option that chooses one. It can be repeated.
+WITH DRYRUN = true checks the file and shows its first rows, but writes nothing.
 ";
 
 /// What COPY uses of the shell.
@@ -51,6 +58,8 @@ pub(crate) struct Context<'a> {
     pub(crate) escape_formulas: bool,
     /// Whether standard input can carry rows, because the statements come from elsewhere.
     pub(crate) is_stdin_free: bool,
+    /// The script that has the statement. A file to load is also looked for beside it.
+    pub(crate) script: Option<&'a Path>,
 }
 
 /// Runs a COPY statement. It fails unless every row was copied.

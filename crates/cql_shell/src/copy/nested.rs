@@ -14,6 +14,11 @@ pub(super) fn is_nested(ty: &Type) -> bool {
     matches!(ty, Type::List(_) | Type::Set(_) | Type::Map(_) | Type::Tuple(_) | Type::User(_) | Type::Vector(..))
 }
 
+/// Whether `ty` is `part`, or has it at any depth.
+pub(super) fn holds(ty: &Type, part: &Type) -> bool {
+    ty == part || ty.components().into_iter().any(|inner| holds(inner, part))
+}
+
 pub(super) fn parse(ty: &Type, text: &str, options: &Options) -> Result<Vec<u8>, String> {
     let mut parser = Parser { rest: text, options };
     let value = parser.composite(ty)?;
@@ -78,16 +83,16 @@ impl<'a> Parser<'a> {
         }
         // cqlsh writes a time without quotes.
         let word = self.word(is_key.then_some(if *ty == Type::Time { ": " } else { ":" }));
-        let has_commas = self.options.decimal_separator == ',' || self.options.thousands_separator == Some(',');
+        let has_commas = self.options.decimal_separator() == ',' || self.options.thousands_separator == Some(',');
         if has_commas && matches!(self.rest.as_bytes(), [b',', b'0'..=b'9', ..]) {
             return Err(format!("the comma after {word:.40} may separate digits or elements; write [1.5, 2]"));
         }
         let is_text = matches!(ty, Type::Text | Type::Ascii);
-        if word.is_empty() || word.eq_ignore_ascii_case("null") || is_text && word == self.options.null {
+        if word.is_empty() || word.eq_ignore_ascii_case("null") || is_text && word == self.options.null() {
             return Ok(None);
         }
         let value = if is_nested(ty) { parse(ty, word, self.options) } else { values::scalar(ty, word, self.options) };
-        if value.is_err() && word == self.options.null { Ok(None) } else { value.map(Some) }
+        if value.is_err() && word == self.options.null() { Ok(None) } else { value.map(Some) }
     }
 
     fn field_name(&mut self, user: &UserType) -> Result<usize, String> {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use encoding_rs::{Encoding, UTF_8};
 
+use super::dialect::{Dialect, Escaping};
 use super::progress::note;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -15,6 +16,11 @@ pub(super) enum Direction {
 
 /// The value of DATETIMEFORMAT for timestamps that are numbers.
 pub(super) const MILLISECONDS: &str = "milliseconds";
+
+pub(super) const ISO_DATE: &str = "%Y-%m-%d";
+
+/// cqlsh rejects a statement with one of these, so a load need not consider how cqlsh reads the file.
+const UNKNOWN_TO_CQLSH: [&str; 5] = ["BLOBFORMAT", "DATEFORMAT", "ESCAPEFORMULAS", "QUOTEDNULL", "TRIM"];
 
 /// These tune cqlsh's processes, or round what this shell writes exactly. They are accepted so that its scripts run.
 const IGNORED: [&str; 10] = [
@@ -30,24 +36,32 @@ const IGNORED: [&str; 10] = [
     "PREPAREDSTATEMENTS",
 ];
 
-/// Where a property of the file is `None`, a load finds it out, and an export uses cqlsh's default.
-#[derive(Default)]
+/// Where a property of the file is `None`, a load tries each value, and an export uses cqlsh's default.
+#[derive(Clone, Default)]
 pub(super) struct Options {
     pub(super) header: Option<bool>,
     pub(super) delimiter: Option<u8>,
     pub(super) quote: u8,
-    pub(super) escape: Option<u8>,
+    pub(super) escaping: Option<Escaping>,
+    /// Whether the statement itself asks for doubled quotes.
+    pub(super) is_rfc_4180: bool,
     pub(super) trim: Option<bool>,
     pub(super) encoding: Option<&'static Encoding>,
     pub(super) writes_bom: bool,
-    pub(super) null: String,
+    pub(super) is_ascii: bool,
+    pub(super) null: Option<String>,
+    pub(super) is_quoted_null: Option<bool>,
+    pub(super) date_format: Option<String>,
     pub(super) datetime_format: Option<String>,
-    pub(super) decimal_separator: char,
+    pub(super) decimal_separator: Option<char>,
     pub(super) thousands_separator: Option<char>,
     /// The words for true and for false.
     pub(super) booleans: Option<(String, String)>,
     pub(super) is_base64: Option<bool>,
     pub(super) escapes_formulas: bool,
+    pub(super) is_unknown_to_cqlsh: bool,
+    pub(super) is_dry_run: bool,
+    pub(super) wants_snapshot: bool,
     pub(super) attempts_max: u32,
     pub(super) timeout: Option<Duration>,
     pub(super) report_interval: Option<Duration>,
@@ -75,7 +89,7 @@ impl Options {
     ) -> Result<Self, String> {
         let mut options = Self {
             quote: b'"',
-            decimal_separator: '.',
+            wants_snapshot: true,
             escapes_formulas: escapes_formulas && direction == Direction::To,
             attempts_max: 20,
             page_rows: 5000,
@@ -87,21 +101,44 @@ impl Options {
         for (name, value) in given {
             options.set(name, value, direction).map_err(|reason| format!("{name} = '{value}': {reason}"))?;
         }
+        options.is_unknown_to_cqlsh |= given.iter().any(|(name, _)| UNKNOWN_TO_CQLSH.contains(&name.as_str()));
+        if options.escaping == Some(Escaping::Everywhere(options.quote)) {
+            options.escaping = Some(Escaping::Doubled);
+        }
         // A spreadsheet knows no escape character. It would end the cell at `\"`, and evaluate what follows.
-        if options.escapes_formulas && *options.escape.get_or_insert(options.quote) != options.quote {
+        if options.escapes_formulas && *options.escaping.get_or_insert(Escaping::Doubled) != Escaping::Doubled {
             return Err("ESCAPEFORMULAS needs doubled quotes, as spreadsheets read them; leave ESCAPE out".to_owned());
         }
-        let delimiter = options.delimiter.unwrap_or(b',');
-        if delimiter == options.quote || delimiter == options.escape.unwrap_or(b'\\') {
+        options.is_rfc_4180 = options.escaping == Some(Escaping::Doubled);
+        let delimiter = options.dialect().delimiter;
+        if delimiter == options.quote || Some(delimiter) == options.dialect().escape() {
             return Err("DELIMITER must differ from QUOTE and ESCAPE".to_owned());
         }
-        if options.null.bytes().any(|byte| [delimiter, options.quote, b'\r', b'\n'].contains(&byte)) {
+        if options.null().bytes().any(|byte| [delimiter, options.quote, b'\r', b'\n'].contains(&byte)) {
             return Err("NULL cannot contain the delimiter, the quote or a line break".to_owned());
         }
-        if options.thousands_separator == Some(options.decimal_separator) {
+        if options.thousands_separator == Some(options.decimal_separator()) {
             return Err("THOUSANDSSEP must differ from DECIMALSEP, which is '.' by default".to_owned());
         }
         Ok(options)
+    }
+
+    pub(super) fn dialect(&self) -> Dialect {
+        let escaping = self.escaping.unwrap_or(Escaping::Everywhere(b'\\'));
+        let delimiter = self.delimiter.unwrap_or(if escaping == Escaping::Postgres { b'\t' } else { b',' });
+        Dialect { delimiter, quote: self.quote, escaping, trims: self.trim == Some(true) && delimiter != b' ' }
+    }
+
+    pub(super) fn null(&self) -> &str {
+        self.null.as_deref().unwrap_or(if self.escaping == Some(Escaping::Postgres) { "\\N" } else { "" })
+    }
+
+    pub(super) fn decimal_separator(&self) -> char {
+        self.decimal_separator.unwrap_or('.')
+    }
+
+    pub(super) fn date_format(&self) -> Option<&str> {
+        self.date_format.as_deref().or(self.datetime_format.as_deref())
     }
 
     fn set(&mut self, name: &str, value: &str, direction: Direction) -> Result<(), String> {
@@ -109,14 +146,28 @@ impl Options {
             ("HEADER", _) => self.header = Some(flag(value)?),
             ("DELIMITER", _) => self.delimiter = Some(symbol(value)?),
             ("QUOTE", _) => self.quote = symbol(value)?,
-            ("ESCAPE", _) => self.escape = Some(symbol(value)?),
-            ("NULL", _) => self.null = value.to_owned(),
+            ("ESCAPE", Direction::From) if value.len() > 2 => {
+                self.is_unknown_to_cqlsh = true;
+                self.escaping = Some(match value.to_ascii_lowercase().as_str() {
+                    "cqlsh" => Escaping::Twice,
+                    "dsbulk" => Escaping::InQuotes,
+                    "postgresql" => Escaping::Postgres,
+                    _ => return Err("expected one ASCII symbol, 'cqlsh', 'dsbulk' or 'postgresql'".to_owned()),
+                });
+            }
+            ("ESCAPE", _) => self.escaping = Some(Escaping::Everywhere(symbol(value)?)),
+            ("NULL", _) => self.null = Some(value.to_owned()),
+            ("QUOTEDNULL", Direction::From) => self.is_quoted_null = Some(flag(value)?),
+            ("DRYRUN", Direction::From) => self.is_dry_run = flag(value)?,
+            ("SNAPSHOT", Direction::To) => self.wants_snapshot = flag(value)?,
             ("ENCODING", _) => self.set_encoding(value, direction)?,
             ("DATETIMEFORMAT", _) if value == MILLISECONDS || value.contains('%') => {
                 self.datetime_format = Some(value.to_owned());
             }
             ("DATETIMEFORMAT", _) => return Err(format!("expected a format such as '%d.%m.%Y', or '{MILLISECONDS}'")),
-            ("DECIMALSEP", _) => self.decimal_separator = number_separator(value)?,
+            ("DATEFORMAT", Direction::From) if value.contains('%') => self.date_format = Some(value.to_owned()),
+            ("DATEFORMAT", Direction::From) => return Err("expected a format such as '%d.%m.%Y'".to_owned()),
+            ("DECIMALSEP", _) => self.decimal_separator = Some(number_separator(value)?),
             ("THOUSANDSSEP", _) if value.is_empty() => self.thousands_separator = None,
             ("THOUSANDSSEP", Direction::From) => self.thousands_separator = Some(number_separator(value)?),
             ("BOOLSTYLE", _) => self.booleans = Some(booleans(value)?),
@@ -154,9 +205,15 @@ impl Options {
 
     fn set_encoding(&mut self, name: &str, direction: Direction) -> Result<(), String> {
         self.writes_bom = name.eq_ignore_ascii_case("utf-8-sig");
+        // `encoding_rs` takes these names for windows-1252.
+        self.is_ascii = ["ascii", "us-ascii", "ansi_x3.4-1968"].contains(&name.trim().to_ascii_lowercase().as_str());
         // Python, whose names cqlsh takes, writes `latin-1`.
         let find = |label: &str| Encoding::for_label_no_replacement(label.as_bytes());
-        let found = if self.writes_bom { Some(UTF_8) } else { find(name).or_else(|| find(&name.replace('-', ""))) };
+        let found = if self.writes_bom || self.is_ascii {
+            Some(UTF_8)
+        } else {
+            find(name).or_else(|| find(&name.replace('-', "")))
+        };
         let encoding = found.ok_or("expected an encoding such as 'utf-8', 'windows-1252' or 'shift_jis'")?;
         if direction == Direction::To && encoding.output_encoding() != encoding {
             return Err("this encoding can only be read; for Excel, use 'utf-8-sig'".to_owned());

@@ -1,11 +1,9 @@
-//! Splits a file into records. It drives the `csv` crate's parser itself, because that crate's reader does not tell
-//! which fields had quotes, and only the quotes tell empty text from null.
+//! Splits a file into records and fields, and leaves their quotes and escapes to the `Dialect`. The `csv` crate cannot
+//! do this: it knows no escapes outside quotes, and does not tell which fields had quotes.
 
 use std::ops::Range;
 
-use csv_core::{ReadFieldResult, Reader, ReaderBuilder};
-
-use super::dialect::Dialect;
+use super::dialect::{Dialect, Escaping};
 use crate::encoding::TextReader;
 
 /// A request of 16 MiB has twice that size in hexadecimal.
@@ -26,6 +24,15 @@ impl Record {
     pub(super) fn fields(&self) -> impl ExactSizeIterator<Item = &str> {
         self.fields.iter().map(|range| &self.text[range.clone()])
     }
+
+    /// For each field, whether TRIM has dropped a space before it.
+    pub(super) fn padding(&self) -> impl Iterator<Item = bool> {
+        self.fields.iter().map(|range| self.text[..range.start].ends_with(' '))
+    }
+
+    pub(super) fn is_blank(&self) -> bool {
+        self.fields().all(is_blank)
+    }
 }
 
 /// Whether a field has nothing in it, not even quotes.
@@ -34,109 +41,88 @@ pub(super) fn is_blank(raw: &str) -> bool {
 }
 
 pub(super) struct Records {
-    source: TextReader,
+    /// `None` after the end.
+    source: Option<TextReader>,
     dialect: Dialect,
-    parser: Reader,
-    /// The parser's copy of a field, which is not used.
-    scratch: Vec<u8>,
-    chunk: String,
-    offset: usize,
-    has_ended: bool,
+    chunk: std::vec::IntoIter<u8>,
     line: u64,
-    last_byte: u8,
+    follows_cr: bool,
 }
 
 impl Records {
     pub(super) fn new(source: TextReader, dialect: Dialect) -> Self {
-        let parser =
-            ReaderBuilder::new().delimiter(dialect.delimiter).quote(dialect.quote).escape(dialect.escape()).build();
-        let scratch = Vec::new();
-        Self {
-            source,
-            dialect,
-            parser,
-            scratch,
-            chunk: String::new(),
-            offset: 0,
-            has_ended: false,
-            line: 1,
-            last_byte: 0,
-        }
+        Self { source: Some(source), dialect, chunk: Vec::new().into_iter(), line: 1, follows_cr: false }
     }
 
-    /// The next record that has a field that is not blank.
     pub(super) fn read(&mut self) -> Result<Option<Record>, String> {
-        while let Some(byte) = self.peek()? {
-            if byte == b'\r' || byte == b'\n' || byte == b' ' && self.dialect.trims {
-                self.advance(1);
+        let dialect = self.dialect;
+        let line = self.line;
+        let mut text = Vec::new();
+        let mut fields = Vec::new();
+        let mut start = 0;
+        // A quote opens at the start of a field, or directly after a closing one, which it doubles.
+        let mut quote_opens_at = 0;
+        let mut is_in_quotes = false;
+        let mut is_escaped = false;
+        loop {
+            let Some(byte) = self.next_byte()? else {
+                if text.is_empty() {
+                    return Ok(None);
+                }
+                break;
+            };
+            let ends_crlf = std::mem::replace(&mut self.follows_cr, byte == b'\r') && byte == b'\n';
+            if ends_crlf && text.is_empty() {
                 continue;
             }
-            let mut record = Record { line: self.line, text: String::new(), ends_with_cr: false, fields: Vec::new() };
-            while self.read_field(&mut record)? {}
-            if !record.fields().all(is_blank) {
-                return Ok(Some(record));
+            if byte == b'\r' || byte == b'\n' {
+                self.line += u64::from(!ends_crlf);
+                if !is_in_quotes || matches!(dialect.escaping, Escaping::Lenient(_)) {
+                    break;
+                }
             }
-        }
-        Ok(None)
-    }
-
-    /// Returns whether the record has another field.
-    fn read_field(&mut self, record: &mut Record) -> Result<bool, String> {
-        // The parser takes a quote after a space for text.
-        while self.dialect.trims && self.peek()? == Some(b' ') {
-            self.advance(1);
-        }
-        let start = record.text.len();
-        let goes_on = loop {
-            self.peek()?;
-            let (result, count, _) = self.parser.read_field(&self.chunk.as_bytes()[self.offset..], &mut self.scratch);
-            record.text.push_str(&self.chunk[self.offset..self.offset + count]);
-            self.advance(count);
-            if record.text.len() > RECORD_BYTES_MAX || record.fields.len() == FIELDS_MAX {
+            let at = text.len();
+            text.push(byte);
+            if is_escaped || Some(byte) == dialect.escape_in(is_in_quotes) {
+                is_escaped = !is_escaped;
+            } else if dialect.is_quote(byte) && (is_in_quotes || at == quote_opens_at) {
+                is_in_quotes = !is_in_quotes;
+                quote_opens_at = at + 1;
+            } else if byte == dialect.delimiter && !is_in_quotes {
+                fields.push(start..at);
+                (start, quote_opens_at) = (at + 1, at + 1);
+            } else if byte == b' ' && dialect.trims && at == start {
+                (start, quote_opens_at) = (at + 1, at + 1);
+            }
+            if text.len() > RECORD_BYTES_MAX || fields.len() == FIELDS_MAX {
                 let limits = format!("{} MiB or {FIELDS_MAX} fields", RECORD_BYTES_MAX >> 20);
-                return Err(format!("the row in line {} has more than {limits}; is a quote not closed?", record.line));
+                return Err(format!("the row in line {line} has more than {limits}; is a quote not closed?"));
             }
-            match result {
-                ReadFieldResult::InputEmpty | ReadFieldResult::OutputFull => {}
-                ReadFieldResult::Field { record_end } => break !record_end,
-                ReadFieldResult::End => break false,
-            }
-        };
-        if !goes_on && !self.has_ended {
-            record.ends_with_cr = record.text.pop() == Some('\r');
         }
-        let raw = &record.text[start..record.text.len() - usize::from(goes_on)];
-        let length = if self.dialect.trims { raw.trim_end_matches(' ').len() } else { raw.len() };
-        record.fields.push(start..start + length);
-        Ok(goes_on)
+        fields.push(start..text.len());
+        let text = String::from_utf8(text).expect("valid text is split only at ASCII characters");
+        if dialect.trims {
+            for field in &mut fields {
+                field.end = field.start + text[field.clone()].trim_end_matches(' ').len();
+            }
+        }
+        Ok(Some(Record { line, text, ends_with_cr: self.follows_cr, fields }))
     }
 
-    fn peek(&mut self) -> Result<Option<u8>, String> {
-        if self.offset == self.chunk.len() && !self.has_ended {
-            self.chunk = self.source.read().map_err(|error| error.to_string())?;
-            self.offset = 0;
-            self.has_ended = self.chunk.is_empty();
-            // With space for the whole chunk, the parser never stops inside a character.
-            self.scratch.resize(self.chunk.len() + 1, 0);
+    fn next_byte(&mut self) -> Result<Option<u8>, String> {
+        if self.chunk.len() == 0
+            && let Some(source) = &mut self.source
+        {
+            self.chunk = source.read().map_err(|error| error.to_string())?.into_bytes().into_iter();
+            self.source.take_if(|_| self.chunk.len() == 0);
         }
-        Ok(self.chunk.as_bytes().get(self.offset).copied())
-    }
-
-    fn advance(&mut self, count: usize) {
-        for &byte in &self.chunk.as_bytes()[self.offset..self.offset + count] {
-            if byte == b'\r' || byte == b'\n' && self.last_byte != b'\r' {
-                self.line += 1;
-            }
-            self.last_byte = byte;
-        }
-        self.offset += count;
+        Ok(self.chunk.next())
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::copy::dialect::Escaping;
     use proptest::prelude::*;
     use std::io::{Cursor, Read};
 
@@ -145,7 +131,7 @@ mod tests {
         let (first, second) = text.as_bytes().split_at(cut % (text.len() + 1));
         let source = TextReader::new(Cursor::new(first.to_vec()).chain(Cursor::new(second.to_vec())));
         let mut records = Records::new(source, dialect);
-        std::iter::from_fn(|| records.read().unwrap()).collect()
+        std::iter::from_fn(|| records.read().unwrap()).filter(|record| !record.is_blank()).collect()
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! The file of the rows that a load has refused.
 
 use std::fs::File;
-use std::io::{self, Write};
+use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use super::progress::say;
@@ -12,14 +12,15 @@ use crate::csv;
 const SHOWN_MAX: u64 = 5;
 
 pub(super) struct Refusals {
-    pub(super) path: PathBuf,
+    /// `None` in a dry run.
+    pub(super) path: Option<PathBuf>,
     pub(super) count: u64,
     /// Created at the first refusal.
     file: Option<File>,
 }
 
 impl Refusals {
-    pub(super) fn new(path: PathBuf) -> Self {
+    pub(super) fn new(path: Option<PathBuf>) -> Self {
         Self { path, count: 0, file: None }
     }
 
@@ -33,17 +34,14 @@ impl Refusals {
         if self.count < SHOWN_MAX {
             say(&format!("{source}, line {}: {reason}", record.line));
         }
-        let fields: [&str; 4] = [&source, &record.line.to_string(), reason, &record.text];
-        let written = self.append(&csv::line(fields.into_iter().map(|text| csv::field(Some(text)))));
-        written.map_err(|error| format!("cannot write {}: {error}; set ERRFILE", self.path.display()))?;
         self.count += 1;
-        Ok(())
-    }
-
-    fn append(&mut self, line: &str) -> io::Result<()> {
-        match &mut self.file {
+        let Some(path) = &self.path else { return Ok(()) };
+        let fields: [&str; 4] = [&source, &record.line.to_string(), reason, &record.text];
+        let line = csv::line(fields.into_iter().map(|text| csv::field(Some(text))));
+        let written = match &mut self.file {
             Some(file) => file.write_all(line.as_bytes()),
-            None => write!(self.file.insert(File::create(&self.path)?), "file,line,reason,row\n{line}"),
-        }
+            None => File::create(path).and_then(|file| write!(self.file.insert(file), "file,line,reason,row\n{line}")),
+        };
+        written.map_err(|error| format!("cannot write {}: {error}; set ERRFILE", path.display()))
     }
 }

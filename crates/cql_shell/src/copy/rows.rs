@@ -7,24 +7,28 @@ use client::Value;
 use cql_schema::ColumnKind;
 use cql_value::Type;
 
-use super::layout::{Layout, Slot};
+use super::dialect::Escaping;
 use super::options::Options;
+use super::reading::{Reading, Role, Slot};
 use super::records::{Record, is_blank};
 use super::target::Column;
-use super::values;
+use super::{format, values};
+use crate::escape::escape;
 
 pub(super) struct Row {
     pub(super) record: Record,
-    /// One for each column of the layout.
+    /// One for each column of the reading.
     pub(super) values: Vec<Value>,
 }
 
 /// The values of a record, or why it is refused.
-pub(super) fn convert(record: &Record, layout: &Layout, options: &Options) -> Result<Vec<Value>, String> {
-    let Layout { dialect, slots, .. } = layout;
+pub(super) fn convert(record: &Record, reading: &Reading) -> Result<Vec<Value>, String> {
+    let Reading { options, slots, .. } = reading;
+    let dialect = options.dialect();
     let count = record.fields().len();
     let lacks_fields = slots.iter().skip(count).any(|slot| !matches!(slot, Slot::Unnamed));
-    if lacks_fields || !record.fields().skip(slots.len()).all(is_blank) {
+    let is_ignored = |raw: &str| is_blank(raw) && reading.role != Role::Cqlsh;
+    if lacks_fields || !record.fields().skip(slots.len()).all(is_ignored) {
         let malformed = record.fields().zip(1..).find_map(|(raw, number)| Some((number, dialect.read(raw).err()?)));
         return Err(match malformed {
             Some((number, reason)) => format!("field {number}: {reason}"),
@@ -38,7 +42,8 @@ pub(super) fn convert(record: &Record, layout: &Layout, options: &Options) -> Re
     let mut values = Vec::with_capacity(slots.len());
     let mut null_key = None;
     for (position, (raw, slot)) in record.fields().zip(slots).enumerate() {
-        let is_null = raw == options.null;
+        // cqlsh removes the escapes before it looks for null.
+        let is_null = raw == options.null() && !matches!(dialect.escaping, Escaping::Lenient(_));
         // A skipped field is checked too, because its open quote would hide the rows after it.
         let text = dialect
             .read(if is_null { "" } else { raw })
@@ -50,7 +55,8 @@ pub(super) fn convert(record: &Record, layout: &Layout, options: &Options) -> Re
             }
             Slot::Skipped | Slot::Unnamed => continue,
         };
-        let value = if is_null { Ok(None) } else { values::field(&column.ty, &text, dialect.is_quoted(raw), options) };
+        let is_literal = dialect.is_quoted(raw) || dialect.escaping == Escaping::Postgres;
+        let value = if is_null { Ok(None) } else { values::field(&column.ty, &text, is_literal, options) };
         let value = value.map_err(|reason| format!("column {}: {reason}", column.name))?;
         if value.is_none() && column.is_key() {
             null_key = Some(column);
@@ -63,6 +69,15 @@ pub(super) fn convert(record: &Record, layout: &Layout, options: &Options) -> Re
         }
         _ => Ok(values),
     }
+}
+
+/// A row as it would be stored, on one line. Control characters and backslashes are escaped as in the shell's tables.
+pub(super) fn describe<'a>(columns: impl Iterator<Item = &'a Column>, values: &[Value]) -> String {
+    let cell = |(column, value): (&Column, &Value)| {
+        let literal = format::literal(column.ty.unfrozen(), value.as_deref(), &Options::default());
+        format!("{} = {}", column.name, escape(&literal.unwrap_or_else(|reason| reason)))
+    };
+    columns.zip(values).map(cell).collect::<Vec<_>>().join(", ")
 }
 
 /// Whether the values stand for a partition that has static values and no rows.

@@ -6,7 +6,7 @@ use base64::Engine;
 use client::Value;
 use cql_value::{ScalarText, Type, from_text};
 use jiff::fmt::strtime;
-use jiff::tz::Offset;
+use jiff::tz::{Offset, TimeZone};
 
 use super::format::{ZERO_BYTES, needs_apostrophe};
 use super::nested;
@@ -15,7 +15,7 @@ use super::options::{MILLISECONDS, Options};
 /// Converts a whole field, which is without its quotes and escapes.
 pub(super) fn field(ty: &Type, text: &str, is_quoted: bool, options: &Options) -> Result<Value, String> {
     let ty = ty.unfrozen();
-    if !is_quoted && text == options.null {
+    if (!is_quoted || options.is_quoted_null == Some(true)) && text == options.null() {
         return Ok(None);
     }
     if matches!(ty, Type::Text | Type::Ascii) {
@@ -35,7 +35,7 @@ pub(super) fn field(ty: &Type, text: &str, is_quoted: bool, options: &Options) -
     };
     match value {
         // Some programs put every field in quotes, also the marker for null.
-        Err(_) if text == options.null => Ok(None),
+        Err(_) if text == options.null() => Ok(None),
         value => value.map(Some),
     }
 }
@@ -74,9 +74,9 @@ fn boolean(text: &str, options: &Options) -> Parsed {
     Ok(vec![u8::from(text.eq_ignore_ascii_case(yes))])
 }
 
-/// cqlsh writes `0x` and hexadecimal digits, and dsbulk writes Base64.
+/// cqlsh writes `0x` and hexadecimal digits, PostgreSQL writes `\x` instead, and dsbulk writes Base64.
 fn blob(text: &str, options: &Options) -> Parsed {
-    let marked = text.strip_prefix("0x").or_else(|| text.strip_prefix("0X"));
+    let marked = ["0x", "0X", "\\x"].iter().find_map(|mark| text.strip_prefix(mark));
     let is_hex = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_hexdigit());
     let bytes = match (options.is_base64, marked) {
         (Some(false), _) | (None, Some(_)) => hex::decode(marked.unwrap_or(text)).ok(),
@@ -112,10 +112,10 @@ fn number(ty: &Type, text: &str) -> Parsed {
 
 /// Rewrites a number with DECIMALSEP and THOUSANDSSEP as in CQL.
 fn without_separators<'a>(text: &'a str, options: &Options) -> Result<Cow<'a, str>, String> {
-    if options.decimal_separator == '.' && options.thousands_separator.is_none() {
+    if options.decimal_separator() == '.' && options.thousands_separator.is_none() {
         return Ok(Cow::Borrowed(text));
     }
-    let (whole, fraction) = text.split_at(text.find(options.decimal_separator).unwrap_or(text.len()));
+    let (whole, fraction) = text.split_at(text.find(options.decimal_separator()).unwrap_or(text.len()));
     // Spreadsheets group digits with several kinds of no-break space.
     let is_separator =
         |c: char| options.thousands_separator.is_some_and(|given| c == given || given == ' ' && c.is_whitespace());
@@ -123,13 +123,13 @@ fn without_separators<'a>(text: &'a str, options: &Options) -> Result<Cow<'a, st
     if digits.contains('.') || whole.rsplit_once(is_separator).is_some_and(|(_, group)| group.len() != 3) {
         return Err(format!("the separators of '{text:.60}' do not match DECIMALSEP and THOUSANDSSEP"));
     }
-    Ok(Cow::Owned(digits + &fraction.replace(options.decimal_separator, ".")))
+    Ok(Cow::Owned(digits + &fraction.replace(options.decimal_separator(), ".")))
 }
 
 /// A date or a timestamp.
 fn moment(ty: &Type, text: &str, options: &Options) -> Parsed {
     const FORM: &str = "; write it as 2024-12-31, or give its form, as in DATETIMEFORMAT = '%d/%m/%Y %H:%M'";
-    let format = options.datetime_format.as_deref();
+    let format = if *ty == Type::Date { options.date_format() } else { options.datetime_format.as_deref() };
     if let Some(iso) = format.and_then(|format| to_iso(ty, text, format)) {
         return literal(ty, ScalarText::Text(&iso), FORM);
     }
@@ -147,12 +147,19 @@ fn moment(ty: &Type, text: &str, options: &Options) -> Parsed {
     }
 }
 
-/// Rewrites a time in the user's format. It may lack the format's time of day, and is in UTC unless it has an offset.
+/// Rewrites a time in the user's format. It may lack the format's time of day, and is in UTC unless it has a zone.
 fn to_iso(ty: &Type, text: &str, format: &str) -> Option<String> {
     let day_format = format.find("%H").or_else(|| format.find("%I")).map_or(format, |at| format[..at].trim_end());
     let parsed = strtime::parse(format, text).or_else(|_| strtime::parse(day_format, text)).ok()?;
-    let civil =
-        parsed.to_timestamp().map(|instant| Offset::UTC.to_datetime(instant)).or_else(|_| parsed.to_datetime()).ok()?;
+    let civil = match (parsed.to_timestamp(), parsed.iana_time_zone()) {
+        (Ok(instant), _) => Offset::UTC.to_datetime(instant),
+        // A time that the zone's clocks skip or repeat has no single meaning.
+        (Err(_), Some(name)) => {
+            let local = TimeZone::get(name).ok()?.to_ambiguous_timestamp(parsed.to_datetime().ok()?);
+            Offset::UTC.to_datetime(local.unambiguous().ok()?)
+        }
+        (Err(_), None) => parsed.to_datetime().ok()?,
+    };
     // %Y also takes the two digits of 31/12/24.
     if civil.year() < 100 && !text.contains(&format!("{:04}", civil.year())) {
         return None;

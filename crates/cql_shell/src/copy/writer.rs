@@ -1,10 +1,12 @@
 //! Sends the rows of a load in batches. A batch that fails is halved until the row at fault is alone.
+//! An overloaded node gets fewer batches, not smaller ones: its limits count requests.
 
 use std::cell::Cell;
 
 use client::{Class, Error, RequestOptions, Response, Session, Value};
 use cql_schema::ColumnKind;
 use cql_value::{Type, quote_name};
+use tokio::sync::Mutex;
 
 use super::options::Options;
 use super::progress::note;
@@ -14,7 +16,7 @@ use super::target::{Column, names};
 
 const BATCH_BYTES: usize = 128 << 10;
 const BATCH_VALUES: usize = 8192;
-/// A batch is halved after this many timeouts or overloads, because its size may be their cause.
+/// A batch is halved after this many timeouts, because its size may be their cause.
 const BATCH_ATTEMPTS: u32 = 4;
 
 pub(super) struct Writer<'a> {
@@ -23,11 +25,13 @@ pub(super) struct Writer<'a> {
     table: String,
     options: &'a Options,
     has_waited: Cell<bool>,
+    /// The requests that got Overloaded queue here, and only the first of them is sent again.
+    turn: Mutex<()>,
 }
 
 impl<'a> Writer<'a> {
     pub(super) fn new(session: Session, request: RequestOptions, table: String, options: &'a Options) -> Self {
-        Self { session, request, table, options, has_waited: Cell::new(false) }
+        Self { session, request, table, options, has_waited: Cell::new(false), turn: Mutex::new(()) }
     }
 
     /// Divides rows into batches. Their sizes are powers of two, so that few statements are prepared.
@@ -147,19 +151,25 @@ impl<'a> Writer<'a> {
             }
         };
         let mut failures = 0;
+        let mut turn = None;
         loop {
             let error = match self.session.execute(&statement, values, request).await {
                 Ok(response) => return Ok(response),
                 Err(error) => error,
             };
-            if is_overload(&error) && !self.has_waited.replace(true) {
+            let is_overloaded = is_overload(&error);
+            if is_overloaded && !self.has_waited.replace(true) {
                 note(&format!("slowing down: {error}"));
             }
             failures += u32::from(may_be_too_large(&error));
             if is_batch && failures == BATCH_ATTEMPTS {
                 return Err(Failure::Execute(error));
             }
+            turn.take_if(|_| !is_overloaded);
             retries.pause_after(error).await.map_err(Failure::Execute)?;
+            if is_overloaded && turn.is_none() {
+                turn = Some(self.turn.lock().await);
+            }
         }
     }
 }
@@ -171,7 +181,7 @@ enum Failure {
 }
 
 fn may_be_too_large(error: &Error) -> bool {
-    is_overload(error) || error.class() == Class::Unknown
+    error.class() == Class::Unknown
 }
 
 fn has_counters(columns: &[Column]) -> bool {
