@@ -5,6 +5,9 @@ use super::{run, unittest};
 python_suites! { unittest, "needs tests/drivers/install python":
     contention = "tests.operations.test_contention",
     copy_files = "tests.operations.test_copy.FilesTest",
+    copy_settings = "tests.operations.test_copy.SettingsTest",
+    copy_backslashes_like_cqlsh = "tests.operations.test_copy_cqlsh.CqlshTest.test_every_character_after_a_backslash",
+    copy_files_like_cqlsh = "tests.operations.test_copy_cqlsh.CqlshTest.test_generated_files",
     copy_cluster = "tests.operations.test_copy.ClusterTest",
     import = "tests.operations.test_import",
     interactive = "tests.operations.test_interactive",
@@ -271,6 +274,8 @@ mod exhaustive {
     }
 
     python_suites! { unittest, "needs tests/drivers/install python":
+        copy_all_backslashes_like_cqlsh = "tests.operations.test_copy_cqlsh.CqlshTest.test_every_character_after_a_backslash_in_every_form",
+        copy_many_files_like_cqlsh = "tests.operations.test_copy_cqlsh.CqlshTest.test_many_generated_files",
         feed_through_kills = "tests.operations.test_feed.FeedTest.test_a_killed_consumer_keeps_an_exact_copy_through_kills_a_rebuild_and_a_new_node",
         purging_beside_a_blocked_shard = "tests.operations.test_failures.FailureTest.test_a_blocked_shard_lets_other_keyspaces_purge",
         rebuild_of_a_blocking_node = "tests.operations.test_failures.FailureTest.test_the_node_that_blocks_a_shard_is_rebuilt",

@@ -1,8 +1,8 @@
 //! What cqlsh would do with a statement and its file.
 //!
 //! Its reading of delimiters, headers and escapes is one that the file's writer may have meant, so a difference is a
-//! reason to refuse the file. It also damages some values that have only one meaning: it keeps doubled quotes, drops the
-//! time after a `T`, and takes `yes` for false. The loader stores those as they are meant, and warns.
+//! reason to refuse the file. It also damages some values that have only one meaning: it keeps doubled quotes, drops
+//! the time after a `T`, and takes `yes` for false. The loader stores those as they are meant, and warns.
 
 use cql_value::Type;
 

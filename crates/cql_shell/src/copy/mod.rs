@@ -2,8 +2,8 @@
 //!
 //! `statement` and `options` parse the command, and `target` describes the table.
 //! An `export` pages through the table, and `format` turns its values into text.
-//! A `load` first makes a `survey` of the ways of `reading` each `input`, and a `choice` among them. One thread then reads
-//! `records` and converts their `values` into `rows`, while the `writer` sends the previous rows.
+//! A `load` first makes a `survey` of the ways of `reading` each `input`, and a `choice` among them. One thread then
+//! reads `records` and converts their `values` into `rows`, while the `writer` sends the previous rows.
 
 mod choice;
 mod cqlsh;
