@@ -235,6 +235,28 @@ fn a_filtered_index_is_restored_only_at_version_5_and_with_the_types_that_it_com
 }
 
 #[test]
+fn a_strict_table_is_restored_only_at_version_6_and_from_formats_of_its_own() {
+    let backup = run(&with_table("p int PRIMARY KEY, v int"), "ALTER TABLE t WITH strict = true");
+    assert!(serve::check_followers(&backup, ClusterVersion::V5).unwrap_err().contains("cluster version 6"));
+    assert_eq!(serve::check_followers(&backup, ClusterVersion::V6), Ok(()));
+    let graft = table_as(1, &backup, "u");
+    assert!(publish(&graft, &stage(&graft, &run(&Schema::new(1), KEYSPACE))).table("k", "u").unwrap().is_strict());
+
+    let released: Manifest = Manifest::open(include_bytes!("../tests/golden/manifest.json")).unwrap();
+    let encoded = Manifest { schema: backup.encode().into(), ..released }.encode();
+    assert!(String::from_utf8_lossy(&encoded).replace([' ', '\n'], "").starts_with(r#"{"format":5,"#));
+    assert!(Manifest::open::<Manifest>(&encoded).is_ok());
+
+    let schema_key = cql_txn::schema_key(1);
+    let key = ChangeKey::new(ChangeKind::WholeSchema, first_time_at(Hlc(6)), &schema_key);
+    let segment = Segment { changes: vec![(key.encode(), backup.encode().into())], ..Segment::default() };
+    let id = SegmentId { span: Span { from: Hlc(5), until: Hlc(7) }, groups: Groups::ALL };
+    let bytes = segment.encode(&id).unwrap();
+    assert!(bytes.starts_with(b"accordB\n\x04"));
+    assert_eq!(Segment::decode(&id, &bytes), Ok(segment));
+}
+
+#[test]
 fn the_formats_of_a_backup_with_a_view_of_version_5_are_pinned() {
     let schema = run(&with_table("p int PRIMARY KEY, v int"), "CREATE UNIQUE INDEX i ON t (v) WHERE v > 0");
     let released: Manifest = Manifest::open(include_bytes!("../tests/golden/manifest.json")).unwrap();

@@ -137,6 +137,16 @@ fn a_transactional_table_keeps_its_mode_and_is_asked_to_keep_deletions() {
 }
 
 #[test]
+fn a_strict_table_stays_strict_or_is_reported_as_a_loss() {
+    let described = "CREATE TABLE k.t (p int PRIMARY KEY, v int) WITH strict = true AND transactional_mode = 'full'";
+    let source = catalog(vec![("t", Table { described: Some(described.to_owned()), ..table("int") })]);
+    let text = planned(&source, &catalog(vec![])).steps.remove(1).text;
+    assert!(text.contains("strict = 'true'"), "{text}");
+    let as_quorum = plan(&source, &catalog(vec![]), &Wishes { mode: Some(Mode::Off), ..Wishes::default() }).unwrap();
+    assert!(as_quorum.losses.iter().any(|loss| loss.contains("option strict is left out")), "{:?}", as_quorum.losses);
+}
+
+#[test]
 fn the_operator_chooses_tables_by_names_that_exist() {
     let source = catalog(vec![("a", table("int")), ("b", table("int")), ("c", table("int"))]);
     let names = |text: &str| text.split_whitespace().map(str::to_owned).collect();
