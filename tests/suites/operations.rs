@@ -197,6 +197,13 @@ python_tests! { sick_node = "tests.operations.test_sick_node.SickNodeTest":
     a_node_with_only_hardened_tables_judges_its_disk_and_workers,
 }
 
+python_tests! { stale_schema = "tests.operations.test_stale_schema.StaleSchemaTest":
+    a_thawed_node_writes_with_the_new_settings,
+    a_thawed_node_writes_with_the_new_settings_while_an_upgrade_is_held,
+    a_node_writes_with_the_new_settings_after_its_disk_has_hung,
+    a_node_that_is_cut_off_warns_and_then_writes_with_the_new_settings,
+}
+
 python_tests! { health = "tests.operations.test_health.HealthTest":
     writes_are_stopped_until_the_founders_are_admitted,
     a_first_start_with_logins_names_the_missing_node,
