@@ -17,12 +17,12 @@ fn world() -> World {
     world
 }
 
-fn bind(world: &World, text: &str) -> Bound {
+pub(crate) fn bind(world: &World, text: &str) -> Bound {
     world.prepare(text).and_then(|prepared| prepared.bind_at(&[], None, &world.schema(), world.version)).expect(text)
 }
 
 /// Returns `None` for a deferred member.
-fn run_bundle(world: &mut World, members: &[Bound]) -> Vec<Option<TxnResult>> {
+pub(crate) fn run_bundle(world: &mut World, members: &[Bound]) -> Vec<Option<TxnResult>> {
     let (keys, body) =
         bundle::join(ClusterVersion::LATEST, members.iter().map(|member| (&member.keys[..], &member.body)));
     assert_eq!(CqlSemantics.check_format(&body), Ok(()));

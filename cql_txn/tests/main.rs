@@ -27,6 +27,7 @@ mod rival_builders;
 mod roles;
 mod search;
 mod simple_bank;
+mod strict;
 mod surface;
 mod timestamps;
 mod unknown_formats;
