@@ -66,6 +66,9 @@ pub(crate) struct Evaluator {
     /// Whether `!=` has met a null, and whether it is then false.
     pub(crate) has_met_null_inequality: bool,
     pub(crate) excludes_null: bool,
+    /// Whether [`Builtin::Differs`] has met two nulls, and whether it is then true.
+    pub(crate) has_met_two_nulls: bool,
+    pub(crate) nulls_differ: bool,
     /// Set only during [`Self::checked`].
     checks: Checks,
     /// The first fault of the expression that is being checked.
@@ -148,6 +151,8 @@ impl Evaluator {
             failure: None,
             has_met_null_inequality: false,
             excludes_null: false,
+            has_met_two_nulls: false,
+            nulls_differ: false,
             checks: Checks::default(),
             fault: None,
             warnings: Warnings::default(),
@@ -252,7 +257,14 @@ impl Evaluator {
         let values: Vec<Option<&[u8]>> = values.iter().map(Option::as_deref).collect();
         self.spend(function.cost(values.iter().flatten().map(|value| value.len() as u64).sum()))?;
         self.calls += u64::from(matches!(function, Builtin::Time(_)));
-        if matches!(function, Builtin::Compare(Comparison::Ne, _)) && values.contains(&None) {
+        if matches!(function, Builtin::Differs(_)) && values == [None, None] {
+            self.has_met_two_nulls = true;
+            if self.nulls_differ {
+                return Ok(Some(vec![1].into()));
+            }
+        } else if matches!(function, Builtin::Compare(Comparison::Ne, _) | Builtin::Differs(_))
+            && values.contains(&None)
+        {
             self.has_met_null_inequality = true;
             if self.excludes_null {
                 return Ok(Some(vec![0].into()));

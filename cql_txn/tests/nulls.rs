@@ -23,11 +23,16 @@ fn has_applied(world: &mut World) -> bool {
     !world.rows_of("SELECT v FROM t WHERE p = 9").is_empty()
 }
 
+/// This many of the [`INEQUALITIES`], at their start, had the other value in release 0.4.0.
+const DECIDED_BY_TWO_NULLS: usize = 3;
+
 /// Each with whether it holds by our rule, and by Cassandra's.
-const INEQUALITIES: [(&str, bool, bool); 15] = [
+const INEQUALITIES: [(&str, bool, bool); 17] = [
     ("a.w != a.w", false, false),
     ("none.v + 1 != a.w", false, false),
     ("NOT a.s != none.s", true, true),
+    ("a.w != a.w OR a.v = 10", true, true),
+    ("a.w IS NOT NULL AND a.w != a.w", false, false),
     ("a.v != a.v", false, false),
     ("a.w != a.v", true, false),
     ("none.v != 1", true, false),
@@ -43,11 +48,33 @@ const INEQUALITIES: [(&str, bool, bool); 15] = [
 ];
 
 #[test]
-fn a_transaction_warns_exactly_if_cassandra_would_take_another_branch() {
-    for (condition, ours, theirs) in INEQUALITIES {
-        let mut world = world();
-        let warnings = world.ok(&branching(condition)).warnings;
-        assert_eq!((has_applied(&mut world), warnings.len()), (ours, usize::from(ours != theirs)), "{condition}");
+fn a_transaction_warns_exactly_if_cassandra_or_release_0_4_0_would_take_another_branch() {
+    for (number, (condition, ours, theirs)) in INEQUALITIES.into_iter().enumerate() {
+        for version in [ClusterVersion::V5, ClusterVersion::V6] {
+            let mut world = world();
+            world.version = version;
+            let warnings = world.ok(&branching(condition)).warnings;
+            let causes = Vec::from_iter(warnings.iter().filter_map(|warning| warning.split(',').next()));
+            let expected: &[&str] = if ours != theirs {
+                &["a branch was chosen because != is true for null"]
+            } else if number < DECIDED_BY_TWO_NULLS && version == ClusterVersion::V6 {
+                &["a branch was chosen because != is false for two nulls"]
+            } else {
+                &[]
+            };
+            assert_eq!((has_applied(&mut world), &causes[..]), (ours, expected), "{condition}");
+        }
+    }
+}
+
+#[test]
+fn only_a_plan_of_cluster_version_6_has_the_function_that_warns_of_two_nulls() {
+    let mut world = world();
+    for version in [ClusterVersion::V5, ClusterVersion::V6] {
+        world.version = version;
+        let prepared = world.prepare(&branching("a.w != a.w")).unwrap();
+        let body = prepared.bind_at(&[], None, &world.schema(), version).unwrap().body.bytes;
+        assert_eq!(body.windows(9).any(|bytes| bytes == b"\x81\xa7Differs"), version == ClusterVersion::V6);
     }
 }
 

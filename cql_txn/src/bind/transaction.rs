@@ -14,6 +14,7 @@ use cql_syntax::ast::{
 use cql_value::arithmetic::common_type;
 use cql_value::error::{At, Error};
 use cql_value::{Type, is_number};
+use protocol::ClusterVersion;
 
 /// A test that a plan can hold without expressions: of a reference for null, or against a value.
 enum PlainTest<'t> {
@@ -171,7 +172,7 @@ impl<'a> Binder<'a> {
                 let (at, right) = (right.at, self.other_side(&spec, right)?);
                 let ty = comparable(&left.ty, &right.ty, at)?;
                 let sides = [left, right].map(|side| if is_number(&ty) { side.converted(&ty) } else { side });
-                Ok(compared(comparison, ty, sides.map(|side| side.expr)))
+                Ok(compared(comparison, ty, sides.map(|side| side.expr), self.version))
             }
             ConditionTest::In(terms) => {
                 let (left, spec) = self.tested(left)?;
@@ -240,11 +241,14 @@ impl<'a> Binder<'a> {
 }
 
 /// The test of two values of type `ty`. Two nulls are not unequal, as in `UPDATE ... IF`.
-fn compared(comparison: Comparison, ty: Type, sides: [Expr; 2]) -> Expr {
-    let function = Builtin::Compare(comparison, ty);
+fn compared(comparison: Comparison, ty: Type, sides: [Expr; 2], version: ClusterVersion) -> Expr {
     if comparison != Comparison::Ne || sides.iter().any(|side| matches!(side, Expr::Constant(Some(_)))) {
-        return Expr::Call(function, sides.into());
+        return Expr::Call(Builtin::Compare(comparison, ty), sides.into());
     }
+    if version >= ClusterVersion::V6 {
+        return Expr::Call(Builtin::Differs(ty), sides.into());
+    }
+    let function = Builtin::Compare(comparison, ty);
     // The function is true for two nulls, and must stay so for the plans that releases have stored.
     let nulls = sides.iter().map(|side| Expr::Call(Builtin::IsNull, vec![side.clone()])).collect();
     let has_value = Expr::Call(Builtin::Not, vec![Expr::Call(Builtin::All, nulls)]);

@@ -62,6 +62,8 @@ pub(crate) enum Builtin {
     Similarity(Similarity),
     /// The compensated sum, or with the flag the average, of a collection of floats. Requires cluster version 5.
     FloatTotal(Type, bool),
+    /// `!=` that is false for two nulls, and can warn of that. Requires cluster version 6.
+    Differs(Type),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -146,6 +148,8 @@ impl Builtin {
                 truth(comparison.holds(ty.compare(left, right)))
             }
             (Self::Compare(comparison, _), _) => truth(*comparison == Comparison::Ne),
+            (Self::Differs(ty), [Some(left), Some(right)]) => truth(ty.compare(left, right).is_ne()),
+            (Self::Differs(_), sides) => truth(sides.iter().any(Option::is_some)),
             (Self::In(ty), [value, others @ ..]) => {
                 truth(value.is_some_and(|value| others.iter().flatten().any(|other| ty.compare(value, other).is_eq())))
             }

@@ -19,6 +19,9 @@ use std::borrow::Cow;
 const NULL_INEQUALITY: &str = "a branch was chosen because != is true for null, where Cassandra has false; add IS NULL or \
                                IS NOT NULL to the condition, or set [cluster] null_inequality = \"cassandra\"";
 
+const EQUAL_NULLS: &str = "a branch was chosen because != is false for two nulls, where release 0.4.0 had true; add IS NULL or \
+                           IS NOT NULL to the condition";
+
 /// Executes `plan`, whose body has this `version`. On an error the transaction is rejected and writes nothing.
 pub(super) fn run(plan: &Plan<'_>, version: u8, at: Timestamp, data: &[(Key, Bytes)]) -> Result<Execution, Failure> {
     let mut slots = Slots::open(plan, data, at)?;
@@ -66,6 +69,8 @@ pub(super) fn run_on(
             || decided.as_ref().is_some_and(|decided| decided.relies_on_null_inequality))
     {
         warnings.push(NULL_INEQUALITY.to_owned());
+    } else if reports_branches && decided.as_ref().is_some_and(|decided| decided.relies_on_equal_nulls) {
+        warnings.push(EQUAL_NULLS.to_owned());
     }
     let stored =
         |write: Vec<u8>| if version & crate::PLAN_CAPTURED == 0 { write.into() } else { captured::wrap(&write) };

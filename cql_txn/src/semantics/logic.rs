@@ -21,6 +21,8 @@ pub(super) struct Decided<'p> {
     is_taken: Vec<bool>,
     /// Whether a condition has its value only because `!=` is true for null.
     pub(super) relies_on_null_inequality: bool,
+    /// Whether one has its value only because `!=` is false for two nulls.
+    pub(super) relies_on_equal_nulls: bool,
     values: Vec<Option<Option<Vec<u8>>>>,
 }
 
@@ -38,6 +40,7 @@ impl<'p> Decided<'p> {
         let expr_at = |index: usize| PlanExpr { plan, inputs: &logic.inputs, expr: &logic.values[index] };
         let (mut is_taken, mut is_decided) = (Vec::<bool>::new(), vec![false; logic.branches.len()]);
         let mut relies_on_null_inequality = false;
+        let mut relies_on_equal_nulls = false;
         for branch in &logic.branches {
             let mut holds = branch.parent.map_or(is_applied, |parent| is_taken[parent]) && !is_decided[branch.block];
             if let Some(condition) = branch.condition.filter(|_| holds) {
@@ -45,6 +48,11 @@ impl<'p> Decided<'p> {
                 let mut other_rule = evaluator.clone();
                 let value = evaluate(&mut evaluator, expr_at(condition), &inputs, None)?;
                 holds = value.is_some_and(|value| *value == [1]);
+                if std::mem::take(&mut evaluator.has_met_two_nulls) && !relies_on_equal_nulls {
+                    let mut old_rule = other_rule.clone();
+                    old_rule.nulls_differ = true;
+                    relies_on_equal_nulls = old_rule.holds(&logic.values[condition], &inputs) != Ok(holds);
+                }
                 if std::mem::take(&mut evaluator.has_met_null_inequality) && !relies_on_null_inequality {
                     other_rule.excludes_null = true;
                     relies_on_null_inequality = other_rule.holds(&logic.values[condition], &inputs) != Ok(holds);
@@ -53,8 +61,14 @@ impl<'p> Decided<'p> {
             is_decided[branch.block] |= holds;
             is_taken.push(holds);
         }
-        let mut decided =
-            Self { logic, is_applied, is_taken, relies_on_null_inequality, values: vec![None; logic.values.len()] };
+        let mut decided = Self {
+            logic,
+            is_applied,
+            is_taken,
+            relies_on_null_inequality,
+            relies_on_equal_nulls,
+            values: vec![None; logic.values.len()],
+        };
         let mut needed = Vec::from_iter(logic.returned.iter().map(|index| (*index, None)));
         for (write, ttl) in decided.applying(&plan.steps.writes) {
             let table = &plan.tables[plan.steps.keys[write.key].table];

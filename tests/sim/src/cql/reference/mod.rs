@@ -45,7 +45,7 @@ pub(crate) struct Replayed {
     pub(crate) dropped: usize,
     /// Whether its conditions held, if it had any.
     pub(crate) condition: Option<bool>,
-    /// Whether a condition of a transaction would have the other value if `!=` were false for null.
+    /// Whether a condition of a transaction would have the other value under another rule for `!=` on null.
     pub(crate) relies_on_null: bool,
     /// The numbers of the branches that a transaction has taken.
     pub(crate) branches: Vec<u32>,

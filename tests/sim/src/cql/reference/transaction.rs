@@ -17,6 +17,16 @@ fn count_branches(steps: &[BodyStatement]) -> u32 {
     steps.iter().map(count).sum()
 }
 
+/// The comparisons with null for which `!=` is true.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Unequal {
+    /// Cassandra's rule.
+    NoNull,
+    OneNull,
+    /// The rule of release 0.4.0.
+    AnyNull,
+}
+
 impl<'r> Run<'r> {
     pub(super) fn transaction(&mut self, of: &'r Transaction) -> Result<Done, Stop> {
         for clause in &of.lets {
@@ -62,10 +72,12 @@ impl<'r> Run<'r> {
                     first += count_branches(std::slice::from_ref(step));
                     for branch in branches {
                         let condition = branch.condition.as_ref();
-                        let is_taken =
-                            condition.map_or(Ok(true), |of| self.holds(of, true, self.rule_of_condition(of)))?;
-                        relies_on_null |=
-                            condition.map_or(Ok(true), |of| self.holds(of, false, Rule::Ignore))? != is_taken;
+                        let is_taken = condition
+                            .map_or(Ok(true), |of| self.holds(of, Unequal::OneNull, self.rule_of_condition(of)))?;
+                        for other in [Unequal::NoNull, Unequal::AnyNull] {
+                            relies_on_null |=
+                                condition.map_or(Ok(true), |of| self.holds(of, other, Rule::Ignore))? != is_taken;
+                        }
                         if is_taken {
                             taken.push(number);
                             relies_on_null |= self.choose(&branch.body, number + 1, chosen, taken)?;
@@ -145,40 +157,40 @@ impl<'r> Run<'r> {
     }
 
     /// AND and OR stop at the first part that decides them, so a later part cannot overflow.
-    fn holds(&self, of: &Condition, null_differs: bool, rule: Rule) -> Result<bool, Stop> {
+    fn holds(&self, of: &Condition, unequal: Unequal, rule: Rule) -> Result<bool, Stop> {
         let has = |all: &[Condition], wanted: bool| {
-            all.iter().try_fold(false, |found, of| Ok(found || self.holds(of, null_differs, rule)? == wanted))
+            all.iter().try_fold(false, |found, of| Ok(found || self.holds(of, unequal, rule)? == wanted))
         };
         match of {
             Condition::All(all) => Ok(!has(all, false)?),
             Condition::Any(all) => has(all, true),
-            Condition::Not(inner) => Ok(!self.holds(inner, null_differs, rule)?),
+            Condition::Not(inner) => Ok(!self.holds(inner, unequal, rule)?),
             Condition::Test(term, ConditionTest::Null) => self.is_null(term, rule),
             Condition::Test(term, ConditionTest::NotNull) => Ok(!self.is_null(term, rule)?),
             Condition::Test(left, ConditionTest::Compare(comparison, right)) => {
-                self.compares(left, *comparison, right, null_differs, rule)
+                self.compares(left, *comparison, right, unequal, rule)
             }
             Condition::Test(left, ConditionTest::In(terms)) => terms.iter().try_fold(false, |found, right| {
-                Ok(found || self.compares(left, Comparison::Eq, right, null_differs, rule)?)
+                Ok(found || self.compares(left, Comparison::Eq, right, unequal, rule)?)
             }),
             Condition::Test(..) => Err(Stop::Unsupported("this condition")),
         }
     }
 
-    /// A comparison with null is false, except for `!=` with a value if `null_differs`.
+    /// A comparison with null is false, except for `!=` as `unequal` says.
     fn compares(
         &self,
         left: &Term,
         comparison: Comparison,
         right: &Term,
-        null_differs: bool,
+        unequal: Unequal,
         rule: Rule,
     ) -> Result<bool, Stop> {
         let ty = self.type_of(if left.reads_rows() { left } else { right })?;
         Ok(match (self.evaluated(left, ty, rule)?, self.evaluated(right, ty, rule)?) {
             (Some(left), Some(right)) => select::compare(comparison, left.cmp(&right)),
-            (None, None) => false,
-            _ => null_differs && comparison == Comparison::Ne,
+            (None, None) => unequal == Unequal::AnyNull && comparison == Comparison::Ne,
+            _ => unequal != Unequal::NoNull && comparison == Comparison::Ne,
         })
     }
 
