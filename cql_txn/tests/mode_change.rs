@@ -390,3 +390,36 @@ fn a_batch_may_name_a_quorum_table_and_a_transactional_one_that_keeps_its_deleti
     assert_eq!(prepared.storage(), Storage::Quorum);
     assert!(prepared.check_version(ClusterVersion::V2).is_err());
 }
+
+fn merged(replicas: [&Replica; 2]) -> Replica {
+    let mut merged = Replica::new();
+    for (key, rows) in replicas.into_iter().flatten() {
+        for (name, value) in &rows.0 {
+            merge(&mut merged, key, name, value);
+        }
+    }
+    merged
+}
+
+/// Which of two equal decimals a key keeps is not defined. It must be one that a client has written, on every replica.
+#[test]
+fn replicas_agree_on_a_written_scale_of_a_decimal_key() {
+    let world = world();
+    let insert = |key: &str, time: u8| format!("INSERT INTO t (p, c) VALUES (1, {key}) USING TIMESTAMP {time}");
+    let read = bind(&world, "SELECT CAST(c AS text) FROM t WHERE p = 1");
+    let written = ["1.00", "1.0"].map(|key| Outcome::Rows(vec![vec![Some(key.into())]]));
+    for (deleted_at, inserted_at) in [(1, 3), (4, 3), (4, 5), (4, 6), (5, 6)] {
+        let deletion = format!("DELETE FROM t USING TIMESTAMP {deleted_at} WHERE p = 1 AND c = 1");
+        let batch = format!("BEGIN BATCH {deletion}; {}; APPLY BATCH", insert("1.0", inserted_at));
+        for second in [insert("1.0", inserted_at), batch] {
+            for sees_first in [false, true] {
+                let mut one = Replica::new();
+                run_on(&mut one, &world, &bind(&world, &insert("1.00", 5)));
+                let mut other = if sees_first { one.clone() } else { Replica::new() };
+                run_on(&mut other, &world, &bind(&world, &second));
+                let keys = [[&one, &other], [&other, &one]].map(|order| run_on(&mut merged(order), &world, &read));
+                assert!(keys[0] == keys[1] && written.contains(&keys[0]), "{second}, {sees_first}: {keys:?}");
+            }
+        }
+    }
+}

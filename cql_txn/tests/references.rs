@@ -130,3 +130,62 @@ fn what_cannot_be_derived_is_refused() {
     world.version = ClusterVersion::V3;
     assert!(world.error(&txn("DELETE FROM n WHERE id = a.next;")).message.contains("cluster version 4"));
 }
+
+/// Row 1 has empty values in `g` and `b`, and row 2 has others.
+fn with_empty_values(follower: &str) -> World {
+    let mut world = World::with("CREATE TABLE t (p int PRIMARY KEY, g text, b blob)", &[follower]);
+    world.ok("INSERT INTO t (p, g, b) VALUES (1, '', 0x)");
+    world.ok("INSERT INTO t (p, g, b) VALUES (2, 'x', 0x01)");
+    world
+}
+
+fn view_by(key: &str) -> String {
+    format!(
+        "CREATE MATERIALIZED VIEW v AS SELECT * FROM t WHERE p IS NOT NULL AND g IS NOT NULL AND b IS NOT NULL \
+         PRIMARY KEY ({key})"
+    )
+}
+
+fn after_first_row(body: &str) -> String {
+    format!("BEGIN TRANSACTION LET r = (SELECT * FROM t WHERE p = 1); {body}; COMMIT TRANSACTION")
+}
+
+#[test]
+fn a_reference_finds_the_row_of_a_view_or_unique_index_whose_key_is_empty() {
+    for (follower, rows) in [
+        (view_by("g, p, b"), "v WHERE g = r.g"),
+        (view_by("g, p, b"), "v WHERE g = '' AND p = r.p"),
+        (view_by("b, p, g"), "v WHERE b = r.b"),
+        (view_by("(g, b), p"), "v WHERE g = r.g AND b = r.b"),
+        (view_by("p, g, b"), "v WHERE p = 1 AND g = r.g"),
+        ("CREATE UNIQUE INDEX ON t (g)".to_owned(), "t WHERE g = r.g"),
+        ("CREATE UNIQUE INDEX ON t (b)".to_owned(), "t WHERE b = r.b"),
+    ] {
+        let mut world = with_empty_values(&follower);
+        assert_eq!(world.rows_of(&after_first_row(&format!("SELECT p, g FROM {rows}"))), [["1", ""]], "{rows}");
+    }
+}
+
+#[test]
+fn an_empty_key_is_not_a_null_one() {
+    let mut world = with_empty_values(&view_by("g, p, b"));
+    let body = "LET none = (SELECT * FROM t WHERE p = 9); LET x = (SELECT * FROM v WHERE g = none.g LIMIT 1); \
+                LET y = (SELECT * FROM v WHERE g = r.g LIMIT 1); SELECT x.p, y.p; UPDATE t SET g = 'z' WHERE p = y.p";
+    assert_eq!(world.rows_of(&after_first_row(body)), [["null", "1"]]);
+    assert_eq!(world.rows_of("SELECT p FROM v WHERE g = 'z'"), [["1"]]);
+}
+
+#[test]
+fn only_a_program_of_cluster_version_6_has_the_flag_for_an_empty_key() {
+    let mut world = with_empty_values(&view_by("g, p, b"));
+    // No bounds, no type of an index, no columns of an index, and the flag. The digest of the statement follows.
+    let flagged = [0x90, 0xc0, 0x90, 0xc3, 0xc0];
+    for version in [ClusterVersion::V5, ClusterVersion::V6] {
+        world.version = version;
+        world.transcript = Some(Vec::new());
+        world.ok(&after_first_row("SELECT p FROM v WHERE g = r.g"));
+        let transcript = world.transcript.take().unwrap();
+        let (_, body) = transcript.iter().rfind(|(part, _)| *part == "body").unwrap();
+        assert_eq!(body.windows(flagged.len()).any(|bytes| bytes == flagged), version == ClusterVersion::V6);
+    }
+}

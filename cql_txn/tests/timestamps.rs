@@ -93,6 +93,53 @@ fn a_repeated_write_competes_with_its_batch_in_any_second() {
     }
 }
 
+/// The values after two writes with one timestamp and one `life`, of which the second has the smaller values.
+fn after_tie(version: ClusterVersion, life: &str, seconds: u64) -> Vec<String> {
+    let mut world = world();
+    world.version = version;
+    let using = format!("UPDATE t USING TIMESTAMP 5 AND {life}");
+    world.ok("UPDATE t USING TIMESTAMP 1 SET l = [0] WHERE p = 1 AND c = 1");
+    for value in [9, 1] {
+        world
+            .ok(&format!("{using} SET v = {value}, s = {value}, m[1] = {value}, l[0] = {value} WHERE p = 1 AND c = 1"));
+        world.wait(seconds);
+    }
+    let list = world.rows_of("SELECT collection_max(l) FROM t WHERE p = 1");
+    [world.rows_of("SELECT v, s, m[1] FROM t WHERE p = 1"), list].concat().concat()
+}
+
+#[test]
+fn the_later_of_two_writes_with_one_timestamp_and_ttl_wins_in_any_second() {
+    for seconds in [0, 1, 2] {
+        assert_eq!(after_tie(ClusterVersion::V6, "TTL 10", seconds), ["1"; 4]);
+        assert_eq!(after_tie(ClusterVersion::V6, "EXPIRY 2000000000", seconds), ["9"; 4]);
+    }
+    assert_eq!(after_tie(ClusterVersion::V5, "TTL 10", 0), ["9"; 4], "0.5.0 may execute it too");
+}
+
+#[test]
+fn a_write_with_a_ttl_still_loses_to_a_longer_one_and_to_a_deletion() {
+    for (first, expected) in [("AND TTL 99 SET v = 0", &["0"][..]), ("SET v = null", &[])] {
+        let mut world = world();
+        world.ok(&format!("UPDATE t USING TIMESTAMP 5 {first} WHERE p = 1 AND c = 1"));
+        // The deletion is retained for as long as the second value would live.
+        let ttl = if expected.is_empty() { 100 } else { 98 };
+        world.ok(&format!("UPDATE t USING TIMESTAMP 5 AND TTL {ttl} SET v = 1 WHERE p = 1 AND c = 1"));
+        assert_eq!(values(&mut world), expected);
+    }
+}
+
+#[test]
+fn cluster_version_6_adds_one_flag_to_a_write_with_a_timestamp_and_a_ttl() {
+    let world = world();
+    let prepared = world.prepare("UPDATE t USING TIMESTAMP 5 AND TTL 10 SET v = 1 WHERE p = 1 AND c = 1").unwrap();
+    let bind = |version| prepared.bind_at(&[], None, &world.schema(), version).unwrap().body.bytes;
+    let times = |flags: u8| [&[flags][..], &5u64.to_be_bytes(), &10u32.to_be_bytes()].concat();
+    for (version, flags) in [(ClusterVersion::V5, 7), (ClusterVersion::V6, 7 | 64)] {
+        assert!(bind(version).windows(13).any(|bytes| bytes == times(flags)), "{version:?}");
+    }
+}
+
 /// The key of the row that is `stored` as 1.00, after a batch has deleted `rows` and inserted it as 1.0.
 fn key_after_batch(version: ClusterVersion, stored: &str, rows: &str, deleted_at: u8, inserted_at: u8) -> Vec<String> {
     let mut world = World::new();
