@@ -2,7 +2,8 @@
 
 use crate::e2e::cluster::processes::{PROGRAM, Processes, WAIT_TIMEOUT};
 use crate::e2e::observability::becomes_not_ready;
-use client::{Connection, ErrorCode, RequestOptions, Value, bigint, bytes};
+use client::{Connection, ErrorCode, Payload, RequestOptions, TRANSACTION_KEY, Value, bigint, bytes};
+use journal::{Disk, RealDisk};
 use settings::Config;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -37,6 +38,12 @@ impl SmallDisk {
                 chunk /= 2;
             }
         }
+    }
+
+    /// Uses up all free space but `bytes`.
+    fn leave(&self, bytes: u64) {
+        let free = RealDisk.free(&self.0).expect("the free space");
+        fs::write(self.0.join("filler"), vec![7; (free - bytes) as usize]).expect("the write succeeds");
     }
 
     pub(crate) fn free(&self) {
@@ -183,6 +190,61 @@ async fn node_with_a_full_disk_refuses_writes_and_resumes_automatically() {
     processes.start(1);
     processes.wait_healthy().await;
     assert_eq!(count(&processes.connect(1).await, some()).await, some().count());
+}
+
+/// Each snapshot comes to hold its own copy of the table, and together they would fill the disk.
+#[tokio::test]
+#[ignore = "needs Linux and permission to mount a tmpfs"]
+async fn node_with_a_full_disk_ends_old_snapshots_before_it_refuses_a_write() {
+    const ROWS: i64 = 128;
+    let mut processes = Processes::prepare_with("disk-snapshots", 1, |config| {
+        config.rows.checkpoint_period = Duration::from_millis(500);
+        config.timeouts.client_deadline = Duration::from_secs(2);
+        config.snapshots.idle_max = config.snapshots.age_max;
+    });
+    shrink_segments(&processes);
+    let disk = SmallDisk::mount(&data_of(&processes, 0), "300m");
+    processes.start_all().await;
+    let connection = processes.connect(0).await;
+    for text in [
+        "CREATE KEYSPACE k WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 1}",
+        "CREATE TABLE k.t (id bigint PRIMARY KEY, body blob) WITH transactional_mode = 'full'",
+    ] {
+        run(&connection, text, &[]).await.unwrap_or_else(|error| panic!("{text}: {error}"));
+    }
+    processes.wait_stable(&["normal"]).await;
+    // That is enough for the table and the journal, but only for a few of the snapshots.
+    disk.leave(150 << 20);
+    // Neither the rows nor the journal can compress it.
+    let noise = Vec::from_iter((0..CHUNK as u64 / 8).flat_map(|at| protocol::murmur3(&at.to_be_bytes()).to_be_bytes()));
+    let journal_files = || fs::read_dir(data_of(&processes, 0).join("journal")).expect("a directory").count();
+    let in_transaction = |state: &[u8]| RequestOptions {
+        payload: Payload::default().with(TRANSACTION_KEY, state.to_vec()),
+        ..RequestOptions::default()
+    };
+    let mut snapshots = Vec::new();
+    let mut most_listed = 0;
+    for _ in 0..10 {
+        for id in 0..ROWS {
+            let written =
+                run(&connection, "INSERT INTO k.t (id, body) VALUES (?, ?)", &[bigint(id), bytes(&noise)]).await;
+            written.unwrap_or_else(|error| panic!("{error}\n{}", processes.logs()));
+        }
+        // Otherwise a slow garbage collection could fill the disk without any snapshot.
+        processes.wait_until(|| journal_files() <= 3).await;
+        let started = connection.query("START TRANSACTION READ ONLY", &[], &in_transaction(&[])).await;
+        snapshots.push(in_transaction(started.expect("a snapshot").transaction_state(&[]).expect("its state")));
+        let listed = connection.query("SELECT disk_bytes FROM accord.snapshots", &[], &RequestOptions::default()).await;
+        for row in listed.expect("the listing").rows().expect("rows").iter() {
+            most_listed = most_listed.max(row.bigint(0).expect("a number").expect("not null"));
+        }
+    }
+    assert!(most_listed >= ROWS * CHUNK as i64 / 2, "{most_listed} bytes");
+    let read = async |snapshot| connection.query("SELECT id FROM k.t WHERE id = 0", &[], snapshot).await;
+    let lost = read(&snapshots[0]).await.expect_err("the oldest has ended");
+    assert!(lost.is_snapshot_lost() && lost.to_string().contains("disk space"), "{lost}");
+    read(&snapshots[9]).await.expect("the newest holds no disk space");
+    assert!(!processes.log(0).contains("takes no writes"), "{}", processes.log(0));
 }
 
 /// The journal does not notice a full disk until it needs another segment.
