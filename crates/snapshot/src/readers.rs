@@ -10,6 +10,9 @@ use std::collections::BTreeMap;
 /// After this time a shard is read again. The first answer counts.
 const READ_TIMEOUT: Micros = Micros::from_secs(1);
 
+/// A replica that a check has blamed reads only after this time, unless no other can.
+const BLAMED_WAIT: Micros = Micros::from_secs(3);
+
 /// The wanted range of one shard.
 pub(crate) struct Part {
     range: Range,
@@ -106,10 +109,11 @@ impl Readers {
             if part.awaited.is_some_and(|(_, node, sent)| now < sent + READ_TIMEOUT && is_up(node)) {
                 continue;
             }
-            let due = part
-                .readers
-                .iter()
-                .filter(|(node, asked)| is_up(**node) && asked.is_none_or(|asked| asked + retry_pause(age) <= now));
+            let able = part.readers.keys().copied().filter(|node| is_up(*node)).collect();
+            let sources = if age < BLAMED_WAIT { env.topology.blames().sources(part.range, able) } else { able };
+            let due = part.readers.iter().filter(|(node, asked)| {
+                sources.contains(**node) && asked.is_none_or(|asked| asked + retry_pause(age) <= now)
+            });
             let best = due.min_by_key(|(node, asked)| {
                 (**asked, !self.responsive.contains(**node), position(**node).unwrap_or(usize::MAX))
             });
@@ -145,5 +149,33 @@ impl Readers {
             self.parts[*index].readers.insert(node, Some(env.now.mono));
         }
         self.requests.insert(id, indexes.to_vec());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use protocol::message::SnapshotId;
+    use protocol::{Blame, Blob, Epoch, Hlc, NoHooks, NodeClock, Now, Replicas, TableId, Topology};
+
+    #[test]
+    fn a_blamed_replica_reads_only_if_no_other_is_up_or_answers() {
+        let all = [1, 2, 3].map(NodeId);
+        let shard = Shard::new(Range::whole(3), Replicas::of(NodeSet::from_iter(all)));
+        let mut map = Topology::of_shards(Epoch(1), vec![shard.clone()]).unwrap().map().clone();
+        map.trust.blames.add(NodeId(1), TableId(64), Blame { group: 3, rows: None, since: Epoch(1) });
+        let topology = Topology::new(map).unwrap();
+        let clock = NodeClock::new(NodeId(1), Epoch(1), Hlc(0));
+        clock.reserved(Hlc(u64::MAX / 4));
+        for (up, age, reader) in [(3, Micros(0), 2), (1, Micros(0), 1), (3, BLAMED_WAIT, 1)] {
+            let now = Now { mono: age, wall: age };
+            let nodes = &all[..up];
+            let mut env = Env { now, clock: &clock, topology: &topology, nodes, hooks: &NoHooks, out: Vec::new() };
+            let point = Point { id: SnapshotId { number: 1, secret: 2 }, at: Hlc(1) };
+            let read = SnapshotRead::Keys(Vec::new(), Blob::default());
+            let parts = vec![Part::new(&shard, shard.range)];
+            assert!(Readers::new(point, Deps::NONE, read, parts, NodeSet::new()).advance(&mut env, age).is_none());
+            assert_eq!(Vec::from_iter(env.out.iter().map(|(node, _)| node.0)), [reader]);
+        }
     }
 }
