@@ -15,7 +15,7 @@ mod logic;
 mod member;
 pub(crate) mod meter;
 #[cfg(feature = "mutants")]
-mod mutants;
+pub(crate) mod mutants;
 mod range;
 mod returned;
 pub(crate) mod size;

@@ -5,7 +5,8 @@ use super::fetch::Fetch;
 use super::run::Run;
 use super::{Head, Image, Step, Work, decode, encode, open};
 use crate::row::{RowWrite, clustering_of};
-use crate::{CqlSemantics, REQUESTS_TABLE, result};
+use crate::semantics::mutants::relax;
+use crate::{CqlSemantics, MutantSemantics, REQUESTS_TABLE, result};
 use cql_schema::QUOTED_DUPLICATES;
 use protocol::{Blob, Bytes, Execution, Key, MemoryPartition, Mutant, Semantics, Timestamp, TxnId};
 
@@ -42,6 +43,14 @@ pub(crate) fn execute(mutant: Mutant, body: &Blob, at: Timestamp, data: &[(Key, 
             for step in &mut work.steps {
                 if let Step::Statement(statement) = step {
                     statement.digest = None;
+                }
+            }
+            Some(execute(&work, data))
+        }
+        Mutant::StrictTableWraps => {
+            for step in &mut work.steps {
+                if let Step::Statement(statement) = step {
+                    statement.plan = MutantSemantics(mutant).mutated(&statement.plan, relax)?;
                 }
             }
             Some(execute(&work, data))

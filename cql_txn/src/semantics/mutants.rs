@@ -5,6 +5,7 @@ use super::CqlSemantics;
 use super::slots::Slots;
 use crate::BodyKind;
 use crate::once::REQUESTS_TABLE;
+use crate::overflow::OnOverflow;
 use crate::plan::{Op, Part, Plan, PlanTable, Test, Value, WriteKind};
 use cql_syntax::ast::Comparison;
 use protocol::bundle::{Bundle, Bundling};
@@ -101,16 +102,15 @@ impl Semantics for MutantSemantics {
 
 impl MutantSemantics {
     /// The body with `change` applied to its plan; `None` if the body is not a plan.
-    fn mutated(&self, body: &Blob, change: impl FnOnce(&mut Plan<'_>)) -> Option<Blob> {
-        if body.kind != BodyKind::Plan.tag() {
-            return None;
-        }
-        let mut plan = Plan::decode(&body.bytes, body.version)?;
+    pub(crate) fn mutated(&self, body: &Blob, change: impl FnOnce(&mut Plan<'_>)) -> Option<Blob> {
+        let encoded = super::plan_bytes(body)?;
+        let prefix = &body.bytes[..body.bytes.len() - encoded.len()];
+        let mut plan = Plan::decode(encoded, body.version)?;
         change(&mut plan);
         let mut tables = Vec::new();
         cql_value::encoding::put_count(&mut tables, plan.tables.len());
         plan.tables.iter().for_each(|table: &PlanTable<'_>| table.put(&mut tables));
-        Some(Blob { bytes: plan.steps.encode(&tables).into(), ..body.clone() })
+        Some(Blob { bytes: [prefix, &plan.steps.encode(&tables)[..]].concat().into(), ..body.clone() })
     }
 
     fn mutate(&self, plan: &mut Plan<'_>, data: &[(Key, Bytes)], at: Timestamp) {
@@ -128,9 +128,17 @@ impl MutantSemantics {
                 let inserts = plan.steps.writes.iter_mut().filter(|write| write.kind == WriteKind::Insert);
                 inserts.for_each(|write| write.kind = WriteKind::Update);
             }
+            Mutant::StrictTableWraps => relax(plan),
             Mutant::LastStatementLost if plan.steps.writes.len() > 1 => drop(plan.steps.writes.pop()),
             _ => {}
         }
+    }
+}
+
+/// Treats the strict tables of a plan as ordinary ones.
+pub(crate) fn relax(plan: &mut Plan<'_>) {
+    for table in plan.tables.iter_mut() {
+        table.on_overflow = table.on_overflow.min(OnOverflow::Warn);
     }
 }
 

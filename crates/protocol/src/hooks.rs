@@ -259,11 +259,13 @@ pub enum Mutant {
     BuildNeverRetries,
     /// Programs: a build takes the entry that a row already has in a unique index for a duplicate.
     OwnEntryFailsBuild,
+    /// Programs and plans: the execution treats a strict table as an ordinary one.
+    StrictTableWraps,
 }
 
 impl Mutant {
     /// Every mutant.
-    pub const ALL: [Self; 127] = [
+    pub const ALL: [Self; 128] = [
         Self::ApplyBeforeDependencies,
         Self::FastQuorumMinusOne,
         Self::RecoveryIgnoresFastRejects,
@@ -391,6 +393,7 @@ impl Mutant {
         Self::BuildSkipsAnnouncement,
         Self::BuildNeverRetries,
         Self::OwnEntryFailsBuild,
+        Self::StrictTableWraps,
     ];
 
     /// Whether the bug takes effect only if the topology or the schema changes.

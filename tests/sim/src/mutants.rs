@@ -185,9 +185,10 @@ impl Search {
             }
             Mutant::RequestIdIgnored => (Swarm, None, 1000, &["T-REPLAY"]),
             Mutant::IndexBuiltWithoutRows => (Swarm, None, 1000, &["T-INDEX"]),
-            Mutant::WrongGuessApplied | Mutant::MissUsesRequestId | Mutant::CommitSkipsDigests => {
-                (Programs, None, 500, &["T-REPLAY"])
-            }
+            Mutant::WrongGuessApplied
+            | Mutant::MissUsesRequestId
+            | Mutant::CommitSkipsDigests
+            | Mutant::StrictTableWraps => (Programs, None, 500, &["T-REPLAY"]),
             Mutant::ViewKeepsOldRow | Mutant::BuildSkipsAnnouncement => (Programs, None, 5000, &["T-VIEW"]),
             Mutant::UniquenessUnchecked | Mutant::OwnEntryFailsBuild => (Programs, None, 500, &["T-UNIQUE"]),
             Mutant::StaleWriterAdmitted | Mutant::BuildSkipsFence => (Programs, None, 5000, &["T-VIEW", "T-IMAGE"]),

@@ -84,6 +84,15 @@ impl Catalog {
         Self { keys, uniques, sort_keys, is_composite, is_varied: true, ..Self::empty(mutant) }.with_tables(rng)
     }
 
+    /// This catalog with strict bases.
+    #[cfg(test)]
+    pub(crate) fn strict(mut self) -> Self {
+        for base in &mut self.tables[..BASES.len()] {
+            base.is_strict = true;
+        }
+        self
+    }
+
     pub(crate) fn has_many_keys(&self) -> bool {
         self.keys.values.len() == MANY_KEYS as usize
     }

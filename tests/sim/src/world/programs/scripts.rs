@@ -7,7 +7,7 @@ use crate::options::{Generator, Options, TICK};
 use crate::reshape::Founding;
 use crate::script::{Ruling, Setting};
 use cql_txn::Build;
-use protocol::message::Message;
+use protocol::message::{Message, Verb};
 use protocol::{Mutant, NodeId, TxnKind};
 
 const VIEW: &str = "owners_by_g";
@@ -22,10 +22,14 @@ struct Scene {
 impl Scene {
     /// Three nodes and one owner. If `has_views`, all views and indexes are built and the tables have row images.
     fn new(has_views: bool, mutant: Option<Mutant>) -> Self {
+        Self::of(Catalog::draw(&mut stream(7, 0), mutant), has_views, mutant)
+    }
+
+    fn of(catalog: Catalog, has_views: bool, mutant: Option<Mutant>) -> Self {
         let calm = Setting { mutant, ..Setting::default() }.options();
         let mut options = Options { generator: Generator::Reshape, has_programs: true, ..calm };
         let founding = Founding { layout: Layout::Three, ..Founding::new(3, 3) };
-        options.found(founding.with_catalog(Catalog::draw(&mut stream(7, 0), mutant), || has_views));
+        options.found(founding.with_catalog(catalog, || has_views));
         let mut scene = Self { world: World::new(7, options, None) };
         scene.world.programs.builders.rate = u64::MAX;
         scene.world.programs.builders.rival = None;
@@ -38,7 +42,7 @@ impl Scene {
     fn until(&mut self, is_reached: impl Fn(&World<'_>) -> bool) {
         let deadline = self.world.time + 10_000 * TICK;
         while !is_reached(&self.world) && self.world.ghost.violation.is_none() {
-            assert!(self.world.time < deadline, "the script's next event has not happened");
+            assert!(self.world.time < deadline, "the script's next event has not happened\n{}", self.world.counters);
             self.world.run_until(self.world.time + TICK);
         }
     }
@@ -75,8 +79,17 @@ impl Scene {
 
 /// Without a bug the script must pass and count the `event`. With each of `mutants` its checker must fail.
 fn check(has_views: bool, event: &str, mutants: &[(Mutant, &str)], script: impl Fn(&mut Scene)) {
+    check_scene(|mutant| Scene::new(has_views, mutant), event, mutants, script);
+}
+
+fn check_scene(
+    scene: impl Fn(Option<Mutant>) -> Scene,
+    event: &str,
+    mutants: &[(Mutant, &str)],
+    script: impl Fn(&mut Scene),
+) {
     let run = |mutant| {
-        let mut scene = Scene::new(has_views, mutant);
+        let mut scene = scene(mutant);
         script(&mut scene);
         scene.world.finish_programs();
         scene.world.run_until(scene.world.time + 100 * TICK);
@@ -128,6 +141,37 @@ fn a_second_row_cannot_take_a_unique_value() {
     check(true, "duplicate refused", &[(Mutant::UniquenessUnchecked, "T-UNIQUE")], |scene| {
         scene.run("INSERT INTO owners (p, u) VALUES (1, 5)");
     });
+}
+
+/// The coordinator is cut off after its PreAccept, so another node executes the transfer. With views, it is a program.
+#[test]
+fn a_recovered_transfer_that_a_strict_table_refuses_has_no_effect() {
+    let credits = [format!("n += {} WHERE p = 0", i64::MAX), "n += 1 WHERE p = 2".to_owned()];
+    for (has_views, credit) in [false, true].into_iter().flat_map(|has_views| credits.clone().map(|of| (has_views, of)))
+    {
+        let scene = |mutant| Scene::of(Catalog::draw(&mut stream(7, 0), mutant).strict(), has_views, mutant);
+        check_scene(scene, "refused by a strict table", &[(Mutant::StrictTableWraps, "T-REPLAY")], |scene| {
+            scene.run("INSERT INTO owners (p, n) VALUES (1, 1)");
+            let debit = "UPDATE owners SET n -= 1 WHERE p = 1";
+            let transfer =
+                scene.hold(&[&format!("BEGIN TRANSACTION {debit}; UPDATE owners SET {credit}; COMMIT TRANSACTION")]);
+            scene.world.network.rule = Some(Box::new(|from, to, message| match message {
+                Message::Request(request) if matches!(request.verb, Verb::PreAccept(_)) => Ruling::Pass,
+                _ if from == NodeId(2) || to == NodeId(2) => Ruling::Drop,
+                _ => Ruling::Pass,
+            }));
+            let executed = |world: &World<'_>| {
+                let writes =
+                    world.ghost.txns.iter().filter(|(id, _)| id.node() == NodeId(2) && id.kind() == TxnKind::Write);
+                writes.filter(|(_, txn)| txn.outcome.is_some()).count()
+            };
+            let before = executed(&scene.world);
+            scene.world.resume_session(transfer);
+            scene.until(|world| executed(world) > before);
+            assert!(scene.world.counters.iter().any(|(name, count)| name.starts_with("recovery ") && count > 0));
+            scene.world.network.rule = None;
+        });
+    }
 }
 
 #[test]
