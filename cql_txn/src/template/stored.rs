@@ -81,10 +81,10 @@ pub(super) fn add_row_write_times<'t>(
     }
 }
 
-/// Sets [`PlanWrite::renews`]. Only a transactional table knows which of two writes is the later one.
+/// Sets [`PlanWrite::renews`]. A quorum table ignores it, but its plan may run as a transaction during a change of mode.
 pub(super) fn mark_renewals<'t>(writes: &mut [PlanWrite<'_>], table_of: impl Fn(usize) -> &'t TableUse) {
     for write in writes.iter_mut().filter(|write| write.shown.is_some() && write.ttl.is_some()) {
-        write.renews = write.fixed_expiry().is_none() && table_of(write.key).storage == Storage::Accord;
+        write.renews = write.fixed_expiry().is_none() && table_of(write.key).storage != Storage::Hardened;
     }
 }
 
