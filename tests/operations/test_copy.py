@@ -3,11 +3,13 @@
 import csv
 import json
 import os
+import re
 import sys
 import unittest
 from contextlib import ExitStack
 from itertools import count
 from pathlib import Path
+from string import ascii_lowercase
 
 from .support import HOST, Nodes, OperationsTest, Sandbox, replication, wait_until
 
@@ -88,6 +90,9 @@ AMBIGUOUS: list[tuple[str | bytes, str, str | None]] = [
 PRICES = "sku text PRIMARY KEY, price double"
 PAIRS = "k text PRIMARY KEY, v text"
 NOTES = "id int PRIMARY KEY, v text"
+USERS = "email text PRIMARY KEY, name text"
+PEOPLE = "id int PRIMARY KEY, name text, note text"
+PRODUCTS = "sku text PRIMARY KEY, name text, price decimal, stock int"
 POSTGRES = '1\t\\N\n2\t\n3\ta\\nb\\\\\n4\t"q\n5\t\\\\N\n\\.\n'
 OF_CQLSH = '1,a\\\\nb\r\n2,"x,\\\\\\\\y"\r\n'
 # A table, a file with several readings, its options, the option that the error names, a value for it, and the rows.
@@ -116,6 +121,7 @@ ONE_READING: list[tuple[str, str, str, list[list[object]]]] = [
     (NOTES, "Title\n\n1,a\n2,b\n", "SKIPROWS = 2", [[1, "a"], [2, "b"]]),
     (PAIRS, "k,v\na,b\n", "SKIPROWS = 1", [["a", "b"]]),
     (PAIRS, "Key,Value\na,b\nk,v\nz,y\n", "HEADER = true", [["a", "b"], ["k", "v"], ["z", "y"]]),
+    (NOTES, '1,"a\nb"\n2,c\n3,d\n', "SKIPROWS = 1", [[2, "c"], [3, "d"]]),
     (PAIRS, "Title\nk,v\na,b\n", "HEADER = true", [["a", "b"]]),
     (NOTES, "1,a\n\\.\n2,b\n", "", [[1, "a"]]),
     ("k text PRIMARY KEY", "a\r\n\\.\r\n", "", [["a"]]),
@@ -273,9 +279,92 @@ class FilesTest(unittest.TestCase):
 
     def test_a_header_that_cqlsh_would_ignore_needs_the_list_of_columns(self) -> None:
         table = self.table(PAIRS)
-        self.assertIn("set the list of columns", self.load(table, "v,k\n1,a\n", "HEADER = true", code=1))
+        for listed in ["", "(k, v)"]:
+            said = self.load(f"{table} {listed}", "v,k\n1,a\n", "HEADER = true", code=1)
+            self.assertIn("set the list of columns (v, k)", said)
         self.load(f"{table} (v, k)", "v,k\n1,a\n", "HEADER = true")
         self.assertEqual(self.rows(table), [["a", "1"]])
+
+    def test_the_advice_for_a_header_below_a_title_gives_the_rows(self) -> None:
+        users = "\r\nname,email\r\nAnn,a@x.org\r\n"
+        ann = ["a@x.org", "Ann"]
+        for columns, content, options, row in [
+            *((USERS, "User list," + users, options, ann) for options in ["", "HEADER = true", "SKIPROWS = 1"]),
+            *((USERS, "User list,March" + users, options, ann) for options in ["", "HEADER = true", "SKIPROWS = 1"]),
+            (USERS, '"User\nlist",March' + users, "", ann),
+            (USERS, "User list,March\nname,email\nAnn,a@x.org\n", "", ann),
+            (USERS, "User list,March\nemail,name\na@x.org,Ann\n", "HEADER = true", ann),
+            (USERS, "User list,March\nby,Bob\nname,age,email\nAnn,30,a@x.org\n", "HEADER = true", ann),
+            (USERS, users.lstrip(), "", ann),
+            (PEOPLE, "Exported by,Ann,2024\r\nid,note,name\r\n9,z,Cy\r\n", "HEADER = true", [9, "Cy", "z"]),
+        ]:
+            with self.subTest(content=content, options=options):
+                table = self.table(columns)
+                said = self.load(table, content, options, code=1)
+                self.assertEqual(self.rows(table), [])
+                [(listed, advised)] = re.findall(r"write COPY table (\(.*\)) FROM \.\.\. WITH (\w+ = \w+)", said)
+                self.load(f"{table} {listed}", content, advised)
+                self.assertEqual(self.rows(table), [row])
+
+    def test_a_header_with_other_names_does_not_settle_the_order(self) -> None:
+        table = self.table(PRODUCTS)
+        for header in ["sku,name,qty,cost", "sku,product name,qty,unit price", "Code,Title,Qty,Cost"]:
+            content = f"{header}\na,Lamp,3,20\n"
+            for options in ["HEADER = true", "", "SKIPROWS = 1"] if "sku" in header else ["HEADER = true"]:
+                with self.subTest(header=header, options=options):
+                    said = self.load(table, content, options, code=1)
+                    self.assertRegex(said, "nothing was loaded.*list the file's columns in their order")
+                    said = self.load(f"{table} (sku, name, stock, price)", content, options)
+                    self.assertIn("line 1 is skipped as the header", said)
+                    self.assertEqual(self.rows(table), [["a", "Lamp", 20, 3]])
+        prices, content = f"{table} (sku, price)", "sku,stock\na,7\n"
+        said = self.load(prices, content, "HEADER = true", code=1)
+        self.assertRegex(said, "nothing was loaded.*stock where the statement lists price.*false AND SKIPROWS = 1")
+        self.load(prices, content, "HEADER = false AND SKIPROWS = 1")
+        self.assertEqual(self.rows(table), [["a", "Lamp", 7, 3]])
+
+    def test_a_first_line_that_may_be_a_row_or_a_header_gets_a_note(self) -> None:
+        table = self.table(USERS)
+        content = "Full Name,E-mail Address\r\nAnn,a@x.org\r\n"
+        self.assertIn("line 1 is read as a row", self.load(table, content))
+        self.assertIn("if it is a row, set HEADER = false", self.load(table, content, "HEADER = true", code=1))
+        self.assertIn("line 1 is skipped", self.load(f"{table} (name, email)", content, "HEADER = true"))
+
+    def test_an_export_with_the_names_of_its_columns_as_values_needs_no_option(self) -> None:
+        letters = "".join(f"{letter}\n" for letter in ascii_lowercase)
+        for columns, content in [
+            ("k text PRIMARY KEY", letters),
+            (PAIRS, letters.replace("\n", ",\n")),
+            ("k text, v text, PRIMARY KEY (k, v)", 'k,"5\\" nail"\nk,v\n'),
+        ]:
+            with self.subTest(content):
+                source, copy = self.table(columns), self.table(columns)
+                self.load(source, content, "HEADER = false")
+                said = self.run_cql(f"COPY {source} TO 'own.csv'; COPY {copy} FROM 'own.csv'")
+                self.assertIn("is read as a row", said)
+                self.assertEqual(len(self.rows(copy)), content.count("\n"))
+                self.assertEqual(self.rows(copy), self.rows(source))
+
+    def test_a_field_without_a_name_can_be_skipped(self) -> None:
+        content = ",id,name,note\n0,1,Ann,n\n"
+        self.assertIn("SKIPCOLS = '1'", self.load(self.table(PEOPLE), content, code=1))
+        for listed, options in [("", "SKIPCOLS = '1'"), ("(n, id, name, note)", "SKIPCOLS = 'n' AND HEADER = true")]:
+            table = self.table(PEOPLE)
+            self.load(f"{table} {listed}", content, options)
+            self.assertEqual(self.rows(table), [[1, "Ann", "n"]])
+
+    def test_a_given_format_of_times_has_one_unit_and_is_not_advised_again(self) -> None:
+        table = self.table("id int PRIMARY KEY, at timestamp")
+        said = self.load(table, "1,1709546400\n2,1709546400000\n", "DATETIMEFORMAT = '%s'", code=1)
+        self.assertRegex(said, "line 2.*%s counts seconds")
+        said = self.load(table, "3,4/3/24 9:00\n", "DATETIMEFORMAT = '%d/%m/%Y %H:%M'", code=1)
+        self.assertRegex(said, "does not match.*%y one of two")
+        self.load(table, "3,4/3/24 9:00\n", "DATETIMEFORMAT = '%d/%m/%y %H:%M'")
+        self.assertEqual(self.rows(table), [[1, "2024-03-04 10:00:00.000+0000"], [3, "2024-03-04 09:00:00.000+0000"]])
+
+    def test_an_export_refuses_the_escapes_that_are_only_for_loading(self) -> None:
+        said = self.run_cql(f"COPY {self.table(NOTES)} TO STDOUT WITH ESCAPE = 'postgresql'", code=1)
+        self.assertIn("only for COPY FROM", said)
 
     def test_a_difference_at_the_end_of_a_pipe_or_in_a_later_file_loads_nothing(self) -> None:
         table = self.table(NOTES)
@@ -404,6 +493,20 @@ class SettingsTest(OperationsTest):
         done = self.box.attempt("cql", nodes.config, "-e", "COPY k.t TO STDOUT WITH SNAPSHOT = false")
         self.assertEqual((done.returncode, done.stdout), (0, "1,a\n"))
         self.assertIn("this is no snapshot", done.stderr)
+
+    def test_an_export_says_that_it_waits_for_a_snapshot(self) -> None:
+        nodes = Nodes(self.box, "cluster", 1, '[snapshots]\ncount_max = 1\nidle_max = "1h"').start()
+        (self.box.dir / "in.csv").write_text("".join(f"{row},{'x' * 1000}\n" for row in range(500)))
+        nodes.cql(f"CREATE KEYSPACE k {replication(1)}; CREATE TABLE k.t ({NOTES}); COPY k.t FROM 'in.csv'")
+        # The full pipe keeps the only snapshot open.
+        holder = self.box.pipe("cql", *nodes.contacts(), "-e", "COPY k.t TO STDOUT WITH PAGESIZE = 20")
+        assert holder.stdout
+        holder.stdout.readline()
+        export = self.box.spawn("export.log", "cql", *nodes.contacts(), "-e", "COPY k.t TO 'out.csv'")
+        self.box.await_output(export, "export.log", "too many snapshots")
+        holder.stdout.read()
+        self.assertEqual(export.wait(), 0)
+        self.assertEqual(self.box.read("export.log").count("the export waits"), 1)
 
     def test_a_script_of_the_first_start_finds_the_files_beside_it(self) -> None:
         (self.box.dir / "scripts").mkdir()

@@ -122,7 +122,7 @@ impl Survey<'_> {
                 Err(_) => {
                     let is_well_formed = record.fields().all(|raw| dialect.read(raw).is_ok());
                     let weight = if is_well_formed && record.fields().len() == reading.slots.len() { 1 } else { 2 };
-                    trial.misfit += weight * record.text.lines().count().max(1) as u64;
+                    trial.misfit += weight * record.height();
                 }
             }
             trial.is_unlike_export |= record.ends_with_cr;
@@ -157,8 +157,11 @@ impl Survey<'_> {
         };
         let pairs = chosen.settings().into_iter().zip(rival.settings());
         let settings: (Vec<_>, Vec<_>) = pairs.filter(|(ours, theirs)| ours != theirs).unzip();
-        for (name, _) in &settings.0 {
-            push_new(&mut difference.options, (*name).to_owned());
+        for (name, value) in &settings.0 {
+            push_new(
+                &mut difference.options,
+                if *name == COLUMNS { format!("{name} {value}") } else { (*name).to_owned() },
+            );
         }
         for ((role, settings), outcome) in
             [(chosen.role, settings.0), (rival.role, settings.1)].into_iter().zip(outcomes)

@@ -108,7 +108,7 @@ fn damaged_field<'a>(record: &'a Record, reading: &Reading, given: &Options) -> 
             (Type::Counter, _) => true,
             (Type::Boolean, _) => value == [1] && (dialect.trims || !text.eq_ignore_ascii_case(&exported)),
             (Type::Timestamp, None) => !exported.starts_with(text.trim_end_matches("+0000")),
-            (_, Some(format)) if format.contains("%f") => true,
+            (_, Some(format)) if format.contains("%f") || format.contains("%s") => true,
             _ if is_nested(ty) => {
                 let has_null = text.contains("null") || text.contains(&format!("'{}'", options.null()));
                 has_null

@@ -12,8 +12,8 @@ use tempfile::NamedTempFile;
 
 use super::input::expand_home;
 use super::options::Options;
-use super::progress::{Progress, say};
-use super::retry::Retries;
+use super::progress::{Progress, note, say};
+use super::retry::{Retries, is_overload};
 use super::statement::CopyStatement;
 use super::target::{Column, Target, names};
 use super::{Context, format};
@@ -96,10 +96,16 @@ async fn fetch(
         RequestOptions { consistency: context.consistency, timeout: options.timeout, ..RequestOptions::default() };
     let page = Page { size: Some(options.page_rows), state };
     let mut retries = Retries::new(options.attempts_max);
+    let mut is_wait_reported = false;
     loop {
         match context.transaction.run(context.link, query, request.clone(), page).await {
             Ok(response) => return Ok(response),
-            Err(error) => retries.pause_after(error).await?,
+            Err(error) => {
+                if is_overload(&error) && !std::mem::replace(&mut is_wait_reported, true) {
+                    note(&format!("the export waits for up to five minutes: {error}"));
+                }
+                retries.pause_after(error).await?;
+            }
         }
     }
 }

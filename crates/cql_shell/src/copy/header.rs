@@ -15,6 +15,8 @@ pub(super) struct Expected {
     pub(super) slots: Vec<Slot>,
     /// Whether the statement lists them.
     is_listed: bool,
+    /// The simplified names of all columns of the table.
+    table_names: Vec<String>,
 }
 
 impl Expected {
@@ -32,11 +34,21 @@ impl Expected {
         if !missing.is_empty() {
             return Err(format!("COPY FROM needs the whole primary key, and lacks {missing}"));
         }
-        Ok(Self { slots, is_listed: !listed.is_empty() })
+        Ok(Self {
+            slots,
+            is_listed: !listed.is_empty(),
+            table_names: all.iter().map(|name| simplified(name)).collect(),
+        })
     }
 
     pub(super) fn columns(&self) -> impl Iterator<Item = &Column> {
         self.slots.iter().filter_map(Slot::column)
+    }
+
+    /// Whether each column that a header names is at its expected position.
+    fn agrees_with(&self, found: &[Slot]) -> bool {
+        let mut pairs = found.iter().zip(&self.slots);
+        pairs.all(|(found, listed)| found.column().is_none_or(|column| holds(std::slice::from_ref(listed), column)))
     }
 
     /// The column of exactly this name, or else the only one of a similar name.
@@ -63,77 +75,107 @@ impl Survey<'_> {
             reading.notes.push("the file is empty".to_owned());
             return Ok(reading);
         };
+        if self.options.header == Some(false) {
+            return Ok(reading);
+        }
         let dialect = reading.options.dialect();
+        let is_declared = self.options.header == Some(true);
+        let skipped_lines = self.options.skipped_rows + u64::from(is_declared);
+        let is_skipped = |record: &Record| self.rows_before + record.line <= skipped_lines;
+        let is_row = |record: &Record| rows::convert(record, &reading).is_ok();
+        // A record with broken quotes may be a row with another escape.
+        let may_be_row = |record: &Record| is_row(record) || record.fields().any(|raw| dialect.read(raw).is_err());
+        let has_name =
+            |record: &Record| titles(record, dialect).iter().any(|title| self.expected.find(title).is_some());
+        let has_values = reading.columns().any(|column| !matches!(column.ty, Type::Text | Type::Ascii));
+        let width = |record: &Record| record.fields().filter(|raw| !is_blank(raw)).count();
         let counts: Vec<_> = sample.iter().map(|record| self.named_columns(record, dialect)).collect();
         let most = counts.iter().copied().max().flatten();
-        let is_skipped = |record: &Record| self.rows_before + record.line <= self.options.skipped_rows;
-        let is_row = |record: &Record| rows::convert(record, &reading).is_ok();
-        let width = |record: &Record| record.fields().filter(|raw| !is_blank(raw)).count();
-        let position = match (self.options.header, counts.iter().position(|count| most.is_some() && *count == most)) {
-            (Some(false), _) => return Ok(reading),
-            (None, None) => {
-                let after_first = first.line + first.text.lines().count() as u64;
-                let stands_apart = sample.get(1).is_some_and(|second| second.line > after_first && width(second) > 1);
-                if stands_apart && width(first) == 1 && !is_skipped(first) && is_row(first) {
-                    let line = first.line;
-                    return Err(format!(
-                        "line {line} may be a title or a row; set SKIPROWS = {line} or HEADER = false"
-                    ));
+        // One name is enough in a line that precedes the rows, and cannot be one.
+        let named = counts.iter().position(|count| most.is_some() && *count == most).or_else(|| {
+            let mut leading = sample.iter().take_while(|record| is_skipped(record) || !may_be_row(record));
+            leading.position(|record| width(record) >= reading.slots.len() && has_name(record) && !may_be_row(record))
+        });
+        let mut position = named.unwrap_or(0);
+        let (above, candidate) = (&sample[..position], &sample[position]);
+        let line = candidate.line;
+        let as_header = self.assign(candidate, dialect, false, &mut Vec::new());
+        let is_reordered = as_header.as_ref().is_ok_and(|slots| !self.expected.agrees_with(slots));
+        let list = as_header.as_ref().map(|slots| names(slots.iter().filter_map(Slot::column)));
+        let list = list.unwrap_or_else(|_| "the file's columns in their order".to_owned());
+        let option =
+            if position == 0 { "HEADER = true".to_owned() } else { format!("SKIPROWS = {line}, without HEADER") };
+        let remedy = format!("if it is a header, write COPY table ({list}) FROM ... WITH {option}");
+        let ambiguity = format!("line {line} may be a header or a row; {remedy}; if it is a row, set HEADER = false");
+        let row_note = format!("line {line} is read as a row; {remedy}");
+        let mut is_order_known = false;
+        if is_declared {
+            // Only a title may precede a declared header.
+            if counts[0].is_some() || width(first) >= width(candidate) || above.iter().any(is_row) {
+                is_order_known = position > 0 && counts[0].is_none() && as_header.is_ok();
+                if is_order_known && (is_reordered || position == 1 && !is_skipped(candidate)) {
+                    return Err(format!("{ambiguity} AND SKIPROWS = {skipped_lines}"));
                 }
-                if !is_skipped(first) && titles(first, dialect).iter().any(|title| self.expected.find(title).is_some())
-                {
-                    reading
-                        .notes
-                        .push(format!("line {} is read as a row; if it is a header, set HEADER = true", first.line));
-                }
+                reading.notes.extend((is_order_known && !is_skipped(candidate)).then_some(row_note));
+                position = 0;
+            }
+        } else if named.is_none() {
+            let stands_apart =
+                sample.get(1).is_some_and(|second| second.line > line + first.height() && width(second) > 1);
+            if stands_apart && width(first) == 1 && !is_skipped(first) && is_row(first) {
+                return Err(format!("line {line} may be a title or a row; set SKIPROWS = {line} or HEADER = false"));
+            }
+            // If all columns are text, every header is also a valid row.
+            reading.notes.extend((!is_skipped(first) && (has_name(first) || !has_values)).then_some(row_note));
+            return Ok(reading);
+        } else if sample[..=position].iter().any(|record| !is_skipped(record) && is_row(record)) {
+            // A number or a date is no name, so a row with one is no header that merely lacks a column.
+            if has_values && as_header.is_err() && is_row(candidate) {
                 return Ok(reading);
             }
-            // Only a title may precede a declared header.
-            (Some(true), Some(position))
-                if counts[0].is_none()
-                    && width(first) < width(&sample[position])
-                    && !sample[..position].iter().any(is_row) =>
-            {
-                position
+            // COPY TO writes only rows, with no blank line or carriage return between them.
+            let is_export = above.iter().chain([candidate]).all(|record| may_be_row(record) && !record.ends_with_cr)
+                && above.iter().map(Record::height).sum::<u64>() + 1 == line;
+            if position == 0 || is_skipped(first) || is_reordered || !is_export {
+                return Err(ambiguity);
             }
-            (Some(true), _) => 0,
-            (None, Some(position))
-                if sample[..=position].iter().any(|record| !is_skipped(record) && is_row(record)) =>
-            {
-                // A number or a date is no name, so a row with one is no header that merely lacks a column.
-                let has_values = reading.columns().any(|column| !matches!(column.ty, Type::Text | Type::Ascii));
-                let as_header = self.assign(&titles(&sample[position], dialect), false, &mut Vec::new());
-                if has_values && as_header.is_err() && is_row(&sample[position]) {
-                    return Ok(reading);
-                }
-                let line = sample[position].line;
-                return Err(format!("line {line} may be a header or a row; set HEADER = true or HEADER = false"));
-            }
-            (None, Some(position)) => position,
-        };
-        let header = &sample[position];
-        let line = header.line;
+            reading.notes.push(row_note);
+            return Ok(reading);
+        }
+        let line = sample[position].line;
         if position > 0 {
             let above = first.line;
             reading
                 .notes
                 .push(format!("the header is in line {line}; the text above it, from line {above}, is skipped"));
         }
-        let is_declared = self.options.header == Some(true) || is_skipped(header);
-        let slots = self.assign(&titles(header, dialect), is_declared, &mut reading.notes);
+        let slots = self.assign(&sample[position], dialect, is_order_known, &mut reading.notes);
         let slots = slots.map_err(|reason| format!("the header in line {line} {reason}"))?;
         Ok(Reading { header_line: line, has_header: true, slots, ..reading })
     }
 
-    fn assign(&self, titles: &[String], is_declared: bool, notes: &mut Vec<String>) -> Result<Vec<Slot>, String> {
+    /// `is_order_known` says that a later line names the columns in the expected order.
+    fn assign(
+        &self,
+        header: &Record,
+        dialect: Dialect,
+        is_order_known: bool,
+        notes: &mut Vec<String>,
+    ) -> Result<Vec<Slot>, String> {
+        let listed = &self.expected.slots;
+        let titles = titles(header, dialect);
         let mut slots = Vec::new();
         let mut unknown = Vec::new();
-        for title in titles {
+        for (at, title) in titles.iter().enumerate() {
             slots.push(match self.expected.find(title) {
                 Some(column) if holds(&slots, column) => return Err(format!("names column {} twice", column.name)),
                 Some(column) => Slot::Column(column.clone()),
-                None if title.is_empty() => Slot::Unnamed,
-                None if is_skipped(title, self.options) => Slot::Skipped,
+                None if is_skipped(title, self.options) || is_skipped(&(at + 1).to_string(), self.options) => {
+                    Slot::Skipped
+                }
+                None if title.is_empty() => {
+                    listed.get(at).filter(|slot| slot.column().is_none()).cloned().unwrap_or(Slot::Unnamed)
+                }
                 None => {
                     unknown.push(format!("'{title:.40}'"));
                     Slot::Skipped
@@ -153,15 +195,28 @@ impl Survey<'_> {
             notes.push(format!("the file lacks the columns {missing}, which keep their values"));
             return Ok(slots);
         }
-        // cqlsh ignores the names. That is safe if the statement has the order or the header, and no name contradicts it.
-        let agrees = |(found, listed): (&Slot, &Slot)| {
-            found.column().is_none_or(|column| holds(std::slice::from_ref(listed), column))
-        };
-        let listed = &self.expected.slots;
-        if (self.expected.is_listed || is_declared)
+        // cqlsh ignores the names. That is safe only if the order is known, and no name contradicts it.
+        let line = header.line;
+        if (self.expected.is_listed || is_order_known || listed.len() == 1)
             && slots.len() >= listed.len()
-            && slots.iter().zip(listed).all(agrees)
+            && self.expected.agrees_with(&slots)
         {
+            for (title, slot) in titles.iter().zip(listed) {
+                if let Some(column) = slot.column()
+                    && self.expected.find(title).is_none()
+                    && self.expected.table_names.contains(&simplified(title))
+                {
+                    return Err(format!(
+                        "has the column {title} where the statement lists {}; correct the list, or set HEADER = false \
+                         AND SKIPROWS = {line}",
+                        column.name
+                    ));
+                }
+            }
+            notes.push(format!(
+                "line {line} is skipped as the header, although it does not name {missing}; if it is a row, set \
+                 HEADER = false"
+            ));
             return Ok(listed.clone());
         }
         if unknown.is_empty() {
@@ -169,7 +224,7 @@ impl Survey<'_> {
         }
         Err(format!(
             "has {unknown} and lacks {missing}; list the file's columns in their order, as in COPY table (a, b) FROM, \
-             or set SKIPCOLS or DELIMITER"
+             or set SKIPCOLS or DELIMITER; if it is a row, set HEADER = false"
         ))
     }
 }

@@ -155,6 +155,11 @@ impl Options {
                     _ => return Err("expected one ASCII symbol, 'cqlsh', 'dsbulk' or 'postgresql'".to_owned()),
                 });
             }
+            ("ESCAPE", Direction::To) if value.len() > 2 => {
+                return Err(
+                    "expected one ASCII symbol; 'cqlsh', 'dsbulk' and 'postgresql' are only for COPY FROM".to_owned()
+                );
+            }
             ("ESCAPE", _) => self.escaping = Some(Escaping::Everywhere(symbol(value)?)),
             ("NULL", _) => self.null = Some(value.to_owned()),
             ("QUOTEDNULL", Direction::From) => self.is_quoted_null = Some(flag(value)?),

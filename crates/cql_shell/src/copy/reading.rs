@@ -118,7 +118,9 @@ impl Rows<'_> {
                     ));
                 }
                 // cqlsh knows no header but the one that HEADER declares, so SKIPROWS counts any other.
-                self.count += u64::from(!is_above || options.header != Some(true));
+                if !is_above || options.header != Some(true) {
+                    self.count += if is_above || self.reading.role == Role::Cqlsh { record.height() } else { 1 };
+                }
             } else if !is_above {
                 self.count += u64::from(!record.is_blank());
                 return Ok(Some(record));

@@ -30,6 +30,11 @@ impl Record {
         self.fields.iter().map(|range| self.text[..range.start].ends_with(' '))
     }
 
+    /// The number of its lines.
+    pub(super) fn height(&self) -> u64 {
+        self.text.lines().count().max(1) as u64
+    }
+
     pub(super) fn is_blank(&self) -> bool {
         self.fields().all(is_blank)
     }

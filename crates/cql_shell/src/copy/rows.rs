@@ -51,7 +51,10 @@ pub(super) fn convert(record: &Record, reading: &Reading) -> Result<Vec<Value>, 
         let column = match slot {
             Slot::Column(column) => column,
             Slot::Unnamed if !is_blank(&text) => {
-                return Err(format!("field {} has a value, but no name in the header", position + 1));
+                return Err(format!(
+                    "field {0} has a value, but no name in the header; SKIPCOLS = '{0}' ignores it",
+                    position + 1
+                ));
             }
             Slot::Skipped | Slot::Unnamed => continue,
         };

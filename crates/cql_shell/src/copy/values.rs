@@ -129,21 +129,26 @@ fn without_separators<'a>(text: &'a str, options: &Options) -> Result<Cow<'a, st
 /// A date or a timestamp.
 fn moment(ty: &Type, text: &str, options: &Options) -> Parsed {
     const FORM: &str = "; write it as 2024-12-31, or give its form, as in DATETIMEFORMAT = '%d/%m/%Y %H:%M'";
+    const MISMATCH: &str = ": it does not match the given DATETIMEFORMAT or DATEFORMAT; %Y is a year of four digits and %y \
+                            one of two, and %s counts seconds, unlike the format 'milliseconds'";
     let format = if *ty == Type::Date { options.date_format() } else { options.datetime_format.as_deref() };
     if let Some(iso) = format.and_then(|format| to_iso(ty, text, format)) {
         return literal(ty, ScalarText::Text(&iso), FORM);
     }
     let unsigned = text.trim_start_matches(['-', '+']);
+    // Thirteen digits are the milliseconds of the years 2001 to 2286, unless the format sets another unit.
+    let is_milliseconds =
+        format == Some(MILLISECONDS) || unsigned.len() == 13 && format.is_none_or(|format| !format.contains("%s"));
+    let remedy = if format.is_some() { MISMATCH } else { FORM };
     match unsigned.find(|c: char| !c.is_ascii_digit()) {
-        // Thirteen digits are the milliseconds of the years 2001 to 2286, and implausible as anything else.
-        None if *ty == Type::Timestamp && (unsigned.len() == 13 || format == Some(MILLISECONDS)) => {
-            literal(ty, ScalarText::Integer(text), "")
+        None if *ty == Type::Timestamp && is_milliseconds => literal(ty, ScalarText::Integer(text), ""),
+        None if format.is_none() => {
+            Err(": the number may be a spreadsheet's serial number; format the cells as 2024-12-31, or set \
+                     DATETIMEFORMAT to '%Y%m%d', '%s' or 'milliseconds'")
         }
-        None => Err(": the number may be a spreadsheet's serial number; format the cells as 2024-12-31, or set \
-                     DATETIMEFORMAT to '%Y%m%d', '%s' or 'milliseconds'"),
-        Some(4..) => literal(ty, ScalarText::Text(text), FORM),
+        Some(4..) => literal(ty, ScalarText::Text(text), remedy),
         // Any part of 04-03-24 could be the year.
-        Some(_) => Err(FORM),
+        _ => Err(remedy),
     }
 }
 
