@@ -323,6 +323,12 @@ class FilesTest(unittest.TestCase):
         self.load(prices, content, "HEADER = false AND SKIPROWS = 1")
         self.assertEqual(self.rows(table), [["a", "Lamp", 7, 3]])
 
+    def test_a_header_with_other_names_needs_no_list_if_the_types_settle_the_order(self) -> None:
+        table = self.table("id int PRIMARY KEY, name text")
+        self.assertIn("line 1 is skipped as the header", self.load(table, "Nr,Text\n1,Ann\n", "HEADER = true"))
+        self.load(table, "Text,Nr\nBob,2\n", "HEADER = true", code=1)
+        self.assertEqual(self.rows(table), [[1, "Ann"]])
+
     def test_a_first_line_that_may_be_a_row_or_a_header_gets_a_note(self) -> None:
         table = self.table(USERS)
         content = "Full Name,E-mail Address\r\nAnn,a@x.org\r\n"

@@ -173,7 +173,8 @@ class CqlshTest(unittest.TestCase):
         said = self.box.attempt("cql", *self.nodes.contacts(), "--continue", "-f", "ours.cql").stderr
         ours, theirs = ({row["id"]: row["v"] for row in self.rows(f"k.{name}{side}")} for side in "ot")
         self.assertGreater(len(theirs), len(files) * 0.9)
-        for at, value in theirs.items():
+        for key, value in theirs.items():
+            at = int(str(key))
             with self.subTest(content=files[at], options=options):
                 if at not in ours:
                     self.assertRegex(said, rf"{name}/{at}\.csv\b.*(ESCAPE|quote|fields)")

@@ -1,6 +1,7 @@
 """Node 3 misses changes of settings that only a coordinator applies, and must not write without them. Needs `cc`."""
 
 import signal
+from functools import partial
 from threading import Event
 
 from cassandra import ConsistencyLevel, DriverException, InvalidRequest
@@ -69,7 +70,7 @@ class StaleSchemaTest(OperationsTest):
             return True
 
         for table in TABLES:
-            wait_until(f"node 3 has decided on the insert into {table}", lambda table=table: is_decided(table))
+            wait_until(f"node 3 has decided on the insert into {table}", partial(is_decided, table))
         self.assertEqual(broken, ["checked"])
         rows = [self.through_first_node(f"CONSISTENCY QUORUM; SELECT v, ttl(v) FROM k.{table}") for table in TABLES]
         self.assertEqual([[row for row in table if row.startswith("-1")] for table in rows], [["-1,"]] * 3 + [[]])

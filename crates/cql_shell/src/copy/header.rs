@@ -51,6 +51,24 @@ impl Expected {
         pairs.all(|(found, listed)| found.column().is_none_or(|column| holds(std::slice::from_ref(listed), column)))
     }
 
+    /// Whether no two columns take the same kind of value, so that rows in another order would be refused.
+    fn is_ordered_by_types(&self) -> bool {
+        let mut kinds = Vec::new();
+        for column in self.columns() {
+            let kind = match column.ty {
+                Type::Text | Type::Ascii => "text",
+                Type::Timestamp | Type::Date | Type::Time => "time",
+                ref ty if cql_value::is_number(ty) => "number",
+                _ => "other",
+            };
+            if kinds.contains(&kind) {
+                return false;
+            }
+            kinds.push(kind);
+        }
+        true
+    }
+
     /// The column of exactly this name, or else the only one of a similar name.
     fn find(&self, title: &str) -> Option<&Column> {
         let exact = self.columns().find(|column| column.name == title);
@@ -197,7 +215,7 @@ impl Survey<'_> {
         }
         // cqlsh ignores the names. That is safe only if the order is known, and no name contradicts it.
         let line = header.line;
-        if (self.expected.is_listed || is_order_known || listed.len() == 1)
+        if (self.expected.is_listed || is_order_known || self.expected.is_ordered_by_types())
             && slots.len() >= listed.len()
             && self.expected.agrees_with(&slots)
         {
