@@ -41,6 +41,9 @@ pub(super) enum Proof {
     ReadAfterUncommittedWrite,
     RowImage,
     WriteHiddenFromSnapshot,
+    /// A strict table has refused a statement. These are due on every path with a transactional table.
+    StrictOverflow,
+    StrictNull,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -84,8 +87,9 @@ impl Coverage {
     /// What should have run on these paths and has not.
     pub(super) fn gaps(&self, paths: &[&'static Path]) -> Vec<String> {
         let mut gaps = Vec::from_iter(self.unproven.iter().map(|claim| format!("no metric shows that {claim}")));
-        for Path { name, proofs, one_in, .. } in paths {
-            let unproven = proofs.iter().filter(|proof| self.of(name, Fact::Proof(**proof)) == 0);
+        for Path { name, table, proofs, one_in, .. } in paths {
+            let strict = [Proof::StrictOverflow, Proof::StrictNull].iter().filter(|_| table.is_transactional());
+            let unproven = proofs.iter().chain(strict).filter(|proof| self.of(name, Fact::Proof(**proof)) == 0);
             gaps.extend(unproven.map(|proof| format!("{name}: nothing proves {proof:?}")));
             // A path that takes few cases may miss a rare kind.
             let is_missing =

@@ -12,8 +12,9 @@ const OPTIONS: [&str; 3] =
 
 /// Describes each table whose copy differs.
 pub(super) async fn round_trip(cluster: &Cluster, shapes: &[Shape]) -> Vec<String> {
-    let kind =
-        |shape: &Shape| if shape.number % 4 == 1 && !shape.has_counters { Table::Quorum } else { Table::Forgetful };
+    let kind = |shape: &Shape| {
+        if shape.number % 4 == 1 && !shape.has_counters && !shape.is_strict { Table::Quorum } else { Table::Forgetful }
+    };
     let names = |shape: &Shape| [Table::Baseline, kind(shape)].map(|table| table.name(BASELINE_KEYSPACE, shape));
     let tables = shapes.iter().flat_map(|shape| [(Table::Baseline, shape), (kind(shape), shape)]);
     cluster.create_tables(BASELINE_KEYSPACE, tables).await;

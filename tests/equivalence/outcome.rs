@@ -1,5 +1,6 @@
 //! What a statement has answered, in a form that is equal on all paths.
 
+use super::coverage::Proof;
 use super::times::Start;
 use crate::e2e::conformance::value::{parts, show};
 use client::{Column, ColumnType, ErrorCode, Row, Rows, decode_bigint, decode_int};
@@ -164,6 +165,15 @@ impl Outcome {
         matches!(self, Self::Refused(..))
     }
 
+    /// The proof that it gives, if a strict table has refused the statement.
+    pub(super) fn strict_failure(&self) -> Option<Proof> {
+        match self {
+            Self::Refused(_, message) if message.contains("overflow in ") => Some(Proof::StrictOverflow),
+            Self::Refused(_, message) if message.contains("arithmetic on null in ") => Some(Proof::StrictNull),
+            _ => None,
+        }
+    }
+
     /// Whether it is the result of a write whose condition has held.
     pub(super) fn is_applied(&self) -> bool {
         let Self::Rows(columns, rows) = self else { return false };
@@ -176,7 +186,10 @@ impl Outcome {
         match (self, other) {
             (Self::Done, Self::Done) => true,
             (Self::Refused(ErrorCode::ServerError | ErrorCode::SyntaxError, _), _) => false,
-            (Self::Refused(own, _), Self::Refused(other, _)) => own == other,
+            // A statement may have several strict faults, of which plans of different kinds report different ones.
+            (Self::Refused(own_code, _), Self::Refused(other_code, _)) => {
+                own_code == other_code && self.strict_failure().is_some() == other.strict_failure().is_some()
+            }
             (Self::Rows(own_columns, own), Self::Rows(other_columns, other)) => {
                 let names = |columns: &[Column]| Vec::from_iter(columns.iter().map(|column| column.name.clone()));
                 let unordered = |rows: &[Vec<Cell>]| Vec::from_iter(rows.iter().flatten().map(Cell::without_order));

@@ -137,6 +137,13 @@ impl Place<'_> {
         selectors.join(", ")
     }
 
+    fn aggregates(&self) -> String {
+        let shape = self.case.shape;
+        let columns = self.case.columns.iter().map(|column| &shape.columns[*column]);
+        let sums = columns.filter(|column| shape.is_strict && column.is_number());
+        sums.fold("count(*)".to_owned(), |text, column| format!("{text}, sum({0}), avg({0})", column.name))
+    }
+
     pub(super) fn read(&self, select: &Select, access: Access, has_times: bool) -> String {
         let shape = self.case.shape;
         let mut relations = Vec::new();
@@ -148,10 +155,13 @@ impl Place<'_> {
             relations.push(format!("{column} >= {token} AND {column} <= {token}"));
         }
         relations.extend(select.slice.iter().chain(&select.filter).cloned());
-        let selectors = if select.is_count { "count(*)".to_owned() } else { self.selectors(has_times) };
+        let selectors = if select.is_count { self.aggregates() } else { self.selectors(has_times) };
         let mut text = format!("SELECT {selectors} FROM {}", self.table);
         if !relations.is_empty() {
             text += &format!(" WHERE {}", relations.join(" AND "));
+        }
+        if select.is_grouped {
+            text += &format!(" GROUP BY {}", shape.partition_key());
         }
         if let Some(first) = shape.clustering.first().filter(|_| select.is_reversed) {
             text += &format!(" ORDER BY {} {}", first.name, if first.is_descending { "ASC" } else { "DESC" });

@@ -9,7 +9,7 @@ use super::path::{KEYSPACE, Path, Table};
 use super::refusals::check_unsent;
 use super::render::Place;
 use super::rules::{self, Rule};
-use super::shape::{Holds, Shape, draw_shapes};
+use super::shape::{Holds, SHAPES, Shape, draw_shapes};
 use super::shrink::{Finding, shrink};
 use super::statement::{Access, Body, Case, Kind, Phase, Statement};
 use super::times::{Start, now};
@@ -19,6 +19,9 @@ use tokio::time::Instant;
 
 /// The most findings of a round that are shrunk for one path, without and with an event.
 const SHRUNK_MAX: [usize; 2] = [8, 2];
+
+/// A round adds one case on a strict table for so many others. Every path with a transactional table takes it.
+const CASES_PER_STRICT_CASE: usize = 10;
 
 #[derive(Default)]
 pub(super) struct Report {
@@ -44,10 +47,16 @@ pub(super) async fn run_round(seed: u64, settings: &Settings, report: &mut Repor
     // For each case, the statements up to its end.
     let mut totals = Vec::new();
     while report.statements < end {
-        let case = draw_case(&mut rng, &shapes[cases.len() % shapes.len()], cases.len(), start);
+        let case = draw_case(&mut rng, &shapes[cases.len() % SHAPES], cases.len(), start);
         report.statements += case.statements.iter().filter(|statement| statement.phase != Phase::Final).count();
         totals.push(report.statements);
         cases.push(case);
+    }
+    for nth in 0..cases.len().div_ceil(CASES_PER_STRICT_CASE) {
+        // Every fourth has counters.
+        let shape = &shapes[SHAPES + usize::from(nth % 4 == 3)];
+        totals.push(report.statements);
+        cases.push(draw_case(&mut rng, shape, cases.len(), start));
     }
     let jobs = assign(&cases, &settings.paths, &mut report.coverage);
     let cluster = Cluster::start(&shapes).await;
@@ -110,11 +119,13 @@ fn assign<'a>(cases: &'a [Case<'a>], paths: &[&'static Path], coverage: &mut Cov
                 coverage.value_types.insert(&domain.name);
             }
         }
-        for &path in paths.iter().filter(|path| path.takes(case.number)) {
-            if rules::takes_shape(path, shape) {
+        for &path in paths.iter().filter(|path| shape.is_strict || path.takes(case.number)) {
+            let Some(rule) = rules::excludes_shape(path, shape) else {
                 jobs.push(Job { case, path });
-            } else {
-                coverage.count(path, case.statements.iter().map(|_| Fact::Rule(Rule::Counters)));
+                continue;
+            };
+            coverage.count(path, case.statements.iter().map(|_| Fact::Rule(rule)));
+            if rule == Rule::Counters {
                 coverage.count(path, [Fact::Excepted(Kind::Increment)]);
             }
         }

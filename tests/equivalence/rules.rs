@@ -17,8 +17,8 @@ listed! {
         Transactions, HardenedConditions, HardenedTimestamps, HardenedEmptyValues,
         SerialTimestamps, SerialPartitions, SerialArithmetic,
         MixedBatchWithViews,
-        // See `takes_shape`.
-        Counters,
+        // See `excludes_shape`.
+        Counters, Strict,
         // The write is sent alone, because `Wrap::holds` fails.
         BatchContents,
         // The error of a batch that runs in two parts counts as that of the part which has failed.
@@ -30,10 +30,13 @@ listed! {
     }
 }
 
-/// Whether the path can have a table of this shape. Otherwise [`Rule::Counters`] applies.
-pub(super) fn takes_shape(path: &Path, shape: &Shape) -> bool {
+/// Why the path cannot have a table of this shape, if it cannot.
+pub(super) fn excludes_shape(path: &Path, shape: &Shape) -> Option<Rule> {
     let writes_quorum_table = path.wraps.iter().any(|wrap| wrap.companion() == Some(Companion::Quorum));
-    !shape.has_counters || path.table.is_transactional() && !writes_quorum_table
+    if shape.has_counters && (!path.table.is_transactional() || writes_quorum_table) {
+        return Some(Rule::Counters);
+    }
+    (shape.is_strict && !path.table.is_transactional()).then_some(Rule::Strict)
 }
 
 /// Whether it assigns an empty value to a column that is in the key of a view.

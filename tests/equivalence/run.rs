@@ -314,7 +314,9 @@ impl<'a> Run<'a> {
         if !statement.is_read() && exchange.wrap != self.path.wrap_of(statement) {
             self.facts.push(Fact::Rule(Rule::BatchContents));
         }
-        if exchange.outcome.is_refused() {
+        if let Some(proof) = exchange.outcome.strict_failure() {
+            self.prove(proof);
+        } else if exchange.outcome.is_refused() {
             self.facts.push(Fact::Error);
         } else {
             self.facts.push(Fact::Success);

@@ -59,6 +59,7 @@ pub(super) struct Shape {
     pub(super) indexes: Vec<Subject>,
     pub(super) has_default_ttl: bool,
     pub(super) has_counters: bool,
+    pub(super) is_strict: bool,
 }
 
 /// Deals each type once before it repeats one.
@@ -109,7 +110,16 @@ pub(super) fn draw_shapes(rng: &mut Rng) -> Vec<Shape> {
         let column = |(index, holds)| Column { name: format!("v{index}"), holds, is_static: is_static(index) };
         let columns = contents.into_iter().enumerate().map(column).collect();
         let has_default_ttl = number == 2;
-        let mut shape = Shape { number, key, clustering, columns, indexes: Vec::new(), has_default_ttl, has_counters };
+        let mut shape = Shape {
+            number,
+            key,
+            clustering,
+            columns,
+            indexes: Vec::new(),
+            has_default_ttl,
+            has_counters,
+            is_strict: false,
+        };
         let mut subjects = shape.subjects();
         subjects.retain(|subject| shape.index_target(*subject).is_some());
         while shape.indexes.len() < INDEXES && !subjects.is_empty() {
@@ -117,10 +127,36 @@ pub(super) fn draw_shapes(rng: &mut Rng) -> Vec<Shape> {
         }
         shapes.push(shape);
     }
+    shapes.extend(strict_shapes());
     shapes
 }
 
+/// The shapes after the first [`SHAPES`]: one with each type of integer, and one with counters.
+fn strict_shapes() -> [Shape; 2] {
+    let whole = |ty: Type| Holds::Whole(DOMAINS.iter().find(|domain| domain.ty == ty).expect("it is a type"));
+    let mut values = Vec::from([Type::Int, Type::BigInt, Type::SmallInt, Type::TinyInt, Type::Text].map(whole));
+    values.extend([Holds::List(Domain::int()), Holds::Fields, Holds::Set(Domain::int())]);
+    [(SHAPES, values), (SHAPES + 1, vec![Holds::Counter; 2])].map(|(number, contents)| {
+        let has_counters = number > SHAPES;
+        let column = |(index, holds)| Column { name: format!("v{index}"), holds, is_static: false };
+        Shape {
+            number,
+            key: None,
+            clustering: vec![Clustering { name: "c0".to_owned(), domain: Domain::int(), is_descending: false }],
+            columns: contents.into_iter().enumerate().map(column).collect(),
+            indexes: if has_counters { Vec::new() } else { vec![Subject::Values(0)] },
+            has_default_ttl: false,
+            has_counters,
+            is_strict: true,
+        }
+    })
+}
+
 impl Column {
+    pub(super) fn is_number(&self) -> bool {
+        cql_value::is_number(&self.ty())
+    }
+
     pub(super) fn ty(&self) -> Type {
         match self.holds {
             Holds::Whole(of) => of.ty.clone(),
@@ -209,6 +245,9 @@ impl Shape {
         let mut options = options.to_owned();
         if self.has_default_ttl {
             options += &format!(" AND default_time_to_live = {DEFAULT_TTL}");
+        }
+        if self.is_strict {
+            options += " AND strict = true";
         }
         if !order.is_empty() {
             options += &format!(" AND CLUSTERING ORDER BY ({})", order.join(", "));

@@ -112,7 +112,10 @@ pub(super) struct Select {
     pub(super) filter: Option<String>,
     pub(super) is_reversed: bool,
     pub(super) limit: Option<usize>,
+    /// With a strict shape, it also sums the numbers of its case.
     pub(super) is_count: bool,
+    /// Whether it has GROUP BY on the partition key.
+    pub(super) is_grouped: bool,
     pub(super) access: Access,
     pub(super) page_size: Option<u32>,
     /// Whether a scan covers the whole table, and not only the token of its partition.
@@ -134,6 +137,7 @@ impl Select {
             is_reversed: false,
             limit: None,
             is_count: false,
+            is_grouped: false,
             access: Access::Point,
             page_size: None,
             is_unbounded: false,

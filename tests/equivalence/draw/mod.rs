@@ -54,6 +54,8 @@ struct Draw<'a> {
     /// The number of TTLs so far.
     ttls: i64,
     is_unbounded: bool,
+    /// The column that the LET of the last transaction has read.
+    guarded: Option<usize>,
 }
 
 fn pick<T: Copy>(rng: &mut Rng, items: &[T]) -> T {
@@ -104,12 +106,32 @@ impl Features {
             has_empty_values: rng.percent(30),
         }
     }
+
+    /// Most writes to a strict table compute a number, and many can share a bundle.
+    fn of_strict(shape: &Shape) -> Self {
+        Self {
+            style: if shape.has_counters { Style::Any } else { Style::Plain },
+            conditions: if shape.has_counters { 0 } else { 45 },
+            batches: 15,
+            transactions: 30,
+            lives: 0,
+            timestamps: 0,
+            second_partition: 10,
+            life_kinds: &[],
+            timestamp_kinds: &[],
+            has_empty_values: false,
+        }
+    }
 }
 
 pub(super) fn draw_case<'s>(rng: &mut Rng, shape: &'s Shape, number: usize, start: Start) -> Case<'s> {
     // The cases of a shape take turns with its columns, so that a short run writes them all.
-    let first_column = number / SHAPES % shape.columns.len();
-    let features = Features::draw(rng, shape, &shape.columns[first_column]);
+    let (first_column, features) = if shape.is_strict {
+        (number % shape.columns.iter().filter(|column| column.is_number()).count(), Features::of_strict(shape))
+    } else {
+        let first_column = number / SHAPES % shape.columns.len();
+        (first_column, Features::draw(rng, shape, &shape.columns[first_column]))
+    };
     let mut draw = Draw {
         rng,
         shape,
@@ -120,12 +142,17 @@ pub(super) fn draw_case<'s>(rng: &mut Rng, shape: &'s Shape, number: usize, star
         offsets: BTreeMap::new(),
         ttls: 0,
         is_unbounded: number % UNBOUNDED_ONE_IN == 1,
+        guarded: None,
     };
     draw.add_columns();
     draw.choose_rows();
     let key = shape.key.map(|domain| draw.value(domain));
     let count = STATEMENTS_MIN + draw.rng.index(STATEMENTS_MAX - STATEMENTS_MIN + 1);
     let mut statements = Vec::new();
+    if shape.is_strict && !shape.has_counters {
+        let body = draw.credit_to_missing_row(first_column);
+        statements.push(Statement { body, phase: Phase::Before, choice: draw.rng.index(60) });
+    }
     for index in 0..count {
         let phase = [Phase::Before, Phase::During, Phase::After][3 * index / count];
         let body = if index > 1 && draw.rng.percent(22) { Body::Read(draw.select()) } else { draw.write() };
@@ -139,6 +166,9 @@ pub(super) fn draw_case<'s>(rng: &mut Rng, shape: &'s Shape, number: usize, star
                 choice: 0,
             });
         }
+    }
+    if shape.is_strict {
+        statements.push(Statement { body: Body::Read(draw.final_sum()), phase: Phase::Final, choice: 0 });
     }
     if let Some(select) = draw.index_read() {
         statements.push(Statement { body: Body::Read(select), phase: Phase::Final, choice: 0 });
@@ -181,7 +211,9 @@ impl Draw<'_> {
     /// One of three neighbours among the literals of a type.
     fn value(&mut self, domain: &'static Domain) -> &'static str {
         let count = domain.literals.len();
-        let offset = *self.offsets.entry(&domain.name).or_insert_with(|| self.rng.index(count));
+        // The last number is the greatest, and its next neighbours are the least and -1.
+        let first = || if self.shape.is_strict { count - 1 } else { self.rng.index(count) };
+        let offset = *self.offsets.entry(&domain.name).or_insert_with(first);
         &domain.literals[(offset + self.rng.index(3)) % count]
     }
 

@@ -45,6 +45,13 @@ impl Draw<'_> {
         Select { access, page_size, is_unbounded, ..Select::all(partitions) }
     }
 
+    /// Adds up the numbers of the first partition.
+    pub(super) fn final_sum(&mut self) -> Select {
+        let access = self.pick(&[Access::Point, Access::Scan]);
+        let page_size = self.page_size();
+        Select { access, page_size, is_count: true, is_grouped: self.rng.percent(50), ..Select::all(Partitions::First) }
+    }
+
     /// A read that an index serves; `None` if none is on the columns of the case.
     pub(super) fn index_read(&mut self) -> Option<Select> {
         let subjects = self.own(self.shape.indexes.clone());

@@ -33,6 +33,24 @@ impl Draw<'_> {
         Body::Write(mutations)
     }
 
+    /// Opens a case on a strict table, because few drawn conditions hold for a null.
+    pub(super) fn credit_to_missing_row(&mut self, column: usize) -> Body {
+        let rows = self.equal(&self.rows[0]);
+        let guard = Guard { row: rows.clone(), column, test: "IS NULL".to_owned() };
+        let text = format!("{0} = {0} + 1", self.shape.columns[column].name);
+        let credit = Mutation {
+            verb: Kind::Update,
+            partitions: Partitions::First,
+            rows,
+            has_several_rows: false,
+            parts: vec![Part { column, text, kind: Kind::Arithmetic }],
+            timestamp: None,
+            life: None,
+            conditions: Vec::new(),
+        };
+        Body::Transaction(guard, credit)
+    }
+
     fn guard(&mut self) -> Guard {
         let column = self.columns[self.rng.index(self.columns.len())];
         let test = match self.shape.columns[column].holds {
@@ -40,6 +58,7 @@ impl Draw<'_> {
             _ => self.pick(&["IS NULL", "IS NOT NULL"]).to_owned(),
         };
         let row = self.row();
+        self.guarded = Some(column);
         Guard { row: self.equal(&row), column, test }
     }
 
@@ -147,6 +166,9 @@ impl Draw<'_> {
             let column = left.swap_remove(self.rng.index(left.len()));
             let (text, kind) = match verb {
                 Kind::Insert => self.whole(column),
+                Kind::Update if context == Context::Transaction && self.computes_from_guard(column) => {
+                    self.expression(column)
+                }
                 Kind::Update => self.assignment(column, context != Context::Unconditional),
                 _ => self.deletion(column),
             };
@@ -199,17 +221,33 @@ impl Draw<'_> {
         self.pick(&[("x", Domain::int()), ("y", Domain::text())])
     }
 
+    fn computes_from_guard(&mut self, column: usize) -> bool {
+        let is_possible = self.guarded == Some(column) && self.shape.columns[column].is_number();
+        self.shape.is_strict && !self.shape.has_counters && is_possible && self.rng.percent(40)
+    }
+
+    /// An assignment of an expression on the reference `a`.
+    fn expression(&mut self, column: usize) -> (String, Kind) {
+        let name = &self.shape.columns[column].name;
+        let value = match self.pick(&["+ 1", "- 1", "* 2", "/ -1", ""]) {
+            "" => format!("-a.{name}"),
+            rest => format!("a.{name} {rest}"),
+        };
+        (format!("{name} = {value}"), Kind::Arithmetic)
+    }
+
     fn assignment(&mut self, column: usize, may_compute: bool) -> (String, Kind) {
         let name = &self.shape.columns[column].name;
         let holds = self.shape.columns[column].holds;
         let count = self.pick(&[0, 1, 1, 1, 1, 2, 2, 2]);
         let roll = self.rng.index(if self.features.style == Style::Edits { 8 } else { 10 });
+        let computes = roll < if self.shape.is_strict { 9 } else { 4 };
         match (holds, roll) {
             (Holds::Counter, _) => {
                 let step = self.pick(&["+ 1", "- 1", "+ 0", "+ 9223372036854775807"]);
                 (format!("{name} = {name} {step}"), Kind::Increment)
             }
-            (Holds::Whole(of), 0..4) if may_compute && (is_number(&of.ty) || of.ty == Type::Text) => {
+            (Holds::Whole(of), _) if computes && may_compute && (is_number(&of.ty) || of.ty == Type::Text) => {
                 (format!("{name} = {name} + {}", self.value(of)), Kind::Arithmetic)
             }
             (Holds::List(_), 0..4) => (format!("{name} = {name} + {}", self.collection(holds, count)), Kind::Append),
