@@ -50,6 +50,12 @@ async fn frozen_peers_give_a_timeout_and_dead_peers_give_unavailable() {
     assert!(response.starts_with("HTTP/1.1 503") && response.contains("quorum"), "{response}");
     processes.signal(2, "CONT");
     processes.wait_until(|| readiness(&processes).starts_with("HTTP/1.1 200")).await;
+    // Until the node has heard a majority again, it refuses a write rather than let it wait for the silent peers.
+    let deadline = Instant::now() + WAIT_TIMEOUT;
+    while let Err(error) = connection.query("DELETE FROM k.t WHERE id = 2", &[], &RequestOptions::default()).await {
+        assert!(Instant::now() < deadline, "{error}");
+        sleep(Duration::from_millis(100)).await;
+    }
     processes.signal(2, "STOP");
 
     processes.kill(1);

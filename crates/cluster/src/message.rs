@@ -118,6 +118,8 @@ pub struct Lease {
     pub published: u64,
     /// No lease that the sender has granted, or will grant, lets a node use an older version.
     pub oldest_in_use: u64,
+    /// Whether a node that has left the cluster may still hold a lease of the sender.
+    pub has_former_holder: bool,
 }
 
 /// A message between agents. It is handled whatever the sender's epoch.
@@ -152,11 +154,12 @@ mod tests {
 
     #[test]
     fn the_heartbeat_is_pinned() {
-        let lease = Lease { stamp: Micros(1), echo: Some(Micros(2)), published: 4, oldest_in_use: 3 };
+        let lease =
+            Lease { stamp: Micros(1), echo: Some(Micros(2)), published: 4, oldest_in_use: 3, has_former_holder: true };
         let heartbeat = Message::Heartbeat(Status::default(), lease);
         let pinned = concat!(
             r"\xd1\x01\x81\xa9Heartbeat\x92\x99\x00\x00\x94\x00\x00\xc0\x00\xc2\xc2\xc2\xa3Low\x00\x93\x00\x00\x00",
-            r"\x94\x01\x02\x04\x03"
+            r"\x95\x01\x02\x04\x03\xc3"
         );
         assert_eq!(heartbeat.encode().escape_ascii().to_string(), pinned);
         assert_eq!(Message::decode(&heartbeat.encode()), Some(heartbeat));

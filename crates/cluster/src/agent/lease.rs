@@ -7,13 +7,13 @@
 //!   has the sender's epoch and schema. The lease counts from when the stamp was sent, so an echo that has waited in a
 //!   socket extends nothing.
 //! - A node trusts its schema while it has leases from a quorum of the schema's replicas.
-//! - A DDL statement is acknowledged once every member uses its schema, or once a quorum of those replicas has no
-//!   running lease on an older one. The two quorums intersect.
+//! - A DDL statement is acknowledged once a quorum of those replicas has no running lease on an older schema. The two
+//!   quorums intersect. It also suffices that every member uses the new schema, unless a former one may hold a lease.
 //!
 //! This needs monotonic clocks that keep running while a process is stopped, but no synchronized ones.
 
 use super::Agent;
-use crate::{Lease, Message, Register, Status};
+use crate::{Lease, Message, Register, State, Status};
 use protocol::{Epoch, Hooks, Micros, Mutant, NodeId, NodeSet, Now};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -142,7 +142,8 @@ impl<H: Hooks> Agent<H> {
             _ if node == self.config.node => own,
             peer => peer.and_then(|peer| peer.last).unwrap_or_default(),
         };
-        let at_all_members = self.cluster.metadata.nodes().map(|(node, _)| lease_of(node).published).min();
+        let in_use_at = |lease: Lease| if lease.has_former_holder { 0 } else { lease.published };
+        let at_all_members = self.cluster.metadata.nodes().map(|(node, _)| in_use_at(lease_of(node))).min();
         self.reached_by_quorum(|node| lease_of(node).oldest_in_use).max(at_all_members.unwrap_or_default())
     }
 
@@ -177,7 +178,11 @@ impl<H: Hooks> Agent<H> {
         let own = if knows_grants { self.published.min(self.copies[Register::Schema as usize].version) } else { 0 };
         let holders = self.leases.peers.values().filter(|peer| now < peer.granted_until);
         let oldest_in_use = holders.filter_map(|peer| peer.last).map(|last| last.published).fold(own, u64::min);
-        Lease { published: self.published, oldest_in_use, ..Lease::default() }
+        let may_hold =
+            |node: &NodeId| !knows_grants || self.leases.peers.get(node).is_some_and(|peer| now < peer.granted_until);
+        let mut members = self.cluster.metadata.members.iter();
+        let has_former_holder = members.any(|(node, member)| member.state == State::Left && may_hold(node));
+        Lease { published: self.published, oldest_in_use, has_former_holder, ..Lease::default() }
     }
 
     /// The highest value that a quorum of the schema's replicas has reached; during a move, of both sets.

@@ -6,6 +6,7 @@ use crate::links::{LinkFault, LinkPeriod};
 use crate::node::Stall;
 use crate::options::TICK;
 use crate::reshape::Founding;
+use cluster::Change;
 use protocol::{Mutant, NodeId};
 
 const THIRD: NodeId = NodeId(3);
@@ -94,5 +95,20 @@ fn a_node_that_cannot_store_the_schema_uses_it_before_it_is_acknowledged() -> Ou
     scene.run_for(1000)?;
     assert!(scene.world.hosts[2].published.version > before && scene.world.trusts_schema(THIRD));
     scene.world.end_outage(THIRD);
+    scene.finish()
+}
+
+#[test]
+fn a_change_waits_for_the_lease_of_a_node_that_has_just_left() -> Outcome {
+    let fourth = NodeId(4);
+    let mut scene = Scene::new(Founding::new(4, 3), None);
+    scene.run_for(1000)?;
+    scene.change(1, Change::Remove(fourth));
+    scene.until("the departure", |cluster| cluster.state_of(fourth) == "left")?;
+    assert!(scene.world.trusts_schema(fourth));
+    scene.world.nodes[3].stall = Stall { until: scene.world.time + 1000 * TICK, step: None };
+    scene.change_default_ttl(7)?;
+    assert!(!scene.world.trusts_schema(fourth));
+    scene.run_for(1000)?;
     scene.finish()
 }
