@@ -107,7 +107,7 @@ async fn a_role_that_may_only_write_is_not_told_the_length_of_a_list() {
                 let error = run(&alice, &format!("{edit} WHERE a = {row}")).await.unwrap_err();
                 messages.push(error.server().unwrap_or_else(|| panic!("{error}")).message.clone());
             }
-            assert!(messages[0].contains("list index 7 is out of range"), "{messages:?}");
+            assert!(messages[0].contains("the cause is withheld"), "{messages:?}");
             assert!(messages.iter().all(|message| *message == messages[0]), "{messages:?}");
         }
     }

@@ -301,8 +301,8 @@ mod tests {
     fn format_1_is_pinned() {
         assert_eq!(String::from_utf8_lossy(&sample().encode()), String::from_utf8_lossy(PINNED));
         assert_eq!(Manifest::open(PINNED), Ok(sample()));
-        let later = String::from_utf8_lossy(PINNED).replace("\"format\": 1", "\"format\": 5");
-        assert!(Manifest::open::<Manifest>(later.as_bytes()).unwrap_err().contains("format 5"));
+        let later = String::from_utf8_lossy(PINNED).replace("\"format\": 1", "\"format\": 6");
+        assert!(Manifest::open::<Manifest>(later.as_bytes()).unwrap_err().contains("format 6"));
     }
 
     #[test]

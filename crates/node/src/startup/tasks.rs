@@ -132,7 +132,7 @@ pub(super) async fn evict_snapshots(services: Rc<NodeServices>, rows: Arc<RowSto
 /// A journal refuses writes once it cannot allocate a segment beside the space of the next checkpoint and merge, and
 /// beside a fixed reserve. Half a segment more, and twice the buffered changes, allow for what is written meanwhile.
 async fn missing_disk_space(services: &NodeServices, rows: &RowStore, buffers: &Buffers) -> u64 {
-    let segment = u64::from(services.view.config.journal.segment_size);
+    let segment = services.view.config.journal.segment_size;
     let reserve = services.view.config.journal_options([0; 32], 0).left_free;
     // A running merge must not take the free space below the reserve.
     let of_transactions = rows.space_needed(2 * buffers.unwritten()).max(reserve + rows.space_needed(0)) + segment;

@@ -21,10 +21,10 @@ fn count_branches(steps: &[BodyStatement]) -> u32 {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Unequal {
     /// Cassandra's rule.
-    NoNull,
-    OneNull,
+    Never,
+    OneSide,
     /// The rule of release 0.4.0.
-    AnyNull,
+    Always,
 }
 
 impl<'r> Run<'r> {
@@ -73,8 +73,8 @@ impl<'r> Run<'r> {
                     for branch in branches {
                         let condition = branch.condition.as_ref();
                         let is_taken = condition
-                            .map_or(Ok(true), |of| self.holds(of, Unequal::OneNull, self.rule_of_condition(of)))?;
-                        for other in [Unequal::NoNull, Unequal::AnyNull] {
+                            .map_or(Ok(true), |of| self.holds(of, Unequal::OneSide, self.rule_of_condition(of)))?;
+                        for other in [Unequal::Never, Unequal::Always] {
                             relies_on_null |=
                                 condition.map_or(Ok(true), |of| self.holds(of, other, Rule::Ignore))? != is_taken;
                         }
@@ -189,8 +189,8 @@ impl<'r> Run<'r> {
         let ty = self.type_of(if left.reads_rows() { left } else { right })?;
         Ok(match (self.evaluated(left, ty, rule)?, self.evaluated(right, ty, rule)?) {
             (Some(left), Some(right)) => select::compare(comparison, left.cmp(&right)),
-            (None, None) => unequal == Unequal::AnyNull && comparison == Comparison::Ne,
-            _ => unequal != Unequal::NoNull && comparison == Comparison::Ne,
+            (None, None) => unequal == Unequal::Always && comparison == Comparison::Ne,
+            _ => unequal != Unequal::Never && comparison == Comparison::Ne,
         })
     }
 
