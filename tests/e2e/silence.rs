@@ -50,9 +50,10 @@ async fn frozen_peers_give_a_timeout_and_dead_peers_give_unavailable() {
     assert!(response.starts_with("HTTP/1.1 503") && response.contains("quorum"), "{response}");
     processes.signal(2, "CONT");
     processes.wait_until(|| readiness(&processes).starts_with("HTTP/1.1 200")).await;
-    // Until the node has heard a majority again, it refuses a write rather than let it wait for the silent peers.
+    // Without a lease on the schema the node would send nothing. DDL waits for a heartbeat, which renews that lease.
+    let ddl = "ALTER TABLE k.t WITH comment = 'thawed'";
     let deadline = Instant::now() + WAIT_TIMEOUT;
-    while let Err(error) = connection.query("DELETE FROM k.t WHERE id = 2", &[], &RequestOptions::default()).await {
+    while let Err(error) = connection.query(ddl, &[], &RequestOptions::default()).await {
         assert!(Instant::now() < deadline, "{error}");
         sleep(Duration::from_millis(100)).await;
     }
