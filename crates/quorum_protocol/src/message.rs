@@ -41,7 +41,7 @@ impl RefusedFor {
 }
 
 /// The most bytes of an answer from a hardened table.
-const DATA_MAX: usize = 6 << 20;
+pub const DATA_MAX: usize = 6 << 20;
 
 /// A SHA-256 hash. For a quorum table, a 128-bit XXH3 hash and zeros.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
@@ -205,7 +205,7 @@ pub struct Source {
 pub enum Cause {
     /// A queue was full. Another attempt may succeed.
     Crowded,
-    /// The message exceeds the limit of a link.
+    /// The message exceeds the limit of a link, or its answer exceeds [`DATA_MAX`].
     TooLarge,
 }
 

@@ -6,13 +6,15 @@ use super::{Culprit, Done, Effect, Outgoing, Signing, batch_log};
 use cql_txn::Storage;
 use hardened_server::{Forgery, Sealed};
 use protocol::message::{ListKeys, ReadRange};
-use protocol::{Bytes, Key, Micros, NodeId, RowFormat, TableId, invariant, paranoid};
+use protocol::{Bytes, ClusterVersion, Key, Micros, NodeId, RowFormat, TableId, invariant, paranoid};
 use quorum_protocol::codec::encoded;
 use quorum_protocol::format::Format;
 use quorum_protocol::hardened::envelope::{envelopes, standing};
 use quorum_protocol::hardened::screen::{Judge, Verdict, stripped};
 use quorum_protocol::hardened::{CUSTODIAN, Crypto, ENVELOPES_MAX, Mode, Mutant, Policy, Rules, Standing, is_register};
-use quorum_protocol::message::{Auth, Digest, Form, Message, Read, Response, Statement, Status, Write};
+use quorum_protocol::message::{
+    Auth, Cause, DATA_MAX, Digest, Form, Message, Read, Response, Statement, Status, Write,
+};
 use quorum_protocol::query::Query;
 use rustc_hash::FxHashMap;
 use std::collections::BTreeMap;
@@ -251,6 +253,13 @@ impl Replica {
             }
             (Done::Read(data), Some(form)) if Storage::is_hardened(pending.table) => {
                 let bare = stripped(&data);
+                let bytes = if form == Form::Full { data.len() } else { bare.len() };
+                // The coordinator would discard the answer. Hashing and sending it for each attempt would delay the
+                // refusal, and the client would make further attempts meanwhile.
+                if bytes > DATA_MAX && context.version >= Some(ClusterVersion::V4) {
+                    let (coordinator, id) = pending.origin;
+                    return context.send_to(coordinator, Message::Dropped { id, cause: Cause::TooLarge });
+                }
                 let digest = Crypto::answer_digest(&bare);
                 let full_digest = (form == Form::Full).then(|| Crypto::answer_digest(&data));
                 let data = match form {

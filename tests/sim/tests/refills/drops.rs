@@ -1,7 +1,7 @@
 //! Messages that are too large for a link, or that meet a full one. Whoever waits for them learns so at once.
 
 use super::script::{Script, nodes};
-use protocol::{Bytes, Micros};
+use protocol::{Bytes, ClusterVersion, Micros};
 use quorum::hardened::Progress;
 use quorum::message::{ANSWER_TOO_LARGE, Cause, Message, ROW_TOO_LARGE};
 use quorum::{Consistency, Failure, Input, Outcome};
@@ -104,6 +104,24 @@ fn a_hardened_read_is_refused_if_the_answers_are_too_large() {
     script.drops = |message| matches!(message, Message::Response { .. }).then_some(Cause::TooLarge);
     let progress = script.try_read_hardened(1);
     assert!(matches!(&progress, Progress::Refused(why) if why.to_string().contains(ANSWER_TOO_LARGE)), "{progress:?}");
+}
+
+#[test]
+fn a_replica_sends_no_hardened_answer_that_its_proxy_would_discard() {
+    let mut script = Script::new(&[0, 1, 2], None);
+    for column in 0..5 {
+        assert!(script.write_hardened_cell(1, column, vec![1; 1_400_000]));
+    }
+    let refusal = script.try_read_hardened(1);
+    assert!(matches!(&refusal, Progress::Refused(why) if why.to_string().contains(ANSWER_TOO_LARGE)), "{refusal:?}");
+    for node in 0..4 {
+        script.give(node, Input::Version(ClusterVersion::V4));
+    }
+    script.drops = |message| {
+        assert!(!matches!(message, Message::Response { .. }), "a replica has answered");
+        None
+    };
+    assert_eq!(script.try_read_hardened(1), refusal);
 }
 
 #[test]

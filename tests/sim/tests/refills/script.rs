@@ -417,8 +417,16 @@ impl Script {
     }
 
     pub(super) fn write_hardened(&mut self, partition: u8) -> bool {
+        self.write_hardened_cell(partition, 0, vec![1])
+    }
+
+    pub(super) fn write_hardened_cell(&mut self, partition: u8, column: u16, value: Vec<u8>) -> bool {
         let key = self.hardened_key(partition);
-        let unsigned = self.client.prepare(&key, change()).unwrap();
+        let mut change = change();
+        let cell = &mut change.rows.get_mut(ROW).unwrap().cells[0];
+        cell.column = column;
+        cell.value = Some(value.into());
+        let unsigned = self.client.prepare(&key, change).unwrap();
         let entries = self.client.sign(&[unsigned], 1).remove(0);
         let now = self.now();
         let operation = self.client.write(now, &key, entries).unwrap();
