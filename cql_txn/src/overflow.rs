@@ -105,7 +105,7 @@ pub(crate) fn null_operand(place: &str, operation: &str) -> String {
     )
 }
 
-/// The error for `+=` or `-=` on a row or value that does not exist.
+/// The error for arithmetic on a row or value that does not exist.
 pub(crate) fn missing_value(place: &str, operation: &str) -> Error {
     let message = format!(
         "arithmetic on null in {place}: {operation} finds no row or no value, which is an error with a strict table; \

@@ -178,7 +178,7 @@ fn a_null_may_be_copied_tested_and_selected() {
 }
 
 #[test]
-fn an_increment_by_a_unique_value_needs_its_row() {
+fn arithmetic_by_a_unique_value_needs_its_row() {
     let mut world = world();
     for table in ["s", "o"] {
         world.build(&format!("CREATE UNIQUE INDEX ON {table} (b)"));
@@ -187,6 +187,18 @@ fn an_increment_by_a_unique_value_needs_its_row() {
         |table: &str| txn(&format!("UPDATE {table} SET i -= 1 WHERE p = 3; UPDATE {table} SET i += 1 WHERE b = 77;"));
     assert_fails(&mut world, &transfer("s"), &["arithmetic on null in bank.s.i"]);
     world.ok(&transfer("o"));
+    for source in ["b = 77", "p = 3"] {
+        let credit = |table: &str, value: &str| {
+            let debit =
+                format!("LET a = (SELECT i FROM {table} WHERE {source}); UPDATE {table} SET i -= 1 WHERE p = 3;");
+            txn(&format!("{debit} UPDATE {table} SET i = {value} WHERE b = 77;"))
+        };
+        for value in ["a.i + 1", "-a.i", "abs(a.i)"] {
+            assert_fails(&mut world, &credit("s", value), &["arithmetic on null in bank.s.i"]);
+            world.ok(&credit("o", value));
+        }
+    }
+    assert_eq!(world.rows_of("SELECT i FROM s WHERE p = 3"), [["1"]]);
     world.ok("UPDATE s SET i = 1 WHERE b = 77");
     assert_eq!(world.rows_of("UPDATE s SET i += 1 WHERE b = 77 IF EXISTS"), [["false"]]);
     world.ok(&txn(

@@ -4,9 +4,9 @@ use super::derive::{self, NoKey, Rows};
 use super::size::{self, Failure};
 use super::slots::Slots;
 use super::{collect, execute, unreadable};
-use crate::expr::{Evaluator, Expr};
+use crate::expr::{Builtin, Evaluator, Expr};
 use crate::overflow::{self, OnOverflow, Warnings};
-use crate::plan::{Derived, Fetched, Op, Plan, PlanWrite, Read, ReadMode, fetched_of};
+use crate::plan::{Derived, Fetched, Op, Plan, PlanWrite, Read, ReadMode, Value, fetched_of};
 use crate::program::{Followers, Image, Statement};
 use crate::row::{Depth, Selection};
 use cql_value::encoding::put_nullable;
@@ -69,12 +69,29 @@ fn selection_of(plan: &Plan<'_>, read: &Read<'_>) -> Selection {
     selection
 }
 
-/// The error for a write whose row does not exist, if it has `+=` or `-=` on a number or text of a strict table.
-fn strict_increment(plan: &Plan<'_>, write: &PlanWrite<'_>) -> Option<Error> {
+/// The error for a write whose row does not exist, if it calculates a number or text of a strict table.
+/// Dropping such a write would commit the other half of a transfer.
+fn strict_arithmetic(plan: &Plan<'_>, write: &PlanWrite<'_>) -> Option<Error> {
     let table = &plan.tables[plan.steps.keys[write.key].table];
-    let mut edits = write.assignments.iter().filter(|of| matches!(of.op, Op::Add | Op::Subtract));
-    let edit = edits.find(|of| table.on_overflow == OnOverflow::Fail && !table.columns[of.column].ty.is_open())?;
-    Some(overflow::missing_value(&format!("{}.{}", table.name, table.columns[edit.column].name), edit.op.sign()))
+    if table.on_overflow != OnOverflow::Fail {
+        return None;
+    }
+    let is_arithmetic = |expr: &Expr| match expr {
+        Expr::Call(Builtin::Convert(..), _) => false,
+        Expr::Call(function, _) => function.operation().is_some(),
+        _ => false,
+    };
+    write.assignments.iter().find_map(|assignment| {
+        let column = &table.columns[assignment.column];
+        let operation = match (assignment.op, &assignment.value) {
+            (Op::Add | Op::Subtract, _) if !column.ty.is_open() => assignment.op.sign(),
+            (_, Value::Computed(index)) if plan.steps.logic.as_ref()?.values[*index].has(&is_arithmetic) => {
+                "the assignment"
+            }
+            _ => return None,
+        };
+        Some(overflow::missing_value(&format!("{}.{}", table.name, column.name), operation))
+    })
 }
 
 impl Step<'_> {
@@ -190,7 +207,7 @@ impl Step<'_> {
         unmatched.retain(|key| !matches!(self.failure(*key), Some(NoKey::Failed(_))));
         for write in &self.plan.steps.writes {
             if unmatched.contains(&write.key)
-                && let Some(error) = strict_increment(&self.plan, write)
+                && let Some(error) = strict_arithmetic(&self.plan, write)
             {
                 // The write stays, so that it fails if its branch is taken.
                 unmatched.remove(&write.key);

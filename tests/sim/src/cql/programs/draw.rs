@@ -332,6 +332,7 @@ impl<'d> Draw<'d> {
         let amount = [1, 2, i64::MAX, i64::MIN][self.rng.index(4)];
         let source = self.row(owners, 0);
         let credit = match self.rng.below(3) {
+            0 if amount == 2 => format!("f = r0.f + {amount} WHERE {}", self.lookup(items, 0)),
             0 => format!("f += {amount} WHERE {}", self.lookup(items, 0)),
             1 => format!("f += {amount} WHERE {}", self.row(items, 1)),
             _ => format!("f = r0.f + {amount} WHERE {}", self.row(items, 0)),

@@ -40,7 +40,7 @@ impl Run<'_> {
             };
             let (table, of) = self.target(mutation)?;
             let (rows, operations) = (of.rows(&self.tables[table]), self.operations(table, mutation)?);
-            if self.increments_unmatched_row(table, mutation, &operations)? {
+            if self.calculates_unmatched_row(table, mutation, &operations)? {
                 return Err(Stop::Strict);
             }
             for key in &of.partitions {
@@ -74,8 +74,8 @@ impl Run<'_> {
         Ok((changes.applied_to(self.history, self.tables, self.time), dropped))
     }
 
-    /// Whether an UPDATE of a strict table adds to a number or text of the row with a unique value that no row has.
-    fn increments_unmatched_row(
+    /// Whether an UPDATE of a strict table calculates a number or text of the row with a unique value that no row has.
+    fn calculates_unmatched_row(
         &self,
         table: usize,
         mutation: &Mutation,
@@ -86,8 +86,9 @@ impl Run<'_> {
             matches!(operation, Operation::Whole(AssignmentOp::Add | AssignmentOp::Subtract, _))
                 && !self.tables[table].columns[*column].ty.is_collection()
         };
+        let is_calculated = |assignment: &Assignment| matches!(&assignment.operand, Operand::Computed(term) if matches!(term.kind, TermKind::Arithmetic(..)));
         Ok(self.tables[table].is_strict
-            && operations.iter().any(is_increment)
+            && (operations.iter().any(is_increment) || update.assignments.iter().any(is_calculated))
             && self.look_up(table, &update.relations)?.is_some_and(|rows| rows.is_empty()))
     }
 
