@@ -105,6 +105,20 @@ class SnapshotSharingTest(SnapshotClients):
         self.assertEqual(of_admin.execute(COUNT).one(), (3,))
         self.assertEqual(len(list(begun)), 3)
 
+    def test_a_later_page_that_fails_leaves_no_snapshot_open_and_can_be_repeated(self) -> None:
+        nodes = Nodes(self.box, "cluster", 1, '[snapshots]\nidle_max = "1h"').start()
+        nodes.cql(f"""CREATE KEYSPACE k {replication(1)}; USE k;
+            CREATE TABLE t (p int, c int, v int, PRIMARY KEY (p, c)) WITH strict = true;
+            UPDATE t SET v = 1 WHERE p = 0 AND c IN {tuple(range(20))};
+            UPDATE t SET v = 2000000000 WHERE p = 0 AND c = 20""")
+        session = self.connect(nodes)
+        scan = paged("SELECT v + v FROM k.t WHERE p = 0 USING SNAPSHOT")
+        state = session.execute(scan).paging_state
+        nodes.cql("DELETE FROM k.t WHERE p = 0 AND c = 20")
+        for _ in range(2):
+            self.assertRaisesRegex(InvalidRequest, "overflow", session.execute, scan, paging_state=state)
+            self.await_none_open(session)
+
     def test_a_schema_change_gives_the_old_answer_or_loses_the_snapshot(self) -> None:
         nodes = Nodes(self.box, "cluster", 1).start()
         nodes.cql(SCHEMA)

@@ -4,8 +4,8 @@ use crate::error::Error;
 use crate::reply::dropped;
 use crate::server::Server;
 use cql_txn::{Page, Rejection};
-use protocol::TxnKind;
 use protocol::message::{SnapshotId, SnapshotOrigin, SnapshotTerms};
+use protocol::{ClusterVersion, TxnKind};
 use snapshot::{Draft, Point, Request, Response, Token};
 use std::cell::Cell;
 use std::rc::Rc;
@@ -57,7 +57,8 @@ fn tell(server: &Server, request: Request) {
 
 /// Tells the replicas that the client has come back with `token`, in a request with the timestamp `sent`.
 pub(crate) fn resume(server: &Server, token: &Token, sent: Option<i64>) {
-    if token.is_of_version_6() {
+    // The token comes from the client, so it does not show that the replicas know this request.
+    if token.is_of_version_6() && server.backend().cluster_version() >= ClusterVersion::V6 {
         tell(server, Request::Resume(token.point.id, sent));
     }
 }
@@ -131,21 +132,39 @@ impl SnapshotUse {
     pub(crate) fn paging_state(&self, next: Option<Vec<u8>>) -> Option<Vec<u8>> {
         let token = self.token.get()?;
         let is_last = next.is_none() && !self.is_of_transaction;
-        // A client that holds the token sends it again if this reply is lost.
-        let is_retained = is_last && self.opening.is_none() && token.is_of_version_6();
-        if is_retained {
-            tell(&self.server, Request::Finish(self.id));
+        self.must_release.set(false);
+        if is_last {
+            self.finish();
         }
-        self.must_release.set(is_last && !is_retained);
         Some(token.encode(&next?))
     }
 
-    /// A statement that has lost its own snapshot has no further use for it. A transaction may still read other tables.
+    /// Ends the snapshot of a statement that has no further page.
+    fn finish(&self) {
+        // A client that holds the token sends it again if this reply is lost, so the replicas retain the snapshot.
+        let is_retained = self.opening.is_none()
+            && self.token.get().is_some_and(Token::is_of_version_6)
+            && self.server.backend().cluster_version() >= ClusterVersion::V6;
+        if is_retained {
+            tell(&self.server, Request::Finish(self.id));
+        } else {
+            self.must_release.set(true);
+        }
+    }
+
+    /// A statement that has lost its own snapshot, or cannot go on, has no further use for it. A transaction may still
+    /// read other tables.
     pub(crate) fn on_error(&self, error: &Error) {
+        if self.is_of_transaction {
+            return;
+        }
         let is_lost =
             matches!(error, Error::Invalid(message) if Rejection::of_invalid(message) == Some(Rejection::SnapshotLost));
-        if is_lost && !self.is_of_transaction {
+        let is_final = matches!(error, Error::Invalid(_) | Error::FunctionFailure { .. });
+        if is_lost {
             self.must_release.set(true);
+        } else if is_final && self.opening.is_none() && self.token.get().is_some_and(Token::is_of_version_6) {
+            self.finish();
         }
     }
 
