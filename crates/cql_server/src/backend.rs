@@ -33,6 +33,8 @@ pub struct NewTxn {
     pub owner: Option<Owner>,
     /// Present if it reads this snapshot, and so is no transaction of Accord.
     pub snapshot: Option<snapshot::Point>,
+    /// Whether it belongs to a write that was bound while no quorum could confirm the schema.
+    pub is_schema_unconfirmed: bool,
 }
 
 impl NewTxn {
@@ -49,6 +51,7 @@ impl NewTxn {
             leaves_quorum: None,
             owner: None,
             snapshot: None,
+            is_schema_unconfirmed: false,
         }
     }
 }
@@ -103,6 +106,7 @@ impl NewTxn {
             leaves_quorum: None,
             owner: None,
             snapshot: None,
+            is_schema_unconfirmed: false,
         }
     }
 }

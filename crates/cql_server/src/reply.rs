@@ -60,6 +60,8 @@ pub(crate) struct Reply {
     pub(crate) marks_errors: bool,
     /// Present if the transaction reads rows that the client's role may not read.
     pub(crate) concealment: Option<Box<Concealment>>,
+    /// See [`NewTxn::is_schema_unconfirmed`].
+    pub(crate) is_schema_unconfirmed: bool,
     is_answered: bool,
 }
 
@@ -102,6 +104,7 @@ impl Reply {
             state: None,
             marks_errors: false,
             concealment: None,
+            is_schema_unconfirmed: false,
             is_answered: false,
         }
     }
@@ -222,7 +225,11 @@ impl Reply {
 
     /// What the backend runs for `bound`.
     pub(crate) fn txn(&self, bound: Bound) -> NewTxn {
-        NewTxn { quorum: self.quorum, ..NewTxn::of(bound, self.wants_trace()) }
+        NewTxn {
+            quorum: self.quorum,
+            is_schema_unconfirmed: self.is_schema_unconfirmed,
+            ..NewTxn::of(bound, self.wants_trace())
+        }
     }
 
     pub(crate) fn carry_state(&mut self, state: Vec<u8>) {

@@ -411,6 +411,7 @@ impl Session {
             reply.warn(warning);
         }
         if self.is_schema_unconfirmed && kind == TxnKind::Write {
+            reply.is_schema_unconfirmed = true;
             reply.warn(SCHEMA_IS_UNCONFIRMED.to_owned());
         }
         reply.meter = self.meter;

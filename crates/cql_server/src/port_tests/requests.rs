@@ -83,6 +83,29 @@ fn a_cancelled_write_that_waits_for_its_turn_or_its_keys_has_no_effect() {
 }
 
 #[test]
+fn a_write_that_has_waited_for_its_turn_still_says_that_its_schema_was_unconfirmed() {
+    with_port(PortConfig { large_in_flight_max_bytes: 1, ..PortConfig::default() }, |port| async move {
+        let mut client = Client::with_table(&port, 4).await;
+        let large = |key: i32| format!("UPDATE k.t SET b = '{}' WHERE a = {key}", "private".repeat(6000));
+        let flags = || Vec::from_iter(port.node.held_txns().iter().map(|txn| txn.is_schema_unconfirmed));
+        port.node.hold();
+        launch(&port, &mut client, 10, &large(1)).await;
+        port.node.schema_state.set(crate::SchemaState::Unconfirmed);
+        launch(&port, &mut client, 11, &large(2)).await;
+        port.node.schema_state.set(crate::SchemaState::Current);
+        launch(&port, &mut client, 12, WRITE).await;
+        assert_eq!(flags(), [false, false]);
+        port.node.release_one(0);
+        assert_eq!(client.receive().await.stream, 10);
+        while port.node.held() < 2 {
+            tokio::task::yield_now().await;
+        }
+        assert_eq!(flags(), [false, true]);
+        port.node.release();
+    });
+}
+
+#[test]
 fn a_role_neither_sees_nor_stops_the_requests_of_another() {
     with_logins_and(PortConfig::default(), |port| async move {
         let (mut admin, mut alice) = admin_and_alice(&port).await;

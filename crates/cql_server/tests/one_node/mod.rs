@@ -1,6 +1,6 @@
 //! An in-memory backend with one replica, which executes each transaction synchronously.
 
-use cql_server::{Answer, Answered, Backend, Caller, Listed, NewTxn, NodeInfo, Reason, Security};
+use cql_server::{Answer, Answered, Backend, Caller, Listed, NewTxn, NodeInfo, Reason, SchemaState, Security};
 use cql_txn::roles::{Catalog, roles_key};
 use cql_txn::{CqlSemantics, Schema, schema_key};
 use protocol::message::{KeysListed, ListKeys};
@@ -30,6 +30,7 @@ pub(crate) struct OneNode {
     agrees: Cell<bool>,
     security: Security,
     pub(crate) version: Cell<ClusterVersion>,
+    pub(crate) schema_state: Cell<SchemaState>,
 }
 
 impl Default for OneNode {
@@ -46,6 +47,7 @@ impl Default for OneNode {
             agrees: Cell::new(true),
             security: Security::default(),
             version: Cell::new(ClusterVersion::LATEST),
+            schema_state: Cell::new(SchemaState::Current),
         }
     }
 }
@@ -74,6 +76,10 @@ impl OneNode {
 
     pub(crate) fn held(&self) -> usize {
         self.held.borrow().len()
+    }
+
+    pub(crate) fn held_txns(&self) -> Vec<NewTxn> {
+        self.held.borrow().iter().map(|(txn, _)| txn.clone()).collect()
     }
 
     /// Executes the held transactions in order.
@@ -159,6 +165,10 @@ impl Backend for OneNode {
 
     fn schema(&self) -> Arc<Schema> {
         Arc::clone(&self.schema.borrow())
+    }
+
+    fn schema_state(&self) -> SchemaState {
+        self.schema_state.get()
     }
 
     fn security(&self) -> Security {

@@ -32,8 +32,6 @@ pub(super) struct NodeProxy {
     index: usize,
     to_workers: Rc<Batcher<ToWorker>>,
     last: Cell<u64>,
-    /// What the last request on this thread was bound with, until its write is submitted.
-    schema_state: Cell<SchemaState>,
     waiting: RefCell<FxHashMap<u64, Waiting>>,
     relayed: RefCell<FxHashMap<u64, Relayed>>,
     /// The schema with the hardened tables, and the versions of its two parts.
@@ -58,7 +56,6 @@ impl NodeProxy {
             index,
             to_workers,
             last: Cell::new(0),
-            schema_state: Cell::new(SchemaState::Current),
             waiting: RefCell::default(),
             relayed: RefCell::default(),
             combined: RefCell::default(),
@@ -266,13 +263,7 @@ impl Backend for NodeProxy {
             self.workers.handles[home].capacity.take();
         }
         self.waiting.borrow_mut().insert(number, Waiting { answer, is_gathered });
-        let requester = (self.index, number);
-        if txn.kind == protocol::TxnKind::Write
-            && self.schema_state.replace(SchemaState::Current) == SchemaState::Unconfirmed
-        {
-            return self.to_workers.put(home, ToWorker::SubmitUnconfirmed(requester, txn));
-        }
-        self.to_workers.put(home, ToWorker::Submit(requester, txn));
+        self.to_workers.put(home, ToWorker::Submit((self.index, number), txn));
     }
 
     fn lookup_outcome(&self, txn_id: TxnId, answer: Box<dyn FnOnce(TxnOutcome)>) {
@@ -320,8 +311,7 @@ impl Backend for NodeProxy {
     }
 
     fn schema_state(&self) -> SchemaState {
-        self.schema_state.set(self.view.schema_state());
-        self.schema_state.get()
+        self.view.schema_state()
     }
 
     fn refresh_schema(&self, renewed: Box<dyn FnOnce(bool)>) {

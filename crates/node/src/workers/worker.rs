@@ -38,8 +38,6 @@ pub(crate) type Requester = (usize, u64);
 pub(crate) enum ToWorker {
     /// Coordinate a transaction or a statement on quorum tables. Only the first worker changes a table's mode.
     Submit(Requester, NewTxn),
-    /// Like `Submit`, for a write that was bound while no quorum could confirm the schema.
-    SubmitUnconfirmed(Requester, NewTxn),
     /// Relay the request of a verifying client or an operator. Only the first worker takes other requests than reads and writes.
     Relay(Requester, Vec<u8>, Caller),
     /// Replies of other workers' stores, which this worker's switch merges.
@@ -87,12 +85,8 @@ impl Worker {
             // These checks take locks that all workers share, so one result serves a whole batch.
             let mut is_well = None;
             for message in batch {
-                let (message, is_unconfirmed) = match message {
-                    ToWorker::SubmitUnconfirmed(requester, txn) => (ToWorker::Submit(requester, txn), true),
-                    message => (message, false),
-                };
                 if let ToWorker::Submit(requester, txn) = &message
-                    && let Some((reason, text)) = self.refusal_of_bound(txn, is_unconfirmed)
+                    && let Some((reason, text)) = self.refusal_of_bound(txn)
                 {
                     if txn.quorum.is_none() {
                         self.handle().capacity.release();
@@ -122,16 +116,15 @@ impl Worker {
                     (ToWorker::Run(task), _) => task(&self),
                     (ToWorker::Node(task), Some(node)) => task(node),
                     (ToWorker::Relay(..) | ToWorker::Node(_), None) => unreachable!("a message for the first worker"),
-                    (ToWorker::SubmitUnconfirmed(..), _) => unreachable!("it has become Submit"),
                 }
             }
         }
     }
 
     /// Returns the reason if `txn` must not run as it was bound, whatever its kind of table.
-    fn refusal_of_bound(&self, txn: &NewTxn, is_unconfirmed: bool) -> Option<(Reason, String)> {
+    fn refusal_of_bound(&self, txn: &NewTxn) -> Option<(Reason, String)> {
         // The peers that have returned since the binding would take the write, and may have a newer schema.
-        if is_unconfirmed && self.view.may_find_out() {
+        if txn.is_schema_unconfirmed && self.view.may_find_out() {
             let text = "this node has just reconnected, and may have missed a schema change; try again";
             return Some((Reason::Overloaded, text.to_owned()));
         }
