@@ -9,6 +9,7 @@
 use super::compute::Computing;
 use super::execute::outcome_of;
 use super::subject::Subject;
+use super::suspects::BlamedAnswer;
 use super::{Env, Transition};
 use crate::tracker::QuorumTracker;
 use protocol::message::{EphemeralReadDeps, GetEphemeralReadDeps, ReadEphemeral, ReplyVerb, Verb};
@@ -43,6 +44,7 @@ pub(super) struct Reading {
     early: Option<Early>,
     /// The replicas asked for data in the second round.
     readers: NodeSet,
+    blamed: BlamedAnswer,
     attempt: u32,
     pub(super) due: Micros,
 }
@@ -65,6 +67,7 @@ impl Reading {
             omitted_before: SmallVec::new(),
             early: None,
             readers: NodeSet::new(),
+            blamed: BlamedAnswer::default(),
             attempt: 0,
             due: env.now.mono + env.laggards.late_threshold(env.config.slow_pre_accept),
         };
@@ -92,7 +95,13 @@ impl Reading {
         let is_first_round = self.readers.is_empty();
         match verb {
             ReplyVerb::EphemeralReadDeps(named) if is_first_round => return self.on_named(subject, env, from, named),
-            ReplyVerb::ReadOk(read) if !is_first_round => return finish(subject, env, read.data, read.moved_to),
+            ReplyVerb::ReadOk(mut read) if !is_first_round => {
+                let count = read.data.len();
+                self.blamed.drop_withheld(env, &subject.groups, from, self.attempt, &mut read.data);
+                if read.data.len() == count {
+                    return finish(subject, env, read.data, read.moved_to);
+                }
+            }
             ReplyVerb::Unavailable(_) if is_first_round => {
                 self.tracker.fail(from);
                 if self.tracker.is_impossible() {

@@ -10,6 +10,7 @@ use super::persist::Persisting;
 use super::slow_keys::Delay;
 use super::split::Executed;
 use super::subject::Subject;
+use super::suspects::BlamedAnswer;
 use super::{Env, Phase, Transition};
 use protocol::message::{
     CommitOutcome, EarlyRead, ReadOk, ReplyVerb, SplitRead, Stable, StableKind, StableReply, Verb,
@@ -45,6 +46,7 @@ pub(super) struct Executing {
     pub(super) can_announce: bool,
     early_reads: Option<Box<EarlyReads>>,
     has_sent_stable: bool,
+    blamed: BlamedAnswer,
     attempt: u32,
     pub(super) due: Micros,
 }
@@ -132,6 +134,7 @@ impl Executing {
             can_announce,
             early_reads: None,
             has_sent_stable: false,
+            blamed: BlamedAnswer::default(),
             attempt: 0,
             due,
         }
@@ -181,7 +184,7 @@ impl Executing {
         if !env.config.topology.blames().is_empty()
             && let ReplyVerb::ReadOk(ReadOk { data, .. }) | ReplyVerb::SplitRead(SplitRead { data, .. }) = &mut verb
         {
-            env.drop_blamed(&subject.groups, from, self.attempt, data);
+            self.blamed.drop_withheld(env, &subject.groups, from, self.attempt, data);
         }
         match verb {
             ReplyVerb::ReadOk(read) if read.data.iter().map(|(key, _)| key).eq(subject.scope.keys()) => {

@@ -50,8 +50,10 @@ impl ListingKeys {
             ReplyVerb::KeysListed(listed) if listed.is_all || !listed.keys.is_empty() => listed,
             ReplyVerb::KeysListed(_) | ReplyVerb::Unavailable(_) => {
                 self.round.tracker.fail(from);
-                let is_over = self.round.tracker.is_impossible();
-                return if is_over { end(subject, env, Err(NotApplied::Unavailable)) } else { Transition::Stay };
+                if self.round.tracker.is_impossible() {
+                    return end(subject, env, Err(NotApplied::Unavailable));
+                }
+                return self.advance(subject, env);
             }
             _ => return Transition::Stay,
         };
@@ -59,15 +61,23 @@ impl ListingKeys {
             return Transition::Stay;
         }
         self.round.tracker.succeed(from);
-        let listed = match self.listed.take() {
+        self.listed = Some(match self.listed.take() {
             Some(so_far) => so_far.join(listed),
             None => listed,
-        };
-        if self.round.tracker.is_reached() && !self.awaits_unblamed(env) {
-            return self.conclude(subject, env, listed);
+        });
+        self.advance(subject, env)
+    }
+
+    fn is_complete<H>(&self, env: &Env<'_, H>) -> bool {
+        self.round.tracker.is_reached() && !self.awaits_unblamed(env)
+    }
+
+    fn advance<H: Hooks>(&mut self, subject: &mut Subject, env: &mut Env<'_, H>) -> Transition {
+        let is_complete = self.is_complete(env);
+        match self.listed.take_if(|_| is_complete) {
+            Some(listed) => self.conclude(subject, env, listed),
+            None => Transition::Stay,
         }
-        self.listed = Some(listed);
-        Transition::Stay
     }
 
     /// Whether only blamed replicas of some shard have answered, and another one may still do so.
@@ -76,8 +86,9 @@ impl ListingKeys {
         !topology.blames().is_empty()
             && topology.shards_in(self.list.range).any(|(_, shard)| {
                 let sources = topology.blames().sources(shard.range, shard.latest().current.voters());
+                let silent = self.round.tracker.silent();
                 !sources.iter().any(|node| self.round.tracker.has(node))
-                    && sources.iter().any(|node| env.prospect(node) != Prospect::Unreachable)
+                    && sources.iter().any(|node| silent.contains(node) && env.prospect(node) != Prospect::Unreachable)
             })
     }
 
@@ -89,7 +100,7 @@ impl ListingKeys {
     }
 
     pub(super) fn on_timer<H: Hooks>(&mut self, subject: &mut Subject, env: &mut Env<'_, H>) -> Transition {
-        if self.round.repeat(subject, env) {
+        if !self.is_complete(env) && self.round.repeat(subject, env) {
             return Transition::Stay;
         }
         match self.listed.take().filter(|_| self.round.tracker.is_reached()) {

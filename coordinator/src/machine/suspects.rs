@@ -3,7 +3,7 @@
 //! A replica that a check has blamed for a key reads it only after the others have failed to.
 
 use super::{Coordinator, Env, Phase, Transition};
-use protocol::{Bytes, Effects, Hooks, Key, NodeClock, NodeId, NodeSet, Now, Suspicions, TxnId, VotingGroup};
+use protocol::{Bytes, Effects, Hooks, Key, Micros, NodeClock, NodeId, NodeSet, Now, Suspicions, TxnId, VotingGroup};
 use smallvec::SmallVec;
 use std::sync::Arc;
 
@@ -13,6 +13,43 @@ pub(super) enum Prospect {
     Timely,
     Slow,
     Unreachable,
+}
+
+/// After this many timeouts of a read, a blamed replica may serve it although another one seems well.
+const TIMELY_TIMEOUTS: u32 = 4;
+
+/// When a blamed replica first answered a read.
+///
+/// All replicas may have waited for the same dependency, for any number of timeouts. The blamed one can then be the
+/// first to answer, so the others get one more `rpc_timeout`. Each further timeout asks it again.
+#[derive(Debug, Default)]
+pub(super) struct BlamedAnswer(Option<Micros>);
+
+impl BlamedAnswer {
+    /// Removes the `data` that `reader` may not supply yet. A reader returns all its keys, whichever it was chosen for.
+    pub(super) fn drop_withheld<H>(
+        &mut self,
+        env: &Env<'_, H>,
+        groups: &[VotingGroup],
+        reader: NodeId,
+        timeouts: u32,
+        data: &mut Vec<(Key, Bytes)>,
+    ) {
+        let is_blamed = |key: &Key| env.config.topology.blames().covers(reader, key);
+        if !data.iter().any(|(key, _)| is_blamed(key)) {
+            return;
+        }
+        if timeouts >= TIMELY_TIMEOUTS {
+            self.0.get_or_insert(env.now.mono);
+        }
+        let has_waited = self.0.is_some_and(|first| env.now.mono >= first + env.config.rpc_timeout);
+        let timeouts = if has_waited { timeouts } else { timeouts.min(TIMELY_TIMEOUTS - 1) };
+        let is_withheld = |key: &Key| {
+            let mut of_key = groups.iter().filter(|group| group.keys.binary_search(key).is_ok());
+            of_key.any(|group| env.withheld(&group.readers, std::slice::from_ref(key), timeouts).contains(reader))
+        };
+        data.retain(|(key, _)| !is_blamed(key) || !is_withheld(key));
+    }
 }
 
 impl<H> Env<'_, H> {
@@ -32,7 +69,7 @@ impl<H> Env<'_, H> {
         (self.prospect(node), node != self.config.node, self.laggards.nodes().contains(node))
     }
 
-    /// `nodes` in read preference order for `keys`. Equals are rotated by `id`.
+    /// `nodes` in the order of preference, with the reader of `keys` first. Equals are rotated by `id`.
     pub(super) fn by_preference(&self, nodes: &NodeSet, keys: &[Key], id: TxnId) -> SmallVec<[NodeId; 4]> {
         let mut order: SmallVec<[NodeId; 4]> = nodes.iter().collect();
         order.rotate_left(id.hlc().0 as usize % nodes.len().max(1));
@@ -40,7 +77,10 @@ impl<H> Env<'_, H> {
         let blames = self.config.topology.blames();
         if !blames.is_empty() {
             let blamed = blames.at(keys);
-            order.sort_by_key(|node| blamed.contains(*node));
+            // A blamed replica still completes a quorum sooner than a suspect does.
+            if let Some(reader) = order.iter().position(|node| !blamed.contains(*node)) {
+                order[..=reader].rotate_right(1);
+            }
         }
         order
     }
@@ -53,24 +93,9 @@ impl<H> Env<'_, H> {
             None => 0,
             Some(Prospect::Unreachable) => 1,
             Some(Prospect::Slow) => 2,
-            Some(Prospect::Timely) => 4,
+            Some(Prospect::Timely) => TIMELY_TIMEOUTS,
         };
         if timeouts < needed { blamed } else { NodeSet::new() }
-    }
-
-    /// Removes the `data` that `reader` may not supply yet. A reader returns all its keys, whichever it was chosen for.
-    pub(super) fn drop_blamed(
-        &self,
-        groups: &[VotingGroup],
-        reader: NodeId,
-        timeouts: u32,
-        data: &mut Vec<(Key, Bytes)>,
-    ) {
-        let is_withheld = |key: &Key| {
-            let mut of_key = groups.iter().filter(|group| group.keys.binary_search(key).is_ok());
-            of_key.any(|group| self.withheld(&group.readers, std::slice::from_ref(key), timeouts).contains(reader))
-        };
-        data.retain(|(key, _)| !self.config.topology.blames().covers(reader, key) || !is_withheld(key));
     }
 
     /// The best reader of `group` that has not been `asked`, after this many `timeouts` of the read.

@@ -39,7 +39,54 @@ fn a_blamed_replica_reads_only_after_the_others_have_timed_out_four_times() {
     let timeout = stage.config.rpc_timeout.0;
     let asked = [1, 1, 2, 3].map(|count| readers(&stage.wait(Micros(count * timeout))));
     assert_eq!(asked, [nodes(2..=3), nodes(2..=3), nodes(2..=3), nodes(1..=3)]);
+    assert_eq!(stage.data(1, &[key(1)]).answer(), None);
+    assert_eq!(readers(&stage.wait(Micros(4 * timeout))), nodes(1..=3));
     assert!(matches!(stage.data(1, &[key(1)]).answer(), Some(ClientOutcome::Applied { .. })));
+}
+
+/// Begins a read of key 1 with node 1 blamed.
+fn begin_read(suspicions: Suspicions) -> (Stage, Done) {
+    let mut stage = Stage::write_tuned(3, |config| blame(config, &nodes(1..=1)));
+    stage.turn(vec![CoordinatorInput::Suspicions(Arc::new(suspicions))]);
+    let (request, kind) = (RequestId(8), TxnKind::EphemeralRead);
+    let done =
+        stage.turn(vec![CoordinatorInput::Begin { request, kind, keys: vec![key(1)], body: body(), is_traced: false }]);
+    stage.id = done.sent()[0].1.txn_id;
+    (stage, done)
+}
+
+fn wait_until_all_are_asked(stage: &mut Stage) {
+    let timeout = stage.config.rpc_timeout.0;
+    for count in [1, 1, 2, 3, 4, 4] {
+        stage.wait(Micros(count * timeout));
+    }
+}
+
+#[test]
+fn a_blamed_replica_does_not_win_the_race_after_a_long_wait_for_a_dependency() {
+    let mut write = Stage::write_tuned(3, |config| blame(config, &nodes(1..=1)));
+    for node in 1..=3 {
+        write.vote(node, Deps::NONE);
+    }
+    let (mut read, _) = begin_read(Suspicions::default());
+    for node in [2, 3] {
+        let named = EphemeralReadDeps { deps: deps(&[id(1)]), data: None, gc_before: Some(Hlc(0)) };
+        read.reply(node, ReplyVerb::EphemeralReadDeps(named));
+    }
+    for mut stage in [write, read] {
+        wait_until_all_are_asked(&mut stage);
+        assert_eq!(stage.data(1, &[key(1)]).answer(), None);
+        assert!(matches!(stage.data(2, &[key(1)]).answer(), Some(ClientOutcome::Applied { .. })));
+    }
+}
+
+#[test]
+fn a_blamed_replica_completes_the_quorum_of_a_read_instead_of_a_suspect() {
+    let frozen = nodes(3..=3);
+    let (_, done) =
+        begin_read(Suspicions { slow_readers: frozen.clone(), unreachable: frozen, ..Suspicions::default() });
+    let asked: NodeSet = done.sent().into_iter().flat_map(|(to, _)| to.iter()).collect();
+    assert_eq!((asked, readers(&done)), (nodes(1..=2), nodes(2..=2)));
 }
 
 #[test]
