@@ -99,7 +99,9 @@ impl Metadata {
                 // A bypass keeps its nodes, and erases no rows.
                 return new.nodes != old.nodes && drops_last_unblamed(blames, shard.range, old, new);
             }
-            earlier.sources(shard.range, old.voters()) != blames.sources(shard.range, old.voters())
+            // The end of a blame only adds sources, so the rows that have been copied stay right.
+            let sources = blames.sources(shard.range, old.voters());
+            !earlier.sources(shard.range, old.voters()).without(&sources).is_empty()
         };
         if self.map.shards.iter().any(is_misled) {
             cancel_move(self);
@@ -158,10 +160,8 @@ impl Cluster {
         let wanted = layout::wanted(&self.metadata, schema, &self.metadata.map.ring);
         overlay(&current, &wanted).into_iter().find_map(|(range, shard, new)| {
             let new = new?;
-            new.voters()
-                .iter()
-                .next()
-                .filter(|_| shard.is_some_and(|shard| drops_last_unblamed(blames, range, &shard.latest().current, new)))
+            let is_waiting = drops_last_unblamed(blames, range, &shard?.latest().current, new);
+            if is_waiting { new.voters().iter().next() } else { None }
         })
     }
 }
@@ -277,6 +277,16 @@ mod tests {
             store(&mut metadata, &blaming(&[blames]));
             assert_eq!(metadata.moving.is_none(), is_cancelled, "{pending:?} {blames}");
         }
+    }
+
+    #[test]
+    fn the_end_of_a_blame_cancels_no_move() {
+        let mut blamed = metadata(&[1, 2, 3], None);
+        store(&mut blamed, &blaming(&[1]));
+        let mut moving = metadata(&[1, 2, 3], Some(&[2, 3, 4]));
+        moving.map.trust = blamed.map.trust;
+        moving.judge(&Judgement { began: Epoch(2), decided: [TABLE].into(), ..Judgement::default() });
+        assert!(moving.map.trust.blames.is_empty() && moving.moving.is_some());
     }
 
     #[test]
