@@ -15,7 +15,9 @@
 //! The replicas name the transactions: their progress logs send `CheckStatus` to the lost node until each is finished.
 //!
 //! A partition that had no other replica has no votes and no rows left. The transaction's other shards decide it, and
-//! unless one of them has its outcome, it executes as if that partition were empty.
+//! unless one of them has its outcome, it executes as if that partition were empty. Once that loss is marked (see
+//! `machine/lost.rs`), the other nodes wait for the answer of every replica, which this node cannot give. So it recovers
+//! those transactions too, even in a shard that has a quorum without it. There it only counts as failed.
 
 use super::is_lost;
 use crate::machine::lost::read_lost;
@@ -23,8 +25,9 @@ use crate::{Coordinator, CoordinatorConfig, CoordinatorInput};
 use protocol::message::{Message, ReadOk, Reply, ReplyVerb, Request, Stable, Verb};
 use protocol::{
     Effect, Effects, Hlc, Hooks, Inbox, Key, Machine, Mutant, NodeClock, NodeId, Now, Placement, ProgressCheck,
-    Replicas, Semantics, Shard, ShardMap, Topology, VotingGroup,
+    Replicas, Semantics, Shard, ShardMap, Topology, TxnId, VotingGroup,
 };
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Maximum concurrent recoveries. The replicas ask again about a transaction that is left out.
@@ -37,6 +40,8 @@ pub(super) struct Recovery<H> {
     /// Ids from here on are too far ahead of the replicas' clocks. Those above the bound are left until later.
     limit: Hlc,
     reject_before: Hlc,
+    /// The marked transactions whose quorums do not need this node. Its missing vote does not rule out their fast path.
+    only_marked: BTreeSet<TxnId>,
     topology: Arc<Topology>,
     semantics: Arc<dyn Semantics>,
     hooks: H,
@@ -59,6 +64,7 @@ impl<H: Hooks> Recovery<H> {
             bound,
             limit: Hlc(0),
             reject_before: Hlc(0),
+            only_marked: BTreeSet::new(),
             topology: Arc::clone(&config.topology),
             coordinator: Coordinator::new(without_node, Arc::clone(&semantics), hooks.clone()),
             semantics,
@@ -90,14 +96,18 @@ impl<H: Hooks> Recovery<H> {
         let groups = self.topology.voting_groups(txn_id.epoch(), scope.keys());
         let needs_node = |group: &VotingGroup| group.nodes.contains(self.node) && group.max_failures() == 0;
         let has_others = |group: &VotingGroup| group.nodes.iter().any(|node| node != self.node);
-        if txn_id.hlc() >= self.limit.max(self.bound)
-            || !groups.iter().any(needs_node)
-            || !groups.iter().any(has_others)
-        {
+        let is_needed = groups.iter().any(needs_node);
+        let is_marked = scope.keys().iter().any(|key| self.topology.has_lost(txn_id, key));
+        if txn_id.hlc() >= self.limit.max(self.bound) || !(is_needed || is_marked) || !groups.iter().any(has_others) {
             return;
         }
         let is_full = self.coordinator.len() + self.inbox.len() >= RECOVERIES_MAX;
         if !is_full && !self.hooks.mutant(Mutant::RebuildAwaitsLostVotes) {
+            if is_needed {
+                self.only_marked.remove(&txn_id);
+            } else {
+                self.only_marked.insert(txn_id);
+            }
             // A replica refuses an id that is so far ahead, and rejecting up to it would stop all transactions.
             if txn_id.hlc() < self.limit {
                 self.reject_before = self.reject_before.max(Hlc(txn_id.hlc().0 + 1));
@@ -115,7 +125,10 @@ impl<H: Hooks> Recovery<H> {
     pub(super) fn on_reply(&mut self, from: NodeId, mut reply: Reply) {
         // Committing would be safe too, but would acknowledge a write that this node's shards may never get.
         let lacks_vote = reply.txn_id.hlc() >= self.bound || self.hooks.mutant(Mutant::RebuildAbortsUndecided);
-        if lacks_vote && let ReplyVerb::RecoverOk(ok) = &mut reply.verb {
+        if lacks_vote
+            && !self.only_marked.contains(&reply.txn_id)
+            && let ReplyVerb::RecoverOk(ok) = &mut reply.verb
+        {
             ok.superseding_rejects = true;
         }
         self.inbox.push(CoordinatorInput::Reply { from, reply });
