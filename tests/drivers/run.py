@@ -28,7 +28,7 @@ SETTINGS = '[client_port]\nlogin_timeout = "10m"\n'
 class Suite:
     """Commands that run in the repository root."""
 
-    tests: list[str]
+    tests: list[str] | None
     example: list[str] | None = None
     kills_node: bool = True
     retries: list[str] | None = None
@@ -54,8 +54,8 @@ SUITES = {
     "java": Suite(
         [*JUNIT, "drivers.DriverTest", "drivers.PoliciesTest", "drivers.NodeFailureTest"],
         java("examples/java", "Transfer"),
-        retries=[*JUNIT, "drivers.SickNodeTest"],
     ),
+    "java-sick-node": Suite(None, kills_node=False, retries=[*JUNIT, "drivers.SickNodeTest"]),
     "gocql": gocql("v1", ["examples/go/transfer"]),
     "gocql-v2": gocql("v2"),
     "node": Suite(
@@ -100,7 +100,8 @@ def run(binary: str, suite: Suite, schemas: Path) -> None:
         }
         if suite.retries and disk:
             run_retries(suite.retries, environment, nodes, disk)
-        subprocess.run(suite.tests, cwd=ROOT, env=environment, check=True, timeout=SUITE_TIMEOUT_S)
+        if suite.tests:
+            subprocess.run(suite.tests, cwd=ROOT, env=environment, check=True, timeout=SUITE_TIMEOUT_S)
         if suite.kills_node:
             assert nodes.running[1].wait(TIMEOUT_S) == -signal.SIGKILL, "node 1 exited before the test killed it"
             del nodes.running[1]

@@ -32,6 +32,12 @@ fn python_quorum_tables() {
 
 #[test]
 #[ignore = "needs tests/drivers/install python"]
+fn python_convergence_of_quorum_tables() {
+    run("test_quorum_convergence.py", &[]);
+}
+
+#[test]
+#[ignore = "needs tests/drivers/install python"]
 fn python_mode_change() {
     run("test_mode_change.py", &[]);
 }
@@ -64,6 +70,12 @@ fn python_driver_and_example() {
 #[ignore = "needs tests/drivers/install java"]
 fn java_driver_and_example() {
     run("run.py", &["java"]);
+}
+
+#[test]
+#[ignore = "needs tests/drivers/install java"]
+fn java_retries_beside_a_sick_node() {
+    run("run.py", &["java-sick-node"]);
 }
 
 #[test]

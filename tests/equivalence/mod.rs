@@ -100,13 +100,25 @@ async fn check(settings: Settings) {
 }
 
 #[tokio::test]
-async fn tables_bundles_batches_and_reads_agree() {
-    check(Settings::new(1, 1_000, 30, |path| !path.is_slow() && !path.runs_programs())).await;
+async fn bundles_batches_and_reads_agree() {
+    let is_wanted = |path: &Path| !path.is_slow() && !path.runs_programs() && path.table.is_transactional();
+    check(Settings::new(1, 1_000, 30, is_wanted)).await;
 }
 
 #[tokio::test]
-async fn views_references_images_and_interactive_transactions_agree() {
-    check(Settings::new(1, 1_000, 30, |path| !path.is_slow() && path.runs_programs())).await;
+async fn the_kinds_of_tables_agree() {
+    let is_wanted = |path: &Path| !path.is_slow() && !path.runs_programs() && !path.table.is_transactional();
+    check(Settings::new(1, 1_000, 30, is_wanted)).await;
+}
+
+#[tokio::test]
+async fn references_images_and_interactive_transactions_agree() {
+    check(Settings::new(1, 1_000, 30, |path| !path.is_slow() && path.runs_programs() && !path.has_views())).await;
+}
+
+#[tokio::test]
+async fn tables_with_views_agree() {
+    check(Settings::new(1, 1_000, 30, |path| !path.is_slow() && path.runs_programs() && path.has_views())).await;
 }
 
 #[tokio::test]

@@ -428,9 +428,14 @@ impl Path {
         matches!(self.event, Some(Event::Move | Event::Restore))
     }
 
+    /// Whether its table has views at the end of a case.
+    pub(super) fn has_views(&self) -> bool {
+        self.table_in(Phase::Final).has_views()
+    }
+
     /// Whether its transactions find some of their keys or rows only when they execute.
     pub(super) fn runs_programs(&self) -> bool {
-        let has_followers = self.table == Table::Imaged || self.table_in(Phase::Final).has_views();
+        let has_followers = self.table == Table::Imaged || self.has_views();
         has_followers || self.is_interactive || self.wraps.contains(&Wrap::References)
     }
 

@@ -68,9 +68,17 @@ python_suites! { unittest, "needs tests/drivers/install python":
     hardened_language = "tests.hardened.test_language",
     hardened_serial = "tests.hardened.test_serial",
     placement_as_drivers_compute_it = "tests.topology.test_drivers",
-    copysets = "tests.topology.test_copysets",
     many_workers = "tests.topology.test_workers",
     repeated_backup = "tests.operations.test_backup_leftovers.LeftoverTest.test_a_repeated_backup_starts_over_without_a_snapshot_and_otherwise_states_its_age",
+}
+
+python_tests! { copysets = "tests.topology.test_copysets.CopysetTest":
+    a_new_cluster_forms_the_sets_that_the_driver_computes,
+    two_data_centres_form_the_sets_that_the_driver_computes,
+    a_replica_receives_and_journals_a_large_value_once,
+    an_existing_cluster_keeps_its_tokens_until_the_operator_asks,
+    a_move_waits_for_nodes_that_were_added_together_but_not_for_ever,
+    a_configured_number_of_tokens_is_kept,
 }
 
 /// Whether `declarations`, the text of this folder's files, names the method, its class or its module.

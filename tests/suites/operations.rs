@@ -3,7 +3,8 @@
 use super::{run, unittest};
 
 python_suites! { unittest, "needs tests/drivers/install python":
-    contention = "tests.operations.test_contention",
+    contention = "tests.operations.test_contention.ContentionTest",
+    long_turn = "tests.operations.test_contention.LongTurnTest",
     copy_files = "tests.operations.test_copy.FilesTest",
     copy_settings = "tests.operations.test_copy.SettingsTest",
     copy_backslashes_like_cqlsh = "tests.operations.test_copy_cqlsh.CqlshTest.test_every_character_after_a_backslash",
@@ -264,6 +265,7 @@ python_tests! { snapshot_retries = "tests.operations.test_snapshot_retries.Snaps
 python_tests! { snapshot_sharing = "tests.operations.test_snapshot_sharing.SnapshotSharingTest":
     a_role_has_a_share_and_its_snapshots_end_with_it,
     a_later_grant_shows_no_earlier_rows,
+    a_later_page_that_fails_leaves_no_snapshot_open_and_can_be_repeated,
     a_schema_change_gives_the_old_answer_or_loses_the_snapshot,
 }
 

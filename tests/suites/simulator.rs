@@ -27,12 +27,18 @@ macro_rules! parts {
 
 parts! {
     first_seeds = sim_run(&["--from", "1", "--seeds", "100"]),
-    further_seeds_from_101 = sim_run(&["--from", "101", "--seeds", "200"]),
-    further_seeds_from_301 = sim_run(&["--from", "301", "--seeds", "200"]),
-    regression_seeds_0 = quarter_of_regressions(0),
-    regression_seeds_1 = quarter_of_regressions(1),
-    regression_seeds_2 = quarter_of_regressions(2),
-    regression_seeds_3 = quarter_of_regressions(3),
+    further_seeds_from_101 = sim_run(&["--from", "101", "--seeds", "100"]),
+    further_seeds_from_201 = sim_run(&["--from", "201", "--seeds", "100"]),
+    further_seeds_from_301 = sim_run(&["--from", "301", "--seeds", "100"]),
+    further_seeds_from_401 = sim_run(&["--from", "401", "--seeds", "100"]),
+    regression_seeds_0 = eighth_of_regressions(0),
+    regression_seeds_1 = eighth_of_regressions(1),
+    regression_seeds_2 = eighth_of_regressions(2),
+    regression_seeds_3 = eighth_of_regressions(3),
+    regression_seeds_4 = eighth_of_regressions(4),
+    regression_seeds_5 = eighth_of_regressions(5),
+    regression_seeds_6 = eighth_of_regressions(6),
+    regression_seeds_7 = eighth_of_regressions(7),
 }
 
 fn regressions() -> String {
@@ -62,11 +68,11 @@ fn regression_seeds_name_tests_that_exist() {
     }
 }
 
-fn quarter_of_regressions(index: usize) {
+fn eighth_of_regressions(index: usize) {
     let all = regressions();
     let dir = TempDir::new("seeds");
     let file = dir.path().join("regressions.txt");
-    fs::write(&file, String::from_iter(all.split_inclusive('\n').skip(index).step_by(4))).expect("writable");
+    fs::write(&file, String::from_iter(all.split_inclusive('\n').skip(index).step_by(8))).expect("writable");
     sim(&["run", "--file", &file.to_string_lossy()]);
 }
 
