@@ -218,7 +218,7 @@ pub struct Trial {
 
 /// The transaction of a COMMIT.
 pub struct Commit {
-    /// It runs all statements.
+    /// The program that runs all statements.
     pub program: Program,
     /// Whether it checks a result only after it has read unreadable rows, so that a conflict would tell about those.
     pub has_late_result: bool,

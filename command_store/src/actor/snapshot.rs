@@ -55,7 +55,7 @@ pub struct GetPins;
 pub struct PinStatus {
     /// The public part of its id.
     pub number: u64,
-    /// Its owner, state and times.
+    /// The snapshot's owner, state and times.
     pub pin: PinnedSnapshot,
     /// The memory and the files of its rows; `None` once the rows have evicted it.
     pub rows: Option<(usize, Arc<dyn row_store::Snapshot>)>,

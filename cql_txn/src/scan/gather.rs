@@ -79,7 +79,9 @@ impl Scan {
     /// Moves the rows that were held back to the page, once all have been read.
     pub(super) fn flush(&mut self) -> Result<(), Error> {
         if let Some(mut projection) = self.projection.take_if(|of| of.form().needs_all_rows()) {
-            projection.finish()?.into_iter().for_each(|row| self.push(row));
+            for row in projection.finish()? {
+                self.push(row);
+            }
             self.warnings.extend(projection.take_warnings());
         }
         if let Some(projection) = &mut self.projection {

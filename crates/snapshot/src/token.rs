@@ -4,7 +4,7 @@
 //! 0x80 | length u32 | MessagePack of the fields
 //! ```
 //!
-//! It needs no MAC. Replicas read only at the time that they were told at the opening, the client port checks the
+//! A token needs no MAC. Replicas read only at the time that they were told at the opening, the client port checks the
 //! permissions of each statement, and the [binding](crate::binding) covers the role and the tables.
 
 use crate::Error;
@@ -31,7 +31,7 @@ pub struct Point {
 /// A snapshot that is about to be opened.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Draft {
-    /// Its id.
+    /// The snapshot's id.
     pub id: SnapshotId,
     /// The replication groups of its tables.
     pub groups: BTreeSet<u8>,

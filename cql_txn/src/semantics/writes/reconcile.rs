@@ -153,7 +153,8 @@ impl<'p> Building<'p> {
     /// The outcome of the operations on a counter. All increments add up, from zero if it has no value. A deletion in
     /// the same batch wins. Only the total can overflow, because the increments have no order.
     fn counter(&mut self, target: &Target<'p>) -> Result<Option<CellWrite>, Error> {
-        let (mut sum, mut winner) = (None::<(i128, &Stamp)>, None);
+        let mut sum: Option<(i128, &Stamp)> = None;
+        let mut winner = None;
         for Operation { stamp, assigned, .. } in &target.operations {
             let Some(read) = assigned.read else {
                 self.checker.assigned(target.row.0, assigned, None)?;

@@ -46,8 +46,9 @@ struct Offer {
 
 #[derive(Default)]
 struct Peer {
-    /// Its last heartbeat, and when a lease for that one would end.
+    /// The peer's last heartbeat.
     last: Option<Lease>,
+    /// When a lease for that heartbeat would end.
     asked_until: Micros,
     /// When the leases that this node has granted to it end.
     granted_until: Micros,

@@ -13,7 +13,7 @@ use std::sync::Arc;
 /// One snapshot in all stores.
 pub(crate) struct HeldSnapshot {
     pub(crate) pin: PinnedSnapshot,
-    /// Its memory; `None` if a store has had to drop its rows.
+    /// The memory that it holds; `None` if a store has had to drop its rows.
     pub(crate) bytes: Option<usize>,
     /// See [`HeldFiles::replaced`].
     pub(crate) replaced: BTreeMap<u64, u64>,
