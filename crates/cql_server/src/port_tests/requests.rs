@@ -98,7 +98,7 @@ fn a_write_that_has_waited_for_its_turn_still_says_that_its_schema_was_unconfirm
         port.node.release_one(0);
         assert_eq!(client.receive().await.stream, 10);
         while port.node.held() < 2 {
-            tokio::task::yield_now().await;
+            yield_now().await;
         }
         assert_eq!(flags(), [false, true]);
         port.node.release();

@@ -161,31 +161,31 @@ fn a_marked_write_finishes_in_the_rebuild_of_a_replica_that_no_quorum_needs() ->
     let founding = Founding { journal_max: 10, ..Founding::new(7, 7) };
     let mut scene = Scene::with_setting(founding, Setting { is_fast: true, ..Setting::default() });
     scene.create_keyspaces(&[("solo", 1), ("triple", 3)])?;
-    let solo = scene.key_on("solo", &[5]);
+    let solo = scene.key_on("solo", &[6]);
     let triple = scene.key_on("triple", &[2, 3, 4]);
-    let stuck = scene.start_stuck(vec![triple.clone(), solo.clone()], "Apply", &[2, 3, 4, 5])?;
+    let stuck = scene.start_stuck(vec![triple.clone(), solo], "Apply", &[2, 3, 4, 6])?;
     scene.run_for(20)?;
-    for node in [3, 4, 1] {
+    for node in [2, 3, 1] {
         scene.world.begin_outage(NodeId(node), Outage::Dead);
     }
     scene.world.end_outage(NodeId(1));
+    scene.fence(2, Outage::Dead, 1)?;
     scene.fence(3, Outage::Dead, 1)?;
-    scene.fence(4, Outage::Dead, 1)?;
     scene.until("the retirement", |cluster| cluster.phase() == MovePhase::Stable)?;
-    scene.world.wipe(NodeId(5));
+    scene.world.wipe(NodeId(6));
     scene.world.changes.rebuild_at = u64::MAX;
     scene.lift_rule();
-    scene.world.end_outage(NodeId(5));
+    scene.world.end_outage(NodeId(6));
     scene.until("the mark", |cluster| !cluster.metadata.map.losses.is_empty())?;
 
     let groups = scene.world.newest_cluster().topology.voting_groups(stuck.epoch(), std::slice::from_ref(&triple));
-    assert!(groups.iter().all(|group| group.nodes.contains(NodeId(4)) && group.max_failures() > 0), "{groups:?}");
-    scene.world.wipe(NodeId(4));
+    assert!(groups.iter().all(|group| group.nodes.contains(NodeId(3)) && group.max_failures() > 0), "{groups:?}");
+    scene.world.wipe(NodeId(3));
     scene.world.changes.rebuild_at = u64::MAX;
-    scene.world.end_outage(NodeId(3));
+    scene.world.end_outage(NodeId(2));
     scene.run_for(3000)?;
-    assert_eq!(row_count(&scene.world, 2, &triple), 0);
-    scene.world.end_outage(NodeId(4));
+    assert_eq!(row_count(&scene.world, 4, &triple), 0);
+    scene.world.end_outage(NodeId(3));
     scene.until_world("the write", |world| [2, 3, 4].iter().all(|node| row_count(world, *node, &triple) == 1))?;
     scene.finish_with_return_of(3, stuck)
 }
