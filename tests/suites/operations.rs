@@ -237,6 +237,12 @@ python_tests! { reload = "tests.operations.test_reload.ReloadTest":
     the_files_of_a_projected_volume_are_read_again,
 }
 
+python_tests! { dev_regions = "tests.operations.test_dev_regions.RegionsTest":
+    regions_are_distant_and_one_can_be_cut_off,
+    separate_processes_use_the_same_links,
+    mistakes_are_refused_and_create_nothing,
+}
+
 python_tests! { setup = "tests.operations.test_setup.SetupTest":
     dev_keeps_its_data_across_a_kill_and_a_new_port,
     dev_runs_three_nodes_and_stops_without_warnings,

@@ -1,8 +1,10 @@
 //! `accordd dev`: a persistent cluster in one process, for application development and CI.
 
+mod control;
 mod first_start;
 mod login;
 mod network;
+mod regions;
 
 use super::keygen::files::{NewFile, write_all};
 use super::{OK, say};
@@ -10,6 +12,7 @@ use node::Error;
 use node::logging::{self, LogFormat};
 use node::{NodeReport, NodeSetup, NodeThread, abort_on_panic};
 use protocol::{NodeId, NodeSet};
+use regions::Regions;
 use settings::{Config, METRICS_PORT_STEP, read_text};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -25,6 +28,9 @@ const NODES_MAX: u16 = 9;
 /// Offset of a node's peer port from its client port.
 const PEER_PORT_STEP: u16 = 2 * METRICS_PORT_STEP;
 
+/// Scripts wait for this line, which is printed last.
+const READY: &str = "ready; press Ctrl-C to stop\n";
+
 /// Interval at which the readiness of the nodes is polled.
 const POLL_PERIOD: Duration = Duration::from_millis(5);
 
@@ -32,7 +38,7 @@ const POLL_PERIOD: Duration = Duration::from_millis(5);
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct Args {
     /// Directory for the data, the keys and the configuration. Delete it to start afresh.
-    #[arg(long, value_name = "DIR", default_value = "accordd-dev")]
+    #[arg(long, value_name = "DIR", default_value = "accordd-dev", global = true)]
     pub dir: PathBuf,
     /// Number of nodes, fixed at the first start [default: 1]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=i64::from(NODES_MAX)))]
@@ -49,9 +55,13 @@ pub(crate) struct Args {
     pub login: login::Args,
     #[command(flatten)]
     pub network: network::Args,
+    #[command(flatten)]
+    pub regions: regions::Args,
     /// Format of the log on standard error.
     #[arg(long, value_enum, value_name = "FORMAT", env = "ACCORDD_LOG_FORMAT", default_value_t)]
     pub log_format: LogFormat,
+    #[command(subcommand)]
+    pub command: Option<control::Command>,
 }
 
 /// Serves until SIGTERM or SIGINT.
@@ -59,9 +69,16 @@ pub(crate) struct Args {
 /// # Errors
 /// [`Error::Config`] if the directory holds something else, [`Error::Failed`] if it or a port is in use, or if a script fails.
 pub(crate) fn run(args: &Args) -> Result<u8, Error> {
+    if let Some(command) = &args.command {
+        return control::send(command, &args.dir);
+    }
     logging::start_as(args.log_format, "warn");
     abort_on_panic();
     let password = args.login.password()?;
+    let regions = args.regions.of_nodes()?;
+    if args.regions.links_only && args.network.listen.is_some() {
+        return Err(Error::Config("--listen has no effect with --links-only; leave it out".to_owned()));
+    }
     let file = args.dir.join(CONFIG_FILE);
     fs::create_dir_all(&args.dir).map_err(failed(&args.dir))?;
     let lock = fs::File::open(&args.dir).map_err(failed(&args.dir))?;
@@ -72,9 +89,10 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
         )));
     }
     if !file.exists() {
-        create(args, &file)?;
+        create(args, &regions, &file)?;
     }
     let mut config = open(args, &file)?;
+    args.regions.check(&config, &args.dir)?;
     if let Some(password) = &password {
         config = login::turn_on(config, &file, password)?;
     }
@@ -86,7 +104,7 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     if !is_first_start && first_start::scripts(&args.init).is_ok_and(|skipped| !skipped.is_empty()) {
         eprintln!("the init scripts are skipped, because {} already has data", args.dir.display());
     }
-    super::runtime()?.block_on(serve(configs, &args.dir, &scripts)).map(|()| OK)
+    super::runtime()?.block_on(serve(args, configs, &scripts)).map(|()| OK)
 }
 
 fn failed(path: &Path) -> impl Fn(std::io::Error) -> Error {
@@ -97,15 +115,18 @@ fn addresses(first_port: u16, index: u16) -> [String; 2] {
     [PEER_PORT_STEP, 0].map(|step| format!("127.0.0.1:{}", first_port + step + index))
 }
 
-/// Writes the configuration and the keys into an empty directory.
-fn create(args: &Args, file: &Path) -> Result<(), Error> {
+/// Writes the configuration and the keys into an empty directory. `regions` has that of each node, or is empty.
+fn create(args: &Args, regions: &[&str], file: &Path) -> Result<(), Error> {
     if fs::read_dir(&args.dir).map_err(failed(&args.dir))?.next().is_some() {
         let dir = args.dir.display();
         return Err(Error::Config(format!("{dir} is not empty and has no {CONFIG_FILE}; choose another --dir")));
     }
-    let entries = (0..args.nodes.unwrap_or(1)).map(|index| {
+    let count = if regions.is_empty() { args.nodes.unwrap_or(1) } else { regions.len() as u16 };
+    let entries = (0..count).map(|index| {
+        let region =
+            regions.get(usize::from(index)).map(|name| format!(", data_centre = \"{name}\"")).unwrap_or_default();
         let [peer, client] = addresses(args.port.unwrap_or(DEFAULT_PORT), index);
-        format!("  {{ id = {}, peer_addr = \"{peer}\", client_addr = \"{client}\" }},\n", index + 1)
+        format!("  {{ id = {}, peer_addr = \"{peer}\", client_addr = \"{client}\"{region} }},\n", index + 1)
     });
     let text = format!(
         "# The cluster of `accordd dev`. `accordd config` prints the keys that can be added.\n\n\
@@ -162,7 +183,8 @@ fn without_removed(mut configs: Vec<(NodeId, Config)>, dir: &Path) -> Result<Vec
     Ok(configs)
 }
 
-async fn serve(configs: Vec<(NodeId, Config)>, dir: &Path, scripts: &[PathBuf]) -> Result<(), Error> {
+async fn serve(args: &Args, mut configs: Vec<(NodeId, Config)>, scripts: &[PathBuf]) -> Result<(), Error> {
+    let dir = &args.dir;
     let listen = |kind| signal(kind).map_err(|error| Error::Failed(format!("cannot listen for signals: {error}")));
     let (mut terminate, mut interrupt) = (listen(SignalKind::terminate())?, listen(SignalKind::interrupt())?);
     if !scripts.is_empty() {
@@ -174,9 +196,26 @@ async fn serve(configs: Vec<(NodeId, Config)>, dir: &Path, scripts: &[PathBuf]) 
             _ = interrupt.recv() => return Err(interrupted()),
         }
     }
+    let mut layout = String::new();
+    if !args.regions.regions.is_empty() {
+        let regions = Regions::start(&args.regions, &mut configs)?;
+        layout = regions.describe();
+        tokio::spawn(control::serve(control::listen(dir)?, regions));
+    }
+    if args.regions.links_only {
+        for (node, config) in &configs {
+            let file = regions::write_node_file(&dir.join(CONFIG_FILE), *node, config)?;
+            layout += &format!("node {}   accordd serve --config {}\n", node.0, file.display());
+        }
+        say(&format!("{layout}{READY}"));
+        tokio::select! {
+            _ = terminate.recv() => return Ok(()),
+            _ = interrupt.recv() => return Ok(()),
+        }
+    }
     let nodes = start_nodes(configs).await?;
     tokio::select! {
-        () = announce(&nodes, dir) => {}
+        () = announce(&nodes, dir, &layout) => {}
         _ = terminate.recv() => {}
         _ = interrupt.recv() => {}
     }
@@ -217,17 +256,12 @@ async fn wait_until_ready(nodes: &[NodeThread]) -> Vec<NodeReport> {
 }
 
 /// Prints the addresses once every node is ready. Returns only if all have been removed by then.
-async fn announce(nodes: &[NodeThread], dir: &Path) {
+async fn announce(nodes: &[NodeThread], dir: &Path, layout: &str) {
     let reports = wait_until_ready(nodes).await;
     let Some(first) = reports.first() else { return };
     logging::expect_link_failures(false);
     let clients = Vec::from_iter(reports.iter().map(|report| report.client_address.to_string())).join(", ");
     let console = first.metrics_address.map(|address| format!("console  http://{address}/console\n"));
-    // Scripts wait for the last line.
-    say(&format!(
-        "clients  {clients}\n{}data     {}\nready; press Ctrl-C to stop\n",
-        console.unwrap_or_default(),
-        dir.display()
-    ));
+    say(&format!("clients  {clients}\n{layout}{}data     {}\n{READY}", console.unwrap_or_default(), dir.display()));
     std::future::pending().await
 }

@@ -18,6 +18,7 @@ mod keygen;
 mod keys;
 mod kubernetes;
 mod line;
+pub mod links;
 mod manual;
 mod members;
 mod probe_hints;

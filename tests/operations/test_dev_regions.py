@@ -1,0 +1,84 @@
+"""The regions of `accordd dev`, and the links between them."""
+
+import subprocess
+import time
+
+from .support import HOST, TIMEOUT_S, OperationsTest, wait_until
+
+ROUND_TRIP_S = 0.1
+REGIONS = ("--regions=east,west=1,north", "--round-trip=100ms")
+SCHEMA = """CREATE KEYSPACE k WITH replication =
+        {'class': 'NetworkTopologyStrategy', 'east': 1, 'west': 1, 'north': 1};
+    CREATE TABLE k.t (p int PRIMARY KEY)"""
+
+
+class RegionsTest(OperationsTest):
+    def setUp(self) -> None:
+        super().setUp()
+        self.port = self.box.reserve_ports(offsets=(-2000, -1000, 0, 1000)) - 2000
+
+    def dev(self, *options: str) -> subprocess.Popen[bytes]:
+        process = self.box.spawn("dev.log", "dev", f"--port={self.port}", *options)
+        self.box.await_output(process, "dev.log", "ready; press Ctrl-C to stop\n")
+        return process
+
+    def shell(self, node: int, text: str) -> tuple[str, ...]:
+        return ("cql", f"--contact={HOST}:{self.port + node - 1}", "--format=csv", "-e", text)
+
+    def cql(self, node: int, text: str) -> list[str]:
+        return self.box.run(*self.shell(node, text)).splitlines()[1:]
+
+    def succeeds(self, node: int, text: str) -> bool:
+        return self.box.attempt(*self.shell(node, text)).returncode == 0
+
+    def assert_writes_cross_regions(self, node: int) -> None:
+        began = time.monotonic()
+        self.cql(node, "".join(f"INSERT INTO k.t (p) VALUES ({key});" for key in range(100, 120)))
+        self.assertGreaterEqual(time.monotonic() - began, 20 * ROUND_TRIP_S)
+
+    def test_regions_are_distant_and_one_can_be_cut_off(self) -> None:
+        (self.box.dir / "schema.cql").write_text(f"{SCHEMA};")
+        process = self.dev(*REGIONS, "--init=schema.cql")
+        self.assertIn("regions  east: 1; west: 2; north: 3\n", self.box.read("dev.log"))
+        self.assertEqual(self.cql(3, "SELECT data_center FROM system.local"), ["north"])
+        self.assert_writes_cross_regions(1)
+
+        self.assert_fails(2, "the regions are east, north, west", "dev", "cut", "south")
+        self.box.run("dev", "cut", "north")
+        self.cql(1, "INSERT INTO k.t (p) VALUES (1)")
+        self.assertFalse(self.succeeds(3, "SELECT p FROM k.t WHERE p = 1"))
+        self.box.run("dev", "heal", "--dir=accordd-dev")
+        wait_until("north serves again", lambda: self.succeeds(3, "SELECT p FROM k.t WHERE p = 1"))
+        self.assertEqual(self.cql(3, "SELECT p FROM k.t WHERE p = 1"), ["1"])
+
+        process.terminate()
+        self.assertEqual(process.wait(TIMEOUT_S), 0)
+        self.assert_fails(1, "no `accordd dev --regions` runs", "dev", "heal")
+        self.assert_fails(2, "not created with these --regions", "dev", "--regions=east,west,south")
+
+    def test_separate_processes_use_the_same_links(self) -> None:
+        self.dev(*REGIONS, "--links-only")
+        files = [f"accordd-dev/node-{node}.toml" for node in (1, 2, 3)]
+        self.assertIn(f"node 2   accordd serve --config {files[1]}\n", self.box.read("dev.log"))
+        nodes = [self.box.spawn(f"{at}.log", "serve", f"--config={file}") for at, file in enumerate(files)]
+        status = ("status", "--config=accordd-dev/cluster.toml")
+        wait_until("the cluster is healthy", lambda: self.box.attempt(*status).returncode == 0)
+        self.cql(1, SCHEMA)
+        nodes[0].kill()
+        self.assert_writes_cross_regions(2)
+
+    def test_mistakes_are_refused_and_create_nothing(self) -> None:
+        for pattern, *options in [
+            ("names east twice", "--regions=east,east"),
+            ("the limit is 9", "--regions=a=4,b=4,c=2"),
+            ("needs a name", "--regions=3"),
+            ("not in --regions", "--regions=a,b", "--round-trip=a:c=10ms"),
+            ("with its unit", "--regions=a,b", "--round-trip=80"),
+            ("--regions", "--round-trip=80ms"),
+            ("cannot be used with", "--regions=a,b", "--nodes=2"),
+            ("no effect with --links-only", "--regions=a,b", "--links-only", f"--listen={HOST}"),
+        ]:
+            with self.subTest(options):
+                self.assert_fails(2, pattern, "dev", f"--port={self.port}", *options)
+        self.assert_fails(1, "no `accordd dev --regions` runs", "dev", "cut", "east")
+        self.assertFalse((self.box.dir / "accordd-dev").exists())
