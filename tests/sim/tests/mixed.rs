@@ -33,7 +33,9 @@ fn unmet_pairs(summary: &Summary, has_capture: bool) -> Vec<String> {
 
 #[test]
 fn every_pair_of_features_meets() {
-    assert_met(&mixed(&[]), 1..=100, |summary| unmet_pairs(summary, false));
+    // Some pairs are rare. Starting with seeds that have many only shortens the search.
+    let seeds = [35, 3, 6, 24, 39, 15, 12, 38, 31, 5].into_iter().chain(1..=100);
+    assert_met(&mixed(&[]), seeds, |summary| unmet_pairs(summary, false));
 }
 
 #[test]
@@ -98,4 +100,13 @@ fn a_seed_gives_the_same_mixed_run_twice() {
 #[test]
 fn a_capture_meets_every_other_feature() {
     assert_met(&mixed(&Feature::ALL), 1..=40, |summary| unmet_pairs(summary, true));
+}
+
+mod exhaustive {
+    use super::*;
+
+    #[test]
+    fn every_pair_of_features_meets_in_consecutive_seeds() {
+        assert_met(&mixed(&[]), 1..=100, |summary| unmet_pairs(summary, false));
+    }
 }
