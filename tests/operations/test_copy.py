@@ -104,6 +104,8 @@ READINGS: list[tuple[str, str, str, str, str, list[list[object]]]] = [
     (PRICES, "lamp;1.250\n", "", "DECIMALSEP", "',' AND THOUSANDSSEP = '.'", [["lamp", 1250]]),
     (PAIRS, "Smith, John\tLeeds\n", "", "DELIMITER", "'\\t'", [["Smith, John", "Leeds"]]),
     (NOTES, POSTGRES, "", "ESCAPE", "'postgresql'", [[1, None], [2, ""], [3, "a\nb\\"], [4, '"q'], [5, "\\N"]]),
+    (NOTES, '1\t"a"\n2\tb\n', "", "ESCAPE", "'postgresql'", [[1, '"a"'], [2, "b"]]),
+    (NOTES, '1\t"a"\n2\tb\n', "", "ESCAPE", "'\"'", [[1, "a"], [2, "b"]]),
     (NOTES, "1\t\\N\n", "DELIMITER = '\\t'", "ESCAPE", "'postgresql'", [[1, None]]),
     *((NOTES, "1,\\\\nas01" + end, "", "ESCAPE", "'\"'", [[1, "\\\\nas01"]]) for end in ["\n", "\r\n"]),
     *(
@@ -126,6 +128,8 @@ ONE_READING: list[tuple[str, str, str, list[list[object]]]] = [
     (NOTES, "1,a\n\\.\n2,b\n", "", [[1, "a"]]),
     ("k text PRIMARY KEY", "a\r\n\\.\r\n", "", [["a"]]),
     ("id int PRIMARY KEY, b blob", "1,\\xdeadbeef\n", "", [[1, "0xdeadbeef"]]),
+    (NOTES, 'id\tv\n1\t"a"\n', "", [[1, "a"]]),
+    (NOTES, '1\t"a,b"\n', "", [[1, "a,b"]]),
     (NOTES, "1;C:\\dir\n", "", [[1, "C:\\dir"]]),
     (NOTES, '1,"5"" nail"\n', "", [[1, '5" nail']]),
     (NOTES, "1,a;b|c\n", "", [[1, "a;b|c"]]),
@@ -356,8 +360,12 @@ class FilesTest(unittest.TestCase):
         self.assertIn("SKIPCOLS = '1'", self.load(self.table(PEOPLE), content, code=1))
         for listed, options in [("", "SKIPCOLS = '1'"), ("(n, id, name, note)", "SKIPCOLS = 'n' AND HEADER = true")]:
             table = self.table(PEOPLE)
-            self.load(f"{table} {listed}", content, options)
+            self.assertNotIn("SKIPCOLS", self.load(f"{table} {listed}", content, options))
             self.assertEqual(self.rows(table), [[1, "Ann", "n"]])
+
+    def test_a_misspelled_name_in_skipcols_gets_a_note(self) -> None:
+        said = self.load(self.table(PEOPLE), "id,name,note\n1,Ann,n\n", "SKIPCOLS = 'nte'")
+        self.assertIn("SKIPCOLS matches no field", said)
 
     def test_a_given_format_of_times_has_one_unit_and_is_not_advised_again(self) -> None:
         table = self.table("id int PRIMARY KEY, at timestamp")

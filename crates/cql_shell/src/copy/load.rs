@@ -205,6 +205,10 @@ impl FileReader {
         for text in &reading.notes {
             note(&format!("{}: {text}", input.path.display()));
         }
+        let skipped = reading.slots.iter().filter(|slot| matches!(slot, Slot::Skipped)).count();
+        if skipped < self.options.skipped_columns.len() {
+            note(&format!("{}: a name in SKIPCOLS matches no field, and skips nothing", input.path.display()));
+        }
     }
 
     fn read_file(&self, input: &Input, reading: &Reading, rows_before: u64) -> Result<(), String> {

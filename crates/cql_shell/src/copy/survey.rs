@@ -85,6 +85,15 @@ impl Survey<'_> {
                 escapings.iter().filter(|(escaping, _)| delimiter == b'\t' || *escaping != Escaping::Postgres);
             let escapings: Vec<(Escaping, Role)> = escapings.copied().collect();
             all = vary(&all, &escapings, |options, escaping| options.escaping = Some(escaping));
+        } else if given.escaping.is_none()
+            && given.delimiter.is_none()
+            && delimiter == b'\t'
+            && !has_header
+            && contents.has(given.quote)
+        {
+            // In the files of PostgreSQL, quotes are text.
+            let escapings = [(Escaping::Doubled, Role::Loadable), (Escaping::Postgres, Role::Rival)];
+            all = vary(&all, &escapings, |options, escaping| options.escaping = Some(escaping));
         }
         if is_padded {
             // Spaces before the names of a header can only be padding.
