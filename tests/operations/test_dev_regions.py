@@ -40,6 +40,7 @@ class RegionsTest(OperationsTest):
         (self.box.dir / "schema.cql").write_text(f"{SCHEMA};")
         process = self.dev(*REGIONS, "--init=schema.cql")
         self.assertIn("regions  east: 1; west: 2; north: 3\n", self.box.read("dev.log"))
+        self.assertIn("west to north and back: 100ms\n", self.box.read("dev.log"))
         self.assertEqual(self.cql(3, "SELECT data_center FROM system.local"), ["north"])
         self.assert_writes_cross_regions(1)
 
@@ -54,7 +55,9 @@ class RegionsTest(OperationsTest):
         process.terminate()
         self.assertEqual(process.wait(TIMEOUT_S), 0)
         self.assert_fails(1, "no `accordd dev --regions` runs", "dev", "heal")
-        self.assert_fails(2, "not created with these --regions", "dev", "--regions=east,west,south")
+        self.assert_fails(2, "created with --regions east=1,west=1,north=1", "dev", "--regions=west,east,north")
+        self.dev()
+        self.assertIn("have no delay; to add it, pass --regions east=1,", self.box.read("dev.log"))
 
     def test_separate_processes_use_the_same_links(self) -> None:
         self.dev(*REGIONS, "--links-only")
@@ -64,6 +67,7 @@ class RegionsTest(OperationsTest):
         status = ("status", "--config=accordd-dev/cluster.toml")
         wait_until("the cluster is healthy", lambda: self.box.attempt(*status).returncode == 0)
         self.cql(1, SCHEMA)
+        self.cql(1, "CREATE KEYSPACE few WITH replication = {'class': 'NetworkTopologyStrategy', 'east': 3}")
         nodes[0].kill()
         self.assert_writes_cross_regions(2)
 

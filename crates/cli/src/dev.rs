@@ -199,7 +199,7 @@ async fn serve(args: &Args, mut configs: Vec<(NodeId, Config)>, scripts: &[PathB
     let mut layout = String::new();
     if !args.regions.regions.is_empty() {
         let regions = Regions::start(&args.regions, &mut configs)?;
-        layout = regions.describe();
+        layout = regions.describe(&args.regions);
         tokio::spawn(control::serve(control::listen(dir)?, regions));
     }
     if args.regions.links_only {

@@ -38,7 +38,7 @@ pub(crate) enum Command {
 pub(super) fn send(command: &Command, dir: &Path) -> Result<u8, Error> {
     let (request, report) = match command {
         Command::Cut { region } => {
-            (format!("cut {region}"), format!("{region} is cut off; `accordd dev heal` ends that\n"))
+            (format!("cut {region}"), format!("{region} is cut off until `accordd dev heal --dir {}`\n", dir.display()))
         }
         Command::Heal => ("heal".to_owned(), "all regions are connected\n".to_owned()),
     };
@@ -49,7 +49,9 @@ pub(super) fn send(command: &Command, dir: &Path) -> Result<u8, Error> {
         Ok(refusal) => return Err(Error::Config(refusal)),
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::ConnectionRefused) => {
             let dir = dir.display();
-            return Err(Error::Failed(format!("no `accordd dev --regions` runs in {dir}; start one, or pass --dir")));
+            return Err(Error::Failed(format!(
+                "no `accordd dev --regions` runs in {dir}; start it with that option, or pass another --dir"
+            )));
         }
         Err(error) => return Err(failed(&socket)(error)),
     }

@@ -95,14 +95,20 @@ impl Args {
 
     /// Fails if the cluster in `dir` was created with other regions, or cannot run behind the proxies.
     pub(super) fn check(&self, config: &Config, dir: &Path) -> Result<(), Error> {
+        let stored = Vec::from_iter(config.cluster.nodes.iter().map(|entry| entry.data_centre.as_deref()));
+        let runs = stored.chunk_by(|one, other| one == other);
+        let option = Vec::from_iter(runs.filter_map(|run| Some(format!("{}={}", run[0]?, run.len())))).join(",");
         if self.regions.is_empty() {
+            if option.contains(',') {
+                eprintln!("the links between the regions have no delay; to add it, pass --regions {option}");
+            }
             return Ok(());
         }
-        let stored = Vec::from_iter(config.cluster.nodes.iter().map(|entry| entry.data_centre.as_deref()));
         if stored != Vec::from_iter(self.of_nodes()?.into_iter().map(Some)) {
-            let dir = dir.display();
+            let created = if option.is_empty() { "no regions".to_owned() } else { format!("--regions {option}") };
             return Err(Error::Config(format!(
-                "{dir} was not created with these --regions; choose another --dir, or delete it and its data"
+                "{} was created with {created}; keep that, choose another --dir, or delete it and its data",
+                dir.display()
             )));
         }
         if config.tls.peers != TlsMode::Off {
@@ -180,8 +186,8 @@ impl Regions {
         self.links.heal();
     }
 
-    /// A line that lists the nodes of each region.
-    pub(super) fn describe(&self) -> String {
+    /// Lines that list the nodes of each region, and the round trips.
+    pub(super) fn describe(&self, args: &Args) -> String {
         let mut regions: Vec<(&str, Vec<String>)> = Vec::new();
         for (node, name) in &self.names {
             match regions.last_mut() {
@@ -189,8 +195,14 @@ impl Regions {
                 _ => regions.push((name, vec![node.0.to_string()])),
             }
         }
-        let regions = Vec::from_iter(regions.iter().map(|(name, nodes)| format!("{name}: {}", nodes.join(", "))));
-        format!("regions  {}\n", regions.join("; "))
+        let members = Vec::from_iter(regions.iter().map(|(name, nodes)| format!("{name}: {}", nodes.join(", "))));
+        let mut text = format!("regions  {}\n", members.join("; "));
+        for (index, (one, _)) in regions.iter().enumerate() {
+            for (other, _) in &regions[index + 1..] {
+                text += &format!("         {one} to {other} and back: {:?}\n", args.round_trip(one, other));
+            }
+        }
+        text
     }
 }
 
@@ -200,7 +212,11 @@ pub(super) fn write_node_file(file: &Path, node: NodeId, config: &Config) -> Res
     let text = read_text(file).map_err(failed(file))?;
     let mut table: toml::Table = text.parse().map_err(|error| invalid(format!("{error}")))?;
     let listen = config.peer_port.listen.expect("the node is behind a proxy").to_string();
-    let own: [(&str, &str, toml::Value); 2] = [("node", "id", node.0.into()), ("peer_port", "listen", listen.into())];
+    let own: [(&str, &str, toml::Value); 3] = [
+        ("node", "id", node.0.into()),
+        ("peer_port", "listen", listen.into()),
+        ("cluster", "allow_missing_replicas", config.cluster.allow_missing_replicas.unwrap_or(true).into()),
+    ];
     for (section, key, value) in own {
         let section = table.entry(section).or_insert_with(|| toml::Table::new().into());
         section.as_table_mut().expect("the file has been read as a configuration").insert(key.to_owned(), value);
