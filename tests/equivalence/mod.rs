@@ -131,26 +131,26 @@ mod exhaustive {
 
     /// Each call is a part of the last tier. Parts that start in the same second get different seeds.
     async fn check_fresh(part: u64) {
-        check(Settings::new(times::now().cast_unsigned() * 1000 + part * 100, 50_000, 120, |_| true)).await;
+        check(Settings::new(times::now().cast_unsigned() * 1000 + part * 100, 25_000, 120, |_| true)).await;
     }
 
-    #[tokio::test]
-    async fn all_paths_agree_on_fresh_statements_1() {
-        check_fresh(1).await;
+    macro_rules! parts {
+        ($($name:ident = $part:literal,)*) => {$(
+            #[tokio::test]
+            async fn $name() {
+                check_fresh($part).await;
+            }
+        )*};
     }
 
-    #[tokio::test]
-    async fn all_paths_agree_on_fresh_statements_2() {
-        check_fresh(2).await;
-    }
-
-    #[tokio::test]
-    async fn all_paths_agree_on_fresh_statements_3() {
-        check_fresh(3).await;
-    }
-
-    #[tokio::test]
-    async fn all_paths_agree_on_fresh_statements_4() {
-        check_fresh(4).await;
+    parts! {
+        all_paths_agree_on_fresh_statements_1 = 1,
+        all_paths_agree_on_fresh_statements_2 = 2,
+        all_paths_agree_on_fresh_statements_3 = 3,
+        all_paths_agree_on_fresh_statements_4 = 4,
+        all_paths_agree_on_fresh_statements_5 = 5,
+        all_paths_agree_on_fresh_statements_6 = 6,
+        all_paths_agree_on_fresh_statements_7 = 7,
+        all_paths_agree_on_fresh_statements_8 = 8,
     }
 }
