@@ -92,6 +92,9 @@ class SickNodeTest(OperationsTest):
         pattern = "|".join(words.replace(r"\d+", "1", 1) for words in documented()[failure])
         wait_until(f"status says {pattern}", lambda: re.search(pattern, self.status()))
 
+    def status_says(self, why: str) -> bool:
+        return why in self.box.attempt("status", self.nodes.config, "--timeout=3").stdout
+
     def is_not_ready(self, why: str) -> bool:
         return why in get(self.nodes.metrics_port(1), "/health/ready")[1]
 
@@ -144,8 +147,9 @@ class SickNodeTest(OperationsTest):
             self.nodes.wait_for_node(3, "names node 1", lambda: "worker_hung" in self.nodes.get(3, "/metrics"))
             for text in STATEMENTS:
                 self.session.execute(text, host=healthy)
-            self.assertIn(why, self.box.attempt("status", self.nodes.config, "--timeout=3").stdout)
-            self.assertTrue(self.is_not_ready(why), "it stays so after it has lost touch with a peer")
+            # A node suspends its verdict while its peers are slow too, or after a pause of its own process.
+            wait_until("status says why", partial(self.status_says, why))
+            wait_until("it is not ready after it has lost touch with a peer", partial(self.is_not_ready, why))
             self.disks[1].delay()
             self.assert_recovers()
 
