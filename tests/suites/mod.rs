@@ -65,11 +65,18 @@ mod simulator;
 mod upgrade;
 
 python_suites! { unittest, "needs tests/drivers/install python":
-    hardened_language = "tests.hardened.test_language",
     hardened_serial = "tests.hardened.test_serial",
     placement_as_drivers_compute_it = "tests.topology.test_drivers",
     many_workers = "tests.topology.test_workers",
     repeated_backup = "tests.operations.test_backup_leftovers.LeftoverTest.test_a_repeated_backup_starts_over_without_a_snapshot_and_otherwise_states_its_age",
+}
+
+python_tests! { hardened_language = "tests.hardened.test_language.LanguageTest":
+    every_variant_gives_the_results_of_a_quorum_table,
+    a_lying_node_hides_and_invents_nothing,
+    a_node_that_goes_back_in_time_brings_nothing_back,
+    the_rows_survive_a_repair_a_revocation_and_a_move,
+    a_limit_refuses_further_writes_and_loses_none,
 }
 
 python_tests! { copysets = "tests.topology.test_copysets.CopysetTest":

@@ -2,9 +2,16 @@
 #![cfg(feature = "mutants")]
 
 use quorum::hardened::Mutant;
-use sim::Feature;
 use sim::default_mix::{search_mixed, search_quorum_tables, search_transactions};
 use sim::mutants::OF_DEFAULT_SEEDS;
+use sim::{Feature, Overrides, run_seed};
+
+/// Whether a default seed that once detected a rare bug still does. That only saves the search.
+fn still_detects(seed: u64, with_bug: Overrides, checker: &str, symptom: &str) -> bool {
+    let found = run_seed(seed, &with_bug, None).violation;
+    found.is_some_and(|found| found.checker == checker && found.verdict.contains(symptom))
+        && run_seed(seed, &Overrides::default(), None).violation.is_none()
+}
 
 /// One test for all would exceed its time limit on busy cores.
 mod default_seeds_detect_the_bugs_of_clocks_rebuilds_and_backups {
@@ -12,7 +19,10 @@ mod default_seeds_detect_the_bugs_of_clocks_rebuilds_and_backups {
 
     fn search_third(index: usize) {
         for mutant in OF_DEFAULT_SEEDS.into_iter().filter(|mutant| !mutant.is_of_topology()).skip(index).step_by(3) {
-            search_transactions(mutant);
+            let with_bug = Overrides { mutant: Some(mutant), ..Overrides::default() };
+            if mutant != protocol::Mutant::BackupTrustsClocks || !still_detects(5711, with_bug, "T-BACKUP", "") {
+                search_transactions(mutant);
+            }
         }
     }
 
@@ -45,8 +55,11 @@ fn default_seeds_detect_the_bugs_of_moves_that_have_no_script() {
 #[test]
 fn default_seeds_detect_the_bugs_where_features_meet() {
     search_mixed(Mutant::StatementTimeNeverFalls, Feature::QuorumTables, "Q-ROWS", "");
-    for symptom in ["the list of", "the value of"] {
-        search_mixed(Mutant::BatchWritesByTimestamp, Feature::BatchLog, "Q-BATCH", symptom);
+    for (seed, symptom) in [(1486, "the list of"), (2994, "the value of")] {
+        let with_bug = Overrides { quorum_mutant: Some(Mutant::BatchWritesByTimestamp), ..Overrides::default() };
+        if !still_detects(seed, with_bug, "Q-BATCH", symptom) {
+            search_mixed(Mutant::BatchWritesByTimestamp, Feature::BatchLog, "Q-BATCH", symptom);
+        }
     }
     search_quorum_tables(Mutant::SerialDeletionHidesInsert, |options| options.serial_operations > 0);
 }
