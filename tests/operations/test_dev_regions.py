@@ -79,6 +79,7 @@ class RegionsTest(OperationsTest):
             ("not in --regions", "--regions=a,b", "--round-trip=a:c=10ms"),
             ("with its unit", "--regions=a,b", "--round-trip=80"),
             ("--regions", "--round-trip=80ms"),
+            ("pass only --dir", "--regions=a,b", "--round-trip=10ms", "heal"),
             ("cannot be used with", "--regions=a,b", "--nodes=2"),
             ("no effect with --links-only", "--regions=a,b", "--links-only", f"--listen={HOST}"),
         ]:

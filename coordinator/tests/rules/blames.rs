@@ -48,7 +48,8 @@ fn a_blamed_replica_reads_only_after_the_others_have_timed_out_four_times() {
 fn begin_read(suspicions: Suspicions) -> (Stage, Done) {
     let mut stage = Stage::write_tuned(3, |config| blame(config, &nodes(1..=1)));
     stage.turn(vec![CoordinatorInput::Suspicions(Arc::new(suspicions))]);
-    let (request, kind) = (RequestId(8), TxnKind::EphemeralRead);
+    let request = RequestId(8);
+    let kind = TxnKind::EphemeralRead;
     let done =
         stage.turn(vec![CoordinatorInput::Begin { request, kind, keys: vec![key(1)], body: body(), is_traced: false }]);
     stage.id = done.sent()[0].1.txn_id;

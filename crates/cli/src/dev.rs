@@ -70,6 +70,9 @@ pub(crate) struct Args {
 /// [`Error::Config`] if the directory holds something else, [`Error::Failed`] if it or a port is in use, or if a script fails.
 pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     if let Some(command) = &args.command {
+        if !args.regions.regions.is_empty() {
+            return Err(Error::Config("cut and heal change no regions or round trips; pass only --dir".to_owned()));
+        }
         return control::send(command, &args.dir);
     }
     logging::start_as(args.log_format, "warn");
