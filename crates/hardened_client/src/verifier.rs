@@ -135,6 +135,8 @@ pub struct Verifier {
     pub crypto: Crypto,
     /// How often each node was involved in a failed round. This only steers requests; it proves nothing.
     suspicion: BTreeMap<NodeId, u64>,
+    /// The suspects whose own answers were unusable. The others have only failed as proxies, as a restart does.
+    liars: NodeSet,
     suspected_at: Micros,
     last_timestamp: u64,
     /// Whether the members have attested that they can store the writes of cluster version 3.
@@ -153,6 +155,7 @@ impl Verifier {
             policy,
             crypto,
             suspicion: BTreeMap::new(),
+            liars: NodeSet::new(),
             suspected_at: Micros(0),
             last_timestamp: 0,
             has_version_3: false,
@@ -290,6 +293,7 @@ impl Verifier {
     fn avoided(&mut self, now: Now, replicas: &[NodeId], quorum: usize) -> NodeSet {
         if now.mono > self.suspected_at + SUSPICION {
             self.suspicion.clear();
+            self.liars = NodeSet::new();
         }
         let mut suspects: SmallVec<[(u64, NodeId); 8]> =
             replicas.iter().filter_map(|node| Some((*self.suspicion.get(node)?, *node))).collect();
@@ -302,6 +306,11 @@ impl Verifier {
         self.suspected_at = now.mono;
     }
 
+    fn suspect_of_lying(&mut self, now: Now, node: NodeId) {
+        self.suspect(now, node, 2);
+        self.liars.insert(node);
+    }
+
     /// The next request of an operation. Pass its reply to [`Self::on_reply`].
     pub fn attempt(&mut self, now: Now, op: &mut Operation) -> Attempt {
         let suspects = self.avoided(now, &op.replicas, op.rules().quorum());
@@ -310,8 +319,9 @@ impl Verifier {
             .proxy
             .get_or_insert(untried.min_by_key(|node| suspects.contains(**node)).map_or(op.replicas[0], |node| *node));
         invariant!(!op.tried.contains(proxy), "a proxy that has failed is asked again only after all others");
-        // Suspicions may be wrong, so only the first request relies on them.
-        let avoid = if op.rounds == 0 && op.tried.is_empty() { suspects } else { op.invalid.clone() };
+        // The proxy counts no answer of an avoided replica. Suspicions may be wrong, so only the first request has any.
+        let liars = suspects.iter().filter(|node| self.liars.contains(*node));
+        let avoid = if op.rounds == 0 && op.tried.is_empty() { liars.collect() } else { op.invalid.clone() };
         op.rounds += 1;
         let request = match (&op.writing, &op.reading) {
             (Some(WritePhase { write, .. }), _) => {
@@ -393,7 +403,7 @@ impl Verifier {
             op.unverified_reason
                 .get_or_insert_with(|| format!("node {} answered {status:?} without a valid proof", node.0));
             if op.invalid.insert(node) {
-                self.suspect(now, node, 2);
+                self.suspect_of_lying(now, node);
             }
             return;
         }
@@ -483,7 +493,7 @@ impl Verifier {
             if self.id == CUSTODIAN { Merger::Custodian { is_lenient: op.has_paused } } else { Merger::Verifying };
         let screened = judge.screen(&mut self.crypto, (&op.key, query), &answers, confirming, merger);
         for (node, _) in screened.forged.iter() {
-            self.suspect(now, *node, 2);
+            self.suspect_of_lying(now, *node);
         }
         if answers.len() - screened.discarded.len() < self.quorum(op.rules()) {
             op.invalid = op.invalid.union(&screened.discarded);

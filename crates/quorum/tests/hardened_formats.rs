@@ -249,6 +249,23 @@ fn insert(table: &str) -> String {
 }
 
 #[test]
+fn the_answer_of_a_replica_that_has_failed_as_a_proxy_still_counts() {
+    let mut cluster = Cluster::new();
+    let (key, _) = cluster.first_step(&insert("sym"));
+    let mut failed = cluster.verifier.write(NOW, &key, Vec::new()).unwrap();
+    // The fourth replica is down, so the write needs every other one.
+    if cluster.verifier.attempt(NOW, &mut failed).proxy == DOWN {
+        cluster.verifier.on_reply(NOW, &mut failed, Err("refused".to_owned()));
+        cluster.verifier.attempt(NOW, &mut failed);
+    }
+    for _ in 0..3 {
+        cluster.verifier.on_overtaken(NOW, &failed);
+    }
+    assert!(cluster.verifier.suspects().keys().any(|node| LIVE.contains(node)));
+    cluster.write(&insert("sym"));
+}
+
+#[test]
 fn the_client_key_keeps_its_bytes() {
     let mut pins = Pins::new("key");
     pins.add("file", client_key().to_text().expose().as_bytes());

@@ -124,7 +124,7 @@ impl Verifier {
                 continue;
             }
             if !self.crypto.is_proven((&sharing.policy, rules), self.id, &sharing.digest, statement) {
-                self.suspect(now, statement.node, 2);
+                self.suspect_of_lying(now, statement.node);
             } else if signers.insert(statement.node) || self.crypto.has(Mutant::SignerCountedTwice) {
                 served.extend(self.answers_in(response, sharing.reads.len()));
             }
