@@ -88,6 +88,24 @@ pub async fn run(location: &Location, target: &Target, pace: u32) -> Result<Mani
     Ok(manifest)
 }
 
+/// Like [`run`], but leaves out the tables that cannot be read, and names them.
+pub async fn run_on_available(location: &Location, target: &Target, pace: u32) -> Result<Manifest, Error> {
+    let nodes = Nodes::connect(target).await?;
+    if nodes.version().await? < ClusterVersion::V4 {
+        let why = "--skip-unavailable needs cluster version 4; finish the upgrade of all nodes first";
+        return Err(Error::Failed(why.to_owned()));
+    }
+    // A missing key of the administrator is the operator's mistake, and no reason to leave tables out.
+    if let Err(error @ Error::Config(_)) = Attested::fetch(&nodes).await {
+        return Err(error);
+    }
+    let tolerance = Tolerance { spares_hardened: true, ..Tolerance::default() };
+    let manifest = take(location, nodes, pace, Purpose::Single, Some(tolerance)).await?;
+    let ending = if manifest.omitted.is_empty() { "is complete" } else { "has all other tables" };
+    location.env.say(&format!("{}the backup {ending}\n", summary(&manifest)));
+    Ok(manifest)
+}
+
 /// Fails if the command would write a format that some node's build cannot restore.
 pub(crate) fn check_version(location: &Location, version: ClusterVersion) -> Result<(), Error> {
     if location.public_key().is_some() && version < ClusterVersion::V4 {
@@ -157,7 +175,7 @@ impl Creation<'_> {
         }
         if let Err(error) = self.copy_hardened(&mut progress).await {
             // The next attempt of a capture continues here, which is cheaper than another full backup for these tables.
-            if self.tolerance.as_ref().is_none_or(|tolerance| !tolerance.has_failed)
+            if self.tolerance.as_ref().is_none_or(|tolerance| !tolerance.spares_hardened)
                 || self.nodes.policies().await?.values().all(Option::is_none)
             {
                 return Err(error);

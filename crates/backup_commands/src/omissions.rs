@@ -1,4 +1,4 @@
-//! Decides what the full backup of a capture leaves out, so that one table's trouble does not cost the others theirs.
+//! Decides what a full backup leaves out, so that one table's trouble does not cost the others theirs.
 
 use crate::nodes::Nodes;
 use backup::{Coverage, Manifest, Omission, Stage};
@@ -15,6 +15,8 @@ pub(crate) struct Tolerance {
     pub(crate) hindered: Troubled,
     /// Whether an attempt has failed. The first one waits for the end of a cut-over, which is usually near.
     pub(crate) has_failed: bool,
+    /// Whether the hardened tables are left out if they cannot be copied.
+    pub(crate) spares_hardened: bool,
 }
 
 impl Tolerance {

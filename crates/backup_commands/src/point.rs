@@ -72,7 +72,12 @@ pub(crate) async fn find(nodes: &mut Nodes, purpose: Purpose, tolerance: Option<
 /// Fails if too few nodes are up for any attempt to succeed.
 pub(crate) fn check_quorums(nodes: &Nodes) -> Result<(), Error> {
     let Ok(coverage) = Coverage::of_transactions(&nodes.cluster, &nodes.schema) else { return Ok(()) };
-    coverage.check(&nodes.available()).map_err(|why| refusal(nodes, &why))
+    let Err(why) = coverage.check(&nodes.available()) else { return Ok(()) };
+    let readable = omissions::without(&nodes.schema, &Tolerance::default().troubled(nodes));
+    let has_others =
+        Coverage::of_transactions(&nodes.cluster, &readable).is_ok_and(|of| of.check(&nodes.available()).is_ok());
+    let advice = if has_others { "; --skip-unavailable backs up the other keyspaces" } else { "" };
+    Err(refusal(nodes, &format!("{why}{advice}")))
 }
 
 /// Whether a restore may have ended between the schema from before the snapshots and that of the point. The nodes do not

@@ -1,9 +1,10 @@
 //! `accordd backup verify`: reads every file of a backup, and fails if it holds less than it once did.
 
+use crate::parts::schema_of;
 use crate::text::{self, Reporter, counted, counted_entries, date, mebibytes, plain};
 use crate::{Archive, Error, Location, list};
 use backup::part::PartId;
-use backup::{Full, Manifest, Section};
+use backup::{Full, Manifest, Omission, Section};
 use cql_txn::roles::Catalog;
 use protocol::TableId;
 use std::collections::BTreeMap;
@@ -115,6 +116,12 @@ pub fn summary(manifest: &Manifest) -> String {
     }
     if !manifest.sections.is_empty() {
         text += "entries include deletions and static columns, so there may be fewer rows\n";
+    }
+    let schema = schema_of(manifest).ok();
+    for Omission { table, why } in &manifest.omitted {
+        let found = schema.iter().flat_map(|schema| schema.tables()).find(|(_, of)| Some(of.id) == *table);
+        let name = found.map(|(keyspace, table)| format!("table {}.{}", keyspace.name, table.name));
+        text += &format!("left out: {}: {}\n", plain(name.as_deref().unwrap_or("hardened tables")), plain(why));
     }
     if let Some(doubt) = manifest.doubt_about_batches() {
         text += &format!("{doubt}; a restore needs --accept-loss\n");

@@ -19,7 +19,13 @@ pub struct Args {
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Action {
     /// Copy all tables, the schema and the roles of a running cluster. Run it again to continue after an interruption.
-    Create(CreateArgs),
+    Create {
+        #[command(flatten)]
+        create: CreateArgs,
+        /// Leave out the tables that cannot be read, as when the only region of a keyspace is lost, and name them.
+        #[arg(long)]
+        skip_unavailable: bool,
+    },
     /// Keep storing the changes of all transactional tables, with a full backup at intervals, until it is interrupted.
     Continuous(ContinuousArgs),
     /// End the capture of all tables that `continuous` has begun.

@@ -40,7 +40,12 @@ fn from_node(error: node::Error) -> Error {
 
 async fn dispatch(env: &Env, action: &Action) -> Result<(), Error> {
     match action {
-        Action::Create(args) => create::run(&args.open(env)?, &args.target.resolve(env)?, args.pace).await.map(drop),
+        Action::Create { create: args, skip_unavailable: false } => {
+            create::run(&args.open(env)?, &args.target.resolve(env)?, args.pace).await.map(drop)
+        }
+        Action::Create { create: args, skip_unavailable: true } => {
+            create::run_on_available(&args.open(env)?, &args.target.resolve(env)?, args.pace).await.map(drop)
+        }
         Action::Continuous(ContinuousArgs { period, full_period, create }) => {
             let options = capture::Options { period: *period, full_period: *full_period, pace: create.pace };
             capture::run(&create.open(env)?, &create.target.resolve(env)?, options, process::interrupt()?)

@@ -97,7 +97,9 @@ impl Fulls<'_> {
             return Ok(());
         }
         let nodes = session::connect(self.capture).await?;
-        let tolerance = Tolerance { hindered: state.borrow().hindered.clone(), has_failed: self.has_failed_copy };
+        let has_failed = self.has_failed_copy;
+        let tolerance =
+            Tolerance { hindered: state.borrow().hindered.clone(), has_failed, spares_hardened: has_failed };
         if let Due::For(lacking) = &due {
             self.check_worthwhile(&nodes, &tolerance, lacking).await?;
         }
