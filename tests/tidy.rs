@@ -357,6 +357,28 @@ fn the_modules_of_the_node_use_only_earlier_ones() {
 }
 
 #[test]
+fn only_the_sources_of_the_failure_detector_ask_a_link_whether_a_node_is_up() {
+    let dir = crate_dir("node").join("src");
+    // The service of the quorum tables also runs without the rest of a node, and is told the detector's verdicts.
+    let sources = ["links.rs", "peers/presence.rs", "quorum_service/actor.rs", "quorum_service/mod.rs"];
+    let feeders = ["startup/probing.rs", "startup/start.rs", "startup/timekeeping.rs"];
+    let reports_on_links = ["observability/metrics.rs", "observability/tables.rs"];
+    let mut found = Vec::new();
+    for path in files(&dir, ".rs") {
+        if sources.iter().chain(&feeders).chain(&reports_on_links).any(|allowed| path == dir.join(allowed)) {
+            continue;
+        }
+        let questions = ["is_connected", "connected_to", "reaches_quorum_tables", ".is_responsive("];
+        let asks =
+            |line: &str| !line.contains("lock(&self.machine)") && questions.iter().any(|word| line.contains(word));
+        found.extend(
+            code(&read(&path)).filter(|(_, line)| asks(line)).map(|(at, _)| format!("{}:{at}", path.display())),
+        );
+    }
+    assert_none(&found, "a frozen peer keeps its links open; ask `Presence` instead");
+}
+
+#[test]
 fn every_integration_test_is_part_of_its_crates_test_program() {
     let mut found = Vec::new();
     let crates = ALLOWED_DEPENDENCIES.iter().map(|(member, _)| crate_dir(member)).chain([root().to_owned()]);

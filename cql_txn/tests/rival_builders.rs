@@ -16,7 +16,7 @@ fn two_builders_get_through_a_partition_that_takes_several_reports() {
     world.ok("CREATE MATERIALIZED VIEW by_g AS SELECT * FROM wide \
               WHERE g IS NOT NULL AND p IS NOT NULL AND c IS NOT NULL PRIMARY KEY (g, p, c)");
     let mut builders = [u64::MAX; 2].map(Builder::new);
-    for step in 0..100 {
+    for step in 0..400 {
         // A report is due at every step, and after each it is the other's turn.
         let now = Micros::from_secs(5 * step);
         let schema = world.schema();
@@ -25,10 +25,37 @@ fn two_builders_get_through_a_partition_that_takes_several_reports() {
         let result = match builder.poll(now, &schema, &|_, _| true) {
             Some(BuildTask::List(list)) => TaskResult::Listed(KeysListed::of(world.rows.keys(), &list)),
             Some(BuildTask::Transact(bound)) => TaskResult::Executed(world.run_body(&bound.keys, &bound.body)),
-            None => break,
+            // It waits for the other to report again.
+            None => continue,
         };
         builder.on_result(now, result);
     }
     assert_eq!(world.schema().table("bank", "by_g").unwrap().build(), Build::Done);
     assert_eq!(world.rows_of("SELECT c FROM by_g WHERE g = 7").len(), 100);
+}
+
+#[test]
+fn a_builder_takes_over_only_while_the_one_before_it_makes_no_progress() {
+    let mut world = World::new();
+    world.ok("CREATE TABLE narrow (p int PRIMARY KEY, g int)");
+    world.ok("INSERT INTO narrow (p, g) VALUES (1, 7)");
+    world.ok("CREATE MATERIALIZED VIEW by_g AS SELECT * FROM narrow \
+              WHERE g IS NOT NULL AND p IS NOT NULL PRIMARY KEY (g, p)");
+    let mut builder = Builder::new(u64::MAX);
+    builder.set_rank(2);
+    let mut seconds_at_work = Vec::new();
+    for second in 0..60 {
+        let now = Micros::from_secs(second);
+        while let Some(task) = builder.poll(now, &world.schema(), &|_, _| true) {
+            seconds_at_work.push(second);
+            let result = match task {
+                BuildTask::List(list) => TaskResult::Listed(KeysListed::of(world.rows.keys(), &list)),
+                BuildTask::Transact(bound) => TaskResult::Executed(world.run_body(&bound.keys, &bound.body)),
+            };
+            builder.on_result(now, result);
+        }
+    }
+    seconds_at_work.dedup();
+    assert_eq!(seconds_at_work, [4], "it waits once for each of the two, and not again for the next stage");
+    assert_eq!(world.schema().table("bank", "by_g").unwrap().build(), Build::Done);
 }

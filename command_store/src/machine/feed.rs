@@ -5,8 +5,8 @@ use super::{CommandStore, ReplyTo, Turn};
 use crate::watermarks;
 use protocol::message::{PreAccept, ReadResolved, ResolvedPage};
 use protocol::{
-    ChangeLog, DroppedTables, Effect, Hlc, Hooks, Key, Micros, Mutant, Placement, Range, RowQuery, TableId, Topology,
-    TxnId, TxnKind, first_time_at,
+    ChangeLog, DroppedTables, Effect, Hlc, Hooks, Key, Micros, Mutant, Range, RowQuery, TableId, TxnId, TxnKind,
+    first_time_at,
 };
 
 /// How long writes without a change may still start on a table that has become captured. Coordinators learn of the
@@ -19,34 +19,14 @@ pub(super) struct Capture {
     /// Sorted.
     tables: Vec<TableId>,
     /// The version of the schema that has them; `None` until the store has learned of any.
-    version: Option<u64>,
+    pub(super) version: Option<u64>,
     /// No write that evades the capture and has the store's support has a higher id.
     evaded_through: Hlc,
     /// A newer version with further tables, and when it takes effect.
     pending: Option<(Micros, u64, Vec<TableId>)>,
-    is_electorate_changing: bool,
 }
 
 impl Capture {
-    pub(super) fn new(topology: &Topology) -> Self {
-        let mut capture = Self::default();
-        capture.adopt(topology);
-        capture
-    }
-
-    pub(super) fn adopt(&mut self, topology: &Topology) {
-        let changes =
-            |pair: &[Placement]| pair[0].pending.is_none() && pair[0].current.electorate != pair[1].current.electorate;
-        self.is_electorate_changing = topology.shards().iter().any(|shard| shard.placements.windows(2).any(changes));
-    }
-
-    /// Whether a vote for `id` may support the fast path. Replicas that have resolved a time for one electorate may be
-    /// too few for the next, so that one decides nothing until the GC watermark has passed those times. A snapshot
-    /// may rely on such a time for any table.
-    pub(super) fn permits_fast_path(&self, id: TxnId) -> bool {
-        !self.is_electorate_changing || id.kind() != TxnKind::Write
-    }
-
     fn has(&self, table: TableId) -> bool {
         self.tables.binary_search(&table).is_ok()
     }

@@ -10,6 +10,7 @@ mod check_status;
 mod commit;
 mod cut;
 mod early_read;
+mod electorate;
 mod ephemeral;
 mod execute;
 mod feed;
@@ -247,7 +248,7 @@ impl<H: Hooks> CommandStore<H> {
         Self {
             progress: ProgressLog::new(config.progress),
             watermarks,
-            capture: feed::Capture::new(&config.topology),
+            capture: feed::Capture::default(),
             view_fence: views::ViewFence::default(),
             drain: Drain::default(),
             latest_write: Hlc(0),

@@ -249,7 +249,6 @@ impl<H: Hooks> CommandStore<H> {
         let old = std::mem::replace(&mut self.config.topology, Arc::clone(&topology));
         let node = self.config.node;
         self.watermarks.adopt(&topology);
-        self.capture.adopt(&topology);
         self.pins.adopt(&topology, node);
         // A shard keeps its counts only if its range and its GC watermark are still those that they were counted for.
         let new_index = |index: usize| {

@@ -71,7 +71,7 @@ impl<H: Hooks> CommandStore<H> {
         // A lagging replica does not know yet what the transaction would wait for. It gets here only if a quorum needs it,
         // and its soft reject alone would not stop the transaction in a shard of five.
         let must_reject = self.lacks_memory_for(&own) && self.lag.will_reach(id, turn.now.mono);
-        let mut vote = self.vote(turn, id, scope, &own, !must_reject && self.capture.permits_fast_path(id));
+        let mut vote = self.vote(turn, id, scope, &own, !must_reject && self.permits_fast_path(id, &own));
         vote.rejected |= must_reject;
         let is_fast = vote.witnessed_at == id.as_timestamp();
         invariant!(!(is_fast && vote.rejected), "the vote for {id} both rejects it and supports its fast path");

@@ -132,6 +132,7 @@ impl<H: Hooks> CommandStore<H> {
         for (other, (witness, keys)) in met {
             evidence.weigh(id, other, witness, &keys);
         }
+        evidence.superseding_rejects |= self.is_sealed(id, own);
         if self.hooks.mutant(Mutant::RecoveryIgnoresFastRejects) {
             evidence.superseding_rejects = false;
         }

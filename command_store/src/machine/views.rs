@@ -40,6 +40,11 @@ pub(super) struct ViewFence {
 }
 
 impl ViewFence {
+    /// The version of the schema whose generations are enforced.
+    pub(super) fn version(&self) -> Option<u64> {
+        self.enforced.version
+    }
+
     /// A store without traffic must also enforce its pending generations, because a build waits for that.
     #[inline]
     pub(super) fn next_due(&self) -> Option<Micros> {

@@ -50,7 +50,8 @@ impl RecoveryReplies {
 
     /// Whether some group cannot have formed a fast quorum. Setting `heeds_later` to false injects a bug.
     pub(super) fn is_voted_out(&self, subject: &Subject, heeds_later: bool) -> bool {
-        if subject.needs_all_votes() && self.iter().any(|ok| !ok.accepts_fast_path) {
+        let is_needed = |node: NodeId| subject.groups.iter().any(|group| group.bundle_voters().contains(node));
+        if subject.needs_all_votes() && self.0.iter().any(|(node, ok)| !ok.accepts_fast_path && is_needed(*node)) {
             return true;
         }
         let kind = subject.txn_id.shape().fast_path;
@@ -58,6 +59,12 @@ impl RecoveryReplies {
             .groups
             .iter()
             .any(|group| self.rejects(subject.txn_id, group, heeds_later) > group.fast_rejects_max(kind))
+    }
+
+    /// Whether a majority of `group` is known to have voted for the id.
+    pub(super) fn has_majority_for_id(&self, group: &VotingGroup) -> bool {
+        let votes = self.0.iter().filter(|(node, ok)| ok.accepts_fast_path && group.nodes.contains(*node));
+        votes.count() >= group.slow_quorum()
     }
 
     /// The number of electorate members in `group` known not to have cast a fast-path vote for `id`.

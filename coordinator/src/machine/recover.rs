@@ -146,7 +146,9 @@ impl Recovering {
         if heeds_later {
             waits.extend(self.oks.later_coordinators(subject));
         }
-        if waits.is_empty() || needs_no_wait(subject, env.hooks) {
+        // The vote of an absent replica rules out no fast path, so the quorum may lack a majority for the id.
+        let has_majorities = subject.groups.iter().all(|of| !of.has_absent || self.oks.has_majority_for_id(of));
+        if waits.is_empty() || (needs_no_wait(subject, env.hooks) && has_majorities) {
             env.note(Note::Recovery(RecoveryBranch::ProposedAtId));
             return propose_at_id(subject, env, deps);
         }
@@ -156,8 +158,8 @@ impl Recovering {
 
 /// Whether the transaction is a bundle of cluster version 4, whose members must not wait for each other's conflicts.
 ///
-/// Its fast path needs all replicas, or a privileged coordinator and one more of three. That replaces both purposes of
-/// the waits:
+/// Its fast path needs all replicas that are not absent, or a privileged coordinator and one more of three. That replaces
+/// both purposes of the waits:
 ///
 /// - Unless the replies rule the fast path out, a majority has voted for the id. Every conflict that executes later
 ///   meets one of those replicas, and so has the bundle among its deps, as on the medium path.

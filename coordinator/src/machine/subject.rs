@@ -165,7 +165,7 @@ impl Subject {
         self.txn.as_ref().is_some_and(|txn| protocol::bundle::can_split(&txn.body))
     }
 
-    /// Whether the fast path needs the vote of every replica that is not fenced. The recovery then waits for nothing.
+    /// Whether the fast path needs the votes of all [`VotingGroup::bundle_voters`].
     pub(super) fn needs_all_votes(&self) -> bool {
         self.can_split() && !self.txn_id.shape().fast_path.is_privileged()
     }

@@ -37,7 +37,7 @@ pub struct FastPathTracker {
     done: SmallVec<[Option<GroupResult>; 2]>,
     kind: FastPathKind,
     is_fast_enabled: bool,
-    /// Whether the fast path also needs the votes of all other replicas that are not fenced.
+    /// Whether the fast path also needs the votes of all [`VotingGroup::bundle_voters`].
     is_unanimous: bool,
     succeeded: NodeSet,
     fast: NodeSet,
@@ -69,7 +69,7 @@ impl FastPathTracker {
         Self { spared, ..self }
     }
 
-    /// With `is_unanimous`, a group takes the fast path only if all its nodes vote for the id.
+    /// With `is_unanimous`, a group takes the fast path only if all its [`VotingGroup::bundle_voters`] vote for the id.
     pub fn unanimous(self, is_unanimous: bool) -> Self {
         Self { is_unanimous, ..self }
     }
@@ -148,7 +148,8 @@ impl FastPathTracker {
     fn result_of(&self, group: &VotingGroup) -> Option<GroupResult> {
         let fast_votes = self.fast.count_in(&group.electorate);
         let fast_quorum = group.fast_quorum(self.kind) - self.spared;
-        let lacks_a_vote = self.is_unanimous && self.fast.count_in(&group.nodes) < group.nodes.len();
+        let needed = group.bundle_voters();
+        let lacks_a_vote = self.is_unanimous && self.fast.count_in(needed) < needed.len();
         if fast_votes >= fast_quorum && !lacks_a_vote {
             paranoid!(
                 self.spared > 0 || self.succeeded.count_in(&group.nodes) >= group.slow_quorum(),
@@ -165,7 +166,7 @@ impl FastPathTracker {
             is_against || self.failed.contains(node) || self.delayed.contains(node)
         };
         let is_abandoned =
-            self.delayed.count_in(&group.electorate) > 0 || (self.is_unanimous && group.nodes.iter().any(is_doubtful));
+            self.delayed.count_in(&group.electorate) > 0 || (self.is_unanimous && needed.iter().any(is_doubtful));
         if self.succeeded.count_in(&group.nodes) < group.slow_quorum() || !(is_fast_impossible || is_abandoned) {
             return None;
         }

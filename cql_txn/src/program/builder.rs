@@ -5,6 +5,9 @@
 //! that also read them. Such a transaction is right whenever it runs and however often, so any number of nodes may
 //! build at once, and one that takes over starts from the progress in the schema.
 //!
+//! Every node runs a builder. To save work, each waits for those of a lower [rank](Builder::set_rank), but only while the
+//! schema shows progress. No node can therefore hold a build or a fence up, whatever is wrong with it.
+//!
 //! The builder also confirms each [`Fence`] of a base, and keeps the values of rows out of the schema.
 
 mod copy;
@@ -23,6 +26,10 @@ const REPORT_PERIOD: Micros = Micros::from_secs(5);
 const RETRY_PAUSE: Micros = Micros::from_millis(200);
 /// By then the replicas that are up know that a table has lost its last view.
 const RELEASE_DELAY: Micros = Micros::from_secs(5);
+
+/// How long a builder waits for each one of a lower rank: to report on a copy, and to take any other step.
+const COPY_PATIENCE: Micros = Micros(3 * REPORT_PERIOD.0);
+const STEP_PATIENCE: Micros = Micros::from_secs(2);
 
 /// Work for the host, which answers each task with one call of [`Builder::on_result`].
 #[derive(Clone, PartialEq, Debug)]
@@ -73,6 +80,15 @@ enum Purpose {
     Schema,
 }
 
+/// The builder that has last worked on a table, as far as this one knows.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Lead {
+    Unknown,
+    Own,
+    /// Another has stored more progress than this one has made.
+    Other,
+}
+
 /// The work for one table at one stage.
 #[derive(Debug)]
 struct Job {
@@ -86,6 +102,9 @@ struct Job {
     has_stored_duplicates: bool,
     due: Micros,
     reported_at: Micros,
+    /// The progress in the schema, and since when it has been that.
+    stored: (Build, Micros),
+    lead: Lead,
 }
 
 /// The state machine. It has at most one task in flight, and its views take turns.
@@ -93,6 +112,7 @@ struct Job {
 pub struct Builder {
     /// Bytes per second.
     rate: u64,
+    rank: u64,
     /// Selects its jobs.
     takes: fn(Stage) -> bool,
     jobs: BTreeMap<TableId, Job>,
@@ -125,6 +145,7 @@ impl Builder {
     pub fn new(rate: u64) -> Self {
         Self {
             rate: rate.max(1),
+            rank: 0,
             takes: |_| true,
             polled_at: Micros(0),
             jobs: BTreeMap::new(),
@@ -150,14 +171,20 @@ impl Builder {
         self.rate = rate.max(1);
     }
 
+    /// Sets the number of nodes that are up and have a lower id.
+    pub fn set_rank(&mut self, rank: usize) {
+        self.rank = rank as u64;
+    }
+
     /// Takes the active version. A cluster with views has at least version 4.
     pub fn set_cluster_version(&mut self, version: ClusterVersion) {
         self.cluster_version = self.cluster_version.max(version);
     }
 
-    /// Whether it has a build or a fence. [`Self::poll`] is then due every few milliseconds.
+    /// Whether it works on a build or a fence. [`Self::poll`] is then due every few milliseconds.
     pub fn is_busy(&self) -> bool {
-        self.jobs.values().any(|job| !matches!(job.stage, Stage::Releasing | Stage::Redacting))
+        let is_urgent = |job: &Job| !matches!(job.stage, Stage::Releasing | Stage::Redacting);
+        self.jobs.values().any(|job| is_urgent(job) && job.is_turn_of(self.rank, self.polled_at))
     }
 
     fn list_jobs(&mut self, now: Micros, schema: &Schema) {
@@ -169,16 +196,27 @@ impl Builder {
         for (keyspace, table) in schema.tables().filter(|(keyspace, _)| Keyspace::staged_by(&keyspace.name).is_none()) {
             let Some(stage) = stage_of(table).filter(|stage| (self.takes)(*stage)) else { continue };
             let is_same = |job: &Job| job.stage == stage && job.keyspace == keyspace.name && job.name == table.name;
-            let job = known.remove(&table.id).filter(is_same).unwrap_or_else(|| Job {
+            let has_announced =
+                known.get(&table.id).is_some_and(|job| job.stage == Stage::Announced && job.lead == Lead::Own);
+            let due = if stage == Stage::Releasing { now + RELEASE_DELAY } else { now };
+            let mut job = known.remove(&table.id).filter(is_same).unwrap_or_else(|| Job {
                 keyspace: keyspace.name.clone(),
                 name: table.name.clone(),
                 stage,
                 version: schema.version,
                 copy: None,
                 has_stored_duplicates: false,
-                due: if stage == Stage::Releasing { now + RELEASE_DELAY } else { now },
+                due,
                 reported_at: now,
+                stored: (table.build(), due),
+                lead: if has_announced { Lead::Own } else { Lead::Unknown },
             });
+            if job.stored.0 != table.build() {
+                job.stored = (table.build(), now);
+                if job.copy.as_ref().is_none_or(|copy| copy.is_behind(&job.stored.0)) {
+                    job.lead = Lead::Other;
+                }
+            }
             self.jobs.insert(table.id, job);
         }
     }
@@ -198,7 +236,8 @@ impl Builder {
             return None;
         }
         // The rate limits only the copies, because writes may wait for a fence.
-        let is_due = |job: &Job| job.due <= now && (job.stage != Stage::Copying || self.resume_at <= now);
+        let is_paced = |job: &Job| job.stage == Stage::Copying && now < self.resume_at;
+        let is_due = |job: &Job| job.due <= now && !is_paced(job) && job.is_turn_of(self.rank, now);
         let mut due = Vec::from_iter(self.jobs.iter_mut().filter(|(_, job)| is_due(job)));
         due.sort_by_key(|(id, _)| **id <= self.last.0);
         for (id, job) in due {
@@ -250,6 +289,7 @@ impl Builder {
         let pause = if yields { RETRY_PAUSE.max(now - self.polled_at) } else { RETRY_PAUSE };
         let Some(job) = self.jobs.get_mut(&id) else { return };
         job.due = now + pause;
+        job.lead = Lead::Own;
         if purpose == Purpose::Duplicates {
             if matches!(result, TaskResult::Executed(_)) {
                 job.has_stored_duplicates = true;
@@ -270,6 +310,16 @@ impl Builder {
 }
 
 impl Job {
+    fn is_turn_of(&self, rank: u64, now: Micros) -> bool {
+        let patience = if self.stage == Stage::Copying { COPY_PATIENCE } else { STEP_PATIENCE };
+        let before = match self.lead {
+            Lead::Own => 0,
+            Lead::Unknown => rank,
+            Lead::Other => rank.max(1),
+        };
+        before == 0 || now >= self.stored.1 + Micros(before * patience.0)
+    }
+
     fn copy_next(
         &mut self,
         now: Micros,

@@ -5,12 +5,15 @@
 
 use crate::scope::Target;
 use cql_txn::Schema;
-use protocol::{Hlc, Micros, TableId};
+use protocol::{Hlc, Micros, NodeId, TableId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// A short period must not raise an alarm for a check that only waits for garbage collection.
 const OVERDUE_MIN: Micros = Micros::from_secs(300);
+
+/// The least time for which it is one node's turn to start a check that is due.
+const TURN_MIN: Micros = Micros::from_secs(10);
 
 /// All times are cluster times.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -19,7 +22,7 @@ pub struct Record {
     tables: BTreeMap<TableId, (Hlc, bool)>,
     /// When the last check ended that has compared all tables on all replicas.
     checked: Option<Hlc>,
-    /// When the last scheduled check began.
+    /// When the last scheduled check began, or was last known to run.
     started: Option<Hlc>,
     /// When a node first ran with a schedule.
     scheduled: Option<Hlc>,
@@ -73,6 +76,20 @@ impl Record {
     /// The time since the last whole check, or since the schedule began if there was none.
     pub fn age(&self, now: Hlc) -> Micros {
         self.checked.or(self.scheduled).map_or(Micros(0), |time| age(time, now))
+    }
+
+    /// The one of the `able` nodes that may start a scheduled check. They take turns until one has ended a whole check.
+    pub fn checker(&self, now: Hlc, period: Micros, able: &[NodeId]) -> Option<NodeId> {
+        let waited = if self.checked.is_some() { self.age(now) - period } else { self.age(now) };
+        let turn = waited.0 / TURN_MIN.0.max(period.0 / 4);
+        able.get(turn.checked_rem(able.len() as u64)? as usize).copied()
+    }
+
+    /// Keeps the other nodes from starting a check beside the one that this node runs.
+    pub fn keep_running(&mut self, now: Hlc, period: Micros) {
+        if self.started.is_none_or(|started| age(started, now).0 >= period.0 / 8) {
+            self.started = Some(now);
+        }
     }
 
     /// Whether this node starts a check now, on a schedule with this `period`. Only one node at a time `may_start`.

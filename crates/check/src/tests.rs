@@ -317,6 +317,20 @@ fn the_schedule_repeats_an_unfinished_check_sooner_and_becomes_overdue_without_a
 }
 
 #[test]
+fn the_nodes_take_turns_at_a_check_that_does_not_end_but_none_starts_beside_a_running_one() {
+    let hour = |count: u64| Hlc(count * 3600 * SECOND);
+    let day = Micros(hour(24).0);
+    let mut record = Record::default();
+    record.set_checked(hour(100));
+    let checker = |now| record.checker(hour(now), day, &[1, 2, 3].map(NodeId)).unwrap().0;
+    assert_eq!([124, 129, 130, 136, 142].map(checker), [1, 1, 2, 3, 1]);
+    assert_eq!(record.checker(hour(124), day, &[]), None);
+    assert!(record.start_if_due(hour(124), day, true));
+    record.keep_running(hour(129), day);
+    assert_eq!([130, 135].map(|now| record.start_if_due(hour(now), day, true)), [false, true]);
+}
+
+#[test]
 fn the_requests_the_replies_and_the_record_are_pinned() {
     let mut cluster = Replicas::new(3, 3);
     cluster.run_without(&[2], "INSERT INTO t (p, c) VALUES (1, 1)");

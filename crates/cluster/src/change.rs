@@ -1,9 +1,9 @@
 //! An operator's changes to the members.
 
 use crate::strategy::Strategy;
-use crate::{MEMBERS_MAX, Member, Metadata, State, TOKENS_MAX, steps};
+use crate::{MEMBERS_MAX, Member, Metadata, State, Status, TOKENS_MAX, steps};
 use cql_txn::Schema;
-use protocol::NodeId;
+use protocol::{NodeId, NodeSet};
 use serde::{Deserialize, Serialize};
 
 /// The most bytes of a member's addresses, site and identity together.
@@ -28,6 +28,8 @@ pub enum Change {
     Identify(protocol::Hlc),
     /// Stores what a check has found. Only a node asks for it, from cluster version 6 on.
     Judge(Box<protocol::Judgement>),
+    /// Begins to fence nodes that are down. Released nodes cannot decode it.
+    Fence(NodeSet),
 }
 
 /// Why a change is unsafe.
@@ -45,6 +47,11 @@ impl From<String> for Refusal {
 }
 
 impl Change {
+    /// Whether a node with this status is up for the purposes of the change.
+    pub(crate) fn counts_as_up(&self, status: Option<&Status>) -> bool {
+        status.is_some_and(|status| status.is_able || !matches!(self, Self::Fence(_)))
+    }
+
     /// The metadata after the change, in the same epoch, or why the change is unsafe. `is_up` is the failure detector.
     pub(crate) fn apply(
         &self,
@@ -67,6 +74,7 @@ impl Change {
             Self::Withdraw(node) => remove(&mut next, *node)?,
             Self::Identify(now) => next.identify(*now, schema),
             Self::Judge(judgement) => next.judge(judgement),
+            Self::Fence(nodes) => fence(&mut next, nodes, is_up)?,
             Self::TrimFeed(floor) => return Ok(Metadata { feed_floor: next.feed_floor.max(Some(*floor)), ..next }),
             Self::All(changes) if changes.len() > MEMBERS_MAX => {
                 return Err(format!("a request changes at most {MEMBERS_MAX} nodes").into());
@@ -196,6 +204,34 @@ fn keep(metadata: &mut Metadata, node: NodeId) -> Result<(), String> {
         steps::cancel_move(metadata);
     }
     metadata.members.entry(node).and_modify(|member| member.state = State::Normal);
+    Ok(())
+}
+
+fn fence(metadata: &mut Metadata, nodes: &NodeSet, is_up: &dyn Fn(NodeId) -> bool) -> Result<(), String> {
+    let bypassed = steps::bypass::bypassed(metadata);
+    let new = nodes.without(&metadata.map.fenced).without(&bypassed);
+    for node in new.iter() {
+        state_of(metadata, node)?;
+        if !metadata.map.shards.iter().any(|shard| shard.has_voter(node)) {
+            return Err(format!("node {} replicates no data, so no node waits for it", node.0));
+        }
+        if is_up(node) {
+            return Err(format!("node {} is up, and would rejoin at once; stop it first", node.0));
+        }
+    }
+    if new.is_empty() {
+        return Ok(());
+    }
+    let all = bypassed.union(nodes);
+    // The fencing ends only once every other replica has the writes of these nodes.
+    let affected = metadata.map.shards.iter().filter(|shard| steps::bypass::can_bypass(shard, &all));
+    let mut others = affected.flat_map(|shard| Vec::from_iter(shard.latest().current.voters().without(&all).iter()));
+    if let Some(NodeId(other)) = others.find(|node| !is_up(*node)) {
+        return Err(format!(
+            "node {other} is down too, and replicates some of the same data; start it, or fence it too"
+        ));
+    }
+    steps::bypass::begin(metadata, &all);
     Ok(())
 }
 

@@ -6,7 +6,7 @@
 
 use crate::Metadata;
 use cql_txn::{FeedState, Schema};
-use protocol::{ClusterVersion, Hlc, Trust};
+use protocol::{ClusterVersion, FastFloor, Hlc, NodeSet, Sealing, Trust};
 use serde::{Deserialize, Serialize};
 
 /// What one cluster has for its whole life.
@@ -36,16 +36,24 @@ impl Metadata {
         self.encode_for_backups(ClusterVersion::V2)
     }
 
-    /// Like [`Self::encode_without_identity`], but with the blames if the command's `supported` version has them.
+    /// Like [`Self::encode_without_identity`], but with the blames and the electorates' details if the command's
+    /// `supported` version has them.
     pub fn encode_for_backups(&self, supported: ClusterVersion) -> Vec<u8> {
         let feed_floor = self.feed_floor.filter(|floor| *floor > Hlc(0));
-        let mut plain = Self { feed_floor, identity: None, ..self.clone() };
+        let mut plain = Self { feed_floor, identity: None, is_spread: false, ..self.clone() };
         for shard in &mut plain.map.shards {
             shard.is_stalled = false;
         }
         plain.map.losses.clear();
         if supported < ClusterVersion::V6 {
             plain.map.trust = Trust::default();
+            plain.map.fast_floor = FastFloor::default();
+            for placement in plain.map.shards.iter_mut().flat_map(|shard| &mut shard.placements) {
+                placement.sealing = Sealing::Open;
+                for set in std::iter::once(&mut placement.current).chain(&mut placement.pending) {
+                    set.absent = NodeSet::new();
+                }
+            }
         }
         plain.encode()
     }

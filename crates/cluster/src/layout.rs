@@ -1,5 +1,7 @@
 //! The shards that a ring and a schema call for.
 
+mod spread;
+
 use crate::strategy::{Placer, Strategy};
 use crate::{Member, Metadata};
 use cql_txn::{Electorate, Schema};
@@ -41,7 +43,10 @@ pub(crate) fn current_metadata_nodes(metadata: &Metadata) -> NodeSet {
 
 /// The replicas that the metadata should have on `ring`.
 pub(crate) fn metadata_nodes(metadata: &Metadata, ring: &[(NodeId, Token)]) -> NodeSet {
-    metadata_replicas(&metadata.members, ring, &current_metadata_nodes(metadata))
+    let current = current_metadata_nodes(metadata);
+    let owners: NodeSet = ring.iter().map(|(node, _)| *node).collect();
+    let spread = metadata.is_spread.then(|| spread::replicas(&metadata.members, &owners, &current));
+    spread.flatten().unwrap_or_else(|| metadata_replicas(&metadata.members, ring, &current))
 }
 
 /// The replicas `nodes`. If more of them are fenced than a quorum allows, none is marked as fenced.
@@ -60,7 +65,7 @@ fn replicas(metadata: &Metadata, nodes: NodeSet, wish: &Electorate) -> Replicas 
         size => size.into(),
     };
     voters.truncate(size.max(quorum::slow_quorum(nodes.len())));
-    Replicas { nodes, electorate: voters.into_iter().collect(), fenced }
+    Replicas { nodes, electorate: voters.into_iter().collect(), fenced, absent: NodeSet::new() }
 }
 
 /// The wanted replicas of every range in use, sorted. Keyspaces that share a group get the replicas of them all.

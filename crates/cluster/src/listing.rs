@@ -72,7 +72,8 @@ impl<H: Hooks> Agent<H> {
     /// Fails with the reason if the adopted metadata does not allow `change`.
     pub fn check(&self, now: Now, change: &Change) -> Result<(), String> {
         let statuses = self.statuses(now);
-        let applied = change.apply(&self.cluster().metadata, self.schema(), &|node| statuses.contains_key(&node));
+        let applied =
+            change.apply(&self.cluster().metadata, self.schema(), &|node| change.counts_as_up(statuses.get(&node)));
         // Most refusals advise another change, which needs a quorum too.
         applied.map(drop).map_err(|why| match self.lost_quorum(now, &statuses) {
             Some(quorum) if !why.lacks_quorum => format!("{}; but no change is possible without {quorum}", why.text),
@@ -104,8 +105,8 @@ impl<H: Hooks> Agent<H> {
             }
         });
         let phase = match cluster.phase() {
-            MovePhase::Stable if cluster.has_work(self.schema()) => "waiting",
-            MovePhase::Stable => "stable",
+            MovePhase::Stable | MovePhase::Adapting if cluster.has_work(self.schema()) => "waiting",
+            MovePhase::Stable | MovePhase::Adapting => "stable",
             MovePhase::Draining => "draining",
             MovePhase::Streaming => "streaming",
         };

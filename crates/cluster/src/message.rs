@@ -60,12 +60,14 @@ pub struct Rejoin {
 
 impl Status {
     /// Whether the node refuses the transactions of `group` that a builder wants fenced, also after a restart.
-    pub fn enforces(&self, group: u8, awaited: Awaited) -> bool {
+    ///
+    /// A node that is ahead of the builder's `epoch` does not count, because the electorate may have changed.
+    pub fn enforces(&self, epoch: Epoch, group: u8, awaited: Awaited) -> bool {
         let (version, enforced) = match awaited {
             Awaited::Generations(version) => (version, self.stores.generations()),
             Awaited::Drops(version) => (version, self.stores.drops()),
         };
-        self.schema >= version && enforced.covers(version, group)
+        self.epoch <= epoch && self.schema >= version && enforced.covers(version, group)
     }
 
     /// The status as it is sent at cluster version 5.

@@ -24,6 +24,8 @@ pub struct JournalUsage {
     pub live_bytes: u64,
     /// The configured limit of `live_bytes`.
     pub max_bytes: u64,
+    /// What the node's memory calls for, if garbage collection is stalled. A store indexes each transaction until then.
+    pub memory: Pressure,
     /// The lowest GC watermark of the node's stores; `None` if they report none.
     pub gc_before: Option<Hlc>,
 }
@@ -40,9 +42,9 @@ impl JournalUsage {
         } else if self.space != JournalSpace::Ample || self.live_bytes >= self.max_bytes / 4 * 3 {
             Pressure::Critical
         } else if self.live_bytes >= self.max_bytes / 2 {
-            Pressure::High
+            self.memory.max(Pressure::High)
         } else {
-            Pressure::Low
+            self.memory
         }
     }
 }
@@ -56,6 +58,10 @@ mod tests {
 
     /// The pressure at time 100 on a journal of 1,000 bytes, whose watermark may trail by 30.
     fn pressure(space: JournalSpace, live_bytes: u64, gc_before: Option<u64>) -> Pressure {
+        with_memory(Low, space, live_bytes, gc_before)
+    }
+
+    fn with_memory(memory: Pressure, space: JournalSpace, live_bytes: u64, gc_before: Option<u64>) -> Pressure {
         let config = Config {
             node: NodeId(1),
             heartbeat: Micros(1),
@@ -65,7 +71,7 @@ mod tests {
             copysets: None,
             sync_point: (Micros(10), Micros(1)),
         };
-        let usage = JournalUsage { space, live_bytes, max_bytes: 1000, gc_before: gc_before.map(Hlc) };
+        let usage = JournalUsage { space, live_bytes, max_bytes: 1000, memory, gc_before: gc_before.map(Hlc) };
         usage.pressure(&config, Micros(100))
     }
 
@@ -73,6 +79,12 @@ mod tests {
     fn pressure_rises_with_the_journal_while_garbage_collection_is_stalled() {
         assert_eq!([499, 500, 749, 750].map(|used| pressure(Ample, used, Some(70))), [Low, High, High, Critical]);
         assert_eq!(pressure(Scarce, 0, Some(70)), Critical);
+    }
+
+    #[test]
+    fn a_lack_of_memory_is_pressure_only_while_garbage_collection_is_stalled() {
+        assert_eq!([70, 71].map(|gc_before| with_memory(High, Ample, 0, Some(gc_before))), [High, Low]);
+        assert_eq!(with_memory(Critical, Ample, 500, Some(70)), Critical);
     }
 
     #[test]

@@ -13,6 +13,7 @@
 //! A move that only takes fenced replicas back is joint from the start, which saves one wait for garbage collection.
 
 pub(crate) mod bypass;
+pub(crate) mod electorate;
 pub(crate) mod fencing;
 pub(crate) mod stalling;
 
@@ -34,6 +35,8 @@ pub enum MovePhase {
     Stable,
     /// It waits until the transactions of earlier placements have finished.
     Draining,
+    /// The same, where the earlier placements differ only in the replicas that were absent. No data has moved.
+    Adapting,
     /// New replicas receive their rows.
     Streaming,
 }
@@ -41,13 +44,21 @@ pub enum MovePhase {
 impl Cluster {
     /// What the cluster is doing.
     pub fn phase(&self) -> MovePhase {
-        let has_history =
-            |shard: &Shard| self.is_obsolete(shard) || (shard.placements.len() > 1 && !self.topology.is_blocked(shard));
+        let has_history = |shard: &Shard| shard.placements.len() > 1 && !self.topology.is_blocked(shard);
+        let is_draining = |shard: &Shard| {
+            self.is_obsolete(shard) || (has_history(shard) && (shard.has_moved() || self.metadata.moving.is_some()))
+        };
         match self.metadata.moving {
-            _ if self.topology.shards().iter().any(has_history) => MovePhase::Draining,
+            _ if self.topology.shards().iter().any(is_draining) => MovePhase::Draining,
             Some(_) => MovePhase::Streaming,
+            None if self.topology.shards().iter().any(has_history) => MovePhase::Adapting,
             None => MovePhase::Stable,
         }
+    }
+
+    /// Whether a move or a fencing has yet to end.
+    pub fn is_changing(&self) -> bool {
+        matches!(self.phase(), MovePhase::Draining | MovePhase::Streaming)
     }
 
     /// Whether the next retirement drops `shard`. That step waits for no blocked shard, where a transaction that spans
@@ -133,12 +144,18 @@ pub(crate) struct Planner<'a, H> {
     pub(crate) allows_learners: bool,
     /// See [`crate::Local::compares_rows`].
     pub(crate) compares_rows: bool,
+    /// Whether every node knows absent replicas, sealed placements and spread metadata, which need cluster version 6.
+    pub(crate) adapts: bool,
+    /// Whether this node has heard all participants for `fence_after`. It may itself be one that was absent.
+    pub(crate) is_steady: bool,
     /// `None` if they are turned off, or some node does not know them.
     pub(crate) copysets: Option<Copysets>,
     /// See [`Cluster::is_move_reverted`].
     pub(crate) is_move_reverted: bool,
     /// The GC watermark for new shards.
     pub(crate) floor: Hlc,
+    /// The time of this node's logical clock.
+    pub(crate) now: Hlc,
     pub(crate) hooks: &'a H,
 }
 
@@ -177,15 +194,15 @@ impl<H: Hooks> Planner<'_, H> {
         {
             return Some(next);
         }
-        if let Some(next) = self.lift_stalled() {
+        if let Some(next) = self.lift_stalled().or_else(|| self.shrink()) {
             return Some(next);
         }
         let next = match self.cluster.phase() {
-            MovePhase::Draining => self.retire(),
+            MovePhase::Draining | MovePhase::Adapting => self.retire(),
             MovePhase::Streaming if !self.cluster.bypassed().is_empty() => None,
             MovePhase::Streaming if self.cluster.is_learning() => self.promote(),
             MovePhase::Streaming => self.cut_over(),
-            MovePhase::Stable if may_begin => self.depart().or_else(|| self.begin()),
+            MovePhase::Stable if may_begin => self.depart().or_else(|| self.spread()).or_else(|| self.begin()),
             MovePhase::Stable => self.depart(),
         };
         if next.is_none() && self.cluster.epoch() == Epoch(1) {
@@ -270,6 +287,9 @@ impl<H: Hooks> Planner<'_, H> {
             return None;
         }
         let mut next = self.metadata().clone();
+        if self.adapts && self.cluster.topology.is_electing() {
+            next.map.fast_floor.schema = self.schema.version;
+        }
         let is_blocked = |shard: &Shard| self.cluster.topology.is_blocked(shard);
         next.map.shards.retain(|shard| !self.cluster.is_obsolete(shard));
         // The watermark does not cover a blocked shard, whose transactions may wait for the fenced node.
@@ -438,6 +458,15 @@ impl<H: Hooks> Planner<'_, H> {
         settings.ring(&metadata.members, self.schema, nodes, &metadata.map.ring)
     }
 
+    /// Lets the metadata of an upgraded cluster move, if one data centre or rack has too much of it.
+    fn spread(&self) -> Option<Metadata> {
+        if !self.adapts || self.metadata().is_spread {
+            return None;
+        }
+        let next = Metadata { is_spread: true, ..self.metadata().clone() };
+        (layout::metadata_nodes(&next, &next.map.ring) != layout::current_metadata_nodes(&next)).then_some(next)
+    }
+
     /// Closes unused shards, updates electorates, and starts to move the shards that have the wrong replicas.
     fn begin(&self) -> Option<Metadata> {
         let metadata = self.metadata();
@@ -502,9 +531,11 @@ impl<H: Hooks> Planner<'_, H> {
                     && receivers.iter().all(|node| self.can_receive(node))
                     && !drops_last_unblamed(self.cluster.topology.blames(), range, &old, new)
             };
+            let keeps_rows = |new: &Replicas| (&new.nodes, &new.fenced) == (&old.nodes, &old.fenced);
             match wanted.filter(|new| **new != old) {
-                // Only the electorate changes, so no rows move.
-                Some(new) if is_possible(new) && (&new.nodes, &new.fenced) == (&old.nodes, &old.fenced) => {
+                // A region that comes and goes stays out of the electorate.
+                Some(new) if keeps_rows(new) && !old.absent.is_empty() && !self.is_steady => {}
+                Some(new) if is_possible(new) && keeps_rows(new) => {
                     shard.placements.push(Placement::new(since, new.clone()));
                 }
                 Some(new) if is_possible(new) => {

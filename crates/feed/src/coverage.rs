@@ -19,8 +19,11 @@
 //! A transaction needs every deciding set of its placement, so one sufficient set in each placement covers those that
 //! exist. In the latest placement all must be sufficient, because either may come to decide alone. Any other replica
 //! decides only after the GC watermark has passed the floors, and has streamed the changes with the rows by then.
+//!
+//! Any majority covers a [drained](Sealing::Drained) placement, because it has a replica that has applied all its
+//! transactions.
 
-use protocol::{FastPathKind, Hooks, Mutant, NodeId, NodeSet, Replicas, Shard, Topology, quorum};
+use protocol::{Hooks, Mutant, NodeId, NodeSet, Placement, Replicas, Sealing, Shard, Topology, quorum};
 
 /// The nodes that may be asked about `shard`.
 pub fn deciders(shard: &Shard) -> NodeSet {
@@ -31,14 +34,15 @@ pub fn deciders(shard: &Shard) -> NodeSet {
 pub fn suffices(shard: &Shard, nodes: &NodeSet, hooks: &impl Hooks) -> bool {
     let deciders = deciders(shard);
     let nodes: NodeSet = nodes.iter().filter(|node| deciders.contains(*node)).collect();
-    let is_enough = |set: &Replicas| {
-        if hooks.mutant(Mutant::FeedTrustsMajority) {
+    let is_enough = |placement: &Placement, set: &Replicas| {
+        if placement.sealing == Sealing::Drained || hooks.mutant(Mutant::FeedTrustsMajority) {
             return set.nodes.count_in(&nodes) >= quorum::slow_quorum(set.nodes.len());
         }
         is_sufficient(set, &nodes)
     };
-    shard.latest().deciding_sets().all(is_enough)
-        && shard.placements.iter().all(|placement| placement.deciding_sets().any(is_enough))
+    let latest = shard.latest();
+    latest.deciding_sets().all(|set| is_enough(latest, set))
+        && shard.placements.iter().all(|placement| placement.deciding_sets().any(|set| is_enough(placement, set)))
 }
 
 /// Whether `nodes` suffice in every shard of a replication group. If they refuse some writes, no further one can commit.
@@ -49,19 +53,13 @@ pub fn suffices_in(topology: &Topology, group: u8, nodes: &NodeSet, hooks: &impl
 
 fn is_sufficient(set: &Replicas, nodes: &NodeSet) -> bool {
     let outlives_rebuild = |voter: NodeId| nodes.contains(voter) || set.can_fence(voter);
-    set.voters().iter().all(outlives_rebuild) && outvotes_recovery(set, nodes)
-}
-
-fn outvotes_recovery(set: &Replicas, nodes: &NodeSet) -> bool {
-    let count = set.nodes.len();
-    let others = set.voters().iter().filter(|node| !nodes.contains(*node) || !set.electorate.contains(*node)).count();
-    others + quorum::fast_rejects_max(count, set.electorate.len(), FastPathKind::Unoptimised)
-        < quorum::slow_quorum(count)
+    set.voters().iter().all(outlives_rebuild) && set.outvotes_recovery(nodes)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use protocol::FastPathKind;
 
     fn nodes(bits: u32) -> NodeSet {
         (0..9).filter(|bit| bits >> bit & 1 == 1).map(|bit| NodeId(bit + 1)).collect()
@@ -96,7 +94,7 @@ mod tests {
                 for closed in 0..=all {
                     let against = |heard: u32| (heard & closed & electorate).count_ones();
                     let is_safe = quorums.iter().all(|heard| against(*heard) > limit(FastPathKind::Unoptimised));
-                    assert_eq!(outvotes_recovery(&set, &nodes(closed)), is_safe, "{count} {electors} {closed:b}");
+                    assert_eq!(set.outvotes_recovery(&nodes(closed)), is_safe, "{count} {electors} {closed:b}");
                     for coordinator in (0..electors).map(|bit| 1u32 << bit).filter(|_| is_safe) {
                         let is_silent = u32::from(closed & coordinator != 0);
                         for heard in quorums.iter().filter(|heard| *heard & coordinator == 0) {

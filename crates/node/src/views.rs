@@ -26,7 +26,7 @@ pub(crate) struct Views {
     pub(crate) topology: Rc<TopologyService>,
 }
 
-/// Runs until the task is cancelled. Only the lowest node that is up builds, which saves work and decides nothing.
+/// Runs until the task is cancelled.
 pub(crate) async fn run_builder(views: Views) {
     let [builds, fences] = Builder::pair(views.view.config.cluster.stream_rate);
     tokio::join!(drive(&views, builds), drive(&views, fences));
@@ -38,13 +38,16 @@ async fn drive(views: &Views, mut builder: Builder) {
         builder.set_rate(views.view.reloaded.load().cluster.stream_rate);
         builder.set_cluster_version(*views.view.cluster_version.borrow());
         let statuses = views.topology.statuses();
-        let able = || statuses.iter().filter(|(_, status)| status.is_able);
+        let cluster = views.view.cluster.load_full();
+        let able = || statuses.iter().filter(|(id, status)| status.is_able && views.view.presence.counts_on(**id));
         let is_enforced = |group, awaited| {
-            let enforcing = able().filter(|(_, status)| status.enforces(group, awaited));
+            let enforcing = able().filter(|(_, status)| status.enforces(cluster.epoch(), group, awaited));
             let nodes: NodeSet = enforcing.map(|(id, _)| *id).collect();
-            feed::coverage::suffices_in(&views.view.cluster.load().topology, group, &nodes, &NoHooks)
+            feed::coverage::suffices_in(&cluster.topology, group, &nodes, &NoHooks)
         };
-        let builds = able().map(|(id, _)| *id).min() == Some(views.view.node) && !views.worker.is_stopping();
+        let rank = able().position(|(id, _)| *id == views.view.node);
+        let builds = rank.is_some() && !views.worker.is_stopping();
+        builder.set_rank(rank.unwrap_or_default());
         match if builds { builder.poll(now(), &views.schema.current(), &is_enforced) } else { None } {
             Some(task) => {
                 let result = perform(&views.worker, task).await.unwrap_or(TaskResult::Failed);

@@ -177,6 +177,12 @@ pub enum Mutant {
     OnlySilenceFences,
     /// A node is fenced before the other replicas have applied the transactions that it has voted on.
     FencedBeforeOthersApply,
+    /// An earlier placement is sealed before a quorum has applied the transactions that took its fast path.
+    SealedBeforeApplied,
+    /// A recovery may commit a transaction of a sealed placement for which it finds only votes.
+    SealIgnored,
+    /// The fast path of a new electorate is open while transactions of the earlier one may still commit.
+    ElectorateVotesAtOnce,
     /// A store that has not finished a transaction also takes part in it in a shard that it has received since.
     FloorIgnored,
     /// A committed transaction is invalidated, because a shard that has lost its only replica reports it as truncated.
@@ -265,7 +271,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// Every mutant.
-    pub const ALL: [Self; 128] = [
+    pub const ALL: [Self; 131] = [
         Self::ApplyBeforeDependencies,
         Self::FastQuorumMinusOne,
         Self::RecoveryIgnoresFastRejects,
@@ -352,6 +358,9 @@ impl Mutant {
         Self::ProposesWithoutQuorum,
         Self::OnlySilenceFences,
         Self::FencedBeforeOthersApply,
+        Self::SealedBeforeApplied,
+        Self::SealIgnored,
+        Self::ElectorateVotesAtOnce,
         Self::FloorIgnored,
         Self::LostShardInvalidates,
         Self::LossUnmarked,

@@ -84,7 +84,7 @@ pub use rows::{
     Entry, EntryList, HEADER, Indexer, IsVoid, MemoryPartition, PartitionReader, Purge, RowFormat, SOLE_ENTRY, Span,
 };
 pub use semantics::{Execution, KeyReader, RangeReader, Semantics, SizeLimits, UnknownFormat};
-pub use shard::{Placement, Replicas, Shard, VotingGroup};
+pub use shard::{Placement, Replicas, Sealing, Shard, VotingGroup};
 pub use size::{Size, TinySizes};
 pub use status::{DepsKnown, Durability, Status, StatusPhase};
 pub use store_report::{DroppedTables, Enforced, StoreReport};
@@ -94,7 +94,7 @@ pub use tell::Tell;
 pub use time::{Micros, Now};
 pub use timer_wheel::TimerWheel;
 pub use timestamp::{BadTimestamp, BadTxnId, Ballot, Epoch, Hlc, TIMESTAMP_BYTES, Timestamp, TxnId, TxnShape};
-pub use topology::{BadTopology, GROUP_MAX, ReplicaSet, ShardMap, Topology};
+pub use topology::{BadTopology, FastFloor, GROUP_MAX, ReplicaSet, ShardMap, Topology};
 pub use trust::{Blame, Blames, Judgement, Rebuilds, Trust, WrongRow};
 pub use txn::{Cardinality, Domain, FastPathKind, Txn, TxnKind};
 pub use txn_trace::TxnTrace;

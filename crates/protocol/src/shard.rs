@@ -6,7 +6,7 @@ use crate::node_set::NodeSet;
 use crate::timestamp::{Epoch, Hlc};
 use crate::txn::FastPathKind;
 use crate::{paranoid, quorum};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 use smallvec::SmallVec;
 
 /// Nodes that form quorums together.
@@ -18,12 +18,16 @@ pub struct Replicas {
     pub electorate: NodeSet,
     /// Those that count as failed for ever, because the others collect garbage without them; at most a minority.
     pub fenced: NodeSet,
+    /// Those that were down when the electorate was chosen without them. They still count for slow quorums.
+    /// It needs cluster version 6, and is not encoded if empty.
+    #[serde(default, skip_serializing_if = "NodeSet::is_empty")]
+    pub absent: NodeSet,
 }
 
 impl Replicas {
     /// Replicas that all vote on the fast path.
     pub fn of(nodes: NodeSet) -> Self {
-        Self { electorate: nodes.clone(), nodes, fenced: NodeSet::new() }
+        Self { electorate: nodes.clone(), nodes, fenced: NodeSet::new(), absent: NodeSet::new() }
     }
 
     /// Whether `node` is one of them and is not fenced.
@@ -41,19 +45,46 @@ impl Replicas {
         !self.has_voter(node) || self.fenced.len() < quorum::max_failures(self.nodes.len())
     }
 
+    /// Whether a quorum remains without `nodes`.
+    pub fn has_quorum_without(&self, nodes: &NodeSet) -> bool {
+        self.voters().without(nodes).len() >= quorum::slow_quorum(self.nodes.len())
+    }
+
+    /// Whether every recovery invalidates a transaction for which none of `nodes` has cast a fast-path vote.
+    pub fn outvotes_recovery(&self, nodes: &NodeSet) -> bool {
+        let count = self.nodes.len();
+        let others = self.voters().len() - self.electorate.without(&self.fenced).count_in(nodes);
+        others + quorum::fast_rejects_max(count, self.electorate.len(), FastPathKind::Unoptimised)
+            < quorum::slow_quorum(count)
+    }
+
     pub(crate) fn is_well_formed(&self) -> bool {
         let count = self.nodes.len();
         let is_within = |part: &NodeSet| part.count_in(&self.nodes) == part.len();
         (1..=crate::GROUP_MAX).contains(&count)
             && is_within(&self.electorate)
             && is_within(&self.fenced)
+            && is_within(&self.absent)
+            && self.absent.count_in(&self.electorate) == 0
             && self.electorate.len() >= quorum::slow_quorum(count)
             && self.fenced.len() <= quorum::max_failures(count)
     }
 }
 
+/// How far the transactions of an earlier placement have ended. `cluster::steps::electorate` has the argument.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub enum Sealing {
+    /// Any of them may have taken the fast path.
+    #[default]
+    Open,
+    /// A quorum has applied those that took the fast path. A recovery invalidates those that have only votes.
+    Sealed,
+    /// A quorum has applied all that ever commit.
+    Drained,
+}
+
 /// The replicas of a shard for the transactions that begin in some epochs.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Deserialize)]
 pub struct Placement {
     /// The first of these epochs.
     pub since: Epoch,
@@ -63,14 +94,39 @@ pub struct Placement {
     pub pending: Option<Replicas>,
     /// Whether no round needs the pending replicas yet. They apply every transaction and take part in sync points.
     /// It needs cluster version 3, and is not encoded if false.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default)]
     pub is_learning: bool,
+    /// The latest placement is always open. It needs cluster version 6, and is not encoded if open.
+    #[serde(default)]
+    pub sealing: Sealing,
+}
+
+impl Serialize for Placement {
+    /// The fields are encoded by their position, so only the defaults at the end can be left out.
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let Self { since, current, pending, is_learning, sealing } = self;
+        if *sealing != Sealing::Open {
+            (since, current, pending, is_learning, sealing).serialize(serializer)
+        } else if *is_learning {
+            (since, current, pending, is_learning).serialize(serializer)
+        } else {
+            (since, current, pending).serialize(serializer)
+        }
+    }
 }
 
 impl Placement {
     /// A placement without pending replicas.
     pub fn new(since: Epoch, current: Replicas) -> Self {
-        Self { since, current, pending: None, is_learning: false }
+        Self { since, current, pending: None, is_learning: false, sealing: Sealing::Open }
+    }
+
+    /// Whether the `next` placement only follows the replicas that have gone down or returned.
+    fn is_adapted_by(&self, next: &Self) -> bool {
+        self.pending.is_none()
+            && next.pending.is_none()
+            && self.current.fenced == next.current.fenced
+            && self.current.absent != next.current.absent
     }
 
     /// The sets of which every round needs a quorum.
@@ -188,9 +244,25 @@ impl Shard {
     /// the voters have applied all its transactions. A cancelled move or a change of the electorate looks the same for a
     /// while.
     pub fn recently_fenced(&self) -> NodeSet {
-        let is_no_move = |pair: &[Placement]| pair.iter().all(|placement| placement.pending.is_none());
+        let is_no_move = |pair: &[Placement]| {
+            pair.iter().all(|placement| placement.pending.is_none()) && !pair[0].is_adapted_by(&pair[1])
+        };
         let is_recent = self.placements_since_fencing().windows(2).any(is_no_move);
         if is_recent { self.latest().current.fenced.clone() } else { NodeSet::new() }
+    }
+
+    /// Whether the shard has earlier placements, other than those from before a replica went down or returned.
+    pub fn has_moved(&self) -> bool {
+        self.placements.windows(2).any(|pair| !pair[0].is_adapted_by(&pair[1]))
+    }
+
+    /// Whether a transaction of an earlier electorate may still commit. No new one takes the fast path meanwhile.
+    pub fn is_electing(&self) -> bool {
+        self.placements.windows(2).any(|pair| {
+            pair[0].pending.is_none()
+                && pair[0].sealing != Sealing::Drained
+                && pair[0].current.electorate != pair[1].current.electorate
+        })
     }
 
     /// The new replicas that no quorum needs yet.
@@ -218,6 +290,8 @@ pub struct VotingGroup {
     pub fenced: u8,
     /// The number of fenced replicas in the electorate.
     pub fenced_electors: u8,
+    /// Whether the electorate was chosen without some [absent](Replicas::absent) replicas.
+    pub has_absent: bool,
     /// The transaction's keys in these shards, sorted.
     pub keys: SmallVec<[Key; 2]>,
 }
@@ -227,7 +301,7 @@ impl VotingGroup {
     pub fn of(nodes: NodeSet) -> Self {
         let electorate = nodes.clone();
         let readers = nodes.clone();
-        Self { nodes, electorate, readers, fenced: 0, fenced_electors: 0, keys: SmallVec::new() }
+        Self { nodes, electorate, readers, fenced: 0, fenced_electors: 0, has_absent: false, keys: SmallVec::new() }
     }
 
     pub(crate) fn new(set: &Replicas, readers: NodeSet) -> Self {
@@ -235,7 +309,9 @@ impl VotingGroup {
         let fenced_electors = set.fenced.count_in(&set.electorate) as u8;
         let electorate =
             if fenced_electors == 0 { set.electorate.clone() } else { set.electorate.without(&set.fenced) };
-        let group = Self { nodes: set.voters(), electorate, readers, fenced, fenced_electors, keys: SmallVec::new() };
+        let has_absent = !set.absent.is_empty();
+        let nodes = set.voters();
+        let group = Self { nodes, electorate, readers, fenced, fenced_electors, has_absent, keys: SmallVec::new() };
         // `Topology::new` has refused replicas for which these do not hold.
         paranoid!(group.replica_count() == set.nodes.len(), "fencing a replica does not shrink the quorums");
         paranoid!(group.nodes.len() >= group.slow_quorum(), "the replicas that are not fenced form a quorum");
@@ -247,6 +323,12 @@ impl VotingGroup {
     pub(crate) fn is_like(&self, other: &Self) -> bool {
         (&self.nodes, &self.electorate, &self.readers) == (&other.nodes, &other.electorate, &other.readers)
             && (self.fenced, self.fenced_electors) == (other.fenced, other.fenced_electors)
+            && self.has_absent == other.has_absent
+    }
+
+    /// The nodes that must all vote for the id of a bundle, if it is to take the fast path.
+    pub fn bundle_voters(&self) -> &NodeSet {
+        if self.has_absent { &self.electorate } else { &self.nodes }
     }
 
     /// The number of replicas, including fenced ones.

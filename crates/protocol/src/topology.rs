@@ -4,7 +4,7 @@ use crate::group_set::GroupSet;
 use crate::id::NodeId;
 use crate::key::{Key, Range, RoutingKey, Token};
 use crate::node_set::NodeSet;
-use crate::shard::{Replicas, Shard, VotingGroup};
+use crate::shard::{Replicas, Sealing, Shard, VotingGroup};
 use crate::timestamp::{Epoch, Hlc, TxnId};
 use crate::trust::{Blames, Trust};
 use crate::{invariant, paranoid};
@@ -24,6 +24,15 @@ impl fmt::Display for BadTopology {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
+}
+
+/// What replicas had promised when an electorate last changed. Every later fast-path vote keeps those promises.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct FastFloor {
+    /// No id up to this time gets a fast-path vote.
+    pub through: Hlc,
+    /// A store casts no fast-path vote until it enforces this version of the schema.
+    pub schema: u64,
 }
 
 /// The contents of a [`Topology`], as they are stored.
@@ -46,13 +55,18 @@ pub struct ShardMap {
     /// Which replicas have wrong or copied rows. It needs cluster version 6, and is not encoded if empty.
     #[serde(default)]
     pub trust: Trust,
+    /// It needs cluster version 6, and is not encoded until an electorate has changed.
+    #[serde(default)]
+    pub fast_floor: FastFloor,
 }
 
 impl Serialize for ShardMap {
     /// The fields are encoded by their position, so only the empty ones at the end can be left out.
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let Self { epoch, reshaped, fenced, ring, shards, losses, trust } = self;
-        if !trust.is_empty() {
+        let Self { epoch, reshaped, fenced, ring, shards, losses, trust, fast_floor } = self;
+        if *fast_floor != FastFloor::default() {
+            (epoch, reshaped, fenced, ring, shards, losses, trust, fast_floor).serialize(serializer)
+        } else if !trust.is_empty() {
             (epoch, reshaped, fenced, ring, shards, losses, trust).serialize(serializer)
         } else if !losses.is_empty() {
             (epoch, reshaped, fenced, ring, shards, losses).serialize(serializer)
@@ -93,6 +107,7 @@ pub struct Topology {
     everywhere: Vec<NodeSet>,
     /// Whether any placement is learning, which spares transactions the lookup of their learners.
     has_learners: bool,
+    is_electing: bool,
 }
 
 impl Topology {
@@ -104,7 +119,7 @@ impl Topology {
         }
         for Shard { range, placements, .. } in &map.shards {
             let is_valid = range.start < Some(range.end)
-                && !placements.is_empty()
+                && placements.last().is_some_and(|latest| latest.sealing == Sealing::Open)
                 && placements.iter().all(|placement| placement.pending.is_some() || !placement.is_learning)
                 && placements.is_sorted_by(|one, next| one.since < next.since)
                 && placements.iter().flat_map(|placement| placement.sets()).all(Replicas::is_well_formed);
@@ -128,7 +143,8 @@ impl Topology {
             "a node for which the shard lookup is skipped serves every shard of the group"
         );
         let has_learners = map.shards.iter().flat_map(|shard| &shard.placements).any(|of| of.is_learning);
-        Ok(Self { replica_sets, blocked_groups, everywhere, has_learners, map })
+        let is_electing = map.shards.iter().any(Shard::is_electing);
+        Ok(Self { replica_sets, blocked_groups, everywhere, has_learners, is_electing, map })
     }
 
     /// The ring of `nodes`: in every group g the replicas of a token are the g nodes walking clockwise from it.
@@ -247,6 +263,12 @@ impl Topology {
     #[inline]
     pub fn blocked_groups(&self) -> GroupSet {
         self.blocked_groups
+    }
+
+    /// Whether any shard [is electing](Shard::is_electing).
+    #[inline]
+    pub fn is_electing(&self) -> bool {
+        self.is_electing
     }
 
     fn is_everywhere(&self, node: NodeId, key: &Key) -> bool {

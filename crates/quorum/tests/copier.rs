@@ -17,11 +17,14 @@ struct Host {
     copier: Copier,
     rows: BTreeMap<Key, MemoryPartition>,
     now: Micros,
+    /// A further node that is up.
+    peer: Option<NodeId>,
 }
 
 impl Host {
     fn new() -> Self {
-        let mut host = Self { copier: Copier::new(NODE, 1 << 20, Micros(0)), rows: BTreeMap::new(), now: Micros(0) };
+        let mut host =
+            Self { copier: Copier::new(NODE, 1 << 20, Micros(0)), rows: BTreeMap::new(), now: Micros(0), peer: None };
         host.create_keyspace("k");
         host.ddl("CREATE TABLE k.t (id int PRIMARY KEY) WITH transactional_mode = 'off'");
         host.ddl("ALTER TABLE k.t WITH transactional_mode = 'full'");
@@ -37,7 +40,8 @@ impl Host {
         let group = schema.keyspaces["k"].group_of(schema.table("k", "t").unwrap());
         let shards = vec![Shard::new(Range::whole(group), Replicas::of(NodeSet::from_iter([NODE])))];
         let topology = Arc::new(Topology::of_shards(Epoch(1), shards).unwrap());
-        View { persisted: BTreeMap::from([(NODE, schema.version)]), schema, topology }
+        let persisted = self.peer.into_iter().chain([NODE]).map(|node| (node, schema.version)).collect();
+        View { persisted, schema, topology }
     }
 
     fn transact(&mut self, keys: &[Key], body: &Blob) -> Blob {
@@ -129,4 +133,21 @@ fn a_frozen_range_thaws_as_soon_as_a_restore_begins_and_the_change_goes_on_after
         }
     }
     assert!(frozen_runs >= 6, "only {frozen_runs} restores met a frozen range");
+}
+
+#[test]
+fn a_copier_takes_over_from_a_lower_node_that_is_up_but_makes_no_progress() {
+    for has_frozen in [false, true] {
+        let mut host = Host { peer: Some(NodeId(0)), ..Host::new() };
+        if has_frozen {
+            let own = std::mem::replace(&mut host.copier, Copier::new(NodeId(0), 1 << 20, Micros(0)));
+            while !host.is_frozen() {
+                assert!(host.step());
+            }
+            host.copier = own;
+        }
+        assert_eq!(host.wait(), 0);
+        host.wait();
+        assert!(host.is_converted());
+    }
 }

@@ -38,11 +38,13 @@ pub enum Feature {
     Programs,
     /// Reads of snapshots. They run only together with extremes.
     Snapshots,
+    /// Three regions, of which whole ones are lost and return.
+    Regions,
 }
 
 impl Feature {
     /// Every feature.
-    pub const ALL: [Self; 16] = [
+    pub const ALL: [Self; 17] = [
         Self::Transactions,
         Self::Bundles,
         Self::QuorumTables,
@@ -59,6 +61,7 @@ impl Feature {
         Self::Checks,
         Self::Programs,
         Self::Snapshots,
+        Self::Regions,
     ];
 
     /// The counter which shows that a run has used the feature, and has not merely turned it on.
@@ -78,6 +81,7 @@ impl Feature {
             Self::LostDisks => "disk rebuilt",
             Self::Capture => "capture: cluster restored",
             Self::Snapshots => "snapshot: lists read",
+            Self::Regions => "electorate shrunk",
             Self::Checks => "check: rows",
             Self::Programs => "programs: view compared",
         }
@@ -86,18 +90,18 @@ impl Feature {
 
 /// A set of features.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct Features(u16);
+pub struct Features(u32);
 
 impl Features {
     /// Whether the set has `feature`.
     pub const fn has(self, feature: Feature) -> bool {
-        self.0 >> feature as u16 & 1 == 1
+        self.0 >> feature as u32 & 1 == 1
     }
 
     /// The set with `feature`.
     #[must_use]
     pub const fn with(self, feature: Feature) -> Self {
-        Self(self.0 | 1 << feature as u16)
+        Self(self.0 | 1 << feature as u32)
     }
 
     pub(crate) const fn is_empty(&self) -> bool {

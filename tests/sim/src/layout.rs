@@ -20,6 +20,8 @@ pub enum Layout {
     Five,
     /// Seven nodes, one shard.
     Seven,
+    /// Nine nodes, one shard.
+    Nine,
     /// Three nodes, shards {1,2} and {2,3}.
     Pairs,
     /// Four nodes, shards {1,2} and {2,3,4}.
@@ -39,6 +41,17 @@ impl Layout {
         Self::Seven,
     ];
 
+    /// A layout with at least `count` nodes, for a run that takes only that number from it.
+    pub(crate) const fn with_nodes(count: u32) -> Self {
+        match count {
+            ..=4 => Self::FourOverlapping,
+            5 => Self::Five,
+            6 => Self::SixDisjoint,
+            7 => Self::Seven,
+            _ => Self::Nine,
+        }
+    }
+
     pub(crate) fn node_count(self) -> u32 {
         match self {
             Self::Three | Self::ThreeTwoShards | Self::Pairs | Self::PairAndSingle => 3,
@@ -46,13 +59,14 @@ impl Layout {
             Self::FiveOverlapping | Self::Five => 5,
             Self::SixDisjoint => 6,
             Self::Seven => 7,
+            Self::Nine => 9,
         }
     }
 
     pub(crate) fn shards(self) -> Vec<Vec<u32>> {
         let all = (1..=self.node_count()).collect();
         match self {
-            Self::Three | Self::Five | Self::Seven => vec![all],
+            Self::Three | Self::Five | Self::Seven | Self::Nine => vec![all],
             Self::ThreeTwoShards => vec![all.clone(), all],
             Self::FourOverlapping => vec![vec![1, 2, 3], vec![2, 3, 4]],
             Self::FiveOverlapping => vec![vec![1, 2, 3], vec![3, 4, 5]],

@@ -31,6 +31,7 @@ mod network;
 mod node;
 mod options;
 mod quorum_seeds;
+mod regions;
 mod report;
 mod reshape;
 mod rows;

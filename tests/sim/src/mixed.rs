@@ -4,13 +4,14 @@ use crate::checker::Rng;
 use crate::features::{Feature, Features};
 use crate::hardened::{self, Convergence, Misbehaviour};
 use crate::layout::Layout;
-use crate::reshape::{Founding, simple};
+use crate::regions;
+use crate::reshape::{Founding, NODES_MAX, simple};
 use cluster::Cluster;
 use protocol::{NodeSet, TableId};
 use std::collections::BTreeMap;
 
 /// The data centres of the nodes in a run with two.
-const TWO_SITES: [&str; 7] = ["east", "west", "east", "west", "east", "west", "east"];
+const TWO_SITES: [&str; NODES_MAX] = ["east", "west", "east", "west", "east", "west", "east", "west", "east"];
 
 /// What a mixed run adds to a [`Founding`].
 #[derive(Clone, Debug)]
@@ -120,7 +121,10 @@ impl Founding {
     pub(crate) fn draw_mixed(seed: u64, rng: &mut Rng, features: Features) -> Self {
         let has_two_sites = rng.percent(25);
         let count = if has_two_sites { [4, 4, 6][rng.index(3)] } else { [3, 3, 4, 4, 5][rng.index(5)] };
-        let (founding, replication) = if has_two_sites {
+        let count = if features.has(Feature::Regions) { regions::draw_count(seed) } else { count };
+        let (founding, replication) = if features.has(Feature::Regions) {
+            (Self::in_regions(count), regions::in_all_regions(count))
+        } else if has_two_sites {
             (Self::in_sites(count, 3, TWO_SITES), in_two_sites(u64::from(count) / 2))
         } else {
             // One replica cannot survive the loss of its disk.
@@ -129,12 +133,7 @@ impl Founding {
             (Self::new(count, 3), simple(factor.into()))
         };
         // The policy of the hardened tables has four replicas, and a move needs a further node.
-        let layout = match count.max(4) + u32::from(features.has(Feature::Moves)) {
-            4 => Layout::FourOverlapping,
-            5 => Layout::Five,
-            6 => Layout::SixDisjoint,
-            _ => Layout::Seven,
-        };
+        let layout = Layout::with_nodes(count.max(4) + u32::from(features.has(Feature::Moves)));
         Self {
             layout,
             journal_max: if features.has(Feature::Moves) { [150, 600, u64::MAX][rng.index(3)] } else { u64::MAX },

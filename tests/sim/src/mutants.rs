@@ -152,6 +152,9 @@ impl Search {
             | Mutant::FloorIgnored
             | Mutant::LostShardInvalidates
             | Mutant::LossUnmarked => (Reshape, None, 10_000, LOST),
+            Mutant::SealedBeforeApplied => (Reshape, None, 10_000, &["I7"]),
+            Mutant::SealIgnored => (Reshape, None, 10_000, &["T-FEED"]),
+            Mutant::ElectorateVotesAtOnce => (Reshape, None, 10_000, LOST),
             Mutant::StaleRowsKept => (Reshape, None, 300, &["T-CONV"]),
             Mutant::OutdatedEntryLosesNewWrites | Mutant::ComparedBeforeFlush => (Reshape, None, 10_000, LOST),
             Mutant::ForeignSweepTrusted => (Reshape, None, 10_000, &["T-CONV"]),
@@ -221,6 +224,10 @@ impl Search {
         let overrides = Overrides {
             features: crate::Features::default(),
             reorder: 0,
+            has_regions: Some(matches!(
+                mutant,
+                Mutant::SealedBeforeApplied | Mutant::SealIgnored | Mutant::ElectorateVotesAtOnce
+            )),
             generator: Some(self.generator),
             layout: self.layout,
             work,

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 pub(crate) type Deliveries = Vec<u64>;
 
 /// The slow links of one transaction, as bit sets of senders and receivers.
-type Lag = (u8, u8);
+type Lag = (u16, u16);
 
 pub(crate) struct Network {
     rng: Rng,
@@ -109,7 +109,7 @@ impl Network {
         let Some(id) = message.subject() else { return false };
         let rng = &mut self.rng;
         let lag = *self.lags.entry(id).or_insert_with(|| {
-            if rng.percent(options.lag_percent) { (rng.next_u64() as u8, rng.next_u64() as u8) } else { (0, 0) }
+            if rng.percent(options.lag_percent) { (rng.next_u64() as u16, rng.next_u64() as u16) } else { (0, 0) }
         });
         lag.0 >> (from.0 - 1) & 1 == 1 && lag.1 >> (to.0 - 1) & 1 == 1
     }

@@ -107,6 +107,8 @@ pub struct Overrides {
     pub has_extremes: Option<bool>,
     /// Whether a mixed run has programs.
     pub has_programs: Option<bool>,
+    /// Whether a run with a changing topology has three regions, and loses whole ones.
+    pub has_regions: Option<bool>,
     /// The features that a mixed run has besides those that its seed draws.
     pub features: Features,
     /// Runs this numbered variation of the seed's schedule.
@@ -164,6 +166,9 @@ pub struct Options {
     /// Whether the run is one of [`Generator::Programs`], or is mixed and has programs.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_programs: bool,
+    /// Whether the run has regions, unless it is mixed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_regions: bool,
     pub(crate) is_batched: bool,
     pub(crate) txn_count: u32,
     pub(crate) client_count: u32,
@@ -281,7 +286,8 @@ impl Options {
         let options = Self { key_in_flight_max, under_way_max, row_cache, reorder: overrides.reorder, ..options };
         let options = Self { has_feed: overrides.has_feed, ..options };
         let options = Self { is_ephemeral, spares_laggards, is_privileged, counts_deps, sheds, ..options };
-        let options = if options.generator == Generator::Reshape { options.with_changes(seed) } else { options };
+        let options =
+            if options.generator == Generator::Reshape { options.with_changes(seed, overrides) } else { options };
         options.with_clock_faults(&mut stream(seed, 60)).with_bundles(seed, overrides)
     }
 
@@ -415,6 +421,7 @@ impl Options {
             has_busy_workers: false,
             has_encodings: false,
             has_programs: false,
+            has_regions: false,
             is_batched: rng.percent(67),
             txn_count: if is_long { 60 + rng.below(140) as u32 } else { 2 + rng.below(span) as u32 },
             client_count: if is_long { 4 + rng.below(12) as u32 } else { 1 + rng.below(4) as u32 },

@@ -7,6 +7,7 @@ use crate::layout::Layout;
 use crate::list_append::{self, ListAppend};
 use crate::mixed::Mix;
 use crate::options::{Language, Options, Overrides, WideCells};
+use crate::regions;
 use crate::world::stream;
 use cluster::{Cluster, Member, Metadata, Site};
 use cql_txn::{Action, CqlSemantics, Schema};
@@ -20,6 +21,9 @@ use std::sync::Arc;
 
 /// The percentage of the default list-append seeds that change the cluster. Such a run has a hundred times the events.
 const DEFAULT_PERCENT: u32 = 2;
+
+/// The most nodes of a run.
+pub(crate) const NODES_MAX: usize = 9;
 
 /// The random stream of a run's founding and faults.
 pub(crate) const STREAM: u64 = 40;
@@ -49,7 +53,7 @@ pub(crate) struct Founding {
     /// It has only the number of the nodes, of which the first are the founders.
     pub(crate) layout: Layout,
     /// The data centre of each node.
-    pub(crate) sites: [&'static str; 7],
+    pub(crate) sites: [&'static str; NODES_MAX],
     pub(crate) mix: Option<Mix>,
     /// Whether the nodes serve backups. The schema then decides which writes they keep for the feed.
     pub(crate) has_capture: bool,
@@ -86,10 +90,10 @@ pub(crate) fn altered(schema: &Schema, statement: &str) -> Schema {
 impl Founding {
     /// A cluster of the first `count` nodes, with `factor` replicas of the lists and journals that never fill.
     pub(crate) fn new(count: u32, factor: u32) -> Self {
-        Self::in_sites(count, factor, ["dc"; 7])
+        Self::in_sites(count, factor, ["dc"; NODES_MAX])
     }
 
-    pub(crate) fn in_sites(count: u32, factor: u32, sites: [&'static str; 7]) -> Self {
+    pub(crate) fn in_sites(count: u32, factor: u32, sites: [&'static str; NODES_MAX]) -> Self {
         let members = Vec::from_iter((1..=count).map(NodeId).zip(sites).map(|(id, site)| (id, member_in(id, site))));
         let ring = Metadata::even_ring(&Vec::from_iter(members.iter().map(|(id, _)| (*id, Site::default()))), 1);
         let cluster =
@@ -129,14 +133,14 @@ impl Founding {
         Self { schema: Arc::new(schema), ..self }
     }
 
-    fn draw(rng: &mut Rng) -> Self {
+    fn draw(seed: u64, rng: &mut Rng, has_regions: bool) -> Self {
         let count = [1, 1, 2, 3, 3, 3, 4, 5][rng.index(8)];
         let factor = [1, 2, 3, 3, 3, 5][rng.index(6)].min(count);
         Self {
             journal_max: [40, 150, 600, u64::MAX][rng.index(4)],
-            allows_learners: rng.percent(85),
+            allows_learners: rng.percent(85) || has_regions,
             job_failure_percent: [0, 5, 30][rng.index(3)],
-            ..Self::new(count, factor)
+            ..if has_regions { Self::in_regions(regions::draw_count(seed)) } else { Self::new(count, factor) }
         }
     }
 }
@@ -151,6 +155,7 @@ impl Options {
 
     /// Starts from `founding`.
     pub(crate) fn found(&mut self, founding: Founding) {
+        let founding = if founding.has_regions() { founding.without_unused_shards() } else { founding };
         self.layout = founding.layout;
         self.topology = Arc::clone(&founding.cluster.topology);
         self.language = Language::Reshape(Arc::new(founding));
@@ -164,16 +169,17 @@ impl Options {
         } else if self.has_programs {
             Founding::draw_programs(rng, self)
         } else if self.features.is_empty() {
-            Founding::draw(rng).with_cells(self.extremes.wide_cells)
+            Founding::draw(seed, rng, self.has_regions).with_cells(self.extremes.wide_cells)
         } else {
             Founding::draw_capture(rng)
         });
     }
 
     /// Founds a cluster on some of seven nodes, and spreads a few hundred transactions over a long storm.
-    pub(crate) fn with_changes(mut self, seed: u64) -> Self {
+    pub(crate) fn with_changes(mut self, seed: u64, overrides: &Overrides) -> Self {
         let rng = &mut stream(seed, STREAM);
-        self.found(Founding::draw(rng));
+        self.has_regions = overrides.has_regions.unwrap_or(stream(seed, 960).percent(regions::PERCENT));
+        self.found(Founding::draw(seed, rng, self.has_regions));
         self.keys = [0b1111, 0b0101, 0b0001][rng.index(3)];
         (self.txn_count, self.client_count) = (200 + rng.below(400) as u32, 2 + rng.below(6) as u32);
         (self.lag, self.period) = ([0, 40, 200][rng.index(3)], [20, 100][rng.index(2)]);
@@ -185,6 +191,9 @@ impl Options {
             let (at, node) = (rng.below(self.fault_end), NodeId(1 + rng.below(5) as u32));
             let fault = Fault::Crash { tail: Tail::Torn(0), down: Some(300 + rng.below(4000)) };
             self.storm.planned.push(Planned { at, node, fault, class: FaultClass::PowerCut });
+        }
+        if self.has_regions {
+            self.add_regional_outages(&mut stream(seed, 962));
         }
         self
     }

@@ -20,7 +20,10 @@ const SCHEDULES: [(Mutant, &str); 7] = [
 ];
 
 /// The bugs that no random search finds within a test's time.
-const ONLY_SCRIPTED: [Mutant; 42] = [
+const ONLY_SCRIPTED: [Mutant; 45] = [
+    Mutant::SealedBeforeApplied,
+    Mutant::SealIgnored,
+    Mutant::ElectorateVotesAtOnce,
     Mutant::OutdatedEntryLosesNewWrites,
     Mutant::ComparedBeforeFlush,
     Mutant::RejoinsBeforeApplying,

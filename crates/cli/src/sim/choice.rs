@@ -45,6 +45,9 @@ pub(super) struct Choice {
     /// Give mixed runs programs, views and unique indexes. Chosen by the seed by default.
     #[arg(long)]
     pub(super) programs: Option<bool>,
+    /// Give the runs with a changing topology three regions, and lose whole ones. Chosen by the seed by default.
+    #[arg(long)]
+    pub(super) regions: Option<bool>,
     /// Run this variation of the seed, which omits some of its random decisions.
     #[arg(long, value_name = "N")]
     pub(super) variation: Option<u32>,
@@ -116,6 +119,7 @@ impl Choice {
             has_bundles: self.bundles,
             has_extremes: self.extremes,
             has_programs: self.programs,
+            has_regions: self.regions,
             variation: self.variation,
             ..Overrides::default()
         }
@@ -142,6 +146,7 @@ impl fmt::Display for Choice {
         self.bundles.map_or(Ok(()), |value| write!(f, " --bundles {value}"))?;
         self.extremes.map_or(Ok(()), |value| write!(f, " --extremes {value}"))?;
         self.programs.map_or(Ok(()), |value| write!(f, " --programs {value}"))?;
+        self.regions.map_or(Ok(()), |value| write!(f, " --regions {value}"))?;
         self.variation.map_or(Ok(()), |value| write!(f, " --variation {value}"))
     }
 }

@@ -5,11 +5,13 @@
 //! checksums match, all have applied them. Each reply holds by itself, so they need not be of the same moment.
 //!
 //! This is a sync point's comparison without its garbage collection, after which the bypassed node could not take part
-//! in a rebuild. Replicas that differ converge by catching up. `parity.rs` uses it for the end of a rejoin too.
+//! in a rebuild. Replicas that differ converge by catching up. The end of a rejoin (`parity.rs`) and a change of an
+//! electorate use it too.
 
 use super::interface::{Effect, Input, Outbox};
 use crate::Cluster;
 use crate::steps::bypass::can_bypass;
+use crate::steps::electorate::can_seal;
 use protocol::message::{Forget, Message, Reply, ReplyVerb, Request, Settle, Settled, Verb};
 use protocol::{Cardinality, Domain, Epoch, Hlc, Micros, NodeClock, NodeId, NodeSet, Now, Range, ReplicaSet, Scope};
 use protocol::{Shard, TxnId, TxnKind, TxnShape};
@@ -43,6 +45,8 @@ pub(super) enum Subject<'a> {
     /// Those of the earlier placements of the shards that have kept one of these fenced nodes, at the other replicas.
     /// A match only shows that another bypass is worth trying.
     Kept(&'a NodeSet),
+    /// Those of the earlier placements of the shards whose electorate is changing, at the replicas other than these.
+    Electing(&'a NodeSet),
     /// Those with ids below `bound`, at all replicas of the shards that `node` receives.
     Received { node: NodeId, bound: Hlc },
     /// Those with ids below `bound`, at all replicas of each shard that waits for no fenced node.
@@ -112,7 +116,7 @@ impl Comparison {
         self.rounds = self.rounds.saturating_add(1);
         self.next_round = now.mono + interval;
         let bound = match subject {
-            Subject::Bypass | Subject::Kept(_) => END,
+            Subject::Bypass | Subject::Kept(_) | Subject::Electing(_) => END,
             Subject::Received { bound, .. } | Subject::Overdue { bound, .. } => bound,
         };
         for (id, set) in &self.sets {
@@ -186,6 +190,10 @@ fn compared_sets(
                 let available = shards.filter(|shard| can_bypass(shard, away));
                 sets.extend(available.filter_map(|shard| shard_without(replicas, shard, away)));
             }
+            Subject::Electing(away) => {
+                let electing = shards.filter(|shard| can_seal(shard, away));
+                sets.extend(electing.map(|shard| earlier_placements(replicas, shard, away)));
+            }
             Subject::Overdue { only_stalled, .. } => {
                 let asked = shards
                     .filter(|shard| (shard.is_stalled || !only_stalled) && !cluster.topology.has_fenced_voter(shard));
@@ -205,11 +213,13 @@ fn compared_sets(
 
 /// One shard of `set`, unless no node is `absent`. It is compared alone, so that its unfinished transactions delay no other.
 fn shard_without(set: &ReplicaSet, shard: &Shard, absent: &NodeSet) -> Option<ComparedSet> {
-    (!absent.is_empty()).then(|| ComparedSet {
-        others: set.nodes.without(absent),
-        since: shard.generation(shard.latest().since),
-        ..whole_shard(set, shard)
-    })
+    (!absent.is_empty()).then(|| earlier_placements(set, shard, absent))
+}
+
+/// The transactions of the earlier placements of one shard of `set`, at the replicas that are not `absent`.
+fn earlier_placements(set: &ReplicaSet, shard: &Shard, absent: &NodeSet) -> ComparedSet {
+    let since = shard.generation(shard.latest().since);
+    ComparedSet { others: set.nodes.without(absent), since, ..whole_shard(set, shard) }
 }
 
 /// All transactions and replicas of one shard of `set`.

@@ -40,7 +40,7 @@ pub struct Local {
     pub compares_rows: bool,
     /// Whether every node knows copysets, the identity in the metadata and reports by group, which need cluster version 5.
     pub allows_identity: bool,
-    /// Whether every node grants leases on the schema and knows the marks of lost and blamed replicas, which need cluster version 6.
+    /// Whether every node grants leases on the schema and knows lost, blamed and absent replicas, which need cluster version 6.
     pub allows_leases: bool,
     /// The id of the node's journal, if a rebuild has created that.
     pub rebuilt: Option<u64>,

@@ -99,6 +99,8 @@ pub struct Agent<H> {
     comparison: Comparison,
     /// See `parity.rs`.
     parity: Comparison,
+    /// The comparison for a change of electorates, and the nodes that it leaves out.
+    election: (Comparison, NodeSet),
     overdue: OverdueSearch,
     agreement: Agreement,
     saved_drops: SavedDrops,
@@ -143,6 +145,7 @@ impl<H: Hooks> Agent<H> {
             proposer: Proposer::default(),
             comparison: Comparison::default(),
             parity: Comparison::default(),
+            election: Default::default(),
             overdue: OverdueSearch::default(),
             out,
         }
@@ -311,6 +314,7 @@ impl<H: Hooks> Agent<H> {
                 let (_, period) = self.config.sync_point;
                 self.comparison.on_reply(from, &reply, period);
                 self.parity.on_reply(from, &reply, period);
+                self.election.0.on_reply(from, &reply, period);
                 self.overdue.comparison.on_reply(from, &reply, period);
             }
             Input::Reply(from, reply) => {
@@ -432,6 +436,7 @@ impl<H: Hooks> Agent<H> {
         if is_reshaped {
             self.comparison = Comparison::default();
             self.parity = Comparison::default();
+            self.election = Default::default();
             self.overdue = OverdueSearch::default();
         }
         if !self.cluster.metadata.members.contains_key(&self.config.node) {

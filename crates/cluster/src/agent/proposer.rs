@@ -4,7 +4,7 @@ use super::comparison::{Comparison, Subject};
 use super::interface::{Effect, Job};
 use super::{Agent, transition};
 use crate::metadata::BYTES_MAX;
-use crate::steps::{Planner, fencing};
+use crate::steps::{Planner, electorate, fencing};
 use crate::trust::Origin;
 use crate::{Change, Cluster, Metadata, MovePhase, Proposal, Register, State, Status};
 use protocol::{Blob, Bytes, Epoch, Hlc, Hooks, Micros, Mutant, NodeClock, NodeId, NodeSet, Now, invariant};
@@ -26,8 +26,9 @@ const JOIN_BEATS: u64 = 20;
 /// The pause after a proposal without a result doubles this many times, from an eighth of a heartbeat.
 const DOUBLINGS_MAX: u32 = 6;
 
-/// Everything that decides whether a move can begin: the epoch, the schema version, and who is up and can receive.
-type Circumstances = (Epoch, u64, NodeSet, NodeSet);
+/// Everything that decides whether a move can begin: the epoch, the schema version, who is up and can receive, and
+/// whether the cluster is steady.
+type Circumstances = (Epoch, u64, NodeSet, NodeSet, bool);
 
 #[derive(Default)]
 pub(super) struct Proposer {
@@ -133,6 +134,7 @@ impl<H: Hooks> Agent<H> {
         next.map.epoch = Epoch(next.epoch().0 + 1);
         if self.local.allows_identity {
             next.identify(Hlc(now.wall.0), &self.schema);
+            next.is_spread |= self.local.allows_leases;
         }
         let value = next.encode();
         // An invalid epoch would stop every node.
@@ -163,7 +165,7 @@ impl<H: Hooks> Agent<H> {
     /// The metadata after the first request that changes it. A request is answered once it changes nothing.
     fn requested(&mut self, now: Now) -> Option<Metadata> {
         while let Some((ticket, change, _)) = self.proposer.requests.front() {
-            let is_up = |node| node == self.config.node || self.peers.status(node, now.mono).is_some();
+            let is_up = |node| node == self.config.node || change.counts_as_up(self.peers.status(node, now.mono));
             match change.apply(&self.cluster.metadata, &self.schema, &is_up) {
                 Ok(next) if next != self.cluster.metadata => return Some(next),
                 result => self.out.push(Effect::Answer(*ticket, result.map(drop).map_err(|refusal| refusal.text))),
@@ -201,6 +203,16 @@ impl<H: Hooks> Agent<H> {
         self.comparison.ask((now, clock), (&self.cluster, subject), self.config.heartbeat, &mut self.out);
     }
 
+    /// Continues the comparison that ends a change of electorates. Its answers hold only for the nodes that it has asked.
+    fn compare_for_election(&mut self, now: Now, clock: &NodeClock) {
+        let away = electorate::away(&self.obstacles(now), self.urgency(now));
+        if self.election.1 != away {
+            self.election = (Comparison::default(), away);
+        }
+        let (comparison, away) = &mut self.election;
+        comparison.ask((now, clock), (&self.cluster, Subject::Electing(away)), self.config.heartbeat, &mut self.out);
+    }
+
     fn next_step(&mut self, now: Now, clock: &NodeClock, statuses: &BTreeMap<NodeId, Status>) -> Option<Metadata> {
         // Any node may take the step. They take turns by id, so that their proposals rarely conflict.
         let is_before = |(node, status): &(&NodeId, &Status)| **node < self.config.node && status.is_able;
@@ -213,6 +225,10 @@ impl<H: Hooks> Agent<H> {
         self.proposer.planned_at = now.mono;
         if self.cluster.metadata.moving.is_some() || !self.cluster.topology.blocked_groups().is_empty() {
             self.compare_for_fencing(now, clock);
+        }
+        let is_electing = self.local.allows_leases && self.cluster.topology.is_electing();
+        if is_electing {
+            self.compare_for_election(now, clock);
         }
         let overdue = self.find_overdue(now, clock, statuses);
         let metadata = &self.cluster.metadata;
@@ -231,12 +247,19 @@ impl<H: Hooks> Agent<H> {
             compared_rounds: self.local.allows_identity.then_some(self.comparison.rounds()),
             allows_learners: self.local.allows_learners,
             compares_rows: self.local.compares_rows,
+            adapts: self.local.allows_leases,
+            is_steady: self.is_steady(now),
             copysets: self.config.copysets.filter(|_| self.local.allows_identity),
             is_move_reverted: self.watch.is_move_reverted,
             floor,
+            now: clock.read(now),
             hooks: &self.hooks,
         };
         if let Some(next) = overdue.and_then(|overdue| planner.update_stalled(&overdue)) {
+            return Some(next);
+        }
+        let (election, away) = &self.election;
+        if is_electing && let Some(next) = planner.seal(election.matching(), away) {
             return Some(next);
         }
         if self.local.allows_leases {
@@ -254,7 +277,7 @@ impl<H: Hooks> Agent<H> {
             return planner.next(false);
         }
         // Balancing a ring is slow, so a search that found no move is repeated only when its inputs have changed.
-        let circumstances = Some((metadata.epoch(), self.schema.version, up, ready));
+        let circumstances = Some((metadata.epoch(), self.schema.version, up, ready, planner.is_steady));
         let next = planner.next(self.proposer.futile != circumstances);
         if next.is_none() && self.cluster.phase() == MovePhase::Stable {
             self.proposer.futile = circumstances;

@@ -1,16 +1,20 @@
 //! Watches what holds the cluster up: the nodes that keep garbage collection back, and a move without progress.
 
 use super::Agent;
-use crate::steps::fencing::{RETURN_FACTOR, is_unwanted, pressure};
+use crate::steps::fencing::{DOWN, RETURN_FACTOR, is_unwanted, pressure};
 use crate::steps::{Obstacle, Urgency};
 use crate::{Cluster, MovePhase, Pressure, Register, State, Status};
-use protocol::{Epoch, Hooks, Micros, NodeId, NodeSet, Now};
+use protocol::{Epoch, Hlc, Hooks, Micros, NodeId, NodeSet, Now};
 use std::collections::BTreeMap;
 
 #[derive(Default)]
 pub(super) struct Watch {
     /// Each with the time since which its node has had one.
     obstacles: BTreeMap<NodeId, (Obstacle, Micros)>,
+    /// When a participant was last down, or this node began to listen.
+    unsteady_at: Micros,
+    /// The lowest GC watermark that the nodes report, and when that last rose or this node had no quorum.
+    collected: (Hlc, Micros),
     /// The epoch and schema version for which the next three were computed, which is slow.
     examined: Option<(Epoch, u64)>,
     is_misplaced: bool,
@@ -51,6 +55,7 @@ fn about(time: Micros) -> String {
 impl<H: Hooks> Agent<H> {
     /// Call it in every step.
     pub(super) fn watch(&mut self, now: Now, statuses: &BTreeMap<NodeId, Status>) {
+        let is_cut_off = !self.watch.obstacles.is_empty() && self.missing_from_quorum(statuses).is_some();
         let cluster = &*self.cluster;
         let watch = &mut self.watch;
         let listening_since = self.peers.listening_since();
@@ -65,6 +70,16 @@ impl<H: Hooks> Agent<H> {
                 _ => now.mono,
             };
             watch.obstacles.insert(node, (obstacle, since.max(listening_since)));
+            if DOWN.contains(&obstacle) && cluster.participants().contains(node) {
+                watch.unsteady_at = now.mono;
+            }
+        }
+        watch.unsteady_at = watch.unsteady_at.max(listening_since);
+        let unfenced = statuses.iter().filter(|(node, _)| !cluster.metadata.map.fenced.contains(**node));
+        let collected = unfenced.filter_map(|(_, status)| status.stores.gc_before).min().unwrap_or_default();
+        // A node that was cut off hears its peers again one by one, and must not take the last ones for absent.
+        if collected > watch.collected.0 || is_cut_off {
+            watch.collected = (collected.max(watch.collected.0), now.mono);
         }
 
         let versions = Some((cluster.epoch(), self.schema.version));
@@ -77,7 +92,7 @@ impl<H: Hooks> Agent<H> {
         }
         let new = cluster.metadata.nodes().filter(|(_, member)| member.state != State::Normal);
         let new: NodeSet = new.map(|(node, _)| node).collect();
-        watch.is_busy = watch.is_misplaced || !new.is_empty() || cluster.phase() != MovePhase::Stable;
+        watch.is_busy = watch.is_misplaced || !new.is_empty() || cluster.is_changing();
         let must_move = watch.is_misplaced || new.iter().any(|node| !watch.obstacles.contains_key(&node));
         let done = statuses.values().flat_map(|status| [status.streaming.2, status.work.unwrap_or(0)]);
         let progress = (cluster.epoch(), done.fold(0, u64::wrapping_add), must_move);
@@ -96,7 +111,16 @@ impl<H: Hooks> Agent<H> {
     pub(super) fn urgency(&self, now: Now) -> Urgency {
         let (_, _, must_move) = self.watch.progress;
         let is_move_stalled = must_move && now.mono >= self.stalls_at();
-        Urgency { fence_after: self.config.fence_after, down_after: self.peers.timeout(), is_move_stalled }
+        let fence_after = self.config.fence_after;
+        let down_after = self.peers.timeout();
+        let is_collection_stalled = now.mono >= self.watch.collected.1 + down_after.max(Micros(fence_after.0 / 4));
+        Urgency { fence_after, down_after, is_move_stalled, is_collection_stalled }
+    }
+
+    /// See [`crate::steps::Planner::is_steady`].
+    pub(super) fn is_steady(&self, now: Now) -> bool {
+        // A failure is noticed only after the timeout.
+        now.mono >= self.watch.unsteady_at + self.config.fence_after + self.peers.timeout()
     }
 
     /// When a move counts as stalled, unless it makes progress.
@@ -158,7 +182,7 @@ impl<H: Hooks> Agent<H> {
             return format!("the other replicas to apply the transactions of {} before the fencing", named(&bypassed));
         }
         match self.cluster.phase() {
-            MovePhase::Draining => format!(
+            MovePhase::Draining | MovePhase::Adapting => format!(
                 "garbage collection to pass the transactions of the earlier replicas, which normally takes {}",
                 about(self.config.sync_point.0)
             ),

@@ -152,6 +152,23 @@ impl Detector {
         &self.lost
     }
 
+    /// The peers that count as down, although their links are open.
+    ///
+    /// One peer may only have paused, and a request would fare no better through another node, so it waits for longer.
+    /// Several are probably behind the same failure of the network.
+    pub fn silent(&self) -> NodeSet {
+        let now = self.ticked_at.unwrap_or_default();
+        let lost = || self.peers.iter().filter(|(node, peer)| peer.is_connected && self.lost.contains(**node));
+        let are_several = lost().count() > 1;
+        let has_lasted = |peer: &Peer| peer.suspected.is_some_and(|(_, since)| now >= since + LASTING);
+        lost().filter(|(_, peer)| are_several || has_lasted(peer)).map(|(node, _)| *node).collect()
+    }
+
+    /// The peers that are heard, and say that they cannot serve.
+    pub fn hung(&self) -> NodeSet {
+        self.witnesses().filter(|(_, opinion)| opinion.cannot_serve).map(|(node, _)| node).collect()
+    }
+
     /// Why clients should use another node: this one has lost all its peers, or it hangs while others are well.
     pub fn cannot_serve(&self) -> Option<Trouble> {
         self.opinion.trouble.filter(|_| self.opinion.cannot_serve)
@@ -320,8 +337,7 @@ impl Detector {
                 opinions().filter(|(observer, _)| self.accusations.contains_key(&(*node, *observer))).count();
             agreeing > 1 && agreeing * 2 > opinions().count()
         };
-        let unable = self.witnesses().filter(|(_, opinion)| opinion.cannot_serve).map(|(node, _)| node);
-        let failed: NodeSet = unreachable.iter().filter(has_failed).chain(unable).collect();
+        let failed = self.hung().union(&unreachable.iter().filter(has_failed).collect());
         let mut slow_voters = unreachable.union(&failed);
         let mut slow_readers = NodeSet::new();
         for (node, opinion) in opinions() {

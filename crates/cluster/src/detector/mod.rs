@@ -8,7 +8,7 @@
 //! | verdict | after about | used for |
 //! |---|---|---|
 //! | [`Detector::suspicions`] | 150 ms | recovery, the choice of readers, the fast path's wait |
-//! | [`Detector::lost`], [`Detector::cannot_serve`] | 1 s | refusing requests, readiness |
+//! | [`Detector::silent`], [`Detector::cannot_serve`] | 1 s | refusing requests, readiness |
 //! | [`Detector::findings`] | 3 s, or repeated suspicions | the operator |
 //!
 //! # Rules
@@ -28,8 +28,8 @@
 //! most of its peers. Other replicas read, also for the node itself, which tries its disk in the background. Unless
 //! only its reads are slow, no coordinator waits for its vote.
 //!
-//! *Lost:* The peer has been unreachable for eight timeouts, or for 3 s. A node that has lost a majority refuses the
-//! requests that need it.
+//! *Lost:* The peer has been unreachable for eight timeouts, or for 3 s. It counts as down after those 3 s, or at once
+//! if another peer with an open link is lost too. A request for a shard that then has no quorum is refused.
 //!
 //! *Cannot serve:* The node has lost all its peers, and has at least two. Or a slow sync has lasted 1 s, or a worker
 //! has stood for 3 s, while a majority is well. A worker runs links, so for it the peers that are still heard suffice,

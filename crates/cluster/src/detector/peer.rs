@@ -13,7 +13,7 @@ pub(super) const GAP_MAX: Micros = Micros::from_secs(2);
 
 #[derive(Debug, Default)]
 pub(super) struct Peer {
-    is_connected: bool,
+    pub(super) is_connected: bool,
     /// When the next probe should arrive.
     expected_at: Micros,
     /// The last probe of this connection, and when it arrived.

@@ -88,6 +88,19 @@ fn a_frozen_node_fails_then_is_lost_then_is_reported_and_blames_no_peer_when_it_
 }
 
 #[test]
+fn two_frozen_peers_count_as_down_after_a_second_and_a_single_one_after_three() {
+    for (frozen, millis) in [(&[1, 2][..], 1200), (&[2], 3300)] {
+        let mut cluster = Cluster::new(ClusterVersion::V5);
+        cluster.run(millis - 400, frozen);
+        assert!(cluster.detectors[0].silent().is_empty());
+        cluster.run(400, frozen);
+        assert_eq!(cluster.detectors[0].silent(), nodes(frozen));
+        cluster.run(75, &[]);
+        assert!(cluster.detectors[0].silent().is_empty());
+    }
+}
+
+#[test]
 fn a_deaf_node_stays_failed_while_its_observer_pauses() {
     let mut cluster = Cluster::new(ClusterVersion::V5);
     cluster.deaf = nodes(&[2]);

@@ -24,17 +24,13 @@ impl Cluster {
     }
 }
 
-fn bypassed(metadata: &Metadata) -> NodeSet {
+pub(crate) fn bypassed(metadata: &Metadata) -> NodeSet {
     metadata.map.shards.iter().fold(NodeSet::new(), |all, shard| all.union(&shard.latest().bypassed()))
-}
-
-pub(super) fn has_quorum_without(set: &Replicas, nodes: &NodeSet) -> bool {
-    set.voters().without(nodes).len() >= quorum::slow_quorum(set.nodes.len())
 }
 
 /// Whether `shard` has a voter among `nodes`, and a quorum without them in every placement.
 pub(crate) fn can_bypass(shard: &Shard, nodes: &NodeSet) -> bool {
-    let has_quorum = |set: &Replicas| has_quorum_without(set, nodes);
+    let has_quorum = |set: &Replicas| set.has_quorum_without(nodes);
     nodes.iter().any(|node| shard.has_voter(node)) && shard.placements.iter().flat_map(Placement::sets).all(has_quorum)
 }
 
@@ -96,11 +92,17 @@ fn mark(shard: &mut Shard, nodes: &NodeSet) {
 
 /// `set` with `nodes` fenced. A smaller electorate keeps the fast path open.
 fn without(set: &Replicas, nodes: &NodeSet) -> Replicas {
-    let electors = set.electorate.without(nodes);
-    let spare = set.voters().without(nodes).without(&electors);
+    let electorate = electorate_among(set, &set.electorate, &set.voters().without(nodes));
+    let absent = set.absent.without(nodes).without(&electorate);
+    Replicas { nodes: set.nodes.clone(), electorate, fenced: set.fenced.union(nodes), absent }
+}
+
+/// The `wanted` nodes that are `present`, and as many of the other present ones as a quorum of `set` needs.
+pub(super) fn electorate_among(set: &Replicas, wanted: &NodeSet, present: &NodeSet) -> NodeSet {
+    let spare = present.without(wanted);
+    let electors = present.without(&spare);
     let lacking = quorum::slow_quorum(set.nodes.len()).saturating_sub(electors.len());
-    let electorate = electors.union(&spare.iter().take(lacking).collect());
-    Replicas { nodes: set.nodes.clone(), electorate, fenced: set.fenced.union(nodes) }
+    electors.union(&spare.iter().take(lacking).collect())
 }
 
 /// Stops waiting for those of `nodes` that no shard bypasses any more. The move lasts as long as a shard bypasses one.

@@ -16,8 +16,8 @@ pub(crate) const RETURN_FACTOR: u64 = 10;
 const ROUNDS_PER_PLACEMENT: usize = 10;
 
 /// The obstacles of a node that does not vote, and those of a node that makes no progress.
-const DOWN: [Obstacle; 2] = [Obstacle::Silent, Obstacle::Unable];
-const FAILED: [Obstacle; 3] = [Obstacle::Silent, Obstacle::Unable, Obstacle::Outdated];
+pub(crate) const DOWN: [Obstacle; 2] = [Obstacle::Silent, Obstacle::Unable];
+pub(super) const FAILED: [Obstacle; 3] = [Obstacle::Silent, Obstacle::Unable, Obstacle::Outdated];
 
 /// Why a node holds garbage collection back.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -53,6 +53,15 @@ pub(crate) struct Urgency {
     pub(crate) down_after: Micros,
     /// Whether data has to move, and no step or streamed page has been seen for longer than a step takes.
     pub(crate) is_move_stalled: bool,
+    /// Whether the lowest GC watermark has stood still for longer than a busy cluster explains.
+    pub(crate) is_collection_stalled: bool,
+}
+
+impl Urgency {
+    /// A replica that has been down for this long may be taken out of an electorate.
+    pub(crate) fn absent_after(self) -> Micros {
+        Micros(self.fence_after.0 / 2)
+    }
 }
 
 /// Whether the operator has removed or replaced `node`.
@@ -78,10 +87,10 @@ pub(crate) fn pressure(
 }
 
 /// The obstacle of each node that has one, and how long it has lasted.
-type Obstacles = BTreeMap<NodeId, (Obstacle, Micros)>;
+pub(crate) type Obstacles = BTreeMap<NodeId, (Obstacle, Micros)>;
 
 /// The nodes that have had one of these `kinds` of obstacle for at least `time`.
-fn having(obstacles: &Obstacles, kinds: &[Obstacle], time: Micros) -> NodeSet {
+pub(super) fn having(obstacles: &Obstacles, kinds: &[Obstacle], time: Micros) -> NodeSet {
     let found = obstacles.iter().filter(|(_, (obstacle, lasted))| kinds.contains(obstacle) && *lasted >= time);
     found.map(|(node, _)| *node).collect()
 }
@@ -121,7 +130,7 @@ impl<H: Hooks> Planner<'_, H> {
     pub(super) fn has_unavailable_shard(&self) -> bool {
         let failed = having(&self.obstacles, &FAILED, self.urgency.down_after);
         let placements = self.cluster.topology.shards().iter().flat_map(|shard| &shard.placements);
-        placements.flat_map(Placement::deciding_sets).any(|set| !bypass::has_quorum_without(set, &failed))
+        placements.flat_map(Placement::deciding_sets).any(|set| !set.has_quorum_without(&failed))
     }
 
     fn is_matching(&self, shard: &Shard) -> bool {
@@ -191,7 +200,7 @@ impl<H: Hooks> Planner<'_, H> {
             return None;
         }
         let down = having(&self.obstacles, &DOWN, self.urgency.down_after);
-        let has_quorum = |set: &Replicas| bypass::has_quorum_without(set, &down);
+        let has_quorum = |set: &Replicas| set.has_quorum_without(&down);
         let is_held_up = |placement: &Placement| {
             has_quorum(&placement.current) && placement.pending.as_ref().is_some_and(|pending| !has_quorum(pending))
         };
@@ -228,27 +237,49 @@ mod tests {
     use crate::Member;
     use protocol::{Hlc, NoHooks, StoreReport, Topology};
 
+    impl<'a> Planner<'a, NoHooks> {
+        /// A planner of the latest cluster version with the default timers, while garbage collection stands still.
+        fn for_test(
+            cluster: &'a Cluster,
+            schema: &'a cql_txn::Schema,
+            statuses: &'a BTreeMap<NodeId, Status>,
+            obstacles: BTreeMap<NodeId, (Obstacle, Micros)>,
+        ) -> Self {
+            Self {
+                cluster,
+                schema,
+                statuses,
+                obstacles,
+                urgency: Urgency {
+                    fence_after: Micros::from_secs(20),
+                    down_after: Micros::from_secs(3),
+                    is_move_stalled: false,
+                    is_collection_stalled: true,
+                },
+                matching: None,
+                compared_rounds: None,
+                allows_learners: true,
+                compares_rows: true,
+                adapts: true,
+                is_steady: true,
+                copysets: None,
+                is_move_reverted: false,
+                floor: Hlc(0),
+                now: Hlc(0),
+                hooks: &NoHooks,
+            }
+        }
+    }
+
     /// The nodes of three that are bypassed first when a journal is nearly full. Each obstacle has lasted some seconds.
     fn bypassed_first(obstacles: &[(u32, Obstacle, u64)]) -> Vec<u32> {
         let ring = Vec::from_iter((1..=3).map(NodeId).zip(Topology::even_tokens(3)));
         let members = ring.iter().map(|(node, _)| (*node, Member::default())).collect();
         let obstacles = obstacles.iter().map(|(node, kind, time)| (NodeId(*node), (*kind, Micros::from_secs(*time))));
-        let fence_after = Micros::from_secs(20);
-        let planner = Planner {
-            cluster: &Cluster::new(Metadata::first(members, &ring).unwrap()).unwrap(),
-            schema: &cql_txn::Schema::new(3),
-            statuses: &[(NodeId(2), Status { pressure: Pressure::Critical, ..Status::default() })].into(),
-            obstacles: obstacles.collect(),
-            urgency: Urgency { fence_after, down_after: Micros::from_secs(3), is_move_stalled: false },
-            matching: None,
-            compared_rounds: None,
-            allows_learners: true,
-            compares_rows: true,
-            copysets: None,
-            is_move_reverted: false,
-            floor: Hlc(0),
-            hooks: &NoHooks,
-        };
+        let cluster = Cluster::new(Metadata::first(members, &ring).unwrap()).unwrap();
+        let schema = cql_txn::Schema::new(3);
+        let statuses = [(NodeId(2), Status { pressure: Pressure::Critical, ..Status::default() })].into();
+        let planner = Planner::for_test(&cluster, &schema, &statuses, obstacles.collect());
         let next = planner.bypass().map(|next| Cluster::new(next).unwrap().bypassed());
         next.unwrap_or_default().iter().map(|node| node.0).collect()
     }
@@ -266,21 +297,9 @@ mod tests {
         let still_fenced = |pressed: u32| {
             let mut statuses: BTreeMap<_, _> = (1..=4).map(|node| (NodeId(node), well)).collect();
             statuses.insert(NodeId(pressed), Status { pressure: Pressure::High, ..well });
-            let planner = Planner {
-                cluster: &cluster,
-                schema: &cql_txn::Schema::new(3),
-                statuses: &statuses,
-                obstacles: [3, 4].map(|node| (NodeId(node), (Obstacle::Outdated, Micros(0)))).into(),
-                urgency: Urgency { fence_after: Micros(1), down_after: Micros(1), is_move_stalled: false },
-                matching: None,
-                compared_rounds: None,
-                allows_learners: true,
-                compares_rows: true,
-                copysets: None,
-                is_move_reverted: false,
-                floor: Hlc(0),
-                hooks: &NoHooks,
-            };
+            let schema = cql_txn::Schema::new(3);
+            let obstacles = [3, 4].map(|node| (NodeId(node), (Obstacle::Outdated, Micros(0))));
+            let planner = Planner::for_test(&cluster, &schema, &statuses, obstacles.into());
             planner.unfence().map(|next| Vec::from_iter(next.map.fenced.iter()))
         };
         assert_eq!([1, 2].map(still_fenced), [None, None]);

@@ -67,21 +67,26 @@ pub(crate) async fn keep_record(checks: Rc<Checks>, files: Files) {
     }
 }
 
-/// Runs until the task is cancelled. Only the lowest node that is up checks, which saves work and decides nothing.
+/// Runs until the task is cancelled.
 pub(crate) async fn run(checks: Rc<Checks>) {
     loop {
         sleep(POLL).await;
         let Some(period) = period(&checks) else { continue };
-        let lowest = checks.topology.statuses().into_iter().find(|(_, status)| status.is_able).map(|(id, _)| id);
-        let is_lowest = lowest == Some(checks.view.node);
-        if objection(&checks).is_some() || !checks.record.borrow_mut().start_if_due(clock(&checks), period, is_lowest) {
+        let able = checks.topology.statuses().into_iter().filter(|(_, status)| status.is_able).map(|(id, _)| id);
+        let able = Vec::from_iter(able.filter(|id| checks.view.presence.counts_on(*id)));
+        let is_turn = checks.record.borrow().checker(clock(&checks), period, &able) == Some(checks.view.node);
+        if objection(&checks).is_some() || !checks.record.borrow_mut().start_if_due(clock(&checks), period, is_turn) {
             continue;
         }
         let limits = Limits::new(checks.view.reloaded.load().check.rate, TIMEOUT);
         let check =
             Check::new(&checks.schema.current(), &[], clock(&checks), limits).expect("only a scope can be wrong");
+        let goes_on = |_: &Check| {
+            checks.record.borrow_mut().keep_running(clock(&checks), period);
+            true
+        };
         // The log gets no key, because a key is a value of a row.
-        match super::run(&checks, check, |_| true).await {
+        match super::run(&checks, check, goes_on).await {
             Some(Report { rows, differing_rows: 0, gaps, .. }) if gaps.is_empty() => {
                 info!(rows, "the scheduled check has found no difference");
             }

@@ -330,8 +330,9 @@ impl Backend for NodeProxy {
     }
 
     fn can_fence(&self, group: u8) -> bool {
-        let up = self.view.nodes().iter().filter(|node| node.is_up).map(|node| node.id).collect();
-        feed::coverage::suffices_in(&self.view.cluster.load().topology, group, &up, &protocol::NoHooks)
+        let topology = &self.view.cluster.load().topology;
+        let up = topology.voters().iter().filter(|node| self.view.presence.counts_on(*node)).collect();
+        feed::coverage::suffices_in(topology, group, &up, &protocol::NoHooks)
     }
 
     fn nodes(&self) -> Vec<NodeInfo> {

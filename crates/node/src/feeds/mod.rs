@@ -114,7 +114,7 @@ pub(crate) async fn ask(feeds: &Feeds, nodes: NodeSet, verb: Verb, wait: Duratio
     let txn_id = id.in_epoch(feeds.view.cluster.load().epoch());
     let (mailbox, mut replies) = unbounded_channel();
     feeds.state.rounds.borrow_mut().insert(txn_id, mailbox);
-    let awaited = nodes.iter().filter(|other| feeds.view.is_live(*other)).count();
+    let awaited = feeds.view.presence.count(&nodes);
     let request = message::Request { txn_id, scope: Scope::Part(Participants::of_keys(Vec::new())), verb };
     let sends = vec![(nodes, Message::Request(request))];
     feeds.worker.switch.borrow_mut().take_output(Output { sends, ..Output::default() });
@@ -133,7 +133,7 @@ fn advance<R: Reader>(feeds: &Feeds, read: &mut R) -> (Option<Result<R::Output, 
     let cluster = view.cluster.load_full();
     let schema = feeds.schema.current();
     let statuses = feeds.topology.statuses();
-    let mut nodes = Vec::from_iter(statuses.keys().copied());
+    let mut nodes = Vec::from_iter(statuses.keys().copied().filter(|node| view.presence.counts_on(*node)));
     let slow = view.detection.detector().suspicions().slow_readers.clone();
     // This node's own stores cost no transfer. The others follow it on the ring of ids, which spreads the reads.
     nodes.sort_by_key(|other| (statuses[other].is_behind, slow.contains(*other), other.0.wrapping_sub(view.node.0)));

@@ -119,6 +119,8 @@ conditions! {
     ViewBuildStalled = "view_build_stalled", Degraded;
     /// A view or unique index could not be built. `accord.view_builds` shows why. Create it again, or drop it.
     ViewBuildFailed = "view_build_failed", Degraded;
+    /// The named tables take no writes until enough replicas confirm that a view was dropped.
+    WritesHeld = "writes_held", Degraded;
     /// A [check](checking.md) has found a difference between replicas, or between a view or index and its table.
     RowsDiffer = "rows_differ", Degraded;
     /// With `[check] period`, no check has compared all replicas for two periods, and at least five minutes.

@@ -16,6 +16,9 @@ use protocol::{Micros, NodeId, NodeSet};
 /// A transaction that has waited longer for a dependency is a problem.
 const BLOCKED_MAX: Micros = Micros::from_secs(10);
 
+/// A table whose writes have waited longer for the drop of a view is a problem.
+const HELD_MAX: Micros = Micros::from_secs(5);
+
 /// The least time beyond the normal lag after which something counts as stalled. Load alone causes a few seconds.
 const STALL_MIN: Micros = Micros::from_secs(10);
 
@@ -68,6 +71,8 @@ pub struct Facts {
     pub refill: Option<String>,
     /// Whether every shard has a quorum, and which nodes those quorums need.
     pub tolerance: Tolerance,
+    /// The members that take no transactional writes.
+    pub unable: NodeSet,
     /// The peers that are not connected or do not respond.
     pub down: NodeSet,
     /// The lasting trouble of any member, as this node or its peers observe it.
@@ -106,6 +111,8 @@ pub struct Facts {
     pub view_build_idle: Micros,
     /// The kind and name of each one whose build has failed.
     pub failed_views: Vec<String>,
+    /// The tables whose writes wait for the drop of a view, each with the time since that began.
+    pub fenced_tables: Vec<(String, Micros)>,
     /// The tables in which the last check has found a difference.
     pub differing_tables: Vec<String>,
     /// The nodes that a check has blamed for wrong rows.
@@ -368,6 +375,15 @@ impl Verdict {
             );
             self.report(Condition::ViewBuildFailed, None, detail);
         }
+        let held = facts.fenced_tables.iter().filter(|(_, lasted)| *lasted > HELD_MAX);
+        let held = Vec::from_iter(held.map(|(table, _)| table.as_str()));
+        if !held.is_empty() {
+            let detail = format!(
+                "writes to {} wait until enough replicas confirm the drop of a view: start or fence the nodes that are down",
+                held.join(", ")
+            );
+            self.report(Condition::WritesHeld, None, detail);
+        }
         if !facts.full_tables.is_empty() {
             let detail = format!(
                 "a row above [limits] row_max takes no further data in {}: accord.largest_partitions helps to find \
@@ -480,6 +496,7 @@ mod tests {
             Condition::TransactionBlocked => facts.oldest_blocked = Micros::from_secs(11),
             Condition::MoveStalled => facts.move_idle = Micros::from_secs(45),
             Condition::ModeChangeStalled => facts.mode_change = Some((Micros::from_secs(33), "state".to_owned())),
+            Condition::WritesHeld => facts.fenced_tables = vec![("k.t".to_owned(), Micros::from_secs(6))],
             Condition::ViewBuildStalled => facts.view_build_idle = Micros::from_secs(45),
             Condition::ViewBuildFailed => facts.failed_views = vec!["unique index k.i".to_owned()],
             Condition::RowsDiffer => facts.differing_tables = vec!["k.t".to_owned()],

@@ -1,7 +1,8 @@
 //! Follows the builds of views and unique indexes. It keeps no reason of a failure, which may quote values.
 
-use cql_txn::{Build, Keyspace, Schema};
+use cql_txn::{Build, Fence, Keyspace, Schema};
 use protocol::{Micros, TableId};
+use std::collections::BTreeMap;
 
 /// The builds in the last schema that was observed.
 #[derive(Debug, Default)]
@@ -12,6 +13,8 @@ pub(crate) struct ViewBuilds {
     progressed_at: Micros,
     /// The title of each view whose build has failed.
     pub(crate) failed: Vec<String>,
+    /// Since when the writes to each of these tables have waited for the drop of a view.
+    fenced: BTreeMap<String, Micros>,
 }
 
 impl ViewBuilds {
@@ -21,6 +24,12 @@ impl ViewBuilds {
         }
         self.version = schema.version;
         self.failed.clear();
+        let known = std::mem::take(&mut self.fenced);
+        for (keyspace, table) in schema.tables().filter(|(_, table)| matches!(table.fence(), Some(Fence::Readers(_)))) {
+            let name = format!("{}.{}", keyspace.name, table.name);
+            let since = known.get(&name).copied().unwrap_or(now);
+            self.fenced.insert(name, since);
+        }
         let mut active = Vec::new();
         // The views of an unfinished restore are not built yet.
         for (keyspace, table, view) in schema.views().filter(|(of, ..)| Keyspace::staged_by(&of.name).is_none()) {
@@ -34,6 +43,11 @@ impl ViewBuilds {
             self.active = active;
             self.progressed_at = now;
         }
+    }
+
+    /// See [`super::verdict::Facts::fenced_tables`].
+    pub(crate) fn fenced_tables(&self, now: Micros) -> Vec<(String, Micros)> {
+        self.fenced.iter().map(|(table, since)| (table.clone(), now - *since)).collect()
     }
 
     /// The time since any build made progress, or zero if none is active.

@@ -1,6 +1,7 @@
 //! Holds the node's resident memory below `[node] memory_max`, whichever part has taken it.
 
 use super::host;
+use cluster::Pressure;
 use cql_server::PortGroup;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -33,12 +34,24 @@ const PEER_PAUSE_MAX: Duration = Duration::from_millis(1500);
 
 // The resident memory is that of the process, so these are too.
 static IS_SHORT: AtomicBool = AtomicBool::new(false);
+static IS_NEARLY_SHORT: AtomicBool = AtomicBool::new(false);
 /// What a thread is about to take for a large row, and how much it may take now.
 static RESERVED: AtomicU64 = AtomicU64::new(0);
 static AVAILABLE: AtomicU64 = AtomicU64::new(u64::MAX);
 
 pub(crate) fn is_short_now() -> bool {
     IS_SHORT.load(Relaxed)
+}
+
+/// How urgently the memory calls for garbage collection. It does so before clients would notice.
+pub(crate) fn pressure() -> Pressure {
+    if is_short_now() {
+        Pressure::Critical
+    } else if IS_NEARLY_SHORT.load(Relaxed) {
+        Pressure::High
+    } else {
+        Pressure::Low
+    }
 }
 
 /// Waits until `bytes` are free. They count as taken meanwhile, so that the node holds back other work.
@@ -119,6 +132,7 @@ fn watch(port: &PortGroup, limit: u64, cancelled: &Receiver<()>) {
             resident = host::resident().unwrap_or(resident);
             lowest = resident;
         }
+        IS_NEARLY_SHORT.store(is_short(true, resident, limit), Relaxed);
         let is_short = is_short(was_short, resident + reserved, limit);
         IS_SHORT.store(is_short, Relaxed);
         AVAILABLE.store(limit.saturating_sub(resident + limit / 8), Relaxed);

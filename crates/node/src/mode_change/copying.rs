@@ -104,7 +104,7 @@ impl Reports {
 
 fn view_of(service: &ModeChanges) -> View {
     let statuses = service.topology.statuses();
-    let able = statuses.iter().filter(|(_, status)| status.is_able);
+    let able = statuses.iter().filter(|(id, status)| status.is_able && service.view.presence.counts_on(**id));
     View {
         schema: service.schema.current(),
         topology: Arc::clone(&service.view.cluster.load().topology),

@@ -4,7 +4,6 @@ use super::quorum::HardenedSources;
 use super::sources::Sources;
 use crate::counters::WriteOutcomes;
 use crate::health::verdict::{Facts, TAKES_NO_WRITES};
-use crate::peers::PEER_WAIT;
 use crate::peers::detection::Detection;
 use crate::quorum_service::QuorumService;
 use cluster::Cluster;
@@ -73,15 +72,10 @@ fn lost_peers(facts: &Facts, detection: &Detection) -> NodeSet {
 }
 
 fn add_members(facts: &mut Facts, sources: &Sources, cluster: &Cluster, now: Now) {
-    let Sources { view, admission, .. } = sources;
-    // Frames alone do not show that a peer receives, but they are all that there is before cluster version 5.
-    let lost = lost_peers(facts, &view.detection);
-    let responds = |node: NodeId| view.reaches(node) && admission.is_responsive(node) && !lost.contains(node);
-    // The two directions of a link open one after the other, so a peer of a starting node may not have sent anything.
-    let is_starting = view.began.elapsed() < PEER_WAIT;
-    let is_down = |node: &NodeId| if is_starting { !view.is_live(*node) } else { !responds(*node) };
+    let view = &sources.view;
+    let responds = |node: NodeId| !view.presence.is_down(node);
     let peers: NodeSet = cluster.metadata.nodes().map(|(node, _)| node).filter(|node| *node != view.node).collect();
-    facts.down = peers.iter().filter(is_down).collect();
+    facts.down = peers.iter().filter(|node| !responds(*node)).collect();
     let shards = cluster.topology.shards().iter();
     let in_use = shards.filter(|shard| !shard.is_closed);
     let fenced = in_use.fold(cluster.metadata.map.fenced.clone(), |all, of| all.union(&of.latest().current.fenced));
@@ -111,6 +105,7 @@ fn add_members(facts: &mut Facts, sources: &Sources, cluster: &Cluster, now: Now
             }
         }
     }
+    facts.unable = unable;
 }
 
 fn add_progress(facts: &mut Facts, sources: &Sources, now: Now) {
@@ -135,6 +130,7 @@ fn add_view_builds(facts: &mut Facts, sources: &Sources, now: Now) {
     let mut builds = sources.health.view_builds.borrow_mut();
     builds.observe(&sources.schema.current(), now.mono);
     facts.view_build_idle = builds.idle(now.mono);
+    facts.fenced_tables = builds.fenced_tables(now.mono);
     facts.failed_views.clone_from(&builds.failed);
 }
 

@@ -72,6 +72,7 @@ fn add_health(list: &mut List, snapshot: &Snapshot) {
     list.gauge("accordd_required_cluster_version", sources.admission.required_version() as u64, help);
     let facts = snapshot.facts();
     add_verdict(list, &facts);
+    super::sites::add_sites(list, sources, &facts);
     add_capture(list, &facts);
     list.gauge("accordd_gc_watermark_age_microseconds", facts.gc_age.0, "age of this node's lowest GC watermark");
     let help = "time since a move last made progress, or 0 if no data has to move";
@@ -357,6 +358,7 @@ fn add_cluster(list: &mut List, snapshot: &Snapshot) {
         cluster.metadata.map.fenced.len() as u64,
         "Nodes that count as failed until they return",
     );
+    list.gauge("accordd_cluster_absent_nodes", cluster.absent().len() as u64, "Nodes that an electorate does without");
     list.gauge(
         "accordd_cluster_moving",
         cluster.metadata.moving.is_some().into(),

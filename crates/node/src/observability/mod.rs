@@ -9,6 +9,7 @@ mod memory;
 mod metrics;
 pub(super) mod observer;
 pub(super) mod quorum;
+mod sites;
 pub(super) mod sizes;
 pub(super) mod sources;
 pub(super) mod tables;

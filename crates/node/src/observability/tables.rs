@@ -109,7 +109,7 @@ fn nodes(snapshot: &Snapshot) -> Vec<VirtualRow> {
     let row_of = |entry: settings::NodeEntry| {
         let node = NodeId(entry.id);
         let is_local = node == sources.view.node;
-        let is_up = sources.view.is_live(node);
+        let is_up = !sources.view.presence.is_down(node);
         let trouble = if is_local { sources.not_ready() } else { failure_of(snapshot, node) };
         let state = match (is_up, is_local, &trouble) {
             (false, ..) => "down",

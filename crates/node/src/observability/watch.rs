@@ -3,7 +3,6 @@
 use super::sources::Sources;
 use crate::health::notice;
 use crate::health::verdict::{Condition, Verdict};
-use cluster::MovePhase;
 use protocol::{ClusterVersion, Epoch, Micros};
 use std::rc::Rc;
 use std::time::Duration;
@@ -16,7 +15,7 @@ const PERIOD: Duration = Duration::from_secs(1);
 const LOG_PERIOD: Micros = Micros::from_secs(60);
 
 /// No event marks the start of these, so no other part of the node logs them.
-const LOGGED: [Condition; 12] = [
+const LOGGED: [Condition; 13] = [
     Condition::CannotServe,
     Condition::NodeHung,
     Condition::NodeSlow,
@@ -29,6 +28,7 @@ const LOGGED: [Condition; 12] = [
     Condition::BackupSilent,
     Condition::ViewBuildStalled,
     Condition::ViewBuildFailed,
+    Condition::WritesHeld,
 ];
 
 #[derive(Default)]
@@ -59,7 +59,7 @@ impl Watch {
         let schema = sources.schema.current();
         let versions = (cluster.epoch(), schema.version);
         if self.has_work.is_none_or(|(known, _)| known != versions) {
-            self.has_work = Some((versions, cluster.phase() != MovePhase::Stable || cluster.has_work(&schema)));
+            self.has_work = Some((versions, cluster.is_changing() || cluster.has_work(&schema)));
         }
         let mut progress = sources.health.move_progress.borrow_mut();
         if self.has_work == Some((versions, true)) {

@@ -1,6 +1,6 @@
 //! This node's view of the cluster, readable on any thread.
 
-use super::Names;
+use super::{Names, Presence};
 use crate::clock::Clock;
 use crate::links::Links;
 use crate::peers::detection::Detection;
@@ -30,6 +30,7 @@ pub(crate) struct ClusterView {
     pub(crate) reloaded: ArcSwap<Config>,
     pub(crate) cluster: Arc<ArcSwap<cluster::Cluster>>,
     pub(crate) links: Links,
+    pub(crate) presence: Presence,
     pub(crate) detection: Detection,
     pub(crate) time: Clock,
     pub(crate) cluster_version: watch::Receiver<ClusterVersion>,
@@ -50,16 +51,6 @@ pub(crate) struct ClusterView {
 }
 
 impl ClusterView {
-    /// Whether `node` is this node or a connected peer.
-    pub(crate) fn is_live(&self, node: NodeId) -> bool {
-        node == self.node || self.links.is_connected(node)
-    }
-
-    /// Whether a request may count on `node`.
-    pub(crate) fn reaches(&self, node: NodeId) -> bool {
-        self.is_live(node) && !self.detection.is_cut_off(node)
-    }
-
     /// Whether statements can be bound now: the schema is up to date, or cannot be refreshed anyway.
     pub(crate) fn schema_state(&self) -> SchemaState {
         let has_lease = self.staleness.has_lease(self.time.now().mono);
@@ -84,8 +75,9 @@ impl ClusterView {
         runs_transactions && (awaits_peers || is_known())
     }
 
-    fn has_quorum(&self) -> bool {
-        self.has_metadata_quorum(|node| self.reaches(node))
+    /// Whether a request can count on a quorum of the schema's replicas.
+    pub(crate) fn has_quorum(&self) -> bool {
+        self.has_metadata_quorum(|node| self.presence.counts_on(node))
     }
 
     /// Whether the nodes for which `is_up` holds can read and write the schema.
@@ -125,7 +117,7 @@ impl ClusterView {
             port: own.map_or(listed.port(), SocketAddr::port),
             peer_port: entry.peer_addr.port(),
             tokens: tokens.collect(),
-            is_up: self.is_live(id),
+            is_up: !self.presence.is_down(id),
             schema_version: self.schema.load().version.saturating_add(self.hardened.load().version),
             data_centre: site.data_centre.clone(),
             rack: site.rack.clone(),

@@ -3,8 +3,9 @@
 use super::services::NodeServices;
 use crate::links::Links;
 use crate::peers::detection::Detection;
+use crate::peers::{PEER_WAIT, Verdicts};
 use crate::quorum_service::QuorumService;
-use crate::workers::ToWorker;
+use crate::workers::{Clients, ToWorker};
 use cluster::detector::{Local, Operations, Probe, TICK};
 use journal::{Stopwatch, Timings};
 use protocol::{ClusterVersion, Micros, NodeId, NodeSet, Suspicions};
@@ -95,8 +96,21 @@ fn tick(services: &NodeServices, pings: Timings) {
     let version = *view.cluster_version.borrow();
     let probes = view.detection.detector().tick(services.view.time.now().mono, version, &members, &connected, local);
     send(&view.links, probes);
-    if let Some(peers) = view.detection.publish(&members, &connected) {
-        services.quorum.cut_off(&peers);
+    publish(services, &connected);
+}
+
+fn publish(services: &NodeServices, connected: &NodeSet) {
+    let NodeServices { view, admission, worker, .. } = services;
+    view.detection.publish_hang();
+    // The two directions of a link open one after the other, so a peer of a starting node may not have sent anything.
+    let has_waited = view.began.elapsed() >= PEER_WAIT;
+    let unresponsive = connected.iter().filter(|node| has_waited && !admission.is_responsive(*node)).collect();
+    let hung = view.detection.detector().hung();
+    let verdicts = Verdicts { silent: view.detection.silent(connected), hung, unresponsive };
+    let Some(before) = view.presence.publish(&verdicts) else { return };
+    services.quorum.cut_off(&verdicts.silent.union(&verdicts.hung));
+    for peer in before.silent.union(&before.unresponsive).iter().filter(|peer| !view.presence.is_down(*peer)) {
+        Clients(Rc::clone(&worker.to_ports)).peer_changed(peer);
     }
 }
 

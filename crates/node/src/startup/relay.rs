@@ -53,6 +53,7 @@ fn change_text(change: &Change) -> String {
         },
         Change::Remove(node) => format!("node remove {}", node.0),
         Change::Keep(node) | Change::Withdraw(node) => format!("node cancel {}", node.0),
+        Change::Fence(nodes) => nodes.iter().fold("node fence".to_owned(), |text, node| format!("{text} {}", node.0)),
         Change::Identify(_) => "give the cluster its identity".to_owned(),
         Change::Judge(_) => "blame replicas".to_owned(),
         Change::TrimFeed(_) => "trim the feed".to_owned(),

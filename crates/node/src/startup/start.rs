@@ -187,7 +187,8 @@ impl Node {
 
     /// How many peers this node can send to now.
     pub fn connected_count(&self) -> usize {
-        self.services.view.links.all().keys().filter(|peer| self.services.view.is_live(**peer)).count()
+        let view = &self.services.view;
+        view.presence.count(&view.links.all().keys().copied().collect())
     }
 
     /// Whether the node is ready for clients, and uses the latest cluster version or the one that it holds.

@@ -77,7 +77,7 @@ pub(super) async fn tick(reservations: Rc<Reservations>, services: Rc<NodeServic
             return fatal(why);
         }
         alarm.poll(&services.admission, services.view.time.now().mono);
-        let sends = services.schema.poll(|node| services.view.is_live(node));
+        let sends = services.schema.poll(|node| services.view.presence.counts_on(node));
         if !sends.is_empty() {
             services.worker.switch.borrow_mut().take_output(Output { sends, ..Output::default() });
         }

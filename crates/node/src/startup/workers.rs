@@ -8,7 +8,7 @@ use crate::Fatal;
 use crate::clients;
 use crate::links::Links;
 use crate::peers::detection::Detection;
-use crate::peers::{ClusterView, Names};
+use crate::peers::{ClusterView, Names, Presence};
 use crate::quorum_service::{QuorumService, QuorumWorker};
 use crate::storage::durability::Durability;
 use crate::workers::{ClaimService, Mailboxes, Parts, Services, Threads, ToWorker, Worker, Workers};
@@ -41,6 +41,7 @@ impl NodeBase {
             reloaded: Arc::clone(&self.config).into(),
             cluster: Arc::clone(&self.topology.current),
             links: links.clone(),
+            presence: Presence::new(self.id, links.clone()),
             detection: Detection::new(self.id),
             time: self.time,
             schema: self.schema.shared(),

@@ -96,8 +96,9 @@ impl Host {
         let Dialler { endpoint, admin, .. } = &*self.dialler;
         loop {
             tokio::time::sleep(REMOVAL_PERIOD).await;
-            let is_cut_off = !view.has_metadata_quorum(|node| view.is_live(node));
-            if is_cut_off && was_removed(Arc::clone(endpoint), &view.config, *admin, &view.cluster.load_full()).await {
+            if !view.has_quorum()
+                && was_removed(Arc::clone(endpoint), &view.config, *admin, &view.cluster.load_full()).await
+            {
                 return self.leave();
             }
         }
@@ -119,6 +120,7 @@ impl Host {
             space: log.space(),
             live_bytes: stats.as_ref().map_or(0, |stats| stats.live_bytes),
             max_bytes: view.config.journal.max_bytes,
+            memory: crate::memory::guard::pressure(),
             gc_before: stores.gc_before,
         };
         let pressure = usage.pressure(&view.config.agent_config(view.node), view.time.now().wall);

@@ -217,8 +217,7 @@ impl TopologyService {
         // The agents' statuses are the failure detector, but no agent sends any until every node has been upgraded.
         if let Some(host) = self.host().filter(|host| is_version_1(host)) {
             for row in &mut listing.nodes {
-                let node = NodeId(row.id);
-                row.up = host.view.is_live(node) && host.admission.is_responsive(node);
+                row.up = !host.view.presence.is_down(NodeId(row.id));
             }
         }
         listing

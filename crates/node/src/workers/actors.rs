@@ -81,6 +81,7 @@ impl Parts {
             index,
             workers: Arc::clone(workers),
             links: view.links.clone(),
+            presence: view.presence.clone(),
             schema: Arc::clone(&self.schema),
             admission: Arc::clone(admission),
             port: Arc::clone(&self.port),

@@ -105,8 +105,8 @@ impl ClaimService {
         let now = self.view.time.now().mono;
         if now >= state.peers_until {
             state.peers_until = now + PEERS_AGE_MAX;
-            let links = &self.view.links;
-            let coordinates = |peer: &NodeId| links.is_connected(*peer) && !self.admission.is_hardened_only(*peer);
+            let ClusterView { links, presence, .. } = &*self.view;
+            let coordinates = |peer: &NodeId| presence.counts_on(*peer) && !self.admission.is_hardened_only(*peer);
             state.claims.set_peers(links.all().keys().copied().filter(coordinates).collect());
         }
         let due = state.claims.next_wakeup();

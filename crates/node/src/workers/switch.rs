@@ -10,6 +10,7 @@ use super::store_inboxes::{StoreInboxes, take_batch};
 use super::{Services, ToWorker, Workers};
 use crate::links::Links;
 use crate::lock::lock;
+use crate::peers::Presence;
 use crate::peers::admission::Admission;
 use crate::schema::version1::SchemaApplies;
 use crate::storage::log::StoreLog;
@@ -40,6 +41,7 @@ pub(crate) struct SwitchContext {
     pub(crate) index: usize,
     pub(crate) workers: Arc<Workers>,
     pub(crate) links: Links,
+    pub(crate) presence: Presence,
     pub(crate) schema: Arc<SchemaApplies>,
     pub(crate) admission: Arc<Admission>,
     pub(crate) port: Arc<PortGroup>,
@@ -311,7 +313,7 @@ impl Switch {
             self.encode(&message);
             for peer in to.iter().filter(|node| *node != own) {
                 if let Some(coordination) = waits_for_all(&message)
-                    && !self.context.links.is_connected(peer)
+                    && !self.context.presence.counts_on(peer)
                 {
                     self.deliver(peer, unavailable(coordination));
                 } else {

@@ -193,19 +193,18 @@ impl Worker {
     /// Whether the node accepts writes and reaches all replicas.
     fn is_well(&self) -> bool {
         let voters = self.view.cluster.load().topology.voters();
-        self.node_refusal(TxnKind::Write).is_none() && voters.iter().all(|node| self.view.reaches(node))
+        self.node_refusal(TxnKind::Write).is_none() && self.view.presence.count(&voters) == voters.len()
     }
 
     /// Returns the reason if `txn` has too few connected replicas.
     fn refusal(&self, txn: &NewTxn) -> Option<(Reason, String)> {
-        let topology = &self.view.cluster.load().topology;
-        let shards = topology.voting_groups(topology.epoch(), &txn.keys);
-        shards.iter().find_map(|shard| self.shortfall(&shard.nodes, shard.slow_quorum()))
+        let short = self.view.presence.without_quorum(&self.view.cluster.load().topology, &txn.keys)?;
+        self.shortfall(&short.nodes, short.slow_quorum())
     }
 
     /// Returns the reason if this node reaches fewer than `required` of `replicas`.
     fn shortfall(&self, replicas: &NodeSet, required: usize) -> Option<(Reason, String)> {
-        let alive = replicas.iter().filter(|node| self.view.reaches(*node)).count();
+        let alive = self.view.presence.count(replicas);
         (alive < required).then(|| {
             let text =
                 format!("{required} replicas are needed and {alive} are connected to this node; nothing was sent");
@@ -213,12 +212,11 @@ impl Worker {
         })
     }
 
-    /// Returns the reason if `list` would wait for replicas that are cut off. The switch answers for disconnected ones.
+    /// Returns the reason if a shard of `list` has too few replicas.
     fn range_refusal(&self, list: &ListKeys) -> Option<(Reason, String)> {
         let topology = &self.view.cluster.load().topology;
-        let replicas = topology.shards_in(list.range).map(|(_, shard)| shard.nodes());
-        let mut affected = replicas.filter(|nodes| nodes.iter().any(|node| self.view.detection.is_cut_off(node)));
-        affected.find_map(|nodes| self.shortfall(nodes, protocol::quorum::slow_quorum(nodes.len())))
+        let mut replicas = topology.shards_in(list.range).map(|(_, shard)| shard.nodes());
+        replicas.find_map(|nodes| self.shortfall(nodes, protocol::quorum::slow_quorum(nodes.len())))
     }
 
     /// Coordinates `txn` and calls `answer` once.

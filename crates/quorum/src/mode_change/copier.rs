@@ -1,12 +1,13 @@
 //! Decides which node copies which range, and when a range thaws.
 //!
-//! Every node runs a copier. The lowest that is up freezes ranges, and any thaws one whose owner it does not hear. Two
-//! nodes that both take themselves for the lowest only void each other's steps.
+//! Every node runs a copier. The lowest that is up freezes ranges, and the others take [turns](Turn) if it makes no
+//! progress. Any thaws a range whose owner is late or not heard. Two nodes that copy at once only void each other's steps.
 //!
 //! No range is copied during a restore. That installs its tables before it has loaded their rows, and it ends by replacing
 //! the schema that it has last seen. A restore may be paused for any time, so a range that is frozen when it begins thaws.
 
 use super::attempt::{Attempt, size_of_entry};
+use super::turn::Turn;
 use cql_txn::mode_change::{Frozen, ModeChange, step_body};
 use cql_txn::{ChangeKind, Keyspace, Outcome, Schema, decode_result, schema_key};
 use protocol::message::{EntryPosition, KeysListed, ListKeys};
@@ -54,7 +55,7 @@ impl View {
         let mut replicas = NodeSet::new();
         for (_, shard) in self.topology.shards_in(range) {
             // Rows may then pass from a replica that is read later to one that was read earlier.
-            if shard.is_moving() || shard.placements.len() > 1 {
+            if shard.is_moving() || shard.has_moved() {
                 return Err("a move of the table's replicas".to_owned());
             }
             replicas = replicas.union(shard.nodes());
@@ -154,6 +155,7 @@ pub struct Copier {
     rate: u64,
     mutant: Option<Mutant>,
     phase: Phase,
+    turn: Turn,
     /// The changes in the schema of `listed_version`, by table id.
     targets: Vec<Target>,
     listed_version: u64,
@@ -181,6 +183,7 @@ impl Copier {
             rate: rate.max(1),
             mutant: None,
             phase: Phase::Idle,
+            turn: Turn::default(),
             targets: Vec::new(),
             listed_version: 0,
             is_restoring: false,
@@ -223,7 +226,7 @@ impl Copier {
 
     /// The next task, if one is due. No task may be in flight.
     pub fn poll(&mut self, now: Micros, view: &View) -> Option<Task> {
-        self.list_targets(&view.schema);
+        self.list_targets(now, &view.schema);
         let (phase, task) = match std::mem::replace(&mut self.phase, Phase::Idle) {
             Phase::Idle if view.schema.version < self.seen_version => return None,
             Phase::Idle => self.thaw(now, view).or_else(|| self.probe(now, view))?,
@@ -249,7 +252,7 @@ impl Copier {
         Some(task)
     }
 
-    fn list_targets(&mut self, schema: &Schema) {
+    fn list_targets(&mut self, now: Micros, schema: &Schema) {
         if std::mem::replace(&mut self.listed_version, schema.version) == schema.version {
             return;
         }
@@ -263,11 +266,13 @@ impl Copier {
         });
         self.targets = targets.collect();
         self.targets.sort_by_key(|target| target.table);
+        self.turn.observe(now, &self.targets);
     }
 
-    /// Ends the freeze of a range that no node copies: its owner is not heard, or is this node, which is idle.
+    /// Ends the freeze of a range that no node copies: its owner is late or not heard, or is this node, which is idle.
     fn thaw(&mut self, now: Micros, view: &View) -> Option<(Phase, Task)> {
-        let is_absent = |owner: NodeId| owner == self.node || !view.persisted.contains_key(&owner);
+        let is_late = self.turn.is_owner_late(now);
+        let is_absent = |owner: NodeId| is_late || owner == self.node || !view.persisted.contains_key(&owner);
         // A table that is being restored has no clients, and its restore fails if it changes.
         let mut served = self.targets.iter().filter(|target| Keyspace::staged_by(&target.keyspace).is_none());
         let abandoned = served.find_map(|target| {
@@ -287,7 +292,8 @@ impl Copier {
 
     /// Begins a step of the first table whose next replicas are all up. The table of the last failure comes last.
     fn probe(&self, now: Micros, view: &View) -> Option<(Phase, Task)> {
-        if self.is_restoring || now < self.resume_at || view.persisted.keys().next() != Some(&self.node) {
+        let rank = view.persisted.keys().position(|node| *node == self.node)?;
+        if self.is_restoring || now < self.resume_at || !self.turn.is_of(rank, view.persisted.len(), now) {
             return None;
         }
         let failed = self.failure.as_ref().map(|(table, _)| *table);
@@ -348,6 +354,9 @@ impl Copier {
         let (converted, rows) = attempt.copied();
         invariant!(converted >= target.change.converted, "a converted range stays converted");
         invariant!(converted <= target.change.frozen.map(|frozen| frozen.through), "only a frozen range is converted");
+        if converted > target.change.converted {
+            self.turn.on_attempt((target.table, converted));
+        }
         self.resume_at = attempt.began + Micros(attempt.bytes.saturating_mul(1_000_000) / self.rate);
         let was_too_large = attempt.is_late(now) || attempt.failure.is_some();
         self.resize(if was_too_large { self.range_bytes / 2 } else { self.range_bytes * 2 });

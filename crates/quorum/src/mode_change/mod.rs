@@ -17,6 +17,7 @@ mod attempt;
 mod copier;
 mod listing;
 mod routes;
+mod turn;
 
 pub use copier::{Copier, Task, TaskResult, View};
 pub use listing::{ListLeg, RoutedList};

@@ -185,7 +185,7 @@ impl Coordinator {
         let asked = request.list.range;
         let mut shares = Vec::new();
         for (_, shard) in context.config.topology.shards_in(asked) {
-            if shard.is_moving() || shard.placements.len() > 1 {
+            if shard.is_moving() || shard.has_moved() {
                 return Ok(None);
             }
             let demands = context.read_demands(asked.group, shard.nodes(), request.level)?;

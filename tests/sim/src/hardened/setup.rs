@@ -51,7 +51,7 @@ pub(super) struct Keys {
     pub(super) admin: AdminSecret,
     /// A key that the cluster does not trust.
     pub(super) impostor: AdminSecret,
-    pub(super) nodes: [NodeSecrets; 8],
+    pub(super) nodes: [NodeSecrets; crate::reshape::NODES_MAX + 1],
     clients: [NodeSecrets; LYING_CLIENT as usize],
 }
 

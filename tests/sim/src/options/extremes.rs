@@ -81,7 +81,7 @@ impl Options {
         // Mixed runs, captures and programs have tables and clients of their own.
         let is_plain = self.features.is_empty();
         if is_plain && self.generator == Generator::Reshape {
-            let has_absence = rng.percent(40);
+            let has_absence = rng.percent(40) && !self.has_regions;
             if has_absence {
                 self.add_absence(rng);
             }

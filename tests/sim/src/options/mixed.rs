@@ -22,6 +22,7 @@ fn percent_of(feature: Feature) -> u32 {
         Feature::ModeChange | Feature::Feed => 50,
         Feature::Moves | Feature::LostDisks | Feature::Programs => 40,
         Feature::HardenedTables => 30,
+        Feature::Regions => crate::regions::PERCENT,
         Feature::Capture => 10,
     }
 }
@@ -49,6 +50,7 @@ impl Overrides {
             match feature {
                 Feature::Bundles => self.has_bundles.unwrap_or(is_drawn),
                 Feature::Programs => self.has_programs.unwrap_or(is_drawn),
+                Feature::Regions => self.has_regions.unwrap_or(is_drawn),
                 Feature::Feed => self.has_feed || is_drawn,
                 // It replaces the consumer of the feed, and has a generator of its own.
                 Feature::Capture if self.generator.is_some() => self.features.has(*feature),
@@ -91,6 +93,7 @@ impl Options {
             work: Some(Work::ListAppend),
             has_bundles: Some(features.has(Feature::Bundles)),
             has_feed: features.has(Feature::Feed),
+            has_regions: Some(false),
             ..*overrides
         };
         let rng = &mut stream(seed, 122);
@@ -113,6 +116,9 @@ impl Options {
                 fault,
                 class: FaultClass::PowerCut,
             });
+        }
+        if features.has(Feature::Regions) {
+            options.add_regional_outages(&mut stream(seed, 962));
         }
         // Conditions, the batch log and changes of mode exist only at cluster versions whose nodes keep the cluster time.
         let has_wrong_clocks = options.mix().is_some_and(|mix| mix.has_wrong_clocks);

@@ -64,7 +64,12 @@ impl Options {
 
     pub(super) fn with_programs(seed: u64, overrides: &Overrides) -> Self {
         let rng = &mut stream(seed, 151);
-        let overrides = &Overrides { generator: Some(Generator::Reshape), work: Some(Work::ListAppend), ..*overrides };
+        let overrides = &Overrides {
+            generator: Some(Generator::Reshape),
+            work: Some(Work::ListAppend),
+            has_regions: Some(false),
+            ..*overrides
+        };
         let mut options = Self { has_programs: true, ..Self::of_seed(seed, overrides) };
         options.features = Features::default().with(Feature::Transactions);
         if rng.percent(MOVES_PERCENT) || overrides.features.has(Feature::Moves) {

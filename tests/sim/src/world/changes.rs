@@ -6,15 +6,17 @@
 mod cells;
 mod ending;
 mod lost_disks;
+mod regions;
 #[cfg(test)]
 mod scripts;
 
 use super::{Event, World, stream};
 use crate::checker::Rng;
+use crate::features::Feature;
 use crate::list_append::Operation;
 use crate::network::Network;
 use crate::options::{Options, TICK};
-use crate::reshape::{member_in, simple};
+use crate::reshape::member_in;
 use cluster::{Change, Cluster, Input, Job, Member, Proposal, State};
 use coordinator::CoordinatorInput;
 use cql_txn::{Outcome, Schema};
@@ -64,6 +66,10 @@ pub(super) struct Changes {
     acknowledged: Option<Arc<Schema>>,
     /// The newest version of the schema that a node has acknowledged at cluster version 6.
     pub(super) leased_version: u64,
+    /// The region that is kept away until further notice.
+    pub(super) lost_region: NodeSet,
+    /// The events of the nodes that are frozen until further notice.
+    pub(super) parked: Vec<Event>,
     /// Set once the cluster is stable for good. The agents stop, so that the event queue can empty.
     pub(super) is_over: bool,
 }
@@ -81,6 +87,8 @@ impl Changes {
             epochs: BTreeMap::new(),
             acknowledged: None,
             leased_version: 0,
+            lost_region: NodeSet::new(),
+            parked: Vec::new(),
             is_over: false,
         }
     }
@@ -96,10 +104,11 @@ impl Changes {
     }
 }
 
-/// The runs without bundles of cluster version 4 stay below that version. A fifth of the others reach it during the faults.
+/// The runs without regions or bundles of cluster version 4 stay below that version. A fifth of the others reach it during the faults.
 fn draw_upgrades(rng: &mut Rng, options: &Options) -> Vec<u64> {
     let nodes = options.node_ids().into_iter();
-    if !options.has_bundles || options.has_old_bundles {
+    let has_regions = options.has_regions || options.features.has(Feature::Regions);
+    if !has_regions && (!options.has_bundles || options.has_old_bundles) {
         return nodes.map(|_| u64::MAX).collect();
     }
     let last = if rng.percent(20) { options.fault_end } else { 0 };
@@ -165,14 +174,15 @@ impl World<'_> {
             7 => self.lose_some_disk(),
             8..10 if self.has_live_tables() => self.alter_factor_of_tables(at, factor),
             8..11 => self.write_cell(at),
-            11 => self.run_ddl(at, &format!("ALTER KEYSPACE lists WITH {}", simple(factor))),
+            11 => self.run_ddl(at, &format!("ALTER KEYSPACE lists WITH {}", self.founding().replication(factor))),
             12 => self.run_ddl(at, &format!("ALTER KEYSPACE lists WITH fast_path = {{'size': {factor}}}")),
-            13..18 => self.run_ddl(at, &format!("CREATE KEYSPACE side WITH {}", simple(3))),
+            13..18 => self.run_ddl(at, &format!("CREATE KEYSPACE side WITH {}", self.founding().replication(3))),
             18..24 => self.run_ddl(at, "CREATE TABLE side.probe (k int PRIMARY KEY)"),
             24..28 => self.run_ddl(at, ["TRUNCATE side.probe", "DROP TABLE side.probe"][choice as usize % 2]),
             28 => self.run_ddl(at, "DROP KEYSPACE side"),
             29..32 if self.is_upgraded(at) => self.step_agent(at, Some(Input::Change(0, Change::Keep(other)))),
             32 if self.is_upgraded(at) => self.step_agent(at, Some(Input::Change(0, Change::Withdraw(other)))),
+            33 if self.founding().has_regions() && self.is_upgraded(at) => self.order_fencing(at, one),
             _ => self.probe(anywhere),
         }
     }
@@ -317,10 +327,13 @@ impl World<'_> {
                         of.metadata.map.fenced.len(),
                         usize::from(of.metadata.moving.is_some()),
                         left,
+                        usize::from(!of.absent().is_empty()),
                     ]
                 };
-                let (old, new) = (before.map_or([1, 0, 0, 0], |before| counts(&before)), counts(cluster));
-                for (nth, name) in ["epochs", "node fenced", "move begun", "node left"].into_iter().enumerate() {
+                let (old, new) = (before.map_or([1, 0, 0, 0, 0], |before| counts(&before)), counts(cluster));
+                for (nth, name) in
+                    ["epochs", "node fenced", "move begun", "node left", "electorate shrunk"].into_iter().enumerate()
+                {
                     self.counters.add(name, new[nth].saturating_sub(old[nth]) as u64);
                 }
             }

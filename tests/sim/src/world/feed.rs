@@ -131,6 +131,12 @@ impl World<'_> {
         if !is_scripted && self.consumer.rng.percent(50) {
             nodes.retain(|other| self.nodes[other.0 as usize - 1].is_up);
         }
+        if !self.changes.lost_region.is_empty() {
+            // As on a real node. The bound on an outage has no time for requests to nodes that are known to be down.
+            let now = self.nodes[node.0 as usize - 1].now(self.time);
+            let statuses = self.host(node).agent.statuses(now);
+            nodes.retain(|other| statuses.get(other).is_some_and(|status| status.is_able));
+        }
         let hooks = SimHooks::with_mutant(self.options.mutant);
         let time = self.time;
         let state = self.node(node);
@@ -244,6 +250,15 @@ impl World<'_> {
             self.consumer.applied.remove(&change);
         }
         self.consumer.cursor = first_time_at(end);
+    }
+
+    /// Whether the consumer has had all changes below `time`. If not, it reads through `node`.
+    pub(super) fn has_feed_reached(&mut self, time: Hlc, node: NodeId) -> bool {
+        let has_reached = self.consumer.cursor.hlc() >= time;
+        if !has_reached && self.consumer.reading.as_ref().is_none_or(|of| self.changes.lost_region.contains(of.node)) {
+            self.read_feed(node);
+        }
+        has_reached
     }
 
     /// Whether the consumer has the whole history, and knows of every loss.

@@ -67,6 +67,9 @@ const EVENTS_PER_TXN_MAX: u64 = 2000;
 const EVENTS_PER_EPOCH_MAX: u64 = 20_000;
 const EPOCHS_MAX: u64 = 200;
 
+/// The end of the stall of a node that is frozen until further notice.
+const FROZEN: u64 = u64::MAX / 4;
+
 /// Attempts at the final read of a key before a liveness violation is reported.
 const CLOSING_MAX: u32 = 20;
 
@@ -478,8 +481,10 @@ impl<'a> World<'a> {
 
     fn take(&mut self, event: Event) {
         let Some(event) = self.unless_postponed(event) else { return };
-        if let Some(until) = self.held_until(&event) {
-            return self.at(until, event);
+        match self.held_until(&event) {
+            Some(FROZEN..) => return self.changes.parked.push(event),
+            Some(until) => return self.at(until, event),
+            None => {}
         }
         // The timekeepers cause syncs themselves, by renewing the reservations.
         if !matches!(event, Event::Clock(_) | Event::Detect | Event::Synced(..)) {

@@ -69,7 +69,7 @@ impl Console {
             if sources.admission.is_hardened_only(node) {
                 return Err("it serves only hardened tables");
             }
-            if !view.is_live(node) {
+            if view.presence.is_down(node) {
                 return Err("it is not connected");
             }
             if *view.cluster_version.borrow() < ClusterVersion::V3 {

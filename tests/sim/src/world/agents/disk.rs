@@ -22,7 +22,8 @@ impl World<'_> {
         let config = &self.hosts[node.0 as usize - 1].config;
         let pressure_at = |live_bytes| {
             let space = if live_bytes < max_bytes { JournalSpace::Ample } else { JournalSpace::Scarce };
-            JournalUsage { space, live_bytes, max_bytes, gc_before }.pressure(config, state.now(self.time).wall)
+            JournalUsage { space, live_bytes, max_bytes, memory: Pressure::Low, gc_before }
+                .pressure(config, state.now(self.time).wall)
         };
         // Counting is slow, and needless if all records together would be no pressure.
         self.host(node).pressure = match pressure_at(state.log.len() as u64) {

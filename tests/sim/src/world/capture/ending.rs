@@ -51,6 +51,11 @@ impl World<'_> {
         });
     }
 
+    /// Whether the capture has reported a moment from `time` on.
+    pub(in crate::world) fn has_captured(&mut self, time: Hlc) -> bool {
+        self.capture().promises.reported >= time
+    }
+
     pub(super) fn take_down(&mut self, node: NodeId) {
         self.trace.say(self.time, || format!("!! {node} is taken down"));
         self.node(node).crash(Tail::Kept);

@@ -3,8 +3,9 @@
 //! T-MOVE: while one node stays out of service that no data depends on, moves end and no journal stays under pressure.
 //! T-META: once it is back, the cluster becomes stable. T-CONV: the replicas then have the same rows.
 
-use super::super::World;
+use super::super::{FROZEN, World};
 use crate::faults::Tail;
+use crate::node::Stall;
 use crate::options::TICK;
 use crate::reshape::simple;
 use cluster::{Cluster, MovePhase, Pressure, Register, State};
@@ -23,6 +24,8 @@ const QUIET_POLLS: u32 = 20;
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Outage {
     Dead,
+    /// Its process is suspended.
+    Frozen,
     /// It sends statuses, but its journal never syncs.
     StalledJournal,
     /// It votes, but cannot store a new epoch.
@@ -66,7 +69,9 @@ impl World<'_> {
         while is_out(self) && self.ghost.violation.is_none() {
             self.run_until(self.time + POLL_TICKS * TICK);
         }
-        if !self.options.has_moves() {
+        if self.founding().has_regions() && self.nodes.iter().all(|node| !node.is_lost) {
+            self.outlast_a_region();
+        } else if !self.options.has_moves() {
             self.rebuild_lost_disk();
         } else if let Some((node, outage)) = self.draw_absent().filter(|_| self.ghost.violation.is_none()) {
             self.begin_outage(node, outage);
@@ -84,7 +89,8 @@ impl World<'_> {
             return Some((lost.id, Outage::Dead));
         }
         let node = self.any_receiver().or_else(|| self.changes.rng.percent(50).then(|| self.any_member()))?;
-        let outage = [Outage::Dead, Outage::StalledJournal, Outage::FailingFiles][self.changes.rng.index(3)];
+        let outage =
+            [Outage::Dead, Outage::Frozen, Outage::StalledJournal, Outage::FailingFiles][self.changes.rng.index(4)];
         (!depends_on(&self.newest_cluster(), node)).then_some((node, outage))
     }
 
@@ -98,6 +104,7 @@ impl World<'_> {
                 self.notify_peers(node);
             }
             Outage::Dead => {}
+            Outage::Frozen => self.node(node).stall = Stall { until: FROZEN, step: None },
             Outage::StalledJournal => self.stall_syncs(node, true),
             Outage::FailingFiles => self.host(node).cannot_persist = true,
         }
@@ -105,6 +112,13 @@ impl World<'_> {
 
     pub(super) fn end_outage(&mut self, node: NodeId) {
         self.host(node).cannot_persist = false;
+        if self.node(node).stall.until >= FROZEN {
+            // The checkers need to know that the node has been paused until now.
+            self.node(node).stall.until = self.time;
+            for event in std::mem::take(&mut self.changes.parked) {
+                self.after(0, event);
+            }
+        }
         if self.node(node).is_stalled {
             self.stall_syncs(node, false);
         }
@@ -162,7 +176,7 @@ impl World<'_> {
     /// move from it, must wait until the node returns or the operator removes it.
     fn is_refill_waiting_for(&self, absent: NodeId) -> bool {
         let state = self.newest_cluster().metadata.members.get(&absent).map(|member| member.state);
-        let is_down = self.nodes.iter().any(|node| node.id == absent && !node.is_up);
+        let is_down = self.nodes.iter().any(|node| node.id == absent && (!node.is_up || node.stall.until >= FROZEN));
         let is_refilling = self.options.mix().is_some() && self.tables().is_refilling_besides(absent);
         is_refilling && is_down && state == Some(State::Normal)
     }
@@ -220,8 +234,8 @@ impl World<'_> {
                 return Some(format!("{} is behind: {status:?}", node.id));
             }
         }
-        let is_stable =
-            cluster.phase() == MovePhase::Stable && cluster.metadata.map.fenced.is_empty() && !cluster.has_work(schema);
+        let has_all = cluster.metadata.map.fenced.is_empty() && cluster.absent().is_empty();
+        let is_stable = cluster.phase() == MovePhase::Stable && has_all && !cluster.has_work(schema);
         (!is_stable).then(|| format!("the cluster is {:?}: {:?}", cluster.phase(), cluster.metadata))
     }
 }

@@ -10,6 +10,7 @@ mod floors;
 mod large_rows;
 mod leases;
 mod rebuilds;
+mod regions;
 mod rejoin;
 mod scaling;
 mod snapshots;
@@ -254,6 +255,7 @@ fn a_node_that_sends_statuses_but_never_syncs_is_fenced_when_the_journals_fill()
 fn a_move_names_the_node_that_it_waits_for_and_ends_without_it() {
     let outages = [
         (Outage::Dead, "node 4, which is down"),
+        (Outage::Frozen, "node 4, which is down"),
         (Outage::StalledJournal, "node 4, which cannot vote"),
         (Outage::FailingFiles, "node 4, which has not stored"),
     ];

@@ -457,13 +457,23 @@ impl World<'_> {
 
     fn take_last_snapshot(&mut self) -> Result<(), Error> {
         let node = self.snapshot_node().ok_or(Error::Unavailable)?;
+        let read = self.take_snapshot(node);
+        self.run();
+        read
+    }
+
+    pub(in crate::world) fn has_snapshots(&self) -> bool {
+        self.consumer.snapshots.is_enabled
+    }
+
+    /// Opens, reads and releases a snapshot through `node`.
+    pub(in crate::world) fn take_snapshot(&mut self, node: NodeId) -> Result<(), Error> {
         let index = self.open_snapshot(node);
         let read = self.await_snapshot(index).and_then(|_| {
             self.read_snapshot(index, node);
             self.await_snapshot(index)
         });
         self.request_snapshot(index, node, Request::Release(self.consumer.snapshots.clients[index].id));
-        self.run();
         read.map(drop)
     }
 

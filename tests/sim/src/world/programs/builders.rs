@@ -61,7 +61,8 @@ impl World<'_> {
         let now = state.now(self.time);
         let statuses = host.agent.statuses(now);
         let able = || statuses.iter().filter(|(_, status)| status.is_able);
-        if able().map(|(id, _)| *id).min() != Some(node) && builders.rival != Some(node) {
+        let rank = if builders.rival == Some(node) { 0 } else { able().position(|(id, _)| *id == node)? };
+        if rank > 0 && self.options.mutant == Some(Mutant::BuildNeverRetries) {
             return None;
         }
         let start = || Process { incarnation: state.incarnation, builder: Builder::new(builders.rate), task: None };
@@ -73,8 +74,8 @@ impl World<'_> {
             return None;
         }
         let is_enforced = |group, awaited| {
-            let nodes: NodeSet =
-                able().filter(|(_, status)| status.enforces(group, awaited)).map(|(id, _)| *id).collect();
+            let enforcing = able().filter(|(_, status)| status.enforces(state.topology.epoch(), group, awaited));
+            let nodes: NodeSet = enforcing.map(|(id, _)| *id).collect();
             let skipping = match awaited {
                 Awaited::Generations(_) => Mutant::BuildSkipsFence,
                 Awaited::Drops(_) => Mutant::DropSkipsFence,
@@ -82,6 +83,7 @@ impl World<'_> {
             self.options.mutant == Some(skipping)
                 || feed::coverage::suffices_in(&state.topology, group, &nodes, &NoHooks)
         };
+        process.builder.set_rank(rank);
         process.builder.set_cluster_version(ClusterVersion::LATEST);
         let task = process.builder.poll(now.mono, &host.published, &is_enforced)?;
         builders.last_ticket += 1;

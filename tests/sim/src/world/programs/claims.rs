@@ -127,7 +127,9 @@ impl World<'_> {
     /// For how many more ticks the process of `node` is stopped.
     pub(super) fn frozen_ticks(&mut self, node: NodeId) -> Option<u64> {
         let stall = self.node(node).stall;
-        (stall.step.is_none() && stall.until > self.time).then(|| (stall.until - self.time).div_ceil(TICK))
+        // A node that is frozen until further notice may thaw at any time.
+        let until = if stall.until >= super::super::FROZEN { self.time + 200 * TICK } else { stall.until };
+        (stall.step.is_none() && until > self.time).then(|| (until - self.time).div_ceil(TICK))
     }
 
     pub(super) fn on_claim_event(&mut self, node: NodeId, event: ClaimEvent) {

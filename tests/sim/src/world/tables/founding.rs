@@ -5,7 +5,6 @@ use crate::features::Feature;
 use crate::hardened::{COLUMNS, Surroundings, Tables};
 use crate::mixed::{Mix, in_two_sites};
 use crate::options::TICK;
-use crate::reshape::simple;
 use protocol::{Micros, NodeId, NodeSet};
 use std::sync::Arc;
 
@@ -103,8 +102,9 @@ impl World<'_> {
 
     /// Gives the keyspace `q` another replication factor.
     pub(in crate::world) fn alter_factor_of_tables(&mut self, node: NodeId, factor: u64) {
-        let has_two_sites = crate::mixed::data_centres(&self.founding().cluster).len() > 1;
-        let replication = if has_two_sites { in_two_sites(factor.div_ceil(2)) } else { simple(factor) };
+        let has_two_sites = crate::mixed::data_centres(&self.founding().cluster).len() == 2;
+        let replication =
+            if has_two_sites { in_two_sites(factor.div_ceil(2)) } else { self.founding().replication(factor) };
         self.run_ddl(node, &format!("ALTER KEYSPACE q WITH {replication}"));
     }
 }

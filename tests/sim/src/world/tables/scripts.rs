@@ -32,7 +32,7 @@ fn replicas_in(data_centre: &str, factor: u32) -> String {
 
 fn world(quorum_mutant: Option<Mutant>, gc_grace_seconds: u32, copy_rate: u64) -> World<'static> {
     let mix = Mix { gc_grace_seconds, copy_rate, ..Mix::idle(1, replicas_in("east", 3)) };
-    let founding = Founding::in_sites(5, 3, ["east", "east", "east", "west", "north", "", ""]);
+    let founding = Founding::in_sites(5, 3, ["east", "east", "east", "west", "north", "", "", "", ""]);
     let mut options = Options { generator: Generator::Reshape, quorum_mutant, ..Setting::default().options() };
     options.found(Founding { layout: Layout::Five, mix: Some(mix), ..founding });
     let mut world = World::new(7, options, None);
