@@ -2,6 +2,8 @@
 //!
 //! The changes of one command are checked together, confirmed, and then committed in one epoch.
 
+mod fence;
+
 use super::{OK, say};
 use client::{ConnectOptions, Connection};
 use client_args::{Security, SecurityArgs};
@@ -90,6 +92,8 @@ pub(crate) enum Action {
         #[command(flatten)]
         wait: Wait,
     },
+    /// Stop waiting for nodes that are down, so that garbage collection resumes. Each compares all its rows on its return.
+    Fence(fence::Args),
     /// Print the members, their state and their share of the data.
     List {
         /// Print JSON.
@@ -131,6 +135,7 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
             (vec![add(*new, State::Replacing(NodeId(*old)))], vec![(*new, "normal"), (*old, "left")], !wait.no_wait)
         }
         Action::Cancel { wait, .. } => (Vec::new(), Vec::new(), !wait.no_wait),
+        Action::Fence(_) => (Vec::new(), Vec::new(), false),
         Action::List { wait, .. } => (Vec::new(), Vec::new(), *wait),
     };
     let mut changes = changes.into_iter().collect::<Result<Vec<Change>, Error>>()?;
@@ -143,6 +148,9 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
                 changes.push(change);
                 goals.push((*id, goal));
             }
+        }
+        if let Action::Fence(fence) = &args.action {
+            listing = fence::run(fence, &mut contacts, &listing).await?;
         }
         // This is no error, so that a script can repeat a removal whose end it has missed.
         for node in listing.nodes.iter().filter(|node| node.state == "left") {

@@ -11,6 +11,7 @@ mod query;
 mod risk;
 mod safe_to_stop;
 mod screen;
+mod sites;
 mod vitals;
 
 use super::say;
@@ -26,6 +27,7 @@ use risk::{Risk, risk};
 use safe_to_stop::StopCheck;
 use serde::Serialize;
 use settings::Config;
+use sites::CriticalSite;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -52,10 +54,10 @@ pub(crate) struct Args {
     /// Repeat at this interval until interrupted.
     #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=3600))]
     pub watch: Option<u64>,
-    /// Answer only whether all partitions keep a quorum without this node. Exit code 0: yes, 1: no, 2: it is no member,
-    /// or no node is reachable.
-    #[arg(long, value_name = "NODE", conflicts_with = "watch")]
-    pub safe_to_stop: Option<u32>,
+    /// Answer only whether all partitions keep a quorum without this node or data centre. Exit code 0: yes, 1: no, 2: it
+    /// is unknown, or no node is reachable.
+    #[arg(long, value_name = "NODE|DATA_CENTRE", conflicts_with = "watch")]
+    pub safe_to_stop: Option<String>,
     #[command(flatten)]
     pub security: SecurityArgs,
 }
@@ -77,6 +79,8 @@ struct Report {
     up: usize,
     down: usize,
     writes: Risk,
+    /// A keyspace may live at one site by design, so these do not affect `level`.
+    critical_sites: Vec<CriticalSite>,
     problems: Vec<String>,
     /// What is usual during a rolling change, and so does not affect `level`.
     warnings: Vec<String>,
@@ -114,8 +118,8 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
             return Err(Error::Config(format!("status: node {id} refused access: {reason}")));
         }
         let report = Report::of(cluster.clone(), &topology, nodes);
-        if let Some(id) = args.safe_to_stop {
-            return check_stop(id, &report, &topology, args.json);
+        if let Some(subject) = &args.safe_to_stop {
+            return check_stop(subject, &report, &topology, args.json);
         }
         let text = match args.json {
             true => serde_json::to_string_pretty(&report).map(|text| text + "\n"),
@@ -132,14 +136,18 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     }
 }
 
-/// Prints whether node `id` is safe to stop, and returns the exit code.
-fn check_stop(id: u32, report: &Report, topology: &Topology, is_json: bool) -> Result<u8, Error> {
+/// Prints whether a node or a data centre is safe to stop, and returns the exit code.
+fn check_stop(subject: &str, report: &Report, topology: &Topology, is_json: bool) -> Result<u8, Error> {
     if report.level == Level::Unreachable {
         return Err(Error::Config(format!("status: no node answers: {}", report.problems.join("; "))));
     }
-    let Some(check) = StopCheck::of(id, report, topology) else {
-        return Err(Error::Config(format!("status: node {id} is not a member; `accordd node list` shows the ids")));
+    let check = match subject.parse::<u32>() {
+        Ok(id) => StopCheck::of(id, report, topology)
+            .ok_or_else(|| format!("node {id} is not a member; `accordd node list` shows the ids")),
+        Err(_) => StopCheck::of_data_centre(subject, report, topology)
+            .ok_or_else(|| format!("no node of data centre {subject:?} answers; `accordd node list` shows the names")),
     };
+    let check = check.map_err(|why| Error::Config(format!("status: {why}")))?;
     say(&if is_json { format!("{:#}\n", serde_json::json!(check)) } else { check.screen() });
     Ok(u8::from(!check.safe_to_stop))
 }
@@ -260,6 +268,7 @@ impl Report {
             up,
             down,
             writes,
+            critical_sites: CriticalSite::all(nodes.iter()),
             problems: Vec::new(),
             warnings: agreement::warnings(&nodes),
             caught_lying,

@@ -2,6 +2,7 @@
 
 use super::capture::Capture;
 use super::problems::{self, Problem};
+use super::sites::{self, Dependence};
 use super::vitals::Vitals;
 use client::{ConnectOptions, Connection, ErrorCode, RequestOptions, Row, Rows};
 use client_args::Security;
@@ -94,6 +95,12 @@ pub(super) struct NodeStatus {
     /// The nodes that it needs for a quorum. A released node does not tell them.
     #[serde(skip)]
     pub(super) critical: Vec<u32>,
+    /// The sites that it needs for a quorum. A released node does not tell them.
+    #[serde(skip)]
+    pub(super) dependences: Option<Vec<Dependence>>,
+    /// Its own data centre.
+    #[serde(skip)]
+    pub(super) data_centre: Option<String>,
     /// Whether it takes its timestamps from the cluster time.
     #[serde(skip)]
     pub(super) has_cluster_time: bool,
@@ -261,7 +268,8 @@ pub(super) async fn members(target: &mut Target, timeout: Duration) -> Result<(S
 async fn read_status(target: &mut Target, timeout: Duration) -> Result<NodeStatus, Failure> {
     let connection = connect(target, timeout).await?;
     let Target { id, address, cluster, .. } = &*target;
-    let text = "SELECT cluster_name, release_version, schema_version FROM system.local WHERE key = 'local'";
+    let text =
+        "SELECT cluster_name, release_version, schema_version, data_center FROM system.local WHERE key = 'local'";
     let local = rows(&connection, text).await?;
     let row = local.row(0).ok_or("system.local is empty")?;
     let name = word(&row, 0)?.unwrap_or_default();
@@ -315,6 +323,8 @@ async fn read_status(target: &mut Target, timeout: Duration) -> Result<NodeStatu
             .map(|(.., at)| at.unsigned_abs())
             .min(),
         critical: critical_nodes(&samples),
+        dependences: sites::dependences(&samples),
+        data_centre: word(&row, 3)?,
         has_cluster_time: samples
             .iter()
             .any(|(name, _, version)| name == "accordd_cluster_version" && *version >= ClusterVersion::V3 as i64),

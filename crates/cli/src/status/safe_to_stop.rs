@@ -1,4 +1,4 @@
-//! `status --safe-to-stop`: whether every partition keeps a quorum without one node.
+//! `status --safe-to-stop`: whether every partition keeps a quorum without one node, or without one data centre.
 //!
 //! The other nodes know the replicas of each shard, so their lists of critical nodes decide. Such a list is complete only
 //! if its node has noticed every failure that this command sees. Problems that cost no quorum do not matter.
@@ -6,14 +6,24 @@
 use super::Report;
 use super::query::NodeStatus;
 use super::risk::{has_noticed, risk};
+use super::sites::{CriticalSite, DATA_CENTRE};
 use node::verdict::{Condition, Level};
 use protocol::{NodeId, NodeSet, Topology};
 use serde::Serialize;
 
+/// What would be stopped.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+enum Subject {
+    Node(u32),
+    DataCentre(String),
+}
+
 /// The answer, which is also the JSON output.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(super) struct StopCheck {
-    node: u32,
+    #[serde(flatten)]
+    subject: Subject,
     pub(super) safe_to_stop: bool,
     /// Why not.
     reasons: Vec<String>,
@@ -23,14 +33,27 @@ impl StopCheck {
     /// `None` if `id` is no member.
     pub(super) fn of(id: u32, report: &Report, topology: &Topology) -> Option<Self> {
         let subject = report.nodes.iter().find(|node| node.id == id)?;
-        let reasons = objections(subject, &report.nodes, topology);
+        Some(Self::new(Subject::Node(id), &objections(subject, &report.nodes, topology)))
+    }
+
+    /// `None` if no node of it answers.
+    pub(super) fn of_data_centre(name: &str, report: &Report, topology: &Topology) -> Option<Self> {
+        report.nodes.iter().find(|node| node.data_centre.as_deref() == Some(name))?;
+        Some(Self::new(Subject::DataCentre(name.to_owned()), &site_objections(name, &report.nodes, topology)))
+    }
+
+    fn new(subject: Subject, reasons: &[String]) -> Self {
         // A lying node must not write control characters to the operator's terminal.
         let reasons = Vec::from_iter(reasons.iter().map(|line| line.replace(char::is_control, " ")));
-        Some(Self { node: id, safe_to_stop: reasons.is_empty(), reasons })
+        Self { subject, safe_to_stop: reasons.is_empty(), reasons }
     }
 
     pub(super) fn screen(&self) -> String {
-        let mut text = format!("node {} is {}safe to stop\n", self.node, if self.safe_to_stop { "" } else { "not " });
+        let subject = match &self.subject {
+            Subject::Node(id) => format!("node {id}"),
+            Subject::DataCentre(name) => format!("data centre {name}"),
+        };
+        let mut text = format!("{subject} is {}safe to stop\n", if self.safe_to_stop { "" } else { "not " });
         for reason in &self.reasons {
             text += &format!("  ! {reason}\n");
         }
@@ -63,6 +86,26 @@ fn objections(subject: &NodeStatus, nodes: &[NodeStatus], topology: &Topology) -
             reasons.push(problem.detail.clone());
         }
     }
+    reasons
+}
+
+fn site_objections(name: &str, nodes: &[NodeStatus], topology: &Topology) -> Vec<String> {
+    let others = || nodes.iter().filter(|node| node.data_centre.as_deref() != Some(name));
+    let unfit: NodeSet = others().filter(|node| !is_fit(node)).map(|node| NodeId(node.id)).collect();
+    let informed = || others().filter(|node| node.ready && node.dependences.is_some());
+    let critical = CriticalSite::all(informed()).into_iter();
+    let mut reasons = Vec::from_iter(
+        critical.filter(|site| site.kind == DATA_CENTRE && site.name == name).map(|site| site.describe()),
+    );
+    if risk(topology, nodes).is_stopped {
+        reasons.push("some partitions already have no quorum".to_owned());
+    }
+    if informed().next().is_none() {
+        reasons.push("no node of another data centre is ready and runs a release that can tell".to_owned());
+    } else if reasons.is_empty() && (unfit.is_empty() || informed().any(|node| has_noticed(node, &unfit))) {
+        return reasons;
+    }
+    reasons.extend(others().filter(|node| !node.ready).map(NodeStatus::describe_unready));
     reasons
 }
 

@@ -12,6 +12,9 @@ pub(super) fn screen(report: &Report) -> String {
     let Report { cluster, nodes, up, down, level, .. } = report;
     let mut text = format!("cluster {cluster:?}: {up} up, {down} down; {}\n", level.name());
     let _ = writeln!(text, "writes: {}", report.writes.text);
+    for site in &report.critical_sites {
+        let _ = writeln!(text, "  {}", site.describe());
+    }
     if let Some(capture) = report.continuous_backup {
         let _ = writeln!(text, "continuous backup: {}", capture.describe());
         text += "  any quorum and hardened tables are as old as that full backup\n";
