@@ -5,6 +5,7 @@ import shutil
 import unittest
 from contextlib import ExitStack
 from functools import partial
+from typing import Self
 
 from ..launcher import HOST, LOGINS, TIMEOUT_S, Address, Cluster, Sandbox, get, replication, wait_until
 
@@ -71,7 +72,7 @@ class Nodes(Cluster):
         self.write_config(node, self.box.read(f"{self.name}/cluster.toml") + self.entry(node))
         self.box.run("keygen", f"--config={self.config_file(node)}", f"--add={node}")
 
-    def start(self) -> "Nodes":
+    def start(self) -> Self:
         """Starts the nodes that do not run, and waits until all are ready."""
         for node in set(self.ids) - set(self.running):
             self.serve(node)

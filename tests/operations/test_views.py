@@ -221,6 +221,8 @@ class ViewTest(OperationsTest):
             self.assertIn(warnings[text], str(future.warnings))
         shell = ("cql", *nodes.contacts([1]), "--timeout=60", "-e")
         self.assert_fails(1, "confirm the DROP.*safe to retry", *shell, "INSERT INTO k.t (p, name) VALUES (0, 'no')")
+        status = ("status", *nodes.contacts([1]))
+        wait_until("status names the table", lambda: "writes to k.t wait" in self.box.attempt(*status).stdout)
         nodes.kill(3)
         self.await_builds(nodes.start())
         nodes.cql("UPDATE k.t SET name = 'twice' WHERE p IN (1, 2)")

@@ -93,8 +93,9 @@ fn is_declared(declarations: &str, module: &str, class: &str, method: &str) -> b
     let class = format!("{module}.{class}");
     let names = [module.to_owned(), class.clone(), format!("{class}.test_{method}")];
     let is_named = |name: &String| [",", ")"].iter().any(|end| declarations.contains(&format!("\"{name}\"{end}")));
-    let listed = declarations.split_once(&format!("\"{class}\":")).and_then(|(_, rest)| rest.split_once('}'));
-    names.iter().any(is_named) || listed.is_some_and(|(methods, _)| methods.contains(&format!(" {method},")))
+    let heading = format!("\"{class}\":");
+    let mut lists = declarations.split(&heading).skip(1).filter_map(|rest| rest.split_once('}'));
+    names.iter().any(is_named) || lists.any(|(methods, _)| methods.contains(&format!(" {method},")))
 }
 
 #[test]

@@ -237,6 +237,20 @@ python_tests! { reload = "tests.operations.test_reload.ReloadTest":
     the_files_of_a_projected_volume_are_read_again,
 }
 
+python_tests! { half_dead = "tests.operations.test_neither_up_nor_dead.HalfDeadTest":
+    another_node_takes_over_from_a_lowest_one_that_misses_two_replicas,
+    a_write_that_needs_a_copyset_without_a_quorum_is_refused_and_blocks_no_other_key,
+}
+
+python_tests! { regional_outage = "tests.operations.test_regions.OutageTest":
+    five_nodes_with_short_waits,
+}
+
+python_tests! { sites = "tests.operations.test_regions.SiteTest":
+    status_warns_and_the_operator_backs_up_and_fences_without_a_region,
+    a_keyspace_of_a_region_that_is_cut_off_serves_only_if_unconfirmed_roles_may,
+}
+
 python_tests! { dev_regions = "tests.operations.test_dev_regions.RegionsTest":
     regions_are_distant_and_one_can_be_cut_off,
     separate_processes_use_the_same_links,
@@ -303,6 +317,23 @@ mod exhaustive {
         snapshots_through_kills = "tests.operations.test_snapshots.SnapshotTest.test_a_thousand_sums_are_exact_through_kills",
         tpcc_through_kills = "tests.operations.test_tpcc.TpccTest.test_the_conditions_hold_after_many_kills",
         backup_under_load = "tests.operations.test_backup.BackupTest.test_a_backup_under_load_survives_a_kill_and_restores_into_other_sizes",
+    }
+
+    python_tests! { regional_outage = "tests.operations.test_regions.OutageTest":
+        three_nodes_killed,
+        three_nodes_frozen,
+        three_nodes_cut,
+        five_nodes_killed,
+        five_nodes_frozen,
+        five_nodes_cut,
+        five_nodes_hung,
+        nine_nodes_killed,
+        nine_nodes_frozen,
+        nine_nodes_cut,
+    }
+
+    python_tests! { sites = "tests.operations.test_regions.SiteTest":
+        a_cluster_that_has_grown_into_three_regions_survives_its_first,
     }
 
     python_suites! { unittest, "needs Python and SeaweedFS":
