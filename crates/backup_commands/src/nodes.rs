@@ -21,6 +21,9 @@ use std::rc::Rc;
 const TIMEOUT: Micros = Micros::from_secs(20);
 const CHECKPOINT_TIMEOUT: Micros = Micros::from_secs(60);
 
+/// See [`Nodes::is_prompt`].
+const PROMPT_TIMEOUT: Micros = Micros::from_secs(2);
+
 /// How long all pieces of one answer may take.
 const PIECES_TIMEOUT: Micros = Micros::from_secs(300);
 
@@ -249,6 +252,12 @@ impl Nodes {
         let answers = self.connections.keys().zip(answers).filter_map(|(node, answer)| Some((*node, answer.ok()?)));
         let answers = BTreeMap::from_iter(answers);
         if answers.is_empty() { Err(self.error("no member answers")) } else { Ok(answers) }
+    }
+
+    /// Whether `node` answers a trivial request soon. If not, it may be frozen, and a real request would wait for long.
+    pub(crate) async fn is_prompt(&self, node: NodeId) -> bool {
+        let Some(connection) = self.connections.get(&node) else { return false };
+        connection.relay(cluster::encode(&PREFIX, &Request::Version), PROMPT_TIMEOUT).await.is_ok()
     }
 
     /// The nodes that have not failed.

@@ -5,7 +5,7 @@ use crate::Error;
 use crate::nodes::Nodes;
 use crate::ownership;
 use backup::wire::{Reply, Request};
-use protocol::{ClusterVersion, Micros};
+use protocol::{ClusterVersion, Micros, NodeId};
 
 /// After this many retry pauses, a task tries again to reach the nodes that it lacks.
 const PAUSES_PER_RECONNECT: u64 = 10;
@@ -39,11 +39,12 @@ pub(super) struct Session<'a> {
     connected_at: Micros,
     /// Chooses the node that is asked first.
     turn: usize,
+    last_asked: Option<NodeId>,
 }
 
 impl<'a> Session<'a> {
     pub(super) fn new(capture: &'a Capture) -> Self {
-        Self { capture, nodes: None, connected_at: Micros(0), turn: 0 }
+        Self { capture, nodes: None, connected_at: Micros(0), turn: 0, last_asked: None }
     }
 
     pub(super) async fn nodes(&mut self) -> Result<&mut Nodes, Error> {
@@ -56,12 +57,20 @@ impl<'a> Session<'a> {
 
     /// The answer of the first node that has one.
     pub(super) async fn ask(&mut self, request: &Request) -> Result<Reply, Error> {
-        let turn = self.turn;
-        let nodes = self.nodes().await?;
+        self.nodes().await?;
+        let nodes = self.nodes.as_mut().expect("the session is connected");
         let available = Vec::from_iter(nodes.available().iter());
-        for offset in 0..available.len() {
-            let node = available[(turn + offset) % available.len()];
+        // The nodes of a region may freeze together, and each would cost a whole timeout. Slow ones are asked last.
+        for offset in 0..2 * available.len() {
+            let index = (self.turn + offset) % available.len();
+            let node = available[index];
+            let is_untried = offset < available.len() && self.last_asked.is_some_and(|last| last != node);
+            if is_untried && !nodes.is_prompt(node).await {
+                continue;
+            }
+            self.last_asked = Some(node);
             if let Some((_, reply)) = nodes.ask_each([(node, request.clone())]).await.pop_first() {
+                self.turn = nodes.available().iter().position(|other| other == node).unwrap_or(index);
                 return Ok(reply);
             }
         }
