@@ -76,12 +76,15 @@ impl<H: Hooks> Planner<'_, H> {
         };
         // The fast path alone is not worth the rows that a move has streamed. Nor is it worth the risk that a transaction
         // waits for an unavailable shard, which would keep the earlier placement open and the fast path closed.
-        let wants_fast_path = !overdue.is_empty() && self.metadata().moving.is_none() && !self.has_unavailable_shard();
+        let in_use = self.cluster.topology.shards().iter().filter(|shard| !shard.is_closed);
+        let wants_fast_path = !overdue.is_empty() && self.metadata().moving.is_none() && !self.lacks_quorum_in(in_use);
         let gains = |set: &Replicas| {
             let is_new = |nodes: &NodeSet| nodes.without(&set.absent).iter().any(|node| set.has_voter(node));
             if set.outvotes_recovery(&set.voters().without(&down)) {
                 // At one site a further round is cheap.
-                return is_new(&overdue) && wants_fast_path && self.cluster.spans_data_centres(&set.nodes);
+                return overdue.count_in(&set.electorate.without(&set.fenced)) > 0
+                    && wants_fast_path
+                    && self.cluster.spans_data_centres(&set.nodes);
             }
             // The feed stands still. That is the fault of the last change, if a replica has returned since.
             is_new(if set.absent.without(&down).is_empty() { &overdue } else { &down })

@@ -128,8 +128,12 @@ impl<H: Hooks> Planner<'_, H> {
 
     /// Whether a transaction may be unable to finish, because one of its shards has no quorum.
     pub(super) fn has_unavailable_shard(&self) -> bool {
+        self.lacks_quorum_in(self.cluster.topology.shards().iter())
+    }
+
+    pub(super) fn lacks_quorum_in<'s>(&self, shards: impl Iterator<Item = &'s Shard>) -> bool {
         let failed = having(&self.obstacles, &FAILED, self.urgency.down_after);
-        let placements = self.cluster.topology.shards().iter().flat_map(|shard| &shard.placements);
+        let placements = shards.flat_map(|shard| &shard.placements);
         placements.flat_map(Placement::deciding_sets).any(|set| !set.has_quorum_without(&failed))
     }
 
