@@ -23,6 +23,8 @@ pub enum BatchError {
     NoStatus,
     #[error("frame announces no message, but is not the next piece of one")]
     StrayPiece,
+    #[error("frame has compressed messages that cannot be expanded")]
+    BadCompression,
 }
 
 impl<'a> Batch<'a> {

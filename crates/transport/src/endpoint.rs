@@ -155,7 +155,7 @@ impl Endpoint {
         version1::wire_min(*self.settings.wire.start(), self.versions())
     }
 
-    pub(crate) fn epoch(&self) -> u64 {
+    pub fn epoch(&self) -> u64 {
         self.epoch.load(Ordering::Relaxed)
     }
 

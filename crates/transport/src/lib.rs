@@ -10,6 +10,7 @@
 
 mod backoff;
 mod batch;
+mod compression;
 mod counters;
 mod directory;
 mod endpoint;

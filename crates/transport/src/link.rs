@@ -1,3 +1,4 @@
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -42,6 +43,7 @@ pub(crate) struct Shared {
     /// Signalled to skip the current reconnect delay.
     pub(crate) dial: Notify,
     pub(crate) counters: LinkCounters,
+    pub(crate) is_distant: AtomicBool,
     connection: Mutex<Connection>,
 }
 
@@ -75,6 +77,7 @@ pub(crate) fn unchecked_link(endpoint: Arc<Endpoint>, peer: u32, address: String
         changed: Notify::new(),
         dial: Notify::new(),
         counters: LinkCounters::default(),
+        is_distant: AtomicBool::new(false),
         connection: Mutex::default(),
     });
     let task = LinkTask::new(Arc::clone(&endpoint), peer, address, Arc::clone(&shared));
@@ -134,6 +137,11 @@ impl Link {
             self.shared.wake.notify_one();
         }
         Ok(())
+    }
+
+    /// The frames to a distant peer are compressed, from cluster version 6 on.
+    pub fn set_distant(&self, is_distant: bool) {
+        self.shared.is_distant.store(is_distant, Ordering::Relaxed);
     }
 
     pub const fn peer(&self) -> u32 {

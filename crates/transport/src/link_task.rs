@@ -1,5 +1,6 @@
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use auth::Sealer;
 use auth::frame::HEADER_LEN;
@@ -10,6 +11,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info, warn};
 
 use crate::backoff::Backoff;
+use crate::compression;
 use crate::handshake::{Dialled, dial};
 use crate::link::Shared;
 use crate::queue::Taken;
@@ -211,12 +213,15 @@ impl LinkTask {
     async fn write(&self, stream: &mut Stream, sealer: &mut Sealer, wire: u16, taken: Taken) -> Result<(), Failure> {
         let Taken { mut frame, count, ended } = taken;
         let payload = frame.len() - HEADER_LEN;
-        let written = self.write_frame(stream, sealer, wire, &mut frame, count).await;
+        let may_compress = self.shared.is_distant.load(Ordering::Relaxed) && self.endpoint.versions().active >= 6;
+        let mut compressed = if may_compress { compression::compress(&frame, count) } else { None };
+        let (sent, count) = compressed.as_mut().map_or((&mut frame, count), |compressed| (compressed, 0));
+        let written = self.write_frame(stream, sealer, wire, sent, count).await;
         let counters = &self.shared.counters;
         match &written {
             Ok(()) => {
                 counters.frames.add(1);
-                counters.bytes.add(frame.len() as u64);
+                counters.bytes.add(sent.len() as u64);
                 counters.messages.add(u64::from(ended));
             }
             Err(_) => self.count_dropped(ended, payload),

@@ -10,6 +10,7 @@ use tls::Stream;
 use tokio::io::AsyncReadExt;
 use tracing::{info, warn};
 
+use crate::compression;
 use crate::counters::InboundCounters;
 use crate::handshake::Accepted;
 use crate::listener::{Inbound, Port};
@@ -191,8 +192,14 @@ fn take_frames(
         let mut status = FrameStatus::default();
         let payload = payload.try_map(|payload| take_status(payload, accepted.wire, &mut status)).map_err(malformed)?;
         let is_piece = pieces::is_piece(payload.get());
-        let whole = if is_piece { assembly.add(payload.get().bytes).map_err(malformed)? } else { None };
-        let assembled = Payload { bytes: whole.as_deref().unwrap_or_default(), count: u32::from(whole.is_some()) };
+        let mut whole = (Vec::new(), 0);
+        if compression::is_compressed(payload.get()) {
+            whole = compression::expand(payload.get().bytes).map_err(malformed)?;
+            bytes += whole.0.len();
+        } else if is_piece && let Some(message) = assembly.add(payload.get().bytes).map_err(malformed)? {
+            whole = (message, 1);
+        }
+        let assembled = Payload { bytes: &whole.0, count: whole.1 };
         let batch = payload.try_map(|own| Batch::parse(if is_piece { assembled } else { own })).map_err(malformed)?;
         if status.versions.supported < active {
             return Err(End::Outdated);
