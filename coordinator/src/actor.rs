@@ -6,13 +6,14 @@
 
 mod load;
 
+pub use crate::Submission;
 use crate::{CatchUpStatus, Coordinator, CoordinatorConfig, CoordinatorInput, CoordinatorSnapshot};
 use actix::{Actor, AsyncContext, Context, Handler, Message, MessageResult, SpawnHandle};
 use load::LoadMeter;
 use protocol::message::{ListKeys, Message as PeerMessage, RangeRead, Reply, ReplyVerb};
 use protocol::{
-    BatchNumber, Blob, Budget, ClientOutcome, ClusterVersion, Effect, Effects, Inbox, Key, Machine, Micros, NoHooks,
-    NodeClock, NodeId, NodeSet, NotApplied, Note, Now, Propagate, RequestId, Tell, TxnId, TxnKind, TxnTrace,
+    BatchNumber, Blob, Budget, ClientOutcome, ClusterVersion, Effect, Effects, Inbox, Machine, Micros, NoHooks,
+    NodeClock, NodeId, NodeSet, NotApplied, Note, Now, Propagate, RequestId, Tell, TxnId, TxnTrace,
 };
 use rustc_hash::FxHashMap;
 use std::cell::RefCell;
@@ -22,18 +23,6 @@ use std::time::Duration;
 
 /// Receives a transaction's outcome, and its trace if one was requested. Called once, on the actor's thread.
 pub type Completion = Box<dyn FnOnce(Option<TxnId>, ClientOutcome, Option<Box<TxnTrace>>)>;
-
-/// A client transaction to coordinate.
-pub struct Submission {
-    /// Read, write, or ephemeral read (a read that replicas need not record).
-    pub kind: TxnKind,
-    /// Every key that the transaction reads or writes.
-    pub keys: Vec<Key>,
-    /// The encoded statements, opaque to the protocol.
-    pub body: Blob,
-    /// Whether the client requested a trace.
-    pub is_traced: bool,
-}
 
 /// The arguments of a [`Completion`].
 type CompletionArgs = (Option<TxnId>, ClientOutcome, Option<Box<TxnTrace>>);
@@ -64,6 +53,15 @@ impl RequestQueue {
         let request = request_queue.next();
         request_queue.completions.insert(request, completion);
         request_queue.begins.push(CoordinatorInput::Begin { request, kind, keys, body, is_traced });
+        request_queue.begins.len() == 1
+    }
+
+    /// Like [`RequestQueue::submit`], for [`CoordinatorInput::BeginNear`].
+    pub fn submit_near(&self, submission: Submission, completion: Completion) -> bool {
+        let mut request_queue = self.inner.borrow_mut();
+        let request = request_queue.next();
+        request_queue.completions.insert(request, completion);
+        request_queue.begins.push(CoordinatorInput::BeginNear(request, submission));
         request_queue.begins.len() == 1
     }
 

@@ -13,6 +13,6 @@ mod version1;
 
 pub use machine::{
     ActiveCoordination, CatchUpStatus, Computation, Coordinator, CoordinatorConfig, CoordinatorInput,
-    CoordinatorSnapshot, Privileged, outcome_of,
+    CoordinatorSnapshot, Privileged, Submission, outcome_of,
 };
 pub use rebuild::{Copied, Rebuild, Rebuilt, Restored, Transfer, Waiting};

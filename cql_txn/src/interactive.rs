@@ -58,6 +58,9 @@ struct Recorded {
     /// It gives `now()` and `uuid()` the same values in every run.
     moment: Option<(u64, [u8; 16])>,
     digest: Option<[u8; 16]>,
+    /// Whether its result may lack the latest writes. It needs cluster version 6.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_near: bool,
 }
 
 /// What binding the statements of a transaction needs.
@@ -267,6 +270,13 @@ impl Transaction {
         Ok(state)
     }
 
+    /// Makes COMMIT check the result of the last statement even if there is no other.
+    pub fn mark_near_read(&mut self) {
+        if let Some(last) = self.statements.last_mut() {
+            last.is_near = true;
+        }
+    }
+
     /// The distinct texts of its statements.
     pub fn texts(&self) -> &[Text] {
         &self.texts
@@ -295,7 +305,7 @@ impl Transaction {
             }
         }
         let moment = moment.map(|moment| (moment.micros, moment.random));
-        self.statements.push(Recorded { text, values: encoded.into(), moment, digest: None });
+        self.statements.push(Recorded { text, values: encoded.into(), moment, digest: None, is_near: false });
     }
 
     /// Checks the last statement. Returns `None` if it has no rows to return, so that nothing need run before COMMIT.
@@ -345,7 +355,7 @@ impl Transaction {
         let (parts, has_late_result) = order::unreadable_last(parts.collect::<Result<_, _>>()?, unreadable);
         let mut program = join(parts.into_iter().map(|part| part.program));
         if !program.work.commits {
-            if self.statements.len() <= 1 {
+            if self.statements.len() <= 1 && !self.statements.iter().any(|statement| statement.is_near) {
                 return Ok(None);
             }
             // It must store its outcome under its request id, or a repeat could conflict after a success.

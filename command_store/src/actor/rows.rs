@@ -39,10 +39,7 @@ impl StoreRows {
 
     /// Returns the answer if the cache has it.
     pub(super) fn query(&mut self, query: RowQuery) -> Option<RowAnswer> {
-        let mut is_optional = !matches!(
-            query,
-            RowQuery::Pinned(_, PinQuery::Pin | PinQuery::Fix(_) | PinQuery::SetRetained(_) | PinQuery::Unpin)
-        );
+        let mut is_optional = !matches!(&query, RowQuery::Pinned(_, query) if !matches!(query, PinQuery::Read(..)));
         if let RowQuery::Read { id, keys, .. } = &query {
             for key in keys {
                 *self.reads.entry(key.table).or_default() += 1;

@@ -484,6 +484,7 @@ impl<H: Hooks> CommandStore<H> {
         if !self.pins.is_empty() {
             self.pins.expire(&mut turn);
         }
+        self.pin_due_moment(&mut turn);
         self.count_memory(now.mono);
         protocol::prefetch(&self.keys, inbox.iter().flat_map(|input| self.keys_in(input)).flatten());
         for input in inbox.drain(..) {

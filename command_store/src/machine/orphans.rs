@@ -22,6 +22,7 @@ impl<H: Hooks> CommandStore<H> {
 
     /// Schedules early checks for the transactions of suspects, staggered so that usually one replica acts.
     pub(super) fn on_suspicions(&mut self, now: Micros, suspicions: &Suspicions) {
+        self.reorder.follow(suspicions);
         let suspects = suspicions.unreachable.union(&suspicions.failed);
         let has_suspects = !suspects.is_empty();
         self.progress.set_suspects(suspects, now);

@@ -2,6 +2,7 @@
 //!
 //! Only the vote floor is journalled. A store that restarts has lost its pins, but still names writes.
 
+mod moments;
 mod shares;
 
 use super::{CommandStore, ReplyTo, Turn};
@@ -10,8 +11,8 @@ use protocol::message::{
     SnapshotScope, SnapshotStep, SnapshotTerms, UseSnapshot,
 };
 use protocol::{
-    Deps, Effect, Hlc, Hooks, Key, Micros, Mutant, NodeId, PinQuery, Range, RowQuery, Topology, TxnId, TxnKind,
-    TxnShape, first_time_at,
+    Deps, Effect, Hlc, Hooks, Key, Micros, Mutant, NodeId, PinQuery, Range, RowQuery, TableId, Topology, TxnId,
+    TxnKind, TxnShape, first_time_at,
 };
 use shares::{Confirmation, PinState};
 use std::collections::{BTreeMap, VecDeque};
@@ -46,6 +47,8 @@ pub struct PinnedSnapshot {
     highest: Hlc,
     /// The ranges that the node has served ever since, sorted. The writes of others may have come as streamed rows.
     served: Vec<Range>,
+    /// For a moment: the only tables that it has, sorted.
+    tables: Option<Vec<TableId>>,
 }
 
 impl PinnedSnapshot {
@@ -67,6 +70,18 @@ impl PinnedSnapshot {
     fn serves(&self, range: &Range) -> bool {
         let served = self.served.get(self.served.partition_point(|served| served.last() < range.last()));
         served.is_some_and(|served| served.group == range.group && served.start <= range.start)
+    }
+
+    fn has(&self, table: TableId) -> bool {
+        self.tables.as_ref().is_none_or(|tables| tables.binary_search(&table).is_ok())
+    }
+
+    fn has_tables_of(&self, read: &SnapshotRead) -> bool {
+        match read {
+            SnapshotRead::Keys(keys, _) => keys.iter().all(|key| self.has(key.table)),
+            SnapshotRead::List(_, list) => self.has(list.table),
+            SnapshotRead::Range(read) => self.has(read.list.table),
+        }
     }
 
     fn can_serve(&self, read: &SnapshotRead) -> bool {
@@ -93,6 +108,7 @@ pub(super) struct Pins {
     confirmations: VecDeque<Confirmation>,
     /// See [`super::StoreInput::Roles`].
     roles: Option<(u64, Arc<BTreeMap<String, u64>>)>,
+    schedule: moments::Schedule,
 }
 
 impl Pins {
@@ -130,7 +146,7 @@ impl Pins {
 
     /// Also for a snapshot that the store lacks: its end may overtake its opening, which comes from another node.
     fn remember_end(&mut self, id: SnapshotId, loss: SnapshotLoss) {
-        if self.loss_of(id).is_none() {
+        if !id.is_moment() && self.loss_of(id).is_none() {
             self.ended.truncate(ENDED_MAX - 1);
             self.ended.push_front((id, loss));
         }
@@ -182,11 +198,16 @@ impl<H: Hooks> CommandStore<H> {
         let UseSnapshot { id, step } = request;
         let reply = match *step {
             // The coordinator would count the reply for replicas that are no longer those of the shard.
-            SnapshotStep::Pin(_) | SnapshotStep::PinFor(..) | SnapshotStep::Fix(_) | SnapshotStep::Name(..)
+            SnapshotStep::Pin(_)
+            | SnapshotStep::PinFor(..)
+            | SnapshotStep::Fix(_)
+            | SnapshotStep::Name(..)
+            | SnapshotStep::Survey(_)
                 if reply_to.txn_id.epoch() < self.config.topology.reshaped() =>
             {
                 return self.refuse(turn, reply_to, "the topology has changed");
             }
+            SnapshotStep::Survey(survey) => self.on_survey(turn, survey),
             SnapshotStep::Pin(terms) => self.pin(turn, id, reply_to.from, terms, None),
             SnapshotStep::PinFor(terms, origin) => self.pin(turn, id, reply_to.from, terms, Some(origin)),
             SnapshotStep::Fix(at) => self.fix_pin(turn, id, at),
@@ -248,6 +269,7 @@ impl<H: Hooks> CommandStore<H> {
                 at: None,
                 highest,
                 served,
+                tables: None,
             };
             if let Some(refusal) = self.pins.insert(turn, id, pin) {
                 return refusal;
@@ -327,7 +349,7 @@ impl<H: Hooks> CommandStore<H> {
         named: &Deps,
         read: &SnapshotRead,
     ) -> Option<SnapshotReply> {
-        let Some(pin) = self.pins.held.get(&id).filter(|pin| pin.at == Some(at)) else {
+        let Some(pin) = self.pins.held.get(&id).filter(|pin| pin.at == Some(at) && pin.has_tables_of(read)) else {
             return Some(SnapshotReply::Lost(self.pins.loss_of(id).unwrap_or(SnapshotLoss::Unknown)));
         };
         if !pin.can_serve(read) && !self.hooks.mutant(Mutant::SnapshotIgnoresMoves) {

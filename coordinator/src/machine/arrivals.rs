@@ -58,6 +58,6 @@ impl Arrivals {
 }
 
 const fn is_clients(input: &CoordinatorInput) -> bool {
-    use CoordinatorInput::{Ask, Begin, List};
-    matches!(input, Begin { .. } | Ask { .. } | List { .. })
+    use CoordinatorInput::{Ask, Begin, BeginNear, List};
+    matches!(input, Begin { .. } | BeginNear(..) | Ask { .. } | List { .. })
 }

@@ -4,9 +4,10 @@ use super::pre_accept::PreAccepting;
 use super::queues::{Admission, Arrival, Crowd, Limits, Queues};
 use super::stopwatch::Stopwatch;
 use super::{Coordinator, CoordinatorConfig, Phase, Reading, Subject, privileged};
+use crate::Submission;
 use protocol::{
     Cardinality, ClientOutcome, Domain, Effect, Effects, FastPathKind, Hooks, Key, Micros, NodeClock, NotApplied, Note,
-    Now, RequestId, Route, Shed, Txn, TxnId, TxnKind, TxnShape, invariant,
+    Now, RequestId, Route, Shed, Txn, TxnId, TxnKind, TxnShape, TxnTrace, invariant,
 };
 
 use smallvec::SmallVec;
@@ -30,6 +31,25 @@ impl CoordinatorConfig {
 }
 
 impl<H: Hooks> Coordinator<H> {
+    /// The arrival of a new request.
+    pub(super) fn arrival(&self, now: Now, request: RequestId, submission: Submission) -> Arrival {
+        let Submission { kind, keys, body, is_traced } = submission;
+        Arrival {
+            request,
+            kind,
+            txn_trace: is_traced.then(|| Box::new(TxnTrace::begin(now.mono, keys.len()))),
+            keys,
+            body,
+            arrived_at: now.mono,
+            deadline: now.mono + self.config.client_deadline,
+            is_retry: false,
+            was_bundled: false,
+            is_ephemeral: false,
+            company: None,
+            held: 0,
+        }
+    }
+
     /// Starts, queues or rejects a new client transaction.
     pub(super) fn arrive(&mut self, turn: (Now, &NodeClock), out: &mut Effects, mut arrival: Arrival) {
         let in_flight = self.live_count.max(self.queues.active_count()) + self.queues.len();
@@ -103,7 +123,7 @@ impl<H: Hooks> Coordinator<H> {
     pub fn reconfigure(&mut self, new: &CoordinatorConfig) {
         self.config.slow_pre_accept = new.slow_pre_accept;
         self.config.slow_read = new.slow_read;
-        self.config.rpc_timeout = new.rpc_timeout;
+        self.config.rpc_timeout = new.rpc_timeout + self.laggards.distances().farthest();
         self.config.client_deadline = new.client_deadline;
         self.config.inform_delay = new.inform_delay;
         self.config.bundle_wait = new.bundle_wait;
@@ -145,7 +165,7 @@ impl<H: Hooks> Coordinator<H> {
         NotApplied::Shed(Shed { backlog, nodes: [self.config.node].into_iter().collect(), is_of_worker })
     }
 
-    fn is_placed(&self, keys: &[Key]) -> bool {
+    pub(super) fn is_placed(&self, keys: &[Key]) -> bool {
         keys.iter().all(|key| self.config.topology.shard_of(key.routing).is_some_and(|shard| !shard.is_closed))
     }
 
@@ -191,9 +211,12 @@ impl<H: Hooks> Coordinator<H> {
         }
         // A privileged coordinator waits for its own vote and read.
         let is_slow = self.laggards.suspicions().slow_readers.contains(self.config.node);
+        let is_contended = !is_ephemeral && self.slow_keys.contended.first_of(&arrival.keys, turn.0.mono).is_some();
         // With more than three replicas, the recovery of a privileged bundle could have to wait for a blocked conflict.
         let may_be_privileged = !is_ephemeral
             && !is_slow
+            // Its own vote would not wait for the lower ids of other regions.
+            && !is_contended
             && (!protocol::bundle::can_split(&arrival.body) || groups.iter().all(|group| group.replica_count() == 3));
         let shape = TxnShape {
             domain: Domain::Key,
@@ -201,7 +224,7 @@ impl<H: Hooks> Coordinator<H> {
             cardinality: if arrival.keys.len() == 1 { Cardinality::One } else { Cardinality::Any },
             medium_path: self.config.medium_path,
             fast_path: match may_be_privileged {
-                true => privileged::choose(&self.config, &groups, self.laggards.nodes()),
+                true => privileged::choose(&self.config, &groups, &self.laggards),
                 false => FastPathKind::Unoptimised,
             },
         };
@@ -235,6 +258,7 @@ impl<H: Hooks> Coordinator<H> {
         subject.members = members;
         subject.holds_slots = true;
         subject.is_retry = is_retry;
+        subject.is_contended = is_contended;
         self.live_count += 1;
         self.open(turn, out, subject, |subject, env| match is_ephemeral {
             true => Phase::Read(Reading::start(subject, env)),

@@ -107,7 +107,8 @@ impl<H: Hooks> Coordinator<H> {
             return None;
         }
         let (fate, spans_sets) = self.fate_of(&arrival.keys)?;
-        let mut slow_token = None;
+        let contended = self.slow_keys.contended.first_of(arrival.counted(), arrival.arrived_at);
+        let mut slow_token = contended.map(|key| key.routing.token.0);
         // A bundle of ephemeral reads waits for no key.
         if !self.slow_keys.is_empty() && !arrival.is_ephemeral && !self.hooks.mutant(Mutant::BundleWaitsWhole) {
             for key in &arrival.keys {

@@ -11,7 +11,7 @@ use std::sync::Arc;
 pub enum Privileged {
     /// Always use the ordinary fast path.
     Never,
-    /// Only while too many replicas are slow for the ordinary fast path.
+    /// Only while too many replicas are slow for the ordinary fast path, or if the saved vote is a distant one.
     AsNeeded,
     /// Whenever it makes the fast quorum smaller.
     Always,
@@ -30,7 +30,8 @@ pub struct CoordinatorConfig {
     pub slow_pre_accept: Micros,
     /// Minimum time after which a read is also sent to another replica, and a bundle is split.
     pub slow_read: Micros,
-    /// Base interval for resending unanswered requests. It grows with each attempt.
+    /// Base interval for resending unanswered requests. It grows with each attempt. The coordinator adds the longest
+    /// round trip to a peer.
     pub rpc_timeout: Micros,
     /// Maximum number of times that a round is sent.
     pub attempts_max: u32,

@@ -59,7 +59,7 @@ impl Reading {
             env.by_preference(&group.nodes, &group.keys, subject.txn_id).into_iter().take(group.slow_quorum())
         };
         let reader = subject.groups.first().and_then(|group| quorum(group).next());
-        let phase = Self {
+        let mut phase = Self {
             tracker: QuorumTracker::new(subject.groups.clone()),
             asked: subject.groups.iter().flat_map(quorum).collect(),
             reader: reader.unwrap_or(env.config.node),
@@ -71,6 +71,7 @@ impl Reading {
             attempt: 0,
             due: env.now.mono + env.laggards.late_threshold(env.config.slow_pre_accept),
         };
+        phase.due = phase.due + env.laggards.distances().farthest_of(&phase.asked);
         phase.ask(subject, env, &phase.asked);
         phase
     }
@@ -225,7 +226,12 @@ impl Reading {
     }
 }
 
-fn finish<H: Hooks>(subject: &mut Subject, env: &mut Env<'_, H>, data: Data, moved_to: Option<Hlc>) -> Transition {
+pub(super) fn finish<H: Hooks>(
+    subject: &mut Subject,
+    env: &mut Env<'_, H>,
+    data: Data,
+    moved_to: Option<Hlc>,
+) -> Transition {
     let Some(txn) = &subject.txn else { return Transition::End };
     if !env.out.require_format(env.semantics, txn) {
         return Transition::End;

@@ -3,7 +3,7 @@
 use super::await_conflicts::AwaitedConflict;
 use super::subject::Subject;
 use protocol::message::{AwaitUntil, RecoverOk};
-use protocol::{Deps, Key, LatestDeps, NodeId, StatusPhase, TxnId, VotingGroup, invariant};
+use protocol::{Deps, Hooks, Key, LatestDeps, Mutant, NodeId, StatusPhase, TxnId, VotingGroup, invariant};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The recovery replies, one per replica.
@@ -48,10 +48,13 @@ impl RecoveryReplies {
         id.shape().fast_path.is_privileged() && (even_if_absent || self.is_from(id.node()))
     }
 
-    /// Whether some group cannot have formed a fast quorum. Setting `heeds_later` to false injects a bug.
-    pub(super) fn is_voted_out(&self, subject: &Subject, heeds_later: bool) -> bool {
-        let is_needed = |node: NodeId| subject.groups.iter().any(|group| group.bundle_voters().contains(node));
-        if subject.needs_all_votes() && self.0.iter().any(|(node, ok)| !ok.accepts_fast_path && is_needed(*node)) {
+    /// Whether some group cannot have formed a fast quorum.
+    pub(super) fn is_voted_out(&self, subject: &Subject, hooks: &impl Hooks) -> bool {
+        let heeds_later = !hooks.mutant(Mutant::LaterCoordinatorsUnheeded);
+        let needed =
+            if hooks.mutant(Mutant::AnyReplicaRulesOutBundle) { subject.replicas() } else { subject.electors() };
+        if subject.needs_all_votes() && self.0.iter().any(|(node, ok)| !ok.accepts_fast_path && needed.contains(*node))
+        {
             return true;
         }
         let kind = subject.txn_id.shape().fast_path;

@@ -8,15 +8,15 @@
 //! The failure detector's slow voters are late whatever their last vote was. Votes show trouble before the detector does,
 //! and they are the only evidence before cluster version 5.
 //!
-//! The median covers all nodes, so a distant data centre may count as slow. Repeated reads and split bundles would make
-//! a busy cluster busier, so such a cluster waits up to `rpc_timeout` for a reader that has just failed.
+//! A replica's distance does not count as latency. Repeated reads and split bundles would make a busy cluster busier, so
+//! such a cluster waits up to `rpc_timeout` for a reader that has just failed.
 //!
 //! A coordinator alternates its reads between the peers, and avoids slow ones. Always asking the same peer gives fuller
 //! batches, but fewer reads a second.
 
 use super::config::CoordinatorConfig;
 use protocol::message::{Reply, ReplyVerb};
-use protocol::{Micros, NodeClock, NodeId, NodeSet, Now, Suspicions};
+use protocol::{Distances, Micros, NodeClock, NodeId, NodeSet, Now, Suspicions, VotingGroup};
 use smallvec::SmallVec;
 use std::sync::Arc;
 
@@ -53,7 +53,8 @@ impl Laggards {
         if !matches!(reply.verb, ReplyVerb::PreAcceptOk(_) | ReplyVerb::EphemeralReadDeps(_)) {
             return;
         }
-        let took = hlc.read(now).0.saturating_sub(reply.txn_id.hlc().0);
+        let age = Micros(hlc.read(now).0.saturating_sub(reply.txn_id.hlc().0));
+        let took = (age - self.distances().to(from)).0;
         if Micros(took) > self.late_threshold(least) {
             self.nodes.insert(from);
         } else if self.nodes.contains(from) && !self.suspicions.slow_voters.contains(from) {
@@ -64,9 +65,9 @@ impl Laggards {
             Some(voter) => {
                 voter.average.0 = (voter.average.0 * (SMOOTHING - 1) + capped) / SMOOTHING;
                 voter.count += 1;
-                voter.total = voter.total + Micros(took);
+                voter.total = voter.total + age;
             }
-            None => self.voters.push(Voter { node: from, average: Micros(capped), count: 1, total: Micros(took) }),
+            None => self.voters.push(Voter { node: from, average: Micros(capped), count: 1, total: age }),
         }
     }
 
@@ -83,7 +84,9 @@ impl Laggards {
     /// The time after which a read is sent to another replica, and its bundle is split. Both add work, so with a fixed
     /// time a busy cluster would make ever more of its reads late.
     pub(super) fn read_threshold(&self, config: &CoordinatorConfig) -> Micros {
-        self.times_median(READ_FACTOR, config.slow_read, config.rpc_timeout)
+        // A dependency may need two rounds of a distant coordinator, and the reader may be distant too.
+        let distance = Micros(3 * self.distances().farthest().0);
+        self.times_median(READ_FACTOR, config.slow_read, config.rpc_timeout) + distance
     }
 
     /// If the bounds contradict each other, `least` holds.
@@ -111,6 +114,27 @@ impl Laggards {
 
     pub(super) fn suspicions(&self) -> &Suspicions {
         &self.suspicions
+    }
+
+    pub(super) fn distances(&self) -> &Distances {
+        &self.suspicions.distances
+    }
+
+    /// How long the votes of `node` take, apart from its distance.
+    pub(super) fn latency(&self, node: NodeId) -> Micros {
+        self.voters.iter().find(|voter| voter.node == node).map_or(Micros(0), |voter| voter.average)
+    }
+
+    /// The nodes whose votes a fast path in `groups` does not wait for: the late ones, and those that are farther away
+    /// than the two rounds of the medium path.
+    pub(super) fn not_awaited(&self, groups: &[VotingGroup]) -> NodeSet {
+        let distances = self.distances();
+        if distances.is_empty() {
+            return self.nodes.clone();
+        }
+        let round = |group: &VotingGroup| distances.to_nearest(&group.nodes.without(&self.nodes), group.slow_quorum());
+        let round = groups.iter().map(round).max().unwrap_or_default();
+        self.nodes.union(&distances.beyond(round + round))
     }
 
     pub(super) fn nodes(&self) -> &NodeSet {

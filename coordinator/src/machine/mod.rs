@@ -8,6 +8,7 @@ mod bundles;
 mod catch_up;
 mod compute;
 mod config;
+mod contended_keys;
 mod early_read;
 mod ephemeral;
 mod evidence;
@@ -20,6 +21,7 @@ mod laggards;
 mod list;
 mod locate;
 pub(crate) mod lost;
+mod near_read;
 mod outcomes;
 mod persist;
 mod phase;
@@ -68,9 +70,22 @@ use protocol::message::{CheckStatusReply, ListKeys, Message, Reply, ReplyVerb};
 use protocol::{
     Ballot, Blob, Cardinality, ClusterVersion, Domain, Effect, Effects, Hlc, Hooks, Inbox, Key, Machine, Micros,
     Mutant, NodeClock, NodeId, NodeSet, NotApplied, Note, Now, ProgressCheck, Range, RequestId, Route, Scope,
-    Semantics, Status, Suspicions, TimerWheel, TxnId, TxnKind, TxnShape, TxnTrace, invariant, paranoid,
+    Semantics, Status, Suspicions, TimerWheel, TxnId, TxnKind, TxnShape, invariant, paranoid,
 };
 use std::sync::Arc;
+
+/// A client transaction to coordinate.
+#[derive(Clone, Debug)]
+pub struct Submission {
+    /// Read, write, or ephemeral read (a read that replicas need not record).
+    pub kind: TxnKind,
+    /// Every key that the transaction reads or writes.
+    pub keys: Vec<Key>,
+    /// The encoded statements, opaque to the protocol.
+    pub body: Blob,
+    /// Whether the client requested a trace.
+    pub is_traced: bool,
+}
 
 /// An input to the coordinator.
 #[derive(Clone, Debug)]
@@ -88,6 +103,8 @@ pub enum CoordinatorInput {
         /// Whether the client requested a trace.
         is_traced: bool,
     },
+    /// Starts a read that may miss the latest writes, if the nearest replicas answer sooner than a quorum.
+    BeginNear(RequestId, Submission),
     /// Looks up the outcome of a transaction for a client.
     Ask {
         /// Identifies the request in the reply.
@@ -480,23 +497,11 @@ impl<H: Hooks> Machine for Coordinator<H> {
         for input in self.arrivals.admit((now, hlc), inbox, timeout) {
             match input {
                 CoordinatorInput::Begin { request, kind, keys, body, is_traced } => {
-                    let txn_trace = is_traced.then(|| Box::new(TxnTrace::begin(now.mono, keys.len())));
-                    let deadline = now.mono + self.config.client_deadline;
-                    let arrival = Arrival {
-                        request,
-                        kind,
-                        keys,
-                        body,
-                        txn_trace,
-                        arrived_at: now.mono,
-                        deadline,
-                        is_retry: false,
-                        was_bundled: false,
-                        is_ephemeral: false,
-                        company: None,
-                        held: 0,
-                    };
+                    let arrival = self.arrival(now, request, Submission { kind, keys, body, is_traced });
                     self.arrive((now, hlc), out, arrival);
+                }
+                CoordinatorInput::BeginNear(request, submission) => {
+                    self.arrive_near((now, hlc), out, self.arrival(now, request, submission));
                 }
                 CoordinatorInput::Ask { request, txn_id } => {
                     // A lookup is safe to repeat, and drivers may use a shorter timeout for it than for a write.
@@ -515,7 +520,10 @@ impl<H: Hooks> Machine for Coordinator<H> {
                     );
                 }
                 CoordinatorInput::Reply { from, reply } => {
-                    if self.config.spares_laggards {
+                    // A replica holds the request of a contended transaction, so its vote is late on purpose.
+                    let is_held = !self.slow_keys.contended.is_empty()
+                        && self.coordinations.get(&reply.txn_id).is_some_and(|one| one.subject.is_contended);
+                    if self.config.spares_laggards && !is_held {
                         self.laggards.heard((now, hlc), from, &reply, self.config.slow_pre_accept);
                     }
                     let id = (reply.txn_id, reply.ballot);

@@ -16,6 +16,9 @@ const PROMPT_NOTICE_DELAY: Micros = Micros::from_millis(5);
 const HOT_KEY_DEPS: usize = 4;
 const LARGE_BYTES: usize = 64 << 10;
 
+/// Bytes cost more between regions, so Apply leaves out shorter values if it has a distant recipient.
+const DISTANT_OMITTED_MIN: usize = 128;
+
 /// The phase that waits for replicas to store the outcome. The client has already been answered.
 #[derive(Debug)]
 pub(super) struct Persisting {
@@ -64,7 +67,11 @@ impl Persisting {
         let replicas = self.round.tracker.nodes();
         let has_peers = replicas.iter().any(|node| node != env.config.node);
         let body = subject.txn.as_ref().filter(|_| has_peers).map_or(&[][..], |txn| &txn.body.bytes[..]);
-        let (outcome, omitted) = match excerpt::shorten_outcome(&self.outcome, body, env.config.omitted_bytes_min) {
+        let mut length_min = env.config.omitted_bytes_min;
+        if env.laggards.distances().farthest_of(&replicas) > Micros(0) {
+            length_min = length_min.min(DISTANT_OMITTED_MIN);
+        }
+        let (outcome, omitted) = match excerpt::shorten_outcome(&self.outcome, body, length_min) {
             Some((shortened, excerpts)) => (Arc::new(shortened), Some(Omitted::new(excerpts))),
             None => (self.outcome.clone(), None),
         };

@@ -9,6 +9,7 @@ use super::inquire::Inquiring;
 use super::invalidate::{Invalidating, NotAccepting};
 use super::list::ListingKeys;
 use super::locate::Locating;
+use super::near_read::NearRead;
 use super::persist::Persisting;
 use super::pre_accept::PreAccepting;
 use super::propose::Proposing;
@@ -25,6 +26,7 @@ use protocol::{Hooks, Micros, NodeId};
 pub(super) enum Phase {
     PreAccept(PreAccepting),
     Read(Reading),
+    NearRead(Box<NearRead>),
     Propose(Proposing),
     Stabilise(Stabilising),
     Execute(Executing),
@@ -57,6 +59,7 @@ impl Phase {
         match self {
             Self::PreAccept(phase) => phase.due,
             Self::Read(phase) => phase.due,
+            Self::NearRead(phase) => phase.due,
             Self::Propose(phase) => phase.round.due,
             Self::Stabilise(phase) => phase.round.due,
             Self::Execute(phase) => phase.due,
@@ -84,6 +87,7 @@ impl Phase {
         match (self, verb) {
             (Self::PreAccept(phase), verb) => phase.on_reply(subject, env, from, verb),
             (Self::Read(phase), verb) => phase.on_reply(subject, env, from, verb),
+            (Self::NearRead(phase), verb) => phase.on_reply(subject, env, from, verb),
             (Self::Propose(phase), ReplyVerb::AcceptReply(reply)) => phase.on_reply(subject, env, from, reply),
             (Self::Stabilise(phase), ReplyVerb::CommitReply(reply)) => phase.on_reply(subject, env, from, reply),
             (Self::Execute(phase), verb) => phase.on_reply(subject, env, from, verb),
@@ -108,6 +112,7 @@ impl Phase {
         match self {
             Self::PreAccept(phase) => phase.on_timer(subject, env),
             Self::Read(phase) => phase.on_timer(subject, env),
+            Self::NearRead(phase) => phase.fall_back(subject, env),
             Self::Propose(phase) => phase.on_timer(subject, env),
             Self::Stabilise(phase) => phase.on_timer(subject, env),
             Self::Execute(phase) => phase.on_timer(subject, env),

@@ -13,7 +13,8 @@ use crate::machine::execute::{Decision, Executing};
 use crate::tracker::{FastPathTracker, Reached};
 use protocol::message::{AcceptKind, PreAccept, PreAcceptOk, ReplyVerb, StableKind, Verb};
 use protocol::{
-    Deps, FastPathKind, Hooks, Micros, Mutant, NodeId, NotApplied, Note, Path, Shed, Timestamp, invariant, paranoid,
+    ClusterVersion, Deps, FastPathKind, Hooks, Micros, Mutant, NodeId, NodeSet, NotApplied, Note, Path, Shed,
+    Timestamp, invariant, paranoid,
 };
 use smallvec::SmallVec;
 
@@ -33,12 +34,16 @@ impl PreAccepting {
         invariant!(subject.ballot.is_zero(), "PreAccept of {} started at a recovery ballot", subject.txn_id);
         let kind = subject.txn_id.shape().fast_path;
         let spared = usize::from(env.hooks.mutant(Mutant::FastQuorumMinusOne));
-        let is_unanimous = subject.needs_all_votes() && !env.hooks.mutant(Mutant::BundleTakesFastQuorum);
-        let tracker = FastPathTracker::new(subject.groups.clone(), kind, env.config.fast_path);
-        let mut tracker = tracker.sparing(spared).unanimous(is_unanimous);
-        tracker.delay(env.laggards.nodes());
+        let mut tracker = FastPathTracker::new(subject.groups.clone(), kind, env.config.fast_path).sparing(spared);
+        if subject.needs_all_votes() && !env.hooks.mutant(Mutant::BundleTakesFastQuorum) {
+            // A recovery by an earlier release takes the vote of any replica for evidence.
+            let is_version_6 = env.config.version >= ClusterVersion::V6;
+            tracker = tracker.needing(if is_version_6 { subject.electors() } else { subject.replicas() });
+        }
+        tracker.delay(&not_awaited(subject, env));
         let own = OwnVote::first(kind, env.hooks.mutant(Mutant::PrivilegedTellsFirst));
-        let due = env.now.mono + env.laggards.late_threshold(env.config.slow_pre_accept);
+        let distance = if own == OwnVote::Awaited { Micros(0) } else { awaited_distance(subject, env) };
+        let due = env.now.mono + env.laggards.late_threshold(env.config.slow_pre_accept) + distance;
         let early_reads = EarlyReads::plan(subject, env);
         let phase = Self { tracker, own, oks: SmallVec::new(), early_reads, attempt: 0, due };
         phase.send(subject, env);
@@ -54,7 +59,8 @@ impl PreAccepting {
         let own_vote = if tells_deps { self.oks.iter().find(|(node, _)| *node == own) } else { None };
         let coordinator_deps = own_vote.map(|(_, ok)| ok.deps.clone());
         let readers = self.early_reads.as_ref().map(|reads| reads.readers.clone()).unwrap_or_default();
-        let verb = Verb::PreAccept(PreAccept { txn, coordinator_vote, coordinator_deps, readers });
+        let is_contended = subject.is_contended;
+        let verb = Verb::PreAccept(PreAccept { txn, coordinator_vote, coordinator_deps, readers, is_contended });
         let is_asked = |node: &NodeId| self.own != OwnVote::Awaited || *node == own;
         env.send(self.tracker.silent().iter().filter(is_asked).collect(), subject.request(verb));
     }
@@ -65,7 +71,8 @@ impl PreAccepting {
         if !is_for_id {
             self.tracker.disable_fast();
         }
-        self.due = env.now.mono + env.laggards.late_threshold(env.config.slow_pre_accept);
+        self.due =
+            env.now.mono + env.laggards.late_threshold(env.config.slow_pre_accept) + awaited_distance(subject, env);
         self.send(subject, env);
     }
 
@@ -127,7 +134,7 @@ impl PreAccepting {
         if self.attempt > 0 || self.own == OwnVote::Awaited {
             return Transition::Stay;
         }
-        self.tracker.delay(env.laggards.nodes());
+        self.tracker.delay(&not_awaited(subject, env));
         self.decide(subject, env)
     }
 
@@ -137,7 +144,8 @@ impl PreAccepting {
             return Transition::Stay;
         }
         if self.attempt == 0 && env.config.spares_laggards {
-            env.laggards.missed(&self.tracker.silent());
+            let too_distant = env.laggards.distances().beyond(awaited_distance(subject, env));
+            env.laggards.missed(&self.tracker.silent().without(&too_distant));
         }
         self.tracker.delay_silent();
         if self.tracker.reached() != Reached::Waiting {
@@ -162,6 +170,10 @@ impl PreAccepting {
         self.trace_votes(subject, reached);
         let id = subject.txn_id.as_timestamp();
         subject.stopwatch.has_conflict = self.oks.iter().any(|(_, ok)| !ok.deps_applied || ok.witnessed_at != id);
+        if subject.stopwatch.has_conflict && env.config.version >= ClusterVersion::V6 {
+            let deps = self.oks.iter().map(|(_, ok)| &ok.deps);
+            env.slow_keys.contended.observe(env.now.mono, subject.txn_id, deps, env.laggards.distances());
+        }
         if reached == Reached::Failed {
             return NotAccepting::start(subject, env, NotApplied::Invalidated);
         }
@@ -274,6 +286,23 @@ impl PreAccepting {
         let voters = voters.take(if first_only { 1 } else { usize::MAX });
         voters.fold(Deps::NONE, |all, (_, ok)| all.union(&ok.deps))
     }
+}
+
+/// The nodes whose votes the fast path does not wait for.
+fn not_awaited<H>(subject: &Subject, env: &Env<'_, H>) -> NodeSet {
+    // Held requests are late everywhere, and a further round would delay all that follow at the key.
+    if subject.is_contended { env.laggards.nodes().clone() } else { env.laggards.not_awaited(&subject.groups) }
+}
+
+/// The time that distance adds to the last vote for which the fast path waits.
+fn awaited_distance<H>(subject: &Subject, env: &Env<'_, H>) -> Micros {
+    let distances = env.laggards.distances();
+    if distances.is_empty() {
+        return Micros(0);
+    }
+    let distance = distances.farthest_of(&subject.replicas().without(&not_awaited(subject, env)));
+    // A replica holds the request for the way from its own farthest peer, which is at most twice as far as this node's.
+    if subject.is_contended { distance + distances.farthest() } else { distance }
 }
 
 /// Whether a vote is further ahead of the local clock than the allowed skew.

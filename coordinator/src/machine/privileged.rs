@@ -5,8 +5,9 @@
 //! recovery can learn it from any of them. The decision is first stored in the coordinator's journal. A recovery that
 //! obtains the coordinator's promise and finds no decision therefore knows that the fast path cannot complete.
 
+use super::laggards::Laggards;
 use super::{CoordinatorConfig, Privileged};
-use protocol::{FastPathKind, NodeSet, VotingGroup};
+use protocol::{FastPathKind, VotingGroup};
 
 /// The state of the local replica's vote.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -45,9 +46,11 @@ fn best(config: &CoordinatorConfig, groups: &[VotingGroup]) -> FastPathKind {
     if config.privileged_with_deps && groups.iter().any(is_better) { with } else { without }
 }
 
-/// Chooses the fast-path variant for a new transaction, assuming that the `late` nodes do not vote in time. A
-/// privileged variant requires this node to vote in every group, and must shrink some fast quorum.
-pub(super) fn choose(config: &CoordinatorConfig, groups: &[VotingGroup], late: &NodeSet) -> FastPathKind {
+/// Chooses the fast-path variant for a new transaction. A privileged variant requires this node to vote in every group,
+/// and must shrink some fast quorum.
+pub(super) fn choose(config: &CoordinatorConfig, groups: &[VotingGroup], laggards: &Laggards) -> FastPathKind {
+    let late = laggards.nodes();
+    let distances = laggards.distances();
     let kind = best(config, groups);
     let votes_everywhere =
         || groups.iter().all(|group| group.electorate.contains(config.node) && group.readers.contains(config.node));
@@ -55,9 +58,18 @@ pub(super) fn choose(config: &CoordinatorConfig, groups: &[VotingGroup], late: &
         let fewer = group.fast_quorum(kind);
         let more = group.fast_quorum(FastPathKind::Unoptimised);
         let in_time = group.electorate.iter().filter(|node| !late.contains(*node)).count();
+        // The local vote and the decision each take a sync.
+        let is_saved_vote_distant = || {
+            let electors = group.electorate.without(late);
+            let saved = distances.to_nearest(&electors, more) - distances.to_nearest(&electors, fewer);
+            saved.0 > 2 * laggards.latency(config.node).0
+        };
         match config.privileged {
             Privileged::Never => false,
-            Privileged::AsNeeded => (fewer..more).contains(&in_time) && !late.contains(config.node),
+            Privileged::AsNeeded if late.contains(config.node) => false,
+            Privileged::AsNeeded => {
+                (fewer..more).contains(&in_time) || (!distances.is_empty() && is_saved_vote_distant())
+            }
             Privileged::Always => fewer < more,
         }
     };

@@ -159,6 +159,7 @@ impl ReadingRange {
                     env.prospect(*node) == Prospect::Unreachable && !self.round.tracker.has(*node),
                     blamed.contains(*node),
                     env.prospect(*node),
+                    env.laggards.distances().to(*node),
                     !self.round.tracker.has(*node),
                     *node != env.config.node,
                     !assigned.contains_key(node),

@@ -128,7 +128,7 @@ impl Recovering {
         let heeds_later = !env.hooks.mutant(Mutant::LaterCoordinatorsUnheeded);
         let by_witness = self.oks.iter().any(|ok| ok.superseding_rejects);
         let by_coordinator = self.oks.is_withdrawn(subject.txn_id, env.hooks.mutant(Mutant::AbsentCoordinatorRejects));
-        let by_votes = self.oks.is_voted_out(subject, heeds_later);
+        let by_votes = self.oks.is_voted_out(subject, env.hooks);
         // Without a fast-path decision or an accepted proposal, no client can have been told that it was applied.
         if (by_witness || by_votes || by_coordinator) && !ignores {
             let branch = match (by_coordinator, by_votes) {
@@ -146,8 +146,10 @@ impl Recovering {
         if heeds_later {
             waits.extend(self.oks.later_coordinators(subject));
         }
-        // The vote of an absent replica rules out no fast path, so the quorum may lack a majority for the id.
-        let has_majorities = subject.groups.iter().all(|of| !of.has_absent || self.oks.has_majority_for_id(of));
+        // Only the vote of an elector rules out a fast path, so the quorum may lack a majority for the id.
+        let has_majority = |group| self.oks.has_majority_for_id(group);
+        let has_majorities = subject.groups.iter().all(|group| group.electorate == group.nodes || has_majority(group))
+            || subject.txn_id.shape().fast_path.is_privileged();
         if waits.is_empty() || (needs_no_wait(subject, env.hooks) && has_majorities) {
             env.note(Note::Recovery(RecoveryBranch::ProposedAtId));
             return propose_at_id(subject, env, deps);
@@ -158,7 +160,7 @@ impl Recovering {
 
 /// Whether the transaction is a bundle of cluster version 4, whose members must not wait for each other's conflicts.
 ///
-/// Its fast path needs all replicas that are not absent, or a privileged coordinator and one more of three. That replaces
+/// Its fast path needs all electors, or a privileged coordinator and one more of three. That replaces
 /// both purposes of the waits:
 ///
 /// - Unless the replies rule the fast path out, a majority has voted for the id. Every conflict that executes later

@@ -51,6 +51,7 @@ impl<H: Hooks> Coordinator<H> {
                     );
                     Transition::End
                 }
+                Phase::NearRead(read) => read.fall_back(subject, env),
                 Phase::Read(_) => {
                     if let Some(retry) = subject.arrive_again(env) {
                         env.retries.push(retry);

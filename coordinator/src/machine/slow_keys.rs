@@ -12,6 +12,7 @@
 //! A key is remembered until a transaction on it executes in time, or for a minute or two. A worker keeps at most
 //! 8,192.
 
+use super::contended_keys::ContendedKeys;
 use protocol::{Key, Micros, Size, TableId, Token};
 use rustc_hash::FxHashMap;
 
@@ -37,6 +38,7 @@ pub(super) struct SlowKeys {
     newer: Generation,
     older: Generation,
     newer_since: Micros,
+    pub(super) contended: ContendedKeys,
 }
 
 impl SlowKeys {
@@ -72,6 +74,7 @@ impl SlowKeys {
     }
 
     pub(super) fn expire(&mut self, now: Micros) {
+        self.contended.expire(now);
         if !self.is_empty() && self.newer_since + GENERATION <= now {
             self.begin_generation(now);
         }

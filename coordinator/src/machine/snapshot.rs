@@ -90,7 +90,7 @@ impl Phase {
     pub(super) const fn name(&self) -> &'static str {
         match self {
             Self::PreAccept(_) => "pre-accept",
-            Self::Read(_) => "read",
+            Self::Read(_) | Self::NearRead(_) => "read",
             Self::Propose(_) => "accept",
             Self::Stabilise(_) => "commit",
             Self::Execute(_) => "execute",

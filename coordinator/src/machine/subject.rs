@@ -52,6 +52,8 @@ pub(super) struct Subject {
     pub(super) is_retry: bool,
     /// See [`protocol::ProgressCheck::is_early`].
     pub(super) is_early_check: bool,
+    /// See [`protocol::message::PreAccept::is_contended`].
+    pub(super) is_contended: bool,
     /// Whether `groups` may leave out a shard that has lost its only replica.
     pub(super) has_lost_keys: bool,
     /// The replicas that have replied at this ballot.
@@ -85,6 +87,7 @@ impl Subject {
             holds_slots: false,
             is_retry: false,
             is_early_check: false,
+            is_contended: false,
             has_lost_keys: false,
             heard: NodeSet::new(),
             distrusted: NodeSet::new(),
@@ -165,7 +168,7 @@ impl Subject {
         self.txn.as_ref().is_some_and(|txn| protocol::bundle::can_split(&txn.body))
     }
 
-    /// Whether the fast path needs the votes of all [`VotingGroup::bundle_voters`].
+    /// Whether the fast path needs the votes of all electors.
     pub(super) fn needs_all_votes(&self) -> bool {
         self.can_split() && !self.txn_id.shape().fast_path.is_privileged()
     }
@@ -183,6 +186,11 @@ impl Subject {
     /// The replicas of all known keys.
     pub(super) fn replicas(&self) -> NodeSet {
         self.groups.iter().fold(NodeSet::new(), |all, group| all.union(&group.nodes))
+    }
+
+    /// The electors of all known keys.
+    pub(super) fn electors(&self) -> NodeSet {
+        self.groups.iter().fold(NodeSet::new(), |all, group| all.union(&group.electorate))
     }
 
     /// The learners of the known keys, except those that vote on another key. They are asked for no vote.

@@ -64,9 +64,11 @@ impl<H> Env<'_, H> {
         }
     }
 
-    /// Among replicas with the same prospect, this node reads first, and those whose last vote was late read last.
-    fn read_rank(&self, node: NodeId) -> (Prospect, bool, bool) {
-        (self.prospect(node), node != self.config.node, self.laggards.nodes().contains(node))
+    /// Among replicas with the same prospect, this node reads first, and then the nearest. Those whose last vote was late
+    /// follow the others at their distance.
+    fn read_rank(&self, node: NodeId) -> (Prospect, bool, Micros, bool) {
+        let distance = self.laggards.distances().to(node);
+        (self.prospect(node), node != self.config.node, distance, self.laggards.nodes().contains(node))
     }
 
     /// `nodes` in the order of preference, with the reader of `keys` first. Equals are rotated by `id`.
@@ -113,6 +115,8 @@ impl<H> Env<'_, H> {
 
 impl<H: Hooks> Coordinator<H> {
     pub(super) fn on_suspicions(&mut self, turn: (Now, &NodeClock), out: &mut Effects, suspicions: Arc<Suspicions>) {
+        let configured = self.config.rpc_timeout - self.laggards.distances().farthest();
+        self.config.rpc_timeout = configured + suspicions.distances.farthest();
         self.laggards.suspect(suspicions);
         let mut ids: Vec<_> = self.coordinations.iter().map(|(id, one)| (*id, one.subject.ballot)).collect();
         ids.sort_unstable();

@@ -37,8 +37,8 @@ pub struct FastPathTracker {
     done: SmallVec<[Option<GroupResult>; 2]>,
     kind: FastPathKind,
     is_fast_enabled: bool,
-    /// Whether the fast path also needs the votes of all [`VotingGroup::bundle_voters`].
-    is_unanimous: bool,
+    /// The nodes whose votes the fast path needs in any case.
+    needed: NodeSet,
     succeeded: NodeSet,
     fast: NodeSet,
     failed: NodeSet,
@@ -55,7 +55,7 @@ impl FastPathTracker {
             groups,
             kind,
             is_fast_enabled,
-            is_unanimous: false,
+            needed: NodeSet::new(),
             succeeded: NodeSet::new(),
             fast: NodeSet::new(),
             failed: NodeSet::new(),
@@ -69,9 +69,9 @@ impl FastPathTracker {
         Self { spared, ..self }
     }
 
-    /// With `is_unanimous`, a group takes the fast path only if all its [`VotingGroup::bundle_voters`] vote for the id.
-    pub fn unanimous(self, is_unanimous: bool) -> Self {
-        Self { is_unanimous, ..self }
+    /// A group then takes the fast path only if all its nodes among `needed` vote for the id.
+    pub fn needing(self, needed: NodeSet) -> Self {
+        Self { needed, ..self }
     }
 
     /// Stops counting votes as fast, including those already received.
@@ -148,26 +148,25 @@ impl FastPathTracker {
     fn result_of(&self, group: &VotingGroup) -> Option<GroupResult> {
         let fast_votes = self.fast.count_in(&group.electorate);
         let fast_quorum = group.fast_quorum(self.kind) - self.spared;
-        let needed = group.bundle_voters();
-        let lacks_a_vote = self.is_unanimous && self.fast.count_in(needed) < needed.len();
-        if fast_votes >= fast_quorum && !lacks_a_vote {
+        let needed = || self.needed.iter().filter(|node| group.nodes.contains(*node));
+        if fast_votes >= fast_quorum && needed().all(|node| self.fast.contains(node)) {
             paranoid!(
                 self.spared > 0 || self.succeeded.count_in(&group.nodes) >= group.slow_quorum(),
                 "a fast quorum intersects every recovery quorum"
             );
             return Some(GroupResult::Fast);
         }
+        if self.succeeded.count_in(&group.nodes) < group.slow_quorum() {
+            return None;
+        }
         // Each other path costs a further round, so the group waits while a fast quorum can still form in time.
-        let voted = self.succeeded.count_in(&group.electorate);
-        let fast_failures = voted - fast_votes + self.failed.count_in(&group.electorate);
-        let is_fast_impossible = !self.is_fast_enabled || fast_failures + fast_quorum > group.electorate.len();
         let is_doubtful = |node: NodeId| {
             let is_against = self.succeeded.contains(node) && !self.fast.contains(node);
             is_against || self.failed.contains(node) || self.delayed.contains(node)
         };
-        let is_abandoned =
-            self.delayed.count_in(&group.electorate) > 0 || (self.is_unanimous && needed.iter().any(is_doubtful));
-        if self.succeeded.count_in(&group.nodes) < group.slow_quorum() || !(is_fast_impossible || is_abandoned) {
+        let likely_votes = group.electorate.iter().filter(|node| !is_doubtful(*node)).count();
+        let is_fast_likely = self.is_fast_enabled && likely_votes >= fast_quorum && !needed().any(is_doubtful);
+        if is_fast_likely {
             return None;
         }
         Some(if fast_votes >= group.slow_quorum() { GroupResult::Medium } else { GroupResult::Slow })

@@ -26,6 +26,8 @@ pub struct Interactive {
     /// Whether a read may leave a claim behind, which holds back writes while the client is away. If not, the read claims
     /// only after its own wrong guesses, and until its answer.
     pub may_hold: bool,
+    /// Whether a read may miss the latest writes. Its client repeats a transaction that conflicts, and COMMIT checks it.
+    pub may_read_near: bool,
 }
 
 /// One request's side of the claims. Dropping it releases what it has.
@@ -150,7 +152,7 @@ impl<C: SharedClaims> Claimant<C> {
         let conflicts = self.transaction.map_or(0, |transaction| transaction.losses);
         let for_client = Micros(HOLD_MIN.0 << (conflicts.saturating_sub(LOSSES_BY_CHANCE) / 2).min(DOUBLINGS_MAX));
         let for_step = if self.is_trial { Micros(0) } else { self.longest_step + self.longest_step };
-        let ask = Ask {
+        let mut ask = Ask {
             keys: self.keys.clone(),
             losses: self.losses,
             hold: for_client.min(self.turn_max).max(for_step.min(WAIT_MAX)),
@@ -159,6 +161,8 @@ impl<C: SharedClaims> Claimant<C> {
             program: if self.transaction.is_none() { guesser.for_convoy() } else { None },
         };
         self.claims.with(|claims| {
+            // A turn has room for a read and a write.
+            ask.hold = ask.hold.max((HOLD_MIN + claims.distance() + claims.distance()).min(WAIT_MAX));
             let owner = *self.owner.get_or_insert_with(|| claims.new_owner());
             if self.has_joined {
                 claims.ask(owner, ask);

@@ -208,6 +208,8 @@ pub trait SharedClaims {
 pub struct Claims {
     node: NodeId,
     peers: NodeSet,
+    /// The longest round trip to a peer.
+    distance: Micros,
     /// The nodes, perhaps with this one, whose consent is not awaited until they give one again.
     silent: NodeSet,
     now: Micros,
@@ -235,6 +237,15 @@ impl Claims {
     pub fn set_peers(&mut self, peers: NodeSet) {
         invariant!(!peers.contains(self.node), "a node is not its own peer");
         self.peers = peers;
+    }
+
+    /// Sets the longest round trip to a peer, by which consent and transactions take longer.
+    pub fn set_distance(&mut self, distance: Micros) {
+        self.distance = distance;
+    }
+
+    pub(super) fn distance(&self) -> Micros {
+        self.distance
     }
 
     /// Covers all partitions that are or were lately claimed.
@@ -498,11 +509,11 @@ impl Claims {
         // A program that starts too early keeps its claim for the next guess. A transaction loses it, so one that has
         // lost often is more patient.
         let timeout = if owner.is_transaction() && own.claim.hold > HOLD_MIN && !awaited.is_empty() {
-            Micros(own.claim.hold.min(LONG_HOLD).0 / 2)
+            Micros(own.claim.hold.min(LONG_HOLD).0 / 2) + self.distance
         } else if awaited.without(&self.silent).is_empty() {
             Micros(0)
         } else {
-            CONSENT_WAIT
+            CONSENT_WAIT + self.distance
         };
         // A long turn is of no use beside another. Its request gives up by itself.
         let is_blocked = is_long && !is_first;

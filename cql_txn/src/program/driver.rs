@@ -92,6 +92,10 @@ impl fmt::Display for Aborted {
     }
 }
 
+fn is_rejection(result: &Blob) -> bool {
+    crate::decode_result(result).is_ok_and(|result| matches!(result.outcome, crate::Outcome::Rejected(_)))
+}
+
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Stage {
     Guessing,
@@ -117,6 +121,10 @@ pub struct Driver<C: SharedClaims> {
     seed: u64,
     scouts: u32,
     attempts: u32,
+    /// See [`Interactive::may_read_near`].
+    may_try_near: bool,
+    /// Whether the last transaction may be a near read.
+    is_near: bool,
 }
 
 impl<C: SharedClaims> Driver<C> {
@@ -131,6 +139,8 @@ impl<C: SharedClaims> Driver<C> {
             seed: options.seed,
             scouts: 0,
             attempts: 0,
+            may_try_near: options.transaction.is_some_and(|transaction| transaction.may_read_near),
+            is_near: false,
         }
     }
 
@@ -147,6 +157,11 @@ impl<C: SharedClaims> Driver<C> {
     /// The claims for which it may wait.
     pub fn claims(&self) -> Option<&C> {
         self.claimant.as_ref().map(Claimant::claims)
+    }
+
+    /// Whether the nearest replicas may serve the transaction of the last [`DriverAction::Submit`] without a quorum.
+    pub fn may_read_near(&self) -> bool {
+        self.is_near
     }
 
     /// How many reads have looked for the program's keys.
@@ -228,6 +243,10 @@ impl<C: SharedClaims> Driver<C> {
         }
         invariant!(!bound.keys.is_empty(), "a transaction has a key");
         invariant!(self.guesser.pause().is_none(), "no transaction starts while its table is paused");
+        // After a miss, or under a claim, the guess must see the latest writes. Near reads of several keys are not atomic.
+        let is_first = self.attempts == 0 && !self.claimant.as_ref().is_some_and(Claimant::has_joined);
+        let is_simple_read = self.may_try_near && bound.kind == TxnKind::Read && bound.keys.len() == 1;
+        self.is_near = is_first && (self.guesser.is_scouting() || is_simple_read);
         if self.guesser.is_scouting() {
             invariant!(bound.kind == TxnKind::Read, "a scout has no effect");
             self.scouts += 1;
@@ -243,6 +262,8 @@ impl<C: SharedClaims> Driver<C> {
         invariant!(stage == Stage::InFlight, "a transaction is answered once");
         let was_scout = self.guesser.is_scouting();
         self.stage = match answer {
+            // No COMMIT checks an error.
+            TxnAnswer::Applied(result) if self.is_near && !was_scout && is_rejection(result) => Stage::Guessing,
             TxnAnswer::Applied(result) => match self.guesser.on_result(result)? {
                 Verdict::Done => {
                     invariant!(!was_scout, "the rows of a scout never reach the client");

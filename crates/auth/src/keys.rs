@@ -375,6 +375,27 @@ impl KeyRing {
         Ok(self.handshake_key(session, session.to.node)?.verify_mac(&[], tag))
     }
 
+    /// The MAC that shows `peer` that this node has made `message`, whichever node passes it on.
+    pub fn origin_mac(&self, peer: u32, message: &[u8]) -> Result<Tag, Error> {
+        Ok(self.origin_key(peer, [self.own, peer])?.tag(message))
+    }
+
+    /// Verifies the [`KeyRing::origin_mac`] of `peer` in constant time.
+    pub fn check_origin_mac(&self, peer: u32, message: &[u8], tag: &Tag) -> bool {
+        self.origin_key(peer, [peer, self.own]).is_ok_and(|key| key.verify_mac(message, tag))
+    }
+
+    fn origin_key(&self, peer: u32, direction: [u32; 2]) -> Result<LinkKey, Error> {
+        let known = self.known();
+        let Some(keyed) = &known.get(&peer).ok_or(Error::UnknownPeer(peer))?.keyed else {
+            return Ok(LinkKey::off());
+        };
+        let info = [b"accordd forwarded message", direction.map(u32::to_be_bytes).as_flattened()].concat();
+        let mut key = Zeroizing::new([0; 32]);
+        keyed.shared.expand(&info, &mut *key)?;
+        Ok(LinkKey::new(&key))
+    }
+
     /// Marks a locally created value as verified.
     pub const fn own_word<T>(&self, value: T, epoch: u64) -> Verified<T> {
         Verified::new(value, self.own, epoch)

@@ -41,6 +41,7 @@ impl Metadata {
     pub fn encode_for_backups(&self, supported: ClusterVersion) -> Vec<u8> {
         let feed_floor = self.feed_floor.filter(|floor| *floor > Hlc(0));
         let mut plain = Self { feed_floor, identity: None, is_spread: false, ..self.clone() };
+        plain.core.clear();
         for shard in &mut plain.map.shards {
             shard.is_stalled = false;
         }

@@ -2,6 +2,7 @@
 
 mod spread;
 
+use crate::steps::proximity::electors_min;
 use crate::strategy::{Placer, Strategy};
 use crate::{Member, Metadata};
 use cql_txn::{Electorate, Schema};
@@ -68,6 +69,14 @@ fn replicas(metadata: &Metadata, nodes: NodeSet, wish: &Electorate) -> Replicas 
     Replicas { nodes, electorate: voters.into_iter().collect(), fenced, absent: NodeSet::new() }
 }
 
+/// `set` with the electorate in the [core](Metadata::core), if that has enough of its voters.
+fn with_core(metadata: &Metadata, set: Replicas) -> Replicas {
+    let is_in_core =
+        |node: &NodeId| metadata.members.get(node).is_some_and(|of| metadata.core.contains(&of.site.data_centre));
+    let electorate: NodeSet = set.electorate.iter().filter(is_in_core).collect();
+    if electorate.len() >= electors_min(set.nodes.len()) { Replicas { electorate, ..set } } else { set }
+}
+
 /// The wanted replicas of every range in use, sorted. Keyspaces that share a group get the replicas of them all.
 pub(crate) fn wanted(metadata: &Metadata, schema: &Schema, ring: &[(NodeId, Token)]) -> Vec<(Range, Replicas)> {
     wanted_with(metadata, schema, ring, metadata_nodes(metadata, ring))
@@ -103,7 +112,8 @@ pub(crate) fn wanted_with(
             if nodes.is_empty() {
                 nodes.insert(ring[first].0);
             }
-            all.push((range, replicas(metadata, nodes, electorate)));
+            let set = replicas(metadata, nodes, electorate);
+            all.push((range, if *electorate == Electorate::default() { with_core(metadata, set) } else { set }));
         }
     }
     let own = [(metadata_range(metadata.group), replicas(metadata, own_nodes, &Electorate::default()))];

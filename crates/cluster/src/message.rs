@@ -2,7 +2,7 @@
 
 use crate::Register;
 use cql_txn::program::Awaited;
-use protocol::{Bytes, Epoch, Micros, StoreReport};
+use protocol::{Bytes, Distances, Epoch, Micros, StoreReport};
 use serde::{Deserialize, Serialize};
 
 /// The kind and version bytes that start a [`Message`] on a peer link.
@@ -135,6 +135,8 @@ pub enum Message {
     Value(Register, Bytes),
     /// Replaces `Status` from cluster version 6 on.
     Heartbeat(Status, Lease),
+    /// What the sender has measured. It needs cluster version 6, and is sent only if there are several data centres.
+    Distances(Distances),
 }
 
 impl Message {
@@ -165,6 +167,12 @@ mod tests {
         );
         assert_eq!(heartbeat.encode().escape_ascii().to_string(), pinned);
         assert_eq!(Message::decode(&heartbeat.encode()), Some(heartbeat));
+    }
+
+    #[test]
+    fn the_distances_are_pinned() {
+        let message = Message::Distances(Distances::new([(protocol::NodeId(2), Micros(0x1234_5678))]));
+        assert_eq!(message.encode(), b"\xd1\x01\x81\xa9Distances\x91\x92\x02\xce\x12\x34\x56\x78");
     }
 
     #[test]

@@ -15,6 +15,7 @@
 pub(crate) mod bypass;
 pub(crate) mod electorate;
 pub(crate) mod fencing;
+pub(crate) mod proximity;
 pub(crate) mod stalling;
 
 pub(crate) use fencing::{Obstacle, Urgency};
@@ -24,8 +25,8 @@ use crate::tokens::Balancer;
 use crate::trust::drops_last_unblamed;
 use crate::{Cluster, Copysets, Metadata, Move, State, Status, TOKENS_DEFAULT, copysets, identity};
 use cql_txn::Schema;
+use protocol::{Distances, invariant, paranoid};
 use protocol::{Epoch, Hlc, Hooks, Micros, Mutant, NodeId, NodeSet, Placement, Range, Replicas, Shard, Token, quorum};
-use protocol::{invariant, paranoid};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What the cluster is doing.
@@ -133,6 +134,8 @@ pub(crate) struct Planner<'a, H> {
     pub(crate) schema: &'a Schema,
     /// The nodes that were heard from recently.
     pub(crate) statuses: &'a BTreeMap<NodeId, Status>,
+    /// What each node has last reported, in a cluster with several data centres.
+    pub(crate) distances: &'a BTreeMap<NodeId, Distances>,
     /// The nodes that would hold garbage collection back, and for how long each has been like that.
     pub(crate) obstacles: BTreeMap<NodeId, (Obstacle, Micros)>,
     pub(crate) urgency: Urgency,
@@ -194,7 +197,7 @@ impl<H: Hooks> Planner<'_, H> {
         {
             return Some(next);
         }
-        if let Some(next) = self.lift_stalled().or_else(|| self.shrink()) {
+        if let Some(next) = self.lift_stalled().or_else(|| self.shrink()).or_else(|| self.choose_core()) {
             return Some(next);
         }
         let next = match self.cluster.phase() {
@@ -515,6 +518,8 @@ impl<H: Hooks> Planner<'_, H> {
         for (range, shard, wanted) in overlay(&current, &wanted) {
             let mut shard = Shard { range, is_closed: wanted.is_none(), ..shard?.clone() };
             let old = shard.latest().current.clone();
+            let staged = wanted.filter(|_| !is_new_ring).and_then(|new| self.first_stage(&old, new)).map(Replicas::of);
+            let wanted = staged.as_ref().or(wanted);
             let receivers = wanted.map(|new| new.voters().without(&old.voters())).unwrap_or_default();
             let is_open = |new: &Replicas| {
                 may_move

@@ -29,6 +29,9 @@ pub(crate) const IMPORT_FINISHED: &str = "import_finished";
 /// Makes an overflow or arithmetic on null an error. The value `true` needs cluster version 6.
 pub(crate) const STRICT: &str = "strict";
 
+/// How old a SELECT at LOCAL_ONE or LOCAL_QUORUM may be, or `off`. It needs cluster version 6.
+pub(crate) const LOCAL_READS: &str = "local_reads";
+
 /// The longest TTL in seconds: 20 years.
 const TTL_MAX: i32 = 630_720_000;
 
@@ -96,6 +99,7 @@ const OPTIONS: &[(&str, Option<&str>, Parse)] = &[
     (IMPORT_FINISHED, None, boolean),
     (crate::feed::ROW_IMAGES, None, boolean),
     (STRICT, None, boolean),
+    (LOCAL_READS, None, staleness),
 ];
 
 impl Setting {
@@ -115,6 +119,11 @@ impl Table {
     pub fn keeps_deletions(&self) -> bool {
         let is_set = self.options.get(KEEP_DELETIONS).and_then(|text| parse_boolean(text)) == Some(true);
         is_set && self.storage() == Storage::Accord && !self.has_counters()
+    }
+
+    /// The milliseconds by which a SELECT at a local consistency level may be stale, if the table allows that.
+    pub fn local_reads(&self) -> Option<u32> {
+        cql_value::Duration::parse_staleness(self.options.get(LOCAL_READS)?)
     }
 
     /// Whether a statement fails where a number overflows, or where it would write the result of arithmetic on null.
@@ -182,6 +191,13 @@ pub(crate) fn parse_boolean(text: &str) -> Option<bool> {
 
 fn boolean(text: &str) -> Result<Setting, Error> {
     parse_boolean(text).map(Setting::Boolean).ok_or_else(|| wrong_type("true or false", text))
+}
+
+fn staleness(text: &str) -> Result<Setting, Error> {
+    if !text.eq_ignore_ascii_case("off") && cql_value::Duration::parse_staleness(text).is_none() {
+        return Err(wrong_value("'off' or a time from '1ms' to '1h', such as '5s'", text));
+    }
+    Ok(Setting::Text(text.to_owned()))
 }
 
 fn int(text: &str, range: RangeInclusive<i32>) -> Result<Setting, Error> {

@@ -32,7 +32,7 @@ impl Ddl {
         }
     }
 
-    /// The warning for a `cdc = true` that starts no feed.
+    /// The warning for a `cdc = true` that starts no feed, or for `local_reads` on a table that cannot have them.
     pub fn feed_warning(&self, schema: &Schema, cluster: ClusterVersion) -> Option<String> {
         let (options, is_transactional, keeps_feed) = match self {
             Self::CreateTable { table, .. } => (&table.options, table.storage() == Storage::Accord, false),
@@ -45,6 +45,9 @@ impl Ddl {
         };
         if asks_for_images(options) && !asks_for_feed(options) && !keeps_feed {
             return Some("cdc_row_images = true is stored but has no effect without cdc = true".to_owned());
+        }
+        if !is_transactional && options.get(options::LOCAL_READS).is_some_and(|bound| bound != "off") {
+            return Some("local_reads is stored but has no effect: only transactional tables have them".to_owned());
         }
         let why = if !is_transactional {
             "only transactional tables have a feed"

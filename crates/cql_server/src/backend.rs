@@ -35,6 +35,8 @@ pub struct NewTxn {
     pub snapshot: Option<snapshot::Point>,
     /// Whether it belongs to a write that was bound while no quorum could confirm the schema.
     pub is_schema_unconfirmed: bool,
+    /// Whether it is a read that may miss the latest writes, because a later transaction checks its result.
+    pub may_read_near: bool,
 }
 
 impl NewTxn {
@@ -52,6 +54,7 @@ impl NewTxn {
             owner: None,
             snapshot: None,
             is_schema_unconfirmed: false,
+            may_read_near: false,
         }
     }
 }
@@ -107,6 +110,7 @@ impl NewTxn {
             owner: None,
             snapshot: None,
             is_schema_unconfirmed: false,
+            may_read_near: false,
         }
     }
 }
@@ -378,6 +382,17 @@ pub trait Backend: 'static {
     /// Opens, reads or ends a snapshot, and calls `answer` once.
     fn use_snapshot(&self, _request: snapshot::Request, answer: Box<dyn FnOnce(Result<snapshot::Response, Error>)>) {
         answer(Err(Error::Invalid("this server has no snapshots; query a node of the cluster".into())));
+    }
+
+    /// Whether some peers are in other regions.
+    fn has_distant_peers(&self) -> bool {
+        false
+    }
+
+    /// The newest moment that near replicas hold of the `wanted` tables, if it is at most `within` old. The node keeps
+    /// making such moments for a while after each call.
+    fn recent_moment(&self, _wanted: &snapshot::Wanted, _within: protocol::Micros) -> Option<snapshot::Recent> {
+        None
     }
 
     /// Ends a snapshot in the background. The port may call it while its thread stops.

@@ -89,7 +89,7 @@ pub(crate) async fn run(
                 requests.check(ticket)?;
                 server.check_size(&bound)?;
                 let kind = bound.kind;
-                let txn = NewTxn { owner: driver.owner(), ..reply.txn(bound) };
+                let txn = NewTxn { owner: driver.owner(), may_read_near: driver.may_read_near(), ..reply.txn(bound) };
                 let (sender, receiver) = oneshot::channel();
                 // It may hold many rows.
                 drop(last.take());

@@ -31,6 +31,7 @@ mod heavy;
 mod holding;
 mod intake;
 mod load;
+mod local_read;
 mod local_reply;
 mod members;
 mod negotiate;

@@ -26,6 +26,8 @@ const CHECK_READS_KEY: &str = "accord.check_reads";
 const NO_SPECULATION_KEY: &str = "accord.no_speculation";
 /// The number of the attempt of an interactive transaction, in decimal and from 1.
 const ATTEMPT_KEY: &str = "accord.attempt";
+/// A request with this key or a trace gets the age of its local read in milliseconds, under the same key.
+const SNAPSHOT_AGE_KEY: &str = "accord.snapshot_age_ms";
 /// For a program: the reads that have looked for its keys, and the attempts that had the wrong ones.
 const KEY_READS_KEY: &str = "accord.key_reads";
 const WRONG_GUESSES_KEY: &str = "accord.wrong_guesses";
@@ -57,6 +59,10 @@ pub(crate) struct RequestOptions {
     pub(crate) never_speculates: bool,
     /// The attempts before this one; see [`ATTEMPT_KEY`].
     pub(crate) losses: u8,
+    /// Whether the client says that this is its first attempt, and so shows that it makes further ones.
+    pub(crate) is_first_attempt: bool,
+    /// See [`SNAPSHOT_AGE_KEY`].
+    pub(crate) snapshot_age: bool,
     /// Whether to record a session in `system_traces`. The envelope's tracing flag sets this.
     pub(crate) session: bool,
     /// All requests with this id execute their transaction at most once in total.
@@ -74,6 +80,7 @@ pub(crate) fn read<'a>(reader: &mut Reader<'a>) -> Result<(RequestOptions, Optio
         asked.trace |= key == TRACE_KEY;
         asked.branches |= key == BRANCHES_KEY;
         asked.error_code |= key == ERROR_CODE_KEY;
+        asked.snapshot_age |= key == SNAPSHOT_AGE_KEY;
         asked.checks_reads |= key == CHECK_READS_KEY;
         asked.never_speculates |= key == NO_SPECULATION_KEY;
         if key == TRANSACTION_KEY {
@@ -81,6 +88,7 @@ pub(crate) fn read<'a>(reader: &mut Reader<'a>) -> Result<(RequestOptions, Optio
         }
         if key == ATTEMPT_KEY {
             asked.losses = losses(value.unwrap_or_default());
+            asked.is_first_attempt = value == Some(b"1");
         }
         if key == REQUEST_ID_KEY {
             asked.request_id = Some(request_id(value)?);
@@ -163,6 +171,12 @@ impl Trace {
     pub(crate) fn add_guesses(&mut self, asked: RequestOptions, key_reads: u32, wrong: u32) {
         if asked.trace {
             self.details.extend([(KEY_READS_KEY, key_reads.to_string()), (WRONG_GUESSES_KEY, wrong.to_string())]);
+        }
+    }
+
+    pub(crate) fn add_age(&mut self, asked: RequestOptions, age: protocol::Micros) {
+        if asked.trace || asked.snapshot_age {
+            self.details.push((SNAPSHOT_AGE_KEY, age.0.div_ceil(1000).to_string()));
         }
     }
 

@@ -390,6 +390,9 @@ impl Reply {
         if let Some(state) = self.snapshot.as_deref().and_then(SnapshotUse::transaction_state) {
             self.carry_state(state);
         }
+        if let Some(age) = self.snapshot.as_deref().and_then(SnapshotUse::age) {
+            self.trace.add_age(self.asked, age);
+        }
         let mut entries = self.trace.entries();
         if let Some(state) = &self.state {
             entries.push((crate::payload::TRANSACTION_KEY, state));

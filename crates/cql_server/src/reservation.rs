@@ -49,6 +49,7 @@ impl RecentAllowance {
 }
 
 /// The request for which a transaction runs.
+#[derive(Clone)]
 pub(crate) struct Origin {
     pub(crate) server: Rc<Server>,
     pub(crate) outbox: Rc<Outbox>,
@@ -97,9 +98,23 @@ impl Origin {
 
     #[cold]
     fn read_snapshot(self, snapshot: Rc<SnapshotUse>, txn: NewTxn, answered: crate::Answered) {
+        if !txn.ephemeral_candidate {
+            snapshot.widen();
+        }
         drop(spawn_local(async move {
             match snapshot.point().await {
-                Ok(point) => self.start(NewTxn { snapshot: Some(point), ..txn }, answered),
+                // A scan starts again as a whole.
+                Ok(Some(point)) if point.id.is_moment() && !self.is_of_scan => {
+                    let again = self.clone();
+                    self.start(
+                        NewTxn { snapshot: Some(point), ..txn.clone() },
+                        move |answer, txn_trace| match &answer {
+                            Answer::Quorum(Err(error)) if snapshot.falls_back(error) => again.submit(txn, answered),
+                            _ => answered(answer, txn_trace),
+                        },
+                    );
+                }
+                Ok(snapshot) => self.start(NewTxn { snapshot, ..txn }, answered),
                 Err(error) => answered(Answer::Quorum(Err(error)), None),
             }
         }));

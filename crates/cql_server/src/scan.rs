@@ -73,6 +73,7 @@ pub(crate) fn attempt(server: &Rc<Server>, statement: Arc<Statement>, mut reply:
     let origin = reply.origin();
     let owner = Rc::clone(server);
     let deliver = move |answer, txn_trace| match reply.record(answer, txn_trace) {
+        Ok(result) if needs_snapshot(&reply, &scan, &statement, &result) => resume(owner, statement, reply, scan, None),
         Ok(result @ TxnResult { outcome: Outcome::Rows(_), .. }) => {
             reply.next_page = state_after_whole(&scan, &statement, &result);
             reply.deliver_result(result);
@@ -81,6 +82,15 @@ pub(crate) fn attempt(server: &Rc<Server>, statement: Arc<Statement>, mut reply:
         Err(error) => reply.deliver_error(&error),
     };
     origin.submit(txn, deliver);
+}
+
+/// Whether a statement that has tried to do without its snapshot must start again, because `result` is not its last page.
+fn needs_snapshot(reply: &Reply, scan: &Scan, statement: &Statement, result: &TxnResult) -> bool {
+    reply.snapshot.as_ref().is_some_and(|snapshot| {
+        let is_last =
+            matches!(result.outcome, Outcome::Rows(_)) && state_after_whole(scan, statement, result).is_none();
+        !is_last && snapshot.needs_snapshot()
+    })
 }
 
 fn state_after_whole(scan: &Scan, statement: &Statement, result: &TxnResult) -> Option<Vec<u8>> {
@@ -137,8 +147,29 @@ async fn run(
     attempted: Option<Outcome>,
 ) -> Result<Found, Error> {
     let ticket = reply.running.ticket;
-    let steps = std::pin::pin!(run_in_turns(server, statement, reply, scan, attempted));
+    let steps = std::pin::pin!(run_on_sources(server, statement, reply, scan, attempted));
     server.requests().unless_stopped(ticket, steps).await?
+}
+
+/// Runs `scan`, and starts it again if it was a local read whose moment has failed.
+async fn run_on_sources(
+    server: &Rc<Server>,
+    statement: &Statement,
+    reply: &mut Reply,
+    mut scan: Scan,
+    mut attempted: Option<Outcome>,
+) -> Result<Found, Error> {
+    loop {
+        // The reads of a scan are separate, so it cannot do without the snapshot that it has asked for.
+        if reply.snapshot.as_ref().is_some_and(|snapshot| snapshot.needs_snapshot()) {
+            attempted = None;
+        }
+        let again = reply.snapshot.clone().map(|snapshot| (snapshot, scan.clone()));
+        match (run_in_turns(server, statement, reply, scan, attempted.take()).await, again) {
+            (Err(error), Some((snapshot, again))) if snapshot.falls_back(&error) => scan = again,
+            (found, _) => return found,
+        }
+    }
 }
 
 /// Runs `scan` in the memory that all scans share. If that is full, drops its rows and starts again with a turn of its own,
@@ -293,7 +324,7 @@ async fn read_range(
     reply: &Reply,
 ) -> Result<oneshot::Receiver<Result<RangeRead, Error>>, Error> {
     let point = match &reply.snapshot {
-        Some(snapshot) => Some(snapshot.point().await?),
+        Some(snapshot) => snapshot.point().await?,
         None => None,
     };
     let permits = permits(server, reply, list.keys_max().div_ceil(KEYS_PER_PERMIT)).await?;

@@ -5,8 +5,8 @@ use crate::reply::dropped;
 use crate::server::Server;
 use cql_txn::{Page, Rejection};
 use protocol::message::{SnapshotId, SnapshotOrigin, SnapshotTerms};
-use protocol::{ClusterVersion, TxnKind};
-use snapshot::{Draft, Point, Request, Response, Token};
+use protocol::{ClusterVersion, Micros, TxnKind};
+use snapshot::{Draft, Point, Recent, Request, Response, Token};
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
@@ -63,6 +63,10 @@ pub(crate) fn resume(server: &Server, token: &Token, sent: Option<i64>) {
     }
 }
 
+fn is_loss(error: &Error) -> bool {
+    matches!(error, Error::Invalid(message) if Rejection::of_invalid(message) == Some(Rejection::SnapshotLost))
+}
+
 pub(crate) fn unexpected() -> Error {
     Error::Server("internal error: a request about a snapshot got the response to another".into())
 }
@@ -80,6 +84,21 @@ pub(crate) struct Opening {
     pub(crate) origin: Option<SnapshotOrigin>,
 }
 
+/// What a request reads. A local read goes on to a later source if an earlier one fails.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Source {
+    /// A moment, with its age on the first page.
+    Moment(Point, Option<Micros>),
+    /// The latest rows, if one transaction gives the whole answer. That needs no snapshot.
+    Transaction,
+    /// The same, if that is a read of one partition, for which no write waits.
+    Partition,
+    /// The latest rows in any case, because the statement has asked for no snapshot.
+    Latest,
+    /// A snapshot of its own.
+    Snapshot,
+}
+
 /// One request's use of a snapshot.
 pub(crate) struct SnapshotUse {
     server: Rc<Server>,
@@ -92,6 +111,9 @@ pub(crate) struct SnapshotUse {
     is_of_transaction: bool,
     /// Whether the snapshot ends with this request.
     must_release: Cell<bool>,
+    source: Cell<Source>,
+    /// The source after a moment has failed.
+    fallback: Option<Source>,
 }
 
 impl SnapshotUse {
@@ -99,19 +121,89 @@ impl SnapshotUse {
     pub(crate) fn new(server: Rc<Server>, opening: Opening, is_of_transaction: bool) -> Self {
         let id = opening.draft.id;
         let must_release = Cell::new(false);
-        Self { server, id, token: OnceCell::new(), opening: Some(opening), is_of_transaction, must_release }
+        let source = Cell::new(Source::Snapshot);
+        Self {
+            server,
+            id,
+            token: OnceCell::new(),
+            opening: Some(opening),
+            is_of_transaction,
+            must_release,
+            source,
+            fallback: None,
+        }
+    }
+
+    /// Makes a new snapshot read the `recent` moment instead, and otherwise the `fallback`.
+    pub(crate) fn preferring(mut self, recent: Option<Recent>, fallback: Source) -> Self {
+        self.source.set(recent.map_or(fallback, |recent| Source::Moment(recent.point, Some(recent.age))));
+        self.fallback = Some(fallback);
+        self
+    }
+
+    /// Lets a further page go on with the latest rows if its moment is lost.
+    pub(crate) fn or_latest(mut self) -> Self {
+        self.fallback = Some(Source::Latest);
+        self
+    }
+
+    /// Turns from a moment to the next source after `error`. Returns whether the request must start again.
+    pub(crate) fn falls_back(&self, error: &Error) -> bool {
+        let has_failed = is_loss(error) || matches!(error, Error::Unavailable { .. });
+        match (self.source.get(), self.fallback) {
+            (Source::Moment(..), Some(fallback)) if has_failed => {
+                self.source.set(fallback);
+                true
+            }
+            _ => false,
+        }
+    }
+
+    /// Call it if one transaction was not the whole answer. Returns whether the request must start again in a snapshot.
+    pub(crate) fn needs_snapshot(&self) -> bool {
+        let was_transaction = matches!(self.source.get(), Source::Transaction | Source::Partition);
+        if was_transaction {
+            self.source.set(Source::Snapshot);
+        }
+        was_transaction
+    }
+
+    /// Call it before a read of several partitions.
+    pub(crate) fn widen(&self) {
+        if self.source.get() == Source::Partition {
+            self.source.set(Source::Snapshot);
+        }
+    }
+
+    /// The age of the moment that the first page has read.
+    pub(crate) fn age(&self) -> Option<Micros> {
+        if let Source::Moment(_, age) = self.source.get() { age } else { None }
     }
 
     /// A snapshot that the client holds. After most errors it stays open, so that the request can be repeated.
     pub(crate) fn held(server: Rc<Server>, token: Token, is_of_transaction: bool) -> Self {
         let id = token.point.id;
+        let source = Cell::new(if id.is_moment() { Source::Moment(token.point, None) } else { Source::Snapshot });
         let token = OnceCell::new_with(Some(token));
-        Self { server, id, token, opening: None, is_of_transaction, must_release: Cell::new(false) }
+        Self {
+            server,
+            id,
+            token,
+            opening: None,
+            is_of_transaction,
+            must_release: Cell::new(false),
+            source,
+            fallback: None,
+        }
     }
 
-    /// Opens the snapshot unless it is open.
-    pub(crate) async fn point(&self) -> Result<Point, Error> {
-        Ok(self.token.get_or_try_init(|| self.open()).await?.point)
+    /// Opens the snapshot unless it is open. `None` if the request reads the latest rows.
+    pub(crate) async fn point(&self) -> Result<Option<Point>, Error> {
+        match self.source.get() {
+            Source::Moment(point, _) => Ok(Some(point)),
+            Source::Transaction | Source::Partition | Source::Latest => Ok(None),
+            Source::Snapshot => Ok(Some(self.token.get_or_try_init(|| self.open()).await?.point)),
+        }
     }
 
     async fn open(&self) -> Result<Token, Error> {
@@ -130,6 +222,16 @@ impl SnapshotUse {
 
     /// Call it for a result. Returns the paging state for the client, given that of the scan.
     pub(crate) fn paging_state(&self, next: Option<Vec<u8>>) -> Option<Vec<u8>> {
+        match self.source.get() {
+            Source::Moment(point, _) => {
+                let next = next?;
+                tell(&self.server, Request::Resume(point.id, None));
+                let first = || Some(self.opening.as_ref()?.draft.at_moment(point));
+                return Some(self.token.get().cloned().or_else(first)?.encode(&next));
+            }
+            Source::Transaction | Source::Partition | Source::Latest => return next,
+            Source::Snapshot => {}
+        }
         let token = self.token.get()?;
         let is_last = next.is_none() && !self.is_of_transaction;
         self.must_release.set(false);
@@ -155,13 +257,11 @@ impl SnapshotUse {
     /// A statement that has lost its own snapshot, or cannot go on, has no further use for it. A transaction may still
     /// read other tables.
     pub(crate) fn on_error(&self, error: &Error) {
-        if self.is_of_transaction {
+        if self.is_of_transaction || self.source.get() != Source::Snapshot {
             return;
         }
-        let is_lost =
-            matches!(error, Error::Invalid(message) if Rejection::of_invalid(message) == Some(Rejection::SnapshotLost));
         let is_final = matches!(error, Error::Invalid(_) | Error::FunctionFailure { .. });
-        if is_lost {
+        if is_loss(error) {
             self.must_release.set(true);
         } else if is_final && self.opening.is_none() && self.token.get().is_some_and(Token::is_of_version_6) {
             self.finish();

@@ -2,6 +2,7 @@
 
 use crate::config::PortConfig;
 use crate::error::Error;
+use crate::local_read::LocalRead;
 use crate::request::Values;
 use crate::reservation::RecentAllowance;
 use crate::response::{ColumnSpec, Columns, PreparedResult, result_metadata_id};
@@ -110,6 +111,8 @@ pub(crate) struct Statement {
     has_wildcard: bool,
     /// Whether it is a SELECT with USING SNAPSHOT.
     pub(crate) uses_snapshot: bool,
+    /// Present if it is a SELECT that may be a local read.
+    pub(crate) local_read: Option<Box<LocalRead>>,
     pub(crate) recent_allowance: RecentAllowance,
 }
 
@@ -173,7 +176,11 @@ impl Statement {
         {
             prepared = prepared.with_ddl(strict);
         }
-        Ok(Self { uses_snapshot, ..Self::of_language(text, keyspace, target, prepared) })
+        let local_read = match &parsed.kind {
+            StatementKind::Select(select) => LocalRead::of(&select.clauses, &prepared, target),
+            _ => None,
+        };
+        Ok(Self { uses_snapshot, local_read, ..Self::of_language(text, keyspace, target, prepared) })
     }
 
     fn of_system(text: &str, keyspace: Option<&str>, target: Target<'_>, select: SystemSelect) -> Self {
@@ -223,6 +230,7 @@ impl Statement {
             is_redefined: false,
             defined_at: target.generation(),
             uses_snapshot: false,
+            local_read: None,
             has_wildcard: text.contains('*'),
             recent_allowance: RecentAllowance::default(),
         }

@@ -255,6 +255,8 @@ pub struct Clauses {
     pub allow_filtering: bool,
     /// `USING SNAPSHOT`
     pub snapshot: bool,
+    /// Its `WITHIN`, in milliseconds.
+    pub within: Option<u32>,
 }
 
 /// The columns of a SELECT.

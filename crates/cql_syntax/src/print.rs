@@ -254,7 +254,11 @@ impl Printer<'_, '_> {
         let allowed = if select.clauses.allow_filtering { " ALLOW FILTERING" } else { "" };
         self.limit(select.limit.as_ref())?;
         self.text(allowed)?;
-        self.text(if select.clauses.snapshot { " USING SNAPSHOT" } else { "" })
+        self.text(if select.clauses.snapshot { " USING SNAPSHOT" } else { "" })?;
+        match select.clauses.within {
+            Some(millis) => self.text(&format!(" WITHIN {millis}ms")),
+            None => Ok(()),
+        }
     }
 
     fn clauses(&mut self, clauses: &Clauses) -> fmt::Result {

@@ -34,6 +34,12 @@ pub struct Duration {
 }
 
 impl Duration {
+    /// Parses the bound on the age of a local read, which is from 1 ms to one hour. Returns it in milliseconds.
+    pub fn parse_staleness(text: &str) -> Option<u32> {
+        let duration = Self::parse(text).filter(|duration| duration.months == 0 && duration.days == 0)?;
+        u32::try_from(duration.nanos / 1_000_000).ok().filter(|millis| (1..=3_600_000).contains(millis))
+    }
+
     /// Decodes the form of the native protocol.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let mut from = Reader(bytes);

@@ -4,8 +4,8 @@
 use crate::{Error, coverage};
 use protocol::message::{EntryPosition, Message, Piece, ReadResolved, Reply, ReplyVerb, Request, ResolvedPage, Verb};
 use protocol::{
-    CHANGES_TABLE, Hlc, Hooks, Micros, NodeClock, NodeId, NodeSet, Now, Participants, Range, Scope, Shard, Topology,
-    TxnId, invariant,
+    CHANGES_TABLE, Distances, Hlc, Hooks, Micros, NodeClock, NodeId, NodeSet, Now, Participants, Range, Scope, Shard,
+    Topology, TxnId, invariant,
 };
 use std::collections::BTreeMap;
 
@@ -37,6 +37,8 @@ pub struct Env<'a, H> {
     pub topology: &'a Topology,
     /// The nodes that are up. The earlier ones are asked first.
     pub nodes: &'a [NodeId],
+    /// The round trips to them.
+    pub distances: &'a Distances,
     /// The injected bugs.
     pub hooks: &'a H,
     /// Requests, each with its recipient.
@@ -70,6 +72,8 @@ pub struct Round {
     /// The nodes that a check has blamed for rows in the shards. It is empty unless the round reads rows.
     blamed: NodeSet,
     began: Micros,
+    /// [`SLOW`] and the longest round trip.
+    slow: Micros,
     /// The nodes that have not been asked yet.
     spare: Vec<NodeId>,
     awaited: NodeSet,
@@ -108,6 +112,7 @@ impl Round {
             shards,
             blamed,
             began: env.now.mono,
+            slow: SLOW + env.distances.farthest(),
             spare: env.nodes.iter().copied().filter(|node| !first.contains(*node)).collect(),
             awaited: NodeSet::new(),
             pages: BTreeMap::new(),
@@ -171,12 +176,12 @@ impl Round {
         }
         let resolved = self.resolved(&NodeSet::new(), env.hooks);
         if resolved != Some(self.read.close) {
-            if self.awaited.is_empty() || age >= SLOW {
+            if self.awaited.is_empty() || age >= self.slow {
                 for node in std::mem::take(&mut self.spare) {
                     self.ask(node, env);
                 }
             }
-            if !self.awaited.is_empty() && age < if resolved.is_some() { SLOW + SLOW } else { TIMEOUT } {
+            if !self.awaited.is_empty() && age < if resolved.is_some() { self.slow + self.slow } else { TIMEOUT } {
                 return None;
             }
         }
@@ -191,8 +196,8 @@ impl Round {
 
     /// When [`Self::advance`] has something to do without a reply.
     pub fn due(&self, now: Micros) -> Micros {
-        let deadlines = [SLOW, SLOW + SLOW, BLAMED_WAIT].map(|wait| self.began + wait);
-        deadlines.into_iter().find(|deadline| *deadline > now).unwrap_or(self.began + TIMEOUT)
+        let deadlines = [self.slow, self.slow + self.slow, BLAMED_WAIT].map(|wait| self.began + wait);
+        deadlines.into_iter().filter(|deadline| *deadline > now).min().unwrap_or(self.began + TIMEOUT)
     }
 
     fn merge(&mut self, resolved: Hlc) -> Merged {
@@ -233,8 +238,15 @@ mod tests {
         // Each case has the milliseconds after which node 3 answers.
         for (delay, sources) in [(0, [2, 3]), (1000, [2, 3]), (3000, [1, 2])] {
             let now = Now { mono: Micros(0), wall: Micros(0) };
-            let mut env =
-                Env { now, clock: &clock, topology: &topology, nodes: &all, hooks: &NoHooks, out: Vec::new() };
+            let mut env = Env {
+                now,
+                clock: &clock,
+                topology: &topology,
+                nodes: &all,
+                distances: Distances::NONE,
+                hooks: &NoHooks,
+                out: Vec::new(),
+            };
             let at = EntryPosition::start_of(key.clone());
             let fetch = FetchEntries { ranges: vec![Range::whole(3)], from: Some(at.clone()) };
             let read = ReadResolved { fetch, until: at.clone(), tables: Vec::new(), bytes: 0, close: Hlc(0) };

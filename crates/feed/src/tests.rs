@@ -87,7 +87,15 @@ impl Replicas {
         let mut mono = Micros(0);
         loop {
             let now = Now { mono, wall: Micros::from_secs(NOW) + mono };
-            let mut env = Env { now, clock: &clock, topology: &topology, nodes, hooks: &NoHooks, out: Vec::new() };
+            let mut env = Env {
+                now,
+                clock: &clock,
+                topology: &topology,
+                nodes,
+                distances: protocol::Distances::NONE,
+                hooks: &NoHooks,
+                out: Vec::new(),
+            };
             if let Some(result) = reader.advance(&mut env, &mut context) {
                 return result;
             }

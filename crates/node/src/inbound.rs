@@ -2,6 +2,7 @@
 
 use crate::health::REFUSAL_PREFIX;
 use crate::observability::console::CONSOLE_PREFIX;
+use crate::peers::forwarding::{self, Envelope};
 use crate::storage::row_limit;
 use crate::workers::switch::route_and_run;
 use crate::workers::{Services, ToWorker, Worker};
@@ -9,7 +10,7 @@ use auth::{Party, Verified};
 use cluster::Input;
 use protocol::codec::Header;
 use protocol::message::{Message, Reply, ReplyVerb};
-use protocol::{Epoch, NodeClock, NodeId, codec};
+use protocol::{Epoch, GROUP_MAX, NodeClock, NodeId, codec};
 use std::rc::Rc;
 use tokio::sync::mpsc;
 use tokio::task::spawn_local;
@@ -154,12 +155,40 @@ impl Inbound for InboundHandler {
     fn deliver(&self, from: u32, batch: Verified<Batch<'_>>) {
         let from = NodeId(from);
         let epoch = Epoch(batch.epoch());
+        let count = batch.get().len();
+        let unwrap = |bytes| self.unwrap(from, bytes);
+        self.take_messages(from, epoch, count, &mut batch.into_inner().into_iter().filter_map(unwrap));
+    }
+}
+
+impl InboundHandler {
+    /// Returns the message if it is one of `from`. If `from` only forwards it, it is taken here as one of its origin.
+    fn unwrap<'m>(&self, from: NodeId, bytes: &'m [u8]) -> Option<&'m [u8]> {
+        if bytes.first() != forwarding::PREFIX.first() {
+            return Some(bytes);
+        }
+        let view = &self.worker.view;
+        let envelope = Envelope::decode(bytes).filter(|_| !self.worker.admission.is_hardened_only(from))?;
+        if envelope.origin == from {
+            for (recipient, _) in envelope.recipients().take(GROUP_MAX * 2) {
+                // The origin repeats a message that is lost.
+                view.links.with(recipient, |link| link.send(bytes).is_ok());
+            }
+            return Some(envelope.message);
+        }
+        if envelope.is_authentic(view.node, view.endpoint.ring()) && !view.presence.is_down(envelope.origin) {
+            self.take_messages(envelope.origin, envelope.epoch, 1, &mut std::iter::once(envelope.message));
+        }
+        None
+    }
+
+    fn take_messages(&self, from: NodeId, epoch: Epoch, count: usize, all: &mut dyn Iterator<Item = &[u8]>) {
         let mut size = 0;
-        let mut messages = Vec::with_capacity(batch.get().len());
+        let mut messages = Vec::with_capacity(count);
         let mut others = Vec::new();
         let mut shared = Vec::new();
         let votes = !self.worker.admission.is_hardened_only(from);
-        for bytes in batch.into_inner() {
+        for bytes in all {
             if self.worker.quorum.takes(from, epoch, bytes) {
                 continue;
             }

@@ -1,7 +1,8 @@
 //! The links to the peers, which follow the members of the cluster.
 
 use crate::identities::unix_seconds;
-use arc_swap::ArcSwap;
+use crate::peers::forwarding::Forwarding;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use auth::{AdminPublic, Identity, IdentityRecord};
 use cluster::{Cluster, Member, State};
 use protocol::{NodeId, NodeSet};
@@ -19,17 +20,30 @@ use transport::{Endpoint, Link};
 
 /// The links of a node, readable on any thread.
 #[derive(Clone, Default)]
-pub(crate) struct Links(Arc<ArcSwap<BTreeMap<NodeId, Arc<Link>>>>);
+pub(crate) struct Links {
+    by_peer: Arc<ArcSwap<BTreeMap<NodeId, Arc<Link>>>>,
+    forwarding: Arc<ArcSwapOption<Forwarding>>,
+}
 
 impl Links {
     /// The current links, by peer.
     pub(crate) fn all(&self) -> Arc<BTreeMap<NodeId, Arc<Link>>> {
-        self.0.load_full()
+        self.by_peer.load_full()
     }
 
     /// Calls `action` on the link to `peer`, if there is one.
     pub(crate) fn with<T>(&self, peer: NodeId, action: impl FnOnce(&Link) -> T) -> Option<T> {
-        self.0.load().get(&peer).map(|link| action(link))
+        self.by_peer.load().get(&peer).map(|link| action(link))
+    }
+
+    pub(crate) fn set_forwarding(&self, forwarding: Option<Forwarding>) {
+        self.forwarding.store(forwarding.map(Arc::new));
+    }
+
+    /// Sends `message` through one node of each distant data centre, where that pays. Returns the recipients that it
+    /// has served.
+    pub(crate) fn forward(&self, recipients: &NodeSet, message: &[u8]) -> NodeSet {
+        self.forwarding.load().as_ref().map(|forwarding| forwarding.send(self, recipients, message)).unwrap_or_default()
     }
 
     /// Whether `peer` is connected and takes part in Accord.
@@ -140,7 +154,7 @@ impl Dialler {
                 vacant.insert((member, task));
             }
         }
-        self.links.0.store(Arc::new(links));
+        self.links.by_peer.store(Arc::new(links));
     }
 
     /// Opens the links to the members whose identities had expired, if they have been renewed.
@@ -154,7 +168,7 @@ impl Dialler {
                 *task = Some(running);
             }
         }
-        self.links.0.store(Arc::new(links));
+        self.links.by_peer.store(Arc::new(links));
     }
 
     fn open(&self, node: NodeId, member: &Member) -> Result<(Arc<Link>, JoinHandle<()>), String> {

@@ -185,6 +185,8 @@ pub enum Note {
     BlindWrite,
     /// A transaction has got all its data, some of them remote, without a read round.
     EarlyRead,
+    /// The nearest replicas have served a read alone.
+    NearRead,
     /// A client's transaction was invalidated and retried under a new id.
     BegunAgain,
     /// A bundle began.

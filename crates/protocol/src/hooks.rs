@@ -183,6 +183,8 @@ pub enum Mutant {
     SealIgnored,
     /// The fast path of a new electorate is open while transactions of the earlier one may still commit.
     ElectorateVotesAtOnce,
+    /// A recovery invalidates a bundle because a replica outside the electorate has not voted for its id.
+    AnyReplicaRulesOutBundle,
     /// A store that has not finished a transaction also takes part in it in a shard that it has received since.
     FloorIgnored,
     /// A committed transaction is invalidated, because a shard that has lost its only replica reports it as truncated.
@@ -203,6 +205,10 @@ pub enum Mutant {
     FeedTrustsMajority,
     /// A snapshot's time is that of its coordinator's clock, whatever the replicas have seen.
     SnapshotTrustsClock,
+    /// A replica serves local reads although its transactions differ from those of the others.
+    LocalReadSkipsComparison,
+    /// The age of a local read is taken from its coordinator's clock alone.
+    LocalReadTrustsClock,
     /// A replica reads a snapshot without the writes that others have named.
     SnapshotSkipsNamedWrites,
     /// A replica that has pinned its rows after a later write serves the snapshot.
@@ -271,7 +277,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// Every mutant.
-    pub const ALL: [Self; 131] = [
+    pub const ALL: [Self; 134] = [
         Self::ApplyBeforeDependencies,
         Self::FastQuorumMinusOne,
         Self::RecoveryIgnoresFastRejects,
@@ -360,6 +366,7 @@ impl Mutant {
         Self::FencedBeforeOthersApply,
         Self::SealedBeforeApplied,
         Self::SealIgnored,
+        Self::AnyReplicaRulesOutBundle,
         Self::ElectorateVotesAtOnce,
         Self::FloorIgnored,
         Self::LostShardInvalidates,
@@ -371,6 +378,8 @@ impl Mutant {
         Self::FeedPassesUnfinished,
         Self::FeedTrustsMajority,
         Self::SnapshotTrustsClock,
+        Self::LocalReadSkipsComparison,
+        Self::LocalReadTrustsClock,
         Self::SnapshotSkipsNamedWrites,
         Self::SnapshotPinnedLate,
         Self::SnapshotIgnoresMoves,

@@ -11,6 +11,7 @@ mod change;
 pub mod codec;
 mod command;
 mod deps;
+mod distances;
 mod effect;
 pub mod excerpt;
 mod few;
@@ -64,6 +65,7 @@ pub use change::{
 };
 pub use command::{Command, CommandDiff, Outcome};
 pub use deps::{Dep, DepSet, Deps};
+pub use distances::Distances;
 pub use effect::{
     BatchNumber, Behind, Effect, Effects, Learned, Note, ProgressCheck, Propagate, RecoveryBranch, Ticket,
 };

@@ -125,6 +125,8 @@ pub enum RowQuery {
 pub enum PinQuery {
     /// Keep the rows as they are, and record later writes.
     Pin,
+    /// The same for these tables alone, which are sorted.
+    PinTables(Vec<crate::TableId>),
     /// Add the recorded and the future writes that execute below this time.
     Fix(Hlc),
     /// Read them as of this time.

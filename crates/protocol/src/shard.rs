@@ -290,8 +290,6 @@ pub struct VotingGroup {
     pub fenced: u8,
     /// The number of fenced replicas in the electorate.
     pub fenced_electors: u8,
-    /// Whether the electorate was chosen without some [absent](Replicas::absent) replicas.
-    pub has_absent: bool,
     /// The transaction's keys in these shards, sorted.
     pub keys: SmallVec<[Key; 2]>,
 }
@@ -301,7 +299,7 @@ impl VotingGroup {
     pub fn of(nodes: NodeSet) -> Self {
         let electorate = nodes.clone();
         let readers = nodes.clone();
-        Self { nodes, electorate, readers, fenced: 0, fenced_electors: 0, has_absent: false, keys: SmallVec::new() }
+        Self { nodes, electorate, readers, fenced: 0, fenced_electors: 0, keys: SmallVec::new() }
     }
 
     pub(crate) fn new(set: &Replicas, readers: NodeSet) -> Self {
@@ -309,9 +307,8 @@ impl VotingGroup {
         let fenced_electors = set.fenced.count_in(&set.electorate) as u8;
         let electorate =
             if fenced_electors == 0 { set.electorate.clone() } else { set.electorate.without(&set.fenced) };
-        let has_absent = !set.absent.is_empty();
         let nodes = set.voters();
-        let group = Self { nodes, electorate, readers, fenced, fenced_electors, has_absent, keys: SmallVec::new() };
+        let group = Self { nodes, electorate, readers, fenced, fenced_electors, keys: SmallVec::new() };
         // `Topology::new` has refused replicas for which these do not hold.
         paranoid!(group.replica_count() == set.nodes.len(), "fencing a replica does not shrink the quorums");
         paranoid!(group.nodes.len() >= group.slow_quorum(), "the replicas that are not fenced form a quorum");
@@ -323,12 +320,6 @@ impl VotingGroup {
     pub(crate) fn is_like(&self, other: &Self) -> bool {
         (&self.nodes, &self.electorate, &self.readers) == (&other.nodes, &other.electorate, &other.readers)
             && (self.fenced, self.fenced_electors) == (other.fenced, other.fenced_electors)
-            && self.has_absent == other.has_absent
-    }
-
-    /// The nodes that must all vote for the id of a bundle, if it is to take the fast path.
-    pub fn bundle_voters(&self) -> &NodeSet {
-        if self.has_absent { &self.electorate } else { &self.nodes }
     }
 
     /// The number of replicas, including fenced ones.

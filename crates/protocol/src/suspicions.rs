@@ -1,5 +1,6 @@
 //! What a node's failure detector tells its coordinators and stores.
 
+use crate::distances::Distances;
 use crate::node_set::NodeSet;
 
 /// The nodes that should not be waited for at the moment. This is advice: any value is safe, and a wrong one costs
@@ -14,4 +15,6 @@ pub struct Suspicions {
     pub slow_voters: NodeSet,
     /// The slow voters, the nodes with slow reads, and those that miss the transactions of a running coordinator.
     pub slow_readers: NodeSet,
+    /// How long a healthy peer takes to answer at least.
+    pub distances: Distances,
 }

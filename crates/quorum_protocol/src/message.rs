@@ -83,6 +83,13 @@ pub struct Write {
     pub auth: Option<Auth>,
 }
 
+impl Write {
+    /// Whether it is a client's write to a quorum table, and no repair.
+    pub fn is_from_client(&self) -> bool {
+        !self.is_relayed && self.auth.is_none()
+    }
+}
+
 /// A query of a partition.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Read {

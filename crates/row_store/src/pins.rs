@@ -6,7 +6,7 @@
 use crate::buffer::{Deltas, ENTRY_OVERHEAD};
 use crate::{Buffer, Snapshot};
 use protocol::message::SnapshotId;
-use protocol::{CHANGES_TABLE, Entry, Hlc, Key, RowFormat, UnknownFormat, invariant};
+use protocol::{CHANGES_TABLE, Entry, Hlc, Key, RowFormat, TableId, UnknownFormat, invariant};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
@@ -42,9 +42,15 @@ pub(crate) struct Pin {
     recorded_bytes: usize,
     /// See [`protocol::PinQuery::SetRetained`].
     is_retained: bool,
+    /// If present, the only tables that may be read, sorted. Writes to others cost the pin nothing.
+    tables: Option<Vec<TableId>>,
 }
 
 impl Pin {
+    fn has(&self, table: TableId) -> bool {
+        self.tables.as_ref().is_none_or(|tables| tables.binary_search(&table).is_ok())
+    }
+
     /// The changes to `key` that follow the sealed buffer.
     pub(crate) fn get<'a>(&'a self, active: &'a Buffer, key: &Key) -> Option<&'a Deltas> {
         self.copies.get(key).or_else(|| self.base.as_deref().unwrap_or(active).get(key))
@@ -112,8 +118,17 @@ impl Pins {
             recorded: Vec::new(),
             recorded_bytes: 0,
             is_retained: false,
+            tables: None,
         });
         self.keep_budget();
+    }
+
+    /// Such a pin is cheap to replace, so it is also dropped first.
+    pub(crate) fn restrict(&mut self, id: SnapshotId, tables: Vec<TableId>) {
+        if let Some(pin) = self.pins.iter_mut().find(|pin| pin.id == id) {
+            pin.tables = Some(tables);
+            pin.is_retained = true;
+        }
     }
 
     pub(crate) fn unpin(&mut self, id: SnapshotId) {
@@ -144,7 +159,7 @@ impl Pins {
     #[cold]
     pub(crate) fn preserve(&mut self, active: &Buffer, key: &Key) {
         if key.table != CHANGES_TABLE {
-            for pin in self.pins.iter_mut().filter(|pin| pin.base.is_none()) {
+            for pin in self.pins.iter_mut().filter(|pin| pin.base.is_none() && pin.has(key.table)) {
                 pin.copies.copy_once(active, key);
             }
         }
@@ -160,7 +175,7 @@ impl Pins {
         key: &Key,
         entries: &[Entry],
     ) -> Result<(), UnknownFormat> {
-        for pin in self.pins.iter_mut().filter(|pin| pin.at.is_none_or(|at| executed < at)) {
+        for pin in self.pins.iter_mut().filter(|pin| pin.at.is_none_or(|at| executed < at) && pin.has(key.table)) {
             for entry in entries {
                 if pin.at.is_some() {
                     pin.add(format, active, key, entry)?;

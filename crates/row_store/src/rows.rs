@@ -342,10 +342,13 @@ impl Rows {
     #[cold]
     fn start_pinned(&mut self, id: SnapshotId, query: PinQuery, files: impl FnOnce() -> Arc<dyn Snapshot>) -> Started {
         match &query {
-            PinQuery::Pin => {
+            PinQuery::Pin | PinQuery::PinTables(_) => {
                 let files = files();
                 let sealed = self.sealed_above(&*files).cloned();
                 self.pins.pin(id, files, sealed);
+                if let PinQuery::PinTables(tables) = query {
+                    self.pins.restrict(id, tables);
+                }
             }
             PinQuery::Fix(at) => self.pins.fix(&*self.config.format, &self.active, id, *at),
             PinQuery::SetRetained(is_retained) => self.pins.set_retained(id, *is_retained),

@@ -36,6 +36,11 @@ impl Binding {
     }
 }
 
+/// A digest of all that the schema says about `table`. See [`crate::Wanted::tables`].
+pub fn digest_of(table: &Table) -> u64 {
+    murmur3(&crate::token::encoded(table)).cast_unsigned()
+}
+
 /// What decides the answers that the stored rows of a table give.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Definition {

@@ -13,6 +13,8 @@
 //! A read thus waits only for the transactions on its own keys, and no transaction waits for it. The client carries a
 //! [`Token`], so any node can coordinate the next read.
 //!
+//! Local reads use [`Moments`], which replicas hold in advance.
+//!
 //! Any request may be repeated. A read changes nothing, and the replicas retain a snapshot after its last page.
 //!
 //! The crate performs no I/O, and reads no clock.
@@ -21,6 +23,7 @@
 mod binding;
 mod error;
 mod eviction;
+mod moments;
 mod open;
 mod operation;
 mod poll;
@@ -28,7 +31,9 @@ mod read;
 mod readers;
 mod token;
 
+pub use binding::digest_of;
 pub use error::Error;
 pub use eviction::{HeldFiles, evictions};
+pub use moments::{Moments, Recent, Wanted};
 pub use operation::{Operation, Renewals, Request, Response};
 pub use token::{Draft, Point, Token};

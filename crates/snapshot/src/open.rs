@@ -26,12 +26,14 @@ impl Open {
     pub(crate) fn advance<H: Hooks>(&mut self, env: &mut Env<'_, H>, age: Micros) -> Option<Result<Response, Error>> {
         let nodes = env.topology.voters();
         self.poll.ask(env, &nodes);
-        // Each further replica that holds the snapshot lets it survive a failure.
-        if !self.poll.has_heard_all(env) {
-            return None;
-        }
         let served = self.poll.served();
         let covered = self.covered(env, &served);
+        // Each further replica that holds the snapshot lets it survive a failure, but is not worth a longer round trip.
+        let distance =
+            if covered == self.groups { env.distances.farthest_of(&served) } else { env.distances.farthest() };
+        if !self.poll.has_heard_all(env, distance) {
+            return None;
+        }
         if covered != self.groups {
             if self.poll.answers.values().any(|answer| *answer == SnapshotReply::Full) {
                 return Some(Err(Error::Full));

@@ -8,7 +8,7 @@ use feed::Env;
 use protocol::message::{
     RangeRead, Reply, SnapshotId, SnapshotOrigin, SnapshotReply, SnapshotScope, SnapshotStep, SnapshotTerms,
 };
-use protocol::{Blob, Bytes, GroupSet, Hlc, Hooks, Key, Micros, NodeId};
+use protocol::{Blob, Bytes, GroupSet, Hlc, Hooks, Key, Micros, NodeId, NodeSet};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The time after which an operation fails.
@@ -102,6 +102,11 @@ impl Operation {
                 };
                 Work::Open(Box::new(Open::new(id, pin, groups)))
             }
+            // The moment of a local read belongs to no client.
+            Request::Resume(id, _) | Request::Finish(id) | Request::Release(id) if id.is_moment() => Work::Nothing,
+            Request::Read(point, scope, body) if point.id.is_moment() => {
+                Work::Read(Box::new(Read::new(point, scope, body)))
+            }
             Request::Resume(id, sent) if renewals.take_turn(id, Notice::Resume, now) => {
                 Work::Tell(Box::new(Poll::new(id, SnapshotStep::Resume(sent))))
             }
@@ -117,6 +122,15 @@ impl Operation {
             }
         };
         Self { work, began: now, renews }
+    }
+
+    /// Lets a read of a moment ask only its `holders`, which are known to have all its writes.
+    #[must_use]
+    pub fn at_holders(mut self, holders: NodeSet) -> Self {
+        if let Work::Read(read) = &mut self.work {
+            read.holders = holders;
+        }
+        self
     }
 
     /// Takes a reply. One to another operation is ignored.
@@ -148,7 +162,9 @@ impl Operation {
             Work::Tell(poll) => {
                 poll.ask(env, &topology.voters());
                 let is_found = poll.answers.values().any(|answer| *answer == SnapshotReply::Found(true));
-                (poll.has_heard_all(env) && !poll.answers.is_empty()).then_some(Ok(Response::Ended(is_found)))
+                // A client waits for a release only so that its next snapshot finds the place free nearby.
+                let distance = if is_found && poll.is_release() { Micros(0) } else { env.distances.farthest() };
+                (poll.has_heard_all(env, distance) && !poll.answers.is_empty()).then_some(Ok(Response::Ended(is_found)))
             }
         };
         if result.is_some() || age < TIMEOUT {

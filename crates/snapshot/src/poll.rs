@@ -65,7 +65,8 @@ impl Poll {
         }
         let Some((id, began)) = self.round else { return };
         for node in nodes.iter().filter(|node| !self.answers.contains_key(node)) {
-            let pause = if self.awaited.contains(node) { SLOW } else { retry_pause(now - began) };
+            let pause =
+                if self.awaited.contains(node) { SLOW + env.distances.to(node) } else { retry_pause(now - began) };
             if self.asked.get(&node).is_none_or(|asked| *asked + pause <= now) {
                 self.asked.insert(node, now);
                 self.awaited.insert(node);
@@ -87,10 +88,17 @@ impl Poll {
         }
     }
 
-    /// Whether each node that is up has replied or is slow.
-    pub(crate) fn has_heard_all<H>(&self, env: &Env<'_, H>) -> bool {
-        let is_awaited = |node: &NodeId| self.asked.contains_key(node) && !self.heard.contains(*node);
-        self.round.is_some_and(|(_, began)| began + SLOW <= env.now.mono || !env.nodes.iter().any(is_awaited))
+    /// Whether each node that is up, and at most this `distance` away, has replied or is slow.
+    pub(crate) fn has_heard_all<H>(&self, env: &Env<'_, H>, distance: Micros) -> bool {
+        let is_awaited = |node: &NodeId| {
+            self.asked.contains_key(node) && !self.heard.contains(*node) && env.distances.to(*node) <= distance
+        };
+        self.round
+            .is_some_and(|(_, began)| began + SLOW + distance <= env.now.mono || !env.nodes.iter().any(is_awaited))
+    }
+
+    pub(crate) fn is_release(&self) -> bool {
+        self.step == SnapshotStep::Release
     }
 
     /// The nodes that have done what was asked.

@@ -17,6 +17,8 @@ pub(crate) struct Read {
     point: Point,
     scope: SnapshotScope,
     body: Blob,
+    /// The replicas that are known to have all writes below the snapshot's time. With them, none need be named.
+    pub(crate) holders: NodeSet,
     naming: Poll,
     named: RangeDeps,
     /// Present once the writes are named, with the epoch of the shards.
@@ -39,7 +41,7 @@ impl Read {
             list.most = u32::MAX;
         }
         let naming = Poll::new(point.id, SnapshotStep::Name(point.at, named));
-        Self { point, scope, body, naming, named: RangeDeps::default(), readers: None }
+        Self { point, scope, body, holders: NodeSet::new(), naming, named: RangeDeps::default(), readers: None }
     }
 
     pub(crate) fn has_named(&self) -> bool {
@@ -62,6 +64,11 @@ impl Read {
         }
         let found = match self.readers.as_mut()?.1.advance(env, age)? {
             Ok(found) => found.into_iter().reduce(SnapshotReply::join),
+            Err(_) if !self.holders.is_empty() => {
+                self.holders = NodeSet::new();
+                self.readers = None;
+                return self.advance(env, age);
+            }
             Err(loss) => return Some(Err(Error::Lost(loss))),
         };
         let found = match found {
@@ -87,6 +94,23 @@ impl Read {
         if shards.is_empty() {
             return Err(SnapshotLoss::TableChanged);
         }
+        self.named = RangeDeps::default();
+        self.holders = self.holders.iter().filter(|node| env.nodes.contains(node)).collect();
+        if !shards.iter().all(|shard| self.holders.iter().any(|node| shard.has_reader(node))) {
+            self.holders = NodeSet::new();
+        }
+        if !self.holders.is_empty() || self.has_all_names(env, &shards)? {
+            let read = match &self.scope {
+                SnapshotScope::Keys(keys) => SnapshotRead::Keys(keys.clone(), self.body.clone()),
+                SnapshotScope::Range(list) if list.index.is_some() => SnapshotRead::List(Vec::new(), list.clone()),
+                SnapshotScope::Range(list) => self.range_read(list, Vec::new()),
+            };
+            self.start_readers(topology, &shards, read);
+        }
+        Ok(())
+    }
+
+    fn has_all_names<H: Hooks>(&mut self, env: &mut Env<'_, H>, shards: &[&Shard]) -> Result<bool, SnapshotLoss> {
         self.naming.ask(env, &shards.iter().fold(NodeSet::new(), |all, shard| all.union(&coverage::deciders(shard))));
         for answer in self.naming.answers.values() {
             if let SnapshotReply::Lost(loss) = answer {
@@ -95,21 +119,14 @@ impl Read {
         }
         let served = self.naming.served();
         if !shards.iter().all(|shard| coverage::suffices(shard, &served, env.hooks)) {
-            return Ok(());
+            return Ok(false);
         }
-        self.named = RangeDeps::default();
         for answer in self.naming.answers.values() {
             if let SnapshotReply::Named(named) = answer {
                 self.named = std::mem::take(&mut self.named).join(named.clone());
             }
         }
-        let read = match &self.scope {
-            SnapshotScope::Keys(keys) => SnapshotRead::Keys(keys.clone(), self.body.clone()),
-            SnapshotScope::Range(list) if list.index.is_some() => SnapshotRead::List(Vec::new(), list.clone()),
-            SnapshotScope::Range(list) => self.range_read(list, Vec::new()),
-        };
-        self.start_readers(topology, &shards, read);
-        Ok(())
+        Ok(true)
     }
 
     fn read_listed(&mut self, topology: &Topology, KeysListed { mut keys, is_all }: KeysListed) {
@@ -134,7 +151,8 @@ impl Read {
     }
 
     fn start_readers(&mut self, topology: &Topology, shards: &[&Shard], read: SnapshotRead) {
-        let parts = shards.iter().filter_map(|shard| Some(Part::new(shard, self.wanted_of(shard.range)?))).collect();
+        let parts = shards.iter().filter_map(|shard| Some(Part::new(shard, self.wanted_of(shard.range)?)));
+        let parts = parts.map(|part| if self.holders.is_empty() { part } else { part.among(&self.holders) }).collect();
         let readers = Readers::new(self.point, self.named.deps.clone(), read, parts, self.naming.served());
         self.readers = Some((topology.epoch(), readers));
     }

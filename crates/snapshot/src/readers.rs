@@ -28,6 +28,12 @@ impl Part {
         let readers = shard.nodes().iter().filter(|node| shard.has_reader(*node)).map(|node| (node, None)).collect();
         Self { range, readers, awaited: None, is_read: false }
     }
+
+    /// The part with only those of its readers that are among `nodes`.
+    pub(crate) fn among(mut self, nodes: &NodeSet) -> Self {
+        self.readers.retain(|node, _| nodes.contains(*node));
+        self
+    }
 }
 
 pub(crate) struct Readers {
@@ -106,16 +112,27 @@ impl Readers {
             if part.readers.is_empty() || (age > READ_TIMEOUT && !part.readers.keys().any(|node| is_up(*node))) {
                 return Some(Err(self.loss));
             }
-            if part.awaited.is_some_and(|(_, node, sent)| now < sent + READ_TIMEOUT && is_up(node)) {
+            if part
+                .awaited
+                .is_some_and(|(_, node, sent)| now < sent + READ_TIMEOUT + env.distances.to(node) && is_up(node))
+            {
                 continue;
             }
             let able = part.readers.keys().copied().filter(|node| is_up(*node)).collect();
             let sources = if age < BLAMED_WAIT { env.topology.blames().sources(part.range, able) } else { able };
+            // A near replica that is behind gets the time for a distant write to arrive.
+            let farthest = env.distances.to_nearest(&sources, 1).max(Micros(age.0 / 6));
+            let sources = sources.without(&env.distances.beyond(farthest));
             let due = part.readers.iter().filter(|(node, asked)| {
                 sources.contains(**node) && asked.is_none_or(|asked| asked + retry_pause(age) <= now)
             });
             let best = due.min_by_key(|(node, asked)| {
-                (**asked, !self.responsive.contains(**node), position(**node).unwrap_or(usize::MAX))
+                (
+                    **asked,
+                    env.distances.to(**node),
+                    !self.responsive.contains(**node),
+                    position(**node).unwrap_or(usize::MAX),
+                )
             });
             if let Some((node, _)) = best {
                 assigned.entry(*node).or_default().push(index);
@@ -170,7 +187,15 @@ mod tests {
         for (up, age, reader) in [(3, Micros(0), 2), (1, Micros(0), 1), (3, BLAMED_WAIT, 1)] {
             let now = Now { mono: age, wall: age };
             let nodes = &all[..up];
-            let mut env = Env { now, clock: &clock, topology: &topology, nodes, hooks: &NoHooks, out: Vec::new() };
+            let mut env = Env {
+                now,
+                clock: &clock,
+                topology: &topology,
+                nodes,
+                distances: protocol::Distances::NONE,
+                hooks: &NoHooks,
+                out: Vec::new(),
+            };
             let point = Point { id: SnapshotId { number: 1, secret: 2 }, at: Hlc(1) };
             let read = SnapshotRead::Keys(Vec::new(), Blob::default());
             let parts = vec![Part::new(&shard, shard.range)];

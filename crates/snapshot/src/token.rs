@@ -69,6 +69,11 @@ impl Draft {
         Token { point: Point { id: self.id, at }, groups, tables: self.tables.clone(), binding: self.binding.clone() }
     }
 
+    /// The token for the further pages of a local read. A moment is shared, so its id proves nothing about the token.
+    pub fn at_moment(&self, point: Point) -> Token {
+        Token { point, ..self.opened(point.at, self.groups.iter().copied().collect()) }
+    }
+
     /// Whether a read-only transaction that starts now can read `table`. A later grant must not show the role older rows.
     pub fn is_readable(rights: Option<&Rights>, keyspace: &Keyspace, table: &Table) -> bool {
         // A view or a unique index has the permissions of its base.
@@ -133,7 +138,8 @@ impl Token {
         let id = self.point.id;
         match &self.binding {
             Some(binding) => {
-                binding.definitions.len() == self.tables.len() && binding.id(id.number, &self.tables) == id
+                binding.definitions.len() == self.tables.len()
+                    && (id == SnapshotId::of_moment(self.point.at) || binding.id(id.number, &self.tables) == id)
             }
             None => !Binding::is_required(id),
         }

@@ -77,6 +77,13 @@ impl Layout {
         }
     }
 
+    /// One shard on all nodes, of which the first `count` are its electorate.
+    pub(crate) fn with_electors(self, count: u32) -> Topology {
+        let all = protocol::Replicas::of((1..=self.node_count()).map(NodeId).collect());
+        let replicas = protocol::Replicas { electorate: (1..=count).map(NodeId).collect(), ..all };
+        Topology::of_shards(Epoch(1), vec![Shard::new(Range::whole(1), replicas)]).expect("the shard covers the ring")
+    }
+
     pub(crate) fn topology(self) -> Topology {
         let shards = self.shards();
         let shard = |(at, nodes): (usize, &Vec<u32>)| {

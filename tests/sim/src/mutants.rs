@@ -174,6 +174,8 @@ impl Search {
             Mutant::SnapshotTrustsClock | Mutant::SnapshotSkipsNamedWrites | Mutant::SnapshotPinnedLate => {
                 (Swarm, None, 5000, &["T-SNAPSHOT"])
             }
+            Mutant::LocalReadSkipsComparison | Mutant::LocalReadTrustsClock => (Swarm, None, 5000, &["T-SNAPSHOT"]),
+            Mutant::AnyReplicaRulesOutBundle => (Reshape, None, 10_000, LOST),
             Mutant::SnapshotIgnoresMoves => (Reshape, None, 5000, &["T-SNAPSHOT"]),
             Mutant::FeedHidesGap => (LostDisk, None, 500, &["T-FEED"]),
             Mutant::SeesOwnWrite => (Swarm, None, 1000, &["T-REPLAY"]),

@@ -17,6 +17,7 @@ use crate::world::{RebuildProcess, World};
 use coordinator::{CatchUpStatus, CoordinatorInput};
 use protocol::message::Message;
 use protocol::{Ballot, ClientOutcome, Command, Mutant, NodeId, Participants, ProgressCheck, Scope, TxnId};
+use std::sync::Arc;
 
 /// What a script does to a message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -58,6 +59,8 @@ pub(crate) type Rule = Box<dyn FnMut(NodeId, NodeId, &Message) -> Ruling>;
 pub struct Setting {
     /// Nodes and shards.
     pub layout: Layout,
+    /// Makes the first nodes the electorate of a layout with one shard.
+    pub electors: Option<u32>,
     /// Stores per node.
     pub store_count: u16,
     /// The most workers of a node. With several, a node's messages to itself bypass the script's rule.
@@ -96,6 +99,7 @@ impl Default for Setting {
     fn default() -> Self {
         Self {
             layout: Layout::Three,
+            electors: None,
             store_count: 2,
             workers: 1,
             is_elided: true,
@@ -131,7 +135,10 @@ impl Setting {
             mutant: self.mutant,
             ..Overrides::default()
         };
+        let drawn = Options::draw(&mut Rng::from_seed(7), &overrides);
+        let topology = self.electors.map(|count| Arc::new(self.layout.with_electors(count)));
         Options {
+            topology: topology.unwrap_or_else(|| Arc::clone(&drawn.topology)),
             store_count: self.store_count,
             workers: self.workers,
             is_batched: self.has_bundles,
@@ -159,7 +166,7 @@ impl Setting {
             sheds: self.sheds,
             has_feed: self.has_feed,
             key_in_flight_max: self.has_bundles.into(),
-            ..Options::draw(&mut Rng::from_seed(7), &overrides)
+            ..drawn
         }
     }
 }
@@ -172,6 +179,12 @@ impl Script {
         let mut world = World::new(7, setting.options(), print);
         world.sent = Some(Vec::new());
         Self { world, rebuild: None }
+    }
+
+    /// Tells `node` its round trip to each of the `peers`, in ticks. The links stay as they are.
+    pub fn set_distances(&mut self, node: u32, peers: &[(u32, u64)]) {
+        let distances = peers.iter().map(|(peer, ticks)| (NodeId(*peer), protocol::Micros::from_millis(*ticks)));
+        self.world.set_distances(NodeId(node), protocol::Distances::new(distances));
     }
 
     /// Applies `rule` to every message from now on.

@@ -20,7 +20,10 @@ const SCHEDULES: [(Mutant, &str); 7] = [
 ];
 
 /// The bugs that no random search finds within a test's time.
-const ONLY_SCRIPTED: [Mutant; 45] = [
+const ONLY_SCRIPTED: [Mutant; 48] = [
+    Mutant::LocalReadSkipsComparison,
+    Mutant::LocalReadTrustsClock,
+    Mutant::AnyReplicaRulesOutBundle,
     Mutant::SealedBeforeApplied,
     Mutant::SealIgnored,
     Mutant::ElectorateVotesAtOnce,

@@ -26,6 +26,8 @@ pub(super) enum PinState {
     Finished,
     /// Retained, because another role has taken its place.
     Displaced,
+    /// Retained for local reads. Moments have a limit of their own.
+    Moment,
 }
 
 impl PinState {
@@ -63,6 +65,7 @@ impl PinnedSnapshot {
             PinState::Duplicate => Some("duplicate"),
             PinState::Finished => Some("finished"),
             PinState::Displaced => Some("displaced"),
+            PinState::Moment => Some("local_reads"),
         }
     }
 
@@ -133,12 +136,16 @@ impl Pins {
             self.held.get_mut(&id).expect("it was chosen from these").set_state(turn, id, PinState::Displaced);
         }
         // Duplicates that have opened again may exceed the limit, so the total needs its own.
-        while (self.held.len() - self.open_count() > count_max || self.held.len() >= 2 * count_max)
+        while (self.client_count() - self.open_count() > count_max || self.client_count() >= 2 * count_max)
             && let Some(evicted) = self.next_to_evict()
         {
             self.end(turn, |id, _| (id == evicted).then_some(SnapshotLoss::Evicted));
         }
         true
+    }
+
+    fn client_count(&self) -> usize {
+        self.held.keys().filter(|id| !id.is_moment()).count()
     }
 
     fn open_count(&self) -> usize {
@@ -162,7 +169,7 @@ impl Pins {
     /// thus evicts only its own.
     fn next_to_evict(&self) -> Option<SnapshotId> {
         let mut by_kind = BTreeMap::<_, Vec<_>>::new();
-        for (id, pin) in self.held.iter().filter(|(_, pin)| !pin.is_open()) {
+        for (id, pin) in self.held.iter().filter(|(id, pin)| !pin.is_open() && !id.is_moment()) {
             by_kind.entry((&pin.terms.role, pin.state)).or_default().push((pin.renewed, *id));
         }
         by_kind.into_values().max_by_key(Vec::len)?.into_iter().min().map(|(_, id)| id)

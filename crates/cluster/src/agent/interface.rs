@@ -3,7 +3,9 @@
 use crate::{Change, Cluster, Copysets, Message, PendingDrops, Pressure, Proposal, Register};
 use cql_txn::Schema;
 use protocol::message::Reply;
-use protocol::{Blob, Bytes, DroppedTables, Entry, Epoch, Hlc, Key, Micros, NodeId, NodeSet, Range, StoreReport};
+use protocol::{
+    Blob, Bytes, Distances, DroppedTables, Entry, Epoch, Hlc, Key, Micros, NodeId, NodeSet, Range, StoreReport,
+};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -117,6 +119,8 @@ pub enum Input {
     Local(Local),
     /// See [`crate::Status::work`].
     Worked(u64),
+    /// This node's distances, once it has measured them all, and after each change.
+    Distances(Distances),
     /// A message from a peer's agent.
     Message(NodeId, Message),
     /// The gate holds a message of this peer.

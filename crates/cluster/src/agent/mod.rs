@@ -3,6 +3,7 @@
 mod agreement;
 mod comparison;
 mod difference;
+mod distances;
 mod erasure;
 mod interface;
 mod lease;
@@ -33,7 +34,9 @@ use overdue::OverdueSearch;
 use peers::Peers;
 use proposer::Proposer;
 use protocol::message::ReplyVerb;
-use protocol::{Bytes, Epoch, Hlc, Hooks, Micros, Mutant, NodeClock, NodeId, NodeSet, Now, StoreReport, invariant};
+use protocol::{
+    Bytes, Distances, Epoch, Hlc, Hooks, Micros, Mutant, NodeClock, NodeId, NodeSet, Now, StoreReport, invariant,
+};
 use saved_drops::SavedDrops;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -90,6 +93,9 @@ pub struct Agent<H> {
     /// When the next status is due.
     announce_at: Micros,
     peers: Peers,
+    /// What each node, including this one, has last measured.
+    distances: BTreeMap<NodeId, Distances>,
+    distances_due: Micros,
     leases: Leases,
     watch: Watch,
     stream: Stream,
@@ -129,6 +135,8 @@ impl<H: Hooks> Agent<H> {
             agreement: Agreement::new(&schema, &drops),
             saved_drops: SavedDrops::new(drops),
             peers: Peers::new(config.heartbeat),
+            distances: BTreeMap::new(),
+            distances_due: Micros(0),
             leases: Leases::default(),
             config,
             hooks,
@@ -253,6 +261,7 @@ impl<H: Hooks> Agent<H> {
         }
         self.erase(now);
         let compares_rows = self.local.compares_rows;
+        self.announce_distances(now);
         self.stream.advance((now, clock), &self.config, (&self.cluster, compares_rows), &self.hooks, &mut self.out);
         self.check_parity(now, clock);
         let up = self.statuses(now);
@@ -301,6 +310,12 @@ impl<H: Hooks> Agent<H> {
                 self.on_lease(now.mono, from, status.epoch, lease);
                 self.on_status(now, from, status);
             }
+            Input::Distances(distances) => {
+                self.stream.distances = distances.clone();
+                self.distances.insert(self.config.node, distances);
+                self.distances_due = now.mono;
+            }
+            Input::Message(from, Message::Distances(distances)) => drop(self.distances.insert(from, distances)),
             Input::Message(from, Message::Fetch(register, above)) => self.serve(from, register, above),
             Input::Message(_, Message::Value(register, value)) | Input::Written(register, value) => {
                 self.learn(register, value)

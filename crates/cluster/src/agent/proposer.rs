@@ -241,6 +241,7 @@ impl<H: Hooks> Agent<H> {
             cluster: &self.cluster,
             schema: &self.schema,
             statuses,
+            distances: &self.distances,
             obstacles: self.obstacles(now),
             urgency: self.urgency(now),
             matching: self.comparison.matching(),

@@ -7,7 +7,8 @@ use crate::{Cluster, Rejoin};
 use coordinator::{Copied, Transfer};
 use protocol::message::{EntriesCompared, EntriesFetched, EntryPosition, Message, Reply, ReplyVerb, Verb};
 use protocol::{
-    Blames, ClusterVersion, Effects, Hlc, Hooks, Micros, Mutant, NodeClock, NodeId, Now, Shard, StreamPace, invariant,
+    Blames, ClusterVersion, Distances, Effects, Hlc, Hooks, Micros, Mutant, NodeClock, NodeId, Now, Shard, StreamPace,
+    invariant,
 };
 
 /// Comparing rows again after a restart is about this many times cheaper than receiving them again.
@@ -50,6 +51,8 @@ pub(super) struct Stream {
     /// The received bytes that are not flushed.
     unflushed: u64,
     pace: StreamPace,
+    /// The nearest source is asked first.
+    pub(super) distances: Distances,
 }
 
 impl Stream {
@@ -70,6 +73,7 @@ impl Stream {
             furthest: (0, None),
             unflushed: 0,
             pace: StreamPace::default(),
+            distances: Distances::default(),
         }
     }
 
@@ -79,7 +83,8 @@ impl Stream {
         if since != self.progress.since {
             // A page of the last move must not arrive among those of the next.
             let wait = self.wait.filter(|wait| matches!(wait, Wait::Ingest(_)));
-            *self = Self { wait, ..Self::new(Progress { since, ..Progress::default() }) };
+            let distances = std::mem::take(&mut self.distances);
+            *self = Self { wait, distances, ..Self::new(Progress { since, ..Progress::default() }) };
         }
     }
 
@@ -211,6 +216,7 @@ impl Stream {
         // Receivers and successive transfers start at different sources, which spreads the reads.
         let first = (node.0 as usize + self.progress.done.len()) % sources.len();
         sources.rotate_left(first);
+        sources.sort_by_key(|source| self.distances.to(*source));
         Some(Transfer::new(ranges, sources, self.progress.latest).resume_at(resumed))
     }
 
@@ -285,7 +291,9 @@ impl Stream {
             Some(Wait::Ingest(job)) if job == done && has_succeeded => None,
             Some(Wait::Ingest(job)) if job == done => {
                 let furthest = std::mem::take(&mut self.furthest);
-                *self = Self { bytes: self.bytes, furthest, pace: self.pace, ..Self::new(self.saved.clone()) };
+                let distances = std::mem::take(&mut self.distances);
+                *self =
+                    Self { bytes: self.bytes, distances, furthest, pace: self.pace, ..Self::new(self.saved.clone()) };
                 None
             }
             Some(Wait::Flush(job)) if job == done && has_succeeded => {

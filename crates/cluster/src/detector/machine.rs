@@ -5,7 +5,7 @@ use super::local::{Gauge, Local};
 use super::message::{Delays, Opinion, Probe, Trouble};
 use super::peer::{GAP_MAX, Peer};
 use super::{LASTING, TICK};
-use protocol::{ClusterVersion, Micros, NodeId, NodeSet, Suspicions, invariant};
+use protocol::{ClusterVersion, Distances, Micros, NodeId, NodeSet, Suspicions, invariant};
 use std::collections::BTreeMap;
 
 /// The interval between probes, for each [`PEERS_PER_INTERVAL`] peers. That limits a node to 320 regular probes a second.
@@ -351,7 +351,24 @@ impl Detector {
         for (node, _) in self.opinion.lasting.iter().filter(|(_, trouble)| *trouble == Trouble::Unsteady) {
             slow_voters.insert(*node);
         }
-        Suspicions { unreachable, failed, slow_readers: slow_readers.union(&slow_voters), slow_voters }
+        let slow_readers = slow_readers.union(&slow_voters);
+        Suspicions { unreachable, failed, slow_readers, slow_voters, distances: self.form_distances() }
+    }
+
+    fn form_distances(&self) -> Distances {
+        let known = &self.suspicions.distances;
+        let measured = || self.peers.iter().filter_map(|(node, peer)| Some((*node, peer.distance.get()?)));
+        let has_former_member = known.beyond(Micros(0)).iter().any(|node| !self.peers.contains_key(&node));
+        if !has_former_member && measured().all(|(node, time)| known.fits(node, time)) {
+            return known.clone();
+        }
+        Distances::new(measured())
+    }
+
+    /// The distances, once this node has measured those to all its connected peers.
+    pub fn complete_distances(&self) -> Option<&Distances> {
+        let is_complete = self.peers.values().all(|peer| !peer.is_connected || peer.distance.get().is_some());
+        is_complete.then_some(&self.suspicions.distances)
     }
 
     fn probe(&mut self, now: Micros, connected: &NodeSet) -> Vec<(NodeId, Probe)> {

@@ -38,6 +38,9 @@
 //! *Finding:* Trouble has lasted 3 s, or has recurred five times in 12 s. Three times suffice if each took a second.
 //! The operator sees the node and the reason.
 //!
+//! *Distance:* The shortest round trip of the probes in the last 15 to 30 s. Requests prefer near peers, and their timers
+//! allow for it.
+//!
 //! If one link is cut, neither end has failed. Each misses the transactions of the other, so both read at a replica
 //! that reaches them both.
 //!
@@ -47,6 +50,7 @@
 //! Suspicions give a transaction at most 16 *early checks* at each store, beside its regular progress checks. A
 //! transaction above 1 MiB or 1,024 keys gets none, because it may itself have stalled its coordinator.
 
+mod distance;
 mod history;
 mod local;
 mod machine;

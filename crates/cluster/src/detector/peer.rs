@@ -1,6 +1,7 @@
 //! Judges the link to one peer, in both directions.
 
 use super::LASTING;
+use super::distance::Distance;
 use super::history::{Episodes, Peak, times};
 use super::message::{Opinion, Probe, Trouble};
 use protocol::Micros;
@@ -19,6 +20,8 @@ pub(super) struct Peer {
     /// The last probe of this connection, and when it arrived.
     pub(super) last: Option<(Micros, Probe)>,
     pub(super) round_trip: Option<Micros>,
+    /// It outlasts the connection.
+    pub(super) distance: Distance,
     /// For how long a probe in either direction was overdue at the last tick.
     gap: Micros,
     /// The gaps that have ended. An open one must not count, or two silent peers would excuse each other.
@@ -36,6 +39,7 @@ impl Peer {
         self.expected_at = now + interval;
         if let Some(echo) = probe.echo.filter(|echo| *echo <= now.0) {
             self.round_trip = Some(now - Micros(echo));
+            self.distance.record(now, now - Micros(echo));
         }
         self.syncs.record(now, Micros(probe.delays.sync));
         self.reads.record(now, Micros(probe.delays.read));
@@ -45,7 +49,7 @@ impl Peer {
 
     pub(super) fn set_connected(&mut self, now: Micros, is_connected: bool) {
         if is_connected && !self.is_connected {
-            *self = Self { expected_at: now + GRACE, ..Self::default() };
+            *self = Self { expected_at: now + GRACE, distance: self.distance, ..Self::default() };
         }
         self.is_connected = is_connected;
     }

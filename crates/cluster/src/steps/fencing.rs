@@ -253,6 +253,7 @@ mod tests {
                 cluster,
                 schema,
                 statuses,
+                distances: const { &BTreeMap::new() },
                 obstacles,
                 urgency: Urgency {
                     fence_after: Micros::from_secs(20),

@@ -1,26 +1,34 @@
-//! Version 6 DDL: strict tables. Nodes before cluster version 6 would ignore the option.
+//! Version 6 DDL: strict tables and local reads. Nodes before cluster version 6 would ignore these options.
 
 use super::{Ddl, TableChange, invalid};
-use crate::options::{STRICT, asks_for_strictness};
+use crate::options::{LOCAL_READS, STRICT, asks_for_strictness};
 use crate::{Storage, Table};
 use cql_value::error::Error;
 use protocol::ClusterVersion;
+use std::collections::BTreeMap;
 
 impl Ddl {
     /// The part of the statement that a node before cluster version 6 could not execute, if any.
     pub(super) fn v6_feature(&self) -> Option<&'static str> {
-        self.sets_strict().then_some("a strict table")
+        if self.sets_strict() {
+            return Some("a strict table");
+        }
+        self.table_options()?.contains_key(LOCAL_READS).then_some("the table option local_reads")
     }
 
     /// Whether the statement has `strict = true`.
     pub(super) fn sets_strict(&self) -> bool {
+        self.table_options().is_some_and(asks_for_strictness)
+    }
+
+    fn table_options(&self) -> Option<&BTreeMap<String, String>> {
         match self {
             Self::CreateTable { table: Table { options, .. }, .. }
             | Self::AlterTable {
                 change: TableChange::With { options, .. } | TableChange::BeginModeChange { options },
                 ..
-            } => asks_for_strictness(options),
-            _ => false,
+            } => Some(options),
+            _ => None,
         }
     }
 

@@ -52,6 +52,9 @@ fn view_options(given: &[TableOption], at: At) -> Result<BTreeMap<String, String
     if options.contains_key(options::STRICT) {
         return Err(Error::invalid(at, "a view is as strict as its base table; set strict there"));
     }
+    if options.contains_key(options::LOCAL_READS) {
+        return Err(Error::invalid(at, "a view has the local reads of its base table; set local_reads there"));
+    }
     Ok(options)
 }
 

@@ -174,13 +174,19 @@ impl Session {
             Purpose::Statement if manner.asked.request_id.is_some() => reply.warn(ID_BELONGS_TO_COMMIT.to_owned()),
             _ => {}
         }
+        let backend = self.server.backend();
+        let may_read_near = manner.asked.is_first_attempt
+            && matches!(purpose, Purpose::Statement)
+            && backend.has_distant_peers()
+            && backend.cluster_version() >= ClusterVersion::V6;
+        let losses = manner.asked.losses.into();
         let request = Request {
             server: Rc::clone(&self.server),
             user: self.user.clone(),
             statement: Arc::clone(statement),
             schema: self.server.backend().schema(),
             purpose,
-            interactive: Interactive { id: transaction.id(), losses: manner.asked.losses.into(), may_hold: false },
+            interactive: Interactive { id: transaction.id(), losses, may_hold: false, may_read_near },
         };
         drop(spawn_local(async move {
             let result = request.run(&mut reply, transaction).await;
@@ -242,6 +248,9 @@ impl Request {
         if is_statement {
             if let Some(encoded) = encoded {
                 transaction.record(&encoded);
+                if self.interactive.may_read_near {
+                    transaction.mark_near_read();
+                }
             }
             reply.carry_state(transaction.encode()?);
         }

@@ -62,9 +62,13 @@ impl Session {
         manner: ReplyOptions,
     ) -> Result<(), Error> {
         // Of the transactions, only the read-only ones get here.
-        let has_snapshot = statement.uses_snapshot || parameters.transaction.is_some();
-        let snapshot =
-            if has_snapshot { Some(self.snapshot_for(statement, prepared, schema, parameters)?) } else { None };
+        let snapshot = if statement.uses_snapshot || parameters.transaction.is_some() {
+            Some(self.snapshot_for(statement, prepared, schema, parameters)?)
+        } else if statement.local_read.is_some() || parameters.page.state.is_some() {
+            self.moment_for(statement, prepared, schema, parameters)?
+        } else {
+            None
+        };
         let binding = self.ready_binding();
         let may_bind_aside = binding.is_none() && statement.ddl().is_none();
         if may_bind_aside && prepared.is_costly(statement.text().len() + size_of_values(values)) {

@@ -4,14 +4,14 @@ use super::Session;
 use crate::error::Error;
 use crate::reply::{Reply, ReplyOptions};
 use crate::request::Parameters;
-use crate::snapshots::{self, Opening, SnapshotUse};
+use crate::snapshots::{self, Opening, SnapshotUse, Source};
 use crate::statement::{Plan, Statement};
 use cql_txn::ast::Control;
 use cql_txn::roles::Rights;
 use cql_txn::{Action, Keyspace, Outcome, Prepared, Schema, Table, Value};
 use protocol::message::{SnapshotLoss, SnapshotOrigin};
 use protocol::{ClusterVersion, TableId, TxnKind};
-use snapshot::{Draft, Request, Response, Token};
+use snapshot::{Draft, Recent, Request, Response, Token};
 use std::rc::Rc;
 use std::sync::Arc;
 use tokio::task::spawn_local;
@@ -98,9 +98,16 @@ impl Session {
             return Err(Error::Invalid("the paging state belongs to the snapshot of another transaction".into()));
         }
         self.check_snapshot_version()?;
+        let recent = if of_transaction.is_none() { self.recent_moment(statement, parameters) } else { None };
         let Some(token) = of_transaction.or(of_page) else {
             let opening = self.opening(statement, &parameters.values, sent, schema, |_, table| is_used(table.id));
-            return Ok(Rc::new(SnapshotUse::new(server, opening, false)));
+            let new = SnapshotUse::new(server, opening, false);
+            if statement.local_read.is_some() {
+                return Ok(Rc::new(new.preferring(recent, Source::Transaction)));
+            }
+            // Between regions, the two rounds that open a snapshot cost more than a read that may be wasted.
+            let is_distant = self.server.backend().has_distant_peers();
+            return Ok(Rc::new(if is_distant { new.preferring(None, Source::Partition) } else { new }));
         };
         token.check_role(self.snapshot_rights())?;
         let checked = check_tables(&token, statement, prepared, schema, is_used);
@@ -111,6 +118,41 @@ impl Session {
         let held = SnapshotUse::held(server, token, parameters.transaction.is_some());
         checked.map_err(Error::from).inspect_err(|error| held.on_error(error))?;
         Ok(Rc::new(held))
+    }
+
+    fn recent_moment(&self, statement: &Statement, parameters: &Parameters<'_>) -> Option<Recent> {
+        let local_read = statement.local_read.as_ref()?;
+        self.server.backend().recent_moment(&local_read.wanted, local_read.within(parameters.quorum.consistency)?)
+    }
+
+    /// The moment of a SELECT without USING SNAPSHOT, which its table's option allows. Such a statement promises no
+    /// snapshot, so it reads the latest rows whenever a moment fails.
+    pub(super) fn moment_for(
+        &self,
+        statement: &Statement,
+        prepared: &Prepared,
+        schema: &Schema,
+        parameters: &Parameters<'_>,
+    ) -> Result<Option<Rc<SnapshotUse>>, Error> {
+        let recent = self.recent_moment(statement, parameters);
+        let token = parameters.page.state.and_then(Token::decode).map(|(token, _)| token);
+        let token = token.filter(|token| token.point.id.is_moment());
+        if token.is_none() && (recent.is_none() || parameters.page.state.is_some()) {
+            return Ok(None);
+        }
+        let tables = prepared.snapshot_tables()?;
+        let is_used = |id| tables.iter().any(|(table, _)| *table == id);
+        let server = Rc::clone(&self.server);
+        let Some(token) = token else {
+            let opening = self.opening(statement, &[], None, schema, |_, table| is_used(table.id));
+            return Ok(Some(Rc::new(SnapshotUse::new(server, opening, false).preferring(recent, Source::Latest))));
+        };
+        let checked = check_tables(&token, statement, prepared, schema, is_used);
+        let held = SnapshotUse::held(server, token, false).or_latest();
+        if let Err(error) = checked {
+            held.falls_back(&error.into());
+        }
+        Ok(Some(Rc::new(held)))
     }
 
     /// Turns the `error` of a statement that cannot be prepared into the loss of its snapshot, if the schema has changed

@@ -13,6 +13,14 @@ impl Parser<'_> {
         let mut select = self.select_rest(clauses, selection, at)?;
         if self.accept_word("using")? {
             self.expect_word("snapshot")?;
+            if self.accept_word("within")? {
+                let Some(millis) = cql_value::Duration::parse_staleness(self.slice()) else {
+                    let message = format!("WITHIN needs a time from 1ms to 1h, such as 5s, but got {}", self.found());
+                    return Err(Error::syntax(self.token.at, message));
+                };
+                self.advance()?;
+                select.clauses.within = Some(millis);
+            }
             if ["where", "group", "order", "per", "limit", "allow"].iter().any(|word| self.is_word(word)) {
                 let message = format!("USING SNAPSHOT must be the last clause, but {} follows it", self.found());
                 return Err(Error::syntax(self.token.at, message));

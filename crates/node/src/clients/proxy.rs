@@ -279,6 +279,14 @@ impl Backend for NodeProxy {
         self.ask(move |node, tell| node.use_snapshot(request, tell), answer);
     }
 
+    fn has_distant_peers(&self) -> bool {
+        !self.view.suspicions.load().distances.is_empty()
+    }
+
+    fn recent_moment(&self, wanted: &snapshot::Wanted, within: protocol::Micros) -> Option<snapshot::Recent> {
+        crate::lock::lock(&self.view.moments).find(self.view.time.now(), wanted, within, &protocol::NoHooks)
+    }
+
     fn release_snapshot(&self, id: SnapshotId) {
         let request = snapshot::Request::Release(id);
         self.to_workers.put(0, ToWorker::Node(Box::new(move |node| node.use_snapshot(request, Box::new(|_| {})))));

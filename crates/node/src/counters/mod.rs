@@ -171,7 +171,7 @@ impl Counters {
 
     pub(crate) fn note(&self, note: Note) {
         *self.notes.borrow_mut().entry(note).or_default() += 1;
-        if !matches!(note, Note::PathTaken(_) | Note::Bundle | Note::Bundled | Note::EarlyRead) {
+        if !matches!(note, Note::PathTaken(_) | Note::Bundle | Note::Bundled | Note::EarlyRead | Note::NearRead) {
             debug!(?note, "coordination");
         }
     }
@@ -236,6 +236,7 @@ impl Counters {
             unbundled: of(Note::Unbundled),
             bundles_split: of(Note::BundleSplit),
             early_reads: of(Note::EarlyRead),
+            near_reads: of(Note::NearRead),
             bad_messages: self.bad_messages.get(),
             unsent_messages: self.unsent.get(),
         }
@@ -277,6 +278,8 @@ pub struct ProtocolCounts {
     pub bundles_split: u64,
     /// Client transactions that have got remote data without a read round.
     pub early_reads: u64,
+    /// Reads of programs that the nearest replicas served without a quorum.
+    pub near_reads: u64,
     /// Peer messages that could not be decoded.
     pub bad_messages: u64,
     /// Messages that could not be queued on their link.
@@ -304,6 +307,7 @@ impl std::ops::Add for ProtocolCounts {
             unbundled: self.unbundled + other.unbundled,
             bundles_split: self.bundles_split + other.bundles_split,
             early_reads: self.early_reads + other.early_reads,
+            near_reads: self.near_reads + other.near_reads,
             bad_messages: self.bad_messages + other.bad_messages,
             unsent_messages: self.unsent_messages + other.unsent_messages,
         }

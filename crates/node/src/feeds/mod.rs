@@ -8,11 +8,12 @@ use crate::peers::ClusterView;
 use crate::schema::board::SchemaBoard;
 use crate::topology::TopologyService;
 use crate::workers::Worker;
+use cluster::Metadata;
 use coordinator::actor::Output;
 use cql_server::FeedQuery;
 use feed::{Context, Env, Error, History, Position, Read, Reader, Request};
 use protocol::message::{self, Message, ReadResolved, Reply, ReplyVerb, Verb};
-use protocol::{Micros, NoHooks, NodeId, NodeSet, Participants, Scope, TxnId};
+use protocol::{Micros, NoHooks, NodeId, NodeSet, Participants, Scope, Suspicions, TxnId};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -60,6 +61,51 @@ impl Feeds {
             let _ = mailbox.send((from, reply));
         }
     }
+
+    /// Runs `step` with what this node knows. Returns its result and its requests.
+    pub(crate) fn with_env<T>(&self, step: impl FnOnce(&mut Env<'_, NoHooks>, &Metadata) -> T) -> (T, Sends) {
+        let view = &self.view;
+        let cluster = view.cluster.load_full();
+        let statuses = self.topology.statuses();
+        let mut nodes = Vec::from_iter(statuses.keys().copied().filter(|node| view.presence.counts_on(*node)));
+        let suspicions = view.suspicions.load_full();
+        let Suspicions { slow_readers, distances, .. } = &*suspicions;
+        // This node's own stores cost no transfer. The others follow it on the ring of ids, which spreads the reads.
+        nodes.sort_by_key(|other| {
+            (
+                statuses[other].is_behind,
+                slow_readers.contains(*other),
+                distances.to(*other),
+                other.0.wrapping_sub(view.node.0),
+            )
+        });
+        let mut env = Env {
+            now: self.view.time.now(),
+            clock: &self.topology.clock,
+            topology: &cluster.topology,
+            nodes: &nodes,
+            distances,
+            hooks: &NoHooks,
+            out: Vec::new(),
+        };
+        (step(&mut env, &cluster.metadata), env.out)
+    }
+
+    /// Sends requests whose replies go to `mailbox`.
+    pub(crate) fn send(&self, sends: Sends, mailbox: &Mailbox) {
+        if sends.is_empty() {
+            return;
+        }
+        let rounds = sends.iter().filter_map(|(_, message)| message.subject());
+        self.state.rounds.borrow_mut().extend(rounds.map(|id| (id, mailbox.clone())));
+        let sends = sends.into_iter().map(|(to, message)| (NodeSet::from_iter([to]), message)).collect();
+        self.worker.switch.borrow_mut().take_output(Output { sends, ..Output::default() });
+    }
+
+    /// Stops passing the replies of the rounds that have ended to `mailbox`.
+    pub(crate) fn close_rounds(&self, mailbox: &Mailbox, has_ended: impl Fn(TxnId) -> bool) {
+        self.state.rounds.borrow_mut().retain(|id, other| !(other.same_channel(mailbox) && has_ended(*id)));
+    }
 }
 
 /// Serves one page of a CQL query.
@@ -88,16 +134,12 @@ pub(crate) async fn run<R: Reader>(feeds: &Feeds, mut read: R) -> Result<R::Outp
     let (mailbox, mut replies) = unbounded_channel();
     loop {
         let (result, sends) = advance(feeds, &mut read);
+        // A request may end without waiting for the replies to its last messages.
+        feeds.send(sends, &mailbox);
         if let Some(result) = result {
             drop(replies);
             feeds.state.rounds.borrow_mut().retain(|_, mailbox| !mailbox.is_closed());
             return result;
-        }
-        if !sends.is_empty() {
-            let rounds = sends.iter().filter_map(|(_, message)| message.subject());
-            feeds.state.rounds.borrow_mut().extend(rounds.map(|id| (id, mailbox.clone())));
-            let sends = sends.into_iter().map(|(to, message)| (NodeSet::from_iter([to]), message)).collect();
-            feeds.worker.switch.borrow_mut().take_output(Output { sends, ..Output::default() });
         }
         let now = feeds.view.time.now().mono;
         let wait = Duration::from_micros(read.due(now).0.saturating_sub(now.0));
@@ -130,31 +172,18 @@ pub(crate) async fn ask(feeds: &Feeds, nodes: NodeSet, verb: Verb, wait: Duratio
 
 fn advance<R: Reader>(feeds: &Feeds, read: &mut R) -> (Option<Result<R::Output, Error>>, Sends) {
     let view = &feeds.view;
-    let cluster = view.cluster.load_full();
     let schema = feeds.schema.current();
-    let statuses = feeds.topology.statuses();
-    let mut nodes = Vec::from_iter(statuses.keys().copied().filter(|node| view.presence.counts_on(*node)));
-    let slow = view.detection.detector().suspicions().slow_readers.clone();
-    // This node's own stores cost no transfer. The others follow it on the ring of ids, which spreads the reads.
-    nodes.sort_by_key(|other| (statuses[other].is_behind, slow.contains(*other), other.0.wrapping_sub(view.node.0)));
-    let mut env = Env {
-        now: feeds.view.time.now(),
-        clock: &feeds.topology.clock,
-        topology: &cluster.topology,
-        nodes: &nodes,
-        hooks: &NoHooks,
-        out: Vec::new(),
-    };
-    let mut context = Context {
-        schema: &schema,
-        history: &mut feeds.state.history.borrow_mut(),
-        floor: cluster.metadata.feed_floor.unwrap_or_default(),
-        delay: micros(view.reloaded.load().feed.delay),
-    };
-    let result = read.advance(&mut env, &mut context);
-    (result, env.out)
+    feeds.with_env(|env, metadata| {
+        let mut context = Context {
+            schema: &schema,
+            history: &mut feeds.state.history.borrow_mut(),
+            floor: metadata.feed_floor.unwrap_or_default(),
+            delay: micros(view.reloaded.load().feed.delay),
+        };
+        read.advance(env, &mut context)
+    })
 }
 
-fn micros(time: Duration) -> Micros {
+pub(crate) fn micros(time: Duration) -> Micros {
     Micros(u64::try_from(time.as_micros()).unwrap_or(u64::MAX))
 }

@@ -192,6 +192,11 @@ fn add_coordination(list: &mut List, snapshot: &Snapshot) {
     list.counter("accordd_another_reader_total", figures.another_reader, "reads retried on another replica");
     list.counter("accordd_bundles_total", figures.bundles, "bundles of client transactions that began");
     list.counter("accordd_bundled_total", figures.bundled, "client transactions that began in a bundle");
+    list.counter(
+        "accordd_near_reads_total",
+        figures.near_reads,
+        "reads that needed no quorum, because a later transaction checks them",
+    );
     list.counter("accordd_unbundled_total", figures.unbundled, "members of bundles that ran again alone");
     list.counter("accordd_bundles_split_total", figures.bundles_split, "times that a bundle went on without some keys");
     list.counter("accordd_early_reads_total", figures.early_reads, "transactions that read remote keys in one round");
@@ -340,7 +345,16 @@ fn add_links(list: &mut List, snapshot: &Snapshot) {
             list.add(kind, name, &[("peer", &peer.0)], of(link), help);
         }
     }
+    let suspicions = snapshot.sources.view.suspicions.load();
     for peer in links.keys() {
+        let help = "the round trip to the peer; 0 below 5 ms";
+        list.add(
+            Kind::Gauge,
+            "accordd_peer_distance_microseconds",
+            &[("peer", &peer.0)],
+            suspicions.distances.to(*peer).0,
+            help,
+        );
         if let Some(lead) = snapshot.counters.lead_of(*peer, snapshot.now.mono) {
             let help = "how far the peer's clock is ahead, minus network delay; maximum of the last 30 to 60 seconds";
             list.add(Kind::Gauge, "accordd_peer_clock_lead_microseconds", &[("peer", &peer.0)], lead, help);
@@ -358,6 +372,8 @@ fn add_cluster(list: &mut List, snapshot: &Snapshot) {
         cluster.metadata.map.fenced.len() as u64,
         "Nodes that count as failed until they return",
     );
+    let help = "Data centres that the default electorates are confined to; 0 for all";
+    list.gauge("accordd_cluster_core_data_centres", cluster.metadata.core.len() as u64, help);
     list.gauge("accordd_cluster_absent_nodes", cluster.absent().len() as u64, "Nodes that an electorate does without");
     list.gauge(
         "accordd_cluster_moving",

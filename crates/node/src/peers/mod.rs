@@ -2,6 +2,7 @@
 
 pub(super) mod admission;
 pub(super) mod detection;
+pub(crate) mod forwarding;
 mod names;
 mod presence;
 mod view;

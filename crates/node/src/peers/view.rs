@@ -13,7 +13,7 @@ use protocol::{ClusterVersion, NodeId, codec};
 use settings::{Address, Config, NodeEntry};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
@@ -30,6 +30,11 @@ pub(crate) struct ClusterView {
     pub(crate) reloaded: ArcSwap<Config>,
     pub(crate) cluster: Arc<ArcSwap<cluster::Cluster>>,
     pub(crate) links: Links,
+    pub(crate) endpoint: Arc<transport::Endpoint>,
+    /// The failure detector's last advice.
+    pub(crate) suspicions: ArcSwap<protocol::Suspicions>,
+    /// The moments that this node's local reads can use.
+    pub(crate) moments: Mutex<snapshot::Moments>,
     pub(crate) presence: Presence,
     pub(crate) detection: Detection,
     pub(crate) time: Clock,

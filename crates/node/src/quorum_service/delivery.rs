@@ -15,7 +15,11 @@ impl QuorumService {
     pub(super) fn send(&self, to: &NodeSet, message: &Message, buffer: &mut Vec<u8>) {
         buffer.clear();
         message.encode(buffer);
-        for peer in to.iter() {
+        let forwarded = match message {
+            Message::Write { write, .. } if to.len() > 1 && write.is_from_client() => self.links.forward(to, buffer),
+            _ => NodeSet::new(),
+        };
+        for peer in to.iter().filter(|peer| !forwarded.contains(*peer)) {
             let cause = match self.links.with(peer, |link| link.send_or_hold(buffer)) {
                 Some(Err(SendError::Full)) => Cause::Crowded,
                 Some(Err(SendError::TooLong { len, max })) => {

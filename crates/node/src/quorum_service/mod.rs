@@ -238,6 +238,10 @@ impl QuorumService {
         self.push(Input::Suspects(nodes));
     }
 
+    pub(crate) fn set_distances(&self, distances: protocol::Distances) {
+        self.push(Input::Distances(distances));
+    }
+
     pub(crate) fn set_stream_rate(&self, rate: u64) {
         for slice in 0..self.inboxes.slices.count() {
             drop(self.inboxes.visit(slice, move |actor| actor.machine.set_stream_rate(rate)));

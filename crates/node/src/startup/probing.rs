@@ -3,9 +3,10 @@
 use super::services::NodeServices;
 use crate::links::Links;
 use crate::peers::detection::Detection;
-use crate::peers::{PEER_WAIT, Verdicts};
+use crate::peers::forwarding::Forwarding;
+use crate::peers::{ClusterView, PEER_WAIT, Verdicts};
 use crate::quorum_service::QuorumService;
-use crate::workers::{Clients, ToWorker};
+use crate::workers::{Clients, Services as _, ToWorker};
 use cluster::detector::{Local, Operations, Probe, TICK};
 use journal::{Stopwatch, Timings};
 use protocol::{ClusterVersion, Micros, NodeId, NodeSet, Suspicions};
@@ -25,16 +26,28 @@ pub(super) async fn run(services: Rc<NodeServices>) {
     let others = &worker.workers.handles[1..];
     let pings = Pings::new(others.len());
     let mut suspicions = Arc::new(Suspicions::default());
+    let mut reported = None;
     for phase in (0..TICKS_PER_PING).cycle() {
         tick(&services, pings.timings());
         let latest = view.detection.detector().suspicions().clone();
-        if latest != *suspicions {
+        let has_changed = latest != *suspicions;
+        if has_changed {
             debug!(suspicions = ?latest, "the suspicions have changed");
             suspicions = Arc::new(latest);
             worker.switch.borrow_mut().suspect(&suspicions);
+            view.suspicions.store(Arc::clone(&suspicions));
             quorum.suspect(suspicions.slow_readers.clone());
+            quorum.set_distances(suspicions.distances.clone());
+        }
+        if has_changed || phase == 0 {
+            route_by_distance(view, &suspicions);
         }
         if phase == 0 {
+            let complete = view.detection.detector().complete_distances().cloned();
+            if let Some(distances) = complete.filter(|distances| reported.as_ref() != Some(distances)) {
+                reported = Some(distances.clone());
+                services.tell_agent(cluster::Input::Distances(distances));
+            }
             pings.start(|nth, ping| {
                 others[nth].send(ToWorker::Run(Box::new(move |_| ping.stop(1))));
             });
@@ -75,6 +88,16 @@ pub(super) async fn run_hardened_only(
             }
         }
         sleep(Duration::from_micros(TICK.0)).await;
+    }
+}
+
+/// Tells the links which peers are distant. The members, their links and the cluster version may have changed too.
+fn route_by_distance(view: &ClusterView, suspicions: &Suspicions) {
+    for (peer, link) in view.links.all().iter() {
+        link.set_distant(suspicions.distances.to(*peer) > Micros(0));
+    }
+    if *view.cluster_version.borrow() >= ClusterVersion::V6 {
+        view.links.set_forwarding(Forwarding::new(&view.endpoint, &view.cluster.load().metadata, suspicions));
     }
 }
 

@@ -90,7 +90,7 @@ impl Node {
         let tables = (Some(base.schema.shared()), &*base.cluster);
         let (quorum, quorum_workers) =
             QuorumService::start(quorum, links, tables, base.clocks.len(), Rc::clone(&base.fatal))?;
-        let (parts, mailboxes) = base.parts(links, &quorum, unclaimed.durable_rx.clone());
+        let (parts, mailboxes) = base.parts(&peers.dialler, &quorum, unclaimed.durable_rx.clone());
         resolve_names(&parts.view).await;
         let listener = base.client_port(&parts.view).await?;
         let workers = Arc::clone(&parts.workers);
@@ -375,6 +375,7 @@ impl NodeBase {
             )),
             spawn_local(evict_snapshots(Rc::clone(services), Arc::clone(&self.rows), Arc::clone(&self.buffers))),
             spawn_local(crate::feeds::keep_retention(Rc::clone(&services.feeds), Arc::clone(&self.rows))),
+            spawn_local(crate::snapshots::keep_moments(Rc::clone(&services.feeds))),
             spawn_local(crate::backups::reports::keep(Rc::clone(&services.backups))),
             spawn_local(crate::mode_change::run_copier(Rc::clone(&services.mode_changes))),
             spawn_local(Arc::clone(&services.worker.claims).run_timers()),

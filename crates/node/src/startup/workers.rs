@@ -6,7 +6,7 @@ use super::security;
 use crate::Error;
 use crate::Fatal;
 use crate::clients;
-use crate::links::Links;
+use crate::links::Dialler;
 use crate::peers::detection::Detection;
 use crate::peers::{ClusterView, Names, Presence};
 use crate::quorum_service::{QuorumService, QuorumWorker};
@@ -31,7 +31,7 @@ type Stores = Vec<(CommandStore<NoHooks>, Rows)>;
 impl NodeBase {
     pub(super) fn parts(
         &self,
-        links: &Links,
+        Dialler { links, endpoint, .. }: &Dialler,
         quorum: &QuorumService,
         durability: watch::Receiver<Durability>,
     ) -> (Parts, Vec<Mailboxes>) {
@@ -41,6 +41,9 @@ impl NodeBase {
             reloaded: Arc::clone(&self.config).into(),
             cluster: Arc::clone(&self.topology.current),
             links: links.clone(),
+            endpoint: Arc::clone(endpoint),
+            suspicions: Default::default(),
+            moments: snapshot::Moments::new(protocol::message::PERIOD).into(),
             presence: Presence::new(self.id, links.clone()),
             detection: Detection::new(self.id),
             time: self.time,

@@ -108,6 +108,7 @@ impl ClaimService {
             let ClusterView { links, presence, .. } = &*self.view;
             let coordinates = |peer: &NodeId| presence.counts_on(*peer) && !self.admission.is_hardened_only(*peer);
             state.claims.set_peers(links.all().keys().copied().filter(coordinates).collect());
+            state.claims.set_distance(self.view.suspicions.load().distances.farthest());
         }
         let due = state.claims.next_wakeup();
         state.claims.tick(now);

@@ -69,7 +69,8 @@ impl Worker {
             let action = driver.next_action(self.time.now().mono - began, &self.view.schema.load())?;
             match action {
                 DriverAction::Submit(bound) => {
-                    last = self.transact(NewTxn::of(bound, wants_trace)).await;
+                    let txn = NewTxn { may_read_near: driver.may_read_near(), ..NewTxn::of(bound, wants_trace) };
+                    last = self.transact(txn).await;
                     let Some((answer, _)) = &last else { return Ok(None) };
                     driver.on_answer(answer.for_driver())?;
                 }

@@ -311,13 +311,22 @@ impl Switch {
         }
         if to.iter().any(|node| node != own) {
             self.encode(&message);
-            for peer in to.iter().filter(|node| *node != own) {
-                if let Some(coordination) = waits_for_all(&message)
-                    && !self.context.presence.counts_on(peer)
-                {
-                    self.deliver(peer, unavailable(coordination));
-                } else {
+            let is_status_check = matches!(message, Message::Request(Request { verb: Verb::CheckStatus(_), .. }));
+            // Only requests of these kinds have values that several replicas need.
+            let forwarded = match message {
+                Message::Request(Request { verb: Verb::PreAccept(_) | Verb::Apply(_), .. }) if to.len() > 2 => {
+                    self.context.links.forward(to, &self.buffer)
+                }
+                _ => NodeSet::new(),
+            };
+            for peer in to.iter().filter(|node| *node != own && !forwarded.contains(*node)) {
+                let refused = waits_for_all(&message).filter(|_| !self.context.presence.counts_on(peer));
+                // A node that is being rebuilt sends no probes, and learns from status checks what it may have voted on.
+                if refused.is_none() || is_status_check {
                     self.send_encoded(peer, Link::send);
+                }
+                if let Some(coordination) = refused {
+                    self.deliver(peer, unavailable(coordination));
                 }
             }
         }
@@ -387,7 +396,7 @@ fn waits_for_all(message: &Message) -> Option<(TxnId, Ballot)> {
     }
 }
 
-/// A local reply on behalf of a disconnected replica, so that the coordinator counts it as failed without a timeout.
+/// A local reply on behalf of a replica that is down, so that the coordinator counts it as failed without a timeout.
 fn unavailable((txn_id, ballot): (TxnId, Ballot)) -> Message {
     let verb = ReplyVerb::Unavailable(Unavailable { why: "the replica is not connected".to_owned() });
     Message::Reply(Reply { txn_id, ballot, verb })

@@ -249,7 +249,8 @@ impl Worker {
         });
         let kind = if txn.ephemeral_candidate { TxnKind::EphemeralRead } else { txn.kind };
         let submission = Submission { kind, keys: txn.keys, body: txn.body, is_traced: txn.wants_trace };
-        if self.request_queue.submit(submission, completion) {
+        let submit = if txn.may_read_near { RequestQueue::submit_near } else { RequestQueue::submit };
+        if submit(&self.request_queue, submission, completion) {
             self.handle().coordinator.do_send(Tell(Submitted));
         }
     }

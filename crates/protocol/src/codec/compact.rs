@@ -372,7 +372,6 @@ structs! {
     IndexedDeps { known, sets }
     Blob { kind, version, bytes }
     Backlog { count, max_age, sum_age }
-    PreAccept { txn, coordinator_vote, coordinator_deps; readers }
     Accept { kind, ballot, execute_at, deps }
     Commit { ballot, execute_at, deps, txn }
     Stable { kind, ballot, execute_at, deps, txn, readers }
@@ -388,6 +387,26 @@ structs! {
     InformDurable { durability, ids }
 }
 
+field!(
+    PreAccept,
+    |request, to| {
+        // Such requests are few, and use MessagePack.
+        if request.is_contended {
+            return None;
+        }
+        request.txn.put(to)?;
+        request.coordinator_vote.put(to)?;
+        request.coordinator_deps.put(to)?;
+        terse::put_added(&request.readers, to)
+    },
+    |from| Some(Self {
+        txn: Field::take(from)?,
+        coordinator_vote: Field::take(from)?,
+        coordinator_deps: Field::take(from)?,
+        readers: terse::take_added(from)?,
+        is_contended: false,
+    })
+);
 field!(Txn, |txn, to| terse::put_body(&txn.body, to), |from| terse::take_body(from).map(|body| Self { body }));
 field!(Arc<Omitted>, |omitted, to| omitted.excerpts.put(to), |from| Field::take(from).map(Omitted::new));
 field!(GcWatermarks, |watermarks, to| watermarks.0.put(to), |from| Field::take(from).map(Self));

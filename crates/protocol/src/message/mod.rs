@@ -11,6 +11,7 @@ mod early_read;
 mod ephemeral;
 mod inspect;
 mod list;
+mod moment;
 mod pre_accept;
 mod range;
 mod read;
@@ -32,6 +33,7 @@ pub use early_read::{EarlyRead, EarlyReadStatus, GcWatermarks};
 pub use ephemeral::{EphemeralReadDeps, GetEphemeralReadDeps, ReadEphemeral};
 pub use inspect::{EntriesInspected, EntryFault, InspectEntries};
 pub use list::{IndexLookup, KeysListed, ListKeys};
+pub use moment::{Survey, Surveyed, Tally};
 pub use pre_accept::{Backlog, PreAccept, PreAcceptNack, PreAcceptOk};
 pub use range::{GetRangeDeps, RangeDeps, RangePart, RangeRead, ReadRange};
 pub use read::{ReadOk, ReadSuperseded};
@@ -324,7 +326,9 @@ impl ReplyVerb {
             }
             Self::ApplyReply(reply) => reply.outcome != ApplyOutcome::Insufficient,
             Self::InvalidateReply(reply) => reply.is_promised,
-            Self::SnapshotReply(reply) => matches!(reply, SnapshotReply::Fixed | SnapshotReply::Named(_)),
+            Self::SnapshotReply(reply) => {
+                matches!(reply, SnapshotReply::Fixed | SnapshotReply::Named(_) | SnapshotReply::Surveyed(_))
+            }
             Self::RecoverNack(nack) => nack.refusal == RecoverRefusal::Retired,
             Self::PreAcceptNack(_)
             | Self::ReadOk(_)

@@ -5,10 +5,10 @@ use crate::deps::Deps;
 use crate::node_set::NodeSet;
 use crate::timestamp::{Ballot, Timestamp};
 use crate::txn::Txn;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 
 /// Coordinator to all replicas, always at ballot zero, with the full route.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Deserialize)]
 pub struct PreAccept {
     /// The transaction's definition.
     pub txn: Txn,
@@ -17,8 +17,25 @@ pub struct PreAccept {
     /// The privileged coordinator's dependencies, in the with-deps mode.
     pub coordinator_deps: Option<Deps>,
     /// The replicas that shall also send an [`super::EarlyRead`]. It needs cluster version 5.
-    #[serde(default, skip_serializing_if = "NodeSet::is_empty")]
+    #[serde(default)]
     pub readers: NodeSet,
+    /// Other regions write one of the keys too, so the replica waits for their lower ids. It needs cluster version 6.
+    #[serde(default)]
+    pub is_contended: bool,
+}
+
+impl Serialize for PreAccept {
+    /// The fields are encoded by their position, so only the defaults at the end can be left out.
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let Self { txn, coordinator_vote, coordinator_deps, readers, is_contended } = self;
+        if *is_contended {
+            (txn, coordinator_vote, coordinator_deps, readers, is_contended).serialize(serializer)
+        } else if readers.is_empty() {
+            (txn, coordinator_vote, coordinator_deps).serialize(serializer)
+        } else {
+            (txn, coordinator_vote, coordinator_deps, readers).serialize(serializer)
+        }
+    }
 }
 
 /// The unapplied transactions met while computing dependencies.

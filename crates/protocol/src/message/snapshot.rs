@@ -1,6 +1,6 @@
 //! Messages that open, read and end a snapshot. They need cluster version 5. The `snapshot` crate has the argument.
 
-use super::{KeysListed, ListKeys, RangeDeps, RangeRead, ReadOk, ReadRange};
+use super::{KeysListed, ListKeys, RangeDeps, RangeRead, ReadOk, ReadRange, Survey, Surveyed};
 use crate::bytes::{Blob, Bytes};
 use crate::deps::Deps;
 use crate::key::{Key, Range};
@@ -48,6 +48,8 @@ pub enum SnapshotStep {
     Resume(Option<i64>),
     /// The client has been sent the last page, and may still ask for it again. It needs cluster version 6.
     Finish,
+    /// Prepare local reads. The snapshot's id is not used. It needs cluster version 6.
+    Survey(Survey),
 }
 
 /// The request that opens a snapshot. A driver may send it several times, and then uses only one of the snapshots.
@@ -138,6 +140,8 @@ pub enum SnapshotReply {
     Full,
     /// The replica will never serve the request.
     Lost(SnapshotLoss),
+    /// See [`SnapshotStep::Survey`].
+    Surveyed(Surveyed),
 }
 
 impl SnapshotReply {
@@ -155,6 +159,7 @@ impl SnapshotReply {
             (Self::Listed(one), Self::Listed(other)) => Self::Listed(one.join(other)),
             (Self::Range(one), Self::Range(other)) => Self::Range(one.join(other)),
             (Self::Found(one), Self::Found(other)) => Self::Found(one || other),
+            (Self::Surveyed(one), Self::Surveyed(other)) => Self::Surveyed(one.join(other)),
             (Self::Fixed, Self::Fixed) => Self::Fixed,
             (Self::Lost(one), Self::Lost(other)) => Self::Lost(one.max(other)),
             (Self::Lost(loss), _) | (_, Self::Lost(loss)) => Self::Lost(loss),

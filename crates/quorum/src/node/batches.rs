@@ -341,7 +341,9 @@ impl Coordinator {
             context.live.iter().filter(|node| *node != own && members.contains(*node)).collect();
         let first = key.routing.token.0.cast_unsigned().checked_rem(others.len() as u64).unwrap_or(0);
         others.rotate_left(first as usize);
-        others.sort_by_key(|node| (context.suspects.contains(*node), !context.is_near(*node)));
+        others.sort_by_key(|node| {
+            (context.suspects.contains(*node), context.distances.to(*node), !context.is_near(*node))
+        });
         others.into_iter().take(2).chain([own]).collect()
     }
 

@@ -10,7 +10,7 @@ use super::{Config, Counts, Culprit, Effect, Evidence};
 use auth::{ClusterId, NodeSecrets};
 use cql_txn::mode_change::ModeChange;
 use cql_txn::{Schema, Storage};
-use protocol::{Bytes, ClusterVersion, Micros, NodeId, NodeSet, Now, TableId, Topology};
+use protocol::{Bytes, ClusterVersion, Distances, Micros, NodeId, NodeSet, Now, TableId, Topology};
 use quorum_protocol::hardened::{Crypto, Policy, Rules};
 use quorum_protocol::message::{Interval, Message};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -46,6 +46,7 @@ pub(super) struct Context {
     pub(super) live: NodeSet,
     /// See [`super::Input::Suspects`].
     pub(super) suspects: NodeSet,
+    pub(super) distances: Distances,
     /// See [`super::Input::Older`].
     pub(super) older: NodeSet,
     /// See [`super::Input::Abandoned`].
@@ -97,6 +98,7 @@ impl Context {
             now: Now::default(),
             live: NodeSet::new(),
             suspects: NodeSet::new(),
+            distances: Distances::default(),
             older: NodeSet::new(),
             abandoned: NodeSet::new(),
             epochs: BTreeMap::new(),

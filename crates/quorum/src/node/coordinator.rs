@@ -29,7 +29,7 @@ const OPERATIONS_MAX: usize = 1 << 18;
 /// The most responses that wait for the host to verify them. The node verifies further ones itself, which slows it.
 const CHECKING_MAX: usize = 1024;
 
-/// After this long, a read stops waiting for the replicas that it chose.
+/// After this long and their round trip, a read stops waiting for the replicas that it chose.
 const SPECULATION: Micros = Micros::from_millis(50);
 
 /// How long reads prefer other replicas after one was slow or differed.
@@ -75,7 +75,8 @@ pub(super) struct Coordinator {
     operations: FxHashMap<u64, Operation>,
     /// Ids in the order of their times. They may name operations that have ended.
     deadlines: VecDeque<(Micros, u64)>,
-    speculations: VecDeque<(Micros, u64)>,
+    /// The same, for each distance that an operation may have to wait for.
+    speculations: BTreeMap<Micros, VecDeque<(Micros, u64)>>,
     avoided_until: BTreeMap<NodeId, Micros>,
     pub(super) ranges: RangeReadings,
     /// The operations and replicas whose responses the host is verifying.
@@ -99,7 +100,7 @@ fn readers(context: &Context, key: &Key, consistency: Consistency) -> Result<(Re
         let first = key.routing.token.0.cast_unsigned() >> 8;
         let first = first.checked_rem(replicas.len() as u64).unwrap_or(0) as usize;
         replicas.rotate_left(first);
-        replicas.sort_by_key(|node| !context.is_near(*node));
+        replicas.sort_by_key(|node| (context.distances.to(*node), !context.is_near(*node)));
         (replicas, demands.iter().map(|(_, required)| required).sum(), Counting::new(consistency, demands))
     };
     paranoid!(NodeSet::from_iter(replicas.iter().copied()).len() == replicas.len(), "a replica counts once");
@@ -137,8 +138,10 @@ impl Coordinator {
         self.deadlines.push_back((context.now.mono + context.config.timeout, id));
     }
 
-    pub(super) fn speculate(&mut self, context: &Context, id: u64) {
-        self.speculations.push_back((context.now.mono + SPECULATION, id));
+    /// Sets the time after which the operation stops relying on the `awaited` replicas.
+    pub(super) fn speculate(&mut self, context: &Context, id: u64, awaited: &NodeSet) {
+        let distance = context.distances.farthest_of(awaited);
+        self.speculations.entry(distance).or_default().push_back((context.now.mono + SPECULATION + distance, id));
     }
 
     /// Keeps an operation that has not ended.
@@ -395,9 +398,17 @@ impl Coordinator {
 
     pub(super) fn tick(&mut self, context: &mut Context) {
         let now = context.now.mono;
-        while let Some((_, id)) = self.speculations.front().copied().filter(|(at, _)| *at <= now) {
-            self.speculations.pop_front();
+        let mut due = Vec::new();
+        for queue in self.speculations.values_mut() {
+            due.extend(queue.drain(..queue.partition_point(|(at, _)| *at <= now)));
+        }
+        self.speculations.retain(|distance, queue| *distance == Micros(0) || !queue.is_empty());
+        for (_, id) in due {
             match self.operations.get_mut(&id) {
+                Some(Operation::Write(writing)) => {
+                    writing.repeat_directly(context, id);
+                    continue;
+                }
                 Some(Operation::Read(reading)) => reading.is_speculating = true,
                 Some(Operation::SharedRead(_)) => {}
                 _ => continue,

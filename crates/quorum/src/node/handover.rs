@@ -112,7 +112,7 @@ impl Context {
             return None;
         }
         // A fenced node keeps these tables, so one that has returned may have writes that no other has.
-        let is_back = |node: &NodeId| self.is_live(*node) && !self.config.topology.map().fenced.contains(*node);
+        let is_back = |node: &NodeId| !self.is_gone(*node) && !self.config.topology.map().fenced.contains(*node);
         let sources = old.voters().union(&old.fenced.iter().filter(is_back).collect());
         let needed = sources.len();
         Some((sources, needed))

@@ -193,6 +193,8 @@ pub enum Input {
     Live(NodeSet),
     /// The nodes that the failure detector suspects, perhaps with this one. They are asked last, and count as ever.
     Suspects(NodeSet),
+    /// The round trips to the distant nodes. The nearest replicas are asked first.
+    Distances(protocol::Distances),
     /// The connected peers whose builds do not support cluster version 3.
     Older(NodeSet),
     /// The fenced nodes that the operator removes or replaces. A refill of a quorum table waits for them only in

@@ -274,8 +274,10 @@ impl Node {
             Input::Live(live) => {
                 let connected = live.without(&context.live);
                 context.live = live;
+                context.merges.on_connected(&connected);
                 policy::announce(context, connected);
             }
+            Input::Distances(distances) => context.distances = distances,
             Input::Suspects(suspects) => context.suspects = suspects,
             Input::Older(older) => context.older = older,
             Input::Abandoned(abandoned) => context.abandoned = abandoned,

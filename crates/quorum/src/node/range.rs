@@ -193,7 +193,9 @@ impl Coordinator {
             let counted = demands.iter().flat_map(|(nodes, _)| nodes.iter());
             let mut live: ReplicaOrder = counted.filter(|node| context.is_live(*node)).collect();
             let own = context.config.id;
-            live.sort_by_key(|node| (self.is_avoided(context, *node), *node != own, !context.is_near(*node)));
+            live.sort_by_key(|node| {
+                (self.is_avoided(context, *node), *node != own, context.distances.to(*node), !context.is_near(*node))
+            });
             Counting::new(request.level, demands).drop_surplus(&mut live);
             let Some((reader, witnesses)) = live.get(..required).and_then(<[_]>::split_first) else {
                 return Err(Failure::Unavailable { required, alive: live.len() });

@@ -227,16 +227,16 @@ impl Coordinator {
         if reading.starts_full || chosen.len() < reading.needed {
             return self.ask_all(context, reading, Round::Full);
         }
-        chosen.sort_by_key(|node| (self.is_avoided(context, *node), *node != own));
+        chosen.sort_by_key(|node| (self.is_avoided(context, *node), *node != own, context.distances.to(*node)));
         reading.counting.drop_surplus(&mut chosen);
         chosen.truncate(reading.needed);
         let id = self.begin(context);
-        self.speculate(context, id);
         if let [first, others @ ..] = &chosen[..] {
             context.send_to(*first, reading.request(id, Form::Data));
             context.send(others.iter().copied().collect(), reading.request(id, Form::Digest));
         }
         reading.waiting = chosen.into_iter().collect();
+        self.speculate(context, id, &reading.waiting);
         self.keep(id, Operation::Read(reading));
     }
 
@@ -244,8 +244,8 @@ impl Coordinator {
         invariant!(round != Round::Resolved || reading.read.auth.is_some(), "only a proxy reads after a write-back");
         context.counts.full_reads += u64::from(round == Round::Full);
         let id = self.begin(context);
-        self.speculate(context, id);
         let waiting: NodeSet = reading.replicas.iter().copied().filter(|node| context.is_live(*node)).collect();
+        self.speculate(context, id, &waiting);
         context.send(waiting.clone(), reading.request(id, Form::Full));
         self.keep(
             id,

@@ -133,7 +133,7 @@ impl Context {
         match &self.policy {
             Some(policy) if Storage::is_hardened(table) => policy.is_revoked(node),
             // A shard that could not fence the node still counts on its copy, which may be the last.
-            _ => self.abandoned.contains(node) && !self.is_live(node) && !shard.latest().current.has_voter(node),
+            _ => self.abandoned.contains(node) && self.is_gone(node) && !shard.latest().current.has_voter(node),
         }
     }
 

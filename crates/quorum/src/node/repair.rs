@@ -23,6 +23,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 /// How long one step may take, including the peer's verification of a page.
 const STEP_TIMEOUT: Micros = Micros::from_secs(30);
 
+/// A step that has had no answer for this long makes way for a move or a refill with another peer.
+const YIELD_AFTER: Micros = Micros::from_secs(3);
+
 /// A request is repeated after pauses that double, up to this many times the coordinator's timeout.
 const RESEND_TIMEOUTS_MAX: u64 = 2;
 
@@ -69,6 +72,15 @@ impl Session {
     /// Whether it is for a placement that has changed since.
     fn is_void(&self, context: &Context) -> bool {
         self.fill.is_some_and(|fill| !context.merges.is_current(self.table(), fill))
+    }
+
+    /// A node runs one comparison at a time, so a frozen peer would hold up the others. Of two slow peers, one keeps its turn.
+    fn must_yield(&self, context: &mut Context) -> bool {
+        let is_silent = self.is_asking && context.now.mono + STEP_TIMEOUT >= self.deadline + YIELD_AFTER;
+        if !is_silent || self.name.is_empty() {
+            return false;
+        }
+        context.review().iter().any(|other| other.peer != self.peer && !context.merges.is_unanswered(other.peer))
     }
 
     fn request(&self, id: u64, leaves: Vec<Digest>) -> Message {
@@ -272,7 +284,7 @@ impl Repair {
 
     fn note_failure(&mut self, context: &mut Context, session: &Session, why: &'static str) {
         if session.fill.is_some() {
-            context.merges.on_failed(session.table(), session.peer, why);
+            context.merges.on_failed(session.table(), session.peer, why, context.now.mono);
         } else if !session.name.is_empty() && self.progress.failures.len() < FAILURES_MAX {
             self.progress.failures.push(format!("{} with node {}: {why}", session.name, session.peer.0));
         }
@@ -283,6 +295,11 @@ impl Repair {
         for (id, session) in std::mem::take(&mut self.sessions) {
             if session.deadline <= now || !context.is_live(session.peer) {
                 self.note_failure(context, &session, "the node did not answer");
+            } else if session.must_yield(context) {
+                match session.fill {
+                    Some(_) => self.note_failure(context, &session, "the node did not answer"),
+                    None => self.queue.push_back((session.peer, session.name, session.interval.from.key)),
+                }
             } else {
                 self.sessions.insert(id, session);
             }

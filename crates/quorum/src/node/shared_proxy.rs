@@ -78,7 +78,7 @@ impl Coordinator {
             responses: Vec::with_capacity(needed),
         };
         let id = self.begin(context);
-        self.speculate(context, id);
+        self.speculate(context, id, &context.live);
         relaying.ask(context, id, replicas.iter().copied().take(1).collect(), Form::Data);
         relaying.ask(context, id, replicas.iter().copied().take(needed).skip(1).collect(), Form::Digest);
         self.keep(id, Operation::SharedRead(relaying));

@@ -117,6 +117,7 @@ impl Slices {
             Input::Topology(topology, moving) => return to_all(&|| Input::Topology(Arc::clone(topology), *moving)),
             Input::Schema(schema) => return to_all(&|| Input::Schema(Arc::clone(schema))),
             Input::Live(live) => return to_all(&|| Input::Live(live.clone())),
+            Input::Distances(distances) => return to_all(&|| Input::Distances(distances.clone())),
             Input::Suspects(nodes) => return to_all(&|| Input::Suspects(nodes.clone())),
             Input::DataCentres(members) => return to_all(&|| Input::DataCentres(members.clone())),
             Input::Version(version) => return to_all(&|| Input::Version(*version)),

@@ -14,6 +14,9 @@ use std::collections::BTreeMap;
 /// The least time between two attempts to merge a table from one peer.
 const RETRY_PAUSE: Micros = Micros::from_secs(1);
 
+/// A connected peer counts as gone if a comparison fails, and none has brought a page for this long.
+const GONE_AFTER: Micros = Micros::from_secs(20);
+
 /// What this node knows about the other replicas of one table.
 #[derive(Debug, Default)]
 pub(super) struct Sources {
@@ -41,6 +44,10 @@ pub(super) struct Merges {
     tables: BTreeMap<TableId, Sources>,
     /// The pages merged since the start. A comparison that keeps failing and starting again does not add to them.
     pub(super) pages: u64,
+    /// When the first comparison with a peer began that has brought no page since.
+    unanswered: BTreeMap<NodeId, Micros>,
+    /// See [`GONE_AFTER`].
+    gone: NodeSet,
 }
 
 /// The terms of a comparison for a move or a refill.
@@ -79,6 +86,8 @@ impl Merges {
     pub(super) fn discard(&mut self, is_hardened: bool) {
         self.rounds[usize::from(is_hardened)] += 1;
         self.tables.retain(|table, _| Storage::is_hardened(*table) != is_hardened);
+        self.unanswered.clear();
+        self.gone = NodeSet::new();
     }
 
     pub(super) fn of(&self, table: TableId) -> Option<&Sources> {
@@ -92,10 +101,13 @@ impl Merges {
 
     pub(super) fn on_started(&mut self, table: TableId, peer: NodeId, now: Micros) {
         self.tables.entry(table).or_default().retry_at.insert(peer, now + RETRY_PAUSE);
+        self.unanswered.entry(peer).or_insert(now);
     }
 
     /// Records what a page says about its sender.
     pub(super) fn on_page(&mut self, table: TableId, peer: NodeId, is_complete: bool) {
+        self.unanswered.remove(&peer);
+        self.gone.remove(peer);
         let sources = self.tables.entry(table).or_default();
         if is_complete {
             sources.incomplete.remove(peer);
@@ -117,8 +129,22 @@ impl Merges {
         }
     }
 
-    pub(super) fn on_failed(&mut self, table: TableId, peer: NodeId, why: &'static str) {
+    pub(super) fn on_failed(&mut self, table: TableId, peer: NodeId, why: &'static str, now: Micros) {
+        if self.unanswered.get(&peer).is_some_and(|since| now >= *since + GONE_AFTER) {
+            self.gone.insert(peer);
+        }
         self.tables.entry(table).or_default().failures.insert(peer, why);
+    }
+
+    /// Whether the last comparison with `peer` has brought no page.
+    pub(super) fn is_unanswered(&self, peer: NodeId) -> bool {
+        self.unanswered.contains_key(&peer)
+    }
+
+    /// Gives the `peers` another chance, because they have connected again.
+    pub(super) fn on_connected(&mut self, peers: &NodeSet) {
+        self.unanswered.retain(|peer, _| !peers.contains(*peer));
+        self.gone = self.gone.without(peers);
     }
 
     /// Records a comparison that has reached the end of the table.
@@ -168,8 +194,26 @@ impl Context {
             && (self.config.topology.map().fenced.contains(peer) || self.votes_nowhere(peer))
     }
 
+    /// Whether `peer` is dead, frozen or unable to read its tables. This only matters for a peer that has no vote.
+    pub(super) fn is_gone(&self, peer: NodeId) -> bool {
+        !self.is_live(peer) || self.merges.gone.contains(peer)
+    }
+
     pub(super) fn votes_nowhere(&self, peer: NodeId) -> bool {
         !self.config.topology.shards().iter().any(|shard| shard.has_voter(peer))
+    }
+
+    /// The `peers` that can wait for a nearer one. A comparison with them then finds few rows to send.
+    fn behind_nearer(&self, table: TableId, peers: &NodeSet) -> NodeSet {
+        let sources = self.merges.of(table);
+        let has_failed =
+            |peer| sources.is_some_and(|of| of.incomplete.contains(peer) || of.failures.contains_key(&peer));
+        let able: NodeSet = peers.iter().filter(|peer| self.live.contains(*peer) && !has_failed(*peer)).collect();
+        // A near replica of a hardened table may lie, and never end its pages.
+        if able.is_empty() || Storage::is_hardened(table) {
+            return NodeSet::new();
+        }
+        self.distances.beyond(self.distances.to_nearest(&able, 1))
     }
 
     /// Adds the comparisons with those of `peers` that can start.
@@ -178,7 +222,7 @@ impl Context {
         let retry_at = |peer| self.merges.of(table.id)?.retry_at.get(&peer).copied();
         // In a move of hardened tables, a source must have stopped taking the writes that leave the new replica out.
         let since = if Storage::is_hardened(table.id) { self.handover.move_of(table.id) } else { 0 };
-        for peer in peers.iter() {
+        for peer in peers.without(&self.behind_nearer(table.id, peers)).iter() {
             let is_ready = peer != self.config.id
                 && self.live.contains(peer)
                 && self.epochs.get(&peer).copied().unwrap_or(0) >= since

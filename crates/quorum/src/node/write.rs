@@ -7,7 +7,7 @@ use super::coordinator::{Coordinator, Operation, fail, reply};
 use super::quorums::{Quorums, Shortfall};
 use super::{Effect, Failure, Outcome};
 use cql_txn::Storage;
-use protocol::{NodeId, NodeSet, invariant, paranoid};
+use protocol::{Micros, NodeId, NodeSet, invariant, paranoid};
 use quorum_protocol::hardened::Mutant;
 use quorum_protocol::message::{Cause, Message, ROW_TOO_LARGE, Reply, Response, Status, Write};
 
@@ -48,6 +48,18 @@ pub(super) struct Writing {
 impl Writing {
     fn is_acknowledged(&self) -> bool {
         self.quorums.shortfall(&self.stored).is_none()
+    }
+
+    /// Sends the write again to each replica for which its client still waits. The host may have had one replica
+    /// forward it to others, and that one may have failed.
+    pub(super) fn repeat_directly(&self, context: &mut Context, id: u64) {
+        if !self.is_acknowledged() {
+            for node in self.waiting.iter() {
+                if context.distances.to(node) > Micros(0) {
+                    context.send_to(node, Message::Write { id, write: self.write.clone() });
+                }
+            }
+        }
     }
 
     /// The verification that `response` needs first, if any.
@@ -120,6 +132,9 @@ impl Coordinator {
         let id = self.begin(context);
         let waiting: NodeSet = quorums.replicas.iter().filter(|node| context.is_live(*node)).collect();
         context.send(waiting.clone(), Message::Write { id, write: write.clone() });
+        if write.is_from_client() && context.distances.farthest_of(&waiting) > Micros(0) {
+            self.speculate(context, id, &waiting);
+        }
         let is_hinted = !write.is_relayed && !matches!(then, Then::Hint(..));
         let bytes = || write.entries.iter().map(|(_, value)| value.len()).sum::<usize>();
         let writing = Writing {

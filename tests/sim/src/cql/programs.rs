@@ -81,6 +81,8 @@ pub(crate) struct Attempt {
     pub(crate) request_id: Option<u32>,
     pub(crate) keys: Vec<Key>,
     pub(crate) is_write: bool,
+    /// Whether the nearest replicas may serve it without a quorum.
+    pub(crate) is_near: bool,
     /// How many transactions had committed when it began.
     pub(crate) commits_before: usize,
     /// The schema in which its names are resolved.
@@ -209,6 +211,7 @@ impl Attempt {
             request_id: None,
             keys: Vec::new(),
             is_write: false,
+            is_near: false,
             commits_before: 0,
             bound,
             followed,

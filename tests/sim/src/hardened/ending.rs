@@ -15,6 +15,14 @@ const FAULTS_END: u64 = 20 * SECOND;
 /// How long the serial statements may stand still after the network has healed.
 const STALL_MAX: u64 = 60 * SECOND;
 
+impl Tables {
+    /// What the refill or the move of each running node waits for.
+    pub(crate) fn waits(&self) -> Vec<Option<&str>> {
+        let nodes = self.hosts.iter().filter_map(|host| host.node.as_ref());
+        nodes.map(|node| node.refill_wait().or(node.move_wait())).collect()
+    }
+}
+
 /// Simulates one cluster until its clients have finished and its replicas have converged, or until a check fails.
 pub fn run(options: &Options) -> Report {
     run_traced(options, None)
@@ -118,8 +126,7 @@ impl<'a> World<'a> {
     /// Runs until the last move and the last refill have ended, with no help from an operator.
     pub(super) fn finish_disruptions(&mut self) {
         if !self.run_tables_until(300 * SECOND, Tables::is_undisturbed) {
-            let nodes = self.tables().hosts.iter().filter_map(|host| host.node.as_ref());
-            let waits = Vec::from_iter(nodes.map(|node| node.refill_wait().or(node.move_wait())));
+            let waits = self.tables().waits();
             self.fail_tables(Check::Liveness, format!("a move or a refill does not end: {waits:?}"));
         }
         self.with_tables(|tables| tables.check_acknowledged("all moves and refills"));

@@ -1,7 +1,7 @@
 //! Snapshots in a scripted run. [`Script::finish`] compares what they have read with the history.
 
 use super::Script;
-use protocol::NodeId;
+use protocol::{Micros, NodeId};
 use snapshot::Error;
 use std::collections::BTreeMap;
 
@@ -39,6 +39,17 @@ impl Script {
     /// The snapshots that `node` holds, each with the reason if it is only retained.
     pub fn held_snapshots(&self, node: u32) -> BTreeMap<usize, Option<&'static str>> {
         self.world.held_snapshots(NodeId(node))
+    }
+
+    /// Lets `node` make moments for local reads during this many periods.
+    pub fn make_moments(&mut self, node: u32, periods: u64) {
+        self.world.make_moments(NodeId(node), 10 * periods);
+    }
+
+    /// Reads all lists through that node, if it has a moment that is at most `ticks` old.
+    pub fn read_locally(&mut self, ticks: u64) -> Option<Result<BTreeMap<u32, Vec<u32>>, Error>> {
+        let number = self.world.read_locally(Micros::from_millis(ticks))?;
+        Some(self.world.await_snapshot(number))
     }
 
     /// Reads all lists of a snapshot through `node`. Returns them by key number.

@@ -192,7 +192,9 @@ impl World<'_> {
             _ => Some(Input::Local(report())),
         };
         host.has_leases |= local.is_some() && compares_rows;
-        let inputs = local.into_iter().chain(input);
+        let distances = self.detectors.distances(node);
+        let distances = (input.is_none() && !distances.is_empty()).then(|| Input::Distances(distances.clone()));
+        let inputs = local.into_iter().chain(distances).chain(input);
         for effect in host.agent.step(state.now(self.time), &state.clock, inputs) {
             if self.node(node).is_up {
                 self.perform_agent(node, effect);

@@ -2,7 +2,7 @@
 
 use super::{Event, TICK, World};
 use crate::workload::Begun;
-use coordinator::CoordinatorInput;
+use coordinator::{CoordinatorInput, Submission};
 use protocol::bundle::{Bundle, member_id, split_id};
 use protocol::{Ballot, Blob, ClientOutcome, NodeId, RequestId, TxnId};
 
@@ -76,7 +76,14 @@ impl World<'_> {
         let waiting = Waiting { node, incarnation: self.node(node).incarnation, since: self.time };
         self.waiting.insert(request.0 as u32, waiting);
         self.trace.say(self.time, || format!("** op {} {kind:?} at {node}", request.0));
-        self.give_coordinator(node, CoordinatorInput::Begin { request, kind, keys, body, is_traced: true });
+        let input = match std::mem::take(&mut self.is_next_near) {
+            true => {
+                self.unnamed.allow_near_read();
+                CoordinatorInput::BeginNear(request, Submission { kind, keys, body, is_traced: true })
+            }
+            false => CoordinatorInput::Begin { request, kind, keys, body, is_traced: true },
+        };
+        self.give_coordinator(node, input);
     }
 
     /// Kills a coordination. Its client is no longer expected to get a response.

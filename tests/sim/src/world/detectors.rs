@@ -1,13 +1,13 @@
 //! Runs each node's failure detector on the simulated links, syncs and reads, and injects wrong suspicions.
 
-use super::{Event, World, stream};
+use super::{Event, World, distances, stream};
 use crate::checker::Rng;
 use crate::links::LinkFault;
-use crate::options::{Detection, TICK};
+use crate::options::{Detection, Options, TICK};
 use cluster::detector::{self, Detector, Local, Operations, Probe};
 use command_store::StoreInput;
 use coordinator::CoordinatorInput;
-use protocol::{ClusterVersion, Micros, NodeId, NodeSet, StoreId, Suspicions};
+use protocol::{ClusterVersion, Distances, Micros, NodeId, NodeSet, StoreId, Suspicions};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -29,7 +29,7 @@ struct Host {
     /// The probes on their way here, with their times of arrival. As events they would outnumber all others.
     probes: Vec<(u64, NodeId, Probe)>,
     /// What the state machines were last told, and until when that stays in force although it is wrong.
-    told: Arc<Suspicions>,
+    told: Suspicions,
     wrong_until: u64,
 }
 
@@ -42,7 +42,7 @@ impl Host {
             sync_started_at: None,
             reads: Vec::new(),
             probes: Vec::new(),
-            told: Arc::default(),
+            told: Suspicions::default(),
             wrong_until: 0,
         }
     }
@@ -71,6 +71,9 @@ pub(crate) struct Detectors {
     /// Whether the run has link notifications. The replay of a tape takes those from the tape, so only the seed tells.
     sees_links: bool,
     hosts: BTreeMap<NodeId, Host>,
+    /// They replace what the detectors have measured.
+    distances: BTreeMap<NodeId, Distances>,
+    distance_rng: Rng,
     is_ticking: bool,
     active_at: u64,
     /// The ticks that a slow disk adds to each sync and to each read of a node.
@@ -79,11 +82,13 @@ pub(crate) struct Detectors {
 }
 
 impl Detectors {
-    pub(super) fn new(seed: u64) -> Self {
+    pub(super) fn new(seed: u64, options: &Options) -> Self {
         Self {
             rng: stream(seed, 781),
             sees_links: seed.is_multiple_of(2),
             hosts: BTreeMap::new(),
+            distances: distances::of_run(seed, options),
+            distance_rng: stream(seed, 972),
             is_ticking: false,
             active_at: 0,
             slow_syncs: BTreeMap::new(),
@@ -93,6 +98,10 @@ impl Detectors {
 
     pub(crate) fn of(&self, node: NodeId) -> Option<&Detector> {
         self.hosts.get(&node).map(|host| &host.detector)
+    }
+
+    pub(super) fn distances(&self, node: NodeId) -> &Distances {
+        self.distances.get(&node).unwrap_or(Distances::NONE)
     }
 
     /// Records the start of a sync that takes `ticks` on a healthy disk. Returns how long it takes on this one.
@@ -150,13 +159,14 @@ impl World<'_> {
         let time = self.time;
         let may_err = self.options.extremes.detection == Detection::Erratic && self.is_faulty_between(id, id);
         let node = &self.nodes[id.0 as usize - 1];
-        let Detectors { hosts, rng, slow_reads, .. } = &mut self.detectors;
+        let Detectors { hosts, rng, slow_reads, distances, distance_rng, .. } = &mut self.detectors;
         if !node.is_up || hosts.get(&id).is_some_and(|host| host.incarnation != node.incarnation) {
             hosts.remove(&id);
         }
         if !node.is_up || (node.stall.step.is_none() && node.stall.until > time) {
             return;
         }
+        let lacks_distances = !hosts.contains_key(&id) && !distances.is_empty();
         let host = hosts.entry(id).or_insert_with(|| Host::new(id, node.incarnation));
         // The fixed layouts have shards, but no ring.
         let owners: NodeSet = node.topology.nodes().iter().map(|(node, _)| *node).collect();
@@ -165,23 +175,34 @@ impl World<'_> {
         if host.detector.wants_trial_reads() && host.reads.is_empty() {
             host.reads.push((time, time + slow_reads.get(&id).unwrap_or(&0) * TICK));
         }
+        let mut believed = distances.get(&id).cloned();
         let advice = if may_err && rng.percent(WRONG_PERCENT) {
             self.counters.add("wrong suspicions", 1);
             host.wrong_until = time + rng.below(WRONG_TICKS) * TICK;
+            if believed.is_some() {
+                believed = distances::draw(distance_rng, &self.options.node_ids()).remove(&id);
+            }
             Some(draw_suspicions(rng, id, &members))
-        } else if time >= host.wrong_until && *host.told != *host.detector.suspicions() {
+        } else if time >= host.wrong_until && host.told != *host.detector.suspicions() {
             self.counters.add("suspicions changed", 1);
             Some(host.detector.suspicions().clone())
         } else {
-            None
+            lacks_distances.then(Suspicions::default)
         };
-        if let Some(advice) = advice.map(Arc::new) {
-            host.told = Arc::clone(&advice);
-            self.advise(id, &advice);
+        if let Some(advice) = advice {
+            let distances = believed.unwrap_or_else(|| advice.distances.clone());
+            host.told = advice.clone();
+            self.advise(id, &Arc::new(Suspicions { distances, ..advice }));
         }
         for (to, probe) in probes {
             self.send_probe(id, to, probe);
         }
+    }
+
+    /// Sets the distances of a node in a script, which has no detectors.
+    pub(crate) fn set_distances(&mut self, node: NodeId, distances: Distances) {
+        self.detectors.distances.insert(node, distances.clone());
+        self.advise(node, &Arc::new(Suspicions { distances, ..Suspicions::default() }));
     }
 
     fn advise(&mut self, node: NodeId, advice: &Arc<Suspicions>) {
@@ -194,6 +215,7 @@ impl World<'_> {
         }
         if self.has_live_tables() {
             self.with_tables(|tables| tables.give(node, quorum::Input::Suspects(advice.slow_readers.clone())));
+            self.with_tables(|tables| tables.give(node, quorum::Input::Distances(advice.distances.clone())));
         }
     }
 
@@ -221,5 +243,11 @@ fn draw_suspicions(rng: &mut Rng, own: NodeId, members: &NodeSet) -> Suspicions 
     let unreachable = draw(false);
     let failed = draw(false);
     let slow_voters = draw(true).union(&unreachable).union(&failed);
-    Suspicions { unreachable, failed, slow_readers: draw(true).union(&slow_voters), slow_voters }
+    Suspicions {
+        unreachable,
+        failed,
+        slow_readers: draw(true).union(&slow_voters),
+        slow_voters,
+        distances: Distances::default(),
+    }
 }

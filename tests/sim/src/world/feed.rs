@@ -35,7 +35,10 @@ pub(super) enum FeedEvent {
 
 impl FeedEvent {
     pub(super) fn is_planned(&self) -> bool {
-        matches!(self, Self::Poll | Self::Snapshot(SnapshotEvent::Open | SnapshotEvent::Next(_)))
+        matches!(
+            self,
+            Self::Poll | Self::Snapshot(SnapshotEvent::Open | SnapshotEvent::Next(_) | SnapshotEvent::Survey(_))
+        )
     }
 }
 
@@ -139,11 +142,19 @@ impl World<'_> {
         }
         let hooks = SimHooks::with_mutant(self.options.mutant);
         let time = self.time;
+        let distances = &self.detectors.distances(node).clone();
         let state = self.node(node);
         let topology = Arc::clone(&state.topology);
         let clock = &state.workers[0].clock;
-        let mut env =
-            Env { now: state.now(time), clock, topology: &topology, nodes: &nodes, hooks: &hooks, out: Vec::new() };
+        let mut env = Env {
+            now: state.now(time),
+            clock,
+            topology: &topology,
+            nodes: &nodes,
+            distances,
+            hooks: &hooks,
+            out: Vec::new(),
+        };
         let result = step(&mut env);
         for (to, message) in env.out {
             self.send(node, to, &message);

@@ -9,6 +9,7 @@ mod checks;
 mod clients;
 mod clocks;
 mod detectors;
+mod distances;
 mod encodings;
 mod faults;
 mod feed;
@@ -185,6 +186,8 @@ pub(crate) struct World<'a> {
     outcome_queries: outcomes::OutcomeQueries,
     /// Unanswered transactions, by operation number.
     waiting: BTreeMap<u32, clients::Waiting>,
+    /// Whether the next operation that begins may be a near read.
+    is_next_near: bool,
     unnamed: unnamed::Unnamed,
     /// Every message sent, for scripts.
     pub(crate) sent: Option<Vec<Sent>>,
@@ -258,7 +261,7 @@ impl<'a> World<'a> {
             programs: programs::Programs::new(seed),
             checks: checks::Checks::new(seed),
             clocks: clocks::Clocks::new(seed),
-            detectors: detectors::Detectors::new(seed),
+            detectors: detectors::Detectors::new(seed, &options),
             real_time: real_time::RealTime::default(),
             backups: backup::Backups::new(seed),
             capture: capture::Capture::of_run(seed, &options),
@@ -270,6 +273,7 @@ impl<'a> World<'a> {
             ids: BTreeMap::new(),
             answers: BTreeMap::new(),
             waiting: BTreeMap::new(),
+            is_next_near: false,
             unnamed: unnamed::Unnamed::default(),
             sent: None,
             tape,

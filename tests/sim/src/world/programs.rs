@@ -210,6 +210,7 @@ impl World<'_> {
             commits_before: self.ghost.commits.len(),
             ..attempt
         };
+        self.is_next_near = attempt.is_near;
         let number = self.begin_body(node, (bound.kind, bound.keys, bound.body));
         self.trace.say(self.time, || format!("** op {number} runs {}", attempt.text()));
         self.programs.attempts.insert(number, attempt);

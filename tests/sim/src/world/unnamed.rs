@@ -8,6 +8,8 @@ struct Operation {
     number: u32,
     kind: TxnKind,
     body: Blob,
+    /// Whether it may begin with a near read, which has an id of its own.
+    is_near: bool,
 }
 
 /// The operations that a coordinator has received and not yet named in a message, oldest first.
@@ -19,7 +21,12 @@ pub(super) struct Unnamed {
 
 impl Unnamed {
     pub(super) fn add(&mut self, node: NodeId, number: u32, kind: TxnKind, body: Blob) {
-        self.operations.push(Operation { node, number, kind, body });
+        self.operations.push(Operation { node, number, kind, body, is_near: false });
+    }
+
+    /// Lets the operation that was added last claim an ephemeral id and then another.
+    pub(super) fn allow_near_read(&mut self) {
+        self.operations.last_mut().expect("an operation was added").is_near = true;
     }
 
     /// Removes and returns the operation that `id` names. Each id claims at most one, because reads can have equal bodies.
@@ -36,6 +43,9 @@ impl Unnamed {
         let of_kind = self.operations.iter().position(|operation| fits(operation) && operation.kind == id.kind());
         let at = of_kind.or_else(|| self.operations.iter().position(fits))?;
         self.claimed.insert(id);
+        if id.kind() == TxnKind::EphemeralRead && std::mem::take(&mut self.operations[at].is_near) {
+            return Some(self.operations[at].number);
+        }
         Some(self.operations.remove(at).number)
     }
 

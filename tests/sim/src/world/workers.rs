@@ -7,7 +7,7 @@ use super::real_time::Timed;
 use super::{Event, TICK, World};
 use crate::node::Held;
 use crate::worker::Switch;
-use coordinator::CoordinatorInput;
+use coordinator::{CoordinatorInput, Submission};
 use protocol::{NodeId, StoreId};
 
 /// The percentage of a worker's wake-ups that are late during the faults, and by how many ticks at most.
@@ -28,13 +28,17 @@ impl World<'_> {
 
     pub(super) fn give_coordinator(&mut self, node: NodeId, input: CoordinatorInput) {
         match &input {
-            CoordinatorInput::Begin { request, .. } => self.note_request(node, Timed::Transaction(*request)),
+            CoordinatorInput::Begin { request, .. } | CoordinatorInput::BeginNear(request, _) => {
+                self.note_request(node, Timed::Transaction(*request))
+            }
             CoordinatorInput::List { request, .. } => self.note_request(node, Timed::Range(*request)),
             _ => {}
         }
         let count = self.node(node).workers.len();
         let worker = match &input {
-            CoordinatorInput::Begin { keys, .. } => self.options.slices().home_of(keys, count),
+            CoordinatorInput::Begin { keys, .. } | CoordinatorInput::BeginNear(_, Submission { keys, .. }) => {
+                self.options.slices().home_of(keys, count)
+            }
             // The worker of the client's connection lists keys.
             CoordinatorInput::List { request, .. } => request.0 as usize % count,
             other => other.worker(count),

@@ -191,6 +191,47 @@ fn a_move_merges_from_a_fenced_replica_that_has_returned() {
 }
 
 #[test]
+fn a_new_replica_asks_a_distant_one_only_after_the_near_one() {
+    let mut script = Script::new(&[0, 1], None);
+    assert!(script.write(0, 1));
+    script.give(2, Input::Distances(protocol::Distances::new([(protocol::NodeId(0), protocol::Micros(60_000))])));
+    script.slow = nodes(&[1]);
+    script.begin_move(&[0, 1, 2]);
+    script.retire(&[]);
+    script.wait();
+    assert!(!script.stores(2, 1), "the row has come from the distant replica");
+    script.pass_tenths(400, &[]);
+    assert!(script.stores(2, 1), "the near replica has failed, and the distant one is not asked");
+}
+
+#[test]
+fn a_move_stops_waiting_for_a_returned_replica_that_is_frozen() {
+    let mut script = with_a_missed_write(None);
+    script.fence(2);
+    script.unfence(2);
+    script.slow = nodes(&[2]);
+    script.begin_move(&[0]);
+    script.retire(&[]);
+    script.wait_without(&[2]);
+    assert!(!script.has_merged(0), "the node may only be slow");
+    script.pass_tenths(400, &[2]);
+    assert!(script.has_merged(0));
+}
+
+#[test]
+fn a_frozen_source_does_not_hold_up_the_others() {
+    for frozen in 0..3 {
+        let mut script = Script::new(&[0, 1, 2], None);
+        assert!(script.write(0, 1));
+        script.slow = nodes(&[frozen]);
+        script.begin_move(&[3]);
+        script.retire(&[]);
+        script.wait_without(&[frozen]);
+        assert!(script.stores(3, 1), "node {frozen} is frozen");
+    }
+}
+
+#[test]
 fn a_move_merges_a_returned_node_that_is_stuck_in_an_old_epoch() {
     let mut script = Script::new(&[0, 1, 2], None);
     script.slow = nodes(&[0, 1]);

@@ -225,6 +225,20 @@ pub(crate) fn answered_bundle_is_recovered_by_a_replica_that_has_not_voted() {
 }
 
 #[test]
+pub(crate) fn bundle_needs_no_vote_from_outside_the_electorate() {
+    let mut script = Script::new(Setting { layout: Layout::Five, electors: Some(4), has_bundles: true, ..setting() });
+    rule(&mut script, |m| drop_if(m.to == 5 || (m.is(&["Apply"]) && m.is_live)));
+    let ops = bundle_of(&mut script, [0b1, 0b10]);
+    all_applied(&mut script, &ops);
+    assert!(script.sent().iter().all(|sent| sent.message.name() != "Accept"), "it takes the fast path");
+    script.kill(1);
+    script.kill(2);
+    script.release();
+    assert_eq!(append_to_key_1(&mut script, 3).1, [ops[1]]);
+    script.finish();
+}
+
+#[test]
 fn blocked_key_is_kept_out_of_later_bundles_until_it_recovers() {
     let mut script = Script::new(Setting { deadline: 300, ..two_shards() });
     block_key_0(&mut script);

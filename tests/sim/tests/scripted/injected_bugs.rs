@@ -3,12 +3,12 @@
 use crate::scripted::kit::INJECTED;
 use crate::scripted::snapshots::*;
 use crate::scripted::{bundles::*, clocks::*, feed::*, load::*, lost_disk::*, reads::*, recovery::*, votes::*};
-use crate::scripted::{early_reads::*, shared_records::*};
+use crate::scripted::{distances::*, early_reads::*, shared_records::*};
 use sim::Mutant;
 use std::panic::catch_unwind;
 
 /// Each scenario with a bug that it must detect.
-pub(crate) const CAUGHT: [(fn(), Mutant); 66] = [
+pub(crate) const CAUGHT: [(fn(), Mutant); 69] = [
     (write_after_a_stall_has_the_present_time, Mutant::IdFromStaleReservation),
     (bundle_after_a_stall_has_the_present_time, Mutant::IdFromStaleReservation),
     (ephemeral_read_after_a_stall_has_the_present_time, Mutant::IdFromStaleReservation),
@@ -30,6 +30,9 @@ pub(crate) const CAUGHT: [(fn(), Mutant); 66] = [
     (snapshot_waits_for_an_earlier_write_and_leaves_out_a_later_one, Mutant::SnapshotSkipsNamedWrites),
     (delayed_transaction_does_not_enter_a_snapshot_that_was_read, Mutant::FeedClosesNothing),
     (replica_that_pins_after_a_later_write_serves_no_read, Mutant::SnapshotPinnedLate),
+    (replica_that_has_missed_a_write_holds_no_later_moment, Mutant::LocalReadSkipsComparison),
+    (clock_that_falls_back_makes_no_moment_newer, Mutant::LocalReadTrustsClock),
+    (bundle_needs_no_vote_from_outside_the_electorate, Mutant::AnyReplicaRulesOutBundle),
     (three_of_five_replicas_open_no_snapshot, Mutant::FeedTrustsMajority),
     (feed_reports_a_gap_after_the_only_replica_is_rebuilt, Mutant::FeedHidesGap),
     (bundle_of_reads_defers_only_the_key_that_its_reader_has_missed, Mutant::BundledReadIgnoresDeps),

@@ -6,6 +6,7 @@ mod bundles;
 mod catch_up;
 mod clocks;
 mod compaction;
+mod distances;
 mod early_reads;
 mod feed;
 #[cfg(feature = "mutants")]

@@ -102,7 +102,15 @@ impl World<'_> {
         let mut nodes = Vec::from_iter(statuses.keys().copied());
         nodes.sort_by_key(|other| (statuses[other].is_behind, other.0.wrapping_sub(node.0)));
         let topology = &cluster.topology;
-        let mut env = Env { now, clock: &state.clock, topology, nodes: &nodes, hooks: &hooks, out: Vec::new() };
+        let mut env = Env {
+            now,
+            clock: &state.clock,
+            topology,
+            nodes: &nodes,
+            distances: protocol::Distances::NONE,
+            hooks: &hooks,
+            out: Vec::new(),
+        };
         let floor = cluster.metadata.feed_floor.unwrap_or_default();
         let result = step(&mut env, &mut Context { schema: &host.published, history: &mut history, floor, delay });
         let requests = env.out;

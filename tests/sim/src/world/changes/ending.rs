@@ -191,7 +191,8 @@ impl World<'_> {
         if (is_moving && !may_wait)
             || (cluster.participants().contains(absent) && cluster.has_work(self.newest_schema()))
         {
-            return Some(format!("a move waits for {absent}: {:?}", cluster.metadata));
+            let waits = self.has_live_tables().then(|| self.tables().waits());
+            return Some(format!("a move waits for {absent}, and the tables for {waits:?}: {:?}", cluster.metadata));
         }
         let mut others = self.nodes.iter().zip(&self.hosts).filter(|(node, _)| node.id != absent);
         let (node, host) = others.find(|(_, host)| host.pressure != Pressure::Low)?;

@@ -6,6 +6,8 @@
 //!
 //! A client sends some requests twice, at once or later and through any node. Another client stands for each copy.
 
+mod local_reads;
+
 use super::FeedEvent;
 use crate::Feature;
 use crate::checker::Rng;
@@ -14,6 +16,7 @@ use crate::list_append::{self, decode_list, key_of, number_of, observations, tab
 use crate::options::{Language, TICK};
 use crate::world::{Event, World, stream};
 use ::feed::Env;
+use local_reads::LocalReads;
 use protocol::message::{
     IndexLookup, ListKeys, RangeRead, Reply, SnapshotId, SnapshotOrigin, SnapshotScope, SnapshotTerms,
 };
@@ -44,6 +47,8 @@ pub(in crate::world) enum SnapshotEvent {
     Due(usize),
     /// Send a request of that client again.
     Repeat(usize, Box<Request>),
+    /// Let this node make moments, and perhaps read one.
+    Survey(NodeId),
 }
 
 struct Running {
@@ -82,6 +87,7 @@ pub(super) struct Snapshots {
     acknowledged: BTreeMap<Timestamp, u64>,
     /// The shards that have lost their only replica, and so a part of the history.
     pub(super) lost: Vec<Range>,
+    local: LocalReads,
 }
 
 impl Snapshots {
@@ -94,6 +100,7 @@ impl Snapshots {
             history: BTreeMap::new(),
             acknowledged: BTreeMap::new(),
             lost: Vec::new(),
+            local: LocalReads::new(seed),
         }
     }
 
@@ -139,6 +146,7 @@ impl World<'_> {
         snapshots.is_enabled = is_drawn && has_lists && self.options.extremes.sizes != 0;
         if snapshots.is_enabled {
             self.after_pause(SnapshotEvent::Open);
+            self.plan_local_reads();
         }
     }
 
@@ -153,6 +161,7 @@ impl World<'_> {
 
     pub(in crate::world) fn note_acknowledged(&mut self, at: Timestamp) {
         self.consumer.snapshots.acknowledged.entry(at).or_insert(self.events);
+        self.consumer.snapshots.local.acknowledgements.push((self.time, self.events));
     }
 
     fn snapshot_node(&mut self) -> Option<NodeId> {
@@ -183,6 +192,7 @@ impl World<'_> {
                 self.advance_snapshot(index)
             }
             SnapshotEvent::Due(_) => {}
+            SnapshotEvent::Survey(node) => self.step_moments(node),
             SnapshotEvent::Repeat(index, request) => {
                 if let Some(node) = self.snapshot_node() {
                     self.counters.add("snapshot request repeated", 1);
@@ -273,7 +283,7 @@ impl World<'_> {
     /// The snapshots of a node's stores by the index of their client, each with the reason if it is only retained.
     pub(crate) fn held_snapshots(&self, node: NodeId) -> BTreeMap<usize, Option<&'static str>> {
         let pins = self.nodes[node.0 as usize - 1].stores.iter().flat_map(|store| store.machine.pinned_snapshots());
-        pins.map(|(id, pin)| (id.number as usize, pin.retained_as())).collect()
+        pins.filter(|(id, _)| !id.is_moment()).map(|(id, pin)| (id.number as usize, pin.retained_as())).collect()
     }
 
     fn list_keys(&self) -> Vec<Key> {
@@ -292,7 +302,7 @@ impl World<'_> {
             let is_paged = client.is_of_version_6 && client.at.is_some() && rng.percent(50);
             let request = if is_paged { Request::Finish(client.id) } else { Request::Release(client.id) };
             // The others expire.
-            if rng.percent(80) {
+            if !client.id.is_moment() && rng.percent(80) {
                 if rng.percent(COPY_PERCENT) {
                     self.after_pause(SnapshotEvent::Repeat(index, Box::new(request.clone())));
                 }
@@ -341,7 +351,13 @@ impl World<'_> {
             if rng.percent(50) { self.after(0, event(repeat)) } else { self.after_pause(repeat) }
         }
         let state = &self.nodes[node.0 as usize - 1];
-        let operation = Operation::new(request.clone(), state.now(self.time).mono, &mut Renewals::default());
+        let mut operation = Operation::new(request.clone(), state.now(self.time).mono, &mut Renewals::default());
+        if let Request::Read(point, ..) = &request
+            && point.id.is_moment()
+        {
+            operation =
+                operation.at_holders(self.consumer.snapshots.local.holders(node, self.options.group(), point.at));
+        }
         let client = &mut self.consumer.snapshots.clients[index];
         client.running = Some(Running { node, incarnation: state.incarnation, request, operation });
         client.due = 0;
@@ -349,6 +365,7 @@ impl World<'_> {
     }
 
     pub(super) fn on_snapshot_reply(&mut self, from: NodeId, to: NodeId, reply: &Reply) {
+        self.consumer.snapshots.local.take(from, to, reply);
         for index in 0..self.consumer.snapshots.clients.len() {
             if let Some(running) =
                 self.consumer.snapshots.clients[index].running.as_mut().filter(|running| running.node == to)
@@ -407,6 +424,9 @@ impl World<'_> {
             (Err(_), _) => self.counters.add("snapshot request failed", 1),
         }
         self.counters.add("snapshot: lists read", seen.len() as u64);
+        if self.consumer.snapshots.clients[index].id.is_moment() {
+            self.counters.add("local read: lists read", seen.len() as u64);
+        }
         if self.is_faulty() {
             self.counters.add("snapshot: lists read during faults", seen.len() as u64);
         }

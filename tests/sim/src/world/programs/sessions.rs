@@ -127,8 +127,12 @@ impl Session {
                 program.set_once(once);
             }
         }
-        let transaction =
-            is_interactive.then(|| Interactive { id: request_id(number), losses: self.conflicts, may_hold: true });
+        let transaction = is_interactive.then(|| Interactive {
+            id: request_id(number),
+            losses: self.conflicts,
+            may_hold: true,
+            may_read_near: self.conflicts == 0,
+        });
         let timeout = Micros(world.options.deadline * TICK);
         let options = DriverOptions {
             schema_version: schema.version,
@@ -254,6 +258,7 @@ impl World<'_> {
             return Ok(true);
         }
         let mut attempt = running.attempt.clone();
+        attempt.is_near = running.driver.as_ref().is_some_and(Driver::may_read_near);
         if running.driver.as_ref().is_some_and(|driver| driver.guesser().is_scouting()) {
             attempt.purpose = Purpose::Scout;
             // Other reads need an execution time for the replay.
@@ -370,6 +375,9 @@ impl World<'_> {
                 return Ok(self.end_request(number, session, Some(result)));
             }
             transaction.record(result);
+            if session.conflicts == 0 {
+                transaction.mark_near_read();
+            }
             let step = &mut session.request.steps[session.position];
             step.seen = Some(told);
             step.lacked_column = lacks_column(&running.attempt.bound);

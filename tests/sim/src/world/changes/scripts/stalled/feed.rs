@@ -74,8 +74,15 @@ impl Dropped {
             let nodes = Vec::from_iter(host.agent.statuses(now).keys().copied());
             let hooks = SimHooks::with_mutant(None);
             let topology = &host.agent.cluster().topology;
-            let mut env =
-                Env { now, clock: &world.nodes[0].clock, topology, nodes: &nodes, hooks: &hooks, out: Vec::new() };
+            let mut env = Env {
+                now,
+                clock: &world.nodes[0].clock,
+                topology,
+                nodes: &nodes,
+                distances: protocol::Distances::NONE,
+                hooks: &hooks,
+                out: Vec::new(),
+            };
             let mut context = Context {
                 schema: &host.published,
                 history: &mut self.history,

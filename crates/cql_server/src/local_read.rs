@@ -1,0 +1,43 @@
+//! Decides whether a SELECT may read a recent moment instead of the latest writes.
+
+use crate::statement::Target;
+use cql_txn::Prepared;
+use cql_txn::ast::Clauses;
+use protocol::{ClusterVersion, Micros};
+use snapshot::Wanted;
+
+const LOCAL_QUORUM: u16 = 6;
+const LOCAL_ONE: u16 = 10;
+
+/// What a statement needs for a local read.
+#[derive(Debug)]
+pub(crate) struct LocalRead {
+    pub(crate) wanted: Wanted,
+    within: Micros,
+    /// Whether the table's option allows it, and not the statement's WITHIN.
+    is_of_table: bool,
+}
+
+impl LocalRead {
+    /// `None` if the SELECT always goes the ordinary way.
+    pub(crate) fn of(clauses: &Clauses, prepared: &Prepared, target: Target<'_>) -> Option<Box<Self>> {
+        if target.version < ClusterVersion::V6 || (clauses.snapshot && clauses.within.is_none()) {
+            return None;
+        }
+        let access = prepared.accesses().first()?;
+        let of_table = || target.schema.keyspaces.get(&access.keyspace)?.tables.get(&access.table)?.local_reads();
+        let within = Micros::from_millis(clauses.within.or_else(of_table)?.into());
+        let used = prepared.snapshot_tables().ok()?;
+        let (_, group) = *used.first()?;
+        let tables = target.schema.tables().filter(|(_, table)| used.contains(&(table.id, group)));
+        let tables = Vec::from_iter(tables.map(|(_, table)| (table.id, snapshot::digest_of(table))));
+        let wanted = Wanted { group, tables };
+        let has_all = used.iter().all(|(id, _)| wanted.tables.iter().any(|(table, _)| table == id));
+        has_all.then(|| Box::new(Self { wanted, within, is_of_table: !clauses.snapshot }))
+    }
+
+    /// How old the rows of a request at this consistency level may be.
+    pub(crate) fn within(&self, consistency: u16) -> Option<Micros> {
+        (!self.is_of_table || matches!(consistency, LOCAL_ONE | LOCAL_QUORUM)).then_some(self.within)
+    }
+}
