@@ -6,7 +6,7 @@ This client passes raw bytes in both directions.
 
 import asyncio
 import struct
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
@@ -16,7 +16,7 @@ from .statement import Bound, Statement, Unset
 ERROR, STARTUP, QUERY, PREPARE, EXECUTE, BATCH, AUTH_RESPONSE = 0x00, 0x01, 0x07, 0x09, 0x0A, 0x0D, 0x0F
 VOID, ROWS = 1, 2
 QUORUM = 4
-HAS_WARNINGS = 0x08
+HAS_CUSTOM_PAYLOAD, HAS_WARNINGS = 0x04, 0x08
 HAS_VALUES, HAS_PAGE_SIZE, HAS_PAGING_STATE = 0x01, 0x04, 0x08
 ONE_TABLE, MORE_PAGES = 0x01, 0x02
 HEADER = struct.Struct(">BBhBi")
@@ -142,6 +142,7 @@ class Connection:
         self.known_columns: dict[int, tuple[bytes, tuple[Spec, ...]]] = {}
         # Of the last response.
         self.warnings: list[str] = []
+        self.custom_payload: dict[str, bytes | None] = {}
 
     @classmethod
     async def open(cls, contact: str, login: Login | None = None) -> "Connection":
@@ -161,12 +162,17 @@ class Connection:
     def close(self) -> None:
         self.writer.close()
 
-    async def request(self, opcode: int, payload: bytes) -> Body:
-        self.writer.write(HEADER.pack(4, 0, 0, opcode, len(payload)) + payload)
+    async def request(self, opcode: int, payload: bytes, custom: Mapping[str, bytes | None] | None = None) -> Body:
+        if custom:
+            entries = (short_sized(key.encode()) + sized(value) for key, value in custom.items())
+            payload = struct.pack(">H", len(custom)) + b"".join(entries) + payload
+        self.writer.write(HEADER.pack(4, HAS_CUSTOM_PAYLOAD if custom else 0, 0, opcode, len(payload)) + payload)
         async with asyncio.timeout(TIMEOUT_SECONDS):
             _, flags, _, opcode, length = HEADER.unpack(await self.reader.readexactly(HEADER.size))
             body = Body(await self.reader.readexactly(length))
         self.warnings = [body.string() for _ in range(body.short())] if flags & HAS_WARNINGS else []
+        count = body.short() if flags & HAS_CUSTOM_PAYLOAD else 0
+        self.custom_payload = {body.string(): body.value() for _ in range(count)}
         if opcode == ERROR:
             raise ServerError(body.integer(), body.string())
         return body

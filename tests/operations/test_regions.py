@@ -12,12 +12,11 @@ from typing import NamedTuple
 from cassandra.cluster import EXEC_PROFILE_DEFAULT, Cluster, ExecutionProfile, Session
 from cassandra.policies import FallthroughRetryPolicy, RoundRobinPolicy
 
-from .. import launcher
+from .. import launcher, regions
 from ..slow_disk import HUNG_S, SlowDisk
 from .support import HOST, TIMEOUT_S, Nodes, OperationsTest, replication, wait_until
 from .test_continuous_backup import micros
 
-REGIONS = ("a", "b", "c")
 COUNT = """BEGIN TRANSACTION
     LET one = (SELECT n FROM k.counts WHERE p = 1); LET other = (SELECT n FROM k.counts WHERE p = 2);
     SELECT one.n, other.n; UPDATE k.counts SET n += 1 WHERE p = 1; UPDATE k.counts SET n += 1 WHERE p = 2;
@@ -30,40 +29,23 @@ FEED = "SELECT {} FROM accord.feed WHERE tables = 'k.log' AND after = '{}'"
 SHORT_WAITS = '[timeouts]\ngc_margin = "500ms"\n'
 
 
-class Regions(launcher.Cluster):
-    """The processes behind the links of `accordd dev`. Region `a` has the lowest ids."""
+class Regions(regions.Regions):
+    """The first region is the one that is lost."""
 
     def __init__(self, box: launcher.Sandbox, sizes: tuple[int, ...], has_short_waits: bool) -> None:
-        super().__init__(box, box.reserve_ports(offsets=(-2000, -1000, 0, 1000)) - 2000)
-        self.ids = range(1, sum(sizes) + 1)
+        super().__init__(box, sizes, dict.fromkeys(("a:b", "a:c", "b:c"), 20))
         self.first, self.others = self.ids[: sizes[0]], self.ids[sizes[0] :]
-        self.factors = dict(zip(REGIONS, sizes, strict=True))
-        regions = ",".join(f"{name}={size}" for name, size in self.factors.items())
-        options = (f"--port={self.port}", f"--regions={regions}", "--round-trip=20ms", "--links-only")
-        box.await_output(box.spawn("dev.log", "dev", *options), "dev.log", "ready; press Ctrl-C to stop\n")
         self.disk = SlowDisk(box.dir / "disk")
+        self.envs = dict.fromkeys(self.first, self.disk.env)
         for node in self.ids if has_short_waits else ():
             file = box.dir / self.config_file(node)
             file.write_text(file.read_text().replace("[cluster]\n", f'{SHORT_WAITS}[cluster]\nfence_after = "6s"\n'))
-
-    def address(self, node: int) -> launcher.Address:
-        port = self.port + node - 1
-        return launcher.Address(HOST, port + 2000, port, port + 1000)
-
-    def config_file(self, node: int) -> str:
-        return f"accordd-dev/node-{node}.toml"
-
-    def start(self) -> None:
-        for node in set(self.ids) - set(self.running):
-            self.serve(node, env=self.disk.env if node in self.first else None)
-        self.start_nodes()
-        self.wait_healthy()
 
     def lose_first(self, how: str) -> None:
         if how == "killed":
             self.kill(*self.first)
         elif how == "cut":
-            self.box.run("dev", "cut", REGIONS[0])
+            self.box.run("dev", "cut", "a")
         elif how == "hung":
             self.disk.delay(sync_s=HUNG_S)
         else:
@@ -128,8 +110,7 @@ class OutageTest(OperationsTest):
     def begin(self, sizes: tuple[int, ...], has_short_waits: bool = False) -> tuple[Regions, Load]:
         nodes = Regions(self.box, sizes, has_short_waits)
         nodes.start()
-        factors = {"class": "NetworkTopologyStrategy", **nodes.factors}
-        nodes.cql(f"CREATE KEYSPACE k WITH replication = {factors}; {TABLES}")
+        nodes.cql(f"CREATE KEYSPACE k {nodes.replication()}; {TABLES}")
         profile = ExecutionProfile(RoundRobinPolicy(), FallthroughRetryPolicy(), request_timeout=TIMEOUT_S)
         driver = Cluster(
             [(HOST, nodes.client_port(nodes.others[0]))],
@@ -181,7 +162,7 @@ class OutageTest(OperationsTest):
 
         return {
             "the electorate": lambda: nodes.metric(nodes.others[0], "accordd_cluster_absent_nodes") == len(nodes.first),
-            "a snapshot": lambda: has(f"SELECT p FROM k.log WHERE p = {key} USING SNAPSHOT", f"^{key}$"),
+            "a snapshot": lambda: has(f"SELECT p FROM k.log WHERE p IN (-1, {key}) USING SNAPSHOT", f"^{key}$"),
             "the feed": lambda: has(FEED.format("event", cursor), f'""p"": ?{key}\\b'),
             "the continuous backup": has_backup,
             "a view": lambda: has(f"SELECT p FROM k.by_v WHERE v = {key % 10} AND p = {key}", f"^{key}$"),
@@ -209,6 +190,7 @@ class OutageTest(OperationsTest):
         restored = set(map(int, new.cql("SELECT p FROM k.log")))
         self.assertLessEqual(set(load.logged[: during + 1]), restored)
 
+        self.box.run("backup", "stop", *nodes.contacts(nodes.others[:1]))
         nodes.heal()
         wait_until("the electorates are whole", lambda: nodes.total("accordd_cluster_absent_nodes") == 0)
         load.stop()

@@ -251,6 +251,15 @@ python_tests! { sites = "tests.operations.test_regions.SiteTest":
     a_keyspace_of_a_region_that_is_cut_off_serves_only_if_unconfirmed_roles_may,
 }
 
+python_tests! { distances = "tests.operations.test_distances.DistanceTest":
+    a_region_that_is_cut_off_reads_locally_within_the_bound,
+    all_pages_of_a_local_read_have_whole_transactions,
+    only_one_page_of_one_partition_needs_no_snapshot,
+    the_table_option_makes_only_the_local_levels_local,
+    programs_read_near_replicas_and_commit_checks_them,
+    the_nearest_regions_decide_and_a_value_crosses_about_once,
+}
+
 python_tests! { dev_regions = "tests.operations.test_dev_regions.RegionsTest":
     regions_are_distant_and_one_can_be_cut_off,
     separate_processes_use_the_same_links,
