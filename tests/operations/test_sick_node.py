@@ -121,6 +121,8 @@ class SickNodeTest(OperationsTest):
         self.await_named("A disk hangs", "node_hung", "disk_hung")
         self.assert_sends_drivers_away(IsBootstrappingErrorMessage, "does not finish a sync")
         self.assertRegex(self.status("--safe-to-stop=2"), "(?s)^node 2 is not safe to stop.*node 1 is not ready.*disk")
+        create = ("cql", *self.nodes.contacts([2]), "-e", "CREATE TABLE k.new (p int PRIMARY KEY)")
+        self.assertEqual(self.box.attempt(*create).stderr, "", "the statement has waited for node 1")
 
         self.disks[1].delay(sync_s=0.3)
         self.await_named("A disk is slow", "node_slow", "slow_syncs")

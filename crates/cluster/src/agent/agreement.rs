@@ -1,6 +1,6 @@
 //! Decides when a DDL statement may be acknowledged.
 //!
-//! Every node that is up must have the schema, and the leases of the others must have ended (see `lease.rs`).
+//! Every node that is up and votes must have the schema, and the leases of the others must have ended (see `lease.rs`).
 //!
 //! After a DROP or TRUNCATE, enough replicas of each shard of the table must have the schema that no quorum can form
 //! without one of them, and their transactions on the table must have finished. The drop
@@ -28,6 +28,8 @@ pub(super) struct Versions {
     pub(super) published: u64,
     /// The oldest that any node may still trust.
     pub(super) in_use: u64,
+    /// Whether `in_use` covers the nodes that a statement does not wait for.
+    pub(super) are_leased: bool,
 }
 
 struct Waiter {
@@ -113,14 +115,15 @@ impl Agreement {
     pub(super) fn answer(
         &mut self,
         now: Micros,
-        (cluster, Versions { published, in_use }): (&Cluster, Versions),
+        (cluster, Versions { published, in_use, are_leased }): (&Cluster, Versions),
         up: &BTreeMap<NodeId, Status>,
         awaits_drops: bool,
         out: &mut Outbox,
     ) {
         let is_known = |version: u64| {
-            published >= version
-                && up.values().all(|status| status.schema >= version && status.epoch >= cluster.epoch())
+            // A node with a hung or full disk cannot store the schema, and counts as down.
+            let mut awaited = up.values().filter(|status| status.is_able || !are_leased);
+            published >= version && awaited.all(|status| status.schema >= version && status.epoch >= cluster.epoch())
         };
         // This also runs while no statement waits, so that a later outage does not delay statements for an old drop.
         self.drops.pending.retain_mut(|drop| !is_known(drop.version) || drop.remains(cluster, up));

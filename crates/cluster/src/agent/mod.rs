@@ -268,7 +268,11 @@ impl<H: Hooks> Agent<H> {
         self.watch(now, &up);
         self.propose(now, clock, &up);
         let awaits_drops = !self.hooks.mutant(Mutant::DropNotAwaited);
-        let versions = Versions { published: self.published, in_use: self.schema_in_use(now.mono) };
+        let versions = Versions {
+            published: self.published,
+            in_use: self.schema_in_use(now.mono),
+            are_leased: self.local.allows_leases,
+        };
         self.agreement.answer(now.mono, (&self.cluster, versions), &up, awaits_drops, &mut self.out);
         // The record needs cluster version 5.
         if self.local.allows_identity {
