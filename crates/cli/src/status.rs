@@ -338,6 +338,10 @@ impl Report {
         if first.has_cluster_time && ahead.saturating_add(behind) > CLOCK_US {
             return None;
         }
+        // The ids have waited in a link that was cut.
+        if ahead.saturating_add(behind) < -CLOCK_US {
+            return None;
+        }
         Some(ahead.saturating_sub(behind) / 2)
     }
 }
@@ -463,5 +467,12 @@ mod tests {
         let report = report(nodes);
         assert_eq!([1, 2, 3].map(|id| report.clock_offset_us(id)), [Some(0), Some(2_000_000), None]);
         assert_eq!(report.problems, ["the clock of node 2 is 2000000 us from the others'"]);
+    }
+
+    #[test]
+    fn ids_that_arrive_after_a_cut_are_no_reading_of_a_clock() {
+        let mut nodes = vec![node(1), node(2), node(3)];
+        nodes[0].peers[0].clock_lead_us = Some(-47_000_000);
+        assert_eq!(report(nodes).level, Level::Well);
     }
 }
