@@ -23,7 +23,7 @@ use std::collections::{BTreeMap, VecDeque};
 /// The surveys of each period.
 const SURVEYS: u64 = 4;
 
-/// A table's moments end when it has had no local read for this many periods.
+/// A table's moments end when it has had no local read for this many periods, and no read's bound is still running.
 const WANTED_PERIODS: u64 = 60;
 
 /// The most surveys of a group that are in flight, and the most whose highest time is remembered.
@@ -120,7 +120,7 @@ impl Moments {
     /// The newest moment of the `wanted` tables, if it is at most `within` old. Further ones are made from now on.
     pub fn find(&mut self, now: Now, wanted: &Wanted, within: Micros, hooks: &impl Hooks) -> Option<Recent> {
         let group = self.groups.entry(wanted.group).or_default();
-        let until = now.mono + Micros(WANTED_PERIODS * self.period.0);
+        let until = now.mono + within.max(Micros(WANTED_PERIODS * self.period.0));
         let mut since = Some(Hlc(0));
         for &(table, digest) in &wanted.tables {
             let new = || Demand { digest, began: now.mono, until, since: None };
@@ -128,7 +128,7 @@ impl Moments {
             if demand.digest != digest {
                 *demand = new();
             }
-            demand.until = until;
+            demand.until = demand.until.max(until);
             since = since.zip(demand.since).map(|(one, other)| one.max(other));
         }
         let has_tables = |moment: &Moment| wanted.tables.iter().all(|(table, _)| moment.tables.contains(table));
@@ -341,5 +341,21 @@ impl Group {
         let is_surveyed = |at: Hlc| self.rounds.iter().any(|round| round.at == Some(at));
         self.moments
             .retain(|moment| recent.contains(&moment.at) || paged.contains_key(&moment.at) || is_surveyed(moment.at));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn moments_are_wanted_for_a_minute_or_the_longest_bound() {
+        let mut moments = Moments::new(Micros::from_secs(1));
+        let wanted = Wanted { group: 3, tables: vec![(TableId(1), 0)] };
+        let now = Now { mono: Micros(0), wall: Micros(0) };
+        for (within, until) in [(5, 60), (3600, 3600), (5, 3600)] {
+            moments.find(now, &wanted, Micros::from_secs(within), &protocol::NoHooks);
+            assert_eq!(moments.groups[&3].demands[&TableId(1)].until, Micros::from_secs(until));
+        }
     }
 }
