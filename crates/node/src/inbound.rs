@@ -1,8 +1,8 @@
 //! Decodes the peers' verified frames, and passes their messages to a worker's switch or to the node's services.
 
 use crate::health::REFUSAL_PREFIX;
+use crate::links::forwarding::{self, Envelope};
 use crate::observability::console::CONSOLE_PREFIX;
-use crate::peers::forwarding::{self, Envelope};
 use crate::storage::row_limit;
 use crate::workers::switch::route_and_run;
 use crate::workers::{Services, ToWorker, Worker};

@@ -1,10 +1,12 @@
 //! The links to the peers, which follow the members of the cluster.
 
+pub(crate) mod forwarding;
+
 use crate::identities::unix_seconds;
-use crate::peers::forwarding::Forwarding;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use auth::{AdminPublic, Identity, IdentityRecord};
 use cluster::{Cluster, Member, State};
+use forwarding::Forwarding;
 use protocol::{NodeId, NodeSet};
 use settings::Config;
 use std::cell::{OnceCell, RefCell};

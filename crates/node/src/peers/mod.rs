@@ -2,7 +2,6 @@
 
 pub(super) mod admission;
 pub(super) mod detection;
-pub(crate) mod forwarding;
 mod names;
 mod presence;
 mod view;

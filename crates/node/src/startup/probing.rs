@@ -2,8 +2,8 @@
 
 use super::services::NodeServices;
 use crate::links::Links;
+use crate::links::forwarding::Forwarding;
 use crate::peers::detection::Detection;
-use crate::peers::forwarding::Forwarding;
 use crate::peers::{ClusterView, PEER_WAIT, Verdicts};
 use crate::quorum_service::QuorumService;
 use crate::workers::{Clients, Services as _, ToWorker};
