@@ -36,6 +36,11 @@ def metrics_table(scrape: str) -> list[str]:
     return rows
 
 
+class NodesInRacks(Nodes):
+    def entry(self, node: int) -> str:
+        return f'{super().entry(node)}rack = "r{node}"\n'
+
+
 class GeneratedTablesTest(OperationsTest):
     maxDiff = None
 
@@ -47,8 +52,8 @@ class GeneratedTablesTest(OperationsTest):
         self.assertEqual(page.read_text(), current, f"{file} is stale; run this test with UPDATE=1")
 
     def test_the_tables_match_a_running_node(self) -> None:
-        # Some metrics exist only with logins, TLS, a peer, or a node that the writes cannot do without.
-        nodes = Nodes.with_logins(self.box, "cluster", 2, "secret", '[tls]\npeers = "required"').start()
+        # Some metrics exist only with logins, TLS, a peer, or a node or rack that the writes cannot do without.
+        nodes = NodesInRacks.with_logins(self.box, "cluster", 2, "secret", '[tls]\npeers = "required"').start()
         nodes.cql(f"CREATE KEYSPACE k {replication(2)}")
         scrape = nodes.get(1, "/metrics/prometheus")
         self.assert_current("docs/operate/monitoring.md", "conditions", conditions_table(scrape))

@@ -75,7 +75,8 @@ pub(super) fn add_sites(list: &mut List, sources: &Sources, facts: &Facts) {
     list.gauge("accordd_sites", sites.len() as u64, "data centres and racks that could be lost singly");
     for (kind, name, nodes) in sites {
         for keyspace in stopped_keyspaces(sources, &cluster, &facts.unable, &nodes) {
-            let help = "1 for each data centre or rack whose loss would stop writes to a keyspace";
+            let help =
+                "1 for each site whose loss would stop writes to a keyspace; system_auth stands for logins and DDL";
             let labels: [(_, &dyn std::fmt::Display); 3] = [("keyspace", &keyspace), ("kind", &kind), ("site", &name)];
             list.add(Kind::Gauge, "accordd_critical_site", &labels, 1, help);
         }
