@@ -24,7 +24,7 @@ mod parameter {
     pub(super) const NOW_IN_SECONDS: i32 = 0x100;
 }
 
-/// Consistency level of a request; transactional tables ignore it.
+/// Consistency level of a request; transactional tables ignore it, unless they have the option `local_reads`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Consistency {

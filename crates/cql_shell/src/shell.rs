@@ -94,7 +94,9 @@ impl Shell {
             Command::Consistency(level) => {
                 self.consistency = level.unwrap_or(self.consistency);
                 let name = LEVELS.iter().find(|(_, level)| *level == self.consistency).map_or("?", |(name, _)| *name);
-                self.print(&format!("consistency level {name}; transactional tables ignore it\n"))
+                let exception =
+                    if matches!(name, "LOCAL_ONE" | "LOCAL_QUORUM") { ", unless they have local_reads" } else { "" };
+                self.print(&format!("consistency level {name}; transactional tables ignore it{exception}\n"))
             }
             Command::Expand(flag) => {
                 self.is_expanded = flag.unwrap_or(self.is_expanded);

@@ -11,13 +11,17 @@ use tokio::time::sleep;
 #[derive(Debug, clap::Args)]
 #[group(id = "fence")]
 pub(crate) struct Args {
-    #[arg(value_name = "ID", required_unless_present = "data_centre")]
+    #[arg(value_name = "ID", required_unless_present = "data_centre", value_parser = parse_id)]
     ids: Vec<u32>,
     /// Fence all nodes of this data centre.
     #[arg(long, value_name = "NAME", alias = "data-center")]
     data_centre: Option<String>,
     #[command(flatten)]
     wait: Wait,
+}
+
+fn parse_id(text: &str) -> Result<u32, &'static str> {
+    text.parse().map_err(|_| "a node's id is a number; name a data centre with --data-centre")
 }
 
 fn is_fenced(node: &NodeRow) -> bool {

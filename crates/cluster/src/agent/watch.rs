@@ -146,7 +146,8 @@ impl<H: Hooks> Agent<H> {
     pub(crate) fn lost_quorum(&self, now: Now, statuses: &BTreeMap<NodeId, Status>) -> Option<String> {
         let down = self.lacking(&statuses.keys().copied().collect()).filter(|_| self.peers.has_listened(now.mono))?;
         Some(format!(
-            "a quorum of the metadata's replicas, which needs {}; if a majority is lost for good, see `accordd backup salvage --help`",
+            "a quorum of the metadata's replicas, which needs {}; if those are only cut off, ask one of them; \
+             if a majority is lost for good, see `accordd backup salvage --help`",
             named(&down)
         ))
     }
@@ -319,7 +320,10 @@ mod tests {
             assert_eq!(stage.run(seconds, true, &[]), "node 1, which has just started or resumed, to hear its peers");
         }
         let lost = stage.run(5, false, &[]);
-        assert!(lost.contains("which needs nodes 2, 3; if a majority is lost for good"), "{lost}");
+        assert!(
+            lost.contains("nodes 2, 3; if those are only cut off, ask one of them; if a majority is lost"),
+            "{lost}"
+        );
         let unable = stage.run(5, false, &[2]);
         assert!(unable.ends_with("which needs nodes 1, 3 to vote again"), "{unable}");
     }

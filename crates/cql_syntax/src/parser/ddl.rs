@@ -427,6 +427,7 @@ impl Parser<'_> {
                 self.slice().to_owned()
             }
             Kind::Word if self.is_word("true") || self.is_word("false") => self.slice().to_ascii_lowercase(),
+            Kind::Duration => return Err(self.unexpected("a constant in quotes")),
             _ => return Err(self.unexpected("a constant")),
         };
         self.advance()?;

@@ -15,7 +15,10 @@ impl Parser<'_> {
             self.expect_word("snapshot")?;
             if self.accept_word("within")? {
                 let Some(millis) = cql_value::Duration::parse_staleness(self.slice()) else {
-                    let message = format!("WITHIN needs a time from 1ms to 1h, such as 5s, but got {}", self.found());
+                    let message = format!(
+                        "WITHIN needs a time from 1ms to 1h, such as 5s without quotes, but got {}",
+                        self.found()
+                    );
                     return Err(Error::syntax(self.token.at, message));
                 };
                 self.advance()?;
