@@ -3,23 +3,26 @@
 //! Each replica indexes its own rows, and an index only narrows the listing of a scan. The scan reads and filters the
 //! partitions that are listed, so an index may list too many, such as those of deleted rows, but never too few.
 //!
-//! From cluster version 3, the read of a partition with many rows carries the term too, and returns only the rows that
-//! have it. That result does not depend on whether the replica has used its index.
+//! From cluster version 3, the read of a partition with many rows carries a term too, and returns only the rows that
+//! have it. That result does not depend on whether the replica has used its index. From version 6, it carries the terms
+//! of all indexed conditions, also ranges, and the replica chooses an index.
 //!
 //! ```text
 //! body   index id u32 | definition | term | plan          kind 6, with the version of the plan
+//!        0xffffffff | lookups in MessagePack | plan       the same from cluster version 6, unless there is only one term
 //! ```
 
 use crate::BodyKind;
 use crate::plan::{Filter, FilterKind};
 use crate::row::{Row, clustering_of, name_of, stored_values};
 use crate::template::IndexUse;
+use cql_schema::decode_exactly;
 use cql_schema::index_terms::{Definition, Location, TERM_MAX, term};
 use cql_syntax::ast::{Comparison, IndexTarget};
 use cql_value::encoding::{Reader, put_bytes};
 use cql_value::{components, partition_component};
 use protocol::message::IndexLookup;
-use protocol::{Blob, Bytes, Key, TableId};
+use protocol::{Blob, Bytes, ClusterVersion, Key, TableId};
 
 /// The first `most` terms of one entry of a partition.
 pub(crate) fn terms(definition: &Definition, key: &Key, name: &[u8], value: &[u8], most: usize) -> Vec<Vec<u8>> {
@@ -41,54 +44,83 @@ pub(crate) fn terms(definition: &Definition, key: &Key, name: &[u8], value: &[u8
     }
 }
 
-/// The term that every row of a read must have.
-pub(crate) struct RowTerm {
-    pub(crate) lookup: IndexLookup,
-    definition: Definition,
+/// The most indexes that one query tries.
+pub(crate) const LOOKUPS_MAX: usize = 8;
+
+/// No index has this id.
+const SEVERAL: u32 = u32::MAX;
+
+/// The terms that every row of a read must have: one of each lookup.
+pub(crate) struct RowTerms {
+    pub(crate) lookups: Vec<IndexLookup>,
+    definitions: Vec<Definition>,
 }
 
-impl RowTerm {
-    /// `plan` with the term of `lookup`, or unchanged if that has several terms.
-    pub(crate) fn attach(lookup: &IndexLookup, plan: Blob) -> Blob {
-        if lookup.end.as_ref().is_none_or(|end| end.strip_suffix(&[0]) != Some(&lookup.start)) {
+impl RowTerms {
+    /// `plan` with those of the `lookups` that the replicas understand.
+    pub(crate) fn attach(lookups: &[IndexLookup], plan: Blob, version: ClusterVersion) -> Blob {
+        let Some(first) = lookups.first().filter(|_| version >= ClusterVersion::V3) else { return plan };
+        let mut bytes = Vec::new();
+        if first.is_one_term() && (lookups.len() == 1 || version < ClusterVersion::V6) {
+            bytes.extend(first.id.0.to_be_bytes());
+            put_bytes(&mut bytes, &first.definition);
+            put_bytes(&mut bytes, &first.start);
+        } else if version >= ClusterVersion::V6 {
+            bytes.extend(SEVERAL.to_be_bytes());
+            put_bytes(&mut bytes, &rmp_serde::to_vec(lookups).expect("encoding into a vector cannot fail"));
+        } else {
             return plan;
         }
-        let mut bytes = lookup.id.0.to_be_bytes().to_vec();
-        put_bytes(&mut bytes, &lookup.definition);
-        put_bytes(&mut bytes, &lookup.start);
         bytes.extend_from_slice(&plan.bytes);
         Blob { kind: BodyKind::Indexed.tag(), version: plan.version, bytes: bytes.into() }
     }
 
-    /// Splits a body of [`Self::attach`] into its term and its plan.
+    /// Splits a body of [`Self::attach`] into its terms and its plan.
     pub(crate) fn open(kind: u8, body: &[u8]) -> Option<(Self, &[u8])> {
         if kind != BodyKind::Indexed.tag() {
             return None;
         }
         let mut from = Reader(body);
-        let id = TableId(from.u32()?);
-        let definition = Bytes::copy_of(from.bytes()?);
-        let start = Bytes::copy_of(from.bytes()?);
-        let end = Some([&start[..], &[0]].concat().into());
-        let lookup = IndexLookup { id, definition, start, end };
-        Some((Self { definition: Definition::decode(&lookup.definition)?, lookup }, from.0))
+        let lookups: Vec<IndexLookup> = match from.u32()? {
+            SEVERAL => decode_exactly(from.bytes()?)?,
+            id => {
+                let definition = Bytes::copy_of(from.bytes()?);
+                let start = Bytes::copy_of(from.bytes()?);
+                let end = Some([&start[..], &[0]].concat().into());
+                vec![IndexLookup { id: TableId(id), definition, start, end }]
+            }
+        };
+        let definitions = lookups.iter().map(|lookup| Definition::decode(&lookup.definition)).collect::<Option<_>>()?;
+        (lookups.len() <= LOOKUPS_MAX).then_some((Self { lookups, definitions }, from.0))
     }
 
-    /// Whether a row of the partition `key` has the term. Deleted and expired values do not count.
-    pub(crate) fn is_in(&self, key: &Key, row: &Row<'_>) -> bool {
-        let is_wanted = |term: Vec<u8>| *term == *self.lookup.start;
-        match self.definition.location {
-            Location::Cell(column) => row.values(column).any(|cell| {
-                self.definition.cell_terms(cell.path.is_some(), cell.value.unwrap_or_default()).any(is_wanted)
-            }),
-            _ => terms(&self.definition, key, &name_of(row.clustering), &[], usize::MAX).into_iter().any(is_wanted),
-        }
+    /// Whether a row of the partition `key` has the terms. Deleted and expired values do not count.
+    pub(crate) fn are_in(&self, key: &Key, row: &Row<'_>) -> bool {
+        self.lookups.iter().zip(&self.definitions).all(|(lookup, definition)| {
+            let is_wanted =
+                |term: Vec<u8>| *lookup.start <= *term && lookup.end.as_deref().is_none_or(|end| *term < *end);
+            match definition.location {
+                Location::Cell(column) => row.values(column).any(|cell| {
+                    definition.cell_terms(cell.path.is_some(), cell.value.unwrap_or_default()).any(is_wanted)
+                }),
+                _ => terms(definition, key, &name_of(row.clustering), &[], usize::MAX).into_iter().any(is_wanted),
+            }
+        })
     }
+}
+
+/// The lookups of a query, in an order that does not depend on that of its conditions. Single terms come first.
+pub(crate) fn lookups(indexes: &[IndexUse], filters: &[Filter<'_>]) -> Vec<IndexLookup> {
+    let mut lookups = Vec::from_iter(indexes.iter().map(|index| index.lookup(filters)));
+    lookups.sort_by_key(|lookup| (!lookup.is_one_term(), lookup.id, lookup.start.clone()));
+    lookups.dedup();
+    lookups.truncate(LOOKUPS_MAX);
+    lookups
 }
 
 impl IndexUse {
     /// The range of terms outside of which no row passes `filters`.
-    pub(crate) fn lookup(&self, filters: &[Filter<'_>]) -> IndexLookup {
+    fn lookup(&self, filters: &[Filter<'_>]) -> IndexLookup {
         let (definition, mut first, mut last) = (&self.definition, Vec::new(), None::<Vec<u8>>);
         for Filter { kind, values, .. } in self.filters.iter().map(|index| &filters[*index]) {
             let (comparison, term) = match (kind, &values[..]) {
@@ -127,5 +159,20 @@ impl FilterKind {
             Self::Analyzed(analyzed, _) => target == analyzed,
             Self::Tuple(..) | Self::Like => false,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_range_of_terms_is_pinned_and_waits_for_cluster_version_6() {
+        let range =
+            IndexLookup { id: TableId(5), definition: Bytes::copy_of(b"d"), start: Bytes::copy_of(b"a"), end: None };
+        let plan = Blob { kind: BodyKind::Plan.tag(), version: 2, bytes: Bytes::copy_of(b"plan") };
+        let attach = |version| RowTerms::attach(std::slice::from_ref(&range), plan.clone(), version);
+        assert_eq!(attach(ClusterVersion::V5), plan);
+        assert_eq!(&*attach(ClusterVersion::V6).bytes, b"\xff\xff\xff\xff\x0a\x91\x94\x05\xc4\x01d\xc4\x01a\xc0plan");
     }
 }

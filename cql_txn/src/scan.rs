@@ -97,8 +97,8 @@ pub struct Scan {
     range: Option<Range>,
     /// The key after which the next listing starts.
     listed_after: Option<Key>,
-    /// Narrows the listings.
-    index: Option<IndexLookup>,
+    /// The indexes that can narrow the listings. The first range reads try them all, and leave one.
+    lookups: Vec<IndexLookup>,
     /// The partitions that have not been read yet.
     keys: VecDeque<Key>,
     /// The partitions whose reads are in flight.
@@ -220,7 +220,7 @@ impl Scan {
                 table: self.table,
                 after: self.listed_after.clone(),
                 most,
-                index: self.index.clone(),
+                index: self.lookups.first().cloned(),
             }));
         } else {
             let count = self.pace.round(wanted).min(self.keys.len());

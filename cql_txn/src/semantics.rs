@@ -28,7 +28,7 @@ mod writes;
 pub use mutants::MutantSemantics;
 
 use crate::allowance::{self, Allowance};
-use crate::index::RowTerm;
+use crate::index::RowTerms;
 use crate::once::{self, REQUESTS_TABLE};
 use crate::plan::{Plan, layout_of};
 use crate::program;
@@ -230,7 +230,7 @@ impl Semantics for CqlSemantics {
 fn plan_bytes(body: &Blob) -> Option<&[u8]> {
     match BodyKind::of(body)? {
         BodyKind::Plan => Some(&body.bytes),
-        BodyKind::Indexed => RowTerm::open(body.kind, &body.bytes).map(|(_, plan)| plan),
+        BodyKind::Indexed => RowTerms::open(body.kind, &body.bytes).map(|(_, plan)| plan),
         BodyKind::Once => once::open(body).map(|(_, plan)| plan),
         BodyKind::Program | BodyKind::Bundle | BodyKind::Ranked | BodyKind::Ddl | BodyKind::Roles => None,
         BodyKind::Register | BodyKind::LateWrite | BodyKind::BatchCopy | BodyKind::ModeCopy => None,
@@ -242,7 +242,7 @@ fn decode_plan(body: &Blob) -> Option<Plan<'_>> {
 }
 
 fn reads_of(body: &Blob) -> Option<Reads<'_>> {
-    let term = RowTerm::open(body.kind, &body.bytes).map(|(term, _)| term);
+    let term = RowTerms::open(body.kind, &body.bytes).map(|(term, _)| term);
     Some(Reads::of(decode_reads(body)?, term, Allowance::limit_of(body)))
 }
 

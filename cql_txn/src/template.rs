@@ -65,8 +65,8 @@ pub(crate) struct Template {
     pub(crate) page_header: Option<Header>,
     /// The rows outside of which no row passes the filters, if the filters restrict the leading clustering columns.
     pub(crate) filtered_rows: Option<RowsUse>,
-    /// The index that finds the rows within a partition.
-    pub(crate) row_index: Option<IndexUse>,
+    /// The indexes that can find the rows within a partition.
+    pub(crate) row_indexes: Vec<IndexUse>,
     /// Unlike the statements of a transaction, those of a batch may assign the same cell.
     pub(crate) is_batch: bool,
     /// Whether it is a batch without UNLOGGED or COUNTER.

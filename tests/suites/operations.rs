@@ -260,6 +260,11 @@ python_tests! { distances = "tests.operations.test_distances.DistanceTest":
     the_nearest_regions_decide_and_a_value_crosses_about_once,
 }
 
+python_tests! { indexes = "tests.operations.test_indexes.IndexTest":
+    the_rarest_condition_finds_the_partitions_in_any_order,
+    any_conditions_give_the_rows_that_pass_them_all,
+}
+
 python_tests! { dev_regions = "tests.operations.test_dev_regions.RegionsTest":
     regions_are_distant_and_one_can_be_cut_off,
     separate_processes_use_the_same_links,

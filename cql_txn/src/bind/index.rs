@@ -1,4 +1,4 @@
-//! Resolves CREATE INDEX and DROP INDEX, and chooses the index for a SELECT.
+//! Resolves CREATE INDEX and DROP INDEX, and finds the indexes that can serve a SELECT.
 
 use super::Binder;
 use crate::plan::FilterKind;
@@ -46,28 +46,39 @@ impl<'a> Binder<'a> {
         }
     }
 
-    /// The best index, if it tells the rows of a partition apart.
-    pub(super) fn row_index(&self, table: usize, filters: &[FilterUse]) -> Option<IndexUse> {
+    /// The indexes that tell the rows of a partition apart.
+    pub(super) fn row_indexes(&self, table: usize, filters: &[FilterUse]) -> Vec<IndexUse> {
         let of = self.tables[table].table;
         if of.clustering().is_empty() || of.storage() != Storage::Accord {
-            return None;
+            return Vec::new();
         }
-        let index = self.best_index(table, filters)?;
-        let column = self.column_at(table, filters[*index.filters.first()?].column);
-        matches!(column.kind, ColumnKind::Clustering | ColumnKind::Regular).then_some(index)
+        let mut indexes = self.index_uses(table, filters);
+        indexes.retain(|index| match self.column_at(table, filters[index.filters[0]].column).kind {
+            ColumnKind::Regular => true,
+            // The slices of the read usually cover such a range.
+            ColumnKind::Clustering => !index.filters.iter().all(|at| is_bound(&filters[*at])),
+            ColumnKind::PartitionKey | ColumnKind::Static => false,
+        });
+        indexes
     }
 
-    /// The index of the first equality that has one, or else of the first bound.
-    pub(super) fn best_index(&self, table: usize, filters: &[FilterUse]) -> Option<IndexUse> {
-        let is_bound = |filter: &&FilterUse| matches!(filter.kind, FilterKind::Compare(of) | FilterKind::Tuple(of, _) if of != Comparison::Eq);
-        let best = filters.iter().filter(|filter| self.index_for(table, filter).is_some()).min_by_key(is_bound)?;
-        let index = self.index_for(table, best)?;
-        let mut served: Vec<usize> =
-            (0..filters.len()).filter(|at| self.index_for(table, &filters[*at]) == Some(index)).collect();
-        // Each of two CONTAINS may be met by another element, so only bounds narrow each other.
-        if !matches!(best.kind, FilterKind::Compare(_) | FilterKind::Tuple(..)) {
-            served.truncate(1);
+    /// Each index that can find the rows, with the filters that it serves. The bound values decide between them.
+    pub(super) fn index_uses(&self, table: usize, filters: &[FilterUse]) -> Vec<IndexUse> {
+        let mut uses: Vec<IndexUse> = Vec::new();
+        for (at, filter) in filters.iter().enumerate() {
+            let Some(index) = self.index_for(table, filter) else { continue };
+            // Each of two CONTAINS may be met by another element, so only comparisons narrow each other.
+            let narrows = matches!(filter.kind, FilterKind::Compare(_) | FilterKind::Tuple(..));
+            if let Some(known) = uses.iter_mut().find(|known| narrows && known.id == index.id) {
+                known.filters.push(at);
+            } else if let Some(definition) = Definition::of(self.tables[table].table, index) {
+                uses.push(IndexUse { id: index.id, definition, filters: vec![at] });
+            }
         }
-        Some(IndexUse { id: index.id, definition: Definition::of(self.tables[table].table, index)?, filters: served })
+        uses
     }
+}
+
+fn is_bound(filter: &FilterUse) -> bool {
+    matches!(filter.kind, FilterKind::Compare(of) | FilterKind::Tuple(of, _) if of != Comparison::Eq)
 }

@@ -81,9 +81,9 @@ impl Binder<'_> {
             return Err(self.needs_filtering(table, relation));
         }
         if is_scan {
-            self.template.scan.get_or_insert_default().index = self.best_index(table, &split.filters);
+            self.template.scan.get_or_insert_default().indexes = self.index_uses(table, &split.filters);
         }
-        self.template.row_index = self.row_index(table, &split.filters);
+        self.template.row_indexes = self.row_indexes(table, &split.filters);
         self.template.filtered_rows = self.filtered_rows(table, &split.filters);
         Ok(split)
     }

@@ -42,7 +42,7 @@ mod tests {
         let source = |token: i64| TokenUse::Value(Source::Bytes(token.to_be_bytes().to_vec()), At::NOWHERE);
         let scan = ScanUse {
             bounds: bounds.iter().map(|(comparison, token)| (*comparison, source(*token))).collect(),
-            index: None,
+            indexes: Vec::new(),
         };
         let range = of(&scan, &table, &[]).expect("constant bounds are valid");
         range.map(|range| (range.start.map(|start| start.0), range.end.0))

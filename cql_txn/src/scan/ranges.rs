@@ -8,8 +8,9 @@ use crate::result::run::{self, RunItem};
 use crate::result::{Portion, response_size};
 use cql_value::encoding::Reader;
 use cql_value::error::Error;
-use protocol::message::{ListKeys, RangeRead};
+use protocol::message::{IndexLookup, ListKeys, RangeRead};
 use protocol::{Key, Range, Token};
+use std::cmp::Reverse;
 use std::collections::VecDeque;
 
 /// The most range reads of one scan that run at once.
@@ -20,6 +21,9 @@ const COST_AIMED: u128 = RangeRead::COST_MAX as u128 * 3 / 4;
 
 /// The most bytes that a range read takes from one partition.
 const BUDGET_MAX: usize = 128 << 10;
+
+/// The partitions that each index lists in its trial.
+const TRIED_MAX: u32 = 6;
 
 /// The most partitions that one step takes.
 const TAKEN_MAX: usize = 1024;
@@ -40,6 +44,8 @@ pub(super) struct Ranges {
     pub(super) found: VecDeque<Found>,
     /// The ranges in flight whose results will follow without a gap.
     asked: VecDeque<Range>,
+    /// The results so far of the round that tries each index.
+    trials: Vec<RangeRead>,
     /// The tokens that all rounds have covered.
     tokens: u128,
     /// The tokens and the cost of the last round, and the rows that the page had before it.
@@ -77,8 +83,10 @@ impl Scan {
 
     /// The next range reads within `range`, which is the rest of the scan. `most` is the size of a plain listing.
     pub(super) fn read_ranges(&mut self, prepared: &Prepared, range: Range, most: u32) -> Result<ScanStep, Error> {
-        let planned =
-            self.ranges.plan(self.rows.len(), self.wanted(), self.pace.step_cost_max).filter(|_| self.index.is_none());
+        let planned = self
+            .ranges
+            .plan(self.rows.len(), self.wanted(), self.pace.step_cost_max)
+            .filter(|_| self.lookups.is_empty());
         let mut asked = VecDeque::from([range]);
         if let Some((width, count)) = planned {
             let start = self.start_in(range);
@@ -94,14 +102,19 @@ impl Scan {
                 }
             }
         }
-        let list = |range: &Range| ListKeys {
-            range: *range,
+        let is_trial = self.lookups.len() > 1;
+        let most = if is_trial { most.min(TRIED_MAX) } else { most };
+        let list = |range: Range, index: Option<&IndexLookup>| ListKeys {
+            range,
             table: self.table,
             after: self.listed_after.clone(),
             most: if planned.is_some() { u32::MAX } else { most },
-            index: self.index.clone(),
+            index: index.cloned(),
         };
-        let lists = asked.iter().map(list).collect();
+        let lists = match &self.lookups[..] {
+            [] => asked.iter().map(|range| list(*range, None)).collect(),
+            lookups => lookups.iter().map(|lookup| list(range, Some(lookup))).collect(),
+        };
         self.ranges = Ranges { asked, tokens: self.ranges.tokens, rows_before: self.rows.len(), ..Ranges::default() };
         self.pace.record_listing(most as usize);
         let any = [Key::new(range.group, self.table, &[0])];
@@ -111,8 +124,30 @@ impl Scan {
         Ok(ScanStep::ReadRanges(lists, ranked.unwrap_or(body)))
     }
 
+    /// Returns the best read once each index has been tried, and keeps only its index.
+    ///
+    /// Each read is right by itself. Tokens are hashes, so the one that has come farthest has the fewest partitions left.
+    /// Replicas cannot choose for themselves: each may lack another of the writes that make a row match.
+    fn choose_index(&mut self, read: RangeRead) -> Option<RangeRead> {
+        if self.lookups.len() < 2 {
+            return Some(read);
+        }
+        self.ranges.trials.push(read);
+        if self.ranges.trials.len() < self.lookups.len() {
+            return None;
+        }
+        let trials = std::mem::take(&mut self.ranges.trials).into_iter().zip(std::mem::take(&mut self.lookups));
+        let (read, lookup) = trials.min_by_key(|(read, _)| {
+            let cost = read.parts.iter().map(|part| part.cost).fold(0, u64::saturating_add);
+            (read.through.clone().map(Reverse), cost)
+        })?;
+        self.lookups.push(lookup);
+        Some(read)
+    }
+
     /// Accepts the result of the next list of [`ScanStep::ReadRanges`].
     pub fn range_read(&mut self, read: RangeRead) -> Result<(), Error> {
+        let Some(read) = self.choose_index(read) else { return Ok(()) };
         let (Some(asked), Some(range)) = (self.ranges.asked.pop_front(), self.range) else { return Ok(()) };
         let start = self.start_in(asked);
         let end = read.through.as_ref().map_or(asked.end, |last| last.routing.token);

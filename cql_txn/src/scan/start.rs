@@ -83,9 +83,9 @@ impl Prepared {
             Some(projection) => left = left.or(projection.limit),
             None => {}
         }
-        let index = match template.scan.as_ref().and_then(|scan| scan.index.as_ref()) {
-            Some(index) => Some(index.lookup(&template.filters(&values)?)),
-            None => None,
+        let lookups = match template.scan.as_ref().filter(|scan| !scan.indexes.is_empty()) {
+            Some(scan) => crate::index::lookups(&scan.indexes, &template.filters(&values)?),
+            None => Vec::new(),
         };
         let page_bytes = page_size.filter(|_| is_v2).map(|_| PAGE_BYTES.min(paging.bytes_max));
         let whole_budget = (is_named && state.is_none()).then(|| {
@@ -112,7 +112,7 @@ impl Prepared {
             left: left.map(|limit| state.as_ref().map_or(limit, |state| limit.min(state.left))),
             position: state.map(|state| state.position),
             per_partition,
-            index,
+            lookups,
             projection,
             page_size,
             page_bytes,

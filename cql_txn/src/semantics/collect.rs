@@ -1,7 +1,7 @@
 //! Performs a plan's reads on a replica. [`super::slots`] describes the data that they produce.
 
 use super::slots::{READ, UNREADABLE};
-use crate::index::RowTerm;
+use crate::index::RowTerms;
 use crate::plan::{
     Fetched, Plan, PlanTable, RETAINED_MAX, ROW_TIMES, ROW_WRITE_TIME, Read, ReadMode, Slice, fetched_of,
 };
@@ -15,7 +15,7 @@ use std::borrow::Cow;
 /// The reads of a plan, grouped by partition so that a plan with many keys is not searched again for each.
 pub(super) struct Reads<'a> {
     plan: Plan<'a>,
-    term: Option<RowTerm>,
+    term: Option<RowTerms>,
     /// The indices of the reads, sorted by table and partition, and otherwise in plan order.
     sorted: SmallVec<[usize; 4]>,
     /// Each partition's share of the plan's [`crate::Allowance`].
@@ -28,7 +28,7 @@ fn partition_of<'p>(plan: &'p Plan<'_>, read: usize) -> (TableId, &'p [u8]) {
 }
 
 impl<'a> Reads<'a> {
-    pub(super) fn of(plan: Plan<'a>, term: Option<RowTerm>, allowance: Option<usize>) -> Self {
+    pub(super) fn of(plan: Plan<'a>, term: Option<RowTerms>, allowance: Option<usize>) -> Self {
         let mut sorted: SmallVec<[usize; 4]> = (0..plan.steps.reads.len()).collect();
         sorted.sort_by_key(|read| partition_of(&plan, *read));
         let share = allowance.map(|bytes| bytes / plan.steps.keys.len().max(1));
@@ -103,7 +103,7 @@ pub(super) fn collect_one(
 /// One read of one partition. Its methods return `None` if an entry cannot be decoded.
 struct Reading<'a> {
     key: &'a Key,
-    term: Option<&'a RowTerm>,
+    term: Option<&'a RowTerms>,
     read: &'a Read<'a>,
     table: &'a PlanTable<'a>,
     /// The sorted ids of the table's dropped columns.
@@ -216,7 +216,7 @@ impl Reading<'_> {
                 ReadMode::Occupied => row.is_occupied(),
                 _ => row.exists_without(self.dropped),
             };
-            if is_live && !is_static && self.term.is_none_or(|term| term.is_in(self.key, &row)) {
+            if is_live && !is_static && self.term.is_none_or(|term| term.are_in(self.key, &row)) {
                 is_cut = count > 0 && read.budget.is_some_and(|budget| out.len() - start >= budget as usize);
                 if is_cut {
                     return row.end(false);
@@ -240,7 +240,7 @@ impl Reading<'_> {
                         goes_on == Some(true)
                     };
                     match self.term {
-                        Some(term) => rows.scan_term(&term.lookup, &span, read.backwards, &mut visit_entry),
+                        Some(term) => rows.scan_terms(&term.lookups, &span, read.backwards, &mut visit_entry),
                         None => rows.scan(&span, read.backwards, &mut visit_entry),
                     }
                 }

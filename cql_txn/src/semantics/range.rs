@@ -5,7 +5,7 @@ use super::meter::Meter;
 use super::returned;
 use super::slots::Slots;
 use crate::BodyKind;
-use crate::index::RowTerm;
+use crate::index::RowTerms;
 use crate::nearest::{Leaders, Ranking};
 use crate::plan::{Plan, Returning};
 use crate::result::{Portion, run};
@@ -39,7 +39,7 @@ impl<'a> PageReader<'a> {
         let (term, bytes) = if kind == BodyKind::Plan.tag() {
             (None, bytes)
         } else {
-            RowTerm::open(kind, bytes).map(|(term, bytes)| (Some(term), bytes))?
+            RowTerms::open(kind, bytes).map(|(term, bytes)| (Some(term), bytes))?
         };
         let plan = Plan::decode(bytes, body.version)?;
         let ([key], Returning::Rows { items, limit, page: Some(page), .. }) =

@@ -4,7 +4,7 @@ use super::expand::{self, successor};
 use super::size::PlanSize;
 use super::{FilledPlan, Filling, ItemUse, KeyPart, LimitUse, ReturningUse, Template, Value};
 use crate::BodyKind;
-use crate::index::RowTerm;
+use crate::index::{self, RowTerms};
 use crate::plan::{Header, PageLimit, Returning, Slice, Slices, Steps};
 use cql_value::error::Error;
 use protocol::{Blob, ClusterVersion, Key};
@@ -122,8 +122,8 @@ impl Template {
         let bytes = steps.encode(&self.encoded_tables).into();
         let mut body = Blob { kind: BodyKind::Plan.tag(), version: self.body_version(&steps, wanted.version), bytes };
         drop(steps);
-        if let Some(index) = self.row_index.as_ref().filter(|_| wanted.version >= ClusterVersion::V3) {
-            body = RowTerm::attach(&index.lookup(&self.filters(values)?), body);
+        if !self.row_indexes.is_empty() {
+            body = RowTerms::attach(&index::lookups(&self.row_indexes, &self.filters(values)?), body, wanted.version);
         }
         Ok(FilledPlan { keys, body, is_read_only: true, oldest_unguarded: None, derived: Vec::new() })
     }

@@ -18,10 +18,10 @@ pub(crate) const RING_END: Token = Token(i64::MIN);
 #[derive(Clone, PartialEq, Debug, Default)]
 pub(crate) struct ScanUse {
     pub(crate) bounds: Vec<(Comparison, TokenUse)>,
-    pub(crate) index: Option<IndexUse>,
+    pub(crate) indexes: Vec<IndexUse>,
 }
 
-/// The index that narrows the listing of a scan.
+/// An index that can narrow the listing of a scan, or the read of a partition.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct IndexUse {
     pub(crate) id: TableId,

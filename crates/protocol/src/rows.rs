@@ -100,11 +100,11 @@ pub trait PartitionReader {
     /// The span must not include the header.
     fn scan(&mut self, span: &Span, backwards: bool, visit: &mut dyn FnMut(&[u8], &Bytes) -> bool);
 
-    /// Like [`Self::scan`], but may leave out the entries that lack the first term of `lookup`. Which of those it
-    /// passes varies between replicas.
-    fn scan_term(
+    /// Like [`Self::scan`], but may leave out the entries that lack the terms of any of the `lookups`. Which of
+    /// those it passes varies between replicas.
+    fn scan_terms(
         &mut self,
-        _lookup: &IndexLookup,
+        _lookups: &[IndexLookup],
         span: &Span,
         backwards: bool,
         visit: &mut dyn FnMut(&[u8], &Bytes) -> bool,

@@ -152,10 +152,10 @@ impl Buffer {
         Some(index.list(list, lookup, |key| self.get(key)))
     }
 
-    /// The entries of one partition that may have the first term of `lookup`, if the buffer keeps its index.
+    /// The entries of one partition that may have a term of `lookup`, if the buffer keeps its index and that can tell.
     pub(crate) fn names_with_term(&self, key: &Key, lookup: &IndexLookup) -> Option<Names> {
         let index = self.indexes.iter().find(|index| index.serves(key.table, lookup))?;
-        Some(index.names_of(&lookup.start, key))
+        index.names_of(lookup, key)
     }
 
     /// A buffer for merging one entry. It is freed with the write buffer.

@@ -6,10 +6,9 @@
 use crate::buffer::Deltas;
 use crate::delta::Delta;
 use crate::entry_map::EntryMap;
-use crate::key;
 use crate::terms::{self, OVERFLOW};
 use protocol::message::{IndexLookup, KeysListed, ListKeys};
-use protocol::{Bytes, Indexer, Key, Span, TableId};
+use protocol::{Bytes, Indexer, Key, Size, TableId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Bound;
@@ -20,6 +19,9 @@ const TERM_OVERHEAD: usize = 192;
 
 /// The buffers that keep an index after its last lookup. A dropped index thus stops costing anything.
 const IDLE_BUFFERS_MAX: u32 = 64;
+
+/// The most terms and entries that the store's thread goes through to find the rows of a range in one partition.
+const RANGE_MAX: Size = Size::new("buffered terms of a range", 1024, 2);
 
 /// The names of some entries of a partition.
 pub(crate) type Names = EntryMap<(), 1>;
@@ -83,13 +85,30 @@ impl BufferIndex {
         }
     }
 
-    pub(crate) fn names_of(&self, term: &Bytes, key: &Key) -> Names {
-        let under = |term: Bytes| self.names.get(&(term, Some(key.clone()))).cloned().unwrap_or_default();
-        let mut names = under(term.clone());
-        for (name, ()) in under(Bytes::copy_of(OVERFLOW)).range((Bound::Unbounded, Bound::Unbounded), false) {
+    /// The entries of one partition that may have a term of `lookup`; `None` if finding them would take too long.
+    pub(crate) fn names_of(&self, lookup: &IndexLookup, key: &Key) -> Option<Names> {
+        let under = |term: Bytes| self.names.get(&(term, Some(key.clone())));
+        let mut names = Names::default();
+        let mut further = Vec::from_iter(under(Bytes::copy_of(OVERFLOW)));
+        if lookup.is_one_term() {
+            names = under(lookup.start.clone()).cloned().unwrap_or_default();
+        } else {
+            let terms = lookup.terms();
+            let in_range = self.names.range((lookup.start.clone(), None)..);
+            let in_range = in_range.take_while(|((term, _), _)| terms.contains(term));
+            if in_range.clone().nth(RANGE_MAX.get()).is_some() {
+                return None;
+            }
+            further.extend(in_range.filter(|((_, of), _)| of.as_ref() == Some(key)).map(|(_, names)| names));
+        }
+        let further = further.into_iter().flat_map(|names| names.range((Bound::Unbounded, Bound::Unbounded), false));
+        for (count, (name, ())) in further.enumerate() {
+            if count == RANGE_MAX.get() && !lookup.is_one_term() {
+                return None;
+            }
             names.insert(name.clone(), ());
         }
-        names
+        Some(names)
     }
 
     /// The first page of the partitions that have one of the terms. `deltas_of` returns a partition of the buffer.
@@ -99,9 +118,9 @@ impl BufferIndex {
         lookup: &IndexLookup,
         deltas_of: impl Fn(&Key) -> Option<&'b Deltas>,
     ) -> KeysListed {
-        let terms = Span { start: lookup.start.clone(), end: lookup.end.clone() };
+        let terms = lookup.terms();
         // The partitions of one term are in the order of the listing, so a page need not visit the others.
-        let is_one_term = lookup.end.as_ref().is_some_and(|end| *end == key::successor(&lookup.start));
+        let is_one_term = lookup.is_one_term();
         let start = (lookup.start.clone(), list.after.clone().filter(|_| is_one_term));
         let mut keys = BTreeSet::new();
         for ((term, key), names) in self.names.range(start..) {

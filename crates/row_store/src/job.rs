@@ -62,8 +62,8 @@ pub(crate) struct Miss {
     pub(crate) index: usize,
     pub(crate) cached: CachedPartition,
     pub(crate) deltas: Option<Deltas>,
-    /// If the read scans for a term, the entries among `deltas` that may have it.
-    pub(crate) with_term: Option<(IndexLookup, Names)>,
+    /// For the lookups of the read, the entries among `deltas` that may have their terms.
+    pub(crate) with_term: Vec<(IndexLookup, Names)>,
     /// The number of the partition's next change; see `Loading`.
     pub(crate) next_change: u64,
 }
@@ -151,7 +151,7 @@ impl Job {
                     }
                     let buffered = sealed.iter().filter_map(|sealed| sealed.get(key)).chain(&deltas);
                     let layers = Layers::new(&*config.format, &*snapshot, key, buffered);
-                    let matching = Matching { key, sealed: sealed.as_deref(), active: with_term.as_ref() };
+                    let matching = Matching { key, sealed: sealed.as_deref(), active: &with_term };
                     let fill_budget = captured.fill_budget.min(fills_left);
                     let mut reader = DiskReader::new(&cached, layers, matching, fill_budget)?;
                     *found = read(key, &mut reader).into();

@@ -16,7 +16,7 @@
 //! Row keys start with the table. A scan reads only its table, and DROP deletes whole files.
 
 use crate::Error;
-use protocol::message::ListKeys;
+use protocol::message::{IndexLookup, ListKeys};
 use protocol::{Bytes, Hlc, Key, Range, RoutingKey, Span, TableId, Token};
 use std::ops::RangeInclusive;
 
@@ -131,10 +131,16 @@ pub(crate) fn indexed(index: TableId, term: &[u8], entry: &[u8]) -> Bytes {
     [&term_prefix(index, term), &entry[PREFIX_BYTES..]].concat().into()
 }
 
-/// The partition of `table` that an index key lists.
-pub(crate) fn decode_indexed(table: TableId, bytes: &[u8]) -> Result<Key, Error> {
+/// The index keys of the terms of `lookup`.
+pub(crate) fn terms_in(lookup: &IndexLookup) -> Span {
+    let end = lookup.end.as_ref().map(|end| term_prefix(lookup.id, end).into());
+    Span { start: term_prefix(lookup.id, &lookup.start).into(), end: end.or(with_prefix(&index_prefix(lookup.id)).end) }
+}
+
+/// The partition of `table` and the name of the entry that an index key lists.
+pub(crate) fn decode_indexed(table: TableId, bytes: &[u8]) -> Result<(Key, &[u8]), Error> {
     let rest = bytes.get(PREFIX_BYTES..).and_then(take_escaped).ok_or_else(|| Error::unknown("the key of an index"))?.1;
-    Ok(decode_partition(table, rest)?.0)
+    decode_partition(table, rest)
 }
 
 /// The keys of the entries in `names` of the partition with this prefix.

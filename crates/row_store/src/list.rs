@@ -5,7 +5,7 @@
 use crate::terms::{self, OVERFLOW};
 use crate::{Buffer, Error, RowsConfig, Snapshot, Summary, key};
 use protocol::message::{IndexLookup, KeysListed, ListKeys};
-use protocol::{Key, RowFormat, Size, Span, paranoid};
+use protocol::{Key, RowFormat, Size, paranoid};
 use std::collections::BTreeSet;
 
 /// After this many entries of one partition, a seek is cheaper than stepping to the next partition.
@@ -23,7 +23,7 @@ fn with_test<T>(format: &dyn RowFormat, lookup: Option<&IndexLookup>, list: impl
     let Some((lookup, indexer)) = lookup.and_then(|lookup| Some((lookup, format.indexer(&lookup.definition)?))) else {
         return list(None);
     };
-    let terms = Span { start: lookup.start.clone(), end: lookup.end.clone() };
+    let terms = lookup.terms();
     list(Some(&|key, name, value| terms::any(&terms::of(&indexer, key, name, value), |term| terms.contains(term))))
 }
 
@@ -49,7 +49,7 @@ pub(crate) fn stored(config: &RowsConfig, snapshot: &dyn Snapshot, list: &ListKe
         let summary = Summary::read(snapshot)?;
         if summary.indexes.get(&lookup.id).is_some_and(|index| index.built_below.is_none()) {
             let of_term = |term: &[u8]| under(config, snapshot, list, &key::term_prefix(lookup.id, term), None);
-            if lookup.end.as_ref().is_some_and(|end| *end == key::successor(&lookup.start)) {
+            if lookup.is_one_term() {
                 return Ok(of_term(&lookup.start)?.join(of_term(OVERFLOW)?));
             }
             // Each page reads a whole range of the index, so for a large range it is cheaper to go through the table once.
@@ -73,11 +73,7 @@ fn in_range(
     lookup: &IndexLookup,
     most: u64,
 ) -> Result<Option<KeysListed>, Error> {
-    let end = lookup.end.as_ref().map(|end| key::term_prefix(lookup.id, end).into());
-    let span = Span {
-        start: key::term_prefix(lookup.id, &lookup.start).into(),
-        end: end.or(key::with_prefix(&key::index_prefix(lookup.id)).end),
-    };
+    let span = key::terms_in(lookup);
     if span.is_empty() {
         return Ok(Some(KeysListed::of(std::iter::empty(), list)));
     }
@@ -86,7 +82,7 @@ fn in_range(
         if count == most {
             return Ok(None);
         }
-        let key = key::decode_indexed(list.table, &entry?.0)?;
+        let (key, _) = key::decode_indexed(list.table, &entry?.0)?;
         if config.tokens.contains(&key.routing.token) && list.takes(&key) {
             keys.insert(key);
         }

@@ -1,47 +1,105 @@
-//! Finds the entries of one partition that may have a term of an index, without going through the others.
+//! Finds the entries of one partition that may have the terms of a query, without going through the others.
 
 use crate::buffer::Deltas;
 use crate::buffer_index::Names;
 use crate::layers::{Layers, merge_sorted};
 use crate::{Buffer, Error, Scan, Summary, key, terms};
 use protocol::message::IndexLookup;
-use protocol::{Bytes, Key, Span};
+use protocol::{Bytes, Key, Size, Span};
+
+/// The first names of each lookup that show how sparse it is.
+const SAMPLE: Size = Size::new("sampled names", 8, 1);
 
 /// What a job knows of the terms in the write buffers, for one partition.
 #[derive(Clone, Copy)]
 pub(crate) struct Matching<'a> {
     pub(crate) key: &'a Key,
     pub(crate) sealed: Option<&'a Buffer>,
-    /// The lookup for which the store has captured the names in its active buffer.
-    pub(crate) active: Option<&'a (IndexLookup, Names)>,
+    /// The lookups for which the store has captured the names in its active buffer.
+    pub(crate) active: &'a [(IndexLookup, Names)],
+}
+
+/// The part of a partition that a read has yet to scan.
+pub(crate) struct Rest {
+    /// Not empty.
+    pub(crate) span: Span,
+    pub(crate) backwards: bool,
+    /// The most index keys to read for a range of terms, which has those of all partitions.
+    pub(crate) keys_max: usize,
 }
 
 impl<'a> Matching<'a> {
-    /// The names in the non-empty `span` that may have the first term of `lookup`, each with an empty value. Returns
-    /// `None` if the index cannot tell, because it is not built yet.
-    pub(crate) fn names(
+    /// The names that may have the terms of one of the `lookups`, each with an empty value. It takes the lookup whose
+    /// first names reach farthest. Returns `None` if no index can tell.
+    pub(crate) fn sparsest(
         self,
         layers: &Layers<'a>,
-        lookup: &IndexLookup,
-        span: &Span,
-        backwards: bool,
+        lookups: &[IndexLookup],
+        rest: &Rest,
     ) -> Result<Option<Scan<'a>>, Error> {
-        let Some((_, active)) = self.active.filter(|(captured, _)| captured == lookup) else { return Ok(None) };
+        let mut best: Option<(Bytes, Scan<'a>)> = None;
+        for lookup in lookups {
+            let Some(mut names) = self.names(layers, lookup, rest)? else { continue };
+            let sample = names.by_ref().take(SAMPLE.get()).collect::<Result<Vec<_>, _>>()?;
+            let reach = sample.get(SAMPLE.get() - 1).map(|(name, _)| name.clone());
+            let names: Scan<'a> = Box::new(sample.into_iter().map(Ok).chain(names));
+            let Some(reach) = reach else { return Ok(Some(names)) };
+            if best.as_ref().is_none_or(|(known, _)| if rest.backwards { reach < *known } else { reach > *known }) {
+                best = Some((reach, names));
+            }
+        }
+        Ok(best.map(|(_, names)| names))
+    }
+
+    /// Returns `None` if the index is not built yet, or the range of `lookup` is too wide.
+    fn names(self, layers: &Layers<'a>, lookup: &IndexLookup, rest: &Rest) -> Result<Option<Scan<'a>>, Error> {
+        let Rest { span, backwards, .. } = rest;
+        let Some((_, active)) = self.active.iter().find(|(captured, _)| captured == lookup) else { return Ok(None) };
         if Summary::read(layers.snapshot)?.indexes.get(&lookup.id).is_none_or(|index| index.built_below.is_some()) {
             return Ok(None);
         }
-        let Some(sealed) = self.sealed_names(layers, lookup) else { return Ok(None) };
         let stored = |term: &[u8]| {
             let prefix = key::partition_under(key::term_prefix(lookup.id, term), self.key);
-            let keys = layers.snapshot.scan(&key::entries_in(&prefix, span), backwards);
+            let keys = layers.snapshot.scan(&key::entries_in(&prefix, span), *backwards);
             keys.map(move |entry| entry.map(|(key, empty)| (Bytes::copy_of(&key[prefix.len()..]), empty)))
         };
-        let mut names = merge_sorted(Box::new(stored(&lookup.start)), stored(terms::OVERFLOW), backwards, |_, _, _| {
-            Ok(Bytes::default())
-        });
-        for buffered in [sealed, active.clone()] {
-            let buffered = within(buffered, span.clone(), backwards).map(|name| Ok((name, Bytes::default())));
-            names = merge_sorted(names, buffered, backwards, |_, _, _| Ok(Bytes::default()));
+        let mut names: Scan<'a> = Box::new(stored(terms::OVERFLOW));
+        let mut in_range = Names::default();
+        if lookup.is_one_term() {
+            names = merge_sorted(names, stored(&lookup.start), *backwards, |_, _, _| Ok(Bytes::default()));
+        } else {
+            let Some(found) = self.stored_in_range(layers, lookup, rest.keys_max)? else { return Ok(None) };
+            in_range = found;
+        }
+        let Some(sealed) = self.sealed_names(layers, lookup) else { return Ok(None) };
+        for known in [in_range, sealed, active.clone()] {
+            let known = within(known, span.clone(), *backwards).map(|name| Ok((name, Bytes::default())));
+            names = merge_sorted(names, known, *backwards, |_, _, _| Ok(Bytes::default()));
+        }
+        Ok(Some(names))
+    }
+
+    /// Returns `None` if the range of `lookup` has more than `keys_max` keys.
+    fn stored_in_range(
+        self,
+        layers: &Layers<'_>,
+        lookup: &IndexLookup,
+        keys_max: usize,
+    ) -> Result<Option<Names>, Error> {
+        let span = key::terms_in(lookup);
+        let mut names = Names::default();
+        if span.is_empty() {
+            return Ok(Some(names));
+        }
+        for (count, entry) in layers.snapshot.scan(&span, false).enumerate() {
+            if count == keys_max {
+                return Ok(None);
+            }
+            let (stored, _) = entry?;
+            let (partition, name) = key::decode_indexed(self.key.table, &stored)?;
+            if partition == *self.key {
+                names.insert(Bytes::copy_of(name), ());
+            }
         }
         Ok(Some(names))
     }
@@ -54,11 +112,12 @@ impl<'a> Matching<'a> {
         }
         let indexer = layers.format.indexer(&lookup.definition)?;
         let all = Span::default();
+        let wanted = lookup.terms();
         let mut names = Names::default();
         for (name, delta) in sealed.get(self.key).into_iter().flat_map(|of: &Deltas| of.range(all.bounds(), false)) {
             if delta
                 .runs()
-                .any(|run| terms::any(&terms::of(&indexer, self.key, name, run), |term| *term == *lookup.start))
+                .any(|run| terms::any(&terms::of(&indexer, self.key, name, run), |term| wanted.contains(term)))
             {
                 names.insert(name.clone(), ());
             }

@@ -94,7 +94,7 @@ impl PinnedRead {
             if bytes <= ReadOk::BYTES_MAX {
                 let buffered = sealed.and_then(|sealed| sealed.get(&key)).into_iter().chain(self.buffered.get(&key));
                 let layers = Layers::new(&*config.format, files, &key, buffered);
-                let mut reader = DiskReader::new(&uncached, layers, Matching { key: &key, sealed, active: None }, 0)?;
+                let mut reader = DiskReader::new(&uncached, layers, Matching { key: &key, sealed, active: &[] }, 0)?;
                 found = read(&key, &mut reader).into();
                 reader.finish()?;
             }

@@ -5,7 +5,7 @@ use crate::buffer::ENTRY_OVERHEAD;
 use crate::cached_partition::{CachedPartition, Fill, Lookup};
 use crate::key::successor;
 use crate::layers::Layers;
-use crate::matching::{Matching, beyond};
+use crate::matching::{Matching, Rest, beyond};
 use protocol::message::IndexLookup;
 use protocol::{Bytes, HEADER, PartitionReader, Size, Span, invariant};
 
@@ -17,11 +17,16 @@ const AHEAD_BYTES: usize = 16 << 10;
 /// partition alone.
 const STEPS_MAX: Size = Size::new("steps of a scan", 64, 1);
 
-/// Scans up to [`STEPS_MAX`] entries. Returns the rest of `span` if `visit` wants more.
+/// After this many times as many entries, it chooses between the indexes and the partition again. A range of terms may
+/// then have as many keys, so trying one costs a part of the scan that it could save.
+const STEPS_GROWTH: usize = 8;
+
+/// Scans up to `steps_max` entries. Returns the rest of `span` if `visit` wants more.
 fn scan_first(
     reader: &mut dyn PartitionReader,
     span: &Span,
     backwards: bool,
+    steps_max: usize,
     visit: &mut dyn FnMut(&[u8], &Bytes) -> bool,
 ) -> Option<Span> {
     let mut steps = 0;
@@ -29,10 +34,10 @@ fn scan_first(
     reader.scan(span, backwards, &mut |name, value| {
         steps += 1;
         let wants_more = visit(name, value);
-        if wants_more && steps == STEPS_MAX.get() {
+        if wants_more && steps == steps_max {
             rest = Some(beyond(span, name, backwards));
         }
-        wants_more && steps < STEPS_MAX.get()
+        wants_more && steps < steps_max
     });
     rest.filter(|rest| !rest.is_empty())
 }
@@ -41,8 +46,8 @@ fn scan_first(
 pub(crate) struct CacheReader<'a> {
     pub(crate) cached: &'a CachedPartition,
     pub(crate) has_missed: bool,
-    /// The term that the read has scanned for, if any.
-    pub(crate) lookup: Option<IndexLookup>,
+    /// The terms that the read has scanned for, if it has missed.
+    pub(crate) lookups: Vec<IndexLookup>,
 }
 
 impl PartitionReader for CacheReader<'_> {
@@ -61,16 +66,18 @@ impl PartitionReader for CacheReader<'_> {
         }
     }
 
-    fn scan_term(
+    fn scan_terms(
         &mut self,
-        lookup: &IndexLookup,
+        lookups: &[IndexLookup],
         span: &Span,
         backwards: bool,
         visit: &mut dyn FnMut(&[u8], &Bytes) -> bool,
     ) {
-        self.lookup = Some(lookup.clone());
-        let has_more = scan_first(self, span, backwards, visit).is_some();
+        let has_more = scan_first(self, span, backwards, STEPS_MAX.get(), visit).is_some();
         self.has_missed |= has_more;
+        if self.has_missed && self.lookups.is_empty() {
+            self.lookups = lookups.to_vec();
+        }
     }
 }
 
@@ -130,24 +137,27 @@ impl<'a> DiskReader<'a> {
         Ok(value)
     }
 
-    fn try_scan_term(
+    /// Visits some entries of `rest`, through an index if one can tell. Returns the others if `visit` wants more.
+    fn try_scan_terms(
         &mut self,
-        lookup: &IndexLookup,
-        span: &Span,
-        backwards: bool,
+        lookups: &[IndexLookup],
+        rest: &Rest,
+        steps_max: usize,
         visit: &mut dyn FnMut(&[u8], &Bytes) -> bool,
-    ) -> Result<(), Error> {
-        let Some(names) = self.matching.names(&self.layers, lookup, span, backwards)? else {
-            self.scan(span, backwards, visit);
-            return Ok(());
+    ) -> Result<Option<Span>, Error> {
+        let Some(names) = self.matching.sparsest(&self.layers, lookups, rest)? else {
+            return Ok(scan_first(self, &rest.span, rest.backwards, steps_max, visit));
         };
-        for entry in names {
+        for (steps, entry) in (1..).zip(names) {
             let (name, _) = entry?;
             if self.try_get(&name)?.is_some_and(|value| !visit(&name, &value)) {
                 break;
             }
+            if steps == steps_max {
+                return Ok(Some(beyond(&rest.span, &name, rest.backwards)).filter(|span| !span.is_empty()));
+            }
         }
-        Ok(())
+        Ok(None)
     }
 
     fn try_scan(
@@ -227,18 +237,24 @@ impl PartitionReader for DiskReader<'_> {
         }
     }
 
-    fn scan_term(
+    fn scan_terms(
         &mut self,
-        lookup: &IndexLookup,
+        lookups: &[IndexLookup],
         span: &Span,
         backwards: bool,
         visit: &mut dyn FnMut(&[u8], &Bytes) -> bool,
     ) {
-        if let Some(rest) = scan_first(self, span, backwards, visit)
+        let mut steps = STEPS_MAX.get();
+        let mut left = scan_first(self, span, backwards, steps, visit);
+        while let Some(span) = left.take()
             && self.error.is_none()
-            && let Err(error) = self.try_scan_term(lookup, &rest, backwards, visit)
         {
-            self.error = Some(error);
+            let rest = Rest { span, backwards, keys_max: steps };
+            steps = steps.saturating_mul(STEPS_GROWTH);
+            match self.try_scan_terms(lookups, &rest, steps, visit) {
+                Ok(span) => left = span,
+                Err(error) => self.error = Some(error),
+            }
         }
     }
 }

@@ -390,7 +390,7 @@ impl Rows {
                 continue;
             }
             let cached = self.cache.read(&key, self.horizon).unwrap_or(&empty);
-            let mut reader = CacheReader { cached, has_missed: false, lookup: None };
+            let mut reader = CacheReader { cached, has_missed: false, lookups: Vec::new() };
             let data = read(&key, &mut reader);
             if reader.has_missed {
                 self.misses += 1;
@@ -400,10 +400,11 @@ impl Rows {
                 let next_change = loading.first + loading.changes.len() as u64;
                 let cached = reader.cached.clone();
                 let deltas = self.active.get(&key).cloned();
-                let with_term = reader.lookup.and_then(|lookup| {
+                let mut with_term = Vec::new();
+                for lookup in reader.lookups {
                     self.active.keep_index(&*self.config.format, key.table, &lookup);
-                    self.active.names_with_term(&key, &lookup).map(|names| (lookup, names))
-                });
+                    with_term.extend(self.active.names_with_term(&key, &lookup).map(|names| (lookup, names)));
+                }
                 captured.misses.push(Miss { index, cached, deltas, with_term, next_change });
                 captured.data.push((key, Bytes::default()));
             } else {

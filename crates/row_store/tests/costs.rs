@@ -1,7 +1,7 @@
 //! The work and memory of a query, as counts.
 
 use crate::toy::{
-    MANY_TERMS, NEVER, Toy, at, delete, delete_range, key, lookup, name, put, query, select, select_term,
+    MANY_TERMS, NEVER, Toy, at, delete, delete_range, key, lookup, name, put, query, select, select_range, select_term,
 };
 use protocol::message::{KeysListed, ListKeys, ReadOk, ReplyVerb};
 use protocol::{
@@ -200,11 +200,13 @@ fn a_read_by_term_finds_the_rows_of_every_layer_without_going_through_the_partit
     let files = Arc::new(CountedFiles(files, AtomicUsize::new(0)));
     let mut expected = [500, 3000, 5000, 6500, 8500].map(|row| [&name(row)[..], &[7]].concat());
     for backwards in [false, true] {
-        let read = query(select_term(7, backwards), &key(0, 1), 4);
-        let Started::Job(job) = rows.start(read, || Arc::clone(&files) as _) else { panic!("nothing is cached") };
-        let Ok(RowAnswer::Data { data, .. }) = rows.finish(job.run()) else { panic!("no data") };
-        assert_eq!(*data[0].1, expected.concat());
-        assert!(files.1.swap(0, Ordering::Relaxed) < 150);
+        for (body, keys_max) in [(select_term(7, backwards), 150), (select_range(backwards), 220)] {
+            let read = query(body, &key(0, 1), 4);
+            let Started::Job(job) = rows.start(read, || Arc::clone(&files) as _) else { panic!("nothing is cached") };
+            let Ok(RowAnswer::Data { data, .. }) = rows.finish(job.run()) else { panic!("no data") };
+            assert_eq!(*data[0].1, expected.concat());
+            assert!(files.1.swap(0, Ordering::Relaxed) < keys_max);
+        }
         expected.reverse();
     }
 }
@@ -289,8 +291,10 @@ fn an_entry_with_too_many_terms_has_one_index_key_and_is_found_in_every_layer() 
             let RowAnswer::Reply { verb: ReplyVerb::KeysListed(listed), .. } = listed else { panic!("no listing") };
             assert_eq!(listed.keys, std::slice::from_ref(&long));
         }
-        let RowAnswer::Data { data, .. } = answer(query(select_term(7, false), &long, 9)) else { panic!("no data") };
-        assert_eq!(*data[0].1, [&name(900)[..], payload].concat());
+        for body in [select_term(7, false), select_range(false)] {
+            let RowAnswer::Data { data, .. } = answer(query(body, &long, 9)) else { panic!("no data") };
+            assert_eq!(*data[0].1, [&name(900)[..], payload].concat());
+        }
     };
     let mut rows = crate::toy::rows(0);
     let (mut files, first) = indexed(&mut rows, 0);

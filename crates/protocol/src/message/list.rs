@@ -3,10 +3,10 @@
 //! The list includes the key of every acknowledged write, because a quorum recorded the
 //! write and a quorum is asked for the list.
 
-use crate::Size;
 use crate::bytes::Bytes;
 use crate::invariant;
 use crate::key::{Key, Range, TableId};
+use crate::{Size, Span};
 use serde::{Deserialize, Serialize};
 
 /// Asks for a table's keys within a range. Replicas record nothing.
@@ -36,6 +36,18 @@ pub struct IndexLookup {
     pub start: Bytes,
     /// Exclusive upper bound; `None` is unbounded.
     pub end: Option<Bytes>,
+}
+
+impl IndexLookup {
+    /// The terms that are looked up.
+    pub fn terms(&self) -> Span {
+        Span { start: self.start.clone(), end: self.end.clone() }
+    }
+
+    /// Whether `start` is the only term. Its entries are then indexed in the order of the table.
+    pub fn is_one_term(&self) -> bool {
+        self.end.as_ref().is_some_and(|end| end.strip_suffix(&[0]) == Some(&self.start))
+    }
 }
 
 impl ListKeys {

@@ -56,6 +56,15 @@ pub(crate) fn select_term(term: u8, backwards: bool) -> Blob {
     Blob { version: 2, ..select(0, term.into(), backwards, u32::MAX) }
 }
 
+/// The same for the term 7, through a range of all terms and a narrow one.
+pub(crate) fn select_range(backwards: bool) -> Blob {
+    Blob { version: 3, ..select_term(7, backwards) }
+}
+
+fn range(start: u8, end: u8) -> protocol::message::IndexLookup {
+    protocol::message::IndexLookup { end: Some(Bytes::copy_of(&[end])), ..lookup(start) }
+}
+
 pub(crate) fn lookup(term: u8) -> protocol::message::IndexLookup {
     protocol::message::IndexLookup {
         id: TableId(9),
@@ -95,12 +104,12 @@ impl Semantics for Toy {
             }
             limit > 0
         };
-        if body.version == 2 {
+        if body.version >= 2 {
             let span = Span { start: name(start), end: None };
-            let lookup = lookup(end as u8);
+            let lookups = if body.version == 2 { vec![lookup(end as u8)] } else { vec![range(0, 200), range(5, 8)] };
             let mut has_term =
                 |name: &[u8], value: &Bytes| value[16..].last() != Some(&(end as u8)) || visit(name, value);
-            rows.scan_term(&lookup, &span, backwards == 1, &mut has_term);
+            rows.scan_terms(&lookups, &span, backwards == 1, &mut has_term);
         } else if end == start + 1 {
             rows.get(&name(start)).map(|value| visit(&name(start), &value));
         } else {
