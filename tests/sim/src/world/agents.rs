@@ -37,6 +37,8 @@ pub(super) struct Host {
     pub(super) published: Arc<Schema>,
     /// Whether the agent has been told that cluster version 6 is active.
     pub(super) has_leases: bool,
+    /// Whether some effects of a step are still to be performed. One of them may step the agent again.
+    is_stepping: bool,
     /// The pressure on the node's journal when it was last measured.
     pub(super) pressure: Pressure,
     /// While set, the node cannot store the metadata or the schema.
@@ -103,6 +105,7 @@ impl World<'_> {
             gate,
             published,
             has_leases: false,
+            is_stepping: false,
             pressure: Pressure::Low,
             cannot_persist: false,
             loses_page_of_cells: false,
@@ -195,11 +198,13 @@ impl World<'_> {
         let distances = self.detectors.distances(node);
         let distances = (input.is_none() && !distances.is_empty()).then(|| Input::Distances(distances.clone()));
         let inputs = local.into_iter().chain(distances).chain(input);
+        let was_stepping = std::mem::replace(&mut host.is_stepping, true);
         for effect in host.agent.step(state.now(self.time), &state.clock, inputs) {
             if self.node(node).is_up {
                 self.perform_agent(node, effect);
             }
         }
+        self.hosts[index].is_stepping = was_stepping;
         self.check_schema_lease(node);
     }
 

@@ -49,6 +49,10 @@ impl World<'_> {
 
     pub(in crate::world) fn check_schema_lease(&mut self, node: NodeId) {
         let host = &self.hosts[node.0 as usize - 1];
+        // As in a real node, the agent's trust counts only after the effects of its step, which may publish a schema.
+        if host.is_stepping {
+            return;
+        }
         let published = host.published.version;
         let acknowledged = self.changes.leased_version;
         if published < acknowledged && host.has_leases && self.trusts_schema(node) {
