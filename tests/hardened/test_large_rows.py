@@ -31,8 +31,15 @@ class LargeRowsTest(FourNodesTest):
         for element in range(5):
             wait_until("the row grows", lambda at=element: not refusal(0, at, 220_000))
         wait_until("all nodes name the table", lambda: self.status().count(f"data in {table}") == len(NODES))
-        self.assertRegex(refusal(0), f"a row of {table} .* row_max")
-        self.assertEqual([refusal(row) for row in (1, 2)], ["", ""])
+
+        def answer(row: int) -> str:
+            """On a busy host, a write may also time out for lack of a response."""
+            while "no response within" in (text := refusal(row)):
+                pass
+            return text
+
+        self.assertRegex(answer(0), f"a row of {table} .* row_max")
+        self.assertEqual([answer(row) for row in (1, 2)], ["", ""])
         session.execute(f"DELETE FROM {table} WHERE p = 0 AND c = 0")
         wait_until("the row takes data again", lambda: "row_max" not in self.status() and not refusal(0))
         self.assertEqual([row.c for row in session.execute(f"SELECT c FROM {table} WHERE p = 0")], [0, 1, 2])

@@ -167,7 +167,9 @@ class OutageTest(OperationsTest):
             "the continuous backup": has_backup,
             "a view": lambda: has(f"SELECT p FROM k.by_v WHERE v = {key % 10} AND p = {key}", f"^{key}$"),
             "the fast path": takes_fast_path,
-            "DDL": lambda: not self.box.attempt(*nodes.shell(f"ALTER TABLE k.log WITH comment = '{time.time()}'")).stderr,
+            "DDL": lambda: (
+                not self.box.attempt(*nodes.shell(f"ALTER TABLE k.log WITH comment = '{time.time()}'")).stderr
+            ),
         }
 
     def outlast(self, sizes: tuple[int, ...], how: str, has_short_waits: bool = False) -> None:
