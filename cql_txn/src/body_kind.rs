@@ -29,6 +29,8 @@ pub enum BodyKind {
     BatchCopy = 10,
     /// A [`crate::program`]. It needs cluster version 4.
     Program = 11,
+    /// The range read of a SELECT with GROUP BY, which is never a transaction. It needs cluster version 6.
+    Grouped = 12,
     /// A [`crate::mode_change::Batch`]. It needs cluster version 3.
     ModeCopy = 28,
     /// The bodies of the members of a [`bundle`].
@@ -56,6 +58,7 @@ impl BodyKind {
             9 => Self::LateWrite,
             10 => Self::BatchCopy,
             11 => Self::Program,
+            12 => Self::Grouped,
             28 => Self::ModeCopy,
             bundle::KIND => Self::Bundle,
             _ => return None,
@@ -73,7 +76,7 @@ impl BodyKind {
     pub(crate) fn has_plan_flags(self) -> bool {
         match self {
             Self::Plan | Self::Once | Self::Indexed | Self::Program => true,
-            Self::Ddl | Self::Roles | Self::Ranked | Self::Bundle => false,
+            Self::Ddl | Self::Roles | Self::Ranked | Self::Grouped | Self::Bundle => false,
             Self::Register | Self::LateWrite | Self::BatchCopy | Self::ModeCopy => false,
         }
     }
@@ -83,7 +86,13 @@ impl BodyKind {
         match self {
             Self::Plan | Self::Once | Self::Program => true,
             // These write no row of a user's table.
-            Self::Ddl | Self::Roles | Self::Indexed | Self::Ranked | Self::Register | Self::BatchCopy => false,
+            Self::Ddl
+            | Self::Roles
+            | Self::Indexed
+            | Self::Ranked
+            | Self::Grouped
+            | Self::Register
+            | Self::BatchCopy => false,
             // A late write is always captured, except in a restore. The copy of a change of mode changes no value.
             Self::LateWrite | Self::ModeCopy => false,
             // Each member has its own flag.
@@ -99,6 +108,6 @@ mod tests {
     #[test]
     fn each_stored_tag_decodes_to_the_kind_that_has_it() {
         let known = Vec::from_iter((0..=u8::MAX).filter_map(|tag| Some((tag, BodyKind::of_tag(tag)?.tag()))));
-        assert_eq!(known, [1, 3, 4, 5, 6, 7, 8, 9, 10, 11, 28, 32].map(|tag| (tag, tag)));
+        assert_eq!(known, [1, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 28, 32].map(|tag| (tag, tag)));
     }
 }

@@ -26,11 +26,21 @@ use protocol::{Blob, Bytes, ClusterVersion, Key, TableId};
 
 /// The first `most` terms of one entry of a partition.
 pub(crate) fn terms(definition: &Definition, key: &Key, name: &[u8], value: &[u8], most: usize) -> Vec<Vec<u8>> {
+    match &definition.location {
+        Location::Partition(position, count) if clustering_of(name).is_some() => {
+            partition_component(&key.partition, *position, *count)
+                .map(|value| definition.cell_terms(false, &value).take(most).collect())
+                .unwrap_or_default()
+        }
+        _ => row_terms(definition, name, value, most),
+    }
+}
+
+/// Like [`terms`], for an index that tells the rows of a partition apart.
+pub(crate) fn row_terms(definition: &Definition, name: &[u8], value: &[u8], most: usize) -> Vec<Vec<u8>> {
     let Some(clustering) = clustering_of(name) else { return Vec::new() };
     match &definition.location {
-        Location::Partition(position, count) => partition_component(&key.partition, *position, *count)
-            .map(|value| definition.cell_terms(false, &value).take(most).collect())
-            .unwrap_or_default(),
+        Location::Partition(..) => Vec::new(),
         Location::Clustering(earlier, descending) => {
             let mut from = Reader(clustering);
             let skipped = earlier.iter().try_for_each(|(ty, descending)| ty.skip_ordered(&mut from, *descending));
@@ -92,6 +102,16 @@ impl RowTerms {
         };
         let definitions = lookups.iter().map(|lookup| Definition::decode(&lookup.definition)).collect::<Option<_>>()?;
         (lookups.len() <= LOOKUPS_MAX).then_some((Self { lookups, definitions }, from.0))
+    }
+
+    /// Splits any body into its lookups and the body without them.
+    pub(crate) fn detach(body: Blob) -> (Vec<IndexLookup>, Blob) {
+        match Self::open(body.kind, &body.bytes) {
+            Some((terms, plan)) => {
+                (terms.lookups, Blob { kind: BodyKind::Plan.tag(), version: body.version, bytes: Bytes::copy_of(plan) })
+            }
+            None => (Vec::new(), body),
+        }
     }
 
     /// Whether a row of the partition `key` has the terms. Deleted and expired values do not count.

@@ -15,9 +15,12 @@ mod bind;
 mod body_kind;
 mod caveat;
 mod check;
+mod explain;
 mod expr;
+mod grouping;
 mod index;
 pub mod interactive;
+mod narrowing;
 mod nearest;
 mod once;
 mod overflow;
@@ -45,16 +48,19 @@ pub use cql_schema::{
     TransactionalMode, View, ViewKind, ordered_text, schema_key,
 };
 pub use cql_syntax::ast::IndexTarget;
-pub use cql_syntax::{Normalized, TEXT_MAX, ast, batch_member, normalize, parse, parse_with_names};
+pub use cql_syntax::{
+    Normalized, TEXT_MAX, ast, batch_member, ends_block, explained, explains_block, normalize, parse, parse_with_names,
+};
 pub use cql_value::error::{At, Class, Error};
 pub use cql_value::keyword::is_system_keyspace;
 pub use cql_value::{Type, UserType, quote_name, quote_text};
+pub use explain::Property;
 pub use expr::{Interrupt, Moment};
 pub use once::{Once, REQUESTS_TABLE};
 pub use projection::Projection;
 pub use result::{Outcome, Partial, Rejection, TxnResult, decode_result};
 pub use row::json::{ChangeJson, members_of};
-pub use scan::{CELL_BYTES, PAGE_BYTES, Page, Paging, Row, Scan, ScanStep, Scanned};
+pub use scan::{CELL_BYTES, HeldValues, PAGE_BYTES, Page, Paging, Row, Scan, ScanStep, Scanned};
 pub use semantics::CqlSemantics;
 #[cfg(feature = "mutants")]
 pub use semantics::MutantSemantics;
@@ -63,6 +69,7 @@ pub use template::{Value, is_plan_too_large};
 
 /// Statements and rows of quorum and hardened tables, on which the write with the newest timestamp wins.
 pub mod by_timestamp {
+    pub use crate::narrowing::{Narrowing, Sieve, Wanted};
     pub use crate::row::by_timestamp::{
         CellChange, Grace, LIVENESS, PartitionChange, RangeChange, RowChange, entry_due, first_value, merge_entries,
         newest_timestamp, purge_entry, spans_due,

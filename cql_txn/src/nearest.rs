@@ -1,4 +1,4 @@
-//! Exact vector search: ranks rows by their similarity to a vector.
+//! Vector search: ranks rows by their similarity to a vector.
 //!
 //! The coordinator keeps the best rows of the whole scan. The body of each range read carries the ranking, so that a
 //! replica returns only rows that can still be among them.
@@ -9,10 +9,11 @@
 
 use crate::BodyKind;
 use crate::result::Portion;
+use crate::row::stored_values;
 use cql_schema::decode_exactly;
 use cql_value::Similarity;
 use cql_value::encoding::{Reader, put_bytes};
-use protocol::Blob;
+use protocol::{Blob, VectorQuery};
 use serde::{Deserialize, Serialize};
 
 /// The highest LIMIT of a vector search, as in Cassandra.
@@ -29,6 +30,9 @@ pub(crate) struct Ranking {
     pub(crate) count: u32,
     /// The bits of a score that `count` earlier rows have exceeded, if any have.
     pub(crate) floor: Option<u32>,
+    /// Whether a replica may miss some of the nearest rows. It needs cluster version 6.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_approximate: bool,
 }
 
 impl Ranking {
@@ -43,6 +47,28 @@ impl Ranking {
         // A better row may have the same score, so the floor is the score below it.
         let floor = self.similarity.score_of_rank(rank).next_down();
         Self { floor: floor.is_finite().then_some(floor.to_bits()), ..self }
+    }
+
+    /// The search for a row store, if the ranked value is that of the column with this id.
+    pub(crate) fn query(&self, column: u16) -> VectorQuery {
+        let vector =
+            Vec::from_iter(self.vector.as_chunks().0.iter().map(|bytes| f64::from(f32::from_be_bytes(*bytes))));
+        let own_length = vector.iter().map(|element| element * element).sum::<f64>().sqrt();
+        // An approximate search has only estimates, which may be below the floor although the rank is not.
+        let floor = self.floor.filter(|_| !self.is_approximate).map(f32::from_bits);
+        let similarity = self.similarity;
+        let rank_max = move |product_max, length| {
+            let rank = similarity.rank_max(product_max, [length, own_length])?;
+            floor.is_none_or(|floor| similarity.score_of_rank(rank) > floor).then_some(rank)
+        };
+        VectorQuery {
+            column,
+            vector,
+            count: self.count as usize,
+            is_approximate: self.is_approximate,
+            vector_in: |entry, column| stored_values(entry, column).next().map(|(_, value)| value),
+            rank_max: Box::new(rank_max),
+        }
     }
 
     pub(crate) fn attach(&self, inner: &Blob) -> Blob {
@@ -63,7 +89,7 @@ impl Ranking {
 
 /// The best ranks among consecutive rows at a replica.
 pub(crate) struct Leaders {
-    ranking: Ranking,
+    pub(crate) ranking: Ranking,
     /// In descending order.
     ranks: Vec<f64>,
 }

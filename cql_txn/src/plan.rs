@@ -29,14 +29,15 @@
 //! write      times u8, 4 = gc_grace_seconds u32; 8 = keep deletions, which needs cluster version 3
 //! test       11 = any fetched column has a value
 //! returning  5 | read | columns u16*, or 6 | rows | filter* | limit per partition + 1,
-//!            or 7 | page rows | page bytes | may complete u8 | returning of kind 1, 4 or 6
+//!            or 7 | page rows | page bytes | flags u8, 1 = may complete | returning of kind 1, 4 or 6
 //! op         5 = delete the column, 6 = keep a clustering value as written
 //! value      3 | index into the values of the logic
 //! filter     the other codes of [`FilterKind`]
 //! ```
 //!
 //! From cluster version 6, a plan of either version that computes a number states the [`OnOverflow`] of each table in the
-//! flags of its first column: 4 = warn, 8 = fail.
+//! flags of its first column: 4 = warn, 8 = fail. That version also adds the flag 8 of a header, [`Header::omits_columns`],
+//! and the flag 2 of a page, [`PageLimit::counts_rows`].
 
 mod decode;
 mod derived;
@@ -82,7 +83,7 @@ pub(crate) struct Steps<'a> {
 }
 
 /// The header of a version 2 plan.
-#[derive(Clone, PartialEq, Debug)]
+#[derive(Clone, PartialEq, Debug, Default)]
 pub(crate) struct Header {
     /// In `BEGIN TRANSACTION` an assignment survives a deletion of its row; in a batch the deletion usually wins.
     pub(crate) is_transaction: bool,
@@ -90,6 +91,8 @@ pub(crate) struct Header {
     pub(crate) dropped: Vec<Vec<u16>>,
     /// The constraints of the tables that the plan writes. They need cluster version 3.
     pub(crate) checks: Vec<Check>,
+    /// Whether it is a SELECT whose quorum table has a collection that it does not use. It needs cluster version 6.
+    pub(crate) omits_columns: bool,
 }
 
 /// A table and the columns that the plan uses, primary key columns first.
@@ -296,6 +299,8 @@ pub(crate) struct PageLimit {
     pub(crate) bytes: u32,
     /// Whether the reads cover the whole statement, so that a result that fits is returned as an ordinary row set.
     pub(crate) may_complete: bool,
+    /// Whether the result says how many rows were read. It needs cluster version 6.
+    pub(crate) counts_rows: bool,
 }
 
 /// A column of a result.
@@ -503,6 +508,10 @@ const ANY_VALUE: u8 = 11;
 const IS_TRANSACTION: u8 = 1;
 const HAS_LOGIC: u8 = 2;
 const HAS_CHECKS: u8 = 4;
+const OMITS_COLUMNS: u8 = 8;
+/// Flags of a [`PageLimit`].
+const MAY_COMPLETE: u8 = 1;
+const COUNTS_ROWS: u8 = 2;
 /// Flag in a read's backwards byte: a byte budget follows.
 const HAS_BUDGET: u8 = 0x80;
 

@@ -4,6 +4,7 @@
 
 use crate::Row;
 use crate::expr::{Checks, Evaluator, Expr, Moment, cost};
+use crate::grouping::{Grouping, Values};
 use crate::nearest::{NEAREST_MAX, Ranking};
 use crate::overflow::{OnOverflow, Warnings};
 use crate::result::{Outcome, TxnResult, response_size};
@@ -61,6 +62,7 @@ pub(crate) struct Form {
 pub(crate) struct Nearest {
     pub(crate) position: usize,
     pub(crate) similarity: Similarity,
+    pub(crate) is_approximate: bool,
     pub(crate) vector: Expr,
     pub(crate) at: At,
 }
@@ -80,6 +82,7 @@ pub struct Projection {
     form: Form,
     evaluator: Evaluator,
     ranking: Option<Ranking>,
+    pub(crate) grouping: Option<Grouping>,
     pub(crate) limit: Option<u32>,
     pub(crate) per_partition: Option<u32>,
     /// The page size, which a sorted result must not exceed.
@@ -110,6 +113,7 @@ impl Shape {
         let limit = LimitUse::fill_option(self.limit.as_ref(), values)?;
         Ok(Projection {
             ranking: form.nearest.as_ref().map(|nearest| nearest.bind(values, limit)).transpose()?,
+            grouping: Grouping::of(&form),
             form,
             evaluator: Evaluator::new(moment),
             limit,
@@ -135,8 +139,8 @@ impl Nearest {
             .filter(|vector| is_finite_vector(vector))
             .ok_or_else(|| invalid("ANN OF needs a vector of finite numbers that is not null".to_owned()))?;
         self.similarity.check(&vector).map_err(invalid)?;
-        let Self { position, similarity, .. } = *self;
-        Ok(Ranking { position, similarity, vector: vector.into_owned(), count, floor: None })
+        let Self { position, similarity, is_approximate, .. } = *self;
+        Ok(Ranking { position, similarity, vector: vector.into_owned(), count, floor: None, is_approximate })
     }
 }
 
@@ -215,7 +219,7 @@ pub(crate) fn size_of(row: &Row) -> usize {
     row.iter().map(|value| response_size(value.as_deref())).sum()
 }
 
-fn borrowed(row: &Row) -> Vec<Option<&[u8]>> {
+fn borrowed(row: &Row) -> Values<'_> {
     row.iter().map(Option::as_deref).collect()
 }
 
@@ -272,6 +276,9 @@ impl Projection {
             if !self.form.combines() {
                 let row = self.output(&row, &[])?;
                 self.gather(row)?;
+                continue;
+            }
+            if self.extend_group(&row)? {
                 continue;
             }
             let key = self.key_of(&row)?;
@@ -331,6 +338,24 @@ impl Projection {
         let start = |of: &Aggregate| Running::of(Some(of.function), &of.ty, false, form.on_overflow);
         let running = form.inputs.iter().flatten().map(start).collect();
         Group { key, first: first.iter().map(|value| value.map(Vec::from)).collect(), running }
+    }
+
+    /// Adds a row to the open group, if it belongs there and that takes no evaluation. Returns whether it has.
+    pub(crate) fn extend_group(&mut self, row: &[Option<&[u8]>]) -> Result<bool, Error> {
+        match (&self.grouping, &mut self.group) {
+            (Some(grouping), Some(group)) if grouping.is_in_group(&group.first, row) => {
+                grouping.add(&mut group.running, row).map(|()| true)
+            }
+            _ => Ok(false),
+        }
+    }
+
+    /// The result for a group that a replica has computed: the values of its first row, and then its aggregates.
+    pub(crate) fn output_of_group(&mut self, values: &[Option<&[u8]>]) -> Result<Row, Error> {
+        let width = self.form.inputs.iter().filter(|input| input.is_none()).count();
+        let (first, aggregates) = values.split_at(width.min(values.len()));
+        let aggregates = Row::from_iter(aggregates.iter().map(|value| value.map(Vec::from)));
+        self.output(first, &aggregates).map(|(_, row)| row)
     }
 
     /// Adds a row to the open group, or opens one.

@@ -24,11 +24,14 @@ pub struct TxnResult {
     /// The branches that a BEGIN TRANSACTION has taken. Every IF, ELSE IF and ELSE has a number, from 1 in text order.
     /// `None` if it has evaluated no IF, or ran below cluster version 3.
     pub branches: Option<Vec<u32>>,
+    /// For a page of a SELECT, the live rows that the replicas have returned to its filters. It is 0 for other statements,
+    /// and below cluster version 6.
+    pub rows_read: u64,
 }
 
 impl From<Outcome> for TxnResult {
     fn from(outcome: Outcome) -> Self {
-        Self { outcome, warnings: Vec::new(), branches: None }
+        Self { outcome, warnings: Vec::new(), branches: None, rows_read: 0 }
     }
 }
 
@@ -106,8 +109,17 @@ pub(crate) fn response_size(value: Option<&[u8]>) -> usize {
     size_of::<i32>() + value.map_or(0, <[u8]>::len)
 }
 
-pub(crate) fn partial(partial: &Partial) -> Blob {
+/// Says how many rows were read, if the plan asks for that. The outcome follows.
+pub(crate) fn put_rows_read(out: &mut Vec<u8>, rows_read: Option<usize>) {
+    if let Some(count) = rows_read {
+        out.push(COUNTED);
+        put_count(out, count);
+    }
+}
+
+pub(crate) fn partial(partial: &Partial, rows_read: Option<usize>) -> Blob {
     let mut out = begin(&[]);
+    put_rows_read(&mut out, rows_read);
     out.push(PARTIAL);
     partial.put(&mut out);
     blob(out)
@@ -143,7 +155,13 @@ fn take_result(bytes: &[u8]) -> Option<TxnResult> {
     let mut from = Reader(bytes);
     let count = from.count_of(1)?;
     let warnings = (0..count).map(|_| from.text().map(str::to_owned)).collect::<Option<Vec<_>>>()?;
-    let outcome = match from.u8()? {
+    let mut kind = from.u8()?;
+    let mut rows_read = 0;
+    if kind == COUNTED {
+        rows_read = from.count()? as u64;
+        kind = from.u8()?;
+    }
+    let outcome = match kind {
         VOID => Outcome::Void,
         ROWS => take_rows(&mut from)?,
         SCHEMA => {
@@ -156,7 +174,7 @@ fn take_result(bytes: &[u8]) -> Option<TxnResult> {
         _ => return None,
     };
     let branches = if from.is_empty() { None } else { Some(take_branches(&mut from)?) };
-    from.end(TxnResult { outcome, warnings, branches })
+    from.end(TxnResult { outcome, warnings, branches, rows_read })
 }
 
 fn take_branches(from: &mut Reader<'_>) -> Option<Vec<u32>> {
@@ -194,6 +212,8 @@ const REJECTED: u8 = 3;
 const PARTIAL: u8 = 4;
 /// Only a program has this result. What it should have declared follows.
 const MISSED: u8 = 5;
+/// The number of rows that were read, before another outcome. Only a page that counts its rows has it.
+const COUNTED: u8 = 6;
 
 /// A client sees this only if it looks up an attempt whose outcome was unknown.
 const WRONG_GUESS: &str =
@@ -239,6 +259,12 @@ mod tests {
         put_value(&mut out, Some(b"v"));
         let rows = vec![vec![None, Some(b"v".to_vec())]];
         assert_eq!(decode_result(&blob(out)).unwrap().outcome, Outcome::Rows(rows));
+    }
+
+    #[test]
+    fn the_count_of_rows_read_is_pinned() {
+        let result = decode_result(&blob(vec![0, 6, 9, ROWS, 1, 0])).unwrap();
+        assert_eq!(result, TxnResult { rows_read: 9, ..Outcome::Rows(Vec::new()).into() });
     }
 
     #[test]

@@ -128,6 +128,29 @@ pub(crate) fn stored_values(entry: &[u8], column: u16) -> impl Iterator<Item = (
     cells.filter(move |cell| cell.column == column).filter_map(|cell| Some((cell.path.is_some(), cell.value?)))
 }
 
+/// A row's entry with only the cells of these sorted `columns`; `None` if it cannot be decoded.
+pub(crate) fn only_columns(entry: &[u8], columns: &[u16]) -> Option<protocol::Bytes> {
+    let mut row = StoredRow::open(entry)?;
+    let mut out = Vec::new();
+    StoredRow::put_head(row.deletions, row.live, &mut out);
+    let last = *columns.last()?;
+    for cell in &mut row.cells {
+        if cell.column > last {
+            return Some(out.into());
+        }
+        if columns.binary_search(&cell.column).is_ok() {
+            cell.put(&mut out);
+        }
+    }
+    row.cells.end(out.into())
+}
+
+/// Whether a row's entry has a liveness marker or a value that never expires.
+pub(crate) fn has_lasting_value(entry: &[u8]) -> bool {
+    let mut cells = StoredRow::open(entry).into_iter().flat_map(|row| row.live.into_iter().chain(row.cells));
+    cells.any(|cell| cell.value.is_some() && cell.expiry.is_none())
+}
+
 fn flag(is_set: bool, flag: u8) -> u8 {
     if is_set { flag } else { 0 }
 }
@@ -222,6 +245,7 @@ pub(crate) struct Cells<'a>(pub(crate) &'a [u8]);
 impl<'a> Iterator for Cells<'a> {
     type Item = Cell<'a>;
 
+    #[inline]
     fn next(&mut self) -> Option<Cell<'a>> {
         let mut rest = Reader(self.0);
         let cell = Cell::take(&mut rest, None)?;

@@ -5,6 +5,7 @@
 //! not form a snapshot. A SELECT that does not name its partitions lists them first, and from cluster version 3 the
 //! replicas read most of them on the way.
 
+mod access;
 mod combine;
 mod gather;
 mod pace;
@@ -12,21 +13,25 @@ mod page;
 mod range;
 mod ranges;
 mod start;
+mod values;
 
+pub(crate) use access::Access;
 pub(crate) use combine::{Combined, Running, Summed};
 pub use page::{Page, Paging};
+pub use values::HeldValues;
 
 use crate::bind::{Bound, Prepared};
 use crate::overflow::{self, Warnings};
 use crate::plan::PageLimit;
 use crate::projection::{Projection, size_of};
 use crate::result::{Outcome, Partial, Portion, response_size};
-use crate::template::{PLAN_BYTES_MAX, PageRead, Value};
+use crate::template::{PLAN_BYTES_MAX, PageRead};
+use access::Choice;
 use cql_schema::{Schema, Storage};
 use cql_value::error::Error;
 use pace::{LISTED_MAX, Pace};
 use page::{Inside, PagingState, Position};
-use protocol::message::{IndexLookup, KeysListed, ListKeys};
+use protocol::message::{KeysListed, ListKeys};
 use protocol::{Blob, ClusterVersion, Key, Range, SizeLimits, TableId};
 use ranges::{Found, Ranges};
 use std::collections::VecDeque;
@@ -57,6 +62,8 @@ pub enum ScanStep {
     List(ListKeys),
     /// List these ranges with this body, possibly concurrently, and pass each result to [`Scan::range_read`] in this order.
     ReadRanges(Vec<ListKeys>, Blob),
+    /// Like [`Self::ReadRanges`], but only list the keys.
+    ListRanges(Vec<ListKeys>),
     /// Call [`Scan::take_found`].
     Take {
         /// Its argument.
@@ -84,11 +91,11 @@ pub struct Scanned {
 /// The reads of one page.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Scan {
+    /// The bound values, followed by the computed ones.
     values: HeldValues,
     table: TableId,
     version: ClusterVersion,
-    /// Whether the statement names its partitions.
-    is_named: bool,
+    choice: Choice,
     /// While the result may still come from one transaction, the byte budget of each of its reads.
     whole_budget: Option<u32>,
     /// The most bytes of that transaction's body.
@@ -97,8 +104,6 @@ pub struct Scan {
     range: Option<Range>,
     /// The key after which the next listing starts.
     listed_after: Option<Key>,
-    /// The indexes that can narrow the listings. The first range reads try them all, and leave one.
-    lookups: Vec<IndexLookup>,
     /// The partitions that have not been read yet.
     keys: VecDeque<Key>,
     /// The partitions whose reads are in flight.
@@ -124,30 +129,8 @@ pub struct Scan {
     combined: Option<Combined>,
     projection: Option<Projection>,
     warnings: Warnings,
-}
-
-/// A copy of the bound values, followed by the computed ones. `None` is unset.
-#[derive(Clone, PartialEq, Debug)]
-struct HeldValues(Vec<Option<Option<Vec<u8>>>>);
-
-impl HeldValues {
-    fn of(values: &[Value<'_>]) -> Self {
-        let held = |value: &Value<'_>| match value {
-            Value::NotSet => None,
-            Value::Null => Some(None),
-            Value::Bytes(bytes) => Some(Some(bytes.to_vec())),
-        };
-        Self(values.iter().map(held).collect())
-    }
-
-    fn get(&self) -> Vec<Value<'_>> {
-        let values = self.0.iter().map(|value| match value {
-            None => Value::NotSet,
-            Some(None) => Value::Null,
-            Some(Some(bytes)) => Value::Bytes(bytes),
-        });
-        values.collect()
-    }
+    /// See [`Self::take_rows_read`].
+    rows_read: u64,
 }
 
 impl Scan {
@@ -178,7 +161,9 @@ impl Scan {
         let cells = self.rows.first().map_or(0, |row| row.len() * self.rows.len());
         let ready = self.ready.iter().map(|(key, portion)| of_key(key) + portion.rows.len());
         let found = self.ranges.found.iter().map(|found| match found {
-            Found::Rows(key, portion) => of_key(key) + portion.rows.len(),
+            Found::Rows(key, portion) | Found::Groups(key, portion) | Found::Rest(key, portion) => {
+                of_key(key) + portion.rows.len()
+            }
             Found::Aggregates(_) | Found::Unread => std::mem::size_of::<Found>(),
         });
         let keys = self.keys.len() * self.keys.front().map_or(0, of_key);
@@ -188,6 +173,16 @@ impl Scan {
     /// Takes the warnings so far, which a whole result of [`ScanStep::Attempt`] would lack.
     pub fn take_warnings(&mut self) -> Vec<String> {
         std::mem::take(&mut self.warnings.0)
+    }
+
+    /// Takes the number of rows, including deleted ones, that the range reads so far have stepped through. The result of
+    /// any other read has its own count.
+    pub fn take_rows_read(&mut self) -> u64 {
+        std::mem::take(&mut self.rows_read)
+    }
+
+    pub(crate) fn access(&self) -> &Access {
+        &self.choice.access
     }
 
     /// Whether the next step is [`ScanStep::Attempt`].
@@ -205,8 +200,11 @@ impl Scan {
         if let Some(budget) = self.whole_budget {
             return self.attempt(prepared, budget).map(ScanStep::Attempt);
         }
-        if let Some(Position { key, inside: Some(_) }) = &self.position {
-            self.asked.push_back(key.clone());
+        if self.inside().is_some() && !self.has_rest() {
+            if let Some(step) = self.read_rest(prepared)? {
+                return Ok(step);
+            }
+            self.asked.extend(self.position.as_ref().map(|position| position.key.clone()));
         } else if let Some(step) = self.next_taking() {
             return Ok(step);
         } else if let Some(range) = self.range.filter(|_| self.keys.is_empty()) {
@@ -220,7 +218,7 @@ impl Scan {
                 table: self.table,
                 after: self.listed_after.clone(),
                 most,
-                index: self.lookups.first().cloned(),
+                index: self.choice.index().cloned(),
             }));
         } else {
             let count = self.pace.round(wanted).min(self.keys.len());
@@ -242,6 +240,7 @@ impl Scan {
             rows: self.page_size.filter(|_| may_complete).unwrap_or(u32::MAX),
             bytes: bytes as u32,
             may_complete,
+            counts_rows: self.version >= ClusterVersion::V6,
         };
         let left = self.left.filter(|_| !self.gathers());
         let keys = self.keys.make_contiguous();
@@ -289,6 +288,7 @@ impl Scan {
             // A row takes more bytes in a response than in the data that a replica reads.
             bytes: (4 * budget).min(PAGE_BYTES + PAGE_BYTES / 4) as u32,
             may_complete: false,
+            counts_rows: self.version >= ClusterVersion::V6,
         };
         PageRead {
             keys,
@@ -460,7 +460,11 @@ impl Scan {
     pub fn size(&self) -> usize {
         let cells = self.rows.first().map_or(0, |row| row.len() * self.rows.len());
         let held = self.projection.as_ref().map_or(0, Projection::gathered_bytes);
-        held + if self.is_named { self.bytes } else { self.bytes - cells * response_size(None) }
+        held + if self.choice.access == Access::Partitions {
+            self.bytes
+        } else {
+            self.bytes - cells * response_size(None)
+        }
     }
 
     /// Returns the page's rows and the paging state. `prepared` and `text` must be those that started the scan.

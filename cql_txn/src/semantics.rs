@@ -7,6 +7,7 @@ pub(crate) mod by_timestamp;
 pub(crate) mod collect;
 mod copy;
 mod derive;
+mod direct;
 mod edits;
 mod execute;
 mod format;
@@ -72,7 +73,7 @@ impl Semantics for CqlSemantics {
                 version == crate::BLOB_VERSION
             }
             BodyKind::LateWrite => matches!(version, crate::BLOB_VERSION | crate::LATE_WRITE_VERSION_2),
-            BodyKind::Ranked | BodyKind::Bundle => false,
+            BodyKind::Ranked | BodyKind::Grouped | BodyKind::Bundle => false,
         });
         if is_known {
             Ok(())
@@ -96,7 +97,14 @@ impl Semantics for CqlSemantics {
             }
             Some(BodyKind::Register) => register::read(&body.bytes, rows, at).unwrap_or_default(),
             Some(BodyKind::LateWrite) => late::read(body, rows, at).unwrap_or_default(),
-            Some(BodyKind::Ddl | BodyKind::Roles | BodyKind::BatchCopy | BodyKind::Ranked | BodyKind::Bundle)
+            Some(
+                BodyKind::Ddl
+                | BodyKind::Roles
+                | BodyKind::BatchCopy
+                | BodyKind::Ranked
+                | BodyKind::Grouped
+                | BodyKind::Bundle,
+            )
             | None => Vec::new(),
         }
     }
@@ -136,7 +144,7 @@ impl Semantics for CqlSemantics {
             BodyKind::Program | BodyKind::ModeCopy | BodyKind::Register | BodyKind::LateWrite | BodyKind::BatchCopy => {
                 true
             }
-            BodyKind::Ddl | BodyKind::Roles | BodyKind::Ranked => false,
+            BodyKind::Ddl | BodyKind::Roles | BodyKind::Ranked | BodyKind::Grouped => false,
         };
         if is_large { SizeLimits::LARGE } else { SizeLimits::STANDARD }
     }
@@ -156,7 +164,7 @@ impl Semantics for CqlSemantics {
             _ if Allowance::limit_of(body).is_some() && allowance::lacks_data(data) => Err(Allowance::error()),
             Some(BodyKind::Program) => program::execute(body, at, data),
             Some(BodyKind::Plan | BodyKind::Once | BodyKind::Indexed) => execute_plan(body, at, data),
-            Some(BodyKind::Ranked | BodyKind::Bundle) | None => Err(unreadable(body)),
+            Some(BodyKind::Ranked | BodyKind::Grouped | BodyKind::Bundle) | None => Err(unreadable(body)),
         };
         execution.unwrap_or_else(|error| reject(&error))
     }
@@ -217,7 +225,12 @@ impl Semantics for CqlSemantics {
             // A table gets views only after its change of mode, and the guard then makes a late copy write nothing.
             BodyKind::ModeCopy => false,
             // These write no row of a user's table.
-            BodyKind::Ddl | BodyKind::Roles | BodyKind::Ranked | BodyKind::Register | BodyKind::BatchCopy => false,
+            BodyKind::Ddl
+            | BodyKind::Roles
+            | BodyKind::Ranked
+            | BodyKind::Grouped
+            | BodyKind::Register
+            | BodyKind::BatchCopy => false,
         }
     }
 
@@ -232,7 +245,12 @@ fn plan_bytes(body: &Blob) -> Option<&[u8]> {
         BodyKind::Plan => Some(&body.bytes),
         BodyKind::Indexed => RowTerms::open(body.kind, &body.bytes).map(|(_, plan)| plan),
         BodyKind::Once => once::open(body).map(|(_, plan)| plan),
-        BodyKind::Program | BodyKind::Bundle | BodyKind::Ranked | BodyKind::Ddl | BodyKind::Roles => None,
+        BodyKind::Program
+        | BodyKind::Bundle
+        | BodyKind::Ranked
+        | BodyKind::Grouped
+        | BodyKind::Ddl
+        | BodyKind::Roles => None,
         BodyKind::Register | BodyKind::LateWrite | BodyKind::BatchCopy | BodyKind::ModeCopy => None,
     }
 }

@@ -70,6 +70,11 @@ impl Pager {
                         scan.range_read(self.read_range(&list, &body))?;
                     }
                 }
+                ScanStep::ListRanges(lists) => {
+                    for list in lists {
+                        scan.range_read(KeysListed::of(self.world.rows.keys(), &list).into())?;
+                    }
+                }
                 ScanStep::Take { count, .. } => scan.take_found(count)?,
                 ScanStep::Read(reads) => {
                     for bound in reads {

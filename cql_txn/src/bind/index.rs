@@ -7,6 +7,7 @@ use cql_schema::index_terms::Definition;
 use cql_schema::{ColumnKind, Index, Storage};
 use cql_syntax::ast::{Comparison, IndexTarget};
 use cql_value::Analyzer;
+use protocol::ClusterVersion;
 
 impl<'a> Binder<'a> {
     /// An index that finds the rows that pass `filter`.
@@ -30,7 +31,7 @@ impl<'a> Binder<'a> {
 
     /// Makes a test for equality, or its negation, compare text as the column's index does. That holds even if the index
     /// cannot find the rows, so that `IN` and `!=` agree with `=`.
-    pub(super) fn analyzed(&self, table: usize, filter: FilterUse) -> FilterUse {
+    pub(super) fn analyzed(&mut self, table: usize, filter: FilterUse) -> FilterUse {
         let (target, is_negated) = match filter.kind {
             FilterKind::Compare(Comparison::Eq) => (IndexTarget::Full, filter.is_negated),
             FilterKind::Compare(Comparison::Ne) => (IndexTarget::Full, true),
@@ -40,16 +41,23 @@ impl<'a> Binder<'a> {
         };
         let column = self.column_at(table, filter.column).id;
         let mut indexes = self.tables[table].table.indexes.iter();
-        match indexes.find(|index| index.column == column && index.target == target && !index.analyzer().is_exact()) {
-            Some(index) => FilterUse { kind: FilterKind::Analyzed(target, index.analyzer()), is_negated, ..filter },
-            None => filter,
-        }
+        let analyzes =
+            |index: &&Index| index.column == column && index.target == target && !index.analyzer().is_exact();
+        let Some(index) = indexes.find(analyzes) else { return filter };
+        // The first layout of a plan has no such filter.
+        self.prefers_v2 = true;
+        FilterUse { kind: FilterKind::Analyzed(target, index.analyzer()), is_negated, ..filter }
     }
 
     /// The indexes that tell the rows of a partition apart.
     pub(super) fn row_indexes(&self, table: usize, filters: &[FilterUse]) -> Vec<IndexUse> {
         let of = self.tables[table].table;
-        if of.clustering().is_empty() || of.storage() != Storage::Accord {
+        let takes_terms = match of.storage() {
+            Storage::Accord => true,
+            Storage::Quorum => self.version >= ClusterVersion::V6,
+            Storage::Hardened => false,
+        };
+        if of.clustering().is_empty() || !takes_terms {
             return Vec::new();
         }
         let mut indexes = self.index_uses(table, filters);

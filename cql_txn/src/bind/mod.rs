@@ -35,7 +35,7 @@ use crate::overflow::OnOverflow;
 use crate::plan::{Header, Name, PlanColumn, PlanTable};
 use crate::program::Followers;
 use crate::template::{ItemUse, Source, TableUse, Template};
-use cql_schema::{Column, ColumnKind, Keyspace, Schema, Table, resolve};
+use cql_schema::{Column, ColumnKind, Keyspace, Schema, Storage, Table, resolve};
 use cql_syntax::ast::{Marker, Select, Statement, StatementKind, Term};
 use cql_value::error::{At, Error};
 use cql_value::{Type, parts};
@@ -221,15 +221,18 @@ impl<'a> Binder<'a> {
         if !checks.is_empty() {
             self.require_v2(At::NOWHERE, "a table with constraints");
         }
+        let omits_columns =
+            self.version >= ClusterVersion::V6 && matches!(&*self.tables, [used] if used.omits_collection());
         if self.prefers_v2 || self.tables.iter().any(UsedTable::prefers_v2) {
             let dropped = self.tables.iter().map(|used| used.table.dropped_ids()).collect();
-            self.template.versions.header = Some(Header { is_transaction: self.in_transaction, dropped, checks });
+            self.template.versions.header =
+                Some(Header { is_transaction: self.in_transaction, dropped, checks, omits_columns });
         }
         if let ([used], false) = (&*self.tables, self.in_transaction)
             && self.template.selects_many(used.table.clustering().len())
         {
             self.template.page_header =
-                Some(Header { is_transaction: false, dropped: vec![used.table.dropped_ids()], checks: Vec::new() });
+                Some(Header { dropped: vec![used.table.dropped_ids()], omits_columns, ..Header::default() });
         }
         let computes = self.plan_computes();
         let rule_of = |table| if computes { self.rule_of(table) } else { OnOverflow::Wrap };
@@ -264,6 +267,14 @@ impl<'a> UsedTable<'a> {
     /// Whether this is a clustering column whose values cannot be restored exactly from the ordered clustering key.
     fn is_kept_as_written(&self, index: usize) -> bool {
         self.columns.get(index).is_some_and(|column| column.kind == ColumnKind::Clustering && has_decimal(&column.ty))
+    }
+
+    /// Whether the statement only reads a quorum table, and has no use for one of its collections.
+    fn omits_collection(&self) -> bool {
+        let is_unused = |column: &Column| self.columns.iter().all(|used| used.id != column.id);
+        self.table.storage() == Storage::Quorum
+            && !self.is_written
+            && self.table.columns.iter().any(|column| column.ty.contained(false).is_some() && is_unused(column))
     }
 
     fn prefers_v2(&self) -> bool {

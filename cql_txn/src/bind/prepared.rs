@@ -327,6 +327,11 @@ impl Prepared {
         self.template().scan.is_some()
     }
 
+    /// Whether it is a SELECT that can have several pages.
+    pub fn is_paged(&self) -> bool {
+        self.template.page_header.is_some()
+    }
+
     /// The schema version against which the statement was prepared.
     pub fn schema_version(&self) -> u64 {
         self.schema_version

@@ -1,10 +1,10 @@
 //! Decodes a plan. Every index is checked here, so execution can use indices without checks.
 
 use super::{
-    ANY_VALUE, Assigned, COMPARISONS, CONTAINS, CONTAINS_KEY, ColumnRef, Columns, FIRST_COMPARISON, FUNCTIONS, Filter,
-    FilterKind, HAS_BUDGET, HAS_CHECKS, HAS_LOGIC, Header, IN, IS_TRANSACTION, Item, List, Logic, Name,
-    ON_OVERFLOW_SHIFT, Op, PAGED, PageLimit, Part, Plan, PlanColumn, PlanKey, PlanTable, PlanWrite, Read, ReadMode,
-    Returning, Slice, Steps, Test, Value, WriteKind, fetched_of, layout_of,
+    ANY_VALUE, Assigned, COMPARISONS, CONTAINS, CONTAINS_KEY, COUNTS_ROWS, ColumnRef, Columns, FIRST_COMPARISON,
+    FUNCTIONS, Filter, FilterKind, HAS_BUDGET, HAS_CHECKS, HAS_LOGIC, Header, IN, IS_TRANSACTION, Item, List, Logic,
+    MAY_COMPLETE, Name, OMITS_COLUMNS, ON_OVERFLOW_SHIFT, Op, PAGED, PageLimit, Part, Plan, PlanColumn, PlanKey,
+    PlanTable, PlanWrite, Read, ReadMode, Returning, Slice, Steps, Test, Value, WriteKind, fetched_of, layout_of,
 };
 use crate::overflow::OnOverflow;
 use cql_schema::decode_exactly;
@@ -46,6 +46,11 @@ impl<'a> Plan<'a> {
         entries(from, 8, |from| take_table(from).map(drop))?;
         entries(from, 2, |from| from.count().and_then(|_| from.bytes()).map(drop))?;
         from.count()
+    }
+
+    /// [`Header::omits_columns`], without decoding the plan.
+    pub(crate) fn omits_columns(bytes: &[u8], version: u8) -> bool {
+        layout_of(version) == crate::PLAN_VERSION_2 && bytes.first().is_some_and(|flags| flags & OMITS_COLUMNS != 0)
     }
 
     /// Decodes only the tables, keys and reads, which is all that a replica needs to serve a read.
@@ -111,20 +116,23 @@ fn take_limit(from: &mut Reader<'_>) -> Option<Option<u32>> {
     Some(from.count()?.checked_sub(1).map(|limit| limit as u32))
 }
 
-fn take_flag(from: &mut Reader<'_>) -> Option<bool> {
-    from.u8().filter(|flag| *flag <= 1).map(|flag| flag == 1)
-}
-
 fn take_page(from: &mut Reader<'_>) -> Option<PageLimit> {
-    Some(PageLimit { rows: from.count()? as u32, bytes: from.count()? as u32, may_complete: take_flag(from)? })
+    let rows = from.count()? as u32;
+    let bytes = from.count()? as u32;
+    let flags = from.u8().filter(|flags| *flags <= MAY_COMPLETE | COUNTS_ROWS)?;
+    Some(PageLimit { rows, bytes, may_complete: flags & MAY_COMPLETE != 0, counts_rows: flags & COUNTS_ROWS != 0 })
 }
 
 /// Also returns whether the plan has a [`Logic`].
 fn take_header(from: &mut Reader<'_>) -> Option<(Header, bool)> {
-    let flags = from.u8().filter(|flags| *flags <= IS_TRANSACTION | HAS_LOGIC | HAS_CHECKS)?;
+    let flags = from.u8().filter(|flags| *flags <= IS_TRANSACTION | HAS_LOGIC | HAS_CHECKS | OMITS_COLUMNS)?;
     let dropped = entries(from, 1, |from| entries(from, 2, Reader::u16).filter(|ids| ids.is_sorted()))?;
     let checks = if flags & HAS_CHECKS != 0 { decode_exactly(from.bytes()?)? } else { Vec::new() };
-    Some((Header { is_transaction: flags & IS_TRANSACTION != 0, dropped, checks }, flags & HAS_LOGIC != 0))
+    let omits_columns = flags & OMITS_COLUMNS != 0;
+    Some((
+        Header { is_transaction: flags & IS_TRANSACTION != 0, dropped, checks, omits_columns },
+        flags & HAS_LOGIC != 0,
+    ))
 }
 
 fn take_table<'a>(from: &mut Reader<'a>) -> Option<PlanTable<'a>> {

@@ -1,12 +1,16 @@
 //! Encodes a plan.
 
 use super::{
-    ANY_VALUE, COMPARISONS, CONTAINS, CONTAINS_KEY, ColumnRef, Columns, FIRST_COMPARISON, FUNCTIONS, Filter,
-    HAS_BUDGET, HAS_CHECKS, HAS_LOGIC, Header, IN, IS_TRANSACTION, Item, ON_OVERFLOW_SHIFT, Op, PAGED, Part, PlanTable,
-    PlanWrite, Read, Returning, Slice, Steps, Test, Value, WriteKind,
+    ANY_VALUE, COMPARISONS, CONTAINS, CONTAINS_KEY, COUNTS_ROWS, ColumnRef, Columns, FIRST_COMPARISON, FUNCTIONS,
+    Filter, HAS_BUDGET, HAS_CHECKS, HAS_LOGIC, Header, IN, IS_TRANSACTION, Item, MAY_COMPLETE, OMITS_COLUMNS,
+    ON_OVERFLOW_SHIFT, Op, PAGED, Part, PlanTable, PlanWrite, Read, Returning, Slice, Steps, Test, Value, WriteKind,
 };
 use cql_syntax::ast::Comparison;
 use cql_value::encoding::{put_bytes, put_count, put_nullable, put_some};
+
+fn flag(is_set: bool, flag: u8) -> u8 {
+    if is_set { flag } else { 0 }
+}
 
 fn put_limit(out: &mut Vec<u8>, limit: Option<u32>) {
     put_count(out, limit.map_or(0, |limit| limit as usize + 1));
@@ -21,9 +25,13 @@ impl Columns<'_> {
 
 impl Header {
     fn put(&self, out: &mut Vec<u8>, has_logic: bool) {
-        let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
         let has_checks = !self.checks.is_empty();
-        out.push(flag(self.is_transaction, IS_TRANSACTION) | flag(has_logic, HAS_LOGIC) | flag(has_checks, HAS_CHECKS));
+        out.push(
+            flag(self.is_transaction, IS_TRANSACTION)
+                | flag(has_logic, HAS_LOGIC)
+                | flag(has_checks, HAS_CHECKS)
+                | flag(self.omits_columns, OMITS_COLUMNS),
+        );
         put_count(out, self.dropped.len());
         self.dropped.iter().for_each(|ids| Columns::of(ids).put(out));
         if has_checks {
@@ -165,7 +173,7 @@ impl Returning<'_> {
                     out.push(PAGED);
                     put_count(out, page.rows as usize);
                     put_count(out, page.bytes as usize);
-                    out.push(u8::from(page.may_complete));
+                    out.push(flag(page.may_complete, MAY_COMPLETE) | flag(page.counts_rows, COUNTS_ROWS));
                 }
                 out.push(match (filters.is_empty(), per_partition) {
                     (true, _) => 1,

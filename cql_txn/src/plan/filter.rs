@@ -43,6 +43,11 @@ const TUPLE: u8 = 0x40;
 const NEGATED: u8 = 0x80;
 
 impl Filter<'_> {
+    /// The number of columns that it tests.
+    pub(crate) fn width(&self) -> usize {
+        if let FilterKind::Tuple(_, width) = self.kind { width } else { 1 }
+    }
+
     /// Whether a row passes. `column` returns the type and value of one of its columns.
     pub(crate) fn passes<'r>(&self, column: impl Fn(usize) -> (&'r Type, Datum<'r>)) -> bool {
         let (ty, Some(value)) = column(self.column) else { return false };

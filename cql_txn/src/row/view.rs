@@ -118,6 +118,27 @@ impl<'a> Row<'a> {
         self.stored_cells(column).filter(|cell| self.is_visible(cell))
     }
 
+    /// Calls `visit` with the position and the value of each of the `columns` that has one. They are sorted ids of columns
+    /// without elements.
+    #[inline]
+    pub(crate) fn visit_values(&self, columns: &[u16], mut visit: impl FnMut(usize, &'a [u8])) {
+        let mut position = 0;
+        let mut cells = self.decoded_cells();
+        while position < columns.len()
+            && let Some(cell) = cells.next()
+        {
+            while columns.get(position).is_some_and(|column| *column < cell.column) {
+                position += 1;
+            }
+            if columns.get(position) == Some(&cell.column)
+                && let Some(value) = cell.value.filter(|_| self.is_visible(&cell))
+            {
+                visit(position, value);
+                position += 1;
+            }
+        }
+    }
+
     /// The cells of the column that have a value.
     pub(crate) fn values(&self, column: u16) -> impl Iterator<Item = Cell<'a>> {
         self.cells(column).filter(|cell| cell.value.is_some())

@@ -2,6 +2,7 @@
 
 use super::page::{Inside, Position};
 use super::{Row, Scan};
+use crate::grouping::Values;
 use crate::projection::{Projection, size_of};
 use crate::result::Portion;
 use cql_value::error::Error;
@@ -25,9 +26,12 @@ impl Scan {
         let mut left = limit.map(|limit| self.inside().map_or(limit, |inside| limit.min(inside.left)));
         let (mut last, mut resume) = (None, portion.resume.as_deref());
         for row in portion.rows() {
-            let values: Vec<_> = row.values().collect();
+            let values: Values<'_> = row.values().collect();
             let mut is_counted = !counts_groups;
-            if projection.form().combines() {
+            if !projection.form().combines() {
+                let row = projection.output(&values, &[])?;
+                projection.gather(row)?;
+            } else if !projection.extend_group(&values)? {
                 let group = projection.key_of(&values)?;
                 if projection.starts_group(&group) {
                     self.close_group(projection)?;
@@ -43,9 +47,6 @@ impl Scan {
                     is_counted = true;
                 }
                 projection.add(group, &values)?;
-            } else {
-                let row = projection.output(&values, &[])?;
-                projection.gather(row)?;
             }
             (last, left) = (Some(row.clustering), left.map(|left| left.saturating_sub(is_counted.into())));
         }
@@ -61,14 +62,37 @@ impl Scan {
     fn close_group(&mut self, projection: &mut Projection) -> Result<(), Error> {
         match projection.close_group()? {
             Some(row) if projection.form().needs_all_rows() => projection.gather(row)?,
-            Some((_, row)) => {
-                // The next group cannot be read ahead of the page, so it is taken to be as large as this one.
-                self.is_byte_bound |= self.page_bytes.is_some_and(|max| self.bytes + 2 * size_of(&row) > max);
-                self.push(row);
-            }
+            Some((_, row)) => self.push_group(row),
             None => {}
         }
         Ok(())
+    }
+
+    /// Takes the groups that a replica has computed, as far as they fit the page. The page must want at least one.
+    pub(super) fn take_groups(&mut self, key: Key, groups: &Portion) -> Result<(), Error> {
+        let mut resume = groups.resume.as_deref();
+        let mut last = None;
+        for group in groups.rows() {
+            if self.wanted() == 0 {
+                resume = last;
+                break;
+            }
+            let projection = self.projection.as_mut().ok_or_else(super::unexpected)?;
+            if last.replace(group.clustering).is_none() {
+                projection.next_read();
+            }
+            let row = projection.output_of_group(&group.values().collect::<Values<'_>>())?;
+            self.push_group(row);
+        }
+        let inside = resume.map(|clustering| Inside { clustering: clustering.to_vec(), left: u32::MAX });
+        self.position = Some(Position { key, inside });
+        Ok(())
+    }
+
+    fn push_group(&mut self, row: Row) {
+        // The next group cannot be read ahead of the page, so it is taken to be as large as this one.
+        self.is_byte_bound |= self.page_bytes.is_some_and(|max| self.bytes + 2 * size_of(&row) > max);
+        self.push(row);
     }
 
     pub(super) fn push(&mut self, row: Row) {

@@ -28,7 +28,7 @@ pub(super) struct Pace {
     /// The number of reads in the previous round. It doubles while they find no rows.
     concurrent: usize,
     /// The keys that have been listed.
-    listed: usize,
+    pub(super) listed: usize,
     /// The reads that ended inside their partition.
     unfinished: u32,
     /// Whether each round reads one partition.

@@ -1,16 +1,15 @@
 //! Reads the partitions of a scan by token ranges, and takes what the replicas have found in order.
 
 use super::combine::Combined;
-use super::{Row, Scan, ScanStep, unexpected};
+use super::{Access, Row, Scan, ScanStep, unexpected};
 use crate::bind::Prepared;
-use crate::projection::Projection;
 use crate::result::run::{self, RunItem};
 use crate::result::{Portion, response_size};
+use cql_schema::Storage;
 use cql_value::encoding::Reader;
 use cql_value::error::Error;
-use protocol::message::{IndexLookup, ListKeys, RangeRead};
-use protocol::{Key, Range, Token};
-use std::cmp::Reverse;
+use protocol::message::{IndexLookup, ListKeys, RangePart, RangeRead};
+use protocol::{Blob, ClusterVersion, Key, Range, RoutingKey, Token};
 use std::collections::VecDeque;
 
 /// The most range reads of one scan that run at once.
@@ -20,10 +19,7 @@ const PARALLEL_MAX: u128 = 3;
 const COST_AIMED: u128 = RangeRead::COST_MAX as u128 * 3 / 4;
 
 /// The most bytes that a range read takes from one partition.
-const BUDGET_MAX: usize = 128 << 10;
-
-/// The partitions that each index lists in its trial.
-const TRIED_MAX: u32 = 6;
+const BUDGET_MAX: usize = 256 << 10;
 
 /// The most partitions that one step takes.
 const TAKEN_MAX: usize = 1024;
@@ -33,6 +29,10 @@ const TAKEN_MAX: usize = 1024;
 pub(super) enum Found {
     Rows(Key, Portion),
     Aggregates(Row),
+    /// See [`crate::grouping`].
+    Groups(Key, Portion),
+    /// The rows that follow [`Scan::position`] in its partition.
+    Rest(Key, Portion),
     /// It is next in [`Scan::keys`], or is being read.
     Unread,
 }
@@ -44,8 +44,10 @@ pub(super) struct Ranges {
     pub(super) found: VecDeque<Found>,
     /// The ranges in flight whose results will follow without a gap.
     asked: VecDeque<Range>,
-    /// The results so far of the round that tries each index.
-    trials: Vec<RangeRead>,
+    /// The partition whose rest is being read.
+    continued: Option<Key>,
+    /// Whether a replica has declined that, so that transactions read the rests of this page.
+    has_declined: bool,
     /// The tokens that all rounds have covered.
     tokens: u128,
     /// The tokens and the cost of the last round, and the rows that the page had before it.
@@ -83,11 +85,29 @@ impl Scan {
 
     /// The next range reads within `range`, which is the rest of the scan. `most` is the size of a plain listing.
     pub(super) fn read_ranges(&mut self, prepared: &Prepared, range: Range, most: u32) -> Result<ScanStep, Error> {
+        let mut asked = VecDeque::from([range]);
+        let next = Ranges {
+            tokens: self.ranges.tokens,
+            rows_before: self.rows.len(),
+            has_declined: self.ranges.has_declined,
+            ..Ranges::default()
+        };
+        let list = |range: Range, most: u32, index: Option<&IndexLookup>| ListKeys {
+            range,
+            table: self.table,
+            after: self.listed_after.clone(),
+            most,
+            index: index.cloned(),
+        };
+        if let Some((lookups, most)) = self.choice.next_round(self.pace.listed) {
+            let lists = lookups.iter().map(|lookup| list(range, most, lookup.as_ref())).collect();
+            self.ranges = Ranges { asked, ..next };
+            return Ok(ScanStep::ListRanges(lists));
+        }
         let planned = self
             .ranges
             .plan(self.rows.len(), self.wanted(), self.pace.step_cost_max)
-            .filter(|_| self.lookups.is_empty());
-        let mut asked = VecDeque::from([range]);
+            .filter(|_| self.choice.index().is_none());
         if let Some((width, count)) = planned {
             let start = self.start_in(range);
             for nth in 1..=count {
@@ -102,54 +122,84 @@ impl Scan {
                 }
             }
         }
-        let is_trial = self.lookups.len() > 1;
-        let most = if is_trial { most.min(TRIED_MAX) } else { most };
-        let list = |range: Range, index: Option<&IndexLookup>| ListKeys {
-            range,
-            table: self.table,
-            after: self.listed_after.clone(),
-            most: if planned.is_some() { u32::MAX } else { most },
-            index: index.cloned(),
-        };
-        let lists = match &self.lookups[..] {
-            [] => asked.iter().map(|range| list(*range, None)).collect(),
-            lookups => lookups.iter().map(|lookup| list(range, Some(lookup))).collect(),
-        };
-        self.ranges = Ranges { asked, tokens: self.ranges.tokens, rows_before: self.rows.len(), ..Ranges::default() };
+        let keys_max = if planned.is_some() { u32::MAX } else { most };
+        let lists = asked.iter().map(|range| list(*range, keys_max, self.choice.index())).collect();
+        self.ranges = Ranges { asked, ..next };
         self.pace.record_listing(most as usize);
         let any = [Key::new(range.group, self.table, &[0])];
         let read = self.page_read(prepared, &any, 1, BUDGET_MAX);
         let body = prepared.bind_page(&self.values.get(), &read)?.body;
-        let ranked = self.projection.as_mut().and_then(Projection::ranking).map(|ranking| ranking.attach(&body));
-        Ok(ScanStep::ReadRanges(lists, ranked.unwrap_or(body)))
+        Ok(ScanStep::ReadRanges(lists, self.reducing(&body).unwrap_or(body)))
     }
 
-    /// Returns the best read once each index has been tried, and keeps only its index.
-    ///
-    /// Each read is right by itself. Tokens are hashes, so the one that has come farthest has the fewest partitions left.
-    /// Replicas cannot choose for themselves: each may lack another of the writes that make a row match.
-    fn choose_index(&mut self, read: RangeRead) -> Option<RangeRead> {
-        if self.lookups.len() < 2 {
-            return Some(read);
+    /// The range read that goes on inside the last partition, if that is cheaper than a transaction. It neither fills the
+    /// cache nor encodes the rows twice, but has no use for an index.
+    pub(super) fn read_rest(&mut self, prepared: &Prepared) -> Result<Option<ScanStep>, Error> {
+        let is_cheaper = self.choice.access == Access::TokenRange
+            && self.version >= ClusterVersion::V6
+            && prepared.storage() == Storage::Accord
+            && !self.ranges.has_declined;
+        let Some(key) = self.position.as_ref().map(|position| position.key.clone()).filter(|_| is_cheaper) else {
+            return Ok(None);
+        };
+        let RoutingKey { group, token } = key.routing;
+        let range = Range { group, start: token.0.checked_sub(1).map(Token), end: token };
+        let list = ListKeys { range, table: self.table, after: None, most: 1, index: None };
+        let read = self.page_read(prepared, std::slice::from_ref(&key), 1, BUDGET_MAX);
+        let body = prepared.bind_page(&self.values.get(), &read)?.body;
+        self.ranges.continued = Some(key);
+        Ok(Some(ScanStep::ReadRanges(vec![list], body)))
+    }
+
+    /// Accepts the result of [`Self::read_rest`]. Another partition may have the same token, or `key` may be gone.
+    fn rest_read(&mut self, key: Key, read: RangeRead) -> Result<(), Error> {
+        let data = match &read.parts[..] {
+            [RangePart { last, data: Some(data), .. }] if *last == key && read.through.is_none() => data,
+            _ => {
+                self.ranges.has_declined = true;
+                return Ok(());
+            }
+        };
+        let mut rest = Portion { columns: 0, rows: Vec::new(), resume: None };
+        let mut from = Reader(data);
+        while !from.is_empty() {
+            match run::take_item(&mut from).ok_or_else(unexpected)? {
+                RunItem::Rows(_, rows) => rest = rows,
+                RunItem::Aggregates(values) => self.combined.as_mut().ok_or_else(unexpected)?.add_part(&values)?,
+                RunItem::RowsRead(count) => self.rows_read += count as u64,
+                RunItem::Groups(..) => return Err(unexpected()),
+            }
         }
-        self.ranges.trials.push(read);
-        if self.ranges.trials.len() < self.lookups.len() {
+        self.pace.record_read(rest.rows.len(), 0, rest.resume.is_some());
+        self.ranges.found.push_front(Found::Rest(key, rest));
+        Ok(())
+    }
+
+    /// The `body` of a range read with what lets a replica rank or group its rows, if anything does.
+    fn reducing(&mut self, body: &Blob) -> Option<Blob> {
+        let wanted = u32::try_from(self.wanted()).unwrap_or(u32::MAX).saturating_add(1);
+        let projection = self.projection.as_mut()?;
+        if let Some(ranking) = projection.ranking() {
+            return Some(ranking.attach(body));
+        }
+        let is_limited = projection.per_partition.or(self.per_partition).is_some();
+        if self.version < ClusterVersion::V6 || is_limited || projection.form().needs_all_rows() {
             return None;
         }
-        let trials = std::mem::take(&mut self.ranges.trials).into_iter().zip(std::mem::take(&mut self.lookups));
-        let (read, lookup) = trials.min_by_key(|(read, _)| {
-            let cost = read.parts.iter().map(|part| part.cost).fold(0, u64::saturating_add);
-            (read.through.clone().map(Reverse), cost)
-        })?;
-        self.lookups.push(lookup);
-        Some(read)
+        let mut grouping = projection.grouping.clone()?;
+        grouping.wanted = wanted;
+        Some(grouping.attach(body))
     }
 
-    /// Accepts the result of the next list of [`ScanStep::ReadRanges`].
+    /// Accepts the result of the next list of [`ScanStep::ReadRanges`] or [`ScanStep::ListRanges`].
     pub fn range_read(&mut self, read: RangeRead) -> Result<(), Error> {
-        let Some(read) = self.choose_index(read) else { return Ok(()) };
-        let (Some(asked), Some(range)) = (self.ranges.asked.pop_front(), self.range) else { return Ok(()) };
+        if let Some(key) = self.ranges.continued.take() {
+            return self.rest_read(key, read);
+        }
+        let (Some(&asked), Some(range)) = (self.ranges.asked.front(), self.range) else { return Ok(()) };
         let start = self.start_in(asked);
+        let Some(read) = self.choice.accept(read, start) else { return Ok(()) };
+        self.ranges.asked.pop_front();
         let end = read.through.as_ref().map_or(asked.end, |last| last.routing.token);
         let tokens = (i128::from(end.0) - start).max(1) as u128;
         self.ranges.tokens += tokens;
@@ -173,13 +223,22 @@ impl Scan {
             };
             let mut from = Reader(&data);
             while !from.is_empty() {
-                self.ranges.found.push_back(match run::take_item(&mut from).ok_or_else(unexpected)? {
-                    RunItem::Rows(partition, rows) => Found::Rows(Key::new(range.group, self.table, partition), rows),
-                    RunItem::Aggregates(values) => Found::Aggregates(values),
-                });
+                let key_of = |partition| Key::new(range.group, self.table, partition);
+                match run::take_item(&mut from).ok_or_else(unexpected)? {
+                    RunItem::Rows(partition, rows) => self.ranges.found.push_back(Found::Rows(key_of(partition), rows)),
+                    RunItem::Aggregates(values) => self.ranges.found.push_back(Found::Aggregates(values)),
+                    RunItem::Groups(partition, groups) => {
+                        self.ranges.found.push_back(Found::Groups(key_of(partition), groups))
+                    }
+                    RunItem::RowsRead(count) => self.rows_read += count as u64,
+                }
             }
         }
         Ok(())
+    }
+
+    pub(super) fn has_rest(&self) -> bool {
+        matches!(self.ranges.found.front(), Some(Found::Rest(..)))
     }
 
     /// The step that takes the next partitions that were found, if any is ready.
@@ -187,7 +246,7 @@ impl Scan {
         let ready = || self.ranges.found.iter().take_while(|found| **found != Found::Unread);
         let is_costly = |count: usize| {
             let portions = ready().take(count).filter_map(|found| match found {
-                Found::Rows(_, portion) => Some(portion),
+                Found::Rows(_, portion) | Found::Groups(_, portion) | Found::Rest(_, portion) => Some(portion),
                 _ => None,
             });
             let sizes = portions.flat_map(Portion::rows).map(|row| row.values().map(response_size).sum());
@@ -203,7 +262,7 @@ impl Scan {
     /// Performs [`ScanStep::Take`]. Fails if a selector or a sum cannot be computed.
     pub fn take_found(&mut self, count: usize) -> Result<(), Error> {
         for _ in 0..count {
-            if self.inside().is_some() || self.wanted() == 0 {
+            if self.inside().is_some() && !self.has_rest() || self.wanted() == 0 {
                 break;
             }
             match self.ranges.found.pop_front() {
@@ -217,6 +276,14 @@ impl Scan {
                         break;
                     }
                 }
+                Some(Found::Rest(key, portion)) => {
+                    if let Some(projection) = &mut self.projection {
+                        projection.next_read();
+                    }
+                    self.take(&key, &portion)?;
+                    self.take_ready()?;
+                }
+                Some(Found::Groups(key, groups)) => self.take_groups(key, &groups)?,
                 Some(Found::Aggregates(values)) => {
                     Combined::add_part(self.combined.as_mut().ok_or_else(unexpected)?, &values)?
                 }

@@ -1,5 +1,6 @@
 //! Starts a page: checks the request and its paging state, and finds the partitions to read.
 
+use super::access::Choice;
 use super::combine::Combined;
 use super::pace::Pace;
 use super::page::{self, Paging, PagingState, Position};
@@ -8,13 +9,18 @@ use super::{HeldValues, PAGE_BYTES, Scan, WHOLE_READ_BYTES, range};
 use crate::bind::Prepared;
 use crate::expr::Moment;
 use crate::template::{PLAN_BYTES_MAX, Value};
-use cql_schema::Schema;
+use cql_schema::{Schema, Storage};
 use cql_value::error::Error;
 use protocol::{ClusterVersion, Key};
 use std::collections::VecDeque;
 
 /// The byte budget of each read in the first attempt of a filtered SELECT, whose page may fill early.
 const FILTERED_BUDGET: usize = 256 << 10;
+
+/// A scan is cheaper than an index that lists more than one in this many partitions, each of which takes a seek. A vector
+/// search of the whole table skips most rows, so it is cheaper sooner.
+const SCAN_FROM: u128 = 8;
+const SEARCH_FROM: u128 = 32;
 
 impl Prepared {
     /// Starts a page if this is a SELECT that can have several. Otherwise the statement must be bound directly.
@@ -87,6 +93,10 @@ impl Prepared {
             Some(scan) => crate::index::lookups(&scan.indexes, &template.filters(&values)?),
             None => Vec::new(),
         };
+        let is_pruned =
+            table.storage == Storage::Accord && projection.as_ref().is_some_and(|of| of.form().nearest.is_some());
+        // In a wide partition, the index may still leave out most rows.
+        let scan_from = template.row_indexes.is_empty().then_some(if is_pruned { SEARCH_FROM } else { SCAN_FROM });
         let page_bytes = page_size.filter(|_| is_v2).map(|_| PAGE_BYTES.min(paging.bytes_max));
         let whole_budget = (is_named && state.is_none()).then(|| {
             let wanted = match page_size {
@@ -100,7 +110,7 @@ impl Prepared {
             values: HeldValues::of(&values),
             table: table.id,
             version,
-            is_named,
+            choice: Choice::new(is_named, lookups, scan_from),
             whole_budget,
             attempt_bytes_max: PLAN_BYTES_MAX,
             range,
@@ -112,7 +122,6 @@ impl Prepared {
             left: left.map(|limit| state.as_ref().map_or(limit, |state| limit.min(state.left))),
             position: state.map(|state| state.position),
             per_partition,
-            lookups,
             projection,
             page_size,
             page_bytes,
@@ -122,6 +131,7 @@ impl Prepared {
             pace: Pace::default(),
             combined,
             warnings,
+            rows_read: 0,
         }))
     }
 }

@@ -8,18 +8,23 @@ use crate::plan::{
 use crate::row::{Cell, Header, Row, clustering_of, name_of, seconds_of, span_of};
 use cql_value::encoding::{Reader, put_bytes, put_count, put_nullable};
 use protocol::message::ReadOk;
-use protocol::{Bytes, HEADER, Key, PartitionReader, SOLE_ENTRY, TableId, Timestamp};
+use protocol::{HEADER, Key, PartitionReader, SOLE_ENTRY, TableId, Timestamp};
 use smallvec::SmallVec;
 use std::borrow::Cow;
+
+/// A count that several readers raise.
+pub(super) type Counter = std::cell::Cell<usize>;
 
 /// The reads of a plan, grouped by partition so that a plan with many keys is not searched again for each.
 pub(super) struct Reads<'a> {
     plan: Plan<'a>,
-    term: Option<RowTerms>,
+    pub(super) term: Option<RowTerms>,
     /// The indices of the reads, sorted by table and partition, and otherwise in plan order.
     sorted: SmallVec<[usize; 4]>,
     /// Each partition's share of the plan's [`crate::Allowance`].
     share: Option<usize>,
+    /// The rows that the reads have stepped through. Replicas differ in that, so no transaction's data may depend on it.
+    pub(super) visited: Counter,
 }
 
 fn partition_of<'p>(plan: &'p Plan<'_>, read: usize) -> (TableId, &'p [u8]) {
@@ -32,7 +37,7 @@ impl<'a> Reads<'a> {
         let mut sorted: SmallVec<[usize; 4]> = (0..plan.steps.reads.len()).collect();
         sorted.sort_by_key(|read| partition_of(&plan, *read));
         let share = allowance.map(|bytes| bytes / plan.steps.keys.len().max(1));
-        Self { plan, term, sorted, share }
+        Self { plan, term, sorted, share, visited: Counter::default() }
     }
 
     pub(super) fn plan(&self) -> &Plan<'a> {
@@ -48,7 +53,7 @@ impl<'a> Reads<'a> {
 
     /// Performs the reads of `key` as of `at`. The result is empty if the plan does not read that key.
     pub(super) fn collect(&self, key: &Key, rows: &mut dyn PartitionReader, at: Timestamp) -> Vec<u8> {
-        let Self { plan, term, sorted, share } = self;
+        let Self { plan, term, sorted, share, visited } = self;
         let bytes_max = share.unwrap_or(ReadOk::BYTES_MAX);
         let wanted = (key.table, &*key.partition);
         let start = sorted.partition_point(|read| partition_of(plan, *read) < wanted);
@@ -72,6 +77,7 @@ impl<'a> Reads<'a> {
                 header,
                 now: seconds_of(at),
                 share: *share,
+                visited,
             };
             if out.len() <= bytes_max && reading.put_slot(rows, &mut out).is_none() {
                 return vec![UNREADABLE];
@@ -95,8 +101,18 @@ pub(super) fn collect_one(
     let header = Header::open(header.as_deref())?;
     let table = &plan.tables[index];
     let mut out = Vec::new();
-    Reading { key, term: None, read, table, dropped, header, now: seconds_of(at), share: None }
-        .put_slot(rows, &mut out)?;
+    Reading {
+        key,
+        term: None,
+        read,
+        table,
+        dropped,
+        header,
+        now: seconds_of(at),
+        share: None,
+        visited: &Counter::default(),
+    }
+    .put_slot(rows, &mut out)?;
     Some(out)
 }
 
@@ -113,6 +129,7 @@ struct Reading<'a> {
     now: u64,
     /// See [`Reads::share`].
     share: Option<usize>,
+    visited: &'a Counter,
 }
 
 impl Reading<'_> {
@@ -209,6 +226,7 @@ impl Reading<'_> {
         let (start, mut count, mut is_cut) = (out.len(), 0, false);
         // Returns whether the read goes on.
         let mut visit = |clustering: &[u8], value: &[u8]| {
+            self.visited.update(|rows| rows + 1);
             let row = Row::open(&self.header, clustering, value, self.now)?;
             let is_static = table.clustering_count > 0 && clustering.is_empty();
             let is_live = match read.mode {
@@ -235,13 +253,15 @@ impl Reading<'_> {
                 }
                 _ => {
                     let span = span_of(slice.start(), slice.end().as_deref());
-                    let mut visit_entry = |name: &[u8], value: &Bytes| {
+                    let mut visit_entry = |name: &[u8], value: &[u8]| {
                         goes_on = clustering_of(name).and_then(|clustering| visit(clustering, value));
                         goes_on == Some(true)
                     };
                     match self.term {
-                        Some(term) => rows.scan_terms(&term.lookups, &span, read.backwards, &mut visit_entry),
-                        None => rows.scan(&span, read.backwards, &mut visit_entry),
+                        Some(term) => rows.scan_terms(&term.lookups, &span, read.backwards, &mut |name, value| {
+                            visit_entry(name, value)
+                        }),
+                        None => rows.scan_borrowed(&span, read.backwards, &mut visit_entry),
                     }
                 }
             }

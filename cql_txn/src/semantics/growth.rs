@@ -35,7 +35,12 @@ fn visit_writes(body: &Blob, visit: &mut dyn FnMut(&PlanWrite<'_>, &PlanTable<'_
         // These carry statements that were admitted earlier, and must not be refused now.
         BodyKind::Bundle | BodyKind::LateWrite | BodyKind::ModeCopy => {}
         // These write no row of a user's table.
-        BodyKind::Ddl | BodyKind::Roles | BodyKind::Ranked | BodyKind::Register | BodyKind::BatchCopy => {}
+        BodyKind::Ddl
+        | BodyKind::Roles
+        | BodyKind::Ranked
+        | BodyKind::Grouped
+        | BodyKind::Register
+        | BodyKind::BatchCopy => {}
     }
 }
 

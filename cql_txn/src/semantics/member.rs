@@ -27,7 +27,12 @@ pub(super) fn bundling(body: &Blob) -> Bundling {
         }
         BodyKind::Plan | BodyKind::Once => Bundling::Apart,
         BodyKind::Program => crate::program::bundling(body),
-        BodyKind::Indexed | BodyKind::Ranked | BodyKind::Ddl | BodyKind::Roles | BodyKind::Bundle => Bundling::Never,
+        BodyKind::Indexed
+        | BodyKind::Ranked
+        | BodyKind::Grouped
+        | BodyKind::Ddl
+        | BodyKind::Roles
+        | BodyKind::Bundle => Bundling::Never,
         BodyKind::Register | BodyKind::LateWrite | BodyKind::BatchCopy | BodyKind::ModeCopy => Bundling::Never,
     }
 }

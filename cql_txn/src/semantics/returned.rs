@@ -29,11 +29,13 @@ pub(super) fn result(
         Returning::Nothing => result::put_void(&mut out),
         Returning::Rows { page, .. } => {
             let start = out.len();
+            let rows_read = page.filter(|page| page.counts_rows).map(|_| slots.row_count());
+            result::put_rows_read(&mut out, rows_read);
             let mut wrapped = Warnings::default();
             if let Some(selected) = Selected::of(plan, slots)
                 && let Some(partial) = selected.put(plan, *page, &mut out, &mut wrapped)?
             {
-                return Ok(result::partial(&partial));
+                return Ok(result::partial(&partial, rows_read));
             }
             if !wrapped.0.is_empty() {
                 out.splice(..start, result::begin(&[warnings, &wrapped.0].concat()));

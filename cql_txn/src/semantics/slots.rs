@@ -5,6 +5,7 @@
 //! budget ends with one more byte: 1 if the budget kept it from returning a further row, otherwise 0.
 
 use super::meter::{LOOKUP, Meter};
+use crate::plan::List;
 use crate::plan::{ColumnRef, Part, Plan, PlanTable, Read};
 use crate::row::seconds_of;
 use cql_value::encoding::Reader;
@@ -17,7 +18,7 @@ use std::borrow::Cow;
 /// The results of all reads of a plan.
 pub(super) struct Slots<'p> {
     plan: &'p Plan<'p>,
-    slots: Vec<Slot<'p>>,
+    slots: List<Slot<'p>>,
     /// The executeAt, in seconds since 1970.
     pub(super) now: u64,
     /// Counts each use of a value. Once it refuses one, all values are null and the execution must fail.
@@ -70,16 +71,22 @@ impl<'p> Slots<'p> {
             return Err(Error::server("the data read does not belong to the keys of this transaction"));
         }
         let mut rest: SmallVec<[Reader<'p>; 4]> = data.iter().map(|(_, bytes)| Reader(bytes)).collect();
-        let mut slots = Vec::with_capacity(plan.steps.reads.len());
         let mut begun: SmallVec<[bool; 4]> = smallvec![false; keys.len()];
-        for read in &plan.steps.reads {
+        let slots = plan.steps.reads.iter().map(|read| {
             let from = &mut rest[read.key];
             if !std::mem::replace(&mut begun[read.key], true) && from.u8() != Some(READ) {
                 return Err(Error::server("the stored rows cannot be read by this build"));
             }
-            slots.push(take_slot(from, read).ok_or_else(|| Error::server("the data read is damaged"))?);
-        }
+            take_slot(from, read).ok_or_else(|| Error::server("the data read is damaged"))
+        });
+        let slots = slots.collect::<Result<_, _>>()?;
         Ok(Self { plan, slots, now: seconds_of(at), meter: Meter::new(false), list_offset: 0 })
+    }
+
+    /// Like [`Self::open`], for a plan whose only read has returned `data`.
+    pub(super) fn of_one_key(plan: &'p Plan<'p>, data: &'p [u8], at: Timestamp) -> Option<Self> {
+        let slot = take_slot(&mut Reader(data.strip_prefix(&[READ])?), plan.steps.reads.first()?)?;
+        Some(Self { plan, slots: List::One(slot), now: seconds_of(at), meter: Meter::new(false), list_offset: 0 })
     }
 
     /// Like [`Self::open`], with the rows of each read apart. A read without data has found nothing.
@@ -99,6 +106,11 @@ impl<'p> Slots<'p> {
         let columns = self.plan.steps.reads[read].columns.iter().count();
         let mut rest = Reader(rows);
         (0..count).map(move |_| take_row(&mut rest, columns).unwrap_or(Found { clustering: &[], values: &[] }))
+    }
+
+    /// The number of rows of all reads.
+    pub(super) fn row_count(&self) -> usize {
+        self.slots.iter().map(|slot| slot.count).sum()
     }
 
     /// Whether a read stopped at its byte budget, so that more rows follow its last one.

@@ -3,6 +3,7 @@
 use super::TableUse;
 use super::stored::add_reads;
 use crate::BodyKind;
+use crate::index::RowTerms;
 use crate::plan::{
     Columns, Header, List, Op, Plan, PlanKey, PlanTable, PlanWrite, ROW_WRITE_TIME, Read, ReadMode, Returning, Slices,
     Steps, Value, WriteKind,
@@ -18,6 +19,8 @@ use std::collections::BTreeMap;
 ///
 /// It has the same keys, and neither reads nor writes the others. Returns `None` if `body` is no plan.
 pub fn plan_part(body: &Blob, storage: Storage, is_taken: impl Fn(usize) -> bool) -> Option<Blob> {
+    // The plan's filters repeat the terms of an index.
+    let (_, body) = RowTerms::detach(body.clone());
     let Plan { tables, mut steps } =
         Plan::decode(&body.bytes, body.version).filter(|_| body.kind == BodyKind::Plan.tag())?;
     let mut uses = Vec::from_iter(tables.iter().map(|table| use_of(table, storage)));
@@ -85,7 +88,7 @@ pub fn partition_plans(body: &Blob, keys: &[&Key]) -> Option<Vec<Blob>> {
         let index = *indices.get(&(key.table, &*key.partition))?;
         let table = known[index].table;
         let (reads, writes) = parts.remove(&index)?;
-        let header = Header { is_transaction: false, dropped: vec![header.dropped[table].clone()], checks: Vec::new() };
+        let header = Header { dropped: vec![header.dropped[table].clone()], ..Header::default() };
         let part = Steps {
             header: Some(Cow::Owned(header)),
             keys: List::One(PlanKey { table: 0, partition: Cow::Borrowed(&key.partition) }),

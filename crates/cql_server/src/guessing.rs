@@ -96,6 +96,7 @@ pub(crate) async fn run(
                 reply.origin().submit(txn, move |answer, txn_trace| drop(sender.send((answer, txn_trace))));
                 let (answer, txn_trace) = receiver.await.map_err(|_| dropped(kind))?;
                 reply.running.record_step(crate::reservation::result_bytes(&answer));
+                reply.meter.rounds += 1;
                 driver.on_answer(answer.for_driver())?;
                 last = Some((answer, txn_trace));
             }

@@ -20,6 +20,7 @@ use crate::traces::{TraceDetails, Traced};
 use cql_txn::{Bound, CELL_BYTES, Ddl, Outcome, Projection, Scanned, TxnResult, decode_result};
 use protocol::{Blob, TxnId, TxnKind, TxnTrace};
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -52,6 +53,8 @@ pub(crate) struct Reply {
     /// The paging state that goes with those rows.
     pub(crate) next_page: Option<Vec<u8>>,
     pub(crate) meter: Meter,
+    /// Present for EXPLAIN ANALYZE: how the pages have found their partitions.
+    pub(crate) accesses: Option<BTreeSet<String>>,
     /// See [`Origin::waited`].
     pub(crate) waited: Duration,
     /// The state of an interactive transaction, which only a result carries.
@@ -100,6 +103,7 @@ impl Reply {
             projection: None,
             next_page: None,
             meter: Meter::default(),
+            accesses: None,
             waited: Duration::ZERO,
             state: None,
             marks_errors: false,
@@ -125,7 +129,7 @@ impl Reply {
             Answer::Applied { result, txn_id, path, waits } => {
                 self.meter.waits = waits;
                 self.record_path(txn_id, Some(path));
-                Ok(decode_result(&result)?)
+                self.decode(&result)
             }
             Answer::NotApplied { reason, text, txn_id } => {
                 if let Some(txn_id) = txn_id {
@@ -134,12 +138,19 @@ impl Reply {
                 self.trace = std::mem::take(&mut self.trace).with(self.asked, reason);
                 Err(not_applied(reason, text))
             }
-            Answer::Quorum(result) => Ok(decode_result(&result?)?),
+            Answer::Quorum(result) => self.decode(&result?),
             Answer::Unknown { txn_id } => {
                 self.record_path(txn_id, None);
                 Err(unknown(self.kind, txn_id))
             }
         }
+    }
+
+    /// Decodes the result of one of the request's transactions, and counts the rows that it has read.
+    pub(crate) fn decode(&mut self, result: &Blob) -> Result<TxnResult, Error> {
+        let result = decode_result(result)?;
+        self.meter.rows_read += result.rows_read;
+        Ok(result)
     }
 
     /// Records for the trace that the rows do not come from one transaction.
@@ -415,6 +426,9 @@ impl Reply {
         self.server.security().audit_request(self.permit.outbox(), Some(&self.statement), error);
         if let Some(traced) = &self.traced {
             self.details.summary = TraceDetails::summary_of(error);
+            // A role that only writes must not learn how many rows its statement has met.
+            self.details.rows =
+                (self.kind != TxnKind::Write).then(|| [self.meter.all_rows_read(), self.meter.rows as u64]);
             self.server.traced(traced.finish(self.server.backend().now_us(), &self.details));
         }
     }

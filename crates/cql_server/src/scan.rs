@@ -9,7 +9,7 @@ use crate::reservation::{Origin, result_bytes, result_of};
 use crate::scan_permits::{permits, step_cost_max};
 use crate::server::Server;
 use crate::statement::{Plan, Statement};
-use cql_txn::{Bound, Outcome, Prepared, Row, Scan, ScanStep, Scanned, TxnResult, decode_result};
+use cql_txn::{Bound, Outcome, Prepared, Row, Scan, ScanStep, Scanned, TxnResult};
 use protocol::message::{KeysListed, ListKeys, RangeRead, SnapshotLoss, SnapshotScope};
 use protocol::{Blob, TxnKind};
 use std::rc::Rc;
@@ -60,7 +60,7 @@ fn resume(server: Rc<Server>, statement: Arc<Statement>, mut reply: Reply, scan:
     }));
 }
 
-enum Found {
+pub(crate) enum Found {
     /// One transaction has answered the whole statement.
     Whole(TxnResult),
     Page(Scanned),
@@ -131,7 +131,7 @@ fn origin_of(reply: &Reply) -> Origin {
     Origin { is_of_scan: true, ..reply.origin() }
 }
 
-fn prepared(statement: &Statement) -> Result<&Prepared, Error> {
+pub(crate) fn prepared(statement: &Statement) -> Result<&Prepared, Error> {
     match statement.plan() {
         Plan::Language(prepared) => Ok(prepared),
         _ => Err(Error::Server("internal error: a scan was started for a statement that reads no user table".into())),
@@ -139,7 +139,7 @@ fn prepared(statement: &Statement) -> Result<&Prepared, Error> {
 }
 
 /// Replicas work on a scan only one read at a time, so dropping a stopped scan here ends it on all nodes.
-async fn run(
+pub(crate) async fn run(
     server: &Rc<Server>,
     statement: &Statement,
     reply: &mut Reply,
@@ -246,7 +246,9 @@ async fn run_within(
             return Err(snapshot::Error::Lost(SnapshotLoss::TableChanged).into());
         }
         scan.limit_steps(step_cost_max(server));
-        match scan.step(prepared, &schema)? {
+        let step = scan.step(prepared, &schema)?;
+        reply.meter.rounds += u32::from(!matches!(step, ScanStep::Take { .. } | ScanStep::Done));
+        match step {
             ScanStep::Attempt(mut bound) => {
                 reply.projection = bound.projection.take();
                 let (sender, receiver) = oneshot::channel();
@@ -262,17 +264,9 @@ async fn run_within(
             }
             ScanStep::List(list) => scan.listed(listed(server.backend(), list, reply.quorum).await?)?,
             ScanStep::ReadRanges(lists, body) => {
-                reply.record_separate_reads();
-                let mut answers = Vec::with_capacity(lists.len());
-                for list in lists {
-                    answers.push(read_range(server, holding, list, body.clone(), reply).await?);
-                }
-                for answer in answers {
-                    let read = answer.await.map_err(|_| dropped(TxnKind::Read))??;
-                    reply.running.record_step(read.parts.iter().map(|part| part.cost).fold(0, u64::saturating_add));
-                    scan.range_read(read)?;
-                }
+                read_ranges(server, holding, reply, &mut scan, lists, Some(body)).await?
             }
+            ScanStep::ListRanges(lists) => read_ranges(server, holding, reply, &mut scan, lists, None).await?,
             ScanStep::Take { count, is_costly } => {
                 scan = advance(server, reply, scan, is_costly, move |scan| scan.take_found(count)).await?;
                 yield_now().await;
@@ -285,11 +279,19 @@ async fn run_within(
                     answers.push(submit(server, holding, reply, bound).await?);
                 }
                 for answer in answers {
-                    scan = pass(server, reply, scan, Scan::read, outcome(reply, answer).await?).await?;
+                    let outcome = outcome(reply, answer).await?;
+                    scan = pass(server, reply, scan, Scan::read, outcome).await?;
                     check_size(&scan)?;
                 }
             }
-            ScanStep::Done => return Ok(Found::Page(scan.finish(prepared, statement.text()))),
+            ScanStep::Done => {
+                if let Some(accesses) = &mut reply.accesses
+                    && scan.has_chosen_access()
+                {
+                    accesses.insert(scan.explain_access(prepared, &schema));
+                }
+                return Ok(Found::Page(scan.finish(prepared, statement.text())));
+            }
         }
     }
 }
@@ -315,12 +317,35 @@ async fn listed(backend: &dyn Backend, list: ListKeys, quorum: Option<QuorumOpti
     Ok(KeysListed { keys: parts.into_iter().map(|part| part.last).collect(), is_all: through.is_none() })
 }
 
+/// Lists the ranges concurrently, and with a `body` reads them.
+async fn read_ranges(
+    server: &Server,
+    holding: &Rc<Holding>,
+    reply: &mut Reply,
+    scan: &mut Scan,
+    lists: Vec<ListKeys>,
+    body: Option<Blob>,
+) -> Result<(), Error> {
+    reply.record_separate_reads();
+    let mut answers = Vec::with_capacity(lists.len());
+    for list in lists {
+        answers.push(read_range(server, holding, list, body.clone(), reply).await?);
+    }
+    for answer in answers {
+        let read = answer.await.map_err(|_| dropped(TxnKind::Read))??;
+        reply.running.record_step(read.parts.iter().map(|part| part.cost).fold(0, u64::saturating_add));
+        scan.range_read(read)?;
+        reply.meter.rows_read += scan.take_rows_read();
+    }
+    Ok(())
+}
+
 /// Starts a range read once the limit on concurrent scan reads allows it.
 async fn read_range(
     server: &Server,
     holding: &Rc<Holding>,
     list: ListKeys,
-    body: Blob,
+    body: Option<Blob>,
     reply: &Reply,
 ) -> Result<oneshot::Receiver<Result<RangeRead, Error>>, Error> {
     let point = match &reply.snapshot {
@@ -344,11 +369,12 @@ async fn read_range(
             Ok(_) => answer(Err(crate::snapshots::unexpected())),
             Err(error) => answer(Err(error)),
         };
-        server
-            .backend()
-            .use_snapshot(snapshot::Request::Read(point, SnapshotScope::Range(list), body), Box::new(answer));
+        server.backend().use_snapshot(
+            snapshot::Request::Read(point, SnapshotScope::Range(list), body.unwrap_or_default()),
+            Box::new(answer),
+        );
     } else {
-        list_keys(server.backend(), (list, Some(body)), reply.quorum, answer);
+        list_keys(server.backend(), (list, body), reply.quorum, answer);
     }
     Ok(receiver)
 }
@@ -373,12 +399,12 @@ async fn submit(
     Ok(receiver)
 }
 
-async fn outcome(reply: &Reply, answer: oneshot::Receiver<Answer>) -> Result<Outcome, Error> {
+async fn outcome(reply: &mut Reply, answer: oneshot::Receiver<Answer>) -> Result<Outcome, Error> {
     let answer = answer.await.map_err(|_| dropped(TxnKind::Read))?;
     reply.running.record_step(result_bytes(&answer));
     match answer {
-        Answer::Applied { result, .. } => Ok(decode_result(&result)?.outcome),
-        Answer::Quorum(result) => Ok(decode_result(&result?)?.outcome),
+        Answer::Applied { result, .. } => Ok(reply.decode(&result)?.outcome),
+        Answer::Quorum(result) => Ok(reply.decode(&result?)?.outcome),
         Answer::NotApplied { reason, text, .. } => Err(not_applied(reason, text)),
         Answer::Unknown { txn_id } => Err(unknown(TxnKind::Read, txn_id)),
     }

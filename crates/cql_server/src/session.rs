@@ -1,6 +1,7 @@
 //! The protocol state of one connection, and the dispatch of each request.
 
 mod aside;
+mod explain;
 mod feed;
 mod handshake;
 mod interactive;
@@ -53,6 +54,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Instant;
 
 /// The number of sessions that this process has had.
 static SESSIONS: AtomicU64 = AtomicU64::new(0);
@@ -100,6 +102,8 @@ pub(crate) struct Session {
     /// Started with the current request.
     meter: Meter,
     has_warned_of_speculation: Cell<bool>,
+    /// When a block after EXPLAIN arrived without its end, so that its other statements may follow singly.
+    split_explain: Option<Instant>,
 }
 
 /// The worker leaves the binding of a larger plan to another thread.
@@ -139,6 +143,7 @@ impl Session {
             is_schema_unconfirmed: false,
             metadata: ClientMetadata::new(),
             meter: Meter::default(),
+            split_explain: None,
             has_warned_of_speculation: Cell::new(false),
         }
     }
@@ -285,6 +290,7 @@ impl Session {
         parameters: &Parameters<'_>,
         asked: RequestOptions,
     ) -> Result<(), Error> {
+        self.refuse_split_explain(text)?;
         let schema = self.schema();
         let target = self.target(&schema);
         let statement = match self.ready_statement(target)? {
@@ -359,7 +365,9 @@ impl Session {
             Plan::System(select) if select.feed().is_some() => {
                 self.read_feed(select, values, parameters.page, echoing(self))
             }
-            Plan::System(_) | Plan::Describe(_) | Plan::Use(_) | Plan::Roles(_) if parameters.page.state.is_some() => {
+            Plan::System(_) | Plan::Describe(_) | Plan::Use(_) | Plan::Roles(_) | Plan::Explain(_)
+                if parameters.page.state.is_some() =>
+            {
                 Err(no_page())
             }
             Plan::System(select) => self.read_system(select, values, echoing(self)),
@@ -374,6 +382,7 @@ impl Session {
             Plan::CancelSnapshot(number) => self.cancel_snapshot(*number, statement, manner),
             Plan::Stop(stop) => self.run_stop(*stop, self.local_reply(statement, manner)),
             Plan::Roles(parsed) => self.run_on_roles(parsed, statement, values, manner),
+            Plan::Explain(explain) => self.explain(statement, explain, schema, values, parameters, manner),
             Plan::Language(prepared) if !self.is_schema_current && prepared.storage() != Storage::Hardened => {
                 Err(self.stale_schema())
             }

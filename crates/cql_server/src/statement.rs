@@ -9,7 +9,7 @@ use crate::response::{ColumnSpec, Columns, PreparedResult, result_metadata_id};
 use crate::statistics::{Label, Record};
 use crate::system::requests::Stop;
 use crate::system::{Describe, SystemSelect, SystemTable, auth, cancel_snapshot, statistics};
-use crate::wire_type::{ColumnType, digest};
+use crate::wire_type::{ColumnType, WireType, digest};
 use access::Event;
 use cql_txn::ast::StatementKind;
 use cql_txn::roles::{self, Actor, Need, Permission, Resource, RoleStatement, Secret};
@@ -44,6 +44,15 @@ pub(crate) enum Plan {
     Control(cql_txn::ast::Control),
     /// Runs a transaction: a read, a write or DDL.
     Language(Box<cql_txn::Prepared>),
+    /// Describes how a read or write runs.
+    Explain(Explain),
+}
+
+/// `EXPLAIN [ANALYZE]`
+pub(crate) struct Explain {
+    /// Its plan is a [`Plan::Language`] that is no DDL.
+    pub(crate) statement: Arc<Statement>,
+    pub(crate) analyzes: bool,
 }
 
 /// The cluster version and the schema version. A statement's metadata depends on both, and neither ever decreases.
@@ -136,6 +145,9 @@ impl Statement {
             let keyspace = keyspace.filter(|_| qualified.is_err());
             return Ok(Self::of_roles(text, keyspace, target, roles::parse(text, keyspace).unwrap_or(qualified)?));
         }
+        if let Some((analyzes, explained)) = cql_txn::explained(text) {
+            return Self::of_explain(text, &explained, analyzes, keyspace, target, dialect);
+        }
         let mut parsed = cql_txn::parse(text).or_else(|error| SystemSelect::reparse(text, keyspace).ok_or(error))?;
         let uses_snapshot = matches!(&parsed.kind, StatementKind::Select(select) if select.clauses.snapshot);
         for keyspace in [None, keyspace] {
@@ -181,6 +193,35 @@ impl Statement {
             _ => None,
         };
         Ok(Self { uses_snapshot, local_read, ..Self::of_language(text, keyspace, target, prepared) })
+    }
+
+    fn of_explain(
+        text: &str,
+        explained: &str,
+        analyzes: bool,
+        keyspace: Option<&str>,
+        target: Target<'_>,
+        dialect: Dialect,
+    ) -> Result<Self, Error> {
+        let refusal = || {
+            Error::Invalid(
+                "EXPLAIN takes a SELECT, INSERT, UPDATE, DELETE, batch or BEGIN TRANSACTION on user tables".into(),
+            )
+        };
+        if cql_txn::explained(explained).is_some() {
+            return Err(refusal());
+        }
+        let statement = Arc::new(Self::of(explained, keyspace, target, dialect)?);
+        let (Plan::Language(prepared), None) = (&statement.plan, statement.ddl()) else { return Err(refusal()) };
+        let ty = ColumnType::System(WireType::TEXT);
+        let columns = ["property", "value"].map(|name| ColumnSpec { keyspace: "accord", table: "explain", name, ty });
+        let plan = Plan::Explain(Explain { statement: Arc::clone(&statement), analyzes });
+        Ok(Self {
+            markers: specs(prepared.variables()),
+            marker_names: statement.marker_names.clone(),
+            columns: Some(Columns::new(&columns)),
+            ..Self::bare(text, statement.keyspace(), target, plan)
+        })
     }
 
     fn of_system(text: &str, keyspace: Option<&str>, target: Target<'_>, select: SystemSelect) -> Self {
@@ -319,6 +360,8 @@ impl Statement {
     pub(crate) fn needs(&self) -> &[Need] {
         self.needs.get_or_init(|| match &self.plan {
             Plan::Language(prepared) => Need::of(prepared),
+            // The plan of a write shows what it reads. The explained statement's own permissions are checked too.
+            Plan::Explain(explain) => explain.statement.needs_of_errors().to_vec(),
             // The permissions depend on the tables that an execution names.
             Plan::System(select) if select.feed().is_some() => Vec::new(),
             Plan::System(select) if !select.table().is_public() => vec![select.table().need()],
@@ -389,7 +432,11 @@ impl Statement {
 
     /// Estimated memory use in bytes; a plan is a few times as large as its text.
     pub(crate) fn weight(&self) -> usize {
-        let types = if let Plan::Language(prepared) = &self.plan { prepared.type_bytes() } else { 0 };
+        let types = match &self.plan {
+            Plan::Language(prepared) => prepared.type_bytes(),
+            Plan::Explain(explain) => return self.text.len() + explain.statement.weight(),
+            _ => 0,
+        };
         // The estimate by the text covers ordinary types.
         4 * self.text.len() + types.saturating_sub(32 * self.text.len()) + 256
     }

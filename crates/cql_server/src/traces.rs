@@ -100,6 +100,7 @@ impl Traced {
         let txn_id = details.txn_id.map(|id| ("txn_id", id.to_string()));
         let path = details.path.map(|path| ("path", path.to_owned()));
         let keys = details.txn_trace.as_ref().map(|txn_trace| ("partitions", txn_trace.key_count.to_string()));
+        let rows = ["rows_read", "rows_returned"].into_iter().zip(details.rows.into_iter().flatten());
         TraceSession {
             id: self.id(),
             client: self.client,
@@ -111,6 +112,7 @@ impl Traced {
                 .into_iter()
                 .chain(path)
                 .chain(keys)
+                .chain(rows.map(|(name, count)| (name, count.to_string())))
                 .map(|(name, value)| (name.to_owned(), value))
                 .chain(self.owner.iter().flat_map(owner_parameters))
                 .collect(),
@@ -125,6 +127,8 @@ pub(crate) struct TraceDetails {
     pub(crate) txn_id: Option<TxnId>,
     pub(crate) path: Option<&'static str>,
     pub(crate) txn_trace: Option<Box<TxnTrace>>,
+    /// For a read: the rows that replicas have read, and those in the response.
+    pub(crate) rows: Option<[u64; 2]>,
     /// A short summary of the response.
     pub(crate) summary: String,
 }
@@ -196,7 +200,7 @@ mod tests {
             path: Some("slow"),
             txn_trace: Some(Box::new(txn_trace)),
             summary: "answered".into(),
-            txn_id: None,
+            ..TraceDetails::default()
         };
         let session = traced().finish(MOMENT.micros + 900, &details);
         let shown: Vec<(&str, u64)> =

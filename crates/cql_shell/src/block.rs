@@ -8,6 +8,8 @@ pub(crate) enum StatementKind {
     Fresh,
     /// A shell command, which ends at a newline or a `;`.
     Line,
+    /// After `EXPLAIN` and an optional `ANALYZE`.
+    Explain,
     /// After `BEGIN` and an optional batch type. The next word decides whether a block starts.
     Begin,
     /// After `BEGIN TRANSACTION`, which opens an interactive transaction if a `;` follows, and otherwise a block.
@@ -46,9 +48,10 @@ impl StatementKind {
     /// server's syntax error instead of a prompt that keeps waiting. So does one who types `COMMIT;` or `ROLLBACK;`.
     pub(crate) fn after_word(self, word: &str) -> Self {
         match (self, word) {
-            (Self::Fresh, "BEGIN") => Self::Begin,
+            (Self::Fresh, "EXPLAIN") | (Self::Explain, "ANALYZE" | "ANALYSE") => Self::Explain,
+            (Self::Fresh | Self::Explain, "BEGIN") => Self::Begin,
             (Self::Fresh, word) if LINE_WORDS.contains(&word) => Self::Line,
-            (Self::Fresh, _) => Self::Plain,
+            (Self::Fresh | Self::Explain, _) => Self::Plain,
             (Self::Begin, "TRANSACTION") => Self::Opening,
             // SQL's modes of a transaction.
             (Self::Opening, "ISOLATION" | "READ") => Self::Plain,
@@ -68,7 +71,7 @@ impl StatementKind {
     /// Returns the state after a string, a quoted name or punctuation, whose last character is `symbol`.
     pub(crate) fn after_symbol(self, symbol: char) -> Self {
         match self {
-            Self::Fresh | Self::Begin => Self::Plain,
+            Self::Fresh | Self::Explain | Self::Begin => Self::Plain,
             Self::Opening | Self::Block(_) => Self::Block(if symbol == ';' { Last::Boundary } else { Last::Other }),
             other => other,
         }
@@ -97,6 +100,7 @@ mod tests {
     #[test]
     fn block_closes_only_with_adjacent_words() {
         assert_eq!(kind("BEGIN TRANSACTION X COMMIT TRANSACTION"), StatementKind::Closed);
+        assert_eq!(kind("EXPLAIN ANALYZE BEGIN TRANSACTION X COMMIT TRANSACTION"), StatementKind::Closed);
         assert_eq!(kind("BEGIN UNLOGGED BATCH X APPLY BATCH"), StatementKind::Closed);
         assert_eq!(kind("BEGIN TRANSACTION X COMMIT , TRANSACTION"), StatementKind::Block(Last::Other));
         assert_eq!(kind("BEGIN TRANSACTION COMMIT X TRANSACTION"), StatementKind::Block(Last::Other));

@@ -49,7 +49,7 @@ pub(crate) fn only_reads(text: &str) -> bool {
     let mut words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
     let is_one_of = |word: &str, all: &[&str]| all.iter().any(|known| word.eq_ignore_ascii_case(known));
     let first = words.next().unwrap_or_default();
-    is_one_of(first, &["SELECT", "LIST", "USE", "DESC", "DESCRIBE"])
+    is_one_of(first, &["SELECT", "LIST", "USE", "DESC", "DESCRIBE", "EXPLAIN"])
         || is_one_of(first, &["BEGIN"]) && !words.any(|word| is_one_of(word, &["INSERT", "UPDATE", "DELETE"]))
 }
 

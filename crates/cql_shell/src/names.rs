@@ -5,7 +5,7 @@ pub(crate) const NAMES_MAX: usize = 10_000;
 /// Maximum number of completion candidates.
 const CANDIDATES_MAX: usize = 200;
 
-const KEYWORDS: [&str; 91] = [
+const KEYWORDS: [&str; 92] = [
     "ALL",
     "ALTER",
     "AND",
@@ -30,6 +30,7 @@ const KEYWORDS: [&str; 91] = [
     "EXISTS",
     "EXIT",
     "EXPAND",
+    "EXPLAIN",
     "FROM",
     "FULL",
     "GRANT",

@@ -6,6 +6,7 @@
 /// The parsed form of statements.
 pub mod ast;
 mod batch_member;
+mod explain;
 mod lexer;
 mod normalize;
 pub mod parser;
@@ -13,5 +14,6 @@ pub mod print;
 pub mod roles;
 
 pub use batch_member::batch_member;
+pub use explain::{ends_block, explained, explains_block};
 pub use normalize::{Normalized, normalize};
 pub use parser::{TEXT_MAX, parse, parse_with_names};

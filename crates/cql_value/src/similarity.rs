@@ -6,6 +6,9 @@ use serde::{Deserialize, Serialize};
 /// Below this squared distance of two unit vectors, their cosine has too few significant digits to rank them.
 const CLOSE_DIRECTIONS: f64 = 1e-6;
 
+/// Far more than the relative rounding error of a sum over the longest vector.
+const ROUNDING_MAX: f64 = 1e-9;
+
 /// A measure of similarity. A higher score means more similar.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub enum Similarity {
@@ -61,6 +64,17 @@ impl Similarity {
             }
             Self::DotProduct => pairs().map(|(left, right)| left * right).sum(),
             Self::Euclidean => -squared_distance(pairs()),
+        }
+    }
+
+    /// An upper bound of the [rank](Self::rank) of two vectors with these finite `lengths`, whose dot product is at most
+    /// `product_max`. `None` if they have no rank.
+    pub fn rank_max(self, product_max: f64, [left, right]: [f64; 2]) -> Option<f64> {
+        match self {
+            Self::Cosine if left == 0.0 || right == 0.0 => None,
+            Self::Cosine => Some(2.0 * product_max / (left * right) - 2.0 + ROUNDING_MAX),
+            Self::DotProduct => Some(product_max),
+            Self::Euclidean => Some(2.0 * product_max - (left * left + right * right) * (1.0 - ROUNDING_MAX)),
         }
     }
 

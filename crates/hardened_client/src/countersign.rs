@@ -119,7 +119,7 @@ impl Countersigning {
         while self.tasks() + self.unsigned.len() < CONCURRENT_MAX
             && let Some((key, span)) = self.unread.pop_front()
         {
-            let query = Query { spans: vec![span], backwards: false, limit: PAGE_ROWS };
+            let query = Query::new(vec![span], false, PAGE_ROWS);
             let operation = self.verifier.read(now, &key, query, requests.nonce(), false)?;
             self.attempt(now, Task { key, operation }, requests);
         }

@@ -50,6 +50,7 @@ mod topology;
 mod trust;
 mod txn;
 mod txn_trace;
+mod vector_query;
 mod version;
 mod version1;
 
@@ -100,4 +101,5 @@ pub use topology::{BadTopology, FastFloor, GROUP_MAX, ReplicaSet, ShardMap, Topo
 pub use trust::{Blame, Blames, Judgement, Rebuilds, Trust, WrongRow};
 pub use txn::{Cardinality, Domain, FastPathKind, Txn, TxnKind};
 pub use txn_trace::TxnTrace;
+pub use vector_query::{Ranked, VectorQuery};
 pub use version::ClusterVersion;

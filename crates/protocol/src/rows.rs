@@ -100,6 +100,11 @@ pub trait PartitionReader {
     /// The span must not include the header.
     fn scan(&mut self, span: &Span, backwards: bool, visit: &mut dyn FnMut(&[u8], &Bytes) -> bool);
 
+    /// Like [`Self::scan`], for a caller that keeps no value. That can save copying each of them.
+    fn scan_borrowed(&mut self, span: &Span, backwards: bool, visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) {
+        self.scan(span, backwards, &mut |name, value| visit(name, value));
+    }
+
     /// Like [`Self::scan`], but may leave out the entries that lack the terms of any of the `lookups`. Which of
     /// those it passes varies between replicas.
     fn scan_terms(

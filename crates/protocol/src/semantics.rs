@@ -5,6 +5,7 @@ use crate::bytes::{Blob, Bytes};
 use crate::key::{Key, TableId};
 use crate::rows::PartitionReader;
 use crate::timestamp::{Timestamp, TxnId};
+use crate::vector_query::{Ranked, VectorQuery};
 use std::fmt;
 
 /// Data that this build cannot decode, with a description of it.
@@ -69,6 +70,17 @@ pub trait RangeReader {
 
     /// Returns the data of the partitions that were added since the last call.
     fn take(&mut self) -> Vec<u8>;
+
+    /// Present if the body wants only the rows whose vectors rank highest. The caller may then leave out any row that
+    /// enough others of the same [`Self::take`] outrank, and may pass each row of a partition to [`Self::read`] by itself.
+    fn vector_query(&self) -> Option<VectorQuery> {
+        None
+    }
+
+    /// Ranks the only row of `rows` for the [`Self::vector_query`], and adds nothing.
+    fn rank(&mut self, _key: &Key, _rows: &mut dyn PartitionReader) -> Ranked {
+        Ranked::Unknown
+    }
 }
 
 /// Interprets transaction bodies, which are opaque to the protocol. [`crate::RowFormat`] interprets their writes.

@@ -285,14 +285,24 @@ fn a_damaged_row_fails_reads_and_is_neither_purged_nor_spread() {
     assert_eq!(Format.purge(key.table, None, Hlc(u64::MAX))(name, &damaged), Some(damaged.clone()));
     cluster.stores[1].get_mut(key).unwrap().0.insert(name.clone(), damaged.clone());
 
-    let mut run = Run::new(body, keys.clone(), cluster.time(0), 0);
-    let Ok(RunStep::Read(mut queries)) = run.step() else { panic!("a SELECT reads") };
-    let query = queries.remove(0).1;
-    let read = |level| Input::Submit(1, Submission::Read(key.clone(), query.clone(), level));
-    let Some(Outcome::Found(answer)) = cluster.give(NODES[1], read(Consistency::ONE)) else { panic!("no answer") };
-    run.found(0, query.clone(), answer);
+    // Performs the next read of a run. Returns whether it has succeeded.
+    let read = |cluster: &mut Cluster, run: &mut Run, node, level| {
+        let Ok(RunStep::Read(mut queries)) = run.step() else { panic!("a SELECT reads") };
+        let query = queries.remove(0).1;
+        match cluster.give(node, Input::Submit(1, Submission::Read(key.clone(), query.clone(), level))) {
+            Some(Outcome::Found(answer)) => run.found(0, query, answer),
+            Some(Outcome::Failed(_)) => return false,
+            _ => panic!("no answer"),
+        }
+        true
+    };
+    let mut run = Run::new(body.clone(), keys.clone(), cluster.time(0), 0);
+    assert!(read(&mut cluster, &mut run, NODES[1], Consistency::ONE));
     assert_eq!(run.step().unwrap_err().class, cql_txn::Class::Server);
-    assert!(matches!(cluster.give(NODES[0], read(Consistency::ALL)), Some(Outcome::Failed(_))));
+    // The first read is narrowed, and finds that the replicas differ. The second merges their rows.
+    let mut run = Run::new(body, keys.clone(), cluster.time(0), 0);
+    assert!(read(&mut cluster, &mut run, NODES[0], Consistency::ALL));
+    assert!(!read(&mut cluster, &mut run, NODES[0], Consistency::ALL));
 
     // Both nodes repair themselves, and the second gets the intact row beside its damaged one.
     cluster.wait(6);

@@ -4,9 +4,13 @@
 //! query      backwards u8 | limit u32 | (start | has end u8 | [end])*        byte strings have a u32 length
 //! answer     is cut u8 | (name | value)*                                     ascending names, the header first
 //! ```
+//!
+//! From cluster version 6, a query whose first byte also has the flag 2 has a [`Narrowing`] in MessagePack after its limit.
 
-use crate::codec::put_bytes;
+use crate::codec::{encoded, put_bytes};
 use crate::format::Format;
+use cql_txn::Storage;
+use cql_txn::by_timestamp::Narrowing;
 use protocol::message::ReadOk;
 use protocol::{Bytes, Entry, HEADER, Hlc, PartitionReader, Reader, RowFormat, Span, TableId, invariant, paranoid};
 
@@ -15,6 +19,10 @@ pub(crate) const ENTRIES_MAX: usize = 8192;
 
 /// An answer is cut after the entry that brings it to this size.
 const ANSWER_BYTES: usize = 1 << 20;
+
+/// The flags in the first byte of a query.
+const BACKWARDS: u8 = 1;
+const NARROWED: u8 = 2;
 
 /// Asks for the header and the first entries in some spans.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -25,6 +33,8 @@ pub struct Query {
     pub backwards: bool,
     /// The most entries besides the header.
     pub limit: u32,
+    /// What the replicas of a quorum table leave out. Those of a hardened table ignore it.
+    pub narrowing: Option<Box<Narrowing>>,
 }
 
 /// The entries that a query found.
@@ -44,14 +54,22 @@ pub fn point(name: &[u8]) -> Span {
 impl Query {
     /// A query of one entry.
     pub fn of_name(name: &[u8]) -> Self {
-        Self { spans: vec![point(name)], backwards: false, limit: 2 }
+        Self::new(vec![point(name)], false, 2)
+    }
+
+    /// A query that is not narrowed.
+    pub fn new(spans: Vec<Span>, backwards: bool, limit: u32) -> Self {
+        Self { spans, backwards, limit, narrowing: None }
     }
 
     /// The canonical bytes.
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::with_capacity(64);
-        out.push(u8::from(self.backwards));
+        out.push(u8::from(self.backwards) | if self.narrowing.is_some() { NARROWED } else { 0 });
         out.extend_from_slice(&self.limit.to_be_bytes());
+        if let Some(narrowing) = &self.narrowing {
+            put_bytes(&mut out, &encoded(narrowing));
+        }
         for span in &self.spans {
             put_bytes(&mut out, &span.start);
             out.push(u8::from(span.end.is_some()));
@@ -65,8 +83,13 @@ impl Query {
     /// Returns `None` unless `bytes` are a valid query.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let mut from = Reader(bytes);
-        let backwards = from.flag()?;
+        let flags = from.u8().filter(|flags| *flags <= BACKWARDS | NARROWED)?;
         let limit = from.u32().filter(|limit| (1..=ENTRIES_MAX as u32).contains(limit))?;
+        let mut narrowing = None;
+        if flags & NARROWED != 0 {
+            let bytes = from.u32_prefixed()?;
+            narrowing = Some(Box::new(crate::decode(bytes).filter(|decoded: &Narrowing| encoded(decoded) == bytes)?));
+        }
         let mut spans: Vec<Span> = Vec::new();
         while !from.is_empty() {
             let start = Bytes::copy_of(from.u32_prefixed()?);
@@ -78,7 +101,7 @@ impl Query {
             }
             spans.push(span);
         }
-        Some(Self { spans, backwards, limit })
+        Some(Self { spans, backwards: flags & BACKWARDS != 0, limit, narrowing })
     }
 
     /// Whether the query covers the entry called `name`.
@@ -126,8 +149,15 @@ impl Query {
         let purge = format.purge(table, header.as_deref(), now);
         let mut entries: Vec<Entry> = Vec::new();
         let mut bytes = 0;
+        let narrowing = self.narrowing.as_deref().filter(|_| !Storage::is_hardened(table));
+        let sieve = narrowing.and_then(Narrowing::sieve);
+        let lookup = narrowing.and_then(|narrowing| narrowing.lookup.as_ref());
         let mut visit = |name: &[u8], value: &Bytes| {
-            if let Some(value) = purge(name, value) {
+            let kept = match &sieve {
+                Some(sieve) => sieve.pass(name, value, |value| purge(name, value)),
+                None => purge(name, value),
+            };
+            if let Some(value) = kept {
                 bytes += name.len() + Format::weight(table, &value);
                 entries.push((Bytes::copy_of(name), value));
             }
@@ -139,10 +169,14 @@ impl Query {
             if span.end.as_ref().is_some_and(|end| end.strip_suffix(&[0]) == Some(&span.start)) {
                 goes_on = rows.get(&span.start).is_none_or(|value| visit(&span.start, &value));
             } else {
-                rows.scan(span, self.backwards, &mut |name, value| {
+                let mut visit = |name: &[u8], value: &Bytes| {
                     goes_on = visit(name, value);
                     goes_on
-                });
+                };
+                match lookup {
+                    Some(lookup) => rows.scan_terms(std::slice::from_ref(lookup), span, self.backwards, &mut visit),
+                    None => rows.scan(span, self.backwards, &mut visit),
+                }
             }
         }
         if self.backwards {
@@ -232,6 +266,20 @@ impl Answer {
         });
         paranoid!(entries.is_sorted_by(|one, next| one.0 < next.0), "a merged answer has each name once and in order");
         Self { entries, cut: cut.cloned() }
+    }
+
+    /// Like [`Self::merge`], for a narrowed query. A row on which the `answers` differ gets an empty value, and so do all
+    /// if their headers differ. Such a row must be read again, whole.
+    pub fn merge_narrowed<'a>(table: TableId, query: &Query, answers: impl Iterator<Item = &'a Self> + Clone) -> Self {
+        let is_in_all = |entry: &Entry| answers.clone().all(|answer| answer.entries.binary_search(entry).is_ok());
+        let mut merged = Self::merge(table, query, answers.clone());
+        let headers_differ = merged.entries.first().is_some_and(|first| *first.0 == *HEADER && !is_in_all(first));
+        for entry in merged.entries.iter_mut().filter(|(name, _)| **name != *HEADER) {
+            if headers_differ || !is_in_all(entry) {
+                entry.1 = Bytes::default();
+            }
+        }
+        merged
     }
 
     /// The entries that `other` lacks or has with another value.

@@ -3,21 +3,24 @@
 //! The plan's read runs on what is known of a partition. The entries that it would need beyond that make up the next
 //! query, and the read runs again. So a replica that lacks a tombstone cannot shorten a result.
 
+mod known;
+mod spans;
+
 use crate::hardened::envelope;
 use crate::hardened::growth::Growth;
-use crate::query::{Answer, ENTRIES_MAX, Query, point};
-use cql_txn::by_timestamp::{self, Executed};
+use crate::query::{Answer, Query};
+use cql_txn::by_timestamp::{self, Executed, Wanted};
 use cql_txn::{Allowance, At, Class, CqlSemantics, Error, Storage};
+use known::{Known, MissRecorder};
 use protocol::message::ReadOk;
-use protocol::{Blob, Bytes, Key, MemoryPartition, PartitionReader, Semantics, Span, Timestamp, invariant, paranoid};
+use protocol::{Blob, Bytes, Key, Semantics, Timestamp, invariant, paranoid};
 use std::collections::BTreeMap;
 
-/// The most queries of one partition. Each returns up to 1 MiB or [`ENTRIES_MAX`] entries.
+/// The most queries of one partition. Each returns up to 1 MiB or [`crate::query::ENTRIES_MAX`] entries.
 const QUERIES_MAX: u32 = 64;
 
-/// The limit of the first query if the plan has none, and the factor by which each further query raises it.
+/// The limit of the first query if the plan has none.
 const FIRST_LIMIT: u32 = 1024;
-const GROWTH: u32 = 8;
 
 /// A conditional write follows the writes that it has read if their timestamps are at most this far ahead, in
 /// microseconds. It loses to later ones, as in Cassandra, and so does not pass their timestamps on to other cells.
@@ -45,6 +48,7 @@ const ELEMENTS_MAX: usize = 750_000;
 #[derive(Clone, Debug)]
 pub struct Run {
     body: Blob,
+    wanted: Wanted,
     at: Timestamp,
     timestamp: i64,
     /// Whether it is a statement with IF on a quorum table.
@@ -83,99 +87,10 @@ pub enum RunStep {
     Done(Executed),
 }
 
-#[derive(Clone, Debug, Default)]
-struct Known {
-    rows: MemoryPartition,
-    covered: Spans,
-    queries: u32,
-    /// Its part of [`Run::held`].
-    bytes: usize,
-    /// Whether the plan has not read the last answer yet.
-    is_fresh: bool,
-}
-
-/// A set of names: the end of each span by its start. No two spans overlap or touch.
-#[derive(Clone, Debug, Default)]
-struct Spans(BTreeMap<Bytes, Option<Bytes>>);
-
-impl Spans {
-    fn add(&mut self, Span { mut start, mut end }: Span) {
-        while let Some(touching) =
-            self.last_from(end.as_deref()).filter(|of| of.end.as_ref().is_none_or(|of| *of >= start))
-        {
-            self.0.remove(&touching.start);
-            start = start.min(touching.start);
-            end = end.zip(touching.end).map(|(one, other)| one.max(other));
-        }
-        self.0.insert(start, end);
-    }
-
-    /// The last span that starts at or below `name`; `None` is above all names.
-    fn last_from(&self, name: Option<&[u8]>) -> Option<Span> {
-        let upper = name.map_or(std::ops::Bound::Unbounded, std::ops::Bound::Included);
-        let (start, end) = self.0.range::<[u8], _>((std::ops::Bound::Unbounded, upper)).next_back()?;
-        Some(Span { start: start.clone(), end: end.clone() })
-    }
-
-    /// Splits `span` into the part that a scan meets first if that is covered, and the rest.
-    fn split(&self, span: &Span, backwards: bool) -> (Option<Span>, Option<Span>) {
-        let ends_before = |one: &Span, other: &Span| one.end.is_some() && (other.end.is_none() || one.end < other.end);
-        let covered = match backwards {
-            false => self.last_from(Some(&span.start)).filter(|of| of.contains(&span.start)),
-            true => self.last_from(span.end.as_deref()).filter(|of| !ends_before(of, span)),
-        };
-        let cut = match covered {
-            None => return (None, Some(span.clone())),
-            Some(of) if backwards => Some(of.start).filter(|start| *start > span.start),
-            Some(of) if ends_before(&of, span) => of.end,
-            Some(_) => None,
-        };
-        let Some(cut) = cut else { return (Some(span.clone()), None) };
-        let lower = Span { end: Some(cut.clone()), ..span.clone() };
-        let upper = Span { start: cut, ..span.clone() };
-        if backwards { (Some(upper), Some(lower)) } else { (Some(lower), Some(upper)) }
-    }
-}
-
-/// Reads what is known, and records what is not.
-struct MissRecorder<'k> {
-    known: &'k Known,
-    missed: Spans,
-    /// The direction of the first scan that missed.
-    backwards: Option<bool>,
-}
-
-impl PartitionReader for MissRecorder<'_> {
-    fn get(&mut self, name: &[u8]) -> Option<Bytes> {
-        // Every answer has the header, and it does not matter without other entries.
-        if !name.is_empty() && !self.known.covered.last_from(Some(name)).is_some_and(|span| span.contains(name)) {
-            self.missed.add(point(name));
-        }
-        self.known.rows.0.get(name).cloned()
-    }
-
-    fn scan(&mut self, span: &Span, backwards: bool, visit: &mut dyn FnMut(&[u8], &Bytes) -> bool) {
-        if span.is_empty() {
-            return;
-        }
-        let (covered, rest) = self.known.covered.split(span, backwards);
-        let mut goes_on = true;
-        if let Some(covered) = covered {
-            (&self.known.rows).scan(&covered, backwards, &mut |name, value| {
-                goes_on = visit(name, value);
-                goes_on
-            });
-        }
-        if goes_on && let Some(rest) = rest {
-            self.missed.add(rest);
-            self.backwards.get_or_insert(backwards);
-        }
-    }
-}
-
 impl Run {
     /// Starts the plan `body` on its `keys`. See [`by_timestamp::execute`] for the times.
     pub fn new(body: Blob, keys: Vec<Key>, at: Timestamp, timestamp: i64) -> Self {
+        let (wanted, body) = Wanted::of(body);
         let open = (0..keys.len()).map(|index| (index, Known::default())).collect();
         Self {
             fetched: 0,
@@ -184,6 +99,7 @@ impl Run {
             released_at: 0,
             fetched_max: Allowance::limit_of(&body).unwrap_or(usize::MAX),
             body,
+            wanted,
             at,
             timestamp,
             is_conditional: false,
@@ -286,9 +202,10 @@ impl Run {
                 return true;
             }
             let (key, data) = &mut self.data[*index];
-            let mut recorder = MissRecorder { known, missed: Spans::default(), backwards: None };
+            let mut recorder = MissRecorder::new(known, &self.wanted);
             let read = reader(key, &mut recorder);
-            let is_complete = recorder.missed.0.is_empty() && read != ReadOk::WITHHELD;
+            let is_complete =
+                recorder.missed.is_empty() && read != ReadOk::WITHHELD && known.query_of_doubtful().is_none();
             if is_complete {
                 self.held = self.held - known.bytes + read.len();
                 *data = read.into();
@@ -309,36 +226,38 @@ impl Run {
         let mut wanted = None;
         let reader = CqlSemantics.reader(&self.body, self.at);
         for (index, mut known) in std::mem::take(&mut self.open) {
-            let (key, data) = &mut self.data[index];
-            let mut recorder = MissRecorder { known: &known, missed: Spans::default(), backwards: None };
-            let read = reader(key, &mut recorder);
-            let MissRecorder { missed, backwards, .. } = recorder;
-            if read == ReadOk::WITHHELD {
-                return Ok(self.refusal());
-            }
-            if missed.0.is_empty() {
-                self.held = self.held - known.bytes + read.len();
-                *data = read.into();
-                continue;
-            }
-            if known.queries == QUERIES_MAX {
-                let message = "the statement reads too many deleted rows of one partition; restrict the clustering key";
-                return Err(Error::new(Class::Invalid, At::NOWHERE, message));
-            }
-            let spans: Vec<Span> =
-                missed.0.into_iter().map(|(start, end)| Span { start, end }).take(ENTRIES_MAX).collect();
-            let rows = match backwards {
-                Some(_) => *wanted.get_or_insert_with(|| by_timestamp::rows_wanted(&self.body).unwrap_or(FIRST_LIMIT)),
-                None => 0,
+            let query = if let Some(query) = known.query_of_doubtful() {
+                query
+            } else {
+                let (key, data) = &mut self.data[index];
+                let mut recorder = MissRecorder::new(&known, &self.wanted);
+                let read = reader(key, &mut recorder);
+                let missed = recorder.missed;
+                if read == ReadOk::WITHHELD {
+                    return Ok(self.refusal());
+                }
+                if missed.is_empty() {
+                    self.held = self.held - known.bytes + read.len();
+                    *data = read.into();
+                    continue;
+                }
+                if known.queries == QUERIES_MAX {
+                    let message =
+                        "the statement reads too many deleted rows of one partition; restrict the clustering key";
+                    return Err(Error::new(Class::Invalid, At::NOWHERE, message));
+                }
+                let rows = match missed.backwards {
+                    Some(_) => {
+                        *wanted.get_or_insert_with(|| by_timestamp::rows_wanted(&self.body).unwrap_or(FIRST_LIMIT))
+                    }
+                    None => 0,
+                };
+                let query = known.query_of(missed, rows, &self.wanted);
+                known.queries += 1;
+                query
             };
-            // One more than needed, so that the answer to a query of single entries is not cut.
-            let limit =
-                rows.saturating_add(spans.len() as u32 + 1).saturating_mul(GROWTH.saturating_pow(known.queries));
-            let limit = limit.min(ENTRIES_MAX as u32);
-            let query = Query { spans, backwards: backwards.unwrap_or(false), limit };
             paranoid!(Query::decode(&query.encode()).as_ref() == Some(&query), "replicas accept the query {query:?}");
             queries.push((index, query));
-            known.queries += 1;
             known.is_fresh = false;
             self.open.insert(index, known);
         }
@@ -378,7 +297,7 @@ impl Run {
     }
 
     /// Accepts the answer to a query of the last step.
-    pub fn found(&mut self, index: usize, query: Query, answer: Answer) {
+    pub fn found(&mut self, index: usize, query: Query, mut answer: Answer) {
         if let Some(checking) = &mut self.checking
             && let Some(growth) = checking.partitions.get_mut(&index)
         {
@@ -395,56 +314,15 @@ impl Run {
         known.bytes += bytes;
         known.is_fresh = true;
         let is_hardened = Storage::is_hardened(self.data[index].0.table);
-        for (name, value) in answer.entries {
+        for (name, value) in &mut answer.entries {
             if self.is_conditional {
-                let newest = by_timestamp::newest_timestamp(&name, &value, self.at.hlc().0.cast_signed() + SKEW_MAX);
+                let newest = by_timestamp::newest_timestamp(name, value, self.at.hlc().0.cast_signed() + SKEW_MAX);
                 self.timestamp = newest.map_or(self.timestamp, |newest| self.timestamp.max(newest + 1));
             }
-            let value = if is_hardened { envelope::as_row(&name, &value) } else { value };
-            known.rows.0.insert(name, value);
-        }
-        for mut span in query.spans {
-            match &answer.cut {
-                Some(cut) if query.backwards => span.start = span.start.max(cut.clone()),
-                Some(cut) => span.end = span.end.into_iter().chain(point(cut).end).min(),
-                None => {}
-            }
-            if !span.is_empty() {
-                known.covered.add(span);
+            if is_hardened {
+                *value = envelope::as_row(name, value);
             }
         }
+        known.add(query, answer, !self.wanted.lookups.is_empty());
     }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use proptest::prelude::*;
-
-    fn span((start, end): (u8, u8)) -> Span {
-        Span { start: Bytes::copy_of(&[start]), end: (end < 12).then(|| Bytes::copy_of(&[end])) }
-    }
-
-    proptest! {
-            #[test]
-            fn a_scan_gets_exactly_its_covered_start(
-                added in prop::collection::vec((1..12u8, 1..13u8), 0..6), asked in (1..12u8, 1..13u8), backwards: bool,
-            ) {
-                prop_assume!(asked.0 < asked.1);
-                let mut spans = Spans::default();
-    for of in added.iter().filter(|of| of.0 < of.1) {
-    spans.add(span(*of));
-    }
-                let mut names: Vec<u8> = (asked.0..asked.1).collect();
-                if backwards {
-                    names.reverse();
-                }
-                let covered = names.iter().take_while(|name| added.iter().any(|of| span(*of).contains(&[**name]))).count();
-                let (first, rest) = spans.split(&span(asked), backwards);
-                for (index, name) in names.iter().enumerate() {
-                    let is_in = |span: &Option<Span>| span.as_ref().is_some_and(|span| span.contains(&[*name]));
-                    prop_assert_eq!((is_in(&first), is_in(&rest)), (index < covered, index >= covered));
-                }
-            }
-        }
 }

@@ -16,6 +16,9 @@ use std::ops::Bound;
 /// Merging into a row of this size costs far more than a small change.
 const LARGE_BYTES: usize = 8 << 10;
 
+/// A small change drops a row of this size at once. The store's thread would otherwise copy all of it for each write.
+const VERY_LARGE_BYTES: usize = 256 << 10;
+
 /// After this many small changes to large rows without a read, the partition is dropped. Reading it again costs about
 /// as much as they did.
 const UNREAD_EDITS_MAX: u8 = 16;
@@ -212,7 +215,7 @@ impl CachedPartition {
         let before = value.len();
         if before >= LARGE_BYTES.max(8 * entry.1.len()) {
             self.unread_edits += 1;
-            if self.unread_edits > UNREAD_EDITS_MAX {
+            if self.unread_edits > UNREAD_EDITS_MAX || before >= VERY_LARGE_BYTES {
                 *self = Self::default();
                 return Ok(());
             }

@@ -5,7 +5,7 @@
 
 use crate::buffer::Deltas;
 use crate::changes::{self, BufferedChanges, Wanted};
-use crate::layers::{Layers, merge_sorted};
+use crate::layers::{Layers, merge_sorted, visit_merged};
 use crate::{Buffer, Error, RowsConfig, Scan, Snapshot, key};
 use protocol::message::{EntriesFetched, EntryPosition, FetchEntries, Piece};
 use protocol::{Bytes, HEADER, Hlc, Key, RoutingKey, RowFormat, Size, Span, TableId, Token, invariant, paranoid};
@@ -62,7 +62,11 @@ impl Buffered {
     }
 
     /// The stored keys and the deltas within `span`.
-    fn entries(&self, format: &dyn RowFormat, span: Span) -> impl Iterator<Item = Result<(Bytes, Bytes), Error>> {
+    pub(crate) fn entries(
+        &self,
+        format: &dyn RowFormat,
+        span: Span,
+    ) -> impl Iterator<Item = Result<(Bytes, Bytes), Error>> {
         let Span { start, end } = span;
         let is_before = |key: &Key| key::with_prefix(&key::partition_prefix(key)).end.is_some_and(|end| end <= start);
         let first = self.partitions.partition_point(|(key, _)| is_before(key));
@@ -239,12 +243,32 @@ pub(crate) fn merged<'a>(
     buffers: &'a [Buffered; 2],
     span: &Span,
 ) -> Scan<'a> {
-    buffers.iter().filter(|buffer| !buffer.partitions.is_empty()).fold(snapshot.scan(span, false), |older, buffer| {
-        merge_sorted(older, buffer.entries(&*config.format, span.clone()), false, |stored, old, new| {
-            let (key, name) = key::decode_entry(stored)?;
-            Ok(config.format.merge(key.table, name, old, new)?)
-        })
+    over(config, snapshot.scan(span, false), buffers, span)
+}
+
+/// Like [`merged`], until `visit` returns false. It copies no stored entry.
+pub(crate) fn visit(
+    config: &RowsConfig,
+    snapshot: &dyn Snapshot,
+    buffers: &[Buffered; 2],
+    span: &Span,
+    visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+) -> Result<(), Error> {
+    let buffered = over(config, Box::new(std::iter::empty()), buffers, span);
+    visit_merged(snapshot, span, buffered, |stored, old, new| merge_stored(config, stored, old, new), visit)
+}
+
+/// Merges the buffered changes in `span` into `stored`.
+fn over<'a>(config: &'a RowsConfig, stored: Scan<'a>, buffers: &'a [Buffered; 2], span: &Span) -> Scan<'a> {
+    buffers.iter().filter(|buffer| !buffer.partitions.is_empty()).fold(stored, |older, buffer| {
+        let newer = buffer.entries(&*config.format, span.clone());
+        merge_sorted(older, newer, false, |stored, old, new| merge_stored(config, stored, old, new))
     })
+}
+
+fn merge_stored(config: &RowsConfig, stored: &[u8], old: &[u8], new: &[u8]) -> Result<Bytes, Error> {
+    let (key, name) = key::decode_entry(stored)?;
+    Ok(config.format.merge(key.table, name, old, new)?)
 }
 
 /// The lowest stored key above the partition `after` at which one of the fetched ranges starts.

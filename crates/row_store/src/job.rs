@@ -151,7 +151,7 @@ impl Job {
                     }
                     let buffered = sealed.iter().filter_map(|sealed| sealed.get(key)).chain(&deltas);
                     let layers = Layers::new(&*config.format, &*snapshot, key, buffered);
-                    let matching = Matching { key, sealed: sealed.as_deref(), active: &with_term };
+                    let matching = Matching { key, sealed: sealed.as_deref(), active: &with_term, unindexed: None };
                     let fill_budget = captured.fill_budget.min(fills_left);
                     let mut reader = DiskReader::new(&cached, layers, matching, fill_budget)?;
                     *found = read(key, &mut reader).into();

@@ -18,6 +18,7 @@
 use crate::Error;
 use protocol::message::{IndexLookup, ListKeys};
 use protocol::{Bytes, Hlc, Key, Range, RoutingKey, Span, TableId, Token};
+use smallvec::SmallVec;
 use std::ops::RangeInclusive;
 
 pub(crate) const POSITION: &[u8] = &[0];
@@ -97,8 +98,8 @@ fn put_escaped(out: &mut Vec<u8>, bytes: &[u8]) {
 }
 
 /// Returns the unescaped bytes and what follows them.
-fn take_escaped(mut rest: &[u8]) -> Option<(Vec<u8>, &[u8])> {
-    let mut bytes = Vec::new();
+fn take_escaped(mut rest: &[u8]) -> Option<(SmallVec<[u8; 64]>, &[u8])> {
+    let mut bytes = SmallVec::new();
     loop {
         let (byte, tail) = match rest {
             [0, 1, tail @ ..] => return Some((bytes, tail)),

@@ -17,6 +17,8 @@ pub(crate) struct Matching<'a> {
     pub(crate) sealed: Option<&'a Buffer>,
     /// The lookups for which the store has captured the names in its active buffer.
     pub(crate) active: &'a [(IndexLookup, Names)],
+    /// The changes of a snapshot that no index of a buffer covers. If present, they stand in for `active`.
+    pub(crate) unindexed: Option<&'a Deltas>,
 }
 
 /// The part of a partition that a read has yet to scan.
@@ -24,7 +26,7 @@ pub(crate) struct Rest {
     /// Not empty.
     pub(crate) span: Span,
     pub(crate) backwards: bool,
-    /// The most index keys to read for a range of terms, which has those of all partitions.
+    /// The most buffered changes to test, and index keys to read for a range of terms, which has those of all partitions.
     pub(crate) keys_max: usize,
 }
 
@@ -54,7 +56,10 @@ impl<'a> Matching<'a> {
     /// Returns `None` if the index is not built yet, or the range of `lookup` is too wide.
     fn names(self, layers: &Layers<'a>, lookup: &IndexLookup, rest: &Rest) -> Result<Option<Scan<'a>>, Error> {
         let Rest { span, backwards, .. } = rest;
-        let Some((_, active)) = self.active.iter().find(|(captured, _)| captured == lookup) else { return Ok(None) };
+        let captured = self.active.iter().find(|(captured, _)| captured == lookup).map(|(_, names)| names.clone());
+        let Some(active) = captured.or_else(|| self.tested(layers, lookup, self.unindexed?, rest)) else {
+            return Ok(None);
+        };
         if Summary::read(layers.snapshot)?.indexes.get(&lookup.id).is_none_or(|index| index.built_below.is_some()) {
             return Ok(None);
         }
@@ -71,8 +76,8 @@ impl<'a> Matching<'a> {
             let Some(found) = self.stored_in_range(layers, lookup, rest.keys_max)? else { return Ok(None) };
             in_range = found;
         }
-        let Some(sealed) = self.sealed_names(layers, lookup) else { return Ok(None) };
-        for known in [in_range, sealed, active.clone()] {
+        let Some(sealed) = self.sealed_names(layers, lookup, rest) else { return Ok(None) };
+        for known in [in_range, sealed, active] {
             let known = within(known, span.clone(), *backwards).map(|name| Ok((name, Bytes::default())));
             names = merge_sorted(names, known, *backwards, |_, _, _| Ok(Bytes::default()));
         }
@@ -105,16 +110,22 @@ impl<'a> Matching<'a> {
     }
 
     /// A buffer that was sealed before the first lookup has no index, and its entries are tested one by one.
-    fn sealed_names(self, layers: &Layers<'_>, lookup: &IndexLookup) -> Option<Names> {
+    fn sealed_names(self, layers: &Layers<'_>, lookup: &IndexLookup, rest: &Rest) -> Option<Names> {
         let Some(sealed) = self.sealed else { return Some(Names::default()) };
-        if let Some(names) = sealed.names_with_term(self.key, lookup) {
-            return Some(names);
+        let Some(deltas) = sealed.get(self.key) else { return Some(Names::default()) };
+        sealed.names_with_term(self.key, lookup).or_else(|| self.tested(layers, lookup, deltas, rest))
+    }
+
+    /// Those of the `deltas` in `rest` that have a term of `lookup`; `None` if they are too many to test.
+    fn tested(self, layers: &Layers<'_>, lookup: &IndexLookup, deltas: &Deltas, rest: &Rest) -> Option<Names> {
+        let in_rest = || deltas.range(rest.span.bounds(), false);
+        if in_rest().nth(rest.keys_max).is_some() {
+            return None;
         }
         let indexer = layers.format.indexer(&lookup.definition)?;
-        let all = Span::default();
         let wanted = lookup.terms();
         let mut names = Names::default();
-        for (name, delta) in sealed.get(self.key).into_iter().flat_map(|of: &Deltas| of.range(all.bounds(), false)) {
+        for (name, delta) in in_rest() {
             if delta
                 .runs()
                 .any(|run| terms::any(&terms::of(&indexer, self.key, name, run), |term| wanted.contains(term)))

@@ -1,5 +1,6 @@
 //! Reads the rows of a snapshot. The cache has only current rows, so each read is a job.
 
+use crate::buffer::Deltas;
 use crate::cached_partition::CachedPartition;
 use crate::fetch::Buffered;
 use crate::layers::Layers;
@@ -85,6 +86,7 @@ impl PinnedRead {
     ) -> Result<SnapshotReply, Error> {
         let read = config.semantics.reader(body, at);
         let uncached = CachedPartition::default();
+        let unchanged = Deltas::default();
         let sealed = self.sealed.as_deref();
         let mut data = Vec::with_capacity(keys.len());
         let mut bytes = 0;
@@ -94,7 +96,9 @@ impl PinnedRead {
             if bytes <= ReadOk::BYTES_MAX {
                 let buffered = sealed.and_then(|sealed| sealed.get(&key)).into_iter().chain(self.buffered.get(&key));
                 let layers = Layers::new(&*config.format, files, &key, buffered);
-                let mut reader = DiskReader::new(&uncached, layers, Matching { key: &key, sealed, active: &[] }, 0)?;
+                let unindexed = Some(self.buffered.get(&key).unwrap_or(&unchanged));
+                let matching = Matching { key: &key, sealed, active: &[], unindexed };
+                let mut reader = DiskReader::new(&uncached, layers, matching, 0)?;
                 found = read(&key, &mut reader).into();
                 reader.finish()?;
             }

@@ -1,14 +1,19 @@
 //! Runs a body on the partitions of some token ranges, in one pass over the stored tree and without the cache.
 
-use crate::fetch::{Buffered, merged};
+use crate::fetch::{self, Buffered};
 use crate::layers::Layers;
+use crate::nearest::{Found, Search};
+use crate::vector_codes::Coder;
 use crate::{Buffer, Error, RowsConfig, Snapshot, key};
 use protocol::message::{RangePart, RangeRead, ReadRange};
-use protocol::{Bytes, Key, PartitionReader, Range, RangeReader, Size, Span, Timestamp};
+use protocol::{Bytes, Key, PartitionReader, Range, RangeReader, Size, Span, Timestamp, VectorQuery, invariant};
 
 /// A partition with more entries or bytes is read by seeking, because the body may want few of its rows.
 const NARROW_ENTRIES: Size = Size::new("narrow partition", 32, 1);
 const NARROW_BYTES: usize = 64 << 10;
+
+/// So is one with a larger entry, which a copy would hold in memory twice.
+const COPIED_BYTES_MAX: usize = 1 << 20;
 
 /// The partitions of `buffer` that `read` may reach.
 pub(crate) fn buffered(buffer: &Buffer, read: &ReadRange) -> Buffered {
@@ -44,14 +49,18 @@ pub(crate) fn read(
         entries: Vec::new(),
         partitions: 0,
         cost: 0,
+        search_cost: 0,
         last: None,
         is_cut: false,
     };
+    let vector_query = pass.reader.as_ref().and_then(|reader| reader.vector_query());
     for range in &read.ranges {
-        if read.keys.is_empty() {
-            pass.go_through(*range)?;
-        } else {
+        if !read.keys.is_empty() {
             pass.look_up(*range)?;
+        } else if let Some(query) = &vector_query {
+            pass.search(*range, query)?;
+        } else {
+            pass.go_through(*range)?;
         }
         // Another replica may read the keys before the next range.
         pass.close_part();
@@ -76,44 +85,115 @@ struct Pass<'a> {
     partitions: usize,
     /// Without the bytes that the reader holds.
     cost: u64,
+    /// The cost of vector searches, which the next partition that is read takes on.
+    search_cost: u64,
     last: Option<Key>,
     is_cut: bool,
 }
 
 impl Pass<'_> {
-    /// Reads all partitions of `range`.
-    fn go_through(&mut self, range: Range) -> Result<(), Error> {
+    /// The stored keys of the partitions of `range` that the pass may reach.
+    fn span_of(&self, range: Range) -> Span {
         let list = &self.read.list;
-        let mut span = key::partitions_in(&key::table_prefix(list.table), &self.config.tokens, range, list);
-        'seek: while !self.is_cut && !span.is_empty() {
-            let mut stream = merged(self.config, self.snapshot, self.buffers, &span).peekable();
-            while let Some(first) = stream.next() {
-                let (stored, value) = first?;
-                let (key, name) = key::decode_entry(&stored)?;
-                if !self.reach(&key) {
-                    break 'seek;
-                }
-                let prefix = &stored[..stored.len() - name.len()];
-                let is_same = |entry: &Result<(Bytes, Bytes), Error>| {
-                    entry.as_ref().is_ok_and(|(key, _)| key.starts_with(prefix))
-                };
-                let rest = std::iter::from_fn(|| stream.next_if(is_same));
-                let rest = rest.map(|entry| entry.map(|(key, value)| (Bytes::copy_of(&key[prefix.len()..]), value)));
-                let is_narrow = self.hold(std::iter::once(Ok((Bytes::copy_of(name), value))).chain(rest))?;
-                // An entry that cannot be read may belong to this partition.
-                if let Some(Err(error)) = stream.next_if(Result::is_err) {
-                    return Err(error);
-                }
-                self.take(key, is_narrow)?;
-                if !is_narrow {
-                    span.start = key::with_prefix(prefix).end.unwrap_or_default();
-                    continue 'seek;
-                }
+        key::partitions_in(&key::table_prefix(list.table), &self.config.tokens, range, list)
+    }
+
+    /// Reads the rows of `range` that may have the nearest vectors.
+    fn search(&mut self, range: Range, query: &VectorQuery) -> Result<(), Error> {
+        let Some(parts) = self.nearest_in(range, query)? else { return self.go_through(range) };
+        for rows in parts {
+            if rows.first().is_none_or(|first| !self.reach(&first.key)) {
+                continue;
             }
-            break;
+            for Found { key, entries, .. } in rows {
+                let is_read = self.reader.as_mut().is_some_and(|reader| reader.read(&key, &mut Held(&entries)));
+                invariant!(is_read, "a row that has a rank can be read");
+                self.record_read(key, 0);
+            }
         }
         self.name_unread(|key| key.routing <= range.last());
         Ok(())
+    }
+
+    /// The best rows between each two unread partitions of `range`. Rows do not compete across those, because the
+    /// coordinator may discard the later parts of a reply. `None` if all rows must be read.
+    fn nearest_in(&mut self, range: Range, query: &VectorQuery) -> Result<Option<Vec<Vec<Found>>>, Error> {
+        let mut rest = self.span_of(range);
+        for last in [&self.found.through, &self.read.named.through].into_iter().flatten() {
+            rest.end = rest.end.min(key::with_prefix(&key::partition_prefix(last)).end);
+        }
+        let Self { config, snapshot, buffers, .. } = *self;
+        let Some(reader) = self.reader.as_mut().filter(|_| !self.is_cut && !rest.is_empty()) else { return Ok(None) };
+        let Some(codes) = snapshot.vector_codes(self.read.list.table, &rest, query)? else { return Ok(None) };
+        let mut spans = Vec::new();
+        for key in self.unread {
+            let unread = key::with_prefix(&key::partition_prefix(key));
+            if rest.contains(&unread.start) {
+                let start = std::mem::replace(&mut rest.start, unread.end.unwrap_or_default());
+                spans.push(Span { start, end: Some(unread.start) });
+            }
+        }
+        spans.push(rest);
+        let mut search = Search { config, snapshot, buffers, coder: Coder::new(query), codes, cost: 0 };
+        let parts = spans.iter().filter(|span| !span.is_empty()).map(|span| search.nearest(span, &mut **reader));
+        let parts = parts.collect();
+        self.search_cost += search.cost;
+        parts
+    }
+
+    /// Reads all partitions of `range`.
+    fn go_through(&mut self, range: Range) -> Result<(), Error> {
+        let mut span = self.span_of(range);
+        // The bytes before the name in the stored keys of the last partition.
+        let mut prefix = Vec::new();
+        while !self.is_cut && !span.is_empty() {
+            let Some(wide) = self.take_narrow(&span, &mut prefix)? else { break };
+            self.take(wide, false)?;
+            span.start = key::with_prefix(&prefix).end.unwrap_or_default();
+        }
+        self.name_unread(|key| key.routing <= range.last());
+        Ok(())
+    }
+
+    /// Reads the first partitions of `span` up to a wide one, which it returns with its `prefix`.
+    fn take_narrow(&mut self, span: &Span, prefix: &mut Vec<u8>) -> Result<Option<Key>, Error> {
+        let Self { config, snapshot, buffers, .. } = *self;
+        let mut current: Option<Key> = None;
+        let mut bytes = 0;
+        let mut is_narrow = true;
+        let mut hold = |stored: &[u8], value: &[u8]| {
+            if current.is_none() || !stored.starts_with(prefix) {
+                if let Some(previous) = current.take() {
+                    self.take(previous, true)?;
+                }
+                let (key, name) = key::decode_entry(stored)?;
+                if !self.reach(&key) {
+                    return Ok(false);
+                }
+                prefix.clear();
+                prefix.extend_from_slice(&stored[..stored.len() - name.len()]);
+                self.entries.clear();
+                current = Some(key);
+                bytes = 0;
+            }
+            is_narrow =
+                self.entries.len() < NARROW_ENTRIES.get() && bytes <= NARROW_BYTES && value.len() <= COPIED_BYTES_MAX;
+            if is_narrow {
+                bytes += value.len();
+                self.entries.push((Bytes::copy_of(&stored[prefix.len()..]), Bytes::copy_of(value)));
+            }
+            Ok::<_, Error>(is_narrow)
+        };
+        let mut held = Ok(true);
+        fetch::visit(config, snapshot, buffers, span, &mut |stored, value| {
+            held = hold(stored, value);
+            matches!(held, Ok(true))
+        })?;
+        held?;
+        if let Some(last) = current.take_if(|_| is_narrow) {
+            self.take(last, true)?;
+        }
+        Ok(current)
     }
 
     /// Reads the partitions of `range` that the request names.
@@ -208,16 +288,22 @@ impl Pass<'_> {
                 is_read
             }
         };
-        self.cost += cost;
-        if !is_read {
+        if is_read {
+            self.record_read(key, cost);
+        } else {
+            self.cost += cost;
             self.add_unread(key);
-            return Ok(());
         }
+        Ok(())
+    }
+
+    fn record_read(&mut self, key: Key, mut cost: u64) {
+        cost += std::mem::take(&mut self.search_cost);
+        self.cost += cost;
         cost += self.open.as_ref().map_or(0, |part| part.cost);
         self.open = Some(RangePart { last: key.clone(), data: None, cost });
         self.partitions += 1;
         self.last = Some(key);
-        Ok(())
     }
 
     fn add_unread(&mut self, key: Key) {
@@ -238,7 +324,7 @@ impl Pass<'_> {
     }
 }
 
-fn cost_of(value: &[u8]) -> u64 {
+pub(crate) fn cost_of(value: &[u8]) -> u64 {
     RangeRead::ENTRY_COST + value.len() as u64
 }
 
@@ -247,7 +333,7 @@ fn layers<'a>(config: &'a RowsConfig, snapshot: &'a dyn Snapshot, buffers: &'a [
 }
 
 /// All entries of a partition, sorted by name.
-struct Held<'a>(&'a [(Bytes, Bytes)]);
+pub(crate) struct Held<'a>(pub(crate) &'a [(Bytes, Bytes)]);
 
 impl PartitionReader for Held<'_> {
     fn get(&mut self, name: &[u8]) -> Option<Bytes> {
@@ -294,5 +380,17 @@ impl PartitionReader for Wide<'_> {
                 return;
             }
         }
+    }
+
+    fn scan_borrowed(&mut self, span: &Span, backwards: bool, visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) {
+        if backwards || span.is_empty() {
+            return self.scan(span, backwards, &mut |name, value| visit(name, value));
+        }
+        self.cost += RangeRead::PARTITION_COST;
+        let visited = self.layers.visit(span, &mut |name, value| {
+            self.cost += cost_of(value);
+            visit(name, value)
+        });
+        self.check(visited);
     }
 }

@@ -15,11 +15,14 @@ const AHEAD_BYTES: usize = 16 << 10;
 
 /// A scan for a term steps through this many entries before it turns to the index. The cache thus serves a narrow
 /// partition alone.
-const STEPS_MAX: Size = Size::new("steps of a scan", 64, 1);
+const STEPS_MAX: Size = Size::new("steps of a scan", 8, 1);
 
-/// After this many times as many entries, it chooses between the indexes and the partition again. A range of terms may
-/// then have as many keys, so trying one costs a part of the scan that it could save.
-const STEPS_GROWTH: usize = 8;
+/// After this many times as many entries, it chooses between the indexes and the partition again.
+const STEPS_GROWTH: usize = 4;
+
+/// A range of terms may have this many keys for each entry that the scan has stepped through. A key costs far less than an
+/// entry, so trying the range costs about as much as the scan that it could save.
+const KEYS_PER_STEP: Size = Size::new("index keys for a step", 16, 1);
 
 /// Scans up to `steps_max` entries. Returns the rest of `span` if `visit` wants more.
 fn scan_first(
@@ -249,7 +252,7 @@ impl PartitionReader for DiskReader<'_> {
         while let Some(span) = left.take()
             && self.error.is_none()
         {
-            let rest = Rest { span, backwards, keys_max: steps };
+            let rest = Rest { span, backwards, keys_max: steps.saturating_mul(KEYS_PER_STEP.get()) };
             steps = steps.saturating_mul(STEPS_GROWTH);
             match self.try_scan_terms(lookups, &rest, steps, visit) {
                 Ok(span) => left = span,

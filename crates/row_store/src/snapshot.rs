@@ -1,8 +1,10 @@
 //! The interface to the stored tree, and an implementation in memory.
 
 use crate::Error;
+use crate::vector_codes::{Coder, VectorCodes};
 use imbl::OrdMap;
-use protocol::{Bytes, Span, paranoid};
+use protocol::{Bytes, Span, TableId, VectorQuery, paranoid};
+use std::sync::Arc;
 
 /// A stored key with its new value. `None` deletes the key.
 pub type Change = (Bytes, Option<Bytes>);
@@ -26,6 +28,29 @@ pub trait Snapshot: Send + Sync {
     /// The keys and values in `span`, in ascending or descending order.
     fn scan(&self, span: &Span, backwards: bool) -> Scan<'_>;
 
+    /// Passes the keys and values in `span` to `visit` in ascending order, until it returns false. Unlike [`Self::scan`],
+    /// it need not copy them.
+    fn visit(&self, span: &Span, visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> Result<(), Error> {
+        visit_all(self.scan(span, false), visit)
+    }
+
+    /// Codes that include those of all vectors in `span`, which lies within `table`. They may also have earlier vectors of
+    /// a row. `None` if they are not at hand.
+    fn vector_codes(
+        &self,
+        _table: TableId,
+        span: &Span,
+        query: &VectorQuery,
+    ) -> Result<Option<Vec<Arc<VectorCodes>>>, Error> {
+        let coder = Coder::new(query);
+        let mut codes = VectorCodes::default();
+        for entry in self.scan(span, false) {
+            let (stored, value) = entry?;
+            coder.add(&mut codes, &stored, Some(&value))?;
+        }
+        Ok(Some(vec![Arc::new(codes)]))
+    }
+
     /// The number of the last [`crate::Checkpoint`] in this version; zero if there was none since the start.
     fn checkpoint(&self) -> u64;
 
@@ -33,6 +58,17 @@ pub trait Snapshot: Send + Sync {
     fn files(&self) -> Vec<(u64, u64)> {
         Vec::new()
     }
+}
+
+/// Passes `entries` to `visit` until it returns false.
+pub(crate) fn visit_all(entries: Scan<'_>, visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> Result<(), Error> {
+    for entry in entries {
+        let (key, value) = entry?;
+        if !visit(&key, &value) {
+            break;
+        }
+    }
+    Ok(())
 }
 
 /// A stored tree in memory, for the simulator and tests. A clone is a snapshot.

@@ -1,6 +1,6 @@
 //! One read of a snapshot: replicas name the writes below its time, and then one replica of each shard reads.
 //!
-//! An index query has the readers list the matching keys in between.
+//! An index query has the readers list the matching keys in between. A read of a range with an empty body ends there.
 
 use crate::poll::Poll;
 use crate::readers::{Part, Readers};
@@ -36,7 +36,7 @@ impl Read {
         let mut named = scope.clone();
         // Few of the recently written keys match an index query, so they must not fill its page.
         if let SnapshotScope::Range(list) = &mut named
-            && list.index.take().is_some()
+            && (list.index.take().is_some() || body.bytes.is_empty())
         {
             list.most = u32::MAX;
         }
@@ -73,6 +73,7 @@ impl Read {
         };
         let found = match found {
             Some(SnapshotReply::Data(data)) => return Some(Ok(Response::Data(data))),
+            Some(SnapshotReply::Listed(listed)) if self.body.bytes.is_empty() => listed.into(),
             Some(SnapshotReply::Listed(listed)) => {
                 self.read_listed(env.topology, listed);
                 return self.advance(env, age);
@@ -102,7 +103,9 @@ impl Read {
         if !self.holders.is_empty() || self.has_all_names(env, &shards)? {
             let read = match &self.scope {
                 SnapshotScope::Keys(keys) => SnapshotRead::Keys(keys.clone(), self.body.clone()),
-                SnapshotScope::Range(list) if list.index.is_some() => SnapshotRead::List(Vec::new(), list.clone()),
+                SnapshotScope::Range(list) if list.index.is_some() || self.body.bytes.is_empty() => {
+                    SnapshotRead::List(Vec::new(), list.clone())
+                }
                 SnapshotScope::Range(list) => self.range_read(list, Vec::new()),
             };
             self.start_readers(topology, &shards, read);

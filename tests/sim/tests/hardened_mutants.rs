@@ -247,7 +247,7 @@ fn a_read_with_a_proof_makes_the_replicas_agree() {
         let mut write = script.write_to(row, 1);
         assert_eq!(script.finish(&mut write, Progress::Continue, &replicas), Progress::Written);
     }
-    let query = Query { spans: vec![Span { start: Bytes::copy_of(b"a"), end: None }], backwards: false, limit: 9 };
+    let query = Query::new(vec![Span { start: Bytes::copy_of(b"a"), end: None }], false, 9);
     let mut read = script.client.read(NOW, &script.key, query, [1; 16], true).unwrap();
     let progress = script.finish(&mut read, Progress::Continue, &[0, 1, 2, 3]);
     assert!(matches!(&progress, Progress::Found(answer, Some(_)) if answer.entries.len() == 2), "{progress:?}");

@@ -176,6 +176,14 @@ impl Cluster {
                             scan.range_read(found).unwrap();
                         }
                     }
+                    ScanStep::ListRanges(lists) => {
+                        for list in lists {
+                            let Outcome::Listed(listed) = self.submit(Submission::List(list, level)) else {
+                                panic!("no keys")
+                            };
+                            scan.range_read(listed.into()).unwrap();
+                        }
+                    }
                     ScanStep::Read(reads) => {
                         for bound in reads {
                             scan.read(self.read(bound.body, bound.keys, level)).unwrap();

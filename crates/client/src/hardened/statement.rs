@@ -213,7 +213,7 @@ impl Plan {
                     }
                 }
                 ScanStep::List(list) => scan.listed(Box::pin(partitions.list(list)).await?).map_err(invalid)?,
-                ScanStep::ReadRanges(..) | ScanStep::Take { .. } => {
+                ScanStep::ReadRanges(..) | ScanStep::ListRanges(_) | ScanStep::Take { .. } => {
                     return Err(Error::Unexpected {
                         wanted: "a listing",
                         got: "a range read, which cannot be verified",

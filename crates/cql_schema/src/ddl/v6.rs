@@ -13,6 +13,9 @@ impl Ddl {
         if self.sets_strict() {
             return Some("a strict table");
         }
+        if matches!(self, Self::CreateIndex { options, .. } if options.contains_key(crate::index::APPROXIMATE)) {
+            return Some("the index option approximate");
+        }
         self.table_options()?.contains_key(LOCAL_READS).then_some("the table option local_reads")
     }
 

@@ -159,6 +159,7 @@ impl Session {
                 transaction.push(statement.text(), statement.keyspace(), values, moment);
                 Purpose::Statement
             }
+            Plan::Explain(_) => return Err(Error::Invalid("run EXPLAIN outside the transaction".into())),
             _ => return Err(only_rows()),
         };
         let bytes = state.len() + statement.text().len() + super::size_of_values(values);

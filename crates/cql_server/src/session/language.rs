@@ -61,14 +61,7 @@ impl Session {
         parameters: &Parameters<'_>,
         manner: ReplyOptions,
     ) -> Result<(), Error> {
-        // Of the transactions, only the read-only ones get here.
-        let snapshot = if statement.uses_snapshot || parameters.transaction.is_some() {
-            Some(self.snapshot_for(statement, prepared, schema, parameters)?)
-        } else if statement.local_read.is_some() || parameters.page.state.is_some() {
-            self.moment_for(statement, prepared, schema, parameters)?
-        } else {
-            None
-        };
+        let snapshot = self.snapshot_of(statement, prepared, schema, parameters)?;
         let binding = self.ready_binding();
         let may_bind_aside = binding.is_none() && statement.ddl().is_none();
         if may_bind_aside && prepared.is_costly(statement.text().len() + size_of_values(values)) {
@@ -95,6 +88,25 @@ impl Session {
             may_bind_aside,
         };
         self.scan_or_submit(&execution, binding)
+    }
+
+    /// The snapshot or the moment that a statement reads, if any.
+    #[inline]
+    pub(super) fn snapshot_of(
+        &self,
+        statement: &Statement,
+        prepared: &Prepared,
+        schema: &Schema,
+        parameters: &Parameters<'_>,
+    ) -> Result<Option<Rc<SnapshotUse>>, Error> {
+        // Of the transactions, only the read-only ones get here.
+        if statement.uses_snapshot || parameters.transaction.is_some() {
+            self.snapshot_for(statement, prepared, schema, parameters).map(Some)
+        } else if statement.local_read.is_some() || parameters.page.state.is_some() {
+            self.moment_for(statement, prepared, schema, parameters)
+        } else {
+            Ok(None)
+        }
     }
 
     fn scan_or_submit(&self, execution: &Execution<'_, '_>, mut binding: Option<Box<Binding>>) -> Result<(), Error> {

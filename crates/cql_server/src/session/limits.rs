@@ -35,6 +35,7 @@ impl Regime {
     pub(super) fn of(statement: &Statement) -> Option<Self> {
         match statement.plan() {
             Plan::Language(_) if statement.ddl().is_none() => Some(Self::Shared),
+            Plan::Explain(_) => Some(Self::Shared),
             Plan::Language(_) => Some(Self::Counted),
             Plan::System(select) => select.feed().map(|_| Self::Counted),
             Plan::Control(_) => Some(Self::Urgent),

@@ -19,6 +19,10 @@ pub(crate) struct Meter {
     began: Option<Instant>,
     pub(crate) waits: Waits,
     pub(crate) rows: usize,
+    /// As far as replicas have counted them; see [`Self::all_rows_read`].
+    pub(crate) rows_read: u64,
+    /// How often a scan or a program has waited for replicas.
+    pub(crate) rounds: u32,
     /// Whether the rows come from range reads or from several reads.
     pub(crate) is_scan: bool,
 }
@@ -30,6 +34,11 @@ impl Meter {
 
     pub(crate) fn began(&self) -> Instant {
         self.began.unwrap_or_else(Instant::now)
+    }
+
+    /// A statement that is not paged has read only the rows that it returns.
+    pub(crate) fn all_rows_read(&self) -> u64 {
+        self.rows_read.max(self.rows as u64)
     }
 
     /// Includes the time since an earlier attempt of the request.
@@ -54,6 +63,7 @@ impl Meter {
             queue_us: self.waits.queue.0,
             dependency_us: self.waits.dependencies.0,
             rows: if error.is_some() { 0 } else { self.rows as u64 },
+            rows_read: self.all_rows_read(),
             outcome: error.map_or_else(|| Ok(self.path(statement, details, quorum)), |error| Err(name_of(error))),
         };
         let statistics = server.group().statistics();

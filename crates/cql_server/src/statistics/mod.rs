@@ -152,7 +152,7 @@ mod tests {
     use super::*;
 
     fn call(duration_us: u64) -> Call {
-        Call { duration_us, queue_us: 1, dependency_us: 2, rows: 3, outcome: Ok("fast") }
+        Call { duration_us, queue_us: 1, dependency_us: 2, rows: 3, rows_read: 4, outcome: Ok("fast") }
     }
 
     #[test]

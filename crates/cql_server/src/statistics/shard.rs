@@ -87,7 +87,8 @@ impl Shard {
 mod tests {
     use super::*;
 
-    const CALL: Call = Call { duration_us: 5, queue_us: 0, dependency_us: 0, rows: 0, outcome: Ok("fast") };
+    const CALL: Call =
+        Call { duration_us: 5, queue_us: 0, dependency_us: 0, rows: 0, rows_read: 0, outcome: Ok("fast") };
 
     fn label(number: usize) -> Arc<Label> {
         Arc::new(Label::of(&format!("SELECT v FROM t{number}"), None))

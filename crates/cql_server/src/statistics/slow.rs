@@ -42,6 +42,7 @@ impl SlowStatement {
             queue_us = self.call.queue_us,
             dependency_us = self.call.dependency_us,
             rows = self.call.rows,
+            rows_read = self.call.rows_read,
             path = self.call.outcome.ok(),
             error = self.call.outcome.err(),
             role = self.role_name(),

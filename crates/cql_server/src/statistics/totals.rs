@@ -22,6 +22,8 @@ pub struct Call {
     pub dependency_us: u64,
     /// The rows in the response.
     pub rows: u64,
+    /// The rows that replicas have read for it.
+    pub rows_read: u64,
     /// The path, or the name of the error. The error's message may quote values.
     pub outcome: Result<&'static str, &'static str>,
 }
@@ -39,6 +41,8 @@ pub struct Totals {
     pub last_error: Option<&'static str>,
     /// The sum of [`Call::rows`].
     pub rows: u64,
+    /// The sum of [`Call::rows_read`].
+    pub rows_read: u64,
     /// The sum of [`Call::duration_us`].
     pub total_us: u64,
     /// The longest call.
@@ -59,6 +63,7 @@ impl Totals {
             errors: 0,
             last_error: None,
             rows: 0,
+            rows_read: 0,
             total_us: 0,
             max_us: 0,
             queue_us: 0,
@@ -71,6 +76,7 @@ impl Totals {
     pub(super) fn add(&mut self, call: &Call) {
         self.calls += 1;
         self.rows += call.rows;
+        self.rows_read += call.rows_read;
         self.total_us += call.duration_us;
         self.max_us = self.max_us.max(call.duration_us);
         self.queue_us += call.queue_us;
@@ -95,6 +101,7 @@ impl Totals {
         self.errors += other.errors;
         self.last_error = self.last_error.or(other.last_error);
         self.rows += other.rows;
+        self.rows_read += other.rows_read;
         self.total_us += other.total_us;
         self.max_us = self.max_us.max(other.max_us);
         self.queue_us += other.queue_us;

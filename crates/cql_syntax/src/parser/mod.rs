@@ -155,6 +155,12 @@ impl<'a> Parser<'a> {
         if LATER.iter().any(|word| self.is_word(word)) {
             return Err(self.unsupported("this statement"));
         }
+        if self.is_word("explain") {
+            return Err(Error::invalid(
+                self.token.at,
+                "only a node or a gateway runs EXPLAIN, and only at the start of a text",
+            ));
+        }
         if self.is_word("show") {
             let message = "CQL has no SHOW; write DESCRIBE TABLES, DESCRIBE KEYSPACES or DESCRIBE TABLE name";
             return Err(Error::syntax(self.token.at, message));

@@ -55,7 +55,7 @@ pub enum SerialError {
 }
 
 enum Machine {
-    Reading(Reading),
+    Reading(Box<Reading>),
     Writing(Box<Writing>),
 }
 
@@ -74,7 +74,9 @@ impl SerialRun {
     pub fn new(now: Now, body: Blob, keys: Vec<Key>, id: u64, mutant: Option<Mutant>) -> Result<Self, SerialError> {
         let mutant = mutant.filter(|_| cfg!(feature = "mutants"));
         let machine = match &keys[..] {
-            _ if !by_timestamp::writes(&body) => Machine::Reading(Reading::new(now, body, keys.clone(), mutant)),
+            _ if !by_timestamp::writes(&body) => {
+                Machine::Reading(Box::new(Reading::new(now, body, keys.clone(), mutant)))
+            }
             [key] => Machine::Writing(Box::new(Writing::new(body, key.clone(), id, mutant))),
             _ => return Err(invalid("a statement or batch that writes a serial table must stay within one partition")),
         };

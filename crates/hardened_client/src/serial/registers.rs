@@ -131,7 +131,7 @@ impl Commit {
 
 /// The query of some registers, which must be in order.
 pub(super) fn query(names: &[&[u8]]) -> Query {
-    Query { spans: names.iter().map(|name| point(name)).collect(), backwards: false, limit: names.len() as u32 + 1 }
+    Query::new(names.iter().map(|name| point(name)).collect(), false, names.len() as u32 + 1)
 }
 
 /// The highest timestamp of a register, and the value that has it.

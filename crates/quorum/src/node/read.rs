@@ -383,8 +383,18 @@ impl Coordinator {
         if !reading.is_hardened()
             && let Some(query) = &query
         {
-            let answer = Answer::merge(table, query, answers.iter().map(|(_, answer)| answer));
             let holders = answers.iter().map(|(node, _)| *node).collect();
+            if query.narrowing.is_some() {
+                let mut answer = Answer::merge_narrowed(table, query, answers.iter().map(|(_, answer)| answer));
+                // During a move, even the rows on which these replicas agree may have to be written to others.
+                if reading.unmet_quorums(context, &answer, &holders).is_some() {
+                    for (_, value) in answer.entries.iter_mut().filter(|(name, _)| **name != *HEADER) {
+                        *value = Bytes::default();
+                    }
+                }
+                return context.out.push(Effect::Answer(ticket, Outcome::Found(answer)));
+            }
+            let answer = Answer::merge(table, query, answers.iter().map(|(_, answer)| answer));
             if let Some(quorums) = reading.unmet_quorums(context, &answer, &holders) {
                 return self.spread(context, reading, answer, quorums);
             }

@@ -77,7 +77,8 @@ impl Growth {
     pub(crate) fn query(&self) -> Option<Query> {
         let rows = self.unchecked.keys().filter(|name| ***name != *HEADER);
         let spans = Vec::from_iter(rows.take(ENTRIES_MAX - 1).map(|name| point(name)));
-        (!self.unchecked.is_empty()).then(|| Query { limit: spans.len() as u32 + 1, spans, backwards: false })
+        let limit = spans.len() as u32 + 1;
+        (!self.unchecked.is_empty()).then(|| Query::new(spans, false, limit))
     }
 
     /// Checks the entries that the answer to `query` covers.

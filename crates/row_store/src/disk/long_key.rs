@@ -30,6 +30,11 @@ pub(crate) fn restore<'a>(key: &[u8], value: &'a [u8]) -> Option<(Vec<u8>, &'a [
     Some(([&key[..KEPT], rest].concat(), value))
 }
 
+/// Whether a stored key may be shortened, or be stored out of order with one that is.
+pub(crate) fn may_be_unordered(key: &[u8]) -> bool {
+    key.len() >= KEPT
+}
+
 /// The span of stored keys that includes all keys of `span`.
 pub(crate) fn widen(span: &Span) -> Span {
     let start = span.start.get(..KEPT).map_or_else(|| span.start.clone(), Bytes::copy_of);

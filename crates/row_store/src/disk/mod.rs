@@ -2,6 +2,7 @@
 //!
 //! To start, check the directory with [`Tables::read`], which changes nothing, then call [`RowStore::open`].
 
+mod code_cache;
 pub(crate) mod compactor;
 mod cursor;
 pub(crate) mod levels;

@@ -40,6 +40,11 @@ fn length_in(head: &[u8]) -> Option<usize> {
     usize::try_from(u64::from_be_bytes(head.strip_prefix(MARK)?.try_into().ok()?)).ok()
 }
 
+/// Whether a stored value may stand in for pieces.
+pub(super) fn is_head(stored: &[u8]) -> bool {
+    stored.starts_with(MARK)
+}
+
 fn piece_keys(table: TableId, key: &[u8]) -> impl Iterator<Item = Bytes> + use<> {
     let prefix = [&key::pieces_prefix(table)[..], &Sha256::digest(key)[..]].concat();
     (0..=u32::MAX).map(move |index| [&prefix[..], &index.to_be_bytes()].concat().into())

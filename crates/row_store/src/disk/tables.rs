@@ -4,17 +4,19 @@
 //! need none of the tree's locks. It also gives read-only access to a directory, which lsm-tree lacks: opening a tree
 //! creates and deletes files.
 
+use super::code_cache::CodeCache;
 use super::cursor::RunCursor;
-use super::long_key::{restore, shorten, sort_groups, widen};
+use super::long_key::{may_be_unordered, restore, shorten, sort_groups, widen};
 use super::manifest::{live_tables, unreadable, verify_sections, verify_table};
 use super::pieces;
-use crate::{Cursor, Error, Scan, Snapshot, key};
+use crate::snapshot::visit_all;
+use crate::{Cursor, Error, Scan, Snapshot, VectorCodes, key};
 use journal::BytePosition;
 use lsm_tree::merge::Merger;
 use lsm_tree::mvcc_stream::MvccStream;
 use lsm_tree::table::filter::standard_bloom::Builder as Bloom;
 use lsm_tree::{Cache, Checksum, DescriptorTable, InternalValue, SeqNo, Slice, Table};
-use protocol::{Bytes, Span, paranoid};
+use protocol::{Bytes, Span, TableId, VectorQuery, paranoid};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -50,6 +52,8 @@ pub struct Tables {
     runs: Vec<Vec<Table>>,
     /// How many of the runs are in level 0, if the tree is open. Asking lsm-tree would wait for its syncs.
     pub(crate) new_runs: usize,
+    /// Present if the tree is open.
+    pub(super) codes: Option<Arc<CodeCache>>,
     checkpoint: u64,
 }
 
@@ -57,7 +61,7 @@ impl Tables {
     pub(crate) fn new(dir: &Path, runs: Vec<Vec<Table>>, checkpoint: u64) -> Self {
         let is_before = |one: &Table, next: &Table| one.metadata.key_range.max() <= next.metadata.key_range.min();
         paranoid!(runs.iter().all(|run| run.is_sorted_by(is_before)), "the tables of a run are in key order");
-        Self { dir: dir.to_path_buf(), runs, new_runs: 0, checkpoint }
+        Self { dir: dir.to_path_buf(), runs, new_runs: 0, codes: None, checkpoint }
     }
 
     /// Opens a directory that no process is writing to, without changing it. A missing directory is empty. The metadata
@@ -179,6 +183,47 @@ impl Tables {
         })
     }
 
+    /// For each run that has any, the files that may hold stored keys of `span`.
+    fn files_in(&self, span: &Span) -> impl Iterator<Item = &[Table]> {
+        let is_below_end = |table: &Table| span.end.as_ref().is_none_or(|end| **table.metadata.key_range.min() < **end);
+        let runs = self.runs.iter().map(|run| reaching(run, &span.start));
+        runs.map(move |tables| &tables[..tables.partition_point(is_below_end)]).filter(|tables| !tables.is_empty())
+    }
+
+    /// The entries of each run that has stored keys of `span`.
+    fn runs_in<'a>(
+        &'a self,
+        span: &Span,
+    ) -> Vec<impl DoubleEndedIterator<Item = lsm_tree::Result<InternalValue>> + use<'a>> {
+        let bounds = (span.bounds().0.map(Slice::from), span.bounds().1.map(Slice::from));
+        let entries_of = |tables: &'a [Table]| {
+            let bounds = bounds.clone();
+            tables.iter().flat_map(move |table| table.range(bounds.clone()))
+        };
+        self.files_in(span).map(entries_of).collect()
+    }
+
+    /// Performs [`Snapshot::visit`] with the `newest` entries of `span`.
+    fn visit_newest(
+        &self,
+        span: &Span,
+        newest: impl Iterator<Item = lsm_tree::Result<InternalValue>>,
+        visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+    ) -> Result<(), Error> {
+        for entry in newest {
+            let entry = entry.map_err(Error::tree(&self.dir))?;
+            let stored = &entry.key.user_key[..];
+            if may_be_unordered(stored) || pieces::is_head(&entry.value) {
+                let start = widen(&Span { start: Bytes::copy_of(stored), end: None }).start;
+                return visit_all(self.scan(&Span { start, end: span.end.clone() }, false), visit);
+            }
+            if !entry.is_tombstone() && !visit(stored, &entry.value) {
+                break;
+            }
+        }
+        Ok(())
+    }
+
     /// Whether a file has a key with `prefix`, even a deleted one.
     pub(super) fn has_had(&self, prefix: &[u8]) -> Result<bool, Error> {
         for table in self.runs.iter().filter_map(|run| reaching(run, prefix).first()) {
@@ -205,16 +250,7 @@ impl Snapshot for Tables {
         if span.is_empty() {
             return Box::new(std::iter::empty());
         }
-        let stored = widen(span);
-        let bounds = (stored.bounds().0.map(Slice::from), stored.bounds().1.map(Slice::from));
-        let runs = self.runs.iter().map(|run| {
-            let tables = reaching(run, &stored.start);
-            let is_below_end =
-                |table: &Table| stored.end.as_ref().is_none_or(|end| **table.metadata.key_range.min() < **end);
-            let bounds = bounds.clone();
-            tables[..tables.partition_point(is_below_end)].iter().flat_map(move |table| table.range(bounds.clone()))
-        });
-        let mut newest = MvccStream::new(Merger::new(runs.collect()));
+        let mut newest = MvccStream::new(Merger::new(self.runs_in(&widen(span))));
         let entries = std::iter::from_fn(move || if backwards { newest.next_back() } else { newest.next() })
             .filter(|entry| !entry.as_ref().is_ok_and(InternalValue::is_tombstone))
             .map(|entry| entry.map(|entry| unshorten(&entry)).map_err(Error::tree(&self.dir)));
@@ -224,6 +260,27 @@ impl Snapshot for Tables {
             Ok((key, stored)) => Some(pieces::join(self, &key, stored).transpose()?.map(|value| (key, value))),
             Err(error) => Some(Err(error)),
         }))
+    }
+
+    fn visit(&self, span: &Span, visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> Result<(), Error> {
+        if span.is_empty() || widen(span) != *span {
+            return visit_all(self.scan(span, false), visit);
+        }
+        let mut runs = self.runs_in(span);
+        if runs.len() == 1 {
+            return self.visit_newest(span, MvccStream::new(runs.remove(0)), visit);
+        }
+        self.visit_newest(span, MvccStream::new(Merger::new(runs)), visit)
+    }
+
+    fn vector_codes(
+        &self,
+        table: TableId,
+        span: &Span,
+        query: &VectorQuery,
+    ) -> Result<Option<Vec<Arc<VectorCodes>>>, Error> {
+        let Some(codes) = &self.codes else { return Ok(None) };
+        codes.of_files(self.files_in(&widen(span)).flatten(), table, query)
     }
 
     fn checkpoint(&self) -> u64 {

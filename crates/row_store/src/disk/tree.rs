@@ -1,5 +1,6 @@
 //! The writable LSM tree. Sorted changes go straight into new tables, which a new version of the tree adds atomically.
 
+use super::code_cache::CodeCache;
 use super::levels::{BLOCK_BYTES, LEVEL_FILES};
 use super::long_key::{shorten, sort_groups};
 use super::manifest::{live_tables, table_dir_entries};
@@ -54,6 +55,8 @@ pub(crate) struct Tree {
     writing: RwLock<()>,
     pub(crate) control: Arc<MergeControl>,
     pub(crate) sizes: OnceLock<RowSizes>,
+    /// It may take as much memory as the cache of blocks.
+    codes: Arc<CodeCache>,
     /// The first failure. After a failed fsync a later one proves nothing, so it disables all writes.
     failure: OnceLock<String>,
     _lock: DirLock,
@@ -109,6 +112,7 @@ impl Tree {
             writing: RwLock::default(),
             control,
             sizes: OnceLock::new(),
+            codes: Arc::new(CodeCache::new(cache_bytes as usize)),
             failure: OnceLock::new(),
             _lock: dir_lock,
         };
@@ -141,6 +145,7 @@ impl Tree {
         let runs = version.iter_levels().flat_map(|level| level.iter()).map(|run| run.to_vec()).collect();
         let mut tables = Tables::new(&self.dir, runs, checkpoint);
         tables.new_runs = version.l0().run_count();
+        tables.codes = Some(Arc::clone(&self.codes));
         tables
     }
 
@@ -154,6 +159,7 @@ impl Tree {
         if let Some(sizes) = self.sizes.get() {
             sizes.on_dropped(&summary.dropped);
         }
+        self.codes.retain(&tables.iter().map(Table::id).collect());
         let has_pieces = tables.has_had(&[key::PIECE])?;
         // Dropping the old version may delete files, so it must outlive the lock.
         let old = std::mem::replace(&mut *lock(&self.current), Version { tables, summary, has_pieces });

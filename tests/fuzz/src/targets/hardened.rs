@@ -132,8 +132,7 @@ fn seeds() -> Vec<Vec<u8>> {
     };
     let (put, update, deletion) = (signed(5, &[cell(0), cell(1)]), signed(6, &[cell(1)]), signed(4, &[]));
     let plain = |column| RowChange { deleted: Some(1), cells: vec![cell(column)] }.encode(Grace::default());
-    let query =
-        Query { spans: vec![Span { start: Bytes::copy_of(&[1]), end: None }], backwards: true, limit: 2 }.encode();
+    let query = Query::new(vec![Span { start: Bytes::copy_of(&[1]), end: None }], true, 2).encode();
     let entries = vec![(Bytes::copy_of(HEADER), deletion.clone()), (Bytes::copy_of(ROW), put.clone())];
     let auth = Some(Auth { client: 1, version: 2, seals: vec![(NodeId(1), Bytes::copy_of(&[3; 16]))] });
     let key = Key::new(4, HARDENED, b"key");

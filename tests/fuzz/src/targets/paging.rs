@@ -37,7 +37,7 @@ fn run(input: &[u8]) -> Outcome {
         Ok(scan) => match scan.expect("a paged statement").step(&prepared, &schema).expect("an accepted state") {
             ScanStep::Attempt(_) => panic!("a later page must not start over"),
             ScanStep::Take { .. } => panic!("nothing was read yet"),
-            ScanStep::List(_) | ScanStep::ReadRanges(..) => "list".to_owned(),
+            ScanStep::List(_) | ScanStep::ReadRanges(..) | ScanStep::ListRanges(_) => "list".to_owned(),
             ScanStep::Read(_) => "read".to_owned(),
             ScanStep::Done => "done".to_owned(),
         },
