@@ -5,16 +5,10 @@ from collections.abc import Callable
 from random import Random
 from typing import Any
 
-from cassandra import ConsistencyLevel
-from cassandra.cluster import EXEC_PROFILE_DEFAULT, Cluster, ExecutionProfile
-from cassandra.concurrent import execute_concurrent_with_args
-from cassandra.query import SimpleStatement
+from .driver import MODES, DriverTest
 
-from ..launcher import HOST, TIMEOUT_S
-from .support import Nodes, OperationsTest, replication
-
-MODES = {"t": "full", "q": "off"}
 INDEXED = ("common", "rare", "tags")
+READERS = [("t", ""), ("q", ""), ("t", "USING SNAPSHOT")]
 # A condition, with its test of a row of `common`, `rare` and `tags`.
 CONDITIONS: dict[str, Callable[[Any], bool]] = {
     "common = 1": lambda row: row[0] == 1,
@@ -25,39 +19,12 @@ CONDITIONS: dict[str, Callable[[Any], bool]] = {
 }
 
 
-class IndexTest(OperationsTest):
-    def setUp(self) -> None:
-        super().setUp()
-        self.nodes = Nodes(self.box, "cluster", 3).start()
-        self.connect()
-        self.session.execute(f"CREATE KEYSPACE k {replication(3)}")
-        for table, mode in MODES.items():
-            self.session.execute(
-                f"CREATE TABLE k.{table} (p int, c int, common int, rare int, tags set<int>, PRIMARY KEY (p, c)) "
-                f"WITH transactional_mode = '{mode}'"
-            )
-            for column in INDEXED:
-                self.session.execute(f"CREATE INDEX ON k.{table} ({column})")
-
-    def connect(self) -> None:
-        profile = ExecutionProfile(consistency_level=ConsistencyLevel.QUORUM, request_timeout=TIMEOUT_S)
-        driver = Cluster(
-            [(HOST, self.nodes.client_port(1))],
-            protocol_version=5,
-            execution_profiles={EXEC_PROFILE_DEFAULT: profile},
-            connect_timeout=TIMEOUT_S,
-            control_connection_timeout=TIMEOUT_S,
-            schema_metadata_enabled=False,
-        )
-        self.addCleanup(driver.shutdown)
-        self.session = driver.connect(wait_for_all_pools=True)
-
-    def write(self, text: str, rows: list[Any]) -> None:
-        for table in MODES:
-            execute_concurrent_with_args(self.session, self.session.prepare(text.format(table)), rows)
+class IndexTest(DriverTest):
+    def create_with_key(self, key: str = "p, c") -> None:
+        self.create(f"p int, c int, common int, rare int, tags set<int>, PRIMARY KEY ({key})", *INDEXED)
 
     def keys(self, text: str, page_size: int = 5000) -> list[tuple[int, int]]:
-        return sorted(map(tuple, self.session.execute(SimpleStatement(text, fetch_size=page_size))))
+        return sorted(self.rows(text, page_size))
 
     def reads(self) -> int:
         hosts = self.session.cluster.metadata.all_hosts()
@@ -65,6 +32,7 @@ class IndexTest(OperationsTest):
         return sum(row.reads for rows in tables for row in rows if row.keyspace_name == "k")
 
     def test_the_rarest_condition_finds_the_partitions_in_any_order(self) -> None:
+        self.create_with_key()
         self.write("INSERT INTO k.{} (p, c, common, rare) VALUES (?, 0, 1, ?)", [(key, key) for key in range(1000)])
         for rare, found in [(["rare = 7"], [7]), (["rare > 4", "rare <= 7"], [5, 6, 7])]:
             for table, order in itertools.product(MODES, itertools.permutations(["common = 1", *rare])):
@@ -77,6 +45,7 @@ class IndexTest(OperationsTest):
         self.assertGreaterEqual(self.reads() - before, 1000, "these reads are counted")
 
     def test_any_conditions_give_the_rows_that_pass_them_all(self) -> None:
+        self.create_with_key()
         rng = Random(1)
         keys = [(key, row) for key in range(40) for row in range(400 if key < 2 else 2)]
         model: dict[tuple[int, int], list[Any]] = {key: [-1, -1, set()] for key in keys}
@@ -95,16 +64,51 @@ class IndexTest(OperationsTest):
             if not is_restarted:
                 self.restart()
 
-    def restart(self) -> None:
-        """Moves the rows and their index keys to the files."""
-        self.nodes.shut_down(*self.nodes.ids)
-        self.nodes.start()
-        self.connect()
-
     def check(self, model: dict[tuple[int, int], list[Any]], conditions: list[str], page_size: int) -> None:
         expected = sorted(key for key, row in model.items() if all(CONDITIONS[text](row) for text in conditions))
         where = " AND ".join(conditions)
         for text in (f"k.t WHERE {where}", f"k.q WHERE {where}", f"k.t WHERE {where} USING SNAPSHOT"):
             self.assertEqual(self.keys(f"SELECT p, c FROM {text}", page_size), expected, text)
-        backwards = self.session.execute(f"SELECT p, c FROM k.t WHERE p = 1 AND {where} ORDER BY c DESC")
-        self.assertEqual(list(map(tuple, backwards)), [key for key in reversed(expected) if key[0] == 1], where)
+        for table in MODES:
+            backwards = self.rows(f"SELECT p, c FROM k.{table} WHERE p = 1 AND {where} ORDER BY c DESC", page_size)
+            self.assertEqual(backwards, [key for key in reversed(expected) if key[0] == 1], where)
+
+    def assert_reads_little(self, conditions: list[str], expected: list[tuple[int, int]], most_selective: int) -> None:
+        """In every order, a query reads at most ten times the rows that its most selective condition has."""
+        for order, (table, clause) in itertools.product(itertools.permutations(conditions), READERS):
+            text = f"SELECT p, c FROM k.{table} WHERE {' AND '.join(order)} {clause}"
+            self.assertEqual(self.keys(text), expected, text)
+            self.assertLessEqual(int(self.explain(f"ANALYZE {text}")["rows read"]), 10 * most_selective, text)
+
+    def test_an_index_finds_the_rows_of_wide_partitions(self) -> None:
+        self.create_with_key()
+        keys = [(nth % 3, nth // 3) for nth in range(6000)]
+        rows = [(*key, nth * 7 % 6000) for nth, key in enumerate(keys)]
+        self.load("INSERT INTO k.{} (p, c, common, rare) VALUES (?, ?, 1, ?)", rows)
+        found = sorted((p, c) for p, c, rare in rows if 100 <= rare < 121)
+        in_range = ["rare >= 100", "rare < 121"]
+        for is_restarted in (False, True):
+            self.assert_reads_little(in_range, found, len(found))
+            self.assert_reads_little([*in_range, "common = 1"], found, len(found))
+            self.assert_reads_little([*in_range, "p = 1"], [key for key in found if key[0] == 1], len(found))
+            if not is_restarted:
+                self.restart()
+
+    def test_the_values_decide_between_one_index_two_and_a_scan(self) -> None:
+        self.create_with_key("(p, c)")
+        rows = [(key, key % 13, key, {key % 17, 100}) for key in range(8000)]
+        self.load("INSERT INTO k.{} (p, c, common, rare, tags) VALUES (?, 0, ?, ?, ?)", rows)
+        self.restart()
+        self.assert_reads_little(["tags CONTAINS 100", "rare = 7"], [(7, 0)], 1)
+        self.assert_reads_little(["tags CONTAINS 100", "rare > 4", "rare <= 7"], [(5, 0), (6, 0), (7, 0)], 3)
+        for where, count, access in [
+            ("common = 0 AND tags CONTAINS 0", 37, "intersection of the indexes {0}_common_idx, {0}_tags_idx"),
+            ("common = 0 AND tags CONTAINS 100", 616, "index {0}_common_idx"),
+            ("tags CONTAINS 100", 8000, "scan"),
+        ]:
+            text = f"SELECT p, c FROM k.{{0}} WHERE {where}"
+            for table in MODES:
+                self.assertEqual(len(self.keys(text.format(table), 100)), count, where)
+                lines = self.explain(f"ANALYZE {text.format(table)}")
+                self.assertEqual(lines["rows returned"], str(count))
+                self.assertIn(f"{access.format(table)} of k.{table}", lines["access used"])

@@ -17,6 +17,10 @@ python_suites! { unittest, "needs tests/drivers/install python":
     manual = "tests.operations.test_manual",
     generated_tables = "tests.operations.test_generated_tables",
     monitoring = "tests.operations.test_monitoring",
+    explain = "tests.operations.test_queries.ExplainTest",
+    explain_permissions = "tests.operations.test_queries.PermissionTest",
+    replica_work = "tests.operations.test_queries.ReplicaWorkTest",
+    vector_search = "tests.operations.test_queries.VectorTest",
     requests = "tests.operations.test_requests",
     package_links = "tests.operations.test_package.AssetsTest",
     rounds = "tests.operations.test_rounds",
@@ -263,6 +267,8 @@ python_tests! { distances = "tests.operations.test_distances.DistanceTest":
 python_tests! { indexes = "tests.operations.test_indexes.IndexTest":
     the_rarest_condition_finds_the_partitions_in_any_order,
     any_conditions_give_the_rows_that_pass_them_all,
+    an_index_finds_the_rows_of_wide_partitions,
+    the_values_decide_between_one_index_two_and_a_scan,
 }
 
 python_tests! { dev_regions = "tests.operations.test_dev_regions.RegionsTest":

@@ -52,14 +52,20 @@ impl Draw<'_> {
         Select { access, page_size, is_count: true, is_grouped: self.rng.percent(50), ..Select::all(Partitions::First) }
     }
 
-    /// A read that an index serves; `None` if none is on the columns of the case.
+    /// A read that one or two indexes serve; `None` if none is on the columns of the case.
     pub(super) fn index_read(&mut self) -> Option<Select> {
         let subjects = self.own(self.shape.indexes.clone());
         if subjects.is_empty() {
             return None;
         }
         let subject = self.pick(&subjects);
-        let filter = Some(self.filter(subject));
+        let mut filter = self.filter(subject);
+        // Two relations on one column could contradict each other, which is refused.
+        let second = self.pick(&subjects);
+        if second.column().is_some() && second.column() != subject.column() {
+            filter += &format!(" AND {}", self.filter(second));
+        }
+        let filter = Some(filter);
         let is_unbounded = self.is_unbounded;
         let page_size = if is_unbounded { Some(100) } else { self.page_size() };
         Some(Select { filter, access: Access::Index, page_size, is_unbounded, ..Select::all(Partitions::First) })
