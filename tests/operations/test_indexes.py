@@ -112,3 +112,14 @@ class IndexTest(DriverTest):
                 lines = self.explain(f"ANALYZE {text.format(table)}")
                 self.assertEqual(lines["rows returned"], str(count))
                 self.assertIn(f"{access.format(table)} of k.{table}", lines["access used"])
+
+    def test_a_scan_for_a_common_value_still_finds_the_rows_of_wide_partitions_by_index(self) -> None:
+        self.create_with_key()
+        rows = [(p, c, int(c == 0)) for p in range(600) for c in range(2000 if p % 200 == 0 else 2)]
+        self.load("INSERT INTO k.{} (p, c, common) VALUES (?, ?, ?)", rows)
+        self.restart()
+        self.assert_reads_little(["common = 1"], [(p, 0) for p in range(600)], 600)
+        for table, clause in READERS:
+            lines = self.explain(f"ANALYZE SELECT p, c FROM k.{table} WHERE common = 1 {clause}")
+            self.assertIn(f"scan of k.{table}", lines["access used"])
+            self.assertLess(int(lines["rows read"]), 2000)

@@ -58,13 +58,14 @@ pub(super) struct Choice {
 
 impl Choice {
     /// See [`Self::scan_from`].
-    pub(super) fn new(is_named: bool, mut lookups: Vec<IndexLookup>, scan_from: Option<u128>) -> Self {
+    pub(super) fn new(is_named: bool, mut lookups: Vec<IndexLookup>, scan_from: u128) -> Self {
         let access = match lookups.len() {
             _ if is_named => Access::Partitions,
             0 => Access::TokenRange,
             1 => Access::Index(lookups.remove(0)),
             _ => Access::Candidates(lookups),
         };
+        let scan_from = Some(scan_from);
         Self { access, has_tried_terms: false, runner_up: None, scan_from, asked: Vec::new(), listed: Vec::new() }
     }
 

@@ -22,6 +22,10 @@ const FILTERED_BUDGET: usize = 256 << 10;
 const SCAN_FROM: u128 = 8;
 const SEARCH_FROM: u128 = 32;
 
+/// The same where the index also finds the rows within a partition. A scan then reads each wide partition by itself, even
+/// one that the index would not list.
+const WIDE_SCAN_FROM: u128 = 2;
+
 impl Prepared {
     /// Starts a page if this is a SELECT that can have several. Otherwise the statement must be bound directly.
     ///
@@ -95,8 +99,13 @@ impl Prepared {
         };
         let is_pruned =
             table.storage == Storage::Accord && projection.as_ref().is_some_and(|of| of.form().nearest.is_some());
-        // In a wide partition, the index may still leave out most rows.
-        let scan_from = template.row_indexes.is_empty().then_some(if is_pruned { SEARCH_FROM } else { SCAN_FROM });
+        let scan_from = if !template.row_indexes.is_empty() {
+            WIDE_SCAN_FROM
+        } else if is_pruned {
+            SEARCH_FROM
+        } else {
+            SCAN_FROM
+        };
         let page_bytes = page_size.filter(|_| is_v2).map(|_| PAGE_BYTES.min(paging.bytes_max));
         let whole_budget = (is_named && state.is_none()).then(|| {
             let wanted = match page_size {

@@ -250,6 +250,10 @@ impl RangeReader for PageReader<'_> {
         self.wanted == 0
     }
 
+    fn uses_row_index(&self) -> bool {
+        self.selector.reads.term.is_some()
+    }
+
     fn take(&mut self) -> Vec<u8> {
         self.put_aggregates();
         if let Reduction::Nearest(leaders) = &mut self.reduction {

@@ -68,6 +68,11 @@ pub trait RangeReader {
         false
     }
 
+    /// Whether an index finds the rows within a partition. A wide partition is then left to a transaction of its own.
+    fn uses_row_index(&self) -> bool {
+        false
+    }
+
     /// Returns the data of the partitions that were added since the last call.
     fn take(&mut self) -> Vec<u8>;
 

@@ -159,6 +159,10 @@ impl RangeReader for EqualReader<'_> {
         self.plan.is_satisfied()
     }
 
+    fn uses_row_index(&self) -> bool {
+        self.plan.uses_row_index()
+    }
+
     fn take(&mut self) -> Vec<u8> {
         self.plan.take()
     }

@@ -8,7 +8,7 @@ use crate::held::CutValue;
 use crate::layers::Layers;
 use crate::matching::Matching;
 use crate::pinned_read::PinnedRead;
-use crate::reader::DiskReader;
+use crate::reader::{DiskReader, FillBudget};
 use crate::{Buffer, Error, RowsConfig, Snapshot, fetch, inspect, list, range, resolved};
 use protocol::message::{IndexLookup, ReadOk, ReplyVerb};
 use protocol::{Bytes, Key, PinQuery, RowAnswer, RowQuery, Size, TableId, first_time_at, invariant};
@@ -46,8 +46,8 @@ pub(crate) struct Captured {
     /// The size of `data`. No further partition is read once it exceeds [`ReadOk::BYTES_MAX`].
     pub(crate) bytes: usize,
     pub(crate) misses: Vec<Miss>,
-    /// Bytes of cache memory that the fills of one partition may take.
-    pub(crate) fill_budget: usize,
+    /// What the fills of one partition may take.
+    pub(crate) fill_budget: FillBudget,
     /// For a range read or a check: the first buffered partitions.
     pub(crate) buffered: fetch::Buffered,
     /// For a fetch, and for a page of the feed. They are boxed, because every read creates and moves this struct.
@@ -152,11 +152,11 @@ impl Job {
                     let buffered = sealed.iter().filter_map(|sealed| sealed.get(key)).chain(&deltas);
                     let layers = Layers::new(&*config.format, &*snapshot, key, buffered);
                     let matching = Matching { key, sealed: sealed.as_deref(), active: &with_term, unindexed: None };
-                    let fill_budget = captured.fill_budget.min(fills_left);
+                    let fill_budget = captured.fill_budget.within(fills_left);
                     let mut reader = DiskReader::new(&cached, layers, matching, fill_budget)?;
                     *found = read(key, &mut reader).into();
                     bytes += ReadOk::weight(found);
-                    fills_left -= fill_budget - reader.fill_budget;
+                    fills_left -= fill_budget.total() - reader.fill_budget.total();
                     fills.push((key.clone(), next_change, reader.finish()?));
                 }
                 Ok(RowAnswer::Data { id, data })

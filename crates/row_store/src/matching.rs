@@ -10,6 +10,9 @@ use protocol::{Bytes, Key, Size, Span};
 /// The first names of each lookup that show how sparse it is.
 const SAMPLE: Size = Size::new("sampled names", 8, 1);
 
+/// Reading a row by its name costs as much as stepping through this many.
+const STEPS_PER_SEEK: usize = 4;
+
 /// What a job knows of the terms in the write buffers, for one partition.
 #[derive(Clone, Copy)]
 pub(crate) struct Matching<'a> {
@@ -28,11 +31,13 @@ pub(crate) struct Rest {
     pub(crate) backwards: bool,
     /// The most buffered changes to test, and index keys to read for a range of terms, which has those of all partitions.
     pub(crate) keys_max: usize,
+    /// Whether the read has found so many rows that it pays to test whether a scan is cheaper than the index.
+    pub(crate) is_long: bool,
 }
 
 impl<'a> Matching<'a> {
     /// The names that may have the terms of one of the `lookups`, each with an empty value. It takes the lookup whose
-    /// first names reach farthest. Returns `None` if no index can tell.
+    /// first names reach farthest. Returns `None` if no index can tell, or if a scan is cheaper.
     pub(crate) fn sparsest(
         self,
         layers: &Layers<'a>,
@@ -50,7 +55,9 @@ impl<'a> Matching<'a> {
                 best = Some((reach, names));
             }
         }
-        Ok(best.map(|(_, names)| names))
+        let Some((reach, names)) = best else { return Ok(None) };
+        let is_dense = rest.is_long && is_near(layers, rest, &reach)?;
+        Ok((!is_dense).then_some(names))
     }
 
     /// Returns `None` if the index is not built yet, or the range of `lookup` is too wide.
@@ -135,6 +142,12 @@ impl<'a> Matching<'a> {
         }
         Some(names)
     }
+}
+
+/// Whether a scan of `rest` gets to `reach`, the last sampled name, for less than seeking each sampled name costs.
+fn is_near(layers: &Layers<'_>, rest: &Rest, reach: &[u8]) -> Result<bool, Error> {
+    let far = layers.scan(&rest.span, rest.backwards).take(SAMPLE.get() * STEPS_PER_SEEK).last().transpose()?;
+    Ok(far.is_none_or(|(name, _)| if rest.backwards { *name <= *reach } else { *name >= *reach }))
 }
 
 fn within(names: Names, mut span: Span, backwards: bool) -> impl Iterator<Item = Bytes> {

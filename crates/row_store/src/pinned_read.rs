@@ -6,7 +6,7 @@ use crate::fetch::Buffered;
 use crate::layers::Layers;
 use crate::matching::Matching;
 use crate::pins::Pin;
-use crate::reader::DiskReader;
+use crate::reader::{DiskReader, FillBudget};
 use crate::{Buffer, Error, RowsConfig, Snapshot, list, range};
 use protocol::message::{KeysListed, ReadOk, SnapshotRead, SnapshotReply};
 use protocol::{Blob, Bytes, Key, RowFormat, TableId, Timestamp};
@@ -98,7 +98,7 @@ impl PinnedRead {
                 let layers = Layers::new(&*config.format, files, &key, buffered);
                 let unindexed = Some(self.buffered.get(&key).unwrap_or(&unchanged));
                 let matching = Matching { key: &key, sealed, active: &[], unindexed };
-                let mut reader = DiskReader::new(&uncached, layers, matching, 0)?;
+                let mut reader = DiskReader::new(&uncached, layers, matching, FillBudget::default())?;
                 found = read(&key, &mut reader).into();
                 reader.finish()?;
             }

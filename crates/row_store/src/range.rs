@@ -280,6 +280,7 @@ impl Pass<'_> {
         let is_read = match self.reader.as_mut().filter(|_| !is_unread) {
             None => false,
             Some(reader) if is_narrow => reader.read(&key, &mut Held(&self.entries)),
+            Some(reader) if reader.uses_row_index() => false,
             Some(reader) => {
                 let layers = layers(self.config, self.snapshot, self.buffers, &key);
                 let mut wide = Wide { layers, cost: 0, error: None };

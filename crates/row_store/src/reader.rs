@@ -13,6 +13,9 @@ use protocol::{Bytes, HEADER, PartitionReader, Size, Span, invariant};
 const AHEAD_ENTRIES: Size = Size::new("read-ahead", 32, 1);
 const AHEAD_BYTES: usize = 16 << 10;
 
+/// See [`FillBudget::large`].
+const LARGE_ROW_BYTES: usize = 512 << 10;
+
 /// A scan for a term steps through this many entries before it turns to the index. The cache thus serves a narrow
 /// partition alone.
 const STEPS_MAX: Size = Size::new("steps of a scan", 8, 1);
@@ -84,6 +87,40 @@ impl PartitionReader for CacheReader<'_> {
     }
 }
 
+/// The bytes of cache memory that further fills may take.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct FillBudget {
+    pub(crate) ordinary: usize,
+    /// For rows of at least [`LARGE_ROW_BYTES`] that `ordinary` does not cover. Each read of a row that the cache never
+    /// gets would copy all of it.
+    pub(crate) large: usize,
+}
+
+impl FillBudget {
+    /// Charges an entry. Returns false if it does not fit.
+    fn take(&mut self, name: &[u8], value: &[u8]) -> bool {
+        let bytes = ENTRY_OVERHEAD + name.len() + value.len();
+        if bytes <= self.ordinary {
+            self.ordinary -= bytes;
+        } else if (LARGE_ROW_BYTES..=self.large).contains(&bytes) {
+            self.large -= bytes;
+        } else {
+            return false;
+        }
+        true
+    }
+
+    /// The same budget with a total of at most `bytes`.
+    pub(crate) fn within(self, bytes: usize) -> Self {
+        let ordinary = self.ordinary.min(bytes);
+        Self { ordinary, large: self.large.min(bytes - ordinary) }
+    }
+
+    pub(crate) fn total(self) -> usize {
+        self.ordinary + self.large
+    }
+}
+
 /// Reads on an I/O thread, and records what the cache should learn.
 pub(crate) struct DiskReader<'a> {
     cached: &'a CachedPartition,
@@ -91,8 +128,7 @@ pub(crate) struct DiskReader<'a> {
     matching: Matching<'a>,
     header: Option<Bytes>,
     fills: Vec<Fill>,
-    /// Bytes of cache memory that further fills may take.
-    pub(crate) fill_budget: usize,
+    pub(crate) fill_budget: FillBudget,
     error: Option<Error>,
 }
 
@@ -101,7 +137,7 @@ impl<'a> DiskReader<'a> {
         cached: &'a CachedPartition,
         layers: Layers<'a>,
         matching: Matching<'a>,
-        mut fill_budget: usize,
+        mut fill_budget: FillBudget,
     ) -> Result<Self, Error> {
         let header = match cached.lookup(HEADER) {
             Lookup::Present(header) => Some(header),
@@ -110,10 +146,10 @@ impl<'a> DiskReader<'a> {
         };
         // The header comes first even if it is cached now, because the partition may be evicted meanwhile.
         let mut fills = Vec::new();
-        if take(&mut fill_budget, HEADER, header.as_deref().unwrap_or_default()) {
+        if fill_budget.take(HEADER, header.as_deref().unwrap_or_default()) {
             fills.push(Fill::Point(Bytes::default(), header.clone()));
         } else {
-            fill_budget = 0;
+            fill_budget = FillBudget::default();
         }
         Ok(Self { cached, layers, matching, header, fills, fill_budget, error: None })
     }
@@ -134,7 +170,7 @@ impl<'a> DiskReader<'a> {
         let Layers { format, table, .. } = self.layers;
         let is_void = |value: &Bytes| format.is_void(table, self.header.as_deref())(name, value);
         let value = self.layers.get(name)?.filter(|value| !is_void(value));
-        if take(&mut self.fill_budget, name, value.as_deref().unwrap_or_default()) {
+        if self.fill_budget.take(name, value.as_deref().unwrap_or_default()) {
             self.fills.push(Fill::Point(Bytes::copy_of(name), value.clone()));
         }
         Ok(value)
@@ -189,7 +225,7 @@ impl<'a> DiskReader<'a> {
                 ahead = Some((0, 0));
             }
             match cut {
-                None if is_kept && take(&mut self.fill_budget, &name, &value) => entries.push((name, value)),
+                None if is_kept && self.fill_budget.take(&name, &value) => entries.push((name, value)),
                 None if is_kept => cut = Some(name),
                 _ => {}
             }
@@ -200,18 +236,11 @@ impl<'a> DiskReader<'a> {
             Some(cut) => Span { end: Some(cut), ..span },
         };
         // The span itself takes a slot at each end.
-        if take(&mut self.fill_budget, &known.start, &[]) || !entries.is_empty() {
+        if self.fill_budget.take(&known.start, &[]) || !entries.is_empty() {
             self.fills.push(Fill::Range(known, entries));
         }
         Ok(())
     }
-}
-
-/// Charges an entry to `budget`. Returns false if it does not fit.
-fn take(budget: &mut usize, name: &[u8], value: &[u8]) -> bool {
-    let Some(left) = budget.checked_sub(ENTRY_OVERHEAD + name.len() + value.len()) else { return false };
-    *budget = left;
-    true
 }
 
 impl PartitionReader for DiskReader<'_> {
@@ -252,7 +281,8 @@ impl PartitionReader for DiskReader<'_> {
         while let Some(span) = left.take()
             && self.error.is_none()
         {
-            let rest = Rest { span, backwards, keys_max: steps.saturating_mul(KEYS_PER_STEP.get()) };
+            let keys_max = steps.saturating_mul(KEYS_PER_STEP.get());
+            let rest = Rest { span, backwards, keys_max, is_long: steps > STEPS_MAX.get() };
             steps = steps.saturating_mul(STEPS_GROWTH);
             match self.try_scan_terms(lookups, &rest, steps, visit) {
                 Ok(span) => left = span,

@@ -8,7 +8,7 @@ use crate::large_rows::RowSizes;
 use crate::layers::Layers;
 use crate::pinned_read::PinnedRead;
 use crate::pins::{PinBudget, Pins};
-use crate::reader::CacheReader;
+use crate::reader::{CacheReader, FillBudget};
 use crate::resolved::BufferedPage;
 use crate::{Buffer, Error, Job, JobResult, PageSource, Snapshot, fetch, inspect, list, range, version1};
 use protocol::message::{
@@ -30,7 +30,7 @@ const CHANGES_MAX: Size = Size::new("changes during a read", 4096, 1);
 /// The most bytes of those changes. A row that is too large for the cache may be read from the disk without a pause.
 const CHANGED_BYTES_MAX: usize = 256 << 10;
 
-/// The most cache memory that one read of a partition fills, in bytes.
+/// The most cache memory that one read of a partition fills with small rows, in bytes.
 const FILL_MAX: usize = 1 << 20;
 
 /// A read fills at most this divided by the number of reads from the disk, whose results may all wait for their store.
@@ -378,8 +378,8 @@ impl Rows {
     }
 
     fn read_cached(&mut self, body: &Blob, at: Timestamp, keys: impl ExactSizeIterator<Item = Key>) -> Captured {
-        let fill_budget =
-            (FILLS_SHARED / (1 + self.loading_count)).clamp(FILL_MIN, FILL_MAX).min(self.cache.partition_max() / 2);
+        let share = (FILLS_SHARED / (1 + self.loading_count)).max(FILL_MIN).min(self.cache.partition_max() / 2);
+        let fill_budget = FillBudget { ordinary: FILL_MAX, large: usize::MAX }.within(share);
         let mut captured = Captured { data: Vec::with_capacity(keys.len()), fill_budget, ..Captured::default() };
         let empty = CachedPartition::default();
         let read = self.config.semantics.reader(body, at);

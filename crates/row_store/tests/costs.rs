@@ -152,6 +152,16 @@ fn a_large_row_leaves_the_cache_only_if_it_is_edited_without_reads() {
     assert_eq!([0, 10, 10, 10, 20].map(&mut misses_after), [1, 1, 1, 1, 2]);
 }
 
+#[test]
+fn one_read_caches_a_row_of_megabytes() {
+    let mut rows = crate::toy::rows(64 << 20);
+    rows.apply(at(1), &[(key(0, 1), put(0, NEVER, &vec![1; 2 << 20]))]).unwrap();
+    for _ in 0..3 {
+        answer(&mut rows, query(select(0, 1, false, 1), &key(0, 1), 2));
+    }
+    assert_eq!(rows.usage().misses, 1);
+}
+
 /// Counts the stored keys that are read.
 struct CountedFiles(MemoryFiles, AtomicUsize);
 
@@ -208,6 +218,23 @@ fn a_read_by_term_finds_the_rows_of_every_layer_without_going_through_the_partit
             assert!(files.1.swap(0, Ordering::Relaxed) < keys_max);
         }
         expected.reverse();
+    }
+}
+
+#[test]
+fn a_read_by_a_common_term_scans_the_partition() {
+    let mut rows = crate::toy::rows(0);
+    let (mut files, checkpoint) = indexed(&mut rows, 10_000);
+    files.flush(&Toy, &checkpoint).unwrap();
+    rows.release(Hlc(0));
+    let files = Arc::new(CountedFiles(files, AtomicUsize::new(0)));
+    for backwards in [false, true] {
+        let read = query(select_term(0, backwards), &key(0, 1), 4);
+        let Started::Job(job) = rows.start(read, || Arc::clone(&files) as _) else { panic!("nothing is cached") };
+        let Ok(RowAnswer::Data { data, .. }) = rows.finish(job.run()) else { panic!("no data") };
+        assert_eq!(data[0].1.len(), 9995 * (name(0).len() + 1));
+        // The index would add one key for each row.
+        assert!(files.1.swap(0, Ordering::Relaxed) < 11_000);
     }
 }
 
