@@ -69,6 +69,9 @@ class KeysTest(OperationsTest):
     def await_log(self, node: int, text: str) -> None:
         self.box.await_output(self.nodes.running[node], self.nodes.log_file(node), text)
 
+    def await_status(self, text: str) -> None:
+        wait_until(f"status says {text!r}", lambda: text in self.box.attempt("status", self.nodes.config).stdout)
+
     def days_left(self, node: int) -> list[int]:
         return sorted(
             round((at - time.time()) / DAY_S) for at in self.nodes.samples(node, "accordd_key_expiry_seconds")
@@ -116,6 +119,7 @@ class KeysTest(OperationsTest):
 
         self.box.run(*self.keys("renew", "--valid-for=1s"))
         self.await_log(1, "the identity of node 4 expired at")
+        self.await_status("counts as faulty for hardened tables: run `accordd keys renew`")
         nodes.kill(4)
         self.assertEqual(nodes.serve(4).wait(), 2)
         self.assertIn("accordd keys renew", nodes.log(4))
@@ -193,6 +197,45 @@ class KeysTest(OperationsTest):
         nodes.kill(2)
         nodes.serve(2)
         wait_until("node 2 has all its links", lambda: nodes.metric(2, "accordd_link_connected") == 3)
+
+    def test_replacements_that_were_not_finished_are_reported_and_one_command_finishes_them(self) -> None:
+        nodes = self.prepare(4).start()
+        self.create_hardened()
+        for node in (2, 4):
+            self.assert_fails(1, "has not taken its new key", *self.keys("replace", str(node), "--wait=0s"))
+            nodes.kill(node)
+            self.deliver(node)
+            nodes.start()
+            self.await_status(f"node {node} has another key than the policy")
+        self.assertIn("an older key of node 4", self.box.attempt(*self.keys("show")).stderr)
+        self.box.run("hardened", nodes.config, "renew-node", "2")
+        self.assert_serves(HARDENED, 1, KEY)
+        wait_until("all is well", lambda: self.box.attempt("status", nodes.config).returncode == 0)
+
+    def test_outdated_identity_files_bring_no_replaced_key_into_a_policy(self) -> None:
+        nodes = self.prepare(4).start()
+        file = self.box.dir / "cluster/keys/node-3.identity"
+        original = file.read_text()
+        self.replace(3)
+        file.write_text(original)
+        self.create_hardened()
+        self.assert_node_3_counts(1)
+
+        self.box.run("hardened", nodes.config, "revoke-node", "3")
+        self.box.run(*self.keys("replace", "3", "--now"))
+        self.deliver(3)
+        nodes.start()
+        file.write_text(original)
+        self.box.run("hardened", nodes.config, "renew-node", "3")
+        self.assert_node_3_counts(2)
+
+    def assert_node_3_counts(self, row: int) -> None:
+        """After a restart it has only its newest key, and without node 4 every quorum needs it."""
+        self.nodes.kill(3)
+        self.nodes.start()
+        self.nodes.kill(4)
+        self.assert_serves(HARDENED, row, KEY)
+        self.nodes.start()
 
     def test_a_refused_renewal_changes_no_file(self) -> None:
         self.nodes = Nodes(self.box, "cluster", 1, cluster_keys="hold_version = 4")

@@ -43,6 +43,8 @@ python_tests! { keys = "tests.operations.test_keys.KeysTest":
     expiry_is_announced_and_a_renewal_ends_it_without_a_restart,
     keys_are_replaced_under_load_and_old_proofs_and_backups_stay_valid,
     an_old_key_is_shut_out_and_a_node_with_old_files_is_rebuilt,
+    replacements_that_were_not_finished_are_reported_and_one_command_finishes_them,
+    outdated_identity_files_bring_no_replaced_key_into_a_policy,
     a_refused_renewal_changes_no_file,
     an_unconfirmed_replacement_still_asks_for_the_files,
     a_stopped_cluster_of_only_hardened_tables_is_renewed_from_files,
@@ -269,6 +271,7 @@ python_tests! { indexes = "tests.operations.test_indexes.IndexTest":
     any_conditions_give_the_rows_that_pass_them_all,
     an_index_finds_the_rows_of_wide_partitions,
     the_values_decide_between_one_index_two_and_a_scan,
+    a_scan_for_a_common_value_still_finds_the_rows_of_wide_partitions_by_index,
 }
 
 python_tests! { dev_regions = "tests.operations.test_dev_regions.RegionsTest":

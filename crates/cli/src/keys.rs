@@ -3,21 +3,21 @@
 //! Each change goes to the administrator's files first, then to the nodes, and last into the policy of the hardened
 //! tables. An interrupted command is finished by running it again. No secret key is sent anywhere.
 
-use super::hardened::{lock, perform};
+use super::hardened::{lock, perform, warn_of_replaced_keys};
 use super::keygen::DEFAULT_DAYS;
 use super::keygen::files::{NewFile, write_all};
 use super::{OK, say};
 use auth::identity::Claims;
-use auth::keygen::{identity_text, node_files, parse_identity};
+use auth::keygen::{identity_text, node_files};
 use auth::rand_core::UnwrapErr;
 use auth::{IdentityRecord, NodeSecrets, PublicKeys};
 use client_args::SecurityArgs;
 use node::identities::{Expiries, unix_seconds};
 use node::keys::{SystemRandom, validity};
-use node::{Error, read_key, read_secrets};
-use operator::{Administrator, IdentityAnswer, IdentitySurvey, administrator_of, read_saved};
+use node::{Error, read_secrets};
+use operator::{Administrator, Current, IdentityAnswer, IdentitySurvey, administrator_of, read_saved};
 use protocol::{Micros, NodeId};
-use quorum::hardened::{Draft, Member, Policy};
+use quorum::hardened::Member;
 use settings::{Config, Mac};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -102,12 +102,17 @@ impl Keys<'_> {
             let claims = identity.claims();
             say(&format!("node {}  key {}  until {}\n", node.0, claims.key_number(), tls::date(claims.not_after)));
         }
-        let expiries = Expiries::new(survey.newest.values(), self.policy(survey).await?.as_deref(), unix_seconds());
+        let current = self.current(survey).await?;
+        let policy = current.as_ref().and_then(|current| current.survey.newest());
+        let expiries = Expiries::new(survey.newest.values(), policy.map(|policy| &**policy), unix_seconds());
         for (name, end) in &expiries.clients {
             say(&format!("client {name}  until {}\n", tls::date(*end)));
         }
         for warning in expiries.warnings(unix_seconds()) {
             eprintln!("warning: {warning}");
+        }
+        if let Some(current) = &current {
+            warn_of_replaced_keys(current);
         }
         check_confirmed(survey, None)
     }
@@ -153,7 +158,7 @@ impl Keys<'_> {
         let unlisted = || Error::Config(format!("node {id} is not among [cluster] nodes"));
         let claims = survey.newest.get(&node).ok_or_else(unlisted)?.claims();
         check_replaceable(survey, node, wait.is_some())?;
-        let policy = self.policy(survey).await?;
+        let policy = self.current(survey).await?.and_then(|current| current.survey.newest().cloned());
         let keys = PublicKeys::from(claims);
         let is_unfinished = match survey.report(node) {
             Some(_) => policy.as_ref().and_then(|policy| policy.member_keys(node)).is_some_and(|named| *named != keys),
@@ -247,8 +252,9 @@ impl Keys<'_> {
     }
 
     async fn update_policy(&self, survey: &IdentitySurvey, records: &[IdentityRecord]) -> Result<(), Error> {
-        let Some(policy) = self.policy(survey).await? else { return Ok(()) };
-        let mut draft = Draft::after(&policy);
+        let Some(current) = self.current(survey).await? else { return Ok(()) };
+        let Some(policy) = current.survey.newest() else { return Ok(()) };
+        let mut draft = current.draft()?;
         for claims in records.iter().map(IdentityRecord::claims) {
             let node = NodeId(claims.id);
             let Some(member) = policy.members().get(&node) else { continue };
@@ -266,8 +272,8 @@ impl Keys<'_> {
         Ok(())
     }
 
-    /// The current policy, if the cluster has one.
-    async fn policy(&self, survey: &IdentitySurvey) -> Result<Option<Arc<Policy>>, Error> {
+    /// `None` if the cluster has no policy.
+    async fn current(&self, survey: &IdentitySurvey) -> Result<Option<Current<'_>>, Error> {
         let admin = &self.admin;
         let saved = read_saved(admin, &self.policy_file)?.map(Arc::new);
         if saved.is_none()
@@ -275,8 +281,7 @@ impl Keys<'_> {
         {
             return Ok(None);
         }
-        let first = || admin.first_draft(|node| read_key(&admin.config.paths_of(node).identity_file, parse_identity));
-        Ok(admin.fetch(saved, first).await?.newest().cloned())
+        admin.fetch(saved).await.map(Some)
     }
 }
 

@@ -3,7 +3,7 @@
 use auth::{AdminSecret, ClusterId, PublicKeys};
 use cql_txn::ast::{AlterTable, Alteration, CreateTable, OptionValue, StatementKind};
 use cql_txn::{Action, Ddl, Schema, TableChange, Type};
-use protocol::{Bytes, GROUP_MAX, Micros, NodeId, TableId, paranoid};
+use protocol::{Bytes, ClusterVersion, GROUP_MAX, Micros, NodeId, TableId, paranoid};
 use quorum_protocol::hardened::policy::{Body, DOMAIN, POLICY_MAX};
 use quorum_protocol::hardened::{CUSTODIAN, Client, Grant, Member, Moving, Options, Policy, Rules};
 use std::collections::BTreeMap;
@@ -81,8 +81,8 @@ impl Draft {
         Policy::open(&signed, &admin.public(), None).map_err(str::to_owned)
     }
 
-    /// Runs a statement that creates, alters, truncates or drops a keyspace, type or table.
-    pub fn ddl(&mut self, text: &str) -> Result<(), String> {
+    /// Runs a statement that creates, alters, truncates or drops a keyspace, type or table. Returns its warnings.
+    pub fn ddl(&mut self, text: &str) -> Result<Vec<String>, String> {
         let mut parsed = cql_txn::parse(text).map_err(|error| error.to_string())?;
         let options = match &mut parsed.kind {
             StatementKind::CreateTable(create) => Some(take_options(create)?),
@@ -135,9 +135,11 @@ impl Draft {
             }
             tables.insert(table.id, rules);
         }
+        let mut warnings = ddl.warnings();
+        warnings.extend(ddl.feed_warning(&self.schema, ClusterVersion::LATEST));
         self.schema = next;
         self.body.tables = tables;
-        Ok(())
+        Ok(warnings)
     }
 
     /// Adds a client without any access, and returns its id.

@@ -54,7 +54,9 @@ pub struct Survey {
     /// The members of `newest`, or those that the first policy will have.
     members: BTreeMap<NodeId, Member>,
     claims: BTreeMap<NodeId, Claim>,
-    /// The nodes whose signatures are right for the keys in `members`.
+    /// See [`Self::accept_keys`].
+    newer_keys: BTreeMap<NodeId, PublicKeys>,
+    /// The nodes whose signatures are right for the keys in `members` or in `newer_keys`.
     signers: NodeSet,
 }
 
@@ -80,6 +82,7 @@ impl Survey {
             newest: None,
             members,
             claims: BTreeMap::new(),
+            newer_keys: BTreeMap::new(),
             signers: NodeSet::new(),
         }
     }
@@ -147,13 +150,34 @@ impl Survey {
 
     fn check_signature(&mut self, node: NodeId) {
         self.signers.remove(node);
-        if let Some(Claim::Signed(attestation, signature)) = self.claims.get(&node)
-            && let Some(keys) = self.members.get(&node).and_then(|member| PublicKeys::decode(&member.keys).ok())
-            && (keys.has_signed(&attestation.message(self.trust.cluster, node, &self.nonce), signature)
-                || self.trust.has(Mutant::AttestationUnchecked))
+        let Some(Claim::Signed(attestation, signature)) = self.claims.get(&node) else { return };
+        let Some(keys) = self.members.get(&node).and_then(|member| PublicKeys::decode(&member.keys).ok()) else {
+            return;
+        };
+        let message = attestation.message(self.trust.cluster, node, &self.nonce);
+        let has_signed = |keys: &PublicKeys| keys.has_signed(&message, signature);
+        if has_signed(&keys)
+            || self.newer_keys.get(&node).is_some_and(has_signed)
+            || self.trust.has(Mutant::AttestationUnchecked)
         {
             self.signers.insert(node);
         }
+    }
+
+    /// Also accepts the signature of `node` by `keys`, which the administrator has issued to replace those in the policy.
+    pub fn accept_keys(&mut self, node: NodeId, keys: PublicKeys) {
+        self.newer_keys.insert(node, keys);
+        self.check_signature(node);
+    }
+
+    /// The members of [`Self::newest`], or those that the first policy will have.
+    pub fn members(&self) -> &BTreeMap<NodeId, Member> {
+        &self.members
+    }
+
+    /// Whether a correct member attests to this cluster version or a later one.
+    pub fn has_version(&self, version: ClusterVersion) -> bool {
+        self.signed().filter(|of| of.version >= version as u8).count() > self.faults()
     }
 
     /// The newest policy that the administrator has signed, among the known one and those in the replies.
@@ -187,8 +211,7 @@ impl Survey {
 
     /// Whether no member can be of release 0.2.0 any more.
     pub fn has_version_3(&self) -> bool {
-        self.has_policy_of_version_3()
-            || self.signed().filter(|of| of.version >= ClusterVersion::V3 as u8).count() > self.faults()
+        self.has_policy_of_version_3() || self.has_version(ClusterVersion::V3)
     }
 
     /// Whether a revocation may freeze its client.

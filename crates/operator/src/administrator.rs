@@ -1,14 +1,14 @@
-//! Reads the newest policy from the nodes, and sends them the next one.
+//! The holder of the administrator's key, which sends the nodes orders and the next policy.
 
 use super::links::{Answered, Links};
 use auth::rand_core::UnwrapErr;
-use auth::{AdminSecret, ClientKey, ClusterId, IdentityRecord, NodeSecrets, PublicKeys};
+use auth::{AdminSecret, ClientKey, ClusterId, Identity, NodeSecrets, PublicKeys};
 use client::TlsOptions;
 use node::Error;
 use node::clock::Clock;
 use node::keys::SystemRandom;
 use protocol::{Bytes, Micros, NodeId, NodeSet};
-use quorum::hardened::{Command, Draft, Member, Order, Plan, Policy, Rollout, Survey, Trust};
+use quorum::hardened::{Command, Draft, Member, Order, Plan, Policy, Rollout, Trust};
 use quorum::message::{Reply, Request};
 use settings::Config;
 use std::collections::BTreeMap;
@@ -40,27 +40,17 @@ impl Administrator<'_> {
         Policy::open(signed, &self.secret.public(), Some(self.cluster()))
     }
 
-    /// The policy's entry for a node of the configuration.
-    pub fn member(&self, node: NodeId, record: &IdentityRecord) -> Result<Member, String> {
-        let now = Clock::start().now().wall.0 / 1_000_000;
-        let identity = record.verify(&self.secret.public(), self.cluster(), now).map_err(|error| error.to_string())?;
-        let entry = self.config.cluster.nodes.iter().find(|entry| entry.id == node.0 && entry.id == identity.id());
-        let token = self.config.tokens().into_iter().find(|(of, _)| *of == node);
-        let (entry, (_, token)) =
-            entry.zip(token).ok_or("the identity is not that of this node of the configuration")?;
-        let (keys, until) = (PublicKeys::from(identity.claims()).encode().into(), identity.claims().not_after);
-        Ok(Member { token, address: entry.client_address().to_string(), keys, until })
-    }
-
-    /// The first policy. `identity` gives the record of each node.
-    pub fn first_draft(&self, identity: impl Fn(NodeId) -> Result<IdentityRecord, Error>) -> Result<Draft, Error> {
-        let member = |node: NodeId| {
-            let member = self.member(node, &identity(node)?);
-            Ok((node, member.map_err(|why| Error::Config(format!("node {}: {why}", node.0)))?))
-        };
-        let members: Result<_, Error> =
-            self.config.cluster.nodes.iter().map(|entry| member(NodeId(entry.id))).collect();
-        Ok(Draft::new(self.cluster(), members?))
+    /// The policy's entry for a node of the configuration. [`crate::Current::member`] also knows whether the identity was
+    /// replaced.
+    pub fn member(&self, identity: &Identity) -> Result<Member, Error> {
+        let id = identity.id();
+        let invalid = |why: &dyn std::fmt::Display| Error::Config(format!("node {id}: {why}"));
+        identity.check_period(node::identities::unix_seconds()).map_err(|error| invalid(&error))?;
+        let entry = self.config.cluster.nodes.iter().find(|entry| entry.id == id);
+        let token = self.config.tokens().into_iter().find(|(of, _)| of.0 == id);
+        let (entry, (_, token)) = entry.zip(token).ok_or_else(|| invalid(&"it is not among [cluster] nodes"))?;
+        let keys = PublicKeys::from(identity.claims()).encode().into();
+        Ok(Member { token, address: entry.client_address().to_string(), keys, until: identity.claims().not_after })
     }
 
     /// Adds a client with a new key.
@@ -72,7 +62,7 @@ impl Administrator<'_> {
         Ok(ClientKey { cluster: self.cluster(), id, admin: self.secret.public(), secrets })
     }
 
-    fn trust(&self) -> Trust {
+    pub(crate) fn trust(&self) -> Trust {
         Trust {
             cluster: self.cluster(),
             admin: self.secret.public(),
@@ -82,51 +72,16 @@ impl Administrator<'_> {
     }
 
     /// The nodes of the configuration.
-    fn nodes(&self) -> NodeSet {
+    pub(crate) fn nodes(&self) -> NodeSet {
         self.config.cluster.nodes.iter().map(|entry| NodeId(entry.id)).collect()
     }
 
-    /// Finds the last published policy, or `saved` if that is newer. Without any, the answers are checked against the
-    /// identities in `first`.
-    pub async fn fetch(
-        &self,
-        saved: Option<Arc<Policy>>,
-        first: impl FnOnce() -> Result<Draft, Error>,
-    ) -> Result<Survey, Error> {
+    /// The nodes of the configuration and the members of `policy`, with links to them.
+    pub(crate) fn links_to_members(&self, policy: Option<&Policy>) -> (Links, NodeSet) {
         let mut links = Links::new(self.config, &self.tls);
-        let mut known = saved;
-        let mut first = Some(first);
-        let mut members = BTreeMap::new();
-        loop {
-            let mut survey = match &known {
-                Some(policy) => Survey::after(self.trust(), random()?, Arc::clone(policy)),
-                None => Survey::first(self.trust(), random()?, members.clone()),
-            };
-            let mut nodes = self.nodes();
-            if let Some(policy) = &known {
-                links.learn(policy);
-                nodes = nodes.union(&policy.members().keys().copied().collect());
-            }
-            for node in nodes.iter() {
-                links.ask(node.0.into(), node, survey.request().to_vec());
-            }
-            while let Some(Answered { id, node, reply }) = links.next().await {
-                if let Some(further) = survey.on_reply(node, reply.as_deref().map_err(String::clone)) {
-                    links.ask(id, node, further);
-                }
-            }
-            let Err(why) = survey.check_current() else { return Ok(survey) };
-            if let Some(newest) =
-                survey.newest().filter(|newest| newest.members().keys().any(|of| !nodes.contains(*of)))
-            {
-                known = Some(Arc::clone(newest));
-            } else if let Some(first) = first.take().filter(|_| survey.newest().is_none()) {
-                // The identities are read only now, because they may be absent where a policy exists.
-                members = first()?.members().clone();
-            } else {
-                return Err(Error::Failed(format!("nothing was changed: {why}")));
-            }
-        }
+        let Some(policy) = policy else { return (links, self.nodes()) };
+        links.learn(policy);
+        (links, self.nodes().union(&policy.members().keys().copied().collect()))
     }
 
     /// Sends `node` a request that needs a superuser. A refusal is an error.
@@ -199,7 +154,7 @@ fn encoded(request: &Request) -> Vec<u8> {
     bytes
 }
 
-fn random() -> Result<[u8; 16], Error> {
+pub(crate) fn random() -> Result<[u8; 16], Error> {
     let mut bytes = [0; 16];
     node::entropy::fill(&mut bytes).map_err(|error| Error::Failed(error.to_string()))?;
     Ok(bytes)

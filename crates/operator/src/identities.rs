@@ -1,12 +1,13 @@
 //! Sends identity records to the nodes, and finds out which ones they use.
 
 use crate::Administrator;
-use crate::links::{Answered, Links};
+use crate::links::Answered;
 use auth::keygen::parse_identity;
 use auth::{Identity, PublicKeys, Successors};
 use node::identities::wire::{PREFIX, Reply, Report};
 use node::{Error, read_key};
 use protocol::NodeId;
+use quorum::hardened::Policy;
 use std::collections::BTreeMap;
 
 /// The identities of the nodes of the configuration.
@@ -29,43 +30,70 @@ pub enum IdentityAnswer {
     Silent(String),
 }
 
+/// The unverified replies of the nodes, and the identities that follow from them.
+pub(crate) struct Reports {
+    nonce: [u8; 16],
+    /// `None` if the node has not understood the request.
+    replies: BTreeMap<NodeId, Result<Option<Reply>, String>>,
+    /// For each node of the configuration: the identity in its file or a later one, or why the file is unusable.
+    pub(crate) newest: BTreeMap<NodeId, Result<Identity, String>>,
+}
+
+impl Reports {
+    /// Whether `node` has signed its report with `keys`.
+    pub(crate) fn is_signed(&self, node: NodeId, keys: &PublicKeys) -> bool {
+        matches!(self.replies.get(&node), Some(Ok(Some(Ok((report, signature)))))
+            if keys.has_signed(&report.message(&self.nonce), signature))
+    }
+
+    /// Whether no node has sent a report, as before cluster version 5.
+    pub(crate) fn is_empty(&self) -> bool {
+        !self.replies.values().any(|reply| matches!(reply, Ok(Some(Ok(_)))))
+    }
+}
+
 impl Administrator<'_> {
-    /// Sends the encoded `records` to all nodes.
-    pub async fn survey_identities(&self, records: &[u8]) -> Result<IdentitySurvey, Error> {
-        let public = self.secret.public();
-        let cluster = self.config.cluster_id();
+    /// Sends the encoded `records` to the nodes of the configuration, and to the members of `policy`.
+    pub(crate) async fn ask_identities(&self, records: &[u8], policy: Option<&Policy>) -> Result<Reports, Error> {
         let mut nonce = [0; 16];
         node::entropy::fill(&mut nonce)?;
-        let mut links = Links::new(self.config, &self.tls);
-        for entry in &self.config.cluster.nodes {
-            links.ask(0, NodeId(entry.id), [&PREFIX[..], &nonce, records].concat());
+        let (mut links, nodes) = self.links_to_members(policy);
+        for node in nodes.iter() {
+            links.ask(0, node, [&PREFIX[..], &nonce, records].concat());
         }
-        let mut successors = Successors::new(public, cluster);
-        let mut replies = Vec::new();
+        let mut successors = Successors::new(self.secret.public(), self.config.cluster_id());
+        let mut replies = BTreeMap::new();
         while let Some(Answered { node, reply, .. }) = links.next().await {
             let reply: Result<Option<Reply>, String> = reply.map(|bytes| quorum::decode(&bytes));
             if let Ok(Some(Ok((report, _)))) = &reply {
                 successors.learn(&report.successors);
             }
-            replies.push((node, reply));
+            replies.insert(node, reply);
         }
+        let newest = |node| (node, self.read_identity(node).map(|identity| successors.newest(identity)));
+        Ok(Reports { nonce, replies, newest: self.nodes().iter().map(newest).collect() })
+    }
+
+    fn read_identity(&self, node: NodeId) -> Result<Identity, String> {
+        let file = self.config.paths_of(node).identity_file;
+        let verify =
+            |text: &str| parse_identity(text)?.verify_signature(&self.secret.public(), self.config.cluster_id());
+        let identity = read_key(&file, verify).map_err(|error| error.to_string())?;
+        if identity.id() != node.0 {
+            return Err(format!("{}: this is the identity of node {}", file.display(), identity.id()));
+        }
+        Ok(identity)
+    }
+
+    /// Sends the encoded `records` to all nodes.
+    pub async fn survey_identities(&self, records: &[u8]) -> Result<IdentitySurvey, Error> {
+        let mut reports = self.ask_identities(records, None).await?;
         let mut survey = IdentitySurvey { newest: BTreeMap::new(), answers: BTreeMap::new() };
-        for (node, reply) in replies {
-            let file = self.config.paths_of(node).identity_file;
-            let identity =
-                successors.newest(read_key(&file, |text| parse_identity(text)?.verify_signature(&public, cluster))?);
-            if identity.id() != node.0 {
-                return Err(Error::Config(format!(
-                    "{}: this is the identity of node {}",
-                    file.display(),
-                    identity.id()
-                )));
-            }
-            let keys = PublicKeys::from(identity.claims());
-            let answer = match reply {
-                Ok(Some(Ok((report, signature)))) if keys.has_signed(&report.message(&nonce), &signature) => {
-                    IdentityAnswer::Signed(report)
-                }
+        for (node, identity) in std::mem::take(&mut reports.newest) {
+            let identity = identity.map_err(Error::Config)?;
+            let is_signed = reports.is_signed(node, &PublicKeys::from(identity.claims()));
+            let answer = match reports.replies.remove(&node).expect("each node of the configuration was asked") {
+                Ok(Some(Ok((report, _)))) if is_signed => IdentityAnswer::Signed(report),
                 Ok(Some(Ok(_))) => IdentityAnswer::OtherKey,
                 Ok(Some(Err(why))) => IdentityAnswer::Refused(why.replace(char::is_control, " ")),
                 Ok(None) => IdentityAnswer::Refused("it runs a release without `accordd keys`; upgrade it".to_owned()),

@@ -4,6 +4,7 @@
 mod administrator;
 mod confirm;
 mod connection;
+mod current;
 mod identities;
 mod links;
 mod saved_policy;
@@ -12,6 +13,7 @@ mod takeover;
 pub use administrator::Administrator;
 pub use confirm::Confirm;
 pub use connection::{ask, contacts, with_tls_defaults};
+pub use current::Current;
 pub use identities::{IdentityAnswer, IdentitySurvey};
 pub use saved_policy::{admin_secret_path, administrator_of, read_saved, save_policy};
 pub use takeover::Takeover;

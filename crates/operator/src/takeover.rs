@@ -1,10 +1,8 @@
 //! Signs the policy of a backup for the nodes of the cluster that it is restored into.
 
 use super::{Administrator, administrator_of, read_saved, save_policy};
-use auth::keygen::parse_identity;
 use client_args::SecurityArgs;
 use node::Error;
-use node::read_key;
 use quorum::hardened::{Command, Policy};
 use settings::Config;
 use std::path::PathBuf;
@@ -29,9 +27,10 @@ impl<'c> Takeover<'c> {
         let (admin, secret_file) = administrator_of(config, secret_file, security)?;
         let saved_file = secret_file.with_extension("policy");
         let old = admin.open(backed_up).map_err(|why| Error::Config(why.to_owned()))?;
-        let first = admin.first_draft(|node| read_key(&config.paths_of(node).identity_file, parse_identity))?;
         let saved = read_saved(&admin, &saved_file)?;
-        let policy = match admin.fetch(None, || Ok(first.clone())).await?.newest().cloned() {
+        let found = admin.fetch(None).await?;
+        let first = found.first_draft()?;
+        let policy = match found.survey.newest().cloned() {
             // An interrupted restore has published it.
             Some(current)
                 if current.members() == first.members()

@@ -99,12 +99,17 @@ async fn create(cluster: &LocalCluster) -> Result<ClientKey, Failure> {
         tls: BTreeMap::new(),
         accepts_unsigned: false,
     };
-    let identity = |node: NodeId| {
-        let text = keys.nodes.iter().find(|files| files.id == node.0).map_or("", |files| &files.identity);
-        parse_identity(text).map_err(|error| Error::Failed(error.to_string()))
-    };
-    let (mut draft, now) = (admin.first_draft(identity)?, Clock::start().now().wall);
-    SCHEMA.iter().try_for_each(|text| draft.ddl(text))?;
+    let cluster = admin.config.cluster_id();
+    let mut members = BTreeMap::new();
+    for files in &keys.nodes {
+        let identity = parse_identity(&files.identity)?.verify_signature(&admin.secret.public(), cluster)?;
+        members.insert(NodeId(files.id), admin.member(&identity)?);
+    }
+    let mut draft = quorum::hardened::Draft::new(cluster, members);
+    for text in SCHEMA {
+        draft.ddl(text)?;
+    }
+    let now = Clock::start().now().wall;
     let key = admin.add_client(&mut draft, "demo")?;
     draft.grant("demo", "demo", true, (now, now + Micros::from_secs(365 * 86_400)))?;
     admin.roll_out(draft.sign(&admin.secret)?.into(), admin.plan()?, |_| Ok(())).await?;

@@ -8,13 +8,11 @@ mod show;
 
 use super::keygen::files::{NewFile, write_all};
 use super::{OK, say};
-use auth::keygen::parse_identity;
 use client_args::SecurityArgs;
 use node::Error;
 use node::clock::Clock;
-use node::read_key;
 use operator::Confirm;
-use operator::{Administrator, administrator_of, read_saved, save_policy};
+use operator::{Administrator, Current, administrator_of, read_saved, save_policy};
 use protocol::{Micros, NodeId};
 use quorum::hardened::{Command, Draft, Member, Plan, Policy};
 use settings::Config;
@@ -95,7 +93,7 @@ pub(crate) enum Action {
     },
     /// Stop counting a node's answers. It then takes the place of one faulty node.
     RevokeNode { node: u32 },
-    /// Take a node's identity and address from the configuration again. This also ends a revocation.
+    /// Take a node's newest identity, and its address from the configuration. This also ends a revocation.
     RenewNode { node: u32 },
     /// Move hardened tables onto a node of the cluster, off one, or from one to another. Without options, finish a move.
     Move {
@@ -106,7 +104,7 @@ pub(crate) enum Action {
         #[arg(long, value_name = "ID")]
         to: Option<u32>,
     },
-    /// Send the newest policy to the nodes again, finish an interrupted revocation, and revoke expired write access.
+    /// Send the newest policy to the nodes again, finish an interrupted revocation or key replacement, and revoke expired write access.
     Publish,
     /// Print the members, clients, tables and access lists.
     Show,
@@ -119,6 +117,14 @@ impl Action {
             self,
             Self::Revoke { .. } | Self::Grant { read_only: true, .. } | Self::RevokeNode { .. } | Self::Move { .. }
         )
+    }
+
+    /// The node whose identity the change puts into the policy.
+    fn entering_node(&self) -> Option<NodeId> {
+        match self {
+            Self::RenewNode { node } | Self::Move { to: Some(node), .. } => Some(NodeId(*node)),
+            _ => None,
+        }
     }
 }
 
@@ -158,8 +164,8 @@ fn failed(path: &Path) -> impl Fn(io::Error) -> Error {
 
 async fn administer(admin: &Administrator<'_>, saved_file: &Path, args: &Args) -> Result<(), Error> {
     let action = &args.action;
-    let first = || admin.first_draft(|node| read_key(&admin.config.paths_of(node).identity_file, parse_identity));
-    let survey = admin.fetch(read_saved(admin, saved_file)?.map(Arc::new), first).await?;
+    let current = admin.fetch(read_saved(admin, saved_file)?.map(Arc::new)).await?;
+    let survey = &current.survey;
     let newest = survey.newest().cloned();
     let none = || Error::Config("there is no policy yet; create a table with `accordd hardened ddl`".into());
     let now = survey.time().unwrap_or_else(|| Clock::start().now().wall);
@@ -169,22 +175,28 @@ async fn administer(admin: &Administrator<'_>, saved_file: &Path, args: &Args) -
             let policy = newest.ok_or_else(none)?;
             say(&show::text(&policy, now));
             warn_of_expired(&policy, now);
+            warn_of_replaced_keys(&current);
             return Ok(());
         }
         Action::Publish if has_expired && survey.allows_freezing() => {
-            let current = newest.ok_or_else(none)?;
-            for name in show::ended_by_time(&current, now) {
+            for name in show::ended_by_time(&*newest.ok_or_else(none)?, now) {
                 eprintln!("revoking the write access of client {name} that has ended by time");
             }
-            let mut draft = Draft::after(&current);
+            let mut draft = current.draft()?;
             draft.freeze_expired(now, &admin.secret).map_err(Error::Config)?;
             Arc::new(draft.sign(&admin.secret).map_err(Error::Config)?)
         }
-        Action::Publish | Action::Move { from: None, to: None } => newest.ok_or_else(none)?,
+        Action::Publish | Action::Move { from: None, to: None } if current.replaced_keys().is_empty() => {
+            newest.ok_or_else(none)?
+        }
+        Action::Publish | Action::Move { from: None, to: None } => {
+            Arc::new(current.draft()?.sign(&admin.secret).map_err(Error::Config)?)
+        }
         _ => {
-            let mut draft = newest.as_ref().map_or_else(first, |policy| Ok(Draft::after(policy)))?;
+            let mut draft = current.draft()?;
             let setting = Setting { now, allows_freezing: survey.allows_freezing() };
-            let key_file = change(admin, &mut draft, action, setting).map_err(Error::Config)?;
+            let entering = action.entering_node().map(|node| current.member(node)).transpose()?;
+            let key_file = change(admin, &mut draft, action, setting, entering).map_err(Error::Config)?;
             let policy = draft.sign(&admin.secret).map_err(Error::Config)?;
             if policy.needs_version_3() && !survey.allows_version_3() {
                 return Err(Error::Config(
@@ -193,13 +205,16 @@ async fn administer(admin: &Administrator<'_>, saved_file: &Path, args: &Args) -
                         .into(),
                 ));
             }
-            if let Some(losses) = newest.and_then(|current| losses::between(&current, &policy)) {
+            if let Some(losses) = newest.and_then(|before| losses::between(&before, &policy)) {
                 args.confirm.ask(&losses)?;
             }
             say(&write_all(key_file.as_slice())?);
             Arc::new(policy)
         }
     };
+    for (node, identity) in current.replaced_keys() {
+        eprintln!("node {} runs with key {}, which this policy takes in", node.0, identity.claims().key_number());
+    }
     let plan = Plan {
         ends_revocations: matches!(
             action,
@@ -233,6 +248,12 @@ fn warn_of_expired(policy: &Policy, now: Micros) {
             "warning: write access of client {name} has ended by time; `revoke` it to stop backdated writes, or run \
              `publish`, which revokes all such access"
         );
+    }
+}
+
+pub(super) fn warn_of_replaced_keys(current: &Current<'_>) {
+    for (node, _) in current.replaced_keys() {
+        eprintln!("warning: the policy has an older key of node {}; run `accordd hardened publish`", node.0);
     }
 }
 
@@ -277,23 +298,22 @@ fn freeze(
     Ok(())
 }
 
-/// Changes the draft. Returns the key file of a new client.
+/// Changes the draft. `entering` is the entry of [`Action::entering_node`]. Returns the key file of a new client.
 fn change(
     admin: &Administrator<'_>,
     draft: &mut Draft,
     action: &Action,
     setting: Setting,
+    entering: Option<Member>,
 ) -> Result<Option<NewFile>, String> {
     let now = setting.now;
-    let member = |id: u32| {
-        let record = read_key(&admin.config.paths_of(NodeId(id)).identity_file, parse_identity);
-        admin.member(NodeId(id), &record.map_err(|error| error.to_string())?)
-    };
     let period = |term: &Term| (now, now + Micros::from_secs(term.days * 86_400));
     match action {
         Action::Ddl { statements } => {
             for (number, text) in (1..).zip(statements) {
-                draft.ddl(text).map_err(|why| format!("statement {number}: {why}"))?;
+                for warning in draft.ddl(text).map_err(|why| format!("statement {number}: {why}"))? {
+                    eprintln!("warning: statement {number}: {warning}");
+                }
             }
         }
         Action::AddClient { name, out, read, write, term } => {
@@ -316,9 +336,8 @@ fn change(
             let member = draft.members().get(&NodeId(*node)).ok_or_else(|| format!("node {node} is not a member"))?;
             draft.set_member(NodeId(*node), Member { until: 0, ..member.clone() })?;
         }
-        Action::RenewNode { node } => draft.set_member(NodeId(*node), member(*node)?)?,
-        Action::Move { from, to } => draft
-            .begin_move(to.map(|id| member(id).map(|member| (NodeId(id), member))).transpose()?, from.map(NodeId))?,
+        Action::RenewNode { node } => draft.set_member(NodeId(*node), entering.expect("the node enters"))?,
+        Action::Move { from, to } => draft.begin_move(to.map(NodeId).zip(entering), from.map(NodeId))?,
         Action::Publish | Action::Show => {}
     }
     Ok(None)

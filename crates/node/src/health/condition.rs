@@ -90,7 +90,7 @@ conditions! {
     NodeFenced = "node_fenced", Degraded;
     /// A member is out of space.
     NodeRefusing = "node_refusing", Degraded;
-    /// A member of the hardened policy is revoked, or its identity has expired.
+    /// A member of the hardened policy is revoked, has expired, or has another key than the policy.
     NodeRevoked = "node_revoked", Degraded;
     /// The node serves clients with unconfirmed roles, as `[auth] unconfirmed_roles` allows.
     RolesStale = "roles_stale", Degraded;

@@ -85,8 +85,12 @@ pub struct Facts {
     pub refusing: NodeSet,
     /// The peers that are fetching transactions that they missed.
     pub behind: NodeSet,
-    /// The members of the hardened policy that are revoked or have expired.
+    /// The members of the hardened policy that are revoked.
     pub revoked: NodeSet,
+    /// Those whose identity in the policy has expired.
+    pub expired: NodeSet,
+    /// The others, if their newest identity has another key than the policy.
+    pub with_other_key: NodeSet,
     /// If the last few writes that this node coordinated all failed, the time since the last one.
     pub writes_failed: Option<Micros>,
     /// The disk has no space for the smallest checkpoint.
@@ -258,12 +262,16 @@ impl Verdict {
             let detail = format!("node {} takes no writes; its /health/ready has the reason", node.0);
             self.report(Condition::NodeRefusing, Some(node), detail);
         }
-        for node in facts.revoked.iter() {
-            let detail = format!(
-                "node {0} is revoked or has expired, and counts as faulty for hardened tables: \
-                 run `accordd hardened renew-node {0}` or `accordd hardened move --from {0}`",
-                node.0
-            );
+        for node in facts.revoked.union(&facts.expired).union(&facts.with_other_key).iter() {
+            let id = node.0;
+            let (state, cure) = if facts.revoked.contains(node) {
+                ("is revoked", format!("`accordd hardened renew-node {id}` or `accordd hardened move --from {id}`"))
+            } else if facts.expired.contains(node) {
+                ("has an expired identity in the policy", "`accordd keys renew`".to_owned())
+            } else {
+                ("has another key than the policy", format!("`accordd hardened renew-node {id}`"))
+            };
+            let detail = format!("node {id} {state}, and counts as faulty for hardened tables: run {cure}");
             self.report(Condition::NodeRevoked, Some(node), detail);
         }
         if let Some(why) = &facts.clock_warning {

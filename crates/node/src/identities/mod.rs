@@ -9,7 +9,9 @@ pub mod wire;
 pub use expiry::{Expiries, NOTICE_SECONDS};
 
 use crate::lock::lock;
-use protocol::{Bytes, ClusterVersion};
+use auth::{Identity, PublicKeys};
+use protocol::{Bytes, ClusterVersion, NodeId, NodeSet};
+use quorum::hardened::Policy;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::UNIX_EPOCH;
@@ -53,6 +55,15 @@ impl Identities {
             *saved = records;
         }
         Ok(())
+    }
+
+    /// The members of `policy` whose newest known identity has another key than the policy.
+    pub(crate) fn differing_from(&self, policy: &Policy) -> NodeSet {
+        let identities = self.endpoint.ring().identities();
+        let differs = |identity: &&Identity| {
+            policy.member_keys(NodeId(identity.id())).is_some_and(|keys| *keys != PublicKeys::from(identity.claims()))
+        };
+        identities.iter().filter(differs).map(|identity| NodeId(identity.id())).collect()
     }
 
     /// `version` is `None` on a node that serves only hardened tables.

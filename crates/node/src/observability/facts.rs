@@ -142,14 +142,17 @@ fn add_quorum_tables(facts: &mut Facts, service: &QuorumService) {
     facts.caught_lying = status.caught.len();
     let Some(policy) = status.policy else { return };
     facts.full_tables.extend(service.row_limit.full_tables(policy.definitions()));
-    facts.revoked = policy.members().keys().copied().filter(|node| !policy.is_member(*node, now.wall)).collect();
+    let invalid: NodeSet = policy.members().keys().copied().filter(|node| !policy.is_member(*node, now.wall)).collect();
+    facts.revoked = invalid.iter().filter(|node| policy.is_revoked(*node)).collect();
+    facts.expired = invalid.without(&facts.revoked);
+    facts.with_other_key = service.identities.differing_from(&policy).without(&invalid);
     facts.hardened_move = policy.moving().map(|moving| moving.since);
     facts.frozen_clients = policy.frozen_clients().map(str::to_owned).collect();
     let groups =
         distinct(policy.definitions().tables().filter_map(|(_, table)| Some(policy.rules(table.id)?.replicas)));
     // A member that serves only hardened tables is down for Accord, but has no finding.
     let silent = facts.findings.iter().map(|finding| finding.node).filter(|node| facts.down.contains(*node));
-    let unable = facts.hung().union(&silent.collect());
+    let unable = facts.hung().union(&silent.collect()).union(&facts.with_other_key);
     let counts = |node| policy.is_member(node, now.wall) && service.reaches(node) && !unable.contains(node);
     facts.tolerance.add(policy.topology(), &groups, quorum_size, counts);
 }

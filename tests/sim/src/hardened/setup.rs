@@ -97,7 +97,9 @@ impl Setup {
         let table =
             |name| format!("CREATE TABLE h.{name} {COLUMNS} WITH hardened = true AND hardened_options = {options}");
         let mut draft = Draft::new(CLUSTER, members.collect());
-        [keyspace("h"), table("t"), table("other")].iter().for_each(|text| draft.ddl(text).expect(text));
+        for text in &[keyspace("h"), table("t"), table("other")] {
+            draft.ddl(text).expect(text);
+        }
         for (id, secrets) in (1..).zip(&KEYS.clients) {
             let name = format!("client{id}");
             draft.add_client(&name, &secrets.public_keys()).expect("a new name");
