@@ -3,11 +3,12 @@
 import json
 import socket
 import threading
+import time
 from contextlib import suppress
 from signal import SIGTERM
 from unittest import mock
 
-from cassandra import Unauthorized
+from cassandra import InvalidRequest, Unauthorized
 
 from ..clock import Clock
 from ..launcher import HOST, LOGINS, wait_until
@@ -102,6 +103,38 @@ class TrustTest(FourNodesTest):
         for row in self.cql("SELECT ttl(v) FROM k.t WHERE p = 1"):
             self.assertIn(int(row), range(1200, 1802))
         self.assertIn("hardened_options = {'mode': 'pk'", session.execute("DESCRIBE TABLE k.pk").one().create_statement)
+
+    def test_a_slow_clock_of_the_application_loses_no_write(self):
+        self.begin()
+        clock = Clock(self.nodes.dir / "shift")
+        clock.shift(-600)
+        update, read = "UPDATE k.t SET v = '{}' WHERE p = 1 AND c = 1", "SELECT v FROM k.t WHERE p = 1"
+        self.cql(update.format("old"))
+        _, remote = self.gateway()
+        _, local = self.gateway(clock.env)
+        for session in (remote, local):
+            session.cluster.timestamp_generator = lambda: int((time.time() - 600) * 1e6)
+        self.assertRaisesRegex(InvalidRequest, "s behind the cluster", remote.execute, update.format("lost"))
+        self.assertEqual(remote.execute(read).one().v, "old")
+        local.execute(update.format("new"))
+        self.assertEqual(local.execute(read).one().v, "new")
+
+    def test_the_gateway_accepts_ddl_that_changes_nothing_and_errors_name_the_cure(self):
+        nodes = self.begin()
+        _, session = self.gateway()
+        table = "CREATE TABLE IF NOT EXISTS k.{} (p int PRIMARY KEY)"
+        hardened = f"{table} WITH hardened = true"
+        for text in (f"CREATE KEYSPACE IF NOT EXISTS k {REPLICATION}", table.format("t"), hardened.format("pk")):
+            session.execute(text)
+        session.execute("DROP TABLE IF EXISTS k.absent")
+        for text in (hardened.format("later"), table.format("later")):
+            self.assertRaisesRegex(InvalidRequest, "accordd hardened ddl", session.execute, text)
+        self.assertRaisesRegex(Unauthorized, "accordd hardened ddl", session.execute, "TRUNCATE k.t")
+        result = nodes.attempt("hardened", "--config=cluster.toml", "ddl", f"{hardened.format('later')} AND cdc = true")
+        self.assertIn("cdc = true is stored but has no effect", result.stderr)
+        session.execute(hardened.format("later"))
+        self.assert_fails("only the tables that existed then", *self.shell("SELECT * FROM k.later WHERE p = 1"))
+        self.assert_fails("hardened tables are not checked", "check", "--config=cluster.toml", "k.t")
 
     def test_permissions_know_hardened_tables_and_operations_are_audited(self):
         nodes = self.begin(LOGINS)

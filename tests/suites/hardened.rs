@@ -22,6 +22,8 @@ python_tests! { trust = "tests.hardened.test_trust.TrustTest":
     a_client_that_becomes_read_only_keeps_a_wide_partition,
     a_node_cannot_choose_the_keyspace,
     a_gateway_outlives_a_wrong_clock,
+    a_slow_clock_of_the_application_loses_no_write,
+    the_gateway_accepts_ddl_that_changes_nothing_and_errors_name_the_cure,
     permissions_know_hardened_tables_and_operations_are_audited,
     the_creator_of_an_ordinary_name_gets_no_right_on_hardened_tables,
     publish_revokes_write_access_that_has_expired,

@@ -66,10 +66,14 @@ fn exclusion(keyspace: &Keyspace, table: &Table) -> Option<&'static str> {
     matches!(table.build(), Build::Failed(_)).then_some("a view or unique index whose build has failed is not checked")
 }
 
+/// The schema lacks the hardened tables, so their names are unknown here.
+const NAME_ADVICE: &str =
+    "names are case-sensitive, and hardened tables are not checked: `accordd repair` compares them";
+
 fn bases_in<'s>(schema: &'s Schema, scope: &str) -> Result<Vec<(&'s Keyspace, &'s Table)>, String> {
     let (keyspace, name) = scope.split_once('.').map_or((scope, None), |(keyspace, name)| (keyspace, Some(name)));
     let Some(keyspace) = schema.keyspaces.get(keyspace) else {
-        return Err(format!("there is no keyspace {keyspace:?} with stored tables; names are case-sensitive"));
+        return Err(format!("there is no keyspace {keyspace:?} with stored tables; {NAME_ADVICE}"));
     };
     let mut tables = Vec::new();
     match name {
@@ -77,7 +81,7 @@ fn bases_in<'s>(schema: &'s Schema, scope: &str) -> Result<Vec<(&'s Keyspace, &'
         Some(name) => {
             let indexed = || keyspace.unique_index(name).or(keyspace.index(name).map(|(table, _)| table));
             let Some(table) = keyspace.tables.get(name).or_else(indexed) else {
-                return Err(format!("there is no table, view or index {scope:?}; names are case-sensitive"));
+                return Err(format!("there is no table, view or index {scope:?}; {NAME_ADVICE}"));
             };
             let view = table.view().filter(|_| exclusion(keyspace, table).is_none());
             tables.push(view.and_then(|view| keyspace.tables.get(view.base)).unwrap_or(table));

@@ -6,7 +6,8 @@ use super::{OK, say};
 use client::{ConnectOptions, ErrorCode, Hardened, HardenedOptions};
 use client_args::{SecurityArgs, read_key_file};
 use cql_server::{
-    Answer, Answered, Backend, ClientPort, Listed, NewTxn, NodeInfo, PortGroup, QuorumOptions, Reason, Shortfall,
+    Answer, Answered, Backend, ClientPort, Listed, NewTxn, NodeInfo, PortConfig, PortGroup, QuorumOptions, Reason,
+    Shortfall,
 };
 use cql_txn::{Allowance, Schema};
 use node::Error;
@@ -95,7 +96,7 @@ async fn serve(args: &Args) -> Result<(), Error> {
     let mut config = Config::default();
     config.node.memory_max = args.memory_max;
     config.fit_memory(gateway.local_node(), node::memory::host::available());
-    let group = PortGroup::new(config.port_config(), 1);
+    let group = PortGroup::new(PortConfig { is_gateway: true, ..config.port_config() }, 1);
     spawn_local(node::memory::guard::run(Arc::clone(&group), config.node.memory_max));
     let port = ClientPort::in_group(group, 0, Rc::clone(&gateway) as _).with_listener(listener);
     gateway.address.set(port.local_addr().unwrap_or(args.listen));
@@ -168,7 +169,10 @@ impl Backend for Gateway {
         }
         let client = self.client.clone();
         spawn_local(async move {
-            let result = client.run(txn.body, txn.keys, options.timestamp).await;
+            let result = match options.timestamp.filter(|_| txn.kind == TxnKind::Write) {
+                Some(timestamp) => client.run_for_driver(txn.body, txn.keys, timestamp).await,
+                None => client.run(txn.body, txn.keys, None).await,
+            };
             answer(Answer::Quorum(result.map_err(|error| error_of(error, txn.kind, options.consistency))), None);
         });
     }

@@ -77,12 +77,14 @@ pub(crate) struct Dialect {
     default_mode: TransactionalMode,
     default_strict: bool,
     inequality_excludes_null: bool,
+    is_gateway: bool,
 }
 
 impl Dialect {
     pub(crate) fn of(config: &PortConfig) -> Self {
         let inequality_excludes_null = config.inequality_excludes_null;
         Self {
+            is_gateway: config.is_gateway,
             default_mode: config.default_transactional_mode,
             default_strict: config.default_strict,
             inequality_excludes_null,
@@ -162,6 +164,10 @@ impl Statement {
             }
         }
         match &mut parsed.kind {
+            // A gateway creates no table, and only confirms that one exists.
+            StatementKind::CreateTable(create) if dialect.is_gateway => {
+                create.options.retain(|option| !matches!(&*option.name.text, "hardened" | "hardened_options"));
+            }
             StatementKind::CreateTable(create) if dialect.default_mode == TransactionalMode::Off => {
                 create.default_to_off()
             }

@@ -8,6 +8,21 @@ const TOLERANCE: Micros = Micros::from_secs(1);
 /// A correction is confirmed this often. It may be the members' clocks that are wrong, and those are corrected in the end.
 const CORRECTION_AGE_MAX: Micros = Micros::from_secs(1);
 
+/// A write that a driver has dated further back would silently lose to older writes. A driver repeats a write that has
+/// timed out with its first timestamp, so this is above the gateway's timeout.
+const DRIVER_LAG_MAX: Micros = Micros::from_secs(10);
+
+/// What to do with the timestamp that a driver has attached to a write.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum DriverTime {
+    /// Use it.
+    Plausible,
+    /// Use the checked time. The driver has read the same wrong clock as this process.
+    SameWrongClock,
+    /// Refuse the write, because the timestamp is this far behind the members' clocks.
+    Behind(Micros),
+}
+
 /// Turns the local time into one that agrees with the members.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct CheckedClock {
@@ -47,6 +62,20 @@ impl CheckedClock {
     /// Gives up the last check, because the clock has stepped and the members have not answered.
     pub fn reset(&mut self) {
         *self = Self::default();
+    }
+
+    /// Judges a driver's `timestamp`, in microseconds since 1970.
+    pub fn judge(&self, local: Now, timestamp: i64) -> DriverTime {
+        let timestamp = u64::try_from(timestamp).unwrap_or(0);
+        let checked = self.now(local).wall.0;
+        let from_local = timestamp.abs_diff(local.wall.0);
+        if from_local <= DRIVER_LAG_MAX.0 && from_local < timestamp.abs_diff(checked) {
+            DriverTime::SameWrongClock
+        } else if timestamp + DRIVER_LAG_MAX.0 < checked {
+            DriverTime::Behind(Micros(checked - timestamp))
+        } else {
+            DriverTime::Plausible
+        }
     }
 
     /// The time to use. A step has no effect before the next check.
@@ -91,6 +120,23 @@ mod tests {
         assert_eq!(clock.now(local(1, 0)), local(1, 3600), "it holds if the members do not answer");
         clock.check((local(1, 0), local(1, 0)), Some(local(1, 0).wall));
         assert_eq!((clock.now(local(900, 0)), clock.needs_check(local(900, 0))), (local(900, 0), false));
+    }
+
+    #[test]
+    fn a_drivers_timestamp_is_used_corrected_or_refused() {
+        let judge = |own_error, drivers_error| {
+            let mut clock = CheckedClock::default();
+            let now = local(0, own_error);
+            clock.check((now, now), Some(local(0, 0).wall));
+            clock.judge(now, local(0, drivers_error).wall.0.cast_signed())
+        };
+        for (own, drivers) in [(0, 0), (0, -9), (0, 600), (-600, 0), (-3, 0)] {
+            assert_eq!(judge(own, drivers), DriverTime::Plausible, "{own} {drivers}");
+        }
+        for (own, drivers) in [(-600, -600), (-600, -608), (600, 600), (-3, -3)] {
+            assert_eq!(judge(own, drivers), DriverTime::SameWrongClock, "{own} {drivers}");
+        }
+        assert_eq!([judge(0, -600), judge(3600, -600)], [DriverTime::Behind(Micros::from_secs(600)); 2]);
     }
 
     #[test]

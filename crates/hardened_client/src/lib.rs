@@ -17,7 +17,7 @@ mod survey;
 mod verifier;
 
 pub use admin::Draft;
-pub use clock::CheckedClock;
+pub use clock::{CheckedClock, DriverTime};
 pub use proof::ProvenRead;
 pub use range_listing::RangeListing;
 pub use rollout::{Command, Plan, Rollout};

@@ -111,6 +111,7 @@ impl Config {
             prepared_max: port.prepared_max,
             prepared_max_bytes: bytes(port.prepared_memory_max),
             takes_only_keys: false,
+            is_gateway: false,
             allows_missing_replicas: self.allows_missing_replicas(),
             statistics: self.statistics.config(),
             inequality_excludes_null: self.cluster.null_inequality == crate::sections::NullInequality::Cassandra,

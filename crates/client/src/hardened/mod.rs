@@ -20,7 +20,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use auth::ClientKey;
-use hardened_client::{CheckedClock, Verifier};
+use hardened_client::{CheckedClock, DriverTime, Verifier};
 use protocol::message::{KeysListed, ListKeys};
 use protocol::{Blob, Key, Micros, NodeId, Now};
 use quorum_protocol::hardened::Policy;
@@ -169,6 +169,29 @@ impl Hardened {
     /// `timestamp` is the write time of statements without USING TIMESTAMP.
     pub async fn run(&self, body: Blob, keys: Vec<Key>, timestamp: Option<i64>) -> Result<Blob, Error> {
         self.check_clock().await;
+        Source::live(self, None).run(body, keys, timestamp).await
+    }
+
+    /// Like [`Self::run`], for a write that a driver has dated by its own clock. If that is this machine's clock and is
+    /// wrong, the members' time counts. Any other timestamp that is over 10 s old is refused.
+    pub async fn run_for_driver(&self, body: Blob, keys: Vec<Key>, timestamp: i64) -> Result<Blob, Error> {
+        self.check_clock().await;
+        let policy = self.policy();
+        let is_serial = keys.first().and_then(|key| policy.rules(key.table)).is_some_and(|of| of.options.is_serial);
+        let judged = self.clock().judge(self.local_now(), timestamp);
+        let timestamp = match judged {
+            // A serial table ignores the timestamp.
+            DriverTime::Behind(lag) if !is_serial => {
+                let message = format!(
+                    "the driver's timestamp is {} s behind the cluster, so this write could lose to older ones; \
+                     correct the application's clock, or write an old timestamp with USING TIMESTAMP",
+                    lag.0 / 1_000_000
+                );
+                return Err(refused(ErrorCode::Invalid, message));
+            }
+            DriverTime::Plausible => Some(timestamp),
+            DriverTime::Behind(_) | DriverTime::SameWrongClock => None,
+        };
         Source::live(self, None).run(body, keys, timestamp).await
     }
 

@@ -14,7 +14,7 @@ use crate::server::size_of_values;
 use crate::snapshots::{SnapshotUse, without_token};
 use crate::statement::Statement;
 use cql_txn::roles::{Command, Unreadable};
-use cql_txn::{Bound, Ddl, Moment, Paging, Prepared, ScanStep, Schema, Value};
+use cql_txn::{Bound, Ddl, Moment, Outcome, Paging, Prepared, ScanStep, Schema, Value};
 use protocol::{ClusterVersion, TxnKind};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -174,6 +174,9 @@ impl Session {
             bound = bound.once(&self.once(request_id, statement, values))?;
         }
         self.server.check_size(&bound)?;
+        if let Some(ddl) = statement.ddl().filter(|_| self.server.config().is_gateway) {
+            return self.confirm_ddl(execution, ddl);
+        }
         let ddl = crate::version1::with_side_effects(statement.ddl(), version);
         // Also without logins: grants that survived a DROP would apply to the next table of that name.
         if ddl.is_some_and(Ddl::changes_grants) {
@@ -203,6 +206,16 @@ impl Session {
         } else {
             reply.origin().submit(txn, move |answer, txn_trace| reply.deliver(answer, txn_trace));
         }
+        Ok(())
+    }
+
+    /// Lets DDL through a gateway succeed if it changes nothing, as in an application that replays its schema at startup.
+    fn confirm_ddl(&self, execution: &Execution<'_, '_>, ddl: &Ddl) -> Result<(), Error> {
+        if ddl.apply_signed(execution.schema)?.version != execution.schema.version {
+            // As a missing object, it is tried again with the newest policy.
+            return Err(Error::Missing("run this statement with `accordd hardened ddl`, which signs it".into()));
+        }
+        self.admit_execution(execution, TxnKind::Write, 0)?.deliver_result(Outcome::Void.into());
         Ok(())
     }
 

@@ -7,7 +7,10 @@ pub enum Refusal {
     #[error("the hardened table was dropped or truncated")]
     UnknownTable,
     /// The policy gives the client no such access.
-    #[error("this client key may not {0} the table; the grant is missing, revoked or expired")]
+    #[error(
+        "this client key may not {0} the table: its grant has ended, or does not cover the table. A grant on a keyspace \
+         covers only the tables that existed then; run `accordd hardened grant`"
+    )]
     Denied(&'static str),
     /// A correct replica refuses the timestamp.
     #[error("the timestamp is too far ahead of the replicas' clocks; check this machine's clock")]
