@@ -75,3 +75,17 @@ class HalfDeadTest(OperationsTest):
         nodes.wait_healthy()
         nodes.kill(1, 2)
         assert_refused()
+
+    def test_a_frozen_node_that_resumes_has_missed_no_transaction(self) -> None:
+        nodes = self.nodes = Nodes(self.box, "cluster", 3)
+        nodes.start().cql(f"{TABLE}; {WRITES}")
+
+        def votes() -> int:
+            return int(re.findall(r'accordd_votes_total{peer="3"} (\d+)', nodes.get(1, "/metrics"))[0])
+
+        nodes.running[3].send_signal(SIGSTOP)
+        wait_until("node 1 has noticed", lambda: re.search("node_down.*} 1", nodes.get(1, "/metrics")))
+        before = votes()
+        self.box.run(*self.shell(1, WRITES * 10))
+        nodes.running[3].send_signal(SIGCONT)
+        wait_until("node 3 has voted on all of them", lambda: votes() >= before + 10 * len(KEYS))

@@ -246,6 +246,7 @@ python_tests! { reload = "tests.operations.test_reload.ReloadTest":
 python_tests! { half_dead = "tests.operations.test_neither_up_nor_dead.HalfDeadTest":
     another_node_takes_over_from_a_lowest_one_that_misses_two_replicas,
     a_write_that_needs_a_copyset_without_a_quorum_is_refused_and_blocks_no_other_key,
+    a_frozen_node_that_resumes_has_missed_no_transaction,
 }
 
 python_tests! { regional_outage = "tests.operations.test_regions.OutageTest":

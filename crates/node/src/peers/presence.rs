@@ -44,6 +44,11 @@ impl Presence {
         !self.is_well(node, |verdicts| verdicts.silent.contains(node) || verdicts.unresponsive.contains(node))
     }
 
+    /// Whether `node` gets what is sent now, if it is only frozen and resumes. No request may wait for that.
+    pub(crate) fn may_resume(&self, node: NodeId) -> bool {
+        self.is_well(node, |_| false)
+    }
+
     fn is_well(&self, node: NodeId, is_sick: impl Fn(&Verdicts) -> bool) -> bool {
         node == self.node || (self.links.is_connected(node) && !is_sick(&self.verdicts.load()))
     }

@@ -312,6 +312,7 @@ impl Switch {
         if to.iter().any(|node| node != own) {
             self.encode(&message);
             let is_status_check = matches!(message, Message::Request(Request { verb: Verb::CheckStatus(_), .. }));
+            let is_pre_accept = matches!(message, Message::Request(Request { verb: Verb::PreAccept(_), .. }));
             // Only requests of these kinds have values that several replicas need.
             let forwarded = match message {
                 Message::Request(Request { verb: Verb::PreAccept(_) | Verb::Apply(_), .. }) if to.len() > 2 => {
@@ -322,7 +323,8 @@ impl Switch {
             for peer in to.iter().filter(|node| *node != own && !forwarded.contains(*node)) {
                 let refused = waits_for_all(&message).filter(|_| !self.context.presence.counts_on(peer));
                 // A node that is being rebuilt sends no probes, and learns from status checks what it may have voted on.
-                if refused.is_none() || is_status_check {
+                // A frozen node that missed PreAccepts would block the keys of its own transactions when it resumes.
+                if refused.is_none() || is_status_check || (is_pre_accept && self.context.presence.may_resume(peer)) {
                     self.send_encoded(peer, Link::send);
                 }
                 if let Some(coordination) = refused {
