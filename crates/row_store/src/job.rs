@@ -15,7 +15,7 @@ use protocol::{Bytes, Key, PinQuery, RowAnswer, RowQuery, Size, TableId, first_t
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The most cache memory that one job fills, in bytes. It holds the fills of all its partitions until it ends.
+/// The most cache memory that one job fills with small rows, in bytes. It holds the fills of all its partitions until it ends.
 const FILLS_MAX: Size = Size::new("fills of a job", 4 << 20, 200);
 
 /// Runs jobs off the store's thread.
@@ -140,7 +140,7 @@ impl Job {
             RowQuery::Read { id, body, at, .. } => {
                 let mut data = captured.data;
                 let mut bytes = captured.bytes;
-                let mut fills_left = FILLS_MAX.get();
+                let mut fills_left = FillBudget { ordinary: FILLS_MAX.get(), ..captured.fill_budget };
                 let read = config.semantics.reader(&body, at);
                 for Miss { index, cached, deltas, with_term, next_change } in captured.misses {
                     let (key, found) = &mut data[index];
@@ -152,11 +152,13 @@ impl Job {
                     let buffered = sealed.iter().filter_map(|sealed| sealed.get(key)).chain(&deltas);
                     let layers = Layers::new(&*config.format, &*snapshot, key, buffered);
                     let matching = Matching { key, sealed: sealed.as_deref(), active: &with_term, unindexed: None };
-                    let fill_budget = captured.fill_budget.within(fills_left);
+                    let ordinary = captured.fill_budget.ordinary.min(fills_left.ordinary);
+                    let fill_budget = FillBudget { ordinary, ..fills_left };
                     let mut reader = DiskReader::new(&cached, layers, matching, fill_budget)?;
                     *found = read(key, &mut reader).into();
                     bytes += ReadOk::weight(found);
-                    fills_left -= fill_budget.total() - reader.fill_budget.total();
+                    fills_left.ordinary -= ordinary - reader.fill_budget.ordinary;
+                    fills_left.large = reader.fill_budget.large;
                     fills.push((key.clone(), next_change, reader.finish()?));
                 }
                 Ok(RowAnswer::Data { id, data })

@@ -23,8 +23,11 @@ const CANDIDATES_PER_ROW: usize = 4;
 /// Reading one row by its key costs about as much as stepping through this many.
 const STEPS_PER_READ: usize = 8;
 
-/// An approximate search ranks this many times the rows that it returns.
-const OVERSAMPLING: usize = 16;
+/// An approximate search ranks this many times the rows that it returns. The codes of vectors with up to
+/// [`SHORT_ELEMENTS_MAX`] elements have fewer bits and so larger errors, which takes twice as many.
+const OVERSAMPLING: usize = 8;
+const SHORT_ELEMENTS_MAX: usize = 256;
+const RANKED_MIN: usize = 32;
 
 /// The cost of comparing one code, in the unit of [`RangeRead::COST_MAX`].
 const CODE_COST: u64 = 16;
@@ -107,7 +110,8 @@ impl Search<'_> {
     /// The best rows of `span` in key order; `None` if reading all of them is the better way.
     pub(crate) fn nearest(&mut self, span: &Span, reader: &mut dyn RangeReader) -> Result<Option<Vec<Found>>, Error> {
         let query = self.coder.query;
-        let enough = if query.is_approximate { OVERSAMPLING * query.count } else { query.count };
+        let oversampling = if query.vector.len() <= SHORT_ELEMENTS_MAX { 2 * OVERSAMPLING } else { OVERSAMPLING };
+        let enough = if query.is_approximate { RANKED_MIN.max(oversampling * query.count) } else { query.count };
         let Candidates { kept, dropped, buffered, offered, .. } = self.candidates(span, enough)?;
         let reads_max = CANDIDATES_PER_ROW * (enough + 16) + offered / STEPS_PER_READ;
         let mut candidates = BinaryHeap::from(kept);

@@ -109,16 +109,6 @@ impl FillBudget {
         }
         true
     }
-
-    /// The same budget with a total of at most `bytes`.
-    pub(crate) fn within(self, bytes: usize) -> Self {
-        let ordinary = self.ordinary.min(bytes);
-        Self { ordinary, large: self.large.min(bytes - ordinary) }
-    }
-
-    pub(crate) fn total(self) -> usize {
-        self.ordinary + self.large
-    }
 }
 
 /// Reads on an I/O thread, and records what the cache should learn.

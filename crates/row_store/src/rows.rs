@@ -379,7 +379,7 @@ impl Rows {
 
     fn read_cached(&mut self, body: &Blob, at: Timestamp, keys: impl ExactSizeIterator<Item = Key>) -> Captured {
         let share = (FILLS_SHARED / (1 + self.loading_count)).max(FILL_MIN).min(self.cache.partition_max() / 2);
-        let fill_budget = FillBudget { ordinary: FILL_MAX, large: usize::MAX }.within(share);
+        let fill_budget = FillBudget { ordinary: share.min(FILL_MAX), large: share.saturating_sub(FILL_MAX) };
         let mut captured = Captured { data: Vec::with_capacity(keys.len()), fill_budget, ..Captured::default() };
         let empty = CachedPartition::default();
         let read = self.config.semantics.reader(body, at);

@@ -155,7 +155,7 @@ fn a_large_row_leaves_the_cache_only_if_it_is_edited_without_reads() {
 #[test]
 fn one_read_caches_a_row_of_megabytes() {
     let mut rows = crate::toy::rows(64 << 20);
-    rows.apply(at(1), &[(key(0, 1), put(0, NEVER, &vec![1; 2 << 20]))]).unwrap();
+    rows.apply(at(1), &[(key(0, 1), put(0, NEVER, &vec![1; 6 << 20]))]).unwrap();
     for _ in 0..3 {
         answer(&mut rows, query(select(0, 1, false, 1), &key(0, 1), 2));
     }
