@@ -1,7 +1,8 @@
 """Measures what an idle snapshot costs SimpleBank's mix, and compares a snapshot's sum with a plain one.
 
-Usage: python3 -m benches.snapshots BINARY {idle,sum,none} [--other BINARY] [--rows N] [--rounds N]
+Usage: python3 -m benches.snapshots BINARY {idle,local,sum,none} [--other BINARY] [--rows N] [--rounds N]
 
+`local` compares the mix on tables that get local reads with the mix on a second cluster.
 `none` compares the mix without any snapshot with that of the build `--other`.
 """
 
@@ -15,7 +16,7 @@ from contextlib import ExitStack, contextmanager
 
 from benches import markdown
 from benches.feed import Bank
-from benches.usage import cpu_seconds
+from benches.usage import cpu_seconds, kibibytes
 from tests.operations.support import Sandbox, wait_until
 
 MIX_CUSTOMERS = 50_000
@@ -60,6 +61,20 @@ def mix_beside_snapshot(bank: Bank) -> dict[str, float]:
         return mix(bank)
 
 
+def mix_with_memory(bank: Bank) -> dict[str, float]:
+    rate = mix(bank)
+    peak = max(kibibytes(node.pid, "VmHWM") for node in bank.nodes.running.values())
+    return rate | {"Peak memory of a node, MiB": peak / 1024}
+
+
+def mix_with_local_reads(bank: Bank) -> dict[str, float]:
+    """After a local read, its node keeps making moments of the table for a minute."""
+    for node in bank.nodes.ids:
+        read = "SELECT * FROM bank.accounts LIMIT 1 USING SNAPSHOT WITHIN 5s"
+        bank.box.run("cql", *bank.nodes.contacts([node]), "-e", read)
+    return mix_with_memory(bank)
+
+
 def total(bank: Bank, rows: int, clause: str) -> dict[str, float]:
     began = time.monotonic()
     cpu_before = cpu_seconds(bank.nodes)
@@ -72,7 +87,7 @@ def total(bank: Bank, rows: int, clause: str) -> dict[str, float]:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binary")
-    parser.add_argument("comparison", choices=("idle", "sum", "none"))
+    parser.add_argument("comparison", choices=("idle", "local", "sum", "none"))
     parser.add_argument("--other", help="a build without snapshots")
     parser.add_argument("--rows", type=int, default=2_000_000, help="of the sum; an even number")
     parser.add_argument("--rounds", type=int, default=10)
@@ -87,6 +102,11 @@ def main() -> None:
             compare("Sum", lambda: total(bank, rows, "USING SNAPSHOT"), lambda: total(bank, rows, ""), args.rounds)
         elif args.comparison == "idle":
             compare("Mix with an idle snapshot", lambda: mix_beside_snapshot(bank), lambda: mix(bank), args.rounds)
+        elif args.comparison == "local":
+            plain = Bank(Sandbox(stack, args.binary), MIX_CUSTOMERS)
+            compare(
+                "Mix with local reads", lambda: mix_with_local_reads(bank), lambda: mix_with_memory(plain), args.rounds
+            )
         else:
             other = Bank(Sandbox(stack, args.other), MIX_CUSTOMERS)
             compare("Mix without a snapshot", lambda: mix(bank), lambda: mix(other), args.rounds)
