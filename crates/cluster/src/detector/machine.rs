@@ -164,9 +164,9 @@ impl Detector {
         lost().filter(|(_, peer)| are_several || has_lasted(peer)).map(|(node, _)| *node).collect()
     }
 
-    /// The peers that are heard, and say that they cannot serve.
+    /// The peers that have said that they cannot serve, and have not recovered. A late probe does not change that.
     pub fn hung(&self) -> NodeSet {
-        self.witnesses().filter(|(_, opinion)| opinion.cannot_serve).map(|(node, _)| node).collect()
+        self.peers.iter().filter(|(_, peer)| peer.is_connected && peer.is_hung).map(|(node, _)| *node).collect()
     }
 
     /// Why clients should use another node: this one has lost all its peers, or it hangs while others are well.
@@ -337,7 +337,8 @@ impl Detector {
                 opinions().filter(|(observer, _)| self.accusations.contains_key(&(*node, *observer))).count();
             agreeing > 1 && agreeing * 2 > opinions().count()
         };
-        let failed = self.hung().union(&unreachable.iter().filter(has_failed).collect());
+        let unable = self.witnesses().filter(|(_, opinion)| opinion.cannot_serve).map(|(node, _)| node);
+        let failed: NodeSet = unreachable.iter().filter(has_failed).chain(unable).collect();
         let mut slow_voters = unreachable.union(&failed);
         let mut slow_readers = NodeSet::new();
         for (node, opinion) in opinions() {

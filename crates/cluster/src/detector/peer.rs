@@ -31,6 +31,9 @@ pub(super) struct Peer {
     pub(super) work: Peak,
     /// Why the peer is unreachable, and since when.
     pub(super) suspected: Option<(Trouble, Micros)>,
+    /// Whether the peer has said that it cannot serve, and still has that trouble. It withdraws that word whenever it
+    /// suspects too many of its own peers, if only for a moment.
+    pub(super) is_hung: bool,
     episodes: Episodes,
 }
 
@@ -44,6 +47,8 @@ impl Peer {
         self.syncs.record(now, Micros(probe.delays.sync));
         self.reads.record(now, Micros(probe.delays.read));
         self.work.record(now, Micros(probe.delays.work));
+        let hangs = matches!(probe.opinion.trouble, Some(Trouble::DiskHung | Trouble::WorkerHung));
+        self.is_hung = probe.opinion.cannot_serve || (self.is_hung && hangs);
         self.last = Some((now, probe));
     }
 

@@ -160,6 +160,23 @@ fn a_hung_node_refuses_only_while_a_majority_is_well() {
 }
 
 #[test]
+fn a_hung_node_stays_hung_while_links_stall() {
+    let mut cluster = Cluster::new(ClusterVersion::V5);
+    cluster.locals[2].syncs.oldest = TICK;
+    cluster.run(3100, &[]);
+    for stalled in [Some((2, 0)), Some((1, 2)), None] {
+        cluster.stalled = stalled;
+        for _ in 0..10 {
+            cluster.run(50, &[]);
+            assert_eq!(cluster.detectors[0].hung(), nodes(&[2]), "{stalled:?}");
+        }
+    }
+    cluster.locals = Default::default();
+    cluster.run(1000, &[]);
+    assert!(cluster.detectors[0].hung().is_empty());
+}
+
+#[test]
 fn a_node_refuses_although_its_hung_worker_has_cut_a_link() {
     let mut cluster = Cluster::new(ClusterVersion::V5);
     cluster.locals[2].workers.oldest = TICK;
