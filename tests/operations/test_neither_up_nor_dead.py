@@ -56,7 +56,10 @@ class HalfDeadTest(OperationsTest):
 
         def assert_refused() -> None:
             wait_until("node 3 has noticed", lambda: re.search("partitions_unavailable.*} 1", nodes.get(3, "/metrics")))
-            self.assertTrue(is_refused(f"BEGIN BATCH {WRITES} APPLY BATCH"))
+            # Requests learn of it one tick of the detector later. A read that is sent too early blocks no key.
+            wait_until("reads are refused", lambda: is_refused(f"SELECT p FROM k.t WHERE p IN {tuple(KEYS)}"))
+            batch = self.box.attempt(*self.shell(3, f"BEGIN BATCH {WRITES} APPLY BATCH"))
+            self.assertIn("nothing was sent", batch.stderr)
             writes = [f"INSERT INTO k.t (p, v) VALUES ({key}, 2)" for key in KEYS]
             served = [text for text in writes if not is_refused(text)]
             self.assertTrue(0 < len(served) < len(writes))
