@@ -37,7 +37,8 @@ def round_trip_ms(one: int, other: int) -> int:
 
 
 async def relay(net: int, node: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    with suppress(OSError, asyncio.IncompleteReadError):
+    # The end of the benchmark cancels the relays.
+    with suppress(OSError, asyncio.IncompleteReadError, asyncio.CancelledError):
         handshake = await reader.readexactly(HANDSHAKE_BYTES)
         delay = round_trip_ms(handshake[-1], node) / 2000
         node_reader, node_writer = await asyncio.open_connection(f"127.0.{net}.{node}", PEER_PORT)
