@@ -4,7 +4,7 @@ import itertools
 from typing import Any
 
 from cassandra import ConsistencyLevel
-from cassandra.cluster import EXEC_PROFILE_DEFAULT, Cluster, ExecutionProfile
+from cassandra.cluster import EXEC_PROFILE_DEFAULT, Cluster, ExecutionProfile, Session
 from cassandra.concurrent import execute_concurrent_with_args
 from cassandra.query import BatchStatement, BatchType, SimpleStatement
 
@@ -13,6 +13,20 @@ from .support import Nodes, OperationsTest, replication
 
 MODES = {"t": "full", "q": "off"}
 BATCH_ROWS = 100
+
+
+def connect(test: OperationsTest, port: int, profile: ExecutionProfile) -> Session:
+    """A session that lasts until the end of `test`."""
+    driver = Cluster(
+        [(HOST, port)],
+        protocol_version=5,
+        execution_profiles={EXEC_PROFILE_DEFAULT: profile},
+        connect_timeout=TIMEOUT_S,
+        control_connection_timeout=TIMEOUT_S,
+        schema_metadata_enabled=False,
+    )
+    test.addCleanup(driver.shutdown)
+    return driver.connect(wait_for_all_pools=True)
 
 
 class DriverTest(OperationsTest):
@@ -28,16 +42,7 @@ class DriverTest(OperationsTest):
 
     def connect(self, node: int = 1) -> None:
         profile = ExecutionProfile(consistency_level=ConsistencyLevel.QUORUM, request_timeout=TIMEOUT_S)
-        driver = Cluster(
-            [(HOST, self.nodes.client_port(node))],
-            protocol_version=5,
-            execution_profiles={EXEC_PROFILE_DEFAULT: profile},
-            connect_timeout=TIMEOUT_S,
-            control_connection_timeout=TIMEOUT_S,
-            schema_metadata_enabled=False,
-        )
-        self.addCleanup(driver.shutdown)
-        self.session = driver.connect(wait_for_all_pools=True)
+        self.session = connect(self, self.nodes.client_port(node), profile)
 
     def restart(self) -> None:
         """Moves the rows and their index keys to the files."""

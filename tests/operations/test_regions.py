@@ -9,11 +9,12 @@ from signal import SIGCONT, SIGSTOP
 from threading import Event, Thread
 from typing import NamedTuple
 
-from cassandra.cluster import EXEC_PROFILE_DEFAULT, Cluster, ExecutionProfile, Session
+from cassandra.cluster import ExecutionProfile, Session
 from cassandra.policies import FallthroughRetryPolicy, RoundRobinPolicy
 
 from .. import launcher, regions
 from ..slow_disk import HUNG_S, SlowDisk
+from .driver import connect
 from .support import HOST, TIMEOUT_S, Nodes, OperationsTest, replication, wait_until
 from .test_continuous_backup import micros
 
@@ -112,16 +113,7 @@ class OutageTest(OperationsTest):
         nodes.start()
         nodes.cql(f"CREATE KEYSPACE k {nodes.replication()}; {TABLES}")
         profile = ExecutionProfile(RoundRobinPolicy(), FallthroughRetryPolicy(), request_timeout=TIMEOUT_S)
-        driver = Cluster(
-            [(HOST, nodes.client_port(nodes.others[0]))],
-            protocol_version=5,
-            execution_profiles={EXEC_PROFILE_DEFAULT: profile},
-            connect_timeout=TIMEOUT_S,
-            control_connection_timeout=TIMEOUT_S,
-            schema_metadata_enabled=False,
-        )
-        self.addCleanup(driver.shutdown)
-        self.session = driver.connect(wait_for_all_pools=True)
+        self.session = connect(self, nodes.client_port(nodes.others[0]), profile)
         load = Load(self.session, nodes)
         self.addCleanup(load.stop)
         return nodes, load
