@@ -30,13 +30,13 @@ const SINGLE_READ_COST: usize = 8;
 pub(crate) enum Access {
     /// The statement names them.
     Partitions,
-    /// It reads all partitions of its token range.
+    /// The scan reads all partitions of its token range.
     TokenRange,
     /// Any of these indexes can list them, and the page has not chosen yet.
     Candidates(Vec<IndexLookup>),
     /// One index lists them.
     Index(IndexLookup),
-    /// It reads those that both indexes list.
+    /// The scan reads the partitions that both indexes list.
     Intersection([IndexLookup; 2]),
 }
 

@@ -27,7 +27,7 @@ pub(super) enum End {
     Complete,
     /// Further rows may follow this clustering key.
     After(Vec<u8>),
-    /// It has passed no row on, and the general way must read the partition.
+    /// The pass has handed no row on, and the general way must read the partition.
     Declined,
 }
 

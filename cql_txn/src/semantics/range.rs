@@ -21,7 +21,7 @@ const PORTION_BYTES_MAX: usize = 512 << 10;
 
 /// What a replica makes of the selected rows.
 enum Reduction {
-    /// It returns them.
+    /// The replica returns the rows as they are.
     None,
     /// The aggregates of the rows that are not in the data yet.
     Aggregates(Combined),

@@ -55,7 +55,7 @@ pub(crate) struct Tree {
     writing: RwLock<()>,
     pub(crate) control: Arc<MergeControl>,
     pub(crate) sizes: OnceLock<RowSizes>,
-    /// It may take as much memory as the cache of blocks.
+    /// The codes of vectors, which may take as much memory as the cache of blocks.
     codes: Arc<CodeCache>,
     /// The first failure. After a failed fsync a later one proves nothing, so it disables all writes.
     failure: OnceLock<String>,
