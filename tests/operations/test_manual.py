@@ -9,6 +9,7 @@ import signal
 import subprocess
 import sys
 import unittest
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
@@ -25,10 +26,22 @@ SHORT_DEMO = "--duration=300ms --customers=20 --clients=2"
 # As `wc -w` counts them.
 PERFORMANCE_WORDS_MAX = 3000
 MANUAL_WORDS_MAX = 85_000
+MARKDOWN_WORDS_MAX = 107_000
 
 
 def manual_text() -> str:
     return "\n".join(page.read_text() for page in (ROOT / "docs").rglob("*.md"))
+
+
+def markdown_files() -> Iterator[Path]:
+    """The project's own Markdown files. A copy of the tree may lack `.git`, so this does not ask git."""
+    for folder, subfolders, names in os.walk(ROOT):
+        subfolders[:] = [name for name in subfolders if not is_generated(name)]
+        yield from (Path(folder, name) for name in names if name.endswith(".md"))
+
+
+def is_generated(folder: str) -> bool:
+    return folder in {"target", "node_modules", "venv"} or (folder.startswith(".") and folder != ".github")
 
 
 def steps_of(page: str) -> list[tuple[str, str | None]]:
@@ -138,6 +151,11 @@ class PerformancePageTest(unittest.TestCase):
     def test_the_page_and_the_manual_are_within_their_word_limits(self) -> None:
         self.assertLessEqual(len(performance.PAGE.read_text().split()), PERFORMANCE_WORDS_MAX)
         self.assertLessEqual(len(manual_text().split()), MANUAL_WORDS_MAX)
+
+    def test_all_markdown_together_is_below_its_word_limit(self) -> None:
+        words = {file: len(file.read_text().split()) for file in markdown_files()}
+        self.assertIn(ROOT / "tests/sim/README.md", words)
+        self.assertLess(sum(words.values()), MARKDOWN_WORDS_MAX)
 
     def test_the_manual_uses_every_figure(self) -> None:
         linked = set(re.findall(r"]\([./]*figures/([^)]+)\)", manual_text()))
