@@ -55,6 +55,7 @@ SUITES = {
         [*JUNIT, "drivers.DriverTest", "drivers.PoliciesTest", "drivers.NodeFailureTest"],
         java("examples/java", "Transfer"),
     ),
+    "java-helpers": Suite([*JUNIT, "drivers.HelpersTest"], kills_node=False),
     "java-sick-node": Suite(None, kills_node=False, retries=[*JUNIT, "drivers.SickNodeTest"]),
     "gocql": gocql("v1", ["examples/go/transfer"]),
     "gocql-v2": gocql("v2"),
@@ -95,7 +96,7 @@ def run(binary: str, suite: Suite, schemas: Path) -> None:
             "ACCORDD_PORT": str(nodes.port),
             "ACCORDD_PID": str(nodes.running[1].pid),
             "ACCORDD_SICK_HOST": HOSTS[2],
-            "PYTHONPATH": str(ROOT),
+            "PYTHONPATH": os.pathsep.join([str(ROOT), str(ROOT / "helpers/python/src")]),
             "ACCORDD_SCHEMAS": str(schemas.resolve()),
         }
         if suite.retries and disk:

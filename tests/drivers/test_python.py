@@ -5,16 +5,20 @@ import os
 import signal
 import unittest
 import uuid
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from decimal import Decimal
+from itertools import islice
 from typing import Any
 from unittest.mock import patch
 
-from cassandra import FunctionFailure, InvalidRequest, OperationTimedOut, RequestExecutionException
-from cassandra.cluster import EXEC_PROFILE_DEFAULT, Cluster, ExecutionProfile, NoHostAvailable
+from cassandra import FunctionFailure, InvalidRequest, OperationTimedOut
+from cassandra.cluster import EXEC_PROFILE_DEFAULT, Cluster, ExecutionProfile
 from cassandra.policies import ConstantSpeculativeExecutionPolicy, RetryPolicy, RoundRobinPolicy
-from cassandra.query import BatchStatement, SimpleStatement
+from cassandra.protocol import SyntaxException
+from cassandra.query import BatchStatement, SimpleStatement, dict_factory
 
-from examples.python.interactive import Transaction, UnknownOutcomeError, is_conflict, transact
+from accordd import Feed, FeedEvent, Transaction, UnknownOutcomeError, execute_once, is_conflict, transact
 
 MOVE = """
     BEGIN TRANSACTION
@@ -43,6 +47,18 @@ class Connected(unittest.TestCase):
     def units(self, *items: int) -> list[int]:
         select = "SELECT units FROM shop.stock WHERE id = %s"
         return [self.session.execute(select, [item]).one().units for item in items]
+
+    def losing_responses(self, errors: list[Exception | None]) -> Any:
+        """Makes the session's next requests run, and then raise these errors. None lets a response through."""
+        execute = self.session.execute
+
+        def lossy(*arguments: Any, **options: Any) -> Any:
+            result = execute(*arguments, **options)
+            if errors and (error := errors.pop(0)):
+                raise error
+            return result
+
+        return patch.object(self.session, "execute", lossy)
 
 
 class HealthyCluster(Connected):
@@ -226,26 +242,136 @@ class Interactive(Connected):
         self.assertEqual(self.units(10), [3])
 
 
+class RequestIds(Connected):
+    ADD = "UPDATE shop.stock SET units += 1 WHERE id = 11 IF EXISTS"
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.session.execute("UPDATE shop.stock SET units = 0 WHERE id = 11")
+
+    def test_every_kind_of_statement_applies_once_for_each_id(self) -> None:
+        prepared = self.session.prepare("UPDATE shop.stock SET units += ? WHERE id = 11 IF EXISTS")
+        simple = SimpleStatement(self.ADD, is_idempotent=True)
+        for statement, values in [
+            ("UPDATE shop.stock SET units += %s WHERE id = 11 IF EXISTS", [1]),
+            (prepared, [1]),
+            (prepared.bind([1]), None),
+            (simple, None),
+            (BatchStatement().add(prepared, [1]), None),
+        ]:
+            for request_id in [uuid.uuid4()] * 2:
+                execute_once(self.session, statement, values, request_id=request_id)
+        self.assertEqual(self.units(11), [5])
+        self.assertEqual((simple.is_idempotent, simple.retry_policy), (True, None))
+        execute_once(self.session, simple)
+        execute_once(self.session, simple)
+        self.assertEqual(self.units(11), [7])
+
+    def test_a_lost_response_is_replaced_by_the_first_result(self) -> None:
+        errors: list[Exception | None] = [OperationTimedOut(), OperationTimedOut()]
+        with self.losing_responses(errors):
+            self.assertTrue(execute_once(self.session, self.ADD.replace("EXISTS", "units = 0")).was_applied)
+        self.assertEqual((errors, self.units(11)), ([], [1]))
+
+    def test_the_outcome_is_unknown_after_a_late_refusal_or_the_deadline(self) -> None:
+        with self.losing_responses([OperationTimedOut(), InvalidRequest("the table was dropped")]):
+            self.assertRaises(UnknownOutcomeError, execute_once, self.session, self.ADD)
+        request_id = uuid.uuid4()
+        with self.losing_responses([OperationTimedOut()]), patch("accordd.request_ids.COMMIT_RETRY_S", 0):
+            with self.assertRaisesRegex(UnknownOutcomeError, str(request_id)):
+                execute_once(self.session, self.ADD, request_id=request_id)
+            execute_once(self.session, self.ADD, request_id=request_id)
+        self.assertEqual(self.units(11), [2])
+
+    def test_bad_input_is_refused_at_once(self) -> None:
+        request_id = uuid.uuid4()
+        execute_once(self.session, self.ADD, request_id=request_id)
+        with self.assertRaisesRegex(InvalidRequest, "request id"):
+            execute_once(self.session, self.ADD.replace("+=", "-="), request_id=request_id)
+        self.assertRaises(SyntaxException, execute_once, self.session, "UPDAT")
+        self.assertRaisesRegex(TypeError, "got str", execute_once, self.session, self.ADD, request_id=str(request_id))
+        self.assertRaisesRegex(TypeError, "got NoneType", execute_once, self.session, None)
+        self.assertEqual(self.units(11), [1])
+
+
+def writes(feed: Feed) -> Iterator[tuple[FeedEvent, dict[str, Any]]]:
+    """The changes that write a row, each with its event."""
+    return ((event, change) for event in feed for change in event.changes() if "values" in change)
+
+
+class Feeds(Connected):
+    def create(self, table: str, rows: int) -> None:
+        self.session.execute(f"CREATE TABLE {table} (id int PRIMARY KEY, price decimal) WITH cdc = true")
+        for row in range(rows):
+            self.session.execute(f"INSERT INTO {table} (id, price) VALUES ({row}, 0.12345678901234567890123)")
+
+    def test_it_resumes_without_gaps_or_repeats(self) -> None:
+        self.create("shop.prices", 0)
+        start = next(Feed(self.session, "shop.prices", "now"))
+        self.assertEqual(start.changes(), [])
+        assert start.cursor
+        for row in range(6):
+            self.session.execute(f"INSERT INTO shop.prices (id, price) VALUES (1, {row})")
+        self.session.default_fetch_size = 2
+        self.session.row_factory = dict_factory
+        errors: list[Exception | None] = [None, OperationTimedOut(), OperationTimedOut()]
+        with self.losing_responses(errors):
+            seen = list(islice(writes(Feed(self.session, "shop.prices", start.cursor)), 6))
+        self.assertEqual((errors, [change["values"]["price"] for _, change in seen]), ([], list(range(6))))
+        self.assertEqual(next(writes(Feed(self.session, "shop.prices", str(seen[3][0].cursor)))), seen[4])
+        self.assertEqual(next(writes(Feed(self.session, "shop.prices"))), seen[0])
+
+    def test_a_snapshot_continues_after_an_error(self) -> None:
+        self.create("shop.offers", 5)
+        self.session.default_fetch_size = 1
+        feed = Feed(self.session, "shop.offers", "snapshot", retry_s=0)
+        events: list[FeedEvent] = []
+        failures = 0
+        # Each page is lost once.
+        with self.losing_responses([OperationTimedOut(), None] * 1000):
+            while not events or events[-1].cursor is None:
+                try:
+                    events.append(next(feed))
+                except OperationTimedOut:
+                    failures += 1
+        self.assertGreater(failures, 1)
+        changes = [change for event in events for change in event.changes() if "values" in change]
+        prices = {change["key"]["id"]: change["values"]["price"] for change in changes}
+        self.assertEqual(prices, dict.fromkeys(range(5), Decimal("0.12345678901234567890123")))
+        self.session.execute("INSERT INTO shop.offers (id, price) VALUES (9, 1)")
+        self.assertEqual(next(writes(feed))[1]["key"], {"id": 9})
+
+    def test_bad_input_is_refused_at_once(self) -> None:
+        self.assertRaisesRegex(InvalidRequest, "cdc", next, Feed(self.session, "shop.notes"))
+        self.assertRaisesRegex(InvalidRequest, "cursor", next, Feed(self.session, "shop.notes", "newest"))
+        self.assertRaisesRegex(TypeError, "got list", Feed, self.session, ["shop.notes"])
+        self.assertRaisesRegex(TypeError, "got NoneType", Feed, self.session, "shop.notes", None)
+        self.assertRaisesRegex(ValueError, "retry_s", Feed, self.session, "shop.notes", retry_s=-1)
+
+
 class NodeFailure(Connected):
     def test_transactions_apply_once_when_a_node_is_killed(self) -> None:
+        self.session.execute("ALTER TABLE shop.stock WITH cdc = true")
         statement = self.session.prepare(MOVE)
+        feed = Feed(self.session, "shop.stock", "now")
+        next(feed)
 
         def move(number: int) -> int:
             if number == 50:
                 os.kill(int(os.environ["ACCORDD_PID"]), signal.SIGKILL)
-            payload = {"accord.request_id": uuid.UUID(int=number).bytes}
-            errors = []
-            for _ in range(20):
-                try:
-                    return int(self.session.execute(statement, [3, 1, 3, 1, 4], custom_payload=payload).one()[0])
-                except (NoHostAvailable, OperationTimedOut, RequestExecutionException) as error:
-                    errors.append(error)
-            self.fail(f"transaction {number} failed: {errors}")
+            return int(execute_once(self.session, statement, [3, 1, 3, 1, 4]).one()[0])
 
         with ThreadPoolExecutor(8) as pool:
-            self.assertEqual(sorted(pool.map(move, range(200))), list(range(801, 1001)))
+            moves = [pool.submit(move, number) for number in range(200)]
+            added: list[int] = []
+            while len(added) < 200 and not any(each.done() and each.exception() for each in moves):
+                added += [
+                    change["values"]["units"] for change in next(feed).changes() if change.get("key") == {"id": 4}
+                ]
+        self.assertEqual(sorted(each.result() for each in moves), list(range(801, 1001)))
+        self.assertEqual(added, list(range(1001, 1201)))
         self.assertEqual(self.units(3, 4), [800, 1200])
 
 
 if __name__ == "__main__":
-    unittest.main(defaultTest=["HealthyCluster", "Interactive", "NodeFailure"])
+    unittest.main(defaultTest=["HealthyCluster", "Interactive", "RequestIds", "Feeds", "NodeFailure"])

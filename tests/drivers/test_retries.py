@@ -10,12 +10,15 @@ import time
 import unittest
 from collections.abc import Callable
 from typing import Any
+from unittest.mock import patch
 
 from cassandra import WriteTimeout
 from cassandra.cluster import EXEC_PROFILE_DEFAULT, Cluster, ExecutionProfile, NoHostAvailable, Session
 from cassandra.policies import RetryPolicy, WhiteListRoundRobinPolicy
 from cassandra.protocol import IsBootstrappingErrorMessage
 from nodes import HOSTS, TIMEOUT_S, three_nodes
+
+from accordd import UnknownOutcomeError, execute_once
 
 SCHEMA = """
 CREATE KEYSPACE k WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 3};
@@ -92,6 +95,13 @@ class Retries(unittest.TestCase):
             session.execute(WRITE)
         self.assertEqual(self.policy.decisions, [RetryPolicy.RETHROW])
 
+    def test_execute_once_repeats_a_write_that_times_out(self) -> None:
+        session = self.begin('[timeouts]\nclient_deadline = "3s"\n')
+        with patch("accordd.request_ids.back_off", side_effect=lambda _: self.resume_peers()) as pause:
+            self.assertTrue(execute_once(session, "UPDATE k.t SET v += 1 WHERE p = 1 IF v = 7").was_applied)
+        pause.assert_called()
+        self.assertEqual(session.execute(READ).one().v, 8)
+
     def test_a_stopping_node_sends_the_driver_to_the_next_node(self) -> None:
         session = self.begin()
         # This write keeps the connection open. The answer to the next request shows that the node has it.
@@ -103,6 +113,9 @@ class Retries(unittest.TestCase):
             while time.monotonic() < deadline:
                 session.execute("SELECT * FROM accord.nodes")
         self.assertEqual([type(error) for error in raised.exception.errors.values()], [IsBootstrappingErrorMessage])
+        with patch("accordd.request_ids.COMMIT_RETRY_S", 0), self.assertRaises(UnknownOutcomeError) as unknown:
+            execute_once(session, WRITE)
+        self.assertIsInstance(unknown.exception.__cause__, NoHostAvailable)
 
 
 if __name__ == "__main__":

@@ -74,6 +74,12 @@ fn java_driver_and_example() {
 
 #[test]
 #[ignore = "needs tests/drivers/install java"]
+fn java_request_ids_and_feed() {
+    run("run.py", &["java-helpers"]);
+}
+
+#[test]
+#[ignore = "needs tests/drivers/install java"]
 fn java_retries_beside_a_sick_node() {
     run("run.py", &["java-sick-node"]);
 }
@@ -132,6 +138,24 @@ fn python_cqlengine_syncs_models_and_queries_by_index() {
     run("run.py", &["cqlengine"]);
 }
 
+#[test]
+#[ignore = "needs tests/drivers/install python"]
+fn python_package_installs_from_a_wheel_and_from_git() {
+    run("packages.py", &["python"]);
+}
+
+#[test]
+#[ignore = "needs tests/drivers/install java"]
+fn java_package_runs_from_its_jar() {
+    run("packages.py", &["java"]);
+}
+
+#[test]
+#[ignore = "needs tests/drivers/install go"]
+fn gocql_package_installs_from_an_archive_and_from_git() {
+    run("packages.py", &["go"]);
+}
+
 /// Frameworks on top of the drivers, and what takes long to build or to start.
 mod exhaustive {
     use super::run;
@@ -146,6 +170,12 @@ mod exhaustive {
     #[ignore = "needs tests/drivers/install java"]
     fn java_flyway_applies_migrations() {
         run("run.py", &["flyway"]);
+    }
+
+    #[test]
+    #[ignore = "needs tests/drivers/install java"]
+    fn java_package_installs_with_maven() {
+        run("packages.py", &["maven"]);
     }
 
     #[test]

@@ -13,7 +13,7 @@ import (
 
 	"github.com/gocql/gocql"
 
-	"transfer/interactive"
+	"accordd/interactive"
 )
 
 // gocql prepares both.

@@ -3,12 +3,12 @@ module drivers
 go 1.22
 
 require (
+	accordd v0.0.0
 	github.com/apache/cassandra-gocql-driver/v2 v2.1.2
 	github.com/gocql/gocql v1.7.0
-	transfer v0.0.0
 )
 
-replace transfer => ../../../examples/go
+replace accordd => ../../../helpers/go
 
 require (
 	github.com/golang/snappy v0.0.3 // indirect

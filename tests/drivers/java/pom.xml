@@ -74,8 +74,8 @@
   </dependencies>
 
   <build>
-    <!-- The tests use the helper for interactive transactions. -->
-    <sourceDirectory>../../../examples/java/src/main/java</sourceDirectory>
+    <!-- The tests use the helper package. -->
+    <sourceDirectory>../../../helpers/java/src/main/java</sourceDirectory>
     <plugins>
       <plugin>
         <artifactId>maven-compiler-plugin</artifactId>
@@ -96,6 +96,8 @@
           <violationSeverity>warning</violationSeverity>
           <sourceDirectories>
             <directory>${project.basedir}/src</directory>
+            <directory>${project.basedir}/app</directory>
+            <directory>${project.basedir}/../../../helpers/java/src</directory>
             <directory>${project.basedir}/../../../examples/java/src</directory>
             <directory>${project.basedir}/../../../examples/spring/src</directory>
           </sourceDirectories>

@@ -2,11 +2,11 @@ package drivers;
 
 import static org.junit.Assert.assertEquals;
 
+import accordd.RequestIds;
 import com.datastax.oss.driver.api.core.CqlSession;
-import com.datastax.oss.driver.api.core.DriverException;
-import java.nio.ByteBuffer;
+import com.datastax.oss.driver.api.core.cql.BoundStatement;
 import java.util.HashSet;
-import java.util.Map;
+import java.util.UUID;
 import java.util.concurrent.Executors;
 import java.util.stream.IntStream;
 import org.junit.Test;
@@ -27,7 +27,9 @@ public final class NodeFailureTest {
   public void transactionsApplyOnce() throws Exception {
     var pool = Executors.newFixedThreadPool(8);
     try (CqlSession session = Cluster.sessionBuilder().withKeyspace("shop").build()) {
-      var moves = IntStream.range(0, 200).mapToObj(n -> pool.submit(() -> moveOnce(session, n)));
+      var statement = session.prepare(MOVE).bind(3, 1, 3, 1, 4);
+      var moves =
+          IntStream.range(0, 200).mapToObj(n -> pool.submit(() -> moveOnce(session, statement, n)));
       var seen = new HashSet<Integer>();
       for (var move : moves.toList()) {
         seen.add(move.get());
@@ -41,21 +43,11 @@ public final class NodeFailureTest {
   }
 
   /** Moves one unit, retrying under one request id, and returns the units that it read. */
-  private static int moveOnce(CqlSession session, int number) {
+  private static int moveOnce(CqlSession session, BoundStatement move, int number) {
     if (number == 50) {
       long pid = Long.parseLong(System.getenv("ACCORDD_PID"));
       ProcessHandle.of(pid).orElseThrow().destroyForcibly();
     }
-    var payload = Map.of("accord.request_id", ByteBuffer.allocate(16).putInt(0, number));
-    for (int attempt = 1; ; attempt++) {
-      try {
-        var move = session.prepare(MOVE).bind(3, 1, 3, 1, 4).setCustomPayload(payload);
-        return session.execute(move).one().getInt(0);
-      } catch (DriverException error) {
-        if (attempt == 20) {
-          throw error;
-        }
-      }
-    }
+    return RequestIds.executeOnce(session, move, new UUID(0, number)).one().getInt(0);
   }
 }

@@ -1,0 +1,28 @@
+"""Interactive transactions, snapshots, request ids and the feed of accordd, for the Cassandra driver."""
+
+from .feed import Feed, FeedEvent
+from .interactive import (
+    Snapshot,
+    Transaction,
+    UnknownOutcomeError,
+    is_conflict,
+    is_snapshot_lost,
+    read_only,
+    transact,
+)
+from .request_ids import execute_once
+
+__version__ = "0.6.0"
+
+__all__ = [
+    "Feed",
+    "FeedEvent",
+    "Snapshot",
+    "Transaction",
+    "UnknownOutcomeError",
+    "execute_once",
+    "is_conflict",
+    "is_snapshot_lost",
+    "read_only",
+    "transact",
+]
