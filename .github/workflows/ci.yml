@@ -139,6 +139,29 @@ jobs:
           path: assets
           if-no-files-found: error
 
+  helpers:
+    if: github.event_name == 'push' && github.ref_type == 'tag'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: 17
+      - name: Build the packages for Python, Java and Go
+        run: helpers/build assets
+      - uses: actions/upload-artifact@v4
+        with:
+          name: dist-helpers
+          path: assets
+          if-no-files-found: error
+
   # Runs the files that will be published, on machines that have not built them.
   demo:
     needs: dist
@@ -168,7 +191,7 @@ jobs:
 
   # The only job that may write. It runs none of the repository's code.
   publish:
-    needs: [test, oldest-rust, lints, dependencies, demo]
+    needs: [test, oldest-rust, lints, dependencies, demo, helpers]
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:
@@ -186,3 +209,8 @@ jobs:
           sha256sum accordd* >SHA256SUMS
           gh release create "$GITHUB_REF_NAME" accordd* SHA256SUMS --verify-tag --title "accordd ${GITHUB_REF_NAME#v}" \
             --notes "See the [changelog]($GITHUB_SERVER_URL/$GH_REPO/blob/$GITHUB_REF_NAME/CHANGELOG.md)."
+      # Go finds the versions of a module in a folder by tags that start with that folder.
+      - name: Tag the Go module
+        env:
+          GH_TOKEN: ${{ github.token }}
+        run: gh api "repos/$GITHUB_REPOSITORY/git/refs" -f "ref=refs/tags/helpers/go/$GITHUB_REF_NAME" -f "sha=$GITHUB_SHA"
