@@ -6,6 +6,14 @@ keysSecret: ""
 nodes: 3
 # The lowest node id. The id of a removed node cannot be used again, so remove the lowest and raise this.
 firstNode: 1
+# Makes Kubernetes refuse to scale away the pod of a member. Turn it off only if you may not create a
+# ValidatingAdmissionPolicy: `helm rollback` and `kubectl scale` then delete members.
+admissionPolicies: true
+
+# The zones of a new cluster, which become its racks; they cannot change later. Node 1 is in the first, node 2 in the
+# second, and so on in turn. Each needs a storage class whose allowedTopologies name only that zone.
+#   - { name: eu-west-1a, className: ssd-1a }
+zones: []
 
 image:
   repository: localhost/accordd
@@ -14,8 +22,9 @@ image:
 imagePullSecrets: []
 
 storage:
+  # To raise it, follow "Growing the volumes" in the manual.
   size: 50Gi
-  # The default is the default storage class.
+  # The default is the default storage class. `zones` override it.
   className: ""
 
 # A node takes its number of workers and its memory_max from the limits.
@@ -35,6 +44,8 @@ ipv6: true
 
 # Further keys of accordd.toml by section, such as { statistics: { slow_threshold: 1s } }.
 config: {}
+# If true, a change of the keys in reloadable.yaml replaces no pod. It only updates the nodes' file, and you send them SIGHUP.
+reload: false
 
 # Runs `accordd backup continuous`.
 backup:
@@ -47,6 +58,9 @@ backup:
   claim: ""
   period: 10s
   fullPeriod: 24h
+  # How far back the backup can restore, such as 7d. A CronJob prunes the rest. By default nothing is deleted.
+  keep: ""
+  pruneSchedule: "17 3 * * *"
   extraArgs: []
   resources:
     requests: { cpu: 100m, memory: 256Mi }

@@ -74,10 +74,18 @@ spec:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
                 matchLabels: { app.kubernetes.io/name: accordd }
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: { app.kubernetes.io/name: accordd }
       containers:
         - name: accordd
           image: accordd
           args: [serve, --config, /etc/accordd/accordd.toml, --rebuild-if-lost]
+          # policy.yaml recognises a removed node by the end of its log.
+          terminationMessagePolicy: FallbackToLogsOnError
           env:
             - name: ACCORDD_NODE
               valueFrom:

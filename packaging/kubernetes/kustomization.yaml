@@ -6,6 +6,8 @@ namespace: accordd
 resources:
   - cluster.yaml
   - controller.yaml
+  # It needs permission to create a ValidatingAdmissionPolicy. Without it, `kubectl scale` deletes members.
+  - policy.yaml
   # - external.yaml
 
 # ./prepare writes these for the nodes of accordd.toml.
@@ -18,3 +20,16 @@ images:
 configMapGenerator:
   - name: accordd-config
     files: [accordd.toml]
+
+# A policy belongs to no namespace, so it names the one that it applies to.
+replacements:
+  - source: { kind: StatefulSet, fieldPath: metadata.namespace }
+    targets:
+      - select: { kind: ValidatingAdmissionPolicy }
+        fieldPaths: ["spec.matchConstraints.namespaceSelector.matchLabels.[kubernetes.io/metadata.name]"]
+      - select: { kind: ValidatingAdmissionPolicyBinding }
+        fieldPaths: [spec.policyName]
+        options: { delimiter: ., index: 0 }
+      - select: { group: admissionregistration.k8s.io }
+        fieldPaths: [metadata.name]
+        options: { delimiter: ., index: 0 }

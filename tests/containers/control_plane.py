@@ -3,6 +3,7 @@
 import json
 import secrets
 import ssl
+import subprocess
 from contextlib import closing
 from http.client import HTTPSConnection
 from pathlib import Path
@@ -15,7 +16,10 @@ Document = dict[str, Any]
 NAMESPACE = "accordd"
 CORE = f"/api/v1/namespaces/{NAMESPACE}"
 PORT = 6443
-CONTROLLERS = "statefulset,deployment,replicaset,disruption,serviceaccount,root-ca-cert-publisher,pvc-protection"
+CONTROLLERS = (
+    "statefulset,deployment,replicaset,job,disruption,garbagecollector,"
+    "serviceaccount,root-ca-cert-publisher,pvc-protection"
+)
 
 
 def put_on_path(box: Sandbox, *programs: str) -> None:
@@ -34,6 +38,7 @@ def put_on_path(box: Sandbox, *programs: str) -> None:
 class ControlPlane:
     def __init__(self, box: Sandbox, network: Network) -> None:
         put_on_path(box, "etcd", "kube-apiserver", "kubectl", "helm")
+        self.box = box
         self.host = network.gateway
         self.token = secrets.token_hex(16)
         self.ca_file = str(box.dir / "pki/apiserver.crt")
@@ -63,15 +68,34 @@ class ControlPlane:
         }
         Path(box.env["KUBECONFIG"]).write_text(json.dumps(config))
         wait_until("the API server is ready", lambda: self.text("GET", "/readyz") == "ok")
-        box.spawn(
-            "controllers.log",
-            "--kubeconfig=kubeconfig",
-            f"--controllers={CONTROLLERS}",
-            f"--root-ca-file={self.ca_file}",
-            "--leader-elect=false",
-            "--secure-port=0",
-            program=str((box.dir / "bin/kube-apiserver").resolve().with_name("kube-controller-manager")),
-        )
+        self.start("kube-controller-manager", f"--controllers={CONTROLLERS}", f"--root-ca-file={self.ca_file}")
+
+    def start(self, name: str, *options: str) -> subprocess.Popen[bytes]:
+        """Starts another program of the API server's package."""
+        program = str((self.box.dir / "bin/kube-apiserver").resolve().with_name(name))
+        common = ("--kubeconfig=kubeconfig", "--leader-elect=false", "--secure-port=0")
+        return self.box.spawn(f"{name}.log", *common, *options, program=program)
+
+    def add_machine(self, name: str, zone: str, cores: int) -> None:
+        """Registers a machine for the scheduler. Nothing runs on it."""
+        labels = {"kubernetes.io/hostname": name, "topology.kubernetes.io/zone": zone}
+        status = {"capacity": {"cpu": str(cores), "memory": f"{4 * cores}Gi", "pods": "100"}}
+        self.text("POST", "/api/v1/nodes", {"metadata": {"name": name, "labels": labels}, "status": status})
+        # A new machine is tainted as not ready.
+        self.text("PATCH", f"/api/v1/nodes/{name}", {"spec": {"taints": None}})
+
+    def add_storage_class(self, name: str, zone: str | None = None) -> None:
+        """The class without a zone is the default."""
+        default = {"storageclass.kubernetes.io/is-default-class": "false" if zone else "true"}
+        topology = {"matchLabelExpressions": [{"key": "topology.kubernetes.io/zone", "values": [zone]}]}
+        storage_class = {
+            "metadata": {"name": name, "annotations": default},
+            "provisioner": "example.com/disks",
+            "volumeBindingMode": "WaitForFirstConsumer",
+            "allowVolumeExpansion": True,
+            "allowedTopologies": [topology] if zone else [],
+        }
+        self.text("POST", "/apis/storage.k8s.io/v1/storageclasses", storage_class)
 
     def text(self, method: str, path: str, body: Document | None = None) -> str:
         """Raises OSError if the request is refused."""

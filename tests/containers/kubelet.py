@@ -14,6 +14,8 @@ from .image import Container, Image, Mount
 from .network import Network
 
 RESTART_PAUSE_S = 5
+# How much of a failed container's log the kubelet copies into the pod's status.
+MESSAGE_BYTES_MAX = 2048
 
 
 @dataclass
@@ -23,6 +25,9 @@ class Pod:
     restart_at: float = 0
     ready_since: float | None = None
     status: Document | None = None
+    # Where the log of the container's latest run begins, and how the last finished run ended.
+    log_start: int = 0
+    terminated: Document | None = None
 
     @property
     def spec(self) -> Document:
@@ -32,6 +37,12 @@ class Pod:
 
     def log(self) -> str:
         return self.container.image.box.read(self.container.log)
+
+    def record_exit(self) -> None:
+        code = self.container.process.returncode
+        self.terminated = {"exitCode": code}
+        if code != 0 and self.spec["terminationMessagePolicy"] == "FallbackToLogsOnError":
+            self.terminated["message"] = self.log()[self.log_start :][-MESSAGE_BYTES_MAX:]
 
     def passes(self, probe: str) -> bool:
         if probe not in self.spec:
@@ -88,7 +99,8 @@ class Kubelet:
         for mount in template["volumeMounts"]:
             part = env[mount["subPathExpr"].strip("$()")] if "subPathExpr" in mount else mount.get("subPath", "")
             mounts.append(Mount(volumes[mount["name"]] / part, mount["mountPath"], mount.get("readOnly", False)))
-        self.api.call("POST", f"pods/{name}/binding", {"metadata": {"name": name}, "target": {"name": "machine"}})
+        if "nodeName" not in spec:
+            self.api.call("POST", f"pods/{name}/binding", {"metadata": {"name": name}, "target": {"name": "machine"}})
         host = name
         if "subdomain" in spec:
             service = self.api.call("GET", f"services/{spec['subdomain']}")["spec"]
@@ -100,20 +112,35 @@ class Kubelet:
     def supervise(self, name: str, pod: Pod) -> None:
         now = time.monotonic()
         is_running = pod.restart_at > 0 and pod.container.process.poll() is None
+        if pod.restart_at > 0 and not is_running:
+            pod.record_exit()
+        if pod.terminated and pod.document["spec"]["restartPolicy"] == "Never":
+            phase = "Failed" if pod.terminated["exitCode"] else "Succeeded"
+            self.api.call("PATCH", f"pods/{name}/status", {"status": {"phase": phase}})
+            return
         if not is_running and now > pod.restart_at and name not in self.broken:
+            pod.log_start = len(pod.log()) if pod.restart_at else 0
             pod.container.start(pod.spec["args"])
             pod.restart_at = now + RESTART_PAUSE_S
         is_ready = is_running and pod.passes("readinessProbe")
         pod.ready_since = (pod.ready_since or now) if is_ready else None
         state: Document = {"running": {}} if is_running else {"waiting": {}}
+        last_state = {"terminated": pod.terminated} if pod.terminated else {}
         status = {
             "phase": "Running",
             "conditions": [{"type": "Ready", "status": str(is_ready)}],
-            "containerStatuses": [{"name": pod.spec["name"], "state": state}],
+            "containerStatuses": [{"name": pod.spec["name"], "state": state, "lastState": last_state}],
         }
         if status != pod.status:
             self.api.call("PATCH", f"pods/{name}/status", {"status": status})
             pod.status = status
+
+    def update_config_maps(self) -> None:
+        """A real kubelet does this about once a minute."""
+        for pod in self.pods.values():
+            for volume in pod.document["spec"]["volumes"]:
+                if "configMap" in volume:
+                    self.write_volume(pod.document, volume)
 
     def write_volume(self, pod: Document, volume: Document) -> Path:
         group = pod["spec"]["securityContext"]["fsGroup"]
@@ -128,12 +155,20 @@ class Kubelet:
             return folder
         folder = self.image.box.dir / f"pod-{pod['metadata']['uid']}-{volume['name']}"
         [kind] = volume.keys() - {"name"}
-        for name, text in self.files(pod, kind, volume[kind]).items():
-            file = folder / name
+        # The kubelet writes each version into a new directory, and then replaces the link `..data`.
+        version = folder / f"..{time.monotonic_ns()}"
+        files = self.files(pod, kind, volume[kind])
+        for name, text in files.items():
+            file = version / name
             file.parent.mkdir(parents=True, exist_ok=True)
             file.write_text(text)
             file.chmod(volume[kind]["defaultMode"])
             os.chown(file, 0, group)
+        (folder / "..new").symlink_to(version.name)
+        (folder / "..new").replace(folder / "..data")
+        for entry in version.iterdir():
+            with suppress(FileExistsError):
+                (folder / entry.name).symlink_to(f"..data/{entry.name}")
         return folder
 
     def files(self, pod: Document, kind: str, source: Document) -> dict[str, str]:

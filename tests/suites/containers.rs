@@ -30,6 +30,9 @@ mod exhaustive {
 
     python_suites! { unittest, "needs root, buildah, etcd, kube-apiserver, kubectl and helm":
         kubernetes_chart = "tests.containers.test_kubernetes.KubernetesTest.test_the_chart_rolls_rebuilds_grows_shrinks_and_backs_up",
-        kubernetes_manifests = "tests.containers.test_kubernetes.KubernetesTest.test_the_plain_manifests_roll_rebuild_and_grow_on_ipv6",
+        kubernetes_manifests = "tests.containers.test_kubernetes.KubernetesTest.test_the_plain_manifests_roll_rebuild_grow_and_shrink_on_ipv6",
+        kubernetes_policy = "tests.containers.test_kubernetes.KubernetesTest.test_kubernetes_spreads_the_pods_and_refuses_to_scale_members_away",
+        kubernetes_zones = "tests.containers.test_kubernetes.KubernetesTest.test_the_racks_follow_the_zones_even_after_a_lost_volume",
+        kubernetes_upgrade = "tests.containers.test_kubernetes.KubernetesTest.test_the_released_chart_is_upgraded_reloaded_enlarged_renewed_and_pruned",
     }
 }

@@ -3,6 +3,11 @@
 {{ seq (int .Values.firstNode) (int (add .Values.firstNode .Values.nodes -1)) }}
 {{- end }}
 
+{{/* Takes a list of the context and a node id. Returns the node's entry of `zones` as JSON, which is empty without zones. */}}
+{{- define "accordd.zone" -}}
+{{- with (first .).Values.zones }}{{ index . (mod (sub (last $) 1) (len .)) | toJson }}{{ else }}{}{{ end }}
+{{- end }}
+
 {{- define "accordd.domain" -}}
 {{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end }}
@@ -47,7 +52,19 @@ tls:
 {{- $config := mergeOverwrite (include "accordd.defaults" . | fromYaml) (deepCopy .Values.config) }}
 {{- /* `kubectl port-forward` needs localhost. */}}
 {{- $names := concat (list (include "accordd.contact" .) "localhost") ($config.tls.extra_names | default list) }}
-{{- $_ := set $config.tls "extra_names" $names -}}
+{{- $_ := set $config.tls "extra_names" $names }}
+{{- if .Values.reload }}
+{{- /* The nodes read the file from /etc/accordd/live, where a relative path would not find the keys. */}}
+{{- $_ := merge $config.security (dict "identity_file" "keys/node-{id}.identity" "admin_public_file" "keys/admin.public") }}
+{{- $_ := merge $config.tls (dict "cert_file" "keys/node-{id}.tls.crt" "ca_file" "keys/ca.crt") }}
+{{- range $keys := $config }}
+{{- range $key, $value := $keys }}
+{{- if and (hasSuffix "_file" $key) (not (isAbs $value)) }}
+{{- $_ := set $keys $key (print "/etc/accordd/" $value) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end -}}
 # The chart generates this file from its values.
 {{- range $section, $keys := $config }}
 
@@ -59,15 +76,25 @@ tls:
 nodes = [
 {{- range include "accordd.ids" $ | splitList " " }}
   { id = {{ . }}, peer_addr = "{{ $.Release.Name }}-{{ . }}.{{ $.Release.Name }}-nodes.{{ include "accordd.domain" $ }}:7000"
-  {{- with get $.Values.external.addresses . }}, client_addr = {{ quote . }}{{ end }} },
+  {{- with get $.Values.external.addresses . }}, client_addr = {{ quote . }}{{ end }}
+  {{- with include "accordd.zone" (list $ .) | fromJson }}, rack = {{ quote .name }}{{ end }} },
 {{- end }}
 ]
 {{- end }}
 {{- end }}
 {{- end }}
 
+{{/* The name ends in a hash of the settings whose change must replace the pods. The others change in place. */}}
 {{- define "accordd.configName" -}}
-{{ .Release.Name }}-config-{{ include "accordd.toml" . | sha256sum | trunc 10 }}
+{{- $values := deepCopy .Values }}
+{{- if .Values.reload }}
+{{- range $section, $keys := .Files.Get "reloadable.yaml" | fromYaml }}
+{{- $settings := get $values.config $section | default dict }}
+{{- range $keys }}{{ $_ := unset $settings . }}{{ end }}
+{{- if not $settings }}{{ $_ := unset $values.config $section }}{{ end }}
+{{- end }}
+{{- end -}}
+{{ .Release.Name }}-config-{{ include "accordd.toml" (dict "Release" .Release "Values" $values) | sha256sum | trunc 10 }}
 {{- end }}
 
 {{/* The fields that all pods share. They end with the list of volumes, which the caller continues. */}}

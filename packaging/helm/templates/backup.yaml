@@ -46,4 +46,55 @@ spec:
         - name: backup
           persistentVolumeClaim: { claimName: {{ . }} }
         {{- end }}
+{{- if $backup.keep }}
+---
+apiVersion: batch/v1
+kind: CronJob
+metadata:
+  name: {{ .Release.Name }}-prune
+spec:
+  schedule: {{ $backup.pruneSchedule | default "17 3 * * *" | quote }}
+  concurrencyPolicy: Forbid
+  jobTemplate:
+    spec:
+      template:
+        metadata:
+          labels: {{ include "accordd.labels" (list . "prune") }}
+        spec:
+          restartPolicy: Never
+          automountServiceAccountToken: false
+          {{- if $backup.claim }}
+          # A ReadWriteOnce volume is attached to one machine.
+          affinity:
+            podAffinity:
+              requiredDuringSchedulingIgnoredDuringExecution:
+                - topologyKey: kubernetes.io/hostname
+                  labelSelector:
+                    matchLabels: {{ include "accordd.labels" (list . "backup") }}
+          {{- end }}
+          containers:
+            - name: prune
+              args:
+                - backup
+                - prune
+                - {{ quote $backup.location }}
+                - --keep={{ $backup.keep }}
+                {{- if has "--instance-credentials" $backup.extraArgs }}
+                - --instance-credentials
+                {{- end }}
+              {{- with $backup.credentialsSecret }}
+              envFrom:
+                - secretRef: { name: {{ . }} }
+              {{- end }}
+              resources: {{ toJson $backup.resources }}
+              {{- include "accordd.container" . | nindent 14 }}
+                {{- if $backup.claim }}
+                - { name: backup, mountPath: /backup }
+                {{- end }}
+          {{- include "accordd.pod" . | nindent 10 }}
+            {{- with $backup.claim }}
+            - name: backup
+              persistentVolumeClaim: { claimName: {{ . }} }
+            {{- end }}
+{{- end }}
 {{- end }}

@@ -1,14 +1,23 @@
 {{- $ids := include "accordd.ids" . | splitList " " }}
 {{- $labels := include "accordd.labels" (list . "node") }}
-{{- /* Kubernetes would delete surplus pods all at once. The node of such a pod exits when it has left the cluster. */}}
+{{- /* The rule of policy.yaml. Only `helm upgrade` runs this copy, which refuses before it changes any object. */}}
 {{- range (lookup "v1" "Pod" .Release.Namespace "").items }}
 {{- $id := dig "metadata" "labels" "apps.kubernetes.io/pod-index" "" . }}
-{{- if and (eq .metadata.name (printf "%s-%s" $.Release.Name $id)) (not (has $id $ids)) }}
-{{- range .status.containerStatuses }}
-{{- if hasKey .state "running" }}
-{{- fail (printf "these values would delete the running node %s; run `accordd node remove %s` first" $id $id) }}
+{{- $hasLeft := contains (printf "node %s was removed from the cluster" $id) (toJson .status) }}
+{{- $hasLeft = or $hasLeft (eq (dig "metadata" "annotations" "accordd/removed" "" .) "true") }}
+{{- if and (eq .metadata.name (printf "%s-%s" $.Release.Name $id)) (not (or (has $id $ids) $hasLeft .metadata.deletionTimestamp)) }}
+{{- fail (printf "these values would delete the pod of node %s; run `accordd node remove %s` first, and wait until the node refuses to start. If a removed node cannot run, annotate its pod with accordd/removed=true" $id $id) }}
 {{- end }}
 {{- end }}
+{{- $zones := list }}
+{{- range .Values.zones }}{{ $zones = append $zones .name }}{{ end }}
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name }}
+{{- $before := dig "metadata" "annotations" "accordd/zones" "" . }}
+{{- if ne $before (join "," $zones) }}
+{{- fail (printf "zones cannot change, because a node keeps its rack; this cluster has [%s]" $before) }}
+{{- end }}
+{{- if ne (dig "metadata" "annotations" "accordd/storage-size" $.Values.storage.size .) $.Values.storage.size }}
+{{- fail "a StatefulSet cannot change storage.size; follow \"Growing the volumes\" in docs/operate/kubernetes.md" }}
 {{- end }}
 {{- end }}
 {{- $keys := (lookup "v1" "Secret" .Release.Namespace (.Values.keysSecret | default "none")).data }}
@@ -31,6 +40,11 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ .Release.Name }}
+  annotations:
+    accordd/storage-size: {{ quote .Values.storage.size }}
+    {{- with $zones }}
+    accordd/zones: {{ join "," . | quote }}
+    {{- end }}
 spec:
   serviceName: {{ .Release.Name }}-nodes
   replicas: {{ int .Values.nodes }}
@@ -58,9 +72,17 @@ spec:
               labelSelector:
                 matchLabels: {{ $labels }}
       {{- end }}
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {{ $labels }}
       containers:
         - name: accordd
-          args: [serve, --config, /etc/accordd/accordd.toml, --rebuild-if-lost]
+          args: [serve, --config, /etc/accordd/{{ if .Values.reload }}live/{{ end }}accordd.toml, --rebuild-if-lost]
+          # policy.yaml recognises a removed node by the end of its log.
+          terminationMessagePolicy: FallbackToLogsOnError
           env:
             - name: ACCORDD_NODE
               valueFrom:
@@ -90,6 +112,10 @@ spec:
             # A container sees only its own node's secrets.
             - { name: secrets, mountPath: /etc/accordd/secrets, subPathExpr: $(ACCORDD_NODE), readOnly: true }
             - { name: data, mountPath: /var/lib/accordd }
+            {{- if .Values.reload }}
+            # The kubelet does not update a file that is mounted with subPath.
+            - { name: config, mountPath: /etc/accordd/live, readOnly: true }
+            {{- end }}
       {{- include "accordd.pod" . | nindent 6 }}
         - name: secrets
           secret:
