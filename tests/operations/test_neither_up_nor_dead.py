@@ -56,8 +56,9 @@ class HalfDeadTest(OperationsTest):
 
         def assert_refused() -> None:
             wait_until("node 3 has noticed", lambda: re.search("partitions_unavailable.*} 1", nodes.get(3, "/metrics")))
-            # Requests learn of it one tick of the detector later. A read that is sent too early blocks no key.
-            wait_until("reads are refused", lambda: is_refused(f"SELECT p FROM k.t WHERE p IN {tuple(KEYS)}"))
+            # Requests learn of it a little later. A read of several keys would block them all if it came too early.
+            reads = [f"SELECT p FROM k.t WHERE p = {key}" for key in KEYS]
+            wait_until("reads are refused", lambda: any(map(is_refused, reads)))
             batch = self.box.attempt(*self.shell(3, f"BEGIN BATCH {WRITES} APPLY BATCH"))
             self.assertIn("nothing was sent", batch.stderr)
             writes = [f"INSERT INTO k.t (p, v) VALUES ({key}, 2)" for key in KEYS]

@@ -2,6 +2,7 @@
 
 use super::LASTING;
 use super::history::times;
+use super::machine::DISK_HUNG;
 use protocol::Micros;
 use std::collections::VecDeque;
 
@@ -36,6 +37,13 @@ pub struct Local {
     pub workers: Operations,
 }
 
+/// For how long the process has run without being paused.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Running {
+    pub(super) since_pause: Micros,
+    pub(super) since_tick: Micros,
+}
+
 /// The recent duration of one kind of operation.
 #[derive(Debug, Default)]
 pub(super) struct Gauge {
@@ -57,16 +65,20 @@ impl Gauge {
         Self { has_cache: true, ..Self::default() }
     }
 
-    /// Takes the counters of a process that has been `running` since its last pause. A delay above `limit` is slow.
-    pub(super) fn sample(&mut self, now: Micros, counters: Operations, running: Micros, limit: Option<Micros>) {
+    /// Takes the counters of one tick. A delay above `limit` is slow.
+    pub(super) fn sample(&mut self, now: Micros, counters: Operations, running: Running, limit: Option<Micros>) {
+        let Running { since_pause: running, since_tick } = running;
         let count = counters.count.saturating_sub(self.counters.count);
         let total = counters.total - self.counters.total;
         if self.oldest >= HOLD_MIN && counters.oldest < self.oldest && self.slow_for() <= self.oldest {
             // A single hang that has ended is no lasting slowness.
             self.slow = None;
         }
+        // The peers may be slow or out of reach for a moment. That does not end a hang.
+        let still_hangs = self.is_slow && self.oldest >= DISK_HUNG && counters.oldest >= self.counters.oldest;
         self.counters = counters;
-        self.oldest = counters.oldest.min(running);
+        // A pause adds nothing to the age, and takes nothing from it.
+        self.oldest = counters.oldest.min(running.max(self.oldest + since_tick));
         // An operation that spans a pause says nothing about the disk.
         let has_sample = count > 0 && (total <= running || running > MEAN_WINDOW && total <= times(running, count));
         if has_sample {
@@ -80,7 +92,7 @@ impl Gauge {
         }
         self.delay = self.mean().max(self.oldest);
         let exceeds = |delay: Micros| limit.is_some_and(|limit| delay > limit);
-        self.is_slow = exceeds(self.delay);
+        self.is_slow = exceeds(self.delay) || still_hangs;
         if self.is_slow && (has_sample || exceeds(self.oldest)) {
             self.slow = Some((self.slow.map_or(now, |(first, _)| first), now));
         } else if (has_sample && !self.has_cache) || self.slow.is_some_and(|(_, last)| now > last + hold + HOLD_MIN) {

@@ -1,7 +1,7 @@
 //! Combines the node's own observations with the opinions of its peers.
 
 use super::history::{Episodes, Peak, median, times};
-use super::local::{Gauge, Local};
+use super::local::{Gauge, Local, Running};
 use super::message::{Delays, Opinion, Probe, Trouble};
 use super::peer::{GAP_MAX, Peer};
 use super::{LASTING, TICK};
@@ -25,7 +25,7 @@ const SLOW_DISK_MIN: Micros = Micros::from_millis(40);
 const SLOW_WORKER_MIN: Micros = Micros::from_millis(250);
 
 /// A slow sync is hung after this time. The clock's reservation may then run out, so that the node issues no more ids.
-const DISK_HUNG: Micros = Micros::from_secs(1);
+pub(super) const DISK_HUNG: Micros = Micros::from_secs(1);
 const WORKER_HUNG: Micros = LASTING;
 
 /// An operation of this age is reported even if the peers are no better.
@@ -250,7 +250,8 @@ impl Detector {
                 self.pauses.record(now, pause);
             }
         }
-        let running = now - self.resumed_at;
+        let since_tick = if pause > TIMEOUT_MIN { TICK } else { TICK + pause };
+        let running = Running { since_pause: now - self.resumed_at, since_tick };
         self.syncs.sample(now, local.syncs, running, self.limit(now, SLOW_DISK_MIN, |peer| &peer.syncs));
         self.reads.sample(now, local.reads, running, self.limit(now, SLOW_DISK_MIN, |peer| &peer.reads));
         self.workers.sample(now, local.workers, running, self.limit(now, SLOW_WORKER_MIN, |peer| &peer.work));
@@ -261,7 +262,7 @@ impl Detector {
     fn judge_peers(&mut self, now: Micros) {
         let mut gaps: Vec<Micros> = self.peers.values().map(|peer| peer.gaps.get(now)).collect();
         gaps.sort_unstable();
-        self.lost = NodeSet::new();
+        let lost_before = std::mem::take(&mut self.lost);
         for (node, peer) in &mut self.peers {
             // The median of the other peers. With its own gaps, a peer that keeps pausing would come to look normal.
             let middle = (gaps.len() - 1) / 2;
@@ -269,7 +270,9 @@ impl Detector {
             let usual = others.copied().unwrap_or_default().max(self.lateness.get(now));
             let timeout = times(usual, TIMEOUT_FACTOR).max(TIMEOUT_MIN);
             peer.judge(now, now - self.outage_ended_at, timeout);
-            if peer.suspected.is_some_and(|(_, since)| now >= since + times(timeout, LOST_TIMEOUTS).min(LASTING)) {
+            let Some((_, since)) = peer.suspected else { continue };
+            // A timeout that has grown meanwhile does not bring a peer back.
+            if lost_before.contains(*node) || now >= since + times(timeout, LOST_TIMEOUTS).min(LASTING) {
                 self.lost.insert(*node);
             }
         }

@@ -177,6 +177,40 @@ fn a_hung_node_stays_hung_while_links_stall() {
 }
 
 #[test]
+fn a_hang_is_found_and_stays_although_the_process_keeps_pausing() {
+    let mut cluster = Cluster::new(ClusterVersion::V5);
+    cluster.locals[2].syncs.oldest = TICK;
+    for round in 0..10 {
+        cluster.run(200, &[0, 1, 2]);
+        cluster.locals[2].syncs.oldest = cluster.locals[2].syncs.oldest + Micros::from_millis(200);
+        cluster.run(300, &[]);
+        let expected = if round < 3 { nodes(&[]) } else { nodes(&[2]) };
+        assert_eq!(cluster.detectors[0].hung(), expected, "round {round}");
+    }
+}
+
+#[test]
+fn a_hung_node_stays_hung_while_it_has_no_peer_to_compare_with() {
+    let mut cluster = Cluster::new(ClusterVersion::V5);
+    cluster.locals[2].syncs.oldest = TICK;
+    cluster.run(1200, &[]);
+    cluster.deaf = nodes(&[2]);
+    for _ in 0..10 {
+        cluster.run(50, &[]);
+        assert_eq!(cluster.detectors[0].hung(), nodes(&[2]));
+    }
+}
+
+#[test]
+fn lost_peers_stay_lost_when_the_timeout_grows() {
+    let mut cluster = Cluster::new(ClusterVersion::V5);
+    cluster.run(1200, &[1, 2]);
+    cluster.run(400, &[0, 1, 2]);
+    cluster.run(25, &[1, 2]);
+    assert_eq!(cluster.detectors[0].silent(), nodes(&[1, 2]));
+}
+
+#[test]
 fn a_node_refuses_although_its_hung_worker_has_cut_a_link() {
     let mut cluster = Cluster::new(ClusterVersion::V5);
     cluster.locals[2].workers.oldest = TICK;
